@@ -93,7 +93,7 @@ export default ts.config(
   {
     files: ['lib/**/*.ts'],
     rules: {
-      'max-lines': ['error', { max: 400 }],
+      'max-lines': ['error', { max: 700 }],
       'no-console': 'error',
       'no-restricted-syntax': [
         'error',
