@@ -4,6 +4,7 @@ import { manyNodes } from './0003-many-nodes.js';
 import { keysOfEndedJobs } from './0004-keys-of-ended-jobs.js';
 import { recurringSchedules } from './0005-recurring-schedules.js';
 import { buckets } from './0006-buckets.js';
+import { identities } from './0007-identities.js';
 import { type Migration } from './migration.js';
 
 /** Every step, in order. */
@@ -14,6 +15,7 @@ export const MIGRATIONS: readonly Migration[] = [
   keysOfEndedJobs,
   recurringSchedules,
   buckets,
+  identities,
 ];
 
 /** The schema version that this code is written for. */

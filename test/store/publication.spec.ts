@@ -1,0 +1,42 @@
+import { afterEach, beforeEach, describe, expect, it } from '@jest/globals';
+import { readFileSync } from 'node:fs';
+import { type PostgresJobStore } from '../../lib/store/postgres/postgres-job-store.js';
+import { createTestDatabase, type TestDatabase } from '../support/database.js';
+import { createStore, newJob, registerTestNode, turn } from '../support/store.js';
+
+describe('a database with a publication of all tables', () => {
+  let database: TestDatabase;
+  let store: PostgresJobStore;
+
+  beforeEach(async () => {
+    database = await createTestDatabase();
+    await database.query('create publication everything for all tables');
+    store = createStore(database.url);
+  });
+  afterEach(async () => {
+    await store.close();
+    await database.drop();
+  });
+
+  it('takes a late outcome', async () => {
+    await store.open();
+    const job = newJob();
+    await store.insert([job]);
+    await store.exchange(turn(await store.openBucket(await registerTestNode(store), 'default')));
+    await store.cancel(job.id);
+    expect(await store.recordLate({ jobId: job.id, claimSeq: '1', outcome: 'succeeded' })).toBe(true);
+  });
+
+  it('has an identity for every table: those of the last release, and days that are made later', async () => {
+    const client = await database.connect();
+    await client.query(readFileSync(new URL('../upgrade/schema-6.sql', import.meta.url), 'utf8'));
+    await store.open();
+    await store.ensurePartitions(20);
+    const without = await database.query(
+      `select relname from pg_class c
+        where relnamespace = 'ratchet'::regnamespace and relkind in ('r', 'p') and relreplident <> 'f'
+          and not exists (select from pg_index where indrelid = c.oid and indisprimary)`,
+    );
+    expect(without).toEqual([]);
+  });
+});
