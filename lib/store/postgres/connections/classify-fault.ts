@@ -25,6 +25,10 @@ const MENDS: readonly (readonly [RegExp, string])[] = [
   [/^28...$/, "check the role's login and password"],
   [/^3D000$/, 'create the database, or correct its name'],
   [/^42501$/, 'grant the role what it needs to use the schema'],
+  [
+    /^(42P07|42723)$/,
+    'give Ratchet a schema of its own (the option schema), or drop what is left of its tables',
+  ],
   [/^(3F000|42P01|42703|42883)$/, 'check the name of the schema, and that its migrations have been run'],
 ];
 /** The socket was lost on the way. */

@@ -1,6 +1,7 @@
 import { quoteSchema, quoteLiteral } from '../schema-name.js';
 import { MIGRATIONS } from './index.js';
 import { type Migration } from './migration.js';
+import { dropRemainsSql } from './remains.js';
 
 /** The table that remembers which steps a schema has. */
 export function migrationTableSql(schema: string): string {
@@ -15,8 +16,13 @@ export function stepSql(schema: string, migration: Migration): string {
   const quoted = quoteSchema(schema);
   // A function: the name may contain what `replaceAll` takes for a pattern.
   const body = migration.sql.replaceAll('$schema$', () => quoted).trim();
+  return `${body}\n${recordSql(schema, migration)}`;
+}
+
+/** The row that records a step. */
+export function recordSql(schema: string, migration: Migration): string {
   return (
-    `${body}\ninsert into ${quoted}.migration (version, name, oldest_node) ` +
+    `insert into ${quoteSchema(schema)}.migration (version, name, oldest_node) ` +
     `values (${String(migration.version)}, ${quoteLiteral(migration.name)}, ${String(migration.oldestNode)});`
   );
 }
@@ -36,6 +42,7 @@ export function migrationSql(schema = 'ratchet', fromVersion = 0): string {
     'begin;',
     ...head,
     `${migrationTableSql(schema)};`,
+    ...(fromVersion === 0 ? [dropRemainsSql(schema)] : []),
     ...missing.map((migration) => stepSql(schema, migration)),
     'commit;',
     '',

@@ -11,11 +11,20 @@ import { type SqlClient } from '../../sql-client.js';
 import { toStoreError } from '../connections/classify-fault.js';
 import { quoteSchema } from '../schema-name.js';
 import { MIGRATIONS, SCHEMA_VERSION } from './index.js';
-import { migrationTableSql, stepSql } from './migration-sql.js';
+import { migrationTableSql, recordSql, stepSql } from './migration-sql.js';
+import { dropRemainsSql, LANDMARKS, versionShownBy } from './remains.js';
 
 export type MigrationMode = 'auto' | 'check' | 'off';
 
 const OLDEST_SERVER = 150_000;
+
+/** The last migration of a schema; 0 for none. The two differ when somebody has emptied or dropped tables. */
+interface Versions {
+  /** That it has. */
+  readonly found: number;
+  /** That its table `migration` tells of. */
+  readonly recorded: number;
+}
 
 /**
  * Brings the schema to this version, or says precisely why not. All of it happens in one transaction under a
@@ -40,10 +49,10 @@ export class Migrator {
   async migrate(): Promise<void> {
     if (this.mode === 'off') return;
     // The usual start finds everything in place and takes no lock.
-    const found = await this.#naming('use', () =>
+    const { found, recorded } = await this.#naming('use', () =>
       this.#versionOf((text, parameters) => this.client.query({ text }, parameters)),
     );
-    if (found >= SCHEMA_VERSION) return;
+    if (found >= SCHEMA_VERSION && (found === recorded || this.mode === 'check')) return;
     if (this.mode === 'check') throw new SchemaOlderError(this.schema, found, SCHEMA_VERSION);
     await this.#naming('migrate', () =>
       this.client.transaction((transaction) => this.#apply(transaction), { patient: true }),
@@ -58,12 +67,26 @@ export class Migrator {
     await transaction.query('select pg_advisory_xact_lock(hashtextextended($1, 0))::text', [
       `ratchet-migration:${this.schema}`,
     ]);
-    const found = await this.#versionOf((text, parameters) => transaction.query(text, parameters));
-    if (found >= SCHEMA_VERSION) return;
+    const { found, recorded } = await this.#versionOf((text, parameters) =>
+      transaction.query(text, parameters),
+    );
+    if (found >= SCHEMA_VERSION && found === recorded) return;
     if (!(await this.#hasSchema(transaction))) {
       await transaction.query(`create schema ${quoteSchema(this.schema)}`, []);
     }
     await transaction.query(migrationTableSql(this.schema), []);
+    if (found === 0) await transaction.query(dropRemainsSql(this.schema), []);
+    for (const step of MIGRATIONS.slice(recorded, found)) {
+      await transaction.query(recordSql(this.schema, step), []);
+    }
+    if (found !== recorded) {
+      Migrator.#logger.warn(
+        found === 0
+          ? `Schema "${this.schema}": its tables were dropped, all but "migration"; they are made again`
+          : `Schema "${this.schema}" is at migration ${String(found)}, but its table "migration" was emptied; it is filled again. ` +
+              'Leave that table out when you clean the database',
+      );
+    }
     for (const step of MIGRATIONS.filter((migration) => migration.version > found)) {
       await transaction.query(stepSql(this.schema, step), []);
       Migrator.#logger.log(
@@ -80,19 +103,24 @@ export class Migrator {
     return rows.length > 0;
   }
 
-  /** The version of the schema, 0 when there is none. */
   async #versionOf(
     query: (text: string, parameters: readonly unknown[]) => Promise<Record<string, unknown>[]>,
-  ): Promise<number> {
+  ): Promise<Versions> {
     // Read from the catalog as a table: `to_regclass` would answer from a cache that a transaction keeps while it waits.
     const [server] = await query(
       `select current_setting('server_version_num')::text as number, current_setting('server_version') as name,
               exists (select from pg_class c join pg_namespace n on n.oid = c.relnamespace
-                       where n.nspname = $1 and c.relname = 'migration')::text as present`,
-      [this.schema],
+                       where n.nspname = $1 and c.relname = 'migration')::text as present,
+              (select string_agg(l.name, ' ') from unnest($2::text[]) as l (name)
+                 join pg_class c on c.relname = split_part(l.name, '.', 1)::name
+                 join pg_namespace n on n.oid = c.relnamespace and n.nspname = $1
+                 join pg_attribute a on a.attrelid = c.oid and a.attname = split_part(l.name, '.', 2)::name) as landmarks`,
+      [this.schema, Object.keys(LANDMARKS)],
     );
     if (Number(server?.['number']) < OLDEST_SERVER) throw new DatabaseVersionError(String(server?.['name']));
-    if (server?.['present'] !== 'true') return 0;
+    const landmarks = (server?.['landmarks'] as string | null | undefined)?.split(' ') ?? [];
+    const shown = versionShownBy(landmarks);
+    if (server?.['present'] !== 'true') return { found: shown, recorded: 0 };
     const [row] = await query(
       `select coalesce(max(version), 0)::text as version, coalesce(max(oldest_node), 0)::text as oldest_node
          from ${quoteSchema(this.schema)}.migration`,
@@ -102,7 +130,7 @@ export class Migrator {
     if (version > SCHEMA_VERSION && Number(row?.['oldest_node']) > SCHEMA_VERSION) {
       throw new SchemaNewerError(this.schema, version, SCHEMA_VERSION);
     }
-    return version;
+    return { found: landmarks.length === 0 ? 0 : Math.max(version, shown), recorded: version };
   }
 
   async #naming<T>(what: 'migrate' | 'use', work: () => Promise<T>): Promise<T> {
