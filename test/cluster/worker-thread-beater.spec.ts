@@ -70,7 +70,11 @@ class Subject {
     const real = (await used.beatProgram())!;
     const { settings, first, stallMs = 60_000, clock = new SystemClock(), script } = options;
     const program: BeatProgram = settings
-      ? { ...real, settings: () => settings(() => real.settings()) }
+      ? {
+          ...real,
+          settings: () => settings(() => real.settings()),
+          standIn: () => Promise.reject(new Error('away')),
+        }
       : real;
     const fallback = new MainThreadBeater(used, clock);
     const beater = new WorkerThreadBeater({
@@ -332,16 +336,14 @@ describe('a thread that does not start', () => {
       clock: new EagerClock(),
     });
     subject.beater.update(subject.state());
-    await subject.next(answered);
+    await subject.next((heard) => 'changed' in heard);
     await subject.beater.stop();
     expect(subject.heard.filter((heard) => 'changed' in heard)).toEqual([
       {
-        changed: expect.stringMatching(
-          /did not start, 3 times in a row.*main thread.*keep nestjs-ratchet external/,
-        ),
+        changed: expect.stringMatching(/does not start \(.*URL.*main thread.*keep nestjs-ratchet external/),
       },
     ]);
-    expect(subject.heard.filter(failed)).toHaveLength(3);
+    expect(subject.heard.filter(failed)).toEqual([]);
   });
 });
 

@@ -33,6 +33,8 @@ let beating = false;
 let again = false;
 let stopped = false;
 let silent = false;
+/** The main thread sends the beats that fail here: there is no hurry to try again. */
+let covered = false;
 let withOptions = true;
 /** Told by the main thread for each connect; the last ones serve when it does not answer. */
 let settings = workerData.settings;
@@ -50,6 +52,8 @@ parentPort.on('message', (message) => {
     beatNow();
   } else if (message.type === 'now') {
     beatNow();
+  } else if (message.type === 'covered') {
+    ({ covered } = message);
   } else if (message.type === 'stop') {
     void stop();
   }
@@ -95,7 +99,7 @@ async function beat() {
       parentPort.postMessage({ type: 'answered', row, node: asked });
     } catch (error) {
       parentPort.postMessage({ type: 'failed', error: { message: error.message, code: error.code } });
-      waitMs = Math.min(waitMs, RETRY_MS);
+      waitMs = covered ? Math.max(0, sentAtMs + waitMs - nowMs()) : Math.min(waitMs, RETRY_MS);
     }
   }
   beating = false;

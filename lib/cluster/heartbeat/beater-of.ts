@@ -1,7 +1,7 @@
 import { Logger } from '@nestjs/common';
 import { type BeatAnswer, type BeatRequest } from '../../store/membership.js';
 import { type Clock } from '../clock.js';
-import { type Beater } from './beater.js';
+import { type Beater, MAIN_THREAD_BEATS } from './beater.js';
 import { MainThreadBeater } from './main-thread-beater.js';
 import { type BeatProgram, WorkerThreadBeater } from './worker-thread-beater.js';
 
@@ -21,8 +21,7 @@ export async function beaterOf(store: BeatingStore, clock: Clock, stallMs: numbe
   }
   if (store.beatProgram) {
     new Logger('RatchetCluster').warn(
-      'the connection settings have functions in them (stream, ssl callbacks), which no worker thread can be given: heartbeats are sent by the ' +
-        'main thread, so a handler that blocks the event loop for longer than the grace makes this node look dead',
+      `the connection settings have functions in them (stream, ssl callbacks), which no worker thread can be given: ${MAIN_THREAD_BEATS}`,
     );
   }
   return fallback;

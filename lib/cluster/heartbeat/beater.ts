@@ -33,3 +33,7 @@ export interface Beater {
   beatNow(): void;
   stop(): Promise<void>;
 }
+
+/** Ends each line that says why the thread does not beat. */
+export const MAIN_THREAD_BEATS =
+  'heartbeats are sent by the main thread, so a handler that blocks the event loop for longer than the grace makes this node look dead';

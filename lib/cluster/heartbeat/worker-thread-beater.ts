@@ -1,9 +1,13 @@
+import { dirname, join } from 'node:path';
+import { fileURLToPath } from 'node:url';
 import { Worker } from 'node:worker_threads';
-import { type BeatAnswer, type NodeRef } from '../../store/membership.js';
+import { describeError, type ErrorDescription } from '../../errors/describe-error.js';
+import { type BeatAnswer, type BeatRequest, type NodeRef } from '../../store/membership.js';
 import { inOwnContext } from '../../observability/own-context.js';
 import { type Clock } from '../clock.js';
 import { within } from '../within.js';
-import { type Beater, type BeatListener, type BeatState } from './beater.js';
+import { type Beater, type BeatListener, type BeatState, MAIN_THREAD_BEATS } from './beater.js';
+import { threadFlags } from './thread-flags.js';
 
 /** What a store gives to a worker thread, so that it can beat on a connection of its own. */
 export interface BeatProgram {
@@ -16,6 +20,8 @@ export interface BeatProgram {
   decode(row: Readonly<Record<string, unknown>> | undefined): BeatAnswer;
   /** What a driver's error, of which the message and the code have come through, means. */
   fault(error: { readonly message: string; readonly code?: string }): Error;
+  /** Sends one beat from the main thread, in place of one that the worker thread could not. */
+  standIn?(request: BeatRequest): Promise<BeatAnswer>;
 }
 
 export interface WorkerThreadBeaterOptions {
@@ -43,13 +49,16 @@ const STARTED = 5;
 const CELLS = 6;
 const TIME_BITS = 44n;
 
-const SCRIPT = new URL('./beat-worker.mjs', import.meta.url);
 const STOP_MS = 1_500;
 const RESTART_MS = 1_000;
 /** A thread that shows no life for so long after its start is ended. */
 const START_MS = 10_000;
 /** After so many starts in a row without life there will be none. */
 const MOST_LIFELESS = 3;
+/** Nor after one of these: the file or `pg` is not there, or threads are forbidden. */
+const HOPELESS = /MODULE_NOT_FOUND|ERR_ACCESS_DENIED/;
+/** When the main thread got through so often in a row where the worker did not, it is no outage that has just ended. */
+const COVERED_WORTH_A_LINE = 3;
 /** A password function that hangs for longer is asked again. */
 const SETTINGS_MS = 60_000;
 
@@ -63,7 +72,8 @@ interface FromWorker {
 
 /**
  * Beats in a worker thread (beat-worker.mjs). A thread that dies is started again; where none can be started (a bundler left the
- * file out, the permission model forbids threads, the process has too many) the fallback beats.
+ * file out, the permission model forbids threads, the process has too many) the fallback beats. Each beat that fails in
+ * the thread is sent again by the main thread: a node that reaches its database must never lose its lease.
  */
 export class WorkerThreadBeater implements Beater {
   readonly #options: WorkerThreadBeaterOptions;
@@ -75,6 +85,11 @@ export class WorkerThreadBeater implements Beater {
   #starts = 0;
   #lifeless = 0;
   #naming = 0;
+  #standingIn = false;
+  /** Beats in a row that the main thread sent with success in place of the worker. */
+  #covered = 0;
+  /** When the last of them that was acknowledged was sent. */
+  #coveredAtMs: number | undefined;
   #fallenBack = false;
   #asking = false;
   #stopped = false;
@@ -85,9 +100,13 @@ export class WorkerThreadBeater implements Beater {
   }
 
   get acknowledgedAtMs(): number | undefined {
-    const { fallback, clock } = this.#options;
-    const told = this.#fallenBack ? fallback.acknowledgedAtMs : undefined;
-    if (told !== undefined) return told;
+    const times = [this.#ofThreadAtMs(), this.#coveredAtMs, this.#options.fallback.acknowledgedAtMs];
+    const known = times.filter((atMs) => atMs !== undefined);
+    return known.length === 0 ? undefined : Math.max(...known);
+  }
+
+  #ofThreadAtMs(): number | undefined {
+    const { clock } = this.#options;
     const acknowledged = Atomics.load(this.#shared, ACKNOWLEDGED);
     if (acknowledged === 0n || acknowledged >> TIME_BITS !== BigInt(this.#naming)) return undefined;
     // Threads share the process's clock; ours counts from another beginning.
@@ -107,7 +126,10 @@ export class WorkerThreadBeater implements Beater {
     this.#write(LAG, state.lagMs);
     this.#write(INTERVAL, state.intervalMs);
     const renamed = before !== undefined && before.node.epoch !== state.node.epoch;
-    if (renamed) this.#naming += 1;
+    if (renamed) {
+      this.#naming += 1;
+      this.#coveredAtMs = undefined;
+    }
     if (this.#fallenBack) this.#options.fallback.update(state);
     else if (!before) this.#start(state);
     else if (renamed) this.#post({ type: 'node', node: state.node, naming: this.#naming });
@@ -133,13 +155,12 @@ export class WorkerThreadBeater implements Beater {
     try {
       this.#spawn(state);
     } catch (error) {
-      this.#listener?.failed(error);
-      this.#ended();
+      this.#ended(describeError(error));
     }
   }
 
   #spawn(state: BeatState): void {
-    const { program, stallMs, clock, script = SCRIPT } = this.#options;
+    const { program, stallMs, clock, script = scriptPath() } = this.#options;
     const worker = new Worker(script, {
       workerData: {
         shared: this.#shared.buffer,
@@ -153,17 +174,20 @@ export class WorkerThreadBeater implements Beater {
         stallMs,
         settings: this.#options.settings,
       },
-      // Flags of the main thread are its own business (--inspect, --expose-gc, loaders).
-      execArgv: [],
+      ...threadFlags(),
     });
     this.#worker = worker;
     worker.unref();
     worker.on('message', (message: FromWorker) => inOwnContext(() => this.#heard(message)));
-    worker.on('error', (error) => inOwnContext(() => this.#listener?.failed(error)));
+    let cause: ErrorDescription | undefined;
+    worker.on('error', (error) => {
+      cause = describeError(error);
+      if (this.#isLive()) inOwnContext(() => this.#failed(error));
+    });
     this.#exit = new Promise((resolve) => {
       worker.once('exit', () => {
         this.#worker = undefined;
-        inOwnContext(() => this.#ended());
+        inOwnContext(() => this.#ended(cause));
         resolve();
       });
     });
@@ -181,24 +205,26 @@ export class WorkerThreadBeater implements Beater {
     return Atomics.load(this.#shared, STARTED) === BigInt(this.#starts);
   }
 
-  #ended(): void {
+  #ended(cause: ErrorDescription | undefined): void {
     this.#cancelTimer?.();
     if (this.#stopped || !this.#state) return;
     this.#lifeless = this.#isLive() ? 0 : this.#lifeless + 1;
-    if (this.#lifeless >= MOST_LIFELESS) {
-      this.#fallBack(this.#state);
+    // Node lists where it has looked in the lines that follow.
+    const why = cause?.message.split('\n')[0] ?? 'it shows no life';
+    if (this.#lifeless >= MOST_LIFELESS || HOPELESS.test(cause?.code ?? '')) {
+      this.#fallBack(this.#state, why);
       return;
     }
+    void this.#standIn(why);
     this.#cancelTimer = this.#options.clock.timer(RESTART_MS, () => {
       if (!this.#stopped && this.#state) this.#start(this.#state);
     });
   }
 
-  #fallBack(state: BeatState): void {
+  #fallBack(state: BeatState, why: string): void {
     const { fallback } = this.#options;
     this.#listener?.changed(
-      `the worker thread of the heartbeat (beat-worker.mjs) did not start, ${MOST_LIFELESS} times in a row: heartbeats are sent by the main ` +
-        'thread, so a handler that blocks the event loop for longer than the grace makes this node look dead; ' +
+      `the worker thread of the heartbeat does not start (${why}): ${MAIN_THREAD_BEATS}; ` +
         'if you bundle the application, keep nestjs-ratchet external',
     );
     this.#fallenBack = true;
@@ -213,11 +239,48 @@ export class WorkerThreadBeater implements Beater {
     }
     if (this.#stopped) return;
     if (message.type === 'silent') this.#listener?.silenced(message.aliveAgoMs ?? 0);
-    if (message.error) this.#listener?.failed(this.#options.program.fault(message.error));
+    if (message.error) {
+      this.#failed(this.#options.program.fault(message.error));
+      void this.#standIn(message.error.message);
+    }
+    if (message.type === 'answered') this.#setCovered(0);
     // The answer to a beat under an epoch that this process has left says nothing of it.
     if (message.type === 'answered' && message.node?.epoch === this.#state?.node.epoch) {
       this.#listener?.answered(this.#options.program.decode(message.row));
     }
+  }
+
+  /** While the main thread gets through, the node's heartbeat has not failed. */
+  #failed(error: unknown): void {
+    if (!this.#stopped && this.#covered === 0) this.#listener?.failed(error);
+  }
+
+  async #standIn(why: string): Promise<void> {
+    const { program, clock } = this.#options;
+    const state = this.#state;
+    if (this.#standingIn || !state) return;
+    this.#standingIn = true;
+    const sentAtMs = clock.monotonicMs();
+    // When it fails here too, the worker's faults tell of it.
+    const answer = await program.standIn?.(state).catch(() => undefined);
+    this.#standingIn = false;
+    if (this.#stopped || state.node.epoch !== this.#state?.node.epoch) return;
+    this.#setCovered(answer ? this.#covered + 1 : 0);
+    if (!answer) return;
+    if (answer.alive) this.#coveredAtMs = sentAtMs;
+    if (this.#covered === COVERED_WORTH_A_LINE) {
+      this.#listener?.changed(
+        `the worker thread of the heartbeat fails (${why}) while the other connections work: until it gets through, ${MAIN_THREAD_BEATS}; ` +
+          'it needs one connection of its own, and sees nothing that the application has patched in pg, dns or tls',
+      );
+    }
+    this.#listener?.answered(answer);
+  }
+
+  #setCovered(beats: number): void {
+    if (beats === this.#covered) return;
+    this.#covered = beats;
+    this.#post({ type: 'covered', covered: beats >= COVERED_WORTH_A_LINE });
   }
 
   /** One question at a time. */
@@ -236,7 +299,7 @@ export class WorkerThreadBeater implements Beater {
     try {
       this.#post({ type: 'settings', settings: await this.#options.program.settings() });
     } catch (error) {
-      if (!this.#stopped) this.#listener?.failed(error);
+      this.#failed(error);
     }
   }
 
@@ -247,6 +310,12 @@ export class WorkerThreadBeater implements Beater {
   #write(index: number, value: number): void {
     Atomics.store(this.#shared, index, BigInt(Math.round(value)));
   }
+}
+
+/** Not `new URL(…, import.meta.url)`, which bundlers take for an import. A CommonJS bundle has no such URL at all. */
+function scriptPath(): string {
+  if (import.meta.url) return join(dirname(fileURLToPath(import.meta.url)), 'beat-worker.mjs');
+  throw Object.assign(new Error('beat-worker.mjs is not in the bundle'), { code: 'MODULE_NOT_FOUND' });
 }
 
 /** `performance.now()` counts from each thread's own beginning. */

@@ -1,10 +1,10 @@
-import { type ClientConfig } from 'pg';
-import { type BeatAnswer } from '../membership.js';
+import pg, { type ClientConfig } from 'pg';
+import { type BeatAnswer, type BeatRequest } from '../membership.js';
 import { type Row, type Statement } from '../sql-client.js';
 import { toStoreError } from './connections/classify-fault.js';
 import { pinnedOptions } from './connections/pinned-settings.js';
 import { type PostgresSession } from './postgres-session.js';
-import { beat, decodeBeat } from './statements/heartbeat.js';
+import { beat, beatParameters, decodeBeat } from './statements/heartbeat.js';
 
 /** What a worker thread needs to beat on a connection of its own. */
 export interface BeatProgram {
@@ -15,11 +15,23 @@ export interface BeatProgram {
   settings(): Promise<object>;
   decode(row: Row | undefined): BeatAnswer;
   fault(error: { readonly message: string; readonly code?: string }): Error;
+  standIn(request: BeatRequest): Promise<BeatAnswer>;
+}
+
+/** Where to connect and as whom: what `pg` gathers from the settings, their URL, the environment and `pg.defaults`. */
+const RESOLVED = ['host', 'port', 'user', 'database', 'sslnegotiation', 'client_encoding'] as const;
+
+/** What a client has, though its typings do not say so. */
+interface ResolvedClient {
+  readonly connectionParameters: Readonly<Record<(typeof RESOLVED)[number], unknown>>;
+  readonly ssl: boolean | string | { readonly key?: unknown };
+  readonly password: string | null | ((parameters: object) => string | Promise<string>);
 }
 
 /** The program of a session's heartbeats; undefined when its connection settings have functions that only this thread can call. */
 export async function beatProgram(session: PostgresSession): Promise<BeatProgram | undefined> {
-  if (!isCloneable(withoutPassword(await session.engineConfig()))) return undefined;
+  const config = await session.engineConfig();
+  if (config.stream || !isCloneable(resolve(config).settings)) return undefined;
   return {
     statement: session.statement(beat),
     offsetMs: session.offsetMs,
@@ -27,21 +39,43 @@ export async function beatProgram(session: PostgresSession): Promise<BeatProgram
     settings: async () => settingsOf(await session.engineConfig()),
     decode: decodeBeat,
     fault: toStoreError,
+    standIn: (request) => standIn(session, request),
   };
 }
 
 async function settingsOf(config: ClientConfig): Promise<object> {
-  const { password } = config;
-  const options = pinnedOptions(config.options);
-  // A password function is called here, for each connect.
-  const told = typeof password === 'function' ? await password() : password;
-  return { ...withoutPassword(config), options, ...(told === undefined ? {} : { password: told }) };
+  const { client, settings } = resolve(config);
+  // A password function is called here, for each connect, and as `pg` calls it.
+  const password =
+    typeof client.password === 'function'
+      ? await client.password(client.connectionParameters)
+      : client.password;
+  return { ...settings, password, options: pinnedOptions(config.options) };
 }
 
-function withoutPassword(config: ClientConfig): ClientConfig {
-  const rest = { ...config };
-  delete rest.password;
-  return rest;
+/** A thread has a `pg` of its own, which knows nothing of this one's defaults: a client that never connects works them in. */
+function resolve(config: ClientConfig): { client: ResolvedClient; settings: object } {
+  const client = new pg.Client(config) as unknown as ResolvedClient;
+  const { ssl, connectionParameters } = client;
+  const settings = {
+    ...config,
+    ...Object.fromEntries(RESOLVED.map((name) => [name, connectionParameters[name]])),
+    // `pg` hides the key from logs, and so from copies.
+    ssl: typeof ssl === 'object' ? { ...ssl, key: ssl.key } : ssl,
+    connectionString: undefined,
+    password: undefined,
+  };
+  return { client, settings };
+}
+
+/** On the service connection, which is open even if the server takes no more; on one of its own rather than wait there. */
+async function standIn(session: PostgresSession, request: BeatRequest): Promise<BeatAnswer> {
+  const parameters = beatParameters(request, session.offsetMs);
+  const onService = (): Promise<Row[]> => session.service(beat, parameters);
+  const [row] = await (session.engine.service.load === 0
+    ? onService()
+    : session.beat(beat, parameters).catch(onService));
+  return decodeBeat(row);
 }
 
 function isCloneable(settings: object): boolean {
