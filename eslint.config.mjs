@@ -40,6 +40,15 @@ const layerRules = layers.flatMap((folders, index) =>
   })),
 );
 
+/** What the fake timers of jest and vitest replace. An engine that used them would stand still in its users' tests. */
+const fakedGlobals = [
+  ...['Timeout', 'Interval', 'Immediate']
+    .flatMap((kind) => [`set${kind}`, `clear${kind}`])
+    .map((name) => ({ name, message: 'Fake timers stop it: import it from node:timers.' })),
+  { name: 'performance', message: 'Fake timers stop it: import it from node:perf_hooks.' },
+  { name: 'queueMicrotask', message: 'Fake timers stop it: use a promise.' },
+];
+
 export default ts.config(
   {
     ignores: [
@@ -95,6 +104,7 @@ export default ts.config(
     rules: {
       'max-lines': ['error', { max: 700 }],
       'no-console': 'error',
+      'no-restricted-globals': ['error', ...fakedGlobals],
       'no-restricted-syntax': [
         'error',
         {

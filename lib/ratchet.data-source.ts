@@ -1,3 +1,4 @@
+import { clearInterval, setInterval } from 'node:timers';
 import { Inject, type InjectionToken, Logger } from '@nestjs/common';
 import { ModuleRef, type ModulesContainer } from '@nestjs/core';
 import { DataSource } from 'typeorm';

@@ -1,3 +1,6 @@
+import { performance } from 'node:perf_hooks';
+import { clearTimeout, setTimeout } from 'node:timers';
+
 /** Timers and log stamps. Never used to compare with times of the database or of another node. */
 export abstract class Clock {
   /** Monotonic milliseconds. */
@@ -10,7 +13,7 @@ export abstract class Clock {
 
 const LONGEST_TIMEOUT_MS = 2 ** 31 - 1;
 
-/** Node's own timers. */
+/** Node's own timers. Like the database's clock, they go on under the fake timers of a test runner. */
 export class SystemClock extends Clock {
   override monotonicMs(): number {
     return performance.now();

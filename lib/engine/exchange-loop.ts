@@ -1,3 +1,4 @@
+import { setImmediate } from 'node:timers';
 import { type Bucket } from '../buckets/bucket.js';
 import { type WakeupHint } from '../cluster/cluster-coordinator.js';
 import { inOwnContext } from '../observability/own-context.js';

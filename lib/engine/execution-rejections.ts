@@ -1,3 +1,4 @@
+import { setImmediate } from 'node:timers';
 import { describeError, errorText } from '../errors/describe-error.js';
 import { type JobContext } from '../jobs/job-context.js';
 import { currentJob } from './async-context.js';

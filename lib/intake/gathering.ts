@@ -1,3 +1,4 @@
+import { setImmediate } from 'node:timers';
 import { inOwnContext } from '../observability/own-context.js';
 import { type Inserted, type NewJob } from '../store/job-store.js';
 import { faultKindOf } from '../store/store-fault.js';

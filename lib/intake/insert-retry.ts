@@ -1,3 +1,5 @@
+import { performance } from 'node:perf_hooks';
+import { clearTimeout, setTimeout } from 'node:timers';
 import { setTimeout as pause } from 'node:timers/promises';
 import { type Inserted, type JobStore, type NewJob } from '../store/job-store.js';
 import { faultKindOf, StoreError } from '../store/store-fault.js';

@@ -1,3 +1,5 @@
+import { performance } from 'node:perf_hooks';
+import { setImmediate } from 'node:timers';
 import { setTimeout as pause } from 'node:timers/promises';
 import { RenewedSet } from '../collections/renewed-set.js';
 import { type ClusterMessages } from '../cluster/cluster-messages.js';

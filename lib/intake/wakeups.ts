@@ -1,3 +1,4 @@
+import { performance } from 'node:perf_hooks';
 import { type ClusterMessages } from '../cluster/cluster-messages.js';
 import { type WakeupHint } from '../cluster/cluster-coordinator.js';
 import { type PriorityRank } from '../jobs/priority.js';

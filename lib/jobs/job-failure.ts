@@ -1,3 +1,4 @@
+import { clearTimeout, setTimeout } from 'node:timers';
 import { InvalidJobDefinitionError } from '../errors/definition-errors.js';
 import { counted } from '../errors/counted.js';
 import { describeError } from '../errors/describe-error.js';

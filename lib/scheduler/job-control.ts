@@ -1,3 +1,4 @@
+import { setImmediate } from 'node:timers';
 import { type ClusterMessages } from '../cluster/cluster-messages.js';
 import { type WakeupHint } from '../cluster/cluster-coordinator.js';
 import { BulkInterruptedError, JobRowHeldError } from '../errors/control-errors.js';

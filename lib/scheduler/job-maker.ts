@@ -1,3 +1,4 @@
+import { setImmediate } from 'node:timers';
 import { uuidv7 } from 'uuidv7';
 import { InvalidJobDefinitionError } from '../errors/definition-errors.js';
 import { InvalidEnqueueOptionError } from '../errors/enqueue-errors.js';

@@ -1,3 +1,4 @@
+import { performance } from 'node:perf_hooks';
 import { type Client, type ClientConfig } from 'pg';
 import { type PostgresJobStore } from '../../store/postgres/postgres-job-store.js';
 import { type PostgresSession } from '../../store/postgres/postgres-session.js';

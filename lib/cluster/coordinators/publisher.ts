@@ -41,7 +41,7 @@ export class Publisher {
     if (this.#state !== 'idle') return;
     this.#state = 'soon';
     // Whatever the same tick asks for besides, such as the streams of one enqueueMany, goes along.
-    queueMicrotask(() => inOwnContext(() => this.#send()));
+    void Promise.resolve().then(() => inOwnContext(() => this.#send()));
   }
 
   /** Sends what is pending one last time, and is over when that is. Never rejects, but may take as long as a send does. */

@@ -40,7 +40,7 @@ let withOptions = true;
 let settings = workerData.settings;
 let askedFor;
 
-const nowMs = () => Number(process.hrtime.bigint() / 1_000_000n);
+const nowMs = () => Math.floor(performance.timeOrigin + performance.now());
 const read = (index) => Number(Atomics.load(shared, index));
 
 parentPort.on('message', (message) => {

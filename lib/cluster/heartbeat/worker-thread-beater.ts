@@ -1,4 +1,5 @@
 import { dirname, join } from 'node:path';
+import { performance } from 'node:perf_hooks';
 import { fileURLToPath } from 'node:url';
 import { Worker } from 'node:worker_threads';
 import { describeError, type ErrorDescription } from '../../errors/describe-error.js';
@@ -318,7 +319,7 @@ function scriptPath(): string {
   throw Object.assign(new Error('beat-worker.mjs is not in the bundle'), { code: 'MODULE_NOT_FOUND' });
 }
 
-/** `performance.now()` counts from each thread's own beginning. */
+/** The same in all threads of the process. Not `process.hrtime`, which fake timers stop in this one. */
 function monotonicMs(): number {
-  return Number(process.hrtime.bigint() / 1_000_000n);
+  return Math.floor(performance.timeOrigin + performance.now());
 }

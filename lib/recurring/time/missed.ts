@@ -1,3 +1,5 @@
+import { performance } from 'node:perf_hooks';
+import { setImmediate } from 'node:timers';
 import { abortReason, isAborted } from '../../jobs/abort-signal.js';
 import { millisecondsOf } from './instants.js';
 import { type RecurrenceRule } from './recurrence-rule.js';

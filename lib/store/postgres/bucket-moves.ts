@@ -1,3 +1,4 @@
+import { setImmediate } from 'node:timers';
 import { type BucketRef, type BucketStatus } from '../membership.js';
 import { type PostgresSession } from './postgres-session.js';
 import { deleteBuckets, setBucketStatuses } from './statements/buckets.js';

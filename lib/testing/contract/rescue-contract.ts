@@ -1,3 +1,4 @@
+import { setTimeout } from 'node:timers';
 import { uuidv7 } from 'uuidv7';
 import {
   type ClaimedJob,

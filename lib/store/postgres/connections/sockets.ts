@@ -1,3 +1,4 @@
+import { clearTimeout, setTimeout } from 'node:timers';
 import { type Client } from 'pg';
 import { SystemClock } from '../../../cluster/clock.js';
 import { within as withinOn } from '../../../cluster/within.js';

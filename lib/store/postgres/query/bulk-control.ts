@@ -1,3 +1,4 @@
+import { performance } from 'node:perf_hooks';
 import { isUuid } from '../../../jobs/job-id.js';
 import { type PriorityRank } from '../../../jobs/priority.js';
 import {
