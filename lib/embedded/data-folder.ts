@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto';
-import { readdirSync, rmSync } from 'node:fs';
-import { chown, mkdir, readdir, readFile, rename, rm, rmdir, writeFile } from 'node:fs/promises';
-import { join, resolve } from 'node:path';
+import { readdirSync, readlinkSync, realpathSync, rmSync } from 'node:fs';
+import { chown, mkdir, readdir, readFile, rename, rm, rmdir, stat, writeFile } from 'node:fs/promises';
+import { basename, dirname, join, resolve } from 'node:path';
 import { Logger } from '@nestjs/common';
 import { describeError } from '../errors/describe-error.js';
 import { EmbeddedFolderError, EmbeddedVersionError } from '../errors/embedded-errors.js';
@@ -21,7 +21,7 @@ export class DataFolder {
   readonly #user = `${process.pid}-${randomBytes(4).toString('hex')}`;
 
   constructor(dataDir: string) {
-    this.path = resolve(dataDir);
+    this.path = withoutLinks(resolve(dataDir));
     this.#run = `${this.path}.run`;
   }
 
@@ -33,16 +33,22 @@ export class DataFolder {
     return join(this.#run, 'server.log');
   }
 
+  /** Whom the folder was last prepared for. */
+  async lastUid(): Promise<number | undefined> {
+    return (await stat(this.#run).catch(() => undefined))?.uid;
+  }
+
   /** Makes what lies beside the data; moves to where the server's user can go when it cannot come here. */
   async prepare(programs: Programs): Promise<void> {
     await this.#make(programs);
-    if (await programs.canEnter(this.#run)) return;
+    const { user } = programs;
+    if (!user || (await programs.canEnter(this.#run))) return;
     const asked = this.path;
     this.path = reachablePlace(asked, 'data');
     this.#run = `${this.path}.run`;
-    await this.#make(programs, (made) => requireOwned(made, [0, programs.user?.uid ?? 0]));
+    await this.#make(programs, (made) => requireOwned(made, [0, user.uid]));
     logger.warn(
-      `the server cannot run as root, and the user postgres cannot enter ${asked}: its data are in ${this.path} instead`,
+      `the server cannot run as root, and the user ${user.name} cannot enter ${asked}: its data are in ${this.path} instead`,
     );
   }
 
@@ -130,6 +136,22 @@ export class DataFolder {
       `cannot be used (${code}); choose another dataDir, or mend it`,
       error,
     );
+  }
+}
+
+/** One folder has one lock and one list of users, however it is reached. It need not exist yet. */
+function withoutLinks(path: string): string {
+  try {
+    return realpathSync(path);
+  } catch (error) {
+    // What else is wrong with it is told when it is used.
+    if (describeError(error).code !== 'ENOENT' || dirname(path) === path) return path;
+  }
+  const parent = withoutLinks(dirname(path));
+  try {
+    return withoutLinks(resolve(parent, readlinkSync(path)));
+  } catch {
+    return join(parent, basename(path));
   }
 }
 

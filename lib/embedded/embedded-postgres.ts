@@ -7,14 +7,14 @@ import { findBinaries } from './binaries.js';
 import { DataFolder } from './data-folder.js';
 import { withLock } from './folder-lock.js';
 import { findPostmaster, LOGIN, type Postmaster } from './postmaster.js';
-import { Programs } from './programs.js';
+import { type ProgramEnd, Programs } from './programs.js';
 
 /** A running server for development. */
 export interface EmbeddedPostgres {
   /** `postgres://…@127.0.0.1:port/postgres`, for any client. */
   readonly url: string;
   readonly port: number;
-  /** The absolute path of the data. */
+  /** The absolute path of the data, with links resolved. */
   readonly dataDir: string;
   /** Stops the server, unless another live process uses it as well. Idempotent. */
   stop(): Promise<void>;
@@ -38,7 +38,7 @@ export async function startEmbeddedPostgres(
 ): Promise<EmbeddedPostgres> {
   if (process.env['NODE_ENV'] === 'production') throw new EmbeddedInProductionError();
   const folder = new DataFolder(options.dataDir ?? DEFAULTS.embedded.dataDir);
-  const programs = await Programs.of(await findBinaries());
+  const programs = await Programs.of(await findBinaries(), await folder.lastUid());
   await folder.prepare(programs);
   const server = await withLock(folder.lockFile, async () => {
     await folder.initialize(programs);
@@ -48,8 +48,15 @@ export async function startEmbeddedPostgres(
         `The server of ${folder.path} already runs, on port ${running.port} and not on ${options.port}`,
       );
     }
-    const found = running ?? (await start(folder, programs, options.port));
-    await folder.join();
+    let found: Postmaster;
+    try {
+      found = running ?? (await start(folder, programs, options.port));
+      await folder.join();
+    } catch (error) {
+      // It may have come up all the same, and nobody else would stop it.
+      if (!running) await stop(folder, programs);
+      throw error;
+    }
     logger.log(
       `PostgreSQL on 127.0.0.1:${found.port}, data in ${folder.path}${running ? ' (was already running)' : ''}`,
     );
@@ -68,7 +75,8 @@ async function start(
     const port = fixedPort ?? (await freePort());
     const { code, output } = await programs.run('pg_ctl', [
       ...['start', '-D', folder.path, '-l', folder.logFile, '-w', '-t', '60'],
-      ...['-o', `-p ${port} -c listen_addresses=127.0.0.1 -c unix_socket_directories=''`],
+      // No quotes: pg_ctl hands this to a shell, and that of Windows would leave them in.
+      ...['-o', `-p ${port} -c listen_addresses=127.0.0.1 -c unix_socket_directories=`],
     ]);
     const started = code === 0 ? await findPostmaster(folder.path) : undefined;
     if (started) return started;
@@ -77,6 +85,10 @@ async function start(
     if (fixedPort !== undefined || !/address already in use|could not bind/i.test(reason)) break;
   }
   throw new EmbeddedStartError(`the server of "${folder.path}" did not start`, reason);
+}
+
+function stop(folder: DataFolder, programs: Programs): Promise<ProgramEnd> {
+  return programs.run('pg_ctl', ['stop', '-D', folder.path, '-m', 'fast', '-w', '-t', '30']);
 }
 
 class RunningServer implements EmbeddedPostgres {
@@ -110,9 +122,7 @@ class RunningServer implements EmbeddedPostgres {
       logger.log(`PostgreSQL on 127.0.0.1:${this.port} keeps running: another process uses it`);
       return;
     }
-    const { code, output } = await this.programs.run('pg_ctl', [
-      ...['stop', '-D', this.folder.path, '-m', 'fast', '-w', '-t', '30'],
-    ]);
+    const { code, output } = await stop(this.folder, this.programs);
     if (code === 0) logger.log(`PostgreSQL on 127.0.0.1:${this.port} stopped`);
     else logger.warn(`PostgreSQL on 127.0.0.1:${this.port} did not stop: ${output.trim()}`);
   }

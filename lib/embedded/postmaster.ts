@@ -1,6 +1,6 @@
 import { spawnSync } from 'node:child_process';
-import { readFileSync, realpathSync } from 'node:fs';
-import { rm } from 'node:fs/promises';
+import { readFileSync } from 'node:fs';
+import { realpath, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { performance } from 'node:perf_hooks';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -109,12 +109,16 @@ async function ask(
   dataDir: string,
 ): Promise<'ours' | 'elsewhere' | 'silent' | 'stranger'> {
   if (port === 0) return 'silent';
-  const client = new pg.Client({ ...LOGIN, port, connectionTimeoutMillis: 2_000 });
+  const client = new pg.Client({ ...LOGIN, port, ssl: false, connectionTimeoutMillis: 2_000 });
   client.on('error', () => undefined);
   try {
     await client.connect();
-    const { rows } = await client.query<{ data_directory: string }>('show data_directory');
-    return rows[0]?.data_directory === realpathSync(dataDir) ? 'ours' : 'elsewhere';
+    const { rows } = await client.query<{ folder: string }>(
+      `select current_setting('data_directory') as folder`,
+    );
+    // The server says it as it was told: links and all, and with forward slashes on Windows.
+    const served = await realpath(rows[0]?.folder ?? '').catch(() => undefined);
+    return served === (await realpath(dataDir)) ? 'ours' : 'elsewhere';
   } catch (error) {
     // 28P01 and 28000: it let us knock, and does not know our login.
     return describeError(error).code?.startsWith('28') ? 'stranger' : 'silent';

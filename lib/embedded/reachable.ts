@@ -25,7 +25,7 @@ export async function requireOwned(place: string, owners: readonly number[]): Pr
   if (found.isDirectory() && owners.includes(found.uid)) return;
   throw new EmbeddedFolderError(
     place,
-    'belongs to somebody else; remove it, or choose a dataDir that the user postgres can enter',
+    'belongs to somebody else; remove it, or choose a dataDir that every user can enter',
   );
 }
 
@@ -35,7 +35,7 @@ export async function reachableCopy(binaries: Binaries): Promise<Binaries> {
   const { mtimeMs } = await lstat(binaries.postgres);
   const place = reachablePlace(`${root} ${mtimeMs}`, 'programs');
   if (!(await lstat(place).catch(() => undefined))) {
-    logger.log(`the user postgres cannot reach ${root}: its programs are copied to ${place}`);
+    logger.log(`the server's user cannot reach ${root}: its programs are copied to ${place}`);
     const draft = `${place}.${randomBytes(4).toString('hex')}`;
     await cp(root, draft, { recursive: true, verbatimSymlinks: true });
     await chmod(draft, 0o755);

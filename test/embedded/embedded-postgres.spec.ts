@@ -1,9 +1,21 @@
 import { existsSync } from 'node:fs';
-import { chmod, cp, mkdir, mkdtemp, readdir, readFile, rename, rm, writeFile } from 'node:fs/promises';
+import {
+  chmod,
+  cp,
+  mkdir,
+  mkdtemp,
+  readdir,
+  readFile,
+  rename,
+  rm,
+  stat,
+  symlink,
+  writeFile,
+} from 'node:fs/promises';
 import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
-import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
+import { afterAll, afterEach, beforeAll, describe, expect, it, jest } from '@jest/globals';
 import { Logger } from '@nestjs/common';
 import pg from 'pg';
 import { findBinaries } from '../../lib/embedded/binaries.js';
@@ -58,6 +70,7 @@ beforeAll(async () => {
 });
 
 afterEach(async () => {
+  jest.restoreAllMocks();
   for (const server of servers.splice(0)) await server.stop();
 });
 
@@ -150,7 +163,60 @@ describe('the embedded server', () => {
     expect(await answers((await start({ dataDir: half })).url)).toBe(true);
   });
 
+  it('is one server for a folder, through whichever links that is reached', async () => {
+    await mkdir(join(home, 'real'));
+    await symlink(join(home, 'real'), join(home, 'to-parent'));
+    // To a folder that is not there yet.
+    await symlink(join('to-parent', 'my data'), join(home, 'to-data'));
+    const first = await start({ dataDir: join(home, 'to-data') });
+    const second = await start({ dataDir: join(home, 'to-parent', 'my data') });
+    expect(second.port).toBe(first.port);
+    await first.stop();
+    expect(await answers(first.url)).toBe(true);
+    await second.stop();
+    expect(await answers(first.url)).toBe(false);
+  });
+
+  it('leaves no server behind when it cannot use the one that it has started', async () => {
+    await (await start()).stop();
+    const rules = join(dataDir, 'pg_hba.conf');
+    const before = await readFile(rules);
+    await writeFile(rules, 'host all all all reject');
+    try {
+      await expect(start()).rejects.toEqual(refusal('EMBEDDED_FOLDER', /did not set up/));
+      expect(existsSync(join(dataDir, 'postmaster.pid'))).toBe(false);
+    } finally {
+      await writeFile(rules, before);
+    }
+  });
+
+  it('opens no Unix socket, by an option without quotes, which the shell of Windows would pass on', async () => {
+    const run = jest.spyOn(Programs.prototype, 'run');
+    const { url } = await start();
+    expect(await query(url, 'show unix_socket_directories')).toEqual([{ unix_socket_directories: '' }]);
+    expect(run.mock.calls.flat(2).join(' ')).not.toMatch(/['"]/);
+  });
+
   const asRoot = process.getuid?.() === 0 ? it : it.skip;
+  asRoot('runs as nobody where there is no user postgres, makes none, and stays with it', async () => {
+    const bin = join(home, 'bin');
+    await mkdir(bin);
+    const script = (name: string, text: string) =>
+      writeFile(join(bin, name), `#!/bin/sh\n${text}`, { mode: 0o755 });
+    for (const name of ['useradd', 'groupadd']) await script(name, `touch "${bin}/made"`);
+    jest.replaceProperty(process, 'env', { ...process.env, PATH: `${bin}:${process.env['PATH']!}` });
+    const options = { dataDir: join(home, 'of-nobody') };
+
+    await script('id', 'exit 1');
+    await expect(start(options)).rejects.toEqual(refusal('EMBEDDED_START_FAILED', /postgres nor nobody/));
+    await script('id', '[ "$2" = nobody ] && echo 65534');
+    await (await start(options)).stop();
+    await script('id', '[ "$2" = nobody ] && echo 65534 || echo 1');
+    expect(await answers((await start(options)).url)).toBe(true);
+    expect((await stat(options.dataDir)).uid).toBe(65534);
+    expect(existsSync(join(bin, 'made'))).toBe(false);
+  });
+
   asRoot('keeps data and programs elsewhere when its user may not enter the project', async () => {
     const closed = join(home, 'root-only');
     await mkdir(closed, { mode: 0o700 });
