@@ -16,7 +16,8 @@ export interface TransactionOptions {
 /**
  * Where statements of the application's side run: enqueues, questions, migrations. Never the engine's own connections, so
  * that an enqueue that waits for a key cannot stop an exchange. The caller's pg type parsers may have been changed, so
- * statements return text and JSON text only. Errors come as the driver throws them.
+ * statements return text and JSON text only. Errors of statements come as the driver throws them, those of a connect as
+ * `StoreError`.
  */
 export interface SqlClient {
   query(statement: Statement, parameters?: readonly unknown[]): Promise<Row[]>;

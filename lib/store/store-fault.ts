@@ -9,7 +9,7 @@ export type StoreFaultKind =
   | 'rolled_back'
   /** The reply was lost: the statement may or may not have committed. Reconcile before going on. */
   | 'unknown'
-  /** The server said no before doing anything and may say yes later: starting up, read-only, too many connections, lock timeout. */
+  /** Nothing was sent, or nothing done, and it may go later: no connection, starting up, read-only, too many connections, lock timeout. */
   | 'unavailable'
   /** The day's partition does not exist: make it, send again. */
   | 'missing_partition'
@@ -22,15 +22,18 @@ export type StoreFaultKind =
 export class StoreError extends RatchetError {
   readonly code = 'STORE_FAULT';
   override readonly retryable: boolean;
+  /** The server itself said no to the statement and the session went on: nothing was changed, whatever the SQLSTATE suggests. */
+  readonly refused: boolean;
 
   constructor(
     readonly kind: StoreFaultKind,
     message: string,
     /** SQLSTATE, or the socket's error code. */
     readonly sourceCode: string | undefined,
-    options?: { cause?: unknown },
+    options?: { cause?: unknown; refused?: boolean },
   ) {
     super(message, options);
+    this.refused = options?.refused ?? false;
     this.retryable = kind === 'rolled_back' || kind === 'unavailable' || kind === 'missing_partition';
   }
 }

@@ -1,7 +1,11 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { createStore } from '../support/store.js';
-import { classifyFault, toStoreError } from '../../lib/store/postgres/connections/classify-fault.js';
+import {
+  classifyFault,
+  toConnectError,
+  toStoreError,
+} from '../../lib/store/postgres/connections/classify-fault.js';
 import { type PostgresJobStore } from '../../lib/store/postgres/postgres-job-store.js';
 
 let database: TestDatabase;
@@ -53,6 +57,9 @@ describe('classifyFault', () => {
   it.each([
     [{ code: 'ECONNREFUSED' }, 'unavailable'],
     [{ code: 'ECONNRESET' }, 'unknown'],
+    [{ code: 'EHOSTUNREACH', syscall: 'read' }, 'unknown'],
+    [{ code: 'ETIMEDOUT', syscall: 'connect' }, 'unavailable'],
+    [new Error('Connection terminated due to connection timeout'), 'unavailable'],
     [new Error('Connection terminated unexpectedly'), 'unknown'],
     [new Error('timeout exceeded when trying to connect'), 'unavailable'],
     [new Error('Client has encountered a connection error and is not queryable'), 'unknown'],
@@ -89,6 +96,35 @@ describe('classifyFault', () => {
     [{ code: '55P03', message: 'lock timeout' }, 'the database refused a statement: lock timeout (55P03)'],
   ])('%j is told as: %s', (error, told) => {
     expect(toStoreError(error).message).toContain(`STORE_FAULT: ${told}`);
+  });
+
+  it.each([
+    ['08P01', 'FATAL', 'server conn crashed?', 'unknown', 'unavailable'],
+    ['08P01', 'ERROR', 'query_timeout', 'unknown', 'unavailable'],
+    ['08P01', 'FATAL', 'query_wait_timeout', 'unavailable', 'unavailable'],
+    ['08P01', 'FATAL', 'password authentication failed', 'fatal', 'fatal'],
+    ['08P01', 'FATAL', 'no such database: shop', 'fatal', 'fatal'],
+    ['XX000', 'FATAL', '{:shutdown, :db_termination}', 'unknown', 'unavailable'],
+    ['XX000', 'FATAL', 'Max client connections reached', 'unavailable', 'unavailable'],
+    ['XX000', 'FATAL', 'Tenant or user not found', 'fatal', 'fatal'],
+    ['53200', 'FATAL', 'out of memory', 'unknown', 'unavailable'],
+    ['53100', 'PANIC', 'could not write to file', 'unknown', 'unavailable'],
+  ])('%s %s "%s" is %s after a statement, %s before', (code, severity, message, after, before) => {
+    expect(toStoreError({ code, severity, message })).toMatchObject({ kind: after, refused: false });
+    expect(toConnectError({ code, severity, message })).toMatchObject({ kind: before, refused: false });
+  });
+
+  it.each(['P0001', 'XX000', '08P01', '08006', '57P01', '53300'])(
+    'knows %s for a refusal when the session goes on',
+    async (state) => {
+      const error = await errorOf(`do $$ begin raise exception 'x' using errcode = '${state}'; end $$`);
+      expect(toStoreError(error)).toMatchObject({ refused: true, sourceCode: state });
+    },
+  );
+
+  it('knows the end of a session, and a broken pipe, for none', async () => {
+    expect(toStoreError(await errorOf('select pg_terminate_backend(pg_backend_pid())')).refused).toBe(false);
+    expect(toStoreError({ code: 'EPIPE' }).refused).toBe(false);
   });
 
   it('keeps a StoreError as it is', () => {

@@ -4,6 +4,7 @@ import { StoreClosedError } from '../../../errors/store-errors.js';
 import { type StoreTransaction } from '../../job-store.js';
 import { type Row, type SqlClient, type Statement } from '../../sql-client.js';
 import { StoreError } from '../../store-fault.js';
+import { toConnectError } from './classify-fault.js';
 import { within } from './sockets.js';
 
 /** A pool may keep its callers waiting for ever, and does when each of its connections waits for one of them. */
@@ -73,7 +74,11 @@ function hearLosses(dataSource: DataSource): void {
   master.on('connect', (client) => client.on('error', () => undefined));
 }
 
-/** A runner that has its connection. */
+/**
+ * A runner that has its connection.
+ *
+ * @throws StoreError, never of the kind `unknown`.
+ */
 export async function connectedRunner(
   dataSource: DataSource,
   timeoutMs = CONNECT_TIMEOUT_MS,
@@ -101,7 +106,7 @@ function rethrowNamed(error: unknown): never {
   const { message } = describeError(error);
   throw /timeout exceeded when trying to connect/.test(message)
     ? noneFree(`in time (${message})`, error)
-    : error;
+    : toConnectError(error);
 }
 
 /** Nothing was sent. */

@@ -18,7 +18,7 @@ import {
 } from '../../app-transactions.js';
 import { type Row } from '../../sql-client.js';
 import { cancelStatement } from './cancel-statement.js';
-import { toStoreError } from './classify-fault.js';
+import { isRefusal, toStoreError } from './classify-fault.js';
 import { connectedRunner, run } from './data-source-sql-client.js';
 import { STATEMENT_GUARD_MS } from './pinned-settings.js';
 import { destroySocket, guarded, within } from './sockets.js';
@@ -29,9 +29,6 @@ const DEFAULT_POOL_SIZE = 10;
 const ROLLBACK_MS = 5_000;
 /** What is still under way at a rollback may take so long; then it is canceled. */
 const ANSWER_MS = 250;
-
-/** SQLSTATEs of sessions and servers that end, and of a COMMIT whose end the server itself does not know. */
-const SAYS_NOTHING = /^(08...|25P03|25P04|40003|57P0.|58...|XX...)$/;
 
 /** What is there at run time, in TypeORM 0.3 and 1.x alike. */
 type Runner = Pick<QueryRunner, 'connect' | 'isTransactionActive' | 'manager'> & {
@@ -65,9 +62,7 @@ export class DataSourceTransactions implements AppTransactions {
   }
 
   async begin({ owner, isolation, wanted }: AppTransactionRequest): Promise<AppTransaction | undefined> {
-    const runner = await connectedRunner(this.dataSource).catch((error: unknown) => {
-      throw toStoreError(error);
-    });
+    const runner = await connectedRunner(this.dataSource);
     try {
       const client = (await runner.connect()) as object;
       const guard = <T>(reply: Promise<T>): Promise<T> => guarded(client, this.guardMs, reply);
@@ -185,7 +180,7 @@ class DataSourceTransaction implements AppTransaction {
       await ending.run(this, () => this.#own.commitTransaction());
     } catch (error) {
       if (this.#is('refused')) return 'refused';
-      if (this.#is('sent') && !isRefusal(error)) {
+      if (this.#is('sent') && !isRefusal(error) && describeError(error).code !== 'TRANSACTION_BROKEN') {
         destroySocket(await this.#client());
         return { inDoubt: error };
       }
@@ -329,16 +324,6 @@ class DataSourceTransaction implements AppTransaction {
     reply.then(done, done);
     return reply;
   }
-}
-
-/**
- * The server has said no to a COMMIT, whatever it said: a deferred trigger may raise anything. Not so when the session or the server
- * ended: then the answer says nothing of the COMMIT.
- */
-function isRefusal(error: unknown): boolean {
-  const { code } = describeError(error);
-  if (code === 'TRANSACTION_BROKEN') return true;
-  return typeof code === 'string' && /^[0-9A-Z]{5}$/.test(code) && !SAYS_NOTHING.test(code);
 }
 
 async function giveUp(

@@ -1,9 +1,8 @@
 import { Logger } from '@nestjs/common';
 import pg from 'pg';
 import { StoreClosedError } from '../../../errors/store-errors.js';
-import { StoreError } from '../../store-fault.js';
 import { type Row, type Statement } from '../../sql-client.js';
-import { toStoreError } from './classify-fault.js';
+import { toConnectError, toStoreError } from './classify-fault.js';
 import { pinnedOptions, pinnedStatements, STATEMENT_GUARD_MS } from './pinned-settings.js';
 import { plainTypes } from './plain-types.js';
 import { destroySocket, guarded, within } from './sockets.js';
@@ -79,7 +78,7 @@ export class EngineConnection {
       return (await guarded(client, guardMs, reply)).rows;
     } catch (error) {
       const fault = toStoreError(error);
-      if (fault.kind === 'unknown' || DISCARD_AFTER.has(fault.sourceCode ?? '')) this.#discard(client);
+      if (!fault.refused || DISCARD_AFTER.has(fault.sourceCode ?? '')) this.#discard(client);
       throw fault;
     }
   }
@@ -89,11 +88,9 @@ export class EngineConnection {
       return await this.#open(this.#startUpOptions);
     } catch (error) {
       if (this.#closed) throw new StoreClosedError();
-      const fault = toStoreError(error);
+      const fault = toConnectError(error);
       if (!this.#startUpOptions || !/startup parameter|command.line option|options/i.test(fault.message)) {
-        throw fault.kind === 'unknown'
-          ? new StoreError('unavailable', fault.message, fault.sourceCode, { cause: error })
-          : fault;
+        throw fault;
       }
       this.#startUpOptions = false;
       EngineConnection.#logger.warn(

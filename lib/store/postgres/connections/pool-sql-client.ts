@@ -2,6 +2,7 @@ import pg from 'pg';
 import { StoreClosedError } from '../../../errors/store-errors.js';
 import { type StoreTransaction } from '../../job-store.js';
 import { type Row, type SqlClient, type Statement, type TransactionOptions } from '../../sql-client.js';
+import { toConnectError } from './classify-fault.js';
 import { STATEMENT_GUARD_MS } from './pinned-settings.js';
 import { plainTypes } from './plain-types.js';
 import { destroySocket, guarded, within } from './sockets.js';
@@ -68,7 +69,9 @@ export class PoolSqlClient implements SqlClient {
   /** After an error the connection is not used again: its session, or what it has prepared, may be of no more use. */
   async #use<T>(work: (client: pg.PoolClient) => Promise<T>): Promise<T> {
     const pool = await this.#opened();
-    const client = await pool.connect();
+    const client = await pool.connect().catch((error: unknown) => {
+      throw toConnectError(error);
+    });
     let broken = true;
     try {
       const result = await work(client);
