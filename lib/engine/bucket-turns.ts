@@ -1,7 +1,8 @@
 import { describeError } from '../errors/describe-error.js';
 import { PARTITION_DAYS } from '../maintenance/maintenance.js';
 import { type ClaimedJob, type ExchangeAnswer, type ExchangeRequest } from '../store/job-store.js';
-import { faultKindOf } from '../store/store-fault.js';
+import { faultKindOf, type StoreFaultKind } from '../store/store-fault.js';
+import { faultDelayMs } from './backoff-delay.js';
 import { ClaimBuffer } from './claim-buffer.js';
 import { type ExchangeLoopParts } from './exchange-loop-parts.js';
 import { lostAnswer, respondTo } from './fault-response.js';
@@ -24,6 +25,9 @@ import { Verdicts, type Consequences } from './verdicts.js';
 
 /** A wait for locked rows that was in vain is not repeated before this, so that one held row never owns the bucket. */
 const WAIT_AGAIN_AFTER_MS = 30_000;
+
+/** After so many failures in a row the rows are suspected, whatever the fault says of itself. */
+const FAILURES_BEFORE_SUSPICION = 4;
 
 /** The claim found as many as it asked for, or more than its answer had room for. */
 export function mayHaveMore(request: ExchangeRequest, answer: ExchangeAnswer): boolean {
@@ -56,6 +60,7 @@ export class BucketTurns {
   readonly #parts: ExchangeLoopParts;
   readonly #floors: FloorKeeper;
   readonly #verdicts: Verdicts;
+  readonly #onChange: () => void;
   readonly #landings: (() => void)[] = [];
   #inFlight = false;
   #deposed = false;
@@ -74,6 +79,7 @@ export class BucketTurns {
   ) {
     this.#parts = parts;
     this.#floors = floors;
+    this.#onChange = onChange;
     this.buffer = new ClaimBuffer(parts.clock);
     const { bucket, slots, suspects, late, events } = parts;
     this.#verdicts = new Verdicts(bucket.ref, this.outbox, late, events);
@@ -102,7 +108,8 @@ export class BucketTurns {
 
   /** Nothing waits to be recorded, no exchange is in flight, and no transaction of a handler is being committed. */
   get recorded(): boolean {
-    return this.outbox.size === 0 && !this.#inFlight && !this.unsure && !this.claims.committing;
+    const { size, resting } = this.outbox;
+    return size + resting === 0 && !this.#inFlight && !this.unsure && !this.claims.committing;
   }
 
   /** Its part of what the next turn depends on. */
@@ -323,7 +330,7 @@ export class BucketTurns {
     begin: readonly ClaimedJob[],
   ): Consequences {
     if (answer.claimed.length > 0) this.#floors.claimed(used, answer.claimed);
-    if (answer.owned && !mayHaveMore(request, answer)) this.#floors.short();
+    if (answer.owned && request.want > 0 && !answer.paused) this.#floors.look(!mayHaveMore(request, answer));
     this.outbox.passed(parcel);
     const skipped = new Set(answer.skipped);
     const lost = new Set(answer.lost);
@@ -356,9 +363,10 @@ export class BucketTurns {
 
   /** Returns how long to wait before the next turn. */
   async #failed(error: unknown, request: ExchangeRequest, parcel: Parcel): Promise<number> {
-    const { faults, store, clock, bucket } = this.#parts;
+    const { faults, clock, bucket } = this.#parts;
     const kind = faultKindOf(error);
-    if (parcel.overdue && kind === 'unavailable') {
+    const waitedInVain = parcel.overdue && kind === 'unavailable';
+    if (waitedInVain) {
       this.outbox.forgetSkips(parcel.entries);
       this.#waitAgainMs = clock.monotonicMs() + WAIT_AGAIN_AFTER_MS;
     }
@@ -372,18 +380,60 @@ export class BucketTurns {
       if (request.ahead.mark > 0) this.#marks.unsure(request.ahead.mark);
     }
     if (reconcile) this.#unsure = parcel.entries;
-    if (mend === 'partitions') {
-      await store
-        .ensurePartitions(PARTITION_DAYS)
-        .catch((cause: unknown) => void faults.failed('partitions', cause));
+    const explained = waitedInVain || (mend === 'partitions' && !(await this.#makePartitions()));
+    if (mend !== 'split' && (explained || !(await this.#passesWithoutRows(kind, request, parcel)))) {
+      this.progress.putBack(request.progress);
+      return delayMs;
     }
-    if (mend !== 'split') this.progress.putBack(request.progress);
     // A report of progress is not worth a second statement: the first try after a bad row goes without.
-    else if (request.progress.length === 0) {
-      if (parcel.entries.length === 0) return respondTo('fatal', this.#failures).delayMs;
-      this.outbox.split(parcel, describeError(error).message);
+    if (request.progress.length === 0) {
+      if (parcel.entries.length === 0) return faultDelayMs(this.#failures);
+      this.#singleOut(error, request, parcel);
+    } else if (parcel.entries.length > 0) this.outbox.halve(parcel);
+    return respondTo('bad_row', this.#failures).delayMs;
+  }
+
+  async #makePartitions(): Promise<boolean> {
+    try {
+      await this.#parts.store.ensurePartitions(PARTITION_DAYS);
+      return true;
+    } catch (error) {
+      this.#parts.faults.failed('partitions', error);
+      return false;
     }
-    return delayMs;
+  }
+
+  /**
+   * A trigger may raise any SQLSTATE, so the code does not tell a refused row from a database that refuses everything. The same
+   * statement without rows does.
+   */
+  async #passesWithoutRows(kind: StoreFaultKind, request: ExchangeRequest, parcel: Parcel): Promise<boolean> {
+    if (request.settle.length + request.progress.length === 0) return false;
+    if (kind !== 'fatal' && !parcel.suspect && this.#failures < FAILURES_BEFORE_SUSPICION) return false;
+    const { bucket, handlers, priorityBoostMs } = request;
+    const nothing = { settle: [], progress: [], want: 0, suspect: false, floors: {}, wait: false };
+    try {
+      await this.#parts.store.exchange({ bucket, handlers, priorityBoostMs, ...nothing });
+      return true;
+    } catch {
+      return false;
+    }
+  }
+
+  #singleOut(error: unknown, request: ExchangeRequest, parcel: Parcel): void {
+    const kind = faultKindOf(error);
+    const [entry] = parcel.entries;
+    // Beside a claim it has not stood alone.
+    if (!entry || parcel.entries.length > 1 || request.want > 0) this.outbox.halve(parcel);
+    else if (kind === 'bad_row' || !this.outbox.rest(entry, kind === 'unavailable' || kind === 'unknown'))
+      this.outbox.split(parcel, describeError(error).message);
+    else {
+      const wake = (): void => {
+        this.outbox.wake(entry);
+        this.#onChange();
+      };
+      this.#parts.clock.timer(faultDelayMs(entry.tries), wake, true);
+    }
   }
 
   #land(): void {

@@ -4,6 +4,7 @@ import { type EngineEvents } from '../observability/engine-events.js';
 import { inOwnContext } from '../observability/own-context.js';
 import { type BucketRef, type ForeignStream, type HandlerFilter, type JobStore } from '../store/job-store.js';
 import { type ClaimedJob } from '../store/job-store.js';
+import { Alarm } from './alarm.js';
 import { Floors, lastPlaces, type FloorsInUse } from './floors.js';
 import { PassOver } from './pass-over.js';
 import { Suspects } from './suspects.js';
@@ -29,11 +30,16 @@ export class FloorKeeper {
   readonly #parts: FloorKeeperParts;
   #cancelTimer: (() => void) | undefined;
   #timerAtMs = Number.POSITIVE_INFINITY;
+  readonly #lookAlarm: Alarm;
+  #lookAtMs = Number.POSITIVE_INFINITY;
+  /** How the claims came back that no look has followed yet. */
+  #owed: 'short' | 'full' | undefined;
   #looking = false;
   #stopped = false;
 
   constructor(parts: FloorKeeperParts) {
     this.#parts = parts;
+    this.#lookAlarm = new Alarm(parts.clock);
   }
 
   /** Where the next claim starts. */
@@ -56,13 +62,10 @@ export class FloorKeeper {
     this.#arm();
   }
 
-  /** A claim found fewer jobs than it wanted: do jobs of other nodes stand in the way? */
-  short(): void {
-    const nowMs = this.#nowMs();
-    if (this.#looking || this.#stopped || !this.#passOver.wantsLook(nowMs)) return;
-    this.#passOver.beginLook(nowMs);
-    this.#looking = true;
-    void this.#look().finally(() => (this.#looking = false));
+  /** A claim was answered: do jobs of other nodes stand in the way? A look that would come too soon is put off, never left out. */
+  look(short: boolean): void {
+    if (this.#owed !== 'short') this.#owed = short ? 'short' : 'full';
+    this.#lookInTime();
   }
 
   /** Something may have become claimable behind the floors. */
@@ -74,6 +77,7 @@ export class FloorKeeper {
 
   stop(): void {
     this.#stopped = true;
+    this.#lookAlarm.clear();
     this.#disarm();
   }
 
@@ -122,7 +126,21 @@ export class FloorKeeper {
     this.#arm();
   }
 
+  #lookInTime(): void {
+    if (this.#owed === undefined || this.#looking || this.#stopped) return;
+    const atMs = this.#passOver.lookAtMs(this.#owed === 'short');
+    if (atMs >= this.#lookAtMs) return;
+    this.#lookAtMs = atMs;
+    const inMs = atMs - this.#nowMs();
+    if (inMs > 0) this.#lookAlarm.set(inMs, () => void this.#look());
+    else void this.#look();
+  }
+
   async #look(): Promise<void> {
+    this.#lookAlarm.clear();
+    this.#lookAtMs = Number.POSITIVE_INFINITY;
+    this.#owed = undefined;
+    this.#looking = true;
     const { store, bucket, handlers, events } = this.#parts;
     try {
       const { floors } = this.#floors.inUse();
@@ -130,18 +148,22 @@ export class FloorKeeper {
       const streams = await store.foreign({
         lane: bucket.lane,
         handlers,
-        floors,
+        floors: { ...floors, ...this.#passOver.beginLook(beganMs) },
         ...(bucket.priority === undefined ? {} : { priority: bucket.priority }),
       });
       const nowMs = this.#nowMs();
-      if (this.#stopped || !this.#passOver.looked(streams, nowMs, nowMs - beganMs)) return;
+      if (this.#stopped) return;
+      if (this.#passOver.looked(streams, nowMs, nowMs - beganMs)) this.#parts.onChange();
+      if (streams.length === 0) return;
       const names = [...new Set(streams.flatMap((stream) => stream.names))];
       const jobs = streams.reduce((sum, stream) => sum + stream.foreign, 0);
       events.emit('passed_over', { lane: bucket.lane, names, jobs });
       this.#parts.onForeign(bucket.lane, streams);
-      this.#parts.onChange();
     } catch (error) {
       this.#parts.onFault('look for jobs of other nodes', error);
+    } finally {
+      this.#looking = false;
+      this.#lookInTime();
     }
   }
 }

@@ -81,7 +81,7 @@ export class NodeEngine {
     });
     const lanes = lanesOfNode(settings, runs ? parts.handlers.lanes() : []);
     this.lanes = lanes.map(({ lane }) => lane);
-    const foreign = new ForeignReport(clock, logger);
+    const foreign = new ForeignReport(logger);
     const begging = new Begging({
       messages: parts.messages,
       clock,

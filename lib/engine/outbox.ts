@@ -10,6 +10,11 @@ export const SKIPS_BEFORE_WAITING = 5;
 /** With the result, then without it, then without the reason. */
 const REFUSALS_BEFORE_PARKING = 2;
 
+/** How often an outcome is sent alone, and refused by a fault that may pass, before it counts as unrecordable. */
+const TRIES_ALONE = 5;
+/** The same while the fault may be everybody's (a full disk, a locked partition): about five minutes. */
+const TRIES_WITHOUT_PROOF = 120;
+
 /** A finished execution on its way to the database. */
 export interface OutboxEntry {
   readonly key: string;
@@ -17,6 +22,10 @@ export interface OutboxEntry {
   skips: number;
   /** How often the database refused it although it stood alone. */
   refusals: number;
+  /** The same, by faults that may pass. */
+  tries: number;
+  /** The parcels that had passed when it was first in one that failed. */
+  doubtedAt: number | undefined;
   /** What the body said after its outcome was decided (a timeout): told once the outcome is recorded. */
   late: LateOutcome | undefined;
   /** Told what was recorded, once it is. */
@@ -49,6 +58,11 @@ export class Outbox {
   readonly #skipped = new Set<string>();
   /** Refused even without its result: out of the way, tried again from time to time. */
   readonly #parked = new Map<string, OutboxEntry>();
+  /** Refused by a fault that may pass: out of the way until they are woken. */
+  readonly #resting = new Map<string, OutboxEntry>();
+  /** The last parcel that passed with an outcome of each sort. Kept up only while some entry is in doubt. */
+  readonly #passedAt = new Map<string, number>();
+  #passed = 0;
   /** The last resort of a node that leaves: what is refused is released instead of parked. */
   #givesBack = false;
 
@@ -66,23 +80,38 @@ export class Outbox {
     return this.#parked.size;
   }
 
+  get resting(): number {
+    return this.#resting.size;
+  }
+
   add(settlement: Settlement, work?: EndedWork, onRecorded?: OutboxEntry['onRecorded']): void {
     const key = claimKey(settlement.id, settlement.claimSeq);
-    this.#entries.set(key, { key, settlement, skips: 0, refusals: 0, late: undefined, onRecorded, work });
+    this.#entries.set(key, {
+      key,
+      settlement,
+      skips: 0,
+      refusals: 0,
+      tries: 0,
+      doubtedAt: undefined,
+      late: undefined,
+      onRecorded,
+      work,
+    });
   }
 
   get(key: string): OutboxEntry | undefined {
-    return this.#entries.get(key) ?? this.#parked.get(key);
+    return this.#entries.get(key) ?? this.#parked.get(key) ?? this.#resting.get(key);
   }
 
   all(): readonly OutboxEntry[] {
-    return [...this.#entries.values(), ...this.#parked.values()];
+    return [...this.#entries.values(), ...this.#parked.values(), ...this.#resting.values()];
   }
 
   remove(key: string): void {
     this.#entries.delete(key);
     this.#skipped.delete(key);
     this.#parked.delete(key);
+    this.#resting.delete(key);
   }
 
   /** Somebody held the row: it travels again. */
@@ -103,11 +132,19 @@ export class Outbox {
     this.#parked.clear();
   }
 
+  /** One that rests is tried again. */
+  wake(entry: OutboxEntry): void {
+    if (!this.#resting.delete(entry.key)) return;
+    this.#entries.set(entry.key, entry);
+    this.#suspects.push([entry]);
+  }
+
   /** From now on, and for what is parked: a job whose outcome cannot be recorded is given back, to run again elsewhere. */
   giveBackRefused(): void {
     this.#givesBack = true;
     for (const entry of this.#parked.values()) entry.settlement = releaseOf(entry.settlement);
     this.unpark();
+    for (const entry of this.#resting.values()) this.wake(entry);
   }
 
   /** What goes next; with `waitFor`, only what was skipped so often. Entries stay inside until they are answered. */
@@ -135,10 +172,10 @@ export class Outbox {
 
   /** The statement failed for one of these rows: halves them, or takes what cannot be recorded off the one that is left. */
   split(parcel: Parcel, reason: string): void {
-    if (parcel.suspect) this.#suspects.shift();
     const { entries } = parcel;
     const [only] = entries;
     if (entries.length === 1 && only) {
+      if (parcel.suspect) this.#suspects.shift();
       only.refusals += 1;
       if (only.refusals <= REFUSALS_BEFORE_PARKING) only.settlement = unrecordable(only.settlement, reason);
       else if (this.#givesBack && only.settlement.outcome !== 'released')
@@ -151,14 +188,44 @@ export class Outbox {
       this.#suspects.unshift([only]);
       return;
     }
+    this.halve(parcel);
+  }
+
+  /** Each half travels by itself, without a claim. */
+  halve({ entries, suspect }: Parcel): void {
+    if (suspect) this.#suspects.shift();
+    for (const entry of entries) entry.doubtedAt ??= this.#passed;
     const middle = Math.ceil(entries.length / 2);
     this.#suspects.unshift(entries.slice(0, middle), entries.slice(middle));
   }
 
-  /** A suspect group went through (its skipped entries travel with the others again). */
+  /**
+   * An entry was refused alone, by a fault that may pass: it rests until {@link Outbox.wake}. False: its tries are used up. A fault
+   * that `mayBeGeneral` counts as the row's own once an outcome of the same sort has been recorded beside it.
+   */
+  rest(entry: OutboxEntry, mayBeGeneral: boolean): boolean {
+    entry.tries += 1;
+    entry.doubtedAt ??= this.#passed;
+    const isOwn = !mayBeGeneral || (this.#passedAt.get(sortOf(entry.settlement)) ?? 0) > entry.doubtedAt;
+    if (entry.tries >= (isOwn ? TRIES_ALONE : TRIES_WITHOUT_PROOF)) return false;
+    if (this.#givesBack && entry.refusals === 0) entry.settlement = releaseOf(entry.settlement);
+    this.remove(entry.key);
+    this.#resting.set(entry.key, entry);
+    return true;
+  }
+
+  /** A parcel went through (skipped entries of a suspect one travel with the others again). */
   passed(parcel: Parcel): void {
     if (parcel.suspect) this.#suspects.shift();
+    if (this.#suspects.length === 0 && this.#resting.size === 0) return;
+    this.#passed += 1;
+    for (const { settlement } of parcel.entries) this.#passedAt.set(sortOf(settlement), this.#passed);
   }
+}
+
+/** Outcomes of one sort are written to the same tables. */
+function sortOf({ outcome, drop }: Settlement): string {
+  return drop ? 'dropped' : outcome;
 }
 
 /** What is sent of an entry: with the time since it began, where the database does not know when that was. */

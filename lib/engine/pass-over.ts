@@ -1,25 +1,30 @@
+import { isDeepStrictEqual } from 'node:util';
 import { type PriorityRank } from '../jobs/priority.js';
 import { type ForeignStream } from '../store/job-store.js';
 import { type Places } from './floors.js';
 
-/** How long due jobs of other nodes are passed over before somebody looks again. */
+/** The longest that claims start behind jobs of other nodes without a look from the heads of the streams. */
 export const PASS_OVER_MS = 30_000;
-/** The least time between two looks while nothing stood in the way. */
-const LOOK_EVERY_MS = 5_000;
-/** Ours stand scattered among theirs: the next look comes as soon as claims come back short, but costs a twentieth of the time at most. */
+/** A look follows every claim within this time. */
+const LOOK_EVERY_MS = 1_000;
+/** Sooner where claims come back short while theirs stand in the way. */
 const LOOK_AGAIN_MS = 100;
+/** A look is worth so many times its own duration: until then the next ones go on from where it ended. */
 const LOOK_AGAIN_FACTOR = 20;
 
 /**
  * A lane full of jobs that this node has no handler for would cost each claim a long walk, and would hide our own jobs
- * behind it. When claims come back short somebody looks what stands at the heads of the streams; for a while claims start
- * behind it. Pure.
+ * behind it. After claims somebody looks what stands at the heads of the streams; claims then start behind it. Pure.
  */
 export class PassOver {
   #places: Places = {};
   #hidden = 0;
   #untilMs = Number.NEGATIVE_INFINITY;
-  #nextLookMs = Number.NEGATIVE_INFINITY;
+  #lookedMs = Number.NEGATIVE_INFINITY;
+  #gapAfterShortMs = LOOK_EVERY_MS;
+  #fromHeadsAtMs = Number.NEGATIVE_INFINITY;
+  /** The look that is under way. */
+  #look: 'from_heads' | 'onward' = 'from_heads';
 
   /** Where claims start instead, while it holds. */
   places(nowMs: number): Places {
@@ -32,28 +37,35 @@ export class PassOver {
     return this.#hidden;
   }
 
-  /** A claim came back short: worth a look at the heads of the streams? */
-  wantsLook(nowMs: number): boolean {
-    return nowMs >= this.#nextLookMs;
+  /** When to look after a claim. Also after a full one: another stream may have filled it. */
+  lookAtMs(short: boolean): number {
+    return this.#lookedMs + (short ? this.#gapAfterShortMs : LOOK_EVERY_MS);
   }
 
-  beginLook(nowMs: number): void {
-    this.#nextLookMs = nowMs + LOOK_EVERY_MS;
+  /** Returns where the look starts. */
+  beginLook(nowMs: number): Places {
+    this.#lookedMs = nowMs;
+    this.#look = nowMs >= this.#fromHeadsAtMs ? 'from_heads' : 'onward';
+    return this.#look === 'onward' ? { ...this.places(nowMs) } : {};
   }
 
-  /** What the look found, and how long it took. True: some stream is passed over from now on. */
+  /** What the look found, and how long it took. True: a claim may find more now. */
   looked(streams: readonly ForeignStream[], nowMs: number, tookMs: number): boolean {
-    this.#forget();
+    const before = { ...this.#places };
+    const worthMs = LOOK_AGAIN_FACTOR * tookMs;
+    if (this.#look === 'from_heads') {
+      this.#forget();
+      this.#untilMs = nowMs + PASS_OVER_MS;
+      // Stays in the past when all was cleared during this look.
+      this.#fromHeadsAtMs = this.#lookedMs + Math.min(worthMs, PASS_OVER_MS);
+    }
     for (const stream of streams) {
       this.#places[stream.priority] = stream.resumeAt;
       this.#hidden = Math.max(this.#hidden, stream.hidden);
     }
-    if (streams.length === 0) return false;
-    this.#untilMs = nowMs + PASS_OVER_MS;
-    this.#nextLookMs = streams.some((stream) => stream.own)
-      ? nowMs + Math.max(LOOK_AGAIN_MS, LOOK_AGAIN_FACTOR * tookMs)
-      : this.#untilMs;
-    return true;
+    this.#gapAfterShortMs =
+      streams.length === 0 ? LOOK_EVERY_MS : Math.min(LOOK_EVERY_MS, Math.max(LOOK_AGAIN_MS, worthMs));
+    return streams.some(({ own }) => own) || !isDeepStrictEqual(this.#places, before);
   }
 
   /** Claims took the place further. */
@@ -67,8 +79,8 @@ export class PassOver {
   /** Something of ours may stand among the passed-over ones. */
   clear(): void {
     this.#forget();
-    this.#untilMs = Number.NEGATIVE_INFINITY;
-    this.#nextLookMs = Number.NEGATIVE_INFINITY;
+    this.#lookedMs = Number.NEGATIVE_INFINITY;
+    this.#fromHeadsAtMs = Number.NEGATIVE_INFINITY;
   }
 
   #forget(): void {

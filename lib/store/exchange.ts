@@ -156,7 +156,7 @@ export interface ForeignStream {
   readonly priority: PriorityRank;
   /** How many, among the rows that one claim reads. */
   readonly foreign: number;
-  /** Some of their names (at most 10). */
+  /** Some of their names, and of the newest such jobs behind them. */
   readonly names: readonly string[];
   /** Whether a job that this node can run stands behind them. */
   readonly own: boolean;

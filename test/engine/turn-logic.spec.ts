@@ -180,9 +180,9 @@ describe('PassOver', () => {
 
   it('holds for a while, goes along with the claims, and is cleared by what comes behind', () => {
     const over = new PassOver();
-    expect(over.wantsLook(0)).toBe(true);
+    expect(over.lookAtMs(true)).toBeLessThan(0);
     over.beginLook(0);
-    expect(over.wantsLook(10)).toBe(false);
+    expect(over.lookAtMs(true)).toBe(1_000);
     expect(over.looked([stream], 10, 5)).toBe(true);
     expect(over.hidden).toBe(40);
     expect(over.places(20)).toEqual({ 2: 'p9' });
@@ -194,16 +194,18 @@ describe('PassOver', () => {
     expect(over.places(1)).toEqual({ 2: 'p9' });
     over.clear();
     expect(over.places(1)).toEqual({});
-    expect(over.wantsLook(1)).toBe(true);
+    expect(over.lookAtMs(true)).toBeLessThan(1);
   });
 
-  it('looks again soon while ours stand scattered among theirs, for a twentieth of the time at most', () => {
+  it('looks again within a second, and walks from the heads for a twentieth of the time at most', () => {
     const over = new PassOver();
-    over.looked([{ ...stream, own: true }], 0, 50);
-    expect(over.wantsLook(999)).toBe(false);
-    expect(over.wantsLook(1000)).toBe(true);
-    over.looked([{ ...stream, own: false }], 0, 50);
-    expect(over.wantsLook(PASS_OVER_MS - 1)).toBe(false);
+    over.beginLook(0);
+    over.looked([stream], 300, 300);
+    expect(over.lookAtMs(true)).toBe(1_000);
+    expect(over.beginLook(5_999)).toEqual({ 2: 'p9' });
+    expect(over.looked([stream], 6_000, 1)).toBe(false);
+    expect(over.lookAtMs(true)).toBe(6_099);
+    expect(over.beginLook(6_099)).toEqual({});
   });
 });
 

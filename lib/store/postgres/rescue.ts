@@ -7,7 +7,7 @@ import {
   type LostReport,
   type RescueRequest,
 } from '../membership.js';
-import { faultKindOf, isLockTimeout } from '../store-fault.js';
+import { faultKindOf, isLockTimeout, mayBeOneRow } from '../store-fault.js';
 import { agreeOnPriorities } from './agree-on-priorities.js';
 import { type PostgresSession } from './postgres-session.js';
 import { ensurePartitions } from './statements/partitions.js';
@@ -218,7 +218,7 @@ export class Rescue {
       const buried = row?.['buried'] as string | null | undefined;
       if (buried) total.buried.push(...(JSON.parse(buried) as BuriedJob[]));
     } catch (error) {
-      if (faultKindOf(error) !== 'bad_row') throw error;
+      if (!mayBeOneRow(error)) throw error;
       if (ids.length === 1) {
         total.stuck.push(...ids);
         return;

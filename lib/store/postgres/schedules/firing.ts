@@ -1,5 +1,5 @@
 import { type Firing, type FiringOutcome } from '../../schedule-store.js';
-import { faultKindOf } from '../../store-fault.js';
+import { mayBeOneRow } from '../../store-fault.js';
 import { type PostgresSession } from '../postgres-session.js';
 import { retriedRollback } from '../retried-rollback.js';
 import { decodeFired, fire, fireParameters } from '../statements/schedules/fire.js';
@@ -29,7 +29,7 @@ export class ScheduleFiring {
       const fired = await this.#send(part);
       part.forEach((firing, index) => outcomes.set(firing, fired[index] as FiringOutcome));
     } catch (error) {
-      if (faultKindOf(error) !== 'bad_row') {
+      if (!mayBeOneRow(error)) {
         if (![...outcomes.values()].some(({ outcome }) => outcome === 'fired')) throw error;
         for (const firing of part) outcomes.set(firing, { id: firing.id, outcome: 'failed', error });
         return;

@@ -3,7 +3,7 @@ import { Logger } from '@nestjs/common';
 import { describeError } from '../../../errors/describe-error.js';
 import { showValue } from '../../../errors/show-value.js';
 import { type FiredJob } from '../../schedule-store.js';
-import { faultKindOf } from '../../store-fault.js';
+import { mayBeOneRow } from '../../store-fault.js';
 import { type PostgresSession } from '../postgres-session.js';
 import { retriedRollback } from '../retried-rollback.js';
 import { markParameters, markSchedule } from '../statements/schedules/mark.js';
@@ -47,7 +47,7 @@ export class Promotion {
         held: rows.some((row) => row['tag'] === 'held'),
       };
     } catch (error) {
-      if (faultKindOf(error) !== 'bad_row' || only) throw error;
+      if (!mayBeOneRow(error) || only) throw error;
       return { promoted: await this.#oneByOne(limit), held: false };
     }
   }
@@ -61,7 +61,7 @@ export class Promotion {
       try {
         jobs.push(...(await this.#send(1, [id])).promoted);
       } catch (error) {
-        if (faultKindOf(error) !== 'bad_row') return jobs;
+        if (!mayBeOneRow(error)) return jobs;
         const fault = `a waiting occurrence cannot become a job: ${describeError(error).message}`;
         const mark = { kind: 'broken', fault } as const;
         const marked = await session.service(

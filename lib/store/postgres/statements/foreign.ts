@@ -6,7 +6,9 @@ import { READ_AHEAD } from './exchange/claim-part.js';
 import { runnable } from './handler-filter.js';
 
 const RANKS = JOB_PRIORITIES.map((_, rank) => rank as PriorityRank);
-const MOST_NAMES = 10;
+const MOST_NAMES = 50;
+/** Rows at the end of a stream whose names are read too: that is where new ones appear. */
+const NEWEST = 2_000;
 /** The longest walk for a job of ours, a fraction of a second on the service connection. */
 const LONGEST_WALK = 500_000;
 
@@ -19,11 +21,16 @@ export const foreign: MakeStatement = (schema) => {
   const due = `j.status = 0 and j.crashes < 2 and j.lane = $4::text and j.priority = t.p
           and j.scheduled_at >= coalesce(t.floor, '-infinity') and j.scheduled_at <= ${now}`;
   const inOrder = 'order by j.lane, j.priority, j.scheduled_at, j.id';
+  const newestFirst = 'order by j.lane desc, j.priority desc, j.scheduled_at desc, j.id desc';
   const ours = `(${runnable('j', '$5', '$6')}) is true`;
   return {
     name: 'ratchet-foreign',
     text: `
-select t.p as priority, w.seen, w.names, own.id is not null as own, coalesce(same.hidden, 0)::int as hidden,
+select t.p as priority, w.seen, own.id is not null as own, coalesce(same.hidden, 0)::int as hidden,
+       w.names || array(
+         select distinct tail.name
+           from (select j.name, ${ours} as ours from ${schema}.job j where ${due} ${newestFirst} limit ${String(NEWEST)}) tail
+          where not tail.ours and tail.name <> all (w.names) limit ${String(MOST_NAMES)}) as names,
        coalesce(own.scheduled_at,
          (select j.scheduled_at from ${schema}.job j where ${due} ${inOrder} offset ${String(LONGEST_WALK)} limit 1),
          (select max(j.scheduled_at) from ${schema}.job j where ${due}))::text as resume_at

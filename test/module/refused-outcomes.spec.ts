@@ -1,0 +1,86 @@
+import { describe, expect, it } from '@jest/globals';
+import { defineJob, RatchetEvents, RecurringScheduler } from 'nestjs-ratchet';
+import { until } from '../chaos/chaos-fixture.js';
+import { deferred } from '../support/engine-node.js';
+import { HandlerApps } from '../support/handler-app.js';
+
+describe('a row that the database refuses', () => {
+  const apps = new HandlerApps();
+  const raise = (code: string): string => `raise exception 'not this one' using errcode = '${code}'`;
+
+  /** The sequence counts the refusals: no rollback undoes it. */
+  async function refuse(event: string, when: string, action: string): Promise<void> {
+    await apps.database.query(`
+      create sequence refusals;
+      create function refuse() returns trigger language plpgsql as $$
+        begin if ${when} then perform nextval('public.refusals'); ${action}; end if; return new; end $$;
+      create trigger refuse before ${event} for each row execute function refuse()`);
+  }
+
+  const refused = (times: number): Promise<unknown> =>
+    until(async () => (await apps.database.query('select from refusals where last_value >= $1', [times]))[0]);
+
+  it.each([
+    ...['P0001', 'XX000', '42501', '40001', '55P03', '23514'].map((code) => [code, raise(code)]),
+    ['57P01', 'perform pg_terminate_backend(pg_backend_pid()), pg_sleep(1)'],
+  ])('with %s fails its own job, with the reason, and no other', async (code, action) => {
+    let runs = 0;
+    const { scheduler } = await apps.boot({ good: () => (runs += 1), bad: () => (runs += 1) });
+    await refuse('insert on ratchet.job_history', `new.name = 'bad'`, action);
+    const names = Array.from({ length: 30 }, (_, n) => (n === 3 ? 'bad' : 'good'));
+    const handles = await Promise.all(names.map((name) => scheduler.enqueueNamed(name, {})));
+    await Promise.allSettled(handles.map((handle) => handle.result()));
+    expect(await scheduler.get(handles[3]!.id)).toMatchObject({
+      status: 'failed',
+      crashes: 0,
+      error: expect.stringMatching(new RegExp(`could not be recorded.*${code}`)),
+    });
+    expect(await scheduler.count({ status: 'succeeded' })).toBe(29);
+    expect(runs).toBe(30);
+  });
+
+  it('is not blamed for a fault that meets every outcome and passes', async () => {
+    const { scheduler } = await apps.boot({ good: () => 'done' });
+    await refuse('insert on ratchet.job_history', 'true', raise('53100'));
+    const handle = await scheduler.enqueueNamed('good', {});
+    await refused(10);
+    await apps.database.query('drop function refuse cascade');
+    expect(await handle.result()).toBe('done');
+  });
+
+  it('in a claim does not cost the outcome that travels with it', async () => {
+    const [begun, end] = [deferred(), deferred<string>()];
+    const good = (): Promise<string> => {
+      begun.resolve();
+      return end.promise;
+    };
+    const { scheduler } = await apps.boot({ good, bad: () => {} }, { concurrency: 1 });
+    await refuse('update on ratchet.job', `new.name = 'bad'`, raise('22000'));
+    const handle = await scheduler.enqueueNamed('good', {});
+    await begun.promise;
+    await scheduler.enqueueNamed('bad', {});
+    end.resolve('done');
+    expect(await handle.result()).toBe('done');
+  });
+
+  it('in a rescue keeps no other job of the dead node from running', async () => {
+    const { scheduler } = await apps.boot({}, { worker: false });
+    const [bad, good] = [await scheduler.enqueueNamed('work', {}), await scheduler.enqueueNamed('work', {})];
+    await apps.database.query(
+      `update ratchet.job set status = 1, claim_seq = 1, executions = 1, begun_at = now(), bucket = $1`,
+      [bad.id],
+    );
+    await refuse('insert on ratchet.execution', `new.job_id = '${bad.id}'`, raise('P0001'));
+    await apps.boot({ work: () => 'done' });
+    expect(await good.result()).toBe('done');
+  });
+
+  it('in a firing keeps no other schedule from firing', async () => {
+    const { app } = await apps.boot({ good: () => {}, bad: () => {} });
+    await refuse('insert on ratchet.job', `new.name = 'bad'`, raise('P0001'));
+    const succeeded = new Promise((resolve) => app.get(RatchetEvents).on('job.succeeded', resolve));
+    for (const id of ['bad', 'good'])
+      await app.get(RecurringScheduler).create({ id, job: defineJob(id), expression: '* * * * * *' });
+    expect(await succeeded).toMatchObject({ name: 'good' });
+  });
+});

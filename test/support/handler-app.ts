@@ -1,0 +1,65 @@
+import { afterEach, beforeEach } from '@jest/globals';
+import { type INestApplicationContext, Module, type ModuleMetadata, type Type } from '@nestjs/common';
+import { NestFactory } from '@nestjs/core';
+import { Job, type JobContext, JobScheduler, RatchetModule, type RatchetModuleOptions } from 'nestjs-ratchet';
+import { createTestDatabase, type TestDatabase } from './database.js';
+import { captureLogs } from './engine-node.js';
+
+type Handlers = Record<string, (payload: never, context: JobContext) => unknown>;
+type Options = Partial<Omit<RatchetModuleOptions, 'dataSource' | 'database'>>;
+
+/** Real apps with the given handlers, on a new database for each test, by the public interface alone. Registers its own hooks. */
+export class HandlerApps {
+  database!: TestDatabase;
+  #logs: ReturnType<typeof captureLogs> = [];
+  readonly #open: INestApplicationContext[] = [];
+
+  constructor() {
+    beforeEach(async () => {
+      this.database = await createTestDatabase();
+      this.#logs = captureLogs();
+    });
+    afterEach(async () => {
+      for (const app of this.#open.splice(0)) await app.close();
+      await this.database.drop();
+    });
+  }
+
+  /** Lines above the level debug. */
+  lines(pattern: RegExp): string[] {
+    return this.#logs
+      .filter(({ level, line }) => level !== 'debug' && pattern.test(line))
+      .map(({ line }) => line);
+  }
+
+  /** The root module of such an app. */
+  module(handlers: Handlers, options: Options = {}, more: ModuleMetadata = {}): Type {
+    class Jobs {}
+    for (const [name, value] of Object.entries(handlers)) {
+      Object.defineProperty(Jobs.prototype, name, { value });
+      (Job(name) as MethodDecorator)(Jobs.prototype, name, { value });
+    }
+    const connection = options.connection ?? this.database.url;
+    @Module({
+      imports: [RatchetModule.forRoot({ ...options, connection }), ...(more.imports ?? [])],
+      providers: [Jobs, ...(more.providers ?? [])],
+    })
+    class App {}
+    return App;
+  }
+
+  /** Made, and not initialized. */
+  async create(module: Type): Promise<INestApplicationContext> {
+    const app = await NestFactory.create(module, { abortOnError: false });
+    this.#open.push(app);
+    return app;
+  }
+
+  async boot(
+    ...given: Parameters<HandlerApps['module']>
+  ): Promise<{ app: INestApplicationContext; scheduler: JobScheduler }> {
+    const app = await NestFactory.createApplicationContext(this.module(...given), { abortOnError: false });
+    this.#open.push(app);
+    return { app, scheduler: app.get(JobScheduler) };
+  }
+}
