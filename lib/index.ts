@@ -166,6 +166,7 @@ export {
   type JobSnoozedEvent,
   type JobStartedEvent,
   type JobSucceededEvent,
+  type LaneBlockedEvent,
   type OccurrenceEvent,
   type RatchetEventMap,
   type RatchetEventName,

@@ -1,6 +1,14 @@
-import { type DynamicModule, Module, type ModuleMetadata, type Provider } from '@nestjs/common';
+import {
+  type DynamicModule,
+  Inject,
+  Module,
+  type ModuleMetadata,
+  type OnApplicationBootstrap,
+  type Provider,
+} from '@nestjs/common';
 import { DiscoveryModule, ModulesContainer } from '@nestjs/core';
 import { RatchetBuckets } from './buckets/ratchet-buckets.js';
+import { AppBoot } from './engine/app-boot.js';
 import { RatchetRuntime } from './engine/runtime.js';
 import { RatchetEvents } from './observability/ratchet-events.js';
 import { RatchetMonitor } from './observability/ratchet-monitor.js';
@@ -13,6 +21,24 @@ import { resolveOptions } from './ratchet.resolve.js';
 import { RESOLVED_OPTIONS } from './ratchet.tokens.js';
 import { JobScheduler } from './scheduler/job-scheduler.js';
 import { RecurringScheduler } from './scheduler/recurring/recurring-scheduler.js';
+
+/**
+ * Ends the boot. Nest has no hook after `onApplicationBootstrap`; it calls that one module by module, the farthest from the root
+ * first, so this module places itself nearer than the root.
+ */
+@Module({ providers: [AppBoot], exports: [AppBoot] })
+class RatchetBootModule implements OnApplicationBootstrap {
+  constructor(
+    @Inject(ModulesContainer) modules: ModulesContainer,
+    @Inject(AppBoot) private readonly boot: AppBoot,
+  ) {
+    for (const module of modules.values()) if (module.metatype === RatchetBootModule) module.distance = -1;
+  }
+
+  onApplicationBootstrap(): void {
+    this.boot.end();
+  }
+}
 
 /**
  * Holds the engine's providers. Not global, so that Nest stops it by its place in the graph, before the database of a
@@ -30,7 +56,7 @@ export class RatchetCoreModule {
   ): DynamicModule {
     return {
       module: RatchetCoreModule,
-      imports: [DiscoveryModule, ...imports],
+      imports: [DiscoveryModule, RatchetBootModule, ...imports],
       providers: [
         ...options,
         ...(extras.extraProviders ?? []),

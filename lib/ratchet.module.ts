@@ -18,7 +18,7 @@ export type RatchetModuleAsyncOptions = ConfigurableModuleAsyncOptions<
  * Durable background jobs on the PostgreSQL that the app already has. Import it once, in the root module; every module
  * can then inject `JobScheduler`, and methods marked with `@Job` run.
  *
- * Call `app.enableShutdownHooks()`: without it a SIGTERM ends the process before running jobs can finish.
+ * It drains in `app.close()`, and on a SIGTERM or SIGINT that nobody else listens to.
  *
  * @example
  * ```ts

@@ -109,6 +109,8 @@ export interface RatchetSettings {
   maxRetries?: number | undefined;
   /** The wait between them, unless the definition says otherwise. @defaultValue exponential from `'1s'` to `'1h'`, jitter `0.2` */
   backoff?: Backoff | undefined;
+  /** The longest that one execution may run, unless its definition, schedule or enqueue says otherwise. @defaultValue none */
+  timeout?: Duration | undefined;
   /** Ageing: an overdue job rises by one priority for each of these; `0` is off. @defaultValue `'15m'` */
   priorityBoost?: Duration | undefined;
   /** How often each lane of a node looks for work that no wakeup told it of. Each at most as long as the next: `burst`, `min`, `max`, `deepIdle`. */
@@ -148,6 +150,8 @@ export interface RatchetSettings {
   maxCrashRedeliveries?: number | undefined;
   /** How long a drain waits for running jobs before it gives them back. @defaultValue `'25s'` */
   drainTimeout?: Duration | undefined;
+  /** On SIGTERM or SIGINT, when nobody else in the process listens to it: drain, then send the signal again. @defaultValue `true` */
+  shutdownSignals?: boolean | undefined;
   /** How long an idempotency key is remembered unless it says otherwise. @defaultValue `'24h'` */
   idempotencyExpiry?: Duration | undefined;
   /** What this process keeps in memory of jobs that were enqueued with `durability: 'buffered'` and are not saved yet. */

@@ -9,10 +9,12 @@ import { defaultCoordinator } from './cluster/coordinators/default-coordinator.j
 import { PostgresCoordinator } from './cluster/coordinators/postgres-coordinator.js';
 import { DefaultNodeIdentity, NodeIdentityProvider } from './cluster/node-identity.js';
 import { LeaseStartupCoordinator } from './cluster/startup-coordinator.js';
+import { AppBoot } from './engine/app-boot.js';
 import { type EngineParts } from './engine/engine-parts.js';
 import { guardedLogger } from './engine/line-logger.js';
 import { Executor } from './engine/executor.js';
 import { RatchetRuntime } from './engine/runtime.js';
+import { Stragglers } from './engine/stragglers.js';
 import { HandlerTransactions } from './engine/transactions/handler-transactions.js';
 import { InvalidOptionError } from './errors/boot-errors.js';
 import { describeError } from './errors/describe-error.js';
@@ -239,9 +241,10 @@ export function engineProviders(ports: RatchetPorts): Provider[] {
     ),
     made(
       ResultWaiter,
-      [OPEN_STORE, Clock, EngineEvents, ClusterMessages, RESOLVED_OPTIONS],
-      (store: JobStore, clock, events, messages, { engine }: ResolvedOptions) =>
-        new ResultWaiter({ store, clock, events, messages, settings: engine }),
+      [OPEN_STORE, Clock, EngineEvents, ClusterMessages, RESOLVED_OPTIONS, AppBoot],
+      (store: JobStore, clock, events, messages, { engine }: ResolvedOptions, boot) =>
+        // A hook that awaits a result must not wait for claims that wait for the hook.
+        new ResultWaiter({ store, clock, events, messages, settings: engine, onWait: () => boot.end() }),
     ),
     made(
       JobScheduler,
@@ -290,6 +293,7 @@ export function engineProviders(ports: RatchetPorts): Provider[] {
       ],
       bootReport,
     ),
+    made(Stragglers, [Clock], (clock) => new Stragglers(clock)),
     engineParts(ports),
     made(RatchetRuntime, [ENGINE_PARTS], (parts: EngineParts) => new RatchetRuntime(parts)),
     made(RatchetMonitor, [RatchetRuntime, OPEN_STORE, RESOLVED_OPTIONS], ratchetMonitor),
@@ -318,6 +322,8 @@ function engineParts(ports: RatchetPorts): Provider {
       DATABASE,
       ScheduleStore,
       BucketStore,
+      AppBoot,
+      Stragglers,
     ],
     (
       { engine: settings }: ResolvedOptions,
@@ -338,7 +344,10 @@ function engineParts(ports: RatchetPorts): Provider {
       database: RatchetDatabaseLink,
       schedules,
       buckets,
+      boot,
+      stragglers,
     ): EngineParts => ({
+      boot,
       settings,
       store,
       schedules,
@@ -355,7 +364,7 @@ function engineParts(ports: RatchetPorts): Provider {
       version: PACKAGE_VERSION,
       beater: () => beaterOf(store, clock, settings.heartbeat.stallMs),
       executor: (hooks) =>
-        new Executor({ settings, handlers, retryPolicy, clock, children, transactions, hooks }),
+        new Executor({ settings, handlers, retryPolicy, clock, children, transactions, hooks, stragglers }),
       resources: [
         results,
         transactions,

@@ -21,6 +21,11 @@ export interface RescuerParts {
   readonly onFault: (error: unknown) => void;
 }
 
+/** Why a node leaves jobs behind. */
+export const NO_DRAIN_CAUSES =
+  'if that happens at every deploy, the process ends before its drain: call app.enableShutdownHooks(), let no signal handler call ' +
+  'process.exit() first, start node without a shell or npm in between, and allow more than drainTimeout before SIGKILL';
+
 /** What cannot be taken back is said again after so long. */
 const STUCK_LINE_EVERY_MS = 60_000;
 
@@ -85,7 +90,7 @@ export class Rescuer {
     for (const { id, epoch, host, pid, heartbeatAgeMs } of dead) {
       events.emit('node_dead', { node: id, epoch, heartbeatAgeMs });
       logger.warn(
-        `node ${id} (host ${host}, pid ${pid}) sent no heartbeat for ${Math.round(heartbeatAgeMs / 1_000)} s: declared dead, its jobs are taken back`,
+        `node ${id} (host ${host}, pid ${pid}) sent no heartbeat for ${Math.round(heartbeatAgeMs / 1_000)} s: declared dead, its jobs are taken back; it is cut off, or stopped without a drain; ${NO_DRAIN_CAUSES}`,
       );
     }
     for (const bucket of drained) this.#tellBucket(bucket);

@@ -4,6 +4,56 @@ type Signal = (typeof SIGNALS)[number];
 /** Listeners of this kind, of every runtime of the process: they are no reason for a signal not to end it. */
 const ours = new WeakSet<object>();
 
+/** Where the package signal-exit, in versions 4 and 3, counts its listeners. */
+type ExitEmitters = Record<string | symbol, { readonly count?: number } | undefined>;
+
+/** Listeners of signal-exit, which many tools load, do not count: they too act only when nobody else listens. */
+function othersListen(on: NodeJS.Process, signal: Signal): boolean {
+  const bystanders =
+    ((globalThis as unknown as ExitEmitters)[Symbol.for('signal-exit emitter')]?.count ?? 0) +
+    ((on as unknown as ExitEmitters)['__signal_exit_emitter__']?.count ?? 0);
+  return on.listeners(signal).filter((listener) => !ours.has(listener)).length > bystanders;
+}
+
+/** What is to be done before a signal ends the process: one for each runtime that has not begun to drain. */
+const shutdowns = new Set<(signal: Signal) => Promise<void>>();
+
+/**
+ * On a signal that nobody else listens to, awaits `shutDown` and sends the signal again, so that the process ends as it would have.
+ * Returns the function that takes it back.
+ */
+export function onUnheardSignal(shutDown: (signal: Signal) => Promise<void>): () => void {
+  shutdowns.add(shutDown);
+  listenIfNeeded();
+  return () => {
+    shutdowns.delete(shutDown);
+    listenIfNeeded();
+  };
+}
+
+function listenIfNeeded(): void {
+  for (const signal of SIGNALS) {
+    if (shutdowns.size === 0) process.off(signal, hear);
+    // In front: a listener of `process.once` is gone by the time that those behind it are called.
+    else if (!process.listeners(signal).includes(hear)) process.prependListener(signal, hear);
+  }
+  ours.add(hear);
+}
+
+function hear(signal: NodeJS.Signals): void {
+  const heard = signal as Signal;
+  if (othersListen(process, heard)) {
+    // They find the process as it is without us: some end it only when they are its last listener.
+    process.off(signal, hear);
+    queueMicrotask(listenIfNeeded);
+    return;
+  }
+  queueMicrotask(() => {
+    const all = [...shutdowns].map((shutDown) => shutDown(heard));
+    void Promise.allSettled(all).then(() => process.kill(process.pid, signal));
+  });
+}
+
 /**
  * Hears the signals that come while a node drains: whoever sends a second one does not want to wait any longer. Lives only while
  * the drain runs, since a listener for a signal keeps that signal from ending the process; for the same reason a signal that
@@ -23,13 +73,13 @@ export class DrainSignals {
     let hurry: () => void = () => {};
     this.hurried = new Promise((resolve) => (hurry = resolve));
     this.#listener = (signal) => {
-      if (!on.listeners(signal).some((listener) => !ours.has(listener))) this.#again = signal;
+      if (!othersListen(on, signal)) this.#again = signal;
       this.#heard ??= signal;
       hurry();
       if (!this.#awaited) this.#unawaited();
     };
     ours.add(this.#listener);
-    for (const signal of SIGNALS) on.on(signal, this.#listener);
+    for (const signal of SIGNALS) on.prependListener(signal, this.#listener);
   }
 
   /** The first signal, if one came. */

@@ -11,6 +11,7 @@ import { type BucketStore } from '../store/bucket-store.js';
 import { type JobStore } from '../store/job-store.js';
 import { type LockStore } from '../store/lock-store.js';
 import { type ScheduleStore } from '../store/schedule-store.js';
+import { type AppBoot } from './app-boot.js';
 import { type EngineSettings } from './engine-settings.js';
 import { type ExecutorFactory } from './exchange-loop-parts.js';
 
@@ -38,6 +39,8 @@ export interface EngineParts {
   readonly version: string;
   readonly events: EngineEvents;
   readonly debug: DebugPoints;
+  /** Claims wait for its end. Default: one that `start()` ends. */
+  readonly boot?: AppBoot;
   /** Closed last, in order, each bounded: what the core module made for the engine. Default: the coordinator, then the store. */
   readonly resources?: readonly { close(): Promise<void> }[];
 }

@@ -12,6 +12,8 @@ export interface EngineSettings {
   readonly concurrency: number;
   readonly maxRetries: number;
   readonly backoff: ResolvedBackoff;
+  /** Of jobs that have none of their own. */
+  readonly timeoutMs?: number | undefined;
   readonly priorityBoostMs: number;
   readonly poll: PollSettings;
   readonly heartbeat: {
@@ -26,6 +28,8 @@ export interface EngineSettings {
   readonly fallbackAfterMs: number;
   readonly maxCrashRedeliveries: number;
   readonly drainTimeoutMs: number;
+  /** SIGTERM and SIGINT that nobody else listens to begin a drain. */
+  readonly shutdownSignals: boolean;
   readonly recurring: {
     /** An annotated schedule that no live node has had for longer is removed. */
     readonly convergenceMs: number;

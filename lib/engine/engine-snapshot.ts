@@ -13,7 +13,7 @@ const DAY_MS = 86_400_000;
 /** The parts of a snapshot that a node knows. */
 export type EngineReport = Pick<
   RatchetSnapshot,
-  'heartbeat' | 'eventLoop' | 'slots' | 'lanes' | 'buckets' | 'faults' | 'partitions'
+  'heartbeat' | 'eventLoop' | 'slots' | 'lanes' | 'buckets' | 'blocked' | 'faults' | 'partitions'
 > & { readonly node: RatchetSnapshot['node'] | undefined };
 
 const NOTHING: EngineReport = { node: undefined, lanes: [], buckets: [], faults: { standing: [] } };

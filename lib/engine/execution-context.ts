@@ -1,3 +1,4 @@
+import { setMaxListeners } from 'node:events';
 import { Logger, type LoggerService } from '@nestjs/common';
 import { type EntityManager } from 'typeorm';
 import { errorText } from '../errors/describe-error.js';
@@ -99,6 +100,8 @@ export class ExecutionContext extends JobContext implements RecurringContext {
   override get signal(): AbortSignal {
     if (!this.#controller) {
       this.#controller = new AbortController();
+      // A handler may hand it to any number of requests at once, and it ends with its execution: no leak to warn of.
+      setMaxListeners(Number.POSITIVE_INFINITY, this.#controller.signal);
       guardListeners(this.#controller.signal, (error) =>
         this.#parts.log.error(
           `a listener of its ctx.signal failed; the outcome of the job is not touched by it\n${errorText(error)}`,

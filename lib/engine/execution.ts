@@ -13,6 +13,7 @@ import { type ExecutionProgress } from './execution-progress.js';
 import { ExecutionWatch } from './execution-watch.js';
 import { CalledOff } from './patience.js';
 import { type RunningExecution } from './running-execution.js';
+import { type Stragglers } from './stragglers.js';
 import { type HandlerTransaction, type SettlementWithin } from './transactions/handler-transaction.js';
 
 /** A job whose transaction could not begin, because the database or its pool was out of reach, comes back after this long. */
@@ -27,6 +28,7 @@ export interface ExecutionParts {
   readonly timeoutMs: number | undefined;
   readonly clock: Clock;
   readonly log: ExecutionLog;
+  readonly stragglers: Stragglers;
   /** The handler runs in a transaction, which records its outcome too. */
   readonly transactional?: {
     readonly context: TransactionalExecutionContext;
@@ -71,7 +73,7 @@ export class Execution implements RunningExecution {
     this.#commit = parts.transactional && 'none';
     this.#body = 'waiting';
     this.#beganMs = parts.clock.monotonicMs();
-    this.#watch = new ExecutionWatch(parts.clock, parts.log, parts.handler.owner);
+    this.#watch = new ExecutionWatch(parts.clock, parts.log, parts.handler.owner, parts.stragglers);
     this.settlement = new Promise((resolve) => (this.#settle = resolve));
     if (!parts.transactional) this.#bodyBegins();
     this.ended = runInJob(parts.context, () => this.#run());
@@ -291,7 +293,7 @@ export class Execution implements RunningExecution {
     const { context } = this.#parts;
     this.#watch.stop();
     // One that waits for its transaction ignores nothing: it never begins.
-    if (this.#body === 'running') this.#watch.aborted(kind);
+    if (this.#body === 'running') this.#watch.aborted(this.job, kind);
     // Listeners on the signal are part of the job, whoever canceled it.
     const reason = new RatchetAbort(kind, this.job.name, this.job.id);
     runInJob(context, () => context.abort(reason));

@@ -13,11 +13,12 @@ import { ExecutionOutcome, type ExecutionRules } from './execution-outcome.js';
 import { ExecutionProgress } from './execution-progress.js';
 import { NodeRunContext } from './node-run-context.js';
 import { type ExecutorHooks, type RunningExecution } from './running-execution.js';
+import { Stragglers } from './stragglers.js';
 import { type HandlerTransaction } from './transactions/handler-transaction.js';
 import { type HandlerTransactions } from './transactions/handler-transactions.js';
 
 export interface ExecutorParts {
-  readonly settings: Pick<EngineSettings, 'maxRetries' | 'backoff' | 'limits'>;
+  readonly settings: Pick<EngineSettings, 'maxRetries' | 'backoff' | 'timeoutMs' | 'limits'>;
   readonly handlers: HandlerRegistry;
   readonly retryPolicy: RetryPolicy;
   readonly clock: Clock;
@@ -25,6 +26,8 @@ export interface ExecutorParts {
   /** For transactional handlers; without it they fail. */
   readonly transactions?: Pick<HandlerTransactions, 'begin'>;
   readonly hooks: ExecutorHooks;
+  /** Shared by the executors of a node. Default: one of its own. */
+  readonly stragglers?: Stragglers;
 }
 
 /** A job that came to a node without its handler tries again after this long, on whatever node claims it then. */
@@ -37,9 +40,11 @@ const NO_HANDLER_DELAY_MS = 30_000;
 export class Executor {
   readonly #logger = new Logger('RatchetExecutor');
   readonly #parts: ExecutorParts;
+  readonly #stragglers: Stragglers;
 
   constructor(parts: ExecutorParts) {
     this.#parts = parts;
+    this.#stragglers = parts.stragglers ?? new Stragglers(parts.clock);
   }
 
   /** Starts one execution. Never throws; nothing that the handler does escapes it. */
@@ -59,6 +64,7 @@ export class Executor {
       timeoutMs: rules.timeoutMs,
       clock,
       log,
+      stragglers: this.#stragglers,
     };
     const contextParts = { job, children, progress, log };
     if (!handler.transactional) {
@@ -86,7 +92,7 @@ export class Executor {
     return {
       maxRetries: job.maxRetries ?? definition.maxRetries ?? settings.maxRetries,
       backoff: job.backoff ?? definition.backoff ?? settings.backoff,
-      timeoutMs: job.timeoutMs ?? definition.timeoutMs,
+      timeoutMs: job.timeoutMs ?? definition.timeoutMs ?? settings.timeoutMs,
       drop: definition.history === 'drop',
       resultBytes: settings.limits.resultBytes,
       errorBytes: settings.limits.errorBytes,

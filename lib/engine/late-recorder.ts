@@ -13,11 +13,12 @@ const WHEN = {
 
 /**
  * Lets a late worker say what became of a claim that was closed without it: in its own execution row and nothing else.
- * Best effort, away from the hot path; the job's truth is recorded already.
+ * Best effort, away from the hot path; the job's truth is recorded already. One at a time, so that hundreds of them
+ * keep nothing else waiting for the connection.
  */
 export class LateRecorder {
   readonly #logger = new Logger('RatchetExecutor');
-  readonly #pending = new Set<Promise<void>>();
+  #last: Promise<void> = Promise.resolve();
   #closed = false;
 
   constructor(
@@ -27,19 +28,17 @@ export class LateRecorder {
 
   record(late: LateOutcome, cause?: LateCause): void {
     if (this.#closed) return;
-    const pending = this.store
-      .recordLate(late)
+    this.#last = this.#last
+      .then(() => !this.#closed && this.store.recordLate(late))
       .then(
         (recorded) => this.#recorded(late, recorded, cause),
         () => this.#recorded(late, false, cause),
-      )
-      .finally(() => this.#pending.delete(pending));
-    this.#pending.add(pending);
+      );
   }
 
   /** What was handed in so far is answered. */
-  async settled(): Promise<void> {
-    await Promise.all(this.#pending);
+  settled(): Promise<void> {
+    return this.#last;
   }
 
   /** Nothing is sent from now on. */

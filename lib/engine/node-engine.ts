@@ -1,5 +1,5 @@
 import { FallbackWatch } from '../buckets/fallback-watch.js';
-import { rescuedLine, taken, tellRescued } from '../buckets/rescuer.js';
+import { NO_DRAIN_CAUSES, rescuedLine, taken, tellRescued } from '../buckets/rescuer.js';
 import { disabledPriorities, lanesOfNode } from '../buckets/lanes-of-node.js';
 import { rankOf } from '../jobs/priority.js';
 import { failureHandlersOf } from '../jobs/job-failure.js';
@@ -8,6 +8,7 @@ import { type HandlerFilter, type NodeRef } from '../store/job-store.js';
 import { Attendants } from './attendants.js';
 import { AwaitedEnds } from './awaited-ends.js';
 import { Begging } from './begging.js';
+import { BlockedLanes } from './blocked-lanes.js';
 import { Cordon } from './cordon.js';
 import { type EngineReport } from './engine-snapshot.js';
 import { EngineFaults } from './engine-faults.js';
@@ -28,7 +29,7 @@ import { type ExecutionStarter } from './running-claims.js';
 import { Suspects } from './suspects.js';
 
 /**
- * One node: its registration, its buckets, and what serves them all. It is `opening` until it has them, then `serving`, and `leaving`
+ * One node: its registration, its buckets, and what serves them all. It is `opening` until it has them, `ready` while the app boots, then `serving`, and `leaving`
  * from the first word of a drain on; who it is and which buckets it has may change at any time, and is the business of
  * {@link NodeRegistration} and {@link NodeBuckets}.
  */
@@ -44,9 +45,10 @@ export class NodeEngine {
   readonly #buckets: NodeBuckets;
   readonly #cordon: Cordon;
   readonly #reconciler: Reconciler;
+  readonly #blocked: BlockedLanes;
   /** Names of the handlers that began since the last look. */
   readonly #begun = new Set<string>();
-  #state: 'opening' | 'serving' | 'leaving' = 'opening';
+  #state: 'opening' | 'ready' | 'serving' | 'leaving' = 'opening';
   readonly #awaited: AwaitedEnds;
   readonly #recurring: Recurring | undefined;
   readonly #attendants: Attendants;
@@ -155,6 +157,13 @@ export class NodeEngine {
       schedules: schedulesOf(parts),
       beatNow: () => this.#membership?.beatNow(),
     });
+    this.#blocked = new BlockedLanes({
+      ...parts,
+      lanes,
+      logger,
+      loops: () => this.loops,
+      onFault: (error) => void this.faults.failed('the look for blocked lanes', error),
+    });
     this.#reconciler = new Reconciler({
       store,
       clock,
@@ -185,13 +194,20 @@ export class NodeEngine {
     return this.loops.reduce((sum, loop) => sum + loop.refused, 0);
   }
 
+  /** The database may still have claims of this node: some are not recorded, or an answer is missing. */
+  get holdsClaims(): boolean {
+    return this.loops.some((loop) => !loop.deposed && !loop.settled);
+  }
+
   /** What it knows of itself; asks nobody. */
   report(): EngineReport {
     const { node } = this;
+    const blocked = this.#blocked.report();
     return {
       node: node && { id: node.id, epoch: node.epoch },
       slots: this.#parts.settings.concurrency,
       ...this.#buckets.report(),
+      ...(blocked.length > 0 ? { blocked } : {}),
       faults: this.faults.report(),
       ...this.#membership?.report(),
       ...this.#attendants.report(),
@@ -204,7 +220,7 @@ export class NodeEngine {
   }
 
   /**
-   * Registers the node and its schedules, takes back what an earlier process of this id held, opens the buckets, and begins to claim.
+   * Registers the node and its schedules, takes back what an earlier process of this id held, and opens the buckets.
    *
    * @throws CalledOff, and, until it has waited for the first time, a fault that no waiting mends: then nothing of the node is left.
    */
@@ -220,6 +236,8 @@ export class NodeEngine {
   async #open(): Promise<void> {
     const { debug, store, settings, events } = this.#parts;
     const node = await this.#registration.first();
+    // A shutdown may have given up waiting for the answer: no heartbeat must outlive it.
+    this.#patience.check();
     this.#membership = await this.#join(node);
     await debug.reach('start.registered', node.id);
     const rescued = await this.#patience.until('rescue of own claims', () =>
@@ -229,18 +247,26 @@ export class NodeEngine {
     tellRescued(events, rescued);
     if (taken(rescued) > 0) {
       this.#logger.warn(
-        `an earlier process of node ${node.id} stopped without a drain: ${rescuedLine(rescued)}`,
+        `an earlier process of node ${node.id} stopped without a drain: ${rescuedLine(rescued)}; ${NO_DRAIN_CAUSES}`,
       );
     }
     await this.#recurring?.register((what, step) => this.#patience.until(what, step), node);
     await this.#buckets.open();
     this.#patience.check();
     this.#patience.insist();
+    this.#state = 'ready';
+  }
+
+  /** Begins to claim and to fire schedules. */
+  serve(): void {
+    const { node } = this;
+    if (this.#state !== 'ready' || !node) return;
     this.#state = 'serving';
     this.#buckets.serve();
-    this.#attendants.attend(this.#registration.node ?? node);
+    this.#attendants.attend(node);
     this.#awaited.start();
     this.#reconciler.start();
+    this.#blocked.start();
   }
 
   /** No further claim; also ends the waits of {@link NodeEngine.open}. Synchronous. */
@@ -253,6 +279,7 @@ export class NodeEngine {
   /** Stops what acts by itself. Cancel signals are still heard, so that a canceled job does not hold up the drain. */
   async stopTimers(): Promise<void> {
     this.#reconciler.stop();
+    this.#blocked.stop();
     await Promise.all([this.#attendants.stopTimers(), this.#membership?.stopRescue()]);
   }
 
@@ -290,7 +317,6 @@ export class NodeEngine {
   /** The bodies that obey their signal have ended. */
   async whenEnded(): Promise<void> {
     await Promise.all([...this.loops.map((loop) => loop.claims.whenEmpty()), this.#recurring?.whenIdle()]);
-    await this.late.settled();
   }
 
   /** Removes what the database knows of this node. What could not be recorded stays there for the next process of this id. */
@@ -377,8 +403,8 @@ export class NodeEngine {
 
   #renamed(node: NodeRef): void {
     this.#membership?.rename(node);
-    if (this.#state !== 'serving') return;
-    this.#attendants.attend(node);
+    if (this.#state === 'opening' || this.#state === 'leaving') return;
+    if (this.#state === 'serving') this.#attendants.attend(node);
     this.#recurring
       ?.restore((what, step) => this.#patience.until(what, step))
       .catch((error: unknown) => {

@@ -27,6 +27,14 @@ interface RunningClaim extends EndedWork {
   told: boolean;
 }
 
+/** An execution whose body has not ended. */
+export interface SlotHolder {
+  readonly job: ClaimedJob;
+  readonly ageMs: number;
+  /** It was canceled, timed out or lost, and goes on. */
+  readonly aborted: boolean;
+}
+
 export interface RunningClaimsParts {
   readonly bucket: BucketRef;
   readonly clock: Clock;
@@ -75,6 +83,17 @@ export class RunningClaims {
     const names = new Set<string>();
     for (const { execution } of this.#claims.values()) names.add(execution.job.name);
     return names;
+  }
+
+  olderThan(ms: number): SlotHolder[] {
+    const nowMs = this.#parts.clock.monotonicMs();
+    return [...this.#claims.values()]
+      .filter(({ beganMs }) => nowMs - beganMs >= ms)
+      .map(({ execution: { job }, beganMs, state }) => ({
+        job,
+        ageMs: nowMs - beganMs,
+        aborted: state !== 'running',
+      }));
   }
 
   has(key: string): boolean {

@@ -4,6 +4,7 @@ import {
   type OnApplicationBootstrap,
   type OnApplicationShutdown,
   type OnModuleDestroy,
+  type OnModuleInit,
 } from '@nestjs/common';
 import { within } from '../cluster/within.js';
 import { describeError } from '../errors/describe-error.js';
@@ -11,7 +12,9 @@ import { showValue } from '../errors/show-value.js';
 import { type Duration, durationMs } from '../jobs/duration.js';
 import { type DrainStep } from '../observability/engine-events.js';
 import { type RatchetSnapshot } from '../observability/ratchet-snapshot.js';
-import { DrainSignals } from './drain-signals.js';
+import { AppBoot } from './app-boot.js';
+import { DrainDeadline, type StepLimit } from './drain-deadline.js';
+import { DrainSignals, onUnheardSignal } from './drain-signals.js';
 import { type EngineParts } from './engine-parts.js';
 import { engineSnapshot } from './engine-snapshot.js';
 import { watchRejections } from './execution-rejections.js';
@@ -27,12 +30,20 @@ export interface DrainOptions {
   readonly timeout?: Duration;
 }
 
-/** What follows the timeout is bounded too: about five seconds in all, also while the database is away. */
-const RELEASE_MS = 3_000;
-const HEED_MS = 500;
-const LEAVE_MS = 1_000;
-const HEARTBEAT_MS = 2_000;
-const CLOSE_MS = 1_500;
+/** All is over within 2 s after the timeout, whatever the database does. Most of that is for giving jobs back. */
+const LIMITS = {
+  opening: { mostMs: 1_000, overtimeMs: 1_000 },
+  wait: { mostMs: Number.POSITIVE_INFINITY, overtimeMs: 0 },
+  release: { mostMs: 3_000, overtimeMs: 1_400 },
+  heed: { mostMs: 500, overtimeMs: 1_200 },
+  leave: { mostMs: 3_000, overtimeMs: 1_550 },
+  close: { mostMs: 1_500, overtimeMs: 1_750 },
+} satisfies Record<string, StepLimit>;
+
+/** Nest lets a close wait for the boot, so the boot waits for the node no longer than the drain's timeout and this. */
+const BOOT_OVERTIME_MS = 1_500;
+/** A shutdown that goes no further after the drain is worth a line after this long. */
+const NOT_CLOSED_MS = 5_000;
 
 /**
  * Starts, drains and closes the engine of this process: the only owner of its loops. Nest calls it by its hooks; call
@@ -43,13 +54,21 @@ const CLOSE_MS = 1_500;
  * finish within the timeout; what is left is given back uncharged; then its signals are aborted; the node's rows are removed;
  * connections close. Every method tolerates being called twice, too early, or during another.
  */
-export class RatchetRuntime implements OnApplicationBootstrap, OnModuleDestroy, OnApplicationShutdown {
+export class RatchetRuntime
+  implements OnModuleInit, OnApplicationBootstrap, OnModuleDestroy, OnApplicationShutdown
+{
   readonly #logger = guardedLogger(new Logger('RatchetRuntime'));
   readonly #parts: EngineParts;
+  readonly #boot: AppBoot;
   #state: RuntimeState = 'idle';
   #engine: NodeEngine | undefined;
   #opening: Promise<void> = Promise.resolve();
   #startFault: string | undefined;
+  /** How long the boot waited for a node that has not opened yet. A close may have waited with it. */
+  #bootWaitMs = 0;
+  #deadline: DrainDeadline | undefined;
+  /** The drain was begun by Nest, and nobody has asked for one since. */
+  #unasked = false;
   #signals: DrainSignals | undefined;
   #starting: Promise<void> | undefined;
   #draining: Promise<void> | undefined;
@@ -58,10 +77,13 @@ export class RatchetRuntime implements OnApplicationBootstrap, OnModuleDestroy, 
   readonly #drained: Promise<void>;
   #tellDrained: () => void = () => {};
   #unwatchRejections: () => void = () => {};
+  #unwatchSignals: () => void = () => {};
 
   constructor(parts: EngineParts) {
     this.#parts = parts;
     this.#drained = new Promise((resolve) => (this.#tellDrained = resolve));
+    this.#boot = parts.boot ?? new AppBoot();
+    if (parts.settings.worker) parts.boot?.expectInit(parts.clock, parts.events, this.#logger);
   }
 
   get state(): RuntimeState {
@@ -88,12 +110,29 @@ export class RatchetRuntime implements OnApplicationBootstrap, OnModuleDestroy, 
     return this.#drained;
   }
 
-  onApplicationBootstrap(): Promise<void> {
-    return this.start();
+  onModuleInit(): void {
+    this.#boot.forgetReminders();
   }
 
+  /** Registers the node. It claims when the hooks of all other modules have ended. */
+  async onApplicationBootstrap(): Promise<void> {
+    const { clock, settings } = this.#parts;
+    const beganMs = clock.monotonicMs();
+    const starting = this.#startOnce();
+    const inTime = await within(clock, settings.drainTimeoutMs + BOOT_OVERTIME_MS, starting);
+    if (this.#state === 'starting') this.#bootWaitMs = clock.monotonicMs() - beganMs;
+    if (inTime) return starting;
+    this.#logger.warn(
+      `the node is not registered after ${Math.round(clock.monotonicMs() - beganMs)} ms: the app boots, and jobs run when the database answers`,
+    );
+    void starting.catch((error: unknown) => this.#couldNotBegin(error));
+  }
+
+  /** Not awaited: before its next hook Nest waits for the HTTP server, which one open stream keeps from closing. */
   onModuleDestroy(): void {
-    this.beginDrain();
+    if (this.#draining) return;
+    void this.drain().then(() => this.#expectClose());
+    this.#unasked = true;
   }
 
   onApplicationShutdown(): Promise<void> {
@@ -103,13 +142,13 @@ export class RatchetRuntime implements OnApplicationBootstrap, OnModuleDestroy, 
   /**
    * Registers the node and begins to claim; with `worker: 'drain'` it only looks after others, with `worker: false` it does
    * nothing. When the database is away it returns after the first failed try and goes on in the background: the application
-   * must be able to boot and to say so.
+   * must be able to boot and to say so. Called in an `onApplicationBootstrap` hook, it lets jobs run before the other hooks have ended.
    *
    * @throws what the database says when no waiting mends it (a missing grant, a dropped table).
    */
   start(): Promise<void> {
-    if (this.#state === 'idle') this.#starting = this.#start();
-    return this.#starting ?? Promise.resolve();
+    this.#boot.end();
+    return this.#startOnce();
   }
 
   /** Stops claiming, at once and synchronously. Running executions go on. */
@@ -117,8 +156,10 @@ export class RatchetRuntime implements OnApplicationBootstrap, OnModuleDestroy, 
     if (this.#state !== 'idle' && this.#state !== 'starting' && this.#state !== 'running') return;
     this.#state = 'draining';
     const engine = this.#engine;
+    if (engine) this.#signals = new DrainSignals();
+    this.#unwatchSignals();
+    this.#boot.forgetReminders();
     if (!engine) return;
-    this.#signals = new DrainSignals();
     engine.stopClaims();
     this.#step('claims', 0);
     this.#announced = engine.announceDrain();
@@ -130,11 +171,21 @@ export class RatchetRuntime implements OnApplicationBootstrap, OnModuleDestroy, 
    */
   drain(options: DrainOptions = {}): Promise<void> {
     this.beginDrain();
-    this.#draining ??= this.#drain(this.#timeoutMs(options.timeout));
+    if (!this.#draining) {
+      this.#deadline = new DrainDeadline(
+        this.#parts.clock,
+        this.#timeoutMs(options.timeout) - this.#bootWaitMs,
+      );
+      this.#draining = this.#drain(this.#deadline);
+    } else if (this.#unasked && options.timeout !== undefined) {
+      // From a hook of the app that Nest calls after ours.
+      this.#deadline?.moveTo(this.#timeoutMs(options.timeout));
+    }
+    this.#unasked = false;
     return this.#draining;
   }
 
-  /** Drains if nobody has, then closes what the engine opened. Bounded by the drain's timeout and about five seconds. Never rejects. */
+  /** Drains if nobody has, then closes what the engine opened. Takes the drain's timeout and 2 s at most. Never rejects. */
   close(): Promise<void> {
     this.#closing ??= this.#close();
     return this.#closing;
@@ -153,7 +204,15 @@ export class RatchetRuntime implements OnApplicationBootstrap, OnModuleDestroy, 
     return ms ?? drainTimeoutMs;
   }
 
+  #startOnce(): Promise<void> {
+    if (this.#state === 'idle') this.#starting = this.#start();
+    return this.#starting ?? Promise.resolve();
+  }
+
   async #start(): Promise<void> {
+    this.#boot.forgetReminders();
+    if (this.#parts.settings.shutdownSignals)
+      this.#unwatchSignals = onUnheardSignal((signal) => this.#shutDown(signal));
     if (!this.#parts.settings.worker) {
       this.#state = 'running';
       return;
@@ -170,16 +229,20 @@ export class RatchetRuntime implements OnApplicationBootstrap, OnModuleDestroy, 
       });
     this.#opening = opening;
     await Promise.race([opening, engine.unattended]);
-    // Nest has been told that the boot is done: all that is left is to say it.
-    void opening.catch((error: unknown) => {
-      this.#startFault = describeError(error).message;
-      this.#logger.error(`the node could not begin: ${this.#startFault}`);
-    });
+    void opening.catch((error: unknown) => this.#couldNotBegin(error));
+  }
+
+  /** Nest has been told that the boot is done: all that is left is to say it. */
+  #couldNotBegin(error: unknown): void {
+    this.#startFault = describeError(error).message;
+    this.#logger.error(`the node could not begin: ${this.#startFault}`);
   }
 
   #opened(engine: NodeEngine): void {
     if (this.#state !== 'starting') return;
     this.#state = 'running';
+    this.#bootWaitMs = 0;
+    this.#boot.whenOver(() => engine.serve(), this.#parts.clock, this.#logger);
     const { lanes } = engine;
     if (this.#parts.settings.worker === 'drain') {
       this.#logger.log(
@@ -198,57 +261,70 @@ export class RatchetRuntime implements OnApplicationBootstrap, OnModuleDestroy, 
     );
   }
 
-  async #drain(timeoutMs: number): Promise<void> {
+  #shutDown(signal: string): Promise<void> {
+    this.#logger.log(
+      `${signal}, and nobody else listens: draining before the process ends; app.enableShutdownHooks() would close the rest of the app too`,
+    );
+    // The first process of a container outlives a signal that it does not handle, and may still enqueue.
+    return process.pid === 1 ? this.drain() : this.close();
+  }
+
+  async #drain(deadline: DrainDeadline): Promise<void> {
     const signals = this.#signals;
     signals?.awaited();
     try {
-      if (this.#engine && signals) await this.#drainEngine(this.#engine, timeoutMs, signals);
-      else await this.#flush(timeoutMs);
+      if (this.#engine && signals) await this.#drainEngine(this.#engine, deadline, signals);
+      else await this.#saveOrAbandon(deadline, LIMITS.wait);
     } catch (error) {
       this.#logger.error(`shutdown: ${describeError(error).message}; going on`);
     } finally {
-      this.#parts.intake?.abandon();
       this.#state = 'drained';
       this.#tellDrained();
       signals?.end();
     }
   }
 
-  async #drainEngine(engine: NodeEngine, timeoutMs: number, signals: DrainSignals): Promise<void> {
+  async #drainEngine(engine: NodeEngine, deadline: DrainDeadline, signals: DrainSignals): Promise<void> {
     const { clock, debug } = this.#parts;
     const beganMs = clock.monotonicMs();
+    void signals.hurried.then(() => {
+      if (deadline.leftMs > 0) deadline.moveTo(0);
+    });
     // A start in progress stops at its next step.
-    await within(clock, LEAVE_MS, this.#opening);
+    await deadline.wait(this.#opening, LIMITS.opening);
     void engine.stopTimers();
     this.#step('timers', beganMs);
     // First of all: what is only in memory is lost with the process.
-    await this.#flush(timeoutMs, signals.hurried);
-    this.#step('intake', beganMs);
-    const leftMs = Math.max(0, timeoutMs - (clock.monotonicMs() - beganMs));
-    await within(clock, leftMs, Promise.race([engine.whenIdle(), signals.hurried]));
+    this.#step('intake', beganMs, await deadline.wait(this.#flush(), LIMITS.wait));
+    // The overtime counts from now: a handler that blocked the event loop must not have used it up.
+    if (!(await deadline.wait(engine.whenIdle(), LIMITS.wait))) deadline.moveTo(0);
     this.#step('wait', beganMs);
     await debug.reach('drain.releasing', engine.node?.id ?? '');
+    const unfinished = engine.running > 0;
     this.#release(engine, beganMs, signals.heard);
-    // Handlers may have enqueued since.
-    const flushing = this.#flush(RELEASE_MS);
-    const recorded = await within(clock, RELEASE_MS, engine.whenRecorded());
-    await flushing;
-    this.#step('release', beganMs);
+    const recorded = await deadline.wait(engine.whenRecorded(), LIMITS.release);
+    this.#step('release', beganMs, unfinished && recorded);
     engine.abort();
-    if (engine.running > 0 && recorded) await within(clock, HEED_MS, engine.whenEnded());
-    if (recorded) await this.#flush(HEED_MS);
-    this.#step('abort', beganMs);
+    this.#step('abort', beganMs, engine.running > 0);
+    await deadline.wait(engine.whenEnded(), LIMITS.heed);
     engine.stopListening();
-    await this.#leave(engine);
-    this.#step('deregister', beganMs);
+    const [left] = await Promise.all([
+      this.#leave(engine, deadline),
+      // Handlers may have enqueued since.
+      this.#saveOrAbandon(deadline, LIMITS.leave),
+      deadline.wait(engine.late.settled(), LIMITS.leave),
+    ]);
+    this.#step('deregister', beganMs, left);
   }
 
-  /** Saves what enqueues have left in memory. Cut short by the timeout, and by a hurry. */
-  async #flush(timeoutMs: number, hurried?: Promise<void>): Promise<void> {
-    const { intake, clock } = this.#parts;
-    if (!intake) return;
-    const flushed = intake.flush();
-    await within(clock, timeoutMs, hurried ? Promise.race([flushed, hurried]) : flushed);
+  /** Saves what enqueues have left in memory. */
+  async #flush(): Promise<void> {
+    await this.#parts.intake?.flush();
+  }
+
+  /** Nothing is given up while the database takes it: requests that are still served go on enqueueing. */
+  async #saveOrAbandon(deadline: DrainDeadline, limit: StepLimit): Promise<void> {
+    if (!(await deadline.wait(this.#flush(), limit))) this.#parts.intake?.abandon();
   }
 
   #release(engine: NodeEngine, beganMs: number, signal: string | undefined): void {
@@ -264,22 +340,46 @@ export class RatchetRuntime implements OnApplicationBootstrap, OnModuleDestroy, 
       );
   }
 
-  async #leave(engine: NodeEngine): Promise<void> {
+  async #leave(engine: NodeEngine, deadline: DrainDeadline): Promise<boolean> {
     const leaving = this.#announced.then(() => engine.leave());
-    const clean = (await within(this.#parts.clock, LEAVE_MS, leaving)) && (await leaving);
-    if (clean) return;
+    if ((await deadline.wait(leaving, LIMITS.leave)) && (await leaving)) return true;
+    if (!engine.node) return false;
     this.#logger.warn(
-      `not everything of node ${engine.node?.id ?? ''} could be recorded: its jobs come back when a node of this id starts again, or when another finds it silent for longer than the grace, charged as after a crash`,
+      engine.holdsClaims
+        ? `not everything of node ${engine.node.id} could be recorded: its jobs come back when a node of this id starts again, or when another finds it silent for longer than the grace, charged as after a crash`
+        : `node ${engine.node.id} could not sign off in time; it holds no job, and another node removes its rows after the grace`,
     );
+    return false;
+  }
+
+  #expectClose(): void {
+    if (this.#closing || !this.#engine) return;
+    const warn = (): void => {
+      if (this.#closing) return;
+      this.#logger.warn(
+        'shutdown: the drain is over, but the app does not close: a hook is slow, or Nest waits for an open HTTP connection ' +
+          '(a stream, a long poll); end those in onModuleDestroy, or create the app with forceCloseConnections: true',
+      );
+    };
+    this.#parts.clock.timer(NOT_CLOSED_MS, warn, true);
   }
 
   async #close(): Promise<void> {
-    const { clock, resources, coordinator, store } = this.#parts;
+    const { clock, resources, coordinator, store, settings } = this.#parts;
+    const drainedBefore = this.#state === 'drained';
     await this.drain();
+    const deadline = this.#deadline as DrainDeadline;
+    // That may be long ago.
+    if (drainedBefore) deadline.moveTo(Math.min(deadline.leftMs, settings.drainTimeoutMs));
     const beganMs = clock.monotonicMs();
-    if (this.#engine) await within(clock, HEARTBEAT_MS, this.#engine.stop());
+    const stopped = this.#engine?.stop() ?? Promise.resolve();
+    await Promise.all([
+      deadline.wait(stopped, LIMITS.close),
+      // What the last requests enqueued after the drain.
+      this.#saveOrAbandon(deadline, { ...LIMITS.release, mostMs: Number.POSITIVE_INFINITY }),
+    ]);
     for (const resource of resources ?? [coordinator, store]) {
-      await within(clock, CLOSE_MS, this.#closeOne(resource));
+      await deadline.wait(this.#closeOne(resource), LIMITS.close);
     }
     this.#state = 'closed';
     if (!this.#engine) return;
@@ -297,11 +397,12 @@ export class RatchetRuntime implements OnApplicationBootstrap, OnModuleDestroy, 
     }
   }
 
-  #step(step: DrainStep, beganMs: number): void {
+  /** `done`: there was something to do, and it was done; else its line would not be true. */
+  #step(step: DrainStep, beganMs: number, done = true): void {
     const { clock, events } = this.#parts;
     const tookMs = beganMs === 0 ? 0 : Math.round(clock.monotonicMs() - beganMs);
     events.emit('drain', { step, running: this.running, tookMs });
-    this.#logger.log(`shutdown: ${STEP_LINES[step]} (${this.running} running, ${tookMs} ms)`);
+    if (done) this.#logger.log(`shutdown: ${STEP_LINES[step]} (${this.running} running, ${tookMs} ms)`);
   }
 }
 

@@ -60,6 +60,12 @@ export function degradations(snapshot: RatchetSnapshot): string[] {
       `messages of other nodes do not arrive (${coordinator.detail ?? 'no reason given'}): work is found by polling`,
   );
   say(faults.standing.length > 0, () => `fails and is tried again: ${faults.standing.join(', ')}`);
+  for (const { lane, handlers, aborted, sinceMs } of snapshot.blocked ?? []) {
+    const deaf = aborted > 0 ? ` (${aborted} of them canceled or timed out)` : '';
+    found.push(
+      `lane "${lane}" is blocked: jobs are due, and all slots have been held for ${Math.floor(sinceMs / 60_000)} minutes by ${handlers.join(', ')}${deaf}`,
+    );
+  }
   if (partitions) {
     say(
       partitions.daysAhead < FEWEST_DAYS,

@@ -13,7 +13,7 @@ export interface JobPolicy {
   /** Failures that are followed by another execution. @defaultValue `3` */
   maxRetries?: number | undefined;
   backoff?: Backoff | undefined;
-  /** The longest that one execution may run. @defaultValue none */
+  /** The longest that one execution may run. @defaultValue the module option `timeout`: none */
   timeout?: Duration | undefined;
   /** `'drop'` keeps nothing of a success. @defaultValue `'keep'` */
   history?: 'keep' | 'drop' | undefined;

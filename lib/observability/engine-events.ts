@@ -3,6 +3,7 @@ import {
   type JobCanceledEvent,
   type JobEnqueuedEvent,
   type JobUnsavedEvent,
+  type LaneBlockedEvent,
   type ScheduleFiredEvent,
   type ScheduleMissedEvent,
   type ScheduleSkippedEvent,
@@ -141,6 +142,8 @@ export interface EngineEventMap {
     readonly change: 'raised' | 'lowered' | 'dropped';
     readonly place: string | undefined;
   };
+  /** Handlers that do not end hold every slot that a lane with due jobs may use. */
+  lane_blocked: LaneBlockedEvent;
   /** Claims pass over due jobs that this node has no handler for. */
   passed_over: { readonly lane: string; readonly names: readonly string[]; readonly jobs: number };
   /** A look at the schedules that are due, and what came of it. `held`: another node does it. */

@@ -67,6 +67,7 @@ export const BRIDGES: { readonly [N in RatchetEventName]: Bridge<N> } = {
   'job.lost': (engine, tell) =>
     engine.on('lost', (lost) => tell({ ...executionOf(lost), reason: lost.reason })),
   'job.canceled': (engine, tell) => engine.on('withdrawn', tell),
+  'lane.blocked': (engine, tell) => engine.on('lane_blocked', tell),
   'schedule.fired': (engine, tell) => engine.on('schedule_fired', tell),
   'schedule.missed': (engine, tell) => engine.on('schedule_missed', tell),
   'schedule.skipped': (engine, tell) => engine.on('schedule_skipped', tell),

@@ -23,6 +23,8 @@ export interface RatchetEventMap {
   'job.lost': JobLostEvent;
   /** This process canceled a job. */
   'job.canceled': JobCanceledEvent;
+  /** Due jobs of a lane cannot start on this node: no slot has come free for 5 minutes. */
+  'lane.blocked': LaneBlockedEvent;
   /** This node made a job of an occurrence of a recurring schedule, or, with scope `node`, runs one. */
   'schedule.fired': ScheduleFiredEvent;
   /** This node found occurrences that nobody had seen to in time, and that have no run of their own. */
@@ -147,6 +149,18 @@ export interface JobLostEvent extends ExecutionEvent {
    * the job was canceled, or taken over because this node seemed dead.
    */
   readonly reason: 'canceled' | 'claim';
+}
+
+export interface LaneBlockedEvent {
+  readonly lane: string;
+  /** Names of the jobs that hold the slots. */
+  readonly handlers: readonly string[];
+  /** How many slots they hold. */
+  readonly running: number;
+  /** Of these, the ones that were canceled or timed out, and ignore their signal. */
+  readonly aborted: number;
+  /** Milliseconds since the last of them began. */
+  readonly sinceMs: number;
 }
 
 export interface JobCanceledEvent {

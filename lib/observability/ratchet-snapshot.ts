@@ -1,3 +1,5 @@
+import { type LaneBlockedEvent } from './ratchet-event-map.js';
+
 /** What a node is doing in one lane, in all its buckets there. */
 export interface LaneSnapshot {
   readonly lane: string;
@@ -85,6 +87,8 @@ export interface RatchetSnapshot {
   readonly slots?: number;
   readonly lanes: readonly LaneSnapshot[];
   readonly buckets: readonly BucketSnapshot[];
+  /** Lanes with due jobs in which no slot has come free for 5 minutes; absent while there is none. */
+  readonly blocked?: readonly LaneBlockedEvent[];
   /** Undefined until the node is registered, and with `worker: false`. */
   readonly heartbeat?: HeartbeatSnapshot;
   /** As {@link RatchetSnapshot.heartbeat}. */

@@ -9,7 +9,7 @@ import {
   type Firing,
   type FiringOutcome,
 } from '../store/schedule-store.js';
-import { faultKindOf } from '../store/store-fault.js';
+import { faultKindOf, mayBeOneRow } from '../store/store-fault.js';
 import { Breath } from './breath.js';
 import { type BrokenSchedules } from './broken-schedules.js';
 import { type FiringPlanner } from './firing-planner.js';
@@ -207,9 +207,10 @@ export class DueRound {
   }
 }
 
-/** Nothing else than a change of the schedule mends it. */
+/** Nothing else than a change of the schedule mends it. What a trigger refuses today it may take tomorrow. */
 function isOwnFault(error: unknown): boolean {
-  return ['bad_row', 'fatal'].includes(faultKindOf(error));
+  const kind = faultKindOf(error);
+  return kind === 'bad_row' || (kind === 'fatal' && !mayBeOneRow(error));
 }
 
 /** Of so many runs that a statement stays small. */

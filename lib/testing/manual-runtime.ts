@@ -15,7 +15,7 @@ export class ManualRuntime extends RatchetRuntime {
   ) {
     super({
       ...parts,
-      settings: { ...parts.settings, worker: false },
+      settings: { ...parts.settings, worker: false, shutdownSignals: false },
       clock: new SystemClock(),
       debug: new DebugPoints(),
       beater: () => Promise.reject(new TypeError('a runtime that runs nothing has no heartbeat')),
@@ -23,6 +23,10 @@ export class ManualRuntime extends RatchetRuntime {
         throw new TypeError('the tester runs the jobs, not the runtime');
       },
     });
+  }
+
+  override onApplicationBootstrap(): Promise<void> {
+    return this.start();
   }
 
   /** The annotated schedules are there from then on, as those of a node that has started. */

@@ -92,6 +92,7 @@ export const testSettings: EngineSettings = {
   maxCrashRedeliveries: 3,
   recurring: { convergenceMs: 300_000 },
   drainTimeoutMs: 5_000,
+  shutdownSignals: false,
   limits: { payloadBytes: 1_000_000, resultBytes: 256_000, errorBytes: 16_000 },
   retention: {
     historyMs: 604_800_000,

@@ -35,7 +35,9 @@ export class HandlerApps {
   /** The root module of such an app. */
   module(handlers: Handlers, options: Options = {}, more: ModuleMetadata = {}): Type {
     class Jobs {}
-    for (const [name, value] of Object.entries(handlers)) {
+    for (const [name, handler] of Object.entries(handlers)) {
+      // A function of its own: the decorator marks it.
+      const value = handler.bind(undefined);
       Object.defineProperty(Jobs.prototype, name, { value });
       (Job(name) as MethodDecorator)(Jobs.prototype, name, { value });
     }

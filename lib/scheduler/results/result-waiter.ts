@@ -35,6 +35,8 @@ export interface ResultWaiterParts {
   readonly events: EngineEvents;
   readonly messages: Pick<ClusterMessages, 'onSignal' | 'signal'>;
   readonly settings: Pick<EngineSettings, 'lanes' | 'concurrency'>;
+  /** Somebody begins to await a result. */
+  readonly onWait?: () => void;
 }
 
 /** The job whose result is awaited, and what its handle knows of it. */
@@ -123,6 +125,7 @@ export class ResultWaiter {
     { timeoutMs, signal }: ResultSettings,
     ends: Pick<Waiting, 'resolve' | 'reject'> & { readonly left: (() => void) | undefined },
   ): void {
+    this.#parts.onWait?.();
     const undo: (() => void)[] = ends.left ? [ends.left] : [];
     const waiting: Waiting = { ...ends, name: about?.name, within, stop: () => undo.forEach((one) => one()) };
     const giveUp = (reason: () => unknown): void => {

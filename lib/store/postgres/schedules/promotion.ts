@@ -3,7 +3,7 @@ import { Logger } from '@nestjs/common';
 import { describeError } from '../../../errors/describe-error.js';
 import { showValue } from '../../../errors/show-value.js';
 import { type FiredJob } from '../../schedule-store.js';
-import { mayBeOneRow } from '../../store-fault.js';
+import { faultKindOf, mayBeOneRow } from '../../store-fault.js';
 import { type PostgresSession } from '../postgres-session.js';
 import { retriedRollback } from '../retried-rollback.js';
 import { markParameters, markSchedule } from '../statements/schedules/mark.js';
@@ -56,12 +56,18 @@ export class Promotion {
     const { session } = this;
     const jobs: FiredJob[] = [];
     let broken = 0;
+    const refusals: unknown[] = [];
     for (const row of await session.service(selectPromotable, [limit])) {
       const id = row['id'] as string;
       try {
         jobs.push(...(await this.#send(1, [id])).promoted);
       } catch (error) {
         if (!mayBeOneRow(error)) return jobs;
+        // What a trigger refuses today it may take tomorrow.
+        if (faultKindOf(error) !== 'bad_row') {
+          refusals.push(error);
+          continue;
+        }
         const fault = `a waiting occurrence cannot become a job: ${describeError(error).message}`;
         const mark = { kind: 'broken', fault } as const;
         const marked = await session.service(
@@ -71,6 +77,7 @@ export class Promotion {
         if (marked.length > 0 && (broken += 1) <= MOST_LINES) Promotion.#tell(id, fault);
       }
     }
+    if (jobs.length === 0 && refusals.length > 0) throw refusals[0];
     return jobs;
   }
 

@@ -1,0 +1,167 @@
+import { once } from 'node:events';
+import { describe, expect, it } from '@jest/globals';
+import { Global, Module, type Provider } from '@nestjs/common';
+import { Test } from '@nestjs/testing';
+import { type JobContext, JobScheduler, RatchetRuntime } from 'nestjs-ratchet';
+import { until } from '../chaos/chaos-fixture.js';
+import { deferred } from '../support/engine-node.js';
+import { createFlakyNetwork } from '../support/flaky-network.js';
+import { HandlerApps } from '../support/handler-app.js';
+
+const apps = new HandlerApps();
+const never = (): Promise<never> => new Promise(() => {});
+
+function hook(
+  name: string,
+  run: (scheduler: JobScheduler, runtime: RatchetRuntime) => Promise<unknown>,
+): Provider {
+  return {
+    provide: Symbol(name),
+    inject: [JobScheduler, RatchetRuntime],
+    useFactory: (scheduler: JobScheduler, runtime: RatchetRuntime) => ({
+      [name]: () => run(scheduler, runtime),
+    }),
+  };
+}
+
+async function tookMs(work: Promise<unknown>): Promise<number> {
+  const beganMs = performance.now();
+  await work;
+  return performance.now() - beganMs;
+}
+
+describe('the boot of an app', () => {
+  it('runs no job before the bootstrap hooks of all modules have ended', async () => {
+    let ended = 0;
+    const ids: string[] = [];
+    const warmUp = hook('onApplicationBootstrap', async (scheduler) => {
+      for (let n = 0; n < 20; n += 1) ids.push((await scheduler.enqueueNamed('work', {})).id);
+      ended += 1;
+    });
+    @Module({ providers: [warmUp] })
+    class Feature {}
+    @Global()
+    @Module({ providers: [warmUp] })
+    class Everywhere {}
+    const { scheduler } = await apps.boot(
+      { work: () => ended },
+      {},
+      { imports: [Feature, Everywhere], providers: [warmUp] },
+    );
+    expect(new Set(await Promise.all(ids.map((id) => scheduler.handle(id).result())))).toEqual(new Set([3]));
+  });
+
+  it.each(['awaits a result', 'calls start()'])('runs jobs for a hook that %s', async (how) => {
+    const ran = deferred();
+    const seed = hook('onApplicationBootstrap', async (scheduler, runtime) => {
+      const handle = await scheduler.enqueueNamed('work', {});
+      await (how === 'calls start()' ? runtime.start() : handle.result());
+      await ran.promise;
+    });
+    const { app } = await apps.boot({ work: () => ran.resolve() }, {}, { providers: [seed] });
+    expect(app.get(RatchetRuntime).state).toBe('running');
+  });
+
+  it('that never comes is told, with the mend', async () => {
+    const app = await apps.create(apps.module({ work: () => 'done' }));
+    const handle = await app.get(JobScheduler).enqueueNamed('work', {});
+    expect(await until(async () => apps.lines(/not initialized/)[0])).toContain('app.init()');
+    await app.init();
+    expect(await handle.result()).toBe('done');
+  });
+});
+
+describe('the close of an app', () => {
+  async function closeWith(
+    count: number,
+    work: (payload: never, context: JobContext) => unknown,
+  ): Promise<void> {
+    const { app, scheduler } = await apps.boot(
+      { work },
+      { concurrency: count, buckets: 2, drainTimeout: 200 },
+    );
+    await Promise.all(Array.from({ length: count }, () => scheduler.enqueueNamed('work', {})));
+    await until(async () => app.get(RatchetRuntime).running === count);
+    // A disk on which a commit takes its time.
+    await apps.database.query(`
+      create function slow() returns trigger language plpgsql as $$ begin perform pg_sleep(0.003); return new; end $$;
+      create trigger slow before update on ratchet.execution for each row execute function slow()`);
+    await app.close();
+    expect(
+      await apps.database.query('select from ratchet.job where status = 0 and crashes = 0'),
+    ).toHaveLength(count);
+  }
+
+  it('gives 800 jobs back without a false alarm', async () => {
+    await closeWith(800, (_, { signal }) => once(signal, 'abort'));
+    expect(apps.lines(/charged as after|goes on|aborted \(0 running/)).toEqual([]);
+    expect(await apps.database.query('select from ratchet.node')).toEqual([]);
+  });
+
+  it('has one line for all handlers that ignore their signal', async () => {
+    await closeWith(50, never);
+    expect(apps.lines(/ctx\.signal/)).toEqual([expect.stringContaining('Jobs.work (50)')]);
+  });
+
+  it('speaks of no rest where there is none', async () => {
+    const { app } = await apps.boot({ work: () => {} });
+    await app.close();
+    expect(apps.lines(/the rest/)).toEqual([]);
+  });
+
+  it('takes the timeout of a drain that a later hook asks for', async () => {
+    const hurry = hook('beforeApplicationShutdown', (_, runtime) => runtime.drain({ timeout: 0 }));
+    const { app, scheduler } = await apps.boot(
+      { work: never },
+      { drainTimeout: '1h' },
+      { providers: [hurry] },
+    );
+    await scheduler.enqueueNamed('work', {});
+    await until(async () => app.get(RatchetRuntime).running === 1);
+    await app.close();
+    expect(await apps.database.query('select status from ratchet.job')).toEqual([{ status: 0 }]);
+  });
+
+  it('saves every buffered job that is enqueued while it drains, and afterwards', async () => {
+    let taken = 0;
+    const requests = hook('beforeApplicationShutdown', async (scheduler, runtime) => {
+      do {
+        await new Promise(setImmediate);
+        await scheduler.enqueueNamed('work', {}, { durability: 'buffered' });
+        taken += 1;
+      } while (runtime.state !== 'drained');
+    });
+    const { app } = await apps.boot({ work: () => {} }, {}, { providers: [requests] });
+    await app.close();
+    expect(await apps.database.query('select from ratchet.job')).toHaveLength(taken);
+  });
+
+  it.each([true, false])(
+    'ends within drainTimeout and 2 s while the database is silent and an enqueue waits (worker: %s)',
+    async (worker) => {
+      const network = await createFlakyNetwork(apps.database.url);
+      const { app, scheduler } = await apps.boot(
+        { work: never },
+        { connection: network.url, drainTimeout: 500, worker },
+      );
+      await scheduler.enqueueNamed('work', {});
+      network.swallow();
+      const enqueued = scheduler.enqueueNamed('work', {}).catch(() => 'refused');
+      expect(await tookMs(app.close())).toBeLessThan(2_500);
+      expect(await enqueued).toBe('refused');
+      await network.close();
+    },
+  );
+
+  it('ends as soon while the node still registers', async () => {
+    const network = await createFlakyNetwork(apps.database.url);
+    const root = apps.module({ work: never }, { connection: network.url, drainTimeout: 500 });
+    const app = await Test.createTestingModule({ imports: [root] }).compile();
+    network.swallow();
+    const booted = app.init();
+    await until(async () => app.get(RatchetRuntime).state === 'starting');
+    expect(await tookMs(app.close())).toBeLessThan(2_500);
+    await booted;
+    await network.close();
+  });
+});
