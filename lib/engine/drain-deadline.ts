@@ -42,7 +42,7 @@ export class DrainDeadline {
       };
       const arm = (): void => {
         const endMs = Math.min(latestMs, this.#atMs + overtimeMs);
-        alarm.set(Math.max(0, endMs - this.clock.monotonicMs()), end(false));
+        alarm.set(Math.max(0, Math.ceil(endMs - this.clock.monotonicMs())), end(false));
       };
       this.#waits.add(arm);
       arm();
