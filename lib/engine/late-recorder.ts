@@ -1,6 +1,8 @@
 import { Logger } from '@nestjs/common';
+import { describeError } from '../errors/describe-error.js';
 import { type EngineEvents } from '../observability/engine-events.js';
 import { type JobStore, type LateOutcome } from '../store/job-store.js';
+import { faultKindOf } from '../store/store-fault.js';
 
 /** Why an outcome is late: its job was canceled, or its claim does not stand any more. Otherwise it timed out, or was given back. */
 export type LateCause = 'canceled' | 'lost';
@@ -20,6 +22,7 @@ export class LateRecorder {
   readonly #logger = new Logger('RatchetExecutor');
   #last: Promise<void> = Promise.resolve();
   #closed = false;
+  #refusalTold = false;
 
   constructor(
     private readonly store: JobStore,
@@ -32,7 +35,10 @@ export class LateRecorder {
       .then(() => !this.#closed && this.store.recordLate(late))
       .then(
         (recorded) => this.#recorded(late, recorded, cause),
-        () => this.#recorded(late, false, cause),
+        (error: unknown) => {
+          this.#tellRefusal(late, error);
+          this.#recorded(late, false, cause);
+        },
       );
   }
 
@@ -46,16 +52,30 @@ export class LateRecorder {
     this.#closed = true;
   }
 
-  #recorded({ jobId, claimSeq, outcome }: LateOutcome, recorded: boolean, cause?: LateCause): void {
-    const kept = recorded ? 'its execution keeps a note of it' : 'nothing keeps a note of it';
-    const line = `job ${jobId}: the handler ended (${outcome}) after ${WHEN[cause ?? 'closed'](claimSeq)}: discarded, ${kept}`;
+  /** A database that is away is told of elsewhere; one that says no will say it each time. */
+  #tellRefusal({ jobId }: LateOutcome, error: unknown): void {
+    if (this.#closed || this.#refusalTold || !['fatal', 'bad_row'].includes(faultKindOf(error))) return;
+    this.#refusalTold = true;
+    this.#say(
+      'warn',
+      `job ${jobId}: its late outcome was not noted: ${describeError(error).message}; ` +
+        'the node must be able to update the tables "execution" and "dead_letter" (said once)',
+    );
+  }
+
+  #say(level: 'warn' | 'log' | 'debug', line: string): void {
     try {
-      // What comes after a timeout or a shutdown was told there, or is a part of every deploy.
-      if (cause) this.#logger.log(line);
-      else this.#logger.debug(line);
+      this.#logger[level](line);
     } catch {
       // A logger that fails must not reject what nobody awaits.
     }
+  }
+
+  #recorded({ jobId, claimSeq, outcome }: LateOutcome, recorded: boolean, cause?: LateCause): void {
+    const kept = recorded ? 'its execution keeps a note of it' : 'nothing keeps a note of it';
+    const line = `job ${jobId}: the handler ended (${outcome}) after ${WHEN[cause ?? 'closed'](claimSeq)}: discarded, ${kept}`;
+    // What comes after a timeout or a shutdown was told there, or is a part of every deploy.
+    this.#say(cause ? 'log' : 'debug', line);
     this.events.emit('late', { jobId, claimSeq, outcome, recorded });
   }
 }
