@@ -18,6 +18,7 @@ import {
   type PreviewOptions,
   type RescheduleWhen,
 } from '../jobs/job-filter.js';
+import { isUuid } from '../jobs/job-id.js';
 import { type ExecutionView, type NewJob } from '../store/job-store.js';
 import { isBuffered, optionOf, requireKeyless, transactionOf } from './call-options.js';
 import { isOne, readWhen } from './job-arguments.js';
@@ -147,15 +148,17 @@ export class JobScheduler {
   }
 
   /**
-   * What is known of a job, live or finished; `undefined` when there is none of that id (or retention has dropped it).
+   * What is known of a job, live or finished; `undefined` when there is none of that id (or retention has dropped it), as for any
+   * text that is no id: it may come straight from a URL.
    *
-   * @throws InvalidJobIdError when it is no UUID.
+   * @throws InvalidJobIdError when it is no string.
    *
    * @example
    * const job = await scheduler.get(id);
    * if (job?.status === 'failed') console.log(job.error);
    */
   async get(id: string): Promise<JobInfo | undefined> {
+    if (typeof id === 'string' && !isUuid(id)) return undefined;
     const view = await this.#parts.store.get(readJobId('get', id));
     return view && jobInfo(view);
   }

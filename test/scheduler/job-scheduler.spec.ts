@@ -417,10 +417,11 @@ describe('JobScheduler, asking and steering', () => {
       const { scheduler } = listScheduler();
       const id = given as string;
       const calls: Record<string, () => unknown> = {
-        get: () => scheduler.get(id),
         executions: () => scheduler.executions(id),
         handle: () => scheduler.handle(id),
       };
+      if (typeof given === 'string') expect(await scheduler.get(id)).toBeUndefined();
+      else calls['get'] = () => scheduler.get(id);
       // To these `null` is a filter, and none.
       if (given !== null) {
         calls['cancel'] = () => scheduler.cancel(id);
