@@ -76,6 +76,9 @@ export class ExecutionContext extends JobContext implements RecurringContext {
   override get metadata(): unknown {
     return this.#parts.job.metadata;
   }
+  override get idempotencyKey(): string | undefined {
+    return this.#parts.job.idempotencyKey;
+  }
   override get businessKey(): string | undefined {
     return this.#parts.job.businessKey;
   }

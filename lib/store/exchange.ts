@@ -122,6 +122,7 @@ export interface ClaimedJob {
   readonly backoff: ResolvedBackoff | undefined;
   readonly timeoutMs: number | undefined;
   readonly businessKey: string | undefined;
+  readonly idempotencyKey?: string | undefined;
   readonly tags: readonly string[];
   readonly metadata: unknown;
   readonly parentId: string | undefined;

@@ -70,6 +70,7 @@ export class ListedJob {
       backoff: copyOf(job.backoff),
       timeoutMs: job.timeoutMs,
       businessKey: job.businessKey,
+      idempotencyKey: job.idempotencyKey?.key,
       tags: job.tags,
       metadata: parsed(job.metadata),
       parentId: job.parent?.id,

@@ -25,6 +25,7 @@ export interface ClaimedJobRow {
   tags: string[] | null;
   metadata: unknown;
   parent_id: string | null;
+  idempotency_key: string | null;
   last_error: string | null;
   begun: boolean;
 }
@@ -41,7 +42,7 @@ export const claimedJobColumns = (payloadTable: string, now = 'now()'): string =
   (extract(epoch from coalesce(j.begun_at, ${now}) - j.scheduled_at) * 1000)::float8 as waited_ms,
   (extract(epoch from j.created_at) * 1000000)::float8 as created_us,
   j.executions, j.failures, j.crashes, j.max_retries, j.backoff, j.timeout_ms, j.business_key, j.tags, j.metadata,
-  j.parent_id, j.last_error, j.begun_at is not null as begun`;
+  j.parent_id, j.idempotency_key, j.last_error, j.begun_at is not null as begun`;
 
 /** The names of {@link claimedJobColumns}, in order, for statements that pass them through a CTE. */
 export const CLAIMED_JOB_COLUMN_NAMES = [
@@ -66,6 +67,7 @@ export const CLAIMED_JOB_COLUMN_NAMES = [
   'tags',
   'metadata',
   'parent_id',
+  'idempotency_key',
   'last_error',
   'begun',
 ] as const satisfies readonly (keyof ClaimedJobRow)[];
@@ -92,6 +94,7 @@ export function decodeClaimedJob(row: ClaimedJobRow): ClaimedJob {
     backoff: row.backoff ?? undefined,
     timeoutMs: row.timeout_ms === null ? undefined : Number(row.timeout_ms),
     businessKey: row.business_key ?? undefined,
+    idempotencyKey: row.idempotency_key ?? undefined,
     tags: row.tags ?? [],
     metadata: row.metadata ?? undefined,
     parentId: row.parent_id ?? undefined,

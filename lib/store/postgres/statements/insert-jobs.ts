@@ -85,11 +85,11 @@ function insertText(schema: string, variant: InsertVariant): string {
     ...(kind === 'replace' ? [supersede(schema)] : []),
     `created as (
   insert into ${schema}.job (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, backoff,
-         timeout_ms, business_key, tags, metadata, parent_id)
+         timeout_ms, business_key, tags, metadata, parent_id, idempotency_key)
   select i.id, i.name, i.version, i.lane, i.priority,
          coalesce(i.run_at, i.now + coalesce(i.delay_ms, 0) * interval '1 millisecond'), i.now,
          case when i.large is null then i.payload end, i.max_retries, i.backoff, i.timeout_ms, i.business_key, i.tags,
-         i.metadata, i.parent_id
+         i.metadata, i.parent_id, i.key
     from input i
     ${kind === 'idempotent' ? 'join claimed_keys k on k.job_id = i.id' : ''}
     ${kind === 'replace' ? 'left join holders h on h.successor = i.id' : ''}

@@ -16,9 +16,10 @@ export function redriving(schema: string): string {
   return `
 revived as (
   insert into ${schema}.job (id, name, version, lane, priority, scheduled_at, created_at, payload, claim_seq, executions,
-         max_retries, backoff, timeout_ms, business_key, tags, metadata, parent_id, progress, last_error)
+         max_retries, backoff, timeout_ms, business_key, tags, metadata, parent_id, idempotency_key, progress, last_error)
   select d.id, d.name, d.version, d.lane, d.priority, c.now, d.created_at, d.payload, d.claim_seq + 1, d.executions,
-         d.max_retries, d.backoff, d.timeout_ms, d.business_key, d.tags, d.metadata, d.parent_id, d.progress, d.error
+         d.max_retries, d.backoff, d.timeout_ms, d.business_key, d.tags, d.metadata, d.parent_id, d.idempotency_key,
+         d.progress, d.error
     from taken d cross join clock c
    order by d.business_key, d.id
   on conflict (business_key) where business_key is not null do nothing

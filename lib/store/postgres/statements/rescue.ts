@@ -158,22 +158,22 @@ dead as (
   delete from ${schema}.job j using taken t where j.id = t.id and t.begun_at is not null and j.crashes >= $3::int
   returning j.id, j.name, j.version, j.lane, j.priority, j.scheduled_at, j.created_at, j.payload, j.claim_seq, t.begun_at,
             j.executions + t.counts as executions, j.failures, j.crashes, j.max_retries, j.backoff, j.timeout_ms, j.business_key,
-            j.tags, j.metadata, j.parent_id, j.progress
+            j.tags, j.metadata, j.parent_id, j.idempotency_key, j.progress
 ),
 fallen as (
   select d.id, d.name, d.version, d.lane, d.priority, d.scheduled_at, d.created_at, d.payload, d.claim_seq, d.begun_at, c.now,
          $4::text as node, d.executions, d.failures, d.crashes + 1 as crashes, d.max_retries, d.backoff, d.timeout_ms,
-         d.business_key, d.tags, d.metadata, d.parent_id, d.progress,
+         d.business_key, d.tags, d.metadata, d.parent_id, d.idempotency_key, d.progress,
          c.error || '; crash ' || (d.crashes + 1) || ', the budget is ' || $3::int || ' redeliveries' as error
     from dead d cross join clock c
 ),
 buried as (
   insert into ${schema}.dead_letter (id, name, version, lane, priority, scheduled_at, created_at, payload, claim_seq, node,
          begun_at, ended_at, outcome, executions, failures, crashes, max_retries, backoff, timeout_ms, business_key, tags,
-         metadata, parent_id, progress, error)
+         metadata, parent_id, idempotency_key, progress, error)
   select d.id, d.name, d.version, d.lane, d.priority, d.scheduled_at, d.created_at, d.payload, d.claim_seq + 1, d.node,
          d.begun_at, d.now, 'crashed', d.executions, d.failures, d.crashes, d.max_retries, d.backoff, d.timeout_ms,
-         d.business_key, d.tags, d.metadata, d.parent_id, d.progress, d.error
+         d.business_key, d.tags, d.metadata, d.parent_id, d.idempotency_key, d.progress, d.error
     from fallen d
 ),${failureJobs(schema, 'fallen', '(select now from clock)')},
 back as (

@@ -43,7 +43,7 @@ ended as (
   delete from ${schema}.job j using locked l
    where j.id = any (array[l.id]) and l.kind in (${KIND.succeeded}, ${KIND.failed})
   returning ${moved}, j.scheduled_at, j.created_at, j.payload, j.claim_seq, l.begun_at, ${counters}, j.failures, j.crashes,
-            j.max_retries, j.backoff, j.timeout_ms, j.business_key, j.tags, j.metadata, j.parent_id,
+            j.max_retries, j.backoff, j.timeout_ms, j.business_key, j.tags, j.metadata, j.parent_id, j.idempotency_key,
             coalesce(l.progress::jsonb, j.progress) as progress, l.kind, l.result, l.error, l.dropped
 ),
 to_history as (
@@ -89,10 +89,10 @@ function buriedJobs(schema: string, now: string): string {
   return `to_dead_letter as (
   insert into ${schema}.dead_letter (id, name, version, lane, priority, scheduled_at, created_at, payload, claim_seq,
          node, begun_at, ended_at, executions, failures, crashes, max_retries, backoff, timeout_ms, business_key, tags,
-         metadata, parent_id, progress, error)
+         metadata, parent_id, idempotency_key, progress, error)
   select e.id, e.name, e.version, e.lane, e.priority, e.scheduled_at, e.created_at, e.payload, e.claim_seq,
          @node::text, e.begun_at, ${now}, e.executions, e.failures + 1, e.crashes, e.max_retries, e.backoff, e.timeout_ms,
-         e.business_key, e.tags, e.metadata, e.parent_id, e.progress, e.error
+         e.business_key, e.tags, e.metadata, e.parent_id, e.idempotency_key, e.progress, e.error
     from ended e where e.kind = ${KIND.failed}
 ),
 buried as (
