@@ -2,8 +2,8 @@ import { PriorityDisabledError } from '../errors/bucket-errors.js';
 import { priorityOf } from '../jobs/priority.js';
 import { type Inserted, type NewJob } from '../store/job-store.js';
 
-/** What became of a job that nothing is wrong with but, perhaps, its key or its fence. */
-export type Accepted = Exclude<Inserted, { readonly outcome: 'disabled' | 'left_out' }>;
+/** What became of a job that nothing is wrong with but, perhaps, its fence or a key of its call. */
+export type Accepted = Exclude<Inserted, { readonly outcome: 'disabled' }>;
 
 /** The error of the first of these jobs that is refused because its priority is switched off. */
 export function refusalOf(
@@ -23,7 +23,5 @@ export function refusalOf(
 export function accepted(jobs: readonly NewJob[], inserted: readonly Inserted[]): readonly Accepted[] {
   const refusal = refusalOf(jobs, inserted);
   if (refusal) throw refusal;
-  return inserted.filter(
-    (answer): answer is Accepted => answer.outcome !== 'disabled' && answer.outcome !== 'left_out',
-  );
+  return inserted.filter((answer): answer is Accepted => answer.outcome !== 'disabled');
 }

@@ -1,7 +1,7 @@
 import { priorityOf } from '../jobs/priority.js';
 import { type EngineEvents } from '../observability/engine-events.js';
 import { type JobEnqueuedEvent } from '../observability/ratchet-event-map.js';
-import { type Inserted, type NewJob } from '../store/job-store.js';
+import { allOrNothing, type Inserted, type NewJob } from '../store/job-store.js';
 
 /** Tells of the jobs that one commit brought, and of those that they took the place of. To be called after the commit. Cannot throw. */
 export function announce(
@@ -11,7 +11,8 @@ export function announce(
   nowMs = Date.now(),
 ): void {
   if (!events || !(events.heard('enqueued') || events.heard('withdrawn'))) return;
-  inserted.forEach((answer, index) => {
+  // A store may answer for each job as if it had come alone.
+  allOrNothing(inserted).forEach((answer, index) => {
     const job = jobs[index];
     if (!job || answer.outcome !== 'created') return;
     if (answer.replaced !== undefined) {

@@ -106,7 +106,14 @@ export class InsertRetry {
     // have run already and left no trace: it is then inserted again, which at-least-once allows.
     const answers = await this.store.insert(missing);
     const inserted = new Map(missing.map(({ id }, index) => [id, own(id, answers[index])]));
-    return jobs.map(({ id }) => inserted.get(id) ?? { outcome: 'created', id });
+    // What was left out only because a job met its own key was committed with that one.
+    const refused = [...inserted.values()].some(
+      ({ outcome }) => outcome === 'held' || outcome === 'disabled',
+    );
+    return jobs.map(({ id }) => {
+      const answer = inserted.get(id);
+      return answer && (refused || answer.outcome !== 'left_out') ? answer : { outcome: 'created', id };
+    });
   }
 
   /**

@@ -88,14 +88,22 @@ export function handlesOf(
   jobs: readonly NewJob[],
   inserted: readonly Submitted[],
 ): JobHandle<never>[] {
-  return jobs.map((job, index) => {
+  for (const [index, job] of jobs.entries()) {
     const answer = inserted[index];
-    const holder = answer?.outcome === 'held' ? answer.holder : undefined;
+    if (answer?.outcome !== 'held') continue;
     // Held by a job of the same call, which for this reason was never saved.
-    const rival = holder === undefined ? -1 : jobs.findIndex(({ id }) => id === holder);
+    const rival = jobs.findIndex(({ id }) => id === answer.holder);
     if (rival >= 0) throw new BusinessKeyHeldError(job.businessKey ?? '', undefined, false, [rival, index]);
-    return handleOf(results, job, answer);
-  });
+    throw heldError(job, answer);
+  }
+  return jobs.map((job, index) => handleOf(results, job, inserted[index]));
+}
+
+function heldError(
+  job: NewJob,
+  { holder, running }: Extract<Submitted, { outcome: 'held' }>,
+): BusinessKeyHeldError {
+  return new BusinessKeyHeldError(job.businessKey ?? '', holder, running && job.onConflict === 'replace');
 }
 
 /**
@@ -111,13 +119,11 @@ export function handleOf(results: Results, job: NewJob, inserted: Submitted | un
     case 'existing':
       return new AwaitableHandle(results, { id: inserted.id, created: false }, job, inserted.within);
     case 'held':
-      throw new BusinessKeyHeldError(
-        job.businessKey ?? '',
-        inserted.holder,
-        inserted.running && job.onConflict === 'replace',
-      );
+      throw heldError(job, inserted);
     case 'fenced':
       throw new ClaimLostError(job.parent?.id ?? '', job.parent?.claimSeq ?? '');
+    case 'left_out':
+      throw new TypeError('The job store left out a job, and refused none.');
     case undefined:
       throw new TypeError('The job store answered for fewer jobs than it was given.');
   }

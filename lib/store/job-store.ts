@@ -101,8 +101,17 @@ export type Inserted =
   | { readonly outcome: 'fenced' }
   /** Every live node that serves the lane has switched the priority off: `nodes` are their ids. */
   | { readonly outcome: 'disabled'; readonly nodes: readonly string[] }
-  /** Nothing is wrong with it, but another job of the call is `disabled`. */
+  /** Nothing is wrong with it, but another job of the call is `held` or `disabled`. */
   | { readonly outcome: 'left_out' };
+
+/** The answers of one call, of those that its jobs would have had alone: beside one that is `held`, none is created. */
+export function allOrNothing(answers: readonly Inserted[]): readonly Inserted[] {
+  if (!answers.some(({ outcome }) => outcome === 'held')) return answers;
+  const unborn = new Set(answers.flatMap((answer) => (answer.outcome === 'created' ? [answer.id] : [])));
+  return answers.map((answer) =>
+    'id' in answer && unborn.has(answer.id) ? { outcome: 'left_out' } : answer,
+  );
+}
 
 /**
  * The caller's transaction. The store only needs to send statements into it; `query` returns rows.

@@ -78,6 +78,21 @@ describe('InsertRetry', () => {
     await expect(racing.insert([job])).resolves.toEqual([{ outcome: 'created', id: job.id }]);
   });
 
+  it('counts what is left out beside its own key as committed, too', async () => {
+    const keyed = newJob({ businessKey: 'k' });
+    const jobs = [newJob(), keyed];
+    const answers: Inserted[] = [
+      { outcome: 'left_out' },
+      { outcome: 'held', holder: keyed.id, running: false },
+    ];
+    let calls = 0;
+    const racing = new InsertRetry({
+      get: () => Promise.resolve(undefined),
+      insert: () => (calls++ === 0 ? Promise.reject(fault('unknown')) : Promise.resolve(answers)),
+    });
+    await expect(racing.insert(jobs)).resolves.toEqual(jobs.map(({ id }) => ({ outcome: 'created', id })));
+  });
+
   it.each([true, false])('asks for one job of many, which tells of all: committed %s', async (committed) => {
     store.judge = () => (store.calls.length === 1 ? { error: fault('unknown'), committed } : undefined);
     const jobs = Array.from({ length: 5_000 }, (_, n) => newJob(n % 2 ? { businessKey: `k${n}` } : {}));

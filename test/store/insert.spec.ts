@@ -160,7 +160,7 @@ describe('insert', () => {
       store.insert(group, transaction),
       other.query(`insert into mine values ('${kept.id}')`),
     ]);
-    expect(refused[2]?.outcome).toBe('held');
+    expect(refused.map(({ outcome }) => outcome)).toEqual(['left_out', 'left_out', 'held']);
     await other.query('commit');
     expect(await database.query('select id from mine')).toEqual([{ id: kept.id }]);
     expect((await store.get(kept.id))?.status).toBe('pending');

@@ -1,4 +1,4 @@
-import { type Inserted, type NewJob, type StoreTransaction } from '../../job-store.js';
+import { allOrNothing, type Inserted, type NewJob, type StoreTransaction } from '../../job-store.js';
 import { type StoreError } from '../../store-fault.js';
 import { type PostgresSession } from '../postgres-session.js';
 import { insertRows } from '../statements/insert-jobs.js';
@@ -53,7 +53,7 @@ export class KeyedGroup {
     if (this.#refused()) await this.#undo();
     else await this.#finish();
     if (this.#contended) throw this.#contended;
-    return this.jobs.map(({ id }) => this.#results.get(id) ?? { outcome: 'created', id });
+    return allOrNothing(this.jobs.map(({ id }) => this.#results.get(id) ?? { outcome: 'created', id }));
   }
 
   /** First in call order wins an idempotency key; repeats get its job's id. */
