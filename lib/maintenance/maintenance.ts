@@ -152,6 +152,8 @@ export class Maintenance {
   async #retain(signal: AbortSignal): Promise<void> {
     const report = await this.#parts.store.retain(this.#parts.retention, signal);
     this.#tell(report);
+    for (const { what, error } of report.failed ?? [])
+      this.#parts.onError(`ratchet:retention of ${what}`, error);
   }
 
   #tell({

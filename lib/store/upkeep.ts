@@ -31,4 +31,6 @@ export interface RetentionReport {
   readonly idempotencyKeysDeleted: number;
   /** What the role may not do itself, as SQL for an operator. */
   readonly refused: readonly string[];
+  /** What stays until the next round; everything else was done. Absent when nothing failed. */
+  readonly failed?: readonly { readonly what: string; readonly error: unknown }[];
 }

@@ -1,17 +1,21 @@
 import { Logger } from '@nestjs/common';
+import { describeError } from '../../errors/describe-error.js';
 import { type RetentionReport, type RetentionRequest } from '../job-store.js';
+import { type Row } from '../sql-client.js';
 import { faultKindOf, type StoreError } from '../store-fault.js';
 import { PatientClient } from './connections/patient-client.js';
 import { type MakeStatement, type PostgresSession } from './postgres-session.js';
 import { selectPartitions } from './statements/partitions.js';
 import {
   deleteDeadLetters,
+  deleteDeadLettersById,
   deleteExpiredKeys,
   deleteOldNotices,
   deleteOrphanedPayloads,
   deletePayloadPage,
   RETENTION_CHUNK,
   selectDays,
+  selectOldDeadLetters,
 } from './statements/retention.js';
 
 interface Partition {
@@ -42,6 +46,35 @@ const FIRST_ID = '00000000-0000-0000-0000-000000000000';
 /** Pages of payloads that one round looks through for those without a job. */
 const ORPHAN_PAGES = 5;
 
+/** Dead letters that one round finds to be undeletable before it leaves the rest to the next. */
+const MOST_KEPT = 100;
+
+/** What one round has done so far, and what it could not do. */
+class Round {
+  readonly report = {
+    partitionsDropped: [] as string[],
+    droppedForSize: [] as string[],
+    deadLettersDeleted: 0,
+    payloadsDeleted: 0,
+    idempotencyKeysDeleted: 0,
+    refused: [] as string[],
+  };
+  readonly failed: { what: string; error: unknown }[] = [];
+
+  constructor(readonly signal: AbortSignal | undefined) {}
+
+  /** A step that fails keeps no other from being done. Only an abort and a store that is closed end the round. */
+  async step(what: string, work: () => Promise<unknown>): Promise<void> {
+    this.signal?.throwIfAborted();
+    try {
+      await work();
+    } catch (error) {
+      if (describeError(error).code !== 'STORE_FAULT') throw error;
+      this.failed.push({ what, error });
+    }
+  }
+}
+
 /**
  * Forgets what is past its time: whole day partitions by detaching them without a lock that an insert would wait for,
  * plain tables in short batches. Needs the owner's role for partitions; without it the SQL is reported.
@@ -56,6 +89,8 @@ export class Retention {
   #emptied: ReadonlySet<string> = new Set();
   /** How far the sweep has come. */
   #sweptTo = FIRST_ID;
+  /** How far the search for dead letters that can be deleted has come. */
+  #siftedTo = FIRST_ID;
 
   constructor(private readonly session: PostgresSession) {
     this.#patient = new PatientClient(session.engineConfig);
@@ -68,9 +103,25 @@ export class Retention {
 
   /** An abort of `signal` ends it between two statements, with its reason. */
   async retain(request: RetentionRequest, signal?: AbortSignal): Promise<RetentionReport> {
-    const idempotencyKeysDeleted = await this.#inBatches(deleteExpiredKeys, [this.session.offsetMs], signal);
-    await this.session.service(deleteOldNotices, [this.session.offsetMs, NOTICE_AGE_MS]);
-    const deadLetters = await this.#deadLetters(request.deadLetterMs, signal);
+    const { session } = this;
+    const round = new Round(signal);
+    const { report, failed } = round;
+    await round.step('idempotency keys', () =>
+      this.#inBatches(deleteExpiredKeys, [session.offsetMs], signal, (row) => {
+        report.idempotencyKeysDeleted += row['deleted'] as number;
+      }),
+    );
+    await round.step('notices', () => session.service(deleteOldNotices, [session.offsetMs, NOTICE_AGE_MS]));
+    await round.step('dead letters', () => this.#deadLetters(request.deadLetterMs, round));
+    await round.step('old days', () => this.#days(request, round));
+    await round.step('payloads without a job', async () => {
+      report.payloadsDeleted += await this.#orphanedPayloads(request.historyMs, signal);
+    });
+    return failed.length > 0 ? { ...report, failed } : report;
+  }
+
+  async #days(request: RetentionRequest, round: Round): Promise<void> {
+    const { report, signal } = round;
     const partitions = (await this.session.service(selectPartitions, [
       this.session.schemaName,
     ])) as unknown as Partition[];
@@ -92,22 +143,18 @@ export class Retention {
       ...forSize,
       ...past(execution, days.execution, days),
     ];
-    let payloadsDeleted = deadLetters.payloads + (await this.#payloadsOfDays(expired, signal));
+    await this.#payloadsOfDays(expired, round);
+    report.refused = expired
+      .filter((partition) => !partition.ours)
+      .map((partition) => this.#steps(partition).join(' '));
     const ours = expired.filter((partition) => partition.ours);
     const partitionsDropped = await this.#retire(ours, signal);
     // One that is dropped may come back under its name.
     this.#emptied = new Set([...this.#emptied].filter((name) => !partitionsDropped.includes(name)));
-    payloadsDeleted += await this.#orphanedPayloads(request.historyMs, signal);
-    return {
-      partitionsDropped,
-      droppedForSize: forSize.map(({ name }) => name).filter((name) => partitionsDropped.includes(name)),
-      deadLettersDeleted: deadLetters.deleted,
-      payloadsDeleted,
-      idempotencyKeysDeleted,
-      refused: expired
-        .filter((partition) => !partition.ours)
-        .map((partition) => this.#steps(partition).join(' ')),
-    };
+    report.partitionsDropped = partitionsDropped;
+    report.droppedForSize = forSize
+      .map(({ name }) => name)
+      .filter((name) => partitionsDropped.includes(name));
   }
 
   /** One partition that cannot be retired now must not keep the others. */
@@ -141,17 +188,17 @@ export class Retention {
     ];
   }
 
-  async #payloadsOfDays(expired: readonly Partition[], signal?: AbortSignal): Promise<number> {
+  async #payloadsOfDays(expired: readonly Partition[], round: Round): Promise<void> {
     const days = expired.filter(({ parent }) => parent === 'job_history');
     const emptied = new Set(days.map(({ name }) => name).filter((name) => this.#emptied.has(name)));
     this.#emptied = emptied;
-    let deleted = 0;
     for (const day of days) {
       if (emptied.has(day.name)) continue;
-      deleted += await this.#payloadsOf(day, signal);
-      emptied.add(day.name);
+      await round.step(`payloads of ${day.name}`, async () => {
+        round.report.payloadsDeleted += await this.#payloadsOf(day, round.signal);
+        emptied.add(day.name);
+      });
     }
-    return deleted;
   }
 
   async #payloadsOf(partition: Partition, signal?: AbortSignal): Promise<number> {
@@ -185,35 +232,72 @@ export class Retention {
     return deleted;
   }
 
-  async #deadLetters(ageMs: number, signal?: AbortSignal): Promise<{ deleted: number; payloads: number }> {
-    let payloads = 0;
-    const deleted = await this.#inBatches(
-      deleteDeadLetters,
-      [this.session.offsetMs, ageMs],
-      signal,
-      (row) => {
-        payloads += row['payloads'] as number;
-      },
-    );
-    return { deleted, payloads };
+  async #deadLetters(ageMs: number, round: Round): Promise<void> {
+    const age = [this.session.offsetMs, ageMs];
+    const count = (row: Row): void => {
+      round.report.deadLettersDeleted += row['deleted'] as number;
+      round.report.payloadsDeleted += row['payloads'] as number;
+    };
+    try {
+      await this.#inBatches(deleteDeadLetters, age, round.signal, count);
+    } catch (error) {
+      if (!mayBeOneRow(error)) throw error;
+      await this.#sift(age, round, count);
+    }
+  }
+
+  /** A dead letter that a foreign key or a trigger keeps would be in the oldest batch for ever: pages are halved until it is alone. */
+  async #sift(age: readonly number[], round: Round, count: (row: Row) => void): Promise<void> {
+    const kept: { id: string; error: unknown }[] = [];
+    const remove = async (ids: readonly string[]): Promise<void> => {
+      const last = ids.at(-1);
+      if (last === undefined || kept.length >= MOST_KEPT) return;
+      round.signal?.throwIfAborted();
+      try {
+        (await this.session.service(deleteDeadLettersById, [...age, ids])).forEach(count);
+      } catch (error) {
+        if (!mayBeOneRow(error)) throw error;
+        if (ids.length > 1) {
+          const half = Math.ceil(ids.length / 2);
+          await remove(ids.slice(0, half));
+          return remove(ids.slice(half));
+        }
+        kept.push({ id: last, error });
+      }
+      this.#siftedTo = last;
+    };
+    while (kept.length < MOST_KEPT) {
+      const page = await this.session.service(selectOldDeadLetters, [...age, this.#siftedTo]);
+      if (page.length === 0) {
+        this.#siftedTo = FIRST_ID;
+        break;
+      }
+      await remove(page.map(({ id }) => id as string));
+    }
+    const [first, ...others] = kept;
+    const more = others.length > 0 ? ` and ${String(others.length)} more` : '';
+    if (first) round.failed.push({ what: `dead letter ${first.id}${more}`, error: first.error });
   }
 
   async #inBatches(
     statement: MakeStatement,
     parameters: readonly unknown[],
-    signal?: AbortSignal,
-    each: (row: Record<string, unknown>) => void = () => undefined,
-  ): Promise<number> {
-    let deleted = 0;
+    signal: AbortSignal | undefined,
+    each: (row: Row) => void,
+  ): Promise<void> {
     for (;;) {
       signal?.throwIfAborted();
       const [row] = await this.session.service(statement, parameters);
-      if (row) each(row);
-      const batch = (row?.['deleted'] as number | undefined) ?? 0;
-      deleted += batch;
-      if (batch < RETENTION_CHUNK) return deleted;
+      if (!row) return;
+      each(row);
+      if ((row['deleted'] as number) < RETENTION_CHUNK) return;
     }
   }
+}
+
+/** The database is there and said no. A trigger may say it with any SQLSTATE. */
+function mayBeOneRow(error: unknown): boolean {
+  return describeError(error).code === 'STORE_FAULT' && ['bad_row', 'fatal'].includes(faultKindOf(error));
 }
 
 /** Those before the oldest day that is kept. */

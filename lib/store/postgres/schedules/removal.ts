@@ -83,13 +83,17 @@ export class ScheduleRemoval {
   async forget(ageMs: number, signal?: AbortSignal): Promise<number> {
     const { session } = this;
     let deleted = 0;
-    for (;;) {
-      signal?.throwIfAborted();
-      const [row] = await session.service(forgetOccurrences, [session.offsetMs, ageMs]);
-      deleted += Number(row?.['deleted']);
-      if (Number(row?.['read']) < RETENTION_CHUNK) break;
+    try {
+      for (;;) {
+        signal?.throwIfAborted();
+        const [row] = await session.service(forgetOccurrences, [session.offsetMs, ageMs]);
+        deleted += Number(row?.['deleted']);
+        if (Number(row?.['read']) < RETENTION_CHUNK) break;
+      }
+    } finally {
+      // Also when occurrences cannot be deleted.
+      if (!signal?.aborted) await session.service(forgetSchedules, [session.offsetMs, ageMs]);
     }
-    await session.service(forgetSchedules, [session.offsetMs, ageMs]);
     return deleted;
   }
 }

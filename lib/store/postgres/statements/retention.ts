@@ -15,17 +15,27 @@ select ${day('c.now')} as today, ${day(`c.now - interval '1 day'`)} as yesterday
   from (select ${storeClock('$1')} as now) c`,
 });
 
-/** `$1` offset, `$2` age in ms. */
-export const deleteDeadLetters: MakeStatement = (schema) => ({
-  text: `
-with old as (
-  select id from ${schema}.dead_letter
-   where ended_at < now() + $1::float8 * interval '1 millisecond' - $2::float8 * interval '1 millisecond'
-   order by ended_at limit ${String(RETENTION_CHUNK)} for update skip locked
-),
+const IS_OLD = `ended_at < now() + $1::float8 * interval '1 millisecond' - $2::float8 * interval '1 millisecond'`;
+
+const deleteOldDeadLetters =
+  (which: string): MakeStatement =>
+  (schema) => ({
+    text: `
+with old as (select id from ${schema}.dead_letter where ${IS_OLD} ${which} for update skip locked),
 gone as (delete from ${schema}.dead_letter d using old where d.id = old.id returning d.id, d.payload is null as large),
 payloads as (delete from ${schema}.job_payload p using gone g where g.large and p.job_id = g.id returning 1)
 select (select count(*) from gone)::int as deleted, (select count(*) from payloads)::int as payloads`,
+  });
+
+/** `$1` offset, `$2` age in ms: the oldest. */
+export const deleteDeadLetters = deleteOldDeadLetters(`order by ended_at limit ${String(RETENTION_CHUNK)}`);
+
+/** The same, of the ids `$3`. */
+export const deleteDeadLettersById = deleteOldDeadLetters('and id = any ($3::uuid[])');
+
+/** `$1` offset, `$2` age in ms: one page of those that are past their time, after the id `$3`. */
+export const selectOldDeadLetters: MakeStatement = (schema) => ({
+  text: `select id from ${schema}.dead_letter where ${IS_OLD} and id > $3::uuid order by id limit ${String(RETENTION_CHUNK)}`,
 });
 
 /** `$1` offset. */
