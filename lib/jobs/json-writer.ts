@@ -107,7 +107,7 @@ export class JsonWriter {
 
   #arrayItself(value: readonly unknown[]): void {
     if (this.mode === 'clean') {
-      if (typeof this.#read(value, 'toJSON') === 'function') this.#ownForm(value);
+      if (this.#toJsonOf(value)) this.#ownForm(value);
       else this.#array(value);
       return;
     }
@@ -196,11 +196,21 @@ export class JsonWriter {
   }
 
   #ownForm(value: object): void {
-    const toJson = this.#read(value, 'toJSON');
-    if (typeof toJson === 'function') {
+    const toJson = this.#toJsonOf(value);
+    if (toJson) {
       const key = String(this.#path.at(-1) ?? '');
-      this.#value(this.#guarded(() => (toJson as (key: string) => unknown).call(value, key)));
-    } else this.#object(value);
+      this.#value(this.#guarded(() => toJson.call(value, key)));
+    } else if (types.isDate(value)) this.#value(Number.isNaN(value.getTime()) ? null : isoText(value));
+    else if (Buffer.isBuffer(value))
+      this.#object({ type: 'Buffer', data: [...value.subarray(0, this.maxBytes)] });
+    else this.#object(value);
+  }
+
+  /** That of the value or its class. One on a built-in prototype may be the app's, made for its HTTP answers. */
+  #toJsonOf(value: object): ((key: string) => unknown) | undefined {
+    const toJson = this.#read(value, 'toJSON');
+    if (typeof toJson !== 'function' || inheritsBuiltInToJson(value)) return undefined;
+    return toJson as (key: string) => unknown;
   }
 
   #isPlain(value: object): boolean {
@@ -208,7 +218,7 @@ export class JsonWriter {
     // Not compared with Object.prototype: objects of another realm (jest, vm) are plain too.
     const plain = prototype === null || Object.getPrototypeOf(prototype) === null;
     if (!plain || types.isNativeError(value) || types.isArgumentsObject(value)) return false;
-    if (typeof this.#read(value, 'toJSON') !== 'function') return true;
+    if (!this.#toJsonOf(value)) return true;
     if (this.mode === 'strict') this.#odd('has a toJSON method, which would change it', 'null');
     return false;
   }
@@ -249,6 +259,35 @@ export class JsonWriter {
   #here(length = this.#path.length): string {
     return pathText(this.root, this.#path.slice(0, length));
   }
+}
+
+/** For Ratchet's own objects and arrays, in place of `JSON.stringify`, which obeys any `toJSON` that the app has put on a prototype. */
+export function jsonText(value: object): string {
+  return new JsonWriter('clean', 'value', Number.POSITIVE_INFINITY).write(value);
+}
+
+/**
+ * What `toISOString` answers where no app has replaced it, perhaps before this file was loaded.
+ *
+ * @throws RangeError for an invalid date.
+ */
+export function isoText(date: Date): string {
+  const year = date.getUTCFullYear();
+  if (Number.isNaN(year)) throw new RangeError('Invalid time value');
+  const pad = (part: number, digits = 2): string => String(part).padStart(digits, '0');
+  const years = year >= 0 && year <= 9_999 ? pad(year, 4) : (year < 0 ? '-' : '+') + pad(Math.abs(year), 6);
+  const time = `${pad(date.getUTCHours())}:${pad(date.getUTCMinutes())}:${pad(date.getUTCSeconds())}`;
+  return `${years}-${pad(date.getUTCMonth() + 1)}-${pad(date.getUTCDate())}T${time}.${pad(date.getUTCMilliseconds(), 3)}Z`;
+}
+
+/** By name: each realm (jest, vm) has its own. */
+const BUILT_IN = /^(Object|Array|Date|RegExp|Error|Buffer|(Typed|(Big)?(Int|Uint|Float)\d+(Clamped)?)Array)$/;
+
+function inheritsBuiltInToJson(value: object): boolean {
+  let owner: object | null = value;
+  while (owner && !Object.hasOwn(owner, 'toJSON')) owner = Object.getPrototypeOf(owner) as object | null;
+  const type: unknown = owner && Object.getOwnPropertyDescriptor(owner, 'constructor')?.value;
+  return typeof type === 'function' && BUILT_IN.test(type.name);
 }
 
 /** `payload.lines[2]["odd key"]`, cut when it is very long. */

@@ -1,3 +1,5 @@
+import { isoText, jsonText } from './json-writer.js';
+
 /** What to do with occurrences that were due while no node was there to see to them. */
 export type Misfire =
   /** None of them runs. */
@@ -60,10 +62,10 @@ export function recurrenceOf(metadata: unknown): Recurrence | undefined {
 
 /** The metadata that {@link recurrenceOf} reads, as JSON text. */
 export function recurrenceMetadata({ scheduleId, scheduledFor, previous, missed }: Recurrence): string {
-  return JSON.stringify({
+  return jsonText({
     [RECURRENCE_KEYS.schedule]: scheduleId,
-    [RECURRENCE_KEYS.scheduledFor]: scheduledFor.toISOString(),
-    ...(previous ? { [RECURRENCE_KEYS.previous]: previous.toISOString() } : {}),
+    [RECURRENCE_KEYS.scheduledFor]: isoText(scheduledFor),
+    ...(previous ? { [RECURRENCE_KEYS.previous]: isoText(previous) } : {}),
     [RECURRENCE_KEYS.missed]: missed,
   });
 }

@@ -1,3 +1,4 @@
+import { jsonText } from '../jobs/json-writer.js';
 import { type ScheduleSpec } from '../jobs/schedule-spec.js';
 import { parseRule, type RecurrenceRule } from './time/recurrence-rule.js';
 
@@ -15,7 +16,7 @@ export class RuleCache {
   /** @throws InvalidRecurrenceError, InvalidTimeZoneError - what is stored is no rule (any more). */
   of({ id, expression, timeZone }: Pick<ScheduleSpec, 'id' | 'expression' | 'timeZone'>): RecurrenceRule {
     // `H` in a cron text is drawn from the id. A name may have one too, as THU does.
-    const key = JSON.stringify([expression, timeZone, ...(expression.includes('H') ? [id] : [])]);
+    const key = jsonText([expression, timeZone, ...(expression.includes('H') ? [id] : [])]);
     const rule = this.#rules.get(key) ?? parseRule(expression, timeZone, { hashSeed: id });
     this.#rules.delete(key);
     this.#rules.set(key, rule);

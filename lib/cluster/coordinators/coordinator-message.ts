@@ -1,3 +1,4 @@
+import { jsonText } from '../../jobs/json-writer.js';
 import { JOB_LIMITS } from '../../jobs/limits.js';
 import { type PriorityRank } from '../../jobs/priority.js';
 import { type ClusterSignal, type JobSignal, type Wakeup } from '../cluster-coordinator.js';
@@ -33,7 +34,7 @@ export function encode({ from, messages }: Envelope, maxBytes: number): string[]
     bytes = 0;
   };
   for (const message of messages) {
-    const part = JSON.stringify(message);
+    const part = jsonText(message);
     const length = Buffer.byteLength(part) + 1;
     if (length > room) continue;
     if (bytes + length > room) close();

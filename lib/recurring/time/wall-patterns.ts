@@ -1,4 +1,5 @@
 import { InvalidRecurrenceError } from '../../errors/recurring-errors.js';
+import { jsonText } from '../../jobs/json-writer.js';
 import { cronFields, readFields } from './cron-text.js';
 import { WallPattern } from './wall-pattern.js';
 
@@ -15,7 +16,7 @@ export function wallPattern(text: string, hashSeed: string, owner: string): Wall
   const fields = cronFields(text, owner);
   const written = fields.join(' ');
   // Only an H depends on the seed; that of THU does not.
-  const key = /(?<![A-Z])H/i.test(written) ? JSON.stringify([written, hashSeed]) : written;
+  const key = /(?<![A-Z])H/i.test(written) ? jsonText([written, hashSeed]) : written;
   const known = patterns.get(key);
   if (known) return known;
   const pattern = new WallPattern(readFields(text, fields, hashSeed, owner));

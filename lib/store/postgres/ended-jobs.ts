@@ -1,3 +1,4 @@
+import { isoText } from '../../jobs/json-writer.js';
 import { type EndedAnswer } from '../job-store.js';
 import { EVER, idTime } from './find-by-id.js';
 import { type PostgresSession } from './postgres-session.js';
@@ -25,9 +26,7 @@ function boundsOf(ids: readonly string[], offsetMs: number): { since: string; un
   let oldestMs = nowMs;
   for (const id of ids) oldestMs = Math.min(oldestMs, idTime(id) ?? Number.NEGATIVE_INFINITY);
   return {
-    since: Number.isFinite(oldestMs)
-      ? new Date(oldestMs - DAY_MS + Math.min(0, offsetMs)).toISOString()
-      : EVER,
-    until: new Date(nowMs + DAY_MS + Math.max(0, offsetMs)).toISOString(),
+    since: Number.isFinite(oldestMs) ? isoText(new Date(oldestMs - DAY_MS + Math.min(0, offsetMs))) : EVER,
+    until: isoText(new Date(nowMs + DAY_MS + Math.max(0, offsetMs))),
   };
 }

@@ -1,3 +1,5 @@
+import { isoText } from '../../jobs/json-writer.js';
+
 const DAY_MS = 86_400_000;
 /** As a bound, it rules nothing out. */
 export const EVER = '-infinity';
@@ -28,5 +30,5 @@ function notEndedBefore(id: string, offsetMs: number): string {
   if (madeAt === undefined) return EVER;
   const bound = madeAt - DAY_MS + Math.min(0, offsetMs);
   // An id that is no true UUIDv7 may claim a far future.
-  return bound > Date.now() + DAY_MS ? EVER : new Date(bound).toISOString();
+  return bound > Date.now() + DAY_MS ? EVER : isoText(new Date(bound));
 }

@@ -1,4 +1,5 @@
 import { uuidv7 } from 'uuidv7';
+import { isoText, jsonText } from '../../jobs/json-writer.js';
 import { RECURRENCE_KEYS } from '../../jobs/recurrence.js';
 import { type StoredFailure } from '../../jobs/stored-failure.js';
 import { type NewJob } from '../../store/job-store.js';
@@ -19,8 +20,8 @@ export function failureJob(failed: ListedJob, definition: { name: string; lane: 
       lane: job.lane,
       priority,
       node: LIST_NODE,
-      createdAt: failed.createdAt.toISOString(),
-      failedAt: (failed.endedAt ?? failed.createdAt).toISOString(),
+      createdAt: isoText(failed.createdAt),
+      failedAt: isoText(failed.endedAt ?? failed.createdAt),
       executions: failed.begun,
       failures: failed.failures,
       crashes: 0,
@@ -35,7 +36,7 @@ export function failureJob(failed: ListedJob, definition: { name: string; lane: 
     version: 1,
     lane: definition.lane,
     priority,
-    payload: JSON.stringify(failure),
+    payload: jsonText(failure),
     delayMs: 0,
     tags: [],
     ...(own === undefined ? {} : { metadata: own }),
@@ -48,5 +49,5 @@ function withoutOccurrence(metadata: unknown): string | undefined {
   if (typeof metadata !== 'object' || metadata === null) return undefined;
   const keys: readonly string[] = Object.values(RECURRENCE_KEYS);
   const left = Object.entries(metadata).filter(([key]) => !keys.includes(key));
-  return left.length === 0 ? undefined : JSON.stringify(Object.fromEntries(left));
+  return left.length === 0 ? undefined : jsonText(Object.fromEntries(left));
 }

@@ -1,5 +1,6 @@
 import { ACTS_ON } from '../../../jobs/job-actions.js';
 import { LIVE_STATUSES } from '../../../jobs/job-status.js';
+import { isoText } from '../../../jobs/json-writer.js';
 import { type ControlAction, type JobQuery } from '../../job-store.js';
 import { canceling } from '../statements/cancel.js';
 import { storeClock } from '../statements/clock.js';
@@ -178,7 +179,7 @@ function effects(schema: string, action: ControlAction, parameters: Parameters):
       return changing(
         schema,
         runAt
-          ? `scheduled_at = ${parameters.add(runAt.toISOString(), 'timestamptz')}`
+          ? `scheduled_at = ${parameters.add(isoText(runAt), 'timestamptz')}`
           : `scheduled_at = (select now from clock) + ${parameters.add(delayMs, 'float8')} * interval '1 millisecond'`,
       );
     }

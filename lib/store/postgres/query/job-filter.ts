@@ -1,3 +1,4 @@
+import { isoText } from '../../../jobs/json-writer.js';
 import { type JobQuery, type TimeRange } from '../../job-store.js';
 import { isUuid } from '../../../jobs/job-id.js';
 import { LIVE_STATUSES, type LiveJobStatus } from '../../../jobs/job-status.js';
@@ -113,8 +114,7 @@ function statusCondition(
   }
 }
 
-const time = (date: Date, parameters: Parameters): string =>
-  parameters.add(date.toISOString(), 'timestamptz');
+const time = (date: Date, parameters: Parameters): string => parameters.add(isoText(date), 'timestamptz');
 
 const bounded = (range: TimeRange | undefined): boolean =>
   range?.from !== undefined || range?.until !== undefined;

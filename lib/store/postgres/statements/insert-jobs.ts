@@ -1,3 +1,4 @@
+import { isoText, jsonText } from '../../../jobs/json-writer.js';
 import { type NewJob } from '../../job-store.js';
 import { type MakeStatement } from '../postgres-session.js';
 import { storeClock } from './clock.js';
@@ -161,18 +162,18 @@ export function isLarge(job: NewJob, inlinePayloadBytes: number): boolean {
 }
 
 function insertRow(job: NewJob, inlinePayloadBytes: number): string {
-  const text = JSON.stringify;
+  const text: (value: string) => string = JSON.stringify;
   let row =
     `{"id":"${job.id}","name":${text(job.name)},"version":${String(job.version)},"lane":${text(job.lane)},` +
     `"priority":${String(job.priority)},"payload":${job.payload}`;
-  if (job.runAt) row += `,"run_at":"${job.runAt.toISOString()}"`;
+  if (job.runAt) row += `,"run_at":"${isoText(job.runAt)}"`;
   else if (job.delayMs > 0) row += `,"delay_ms":${String(job.delayMs)}`;
   if (isLarge(job, inlinePayloadBytes)) row += ',"large":true';
   if (job.maxRetries !== undefined) row += `,"max_retries":${String(job.maxRetries)}`;
-  if (job.backoff) row += `,"backoff":${text(job.backoff)}`;
+  if (job.backoff) row += `,"backoff":${jsonText(job.backoff)}`;
   if (job.timeoutMs !== undefined) row += `,"timeout_ms":${String(job.timeoutMs)}`;
   if (job.businessKey !== undefined) row += `,"business_key":${text(job.businessKey)}`;
-  if (job.tags.length > 0) row += `,"tags":${text(job.tags)}`;
+  if (job.tags.length > 0) row += `,"tags":${jsonText(job.tags)}`;
   if (job.metadata !== undefined) row += `,"metadata":${job.metadata}`;
   if (job.parent) row += `,"parent_id":"${job.parent.id}"`;
   if (job.idempotencyKey) {

@@ -1,3 +1,4 @@
+import { jsonText } from '../../../jobs/json-writer.js';
 import { type NodeRegistration } from '../../job-store.js';
 import { type MakeStatement } from '../postgres-session.js';
 import { storeClock } from './clock.js';
@@ -78,7 +79,7 @@ export function registerParameters(node: NodeRegistration, offsetMs: number): un
     node.process ?? null,
     [...schedules].sort(),
     graceMs,
-    JSON.stringify(node.disabled ?? {}),
+    jsonText(node.disabled ?? {}),
     node.cordoned ?? false,
     node.buffers ?? false,
   ];

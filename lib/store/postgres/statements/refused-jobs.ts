@@ -1,3 +1,4 @@
+import { jsonText } from '../../../jobs/json-writer.js';
 import { type NewJob } from '../../job-store.js';
 import { type MakeStatement } from '../postgres-session.js';
 import { storeClock } from './clock.js';
@@ -34,7 +35,7 @@ select id::text as id from refused`,
 
 /** What has to be known of jobs. Who replaces the holder of its key is not answered by it. */
 export function refusableRows(jobs: readonly NewJob[]): string {
-  return JSON.stringify(
+  return jsonText(
     jobs.map(({ id, lane, priority, idempotencyKey, businessKey, onConflict }) => ({
       id,
       lane,

@@ -1,3 +1,4 @@
+import { jsonText } from '../../../../jobs/json-writer.js';
 import { type FiredJob, type Firing, type FiringOutcome, MOST_WAITING } from '../../../schedule-store.js';
 import { type Row } from '../../../sql-client.js';
 import { type MakeStatement } from '../../postgres-session.js';
@@ -87,7 +88,7 @@ union all ${selectOther('m.outcome', 'm.schedule_id', 'm.due_at')} from made m w
 /** In the order of ids, as all statements lock schedules. */
 export function fireParameters(firings: readonly Firing[], offsetMs: number): unknown[] {
   const inOrder = [...firings].sort((a, b) => (a.id < b.id ? -1 : 1));
-  return [offsetMs, JSON.stringify(inOrder.map(firingRow))];
+  return [offsetMs, jsonText(inOrder.map(firingRow))];
 }
 
 function firingRow({ id, revision, nextAt, advanceTo, runs, missed }: Firing): object {

@@ -1,3 +1,4 @@
+import { isoText } from '../../../../jobs/json-writer.js';
 import { type ScheduleMark } from '../../../schedule-store.js';
 import { type MakeStatement } from '../../postgres-session.js';
 import { storeClock } from '../clock.js';
@@ -25,6 +26,6 @@ export function markParameters(
   offsetMs: number,
 ): unknown[] {
   const fault = mark.kind === 'broken' ? mark.fault : null;
-  const nextAt = mark.kind === 'resumed' ? (mark.nextAt?.toISOString() ?? null) : null;
+  const nextAt = mark.kind === 'resumed' && mark.nextAt ? isoText(mark.nextAt) : null;
   return [offsetMs, id, revision, mark.kind, fault, nextAt];
 }

@@ -1,3 +1,4 @@
+import { isoText } from '../../../../jobs/json-writer.js';
 import { type OccurrenceRow, type OccurrencesRequest } from '../../../schedule-store.js';
 import { type Row } from '../../../sql-client.js';
 import { type MakeStatement } from '../../postgres-session.js';
@@ -22,7 +23,7 @@ select json_build_object('scheduledFor', ${epochMs('o.due_at')}, 'through', ${ep
 });
 
 export function occurrencesParameters({ scheduleId, limit, before, since }: OccurrencesRequest): unknown[] {
-  return [scheduleId, limit, before?.toISOString() ?? null, since?.toISOString() ?? null];
+  return [scheduleId, limit, before ? isoText(before) : null, since ? isoText(since) : null];
 }
 
 type Stored = Omit<OccurrenceRow, 'scheduledFor' | 'through' | 'decidedAt' | 'jobId' | 'jobStatus'> & {

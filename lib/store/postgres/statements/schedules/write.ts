@@ -1,3 +1,4 @@
+import { jsonText } from '../../../../jobs/json-writer.js';
 import { type ScheduleWrite, type WriteOutcome } from '../../../schedule-store.js';
 import { type Row } from '../../../sql-client.js';
 import { type MakeStatement } from '../../postgres-session.js';
@@ -111,7 +112,7 @@ function writeRow({ spec, revision, anchor, nextAt }: ScheduleWrite): string {
     next_at: nextAt === 'keep' ? undefined : nextAt,
     keeps_next: nextAt === 'keep',
   };
-  return `${JSON.stringify(row).slice(0, -1)},"payload":${template.payload}}`;
+  return `${jsonText(row).slice(0, -1)},"payload":${template.payload}}`;
 }
 
 /** In the order of `writes`. */
