@@ -211,7 +211,26 @@ export class PostgresJobStore extends JobStore {
     return this.#moves.move(bucket, from, to);
   }
 
-  override insert(jobs: readonly NewJob[], transaction?: StoreTransaction): Promise<readonly Inserted[]> {
+  override async insert(
+    jobs: readonly NewJob[],
+    transaction?: StoreTransaction,
+  ): Promise<readonly Inserted[]> {
+    await this.session.encoding.require(
+      jobs,
+      ({ name, lane, payload, metadata, tags, businessKey, idempotencyKey }) => [
+        name,
+        {
+          name,
+          lane,
+          payload,
+          metadata,
+          tags: tags.join(),
+          businessKey,
+          idempotencyKey: idempotencyKey?.key,
+        },
+      ],
+      this.session.byApp(transaction),
+    );
     return this.#withPartitions(() => this.#inserter.insert(jobs, transaction), transaction);
   }
 
@@ -228,12 +247,14 @@ export class PostgresJobStore extends JobStore {
   }
 
   override async exchange(request: ExchangeRequest): Promise<ExchangeAnswer> {
-    const { engine, offsetMs, schema } = this.session;
+    const { engine, offsetMs, schema, encoding, byService } = this.session;
     const shape = shapeOf(request);
     const name = shapeName(shape);
     const statement = this.#exchanges.get(name) ?? exchangeStatement(schema, shape);
     this.#exchanges.set(name, statement);
-    const parameters = exchangeParameters(request, offsetMs, statement);
+    const settle = await encoding.clean(request.settle, byService);
+    const progress = await encoding.clean(request.progress, byService);
+    const parameters = exchangeParameters({ ...request, settle, progress }, offsetMs, statement);
     // One that waits for locked rows must not hold up the turns of the other buckets.
     const rows = await (request.wait
       ? engine.service.query(statement, parameters)
@@ -268,8 +289,9 @@ export class PostgresJobStore extends JobStore {
   }
 
   override async recordLate(late: LateOutcome): Promise<boolean> {
-    const { jobId, claimSeq, outcome, error } = late;
-    const { offsetMs } = this.session;
+    const { offsetMs, encoding, byService } = this.session;
+    const [cleaned = late] = await encoding.clean([late], byService);
+    const { jobId, claimSeq, outcome, error } = cleaned;
     const rows = await findById(
       jobId,
       offsetMs,

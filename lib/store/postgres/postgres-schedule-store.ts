@@ -82,7 +82,14 @@ export class PostgresScheduleStore extends ScheduleStore {
   }
 
   override async mark(id: string, revision: string, mark: ScheduleMark): Promise<boolean> {
-    const parameters = markParameters(id, revision, mark, this.#session.offsetMs);
+    const { encoding, byService, offsetMs } = this.#session;
+    const [said] = mark.kind === 'broken' ? await encoding.clean([{ error: mark.fault }], byService) : [];
+    const parameters = markParameters(
+      id,
+      revision,
+      said ? { kind: 'broken', fault: said.error } : mark,
+      offsetMs,
+    );
     // Only nodes that fire find one broken: an application that has no connection left must not hold up what is due.
     const send = (): Promise<readonly unknown[]> =>
       mark.kind === 'broken'

@@ -4,6 +4,7 @@ import { type StoreTransaction } from '../job-store.js';
 import { type Row, type SqlClient, type Statement } from '../sql-client.js';
 import { toStoreError } from './connections/classify-fault.js';
 import { EngineConnections } from './connections/engine-connections.js';
+import { type Ask, DatabaseEncoding } from './database-encoding.js';
 import { quoteSchema } from './schema-name.js';
 import { isStalePlan } from './stale-plan.js';
 
@@ -33,6 +34,7 @@ export class PostgresSession {
   readonly schemaName: string;
   readonly engine: EngineConnections;
   readonly engineConfig: () => Promise<ClientConfig>;
+  readonly encoding: DatabaseEncoding;
   /** Added to the database's clock in every statement; 0 outside of tests. */
   offsetMs = 0;
   readonly #client: SqlClient;
@@ -41,6 +43,7 @@ export class PostgresSession {
   constructor(options: PostgresSessionOptions) {
     this.schema = quoteSchema(options.schema);
     this.schemaName = options.schema;
+    this.encoding = new DatabaseEncoding(this.schema);
     this.#client = options.client;
     this.engineConfig = options.engine;
     this.engine = new EngineConnections(options.engine, options.exchangeConnections, options.nodeLabel);
@@ -79,6 +82,14 @@ export class PostgresSession {
     } catch (error) {
       throw toStoreError(error);
     }
+  }
+
+  /** The way of {@link service}, for the questions of {@link encoding}. */
+  readonly byService: Ask = (statement, parameters) => this.engine.service.query(statement, parameters);
+
+  /** The way of {@link app}, for the same. */
+  byApp(transaction?: StoreTransaction): Ask {
+    return (statement, parameters) => this.app(statement, parameters, transaction);
   }
 
   /** As {@link app}, for questions that look into days of history, which retention may drop meanwhile. */

@@ -24,7 +24,8 @@ export async function settleWithin(
   transaction: StoreTransaction,
   settlement: Settlement & { readonly outcome: 'succeeded' | 'snoozed' },
 ): Promise<boolean> {
-  const { id, claimSeq, outcome, result, delayMs, drop, progress, ranMs } = settlement;
+  const [cleaned = settlement] = await session.encoding.clean([settlement], session.byApp(transaction));
+  const { id, claimSeq, outcome, result, delayMs, drop, progress, ranMs } = cleaned;
   const rows = await session.write(
     recordWithin,
     [

@@ -45,6 +45,7 @@ const MENDS: readonly (readonly [RegExp, string])[] = [
     /^(42P07|42723)$/,
     'give Ratchet a schema of its own (the option schema), or drop what is left of its tables',
   ],
+  [/^22P05$/, 'leave the character out, or use a database in UTF8'],
   [/^(3F000|42P01|42703|42883)$/, 'check the name of the schema, and that its migrations have been run'],
 ];
 /** The socket was lost on the way. */

@@ -3,6 +3,7 @@ import { type Migration } from './migration.js';
 /**
  * A job carries its idempotency key, and every table has a replica identity: in a publication the server refuses to update or delete
  * the rows of a table without one. History and executions have no primary key, so theirs is the whole row, which costs an insert nothing.
+ * A database that is not UTF-8 can be asked which characters it lacks.
  */
 export const identities: Migration = {
   version: 7,
@@ -67,6 +68,22 @@ begin
     ahead := ahead + 1;
   end loop;
   return ahead;
+end
+$ratchet$;
+
+-- Those of some Unicode code points that the encoding of the database has no character for. Only an error tells.
+create function $schema$.unstorable_points(points integer[]) returns setof integer language plpgsql stable
+set search_path = pg_catalog, pg_temp as $ratchet$
+declare
+  code integer;
+begin
+  foreach code in array points loop
+    begin
+      perform unistr(chr(92) || '+' || lpad(to_hex(code), 6, '0'));
+    exception when data_exception or syntax_error then
+      return next code;
+    end;
+  end loop;
 end
 $ratchet$;
 `,

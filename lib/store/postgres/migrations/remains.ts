@@ -20,7 +20,12 @@ export const LANDMARKS: Readonly<Record<string, number>> = {
 
 /** What the migrations make that does not go with the tables. */
 const SEQUENCES = ['node_epoch', 'schedule_revision'];
-const FUNCTIONS = ['ensure_partitions(integer, date)', 'uuid_at(timestamptz)', 'agree_on_disabled()'];
+const FUNCTIONS = [
+  'ensure_partitions(integer, date)',
+  'uuid_at(timestamptz)',
+  'agree_on_disabled()',
+  'unstorable_points(integer[])',
+];
 
 /** The last migration up to which all {@link LANDMARKS} are among `columns`; 0 for none. */
 export function versionShownBy(columns: readonly string[]): number {

@@ -12,6 +12,7 @@ export async function triggerOccurrence(
   session: PostgresSession,
   { id, jobId, ifBusy, payload }: TriggerRequest,
 ): Promise<OccurrenceOutcome | undefined> {
+  await session.encoding.require([id], () => [`schedule ${id}`, { payload }], session.byApp());
   const parameters = [session.offsetMs, id, jobId, ifBusy ?? null, payload ?? null];
   for (let attempt = 0; attempt < TRIES; attempt += 1) {
     const rows = await ownTransaction(session, (inside) => session.app(trigger, parameters, inside));

@@ -22,6 +22,14 @@ export async function writeSchedules(
 ): Promise<readonly WriteOutcome[]> {
   const [first, ...others] = writes;
   if (!first) return [];
+  await session.encoding.require(
+    writes,
+    ({ spec: { id, name, businessKey, template } }) => [
+      `schedule ${id}`,
+      { id, name, businessKey, payload: template.payload, tags: template.tags.join() },
+    ],
+    session.byApp(),
+  );
   try {
     return await send(session, writes);
   } catch (error) {
