@@ -158,6 +158,8 @@ export interface EngineEventMap {
   schedule_broken: { readonly scheduleId: string; readonly fault: string };
   /** A job of a schedule has ended on this node. */
   schedule_job_ended: { readonly scheduleId: string; readonly jobId: string };
+  /** This process creates, changes or triggers a schedule; it may be as asked already. */
+  schedule_used: { readonly scheduleId: string };
   /** Occurrences that waited for a job to end were looked for. */
   schedules_promoted: { readonly jobs: number };
   /** The schedules that this process is annotated with are in the database. */

@@ -47,6 +47,8 @@ export interface ExchangeRequest {
   /** How many jobs to claim at most; 0 claims nothing. */
   readonly want: number;
   readonly handlers: readonly HandlerFilter[];
+  /** For `manualRatchet`: only these jobs and their children are claimed, and count for `nextDueInMs`. */
+  readonly only?: readonly string[];
   /** Claims of a stream start at its floor. */
   readonly floors: Partial<Record<PriorityRank, StreamPlace>>;
   /** May one job be claimed that was running in two crashes or more? A node runs at most one of those at a time. */

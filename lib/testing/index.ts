@@ -4,11 +4,12 @@
  *
  * @packageDocumentation
  */
-export { manualRatchet, type OverridableBuilder } from './manual-ratchet.js';
+export { manualRatchet, type ManualRatchetOptions, type OverridableBuilder } from './manual-ratchet.js';
 export { type EnqueuedJob, type RanJob } from './ran-job.js';
 export {
   RatchetTester,
   type AppUnderTest,
+  type ClearOptions,
   type DrainJobsOptions,
   type FireOptions,
 } from './ratchet-tester.js';

@@ -9,6 +9,9 @@ import {
 } from '../store/job-store.js';
 import { type ScheduleStore } from '../store/schedule-store.js';
 
+/** The earliest date there is. */
+export const EVER = new Date(-8.64e15);
+
 export interface ClaimRequest {
   /** Looked at in this order: the first with a job that is due yields it. */
   readonly lanes: readonly string[];
@@ -31,6 +34,12 @@ export abstract class JobSource {
   abstract late(outcome: LateOutcome): Promise<void>;
   /** The jobs that this application enqueued, in the order of the calls. */
   abstract jobs(): Promise<readonly JobView[]>;
+  /** Other nodes that have run one of these jobs, by its id. */
+  abstract takers(jobs: readonly JobView[]): Promise<ReadonlyMap<string, string>>;
+  /** Leaves nothing of this application's jobs and their keys; with `all`, of anybody's. */
+  abstract clear(all: boolean): Promise<void>;
+  /** From when on the occurrences of a schedule are this application's to fire; undefined: it is another's. */
+  abstract firesFrom(scheduleId: string): Date | undefined;
   /** Where its recurring schedules are; undefined: nowhere. */
   abstract readonly schedules: ScheduleStore | undefined;
   /** Brings the annotated schedules there, as a node that starts does. */

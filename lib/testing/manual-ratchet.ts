@@ -6,6 +6,8 @@ import { NoCoordinator } from '../cluster/no-coordinator.js';
 import { type EngineParts } from '../engine/engine-parts.js';
 import { RatchetRuntime } from '../engine/runtime.js';
 import { HandlerTransactions } from '../engine/transactions/handler-transactions.js';
+import { InvalidOptionError } from '../errors/boot-errors.js';
+import { showValue } from '../errors/show-value.js';
 import { Intake } from '../intake/intake.js';
 import { ChildIntake } from '../jobs/child-intake.js';
 import { RetryPolicy } from '../jobs/retry-policy.js';
@@ -30,12 +32,21 @@ export interface OverridableBuilder {
   };
 }
 
+export interface ManualRatchetOptions {
+  /**
+   * What the tester runs: the jobs that were enqueued through this application, their children and the jobs of its schedules; or all that
+   * the database holds, for a test in which another application enqueues. @defaultValue `'own'`
+   */
+  readonly jobs?: 'own' | 'all';
+}
+
 /**
  * Switches the engine of an application under test off: everything else stays as it is, the database included, and
  * {@link RatchetTester} runs its jobs, one exchange at a time. Time travel moves the clock of the application's own store.
  *
  * @param builder - of an application that imports `RatchetModule`.
  * @returns the same builder.
+ * @throws InvalidOptionError
  *
  * @example
  * ```ts
@@ -45,7 +56,14 @@ export interface OverridableBuilder {
  * await RatchetTester.of(app).drain();
  * ```
  */
-export function manualRatchet<Builder extends OverridableBuilder>(builder: Builder): Builder {
+export function manualRatchet<Builder extends OverridableBuilder>(
+  builder: Builder,
+  { jobs = 'own' }: ManualRatchetOptions = {},
+): Builder {
+  if (!['own', 'all'].includes(jobs)) {
+    const problem = `${showValue(jobs)} is wrong; allowed: "own", "all"`;
+    throw new InvalidOptionError([{ option: 'manualRatchet.jobs', problem }]);
+  }
   override(builder, ClusterCoordinator, [], () => new NoCoordinator());
   override(builder, Clock, [], () => new VirtualClock(Date.now));
   override(
@@ -70,7 +88,7 @@ export function manualRatchet<Builder extends OverridableBuilder>(builder: Build
     builder,
     RatchetRuntime,
     [ENGINE_PARTS, Intake, NODE_ID, Clock, RetryPolicy, ChildIntake, HandlerTransactions, ScheduleStore],
-    manualRuntime,
+    manualRuntime.bind(undefined, jobs === 'own'),
   );
   return builder;
 }
@@ -86,6 +104,7 @@ function recordingIntake(
 }
 
 function manualRuntime(
+  ownOnly: boolean,
   parts: EngineParts,
   intake: RecordingIntake,
   nodeId: string,
@@ -105,6 +124,7 @@ function manualRuntime(
     version,
     handlers,
     schedules,
+    ownOnly,
   });
   const tester = new RatchetTester({
     source,

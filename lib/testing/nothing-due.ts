@@ -24,11 +24,12 @@ export function obstacleOf(job: JobView, { now, lanes, handlers }: RunnerFacts):
   return inMs > 0 ? `is due in ${spell(inMs)} (${job.scheduledAt.toISOString()})` : undefined;
 }
 
-/** The error of a `runNext` that found nothing. Says of each live job what it waits for. */
+/** The error of a `runNext` that found nothing. Says of each live job what it waits for, and which other nodes took jobs. */
 export function nothingDue(
   jobs: readonly JobView[],
   facts: RunnerFacts,
   name: string | undefined,
+  takers: ReadonlyMap<string, string>,
 ): NothingDueError {
   const live = jobs.filter(
     ({ status }) => status === 'pending' || status === 'running' || status === 'paused',
@@ -37,8 +38,18 @@ export function nothingDue(
     (job) =>
       `${job.name} (${job.id}) ${obstacleOf(job, facts) ?? 'is due, but was not asked for, or is locked'}`,
   );
+  const taken = jobs.flatMap((job) => {
+    const node = takers.get(job.id);
+    return node === undefined || (name !== undefined && name !== job.name)
+      ? []
+      : [`${job.name} (${job.id}) was taken by node "${node}"`];
+  });
+  const why =
+    taken.length > 0
+      ? 'another node works on this database: stop it, or give the tests a database or a schema of their own:'
+      : hint(jobs, live, facts);
   const what = name === undefined ? 'no job' : `no job "${name}"`;
-  return new NothingDueError(`runNext: ${what} is due; ${hint(jobs, live, facts)}`, lines);
+  return new NothingDueError(`runNext: ${what} is due; ${why}`, [...taken, ...lines]);
 }
 
 function hint(jobs: readonly JobView[], live: readonly JobView[], { handlers }: RunnerFacts): string {

@@ -52,6 +52,11 @@ export interface FireOptions {
   readonly missed?: number;
 }
 
+export interface ClearOptions {
+  /** Every job in the schema, also those of tests that run beside this one. @defaultValue `false` */
+  readonly all?: boolean;
+}
+
 export interface DrainJobsOptions {
   /** More executions than this are taken for an endless loop. @defaultValue `1000` */
   readonly limit?: number;
@@ -141,7 +146,9 @@ export class RatchetTester {
   ): Promise<RanJob<In, Result>> {
     const started = await this.#start(definition?.name);
     if (started.ran) return (await started.ran) as RanJob<In, Result>;
-    throw nothingDue(await this.#parts.source.jobs(), await this.#facts(), definition?.name);
+    const { source } = this.#parts;
+    const jobs = await source.jobs();
+    throw nothingDue(jobs, await this.#facts(), definition?.name, await source.takers(jobs));
   }
 
   /**
@@ -235,6 +242,20 @@ export class RatchetTester {
   /** The time by which jobs are due: it moves with {@link RatchetTester.advance}; on a database it also passes. */
   async now(): Promise<Date> {
     return this.#parts.source.now();
+  }
+
+  /**
+   * Deletes the jobs of this application, live or ended, with their children, and frees their keys. Handlers that run are aborted.
+   * Schedules and the clock stay as they are. With a `JobStore` of your own, the application's live jobs are canceled instead.
+   *
+   * @example
+   * afterEach(() => tester.clear());
+   */
+  async clear({ all = false }: ClearOptions = {}): Promise<void> {
+    // A claim that is under way has started its handler after this.
+    await this.#turn(() => Promise.resolve());
+    await this.#executions.release();
+    await this.#turn(() => this.#parts.source.clear(all));
   }
 
   /** Brings the annotated schedules of the application to where its schedules are. `app.init()` calls it. */

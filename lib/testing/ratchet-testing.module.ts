@@ -51,7 +51,8 @@ import { VirtualClock } from './virtual-clock.js';
  * and their ageing, retries, snoozes, timeouts, the dead letter and `redrive`, `cancel`, business and idempotency keys,
  * children, progress, recurring schedules (those of `@Recurring` and of `RecurringScheduler`).
  *
- * What needs a database (the `transaction` option) fails with `TESTING_NEEDS_DATABASE`: see {@link manualRatchet}.
+ * A job that is enqueued with `{ transaction }` is recorded at once, and a rollback is not seen.
+ * What needs a database (a transactional handler) fails with `TESTING_NEEDS_DATABASE`: see {@link manualRatchet}.
  *
  * @example
  * ```ts

@@ -75,8 +75,13 @@ describe('RatchetTestingModule', () => {
     expect(app.get(RatchetRuntime).state).toBe('closed');
   });
 
+  it('takes any stand-in for a transaction, and records the job at once', async () => {
+    const app = await compile();
+    await enqueueIn(app, { save: () => undefined });
+    expect(await RatchetTester.of(app).enqueued(Greet)).toMatchObject([{ payload: { name: 'Ana' } }]);
+  });
+
   it.each([
-    ['a transaction', (app: TestingModule) => enqueueIn(app, { isTransactionActive: true })],
     ['the store', (app: TestingModule) => app.get(JobStore).get('x')],
     ['the list of buckets', (app: TestingModule) => app.get(RatchetBuckets).list()],
     ['leases', (app: TestingModule) => app.get(LockStore).tryLock('x', 1, { id: 'a', epoch: '1' })],

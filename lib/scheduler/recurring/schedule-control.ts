@@ -80,6 +80,7 @@ export class ScheduleControl {
     const annotated = this.#parts.handlers.schedules().find(({ spec }) => spec.id === id);
     if (annotated) throw new RecurringScheduleExistsError(id, annotated.spec.owner ?? id);
     const spec = await this.#specOf(asked);
+    this.#parts.events.emit('schedule_used', { scheduleId: id });
     for (let tries = 0; tries < TRIES; tries += 1) {
       const { now, schedules } = await store.byIds([id]);
       const [row] = schedules;
@@ -100,6 +101,7 @@ export class ScheduleControl {
 
   async update(id: string, patch: ReadPatch): Promise<ScheduleRow> {
     const { job, label, payload } = patch;
+    this.#parts.events.emit('schedule_used', { scheduleId: id });
     for (let tries = 0; tries < TRIES; tries += 1) {
       const { now, row } = await this.#existing('update', id);
       if (row.origin === 'annotation') throw new AnnotatedScheduleError('update', id, row.owner ?? id);
@@ -119,6 +121,7 @@ export class ScheduleControl {
 
   /** False: it was neither paused nor broken. */
   async resume(id: string): Promise<boolean> {
+    this.#parts.events.emit('schedule_used', { scheduleId: id });
     return await this.#mark('resume', id, ({ row, now }) => {
       if (!row.paused && row.fault === undefined) return undefined;
       const isDue = row.enabled && row.scope === 'cluster';
@@ -129,6 +132,7 @@ export class ScheduleControl {
   async trigger(id: string, { label, payload, ifBusy }: ReadTrigger): Promise<Decided> {
     const { row } = await this.#existing('trigger', id);
     if (row.scope === 'node') throw new NodeScheduleError('trigger', id);
+    this.#parts.events.emit('schedule_used', { scheduleId: id });
     const { template } = row;
     const text = payload && (await this.#payloadOf(label, template, payload.value, id));
     const occurrence = await this.#parts.store.trigger({ id, jobId: uuidv7(), ifBusy, payload: text });

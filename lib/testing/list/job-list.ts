@@ -19,7 +19,6 @@ import {
   type PageRequest,
   type Redriven,
 } from '../../store/job-store.js';
-import { TestingNeedsDatabaseError } from '../testing-errors.js';
 import { judge, type KeyHolder } from './key-book.js';
 import { isControllable, matches } from './list-query.js';
 import { ListedJob } from './listed-job.js';
@@ -58,23 +57,26 @@ export class JobList {
     this.#jobs.delete(id);
   }
 
+  clear(): void {
+    this.#jobs.clear();
+    this.#keys.clear();
+  }
+
   /** A job that nobody enqueued. */
   spawn(job: NewJob): void {
     this.#jobs.set(job.id, new ListedJob(job, this.now));
   }
 
-  async submit(making: Promise<NewJob>, transaction?: unknown): Promise<Accepted> {
+  async submit(making: Promise<NewJob>): Promise<Accepted> {
     const jobs = making.then((job) => [job]);
-    const [inserted] = await this.submitMany(jobs, transaction);
+    const [inserted] = await this.submitMany(jobs);
     if (!inserted) throw new TypeError('One job gives one answer');
     return inserted;
   }
 
-  async submitMany(making: Promise<readonly NewJob[]>, transaction?: unknown): Promise<readonly Accepted[]> {
+  /** Recorded at once, whatever transaction the call names: in a unit test that is a stand-in. */
+  async submitMany(making: Promise<readonly NewJob[]>): Promise<readonly Accepted[]> {
     const jobs = await making;
-    if (transaction !== undefined && transaction !== null) {
-      throw new TestingNeedsDatabaseError('enqueue.transaction');
-    }
     const inserted = this.#insert(jobs);
     announce(this.events, jobs, inserted, this.now.getTime());
     return accepted(jobs, inserted);

@@ -9,7 +9,7 @@ import {
   type Settlement,
 } from '../../store/job-store.js';
 import { type ScheduleStore } from '../../store/schedule-store.js';
-import { type ClaimAnswer, type ClaimRequest, JobSource } from '../job-source.js';
+import { type ClaimAnswer, type ClaimRequest, EVER, JobSource } from '../job-source.js';
 import { failureJob } from './failure-job.js';
 import { type JobList } from './job-list.js';
 import { type ListedJob } from './listed-job.js';
@@ -70,6 +70,19 @@ export class ListJobSource extends JobSource {
 
   override jobs(): Promise<readonly JobView[]> {
     return Promise.resolve(this.list.all().map((job) => job.view()));
+  }
+
+  override takers(): Promise<ReadonlyMap<string, string>> {
+    return Promise.resolve(new Map());
+  }
+
+  override clear(): Promise<void> {
+    this.list.clear();
+    return Promise.resolve();
+  }
+
+  override firesFrom(): Date {
+    return EVER;
   }
 
   /** They are there. */

@@ -93,6 +93,7 @@ export class TestSchedules {
     await this.register();
     const row = (await store?.byIds([id]))?.schedules[0];
     if (!store || !row || row.removedAt) throw await this.#notFound(id);
+    this.#parts.events.emit('schedule_used', { scheduleId: id });
     const isPlain = Object.values(said).every((value) => value === undefined);
     if (row.scope === 'cluster' && isPlain) {
       const fired = await store.trigger({ id, jobId: uuidv7(), ifBusy: 'run' });
@@ -107,7 +108,7 @@ export class TestSchedules {
   }
 
   /**
-   * Those that may become due, of the annotations of this application and of code. Not by `ScheduleStore.due`: its lease would be held
+   * Those that may become due, of the annotations and the code of this application. Not by `ScheduleStore.due`: its lease would be held
    * by this journey's clock, beyond the time of whoever comes after it.
    */
   async #own(store: ScheduleStore): Promise<{ readonly now: Date; readonly schedules: readonly Timed[] }> {
@@ -116,7 +117,7 @@ export class TestSchedules {
     const own = schedules.filter(({ origin }) => origin === 'annotation');
     for (let after: string | undefined; ;) {
       const page = await store.list({ after, limit: LIMIT, origin: 'api' });
-      own.push(...page);
+      own.push(...page.filter(({ id }) => this.#parts.source.firesFrom(id)));
       after = page.at(-1)?.id;
       if (page.length < LIMIT) break;
     }
@@ -127,7 +128,9 @@ export class TestSchedules {
     const { id, revision, nextAt, anchor, overlap, jitterMs } = schedule;
     const rule = this.#rules.of(schedule);
     const runs: PlannedRun[] = [];
-    let at: Date | undefined = nextAt;
+    // What has come due since an earlier run of the tests is passed over.
+    const from = this.#parts.source.firesFrom(id) ?? nextAt;
+    let at = nextAt < from ? rule.next(from, anchor) : nextAt;
     while (at && at <= now && runs.length < MOST_RUNS) {
       const delayMs = jitterOf(id, at, jitterMs);
       runs.push({ at, jobId: uuidv7(), delayMs, missed: 0, ifBusy: IF_BUSY[overlap] });

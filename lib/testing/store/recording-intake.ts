@@ -41,6 +41,10 @@ export class RecordingIntake extends Intake {
     this.#ids.add(id);
   }
 
+  forget(ids: readonly string[]): void {
+    for (const id of ids) this.#ids.delete(id);
+  }
+
   #record(all: readonly Submitted[]): void {
     for (const inserted of all) if ('id' in inserted) this.#ids.add(inserted.id);
   }

@@ -19,8 +19,10 @@ import {
   type Settlement,
 } from '../../store/job-store.js';
 import { MissingScheduleStore } from '../../store/missing-schedule-store.js';
+import { PostgresJobStore } from '../../store/postgres/postgres-job-store.js';
+import { eraseJobs } from '../../store/postgres/statements/retention.js';
 import { type ScheduleStore } from '../../store/schedule-store.js';
-import { type ClaimAnswer, type ClaimRequest, JobSource } from '../job-source.js';
+import { type ClaimAnswer, type ClaimRequest, EVER, JobSource } from '../job-source.js';
 import { type RecordingIntake } from './recording-intake.js';
 
 export interface StoreJobSourceParts {
@@ -32,10 +34,14 @@ export interface StoreJobSourceParts {
   readonly version: string;
   readonly handlers: HandlerRegistry;
   readonly schedules: ScheduleStore;
+  /** False: also the jobs and schedules that others have left in the database. */
+  readonly ownOnly: boolean;
 }
 
 /** The day of the settlements, and one more: a test may run over midnight. */
 const PARTITION_DAYS = 1;
+/** Running jobs among which those of an earlier start are looked for. */
+const MOST_RUNNING = 1_000;
 /** A line for each application of each test would hide the lines of the tests. */
 const SILENT = { log: () => {}, warn: () => {}, error: () => {} };
 
@@ -48,17 +54,22 @@ export class StoreJobSource extends JobSource {
   readonly #buckets = new Map<string, Bucket>();
   /** Where each claim that still stands belongs. */
   readonly #claims = new Map<string, Bucket>();
-  readonly #deaf: () => void;
+  /** Those that the application has created, changed or triggered. */
+  readonly #usedSchedules = new Set<string>();
+  readonly #deaf: readonly (() => void)[];
+  #startedAt = EVER;
   #node: NodeRef | undefined;
   #offsetMs = 0;
 
   constructor(parts: StoreJobSourceParts) {
     super();
     this.#parts = parts;
-    // Jobs of schedules, whoever fired them.
-    this.#deaf = parts.events.on('schedule_fired', ({ jobId }) => {
-      if (jobId !== undefined) parts.intake.note(jobId);
-    });
+    this.#deaf = [
+      parts.events.on('schedule_used', ({ scheduleId }) => void this.#usedSchedules.add(scheduleId)),
+      parts.events.on('schedule_fired', ({ scheduleId, jobId }) => {
+        if (jobId !== undefined && this.firesFrom(scheduleId)) parts.intake.note(jobId);
+      }),
+    ];
   }
 
   override get schedules(): ScheduleStore | undefined {
@@ -66,7 +77,16 @@ export class StoreJobSource extends JobSource {
     return schedules instanceof MissingScheduleStore ? undefined : schedules;
   }
 
+  override firesFrom(scheduleId: string): Date | undefined {
+    const { ownOnly, handlers } = this.#parts;
+    if (!ownOnly) return EVER;
+    const isOwn =
+      this.#usedSchedules.has(scheduleId) || handlers.schedules().some(({ spec }) => spec.id === scheduleId);
+    return isOwn ? this.#startedAt : undefined;
+  }
+
   override async register(): Promise<void> {
+    this.#startedAt = await this.now();
     const { schedules: store, handlers, events } = this.#parts;
     const rules = new RuleCache();
     const until = <T>(_: string, step: () => Promise<T>): Promise<T> => step();
@@ -80,12 +100,19 @@ export class StoreJobSource extends JobSource {
   }
 
   override async claim({ lanes, handlers }: ClaimRequest): Promise<ClaimAnswer> {
+    const { intake, ownOnly } = this.#parts;
     let nextDueInMs: number | undefined;
     for (const lane of lanes) {
       const bucket = await this.#bucketOf(lane, lanes, handlers);
-      const answer = await this.#exchange(bucket, { want: 1, handlers });
+      const answer = await this.#exchange(bucket, {
+        want: 1,
+        handlers,
+        ...(ownOnly ? { only: intake.ids } : {}),
+      });
       const [job] = answer.claimed;
       if (job) {
+        // That of a failure handler was made by the database.
+        intake.note(job.id);
         this.#claims.set(job.id, bucket);
         return { job, nextDueInMs: undefined };
       }
@@ -120,6 +147,27 @@ export class StoreJobSource extends JobSource {
     return jobs;
   }
 
+  override async takers(jobs: readonly JobView[]): Promise<ReadonlyMap<string, string>> {
+    const { store, nodeId } = this.#parts;
+    const takers = new Map<string, string>();
+    for (const job of jobs) {
+      // One that waits for its retry has no node any more.
+      const node =
+        job.node ?? (job.executions > 0 ? (await store.executions(job.id)).at(-1)?.node : undefined);
+      if (node !== undefined && node !== nodeId) takers.set(job.id, node);
+    }
+    return takers;
+  }
+
+  override async clear(all: boolean): Promise<void> {
+    const { store, intake } = this.#parts;
+    const { ids } = intake;
+    if (store instanceof PostgresJobStore) await store.session.app(eraseJobs, [all ? null : ids]);
+    // The port cannot delete.
+    else for (const id of ids) await store.cancel(id);
+    intake.forget(ids);
+  }
+
   override now(): Promise<Date> {
     return this.#parts.store.now();
   }
@@ -138,7 +186,7 @@ export class StoreJobSource extends JobSource {
   }
 
   override async close(): Promise<void> {
-    this.#deaf();
+    for (const deaf of this.#deaf) deaf();
     let clean = true;
     for (const bucket of this.#buckets.values()) clean = (await bucket.remove()) && clean;
     if (clean && this.#node) await this.#parts.store.removeNode(this.#node);
@@ -159,7 +207,7 @@ export class StoreJobSource extends JobSource {
   }
 
   async #register(lanes: readonly string[], handlers: readonly HandlerFilter[]): Promise<NodeRef> {
-    const { store, nodeId, version, settings, handlers: all } = this.#parts;
+    const { store, intake, nodeId, version, settings, handlers: all } = this.#parts;
     await store.ensurePartitions(PARTITION_DAYS);
     const node = await store.registerNode({
       id: nodeId,
@@ -170,6 +218,9 @@ export class StoreJobSource extends JobSource {
       handlers: handlers.map(({ name }) => name),
       failureHandlers: failureHandlersOf(all.all()),
     });
+    // What an earlier start of this node id left running is this application's.
+    const { jobs } = await store.find({ statuses: ['running'] }, { limit: MOST_RUNNING });
+    for (const job of jobs) if (job.node === nodeId) intake.note(job.id);
     await store.rescueOwn(node, settings.maxCrashRedeliveries);
     return node;
   }

@@ -86,3 +86,21 @@ gone as (delete from ${schema}.job_payload p where p.job_id = any (array(select 
 select (select count(*) from page)::int as read, (select count(*) from gone)::int as deleted,
        (select id from page order by id desc limit 1) as last`,
 });
+
+/** For tests. `$1` ids, or null for all jobs: leaves nothing of them, of their children and of their keys. */
+export const eraseJobs: MakeStatement = (schema) => {
+  const erase = (table: string, id: string): string =>
+    `delete from ${schema}.${table} where $1::uuid[] is null or ${id} in (select id from family)`;
+  return {
+    text: `
+with recursive family (id) as (
+  select unnest($1::uuid[]) union select j.id from ${schema}.jobs j join family f on j.parent_id = f.id
+),
+live as (${erase('job', 'id')}),
+ended as (${erase('job_history', 'id')}),
+failed as (${erase('dead_letter', 'id')}),
+closed as (${erase('execution', 'job_id')}),
+payloads as (${erase('job_payload', 'job_id')})
+${erase('idempotency_key', 'job_id')}`,
+  };
+};

@@ -13,8 +13,12 @@ const MOST_BOOSTS = 20;
 
 const BOOST = `(@boost::bigint * interval '1 millisecond')`;
 
+/** A further condition on a row, of a turn that claims among given jobs. */
+const among = (row: string, only = false): string =>
+  only ? ` and (${row}.id = any (@only::uuid[]) or ${row}.parent_id = any (@only::uuid[]))` : '';
+
 /** CTEs that claim what fits; they read `bucket_row (status, paused)`, and make `chosen`, `fitting` and `claimed`. */
-export function claimPart(schema: string, { marking }: ExchangeShape, now: string): string {
+export function claimPart(schema: string, { marking, only }: ExchangeShape, now: string): string {
   // The first ones go into free slots, and have begun by this claim; the others wait in the buffer.
   const begins = 'j.id = any (array(select id from fitting limit @beginNow::int))';
   const begun = marking
@@ -43,7 +47,7 @@ export function claimPart(schema: string, { marking }: ExchangeShape, now: strin
 suspect as materialized (
   select j.id, j.payload is null as apart from ${schema}.job j
    where @suspect::boolean and exists (select from bucket_row where status = 'active' and not paused)
-     and j.status = 0 and j.crashes >= 2 and j.lane = @lane::text and j.scheduled_at <= ${now}
+     and j.status = 0 and j.crashes >= 2 and j.lane = @lane::text and j.scheduled_at <= ${now}${among('j', only)}
      and j.priority = any (@priorities::smallint[]) and j.version <= (@versions::int[])[array_position(@handlers::text[], j.name)]
    order by j.lane, j.scheduled_at, j.id limit 1
      for update skip locked
@@ -58,7 +62,7 @@ chosen as (
          from (
            select r.ctid as place, r.name, r.version from ${schema}.job r
             where r.status = 0 and r.crashes < 2 and r.lane = @lane::text and r.priority = o.p
-              and r.scheduled_at > o.after and r.scheduled_at <= o.until
+              and r.scheduled_at > o.after and r.scheduled_at <= o.until${among('r', only)}
             order by r.lane, r.priority, r.scheduled_at, r.id
             limit @want::int + @ahead::int
          ) r
@@ -93,19 +97,19 @@ claimed as (
 }
 
 /** When the next pending job of the bucket's streams is due: null when the claim came back full, 0 when its answer had no room. */
-export function nextDue(schema: string, now: string): string {
+export function nextDue(schema: string, now: string, only?: boolean): string {
   return `case when (select count(*) from fitting) < (select count(*) from chosen) then 0
             when (select count(*) from chosen) < @want::int then (
          select extract(epoch from min(d.scheduled_at) - ${now})::float8 * 1000 from (
            select e.scheduled_at from unnest(@priorities::smallint[]) as t (p)
             cross join lateral (
               select n.scheduled_at from ${schema}.job n
-               where n.status = 0 and n.crashes < 2 and n.lane = @lane::text and n.priority = t.p and n.scheduled_at > ${now}
+               where n.status = 0 and n.crashes < 2 and n.lane = @lane::text and n.priority = t.p and n.scheduled_at > ${now}${among('n', only)}
                order by n.lane, n.priority, n.scheduled_at, n.id limit 1
             ) e
            union all
            (select n.scheduled_at from ${schema}.job n
-             where n.status = 0 and n.crashes >= 2 and n.lane = @lane::text and n.scheduled_at > ${now}
+             where n.status = 0 and n.crashes >= 2 and n.lane = @lane::text and n.scheduled_at > ${now}${among('n', only)}
                and n.priority = any (@priorities::smallint[])
              order by n.lane, n.scheduled_at, n.id limit 1)
          ) d

@@ -62,7 +62,7 @@ ${answers(schema, now, shape, saysPaused).join('\nunion all\n')}`);
 function answers(
   schema: string,
   now: string,
-  { claiming, marking, failing }: ExchangeShape,
+  { claiming, marking, failing, only }: ExchangeShape,
   paused: string,
 ): readonly string[] {
   // The first of them gives the columns their types.
@@ -84,7 +84,7 @@ function answers(
       : []),
     ...(failing ? [`select 'spawned', ${nulls({ lane: 'f.lane' })}, f.priority from failure_jobs f`] : []),
     `select coalesce((select case when status = 'completing' then 'completing'${paused} else 'owned' end from bucket_row), 'deposed'), ${nulls({})},
-       ${claiming ? nextDue(schema, now) : 'null'}`,
+       ${claiming ? nextDue(schema, now, only) : 'null'}`,
   ];
 }
 

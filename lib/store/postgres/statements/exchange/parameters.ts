@@ -35,6 +35,7 @@ export function exchangeParameters(
     drops: [...settle.map((s) => s.drop ?? false), ...progress.map(() => false)],
     progress: [...settle.map((s) => s.progress ?? null), ...progress.map((p) => p.value)],
     ran: [...settle.map((s) => s.ranMs ?? null), ...none],
+    only: request.only,
     want: request.want,
     handlers: request.handlers.map((handler) => handler.name),
     versions: request.handlers.map((handler) => handler.version),

@@ -13,18 +13,21 @@ export interface ExchangeShape {
   readonly claiming: boolean;
   /** Its bucket claims ahead: start marks are written and forgotten. */
   readonly marking: boolean;
+  /** It claims among given jobs. */
+  readonly only?: boolean;
 }
 
-export function shapeOf({ wait, settle, want, ahead }: ExchangeRequest): ExchangeShape {
+export function shapeOf({ wait, settle, want, ahead, only }: ExchangeRequest): ExchangeShape {
   return {
     wait,
     failing: settle.some(({ outcome }) => outcome === 'failed'),
     claiming: want > 0,
     marking: ahead !== undefined,
+    only: only !== undefined,
   };
 }
 
 export function shapeName(shape: ExchangeShape): string {
-  const parts = (['wait', 'failing', 'claiming', 'marking'] as const).filter((part) => shape[part]);
+  const parts = (['wait', 'failing', 'claiming', 'marking', 'only'] as const).filter((part) => shape[part]);
   return ['ratchet-exchange', ...parts].join('-');
 }

@@ -1,0 +1,122 @@
+import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
+import { Injectable } from '@nestjs/common';
+import { Test } from '@nestjs/testing';
+import { RatchetModule, Recurring, RecurringScheduler } from 'nestjs-ratchet';
+import { manualRatchet, RatchetTester } from 'nestjs-ratchet/testing';
+import { Apps, ended } from '../module/app.js';
+import { DatabaseKit, ListKit } from './app.js';
+import { Failures, Family, Greet, Jobs, Script, Slow } from './jobs.js';
+
+const PROVIDERS = [Jobs, Failures, Script];
+const payload = { name: 'Ana' };
+const fail = (): Promise<never> => Promise.reject(new Error('down'));
+
+@Injectable()
+class Hourly {
+  @Recurring({ every: '1h' }, { id: 'hourly', overlap: 'allow' })
+  run(): void {}
+}
+
+describe('manualRatchet on a database that others use too', () => {
+  const kit = new DatabaseKit();
+  const workers = new Apps();
+
+  beforeAll(() => kit.open());
+  afterEach(async () => {
+    await workers.closeAll();
+    await kit.clear();
+  });
+  afterAll(() => kit.close());
+
+  it('runs its own jobs, their children and their failure handlers, behind any number of others', async () => {
+    const other = await kit.boot(PROVIDERS);
+    await other.scheduler.enqueueMany(
+      Greet,
+      Array.from({ length: 500 }, () => ({ payload })),
+    );
+    await other.scheduler.enqueue(Greet, payload, { delay: '5h' });
+    const { app, scheduler, tester } = await kit.boot(PROVIDERS);
+    await expect(tester.runNext()).rejects.toThrow('this application has enqueued none');
+    app.get(Script).act = fail;
+    await scheduler.enqueue(Family, { children: 1 });
+    await scheduler.enqueue(Greet, payload, { maxRetries: 0 });
+    const ran = await tester.drain({ within: '1d' });
+    expect(ran.map(({ name }) => name)).toEqual(['family', 'greet', 'family', 'greet#failed']);
+    expect((await tester.now()).getTime() - (await other.tester.now()).getTime()).toBeLessThan(3_600_000);
+    expect(await scheduler.count({ status: 'pending' })).toBe(501);
+  });
+
+  it('fires the schedules that it has created, and no others', async () => {
+    const schedule = { job: Greet, every: '1h' } as const;
+    const other = await kit.boot(PROVIDERS);
+    await other.app.get(RecurringScheduler).create({ ...schedule, id: 'left', payload: { name: 'left' } });
+    const { app, tester } = await kit.boot(PROVIDERS);
+    await app.get(RecurringScheduler).create({ ...schedule, id: 'own', payload });
+    expect(await tester.drain({ within: '90m' })).toMatchObject([{ payload }]);
+    expect(await app.get(RecurringScheduler).occurrences('left')).toEqual([]);
+  });
+
+  it("does not make up for the occurrences since yesterday's run", async () => {
+    await (await kit.boot([Hourly])).app.close();
+    await kit.database.query(
+      `update ratchet.schedule set next_at = next_at - interval '24 hours', anchor_at = anchor_at - interval '24 hours'`,
+    );
+    const { tester } = await kit.boot([Hourly]);
+    expect(await tester.drain({ within: '90m' })).toHaveLength(1);
+  });
+
+  it("runs those of others with jobs: 'all'", async () => {
+    const { id } = await (await kit.boot(PROVIDERS)).scheduler.enqueue(Greet, payload);
+    const imports = [RatchetModule.forRoot({ connection: kit.database.url })];
+    const app = await workers.boot({ imports, providers: PROVIDERS }, (builder) =>
+      manualRatchet(builder, { jobs: 'all' }),
+    );
+    expect(await RatchetTester.of(app).drain()).toMatchObject([{ id }]);
+    expect(() => manualRatchet(Test.createTestingModule({}), { jobs: 'any' as never })).toThrow(
+      /jobs.*"any"/,
+    );
+  });
+
+  it('names the node that took its job', async () => {
+    const { scheduler, tester } = await kit.boot(PROVIDERS);
+    const job = await scheduler.enqueue(Greet, payload);
+    const imports = [RatchetModule.forRoot({ connection: kit.database.url, nodeId: 'dev-server' })];
+    const worker = await workers.boot({ imports, providers: PROVIDERS });
+    await ended(worker, job.id);
+    await expect(tester.runNext()).rejects.toThrow(`greet (${job.id}) was taken by node "dev-server"`);
+  });
+
+  it('clears the jobs of others only when told to', async () => {
+    const other = await kit.boot(PROVIDERS);
+    await other.scheduler.enqueue(Greet, payload);
+    const { tester } = await kit.boot(PROVIDERS);
+    await tester.clear();
+    expect(await other.tester.enqueued()).toHaveLength(1);
+    await tester.clear({ all: true });
+    expect(await other.tester.enqueued()).toEqual([]);
+  });
+});
+
+describe.each([new ListKit(), new DatabaseKit()])('clear(), with $name', (kit) => {
+  beforeAll(() => kit.open());
+  afterAll(() => kit.close());
+
+  it('leaves nothing of jobs that ended, run or wait, nor of their keys', async () => {
+    const { app, scheduler, tester } = await kit.boot(PROVIDERS);
+    await scheduler.enqueue(Greet, payload, { idempotencyKey: 'once' });
+    await tester.runNext();
+    app.get(Script).act = fail;
+    await scheduler.enqueue(Greet, payload, { maxRetries: 0 });
+    await tester.runNext();
+    await scheduler.enqueue(Greet, payload, { businessKey: 'one' });
+    await scheduler.enqueue(Slow);
+    const run = tester.runNext(Slow);
+
+    await tester.clear();
+
+    expect(await run).toMatchObject({ outcome: 'released' });
+    expect(await scheduler.count({})).toBe(0);
+    const again = await scheduler.enqueue(Greet, payload, { idempotencyKey: 'once', businessKey: 'one' });
+    expect(await tester.drain()).toMatchObject([{ id: again.id }]);
+  });
+});
