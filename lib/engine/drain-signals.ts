@@ -1,5 +1,5 @@
 const SIGNALS = ['SIGTERM', 'SIGINT'] as const;
-type Signal = (typeof SIGNALS)[number];
+type Signal = NodeJS.Signals;
 
 /** Listeners of this kind, of every runtime of the process: they are no reason for a signal not to end it. */
 const ours = new WeakSet<object>();
@@ -40,16 +40,16 @@ function listenIfNeeded(): void {
   ours.add(hear);
 }
 
-function hear(signal: NodeJS.Signals): void {
-  const heard = signal as Signal;
-  if (othersListen(process, heard)) {
+function hear(signal: Signal): void {
+  if (othersListen(process, signal)) {
     // They find the process as it is without us: some end it only when they are its last listener.
     process.off(signal, hear);
-    queueMicrotask(listenIfNeeded);
+    void Promise.resolve().then(listenIfNeeded);
     return;
   }
-  queueMicrotask(() => {
-    const all = [...shutdowns].map((shutDown) => shutDown(heard));
+  // After the listeners of signal-exit, which would end the process once they find us gone.
+  void Promise.resolve().then(() => {
+    const all = [...shutdowns].map((shutDown) => shutDown(signal));
     void Promise.allSettled(all).then(() => process.kill(process.pid, signal));
   });
 }

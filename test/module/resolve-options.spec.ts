@@ -100,6 +100,7 @@ describe('resolveOptions', () => {
         maxCrashRedeliveries: 3,
         recurring: { convergenceMs: 300_000 },
         drainTimeoutMs: 25_000,
+        shutdownSignals: true,
         limits: { payloadBytes: 1_000_000, resultBytes: 256_000, errorBytes: 16_000 },
         retention: {
           historyMs: 604_800_000,

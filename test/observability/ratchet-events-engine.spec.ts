@@ -18,7 +18,12 @@ const ENDS = [
 
 interface Told {
   readonly name: RatchetEventName;
-  readonly event: { readonly jobId?: string; readonly claimSeq?: string; readonly scheduleId?: string };
+  readonly event: {
+    readonly jobId?: string;
+    readonly claimSeq?: string;
+    readonly scheduleId?: string;
+    readonly lane?: string;
+  };
 }
 
 /** Everything that a node tells. */
