@@ -26,3 +26,17 @@ export function adoptedLine(schedules: readonly AnnotatedSchedule[], worker: boo
       : `this process runs none (worker: ${worker === false ? 'false' : "'drain'"}); workers run ${counted(adopted.length, '@Cron method')} once for all nodes`;
   return `adoptCron: ${run}: ${shown.join(', ')}${more}`;
 }
+
+/** A warning for each `@Cron` whose text hardly means what its author thought. */
+export function adoptedSlips(schedules: readonly AnnotatedSchedule[]): string[] {
+  return schedules
+    .filter(
+      ({ spec, adopted }) => adopted && adopted.text !== spec.expression && !adopted.text.startsWith('@'),
+    )
+    .map(
+      ({ spec, adopted }) =>
+        `adoptCron: ${spec.owner ?? spec.id}: ${showValue(adopted?.text)} runs as ${showValue(spec.expression)}, as it does under ` +
+        '@nestjs/schedule: a step wider than its field is the first value alone, and a name in another field is its number; ' +
+        'write that, or what was meant (an interval of any length is @Recurring({ every: "90m" }))',
+    );
+}

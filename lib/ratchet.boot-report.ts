@@ -4,7 +4,7 @@ import { escapeControls } from './errors/show-value.js';
 import { Logger, type OnApplicationBootstrap } from '@nestjs/common';
 import { type HandlerTransactions } from './engine/transactions/handler-transactions.js';
 import { type HandlerRegistry } from './jobs/handler-registry.js';
-import { adoptedLine } from './ratchet.adopted-line.js';
+import { adoptedLine, adoptedSlips } from './ratchet.adopted-line.js';
 import { type ResolvedOptions } from './ratchet.resolve.js';
 import { PACKAGE_VERSION } from './ratchet.version.js';
 
@@ -32,6 +32,7 @@ export class BootReport implements OnApplicationBootstrap {
       for (const line of doubtedLanes(options.engine, handlers.lanes())) this.#logger.warn(line);
     }
     if (options.adoptCron) this.#logger.log(adoptedLine(handlers.schedules(), options.engine.worker));
+    for (const line of adoptedSlips(handlers.schedules())) this.#logger.warn(line);
   }
 
   line(): string {

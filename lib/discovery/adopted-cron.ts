@@ -1,14 +1,18 @@
 import { type RecurringDeclaration } from '../decorators/recurring-mark.js';
 import { CronNotAdoptableError } from '../errors/cron-adoption-errors.js';
 import { nearest } from '../errors/nearest.js';
+import { showValue } from '../errors/show-value.js';
 import { ArgumentCheck, type Given } from '../jobs/argument-check.js';
 import { readScheduleId, readScheduleOptions } from '../recurring/schedule-options.js';
+import { withSlipsSpeltOut } from '../recurring/time/cron-text.js';
 
 /** A `@Cron` as the `@Recurring` that does the same. */
 export interface AdoptedCron {
   readonly declaration: RecurringDeclaration;
   /** It said no zone. */
   readonly zoneOfProcess: boolean;
+  /** Its cron text, as it stands in the code. */
+  readonly text: string;
 }
 
 /** What says how the timer of a process behaves, and means nothing to a schedule of the cluster. */
@@ -45,12 +49,12 @@ export function adoptedCron(owner: string, options: object): AdoptedCron {
   const zoneOfProcess = timeZone === undefined || timeZone === null || timeZone === '';
   return {
     declaration: {
-      source: cronTime,
+      source: withSlipsSpeltOut(cronTime),
       id: name === undefined || name === null ? idOf(owner, check) : readScheduleId(check, 'name', name),
       scope: 'cluster',
       payload: undefined,
       options: readScheduleOptions(check, {
-        timeZone: zoneOfProcess ? zoneOf() : timeZone,
+        timeZone: zoneOfProcess ? zoneOf(owner) : timeZone,
         enabled: !given['disabled'],
         overlap: given['waitForCompletion'] ? 'skip' : 'allow',
         misfire: 'skip',
@@ -58,6 +62,7 @@ export function adoptedCron(owner: string, options: object): AdoptedCron {
       }),
     },
     zoneOfProcess,
+    text: cronTime.trim(),
   };
 }
 
@@ -78,7 +83,16 @@ function idOf(owner: string, check: ArgumentCheck): string {
   return readScheduleId(check, 'name', owner);
 }
 
-/** As the timers of the process read the clock on the wall. */
-function zoneOf(): string {
-  return new Intl.DateTimeFormat().resolvedOptions().timeZone;
+/**
+ * As the timers of the process read the clock on the wall. For a `TZ` that is empty, a path or a POSIX rule (`UTC0`, `JST-9`), Node.js has
+ * no name of a zone, and goes by a fixed offset.
+ */
+function zoneOf(owner: string): string {
+  const name = new Intl.DateTimeFormat().resolvedOptions().timeZone as string | undefined;
+  if (name !== undefined && !/^(Etc\/Unknown$|(GMT)?[+-])/.test(name)) return name;
+  const hoursWest = new Date().getTimezoneOffset() / 60;
+  if (hoursWest === 0) return 'UTC';
+  if (Number.isInteger(hoursWest)) return `Etc/GMT${hoursWest > 0 ? '+' : ''}${hoursWest}`;
+  const mend = `the zone of this process (TZ=${showValue(process.env['TZ'])}) has no name: give a timeZone, or set TZ to one such as "Asia/Kolkata"`;
+  throw new CronNotAdoptableError(owner, 'timeZone', undefined, mend);
 }

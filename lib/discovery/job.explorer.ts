@@ -165,9 +165,9 @@ export class JobExplorer {
       throw new JobDecoratorMisplacedError(place.owner, '@Cron', problem);
     }
     const { owner, key } = place;
-    const { declaration, zoneOfProcess } = adoptedCron(owner, cron);
+    const { declaration, ...adopted } = adoptedCron(owner, cron);
     const found = foundSchedule(declaration, { owner, method: String(key), job: undefined }, this.defaults);
-    const schedule = { ...found.schedule, adopted: { zoneOfProcess } };
+    const schedule = { ...found.schedule, adopted };
     const call = directCall(wrapper, place);
     const invoke: RegisteredHandler['invoke'] = (_, context) => call([], context);
     return {

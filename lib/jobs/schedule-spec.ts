@@ -47,5 +47,10 @@ export interface AnnotatedSchedule {
   /** False: the method gets the context alone. */
   readonly takesPayload: boolean;
   /** Of a `@Cron` of @nestjs/schedule, by `adoptCron`. */
-  readonly adopted?: { /** It said no zone. */ readonly zoneOfProcess: boolean };
+  readonly adopted?: {
+    /** It said no zone. */
+    readonly zoneOfProcess: boolean;
+    /** Its cron text, as it stands in the code. */
+    readonly text: string;
+  };
 }

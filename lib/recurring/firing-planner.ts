@@ -42,8 +42,7 @@ export class FiringPlanner {
   }
 
   #nothing(schedule: DueSchedule): DueTimes {
-    // The stored time need not be one of the rule's any more: the zone may have other rules by now.
-    const first = this.rules.of(schedule).next(new Date(schedule.nextAt.getTime() - 1), schedule.anchor);
+    const first = this.rules.dueAt(schedule, schedule.nextAt);
     return { first, count: 0, newest: [], next: first };
   }
 }

@@ -26,7 +26,7 @@ let lines: string[] = [];
 const collector: LoggerService = {
   log: (message: unknown, context: unknown) => void lines.push(`${String(context)}: ${String(message)}`),
   error: () => undefined,
-  warn: () => undefined,
+  warn: (message: unknown) => void lines.push(`warning: ${String(message)}`),
 };
 
 beforeAll(async () => {
@@ -113,6 +113,18 @@ describe('adoptCron', () => {
         '"daily-digest" (Reports.digest, "0 6 * * *", Europe/Lisbon), ' +
         `"Reports.poll" ("*/5 * * * * *", ${ownZone}, this process's own zone, disabled)`,
     );
+  });
+
+  it('warns of a text that does not mean what it seems to, and of no other', async () => {
+    @Injectable()
+    class Syncs {
+      @Cron('*/90 * * * *')
+      run(): void {}
+    }
+    await boot([Reports, Syncs]);
+    expect(lines.filter((line) => line.startsWith('warning'))).toEqual([
+      expect.stringContaining('Syncs.run: "*/90 * * * *" runs as "0 * * * *"'),
+    ]);
   });
 
   it('leaves @Cron alone, and is silent, when it is not asked for', async () => {

@@ -1,4 +1,4 @@
-import { CronExpressionParser } from 'cron-parser';
+import { CronExpressionParser, type CronFieldCollection } from 'cron-parser';
 import { describeError } from '../../errors/describe-error.js';
 import { nearest } from '../../errors/nearest.js';
 import { InvalidRecurrenceError } from '../../errors/recurring-errors.js';
@@ -31,8 +31,13 @@ const FIELDS = [
   ['month', 12],
   ['weekday', 8],
 ] as const;
-const DAY_OF_MONTH = 3;
-const WEEKDAY = 5;
+const [SECOND, MINUTE, HOUR, DAY_OF_MONTH, MONTH, WEEKDAY] = [0, 1, 2, 3, 4, 5] as const;
+/** The least value of each field. */
+const LEAST = ['0', '0', '0', '1', '1', '0'];
+const MONTH_NAMES = 'jan feb mar apr may jun jul aug sep oct nov dec'.split(' ');
+const WEEKDAY_NAMES = 'sun mon tue wed thu fri sat'.split(' ');
+/** Room for a list of all values in each field. */
+const LONGEST = 1_024;
 
 /**
  * The six fields of a cron text, with aliases and missing seconds filled in, each as cron-parser is to read it.
@@ -43,14 +48,16 @@ const WEEKDAY = 5;
  */
 export function cronFields(text: string, owner: string): string[] {
   const refuse = (problem: string) => new InvalidRecurrenceError(owner, text, problem);
-  if (text.startsWith('@') && !Object.hasOwn(ALIASES, text)) {
+  const alias = text.toLowerCase();
+  const isAlias = Object.hasOwn(ALIASES, alias);
+  if (text.startsWith('@') && !isAlias) {
     const names = [...Object.keys(ALIASES), '@every'];
-    const near = nearest(text.slice(0, 50), names);
+    const near = nearest(alias.slice(0, 50), names);
     throw refuse(
       `is no alias; ${near ? `did you mean ${JSON.stringify(near)}?` : `allowed: ${names.join(', ')} 15s`}`,
     );
   }
-  const fields = (ALIASES[text] ?? text).split(/\s+/);
+  const fields = ((isAlias ? ALIASES[alias] : undefined) ?? text).split(/\s+/);
   if (fields.length === 5) fields.unshift('0');
   if (fields.length !== FIELDS.length) {
     throw refuse(
@@ -59,6 +66,8 @@ export function cronFields(text: string, owner: string): string[] {
         (/^\d+(ms|s|m|h|d)$/.test(text) ? `; an interval is { every: ${JSON.stringify(text)} }` : ''),
     );
   }
+  if (fields.join(' ').length > LONGEST)
+    throw refuse(`is longer than ${LONGEST} characters; write ranges and steps`);
   for (const [index, [name, size]] of FIELDS.entries()) {
     const field = fields[index] ?? '';
     const step = [...field.matchAll(/\/(\d+)/g)].find(([, width]) => Number(width) > size);
@@ -71,61 +80,86 @@ export function cronFields(text: string, owner: string): string[] {
   if (/#(?![1-5]$)/.test(fields[WEEKDAY] ?? '')) {
     throw refuse(`has the weekday ${showValue(fields[WEEKDAY])}: after # stands which of the month, 1 to 5`);
   }
-  fields[DAY_OF_MONTH] = (fields[DAY_OF_MONTH] ?? '').replace(/H(?![(/])/g, 'H(1-28)');
+  fields[DAY_OF_MONTH] = (fields[DAY_OF_MONTH] ?? '').replace(/H(?![(/])/gi, 'H(1-28)');
   return fields;
 }
 
-/** What the fields allow. `H` is drawn from the seed. */
+/**
+ * Spells out what the package `cron` makes of two slips that are refused here: a step wider than its field is the first value alone,
+ * and a name in a field that is not its own is its number. A text without them comes back as it is.
+ */
+export function withSlipsSpeltOut(text: string): string {
+  const fields = text.trim().split(/\s+/);
+  const leftOut = FIELDS.length - fields.length;
+  if (leftOut !== 0 && leftOut !== 1) return text;
+  const spelt = FIELDS.slice(leftOut).map(([, size], place) => {
+    const index = place + leftOut;
+    return (fields[place] ?? '')
+      .replace(/[a-z]{3}/gi, (name) => {
+        const month = MONTH_NAMES.indexOf(name.toLowerCase());
+        const weekday = WEEKDAY_NAMES.indexOf(name.toLowerCase());
+        if (month >= 0 && index !== MONTH) return String(month + 1);
+        return weekday >= 0 && index !== WEEKDAY ? String(weekday) : name;
+      })
+      .replace(/(\*|\w+)(?:-\w+)?\/(\d+)/g, (item, first: string, step: string) => {
+        if (Number(step) <= size) return item;
+        return first === '*' ? (LEAST[index] ?? item) : first;
+      });
+  });
+  return spelt.join(' ') === fields.join(' ') ? text : spelt.join(' ');
+}
+
+/**
+ * What the fields allow. `H` is drawn from the seed.
+ *
+ * Each item of each field is read alone. Given a whole text, cron-parser refuses lists that name a value twice (`0,7`, `1-5,3`), cuts
+ * the days to the length of a single month, and says what is wrong but not where.
+ */
 export function readFields(
   text: string,
   fields: readonly string[],
   hashSeed: string,
   owner: string,
 ): WallFields {
-  try {
-    return allowedBy(fields, hashSeed);
-  } catch (error) {
-    throw new InvalidRecurrenceError(owner, text, reason(fields, hashSeed, error), { cause: error });
-  }
-}
-
-function allowedBy(fields: readonly string[], hashSeed: string): WallFields {
-  const { second, minute, hour, dayOfMonth, month, dayOfWeek } = CronExpressionParser.parse(
-    fields.join(' '),
-    {
-      // An empty seed would be none, and H another time on each node. The date is that of an iterator which is never asked.
-      ...{ hashSeed: hashSeed || '-', tz: 'UTC', currentDate: 0 },
-    },
-  ).fields;
-  const numbers = (values: readonly unknown[]) => values.filter((value) => typeof value === 'number');
-  const lasts = dayOfWeek.values.map(String).filter((value) => value.endsWith('L'));
+  const itemsOf = (index: 0 | 1 | 2 | 3 | 4 | 5): CronFieldCollection[] => {
+    const field = fields[index] ?? '';
+    // A # holds for the whole field, so that a list beside it has to be refused; so has one with an empty item.
+    const items = /#|^,|,,|,$/.test(field) ? [field] : field.split(',');
+    try {
+      return items.map((item) => readItem(index, item, hashSeed));
+    } catch (error) {
+      const problem = `has the ${FIELDS[index][0]} ${showValue(field)}: ${escapeControls(describeError(error).message)}`;
+      throw new InvalidRecurrenceError(owner, text, problem, { cause: error });
+    }
+  };
+  const seconds = itemsOf(SECOND).flatMap(({ second }) => second.values);
+  const minutes = itemsOf(MINUTE).flatMap(({ minute }) => minute.values);
+  const hours = itemsOf(HOUR).flatMap(({ hour }) => hour.values);
+  const dates = itemsOf(DAY_OF_MONTH).flatMap(({ dayOfMonth }) => dayOfMonth.values);
+  const months = itemsOf(MONTH).flatMap(({ month }) => month.values);
+  const ofWeek = itemsOf(WEEKDAY).map(({ dayOfWeek }) => dayOfWeek);
+  const days = ofWeek.flatMap(({ values }) => values);
+  const daysOfMonth = dates.filter((date) => typeof date === 'number');
+  const weekdays = days.filter((day) => typeof day === 'number').map((day) => day % 7);
+  const nthWeekday = ofWeek[0]?.nthDay ?? 0;
   return {
-    seconds: numbers(second.values),
-    minutes: numbers(minute.values),
-    hours: numbers(hour.values),
-    months: numbers(month.values),
-    daysOfMonth: numbers(dayOfMonth.values),
-    lastDayOfMonth: dayOfMonth.hasLastChar,
-    weekdays: numbers(dayOfWeek.values).map((value) => value % 7),
-    nthWeekday: dayOfWeek.nthDay,
-    lastWeekdays: lasts.map((value) => Number.parseInt(value, 10) % 7),
-    anyDayOfMonth: dayOfMonth.isWildcard,
-    anyWeekday: dayOfWeek.isWildcard,
+    seconds,
+    minutes,
+    hours,
+    months,
+    daysOfMonth,
+    lastDayOfMonth: dates.includes('L'),
+    weekdays,
+    nthWeekday,
+    lastWeekdays: days.filter((day) => typeof day === 'string').map((day) => Number.parseInt(day, 10) % 7),
+    anyDayOfMonth: new Set(daysOfMonth).size === 31,
+    anyWeekday: new Set(weekdays).size === 7 && nthWeekday === 0,
   };
 }
 
-/** cron-parser says what is wrong, not where: each field is tried alone. */
-function reason(fields: readonly string[], hashSeed: string, error: unknown): string {
-  for (const [index, [name]] of FIELDS.entries()) {
-    const alone = FIELDS.map((_, other) => (other === index ? (fields[index] ?? '*') : '*'));
-    try {
-      allowedBy(alone, hashSeed);
-    } catch (own) {
-      return `has the ${name} ${showValue(fields[index])}: ${escapeControls(describeError(own).message)}`;
-    }
-  }
-  const { message } = describeError(error);
-  return message.includes('day of month')
-    ? 'never occurs: none of its months has that day'
-    : `is wrong: ${escapeControls(message)}`;
+/** What `H` is drawn as depends on the seed and the field alone, not on what stands beside it. */
+function readItem(index: number, item: string, hashSeed: string): CronFieldCollection {
+  // An empty seed would be none, and H another time on each node. The date is that of an iterator which is never asked.
+  const options = { hashSeed: hashSeed || '-', tz: 'UTC', currentDate: 0 };
+  return CronExpressionParser.parse(LEAST.with(index, item.toUpperCase()).join(' '), options).fields;
 }

@@ -21,7 +21,7 @@ const UNITS = [
  */
 export function readEvery(source: unknown, owner: string): number | undefined {
   if (typeof source === 'string') {
-    const text = /^@every(?:\s+(.*))?$/s.exec(source.trim());
+    const text = /^@every(?:\s+(.*))?$/is.exec(source.trim());
     return text ? checked(text[1], source, owner) : undefined;
   }
   if (typeof source !== 'object' || source === null || !Object.hasOwn(source, 'every')) {

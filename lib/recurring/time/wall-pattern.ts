@@ -16,7 +16,7 @@ export interface WallFields {
   readonly nthWeekday: number;
   /** `5L`: these weekdays when they are the last of the month. */
   readonly lastWeekdays: readonly number[];
-  /** `*` or `?`: then the other of the two decides; when both are given, a day that either allows is a match. */
+  /** It allows all its values, however that is written: then the other of the two decides. When neither does, a day that either allows is a match. */
   readonly anyDayOfMonth: boolean;
   readonly anyWeekday: boolean;
 }

@@ -3,7 +3,7 @@ import { jsonText } from '../../jobs/json-writer.js';
 import { cronFields, readFields } from './cron-text.js';
 import { WallPattern } from './wall-pattern.js';
 
-/** Reading a text takes about 0.1 ms, and thousands of schedules share a few texts. */
+/** Thousands of schedules share a few texts. */
 const KEPT = 2_000;
 const patterns = new Map<string, WallPattern>();
 
@@ -21,7 +21,7 @@ export function wallPattern(text: string, hashSeed: string, owner: string): Wall
   if (known) return known;
   const pattern = new WallPattern(readFields(text, fields, hashSeed, owner));
   if (pattern.from(0) === undefined) {
-    throw new InvalidRecurrenceError(owner, text, 'never occurs: no day until the year 9999 matches it');
+    throw new InvalidRecurrenceError(owner, text, 'never occurs: none of its months has that day');
   }
   if (patterns.size >= KEPT) patterns.clear();
   patterns.set(key, pattern);

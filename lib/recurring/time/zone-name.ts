@@ -23,6 +23,13 @@ export function zoneName(value: unknown, owner: string): string {
       'is empty; give an IANA time zone such as "Europe/Lisbon", or leave it out',
     );
   }
+  if (value === 'Etc/Unknown') {
+    throw new InvalidTimeZoneError(
+      owner,
+      value,
+      'is what Node.js calls the zone of a process whose TZ is empty; set TZ, or give a name such as "UTC"',
+    );
+  }
   if (/^(UTC|GMT)?[+-]\d/i.test(value) && !/^GMT[+-]0$/i.test(value)) throw offsetRefused(owner, value);
   if ((/^[a-z]{3}$/i.test(value) && !SHORT.has(value.toUpperCase())) || /^SystemV\//i.test(value)) {
     throw new InvalidTimeZoneError(

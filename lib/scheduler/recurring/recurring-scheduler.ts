@@ -1,4 +1,5 @@
 import { JOB_LIMITS } from '../../jobs/limits.js';
+import { RuleCache } from '../../recurring/rule-cache.js';
 import { SCHEDULE_LIMITS } from '../../recurring/schedule-options.js';
 import { preview } from '../../recurring/time/preview.js';
 import { parseRule, type RuleSource } from '../../recurring/time/recurrence-rule.js';
@@ -61,6 +62,7 @@ const ITERATED_AT_A_TIME = 100;
 export class RecurringScheduler {
   readonly #parts: RecurringSchedulerParts;
   readonly #control: ScheduleControl;
+  readonly #rules = new RuleCache();
 
   constructor(parts: RecurringSchedulerParts) {
     this.#parts = parts;
@@ -81,7 +83,7 @@ export class RecurringScheduler {
   async create<In, Out, Result>(
     schedule: NewRecurringSchedule<In, Out, Result>,
   ): Promise<RecurringScheduleInfo> {
-    return scheduleInfo(await this.#control.create(readNewSchedule(schedule)));
+    return scheduleInfo(await this.#control.create(readNewSchedule(schedule)), this.#rules);
   }
 
   /**
@@ -101,7 +103,7 @@ export class RecurringScheduler {
     patch: RecurringSchedulePatch<In, Out, Result>,
   ): Promise<RecurringScheduleInfo> {
     const read = readPatch(id, patch);
-    return scheduleInfo(await this.#control.update(readId('update', id), read));
+    return scheduleInfo(await this.#control.update(readId('update', id), read), this.#rules);
   }
 
   /**
@@ -209,7 +211,7 @@ export class RecurringScheduler {
    */
   async get(id: string): Promise<RecurringScheduleInfo | undefined> {
     const { schedules } = await this.#parts.store.byIds([readId('get', id)]);
-    return schedules[0] && scheduleInfo(schedules[0]);
+    return schedules[0] && scheduleInfo(schedules[0], this.#rules);
   }
 
   /**
@@ -225,7 +227,7 @@ export class RecurringScheduler {
   async list(options?: ListSchedulesOptions): Promise<RecurringSchedulePage> {
     const { limit, ...filter } = readList('list', options, ['after', 'limit']);
     const rows = await this.#parts.store.list({ ...filter, limit: limit + 1 });
-    const schedules = rows.slice(0, limit).map(scheduleInfo);
+    const schedules = rows.slice(0, limit).map((row) => scheduleInfo(row, this.#rules));
     return { schedules, after: rows.length > limit ? schedules.at(-1)?.id : undefined };
   }
 

@@ -1,6 +1,7 @@
 import { type ResolvedBackoff } from '../../jobs/backoff.js';
 import { type JobPriority, priorityOf } from '../../jobs/priority.js';
 import { type Misfire, type Overlap, type RecurringScope } from '../../jobs/recurrence.js';
+import { type RuleCache } from '../../recurring/rule-cache.js';
 import { type OccurrenceRow, type ScheduleRow } from '../../store/schedule-store.js';
 
 /** What has become of an occurrence. */
@@ -74,7 +75,7 @@ function switchedOff({ lane, priority }: ScheduleRow['template']): string {
 }
 
 /** The store's row in the words of users. */
-export function scheduleInfo(row: ScheduleRow): RecurringScheduleInfo {
+export function scheduleInfo(row: ScheduleRow, rules: RuleCache): RecurringScheduleInfo {
   const { template } = row;
   const { name, version, lane, maxRetries, backoff, timeoutMs, tags } = template;
   return {
@@ -93,7 +94,7 @@ export function scheduleInfo(row: ScheduleRow): RecurringScheduleInfo {
     paused: row.paused,
     fault: row.fault ?? (row.switchedOff ? switchedOff(template) : undefined),
     removedAt: row.removedAt,
-    nextOccurrence: row.nextAt,
+    nextOccurrence: nextOf(row, rules),
     lastOccurrence: row.lastAt,
     liveJobs: row.liveJobs,
     waiting: row.waiting,
@@ -112,6 +113,15 @@ export function scheduleInfo(row: ScheduleRow): RecurringScheduleInfo {
     createdAt: row.createdAt,
     updatedAt: row.updatedAt,
   };
+}
+
+/** A rule that cannot be read is for the node that fires it to report. */
+function nextOf(row: ScheduleRow, rules: RuleCache): Date | undefined {
+  try {
+    return row.nextAt && rules.dueAt(row, row.nextAt);
+  } catch {
+    return row.nextAt;
+  }
 }
 
 /** A row that somebody broke by hand must not hide the others. */

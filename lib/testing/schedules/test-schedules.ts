@@ -130,7 +130,7 @@ export class TestSchedules {
     const runs: PlannedRun[] = [];
     // What has come due since an earlier run of the tests is passed over.
     const from = this.#parts.source.firesFrom(id) ?? nextAt;
-    let at = nextAt < from ? rule.next(from, anchor) : nextAt;
+    let at = nextAt < from ? rule.next(from, anchor) : this.#rules.dueAt(schedule, nextAt);
     while (at && at <= now && runs.length < MOST_RUNS) {
       const delayMs = jitterOf(id, at, jitterMs);
       runs.push({ at, jobId: uuidv7(), delayMs, missed: 0, ifBusy: IF_BUSY[overlap] });

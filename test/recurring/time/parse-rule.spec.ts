@@ -1,5 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
 import { CronExpression } from '@nestjs/schedule';
+import { CronExpressionParser } from 'cron-parser';
 import { parseRule, type RuleSource } from '../../../lib/recurring/time/recurrence-rule.js';
 
 const EPOCH = new Date(0);
@@ -74,6 +75,18 @@ describe('parseRule', () => {
     expect(parse(rule.expression).everyMs).toBe(everyMs);
   });
 
+  it.each(['H H H H(1-28) H *', 'H/20 H(2-4),H(14-16) * * H'])(
+    'draws %j as stored schedules have it: as cron-parser does',
+    (text) => {
+      const theirs = CronExpressionParser.parse(text, {
+        hashSeed: OPTIONS.hashSeed,
+        tz: 'UTC',
+        currentDate: '2026-05-05T12:34:56Z',
+      });
+      expect(next(text)).toBe(theirs.next().toISOString());
+    },
+  );
+
   it('draws H from the seed: equal on all nodes, other for other schedules, in every month', () => {
     const dues = (seed: string) => {
       const rule = parseRule('H H(2-4) H * *', 'UTC', { hashSeed: seed });
@@ -119,6 +132,8 @@ describe('parseRule', () => {
     ['0 0 * * monday', 'has the weekday "monday"'],
     ['0 0 15W * *', 'has the day of month "15W"'],
     ['0 0 * * L', 'has the weekday "L"'],
+    ['1,,2 * * * *', 'has the minute "1,,2"'],
+    ['0 0 * * 1,3#2', 'has the weekday "1,3#2"'],
     ['a b c d e', 'has the minute "a"'],
     ['@dayly', 'is no alias; did you mean "@daily"?'],
     ['@reboot', 'is no alias; allowed: @yearly, '],
@@ -155,6 +170,7 @@ describe('parseRule', () => {
     ['+02:00', '"+02:00" is an offset, which knows no daylight saving; give an IANA time zone'],
     ['+02:00', 'or "Etc/GMT-2" for just that offset'],
     ['UTC-5', 'or "Etc/GMT+5" for just that offset'],
+    ['Etc/Unknown', 'a process whose TZ is empty'],
     ['+05:30', 'is an offset'],
     ['BST', 'is an abbreviation, which may mean several zones'],
     ['pst', 'is an abbreviation'],

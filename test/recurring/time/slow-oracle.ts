@@ -53,7 +53,7 @@ export function readFields(expression: string): Fields {
       return isDay && (nth === undefined || (number > 7 * (Number(nth) - 1) && number <= 7 * Number(nth)));
     });
   };
-  const [anyDate, anyWeekday] = [date === '*' || date === '?', weekday === '*' || weekday === '?'];
+  const [anyDate, anyWeekday] = [['*', '?', '1-31'].includes(date), ['*', '?'].includes(weekday)];
   const dayMatches = (wall: Date): boolean => {
     if (!anyDate && !anyWeekday) return dateMatches(wall) || weekdayMatches(wall);
     return (anyDate || dateMatches(wall)) && (anyWeekday || weekdayMatches(wall));

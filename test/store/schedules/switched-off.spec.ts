@@ -5,6 +5,7 @@ import { NoCoordinator } from '../../../lib/cluster/no-coordinator.js';
 import { EngineEvents } from '../../../lib/observability/engine-events.js';
 import { OccurrenceReport } from '../../../lib/recurring/occurrence-report.js';
 import { RefusedLines } from '../../../lib/recurring/refused-lines.js';
+import { RuleCache } from '../../../lib/recurring/rule-cache.js';
 import { scheduleInfo } from '../../../lib/scheduler/recurring/schedule-info.js';
 import { type NodeRef } from '../../../lib/store/job-store.js';
 import { type Overlap } from '../../../lib/jobs/recurrence.js';
@@ -66,7 +67,7 @@ describe('a recurring schedule whose priority is switched off in its lane', () =
       const after = await fixture.row('off');
       expect(after.nextAt).toEqual(new Date(row.nextAt!.getTime() + 60_000));
       expect(after.fault).toBeUndefined();
-      expect(scheduleInfo(after).fault).toBe(
+      expect(scheduleInfo(after, new RuleCache()).fault).toBe(
         'PRIORITY_DISABLED: priority "lowest" of lane "default" is switched off by every node that serves the lane: ' +
           'occurrences are skipped until one has a bucket for it',
       );
@@ -75,7 +76,7 @@ describe('a recurring schedule whose priority is switched off in its lane', () =
 
       // Nothing has to be mended by hand.
       const real = await register([]);
-      expect(scheduleInfo(await fixture.row('off')).fault).toBeUndefined();
+      expect(scheduleInfo(await fixture.row('off'), new RuleCache()).fault).toBeUndefined();
       expect(await fixture.schedules.fire([fixture.firing(after)])).toMatchObject([
         { outcome: 'fired', jobs: [{ scheduleId: 'off', priority: 0 }] },
       ]);
