@@ -121,6 +121,7 @@ export {
   type RecurringSchedulePage,
 } from './scheduler/recurring/schedule-info.js';
 export {
+  type CancelSchedulesOptions,
   type ListSchedulesFilter,
   type ListSchedulesOptions,
   type NewRecurringSchedule,

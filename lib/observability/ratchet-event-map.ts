@@ -29,7 +29,7 @@ export interface RatchetEventMap {
   'schedule.fired': ScheduleFiredEvent;
   /** This node found occurrences that nobody had seen to in time, and that have no run of their own. */
   'schedule.missed': ScheduleMissedEvent;
-  /** This node found an occurrence due that does not run, because of its `overlap` rule. */
+  /** This node found an occurrence due that does not run; `reason` says why. */
   'schedule.skipped': ScheduleSkippedEvent;
 }
 
@@ -59,9 +59,11 @@ export interface ScheduleMissedEvent extends OccurrenceEvent {
 export interface ScheduleSkippedEvent extends OccurrenceEvent {
   /**
    * `overlap`: a job of the schedule is live. `queue_full`: too many occurrences wait already. `priority_disabled`: every node that
-   * serves the lane has switched the priority off.
+   * serves the lane has switched the priority off. `key_held`: another job has the business key of the schedule.
    */
-  readonly reason: 'overlap' | 'queue_full' | 'priority_disabled';
+  readonly reason: 'overlap' | 'queue_full' | 'priority_disabled' | 'key_held';
+  /** With `key_held`: the id of that job. */
+  readonly heldBy?: string;
 }
 
 /** Which job. */

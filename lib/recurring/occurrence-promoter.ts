@@ -78,7 +78,7 @@ export class OccurrencePromoter {
   async #once(): Promise<void> {
     const { store, clock, events, faults, report } = this.#parts;
     try {
-      const jobs = await store.promote(LIMIT);
+      const jobs = await store.promote(LIMIT, (held) => report.held(held));
       this.#restUntilMs = jobs.length === 0 ? clock.monotonicMs() + REST_MS : 0;
       this.#failures = 0;
       faults.worked('promotion of occurrences');

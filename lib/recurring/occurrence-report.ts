@@ -2,7 +2,12 @@ import { type ClusterMessages } from '../cluster/cluster-messages.js';
 import { type PriorityRank } from '../jobs/priority.js';
 import { type JobTemplate } from '../jobs/schedule-spec.js';
 import { type EngineEvents } from '../observability/engine-events.js';
-import { type FiredJob, type Firing, type FiringOutcome } from '../store/schedule-store.js';
+import {
+  type FiredJob,
+  type Firing,
+  type FiringOutcome,
+  type HeldOccurrence,
+} from '../store/schedule-store.js';
 
 /**
  * Tells what has become of occurrences, once that is committed: the nodes of jobs that wait for them, and the listeners of this
@@ -33,7 +38,7 @@ export class OccurrenceReport {
   /** What came of a firing that was carried out. */
   decided(
     firing: Firing,
-    { jobs, skipped, refused = [] }: FiringOutcome & { readonly outcome: 'fired' },
+    { jobs, skipped, refused = [], held = [] }: FiringOutcome & { readonly outcome: 'fired' },
   ): void {
     this.fired(jobs);
     const scheduleId = firing.id;
@@ -43,6 +48,7 @@ export class OccurrenceReport {
       const count = firing.missed.reduce((sum, range) => sum + range.count, 0);
       this.#events.emit('schedule_missed', { scheduleId, scheduledFor: first.from, through: last.to, count });
     }
+    for (const occurrence of held) this.held(occurrence);
     for (const at of refused) {
       this.#events.emit('schedule_skipped', { scheduleId, scheduledFor: at, reason: 'priority_disabled' });
     }
@@ -51,6 +57,11 @@ export class OccurrenceReport {
       const reason = run?.ifBusy === 'wait' ? 'queue_full' : 'overlap';
       this.#events.emit('schedule_skipped', { scheduleId, scheduledFor: at, reason });
     }
+  }
+
+  /** An occurrence was skipped for its business key. */
+  held({ scheduleId, at, heldBy }: HeldOccurrence): void {
+    this.#events.emit('schedule_skipped', { scheduleId, scheduledFor: at, reason: 'key_held', heldBy });
   }
 
   /** The reply was lost: jobs of these templates may be there, and nobody will be told which. */

@@ -18,6 +18,9 @@ export const MOST_WAITING = 1_000;
  * occurrence is unique by (schedule, time). Which times those are is the caller's arithmetic; "now" is always the store's clock,
  * plus the offset of `JobStore.travel`.
  *
+ * The job of an occurrence carries the business key of its schedule, unless that has `overlap: 'allow'`. While a job that is not of the
+ * schedule holds the key, occurrences are skipped, those that waited too; one with `ifBusy: 'run'` runs all the same, without the key.
+ *
  * Dates of occurrences have whole milliseconds. A method that fails changes nothing, or rejects with an error for which `StoreFault`
  * says that the outcome is unknown; each may then be called again.
  */
@@ -50,7 +53,7 @@ export abstract class ScheduleStore {
   /** See the class. One statement for all; a firing that fails alone is reported as `failed` and does not hold up the others. */
   abstract fire(firings: readonly Firing[]): Promise<readonly FiringOutcome[]>;
   /** Occurrences that waited (`overlap: 'queue'`) become jobs, the oldest of each schedule that has no live job. */
-  abstract promote(limit: number): Promise<readonly FiredJob[]>;
+  abstract promote(limit: number, onHeld?: OnHeld): Promise<readonly FiredJob[]>;
   /** An occurrence now, whatever the plan says. Undefined: there is no such schedule. */
   abstract trigger(request: TriggerRequest): Promise<OccurrenceOutcome | undefined>;
 
@@ -212,6 +215,17 @@ export interface FiredJob {
   readonly dueInMs: number;
 }
 
+/** An occurrence that was skipped because another job held the business key of its schedule. */
+export interface HeldOccurrence {
+  readonly scheduleId: string;
+  readonly at: Date;
+  /** The id of that job. */
+  readonly heldBy: string;
+}
+
+/** Told of each, once that is committed. Does not throw. */
+export type OnHeld = (occurrence: HeldOccurrence) => void;
+
 export type FiringOutcome =
   | {
       readonly id: string;
@@ -221,6 +235,8 @@ export type FiringOutcome =
       readonly waiting: readonly Date[];
       /** Skipped because the priority is switched off in the lane: see {@link ScheduleRow.switchedOff}. */
       readonly refused?: readonly Date[];
+      /** Skipped because of the business key; they are not among `skipped`. */
+      readonly held?: readonly HeldOccurrence[];
     }
   /** It is not due any more at that time, or not to be had just now: somebody else fires or changes it. */
   | { readonly id: string; readonly outcome: 'superseded' }
@@ -238,7 +254,7 @@ export interface TriggerRequest {
 
 export type OccurrenceOutcome =
   | { readonly outcome: 'enqueued'; readonly job: FiredJob }
-  | { readonly outcome: 'skipped' | 'waiting'; readonly at: Date }
+  | { readonly outcome: 'skipped' | 'waiting'; readonly at: Date; readonly heldBy?: string }
   /** Nothing was done: see {@link ScheduleRow.switchedOff}. `nodes` are their ids. */
   | {
       readonly outcome: 'disabled';
@@ -261,8 +277,10 @@ export interface OccurrenceRow {
   /** Of a range of missed ones, the last; otherwise the same. */
   readonly through: Date;
   readonly count: number;
-  /** `skipped`: a job of the schedule was live. `missed`: nobody was there in time, and the misfire policy dropped it. */
+  /** `skipped`: a job of the schedule was live, or see `heldBy`. `missed`: nobody was there in time, and the misfire policy dropped it. */
   readonly outcome: 'enqueued' | 'waiting' | 'skipped' | 'missed';
+  /** Of one that was skipped because another job held the business key of the schedule: the id of that job. */
+  readonly heldBy?: string;
   /** Asked for by `trigger`, not by the plan. */
   readonly triggered: boolean;
   /** When it was decided. */

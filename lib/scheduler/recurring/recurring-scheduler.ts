@@ -7,6 +7,7 @@ import { handleTo } from '../job-handle.js';
 import { type Results } from '../results/result-waiter.js';
 import {
   labelOf,
+  readCancelByTag,
   readList,
   readNewSchedule,
   readOccurrences,
@@ -23,6 +24,7 @@ import {
   scheduleInfo,
 } from './schedule-info.js';
 import {
+  type CancelSchedulesOptions,
   type ListSchedulesFilter,
   type ListSchedulesOptions,
   type NewRecurringSchedule,
@@ -149,7 +151,8 @@ export class RecurringScheduler {
     const read = readTrigger(id, options);
     const occurrence = await this.#control.trigger(readId('trigger', id), read);
     if (occurrence.outcome !== 'enqueued') {
-      return { outcome: occurrence.outcome, scheduledFor: occurrence.at, job: undefined };
+      const { at: scheduledFor, ...decided } = occurrence;
+      return { ...decided, scheduledFor, job: undefined };
     }
     const { at, jobId, name, lane } = occurrence.job;
     return {
@@ -188,17 +191,19 @@ export class RecurringScheduler {
   }
 
   /**
-   * Ends the schedules that have a tag, as {@link RecurringScheduler.delete}. Those of `@Recurring` stay.
+   * Ends the schedules that have a tag, as {@link RecurringScheduler.delete}. Those of `@Recurring` cannot be ended: they stay, and
+   * a warning names them, unless `pauseAnnotated` pauses them.
    *
-   * @returns how many there were.
+   * @returns how many it has ended or paused.
    * @throws InvalidRecurringOptionError
    *
    * @example
    * await recurring.cancelRecurringJobsByTag(`tenant:${tenant.id}`);
    */
-  async cancelRecurringJobsByTag(tag: string): Promise<number> {
+  async cancelRecurringJobsByTag(tag: string, options?: CancelSchedulesOptions): Promise<number> {
     const call = labelOf('cancelRecurringJobsByTag', tag);
-    return await this.#control.deleteAll({ tag: readText(call, 'tag', tag, JOB_LIMITS.tagLength) });
+    const text = readText(call, 'tag', tag, JOB_LIMITS.tagLength);
+    return await this.#control.cancelByTag(call, text, readCancelByTag(call, options).pauseAnnotated);
   }
 
   /**

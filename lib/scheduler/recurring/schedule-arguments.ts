@@ -146,9 +146,7 @@ export function readList(call: string, given: unknown, paging: readonly string[]
     return {
       tag: check.optionalText('tag', all['tag'], JOB_LIMITS.tagLength),
       origin: check.optional('origin', all['origin'], oneOf(check, ORIGINS)),
-      removed: check.optional('removed', all['removed'], (path, value) =>
-        typeof value === 'boolean' ? value : check.refuse(path, value, 'true, false'),
-      ),
+      removed: check.optional('removed', all['removed'], flagOf(check)),
       after: check.optional('after', all['after'], (path, value) => readScheduleId(check, path, value)),
       limit: limitOf(check, all['limit']),
     };
@@ -193,6 +191,17 @@ export function readOccurrences(id: unknown, given: unknown): Omit<OccurrencesRe
   });
 }
 
+/** @throws InvalidRecurringOptionError */
+export function readCancelByTag(label: string, given: unknown): { readonly pauseAnnotated: boolean } {
+  return readable(label, 'options', given, () => {
+    const check: ArgumentCheck = checkOf(label);
+    const all = optionsOf(check, given, ['pauseAnnotated']);
+    return {
+      pauseAnnotated: check.optional('pauseAnnotated', all['pauseAnnotated'], flagOf(check)) ?? false,
+    };
+  });
+}
+
 /** An id, a key or a tag that a call is about. @throws InvalidRecurringOptionError */
 export function readText(call: string, path: string, value: unknown, maxLength: number): string {
   return checkOf(call).text(path, value, maxLength);
@@ -232,6 +241,11 @@ function limitOf(check: ArgumentCheck, value: unknown): number {
 function dateOf(check: ArgumentCheck) {
   return (path: string, value: unknown): Date =>
     new Date(check.date(path, value, MAX_TIME_MS, 'a valid Date, from 1970 to 9999'));
+}
+
+function flagOf(check: ArgumentCheck) {
+  return (path: string, value: unknown): boolean =>
+    typeof value === 'boolean' ? value : check.refuse(path, value, 'true, false');
 }
 
 function oneOf<T extends string>(check: ArgumentCheck, allowed: readonly T[]) {

@@ -24,6 +24,7 @@ import { refuseLongJitter } from '../../recurring/refuse-long-jitter.js';
 import { scheduleSpecOf, templateOf } from '../../recurring/schedule-spec-of.js';
 import { parseRule } from '../../recurring/time/recurrence-rule.js';
 import {
+  type ListSchedules,
   type OccurrenceOutcome,
   type ScheduleMark,
   type ScheduleRow,
@@ -50,8 +51,8 @@ export interface ScheduleControlParts {
 const TRIES = 20;
 /** As many are looked at for an id that was misspelt. */
 const NEAR_IDS = 1_000;
-/** Schedules that one call of the store deletes. */
-const DELETED_AT_A_TIME = 100;
+/** Schedules that one call of the store lists or deletes. */
+const PAGE = 100;
 
 /** A schedule as it was read, and when. */
 interface Seen {
@@ -143,7 +144,9 @@ export class ScheduleControl {
     }
     this.#log.triggered(id, occurrence.outcome);
     if (occurrence.outcome === 'enqueued') this.#report.fired([occurrence.job]);
-    if (occurrence.outcome === 'skipped') {
+    else if (occurrence.heldBy !== undefined) {
+      this.#report.held({ scheduleId: id, at: occurrence.at, heldBy: occurrence.heldBy });
+    } else if (occurrence.outcome === 'skipped') {
       const reason = ifBusy === 'wait' || (!ifBusy && row.overlap === 'queue') ? 'queue_full' : 'overlap';
       const { events } = this.#parts;
       events.emit('schedule_skipped', { scheduleId: id, scheduledFor: occurrence.at, reason });
@@ -164,13 +167,23 @@ export class ScheduleControl {
   /** Returns how many schedules are gone. */
   async deleteAll(filter: { readonly tag?: string; readonly businessKey?: string }): Promise<number> {
     let count = 0;
-    for (let after: string | undefined; ;) {
-      const request = { ...filter, after, origin: 'api', limit: DELETED_AT_A_TIME } as const;
-      const rows = await this.#parts.store.list(request);
+    for await (const rows of this.#pages({ ...filter, origin: 'api' }))
       count += (await this.#delete(rows)).size;
-      after = rows.at(-1)?.id;
-      if (rows.length < DELETED_AT_A_TIME) return count;
+    return count;
+  }
+
+  /** Those of annotations cannot be deleted, the next start would bring them back. Returns how many were deleted or paused. */
+  async cancelByTag(label: string, tag: string, pauseAnnotated: boolean): Promise<number> {
+    let count = await this.deleteAll({ tag });
+    const staying: string[] = [];
+    for await (const rows of this.#pages({ tag, origin: 'annotation' })) {
+      for (const { id } of rows.filter(({ paused }) => !paused)) {
+        if (!pauseAnnotated) staying.push(id);
+        else if (await this.pause(id)) count += 1;
+      }
     }
+    this.#log.staying(label, staying);
+    return count;
   }
 
   /** The error for an id that no schedule has. Asks for the ids that there are. */
@@ -184,6 +197,15 @@ export class ScheduleControl {
       ids.filter((one) => one !== id),
     );
     return new RecurringScheduleNotFoundError(call, id, near);
+  }
+
+  async *#pages(filter: Omit<ListSchedules, 'after' | 'limit'>): AsyncGenerator<readonly ScheduleRow[]> {
+    for (let after: string | undefined; ;) {
+      const rows = await this.#parts.store.list({ ...filter, after, limit: PAGE });
+      yield rows;
+      if (rows.length < PAGE) return;
+      after = rows.at(-1)?.id;
+    }
   }
 
   async #specOf(asked: ReadNewSchedule): Promise<ScheduleSpec> {

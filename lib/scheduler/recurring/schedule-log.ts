@@ -23,20 +23,34 @@ export class ScheduleLog {
 
   deleted(ids: readonly string[], canceledJobs: number): void {
     if (ids.length === 0) return;
-    const shown = ids.slice(0, MOST_IDS).map((id) => showValue(id, 200));
     const those = ids.length === 1 ? 'the recurring schedule' : `${ids.length} recurring schedules:`;
     this.#say(
       'log',
-      `${those} ${shown.join(', ')}${ids.length > MOST_IDS ? ', …' : ''} ${ids.length === 1 ? 'was' : 'were'} deleted, ` +
+      `${those} ${listed(ids)} ${ids.length === 1 ? 'was' : 'were'} deleted, ` +
         `with ${counted(canceledJobs, 'job')} canceled`,
     );
   }
 
-  #say(level: 'log' | 'debug', message: string): void {
+  /** Of `@Recurring`, which a call that ends schedules has left alone. */
+  staying(call: string, ids: readonly string[]): void {
+    if (ids.length === 0) return;
+    this.#say(
+      'warn',
+      `${call}: ${counted(ids.length, 'schedule of @Recurring stays', 'schedules of @Recurring stay')}: ${listed(ids)}; ` +
+        'pause(id) stops one, and the option { pauseAnnotated: true } all that have the tag',
+    );
+  }
+
+  #say(level: 'warn' | 'log' | 'debug', message: string): void {
     try {
       this.#logger[level](message);
     } catch {
       // There is nobody left to tell.
     }
   }
+}
+
+function listed(ids: readonly string[]): string {
+  const shown = ids.slice(0, MOST_IDS).map((id) => showValue(id, 200));
+  return `${shown.join(', ')}${ids.length > MOST_IDS ? ', …' : ''}`;
 }

@@ -29,7 +29,12 @@ export type NewRecurringSchedule<In = unknown, Out = In, Result = unknown> = Sch
     id: string;
     /** What `defineJob` returned: each occurrence is a job of it. */
     job: JobDefinition<In, Out, Result>;
-    /** At most one schedule has it. 1 to 200 characters. @defaultValue none */
+    /**
+     * At most one schedule has it. Unless `overlap` is `'allow'` its jobs carry it, and an occurrence is skipped while another job
+     * does. 1 to 200 characters.
+     *
+     * @defaultValue none
+     */
     businessKey?: string | undefined;
     /**
      * When there is a schedule of that id: refuse (`RecurringScheduleExistsError`), leave it as it is, or give it what is said here. A
@@ -71,11 +76,19 @@ export interface TriggerOptions {
 
 /** What came of a trigger. */
 export interface TriggeredOccurrence {
-  /** `skipped`, `waiting`: a job of the schedule is live. */
+  /** `skipped`, `waiting`: a job of the schedule is live, or see `heldBy`. */
   readonly outcome: 'enqueued' | 'skipped' | 'waiting';
   readonly scheduledFor: Date;
   /** `undefined` unless enqueued. */
   readonly job: JobHandle | undefined;
+  /** When it was skipped because another job holds the business key of the schedule: the id of that job. */
+  readonly heldBy?: string;
+}
+
+/** What `RecurringScheduler.cancelRecurringJobsByTag` takes. */
+export interface CancelSchedulesOptions {
+  /** Pauses the schedules of `@Recurring` that have the tag, as `pause` does. @defaultValue `false` */
+  pauseAnnotated?: boolean | undefined;
 }
 
 /** Which schedules `RecurringScheduler.listAll` gives. */

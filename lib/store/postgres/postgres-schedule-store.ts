@@ -9,6 +9,7 @@ import {
   type OccurrenceOutcome,
   type OccurrenceRow,
   type OccurrencesRequest,
+  type OnHeld,
   type ScheduleMark,
   type ScheduleRow,
   ScheduleStore,
@@ -111,8 +112,8 @@ export class PostgresScheduleStore extends ScheduleStore {
     return this.#firing.fire(firings);
   }
 
-  override promote(limit: number): Promise<readonly FiredJob[]> {
-    return this.#promotion.promote(limit);
+  override promote(limit: number, onHeld?: OnHeld): Promise<readonly FiredJob[]> {
+    return this.#promotion.promote(limit, onHeld);
   }
 
   override trigger(request: TriggerRequest): Promise<OccurrenceOutcome | undefined> {

@@ -37,6 +37,41 @@ export function describeOverlap(bench: ScheduleBench): void {
     each.expect(await outcomeNow()).toBe('ran');
   });
 
+  bench.it('gives its jobs its business key, and skips while another job has that', async (each) => {
+    const [businessKey, heldBy] = [uuidv7(), uuidv7()];
+    const { id } = await each.written({ businessKey, overlap: 'queue' });
+    const { jobId } = await each.busy(id);
+    each.expect(await each.jobs.get(jobId)).toMatchObject({ businessKey });
+    const run = (ms: number) => each.fire(id, [each.run(each.at(ms), { ifBusy: 'wait' })]);
+    each.expect(await run(60_000)).toMatchObject({ waiting: [each.at(60_000)] });
+    await each.succeed(await each.claim());
+    const other = {
+      name: 'contract.job',
+      version: 1,
+      lane: each.lane,
+      priority: 2,
+      payload: '{}',
+      delayMs: 0,
+    } as const;
+    await each.jobs.insert([{ ...other, id: heldBy, businessKey, tags: [] }]);
+
+    const held: unknown[] = [];
+    each.expect(await each.store.promote(10, (occurrence) => held.push(occurrence))).toEqual([]);
+    each.expect(held).toEqual([{ scheduleId: id, at: each.at(60_000), heldBy }]);
+    each.expect(await run(120_000)).toMatchObject({ jobs: [], skipped: [], waiting: [], held: [{ heldBy }] });
+    const skipped = { outcome: 'skipped', heldBy };
+    each.expect(await each.store.trigger({ id, jobId: uuidv7(), ifBusy: undefined })).toMatchObject(skipped);
+    each
+      .expect(await each.store.occurrences({ scheduleId: id, limit: 3 }))
+      .toMatchObject([skipped, skipped, skipped]);
+  });
+
+  bench.it('keeps its business key from jobs that may overlap', async (each) => {
+    const { id } = await each.written({ businessKey: uuidv7(), overlap: 'allow' });
+    const { jobId } = await each.busy(id);
+    each.expect((await each.jobs.get(jobId))?.businessKey).toBe(undefined);
+  });
+
   bench.it('lets run what is allowed to', async (each) => {
     const { id } = await each.written({ overlap: 'allow' });
     await each.busy(id);

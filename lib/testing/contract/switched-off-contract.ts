@@ -11,14 +11,14 @@ export function describeAgreement(bench: BucketBench): void {
       const first = await bench.node([lane], { [lane]: [0, 1], [other]: [4] });
       bench.expect(await off(lane)).toEqual([0, 1]);
       bench.expect(await off(other)).toEqual([]);
-      const second = await bench.node([lane, other], { [lane]: [1, 2] });
+      const second = await bench.node([lane, other], { [lane]: [1, 3] });
       bench.expect(await off(lane)).toEqual([1]);
       const third = await bench.node([lane]);
       bench.expect(await off(lane)).toEqual([]);
       await bench.jobs.removeNode(third);
       bench.expect(await off(lane)).toEqual([1]);
       await bench.jobs.removeNode(first);
-      bench.expect(await off(lane)).toEqual([1, 2]);
+      bench.expect(await off(lane)).toEqual([1, 3]);
       // It starts again with other settings.
       const again = await bench.node([lane], { [lane]: [4] }, second.id);
       bench.expect(await off(lane)).toEqual([4]);
@@ -26,6 +26,12 @@ export function describeAgreement(bench: BucketBench): void {
       bench.expect(await off(lane)).toEqual([]);
     },
   );
+
+  bench.it('normal is never off: it is the priority of every job that says none', async () => {
+    const lane = bench.lane();
+    await bench.node([lane], { [lane]: [1, 2] });
+    bench.expect(await off(lane)).toEqual([1]);
+  });
 
   bench.it('a node that is declared dead has no say any more', async () => {
     const lane = bench.lane();

@@ -131,7 +131,7 @@ export class JobList {
     if (!job) return Promise.resolve({ outcome: 'not_found' });
     if (job.status !== 'failed') return Promise.resolve({ outcome: 'not_failed', status: job.status });
     const { businessKey, lane, priority } = job.job;
-    const holder = businessKey === undefined ? undefined : this.#holderOf(businessKey);
+    const holder = businessKey === undefined ? undefined : this.keyHolder(businessKey);
     if (businessKey !== undefined && holder) {
       return Promise.resolve({ outcome: 'held', holder: holder.id, businessKey });
     }
@@ -209,7 +209,7 @@ export class JobList {
     }
     const nowMs = this.now.getTime();
     const verdicts = judge(jobs, {
-      holderOf: (key) => this.#holderOf(key),
+      holderOf: (key) => this.keyHolder(key),
       ownerOf: (key) => {
         const entry = this.#keys.get(key);
         return entry && entry.expiresAtMs > nowMs ? entry.id : undefined;
@@ -238,7 +238,7 @@ export class JobList {
     this.#jobs.set(job.id, new ListedJob(job, now));
   }
 
-  #holderOf(businessKey: string): KeyHolder | undefined {
+  keyHolder(businessKey: string): KeyHolder | undefined {
     for (const job of this.#jobs.values()) {
       if (job.isLive && job.job.businessKey === businessKey) {
         return { id: job.id, running: job.status === 'running' };

@@ -1,6 +1,7 @@
 import { type ScheduleSpec } from '../../jobs/schedule-spec.js';
 import {
   type DueSchedule,
+  type HeldOccurrence,
   MOST_WAITING,
   type OccurrenceRow,
   type PlannedRun,
@@ -47,6 +48,11 @@ export class ListedSchedule {
     return this.spec.id;
   }
 
+  /** The business key that its jobs carry. */
+  get key(): string | undefined {
+    return this.spec.overlap === 'allow' ? undefined : this.spec.businessKey;
+  }
+
   /** As `due` gives it. */
   due(nextAt: Date): DueSchedule {
     const { spec, revision, anchor, lastAt, untold } = this;
@@ -81,6 +87,13 @@ export class ListedSchedule {
     if (outcome === 'waiting') this.waiting.push(occurrence);
     if (outcome !== 'skipped') this.untold = 0;
     return outcome;
+  }
+
+  /** Notes that an occurrence is skipped because another job has the key. */
+  hold({ scheduledFor, triggered }: DecidedOccurrence, heldBy: string, now: Date): HeldOccurrence {
+    const times = { scheduledFor, through: scheduledFor, count: 1, decidedAt: now };
+    this.note({ ...times, outcome: 'skipped', triggered, jobId: undefined, heldBy });
+    return { scheduleId: this.id, at: scheduledFor, heldBy };
   }
 
   /** The one that has waited longest becomes a job. */

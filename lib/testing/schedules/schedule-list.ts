@@ -8,10 +8,12 @@ import {
   type FiredJob,
   type Firing,
   type FiringOutcome,
+  type HeldOccurrence,
   type ListSchedules,
   type OccurrenceOutcome,
   type OccurrenceRow,
   type OccurrencesRequest,
+  type OnHeld,
   type PlannedRun,
   type ScheduleMark,
   type ScheduleRow,
@@ -117,10 +119,15 @@ export class ScheduleList extends ScheduleStore {
     return Promise.resolve(firings.map((firing) => this.#fire(firing)));
   }
 
-  override promote(limit: number): Promise<readonly FiredJob[]> {
+  override promote(limit: number, onHeld?: OnHeld): Promise<readonly FiredJob[]> {
     const promotable = this.#all().filter((one) => this.#isPromotable(one));
     return Promise.resolve(
       promotable.slice(0, limit).flatMap((one) => {
+        const heldBy = this.#heldBy(one, 'wait');
+        if (heldBy !== undefined) {
+          const held = one.waiting.splice(0).map((waited) => one.hold(waited, heldBy, this.jobs.now));
+          for (const occurrence of held) onHeld?.(occurrence);
+        }
         const oldest = one.promote(this.jobs.now);
         return oldest ? [this.#spawn(one, oldest)] : [];
       }),
@@ -138,6 +145,11 @@ export class ScheduleList extends ScheduleStore {
     const delayMs = nowMs - ms;
     const busy = ifBusy ?? ({ allow: 'run', queue: 'wait', skip: 'skip' } as const)[schedule.spec.overlap];
     const decided = { scheduledFor: new Date(ms), jobId, missed: 0, delayMs, payload, triggered: true };
+    const heldBy = this.#heldBy(schedule, busy);
+    if (heldBy !== undefined) {
+      const { at } = schedule.hold(decided, heldBy, this.jobs.now);
+      return Promise.resolve({ outcome: 'skipped', at, heldBy });
+    }
     const outcome = this.#decide(schedule, decided, busy);
     return Promise.resolve(
       outcome === 'enqueued'
@@ -226,6 +238,7 @@ export class ScheduleList extends ScheduleStore {
     const jobs: FiredJob[] = [];
     const skipped: Date[] = [];
     const waiting: Date[] = [];
+    const held: HeldOccurrence[] = [];
     for (const { from, to, count } of missed) {
       const times = { scheduledFor: from, through: to, count, decidedAt: this.jobs.now };
       schedule.note({ ...times, outcome: 'missed', triggered: false, jobId: undefined });
@@ -235,12 +248,23 @@ export class ScheduleList extends ScheduleStore {
     for (const [index, run] of runs.entries()) {
       if (schedule.occurrences.has(run.at.getTime())) continue;
       const decided = decidedOf(run);
+      const heldBy = this.#heldBy(schedule, run.ifBusy);
+      if (heldBy !== undefined) {
+        held.push(schedule.hold(decided, heldBy, this.jobs.now));
+        continue;
+      }
       const follows = free && index > 0 ? 'wait' : 'skip';
       const outcome = this.#decide(schedule, decided, run.ifBusy === 'follow' ? follows : run.ifBusy);
       if (outcome === 'enqueued') jobs.push(this.#spawn(schedule, decided));
       else (outcome === 'skipped' ? skipped : waiting).push(run.at);
     }
-    return { id, outcome: 'fired', jobs, skipped, waiting };
+    return { id, outcome: 'fired', jobs, skipped, waiting, held };
+  }
+
+  /** The job, not of the schedule, that has its business key and so keeps an occurrence from running. */
+  #heldBy({ key, jobIds }: ListedSchedule, ifBusy: PlannedRun['ifBusy']): string | undefined {
+    const holder = key === undefined || ifBusy === 'run' ? undefined : this.jobs.keyHolder(key);
+    return holder && !jobIds.has(holder.id) ? holder.id : undefined;
   }
 
   #decide(
@@ -252,7 +276,7 @@ export class ScheduleList extends ScheduleStore {
   }
 
   #spawn(schedule: ListedSchedule, decided: DecidedOccurrence): FiredJob {
-    const { id: scheduleId, spec, lastAt: previous } = schedule;
+    const { id: scheduleId, spec, key, lastAt: previous } = schedule;
     const { scheduledFor, jobId, missed, delayMs, payload } = decided;
     const { name, version, lane, priority, maxRetries, backoff, timeoutMs, tags } = spec.template;
     const runAt = new Date(scheduledFor.getTime() + delayMs);
@@ -267,6 +291,7 @@ export class ScheduleList extends ScheduleStore {
       runAt,
       tags,
       metadata: recurrenceMetadata({ scheduleId, scheduledFor, previous, missed }),
+      ...(key === undefined || this.jobs.keyHolder(key) ? {} : { businessKey: key }),
       ...(maxRetries === undefined ? {} : { maxRetries }),
       ...(backoff === undefined ? {} : { backoff }),
       ...(timeoutMs === undefined ? {} : { timeoutMs }),

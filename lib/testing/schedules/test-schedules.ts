@@ -82,7 +82,9 @@ export class TestSchedules {
 
   /** Occurrences that waited for a job that has ended by now become jobs. */
   async promote(): Promise<void> {
-    const jobs = this.#waits ? await this.#parts.source.schedules?.promote(LIMIT) : [];
+    const jobs = this.#waits
+      ? await this.#parts.source.schedules?.promote(LIMIT, (held) => this.#report.held(held))
+      : [];
     if (jobs) this.#report.fired(jobs);
   }
 

@@ -5,6 +5,7 @@ import { keysOfEndedJobs } from './0004-keys-of-ended-jobs.js';
 import { recurringSchedules } from './0005-recurring-schedules.js';
 import { buckets } from './0006-buckets.js';
 import { identities } from './0007-identities.js';
+import { heldOccurrences } from './0008-held-occurrences.js';
 import { type Migration } from './migration.js';
 
 /** Every step, in order. */
@@ -16,6 +17,7 @@ export const MIGRATIONS: readonly Migration[] = [
   recurringSchedules,
   buckets,
   identities,
+  heldOccurrences,
 ];
 
 /** The schema version that this code is written for. */

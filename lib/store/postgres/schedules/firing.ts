@@ -2,6 +2,7 @@ import { type Firing, type FiringOutcome } from '../../schedule-store.js';
 import { mayBeOneRow } from '../../store-fault.js';
 import { type PostgresSession } from '../postgres-session.js';
 import { retriedRollback } from '../retried-rollback.js';
+import { isKeyRace } from '../statements/schedules/business-key.js';
 import { decodeFired, fire, fireParameters } from '../statements/schedules/fire.js';
 
 /** Occurrences that one statement writes at most, unless a single firing has more. */
@@ -9,7 +10,7 @@ const MOST_OCCURRENCES = 2_000;
 
 /**
  * Fires schedules, as many as possible in one statement. A statement that fails for a row is split until that row stands alone, so
- * that one bad schedule costs the others some milliseconds and nothing else.
+ * that one bad schedule costs the others some milliseconds and nothing else. One whose business key is being taken just now stays due.
  *
  * When the database goes away after a part was committed, the rest has failed with that: what was committed is not hidden behind an
  * error.
@@ -29,14 +30,15 @@ export class ScheduleFiring {
       const fired = await this.#send(part);
       part.forEach((firing, index) => outcomes.set(firing, fired[index] as FiringOutcome));
     } catch (error) {
-      if (!mayBeOneRow(error)) {
+      const raced = isKeyRace(error);
+      if (!raced && !mayBeOneRow(error)) {
         if (![...outcomes.values()].some(({ outcome }) => outcome === 'fired')) throw error;
         for (const firing of part) outcomes.set(firing, { id: firing.id, outcome: 'failed', error });
         return;
       }
       const [alone, ...others] = part;
       if (alone && others.length === 0) {
-        outcomes.set(alone, { id: alone.id, outcome: 'failed', error });
+        if (!raced) outcomes.set(alone, { id: alone.id, outcome: 'failed', error });
         return;
       }
       const half = Math.ceil(part.length / 2);

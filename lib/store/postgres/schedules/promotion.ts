@@ -2,12 +2,13 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { Logger } from '@nestjs/common';
 import { describeError } from '../../../errors/describe-error.js';
 import { showValue } from '../../../errors/show-value.js';
-import { type FiredJob } from '../../schedule-store.js';
+import { type FiredJob, type OnHeld } from '../../schedule-store.js';
 import { faultKindOf, mayBeOneRow } from '../../store-fault.js';
 import { type PostgresSession } from '../postgres-session.js';
 import { retriedRollback } from '../retried-rollback.js';
+import { isKeyRace } from '../statements/schedules/business-key.js';
 import { markParameters, markSchedule } from '../statements/schedules/mark.js';
-import { decodeFiredJob } from '../statements/schedules/occurrence-answer.js';
+import { decodeFiredJob, decodeHeld } from '../statements/schedules/occurrence-answer.js';
 import { promote, selectPromotable } from '../statements/schedules/promote.js';
 
 /** Waits in milliseconds for whoever holds a schedule: a firing, which is over in some ten. What is still held then is for the next call. */
@@ -24,10 +25,10 @@ export class Promotion {
 
   constructor(private readonly session: PostgresSession) {}
 
-  async promote(limit: number): Promise<readonly FiredJob[]> {
+  async promote(limit: number, onHeld?: OnHeld): Promise<readonly FiredJob[]> {
     const jobs: FiredJob[] = [];
     for (let attempt = 0; ; attempt += 1) {
-      const { promoted, held } = await this.#send(limit - jobs.length, null);
+      const { promoted, held } = await this.#send(limit - jobs.length, null, onHeld);
       jobs.push(...promoted);
       const waitMs = WAITS_MS[attempt];
       if (!held || waitMs === undefined || jobs.length >= limit) return jobs;
@@ -38,21 +39,23 @@ export class Promotion {
   async #send(
     limit: number,
     only: readonly string[] | null,
+    onHeld: OnHeld | undefined,
   ): Promise<{ readonly promoted: readonly FiredJob[]; readonly held: boolean }> {
     const { session } = this;
     try {
       const rows = await retriedRollback(() => session.service(promote, [session.offsetMs, limit, only]));
+      for (const skipped of rows.flatMap((row) => decodeHeld(row) ?? [])) onHeld?.(skipped);
       return {
         promoted: rows.filter((row) => row['tag'] === 'job').map(decodeFiredJob),
         held: rows.some((row) => row['tag'] === 'held'),
       };
     } catch (error) {
-      if (!mayBeOneRow(error) || only) throw error;
-      return { promoted: await this.#oneByOne(limit), held: false };
+      if (only || !(mayBeOneRow(error) || isKeyRace(error))) throw error;
+      return { promoted: await this.#oneByOne(limit, onHeld), held: false };
     }
   }
 
-  async #oneByOne(limit: number): Promise<FiredJob[]> {
+  async #oneByOne(limit: number, onHeld: OnHeld | undefined): Promise<FiredJob[]> {
     const { session } = this;
     const jobs: FiredJob[] = [];
     let broken = 0;
@@ -60,8 +63,9 @@ export class Promotion {
     for (const row of await session.service(selectPromotable, [limit])) {
       const id = row['id'] as string;
       try {
-        jobs.push(...(await this.#send(1, [id])).promoted);
+        jobs.push(...(await this.#send(1, [id], onHeld)).promoted);
       } catch (error) {
+        if (isKeyRace(error)) continue;
         if (!mayBeOneRow(error)) return jobs;
         // What a trigger refuses today it may take tomorrow.
         if (faultKindOf(error) !== 'bad_row') {

@@ -1,10 +1,17 @@
 import { jsonText } from '../../../../jobs/json-writer.js';
-import { type FiredJob, type Firing, type FiringOutcome, MOST_WAITING } from '../../../schedule-store.js';
+import {
+  type FiredJob,
+  type Firing,
+  type FiringOutcome,
+  type HeldOccurrence,
+  MOST_WAITING,
+} from '../../../schedule-store.js';
 import { type Row } from '../../../sql-client.js';
 import { type MakeStatement } from '../../postgres-session.js';
 import { storeClock } from '../clock.js';
+import { keyHeldBy } from './business-key.js';
 import { hasLiveJob, isSwitchedOff, MAKES_JOBS } from './next-due.js';
-import { dateOf, decodeFiredJob, SELECT_JOBS, selectOther } from './occurrence-answer.js';
+import { dateOf, decodeFiredJob, decodeHeld, SELECT_JOBS, selectOther } from './occurrence-answer.js';
 import { occurrenceJobs } from './occurrence-jobs.js';
 
 /**
@@ -15,6 +22,7 @@ import { occurrenceJobs } from './occurrence-jobs.js';
  *   `revision` under the lock, and is left out, because the snapshot would not show the job that came of it.
  * - A job is made of an occurrence only if its row is new: whatever the caller believes, a time cannot become two jobs.
  * - Of a schedule whose priority is switched off in its lane no occurrence runs or waits: each is skipped, and the answer says why.
+ * - So it is while another job holds its business key.
  * - The first run of a firing may find the schedule free; those after it find that one.
  * - Rows are looked up by subqueries with a limit, which no plan can turn round, or by `any (array[…])` (exchange.ts): otherwise a plan
  *   that was made on the empty table walks all schedules for each firing.
@@ -24,14 +32,15 @@ export const fire: MakeStatement = (schema) => ({
   text: `
 with clock as materialized (select ${storeClock('$1')} as now),
 seen as materialized (
-  select f.*, s.job_seq, s.off, ${hasLiveJob(schema, 'f.id')} as live,
+  select f.*, s.job_seq, s.off, s.held_by, ${hasLiveJob(schema, 'f.id')} as live,
          (select count(*) from (
             select from ${schema}.occurrence o where o.schedule_id = f.id and o.outcome = 'waiting' limit ${String(MOST_WAITING)}
           ) w) as waiting
     from json_to_recordset($2::json) as f (id text, revision bigint, next_at timestamptz, advance_to timestamptz, untold bigint,
          runs json, missed json)
    cross join lateral (
-     select s.job_seq, ${isSwitchedOff(schema)} as off from ${schema}.schedule s
+     select s.job_seq, ${isSwitchedOff(schema)} as off, ${keyHeldBy(schema)} as held_by
+       from ${schema}.schedule s
       where s.id = f.id and s.revision = f.revision and date_trunc('milliseconds', s.next_at) = f.next_at and ${MAKES_JOBS} limit 1
    ) s
 ),
@@ -41,11 +50,12 @@ locked as materialized (
      for update of s skip locked
 ),
 made as (
-  insert into ${schema}.occurrence (schedule_id, due_at, through_at, count, outcome, missed, delay_ms, job_id, decided_at)
-  select x.id, x.at, x.through, x.count, x.outcome, x.missed, x.delay_ms, case when x.outcome <> 'skipped' then x.job_id end, c.now
+  insert into ${schema}.occurrence (schedule_id, due_at, through_at, count, outcome, missed, delay_ms, job_id, held_by, decided_at)
+  select x.id, x.at, x.through, x.count, x.outcome, x.missed, x.delay_ms, case when x.outcome <> 'skipped' then x.job_id end,
+         case when x.outcome = 'skipped' then x.held_by end, c.now
     from clock c cross join (
-      select l.id, r.at, r.at as through, 1 as count, r.missed, r.delay_ms, r.job_id,
-             case when l.off then 'skipped'
+      select l.id, r.at, r.at as through, 1 as count, r.missed, r.delay_ms, r.job_id, case when not l.off then l.held_by end as held_by,
+             case when l.off or (l.held_by is not null and r.if_busy <> 'run') then 'skipped'
                   when r.if_busy = 'run' or (r.place = 1 and not l.live and l.waiting = 0) then 'enqueued'
                   when r.if_busy = 'wait' and l.waiting + r.waits <= ${String(MOST_WAITING)} then 'waiting'
                   when r.if_busy = 'follow' and r.place > 1 and not l.live and l.waiting = 0 then 'waiting'
@@ -54,11 +64,11 @@ made as (
        cross join lateral json_to_recordset(l.runs) as r (at timestamptz, job_id uuid, delay_ms bigint, missed bigint, if_busy text,
              place integer, waits integer)
       union all
-      select l.id, m.at, m.through, m.count, 0, 0, null, 'missed'
+      select l.id, m.at, m.through, m.count, 0, 0, null, null, 'missed'
         from locked l cross join lateral json_to_recordset(l.missed) as m (at timestamptz, through timestamptz, count bigint)
     ) x
   on conflict do nothing
-  returning schedule_id, due_at, outcome, job_id, missed, delay_ms
+  returning schedule_id, due_at, outcome, job_id, missed, delay_ms, held_by
 ),${occurrenceJobs(
     schema,
     `select m.schedule_id, m.due_at, m.job_id, m.missed, m.delay_ms, null::jsonb as payload,
@@ -82,7 +92,7 @@ advanced as (
 )
 ${SELECT_JOBS}
 union all ${selectOther("case when l.off then 'off' else 'fired' end", 'l.id')} from locked l
-union all ${selectOther('m.outcome', 'm.schedule_id', 'm.due_at')} from made m where m.outcome in ('skipped', 'waiting')`,
+union all ${selectOther('m.outcome', 'm.schedule_id', 'm.due_at', 'm.held_by')} from made m where m.outcome in ('skipped', 'waiting')`,
 });
 
 /** In the order of ids, as all statements lock schedules. */
@@ -116,13 +126,17 @@ function firingRow({ id, revision, nextAt, advanceTo, runs, missed }: Firing): o
 export function decodeFired(firings: readonly Firing[], rows: readonly Row[]): FiringOutcome[] {
   const fired = new Map<string, { jobs: FiredJob[]; skipped: Date[]; waiting: Date[] }>();
   const off = new Set<string>();
+  const held = new Map<string, HeldOccurrence[]>();
   const of = (id: string): { jobs: FiredJob[]; skipped: Date[]; waiting: Date[] } => {
     const known = fired.get(id) ?? { jobs: [], skipped: [], waiting: [] };
     fired.set(id, known);
     return known;
   };
   for (const row of rows) {
-    if (row['tag'] === 'job') {
+    const kept = decodeHeld(row);
+    if (kept) {
+      held.set(kept.scheduleId, [...(held.get(kept.scheduleId) ?? []), kept]);
+    } else if (row['tag'] === 'job') {
       const job = decodeFiredJob(row);
       of(job.scheduleId).jobs.push(job);
     } else {
@@ -135,6 +149,8 @@ export function decodeFired(firings: readonly Firing[], rows: readonly Row[]): F
     const answer = fired.get(id);
     if (!answer) return { id, outcome: 'superseded' };
     answer.jobs.sort((a, b) => a.at.getTime() - b.at.getTime());
+    const kept = held.get(id);
+    if (kept) return { id, outcome: 'fired', ...answer, held: kept };
     return off.has(id)
       ? { id, outcome: 'fired', ...answer, skipped: [], refused: answer.skipped }
       : { id, outcome: 'fired', ...answer };

@@ -4,8 +4,9 @@ import { type Row } from '../../../sql-client.js';
 import { type MakeStatement } from '../../postgres-session.js';
 import { storeClock } from '../clock.js';
 import { nodesThatDisable } from '../lanes.js';
+import { keyHeldBy } from './business-key.js';
 import { hasLiveJob, isSwitchedOff } from './next-due.js';
-import { dateOf, decodeFiredJob, SELECT_JOBS, selectOther } from './occurrence-answer.js';
+import { dateOf, decodeFiredJob, decodeHeld, SELECT_JOBS, selectOther } from './occurrence-answer.js';
 import { occurrenceJobs } from './occurrence-jobs.js';
 
 /** Other occurrences may have the times from now on: so many milliseconds are tried. */
@@ -26,6 +27,7 @@ with clock as materialized (
 seen as materialized (
   select s.id, s.revision, s.job_seq, s.lane, s.priority, ${isSwitchedOff(schema)} as off, date_trunc('milliseconds', s.next_at) as planned_at, ${hasLiveJob(schema, 's.id')} as live,
          coalesce($4::text, case s.overlap when 'allow' then 'run' when 'queue' then 'wait' else 'skip' end) as if_busy,
+         ${keyHeldBy(schema)} as held_by,
          (select count(*) from (
             select from ${schema}.occurrence o where o.schedule_id = s.id and o.outcome = 'waiting' limit ${String(MOST_WAITING)}
           ) w) as waiting
@@ -37,12 +39,13 @@ locked as materialized (
      for update of s
 ),
 made as (
-  insert into ${schema}.occurrence (schedule_id, due_at, through_at, outcome, triggered, job_id, payload, decided_at)
+  insert into ${schema}.occurrence (schedule_id, due_at, through_at, outcome, triggered, job_id, payload, held_by, decided_at)
   select x.id, x.at, x.at, x.outcome, true, case when x.outcome <> 'skipped' then $3::uuid end,
-         case when x.outcome = 'waiting' then $5::jsonb end, x.now
+         case when x.outcome = 'waiting' then $5::jsonb end, case when x.outcome = 'skipped' then x.held_by end, x.now
     from (
-      select l.id, free.at, c.now,
-             case when l.if_busy = 'run' or (not l.live and l.waiting = 0) then 'enqueued'
+      select l.id, free.at, c.now, l.held_by,
+             case when l.held_by is not null and l.if_busy <> 'run' then 'skipped'
+                  when l.if_busy = 'run' or (not l.live and l.waiting = 0) then 'enqueued'
                   when l.if_busy = 'wait' and l.waiting < ${String(MOST_WAITING)} then 'waiting' else 'skipped' end as outcome
         from clock c cross join locked l cross join lateral (
           select c.now + k * interval '1 millisecond' as at from generate_series(0, ${String(TIMES_TRIED - 1)}) k
@@ -52,11 +55,12 @@ made as (
         ) free
     ) x
   on conflict do nothing
-  returning schedule_id, due_at, outcome, job_id
+  returning schedule_id, due_at, outcome, job_id, held_by
 ),${occurrenceJobs(
     schema,
     `select m.schedule_id, m.due_at, m.job_id, 0 as missed, 0 as delay_ms, $5::jsonb as payload, null::timestamptz as previous
        from made m where m.outcome = 'enqueued'`,
+    { waitsForKey: true },
   )},
 advanced as (
   update ${schema}.schedule s
@@ -66,8 +70,8 @@ advanced as (
 ${SELECT_JOBS}
 union all ${selectOther("'seen'", 'n.id')} from seen n
 union all
-select 'off', n.id, (${nodesThatDisable(schema, 'n.lane', 'n.priority')})::text, n.lane, null, n.priority::text, null from seen n where n.off
-union all ${selectOther('m.outcome', 'm.schedule_id', 'm.due_at')} from made m where m.outcome in ('skipped', 'waiting')`,
+select 'off', n.id, (${nodesThatDisable(schema, 'n.lane', 'n.priority')})::text, n.lane, null, n.priority::text, null, null from seen n where n.off
+union all ${selectOther('m.outcome', 'm.schedule_id', 'm.due_at', 'm.held_by')} from made m where m.outcome in ('skipped', 'waiting')`,
 });
 
 /** `again`: nothing was done, and it has to be sent again. Undefined: there is no such schedule. */
@@ -82,6 +86,8 @@ export function decodeTriggered(rows: readonly Row[]): OccurrenceOutcome | 'agai
       nodes: JSON.parse(made['occurrence'] as string) as string[],
     };
   }
+  const held = decodeHeld(made);
+  if (held) return { outcome: 'skipped', at: held.at, heldBy: held.heldBy };
   const outcome = made['tag'] as 'job' | 'skipped' | 'waiting';
   return outcome === 'job'
     ? { outcome: 'enqueued', job: decodeFiredJob(made) }
