@@ -156,6 +156,7 @@ export {
 } from './observability/ratchet-snapshot.js';
 export {
   type ExecutionEvent,
+  type FallbackEvent,
   type JobCanceledEvent,
   type JobEnqueuedEvent,
   type JobUnsavedEvent,

@@ -1,4 +1,5 @@
-import { doubtedLanes } from './buckets/lanes-of-node.js';
+import { doubtedLanes, servedOnlyLine } from './buckets/lanes-of-node.js';
+import { DynamicHeartbeatCalculator } from './cluster/heartbeat/dynamic-heartbeat-calculator.js';
 import { counted } from './errors/counted.js';
 import { escapeControls } from './errors/show-value.js';
 import { Logger, type OnApplicationBootstrap } from '@nestjs/common';
@@ -29,7 +30,13 @@ export class BootReport implements OnApplicationBootstrap {
     this.#logger.log(this.line());
     const { options, handlers } = this.facts;
     if (options.engine.worker === true) {
+      const only = servedOnlyLine(options.engine, handlers.lanes());
+      if (only) this.#logger.log(only);
       for (const line of doubtedLanes(options.engine, handlers.lanes())) this.#logger.warn(line);
+    }
+    if (options.engine.worker !== false && options.engine.heartbeat.baseIsGiven) {
+      const adjusted = new DynamicHeartbeatCalculator(options.engine.heartbeat).adjustment();
+      if (adjusted) this.#logger[adjusted.level](adjusted.line);
     }
     if (options.adoptCron) this.#logger.log(adoptedLine(handlers.schedules(), options.engine.worker));
     for (const line of adoptedSlips(handlers.schedules())) this.#logger.warn(line);

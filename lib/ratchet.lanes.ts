@@ -1,15 +1,23 @@
 import { type LaneSettings } from './buckets/lane-settings.js';
+import { type EngineSettings } from './engine/engine-settings.js';
 import { showValue } from './errors/show-value.js';
 import { JOB_PRIORITIES, type JobPriority } from './jobs/priority.js';
 import { JOB_LIMITS, textFault } from './jobs/limits.js';
 import { DEFAULTS } from './ratchet.defaults.js';
 import { isPlainObject, type OptionReader } from './ratchet.option-reader.js';
 
+const MOST_SLOTS = 10_000;
 const MOST_BUCKETS = 50;
 const MOST_BUFFERED = 10_000;
 
-/** The options `lanes` and `buckets`: what the lanes that they name are given, of the `concurrency` of the node. */
-export function readLanes(options: OptionReader, concurrency: number): ReadonlyMap<string, LaneSettings> {
+/** The options `serveLanes`, `lanes` and `buckets`: which lanes are served, and what they are given of the `concurrency` of the node. */
+export function readLanes(
+  options: OptionReader,
+  concurrency: number,
+): Pick<EngineSettings, 'lanes' | 'serveLanes'> {
+  const serveLanes = readServeLanes(options);
+  // Nodes of different sizes may share one `lanes`: what a node does not serve need not fit its slots.
+  const serves = (name: string): boolean => serveLanes?.includes(name) ?? true;
   const lanes = options.section('lanes');
   const read = new Map<string, LaneSettings>();
   const shared = options.has('buckets');
@@ -21,31 +29,48 @@ export function readLanes(options: OptionReader, concurrency: number): ReadonlyM
     if (short && lane.has('buckets')) {
       lane.refuse('buckets', 'is given twice, here and as the top-level buckets; give one of them');
     }
-    read.set(name, readLane(lane, short ? options : lane, concurrency));
+    read.set(name, readLane(lane, short ? options : lane, serves(name) ? concurrency : MOST_SLOTS));
     lane.finish();
   }
-  const reserved = [...read.values()].reduce((sum, lane) => sum + lane.reserved, 0);
+  const reserving = [...read].filter(([name, lane]) => serves(name) && lane.reserved > 0);
+  const reserved = reserving.reduce((sum, [, lane]) => sum + lane.reserved, 0);
   if (reserved > concurrency) {
-    const each = [...read].filter(([, lane]) => lane.reserved > 0).map(([name]) => `lanes.${name}.reserved`);
+    const each = reserving.map(([name]) => `lanes.${name}.reserved`);
     options.refuse(
       'lanes',
       `${each.join(' + ')} are ${reserved}, more than the ${concurrency} slots of the node; raise concurrency, or lower them`,
     );
-  } else if (reserved === concurrency) {
-    // The default lane is always served, and so is one that starves.
+  } else if (reserved === concurrency && reserving.length !== serveLanes?.length) {
+    // Without `serveLanes` the default lane is served, and so is any that starves.
     options.refuse(
       'lanes',
       `all ${concurrency} slots of the node are reserved, so that other lanes and fallback buckets would never run a job; raise concurrency, or lower what is reserved`,
     );
   }
-  return read;
+  return { lanes: read, ...(serveLanes && { serveLanes }) };
+}
+
+function readServeLanes(options: OptionReader): readonly string[] | undefined {
+  const given = options.peek('serveLanes');
+  if (given === undefined) return undefined;
+  // Trimmed, since they are often split from a variable of the environment.
+  const names = Array.isArray(given)
+    ? Array.from(given, (name: unknown) => (typeof name === 'string' ? name.trim() : ''))
+    : [];
+  if (names.length > 0 && !names.some((name) => textFault(name, JOB_LIMITS.laneLength)))
+    return [...new Set(names)];
+  options.wrong(
+    'serveLanes',
+    `a list of names of lanes, of 1 to ${JOB_LIMITS.laneLength} characters each, such as ['default', 'mail']; a process that serves none has worker: false`,
+  );
+  return undefined;
 }
 
 function readLane(lane: OptionReader, buckets: OptionReader, slots: number): LaneSettings {
   const { reserved, bufferSize } = DEFAULTS.lane;
   const read = {
-    concurrency: lane.whole('concurrency', slots, 1, 10_000),
-    reserved: lane.whole('reserved', reserved, 0, 10_000),
+    concurrency: lane.whole('concurrency', slots, 1, MOST_SLOTS),
+    reserved: lane.whole('reserved', reserved, 0, MOST_SLOTS),
     buckets: readBuckets(buckets),
     bufferSize: lane.whole('bufferSize', bufferSize, 0, MOST_BUFFERED),
   };

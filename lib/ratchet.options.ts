@@ -103,8 +103,15 @@ export interface RatchetSettings {
   concurrency?: number | undefined;
   /** Short for `lanes.default.buckets`. @defaultValue `1` */
   buckets?: LaneOptions['buckets'];
-  /** Lanes that this node serves beside the default lane and those of its own handlers. */
+  /** Lanes that this node serves beside the default lane and those of its own handlers, unless `serveLanes` says otherwise. */
   lanes?: Record<string, LaneOptions> | undefined;
+  /**
+   * The only lanes that this node serves, whatever its handlers and `lanes` name: the default lane only when `'default'` is among them. It
+   * makes no fallback bucket for others.
+   *
+   * @defaultValue the default lane, those of `lanes` and those of its handlers
+   */
+  serveLanes?: readonly string[] | undefined;
   /** Failures that are followed by another execution, unless the definition says otherwise. @defaultValue `3` */
   maxRetries?: number | undefined;
   /** The wait between them, unless the definition says otherwise. @defaultValue exponential from `'1s'` to `'1h'`, jitter `0.2` */
@@ -131,7 +138,7 @@ export interface RatchetSettings {
   /** How this node says that it lives. Where nodes of a database differ in `grace`, the longer one counts between two of them. */
   heartbeat?:
     | {
-        /** The wait between two, before it is fitted to the cluster's size and backlog; never more than a third of the grace. @defaultValue `'10s'` */
+        /** The wait between two, before it is fitted to the cluster's size and backlog: at most a third of the grace, and at least 5 s unless that third is less. @defaultValue `'10s'` */
         interval?: Duration | undefined;
         /** A node without one for longer counts as dead, and its jobs are taken back. @defaultValue `'30s'` */
         grace?: Duration | undefined;

@@ -144,7 +144,7 @@ function readEngine(
   return {
     worker,
     concurrency,
-    lanes: readLanes(reader, concurrency),
+    ...readLanes(reader, concurrency),
     maxRetries: reader.whole('maxRetries', DEFAULTS.maxRetries, 0, JOB_LIMITS.maxRetries),
     backoff: reader.resolved('backoff', DEFAULTS.backoff, resolveBackoff),
     timeoutMs: reader.has('timeout') ? reader.duration('timeout', 0, '1ms') : undefined,
@@ -186,6 +186,7 @@ function readPoll(poll: OptionReader): EngineSettings['poll'] {
 function readHeartbeat(heartbeat: OptionReader): EngineSettings['heartbeat'] {
   const read = {
     baseMs: heartbeat.duration('interval', DEFAULTS.heartbeat.interval, '100ms', '10m'),
+    ...(heartbeat.has('interval') && { baseIsGiven: true }),
     graceMs: heartbeat.duration('grace', DEFAULTS.heartbeat.grace, '1s', '1h'),
     stallMs: heartbeat.duration('stallLimit', DEFAULTS.heartbeat.stallLimit, '1s', '1d'),
   };

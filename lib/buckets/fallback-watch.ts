@@ -43,6 +43,8 @@ export interface FallbackWatchParts {
   readonly host: FallbackHost;
   /** What the node can run. */
   readonly handlers: readonly HandlerFilter[];
+  /** The only lanes that it may make a bucket for; absent: any. */
+  readonly serveLanes?: readonly string[] | undefined;
   readonly afterMs: number;
   readonly logger: { log(message: string): void; warn(message: string): void };
   readonly onFault: (error: unknown) => void;
@@ -98,13 +100,15 @@ export class FallbackWatch {
   }
 
   async #look(): Promise<void> {
-    const { store, host, handlers, afterMs, events, onFault } = this.#parts;
+    const { store, host, handlers, serveLanes, afterMs, events, onFault } = this.#parts;
     const node = this.#node;
     if (!node) return;
     try {
       for (const bucket of host.buckets) await this.#apart(() => this.#judge(bucket));
       const answer = await store.starving({ node, handlers, afterMs, known: host.known });
-      const lanes = new Set(answer.streams.map(({ lane }) => lane));
+      const lanes = new Set(
+        answer.streams.map(({ lane }) => lane).filter((lane) => serveLanes?.includes(lane) ?? true),
+      );
       for (const lane of lanes) {
         if (this.#starved.has(lane)) await this.#apart(() => this.#open(node, lane, answer));
       }

@@ -21,6 +21,7 @@ export interface ServedLane extends LaneSettings {
 interface Settings {
   readonly concurrency: number;
   readonly lanes: ReadonlyMap<string, LaneSettings>;
+  readonly serveLanes?: readonly string[];
 }
 
 /** What a lane is given on this node, named by the configuration or not. */
@@ -29,12 +30,12 @@ export function laneSettings({ concurrency, lanes }: Settings, lane: string): La
 }
 
 /**
- * The default lane, the configured ones, and every lane that a handler's definition names: a lane in a definition works
+ * Those of `serveLanes`. Without it the default lane, the configured ones, and every lane that a handler's definition names: a lane in a definition works
  * without configuration. A node without handlers serves nothing.
  */
 export function lanesOfNode(settings: Settings, handlerLanes: readonly string[]): readonly ServedLane[] {
   if (handlerLanes.length === 0) return [];
-  const lanes = new Set(['default', ...settings.lanes.keys(), ...handlerLanes]);
+  const lanes = new Set(settings.serveLanes ?? ['default', ...settings.lanes.keys(), ...handlerLanes]);
   return [...lanes].map((lane) => {
     const given = laneSettings(settings, lane);
     return { lane, ...given, planned: plannedBuckets(lane, given.buckets) };
@@ -62,10 +63,26 @@ export function disabledPriorities(
   return disabled;
 }
 
+/** What `serveLanes` means for this node; undefined without it. */
+export function servedOnlyLine(
+  { lanes, serveLanes }: Settings,
+  handlerLanes: readonly string[],
+): string | undefined {
+  if (!serveLanes) return undefined;
+  if (handlerLanes.length === 0) return 'serveLanes: this node has no handlers, and serves no lane';
+  const shown = (names: readonly string[]): string => names.map((name) => showValue(name)).join(', ');
+  const left = [...new Set([...handlerLanes, ...lanes.keys()])].filter((lane) => !serveLanes.includes(lane));
+  return `serveLanes: this node serves ${shown(serveLanes)} only${left.length > 0 ? `; it leaves ${shown(left)} to other nodes` : ''}`;
+}
+
 /** One line for each lane of the configuration that no handler of this node names: it may be misspelt. */
-export function doubtedLanes({ lanes }: Settings, handlerLanes: readonly string[]): readonly string[] {
+export function doubtedLanes(
+  { lanes, serveLanes }: Settings,
+  handlerLanes: readonly string[],
+): readonly string[] {
   const named = [...new Set(handlerLanes)];
   if (named.length === 0) return [];
+  if (serveLanes) return unnamedLanes(serveLanes, named, () => 'serveLanes');
   const configured = [...lanes.keys()];
   const unlike = named
     .filter((lane) => lane !== 'default' && !lanes.has(lane))
@@ -78,15 +95,22 @@ export function doubtedLanes({ lanes }: Settings, handlerLanes: readonly string[
           'It is served all the same, with what lanes have by default',
       ];
     });
-  const unnamed = configured
+  return [...unlike, ...unnamedLanes(configured, named, (lane) => `lanes.${lane}`)];
+}
+
+function unnamedLanes(
+  configured: readonly string[],
+  named: readonly string[],
+  optionOf: (lane: string) => string,
+): string[] {
+  return configured
     .filter((lane) => lane !== 'default' && !named.includes(lane))
     .map((lane) => {
       const near = nearest(lane, named);
       return (
-        `lanes.${lane}: no handler of this node names the lane ${showValue(lane)}; misspelt?` +
+        `${optionOf(lane)}: no handler of this node names the lane ${showValue(lane)}; misspelt?` +
         (near === undefined ? '' : ` did you mean ${showValue(near)}?`) +
         ' It is served all the same, for jobs whose enqueue names it'
       );
     });
-  return [...unlike, ...unnamed];
 }

@@ -8,6 +8,8 @@ export interface EngineSettings {
   readonly worker: boolean | 'drain';
   /** The lanes that the configuration names. */
   readonly lanes: ReadonlyMap<string, LaneSettings>;
+  /** The only lanes that the node serves; absent: the default lane, those of `lanes` and those of its handlers. */
+  readonly serveLanes?: readonly string[];
   /** The slots of the node, in all its lanes. */
   readonly concurrency: number;
   readonly maxRetries: number;
@@ -19,6 +21,8 @@ export interface EngineSettings {
   readonly heartbeat: {
     /** The wait between two, before it is fitted to the cluster. */
     readonly baseMs: number;
+    /** It is not the default: somebody expects it. */
+    readonly baseIsGiven?: boolean;
     /** A node without one for longer counts as dead. */
     readonly graceMs: number;
     /** It goes on so long after the event loop's last sign of life. */

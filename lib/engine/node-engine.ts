@@ -353,6 +353,7 @@ export class NodeEngine {
       events,
       host: this.#buckets.fallback,
       handlers,
+      serveLanes: settings.serveLanes,
       afterMs: settings.fallbackAfterMs,
       logger: this.#logger,
       onFault: (error) => void this.faults.failed('the look for lanes that nobody serves', error),

@@ -83,6 +83,13 @@ export function degradations(snapshot: RatchetSnapshot): string[] {
       () => `the event loop stood still for ${eventLoop.worstMs} ms within the last minute`,
     );
   }
+  for (const { lane, kind, status } of snapshot.buckets) {
+    say(
+      kind === 'fallback' && status === 'active',
+      () =>
+        `jobs of lane "${lane}" run in a fallback bucket: let a node serve the lane and their priority (serveLanes, lanes)`,
+    );
+  }
   for (const { lane, bucket } of lanes) {
     say(bucket === undefined, () => `lane "${lane}" has no bucket: nothing of it is claimed`);
   }

@@ -115,7 +115,7 @@ export class ServedLanes implements OnApplicationBootstrap {
     try {
       this.#parts.logger.warn(
         `${what}, which no live node serves;${meant} served are ${others}; correct the name, or let a ` +
-          'node serve the lane (option "lanes", or a handler whose definition names it)',
+          'node serve the lane (option "serveLanes" where it has one, else "lanes" or a handler whose definition names it)',
       );
     } catch {
       // A logger that throws must not make an enqueue fail.

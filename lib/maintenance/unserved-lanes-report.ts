@@ -24,7 +24,7 @@ export class UnservedLanesReport {
       this.#told.set(lane, list);
       this.logger.warn(
         `lane "${lane}": ${due}${due >= COUNTED ? ' or more' : ''} due jobs that no running node serves, the oldest for ` +
-          `${Math.round(oldestMs / 1_000)} s: ${list}; let a node serve the lane (option "lanes", or a handler whose ` +
+          `${Math.round(oldestMs / 1_000)} s: ${list}; let a node serve the lane (option "serveLanes" where it has one, else "lanes" or a handler whose ` +
           'definition names it), correct the lane where they are enqueued, or cancel them',
       );
     }

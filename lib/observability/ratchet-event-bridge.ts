@@ -1,6 +1,7 @@
 import { type EngineEventMap, type EngineEvents, type SettledExecution } from './engine-events.js';
 import {
   type ExecutionEvent,
+  type FallbackEvent,
   type JobReleasedEvent,
   type RatchetEventMap,
   type RatchetEventName,
@@ -71,7 +72,19 @@ export const BRIDGES: { readonly [N in RatchetEventName]: Bridge<N> } = {
   'schedule.fired': (engine, tell) => engine.on('schedule_fired', tell),
   'schedule.missed': (engine, tell) => engine.on('schedule_missed', tell),
   'schedule.skipped': (engine, tell) => engine.on('schedule_skipped', tell),
+  'fallback.opened': (engine, tell) => onFallback(engine, 'opened', tell),
+  'fallback.retired': (engine, tell) => onFallback(engine, 'retired', tell),
 };
+
+function onFallback(
+  engine: EngineEvents,
+  wanted: EngineEventMap['fallback']['change'],
+  tell: (event: FallbackEvent) => void,
+): () => void {
+  return engine.on('fallback', ({ bucket, lane, change }) => {
+    if (change === wanted) tell({ bucket, lane });
+  });
+}
 
 function onOutcome(
   engine: EngineEvents,

@@ -31,6 +31,10 @@ export interface RatchetEventMap {
   'schedule.missed': ScheduleMissedEvent;
   /** This node found an occurrence due that does not run; `reason` says why. */
   'schedule.skipped': ScheduleSkippedEvent;
+  /** This node made a fallback bucket: jobs were due for long, and no live node serves their lane, or their priority in it. */
+  'fallback.opened': FallbackEvent;
+  /** That bucket is needed no more: a live node serves its jobs again, or none is left. */
+  'fallback.retired': FallbackEvent;
 }
 
 /** The name of an event of {@link RatchetEvents}. */
@@ -64,6 +68,13 @@ export interface ScheduleSkippedEvent extends OccurrenceEvent {
   readonly reason: 'overlap' | 'queue_full' | 'priority_disabled' | 'key_held';
   /** With `key_held`: the id of that job. */
   readonly heldBy?: string;
+}
+
+/** Which fallback bucket. */
+export interface FallbackEvent {
+  /** Its id. */
+  readonly bucket: string;
+  readonly lane: string;
 }
 
 /** Which job. */

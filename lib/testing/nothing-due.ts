@@ -18,7 +18,7 @@ export function obstacleOf(job: JobView, { now, lanes, handlers }: RunnerFacts):
     return `is of version ${job.version}, newer than that of ${handler.owner} (${handler.definition.version})`;
   }
   if (!lanes.includes(job.lane)) {
-    return `is in lane "${job.lane}", which no handler's definition and no lanes option names`;
+    return `is in lane "${job.lane}", which no handler's definition and no lanes option names, or which serveLanes leaves out`;
   }
   const inMs = job.scheduledAt.getTime() - now.getTime();
   return inMs > 0 ? `is due in ${spell(inMs)} (${job.scheduledAt.toISOString()})` : undefined;

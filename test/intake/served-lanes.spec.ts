@@ -40,7 +40,7 @@ describe('ServedLanes', () => {
     await note('mial');
     expect(lines).toEqual([
       'a job was enqueued into lane "mial", which no live node serves; did you mean "mail"? served are "default", "mail", "reports"; ' +
-        'correct the name, or let a node serve the lane (option "lanes", or a handler whose definition names it)',
+        'correct the name, or let a node serve the lane (option "serveLanes" where it has one, else "lanes" or a handler whose definition names it)',
     ]);
     await note('elsewhere');
     expect(lines[1]).toContain('lane "elsewhere", which no live node serves; served are');

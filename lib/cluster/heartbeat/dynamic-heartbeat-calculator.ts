@@ -15,6 +15,8 @@ export interface HeartbeatLimits {
 
 /** The shortest wait that is worth a statement, unless the grace is short. */
 const SHORTEST_MS = 5_000;
+/** That the options take. */
+const LEAST_GRACE_MS = 1_000;
 /** Of the grace: two beats may be lost, and a third on its way, before anybody counts as dead. */
 const PARTS_OF_GRACE = 3;
 
@@ -33,6 +35,29 @@ export class DynamicHeartbeatCalculator {
     const shortest = Math.min(SHORTEST_MS, longest);
     const wished = baseMs * byNodes(nodes) * byBacklog(backlog);
     return Math.min(longest, Math.max(shortest, wished));
+  }
+
+  /** What becomes of the option `heartbeat.interval`, as a line for the log; undefined: it is kept as it is. */
+  adjustment(): { readonly level: 'log' | 'warn'; readonly line: string } | undefined {
+    const { baseMs, graceMs } = this.limits;
+    const least = Math.round(this.intervalMs({ nodes: Infinity, backlog: Infinity }));
+    const most = Math.round(this.intervalMs({ nodes: 1, backlog: 0 }));
+    if (least === baseMs && most === baseMs) return undefined;
+    const beats = `this node beats every ${least === most ? least : `${least} to ${most}`} ms`;
+    if (least <= baseMs && baseMs <= most) {
+      return {
+        level: 'log',
+        line: `heartbeat.interval: ${baseMs} ms is fitted to the cluster's size and backlog: ${beats}`,
+      };
+    }
+    const fitting = baseMs * PARTS_OF_GRACE;
+    return {
+      level: 'warn',
+      line:
+        `heartbeat.interval: ${baseMs} ms is not kept: ${beats}, since the wait is at most a third of the grace (${graceMs} ms), and at ` +
+        `least ${SHORTEST_MS} ms unless that third is less; leave the interval out` +
+        (fitting < LEAST_GRACE_MS ? '' : `, or set heartbeat.grace to ${fitting} ms`),
+    };
   }
 }
 

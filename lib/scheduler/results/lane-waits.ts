@@ -28,14 +28,14 @@ export class LaneWaits {
   readonly #fullMs = new Map<string | typeof NODE, number>();
 
   constructor(
-    private readonly settings: Pick<EngineSettings, 'lanes' | 'concurrency'>,
+    private readonly settings: Pick<EngineSettings, 'lanes' | 'serveLanes' | 'concurrency'>,
     private readonly clock: { monotonicMs(): number },
     private readonly logger: LineLogger,
   ) {}
 
   /** `running` awaits `awaited` from now on; returns the function to call when it does no more. */
   enter(running: Runner, awaited: AboutJob | undefined): (() => void) | undefined {
-    if (!awaited) return undefined;
+    if (!awaited || this.settings.serveLanes?.includes(awaited.lane) === false) return undefined;
     const own = awaited.lane === running.lane;
     if (!own && laneSettings(this.settings, awaited.lane).reserved > 0) return undefined;
     const leaveNode = this.#enter(NODE, running);

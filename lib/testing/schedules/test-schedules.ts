@@ -25,6 +25,7 @@ export interface TestSchedulesParts {
   readonly handlers: HandlerRegistry;
   readonly messages: ClusterMessages;
   readonly events: EngineEvents;
+  readonly settings: { readonly serveLanes?: readonly string[] };
 }
 
 /** Runs of one firing; what is due beyond them is of the next. */
@@ -105,7 +106,9 @@ export class TestSchedules {
       }
     }
     const job = occurrenceJob(row, { previous: row.lastAt, ...said }, await source.now());
-    await source.enqueue(job);
+    // A node runs those of scope `node` whatever lanes it serves.
+    const lane = (row.scope === 'node' ? this.#parts.settings.serveLanes?.[0] : undefined) ?? job.lane;
+    await source.enqueue({ ...job, lane });
     return job.id;
   }
 
