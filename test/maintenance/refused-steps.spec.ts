@@ -52,7 +52,9 @@ describe('retention, when the database refuses a part of it', () => {
   it('deletes the dead letters beside one that must stay, and names that one', async () => {
     const held = await hold(1);
     const told = new Promise<string>((resolve, reject) => {
-      const tell = (line: string): void => void (line.includes('retention') && resolve(line));
+      const tell = (line: string): void => {
+        if (line.includes('retention')) resolve(line);
+      };
       const imports = [RatchetModule.forRoot({ connection: database.url })];
       apps
         .boot({ imports }, (builder) => builder.setLogger({ log() {}, warn: tell, error: tell }))
