@@ -16,6 +16,7 @@ export const LANDMARKS: Readonly<Record<string, number>> = {
   'schedule.untold': 5,
   'start_mark.seqs': 6,
   'dead_letter.idempotency_key': 7,
+  'occurrence.held_by': 8,
 };
 
 /** What the migrations make that does not go with the tables. */
