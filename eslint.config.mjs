@@ -134,6 +134,7 @@ export default ts.config(
     languageOptions: {
       globals: {
         require: 'readonly',
+        exports: 'readonly',
         process: 'readonly',
         console: 'readonly',
         URL: 'readonly',

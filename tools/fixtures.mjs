@@ -1,8 +1,9 @@
 /**
  * Installs the packed tarball into the apps of test/fixtures (each with the versions of its own lock file), compiles them
- * against its typings, and runs them on a real database. Needs `npm run build` before, and the registry.
+ * against its typings, and runs them on a real database: as they are, bundled, and under jest and vitest.
+ * Needs `npm run build` before, and the registry.
  */
-import { chmod, cp, mkdtemp, readFile, rm } from 'node:fs/promises';
+import { chmod, cp, mkdtemp, readFile, rename, rm, symlink } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { startEmbeddedPostgres } from '../dist/embedded/index.js';
@@ -18,55 +19,109 @@ const EXPECTED = Array(2)
   ])
   .flat()
   .join('\n');
+const BUNDLERS = ['esbuild', 'webpack', 'rspack'];
 
 const home = await mkdtemp(join(tmpdir(), 'ratchet-fixtures-'));
 const checks = new Checks();
 
-async function tryFixture(name, tarball, url) {
+/** As `npm install git+https://…` gets it: from sources without `dist`. */
+async function packSources() {
+  const checkout = join(home, 'checkout');
+  for (const name of ['lib', 'tools', '.gitignore', 'package.json', 'tsconfig.json', 'tsconfig.build.json']) {
+    await cp(join(ROOT, name), join(checkout, name), { recursive: true });
+  }
+  await symlink(join(ROOT, 'node_modules'), join(checkout, 'node_modules'));
+  return pack(home, checkout);
+}
+
+/** What a program printed; of one that failed, why. */
+function node(cwd, parameters, env) {
+  return run(process.execPath, parameters, { cwd, env: { ...process.env, ...env }, timeout: 120_000 }).then(
+    ({ stdout }) => stdout.trim(),
+    ({ stdout, message }) => `failed: ${message}${stdout}`,
+  );
+}
+
+async function tryFixture(name, tarball, url, tryTools) {
   const folder = join(home, name);
+  const env = { DATABASE_URL: url, RATCHET_SCHEMA: name };
   await cp(join(ROOT, 'test', 'fixtures', name), folder, { recursive: true });
   await cp(join(ROOT, 'test', 'fixtures', 'main.ts'), join(folder, 'main.ts'));
-  const npm = (...parameters) => run('npm', [...parameters, '--no-audit', '--no-fund'], { cwd: folder });
+  const npm = (...parameters) =>
+    run('npm', [...parameters, '--no-audit', '--no-fund', '--prefer-offline'], { cwd: folder });
   await npm('ci');
-  await npm('install', '--no-save', '--no-package-lock', tarball);
-  checks.equal(`${name}: ${await versions(folder)} compiles`, await compile(folder), '');
-  checks.equal(`${name}: runs`, await start(folder, { DATABASE_URL: url, RATCHET_SCHEMA: name }), EXPECTED);
+  await npm('install', '--no-save', tarball);
+  const tsc = join(ROOT, 'node_modules', 'typescript', 'bin', 'tsc');
+  checks.equal(`${name}: ${await versions(folder)} compiles`, await node(folder, [tsc]), '');
+  checks.equal(`${name}: runs`, await node(folder, ['out/main.js'], env), EXPECTED);
+  // Apart from the job that the app has left.
+  await tryTools(folder, { ...env, RATCHET_SCHEMA: `${name}_tools` });
 }
 
 async function versions(folder) {
-  const version = async (name) =>
-    JSON.parse(await readFile(join(folder, 'node_modules', name, 'package.json'), 'utf8')).version;
+  const version = async (name) => (await manifestOf(join(folder, 'node_modules', name))).version;
   return `Nest ${await version('@nestjs/core')}, TypeORM ${await version('typeorm')}`;
 }
 
-async function compile(folder) {
-  const tsc = join(ROOT, 'node_modules', 'typescript', 'bin', 'tsc');
-  return run(process.execPath, [tsc, '-p', folder]).then(
-    () => '',
-    ({ stdout }) => stdout.trim(),
+async function manifestOf(folder) {
+  return JSON.parse(await readFile(join(folder, 'package.json'), 'utf8'));
+}
+
+async function toolsOfNest11(folder, env) {
+  const tsc = ['node_modules/typescript/bin/tsc', '-p', 'tsconfig.commonjs.json'];
+  checks.equal('nest11: compiles with "module": "commonjs" alone', await node(folder, tsc), '');
+
+  const page = await readFile(join(ROOT, 'docs', 'testing.md'), 'utf8');
+  const [, recipe] = /## Jest and ESM.*?```json(.*?)```/s.exec(page);
+  const config = {
+    ...(await manifestOf(folder)).jest,
+    ...JSON.parse(recipe),
+    cacheDirectory: join(home, 'jest'),
+  };
+  const jest = [
+    'node_modules/jest/bin/jest.js',
+    '--config',
+    JSON.stringify(config),
+    '--testTimeout=20000',
+    '--json',
+  ];
+  checks.equal(
+    'nest11: jest, by the recipe of the docs',
+    await node(folder, jest, env),
+    /^\{.*"success":true/,
   );
 }
 
-async function start(folder, env) {
-  return run(process.execPath, [join(folder, 'out', 'main.js')], {
-    cwd: folder,
-    env: { ...process.env, ...env },
-    timeout: 120_000,
-  }).then(
-    ({ stdout }) => stdout.trim(),
-    ({ stderr, message }) => `failed: ${stderr || message}`,
-  );
+async function toolsOfNest12(folder, env) {
+  const vitest = ['node_modules/vitest/vitest.mjs', 'run', '--testTimeout=20000', '--reporter=json'];
+  checks.equal('nest12: vitest, with fake timers', await node(folder, vitest, env), /^\{.*"success":true/);
+
+  checks.equal('packages external: bundles', await node(folder, ['bundle.js', 'external', folder]), '');
+  checks.equal('packages external: runs without a warning', await node(folder, ['main.cjs'], env), '2030');
+  for (const bundler of BUNDLERS) {
+    checks.equal(`${bundler}: bundles`, await node(folder, ['bundle.js', bundler, join(home, bundler)]), '');
+  }
+  // As on another machine: webpack and rspack write the paths of this one into the bundle.
+  await rename(folder, `${folder}-gone`);
+  for (const bundler of BUNDLERS) {
+    checks.equal(
+      `${bundler}: runs alone, and says once that the main thread beats`,
+      await node(join(home, bundler), ['main.cjs'], env),
+      /^node .*sent by the main thread.*keep nestjs-ratchet external\n2030$/,
+    );
+  }
 }
 
 try {
   await chmod(home, 0o755);
-  const tarball = await pack(home);
+  const tarball = await packSources();
   const server = await startEmbeddedPostgres({ dataDir: join(home, 'postgres') });
-  try {
-    for (const name of ['nest11', 'nest12']) await tryFixture(name, tarball, server.url);
-  } finally {
-    await server.stop();
-  }
+  const ends = await Promise.allSettled([
+    tryFixture('nest11', tarball, server.url, toolsOfNest11),
+    tryFixture('nest12', tarball, server.url, toolsOfNest12),
+  ]);
+  await server.stop();
+  for (const end of ends) if (end.status === 'rejected') throw end.reason;
 } finally {
   await rm(home, { recursive: true, force: true });
 }

@@ -28,6 +28,17 @@ async function install() {
   await cp(join(ROOT, 'test', 'packaging', 'programs'), home, { recursive: true });
   // The server's user, when this runs as root, has to enter it.
   await chmod(data, 0o755);
+  return tarball;
+}
+
+async function resolutions(tarball) {
+  // `require` loads ES modules on every Node that the package runs on.
+  const parameters = [tarball, '--ignore-rules', 'cjs-resolves-to-esm'];
+  const problems = await run(join(ROOT, 'node_modules', '.bin', 'attw'), parameters).then(
+    () => '',
+    ({ stdout, message }) => stdout || message,
+  );
+  checks.equal('every moduleResolution finds the typings of every entry', problems, '');
 }
 
 /** What a program printed; of one that failed, why. */
@@ -185,7 +196,7 @@ async function signals() {
 }
 
 try {
-  await install();
+  await resolutions(await install());
   await contents();
   await loads();
   await classes();

@@ -7,9 +7,11 @@ import { promisify } from 'node:util';
 export const ROOT = new URL('..', import.meta.url).pathname;
 export const run = promisify(execFile);
 
-/** The path of the tarball, made in `folder`. */
-export async function pack(folder) {
-  await run('npm', ['pack', '--ignore-scripts', '--pack-destination', folder], { cwd: ROOT });
+/** The path of the tarball, made in `folder`: of what is built here, or of a `checkout` that has to build itself. */
+export async function pack(folder, checkout) {
+  await run('npm', ['pack', `--ignore-scripts=${!checkout}`, '--pack-destination', folder], {
+    cwd: checkout ?? ROOT,
+  });
   const tarball = (await readdir(folder)).find((name) => name.endsWith('.tgz'));
   if (!tarball) throw new Error(`npm pack left no tarball in ${folder}`);
   return join(folder, tarball);

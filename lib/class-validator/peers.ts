@@ -1,14 +1,15 @@
-import { createRequire } from 'node:module';
+import { Module } from 'node:module';
 import type * as ClassTransformer from 'class-transformer';
 import type * as ClassValidator from 'class-validator';
 import { ClassSchemaPackageMissingError } from '../index.js';
+import { requirePeer } from './require-peer.cjs';
 
 export interface Peers {
   readonly transformer: Pick<typeof ClassTransformer, 'plainToInstance'>;
   readonly validator: Pick<typeof ClassValidator, 'validate' | 'getMetadataStorage'>;
 }
 
-type Require = (name: string) => unknown;
+type Require = typeof requirePeer;
 
 /**
  * The two optional packages. Both are CommonJS: `require` finds the very copies that the app's `import` finds, which hold
@@ -19,8 +20,9 @@ type Require = (name: string) => unknown;
  */
 export function loadPeers(
   places: readonly Require[] = [
-    createRequire(import.meta.url),
-    createRequire(`${process.cwd()}/package.json`),
+    requirePeer,
+    // By way of `Module`: webpack takes a bare `createRequire` for its own business.
+    Module.createRequire(`${process.cwd()}/package.json`),
   ],
 ): Peers {
   return {
@@ -29,11 +31,11 @@ export function loadPeers(
   };
 }
 
-function load(places: readonly Require[], name: string): unknown {
+function load(places: readonly Require[], name: Parameters<Require>[0]): unknown {
   let problem: unknown;
-  for (const require of places) {
+  for (const place of places) {
     try {
-      return require(name);
+      return place(name);
     } catch (error) {
       problem ??= error;
     }

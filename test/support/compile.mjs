@@ -30,7 +30,7 @@ export function compileFolder(from, to, mutations = []) {
   for (const file of readdirSync(from, { recursive: true, encoding: 'utf8' })) {
     const skipped =
       /(^|[/\\])(dist|output|node_modules)[/\\]/.test(file) ||
-      !/\.m?[jt]s$/.test(file) ||
+      !/\.[cm]?[jt]s$/.test(file) ||
       file.endsWith('.spec.ts');
     if (skipped) continue;
     const target = join(to, file.replace(/\.ts$/, '.js'));

@@ -1,0 +1,1 @@
+export function requirePeer(name: 'class-validator' | 'class-transformer'): unknown;
