@@ -50,12 +50,13 @@ export function isLockTimeout(error: unknown): boolean {
   return faultKindOf(error) === 'unavailable' && (error as Partial<StoreError>).sourceCode === '55P03';
 }
 
-/** A SQLSTATE that is not about the connection, the role or the schema. */
-const NOT_OF_THE_SET_UP = /^(?!08|28|3D|3F|42)[0-9A-Z]{5}$/;
+/** SQLSTATEs of a missing grant, table or schema: they meet every row. */
+const OF_THE_SET_UP = /^(3F|42)/;
 
 /** Whether one row may be why a statement of many was refused: a trigger raises whatever code its author likes. */
 export function mayBeOneRow(error: unknown): boolean {
   const kind = faultKindOf(error);
   if (kind !== 'fatal') return kind === 'bad_row';
-  return NOT_OF_THE_SET_UP.test((error as Partial<StoreError> | undefined)?.sourceCode ?? '');
+  const { refused = false, sourceCode = '' } = (error ?? {}) as Partial<StoreError>;
+  return refused && !OF_THE_SET_UP.test(sourceCode);
 }
