@@ -157,9 +157,19 @@ export function readFields(
   };
 }
 
+/** Items without an `H`: a text that has one is read anew for each schedule, and its other items need not be. */
+const knownItems = new Map<string, CronFieldCollection>();
+const MOST_KNOWN = 500;
+
 /** What `H` is drawn as depends on the seed and the field alone, not on what stands beside it. */
 function readItem(index: number, item: string, hashSeed: string): CronFieldCollection {
+  const alone = LEAST.with(index, item.toUpperCase()).join(' ');
+  const known = knownItems.get(alone);
+  if (known) return known;
   // An empty seed would be none, and H another time on each node. The date is that of an iterator which is never asked.
   const options = { hashSeed: hashSeed || '-', tz: 'UTC', currentDate: 0 };
-  return CronExpressionParser.parse(LEAST.with(index, item.toUpperCase()).join(' '), options).fields;
+  const { fields } = CronExpressionParser.parse(alone, options);
+  if (knownItems.size >= MOST_KNOWN) knownItems.clear();
+  if (!alone.includes('H')) knownItems.set(alone, fields);
+  return fields;
 }
