@@ -13,6 +13,9 @@ export type DatabaseChoice =
 /** Reads `dataSource`, `connection` or `database`: exactly one must be there. */
 export function readDatabase(reader: OptionReader): DatabaseChoice {
   const ways = ['dataSource', 'connection', 'database'].filter((key) => reader.has(key));
+  if (ways.length === 0 && reader.keys().includes('connection')) {
+    return { kind: 'connection', settings: { url: readUrl(reader, 'connection') } };
+  }
   if (ways.length !== 1) {
     const found = ways.length === 0 ? 'none of them is given' : `${ways.join(' and ')} are given`;
     reader.refuse('dataSource, connection, database', `${found}; give exactly one`);
@@ -37,27 +40,50 @@ function readDataSource(reader: OptionReader): DataSource | InjectionToken {
 
 const POSTGRES_URL = 'a URL such as postgres://user:password@host:5432/database';
 
+/** As `pg` takes them: also without a host (`@/db?host=/cloudsql/…`), which is no URL to others, and the forms for a socket. */
 function isPostgresUrl(value: string): boolean {
-  return /^postgres(ql)?:\/\//.test(value) && URL.canParse(value);
+  if (/^(socket:)?\/[^/]/i.test(value)) return true;
+  return (
+    /^(postgres(ql)?|pg|socket):\/\//i.test(value) &&
+    (URL.canParse(value) || URL.canParse(value.replace('@/', '@host/')))
+  );
+}
+
+/** Without the spaces and line ends that files of variables leave. */
+function readUrl(reader: OptionReader, key: string): string {
+  const value = reader.peek(key) ?? 'undefined';
+  const url = typeof value === 'string' ? value.trim() : undefined;
+  if (url === '' || url === 'undefined') {
+    reader.refuse(key, `is ${url || 'empty'}; is DATABASE_URL set? allowed: ${POSTGRES_URL}`);
+  } else if (url === undefined || !isPostgresUrl(url)) {
+    // Not shown: it may hold a password.
+    reader.refuse(key, `is no PostgreSQL URL${slipIn(url ?? '')}; allowed: ${POSTGRES_URL}`);
+  }
+  return url ?? '';
+}
+
+function slipIn(url: string): string {
+  if (/^["']/.test(url)) return ' (take the quotes off)';
+  return /:\/\/.*[#/?].*@/.test(url) ? ' (in a password write # as %23, / as %2F, ? as %3F)' : '';
+}
+
+/** A `url` without a value, and nothing else that says where the database is: `pg` would try one on this machine. */
+function lacksUrl(given: OptionReader, parts: object): boolean {
+  const inEnvironment = ['PGHOST', 'PGPORT', 'PGDATABASE', 'PGUSER'].some((name) => process.env[name]);
+  return (
+    given.keys().includes('url') && Object.keys(parts).length === 0 && !given.has('extra') && !inEnvironment
+  );
 }
 
 function readConnection(reader: OptionReader): ConnectionSettings {
-  if (typeof reader.peek('connection') === 'string') {
-    // Not shown when it is wrong: it may hold a password.
-    const url = reader.peek('connection') as string;
-    if (!isPostgresUrl(url)) reader.refuse('connection', `is no PostgreSQL URL; allowed: ${POSTGRES_URL}`);
-    return { url };
-  }
+  const value = reader.peek('connection');
+  if (typeof value === 'string' || value === null) return { url: readUrl(reader, 'connection') };
   const given = reader.section('connection');
   const parts = readParts(given);
-  const url = given.peek('url');
-  if (url !== undefined) {
-    if (Object.keys(parts).length > 0)
-      given.refuse('url', 'is given beside its parts; give one or the other');
-    if (typeof url !== 'string' || !isPostgresUrl(url)) {
-      given.refuse('url', `is no PostgreSQL URL; allowed: ${POSTGRES_URL}`);
-    }
+  if (given.has('url') && Object.keys(parts).length > 0) {
+    given.refuse('url', 'is given beside its parts; give one or the other');
   }
+  const url = given.has('url') || lacksUrl(given, parts) ? readUrl(given, 'url') : undefined;
   const extra = given.peek('extra');
   if (extra !== undefined && !isPlainObject(extra)) given.wrong('extra', 'an object, passed on to pg');
   const read = { ...parts, url, extra, ssl: given.peek('ssl') };
@@ -67,7 +93,7 @@ function readConnection(reader: OptionReader): ConnectionSettings {
 
 function readParts(given: OptionReader): Record<string, unknown> {
   const anyText = (key: string): string | undefined =>
-    given.text(key, (value) => value !== '', 'a text that is not empty');
+    given.text(key, (value) => value.trim() !== '', 'a text that is not empty')?.trim();
   const password = given.peek('password');
   if (password !== undefined && typeof password !== 'string' && typeof password !== 'function') {
     given.refuse('password', 'is neither a text nor a function that returns one');

@@ -63,8 +63,8 @@ export type RatchetDatabase =
       database?: undefined;
     }
   | {
-      /** A connection of Ratchet's own: a URL, or its parts. */
-      connection: string | RatchetConnectionOptions;
+      /** A connection of Ratchet's own: a URL, or its parts. `undefined`, as of a variable that is not set, is refused at boot. */
+      connection: string | RatchetConnectionOptions | undefined;
       dataSource?: undefined;
       database?: undefined;
     }

@@ -1,4 +1,4 @@
-import { describe, expect, it } from '@jest/globals';
+import { describe, expect, it, jest } from '@jest/globals';
 import { DataSource } from 'typeorm';
 import { type InvalidOptionError } from '../../lib/errors/boot-errors.js';
 import {
@@ -362,6 +362,17 @@ describe('resolveOptions', () => {
           extra: { keepAlive: true },
         },
       });
+    });
+
+    it('asks for the variable behind a url without a value, unless those of pg say where to go', () => {
+      const env = jest.replaceProperty(process, 'env', {});
+      try {
+        expect(problems({ connection: { url: undefined } }).join()).toContain('is DATABASE_URL set?');
+        env.replaceValue({ PGHOST: 'db' });
+        expect(resolveOptions({ connection: { url: undefined } }).database.kind).toBe('connection');
+      } finally {
+        env.restore();
+      }
     });
 
     it('never shows a password', () => {

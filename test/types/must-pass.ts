@@ -544,6 +544,7 @@ export const modules = [
     buckets: { critical: 5, lowest: 0 },
     lanes: { mail: { concurrency: 4, reserved: 1, buckets: 2, bufferSize: 100 } },
   }),
+  RatchetModule.forRoot({ connection: process.env['DATABASE_URL'] }),
   RatchetModule.forRoot({ connection: 'postgres://localhost/app', coordinator: NoCoordinator }),
   RatchetModule.forRootAsync({
     useFactory: () => ({ database: 'embedded' }),

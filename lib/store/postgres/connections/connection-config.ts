@@ -62,8 +62,11 @@ export function connectionConfigOf(dataSource: DataSource): () => Promise<Client
 /** The same for settings of our own, or a URL. */
 export function clientConfigOf(settings: ConnectionSettings | string): () => Promise<ClientConfig> {
   const given: ConnectionSettings = typeof settings === 'string' ? { url: settings } : settings;
-  const extra = Object.entries(given.extra ?? {}).filter(([key]) => !NOT_OURS.has(key));
-  const { url, options } = splitUrl(given.url);
+  const { connectionString, ...others } = given.extra ?? {};
+  const extra = Object.entries(others).filter(([key]) => !NOT_OURS.has(key));
+  const { url, options } = splitUrl(
+    (typeof connectionString === 'string' ? connectionString : given.url)?.trim(),
+  );
   const config = {
     connectionString: url,
     host: given.host,
@@ -85,11 +88,15 @@ export function clientConfigOf(settings: ConnectionSettings | string): () => Pro
 function splitUrl(url: string | undefined): { url: string | undefined; options: string | undefined } {
   const at = url?.indexOf('?') ?? -1;
   if (url === undefined || at < 0) return { url, options: undefined };
-  const parameters = new URLSearchParams(url.slice(at + 1));
-  const options = parameters.get('options') ?? undefined;
-  for (const name of [...parameters.keys()]) {
-    if (name === 'options' || NOT_OURS.has(name)) parameters.delete(name);
-  }
-  const rest = parameters.toString();
+  const query = url.slice(at + 1);
+  const options = new URLSearchParams(query).get('options') ?? undefined;
+  // The others stay as they are written: pg escapes a URL with a space or a bare % once more.
+  const rest = query
+    .split('&')
+    .filter((parameter) => {
+      const [name = ''] = new URLSearchParams(parameter).keys();
+      return name !== 'options' && !NOT_OURS.has(name);
+    })
+    .join('&');
   return { url: url.slice(0, at) + (rest && `?${rest}`), options };
 }
