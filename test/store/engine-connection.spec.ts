@@ -1,7 +1,6 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
-import { once } from 'node:events';
-import { createServer, type Server, type Socket } from 'node:net';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
+import { createFakePooler, type FakePooler } from '../support/fake-pooler.js';
 import { createTcpProxy } from '../support/tcp-proxy.js';
 import { clientConfigOf } from '../../lib/store/postgres/connections/connection-config.js';
 import { EngineConnection } from '../../lib/store/postgres/connections/engine-connection.js';
@@ -120,46 +119,26 @@ describe('EngineConnection', () => {
   });
 });
 
-describe('EngineConnection behind a pooler that refuses start-up options', () => {
-  let pooler: Server;
-  const sockets = new Set<Socket>();
-
-  /** Refuses as PgBouncer does when `options` is in the start-up packet, else passes everything on. */
+describe.each([
+  { options: 'refused', ownPid: false },
+  { options: 'dropped', ownPid: false },
+  { options: 'dropped', ownPid: true },
+] as const)('EngineConnection behind a pooler: %j', (habits) => {
+  let pooler: FakePooler;
   beforeAll(async () => {
-    const { connect } = await import('node:net');
-    const upstream = new URL(database.url);
-    pooler = createServer((down) => {
-      sockets.add(down);
-      down.on('error', () => {});
-      down.once('data', (first) => {
-        if (first.includes('options\0')) {
-          const text = 'SFATAL\0C08P01\0Munsupported startup parameter: options\0\0';
-          const head = Buffer.alloc(5);
-          head.write('E');
-          head.writeInt32BE(4 + text.length, 1);
-          down.end(Buffer.concat([head, Buffer.from(text)]));
-          return;
-        }
-        const up = connect(Number(upstream.port), upstream.hostname);
-        sockets.add(up);
-        up.on('error', () => {});
-        up.write(first);
-        down.pipe(up).pipe(down);
-      });
-    });
-    pooler.listen(0, '127.0.0.1');
-    await once(pooler, 'listening');
+    pooler = await createFakePooler(database.url, habits);
   });
-  afterAll(async () => {
-    for (const socket of sockets) socket.destroy();
-    await new Promise((resolve) => pooler.close(resolve));
+  afterAll(() => pooler.close());
+
+  it('has its settings all the same, also after a statement that failed', async () => {
+    const connection = engine(pooler.url);
+    expect(await setting(connection, 'plan_cache_mode')).toBe('force_generic_plan');
+    await expect(connection.query({ text: 'select 1/0' })).rejects.toMatchObject({ kind: 'bad_row' });
+    expect(await setting(connection, 'default_transaction_isolation')).toBe('read committed');
   });
 
-  it('sets them by statements', async () => {
-    const url = new URL(database.url);
-    url.port = String((pooler.address() as { port: number }).port);
-    const connection = engine(url.href);
-    expect(await setting(connection, 'plan_cache_mode')).toBe('force_generic_plan');
-    expect(await setting(connection, 'default_transaction_isolation')).toBe('read committed');
+  it('names statements only in a session of its own', async () => {
+    const text = 'select count(*)::int as named from pg_prepared_statements';
+    expect(await engine(pooler.url).query({ name: 'n', text })).toEqual([{ named: habits.ownPid ? 0 : 1 }]);
   });
 });

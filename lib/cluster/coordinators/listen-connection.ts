@@ -1,8 +1,17 @@
+import { randomUUID } from 'node:crypto';
 import pg from 'pg';
 import { describeError } from '../../errors/describe-error.js';
 import { destroySocket, guarded } from '../../store/postgres/connections/sockets.js';
-import { plainTypes } from '../../store/postgres/connections/plain-types.js';
-import { LISTENING_TEXT, listenText } from '../../store/postgres/statements/listen.js';
+import { plainRows, plainTypes } from '../../store/postgres/connections/plain-rows.js';
+import { meetSession } from '../../store/postgres/connections/server-session.mjs';
+import {
+  ECHO_TEXT,
+  LISTEN_SETTINGS,
+  LISTENING_TEXT,
+  listenText,
+  SESSION_TEXT,
+} from '../../store/postgres/statements/listen.js';
+import { type Row } from '../../store/sql-client.js';
 import { type Clock } from '../clock.js';
 import { within } from '../within.js';
 
@@ -24,6 +33,11 @@ export const LISTEN_TIMING: ListenTiming = {
   lastRetryMs: 10_000,
 };
 
+/** The reason that does not pass by itself. */
+export const SHARED_SESSIONS = 'a pooler in transaction mode cannot LISTEN; give Ratchet a direct URL';
+
+type Ask = (text: string, parameters?: unknown[]) => Promise<Row[]>;
+
 export interface ListenConnectionParts {
   /** Settings for one connect; asked anew each time. */
   readonly config: () => Promise<pg.ClientConfig>;
@@ -32,7 +46,9 @@ export interface ListenConnectionParts {
   readonly clock: Clock;
   readonly timing: ListenTiming;
   readonly onPayload: (payload: string) => void;
-  /** The session listens from now on. */
+  /** Sends a statement on another connection to the same address. Without it, nothing is listened to behind a pooler. */
+  readonly elsewhere?: Ask;
+  /** The session listens from now on, and has heard itself. */
   readonly onUp: () => void;
   /** It does not, or could not; it is tried again. */
   readonly onDown: (reason: string) => void;
@@ -41,14 +57,22 @@ export interface ListenConnectionParts {
 }
 
 const CLOSE_MS = 500;
+/** Until it is tried again whether a pooler still shares its sessions. */
+const SHARED_RETRY_MS = 10 * 60_000;
+/** Which session a busy pooler lends is a matter of chance: what depends on it is done so many times. */
+const ROUNDS = 10;
 
 /**
  * A connection that does nothing but listen. A socket that has died without a word hears nothing, which looks like peace: so it
  * asks the server at intervals whether this session listens, and at any doubt the socket is destroyed and a new one opened.
  * One attempt follows the other until {@link ListenConnection.close}; none of them throws.
+ *
+ * That LISTEN succeeds proves nothing: behind a pooler in transaction mode it does, and stays in a session that others use. So it is
+ * sent only where the session stays with this connection, and believed only when an echo has come back.
  */
 export class ListenConnection {
   readonly #parts: ListenConnectionParts;
+  readonly #echoChannel = `ratchet-echo:${randomUUID()}`;
   #client: pg.Client | undefined;
   #running: Promise<void> | undefined;
   #closed = false;
@@ -84,7 +108,7 @@ export class ListenConnection {
       onDown(reason);
       // One that lasted was a good one: what ended it may be over.
       failures = clock.monotonicMs() - beganMs > timing.probeEveryMs ? 0 : failures + 1;
-      await this.#pause(this.#backoffMs(failures));
+      await this.#pause(reason === SHARED_SESSIONS ? SHARED_RETRY_MS : this.#backoffMs(failures));
     }
   }
 
@@ -94,12 +118,25 @@ export class ListenConnection {
     try {
       const lost = new Loss();
       client = await this.#open(lost);
+      const ask = this.#askOn(client);
+      const { pooled } = await guarded(
+        client,
+        this.#parts.timing.replyMs,
+        meetSession(client, LISTEN_SETTINGS),
+      );
+      // Through a pooler its own echo would come with the answer, even where it hears nothing between its statements.
+      const speak = pooled ? this.#parts.elsewhere : ask;
+      if (!speak || (pooled && !(await keepsSession(ask, speak)))) throw new Error(SHARED_SESSIONS);
+      await this.#subscribe(client, speak, lost);
       this.#parts.onUp();
       for (;;) {
         await this.#pause(this.#parts.timing.probeEveryMs, lost);
         if (this.#closed) return undefined;
         if (lost.reason !== undefined) return lost.reason;
-        if (!(await this.#listens(client))) return 'the session does not listen any more';
+        const [row] = await ask(LISTENING_TEXT, [this.#parts.channel]);
+        if (row?.['listening'] !== true) return 'the session does not listen any more';
+        // A pooler's mode can be changed while it runs.
+        if (pooled) await this.#hearEcho(client, speak, lost);
       }
     } catch (error) {
       return this.#closed ? undefined : reasonOf(error);
@@ -128,7 +165,6 @@ export class ListenConnection {
     this.#client = client;
     try {
       await guarded(client, timing.replyMs, client.connect());
-      await guarded(client, timing.replyMs, client.query(listenText(channel)));
       return client;
     } catch (error) {
       destroySocket(client);
@@ -152,11 +188,48 @@ export class ListenConnection {
     }
   }
 
-  async #listens(client: pg.Client): Promise<boolean> {
-    const { channel, timing } = this.#parts;
-    const asked = client.query<{ listening: boolean }>(LISTENING_TEXT, [channel]);
-    const { rows } = await guarded(client, timing.replyMs, asked);
-    return rows[0]?.listening === true;
+  /** Answers with the rows of a text's first statement. */
+  #askOn(client: pg.Client): Ask {
+    return async (text, parameters) => {
+      const reply = await guarded(client, this.#parts.timing.replyMs, client.query<Row>(text, parameters));
+      return plainRows([reply].flat()[0] ?? reply);
+    };
+  }
+
+  /** To the echo first: should the session be shared after all, nobody else is ever sent our messages. */
+  async #subscribe(client: pg.Client, speak: Ask, lost: Loss): Promise<void> {
+    const ask = this.#askOn(client);
+    const listener = await pidOf(ask, listenText('listen', this.#echoChannel));
+    try {
+      await this.#hearEcho(client, speak, lost);
+    } catch (error) {
+      for (let round = 0; round < ROUNDS && lost.reason === undefined; round += 1) {
+        if ((await pidOf(ask, listenText('unlisten', this.#echoChannel))) === listener) break;
+      }
+      throw error;
+    }
+    await ask(listenText('listen', this.#parts.channel));
+  }
+
+  async #hearEcho(client: pg.Client, speak: Ask, lost: Loss): Promise<void> {
+    let heard = false;
+    const hasHeard = (): boolean => heard;
+    const hear = ({ channel }: pg.Notification): void => {
+      if (channel !== this.#echoChannel) return;
+      heard = true;
+      this.#endPause();
+    };
+    client.on('notification', hear);
+    try {
+      await speak(ECHO_TEXT, [this.#echoChannel]);
+      if (!hasHeard()) await this.#pause(this.#parts.timing.replyMs, lost);
+    } finally {
+      client.off('notification', hear);
+    }
+    if (hasHeard()) return;
+    throw new Error(
+      lost.reason ?? 'it does not hear itself; behind a pooler or proxy give Ratchet a direct URL',
+    );
   }
 
   /** Ends early when the connection is lost, or at the close. Keeps no process alive. */
@@ -176,6 +249,20 @@ export class ListenConnection {
     const { firstRetryMs, lastRetryMs } = this.#parts.timing;
     return Math.min(lastRetryMs, firstRetryMs * 2 ** Math.min(failures, 20)) * (0.5 + Math.random() / 2);
   }
+}
+
+/** Whether a pooler gives a connection the same session each time, and lends it to no other in between. Changes nothing. */
+async function keepsSession(here: Ask, elsewhere: Ask): Promise<boolean> {
+  const first = await pidOf(here);
+  for (let round = 0; round < ROUNDS; round += 1) {
+    if ((await pidOf(here)) !== first || (await pidOf(elsewhere)) === first) return false;
+  }
+  return true;
+}
+
+async function pidOf(ask: Ask, text = SESSION_TEXT): Promise<unknown> {
+  const [row] = await ask(text);
+  return row?.['pid'];
 }
 
 /** What ended a connection: the first word of it counts. */

@@ -7,7 +7,7 @@ import { SystemClock } from '../clock.js';
 import { type CoordinatorHealth } from '../cluster-coordinator.js';
 import { BroadcastCoordinator } from './broadcast-coordinator.js';
 import { TransportLog } from './transport-log.js';
-import { LISTEN_TIMING, ListenConnection, type ListenTiming } from './listen-connection.js';
+import { LISTEN_TIMING, ListenConnection, type ListenTiming, SHARED_SESSIONS } from './listen-connection.js';
 
 export interface PostgresCoordinatorOptions {
   readonly store: PostgresJobStore;
@@ -49,6 +49,7 @@ export class PostgresCoordinator extends BroadcastCoordinator {
       clock: new SystemClock(),
       timing: { ...LISTEN_TIMING, ...options.timing },
       onPayload: (payload) => this.receive(payload),
+      elsewhere: (text, parameters) => session.engine.service.query({ text }, parameters),
       onUp: () => this.#up(),
       onDown: (reason) => this.#down(reason),
       createClient: options.createClient,
@@ -92,10 +93,13 @@ export class PostgresCoordinator extends BroadcastCoordinator {
       return;
     }
     this.#downAtMs = performance.now();
-    this.#log.warn(
-      'down',
-      `not listening on channel ${this.#channel} (${reason}): work of other nodes is found by polling; trying again`,
-    );
+    // Of the pooler the store has warned.
+    if (reason !== SHARED_SESSIONS) {
+      this.#log.warn(
+        'down',
+        `not listening on channel ${this.#channel} (${reason}): work of other nodes is found by polling; trying again`,
+      );
+    }
     this.#turn({ state: 'down', detail: reason });
   }
 

@@ -7,6 +7,7 @@
  */
 import pg from 'pg';
 import { parentPort, workerData } from 'node:worker_threads';
+import { meetSession, refusesOptions } from '../../store/postgres/connections/server-session.mjs';
 
 /** Indexes of the shared memory; worker-thread-beater.ts has the same. Times are milliseconds of the process's monotonic clock. */
 const ALIVE_AT = 0;
@@ -22,11 +23,12 @@ const RETRY_MS = 1_000;
 /** The longest that one beat may take before its socket counts as dead: part of the grace, so that there is time for another. */
 const MOST_BEAT_MS = 5_000;
 
-const { statement, offsetMs, graceMs, stallMs, applicationName } = workerData;
+const { statement, pinned, offsetMs, graceMs, stallMs, applicationName } = workerData;
 const shared = new BigInt64Array(workerData.shared);
 /** A name of the node (id and epoch) and its number in this process. */
 let { node, naming } = workerData;
 let client;
+let session;
 let connecting;
 let timer;
 let beating = false;
@@ -98,7 +100,8 @@ async function beat() {
       }
       parentPort.postMessage({ type: 'answered', row, node: asked });
     } catch (error) {
-      parentPort.postMessage({ type: 'failed', error: { message: error.message, code: error.code } });
+      const { message, code, severity, routine, syscall, sent } = error;
+      parentPort.postMessage({ type: 'failed', error: { message, code, severity, routine, syscall, sent } });
       waitMs = covered ? Math.max(0, sentAtMs + waitMs - nowMs()) : Math.min(waitMs, RETRY_MS);
     }
   }
@@ -113,7 +116,7 @@ async function send(values) {
   client ??= await connect(limitMs);
   const used = client;
   try {
-    const { rows } = await within(limitMs, used, used.query({ ...statement, values }));
+    const { rows } = await within(limitMs, used, session.query({ ...statement, values }));
     return rows[0];
   } catch (error) {
     drop(used);
@@ -127,7 +130,7 @@ async function connect(limitMs) {
   const made = new pg.Client({
     keepAlive: true,
     ...settings,
-    ...(withOptions ? {} : { options: undefined }),
+    ...(withOptions ? {} : { options: settings.givenOptions }),
     application_name: applicationName,
     connectionTimeoutMillis: Math.ceil(limitMs),
   });
@@ -137,12 +140,13 @@ async function connect(limitMs) {
   connecting = made;
   try {
     await made.connect();
+    session = await within(limitMs, made, meetSession(made, pinned));
     if (stopped) throw new Error('stopped');
   } catch (error) {
     drop(made);
-    // A pooler that takes no start-up options: a heartbeat works without them.
-    if (/startup parameter|command.line option|options/i.test(error.message)) withOptions = false;
-    throw error;
+    if (!withOptions || !refusesOptions(error)) throw Object.assign(error, { sent: false });
+    withOptions = false;
+    return await connect(limitMs);
   } finally {
     connecting = undefined;
   }

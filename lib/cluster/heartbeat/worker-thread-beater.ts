@@ -13,6 +13,7 @@ import { threadFlags } from './thread-flags.js';
 /** What a store gives to a worker thread, so that it can beat on a connection of its own. */
 export interface BeatProgram {
   readonly statement: { readonly name?: string; readonly text: string };
+  readonly pinned?: Readonly<Record<string, string>>;
   /** Added to the database's clock. */
   readonly offsetMs: number;
   readonly applicationName: string;
@@ -166,6 +167,7 @@ export class WorkerThreadBeater implements Beater {
       workerData: {
         shared: this.#shared.buffer,
         statement: program.statement,
+        pinned: program.pinned,
         offsetMs: program.offsetMs,
         applicationName: program.applicationName,
         graceMs: state.graceMs,

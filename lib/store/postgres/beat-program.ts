@@ -1,20 +1,22 @@
 import pg, { type ClientConfig } from 'pg';
 import { type BeatAnswer, type BeatRequest } from '../membership.js';
 import { type Row, type Statement } from '../sql-client.js';
-import { toStoreError } from './connections/classify-fault.js';
-import { pinnedOptions } from './connections/pinned-settings.js';
+import { type DriverError, toConnectError, toStoreError } from './connections/classify-fault.js';
+import { PINNED, pinnedOptions } from './connections/pinned-settings.js';
 import { type PostgresSession } from './postgres-session.js';
 import { beat, beatParameters, decodeBeat } from './statements/heartbeat.js';
 
 /** What a worker thread needs to beat on a connection of its own. */
 export interface BeatProgram {
   readonly statement: Statement;
+  /** The server's settings under which it runs. */
+  readonly pinned: Readonly<Record<string, string>>;
   readonly offsetMs: number;
   readonly applicationName: string;
-  /** The settings for one connect, start-up options included, without functions in them. */
+  /** The settings for one connect, without functions in them. `givenOptions` are the start-up options without ours. */
   settings(): Promise<object>;
   decode(row: Row | undefined): BeatAnswer;
-  fault(error: { readonly message: string; readonly code?: string }): Error;
+  fault(error: DriverError & { readonly sent?: boolean }): Error;
   standIn(request: BeatRequest): Promise<BeatAnswer>;
 }
 
@@ -34,11 +36,12 @@ export async function beatProgram(session: PostgresSession): Promise<BeatProgram
   if (config.stream || !isCloneable(resolve(config).settings)) return undefined;
   return {
     statement: session.statement(beat),
+    pinned: PINNED,
     offsetMs: session.offsetMs,
     applicationName: `${session.engine.applicationName}/heartbeat`.slice(0, 63),
     settings: async () => settingsOf(await session.engineConfig()),
     decode: decodeBeat,
-    fault: toStoreError,
+    fault: (error) => (error.sent === false ? toConnectError(error) : toStoreError(error)),
     standIn: (request) => standIn(session, request),
   };
 }
@@ -50,7 +53,7 @@ async function settingsOf(config: ClientConfig): Promise<object> {
     typeof client.password === 'function'
       ? await client.password(client.connectionParameters)
       : client.password;
-  return { ...settings, password, options: pinnedOptions(config.options) };
+  return { ...settings, password, options: pinnedOptions(config.options), givenOptions: config.options };
 }
 
 /** A thread has a `pg` of its own, which knows nothing of this one's defaults: a client that never connects works them in. */

@@ -5,6 +5,7 @@ import { type Row, type SqlClient, type Statement } from '../sql-client.js';
 import { toStoreError } from './connections/classify-fault.js';
 import { EngineConnections } from './connections/engine-connections.js';
 import { type Ask, DatabaseEncoding } from './database-encoding.js';
+import { withPlainNames } from './connections/plain-rows.js';
 import { quoteSchema } from './schema-name.js';
 import { isStalePlan } from './stale-plan.js';
 
@@ -77,7 +78,7 @@ export class PostgresSession {
     const statement = typeof make === 'function' ? this.statement(make) : make;
     try {
       return transaction
-        ? await transaction.query(statement.text, parameters)
+        ? withPlainNames(await transaction.query(statement.text, parameters))
         : await this.#client.query(statement, parameters);
     } catch (error) {
       throw toStoreError(error);

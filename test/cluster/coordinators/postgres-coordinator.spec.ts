@@ -3,6 +3,7 @@ import { Logger } from '@nestjs/common';
 import { type Wakeup } from '../../../lib/cluster/cluster-coordinator.js';
 import { channelOf } from '../../../lib/store/postgres/statements/listen.js';
 import { captureLogs } from '../../support/engine-node.js';
+import { createFakePooler } from '../../support/fake-pooler.js';
 import { createTcpProxy } from '../../support/tcp-proxy.js';
 import { createStore } from '../../support/store.js';
 import { heard, LISTENERS, PostgresFixture, type TestCoordinator } from './postgres-fixture.js';
@@ -264,6 +265,27 @@ describe('PostgresCoordinator, when its connection is lost', () => {
     expect((await down).detail).toContain('EVAULT');
     await node.coordinator.close();
     await store.close();
+  });
+});
+
+describe('PostgresCoordinator, behind a pooler', () => {
+  it.each([
+    [{ ownPid: true }, 'connected'],
+    [{ ownPid: true, deaf: true }, 'down'],
+    [{ deaf: true }, 'down'],
+  ] as const)('is connected only when it has heard itself: %j is %s', async (habits, state) => {
+    const pooler = await createFakePooler(fixture.database.url, habits);
+    const node = fixture.make({
+      store: createStore(pooler.url),
+      ...(state === 'connected' && { timing: {} }),
+    });
+    const first = Promise.race([node.next('connected'), node.next('down')]);
+    node.coordinator.registerWakeupListener(() => undefined);
+    const health = await first;
+    await node.coordinator.close();
+    await node.store.close();
+    await pooler.close();
+    expect(health.state).toBe(state);
   });
 });
 

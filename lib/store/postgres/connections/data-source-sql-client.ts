@@ -5,6 +5,7 @@ import { type StoreTransaction } from '../../job-store.js';
 import { type Row, type SqlClient, type Statement } from '../../sql-client.js';
 import { StoreError } from '../../store-fault.js';
 import { toConnectError } from './classify-fault.js';
+import { withPlainNames } from './plain-rows.js';
 import { within } from './sockets.js';
 
 /** A pool may keep its callers waiting for ever, and does when each of its connections waits for one of them. */
@@ -127,5 +128,5 @@ export async function run(
   parameters: readonly unknown[],
 ): Promise<Row[]> {
   const result = await runner.query(text, parameters.length === 0 ? undefined : [...parameters], true);
-  return (result.records as Row[] | undefined) ?? [];
+  return withPlainNames((result.records as Row[] | undefined) ?? []);
 }

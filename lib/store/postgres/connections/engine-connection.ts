@@ -1,10 +1,10 @@
-import { Logger } from '@nestjs/common';
 import pg from 'pg';
 import { StoreClosedError } from '../../../errors/store-errors.js';
 import { type Row, type Statement } from '../../sql-client.js';
 import { toConnectError, toStoreError } from './classify-fault.js';
-import { pinnedOptions, pinnedStatements, STATEMENT_GUARD_MS } from './pinned-settings.js';
-import { plainTypes } from './plain-types.js';
+import { PINNED, pinnedOptions, STATEMENT_GUARD_MS } from './pinned-settings.js';
+import { plainRows, plainTypes } from './plain-rows.js';
+import { meetSession, refusesOptions, type ServerSession } from './server-session.mjs';
 import { destroySocket, guarded, within } from './sockets.js';
 
 const CONNECT_TIMEOUT_MS = 10_000;
@@ -19,6 +19,13 @@ export interface EngineConnectionOptions {
   readonly applicationName: string;
   /** The longest that one statement may take before the socket counts as dead. @defaultValue `30_000` */
   readonly guardMs?: number;
+  /** Told at each connect that finds a pooler between us and the server. Must not throw. */
+  readonly onPooler?: () => void;
+}
+
+interface Link {
+  readonly client: pg.Client;
+  readonly session: ServerSession;
 }
 
 /**
@@ -27,10 +34,8 @@ export interface EngineConnectionOptions {
  * whose reply does not come is rejected as `unknown` and its socket destroyed.
  */
 export class EngineConnection {
-  static readonly #logger = new Logger('RatchetStore');
-
   readonly #options: EngineConnectionOptions;
-  #client: pg.Client | undefined;
+  #link: Link | undefined;
   #connecting: pg.Client | undefined;
   #tail: Promise<unknown> = Promise.resolve();
   #waiting = 0;
@@ -59,8 +64,8 @@ export class EngineConnection {
     this.#closed = true;
     destroySocket(this.#connecting);
     await within(CLOSE_TIMEOUT_MS, this.#tail);
-    const client = this.#client;
-    this.#client = undefined;
+    const client = this.#link?.client;
+    this.#link = undefined;
     if (!client) return;
     const ended = await within(
       CLOSE_TIMEOUT_MS,
@@ -71,11 +76,11 @@ export class EngineConnection {
 
   async #run(statement: Statement, parameters: readonly unknown[]): Promise<Row[]> {
     if (this.#closed) throw new StoreClosedError();
-    const client = (this.#client ??= await this.#connect());
+    const { client, session } = (this.#link ??= await this.#connect());
     const guardMs = this.#options.guardMs ?? STATEMENT_GUARD_MS;
     try {
-      const reply = client.query<Row>({ ...statement, values: [...parameters] });
-      return (await guarded(client, guardMs, reply)).rows;
+      const reply = session.query({ ...statement, values: [...parameters], types: plainTypes });
+      return plainRows(await guarded(client, guardMs, reply));
     } catch (error) {
       const fault = toStoreError(error);
       if (!fault.refused || DISCARD_AFTER.has(fault.sourceCode ?? '')) this.#discard(client);
@@ -83,25 +88,19 @@ export class EngineConnection {
     }
   }
 
-  async #connect(): Promise<pg.Client> {
+  async #connect(): Promise<Link> {
     try {
       return await this.#open(this.#startUpOptions);
     } catch (error) {
       if (this.#closed) throw new StoreClosedError();
       const fault = toConnectError(error);
-      if (!this.#startUpOptions || !/startup parameter|command.line option|options/i.test(fault.message)) {
-        throw fault;
-      }
+      if (!this.#startUpOptions || !refusesOptions(fault)) throw fault;
       this.#startUpOptions = false;
-      EngineConnection.#logger.warn(
-        'The server or a pooler in front of it refuses start-up options, so plan settings are SET after each connect: ' +
-          'behind a pooler in transaction mode they do not last. Give Ratchet a direct connection.',
-      );
       return this.#connect();
     }
   }
 
-  async #open(startUpOptions: boolean): Promise<pg.Client> {
+  async #open(startUpOptions: boolean): Promise<Link> {
     const config = await this.#options.config();
     const client = new pg.Client({
       connectionTimeoutMillis: CONNECT_TIMEOUT_MS,
@@ -118,8 +117,9 @@ export class EngineConnection {
     this.#connecting = client;
     try {
       await client.connect();
-      if (!startUpOptions) await client.query(pinnedStatements());
-      return client;
+      const session = await guarded(client, CONNECT_TIMEOUT_MS, meetSession(client, PINNED));
+      if (session.pooled) this.#options.onPooler?.();
+      return { client, session };
     } catch (error) {
       destroySocket(client);
       throw error;
@@ -129,7 +129,7 @@ export class EngineConnection {
   }
 
   #forget(client: pg.Client): void {
-    if (this.#client === client) this.#client = undefined;
+    if (this.#link?.client === client) this.#link = undefined;
   }
 
   #discard(client: pg.Client): void {

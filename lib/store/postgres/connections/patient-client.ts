@@ -1,11 +1,14 @@
 import pg from 'pg';
 import { StoreClosedError } from '../../../errors/store-errors.js';
-import { toStoreError } from './classify-fault.js';
-import { plainTypes } from './plain-types.js';
+import { cancelStatement } from './cancel-statement.js';
+import { toConnectError, toStoreError } from './classify-fault.js';
+import { plainTypes } from './plain-rows.js';
+import { meetSession, type ServerSession } from './server-session.mjs';
 import { destroySocket, guarded, within } from './sockets.js';
 
 /** A retirement that waits behind a reader for longer is finished by the next round. */
 const PATIENCE_MS = 5 * 60_000;
+const SETTINGS = { lock_timeout: '0', statement_timeout: String(PATIENCE_MS) };
 const CLOSE_TIMEOUT_MS = 2_000;
 
 export interface PatientClientLimits {
@@ -33,7 +36,7 @@ export class PatientClient {
     this.#replyMs = limits.replyMs ?? PATIENCE_MS + 30_000;
   }
 
-  /** Runs `work` with a function that sends one statement, outside any transaction. */
+  /** Runs `work` with a function that sends one statement, which commits by itself. */
   async use(work: (send: (text: string) => Promise<void>) => Promise<void>): Promise<void> {
     const client = new pg.Client({
       ...(await this.#config()),
@@ -45,9 +48,9 @@ export class PatientClient {
     if (this.#abandoned) throw new StoreClosedError();
     this.#client = client;
     try {
-      await guarded(client, this.#connectMs, this.#open(client));
+      const session = await guarded(client, this.#connectMs, this.#open(client));
       await work(async (text) => {
-        await guarded(client, this.#replyMs, client.query(text)).catch((error: unknown) => {
+        await guarded(client, this.#replyMs, send(client, session, text)).catch((error: unknown) => {
           throw toStoreError(error);
         });
       });
@@ -63,13 +66,23 @@ export class PatientClient {
     destroySocket(this.#client);
   }
 
-  async #open(client: pg.Client): Promise<void> {
+  async #open(client: pg.Client): Promise<ServerSession> {
     try {
       await client.connect();
-      await client.query('set lock_timeout = 0');
-      await client.query(`set statement_timeout = ${String(PATIENCE_MS)}`);
+      return await meetSession(client, SETTINGS);
     } catch (error) {
-      throw toStoreError(error);
+      throw toConnectError(error);
     }
   }
+}
+
+/**
+ * Behind a pooler settings need a transaction, which `CONCURRENTLY` refuses. It runs under the role's own limits and is canceled at
+ * ours; the next round finishes what either cuts short.
+ */
+async function send(client: pg.Client, session: ServerSession, text: string): Promise<unknown> {
+  if (!session.pooled || !/ concurrently;?$/.test(text)) return session.query({ text });
+  const reply = client.query(text);
+  if (!(await within(PATIENCE_MS, reply))) await cancelStatement(client);
+  return reply;
 }

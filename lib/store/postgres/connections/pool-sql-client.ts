@@ -4,7 +4,8 @@ import { type StoreTransaction } from '../../job-store.js';
 import { type Row, type SqlClient, type Statement, type TransactionOptions } from '../../sql-client.js';
 import { toConnectError } from './classify-fault.js';
 import { STATEMENT_GUARD_MS } from './pinned-settings.js';
-import { plainTypes } from './plain-types.js';
+import { plainRows, plainTypes } from './plain-rows.js';
+import { meetSession, type ServerSession } from './server-session.mjs';
 import { destroySocket, guarded, within } from './sockets.js';
 
 const CONNECT_TIMEOUT_MS = 10_000;
@@ -17,6 +18,7 @@ const CLOSE_TIMEOUT_MS = 2_000;
 export class PoolSqlClient implements SqlClient {
   #pool: Promise<pg.Pool> | undefined;
   readonly #open = new Set<pg.PoolClient>();
+  readonly #sessions = new WeakMap<pg.PoolClient, ServerSession>();
   #closed = false;
 
   constructor(
@@ -26,13 +28,9 @@ export class PoolSqlClient implements SqlClient {
   ) {}
 
   query(statement: Statement, parameters: readonly unknown[] = []): Promise<Row[]> {
-    return this.#use(async (client) => {
-      const { rows } = await guarded(
-        client,
-        this.guardMs,
-        client.query<Row>({ ...statement, values: [...parameters] }),
-      );
-      return rows;
+    return this.#use(async (client, session) => {
+      const reply = session.query({ ...statement, values: [...parameters] });
+      return plainRows(await guarded(client, this.guardMs, reply));
     });
   }
 
@@ -43,7 +41,7 @@ export class PoolSqlClient implements SqlClient {
     return this.#use(async (client) => {
       const send = async (text: string, values: unknown[] = []): Promise<Row[]> => {
         const reply = client.query<Row>({ text, values });
-        return (await (patient ? reply : guarded(client, this.guardMs, reply))).rows;
+        return plainRows(await (patient ? reply : guarded(client, this.guardMs, reply)));
       };
       await send('begin');
       try {
@@ -67,19 +65,24 @@ export class PoolSqlClient implements SqlClient {
   }
 
   /** After an error the connection is not used again: its session, or what it has prepared, may be of no more use. */
-  async #use<T>(work: (client: pg.PoolClient) => Promise<T>): Promise<T> {
+  async #use<T>(work: (client: pg.PoolClient, session: ServerSession) => Promise<T>): Promise<T> {
     const pool = await this.#opened();
-    const client = await pool.connect().catch((error: unknown) => {
-      throw toConnectError(error);
-    });
+    const client = await pool.connect().catch(nothingSent);
     let broken = true;
     try {
-      const result = await work(client);
+      const result = await work(client, this.#sessions.get(client) ?? (await this.#meet(client)));
       broken = false;
       return result;
     } finally {
       client.release(broken);
     }
+  }
+
+  /** A part of the connect: a pooler lets clients in while its server is away. */
+  async #meet(client: pg.PoolClient): Promise<ServerSession> {
+    const session = await guarded(client, CONNECT_TIMEOUT_MS, meetSession(client)).catch(nothingSent);
+    this.#sessions.set(client, session);
+    return session;
   }
 
   #opened(): Promise<pg.Pool> {
@@ -111,4 +114,8 @@ export class PoolSqlClient implements SqlClient {
     pool.on('remove', (client) => this.#open.delete(client));
     return pool;
   }
+}
+
+function nothingSent(error: unknown): never {
+  throw toConnectError(error);
 }

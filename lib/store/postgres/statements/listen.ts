@@ -21,9 +21,17 @@ export function channelOf(schemaName: string): string {
   return `${head.replace(/\uFFFD$/, '')}#${hash}`;
 }
 
-/** Begins to listen. Nothing else is done on that connection, so nothing but silence may end its session. */
-export function listenText(channel: string): string {
-  return `set idle_session_timeout = 0; listen "${channel.replaceAll('"', '""')}"`;
+/** Nothing but listening is done on that connection, so nothing but silence may end its session. */
+export const LISTEN_SETTINGS = { idle_session_timeout: '0' };
+
+export const SESSION_TEXT = 'select pg_backend_pid() as pid';
+
+/** `$1` a channel to which only one connection listens. */
+export const ECHO_TEXT = `select pg_notify($1, '')::text as sent`;
+
+/** Two statements, which even a pooler gives to one session: the first says which. */
+export function listenText(command: 'listen' | 'unlisten', channel: string): string {
+  return `${SESSION_TEXT}; ${command} "${channel.replaceAll('"', '""')}"`;
 }
 
 /** `$1` the channel. Whether this very session listens to it. */
