@@ -6,7 +6,7 @@ import { DataSource } from 'typeorm';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { Apps, ended, typeOrm } from './app.js';
 
-const Echo = defineJob<{ order_id: number }, unknown>('echo');
+const Echo = defineJob<{ order_id: number }>('echo');
 
 @Injectable()
 class Echoes {
