@@ -130,7 +130,7 @@ export default ts.config(
     rules: { '@typescript-eslint/ban-ts-comment': 'off', '@typescript-eslint/no-unused-vars': 'off' },
   },
   {
-    files: ['**/*.{mjs,cjs}'],
+    files: ['**/*.{mjs,cjs}', 'lib/**/*.js'],
     languageOptions: {
       globals: {
         require: 'readonly',

@@ -3,7 +3,7 @@ import pg from 'pg';
 import { describeError } from '../../errors/describe-error.js';
 import { destroySocket, guarded } from '../../store/postgres/connections/sockets.js';
 import { plainRows, plainTypes } from '../../store/postgres/connections/plain-rows.js';
-import { meetSession } from '../../store/postgres/connections/server-session.mjs';
+import { meetSession } from '../../store/postgres/connections/server-session.js';
 import {
   ECHO_TEXT,
   LISTEN_SETTINGS,

@@ -7,7 +7,7 @@
  */
 import pg from 'pg';
 import { parentPort, workerData } from 'node:worker_threads';
-import { meetSession, refusesOptions } from '../../store/postgres/connections/server-session.mjs';
+import { meetSession, refusesOptions } from '../../store/postgres/connections/server-session.js';
 
 /** Indexes of the shared memory; worker-thread-beater.ts has the same. Times are milliseconds of the process's monotonic clock. */
 const ALIVE_AT = 0;

@@ -4,7 +4,7 @@ import { type Row, type Statement } from '../../sql-client.js';
 import { toConnectError, toStoreError } from './classify-fault.js';
 import { PINNED, pinnedOptions, STATEMENT_GUARD_MS } from './pinned-settings.js';
 import { plainRows, plainTypes } from './plain-rows.js';
-import { meetSession, refusesOptions, type ServerSession } from './server-session.mjs';
+import { meetSession, refusesOptions, type ServerSession } from './server-session.js';
 import { destroySocket, guarded, within } from './sockets.js';
 
 const CONNECT_TIMEOUT_MS = 10_000;

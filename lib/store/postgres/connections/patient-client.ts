@@ -3,7 +3,7 @@ import { StoreClosedError } from '../../../errors/store-errors.js';
 import { cancelStatement } from './cancel-statement.js';
 import { toConnectError, toStoreError } from './classify-fault.js';
 import { plainTypes } from './plain-rows.js';
-import { meetSession, type ServerSession } from './server-session.mjs';
+import { meetSession, type ServerSession } from './server-session.js';
 import { destroySocket, guarded, within } from './sockets.js';
 
 /** A retirement that waits behind a reader for longer is finished by the next round. */

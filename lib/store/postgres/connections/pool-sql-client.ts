@@ -5,7 +5,7 @@ import { type Row, type SqlClient, type Statement, type TransactionOptions } fro
 import { toConnectError } from './classify-fault.js';
 import { STATEMENT_GUARD_MS } from './pinned-settings.js';
 import { plainRows, plainTypes } from './plain-rows.js';
-import { meetSession, type ServerSession } from './server-session.mjs';
+import { meetSession, type ServerSession } from './server-session.js';
 import { destroySocket, guarded, within } from './sockets.js';
 
 const CONNECT_TIMEOUT_MS = 10_000;

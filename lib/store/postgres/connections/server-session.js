@@ -1,7 +1,7 @@
 /**
  * The session on the server behind a connection, which is ours or a pooler's. In our own, settings are set once and statements
  * are prepared by name. A pooler may lend its session to another application after each transaction: nothing must stay in it.
- * Plain JavaScript, because the heartbeat's thread runs it too; server-session.d.mts describes what it exports.
+ * Plain JavaScript, because the heartbeat's thread runs it too; server-session.d.ts describes what it exports.
  */
 import pg from 'pg';
 
