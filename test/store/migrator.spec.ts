@@ -1,8 +1,13 @@
 import { afterEach, beforeEach, describe, expect, it } from '@jest/globals';
 import { MIGRATIONS } from '../../lib/store/postgres/migrations/index.js';
+import { until } from '../chaos/chaos-fixture.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { createStore, newJob, registerTestNode } from '../support/store.js';
-import { migrationSql } from '../../lib/store/postgres/migrations/migration-sql.js';
+import {
+  migrationSql,
+  migrationTableSql,
+  stepSql,
+} from '../../lib/store/postgres/migrations/migration-sql.js';
 import { SCHEMA_VERSION } from '../../lib/store/postgres/migrations/index.js';
 import { clientConfigOf } from '../../lib/store/postgres/connections/connection-config.js';
 import { PoolSqlClient } from '../../lib/store/postgres/connections/pool-sql-client.js';
@@ -37,6 +42,21 @@ describe('migrations', () => {
     const nodes = Array.from({ length: 20 }, () => store());
     await Promise.all(nodes.map((node) => node.open()));
     expect(await applied()).toEqual(MIGRATIONS.map(({ version }) => ({ version })));
+  });
+
+  it('keep no running node waiting while they wait for a long reader', async () => {
+    const steps = MIGRATIONS.slice(0, 6).map((step) => stepSql('ratchet', step));
+    await database.query(['create schema ratchet', migrationTableSql('ratchet'), ...steps].join(';'));
+    const [reader, node] = [await database.connect(), await database.connect()];
+    await reader.query('begin; select from ratchet.job_history');
+    const opened = store().open();
+    const waiting = `select from pg_stat_activity where datname = current_database() and wait_event = 'relation'`;
+    await until(async () => (await database.query(waiting))[0]);
+    await node.query(`set lock_timeout = '5s'; select from ratchet.job`);
+    expect(await applied()).toHaveLength(6);
+    await reader.query('commit');
+    await opened;
+    expect(await applied()).toHaveLength(SCHEMA_VERSION);
   });
 
   it('let nodes start at once whose connections default to REPEATABLE READ', async () => {

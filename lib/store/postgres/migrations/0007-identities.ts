@@ -11,10 +11,9 @@ export const identities: Migration = {
   oldestNode: 3,
   sql: `
 -- For the handler: the row in idempotency_key may expire, or pass to another job, while this one lives.
+-- Not filled in for jobs that are there: that would keep the table locked for as long as the backlog is large.
 alter table $schema$.job add column idempotency_key text;
 alter table $schema$.dead_letter add column idempotency_key text;
-update $schema$.job j set idempotency_key = k.key from $schema$.idempotency_key k where k.job_id = j.id;
-update $schema$.dead_letter d set idempotency_key = k.key from $schema$.idempotency_key k where k.job_id = d.id;
 
 alter table $schema$.job_history replica identity full;
 alter table $schema$.execution replica identity full;

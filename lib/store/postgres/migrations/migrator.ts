@@ -1,3 +1,4 @@
+import { setTimeout as pause } from 'node:timers/promises';
 import { Logger } from '@nestjs/common';
 import { describeError } from '../../../errors/describe-error.js';
 import {
@@ -8,15 +9,26 @@ import {
 } from '../../../errors/store-errors.js';
 import { type StoreTransaction } from '../../job-store.js';
 import { type SqlClient } from '../../sql-client.js';
+import { faultKindOf, isLockTimeout } from '../../store-fault.js';
 import { toStoreError } from '../connections/classify-fault.js';
 import { quoteSchema } from '../schema-name.js';
 import { MIGRATIONS, SCHEMA_VERSION } from './index.js';
 import { migrationTableSql, recordSql, stepSql } from './migration-sql.js';
+import { type Migration } from './migration.js';
 import { dropRemainsSql, LANDMARKS, versionShownBy } from './remains.js';
 
 export type MigrationMode = 'auto' | 'check' | 'off';
 
 const OLDEST_SERVER = 150_000;
+
+/**
+ * While a step waits for a table, the running nodes wait behind it, heartbeats included. So it waits briefly, at first for less than
+ * the server takes to call a deadlock, and leaves them several times as long before it tries again.
+ */
+const FIRST_LOCK_WAIT_MS = 200;
+const LONGEST_LOCK_WAIT_MS = 2_000;
+const PAUSE_FACTOR = 3;
+const TRIES_BEFORE_WARNING = 3;
 
 /** The last migration of a schema; 0 for none. The two differ when somebody has emptied or dropped tables. */
 interface Versions {
@@ -54,12 +66,36 @@ export class Migrator {
     );
     if (found >= SCHEMA_VERSION && (found === recorded || this.mode === 'check')) return;
     if (this.mode === 'check') throw new SchemaOlderError(this.schema, found, SCHEMA_VERSION);
-    await this.#naming('migrate', () =>
-      this.client.transaction((transaction) => this.#apply(transaction), { patient: true }),
-    );
+    for (let tries = 1; ; tries += 1) {
+      const lockWaitMs = Math.min(tries * FIRST_LOCK_WAIT_MS, LONGEST_LOCK_WAIT_MS);
+      if (await this.#try(lockWaitMs)) return;
+      if (tries === TRIES_BEFORE_WARNING) {
+        Migrator.#logger.warn(
+          `Schema "${this.schema}": the migration waits for a transaction that uses its tables (a report, a backup; pg_locks says ` +
+            'which). Running nodes go on; this one starts when that transaction has ended',
+        );
+      }
+      await pause(PAUSE_FACTOR * lockWaitMs);
+    }
   }
 
-  async #apply(transaction: StoreTransaction): Promise<void> {
+  /** False: somebody uses the tables, and nothing was changed. */
+  async #try(lockWaitMs: number): Promise<boolean> {
+    try {
+      const applied = await this.#naming('migrate', () =>
+        this.client.transaction((transaction) => this.#apply(transaction, lockWaitMs), { patient: true }),
+      );
+      for (const { version, name } of applied) {
+        Migrator.#logger.log(`Schema "${this.schema}": applied migration ${String(version)} (${name})`);
+      }
+      return true;
+    } catch (error) {
+      if (isLockTimeout(error) || faultKindOf(error) === 'rolled_back') return false;
+      throw error;
+    }
+  }
+
+  async #apply(transaction: StoreTransaction, lockWaitMs: number): Promise<readonly Migration[]> {
     // Before the first snapshot: under REPEATABLE READ a node that waited for the lock would not see what was made meanwhile.
     await transaction.query('set transaction isolation level read committed', []);
     await transaction.query('set local lock_timeout = 0', []);
@@ -70,7 +106,8 @@ export class Migrator {
     const { found, recorded } = await this.#versionOf((text, parameters) =>
       transaction.query(text, parameters),
     );
-    if (found >= SCHEMA_VERSION && found === recorded) return;
+    if (found >= SCHEMA_VERSION && found === recorded) return [];
+    await transaction.query(`set local lock_timeout = ${lockWaitMs}`, []);
     if (!(await this.#hasSchema(transaction))) {
       await transaction.query(`create schema ${quoteSchema(this.schema)}`, []);
     }
@@ -87,12 +124,9 @@ export class Migrator {
               'Leave that table out when you clean the database',
       );
     }
-    for (const step of MIGRATIONS.filter((migration) => migration.version > found)) {
-      await transaction.query(stepSql(this.schema, step), []);
-      Migrator.#logger.log(
-        `Schema "${this.schema}": applied migration ${String(step.version)} (${step.name})`,
-      );
-    }
+    const missing = MIGRATIONS.filter(({ version }) => version > found);
+    for (const step of missing) await transaction.query(stepSql(this.schema, step), []);
+    return missing;
   }
 
   /** `create schema if not exists` asks for the privilege even when there is nothing to create. */
