@@ -1,3 +1,4 @@
+import pg from 'pg';
 import { type InjectionToken } from '@nestjs/common';
 import { type DataSource } from 'typeorm';
 import { DEFAULTS } from './ratchet.defaults.js';
@@ -70,8 +71,14 @@ function slipIn(url: string): string {
 /** A `url` without a value, and nothing else that says where the database is: `pg` would try one on this machine. */
 function lacksUrl(given: OptionReader, parts: object): boolean {
   const inEnvironment = ['PGHOST', 'PGPORT', 'PGDATABASE', 'PGUSER'].some((name) => process.env[name]);
+  const { host, port, database, connectionString } = pg.defaults;
+  const inDefaults = host !== 'localhost' || port !== 5432 || Boolean(database ?? connectionString);
   return (
-    given.keys().includes('url') && Object.keys(parts).length === 0 && !given.has('extra') && !inEnvironment
+    given.keys().includes('url') &&
+    Object.keys(parts).length === 0 &&
+    !given.has('extra') &&
+    !inEnvironment &&
+    !inDefaults
   );
 }
 

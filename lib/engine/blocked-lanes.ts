@@ -13,7 +13,7 @@ const LOOK_EVERY_MS = 10_000;
 
 export interface BlockedLanesParts extends Pick<
   EngineParts,
-  'store' | 'clock' | 'events' | 'settings' | 'handlers'
+  'store' | 'buckets' | 'clock' | 'events' | 'settings' | 'handlers'
 > {
   readonly lanes: readonly LaneSlots[];
   readonly loops: () => readonly ExchangeLoop[];
@@ -80,8 +80,12 @@ export class BlockedLanes {
   }
 
   async #hasDueWork({ lane }: LaneSlots): Promise<boolean> {
-    const { store, handlers, loops } = this.#parts;
-    if (loops().some(({ bucket, buffered }) => bucket.ref.lane === lane && buffered > 0)) return true;
+    const { store, buckets, handlers, loops } = this.#parts;
+    // Drained by hand, or paused: it would not start with a free slot either.
+    const active = loops().filter(({ bucket }) => bucket.ref.lane === lane && bucket.status === 'active');
+    if (active.length === 0) return false;
+    if ((await buckets?.lanes())?.some((one) => one.name === lane && one.pausedAt)) return false;
+    if (active.some(({ buffered }) => buffered > 0)) return true;
     const names = handlers.all().map(({ definition }) => definition.name);
     const scheduled = { until: await store.now() };
     const { jobs } = await store.find(

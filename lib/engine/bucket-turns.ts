@@ -1,7 +1,7 @@
 import { describeError } from '../errors/describe-error.js';
 import { PARTITION_DAYS } from '../maintenance/maintenance.js';
 import { type ClaimedJob, type ExchangeAnswer, type ExchangeRequest } from '../store/job-store.js';
-import { faultKindOf, type StoreFaultKind } from '../store/store-fault.js';
+import { faultKindOf, mayBeOneRow, type StoreFaultKind } from '../store/store-fault.js';
 import { faultDelayMs } from './backoff-delay.js';
 import { ClaimBuffer } from './claim-buffer.js';
 import { type ExchangeLoopParts } from './exchange-loop-parts.js';
@@ -28,6 +28,9 @@ const WAIT_AGAIN_AFTER_MS = 30_000;
 
 /** After so many failures in a row the rows are suspected, whatever the fault says of itself. */
 const FAILURES_BEFORE_SUSPICION = 4;
+
+/** With so many refused outcomes in hand nothing more begins: it could not be recorded either. */
+const MOST_RESTING = 100;
 
 /** The claim found as many as it asked for, or more than its answer had room for. */
 export function mayHaveMore(request: ExchangeRequest, answer: ExchangeAnswer): boolean {
@@ -115,12 +118,12 @@ export class BucketTurns {
   /** Its part of what the next turn depends on. */
   situation(): Omit<TurnSituation, 'skippedDue' | 'look' | 'ask' | 'claiming'> {
     const { slots, bufferSize, clock } = this.#parts;
-    const { fresh, size } = this.outbox;
+    const { fresh, size, resting } = this.outbox;
     return {
       fresh,
       skipped: size - fresh,
       progress: this.progress.size,
-      freeSlots: slots.free,
+      freeSlots: resting < MOST_RESTING ? slots.free : 0,
       buffered: this.buffer.size,
       bufferSize: this.#sharing.isModest(clock.monotonicMs()) ? 0 : bufferSize,
     };
@@ -423,9 +426,11 @@ export class BucketTurns {
   #singleOut(error: unknown, request: ExchangeRequest, parcel: Parcel): void {
     const kind = faultKindOf(error);
     const [entry] = parcel.entries;
+    const mayBeGeneral =
+      kind === 'fatal' ? !mayBeOneRow(error) : kind === 'unavailable' || kind === 'unknown';
     // Beside a claim it has not stood alone.
     if (!entry || parcel.entries.length > 1 || request.want > 0) this.outbox.halve(parcel);
-    else if (kind === 'bad_row' || !this.outbox.rest(entry, kind === 'unavailable' || kind === 'unknown'))
+    else if (kind === 'bad_row' || !this.outbox.rest(entry, mayBeGeneral, this.#parts.clock.monotonicMs()))
       this.outbox.split(parcel, describeError(error).message);
     else {
       const wake = (): void => {

@@ -64,7 +64,6 @@ export class DrainSignals {
   readonly hurried: Promise<void>;
   readonly #process: NodeJS.Process;
   readonly #listener: (signal: Signal) => void;
-  #awaited = false;
   #heard: Signal | undefined;
   #again: Signal | undefined;
 
@@ -76,7 +75,6 @@ export class DrainSignals {
       if (!othersListen(on, signal)) this.#again = signal;
       this.#heard ??= signal;
       hurry();
-      if (!this.#awaited) this.#unawaited();
     };
     ours.add(this.#listener);
     for (const signal of SIGNALS) on.prependListener(signal, this.#listener);
@@ -87,19 +85,9 @@ export class DrainSignals {
     return this.#heard;
   }
 
-  /** Somebody waits for the drain, and says when it is over. */
-  awaited(): void {
-    this.#awaited = true;
-  }
-
   /** The drain is over. */
   end(): void {
     for (const signal of SIGNALS) this.#process.off(signal, this.#listener);
     if (this.#again) this.#process.kill(this.#process.pid, this.#again);
-  }
-
-  /** Claims have stopped, and nobody has asked for more: the signal may be on its way to end the process. */
-  #unawaited(): void {
-    if (this.#again) this.end();
   }
 }

@@ -23,7 +23,7 @@ export interface EngineParts {
   /** Without it, or with a `MissingScheduleStore`, nothing recurs. */
   readonly schedules?: ScheduleStore;
   /** Without it nobody puts right what lanes say of switched-off priorities. */
-  readonly buckets?: Pick<BucketStore, 'agreeOnPriorities'>;
+  readonly buckets?: Pick<BucketStore, 'agreeOnPriorities' | 'lanes'>;
   /** Read at start, when discovery has filled it. */
   readonly handlers: HandlerRegistry;
   readonly executor: ExecutorFactory;

@@ -35,6 +35,7 @@ export class ExecutionContext extends JobContext implements RecurringContext {
   override payload: unknown = undefined;
   /** Set once the timeout runs. */
   override deadline: Date | undefined = undefined;
+  override readonly idempotencyKey: string | undefined;
   readonly #parts: ExecutionContextParts;
   /** Null: there is none. */
   #recurrence: Recurrence | null | undefined;
@@ -47,6 +48,7 @@ export class ExecutionContext extends JobContext implements RecurringContext {
   constructor(parts: ExecutionContextParts) {
     super();
     this.#parts = parts;
+    this.idempotencyKey = parts.job.idempotencyKey;
   }
 
   override get jobId(): string {
@@ -75,9 +77,6 @@ export class ExecutionContext extends JobContext implements RecurringContext {
   }
   override get metadata(): unknown {
     return this.#parts.job.metadata;
-  }
-  override get idempotencyKey(): string | undefined {
-    return this.#parts.job.idempotencyKey;
   }
   override get businessKey(): string | undefined {
     return this.#parts.job.businessKey;

@@ -12,8 +12,8 @@ const REFUSALS_BEFORE_PARKING = 2;
 
 /** How often an outcome is sent alone, and refused by a fault that may pass, before it counts as unrecordable. */
 const TRIES_ALONE = 5;
-/** The same while the fault may be everybody's (a full disk, a locked partition): about five minutes. */
-const TRIES_WITHOUT_PROOF = 120;
+/** How long it is tried while the fault may be everybody's: a full disk, a locked partition, a broken trigger. */
+const WITHOUT_PROOF_MS = 5 * 60_000;
 
 /** A finished execution on its way to the database. */
 export interface OutboxEntry {
@@ -24,6 +24,7 @@ export interface OutboxEntry {
   refusals: number;
   /** The same, by faults that may pass. */
   tries: number;
+  firstTryMs: number | undefined;
   /** The parcels that had passed when it was first in one that failed. */
   doubtedAt: number | undefined;
   /** What the body said after its outcome was decided (a timeout): told once the outcome is recorded. */
@@ -92,6 +93,7 @@ export class Outbox {
       skips: 0,
       refusals: 0,
       tries: 0,
+      firstTryMs: undefined,
       doubtedAt: undefined,
       late: undefined,
       onRecorded,
@@ -203,11 +205,12 @@ export class Outbox {
    * An entry was refused alone, by a fault that may pass: it rests until {@link Outbox.wake}. False: its tries are used up. A fault
    * that `mayBeGeneral` counts as the row's own once an outcome of the same sort has been recorded beside it.
    */
-  rest(entry: OutboxEntry, mayBeGeneral: boolean): boolean {
+  rest(entry: OutboxEntry, mayBeGeneral: boolean, nowMs: number): boolean {
     entry.tries += 1;
+    entry.firstTryMs ??= nowMs;
     entry.doubtedAt ??= this.#passed;
     const isOwn = !mayBeGeneral || (this.#passedAt.get(sortOf(entry.settlement)) ?? 0) > entry.doubtedAt;
-    if (entry.tries >= (isOwn ? TRIES_ALONE : TRIES_WITHOUT_PROOF)) return false;
+    if (entry.tries >= TRIES_ALONE && (isOwn || nowMs - entry.firstTryMs >= WITHOUT_PROOF_MS)) return false;
     if (this.#givesBack && entry.refusals === 0) entry.settlement = releaseOf(entry.settlement);
     this.remove(entry.key);
     this.#resting.set(entry.key, entry);

@@ -69,7 +69,6 @@ export class RatchetRuntime
   #deadline: DrainDeadline | undefined;
   /** The drain was begun by Nest, and nobody has asked for one since. */
   #unasked = false;
-  #signals: DrainSignals | undefined;
   #starting: Promise<void> | undefined;
   #draining: Promise<void> | undefined;
   #closing: Promise<void> | undefined;
@@ -120,7 +119,11 @@ export class RatchetRuntime
     const beganMs = clock.monotonicMs();
     const starting = this.#startOnce();
     const inTime = await within(clock, settings.drainTimeoutMs + BOOT_OVERTIME_MS, starting);
-    if (this.#state === 'starting') this.#bootWaitMs = clock.monotonicMs() - beganMs;
+    if (this.#state === 'starting') {
+      this.#bootWaitMs = clock.monotonicMs() - beganMs;
+      // A close that has waited follows at once.
+      clock.timer(BOOT_OVERTIME_MS, () => (this.#bootWaitMs = 0), true);
+    }
     if (inTime) return starting;
     this.#logger.warn(
       `the node is not registered after ${Math.round(clock.monotonicMs() - beganMs)} ms: the app boots, and jobs run when the database answers`,
@@ -156,8 +159,6 @@ export class RatchetRuntime
     if (this.#state !== 'idle' && this.#state !== 'starting' && this.#state !== 'running') return;
     this.#state = 'draining';
     const engine = this.#engine;
-    if (engine) this.#signals = new DrainSignals();
-    this.#unwatchSignals();
     this.#boot.forgetReminders();
     if (!engine) return;
     engine.stopClaims();
@@ -270,8 +271,8 @@ export class RatchetRuntime
   }
 
   async #drain(deadline: DrainDeadline): Promise<void> {
-    const signals = this.#signals;
-    signals?.awaited();
+    const signals = this.#engine && new DrainSignals();
+    this.#unwatchSignals();
     try {
       if (this.#engine && signals) await this.#drainEngine(this.#engine, deadline, signals);
       else await this.#saveOrAbandon(deadline, LIMITS.wait);

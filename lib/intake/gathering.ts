@@ -1,7 +1,7 @@
 import { setImmediate } from 'node:timers';
 import { inOwnContext } from '../observability/own-context.js';
 import { type Inserted, type NewJob } from '../store/job-store.js';
-import { faultKindOf } from '../store/store-fault.js';
+import { faultKindOf, mayBeOneRow } from '../store/store-fault.js';
 import { type Accepted, accepted, refusalOf } from './accepted.js';
 import { Backlog } from './backlog.js';
 import { type InsertRetry } from './insert-retry.js';
@@ -160,7 +160,7 @@ export class Gathering {
       for (const { reject } of group) reject(error);
       return error;
     }
-    if (kind === 'bad_row') {
+    if (mayBeOneRow(error)) {
       const middle = Math.ceil(group.length / 2);
       await this.#save(group.slice(0, middle));
       await this.#save(group.slice(middle));

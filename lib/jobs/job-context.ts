@@ -28,9 +28,7 @@ export abstract class JobContext<out P = unknown> {
   abstract readonly metadata: unknown;
   abstract readonly businessKey: string | undefined;
   /** The one that it was enqueued with, also after its expiry: pass it on to systems that take one. */
-  get idempotencyKey(): string | undefined {
-    return undefined;
-  }
+  declare readonly idempotencyKey?: string | undefined;
   /** When it was to run; of an occurrence of a recurring schedule the planned time, however often it was tried since. */
   abstract readonly scheduledFor: Date;
   /** Which occurrence of a recurring schedule it stands for; `undefined` for a job that nobody scheduled. */

@@ -22,18 +22,21 @@ export type StoreFaultKind =
 export class StoreError extends RatchetError {
   readonly code = 'STORE_FAULT';
   override readonly retryable: boolean;
-  /** The server itself said no to the statement and the session went on: nothing was changed, whatever the SQLSTATE suggests. */
-  readonly refused: boolean;
+  /**
+   * The server itself said no and the session went on: nothing was changed, whatever the SQLSTATE suggests. `set_up`: for want of a
+   * grant, a table or a schema; `row`: for what may be one of its rows.
+   */
+  declare readonly refused?: 'row' | 'set_up';
 
   constructor(
     readonly kind: StoreFaultKind,
     message: string,
     /** SQLSTATE, or the socket's error code. */
     readonly sourceCode: string | undefined,
-    options?: { cause?: unknown; refused?: boolean },
+    options?: { cause?: unknown; refused?: 'row' | 'set_up' | undefined },
   ) {
     super(message, options);
-    this.refused = options?.refused ?? false;
+    if (options?.refused) this.refused = options.refused;
     this.retryable = kind === 'rolled_back' || kind === 'unavailable' || kind === 'missing_partition';
   }
 }
@@ -50,13 +53,9 @@ export function isLockTimeout(error: unknown): boolean {
   return faultKindOf(error) === 'unavailable' && (error as Partial<StoreError>).sourceCode === '55P03';
 }
 
-/** SQLSTATEs of a missing grant, table or schema: they meet every row. */
-const OF_THE_SET_UP = /^(3F|42)/;
-
 /** Whether one row may be why a statement of many was refused: a trigger raises whatever code its author likes. */
 export function mayBeOneRow(error: unknown): boolean {
   const kind = faultKindOf(error);
   if (kind !== 'fatal') return kind === 'bad_row';
-  const { refused = false, sourceCode = '' } = (error ?? {}) as Partial<StoreError>;
-  return refused && !OF_THE_SET_UP.test(sourceCode);
+  return (error as Partial<StoreError> | undefined)?.refused === 'row';
 }

@@ -14,6 +14,7 @@ const say = (event, detail = {}) => console.log(JSON.stringify({ event, ...detai
 
 class Handlers {
   long(_payload, ctx) {
+    if (main === 'beginDrain') runtime.beginDrain();
     say('begin', { job: ctx.jobId });
     return new Promise((resolve) => ctx.signal.addEventListener('abort', resolve));
   }

@@ -30,8 +30,9 @@ describe('a deploy of an HTTP app', () => {
   it.each([
     ['SIGTERM', 'nothing'],
     ['SIGINT', 'nothing'],
+    ['SIGTERM', 'beginDrain'],
     ['SIGTERM', 'signal-exit'],
-  ] as const)('without shutdown hooks drains on %s, and ends by it (listening: %s)', async (signal, main) => {
+  ] as const)('without shutdown hooks drains on %s, and ends by it (main.ts: %s)', async (signal, main) => {
     const { worker, id } = await atWork({ main });
     worker.kill(signal);
     expect(await worker.exited).toEqual({ code: null, signal });

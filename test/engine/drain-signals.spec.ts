@@ -25,7 +25,6 @@ describe('signals during a drain', () => {
     const on = new Process();
     on.on('SIGTERM', () => {});
     const signals = on.drain();
-    signals.awaited();
     expect(signals.heard).toBeUndefined();
     on.emit('SIGTERM', 'SIGTERM');
     await signals.hurried;
@@ -39,20 +38,11 @@ describe('signals during a drain', () => {
   it('one that nobody else listens to ends the process after the drain, however many drains there are', async () => {
     const on = new Process();
     const both = [on.drain(), on.drain()];
-    for (const signals of both) signals.awaited();
     on.emit('SIGINT', 'SIGINT');
     await Promise.all(both.map(({ hurried }) => hurried));
     expect(on.killed).toEqual([]);
     for (const signals of both) signals.end();
     expect(on.killed).toEqual(['7 SIGINT', '7 SIGINT']);
-    expect(on.listening).toBe(0);
-  });
-
-  it('while nobody waits for the drain, such a signal ends the process at once', () => {
-    const on = new Process();
-    on.drain();
-    on.emit('SIGTERM', 'SIGTERM');
-    expect(on.killed).toEqual(['7 SIGTERM']);
     expect(on.listening).toBe(0);
   });
 

@@ -4,6 +4,7 @@ import { type INestApplicationContext } from '@nestjs/common';
 import {
   type JobContext,
   type LaneBlockedEvent,
+  RatchetBuckets,
   RatchetEvents,
   RatchetMonitor,
   RatchetRuntime,
@@ -65,7 +66,13 @@ describe('handlers that hang', () => {
     await clock.someLooks();
     expect(degraded(app)).toEqual([]);
 
+    await app.get(RatchetBuckets).pauseLane('default');
+    await clock.someLooks();
     await scheduler.reschedule(waiting.id, { delay: 0 });
+    await clock.someLooks();
+    expect(degraded(app)).toEqual([]);
+
+    await app.get(RatchetBuckets).resumeLane('default');
     expect(await until(async () => degraded(app)[0])).toMatch(
       /lane "default".*5 minutes by hang \(1 of them canceled/,
     );

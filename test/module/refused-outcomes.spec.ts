@@ -39,11 +39,14 @@ describe('a row that the database refuses', () => {
     expect(runs).toBe(30);
   });
 
-  it('is not blamed for a fault that meets every outcome and passes', async () => {
+  it.each([
+    ['a full disk', raise('53100')],
+    ['a missing table', 'insert into audit values (1)'],
+  ])('is not blamed for %s, which meets every outcome and passes', async (_, action) => {
     const { scheduler } = await apps.boot({ good: () => 'done' });
-    await refuse('insert on ratchet.job_history', 'true', raise('53100'));
+    await refuse('insert on ratchet.job_history', 'true', action);
     const handle = await scheduler.enqueueNamed('good', {});
-    await refused(10);
+    await refused(9);
     await apps.database.query('drop function refuse cascade');
     expect(await handle.result()).toBe('done');
   });
@@ -63,6 +66,15 @@ describe('a row that the database refuses', () => {
     expect(await handle.result()).toBe('done');
   });
 
+  it('in an insert fails no enqueue that was gathered with it', async () => {
+    const { scheduler } = await apps.boot({}, { worker: false });
+    await refuse('insert on ratchet.job', `new.name = 'bad'`, raise('P0001'));
+    const ends = await Promise.allSettled(
+      ['bad', 'good', 'good', 'bad'].map((name) => scheduler.enqueueNamed(name, {})),
+    );
+    expect(ends.map(({ status }) => status)).toEqual(['rejected', 'fulfilled', 'fulfilled', 'rejected']);
+  });
+
   it('in a rescue keeps no other job of the dead node from running', async () => {
     const { scheduler } = await apps.boot({}, { worker: false });
     const [bad, good] = [await scheduler.enqueueNamed('work', {}), await scheduler.enqueueNamed('work', {})];
@@ -70,7 +82,7 @@ describe('a row that the database refuses', () => {
       `update ratchet.job set status = 1, claim_seq = 1, executions = 1, begun_at = now(), bucket = $1`,
       [bad.id],
     );
-    await refuse('insert on ratchet.execution', `new.job_id = '${bad.id}'`, raise('P0001'));
+    await refuse('insert on ratchet.execution', `new.job_id = '${bad.id}'`, raise('42501'));
     await apps.boot({ work: () => 'done' });
     expect(await good.result()).toBe('done');
   });

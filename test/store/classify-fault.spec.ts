@@ -110,21 +110,25 @@ describe('classifyFault', () => {
     ['53200', 'FATAL', 'out of memory', 'unknown', 'unavailable'],
     ['53100', 'PANIC', 'could not write to file', 'unknown', 'unavailable'],
   ])('%s %s "%s" is %s after a statement, %s before', (code, severity, message, after, before) => {
-    expect(toStoreError({ code, severity, message })).toMatchObject({ kind: after, refused: false });
-    expect(toConnectError({ code, severity, message })).toMatchObject({ kind: before, refused: false });
+    expect(toStoreError({ code, severity, message })).toMatchObject({ kind: after });
+    expect(toStoreError({ code, severity, message }).refused).toBeUndefined();
+    expect(toConnectError({ code, severity, message })).toMatchObject({ kind: before });
+    expect(toConnectError({ code, severity, message }).refused).toBeUndefined();
   });
 
   it.each(['P0001', 'XX000', '08P01', '08006', '57P01', '53300'])(
     'knows %s for a refusal when the session goes on',
     async (state) => {
       const error = await errorOf(`do $$ begin raise exception 'x' using errcode = '${state}'; end $$`);
-      expect(toStoreError(error)).toMatchObject({ refused: true, sourceCode: state });
+      expect(toStoreError(error)).toMatchObject({ refused: 'row', sourceCode: state });
     },
   );
 
   it('knows the end of a session, and a broken pipe, for none', async () => {
-    expect(toStoreError(await errorOf('select pg_terminate_backend(pg_backend_pid())')).refused).toBe(false);
-    expect(toStoreError({ code: 'EPIPE' }).refused).toBe(false);
+    expect(
+      toStoreError(await errorOf('select pg_terminate_backend(pg_backend_pid())')).refused,
+    ).toBeUndefined();
+    expect(toStoreError({ code: 'EPIPE' }).refused).toBeUndefined();
   });
 
   it('keeps a StoreError as it is', () => {

@@ -18,6 +18,14 @@ describe('PatientClient', () => {
 
   const silence = { kind: 'unknown', sourceCode: 'ETIMEDOUT' };
 
+  it("is not hurried by the application's start-up options", async () => {
+    const url = `${database.url}?options=${encodeURIComponent('-c lock_timeout=1s')}`;
+    await new PatientClient(clientConfigOf(url)).use((send) =>
+      send(`create table seen as select current_setting('lock_timeout') as value`),
+    );
+    expect(await database.query('select value from seen')).toEqual([{ value: '0' }]);
+  });
+
   it('gives up on a server that takes the connection and says nothing', async () => {
     proxy.freeze();
     const client = new PatientClient(clientConfigOf(proxy.url), { connectMs: 100 });

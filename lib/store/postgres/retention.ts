@@ -2,7 +2,7 @@ import { Logger } from '@nestjs/common';
 import { describeError } from '../../errors/describe-error.js';
 import { type RetentionReport, type RetentionRequest } from '../job-store.js';
 import { type Row } from '../sql-client.js';
-import { faultKindOf, type StoreError } from '../store-fault.js';
+import { faultKindOf, mayBeOneRow, type StoreError } from '../store-fault.js';
 import { PatientClient } from './connections/patient-client.js';
 import { type MakeStatement, type PostgresSession } from './postgres-session.js';
 import { selectPartitions } from './statements/partitions.js';
@@ -293,11 +293,6 @@ export class Retention {
       if ((row['deleted'] as number) < RETENTION_CHUNK) return;
     }
   }
-}
-
-/** The database is there and said no. A trigger may say it with any SQLSTATE. */
-function mayBeOneRow(error: unknown): boolean {
-  return describeError(error).code === 'STORE_FAULT' && ['bad_row', 'fatal'].includes(faultKindOf(error));
 }
 
 /** Those before the oldest day that is kept. */

@@ -97,6 +97,12 @@ export function isRefusal(error: unknown): boolean {
   return severity === 'ERROR' || !OF_AN_END.test(code);
 }
 
+/** A RAISE in a trigger and a row security policy are about a row, whatever their code. */
+function refusalOf({ code = '', routine }: DriverError): 'row' | 'set_up' {
+  const ofRow = routine === 'exec_stmt_raise' || routine === 'ExecWithCheckOptions';
+  return ofRow || !/^(3F|42)/.test(code) ? 'row' : 'set_up';
+}
+
 function endsSession(fault: DriverError): boolean {
   const { severity, syscall, code = '' } = fault;
   const socketBroke = syscall === 'read' || syscall === 'write' || code.startsWith('ERR_SSL_');
@@ -143,7 +149,7 @@ export function toStoreError(error: unknown): StoreError {
   const fault = read(error);
   if (fault.code === 'STORE_FAULT' || fault.code === 'STORE_CLOSED') return error as StoreError;
   const kind = classifyFault(error);
-  const refused = isRefusal(error);
+  const refused = isRefusal(error) ? refusalOf(fault) : undefined;
   const what = refused ? 'the database refused a statement' : whatHappened(kind, stateOf(fault));
   return new StoreError(kind, wordsOf(what, fault), fault.code, { cause: error, refused });
 }

@@ -5,22 +5,22 @@
  */
 import pg from 'pg';
 
-/** `$1` the name of a setting. A pooler tells its clients a process id of its own invention, and may drop their start-up options. */
-const ASK = `select pg_backend_pid()::text as pid,
-                    case when $1::text is not null then (select source from pg_settings where name = $1) end as source`;
-/** `$1` settings as JSON, `$2` whether they end with the transaction. */
-const APPLY = 'select count(set_config(key, value, $2::boolean)) from json_each_text($1::json)';
+/**
+ * `$1` settings as JSON, `$2` the process id that the client was told: a pooler invents one. In a session of our own it applies the
+ * settings at once, since start-up options may have been dropped on the way, or be the application's.
+ */
+const MEET = `select pg_backend_pid()::text as pid, count(set_config(key, value, false))
+                from json_each_text($1::json) where pg_backend_pid()::text = $2`;
+/** `$1` settings as JSON. */
+const SET_LOCAL = 'select count(set_config(key, value, true)) from json_each_text($1::json)';
 
 export async function meetSession(client, settings = {}) {
-  const [sample = null] = Object.keys(settings);
   const json = JSON.stringify(settings);
-  const { rows } = await client.query(ASK, [sample]);
-  const [pid, source] = Object.values(rows[0]);
-  if (pid === String(client.processID)) {
-    if (sample !== null && source !== 'client') await client.query(APPLY, [json, false]);
-    return { pooled: false, query: (query) => client.query(query) };
-  }
-  const send = sample === null ? (query) => client.query(query) : (query) => withLocal(client, json, query);
+  const told = String(client.processID);
+  const { rows } = await client.query(MEET, [json, told]);
+  const [pid] = Object.values(rows[0]);
+  if (pid === told) return { pooled: false, query: (query) => client.query(query) };
+  const send = json === '{}' ? (query) => client.query(query) : (query) => withLocal(client, json, query);
   return { pooled: true, query: (query) => send({ ...query, name: undefined }) };
 }
 
@@ -72,7 +72,7 @@ class LocalQuery extends pg.Query {
     connection.stream.cork?.();
     try {
       add('begin isolation level read committed');
-      add(APPLY, [this.#json, 'true']);
+      add(SET_LOCAL, [this.#json]);
       // pg ends its statement with the Sync, before which the COMMIT has to come.
       return super.submit(Object.create(connection, { sync: { value: sync } }));
     } finally {
