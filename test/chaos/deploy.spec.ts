@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { begun, ChaosFixture, said } from './chaos-fixture.js';
+import { begun, ChaosFixture, said, until } from './chaos-fixture.js';
 import { type WorkerProcess } from './worker-process.js';
 
 const chaos = new ChaosFixture('deploy');
@@ -21,6 +21,7 @@ describe('a deploy of an HTTP app', () => {
     const { worker, id } = await atWork({ main: 'hooks' });
     worker.kill('SIGTERM');
     const { job } = await worker.until(said('child'));
+    await until(async () => worker.log.find((line) => line.includes('forceCloseConnections')));
     await worker.end();
     expect(await chaos.scheduler.get(id)).toMatchObject(GIVEN_BACK);
     expect(await chaos.scheduler.get(job!)).toMatchObject({ status: 'pending' });

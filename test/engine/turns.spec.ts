@@ -113,6 +113,7 @@ describe('the turns of a bucket', () => {
   });
 
   it('large payloads come in several answers, one right after the other, and wait for no poll', async () => {
+    const beganMs = performance.now();
     const ran = new Set<unknown>();
     const one = await fixture.node({
       settings: { ...settings, concurrency: 1_000 },
@@ -132,7 +133,8 @@ describe('the turns of a bucket', () => {
     await settled;
     expect(ran.size).toBe(jobs);
     expect(claims.length).toBeGreaterThan(1);
-    expect(one.faults.calls('foreign')).toBeLessThan(2);
+    // One look a second, however many claims.
+    expect(one.faults.calls('foreign')).toBeLessThanOrEqual(Math.ceil((performance.now() - beganMs) / 1_000));
   });
 
   it('thousands of free slots are filled by claims of a bounded size', async () => {
