@@ -128,7 +128,7 @@ export function readFields(
     try {
       return items.map((item) => readItem(index, item, hashSeed));
     } catch (error) {
-      const problem = `has the ${FIELDS[index][0]} ${showValue(field)}: ${escapeControls(describeError(error).message)}`;
+      const problem = `has the ${FIELDS[index][0]} ${showValue(field)}: ${mendOf(index, field) ?? escapeControls(describeError(error).message)}`;
       throw new InvalidRecurrenceError(owner, text, problem, { cause: error });
     }
   };
@@ -155,6 +155,49 @@ export function readFields(
     anyDayOfMonth: new Set(daysOfMonth).size === 31,
     anyWeekday: new Set(weekdays).size === 7 && nthWeekday === 0,
   };
+}
+
+/** What to write instead of a refused field with a wrong name or a range that runs downwards. */
+function mendOf(index: number, field: string): string | undefined {
+  const names = namesOf(index);
+  const short = field.replace(
+    /[a-z]{4,}/gi,
+    (word) => names.find((name) => word.toUpperCase().startsWith(name)) ?? word,
+  );
+  const words = short.toUpperCase().match(/[A-Z]{2,}/g) ?? [];
+  if (names.length > 0 && words.some((word) => !names.includes(word))) {
+    return `allowed: ${index === MONTH ? '1 to 12' : '0 to 7'}, or ${names.join(', ')}`;
+  }
+  const mended = short
+    .split(',')
+    .map((item) => upwards(index, item))
+    .join(',');
+  if (mended === field) return undefined;
+  return `${mended === short ? 'a name has three letters' : 'a range runs upwards'}; write ${showValue(mended)}`;
+}
+
+function namesOf(index: number): string[] {
+  const names = index === MONTH ? MONTH_NAMES : index === WEEKDAY ? WEEKDAY_NAMES : [];
+  return names.map((name) => name.toUpperCase());
+}
+
+/** A range over the end of its field as a list: `22-4` is `22-23,0-4`. Any other item comes back as it is. */
+function upwards(index: number, item: string): string {
+  const [, first = '', last = '', step] = /^(\w+)-(\w+)(?:\/([1-9]\d*))?$/.exec(item.toUpperCase()) ?? [];
+  const names = namesOf(index);
+  const least = Number(LEAST[index]);
+  const length = names.length || (FIELDS[index]?.[1] ?? 0);
+  const values = names.includes(first) ? names : Array.from({ length }, (_, place) => String(least + place));
+  const placeOf = (value: string) => (names.includes(value) ? names.indexOf(value) : Number(value) - least);
+  const [from, to] = [placeOf(first), placeOf(last)];
+  if (!(to >= 0 && to < from && from < length)) return item;
+  const halves = [values.slice(from), values.slice(0, to + 1)];
+  if (step)
+    return halves
+      .flat()
+      .filter((_, place) => place % Number(step) === 0)
+      .join(',');
+  return halves.map((half) => (half.length > 1 ? [half[0], half.at(-1)] : half).join('-')).join(',');
 }
 
 /** Items without an `H`: a text that has one is read anew for each schedule, and its other items need not be. */
