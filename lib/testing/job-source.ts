@@ -24,6 +24,14 @@ export interface ClaimAnswer {
   readonly nextDueInMs: number | undefined;
 }
 
+/** What others have to do with the jobs of an application. */
+export interface Others {
+  /** Nodes that have run one, by its id. */
+  readonly takers: ReadonlyMap<string, string>;
+  /** Those that another application made, and whose key an enqueue of this one repeated. */
+  readonly found: readonly JobView[];
+}
+
 /** Where the tester takes jobs from, one at a time: a list, or a database. */
 export abstract class JobSource {
   abstract claim(request: ClaimRequest): Promise<ClaimAnswer>;
@@ -34,8 +42,7 @@ export abstract class JobSource {
   abstract late(outcome: LateOutcome): Promise<void>;
   /** The jobs that this application enqueued, in the order of the calls. */
   abstract jobs(): Promise<readonly JobView[]>;
-  /** Other nodes that have run one of these jobs, by its id. */
-  abstract takers(jobs: readonly JobView[]): Promise<ReadonlyMap<string, string>>;
+  abstract others(jobs: readonly JobView[]): Promise<Others>;
   /** Leaves nothing of this application's jobs and their keys; with `all`, of anybody's. */
   abstract clear(all: boolean): Promise<void>;
   /** From when on the occurrences of a schedule are this application's to fire; undefined: it is another's. */
@@ -44,6 +51,8 @@ export abstract class JobSource {
   abstract readonly schedules: ScheduleStore | undefined;
   /** Brings the annotated schedules there, as a node that starts does. */
   abstract register(): Promise<void>;
+  /** Keeps other tests from setting the annotated schedules back while this one uses them. */
+  abstract holdSchedules(served: ClaimRequest): Promise<void>;
   /** A job that nobody but the tester asked for. */
   abstract enqueue(job: NewJob): Promise<void>;
   abstract now(): Promise<Date>;

@@ -1,5 +1,6 @@
 import { type HandlerRegistry } from '../jobs/handler-registry.js';
 import { type JobView } from '../store/job-store.js';
+import { type Others } from './job-source.js';
 import { NothingDueError } from './testing-errors.js';
 
 /** What decides whether a job can be run now. */
@@ -29,7 +30,7 @@ export function nothingDue(
   jobs: readonly JobView[],
   facts: RunnerFacts,
   name: string | undefined,
-  takers: ReadonlyMap<string, string>,
+  { takers, found }: Others,
 ): NothingDueError {
   const live = jobs.filter(
     ({ status }) => status === 'pending' || status === 'running' || status === 'paused',
@@ -44,12 +45,20 @@ export function nothingDue(
       ? []
       : [`${job.name} (${job.id}) was taken by node "${node}"`];
   });
+  const repeated = found
+    .filter((job) => !live.includes(job) && (name === undefined || name === job.name))
+    .map(
+      (job) =>
+        `${job.name} (${job.id}) was enqueued at ${job.createdAt.toISOString()} and has ended: ${job.status}`,
+    );
   const why =
     taken.length > 0
       ? 'another node works on this database: stop it, or give the tests a database or a schema of their own:'
-      : hint(jobs, live, facts);
+      : repeated.length > 0
+        ? 'an enqueue made no job, because its key belongs to one of another test or an earlier run: use a new key each time, or call tester.clear() before the app closes:'
+        : hint(jobs, live, facts);
   const what = name === undefined ? 'no job' : `no job "${name}"`;
-  return new NothingDueError(`runNext: ${what} is due; ${why}`, [...taken, ...lines]);
+  return new NothingDueError(`runNext: ${what} is due; ${why}`, [...taken, ...repeated, ...lines]);
 }
 
 function hint(jobs: readonly JobView[], live: readonly JobView[], { handlers }: RunnerFacts): string {

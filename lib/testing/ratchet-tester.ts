@@ -12,7 +12,7 @@ import { DURATION_WORDS } from '../jobs/backoff.js';
 import { jobInfo } from '../scheduler/job-info.js';
 import { type HandlerFilter } from '../store/job-store.js';
 import { type EngineEvents } from '../observability/engine-events.js';
-import { type ClaimAnswer, type JobSource } from './job-source.js';
+import { type ClaimRequest, type JobSource } from './job-source.js';
 import { ManualRuntime } from './manual-runtime.js';
 import { type EnqueuedJob, type RanJob } from './ran-job.js';
 import { TestSchedules } from './schedules/test-schedules.js';
@@ -84,7 +84,7 @@ export class RatchetTester {
   readonly #parts: RatchetTesterParts;
   readonly #executions: TestExecutions;
   readonly #schedules: TestSchedules;
-  readonly #deaf: () => void;
+  readonly #deaf: readonly (() => void)[];
   /** The last thing asked of the source: one at a time, as a bucket has one exchange in flight. */
   #tail: Promise<unknown> = Promise.resolve();
   #closing: Promise<void> | undefined;
@@ -93,9 +93,16 @@ export class RatchetTester {
     this.#parts = parts;
     this.#executions = new TestExecutions(parts, (work) => this.#turn(work));
     this.#schedules = new TestSchedules(parts);
-    this.#deaf = parts.messages.onSignal((signal) => {
-      if (signal.kind === 'cancel') this.#executions.cut(signal.jobId, signal.claimSeq, 'canceled');
-    });
+    this.#deaf = [
+      parts.messages.onSignal((signal) => {
+        if (signal.kind === 'cancel') this.#executions.cut(signal.jobId, signal.claimSeq, 'canceled');
+      }),
+      // By `RecurringScheduler`. Where the database fails, the test hears it from its next call.
+      parts.events.on(
+        'schedule_used',
+        () => void this.#turn(() => parts.source.holdSchedules(this.#served())).catch(() => {}),
+      ),
+    ];
   }
 
   /**
@@ -148,7 +155,7 @@ export class RatchetTester {
     if (started.ran) return (await started.ran) as RanJob<In, Result>;
     const { source } = this.#parts;
     const jobs = await source.jobs();
-    throw nothingDue(jobs, await this.#facts(), definition?.name, await source.takers(jobs));
+    throw nothingDue(jobs, await this.#facts(), definition?.name, await source.others(jobs));
   }
 
   /**
@@ -192,7 +199,7 @@ export class RatchetTester {
    * expect(await tester.runNext()).toMatchObject({ outcome: 'succeeded' });
    */
   async fire(scheduleId: string, { at, previous, missed }: FireOptions = {}): Promise<EnqueuedJob> {
-    const id = await this.#turn(() =>
+    const id = await this.#scheduleTurn(() =>
       this.#schedules.fire(scheduleId, {
         ...(at ? { scheduledFor: at } : {}),
         ...(previous ? { previous } : {}),
@@ -270,7 +277,7 @@ export class RatchetTester {
   }
 
   async #close(): Promise<void> {
-    this.#deaf();
+    for (const deaf of this.#deaf) deaf();
     await this.#executions.release();
     await this.#turn(() => this.#parts.source.close());
   }
@@ -279,14 +286,14 @@ export class RatchetTester {
   #start(name?: string): Promise<{ ran?: Promise<RanJob>; nextDueInMs: number | undefined }> {
     return this.#turn(async () => {
       await this.#schedules.promote();
-      const { job, nextDueInMs } = await this.#claim(name);
+      const { job, nextDueInMs } = await this.#parts.source.claim(this.#served(name));
       if (!job) return { nextDueInMs };
       await this.#executions.requireRunnable(job);
       return { ran: this.#executions.start(job), nextDueInMs };
     });
   }
 
-  #claim(name: string | undefined): Promise<ClaimAnswer> {
+  #served(name?: string): ClaimRequest {
     const { handlers: registry } = this.#parts;
     const ofNode = registry.schedules().flatMap(({ jobName }) => registry.find(jobName) ?? []);
     const names = new Map(
@@ -295,7 +302,7 @@ export class RatchetTester {
     const handlers: HandlerFilter[] = [...names.values()]
       .map(({ name: known, version }) => ({ name: known, version }))
       .filter((handler) => name === undefined || handler.name === name);
-    return this.#parts.source.claim({ lanes: this.#lanes(), handlers });
+    return { lanes: this.#lanes(), handlers };
   }
 
   #lanes(): string[] {
@@ -338,7 +345,15 @@ export class RatchetTester {
   }
 
   #look(): ReturnType<TestSchedules['look']> {
-    return this.#turn(() => this.#schedules.look());
+    return this.#scheduleTurn(() => this.#schedules.look());
+  }
+
+  #scheduleTurn<T>(work: () => Promise<T>): Promise<T> {
+    return this.#turn(async () => {
+      await this.#schedules.register();
+      await this.#parts.source.holdSchedules(this.#served());
+      return work();
+    });
   }
 
   #turn<T>(work: () => Promise<T>): Promise<T> {

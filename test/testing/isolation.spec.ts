@@ -1,7 +1,7 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
 import { Injectable } from '@nestjs/common';
 import { Test } from '@nestjs/testing';
-import { RatchetModule, Recurring, RecurringScheduler } from 'nestjs-ratchet';
+import { JobScheduler, RatchetModule, Recurring, RecurringScheduler } from 'nestjs-ratchet';
 import { manualRatchet, RatchetTester } from 'nestjs-ratchet/testing';
 import { Apps, ended } from '../module/app.js';
 import { DatabaseKit, ListKit } from './app.js';
@@ -14,6 +14,12 @@ const fail = (): Promise<never> => Promise.reject(new Error('down'));
 @Injectable()
 class Hourly {
   @Recurring({ every: '1h' }, { id: 'hourly', overlap: 'allow' })
+  run(): void {}
+}
+
+@Injectable()
+class Daily {
+  @Recurring('@daily', { id: 'daily' })
   run(): void {}
 }
 
@@ -63,6 +69,61 @@ describe('manualRatchet on a database that others use too', () => {
     );
     const { tester } = await kit.boot([Hourly]);
     expect(await tester.drain({ within: '90m' })).toHaveLength(1);
+  });
+
+  it('starts its schedules from now, whatever an earlier app did with them', async () => {
+    for (let run = 0; run < 2; run += 1) {
+      const { app, tester } = await kit.boot([Daily]);
+      expect(await app.get(RecurringScheduler).occurrences('daily')).toEqual([]);
+      await tester.fire('daily');
+      expect(await tester.drain({ within: '2d' })).toHaveLength(3);
+      await tester.fire('daily');
+      await app.get(RecurringScheduler).pause('daily');
+      await app.close();
+    }
+  });
+
+  it('starts them from now after an app that was never closed', async () => {
+    const killed = await kit.boot([Daily]);
+    await killed.tester.fire('daily');
+    await killed.tester.advance('3d');
+    await kit.database.query(`update ratchet.node set heartbeat_at = now() - interval '1 hour'`);
+    const { tester } = await kit.boot([Daily]);
+    expect(await tester.drain({ within: '2d' })).toHaveLength(2);
+  });
+
+  it('leaves a schedule to the test that is using it', async () => {
+    const { tester } = await kit.boot([Daily]);
+    await tester.advance('1d');
+    await (await kit.boot([Daily])).app.close();
+    expect(await tester.drain({ within: '1d' })).toHaveLength(2);
+  });
+
+  it('leaves the schedule of a live node as it found it', async () => {
+    const imports = [RatchetModule.forRoot({ connection: kit.database.url })];
+    const worker = await workers.boot({ imports, providers: [Hourly] });
+    const schedules = worker.get(RecurringScheduler);
+    const before = await schedules.get('hourly');
+    const { app, tester } = await kit.boot([Hourly]);
+    await tester.advance('3h');
+    await app.close();
+    expect(await schedules.get('hourly')).toEqual(before);
+    expect(await schedules.occurrences('hourly')).toEqual([]);
+    expect(await worker.get(JobScheduler).count({})).toBe(0);
+  });
+
+  it('says that a key belongs to a job of an earlier run, and frees it', async () => {
+    const keyed = { idempotencyKey: 'once' };
+    const earlier = await kit.boot(PROVIDERS, { nodeId: 'earlier' });
+    await earlier.scheduler.enqueue(Greet, payload, keyed);
+    await earlier.tester.runNext();
+    await earlier.app.close();
+    const { scheduler, tester } = await kit.boot(PROVIDERS);
+    await scheduler.enqueue(Greet, payload, keyed);
+    await expect(tester.runNext()).rejects.toThrow(/made no job.*earlier run.*clear\(\)/);
+    await tester.clear();
+    await scheduler.enqueue(Greet, payload, keyed);
+    expect(await tester.drain()).toHaveLength(1);
   });
 
   it("runs those of others with jobs: 'all'", async () => {

@@ -9,7 +9,7 @@ import {
   type Settlement,
 } from '../../store/job-store.js';
 import { type ScheduleStore } from '../../store/schedule-store.js';
-import { type ClaimAnswer, type ClaimRequest, EVER, JobSource } from '../job-source.js';
+import { type ClaimAnswer, type ClaimRequest, EVER, JobSource, type Others } from '../job-source.js';
 import { failureJob } from './failure-job.js';
 import { type JobList } from './job-list.js';
 import { type ListedJob } from './listed-job.js';
@@ -72,8 +72,12 @@ export class ListJobSource extends JobSource {
     return Promise.resolve(this.list.all().map((job) => job.view()));
   }
 
-  override takers(): Promise<ReadonlyMap<string, string>> {
-    return Promise.resolve(new Map());
+  override others(): Promise<Others> {
+    return Promise.resolve({ takers: new Map(), found: [] });
+  }
+
+  override holdSchedules(): Promise<void> {
+    return Promise.resolve();
   }
 
   override clear(): Promise<void> {

@@ -5,10 +5,16 @@ import { type NewJob } from '../../store/job-store.js';
 /** Remembers the ids of what came in, so that the tester can ask the store what became of it. */
 export class RecordingIntake extends Intake {
   readonly #ids = new Set<string>();
+  readonly #found = new Set<string>();
 
   /** In the order of the calls. Some may never have been committed. */
   get ids(): readonly string[] {
     return [...this.#ids].sort();
+  }
+
+  /** Whether a job was there before, and only a key has led to it. */
+  wasFound(id: string): boolean {
+    return this.#found.has(id);
   }
 
   override async submit(making: Promise<NewJob>, transaction?: unknown): Promise<Submitted> {
@@ -39,6 +45,7 @@ export class RecordingIntake extends Intake {
   /** One that came in another way. */
   note(id: string): void {
     this.#ids.add(id);
+    this.#found.delete(id);
   }
 
   forget(ids: readonly string[]): void {
@@ -46,6 +53,10 @@ export class RecordingIntake extends Intake {
   }
 
   #record(all: readonly Submitted[]): void {
-    for (const inserted of all) if ('id' in inserted) this.#ids.add(inserted.id);
+    for (const inserted of all) {
+      if (!('id' in inserted) || this.#ids.has(inserted.id)) continue;
+      this.#ids.add(inserted.id);
+      if (inserted.outcome === 'existing') this.#found.add(inserted.id);
+    }
   }
 }

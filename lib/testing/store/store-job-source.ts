@@ -22,8 +22,9 @@ import { MissingScheduleStore } from '../../store/missing-schedule-store.js';
 import { PostgresJobStore } from '../../store/postgres/postgres-job-store.js';
 import { eraseJobs } from '../../store/postgres/statements/retention.js';
 import { type ScheduleStore } from '../../store/schedule-store.js';
-import { type ClaimAnswer, type ClaimRequest, EVER, JobSource } from '../job-source.js';
+import { type ClaimAnswer, type ClaimRequest, EVER, JobSource, type Others } from '../job-source.js';
 import { type RecordingIntake } from './recording-intake.js';
+import { SharedSchedules } from './shared-schedules.js';
 
 export interface StoreJobSourceParts {
   readonly store: JobStore;
@@ -59,6 +60,7 @@ export class StoreJobSource extends JobSource {
   readonly #deaf: readonly (() => void)[];
   #startedAt = EVER;
   #node: NodeRef | undefined;
+  #shared: SharedSchedules | undefined;
   #offsetMs = 0;
 
   constructor(parts: StoreJobSourceParts) {
@@ -93,6 +95,14 @@ export class StoreJobSource extends JobSource {
     await new ScheduleRegistration({ store, rules, events, logger: SILENT, until }).register(
       handlers.schedules(),
     );
+    this.#shared = SharedSchedules.of(this.#parts);
+    await this.#shared?.begin(this.#parts.intake.ids);
+  }
+
+  override async holdSchedules({ lanes, handlers }: ClaimRequest): Promise<void> {
+    if (!this.#shared) return;
+    this.#node ??= await this.#register(lanes, handlers);
+    await this.#shared.hold(this.#node);
   }
 
   override async enqueue(job: NewJob): Promise<void> {
@@ -147,16 +157,18 @@ export class StoreJobSource extends JobSource {
     return jobs;
   }
 
-  override async takers(jobs: readonly JobView[]): Promise<ReadonlyMap<string, string>> {
-    const { store, nodeId } = this.#parts;
+  override async others(jobs: readonly JobView[]): Promise<Others> {
+    const { store, intake, nodeId } = this.#parts;
     const takers = new Map<string, string>();
+    const found = jobs.filter(({ id, status }) => intake.wasFound(id) && status !== 'running');
     for (const job of jobs) {
+      if (found.includes(job)) continue;
       // One that waits for its retry has no node any more.
       const node =
         job.node ?? (job.executions > 0 ? (await store.executions(job.id)).at(-1)?.node : undefined);
       if (node !== undefined && node !== nodeId) takers.set(job.id, node);
     }
-    return takers;
+    return { takers, found };
   }
 
   override async clear(all: boolean): Promise<void> {
@@ -187,6 +199,7 @@ export class StoreJobSource extends JobSource {
 
   override async close(): Promise<void> {
     for (const deaf of this.#deaf) deaf();
+    if (this.#node) await this.#shared?.end(this.#node, this.#parts.intake.ids);
     let clean = true;
     for (const bucket of this.#buckets.values()) clean = (await bucket.remove()) && clean;
     if (clean && this.#node) await this.#parts.store.removeNode(this.#node);

@@ -1,0 +1,83 @@
+import { Logger } from '@nestjs/common';
+import { type EngineSettings } from '../../engine/engine-settings.js';
+import { showValue } from '../../errors/show-value.js';
+import { type HandlerRegistry } from '../../jobs/handler-registry.js';
+import { RuleCache } from '../../recurring/rule-cache.js';
+import { type JobStore, type NodeRef } from '../../store/job-store.js';
+import { PostgresJobStore } from '../../store/postgres/postgres-job-store.js';
+import { type PostgresSession } from '../../store/postgres/postgres-session.js';
+import { eraseJobs } from '../../store/postgres/statements/retention.js';
+import { holdSchedules, rewindSchedules } from '../../store/postgres/statements/schedules/rewind.js';
+import { type ScheduleStore } from '../../store/schedule-store.js';
+
+interface SharedSchedulesParts {
+  readonly store: JobStore;
+  readonly schedules: ScheduleStore;
+  readonly handlers: HandlerRegistry;
+  readonly settings: EngineSettings;
+  readonly ownOnly: boolean;
+}
+
+/** The rows of an application's annotated schedules outlive a test: it neither inherits their past nor leaves them in the future. */
+export class SharedSchedules {
+  readonly #rules = new RuleCache();
+  #isHeld = false;
+  #hasWarned = false;
+
+  private constructor(
+    private readonly parts: SharedSchedulesParts,
+    private readonly session: PostgresSession,
+    private readonly ids: readonly string[],
+  ) {}
+
+  /** Undefined: there are none, or they are not a test's to set back. */
+  static of(parts: SharedSchedulesParts): SharedSchedules | undefined {
+    const { store, handlers } = parts;
+    const ids = handlers.schedules().map(({ spec }) => spec.id);
+    if (ids.length === 0 || process.env['NODE_ENV'] === 'production') return undefined;
+    return store instanceof PostgresJobStore ? new SharedSchedules(parts, store.session, ids) : undefined;
+  }
+
+  /** @param ownJobs - what a hook of the application has triggered already stays. */
+  begin(ownJobs: readonly string[]): Promise<void> {
+    return this.parts.ownOnly ? this.#rewind(true, ownJobs) : this.#rewind(false, []);
+  }
+
+  async hold(node: NodeRef): Promise<void> {
+    this.#isHeld = true;
+    const [other] = await this.session.app(holdSchedules, [this.#graceMs, node.id, this.ids]);
+    if (!other || this.#hasWarned) return;
+    this.#hasWarned = true;
+    new Logger('RatchetTester').warn(
+      `node ${showValue(other['node'])} uses schedule ${showValue(other['schedule'])} too, so this test may miss occurrences: ` +
+        'close that application, or give the test a schema of its own',
+    );
+  }
+
+  async end(node: NodeRef, ownJobs: readonly string[]): Promise<void> {
+    if (!this.#isHeld) return;
+    // First, so that of two tests that end at once one sees no other.
+    await this.session.app(holdSchedules, [this.#graceMs, node.id, []]);
+    await this.#rewind(false, ownJobs);
+  }
+
+  get #graceMs(): number {
+    return this.parts.settings.heartbeat.graceMs;
+  }
+
+  async #rewind(afresh: boolean, ownJobs: readonly string[]): Promise<void> {
+    const { now: travelled, schedules } = await this.parts.schedules.byIds(this.ids);
+    const now = new Date(travelled.getTime() - this.session.offsetMs);
+    const plans = schedules.map((row) => {
+      const rule = row.enabled && row.scope === 'cluster' && !row.fault ? this.#rules.of(row) : undefined;
+      return { id: row.id, now, first_at: rule?.next(now, now), next_at: rule?.next(now, row.anchor) };
+    });
+    const left = await this.session.app(rewindSchedules, [
+      this.#graceMs,
+      JSON.stringify(plans),
+      afresh,
+      ownJobs,
+    ]);
+    if (left.length > 0) await this.session.app(eraseJobs, [left.map((job) => job['id'])]);
+  }
+}
