@@ -3,7 +3,7 @@
  * against its typings, and runs them on a real database: as they are, bundled, and under jest and vitest.
  * Needs `npm run build` before, and the registry.
  */
-import { chmod, cp, mkdtemp, readFile, rename, rm, symlink } from 'node:fs/promises';
+import { chmod, cp, mkdtemp, readFile, rename, rm, symlink, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { startEmbeddedPostgres } from '../dist/embedded/index.js';
@@ -67,11 +67,29 @@ async function manifestOf(folder) {
   return JSON.parse(await readFile(join(folder, 'package.json'), 'utf8'));
 }
 
+/** The files of the quick start, and the test that docs/testing.md has for them. */
+async function writeQuickStart(src, page) {
+  const readme = await readFile(join(ROOT, 'README.md'), 'utf8');
+  for (const [, name, code] of readme.matchAll(/```ts[^\n]*\n\/\/ (\S+\.ts)\n(.*?)```/gs)) {
+    await writeFile(join(src, name), code);
+  }
+  const [, test] = /## Your app on its real database.*?```ts main(.*?)```/s.exec(page);
+  const imports = `
+import { Test } from '@nestjs/testing';
+import { manualRatchet, RatchetTester } from 'nestjs-ratchet/testing';
+import { AppModule } from './app.module';
+import { SendInvoice } from './invoice.jobs';
+import { OrderService } from './order.service';`;
+  // The second meets what the first has left.
+  await writeFile(join(src, 'quick-start.spec.ts'), imports + test + test);
+}
+
 async function toolsOfNest11(folder, env) {
+  const page = await readFile(join(ROOT, 'docs', 'testing.md'), 'utf8');
+  await writeQuickStart(join(folder, 'src'), page);
   const tsc = ['node_modules/typescript/bin/tsc', '-p', 'tsconfig.commonjs.json'];
   checks.equal('nest11: compiles with "module": "commonjs" alone', await node(folder, tsc), '');
 
-  const page = await readFile(join(ROOT, 'docs', 'testing.md'), 'utf8');
   const [, recipe] = /## Jest and ESM.*?```json(.*?)```/s.exec(page);
   const config = {
     ...(await manifestOf(folder)).jest,

@@ -58,10 +58,9 @@ describe('the quick start of README', () => {
       });
       const orders = app.get(code.OrderService);
       const order = { id: '4711', customer: 'Ana' };
-      const { Order } = (await load('order.entity.ts')) as { Order: Type<object> };
-      const id = await orders.place(Object.assign(new Order(), order));
+      const id = await orders.place(order);
       expect(await sent).toBe('4711');
-      expect(await orders.place(Object.assign(new Order(), order))).toBe(id);
+      expect(await orders.place(order)).toBe(id);
 
       await app.get(RatchetRuntime).drain({ timeout: 5_000 });
       expect(mailer.sent).toEqual(['4711']);
