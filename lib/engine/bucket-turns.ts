@@ -11,6 +11,7 @@ import { type FloorsInUse } from './floors.js';
 import {
   claimKey,
   Outbox,
+  PARKED_MS,
   settlementOf,
   SKIPS_BEFORE_WAITING,
   type OutboxEntry,
@@ -31,6 +32,8 @@ const FAILURES_BEFORE_SUSPICION = 4;
 
 /** With so many refused outcomes in hand nothing more begins: it could not be recorded either. */
 const MOST_RESTING = 100;
+const MOST_PARKED = 1_000;
+const STUCK = 'recording of an outcome';
 
 /** The claim found as many as it asked for, or more than its answer had room for. */
 export function mayHaveMore(request: ExchangeRequest, answer: ExchangeAnswer): boolean {
@@ -65,6 +68,8 @@ export class BucketTurns {
   readonly #verdicts: Verdicts;
   readonly #onChange: () => void;
   readonly #landings: (() => void)[] = [];
+  /** Claims whose outcome is refused in every form, and was said to be. */
+  readonly #stuck = new Set<string>();
   #inFlight = false;
   #deposed = false;
   #failures = 0;
@@ -118,12 +123,12 @@ export class BucketTurns {
   /** Its part of what the next turn depends on. */
   situation(): Omit<TurnSituation, 'skippedDue' | 'look' | 'ask' | 'claiming'> {
     const { slots, bufferSize, clock } = this.#parts;
-    const { fresh, size, resting } = this.outbox;
+    const { fresh, size, resting, parked } = this.outbox;
     return {
       fresh,
       skipped: size - fresh,
       progress: this.progress.size,
-      freeSlots: resting < MOST_RESTING ? slots.free : 0,
+      freeSlots: resting < MOST_RESTING && parked < MOST_PARKED ? slots.free : 0,
       buffered: this.buffer.size,
       bufferSize: this.#sharing.isModest(clock.monotonicMs()) ? 0 : bufferSize,
     };
@@ -335,6 +340,7 @@ export class BucketTurns {
     if (answer.claimed.length > 0) this.#floors.claimed(used, answer.claimed);
     if (answer.owned && request.want > 0 && !answer.paused) this.#floors.look(!mayHaveMore(request, answer));
     this.outbox.passed(parcel);
+    if (this.#stuck.size > 0) this.#forgetStuck(parcel);
     const skipped = new Set(answer.skipped);
     const lost = new Set(answer.lost);
     const consequences = this.#verdicts.apply(parcel.entries, (id) =>
@@ -375,7 +381,8 @@ export class BucketTurns {
     }
     this.#failures += 1;
     const { reconcile, mend, delayMs } = respondTo(kind, this.#failures);
-    faults.failed('exchange', error, delayMs, bucket.ref.id);
+    const hasRows = request.settle.length + request.progress.length > 0;
+    faults.failed('exchange', error, mend === 'split' && hasRows ? 0 : delayMs, bucket.ref.id);
     this.buffer.putBack();
     if (!this.#accepting) this.giveUp();
     if (request.ahead) {
@@ -384,16 +391,17 @@ export class BucketTurns {
     }
     if (reconcile) this.#unsure = parcel.entries;
     const explained = waitedInVain || (mend === 'partitions' && !(await this.#makePartitions()));
-    if (mend !== 'split' && (explained || !(await this.#passesWithoutRows(kind, request, parcel)))) {
+    const ofRows =
+      hasRows && (mend === 'split' || (!explained && (await this.#passesWithoutRows(kind, request, parcel))));
+    if (!ofRows) {
       this.progress.putBack(request.progress);
       return delayMs;
     }
     // A report of progress is not worth a second statement: the first try after a bad row goes without.
-    if (request.progress.length === 0) {
-      if (parcel.entries.length === 0) return faultDelayMs(this.#failures);
-      this.#singleOut(error, request, parcel);
-    } else if (parcel.entries.length > 0) this.outbox.halve(parcel);
-    return respondTo('bad_row', this.#failures).delayMs;
+    if (request.progress.length === 0) this.#singleOut(error, request, parcel);
+    else if (parcel.entries.length > 0) this.outbox.halve(parcel);
+    // Each such step brings an entry nearer to its end, and the other jobs wait meanwhile.
+    return 0;
   }
 
   async #makePartitions(): Promise<boolean> {
@@ -411,7 +419,6 @@ export class BucketTurns {
    * statement without rows does.
    */
   async #passesWithoutRows(kind: StoreFaultKind, request: ExchangeRequest, parcel: Parcel): Promise<boolean> {
-    if (request.settle.length + request.progress.length === 0) return false;
     if (kind !== 'fatal' && !parcel.suspect && this.#failures < FAILURES_BEFORE_SUSPICION) return false;
     const { bucket, handlers, priorityBoostMs } = request;
     const nothing = { settle: [], progress: [], want: 0, suspect: false, floors: {}, wait: false };
@@ -431,7 +438,7 @@ export class BucketTurns {
     // Beside a claim it has not stood alone.
     if (!entry || parcel.entries.length > 1 || request.want > 0) this.outbox.halve(parcel);
     else if (kind === 'bad_row' || !this.outbox.rest(entry, mayBeGeneral, this.#parts.clock.monotonicMs()))
-      this.outbox.split(parcel, describeError(error).message);
+      this.#giveUpOn(entry, parcel, describeError(error).message);
     else {
       const wake = (): void => {
         this.outbox.wake(entry);
@@ -439,6 +446,24 @@ export class BucketTurns {
       };
       this.#parts.clock.timer(faultDelayMs(entry.tries), wake, true);
     }
+  }
+
+  /** Fails the job instead. Where that is refused too, a person has to know. */
+  #giveUpOn(entry: OutboxEntry, parcel: Parcel, reason: string): void {
+    const { parked } = this.outbox;
+    this.outbox.split(parcel, reason);
+    if (this.outbox.parked === parked || this.#stuck.has(entry.key)) return;
+    this.#stuck.add(entry.key);
+    const { faults, bucket } = this.#parts;
+    const line = `job ${entry.settlement.id} has ended, but stays running until the trigger or constraint that refuses even its failure is mended: ${reason}`;
+    faults.failed(STUCK, new Error(line), PARKED_MS, bucket.ref.id);
+  }
+
+  #forgetStuck({ entries }: Parcel): void {
+    for (const { key } of entries) this.#stuck.delete(key);
+    if (this.outbox.parked > 0 || [...this.#stuck].some((key) => this.outbox.get(key))) return;
+    this.#stuck.clear();
+    this.#parts.faults.worked(STUCK, this.#parts.bucket.ref.id);
   }
 
   #land(): void {

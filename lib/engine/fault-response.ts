@@ -13,9 +13,6 @@ export interface FaultResponse {
 /** Certain rollbacks are tried again at once, so many times in a row. */
 const ROLLBACKS_AT_ONCE = 10;
 
-/** More than it takes to single out a few rows of a large batch. */
-const SPLITS_AT_ONCE = 50;
-
 /** The rules, all of them. `failures` counts those in a row, this one included. */
 export function respondTo(kind: StoreFaultKind, failures: number, random?: () => number): FaultResponse {
   const delayMs = faultDelayMs(failures, random);
@@ -31,7 +28,7 @@ export function respondTo(kind: StoreFaultKind, failures: number, random?: () =>
     case 'missing_partition':
       return { reconcile: false, mend: 'partitions', delayMs: failures === 1 ? 0 : delayMs };
     case 'bad_row':
-      return { reconcile: false, mend: 'split', delayMs: failures <= SPLITS_AT_ONCE ? 0 : delayMs };
+      return { reconcile: false, mend: 'split', delayMs };
   }
 }
 

@@ -7,6 +7,9 @@ export const MOST_SENT_BYTES = 1_000_000;
 /** After so many skips the next send waits for the row. */
 export const SKIPS_BEFORE_WAITING = 5;
 
+/** What is parked is tried again this often. */
+export const PARKED_MS = 60_000;
+
 /** With the result, then without it, then without the reason. */
 const REFUSALS_BEFORE_PARKING = 2;
 

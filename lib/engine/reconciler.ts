@@ -6,9 +6,10 @@ import { Alarm } from './alarm.js';
 import { type EngineFaults } from './engine-faults.js';
 import { type ExchangeLoop } from './exchange-loop.js';
 import { type LineLogger } from './line-logger.js';
+import { PARKED_MS } from './outbox.js';
 
-/** The safety net looks this often. */
-const RECONCILE_EVERY_MS = 60_000;
+/** The safety net looks this often; each look also wakes what is parked. */
+const RECONCILE_EVERY_MS = PARKED_MS;
 
 export interface ReconcilerParts {
   readonly store: JobStore;

@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { defineJob, RatchetEvents, RecurringScheduler } from 'nestjs-ratchet';
+import { defineJob, RatchetEvents, RatchetMonitor, RecurringScheduler } from 'nestjs-ratchet';
 import { until } from '../chaos/chaos-fixture.js';
 import { deferred } from '../support/engine-node.js';
 import { HandlerApps } from '../support/handler-app.js';
@@ -13,7 +13,7 @@ describe('a row that the database refuses', () => {
     await apps.database.query(`
       create sequence refusals;
       create function refuse() returns trigger language plpgsql as $$
-        begin if ${when} then perform nextval('public.refusals'); ${action}; end if; return new; end $$;
+        begin if ${when} then perform nextval('public.refusals'); ${action}; end if; return coalesce(new, old); end $$;
       create trigger refuse before ${event} for each row execute function refuse()`);
   }
 
@@ -49,6 +49,17 @@ describe('a row that the database refuses', () => {
     await refused(9);
     await apps.database.query('drop function refuse cascade');
     expect(await handle.result()).toBe('done');
+  });
+
+  it('even as a failure holds up no other job, is named, and is given back at the close', async () => {
+    const { app, scheduler } = await apps.boot({ good: () => 'done', bad: () => {} });
+    await refuse('delete on ratchet.job', `old.name = 'bad'`, raise('P0001'));
+    await Promise.all(Array.from({ length: 40 }, () => scheduler.enqueueNamed('bad', {})));
+    expect(await (await scheduler.enqueueNamed('good', {})).result()).toBe('done');
+    await until(async () => apps.lines(/job \S+ has ended, but stays running.*not this one/)[0]);
+    expect(app.get(RatchetMonitor).snapshot().faults.standing).toContain('recording of an outcome');
+    await app.close();
+    expect(await apps.database.query('select from ratchet.job where status = 0')).toHaveLength(40);
   });
 
   it('in a claim does not cost the outcome that travels with it', async () => {

@@ -15,7 +15,8 @@ const MEET = `select pg_backend_pid()::text as pid, count(set_config(key, value,
 const SET_LOCAL = 'select count(set_config(key, value, true)) from json_each_text($1::json)';
 
 export async function meetSession(client, settings = {}) {
-  const json = JSON.stringify(settings);
+  // Without a prototype, on which the application may have put a toJSON.
+  const json = JSON.stringify({ __proto__: null, ...settings });
   const told = String(client.processID);
   const { rows } = await client.query(MEET, [json, told]);
   const [pid] = Object.values(rows[0]);
