@@ -1,4 +1,3 @@
-import { jsonText } from '../../jobs/json-writer.js';
 import { JOB_LIMITS } from '../../jobs/limits.js';
 import { type PriorityRank } from '../../jobs/priority.js';
 import { type ClusterSignal, type JobSignal, type Wakeup } from '../cluster-coordinator.js';
@@ -34,7 +33,8 @@ export function encode({ from, messages }: Envelope, maxBytes: number): string[]
     bytes = 0;
   };
   for (const message of messages) {
-    const part = jsonText(message);
+    // Flat, and without a prototype, on which the application may have put a toJSON.
+    const part = JSON.stringify({ __proto__: null, ...message });
     const length = Buffer.byteLength(part) + 1;
     if (length > room) continue;
     if (bytes + length > room) close();
