@@ -71,25 +71,38 @@ describe('manualRatchet on a database that others use too', () => {
     expect(await tester.drain({ within: '90m' })).toHaveLength(1);
   });
 
-  it('starts its schedules from now, whatever an earlier app did with them', async () => {
+  it('starts its schedules from now, however far an earlier app travelled', async () => {
     for (let run = 0; run < 2; run += 1) {
       const { app, tester } = await kit.boot([Daily]);
-      expect(await app.get(RecurringScheduler).occurrences('daily')).toEqual([]);
       await tester.fire('daily');
       expect(await tester.drain({ within: '2d' })).toHaveLength(3);
       await tester.fire('daily');
-      await app.get(RecurringScheduler).pause('daily');
       await app.close();
     }
   });
 
   it('starts them from now after an app that was never closed', async () => {
     const killed = await kit.boot([Daily]);
-    await killed.tester.fire('daily');
     await killed.tester.advance('3d');
     await kit.database.query(`update ratchet.node set heartbeat_at = now() - interval '1 hour'`);
     const { tester } = await kit.boot([Daily]);
     expect(await tester.drain({ within: '2d' })).toHaveLength(2);
+  });
+
+  it('deletes nothing that a stopped application has left of a schedule', async () => {
+    await (await kit.boot([Daily])).app.close();
+    const other = await workers.boot({
+      imports: [RatchetModule.forRoot({ connection: kit.database.url, worker: false })],
+    });
+    const schedules = other.get(RecurringScheduler);
+    await schedules.trigger('daily');
+    await schedules.pause('daily');
+    const before = await schedules.get('daily');
+    const { app, tester } = await kit.boot([Daily]);
+    await tester.advance('1h');
+    await app.close();
+    expect(await schedules.get('daily')).toEqual(before);
+    expect(await other.get(JobScheduler).count({ status: 'pending' })).toBe(1);
   });
 
   it('leaves a schedule to the test that is using it', async () => {

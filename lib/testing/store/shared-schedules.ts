@@ -2,6 +2,7 @@ import { Logger } from '@nestjs/common';
 import { type EngineSettings } from '../../engine/engine-settings.js';
 import { showValue } from '../../errors/show-value.js';
 import { type HandlerRegistry } from '../../jobs/handler-registry.js';
+import { jsonText } from '../../jobs/json-writer.js';
 import { RuleCache } from '../../recurring/rule-cache.js';
 import { type JobStore, type NodeRef } from '../../store/job-store.js';
 import { PostgresJobStore } from '../../store/postgres/postgres-job-store.js';
@@ -15,10 +16,9 @@ interface SharedSchedulesParts {
   readonly schedules: ScheduleStore;
   readonly handlers: HandlerRegistry;
   readonly settings: EngineSettings;
-  readonly ownOnly: boolean;
 }
 
-/** The rows of an application's annotated schedules outlive a test: it neither inherits their past nor leaves them in the future. */
+/** The rows of an application's annotated schedules outlive a test: it neither finds nor leaves them in the future. */
 export class SharedSchedules {
   readonly #rules = new RuleCache();
   #isHeld = false;
@@ -38,9 +38,9 @@ export class SharedSchedules {
     return store instanceof PostgresJobStore ? new SharedSchedules(parts, store.session, ids) : undefined;
   }
 
-  /** @param ownJobs - what a hook of the application has triggered already stays. */
-  begin(ownJobs: readonly string[]): Promise<void> {
-    return this.parts.ownOnly ? this.#rewind(true, ownJobs) : this.#rewind(false, []);
+  /** A test that was killed has not set them back. */
+  begin(): Promise<void> {
+    return this.#rewind([]);
   }
 
   async hold(node: NodeRef): Promise<void> {
@@ -58,26 +58,21 @@ export class SharedSchedules {
     if (!this.#isHeld) return;
     // First, so that of two tests that end at once one sees no other.
     await this.session.app(holdSchedules, [this.#graceMs, node.id, []]);
-    await this.#rewind(false, ownJobs);
+    await this.#rewind(ownJobs);
   }
 
   get #graceMs(): number {
     return this.parts.settings.heartbeat.graceMs;
   }
 
-  async #rewind(afresh: boolean, ownJobs: readonly string[]): Promise<void> {
+  async #rewind(ownJobs: readonly string[]): Promise<void> {
     const { now: travelled, schedules } = await this.parts.schedules.byIds(this.ids);
     const now = new Date(travelled.getTime() - this.session.offsetMs);
     const plans = schedules.map((row) => {
       const rule = row.enabled && row.scope === 'cluster' && !row.fault ? this.#rules.of(row) : undefined;
-      return { id: row.id, now, first_at: rule?.next(now, now), next_at: rule?.next(now, row.anchor) };
+      return { id: row.id, next_at: rule?.next(now, row.anchor) };
     });
-    const left = await this.session.app(rewindSchedules, [
-      this.#graceMs,
-      JSON.stringify(plans),
-      afresh,
-      ownJobs,
-    ]);
+    const left = await this.session.app(rewindSchedules, [this.#graceMs, jsonText(plans), ownJobs]);
     if (left.length > 0) await this.session.app(eraseJobs, [left.map((job) => job['id'])]);
   }
 }

@@ -96,7 +96,7 @@ export class StoreJobSource extends JobSource {
       handlers.schedules(),
     );
     this.#shared = SharedSchedules.of(this.#parts);
-    await this.#shared?.begin(this.#parts.intake.ids);
+    await this.#shared?.begin();
   }
 
   override async holdSchedules({ lanes, handlers }: ClaimRequest): Promise<void> {

@@ -17,37 +17,32 @@ select n.id as node, s.id as schedule from (${liveNodes(schema)}) n join unnest(
 });
 
 /**
- * `$1` grace, `$2` plans as JSON, `$3` afresh, `$4` the caller's jobs: undoes time travel, of schedules that no tester holds. With `$3`,
- * those that no live node has lose their past too; without it, the caller's jobs go.
- * Returns the live jobs to be erased with that: never one that a live node runs.
+ * `$1` grace, `$2` plans as JSON, `$3` the caller's jobs: undoes time travel, of schedules that no tester holds. Their real past stays.
+ * Returns their live jobs that are the caller's or come of time travel, to be erased: never one that a live node runs.
  */
 export const rewindSchedules: MakeStatement = (schema) => ({
   text: `
 with live as (${liveNodes(schema)}),
 plan as (
-  select p.*, $3::boolean and not exists (select from live n where p.id = any (n.schedules)) as afresh,
-         not exists (select from live n where n.is_tester and p.id = any (n.schedules)) as free
-    from json_to_recordset($2::json) as p (id text, now timestamptz, first_at timestamptz, next_at timestamptz)
+  select p.*, not exists (select from live n where n.is_tester and p.id = any (n.schedules)) as free
+    from json_to_recordset($2::json) as p (id text, next_at timestamptz)
 ),
 locked as materialized (
   select p.* from plan p join ${schema}.schedule s using (id) where p.free order by s.id for update of s
 ),
 forgotten as (
   delete from ${schema}.occurrence o using locked p
-   where o.schedule_id = p.id and (p.afresh or o.decided_at > clock_timestamp())
+   where o.schedule_id = p.id and o.decided_at > clock_timestamp()
 ),
 rewound as (
   update ${schema}.schedule s
-     set anchor_at = case when p.afresh then p.now else s.anchor_at end,
-         next_at = case when p.afresh then p.first_at when s.next_at > p.next_at then p.next_at else s.next_at end,
-         last_at = case when p.afresh then null when s.last_at <= clock_timestamp() then s.last_at else (
+     set next_at = case when s.next_at > p.next_at then p.next_at else s.next_at end,
+         last_at = case when s.last_at <= clock_timestamp() then s.last_at else (
            select max(o.due_at) from ${schema}.occurrence o where o.schedule_id = s.id and o.outcome = 'enqueued' and o.due_at <= now()
-         ) end,
-         untold = case when p.afresh then 0 else s.untold end,
-         paused = s.paused and not p.afresh
+         ) end
     from locked p where s.id = p.id
 )
 select j.id from ${schema}.job j join plan p on j.metadata ->> '${RECURRENCE_KEYS.schedule}' = p.id
- where case when j.id = any ($4::uuid[]) then not $3 else p.afresh or (p.free and j.created_at > clock_timestamp()) end
+ where (j.id = any ($3::uuid[]) or (p.free and j.created_at > clock_timestamp()))
    and not exists (select from ${schema}.bucket b join live n on n.id = b.node_id where b.id = j.bucket)`,
 });
