@@ -3,7 +3,7 @@ import ts from 'typescript-eslint';
 
 /** The folders of `lib/`, lowest layer first; a folder may import from lower layers only (docs/architecture.md). */
 const layers = [
-  ['errors', 'collections'],
+  ['errors', 'collections', 'timing', 'logging'],
   ['observability'],
   ['jobs'],
   ['store', 'cluster'],

@@ -178,7 +178,7 @@ export {
 } from './observability/ratchet-event-map.js';
 
 // Ports, their parts and their defaults: for implementations of one's own.
-export { Clock, SystemClock } from './cluster/clock.js';
+export { Clock, SystemClock } from './timing/clock.js';
 export {
   ClusterCoordinator,
   type ClusterSignal,

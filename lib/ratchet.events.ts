@@ -1,5 +1,5 @@
 import { Logger } from '@nestjs/common';
-import { type Clock, SystemClock } from './cluster/clock.js';
+import { type Clock, SystemClock } from './timing/clock.js';
 import { counted } from './errors/counted.js';
 import { describeError } from './errors/describe-error.js';
 import { type EngineEvents } from './observability/engine-events.js';

@@ -7,7 +7,7 @@ import {
   type ValueProvider,
 } from '@nestjs/common';
 import { ClusterCoordinator } from './cluster/cluster-coordinator.js';
-import { Clock } from './cluster/clock.js';
+import { Clock } from './timing/clock.js';
 import { NodeIdentityProvider } from './cluster/node-identity.js';
 import { StartupCoordinator } from './cluster/startup-coordinator.js';
 import { RetryPolicy } from './jobs/retry-policy.js';

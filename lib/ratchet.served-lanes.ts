@@ -1,7 +1,7 @@
 import { Logger } from '@nestjs/common';
 import { lanesOfNode } from './buckets/lanes-of-node.js';
-import { type Clock } from './cluster/clock.js';
-import { guardedLogger } from './engine/line-logger.js';
+import { type Clock } from './timing/clock.js';
+import { guardedLogger } from './logging/line-logger.js';
 import { ServedLanes } from './intake/served-lanes.js';
 import { type HandlerRegistry } from './jobs/handler-registry.js';
 import { type ResolvedOptions } from './ratchet.resolve.js';

@@ -1,4 +1,4 @@
-import { SystemClock } from './cluster/clock.js';
+import { SystemClock } from './timing/clock.js';
 import { HandlerTransactions } from './engine/transactions/handler-transactions.js';
 import { type HandlerRegistry } from './jobs/handler-registry.js';
 import { type DebugPoints } from './observability/debug-points.js';

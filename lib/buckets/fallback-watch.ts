@@ -1,4 +1,4 @@
-import { type Clock } from '../cluster/clock.js';
+import { type Clock } from '../timing/clock.js';
 import { counted } from '../errors/counted.js';
 import { nearest } from '../errors/nearest.js';
 import { JOB_PRIORITIES, priorityOf } from '../jobs/priority.js';

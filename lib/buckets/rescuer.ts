@@ -1,5 +1,5 @@
 import { counted } from '../errors/counted.js';
-import { type Clock } from '../cluster/clock.js';
+import { type Clock } from '../timing/clock.js';
 import { type EngineEvents } from '../observability/engine-events.js';
 import {
   type DrainedBucket,

@@ -1,7 +1,7 @@
 import { Logger } from '@nestjs/common';
 import { describeError } from '../errors/describe-error.js';
 import { type PriorityRank } from '../jobs/priority.js';
-import { inOwnContext } from '../observability/own-context.js';
+import { inOwnContext } from '../timing/own-context.js';
 import {
   type ClusterCoordinator,
   type ClusterSignal,

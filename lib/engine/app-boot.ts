@@ -1,6 +1,6 @@
-import { type Clock } from '../cluster/clock.js';
+import { type Clock } from '../timing/clock.js';
 import { type EngineEvents } from '../observability/engine-events.js';
-import { type LineLogger } from './line-logger.js';
+import { type LineLogger } from '../logging/line-logger.js';
 
 /** An app that is not initialized is told so this long after it was made, or after its first enqueue. */
 const NO_INIT_MS = 10_000;

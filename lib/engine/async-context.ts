@@ -1,6 +1,6 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { type JobContext } from '../jobs/job-context.js';
-import { inOwnContext } from '../observability/own-context.js';
+import { inOwnContext } from '../timing/own-context.js';
 
 const storage = new AsyncLocalStorage<JobContext>();
 

@@ -4,16 +4,16 @@ import { type Recurring } from '../recurring/recurring.js';
 import { ScheduleSweep } from '../recurring/schedule-sweep.js';
 import { type NodeRef, type Notice } from '../store/job-store.js';
 import { type ScheduleStore } from '../store/schedule-store.js';
-import { type EngineFaults } from './engine-faults.js';
+import { type FaultLog } from '../store/fault-log.js';
 import { type EngineParts } from './engine-parts.js';
 import { daysLeft, type EngineReport } from './engine-snapshot.js';
 import { type ExchangeLoop } from './exchange-loop.js';
-import { type LineLogger } from './line-logger.js';
+import { type LineLogger } from '../logging/line-logger.js';
 import { Messenger } from './messenger.js';
 
 export interface AttendantsParts {
   readonly engine: EngineParts;
-  readonly faults: EngineFaults;
+  readonly faults: FaultLog;
   readonly logger: LineLogger;
   readonly loops: () => readonly ExchangeLoop[];
   readonly recurring: Recurring | undefined;

@@ -1,4 +1,4 @@
-import { type Clock } from '../cluster/clock.js';
+import { type Clock } from '../timing/clock.js';
 import { type ClusterMessages } from '../cluster/cluster-messages.js';
 
 /** Of one lane, not more often. */

@@ -1,9 +1,9 @@
 import { tally } from '../errors/counted.js';
 import { type LaneBlockedEvent } from '../observability/ratchet-event-map.js';
-import { Alarm } from './alarm.js';
+import { Alarm } from '../timing/alarm.js';
 import { type EngineParts } from './engine-parts.js';
 import { type ExchangeLoop } from './exchange-loop.js';
-import { type LineLogger } from './line-logger.js';
+import { type LineLogger } from '../logging/line-logger.js';
 import { type LaneSlots } from './node-slots.js';
 import { type SlotHolder } from './running-claims.js';
 

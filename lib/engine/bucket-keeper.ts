@@ -5,9 +5,9 @@ import { describeError } from '../errors/describe-error.js';
 import { type EngineEvents } from '../observability/engine-events.js';
 import { type BucketRef, type JobStore, type NodeRef } from '../store/job-store.js';
 import { type Cordon } from './cordon.js';
-import { type EngineFaults } from './engine-faults.js';
+import { type FaultLog } from '../store/fault-log.js';
 import { type ExchangeLoop } from './exchange-loop.js';
-import { type LineLogger } from './line-logger.js';
+import { type LineLogger } from '../logging/line-logger.js';
 import { type Deposition, type NodeRegistration } from './node-registration.js';
 import { CalledOff, type Patience } from './patience.js';
 
@@ -23,7 +23,7 @@ export interface BucketKeeperParts {
   readonly name: string;
   readonly store: JobStore;
   readonly events: EngineEvents;
-  readonly faults: EngineFaults;
+  readonly faults: FaultLog;
   readonly logger: LineLogger;
   readonly patience: Patience;
   readonly registration: NodeRegistration;

@@ -2,7 +2,7 @@ import { describeError } from '../errors/describe-error.js';
 import { PARTITION_DAYS } from '../maintenance/maintenance.js';
 import { type ClaimedJob, type ExchangeAnswer, type ExchangeRequest } from '../store/job-store.js';
 import { faultKindOf, mayBeOneRow, type StoreFaultKind } from '../store/store-fault.js';
-import { faultDelayMs } from './backoff-delay.js';
+import { faultDelayMs } from '../timing/retry.js';
 import { ClaimBuffer } from './claim-buffer.js';
 import { type ExchangeLoopParts } from './exchange-loop-parts.js';
 import { lostAnswer, respondTo } from './fault-response.js';

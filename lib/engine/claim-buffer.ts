@@ -1,4 +1,4 @@
-import { type Clock } from '../cluster/clock.js';
+import { type Clock } from '../timing/clock.js';
 import { type ClaimedJob } from '../store/job-store.js';
 import { claimKey } from './outbox.js';
 

@@ -1,6 +1,6 @@
-import { type Clock } from '../cluster/clock.js';
+import { type Clock } from '../timing/clock.js';
 import { type ClusterMessages } from '../cluster/cluster-messages.js';
-import { type LineLogger } from './line-logger.js';
+import { type LineLogger } from '../logging/line-logger.js';
 
 /** While it is up, the database is asked so often at most. */
 const ASKED_EVERY_MS = 1_000;

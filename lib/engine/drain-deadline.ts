@@ -1,5 +1,5 @@
-import { type Clock } from '../cluster/clock.js';
-import { Alarm } from './alarm.js';
+import { type Clock } from '../timing/clock.js';
+import { Alarm } from '../timing/alarm.js';
 
 /** How long a step of the shutdown may take. */
 export interface StepLimit {

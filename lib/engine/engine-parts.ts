@@ -1,7 +1,7 @@
 import { type ClusterCoordinator } from '../cluster/cluster-coordinator.js';
 import { type ClusterMessages } from '../cluster/cluster-messages.js';
 import { type Beater } from '../cluster/heartbeat/beater.js';
-import { type Clock } from '../cluster/clock.js';
+import { type Clock } from '../timing/clock.js';
 import { type NodeIdentityProvider } from '../cluster/node-identity.js';
 import { type Intake } from '../intake/intake.js';
 import { type HandlerRegistry } from '../jobs/handler-registry.js';

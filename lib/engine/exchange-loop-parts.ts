@@ -1,5 +1,5 @@
 import { type Bucket } from '../buckets/bucket.js';
-import { type Clock } from '../cluster/clock.js';
+import { type Clock } from '../timing/clock.js';
 import { type DebugPoints } from '../observability/debug-points.js';
 import { type EngineEvents } from '../observability/engine-events.js';
 import {
@@ -8,7 +8,7 @@ import {
   type HandlerFilter,
   type JobStore,
 } from '../store/job-store.js';
-import { type EngineFaults } from './engine-faults.js';
+import { type FaultLog } from '../store/fault-log.js';
 import { type LateRecorder } from './late-recorder.js';
 import { type PollSettings } from './poll-pace.js';
 import { type ExecutionStarter } from './running-claims.js';
@@ -30,7 +30,7 @@ export interface LoopEnvironment {
   readonly clock: Clock;
   readonly events: EngineEvents;
   readonly debug: DebugPoints;
-  readonly faults: EngineFaults;
+  readonly faults: FaultLog;
   readonly late: LateRecorder;
   readonly executor: ExecutorFactory;
   readonly suspects: Suspects;

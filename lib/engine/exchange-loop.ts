@@ -1,9 +1,9 @@
 import { setImmediate } from 'node:timers';
 import { type Bucket } from '../buckets/bucket.js';
 import { type WakeupHint } from '../cluster/cluster-coordinator.js';
-import { inOwnContext } from '../observability/own-context.js';
+import { inOwnContext } from '../timing/own-context.js';
 import { type ClaimedJob } from '../store/job-store.js';
-import { Alarm } from './alarm.js';
+import { Alarm } from '../timing/alarm.js';
 import { BucketTurns, mayHaveMore, type TurnResult } from './bucket-turns.js';
 import { type ExchangeLoopParts } from './exchange-loop-parts.js';
 import { FloorKeeper } from './floor-keeper.js';
@@ -12,7 +12,7 @@ import { type Pace, type PollSituation } from './poll-pace.js';
 import { type RunningClaims } from './running-claims.js';
 import { planTurn, skippedDelayMs, type TurnPlan, type TurnSituation } from './turn-plan.js';
 import { type Consequences } from './verdicts.js';
-import { Waiters } from './waiters.js';
+import { Waiters } from '../timing/waits.js';
 
 /** After a turn that broke by a fault of ours. */
 const BROKEN_TURN_DELAY_MS = 1_000;

@@ -1,4 +1,4 @@
-import { type Clock } from '../cluster/clock.js';
+import { type Clock } from '../timing/clock.js';
 import { type ExecutionLog } from './execution-log.js';
 import { type Aborted, type Stragglers } from './stragglers.js';
 

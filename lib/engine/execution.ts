@@ -1,4 +1,4 @@
-import { type Clock } from '../cluster/clock.js';
+import { type Clock } from '../timing/clock.js';
 import { describeError } from '../errors/describe-error.js';
 import { type AbortKind, ClaimLostError, JobTimeoutError, RatchetAbort } from '../errors/execution-errors.js';
 import { type RegisteredHandler } from '../jobs/handler-registry.js';

@@ -1,5 +1,5 @@
 import { Logger } from '@nestjs/common';
-import { type Clock } from '../cluster/clock.js';
+import { type Clock } from '../timing/clock.js';
 import { TransactionalNeedsDataSourceError } from '../errors/transaction-errors.js';
 import { type ChildIntake } from '../jobs/child-intake.js';
 import { type HandlerRegistry, type RegisteredHandler } from '../jobs/handler-registry.js';

@@ -1,6 +1,6 @@
 import { describeError } from '../errors/describe-error.js';
 import { StoreError, type StoreFaultKind } from '../store/store-fault.js';
-import { faultDelayMs } from './backoff-delay.js';
+import { faultDelayMs } from '../timing/retry.js';
 
 /** What a bucket does about a failed exchange. */
 export interface FaultResponse {

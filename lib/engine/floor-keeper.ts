@@ -1,10 +1,15 @@
-import { type Clock } from '../cluster/clock.js';
+import { type Clock } from '../timing/clock.js';
 import { type DebugPoints } from '../observability/debug-points.js';
 import { type EngineEvents } from '../observability/engine-events.js';
-import { inOwnContext } from '../observability/own-context.js';
-import { type BucketRef, type ForeignStream, type HandlerFilter, type JobStore } from '../store/job-store.js';
-import { type ClaimedJob } from '../store/job-store.js';
-import { Alarm } from './alarm.js';
+import { inOwnContext } from '../timing/own-context.js';
+import {
+  type BucketRef,
+  type ForeignStream,
+  type HandlerFilter,
+  type JobStore,
+  type ClaimedJob,
+} from '../store/job-store.js';
+import { Alarm } from '../timing/alarm.js';
 import { Floors, lastPlaces, type FloorsInUse } from './floors.js';
 import { PassOver } from './pass-over.js';
 import { Suspects } from './suspects.js';

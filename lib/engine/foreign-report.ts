@@ -1,6 +1,6 @@
 import { escapeControls } from '../errors/show-value.js';
 import { type ForeignStream } from '../store/job-store.js';
-import { type LineLogger } from './line-logger.js';
+import { type LineLogger } from '../logging/line-logger.js';
 
 /** Names that are made up of ids must not fill the memory. */
 const MOST_REMEMBERED = 10_000;

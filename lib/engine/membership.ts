@@ -1,16 +1,16 @@
 import { Rescuer } from '../buckets/rescuer.js';
 import { type ClusterMessages } from '../cluster/cluster-messages.js';
-import { type Clock } from '../cluster/clock.js';
+import { type Clock } from '../timing/clock.js';
 import { type Beater } from '../cluster/heartbeat/beater.js';
 import { Heartbeat } from '../cluster/heartbeat/heartbeat.js';
 import { rankOf } from '../jobs/priority.js';
 import { type EngineEvents } from '../observability/engine-events.js';
 import { type RatchetSnapshot } from '../observability/ratchet-snapshot.js';
 import { type JobStore, type NodeRef, type Notice } from '../store/job-store.js';
-import { type EngineFaults } from './engine-faults.js';
+import { type FaultLog } from '../store/fault-log.js';
 import { type EngineSettings } from './engine-settings.js';
 import { type ExchangeLoop } from './exchange-loop.js';
-import { type LineLogger } from './line-logger.js';
+import { type LineLogger } from '../logging/line-logger.js';
 
 export interface MembershipParts {
   readonly store: Pick<JobStore, 'rescueLost'>;
@@ -18,7 +18,7 @@ export interface MembershipParts {
   readonly settings: Pick<EngineSettings, 'heartbeat' | 'maxCrashRedeliveries'>;
   readonly clock: Clock;
   readonly events: EngineEvents;
-  readonly faults: EngineFaults;
+  readonly faults: FaultLog;
   readonly logger: LineLogger;
   readonly messages: ClusterMessages;
   readonly loops: () => readonly ExchangeLoop[];

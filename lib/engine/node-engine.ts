@@ -6,19 +6,19 @@ import { failureHandlersOf } from '../jobs/job-failure.js';
 import { type Recurring } from '../recurring/recurring.js';
 import { type HandlerFilter, type NodeRef } from '../store/job-store.js';
 import { Attendants } from './attendants.js';
-import { AwaitedEnds } from './awaited-ends.js';
+import { AwaitedEnds } from '../cluster/awaited-ends.js';
 import { Begging } from './begging.js';
 import { BlockedLanes } from './blocked-lanes.js';
 import { Cordon } from './cordon.js';
 import { type EngineReport } from './engine-snapshot.js';
-import { EngineFaults } from './engine-faults.js';
+import { FaultLog } from '../store/fault-log.js';
 import { type EngineParts } from './engine-parts.js';
 import { type LoopEnvironment } from './exchange-loop-parts.js';
 import { type ExchangeLoop } from './exchange-loop.js';
 import { FailureWakeups } from './failure-wakeups.js';
 import { ForeignReport } from './foreign-report.js';
 import { LateRecorder } from './late-recorder.js';
-import { type LineLogger } from './line-logger.js';
+import { type LineLogger } from '../logging/line-logger.js';
 import { NodeBuckets } from './node-buckets.js';
 import { NodeRegistration } from './node-registration.js';
 import { CalledOff, Patience } from './patience.js';
@@ -34,7 +34,7 @@ import { Suspects } from './suspects.js';
  * {@link NodeRegistration} and {@link NodeBuckets}.
  */
 export class NodeEngine {
-  readonly faults: EngineFaults;
+  readonly faults: FaultLog;
   readonly late: LateRecorder;
   /** That it is to serve. */
   readonly lanes: readonly string[];
@@ -59,7 +59,7 @@ export class NodeEngine {
     this.#parts = parts;
     this.#logger = logger;
     const { store, clock, events, debug, settings, executor, identity, version } = parts;
-    this.faults = new EngineFaults(clock, logger, events);
+    this.faults = new FaultLog(clock, logger, events);
     this.late = new LateRecorder(store, events);
     this.#patience = new Patience(clock, this.faults);
     const ask = (): void => this.#membership?.beatNow();

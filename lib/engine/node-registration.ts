@@ -2,7 +2,7 @@ import { randomBytes, randomUUID } from 'node:crypto';
 import { hostname } from 'node:os';
 import { type EngineEvents } from '../observability/engine-events.js';
 import { type JobStore, type NodeRef, type NodeRegistration as NodeRow } from '../store/job-store.js';
-import { type LineLogger } from './line-logger.js';
+import { type LineLogger } from '../logging/line-logger.js';
 import { type Patience } from './patience.js';
 
 /** Longest id that the node table takes. */

@@ -1,7 +1,7 @@
-import { type Clock } from '../cluster/clock.js';
+import { type Clock } from '../timing/clock.js';
 import { faultKindOf, type StoreFaultKind } from '../store/store-fault.js';
-import { faultDelayMs } from './backoff-delay.js';
-import { type EngineFaults } from './engine-faults.js';
+import { faultDelayMs } from '../timing/retry.js';
+import { type FaultLog } from '../store/fault-log.js';
 
 /** The wait was called off: the node stops. */
 export class CalledOff extends Error {
@@ -26,7 +26,7 @@ export class Patience {
 
   constructor(
     private readonly clock: Clock,
-    private readonly faults: EngineFaults,
+    private readonly faults: FaultLog,
   ) {
     this.unattended = new Promise((resolve) => (this.#letGo = resolve));
   }

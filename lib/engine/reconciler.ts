@@ -1,11 +1,11 @@
-import { type Clock } from '../cluster/clock.js';
+import { type Clock } from '../timing/clock.js';
 import { type DebugPoints } from '../observability/debug-points.js';
 import { type EngineEvents } from '../observability/engine-events.js';
 import { type JobStore } from '../store/job-store.js';
-import { Alarm } from './alarm.js';
-import { type EngineFaults } from './engine-faults.js';
+import { Alarm } from '../timing/alarm.js';
+import { type FaultLog } from '../store/fault-log.js';
 import { type ExchangeLoop } from './exchange-loop.js';
-import { type LineLogger } from './line-logger.js';
+import { type LineLogger } from '../logging/line-logger.js';
 import { PARKED_MS } from './outbox.js';
 
 /** The safety net looks this often; each look also wakes what is parked. */
@@ -16,7 +16,7 @@ export interface ReconcilerParts {
   readonly clock: Clock;
   readonly events: EngineEvents;
   readonly debug: DebugPoints;
-  readonly faults: EngineFaults;
+  readonly faults: FaultLog;
   readonly logger: LineLogger;
   readonly loops: () => readonly ExchangeLoop[];
 }

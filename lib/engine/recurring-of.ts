@@ -2,11 +2,11 @@ import { Recurring } from '../recurring/recurring.js';
 import { MissingScheduleStore } from '../store/missing-schedule-store.js';
 import { type NodeRef } from '../store/job-store.js';
 import { type ScheduleStore } from '../store/schedule-store.js';
-import { faultDelayMs } from './backoff-delay.js';
-import { type EngineFaults } from './engine-faults.js';
+import { faultDelayMs } from '../timing/retry.js';
+import { type FaultLog } from '../store/fault-log.js';
 import { type EngineParts } from './engine-parts.js';
 import { type ExecutorFactory } from './exchange-loop-parts.js';
-import { type LineLogger } from './line-logger.js';
+import { type LineLogger } from '../logging/line-logger.js';
 
 /** Where the cluster's schedules are, if they are anywhere. */
 export function schedulesOf({ schedules }: EngineParts): ScheduleStore | undefined {
@@ -33,7 +33,7 @@ async function othersRun({ store, settings }: EngineParts, node: NodeRef): Promi
  */
 export function recurringOf(
   parts: EngineParts,
-  faults: EngineFaults,
+  faults: FaultLog,
   logger: LineLogger,
   executor: ExecutorFactory,
 ): Recurring | undefined {

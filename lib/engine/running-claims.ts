@@ -1,5 +1,5 @@
 import { RenewedMap } from '../collections/renewed-map.js';
-import { type Clock } from '../cluster/clock.js';
+import { type Clock } from '../timing/clock.js';
 import { type EngineEvents } from '../observability/engine-events.js';
 import { type BucketRef, type ClaimedJob, type LateOutcome, type Settlement } from '../store/job-store.js';
 import { type ClaimBuffer } from './claim-buffer.js';

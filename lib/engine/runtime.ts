@@ -6,7 +6,7 @@ import {
   type OnModuleDestroy,
   type OnModuleInit,
 } from '@nestjs/common';
-import { within } from '../cluster/within.js';
+import { within } from '../timing/waits.js';
 import { describeError } from '../errors/describe-error.js';
 import { showValue } from '../errors/show-value.js';
 import { type Duration, durationMs } from '../jobs/duration.js';
@@ -18,7 +18,7 @@ import { DrainSignals, onUnheardSignal } from './drain-signals.js';
 import { type EngineParts } from './engine-parts.js';
 import { engineSnapshot } from './engine-snapshot.js';
 import { watchRejections } from './execution-rejections.js';
-import { guardedLogger } from './line-logger.js';
+import { guardedLogger } from '../logging/line-logger.js';
 import { NodeEngine } from './node-engine.js';
 import { CalledOff } from './patience.js';
 

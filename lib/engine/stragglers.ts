@@ -1,8 +1,8 @@
 import { Logger } from '@nestjs/common';
-import { type Clock } from '../cluster/clock.js';
+import { type Clock } from '../timing/clock.js';
 import { tally } from '../errors/counted.js';
 import { type AbortKind } from '../errors/execution-errors.js';
-import { guardedLogger } from './line-logger.js';
+import { guardedLogger } from '../logging/line-logger.js';
 
 /** How long an aborted body may take before it is reported, and the least gap between two lines. The wait doubles from report to report. */
 const FIRST_MS = 5_000;

@@ -1,5 +1,5 @@
 import { setImmediate } from 'node:timers';
-import { inOwnContext } from '../observability/own-context.js';
+import { inOwnContext } from '../timing/own-context.js';
 import { type Inserted, type NewJob } from '../store/job-store.js';
 import { faultKindOf, mayBeOneRow } from '../store/store-fault.js';
 import { type Accepted, accepted, refusalOf } from './accepted.js';

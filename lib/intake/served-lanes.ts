@@ -1,5 +1,5 @@
 import { type OnApplicationBootstrap } from '@nestjs/common';
-import { type Clock } from '../cluster/clock.js';
+import { type Clock } from '../timing/clock.js';
 import { nearest } from '../errors/nearest.js';
 import { showValue } from '../errors/show-value.js';
 import { type NodeView } from '../store/job-store.js';

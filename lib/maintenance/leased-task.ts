@@ -1,4 +1,4 @@
-import { type Clock } from '../cluster/clock.js';
+import { type Clock } from '../timing/clock.js';
 import { type EngineEvents } from '../observability/engine-events.js';
 import { type NodeRef } from '../store/job-store.js';
 import { type LockStore } from '../store/lock-store.js';

@@ -1,6 +1,6 @@
 import { counted } from '../errors/counted.js';
 import { taken, tellRescued } from '../buckets/rescuer.js';
-import { type Clock } from '../cluster/clock.js';
+import { type Clock } from '../timing/clock.js';
 import { type EngineEvents } from '../observability/engine-events.js';
 import { type BucketStore } from '../store/bucket-store.js';
 import {

@@ -1,7 +1,7 @@
 import { InvalidListenerError, UnknownEventError } from '../errors/event-errors.js';
 import { nearest } from '../errors/nearest.js';
 import { type EngineEvents } from './engine-events.js';
-import { inOwnContext } from './own-context.js';
+import { inOwnContext } from '../timing/own-context.js';
 import { BRIDGES } from './ratchet-event-bridge.js';
 import { type RatchetEventMap, type RatchetEventName } from './ratchet-event-map.js';
 

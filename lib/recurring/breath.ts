@@ -1,5 +1,5 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
-import { type Clock } from '../cluster/clock.js';
+import { type Clock } from '../timing/clock.js';
 
 /** Of the 10 ms that the event loop may be held; a step, which may count the occurrences of a long outage, takes up to 8. */
 const SLICE_MS = 2;

@@ -1,4 +1,4 @@
-import { type Clock } from '../cluster/clock.js';
+import { type Clock } from '../timing/clock.js';
 
 /**
  * The database's time, known to this process without asking: read once in a while, and carried on by the monotonic clock. The

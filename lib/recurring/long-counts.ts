@@ -1,5 +1,5 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
-import { type Clock } from '../cluster/clock.js';
+import { type Clock } from '../timing/clock.js';
 import { showValue } from '../errors/show-value.js';
 import { type DueAnswer, type DueSchedule } from '../store/schedule-store.js';
 import { type FiringPlanner } from './firing-planner.js';

@@ -1,4 +1,4 @@
-import { type Clock } from '../cluster/clock.js';
+import { type Clock } from '../timing/clock.js';
 import { counted } from '../errors/counted.js';
 import { showValue } from '../errors/show-value.js';
 import { type Firing } from '../store/schedule-store.js';

@@ -1,4 +1,4 @@
-import { within } from '../cluster/within.js';
+import { within } from '../timing/waits.js';
 import { showValue } from '../errors/show-value.js';
 import { type AnnotatedSchedule } from '../jobs/schedule-spec.js';
 import { type ClaimedJob } from '../store/job-store.js';

@@ -1,5 +1,5 @@
 import { type ClusterMessages } from '../cluster/cluster-messages.js';
-import { type Clock } from '../cluster/clock.js';
+import { type Clock } from '../timing/clock.js';
 import { type DebugPoints } from '../observability/debug-points.js';
 import { type EngineEvents } from '../observability/engine-events.js';
 import { type LockStore } from '../store/lock-store.js';

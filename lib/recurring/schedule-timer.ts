@@ -1,5 +1,5 @@
-import { type Clock } from '../cluster/clock.js';
-import { inOwnContext } from '../observability/own-context.js';
+import { type Clock } from '../timing/clock.js';
+import { inOwnContext } from '../timing/own-context.js';
 
 /** Timers of Node may ring up to a millisecond early, and a look that comes too early is a statement for nothing. */
 const LATE_MS = 1;

@@ -1,5 +1,5 @@
 import { type FactoryProvider } from '@nestjs/common';
-import { Clock } from '../cluster/clock.js';
+import { Clock } from '../timing/clock.js';
 import { ClusterCoordinator } from '../cluster/cluster-coordinator.js';
 import { ClusterMessages } from '../cluster/cluster-messages.js';
 import { NoCoordinator } from '../cluster/no-coordinator.js';

@@ -1,4 +1,4 @@
-import { SystemClock } from '../cluster/clock.js';
+import { SystemClock } from '../timing/clock.js';
 import { type EngineParts } from '../engine/engine-parts.js';
 import { RatchetRuntime } from '../engine/runtime.js';
 import { DebugPoints } from '../observability/debug-points.js';

@@ -3,7 +3,7 @@ import { DiscoveryModule, ModulesContainer } from '@nestjs/core';
 import { RatchetBuckets } from '../buckets/ratchet-buckets.js';
 import { ClusterCoordinator } from '../cluster/cluster-coordinator.js';
 import { ClusterMessages } from '../cluster/cluster-messages.js';
-import { Clock } from '../cluster/clock.js';
+import { Clock } from '../timing/clock.js';
 import { NoCoordinator } from '../cluster/no-coordinator.js';
 import { DefaultNodeIdentity, NodeIdentityProvider } from '../cluster/node-identity.js';
 import { LoneStartupCoordinator, StartupCoordinator } from '../cluster/startup-coordinator.js';

@@ -1,4 +1,4 @@
-import { SystemClock } from '../cluster/clock.js';
+import { SystemClock } from '../timing/clock.js';
 import { ResultWaiter, type ResultWaiterParts } from '../scheduler/results/result-waiter.js';
 
 /**

@@ -1,4 +1,4 @@
-import { Clock } from '../cluster/clock.js';
+import { Clock } from '../timing/clock.js';
 
 interface Timer {
   readonly atMs: number;

@@ -2,7 +2,7 @@ import { describe, expect, it } from '@jest/globals';
 import { type LaneSettings } from '../../lib/buckets/lane-settings.js';
 import { type EngineEventMap } from '../../lib/observability/engine-events.js';
 import { type NewJob } from '../../lib/store/job-store.js';
-import { engineFixture, type Node } from '../engine/engine-fixture.js';
+import { engineFixture, type Node } from '../worker/engine-fixture.js';
 import { deferred, laneOf, type EngineNodeOptions } from '../support/engine-node.js';
 import { createStore, newJob, turn } from '../support/store.js';
 

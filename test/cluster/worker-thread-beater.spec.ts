@@ -1,5 +1,5 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
-import { SystemClock } from '../../lib/cluster/clock.js';
+import { SystemClock } from '../../lib/timing/clock.js';
 import { type BeatState } from '../../lib/cluster/heartbeat/beater.js';
 import { MainThreadBeater } from '../../lib/cluster/heartbeat/main-thread-beater.js';
 import { type BeatProgram, WorkerThreadBeater } from '../../lib/cluster/heartbeat/worker-thread-beater.js';

@@ -3,7 +3,7 @@ import { currentJob } from '../../lib/engine/async-context.js';
 import { BRIDGES } from '../../lib/observability/ratchet-event-bridge.js';
 import { type RatchetEventName } from '../../lib/observability/ratchet-event-map.js';
 import { RatchetEvents } from '../../lib/observability/ratchet-events.js';
-import { engineFixture, type Node } from '../engine/engine-fixture.js';
+import { engineFixture, type Node } from '../worker/engine-fixture.js';
 import { deferred } from '../support/engine-node.js';
 import { pollEvery } from '../support/poll.js';
 

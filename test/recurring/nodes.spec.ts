@@ -7,7 +7,7 @@ import { PostgresScheduleStore } from '../../lib/store/postgres/postgres-schedul
 import { type ScheduleStore } from '../../lib/store/schedule-store.js';
 import { deferred } from '../support/engine-node.js';
 import { createStore } from '../support/store.js';
-import { type Node } from '../engine/engine-fixture.js';
+import { type Node } from '../worker/engine-fixture.js';
 import { annotated, recurringFixture } from './recurring-fixture.js';
 import { scheduleSpec } from './schedule-fixture.js';
 

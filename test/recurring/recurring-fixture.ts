@@ -3,7 +3,7 @@ import { type RecurringContext } from '../../lib/jobs/recurring-context.js';
 import { type AnnotatedSchedule, type ScheduleSpec } from '../../lib/jobs/schedule-spec.js';
 import { PostgresScheduleStore } from '../../lib/store/postgres/postgres-schedule-store.js';
 import { type OccurrenceRow, type ScheduleRow, type ScheduleStore } from '../../lib/store/schedule-store.js';
-import { engineFixture, type EngineFixture, type Node } from '../engine/engine-fixture.js';
+import { engineFixture, type EngineFixture, type Node } from '../worker/engine-fixture.js';
 import { type EngineNodeOptions, type TestHandler } from '../support/engine-node.js';
 import { jobTemplate, scheduleSpec } from './schedule-fixture.js';
 

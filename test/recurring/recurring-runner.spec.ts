@@ -1,5 +1,5 @@
 import { afterEach, describe, expect, it } from '@jest/globals';
-import { SystemClock } from '../../lib/cluster/clock.js';
+import { SystemClock } from '../../lib/timing/clock.js';
 import { tellSchedule } from '../../lib/recurring/recurring-lane.js';
 import { RecurringRunner } from '../../lib/recurring/recurring-runner.js';
 import { RuleCache } from '../../lib/recurring/rule-cache.js';

@@ -1,7 +1,7 @@
 import { describe, expect, it } from '@jest/globals';
 import { RuleCache } from '../../lib/recurring/rule-cache.js';
 import { ScheduleTimer } from '../../lib/recurring/schedule-timer.js';
-import { SystemClock } from '../../lib/cluster/clock.js';
+import { SystemClock } from '../../lib/timing/clock.js';
 import { FakeClock } from '../support/fake-clock.js';
 
 const spec = (id: string, expression = '0 6 * * *', timeZone = 'UTC') => ({ id, expression, timeZone });

@@ -4,7 +4,7 @@ import { EngineEvents } from '../../lib/observability/engine-events.js';
 import { tellSchedule } from '../../lib/recurring/recurring-lane.js';
 import { ScheduleSweep } from '../../lib/recurring/schedule-sweep.js';
 import { PostgresLockStore } from '../../lib/store/postgres/postgres-lock-store.js';
-import { type Node } from '../engine/engine-fixture.js';
+import { type Node } from '../worker/engine-fixture.js';
 import { FakeClock, settled } from '../support/fake-clock.js';
 import { registerTestNode } from '../support/store.js';
 import { annotated, recurringFixture } from './recurring-fixture.js';

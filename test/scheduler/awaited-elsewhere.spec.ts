@@ -4,7 +4,7 @@ import { ClusterMessages } from '../../lib/cluster/cluster-messages.js';
 import { EngineEvents } from '../../lib/observability/engine-events.js';
 import { type JobStore } from '../../lib/store/job-store.js';
 import { MemoryCoordinator, MemoryHub } from '../cluster/coordinators/memory-coordinator.js';
-import { engineFixture } from '../engine/engine-fixture.js';
+import { engineFixture } from '../worker/engine-fixture.js';
 import { deferred } from '../support/engine-node.js';
 import { FakeClock, settled } from '../support/fake-clock.js';
 import { pollEvery } from '../support/poll.js';

@@ -1,6 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
 import { UnrecoverableError } from '../../lib/errors/execution-errors.js';
-import { engineFixture } from '../engine/engine-fixture.js';
+import { engineFixture } from '../worker/engine-fixture.js';
 import { type TestHandler } from '../support/engine-node.js';
 import { pollEvery } from '../support/poll.js';
 

@@ -2,7 +2,7 @@ import { describe, expect, it } from '@jest/globals';
 import { SCHEMA_VERSION } from '../../lib/store/postgres/migrations/index.js';
 import { stepSql } from '../../lib/store/postgres/migrations/migration-sql.js';
 import { type Migration } from '../../lib/store/postgres/migrations/migration.js';
-import { engineFixture, type Node } from '../engine/engine-fixture.js';
+import { engineFixture, type Node } from '../worker/engine-fixture.js';
 import { createStore, newJob, registerTestNode, turn } from '../support/store.js';
 import { deferred, type TestHandlers } from '../support/engine-node.js';
 import { pollEvery } from '../support/poll.js';

@@ -1,6 +1,6 @@
 import { hostname } from 'node:os';
 import { Logger, type LoggerService } from '@nestjs/common';
-import { SystemClock } from '../../lib/cluster/clock.js';
+import { SystemClock } from '../../lib/timing/clock.js';
 import { MainThreadBeater } from '../../lib/cluster/heartbeat/main-thread-beater.js';
 import { ClusterMessages } from '../../lib/cluster/cluster-messages.js';
 import { NoCoordinator } from '../../lib/cluster/no-coordinator.js';

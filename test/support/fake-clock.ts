@@ -1,4 +1,4 @@
-import { Clock } from '../../lib/cluster/clock.js';
+import { Clock } from '../../lib/timing/clock.js';
 
 interface Timer {
   readonly atMs: number;

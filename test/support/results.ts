@@ -1,4 +1,4 @@
-import { SystemClock } from '../../lib/cluster/clock.js';
+import { SystemClock } from '../../lib/timing/clock.js';
 import { EngineEvents } from '../../lib/observability/engine-events.js';
 import {
   type Results,

@@ -1,8 +1,8 @@
 import { randomBytes } from 'node:crypto';
 import { describeError } from '../../errors/describe-error.js';
 import { type PriorityRank } from '../../jobs/priority.js';
-import { inOwnContext } from '../../observability/own-context.js';
-import { SystemClock } from '../clock.js';
+import { inOwnContext } from '../../timing/own-context.js';
+import { SystemClock } from '../../timing/clock.js';
 import {
   ClusterCoordinator,
   type ClusterSignal,
@@ -11,7 +11,7 @@ import {
   type WakeupHint,
 } from '../cluster-coordinator.js';
 import { Listeners } from '../listeners.js';
-import { within } from '../within.js';
+import { within } from '../../timing/waits.js';
 import { type CoordinatorMessage, decode, encode, readMessage } from './coordinator-message.js';
 import { Publisher } from './publisher.js';
 import { TransportLog } from './transport-log.js';

@@ -1,5 +1,4 @@
 import { randomUUID } from 'node:crypto';
-import pg from 'pg';
 import { describeError } from '../../errors/describe-error.js';
 import { destroySocket, guarded } from '../../store/postgres/connections/sockets.js';
 import { plainRows, plainTypes } from '../../store/postgres/connections/plain-rows.js';
@@ -12,8 +11,9 @@ import {
   SESSION_TEXT,
 } from '../../store/postgres/statements/listen.js';
 import { type Row } from '../../store/sql-client.js';
-import { type Clock } from '../clock.js';
-import { within } from '../within.js';
+import { type Clock } from '../../timing/clock.js';
+import { within } from '../../timing/waits.js';
+import pg from 'pg';
 
 /** Milliseconds. */
 export interface ListenTiming {

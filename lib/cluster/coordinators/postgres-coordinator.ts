@@ -3,7 +3,7 @@ import { type Client, type ClientConfig } from 'pg';
 import { type PostgresJobStore } from '../../store/postgres/postgres-job-store.js';
 import { type PostgresSession } from '../../store/postgres/postgres-session.js';
 import { channelOf, notifyOthers, PAYLOAD_BYTES } from '../../store/postgres/statements/listen.js';
-import { SystemClock } from '../clock.js';
+import { SystemClock } from '../../timing/clock.js';
 import { type CoordinatorHealth } from '../cluster-coordinator.js';
 import { BroadcastCoordinator } from './broadcast-coordinator.js';
 import { TransportLog } from './transport-log.js';

@@ -1,5 +1,5 @@
-import { inOwnContext } from '../../observability/own-context.js';
-import { type Clock } from '../clock.js';
+import { inOwnContext } from '../../timing/own-context.js';
+import { type Clock } from '../../timing/clock.js';
 import { type CoordinatorMessage } from './coordinator-message.js';
 import { PendingMessages } from './pending-messages.js';
 

@@ -1,6 +1,6 @@
 import { Logger } from '@nestjs/common';
 import { type BeatAnswer, type BeatRequest } from '../../store/membership.js';
-import { type Clock } from '../clock.js';
+import { type Clock } from '../../timing/clock.js';
 import { type Beater, MAIN_THREAD_BEATS } from './beater.js';
 import { MainThreadBeater } from './main-thread-beater.js';
 import { type BeatProgram, WorkerThreadBeater } from './worker-thread-beater.js';

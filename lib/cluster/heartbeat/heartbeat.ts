@@ -1,8 +1,8 @@
 import { type EngineEvents } from '../../observability/engine-events.js';
 import { type EventLoopSnapshot, type HeartbeatSnapshot } from '../../observability/ratchet-snapshot.js';
-import { inOwnContext } from '../../observability/own-context.js';
+import { inOwnContext } from '../../timing/own-context.js';
 import { type BeatAnswer, type NodeRef, type Notice } from '../../store/membership.js';
-import { type Clock } from '../clock.js';
+import { type Clock } from '../../timing/clock.js';
 import { type Beater } from './beater.js';
 import { DynamicHeartbeatCalculator, type HeartbeatLimits } from './dynamic-heartbeat-calculator.js';
 import { LoopLag } from './loop-lag.js';

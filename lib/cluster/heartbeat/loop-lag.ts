@@ -1,4 +1,4 @@
-import { type Clock } from '../clock.js';
+import { type Clock } from '../../timing/clock.js';
 
 /** Measures how late a timer comes that should come every `everyMs`: so long did the event loop stand still. */
 export class LoopLag {

@@ -1,6 +1,6 @@
-import { inOwnContext } from '../../observability/own-context.js';
+import { inOwnContext } from '../../timing/own-context.js';
 import { type BeatAnswer, type BeatRequest } from '../../store/membership.js';
-import { type Clock } from '../clock.js';
+import { type Clock } from '../../timing/clock.js';
 import { type Beater, type BeatListener, type BeatState } from './beater.js';
 
 /** After a beat that failed the next one comes sooner, so that a short outage costs one beat and not the lease. */

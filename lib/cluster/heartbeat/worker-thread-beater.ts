@@ -4,9 +4,9 @@ import { fileURLToPath } from 'node:url';
 import { Worker } from 'node:worker_threads';
 import { describeError, type ErrorDescription } from '../../errors/describe-error.js';
 import { type BeatAnswer, type BeatRequest, type NodeRef } from '../../store/membership.js';
-import { inOwnContext } from '../../observability/own-context.js';
-import { type Clock } from '../clock.js';
-import { within } from '../within.js';
+import { inOwnContext } from '../../timing/own-context.js';
+import { type Clock } from '../../timing/clock.js';
+import { within } from '../../timing/waits.js';
 import { type Beater, type BeatListener, type BeatState, MAIN_THREAD_BEATS } from './beater.js';
 import { threadFlags } from './thread-flags.js';
 

@@ -1,5 +1,5 @@
 import { Logger, type OnModuleInit } from '@nestjs/common';
-import { type Clock } from '../../cluster/clock.js';
+import { type Clock } from '../../timing/clock.js';
 import {
   TransactionalNeedsDataSourceError,
   TransactionalPoolTooSmallError,
@@ -9,8 +9,8 @@ import { type DebugPoints } from '../../observability/debug-points.js';
 import { type EngineEvents } from '../../observability/engine-events.js';
 import { type AppTransactions } from '../../store/app-transactions.js';
 import { type ClaimedJob, type JobStore } from '../../store/job-store.js';
-import { EngineFaults } from '../engine-faults.js';
-import { guardedLogger } from '../line-logger.js';
+import { FaultLog } from '../../store/fault-log.js';
+import { guardedLogger } from '../../logging/line-logger.js';
 import { CalledOff, Patience } from '../patience.js';
 import { Grace } from './grace.js';
 import { HandlerTransaction } from './handler-transaction.js';
@@ -47,7 +47,7 @@ export class HandlerTransactions implements OnModuleInit {
   constructor(parts: HandlerTransactionsParts) {
     this.#parts = parts;
     const { clock, events } = parts;
-    const faults = new EngineFaults(clock, guardedLogger(new Logger('RatchetTransaction')), events);
+    const faults = new FaultLog(clock, guardedLogger(new Logger('RatchetTransaction')), events);
     this.#patience = new Patience(clock, faults);
     this.#patience.insist();
   }

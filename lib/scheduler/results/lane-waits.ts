@@ -1,7 +1,7 @@
 import { laneSettings } from '../../buckets/lanes-of-node.js';
 import { type EngineSettings } from '../../engine/engine-settings.js';
 import { type JobContext } from '../../jobs/job-context.js';
-import { type LineLogger } from '../../engine/line-logger.js';
+import { type LineLogger } from '../../logging/line-logger.js';
 
 /** What is known of an awaited job without asking. */
 export interface AboutJob {

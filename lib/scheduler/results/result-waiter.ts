@@ -1,11 +1,11 @@
 import { Logger } from '@nestjs/common';
-import { type Clock } from '../../cluster/clock.js';
+import { type Clock } from '../../timing/clock.js';
 import { type ClusterMessages } from '../../cluster/cluster-messages.js';
 import { currentJob } from '../../engine/async-context.js';
-import { faultDelayMs } from '../../engine/backoff-delay.js';
-import { EngineFaults } from '../../engine/engine-faults.js';
+import { faultDelayMs } from '../../timing/retry.js';
+import { FaultLog } from '../../store/fault-log.js';
 import { type EngineSettings } from '../../engine/engine-settings.js';
-import { guardedLogger, type LineLogger } from '../../engine/line-logger.js';
+import { guardedLogger, type LineLogger } from '../../logging/line-logger.js';
 import {
   InvalidResultOptionError,
   ResultAbandonedError,
@@ -17,7 +17,7 @@ import { type JobArrival } from '../../intake/transaction-end.js';
 import { abortReason, isAborted } from '../../jobs/abort-signal.js';
 import { type TransactionalJobContext } from '../../jobs/job-context.js';
 import { type EngineEvents } from '../../observability/engine-events.js';
-import { inOwnContext } from '../../observability/own-context.js';
+import { inOwnContext } from '../../timing/own-context.js';
 import { type EndedAnswer, type JobStore } from '../../store/job-store.js';
 import { AbortListeners } from './abort-listeners.js';
 import { AwaitAnnouncer } from './await-announcer.js';
@@ -64,7 +64,7 @@ export class ResultWaiter {
   readonly #logger: LineLogger = guardedLogger(new Logger('RatchetResults'));
   readonly #parts: ResultWaiterParts;
   readonly #pacing: Clock;
-  readonly #faults: EngineFaults;
+  readonly #faults: FaultLog;
   readonly #laneWaits: LaneWaits;
   readonly #awaited = new AwaitedJobs();
   readonly #questions = new Questions();
@@ -83,7 +83,7 @@ export class ResultWaiter {
     const { clock, pacing = clock, events, messages, settings } = parts;
     this.#parts = parts;
     this.#pacing = pacing;
-    this.#faults = new EngineFaults(pacing, this.#logger, events);
+    this.#faults = new FaultLog(pacing, this.#logger, events);
     this.#announcer = new AwaitAnnouncer(pacing, messages);
     this.#laneWaits = new LaneWaits(settings, pacing, this.#logger);
   }

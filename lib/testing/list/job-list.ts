@@ -1,4 +1,4 @@
-import { type Clock } from '../../cluster/clock.js';
+import { type Clock } from '../../timing/clock.js';
 import { type Accepted, accepted } from '../../intake/accepted.js';
 import { announce } from '../../intake/announce.js';
 import { type Buffered } from '../../intake/save-buffer.js';

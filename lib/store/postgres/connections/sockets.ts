@@ -1,7 +1,7 @@
 import { clearTimeout, setTimeout } from 'node:timers';
 import { type Client } from 'pg';
-import { SystemClock } from '../../../cluster/clock.js';
-import { within as withinOn } from '../../../cluster/within.js';
+import { SystemClock } from '../../../timing/clock.js';
+import { within as withinOn } from '../../../timing/waits.js';
 import { StoreError } from '../../store-fault.js';
 
 /** Cuts a connection off: pg's own `end()` waits for a server that may be gone. */

@@ -1,11 +1,11 @@
 import { describe, expect, it } from '@jest/globals';
-import fc from 'fast-check';
-import { SystemClock } from '../../lib/cluster/clock.js';
+import { SystemClock } from '../../lib/timing/clock.js';
 import { type StoreFaultKind } from '../../lib/store/store-fault.js';
 import { deferred } from '../support/engine-node.js';
 import { newJob, registerTestNode, turn } from '../support/store.js';
 import { engineFixture, type Node } from './engine-fixture.js';
 import { pollEvery } from '../support/poll.js';
+import fc from 'fast-check';
 
 /** Real time, except that the waits after a fault, which are no whole milliseconds because of their jitter, are short. */
 class EagerClock extends SystemClock {

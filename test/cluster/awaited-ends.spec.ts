@@ -1,7 +1,7 @@
 import { describe, expect, it } from '@jest/globals';
 import { ClusterCoordinator, type ClusterSignal } from '../../lib/cluster/cluster-coordinator.js';
 import { ClusterMessages } from '../../lib/cluster/cluster-messages.js';
-import { AwaitedEnds } from '../../lib/engine/awaited-ends.js';
+import { AwaitedEnds } from '../../lib/cluster/awaited-ends.js';
 import { EngineEvents } from '../../lib/observability/engine-events.js';
 import { FakeClock } from '../support/fake-clock.js';
 

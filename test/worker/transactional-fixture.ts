@@ -2,7 +2,7 @@ import { type LoggerService, type Type } from '@nestjs/common';
 import { Test, type TestingModule } from '@nestjs/testing';
 import { JobScheduler, RatchetModule, RatchetRuntime } from 'nestjs-ratchet';
 import { DataSource, type DataSourceOptions } from 'typeorm';
-import { SystemClock } from '../../lib/cluster/clock.js';
+import { SystemClock } from '../../lib/timing/clock.js';
 import { HandlerTransactions } from '../../lib/engine/transactions/handler-transactions.js';
 import { HandlerRegistry } from '../../lib/jobs/handler-registry.js';
 import { DebugPoints } from '../../lib/observability/debug-points.js';

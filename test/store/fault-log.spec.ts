@@ -1,12 +1,12 @@
 import { describe, expect, it } from '@jest/globals';
-import { EngineFaults } from '../../lib/engine/engine-faults.js';
+import { FaultLog } from '../../lib/store/fault-log.js';
 import { EngineEvents } from '../../lib/observability/engine-events.js';
 import { StoreError } from '../../lib/store/store-fault.js';
 import { FakeClock } from '../support/fake-clock.js';
 
 const AWAY = new StoreError('unavailable', 'no route', undefined);
 
-function faultLines(): { faults: EngineFaults; clock: FakeClock; lines: string[] } {
+function faultLines(): { faults: FaultLog; clock: FakeClock; lines: string[] } {
   const clock = new FakeClock();
   const lines: string[] = [];
   const logger = {
@@ -14,10 +14,10 @@ function faultLines(): { faults: EngineFaults; clock: FakeClock; lines: string[]
     warn: (line: string): void => void lines.push(`warn ${line}`),
     error: (line: string): void => void lines.push(`error ${line}`),
   };
-  return { faults: new EngineFaults(clock, logger, new EngineEvents()), clock, lines };
+  return { faults: new FaultLog(clock, logger, new EngineEvents()), clock, lines };
 }
 
-describe('EngineFaults', () => {
+describe('FaultLog', () => {
   it('tells a fault that waits for a person even when another line was told just before, once a second', () => {
     const { faults, clock, lines } = faultLines();
     const locked = new StoreError('fatal', 'password authentication failed', '28P01');

@@ -1,8 +1,7 @@
 import { describe, expect, it } from '@jest/globals';
-import fc from 'fast-check';
-import { SystemClock } from '../../lib/cluster/clock.js';
-import { faultDelayMs } from '../../lib/engine/backoff-delay.js';
-import { EngineFaults } from '../../lib/engine/engine-faults.js';
+import { SystemClock } from '../../lib/timing/clock.js';
+import { faultDelayMs } from '../../lib/timing/retry.js';
+import { FaultLog } from '../../lib/store/fault-log.js';
 import { respondTo } from '../../lib/engine/fault-response.js';
 import { LookTimes } from '../../lib/engine/look-times.js';
 import { PASS_OVER_MS, PassOver } from '../../lib/engine/pass-over.js';
@@ -10,6 +9,7 @@ import { MOST_CLAIMS, planTurn, type TurnPlan } from '../../lib/engine/turn-plan
 import { EngineEvents } from '../../lib/observability/engine-events.js';
 import { StoreError, type StoreFaultKind } from '../../lib/store/store-fault.js';
 import { FakeClock } from '../support/fake-clock.js';
+import fc from 'fast-check';
 
 const KINDS: StoreFaultKind[] = [
   'rolled_back',
@@ -152,7 +152,7 @@ describe('faults', () => {
     const clock = new FakeClock();
     const lines: string[] = [];
     const say = (line: string): void => void lines.push(line);
-    const faults = new EngineFaults(clock, { log: say, warn: say, error: say }, new EngineEvents());
+    const faults = new FaultLog(clock, { log: say, warn: say, error: say }, new EngineEvents());
     const away = new StoreError('unavailable', 'no route', undefined);
     for (let at = 0; at < 2_500; at += 10) {
       faults.failed('exchange', away, 100, 'bucket-a');

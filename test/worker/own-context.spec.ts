@@ -1,6 +1,6 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { describe, expect, it } from '@jest/globals';
-import { SystemClock } from '../../lib/cluster/clock.js';
+import { SystemClock } from '../../lib/timing/clock.js';
 import { currentJob } from '../../lib/engine/async-context.js';
 import { type JobContext } from '../../lib/jobs/job-context.js';
 import { engineFixture, type Node } from './engine-fixture.js';

@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { SystemClock } from '../../lib/cluster/clock.js';
+import { SystemClock } from '../../lib/timing/clock.js';
 import { MOST_CLAIMS } from '../../lib/engine/turn-plan.js';
 import { type ExchangeAnswer } from '../../lib/store/job-store.js';
 import { newJob } from '../support/store.js';

@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { EngineFaults } from '../../lib/engine/engine-faults.js';
+import { FaultLog } from '../../lib/store/fault-log.js';
 import { EngineEvents } from '../../lib/observability/engine-events.js';
 import { StoreError, type StoreFaultKind } from '../../lib/store/store-fault.js';
 import { FakeClock } from '../support/fake-clock.js';
@@ -15,7 +15,7 @@ describe('the mend in the line of a failed statement', () => {
   ])('of %s %s', (kind, code, mend) => {
     const lines: string[] = [];
     const say = (line: string): void => void lines.push(line);
-    const faults = new EngineFaults(new FakeClock(), { log: say, warn: say, error: say }, new EngineEvents());
+    const faults = new FaultLog(new FakeClock(), { log: say, warn: say, error: say }, new EngineEvents());
     faults.failed('exchange', new StoreError(kind, 'why', code), 100);
     expect(lines).toEqual([expect.stringContaining(`exchange failed: why; ${mend}`)]);
   });

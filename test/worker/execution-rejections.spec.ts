@@ -3,6 +3,8 @@ import { spawn } from 'node:child_process';
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
+import { runInJob } from '../../lib/engine/async-context.js';
+import { watchRejections } from '../../lib/engine/execution-rejections.js';
 import ts from 'typescript';
 
 const lib = join(import.meta.dirname, '../../lib');
@@ -11,13 +13,11 @@ const FILES = [
   'engine/async-context.ts',
   'errors/describe-error.ts',
   'errors/show-value.ts',
-  'observability/own-context.ts',
+  'timing/own-context.ts',
 ];
 
 /** Each case is a process of its own, because what is at stake is whether it lives. */
 const PRELUDE = `
-import { runInJob } from './engine/async-context.js';
-import { watchRejections } from './engine/execution-rejections.js';
 const job = { name: 'invoice.send', jobId: 'j1' };
 const logger = { error: (line) => console.log('LOGGED ' + line.split('\\n')[0]) };
 const inJob = (work) => runInJob(job, work);

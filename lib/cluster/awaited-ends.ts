@@ -1,5 +1,5 @@
-import { type Clock } from '../cluster/clock.js';
-import { type ClusterMessages } from '../cluster/cluster-messages.js';
+import { type Clock } from '../timing/clock.js';
+import { type ClusterMessages } from './cluster-messages.js';
 import { type EngineEvents } from '../observability/engine-events.js';
 
 export interface AwaitedEndsParts {

@@ -1,3 +1,5 @@
+import { Logger } from '@nestjs/common';
+
 /** What the engine says to people. */
 export interface LineLogger {
   /** Steps that people look at when something is wrong. */
@@ -19,4 +21,9 @@ export function guardedLogger(logger: LineLogger): Required<LineLogger> {
       }
     };
   return { debug: say('debug'), log: say('log'), warn: say('warn'), error: say('error') };
+}
+
+/** Nest's logger under a context, guarded. */
+export function loggerOf(context: string): Required<LineLogger> {
+  return guardedLogger(new Logger(context));
 }

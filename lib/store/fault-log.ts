@@ -1,10 +1,9 @@
-import { type Clock } from '../cluster/clock.js';
 import { describeError } from '../errors/describe-error.js';
+import { type LineLogger } from '../logging/line-logger.js';
 import { type EngineEvents } from '../observability/engine-events.js';
-import { faultKindOf, type StoreError, type StoreFaultKind } from '../store/store-fault.js';
 import { type RatchetSnapshot } from '../observability/ratchet-snapshot.js';
-import { mendOf } from './fault-mends.js';
-import { type LineLogger } from './line-logger.js';
+import { type Clock } from '../timing/clock.js';
+import { faultKindOf, type StoreError, type StoreFaultKind } from './store-fault.js';
 
 const LEAST_GAP_MS = 1_000;
 /** So many faults that wait for a person, all different, may be told within one gap. */
@@ -15,7 +14,7 @@ const MOST_FATAL_LINES = 5;
  * a count of what it left out (only a fault that waits for a person is never left out); and one line when statements work
  * again.
  */
-export class EngineFaults {
+export class FaultLog {
   #lastMs = Number.NEGATIVE_INFINITY;
   #suppressed = 0;
   readonly #fatal = new Set<string>();
@@ -32,8 +31,8 @@ export class EngineFaults {
   ) {}
 
   /**
-   * Notes a failed statement. With `retryInMs` its owner tries again and says {@link EngineFaults.worked} in the end, or
-   * {@link EngineFaults.forget} (`who`: which of several owners); without, it is tried again by its own interval, or at once.
+   * Notes a failed statement. With `retryInMs` its owner tries again and says {@link FaultLog.worked} in the end, or
+   * {@link FaultLog.forget} (`who`: which of several owners); without, it is tried again by its own interval, or at once.
    */
   failed(where: string, error: unknown, retryInMs = 0, who = ''): StoreFaultKind {
     const kind = faultKindOf(error);
@@ -114,4 +113,27 @@ export class EngineFaults {
 
 function sourceCodeOf(error: unknown): unknown {
   return (error as Partial<StoreError> | undefined)?.sourceCode;
+}
+
+const BY_KIND: Record<StoreFaultKind, string> = {
+  rolled_back: 'it was rolled back and is sent again',
+  unknown: 'the reply was lost; claims are compared with the database before going on',
+  unavailable: 'the database is away; trying again',
+  missing_partition: 'a day partition is missing; making it',
+  bad_row: 'one row cannot be recorded; it is being singled out',
+  fatal: 'trying again',
+};
+
+/** What the SQLSTATE knows better. What a person must mend is a part of the message already. */
+const BY_STATE: readonly (readonly [RegExp, string])[] = [
+  [/^55P03$/, 'somebody holds a lock that it needs (pg_locks says who); trying again'],
+  [/^57014$/, 'it took longer than it may; trying again'],
+  [/^25006$/, 'the database refuses writes; trying again'],
+  [/^53/, 'the server is short of connections, memory or disk; trying again'],
+];
+
+/** What is done about a failed statement, and what a person can do. */
+function mendOf(kind: StoreFaultKind, sourceCode: unknown): string {
+  const code = typeof sourceCode === 'string' ? sourceCode : '';
+  return BY_STATE.find(([state]) => state.test(code))?.[1] ?? BY_KIND[kind];
 }

@@ -1,0 +1,49 @@
+import { type Clock } from './clock.js';
+import { sleep } from './waits.js';
+
+/** Waits that double from failure to failure. */
+export interface RetryPace {
+  readonly firstMs: number;
+  readonly mostMs: number;
+  /** The part of a wait that chance may take off, so that nodes do not come back in step. */
+  readonly jitter: number;
+}
+
+/** Stays below the five seconds in which work resumes after the database is back, with time left to connect. */
+const AFTER_FAULTS: RetryPace = { firstMs: 100, mostMs: 3_500, jitter: 0.5 };
+
+/** How long to wait after the n-th failure in a row (from 1). */
+export function retryDelayMs(
+  { firstMs, mostMs, jitter }: RetryPace,
+  failures: number,
+  random: () => number = Math.random,
+): number {
+  return Math.min(mostMs, firstMs * 2 ** Math.min(failures - 1, 30)) * (1 - jitter * (1 - random()));
+}
+
+/** The same for a statement that the database did not carry out. */
+export function faultDelayMs(failures: number, random?: () => number): number {
+  return retryDelayMs(AFTER_FAULTS, failures, random);
+}
+
+export interface RetryOptions {
+  readonly clock: Clock;
+  /** The wait after the n-th failure (from 1); `undefined` gives up with that error. */
+  readonly delayMs: (error: unknown, failures: number) => number | undefined;
+  /** Its abort ends the wait, and its reason is thrown in place of the next try. */
+  readonly signal?: AbortSignal | undefined;
+}
+
+/** Repeats a step until it resolves. */
+export async function retry<T>(step: () => Promise<T>, { clock, delayMs, signal }: RetryOptions): Promise<T> {
+  for (let failures = 1; ; failures += 1) {
+    signal?.throwIfAborted();
+    try {
+      return await step();
+    } catch (error) {
+      const ms = delayMs(error, failures);
+      if (ms === undefined) throw error;
+      if (ms > 0) await sleep(clock, ms, signal);
+    }
+  }
+}
