@@ -1,17 +1,15 @@
-import { type FactoryProvider, Logger, type Provider } from '@nestjs/common';
+import { type FactoryProvider, type Provider } from '@nestjs/common';
 import { ModulesContainer } from '@nestjs/core';
 import { RatchetBuckets } from './buckets/ratchet-buckets.js';
 import { ClusterCoordinator } from './cluster/cluster-coordinator.js';
 import { ClusterMessages } from './cluster/cluster-messages.js';
-import { beaterOf } from './cluster/heartbeat/beater-of.js';
-import { Clock, SystemClock } from './timing/clock.js';
 import { defaultCoordinator } from './cluster/coordinators/default-coordinator.js';
 import { PostgresCoordinator } from './cluster/coordinators/postgres-coordinator.js';
+import { beaterOf } from './cluster/heartbeat/beater-of.js';
 import { DefaultNodeIdentity, NodeIdentityProvider } from './cluster/node-identity.js';
 import { LeaseStartupCoordinator } from './cluster/startup-coordinator.js';
 import { AppBoot } from './engine/app-boot.js';
 import { type EngineParts } from './engine/engine-parts.js';
-import { guardedLogger } from './logging/line-logger.js';
 import { Executor } from './engine/executor.js';
 import { RatchetRuntime } from './engine/runtime.js';
 import { Stragglers } from './engine/stragglers.js';
@@ -26,19 +24,20 @@ import { DefaultRetryPolicy } from './jobs/default-retry-policy.js';
 import { HandlerRegistry } from './jobs/handler-registry.js';
 import { textFault } from './jobs/limits.js';
 import { RetryPolicy } from './jobs/retry-policy.js';
+import { loggerOf } from './logging/line-logger.js';
 import { DebugPoints } from './observability/debug-points.js';
 import { EngineEvents } from './observability/engine-events.js';
 import { RatchetEvents } from './observability/ratchet-events.js';
 import { RatchetMonitor } from './observability/ratchet-monitor.js';
-import { type RatchetDatabaseLink, openDatabase } from './ratchet.database.js';
 import { BootReport } from './ratchet.boot-report.js';
+import { openDatabase, type RatchetDatabaseLink } from './ratchet.database.js';
 import { ratchetEvents } from './ratchet.events.js';
-import { ratchetMonitor } from './ratchet.monitor.js';
 import { discoveredHandlers, HANDLERS_INJECT } from './ratchet.handlers.js';
+import { ratchetMonitor } from './ratchet.monitor.js';
+import { isMadeHere, portProvider, type RatchetPorts } from './ratchet.ports.js';
 import { recurringScheduler } from './ratchet.recurring.js';
-import { servedLanes } from './ratchet.served-lanes.js';
-import { type RatchetPorts, isMadeHere, portProvider } from './ratchet.ports.js';
 import { type ResolvedOptions } from './ratchet.resolve.js';
+import { servedLanes } from './ratchet.served-lanes.js';
 import { DATABASE, ENGINE_PARTS, NODE_ID, OPEN_STORE, RESOLVED_OPTIONS } from './ratchet.tokens.js';
 import { handlerTransactions } from './ratchet.transactions.js';
 import { PACKAGE_VERSION } from './ratchet.version.js';
@@ -59,6 +58,7 @@ import { PostgresLockStore } from './store/postgres/postgres-lock-store.js';
 import { PostgresScheduleStore } from './store/postgres/postgres-schedule-store.js';
 import { maxConnections } from './store/postgres/statements/server-limits.js';
 import { ScheduleStore } from './store/schedule-store.js';
+import { Clock, SystemClock } from './timing/clock.js';
 
 /** Longest id that the node table takes. */
 const NODE_ID_LENGTH = 64;
@@ -192,7 +192,7 @@ async function bootReport(
 }
 
 function engineEvents(): EngineEvents {
-  const logger = new Logger('RatchetEvents');
+  const logger = loggerOf('RatchetEvents');
   return new EngineEvents((event, error) => {
     logger.error(
       `a listener of "${event}" threw: ${describeError(error).message}`,
@@ -229,7 +229,7 @@ export function engineProviders(ports: RatchetPorts): Provider[] {
         { transaction: ambient, intake: buffer }: ResolvedOptions,
         lanes,
       ) => {
-        const logger = guardedLogger(new Logger('RatchetIntake'));
+        const logger = loggerOf('RatchetIntake');
         return new Intake({ store, messages, events, dataSource, ambient, lanes, buffer, logger });
       },
     ),

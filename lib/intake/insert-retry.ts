@@ -1,8 +1,9 @@
 import { performance } from 'node:perf_hooks';
-import { clearTimeout, setTimeout } from 'node:timers';
-import { setTimeout as pause } from 'node:timers/promises';
 import { type Inserted, type JobStore, type NewJob } from '../store/job-store.js';
 import { faultKindOf, StoreError } from '../store/store-fault.js';
+import { realTime } from '../timing/clock.js';
+import { spread } from '../timing/retry.js';
+import { inTime, sleep } from '../timing/waits.js';
 
 /** Waits between the attempts of one insert, in milliseconds: about half a second in all, then the caller is told. */
 const RETRY_DELAYS_MS = [0, 20, 80, 400];
@@ -72,31 +73,18 @@ export class InsertRetry {
         const delay = passes ? delayAfter(attempt, performance.now() - startedAt, persistence) : undefined;
         if (delay === undefined) throw told;
         persistence?.failed(error);
-        if (delay > 0) await pause(delay, undefined, { signal: persistence?.signal }).catch(() => undefined);
+        if (delay > 0) await sleep(realTime, delay, persistence?.signal);
         if (persistence?.signal.aborted) throw told;
       }
     }
   }
 
-  async #inTime<T>(work: Promise<T>, signal: AbortSignal | undefined): Promise<T> {
-    let timer: NodeJS.Timeout | undefined;
-    let stop: (() => void) | undefined;
-    const late = new Promise<never>((_, reject) => {
-      const give = (message: string): void => reject(new StoreError('unknown', message, 'ETIMEDOUT'));
-      const { deadlineMs } = this;
-      timer = setTimeout(() => give(`STORE_FAULT: no reply within ${String(deadlineMs)} ms`), deadlineMs);
-      if (!signal) return;
-      stop = () => give('STORE_FAULT: no reply before the application stopped');
-      signal.addEventListener('abort', stop);
-    });
-    // What is too late is rejected, or answered, to nobody.
-    work.catch(() => undefined);
-    try {
-      return await Promise.race([work, late]);
-    } finally {
-      clearTimeout(timer);
-      if (stop) signal?.removeEventListener('abort', stop);
-    }
+  #inTime<T>(work: Promise<T>, signal: AbortSignal | undefined): Promise<T> {
+    const late = (): StoreError => {
+      const when = signal?.aborted ? 'before the application stopped' : `within ${this.deadlineMs} ms`;
+      return new StoreError('unknown', `STORE_FAULT: no reply ${when}`, 'ETIMEDOUT');
+    };
+    return inTime(realTime, this.deadlineMs, work, late, signal);
   }
 
   async #insertMissing(jobs: readonly NewJob[], clash: boolean): Promise<readonly Inserted[]> {
@@ -150,7 +138,7 @@ function delayAfter(
   const delay = RETRY_DELAYS_MS[attempt];
   if (!persistence) return sinceMs > PATIENCE_MS ? undefined : delay;
   if (persistence.signal.aborted) return undefined;
-  return (delay ?? LONG_DELAY_MS) * (1 + JITTER * (2 * Math.random() - 1));
+  return spread(delay ?? LONG_DELAY_MS, JITTER);
 }
 
 /** Whether the job was created if its call was committed at all: no key may have answered with another one. */

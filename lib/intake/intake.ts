@@ -1,16 +1,18 @@
 import { performance } from 'node:perf_hooks';
 import { setImmediate } from 'node:timers';
-import { setTimeout as pause } from 'node:timers/promises';
-import { RenewedSet } from '../collections/renewed-set.js';
 import { type ClusterMessages } from '../cluster/cluster-messages.js';
+import { RenewedSet } from '../collections/renewed-set.js';
+import { type LineLogger } from '../logging/line-logger.js';
 import { type EngineEvents } from '../observability/engine-events.js';
 import { type Inserted, type JobStore, type NewJob } from '../store/job-store.js';
-import { type Accepted, accepted } from './accepted.js';
+import { realTime } from '../timing/clock.js';
+import { within } from '../timing/waits.js';
+import { accepted, type Accepted } from './accepted.js';
 import { AfterCommit } from './after-commit.js';
 import { announce } from './announce.js';
 import { Backlog, type BacklogLimits } from './backlog.js';
-import { enqueueError } from './enqueue-error.js';
 import { Enlistment } from './enlistment.js';
+import { enqueueError } from './enqueue-error.js';
 import { Gathering } from './gathering.js';
 import { InsertRetry } from './insert-retry.js';
 import { type JoinedTransaction } from './joined-transaction.js';
@@ -19,7 +21,7 @@ import { KeyedTurns } from './keyed-turns.js';
 import { type Buffered, SaveBuffer } from './save-buffer.js';
 import { type ServedLanes } from './served-lanes.js';
 import { type TransactionEnd } from './transaction-end.js';
-import { type IntakeLogger, UnsavedReport } from './unsaved-report.js';
+import { UnsavedReport } from './unsaved-report.js';
 import { Wakeups } from './wakeups.js';
 
 /** What became of one job; written into a caller's transaction, it is not there before that has committed, if it does. */
@@ -41,14 +43,14 @@ export interface IntakeOptions {
   /** What `durability: 'buffered'` may keep in memory. */
   readonly buffer?: BacklogLimits | undefined;
   /** Hears of buffered jobs that are not saved. */
-  readonly logger?: IntakeLogger | undefined;
+  readonly logger?: LineLogger | undefined;
 }
 
 /** The default of the module option `intake`. */
 const BUFFER: BacklogLimits = { jobs: 10_000, bytes: 16_000_000 };
 /** What a close waits for buffered jobs, in milliseconds; the drain has had its time for them. */
 const LAST_FLUSH_MS = 1_000;
-const SILENT: IntakeLogger = { log: () => undefined, warn: () => undefined, error: () => undefined };
+const SILENT: LineLogger = { log: () => undefined, warn: () => undefined, error: () => undefined };
 
 /**
  * The way in for every new job, whoever enqueues it: into the caller's transaction, into a gathered insert, or by a
@@ -166,10 +168,7 @@ export class Intake {
   }
 
   async #closeBuffer(): Promise<void> {
-    const enough = new AbortController();
-    const late = pause(LAST_FLUSH_MS, undefined, { signal: enough.signal }).catch(() => undefined);
-    await Promise.race([this.#buffer.flush(), late]);
-    enough.abort();
+    await within(realTime, LAST_FLUSH_MS, this.#buffer.flush());
     this.#buffer.close();
     // What was refused says so.
     await this.#buffer.flush();

@@ -1,16 +1,11 @@
-import { performance } from 'node:perf_hooks';
-import { clearTimeout, setTimeout } from 'node:timers';
 import { counted } from '../errors/counted.js';
 import { describeError } from '../errors/describe-error.js';
+import { type LineLogger } from '../logging/line-logger.js';
+import { Throttle } from '../logging/throttle.js';
 import { type EngineEvents } from '../observability/engine-events.js';
 import { type NewJob } from '../store/job-store.js';
-
-/** What the intake says to people. */
-export interface IntakeLogger {
-  log(message: string): void;
-  warn(message: string): void;
-  error(message: string): void;
-}
+import { Alarm } from '../timing/alarm.js';
+import { realTime } from '../timing/clock.js';
 
 /** Between two lines. */
 const LINE_EVERY_MS = 1_000;
@@ -26,11 +21,11 @@ export class UnsavedReport {
   readonly #counts = new Map<string, number>();
   #last: unknown;
   #toldAtMs = Number.NEGATIVE_INFINITY;
-  #timer: NodeJS.Timeout | undefined;
-  #outageToldAtMs: number | undefined;
+  readonly #nextLine = new Alarm(realTime, { background: true });
+  readonly #outageLines = new Throttle({ clock: realTime, gapMs: OUTAGE_LINE_EVERY_MS });
 
   constructor(
-    private readonly logger: IntakeLogger,
+    private readonly logger: LineLogger,
     private readonly events: EngineEvents | undefined,
   ) {}
 
@@ -43,24 +38,22 @@ export class UnsavedReport {
       for (const { id, name, lane } of jobs)
         this.events.emit('unsaved', { jobId: id, name, lane, error: text });
     }
-    if (this.#timer) return;
-    const waitMs = this.#toldAtMs + LINE_EVERY_MS - performance.now();
+    if (this.#nextLine.isSet) return;
+    const waitMs = this.#toldAtMs + LINE_EVERY_MS - realTime.monotonicMs();
     // Not in this turn: the others of the same insert are about to be refused as well.
-    this.#timer = setTimeout(() => this.tell(), Math.max(0, waitMs));
-    this.#timer.unref();
+    this.#nextLine.set(waitMs, () => this.tell());
   }
 
   /** Says now what has not been said. */
   tell(): void {
-    clearTimeout(this.#timer);
-    this.#timer = undefined;
+    this.#nextLine.clear();
     if (this.#counts.size === 0) return;
     const names = [...this.#counts].sort(([, one], [, other]) => other - one);
     const count = names.reduce((sum, [, more]) => sum + more, 0);
     const list = names.slice(0, MOST_NAMES).map(([name, more]) => `${name} (${more})`);
     const rest = names.length > MOST_NAMES ? `, and ${counted(names.length - MOST_NAMES, 'other name')}` : '';
     this.#counts.clear();
-    this.#toldAtMs = performance.now();
+    this.#toldAtMs = realTime.monotonicMs();
     this.logger.error(
       `${counted(count, 'buffered job')} could not be saved: ${list.join(', ')}${rest}; ${count > 1 ? 'of the last one: ' : ''}${describeError(this.#last).message}`,
     );
@@ -68,9 +61,7 @@ export class UnsavedReport {
 
   /** An insert failed, and is tried again. */
   waiting(jobs: number, error: unknown): void {
-    const nowMs = performance.now();
-    if (this.#outageToldAtMs !== undefined && nowMs - this.#outageToldAtMs < OUTAGE_LINE_EVERY_MS) return;
-    this.#outageToldAtMs = nowMs;
+    if (!this.#outageLines.allows()) return;
     this.logger.warn(
       `${counted(jobs, 'buffered job')} cannot be saved now, and are kept and tried again: ${describeError(error).message}`,
     );
@@ -78,8 +69,6 @@ export class UnsavedReport {
 
   /** An insert was committed. */
   worked(): void {
-    if (this.#outageToldAtMs === undefined) return;
-    this.#outageToldAtMs = undefined;
-    this.logger.log('buffered jobs are saved again');
+    if (this.#outageLines.forget()) this.logger.log('buffered jobs are saved again');
   }
 }

@@ -6,16 +6,16 @@ export interface LineLogger {
   debug?(message: string): void;
   log(message: string): void;
   warn(message: string): void;
-  error(message: string): void;
+  error(message: string, stack?: string): void;
 }
 
 /** The application's logger, made unable to throw: one that fails must not stop a bucket, a drain, or the process. */
 export function guardedLogger(logger: LineLogger): Required<LineLogger> {
   const say =
     (level: keyof LineLogger) =>
-    (message: string): void => {
+    (...line: [message: string]): void => {
       try {
-        logger[level]?.(message);
+        logger[level]?.(...line);
       } catch {
         // There is nobody left to tell.
       }

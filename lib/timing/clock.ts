@@ -34,3 +34,6 @@ export class SystemClock extends Clock {
     return () => clearTimeout(handle);
   }
 }
+
+/** For what knows no other time, whatever the clock of the jobs does: sockets, the server, code of the application. */
+export const realTime: Clock = new SystemClock();

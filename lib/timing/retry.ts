@@ -26,6 +26,11 @@ export function faultDelayMs(failures: number, random?: () => number): number {
   return retryDelayMs(AFTER_FAULTS, failures, random);
 }
 
+/** `ms`, give or take that part of it, so that nodes do not act in step. */
+export function spread(ms: number, part: number, random: () => number = Math.random): number {
+  return ms * (1 + part * (2 * random() - 1));
+}
+
 export interface RetryOptions {
   readonly clock: Clock;
   /** The wait after the n-th failure (from 1); `undefined` gives up with that error. */

@@ -12,6 +12,33 @@ export function within(clock: Clock, ms: number, work: Promise<unknown>): Promis
   });
 }
 
+/**
+ * What `work` comes to, or the error of `late` after `ms` or when `signal` is aborted meanwhile. The work goes on, and its end is
+ * told to nobody.
+ */
+export function inTime<T>(
+  clock: Clock,
+  ms: number,
+  work: Promise<T>,
+  late: () => Error,
+  signal?: AbortSignal,
+): Promise<T> {
+  return new Promise((resolve, reject) => {
+    const end = (): void => {
+      cancel();
+      signal?.removeEventListener('abort', giveUp);
+    };
+    const giveUp = (): void => {
+      end();
+      reject(late());
+    };
+    const cancel = clock.timer(ms, giveUp);
+    signal?.addEventListener('abort', giveUp);
+    work.then(end, end);
+    work.then(resolve, reject);
+  });
+}
+
 /** Resolves after `ms`, or as soon as `signal` is aborted. Never rejects. */
 export function sleep(clock: Clock, ms: number, signal?: AbortSignal): Promise<void> {
   if (signal?.aborted) return Promise.resolve();

@@ -1,5 +1,6 @@
-import { Logger } from '@nestjs/common';
 import { showValue } from '../../errors/show-value.js';
+import { loggerOf } from '../../logging/line-logger.js';
+import { Throttle } from '../../logging/throttle.js';
 import { type Row, type Statement } from '../sql-client.js';
 import { StoreError } from '../store-fault.js';
 
@@ -28,10 +29,10 @@ const UNTRANSLATABLE = '22P05';
  * The server is asked for its encoding with the first text beyond ASCII and, unless that holds everything, once about each character.
  */
 export class DatabaseEncoding {
-  static readonly #logger = new Logger('RatchetStore');
+  static readonly #logger = loggerOf('RatchetStore');
   readonly #lacks = new Map<string, boolean>();
   #name: string | undefined;
-  #told = false;
+  readonly #once = new Throttle();
 
   /** @param schema - quoted. */
   constructor(private readonly schema: string) {}
@@ -114,16 +115,11 @@ export class DatabaseEncoding {
   }
 
   #tell(character: string): void {
-    if (this.#told) return;
-    this.#told = true;
-    try {
-      DatabaseEncoding.#logger.warn(
-        `A result, an error or a progress report holds ${this.#describe(character)}. Such characters are written like ` +
-          `\\u{${hexOf(character)}}; a database in UTF8 keeps them (said once)`,
-      );
-    } catch {
-      // A logger that fails must not cost an outcome.
-    }
+    if (!this.#once.allows()) return;
+    DatabaseEncoding.#logger.warn(
+      `A result, an error or a progress report holds ${this.#describe(character)}. Such characters are written like ` +
+        `\\u{${hexOf(character)}}; a database in UTF8 keeps them (said once)`,
+    );
   }
 }
 
