@@ -9,17 +9,24 @@ export interface LineLogger {
   error(message: string, stack?: string): void;
 }
 
-/** The application's logger, made unable to throw: one that fails must not stop a bucket, a drain, or the process. */
-export function guardedLogger(logger: LineLogger): Required<LineLogger> {
-  const say =
-    (level: keyof LineLogger) =>
-    (...line: [message: string]): void => {
-      try {
-        logger[level]?.(...line);
-      } catch {
-        // There is nobody left to tell.
-      }
-    };
+/** A way to tell people something, made unable to throw: one that fails must not stop a bucket, a drain, or the process. */
+export function neverThrowing<Told extends unknown[]>(
+  tell: (...told: Told) => void,
+): (...told: Told) => void {
+  return (...told) => {
+    try {
+      tell(...told);
+    } catch {
+      // There is nobody left to tell.
+    }
+  };
+}
+
+/** The application's logger, made unable to throw. A level that it lacks is silent. */
+export function guardedLogger(logger: Partial<LineLogger>): Required<LineLogger> {
+  // Only the arguments that were given go on: Nest prints an `undefined` as a line of its own.
+  const say = (level: keyof LineLogger) =>
+    neverThrowing((...line: [message: string]) => logger[level]?.(...line));
   return { debug: say('debug'), log: say('log'), warn: say('warn'), error: say('error') };
 }
 

@@ -17,7 +17,7 @@ export class Alarm {
   }
 
   /** The earlier setting is forgotten. With `Infinity` it never rings. */
-  set(ms: number, ring: () => void): void {
+  set(ms: number, ring: () => void, { background } = this.options): void {
     this.clear();
     if (ms === Infinity) return;
     this.#atMs = this.clock.monotonicMs() + ms;
@@ -26,7 +26,7 @@ export class Alarm {
       this.#atMs = Infinity;
       inOwnContext(ring);
     };
-    this.#cancel = this.clock.timer(ms, rings, this.options.background);
+    this.#cancel = this.clock.timer(ms, rings, background);
   }
 
   /** As {@link Alarm.set}, unless it rings by then anyway. */

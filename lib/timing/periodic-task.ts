@@ -22,11 +22,23 @@ export class PeriodicTask {
     this.#alarm = new Alarm(options.clock, options);
   }
 
+  /** Whether a run is under way. */
+  get isRunning(): boolean {
+    return this.#run !== undefined;
+  }
+
   /** The first run comes after `firstInMs`, or after the usual wait. */
   start(firstInMs?: number): void {
     if (this.#started) return;
     this.#started = true;
     this.#arm(firstInMs);
+  }
+
+  /** The first run begins within this call. */
+  startNow(): void {
+    if (this.#started) return;
+    this.#started = true;
+    this.#runAndArm();
   }
 
   /** No further run. Resolves when the one under way has ended. */
@@ -54,6 +66,10 @@ export class PeriodicTask {
     if (!this.#started) return;
     const { everyMs } = this.options;
     const ms = inMs ?? (typeof everyMs === 'number' ? everyMs : everyMs());
-    this.#alarm.set(ms, () => void this.runOnce().then(() => this.#arm()));
+    this.#alarm.set(ms, () => this.#runAndArm());
+  }
+
+  #runAndArm(): void {
+    void this.runOnce().then(() => this.#arm());
   }
 }

@@ -26,6 +26,16 @@ export function faultDelayMs(failures: number, random?: () => number): number {
   return retryDelayMs(AFTER_FAULTS, failures, random);
 }
 
+/** The n-th of these waits (from 1), of which chance takes off up to half; `undefined` when they are used up. */
+export function listedDelayMs(
+  delaysMs: readonly number[],
+  failures: number,
+  random: () => number = Math.random,
+): number | undefined {
+  const ms = delaysMs[failures - 1];
+  return ms === undefined ? undefined : ms * (0.5 + random() / 2);
+}
+
 /** `ms`, give or take that part of it, so that nodes do not act in step. */
 export function spread(ms: number, part: number, random: () => number = Math.random): number {
   return ms * (1 + part * (2 * random() - 1));

@@ -39,8 +39,13 @@ export function inTime<T>(
   });
 }
 
-/** Resolves after `ms`, or as soon as `signal` is aborted. Never rejects. */
-export function sleep(clock: Clock, ms: number, signal?: AbortSignal): Promise<void> {
+/** Resolves after `ms`, or as soon as `signal` is aborted. Never rejects. In the `background` it keeps no process alive. */
+export function sleep(
+  clock: Clock,
+  ms: number,
+  signal?: AbortSignal,
+  { background = false } = {},
+): Promise<void> {
   if (signal?.aborted) return Promise.resolve();
   return new Promise((resolve) => {
     const wake = (): void => {
@@ -48,7 +53,7 @@ export function sleep(clock: Clock, ms: number, signal?: AbortSignal): Promise<v
       signal?.removeEventListener('abort', wake);
       resolve();
     };
-    const cancel = clock.timer(ms, wake);
+    const cancel = clock.timer(ms, wake, background);
     signal?.addEventListener('abort', wake);
   });
 }
