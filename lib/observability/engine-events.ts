@@ -1,3 +1,4 @@
+import { neverThrowing } from '../logging/line-logger.js';
 import {
   type ExecutionEvent,
   type JobCanceledEvent,
@@ -244,16 +245,8 @@ export class EngineEvents {
       try {
         (listener as (payload: EngineEventMap[E]) => void)(payload);
       } catch (error) {
-        this.#tell(event, error);
+        neverThrowing(this.#onListenerError)(event, error);
       }
-    }
-  }
-
-  #tell(event: EngineEvent, error: unknown): void {
-    try {
-      this.#onListenerError(event, error);
-    } catch {
-      // A logger that throws must not stop the engine either.
     }
   }
 }

@@ -1,7 +1,8 @@
 import { InvalidListenerError, UnknownEventError } from '../errors/event-errors.js';
 import { nearest } from '../errors/nearest.js';
-import { type EngineEvents } from './engine-events.js';
+import { neverThrowing } from '../logging/line-logger.js';
 import { inOwnContext } from '../timing/own-context.js';
+import { type EngineEvents } from './engine-events.js';
 import { BRIDGES } from './ratchet-event-bridge.js';
 import { type RatchetEventMap, type RatchetEventName } from './ratchet-event-map.js';
 
@@ -106,13 +107,7 @@ export class RatchetEvents {
     listener: RatchetEventListener<N>,
     payload: RatchetEventMap[N],
   ): void {
-    const fail = (error: unknown): void => {
-      try {
-        this.#onListenerError(name, error);
-      } catch {
-        // A logger that throws must not stop the engine either.
-      }
-    };
+    const fail = neverThrowing((error: unknown) => this.#onListenerError(name, error));
     // In nobody's context: an enqueue of a request and the end of another job are told alike.
     inOwnContext(() => {
       try {
