@@ -1,8 +1,10 @@
 import { type OnApplicationBootstrap } from '@nestjs/common';
-import { type Clock } from '../timing/clock.js';
 import { nearest } from '../errors/nearest.js';
 import { showValue } from '../errors/show-value.js';
+import { guardedLogger, type LineLogger } from '../logging/line-logger.js';
+import { Throttle } from '../logging/throttle.js';
 import { type NodeView } from '../store/job-store.js';
+import { type Clock } from '../timing/clock.js';
 
 /** What a look at the nodes has found is good for so long. */
 const LOOK_EVERY_MS = 30_000;
@@ -27,7 +29,7 @@ export interface ServedLanesParts {
   /** Asked once discovery is done. */
   readonly handlers: () => readonly LaneOfHandler[];
   readonly clock: Pick<Clock, 'monotonicMs'>;
-  readonly logger: { warn(message: string): void };
+  readonly logger: Pick<LineLogger, 'warn'>;
 }
 
 /**
@@ -43,10 +45,11 @@ export class ServedLanes implements OnApplicationBootstrap {
   #looking: Promise<void> | undefined;
   /** Lanes to judge when the look is done, with what is to be said of them. */
   readonly #doubted = new Map<string, string>();
-  readonly #toldAtMs = new Map<string, number>();
+  readonly #lines: Throttle;
 
   constructor(parts: ServedLanesParts) {
-    this.#parts = parts;
+    this.#parts = { ...parts, logger: guardedLogger(parts.logger) };
+    this.#lines = new Throttle({ clock: parts.clock, gapMs: LINE_EVERY_MS });
   }
 
   /** Handlers, too, name lanes: in a process that runs none of them, nothing else would say so. */
@@ -98,12 +101,8 @@ export class ServedLanes implements OnApplicationBootstrap {
     const doubted = [...this.#doubted];
     this.#doubted.clear();
     if (this.#nodes === 0) return;
-    const nowMs = this.#parts.clock.monotonicMs();
-    for (const [lane, atMs] of this.#toldAtMs) if (nowMs - atMs >= LINE_EVERY_MS) this.#toldAtMs.delete(lane);
     for (const [lane, what] of doubted) {
-      if (this.#served?.has(lane) || this.#toldAtMs.has(lane)) continue;
-      this.#toldAtMs.set(lane, nowMs);
-      this.#tell(lane, what);
+      if (!this.#served?.has(lane) && this.#lines.allows(lane)) this.#tell(lane, what);
     }
   }
 
@@ -112,14 +111,10 @@ export class ServedLanes implements OnApplicationBootstrap {
     const near = nearest(lane, served);
     const others = served.length === 0 ? 'none' : listed(served.map((name) => showValue(name)));
     const meant = near === undefined ? '' : ` did you mean ${showValue(near)}?`;
-    try {
-      this.#parts.logger.warn(
-        `${what}, which no live node serves;${meant} served are ${others}; correct the name, or let a ` +
-          'node serve the lane (option "serveLanes" where it has one, else "lanes" or a handler whose definition names it)',
-      );
-    } catch {
-      // A logger that throws must not make an enqueue fail.
-    }
+    this.#parts.logger.warn(
+      `${what}, which no live node serves;${meant} served are ${others}; correct the name, or let a ` +
+        'node serve the lane (option "serveLanes" where it has one, else "lanes" or a handler whose definition names it)',
+    );
   }
 }
 
