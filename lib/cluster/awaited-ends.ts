@@ -1,6 +1,7 @@
+import { type EngineEvents } from '../observability/engine-events.js';
+import { Alarm } from '../timing/alarm.js';
 import { type Clock } from '../timing/clock.js';
 import { type ClusterMessages } from './cluster-messages.js';
-import { type EngineEvents } from '../observability/engine-events.js';
 
 export interface AwaitedEndsParts {
   readonly messages: Pick<ClusterMessages, 'onSignal' | 'signal' | 'isOwn'>;
@@ -22,11 +23,12 @@ export class AwaitedEnds {
   /** Oldest first: until when each is kept. */
   readonly #untilMs = new Map<string, number>();
   #leave: (() => void) | undefined;
-  #deaf: (() => void)[] = [];
-  #cancelTimer: (() => void) | undefined;
+  #unsubscribes: (() => void)[] = [];
+  readonly #nextSweep: Alarm;
 
   constructor(parts: AwaitedEndsParts) {
     this.#parts = parts;
+    this.#nextSweep = new Alarm(parts.clock, { background: true });
   }
 
   start(): void {
@@ -62,9 +64,9 @@ export class AwaitedEnds {
   }
 
   #listen(): void {
-    if (this.#deaf.length > 0) return;
+    if (this.#unsubscribes.length > 0) return;
     const { events } = this.#parts;
-    this.#deaf = [
+    this.#unsubscribes = [
       events.on('settled', ({ jobId, outcome }) => {
         if (outcome === 'succeeded' || outcome === 'failed') this.#ended(jobId);
       }),
@@ -82,7 +84,7 @@ export class AwaitedEnds {
   }
 
   #sweepLater(): void {
-    this.#cancelTimer = this.#parts.clock.timer(KEPT_MS, () => this.#sweep(), true);
+    this.#nextSweep.set(KEPT_MS, () => this.#sweep());
   }
 
   #sweep(): void {
@@ -96,8 +98,7 @@ export class AwaitedEnds {
   }
 
   #rest(): void {
-    for (const off of this.#deaf.splice(0)) off();
-    this.#cancelTimer?.();
-    this.#cancelTimer = undefined;
+    for (const off of this.#unsubscribes.splice(0)) off();
+    this.#nextSweep.clear();
   }
 }

@@ -1,6 +1,7 @@
-import { Logger } from '@nestjs/common';
 import { describeError } from '../errors/describe-error.js';
 import { type PriorityRank } from '../jobs/priority.js';
+import { loggerOf } from '../logging/line-logger.js';
+import { Throttle } from '../logging/throttle.js';
 import { inOwnContext } from '../timing/own-context.js';
 import {
   type ClusterCoordinator,
@@ -18,12 +19,12 @@ import { Listeners } from './listeners.js';
  * What is told runs in the async context of nobody: whoever happens to enqueue must not be a part of it.
  */
 export class ClusterMessages {
-  static readonly #logger = new Logger('RatchetCluster');
+  static readonly #logger = loggerOf('RatchetCluster');
 
   readonly #wakeupListeners = new Listeners<Wakeup>();
   readonly #signalListeners = new Listeners<ClusterSignal>();
   /** What fails now: said once, until it works again. */
-  readonly #failing = new Set<string>();
+  readonly #failing = new Throttle();
 
   constructor(
     private readonly coordinator: ClusterCoordinator,
@@ -105,11 +106,11 @@ export class ClusterMessages {
       const answer = call();
       if (isThenable(answer)) {
         answer.then(
-          () => this.#failing.delete(method),
+          () => this.#failing.forget(method),
           (error: unknown) => this.#failed(method, error),
         );
       } else {
-        this.#failing.delete(method);
+        this.#failing.forget(method);
       }
       return answer;
     } catch (error) {
@@ -119,16 +120,11 @@ export class ClusterMessages {
   }
 
   #failed(method: string, error: unknown): void {
-    if (this.#failing.has(method)) return;
-    this.#failing.add(method);
-    try {
-      ClusterMessages.#logger.error(
-        `the coordinator's ${method}() failed, so other nodes hear of work when they poll: ${describeError(error).message}`,
-        describeError(error).stack,
-      );
-    } catch {
-      // A logger that throws is no reason to lose an enqueue.
-    }
+    if (!this.#failing.allows(method)) return;
+    ClusterMessages.#logger.error(
+      `the coordinator's ${method}() failed, so other nodes hear of work when they poll: ${describeError(error).message}`,
+      describeError(error).stack,
+    );
   }
 }
 

@@ -1,8 +1,8 @@
 import { randomUUID } from 'node:crypto';
 import { describeError } from '../../errors/describe-error.js';
-import { destroySocket, guarded } from '../../store/postgres/connections/sockets.js';
 import { plainRows, plainTypes } from '../../store/postgres/connections/plain-rows.js';
 import { meetSession } from '../../store/postgres/connections/server-session.js';
+import { destroySocket, guarded } from '../../store/postgres/connections/sockets.js';
 import {
   ECHO_TEXT,
   LISTEN_SETTINGS,
@@ -12,7 +12,8 @@ import {
 } from '../../store/postgres/statements/listen.js';
 import { type Row } from '../../store/sql-client.js';
 import { type Clock } from '../../timing/clock.js';
-import { within } from '../../timing/waits.js';
+import { retryDelayMs } from '../../timing/retry.js';
+import { sleep, within } from '../../timing/waits.js';
 import pg from 'pg';
 
 /** Milliseconds. */
@@ -235,19 +236,15 @@ export class ListenConnection {
   /** Ends early when the connection is lost, or at the close. Keeps no process alive. */
   #pause(ms: number, lost?: Loss): Promise<void> {
     if (this.#closed || lost?.reason !== undefined) return Promise.resolve();
-    return new Promise((resolve) => {
-      const cancel = this.#parts.clock.timer(ms, resolve, true);
-      this.#endPause = () => {
-        cancel();
-        resolve();
-      };
-      if (lost) lost.onLoss = this.#endPause;
-    });
+    const pause = new AbortController();
+    this.#endPause = () => pause.abort();
+    if (lost) lost.onLoss = this.#endPause;
+    return sleep(this.#parts.clock, ms, pause.signal, { background: true });
   }
 
   #backoffMs(failures: number): number {
     const { firstRetryMs, lastRetryMs } = this.#parts.timing;
-    return Math.min(lastRetryMs, firstRetryMs * 2 ** Math.min(failures, 20)) * (0.5 + Math.random() / 2);
+    return retryDelayMs({ firstMs: firstRetryMs, mostMs: lastRetryMs, jitter: 0.5 }, failures + 1);
   }
 }
 

@@ -1,5 +1,7 @@
-import { inOwnContext } from '../../timing/own-context.js';
+import { Alarm } from '../../timing/alarm.js';
 import { type Clock } from '../../timing/clock.js';
+import { inOwnContext } from '../../timing/own-context.js';
+import { retryDelayMs, type RetryPace } from '../../timing/retry.js';
 import { type CoordinatorMessage } from './coordinator-message.js';
 import { PendingMessages } from './pending-messages.js';
 
@@ -14,8 +16,7 @@ export interface PublisherParts {
   readonly onMended: () => void;
 }
 
-const FIRST_RETRY_MS = 200;
-const LAST_RETRY_MS = 10_000;
+const RETRIES: RetryPace = { firstMs: 200, mostMs: 10_000, jitter: 0.5 };
 
 /**
  * Sends what is pending: the first at the end of the tick in which it was asked for, then at most one batch an interval, never
@@ -28,10 +29,11 @@ export class Publisher {
   #state: 'idle' | 'soon' | 'sending' | 'resting' | 'closed' = 'idle';
   #sending: Promise<void> = Promise.resolve();
   #failures = 0;
-  #cancelRest: () => void = () => {};
+  readonly #restEnd: Alarm;
 
   constructor(parts: PublisherParts) {
     this.#parts = parts;
+    this.#restEnd = new Alarm(parts.clock);
   }
 
   /** Never throws, never waits. */
@@ -47,7 +49,7 @@ export class Publisher {
   /** Sends what is pending one last time, and is over when that is. Never rejects, but may take as long as a send does. */
   async close(): Promise<void> {
     if (this.#state === 'closed') return this.#sending;
-    this.#cancelRest();
+    this.#restEnd.clear();
     const inFlight = this.#sending;
     this.#state = 'closed';
     this.#sending = inFlight.then(() => this.#attempt()).then(() => undefined);
@@ -79,24 +81,18 @@ export class Publisher {
       this.#pending.giveBack(messages, clock.monotonicMs());
       if (this.#failures === 0) onFault(error);
       this.#failures += 1;
-      return (
-        Math.min(LAST_RETRY_MS, FIRST_RETRY_MS * 2 ** Math.min(this.#failures - 1, 10)) *
-        (0.5 + Math.random() / 2)
-      );
+      return retryDelayMs(RETRIES, this.#failures);
     }
   }
 
   #rest(ms: number, failed: boolean): void {
     this.#state = 'resting';
     // A process that is done need not stay for a database that is away.
-    this.#cancelRest = this.#parts.clock.timer(
-      ms,
-      () => {
-        if (this.#state !== 'resting') return;
-        this.#state = 'idle';
-        if (this.#pending.size > 0) inOwnContext(() => this.#send());
-      },
-      failed,
-    );
+    this.#restEnd.set(ms, () => this.#rested(), { background: failed });
+  }
+
+  #rested(): void {
+    this.#state = 'idle';
+    if (this.#pending.size > 0) this.#send();
   }
 }

@@ -1,4 +1,4 @@
-import { Logger } from '@nestjs/common';
+import { loggerOf } from '../../logging/line-logger.js';
 import { type BeatAnswer, type BeatRequest } from '../../store/membership.js';
 import { type Clock } from '../../timing/clock.js';
 import { type Beater, MAIN_THREAD_BEATS } from './beater.js';
@@ -20,7 +20,7 @@ export async function beaterOf(store: BeatingStore, clock: Clock, stallMs: numbe
     return new WorkerThreadBeater({ program, clock, stallMs, fallback, ...(settings ? { settings } : {}) });
   }
   if (store.beatProgram) {
-    new Logger('RatchetCluster').warn(
+    loggerOf('RatchetCluster').warn(
       `the connection settings have functions in them (stream, ssl callbacks), which no worker thread can be given: ${MAIN_THREAD_BEATS}`,
     );
   }

@@ -1,6 +1,7 @@
+import { type LineLogger } from '../../logging/line-logger.js';
+import { Throttle } from '../../logging/throttle.js';
 import { type EngineEvents } from '../../observability/engine-events.js';
 import { type EventLoopSnapshot, type HeartbeatSnapshot } from '../../observability/ratchet-snapshot.js';
-import { inOwnContext } from '../../timing/own-context.js';
 import { type BeatAnswer, type NodeRef, type Notice } from '../../store/membership.js';
 import { type Clock } from '../../timing/clock.js';
 import { type Beater } from './beater.js';
@@ -48,7 +49,7 @@ export interface HeartbeatParts {
   readonly events: EngineEvents;
   readonly limits: HeartbeatLimits;
   readonly listener: HeartbeatListener;
-  readonly logger: { warn(message: string): void; error(message: string): void; log(message: string): void };
+  readonly logger: LineLogger;
   readonly onFault: (error: unknown) => void;
   /** The first beat after faults that the database answered. */
   readonly onWell: () => void;
@@ -89,13 +90,14 @@ export class Heartbeat {
   /** Since when every beat was answered, without a pause. */
   #steadySinceMs: number | undefined;
   #answeredMs: number | undefined;
-  #nextLagLineMs = 0;
+  readonly #lagLines: Throttle;
 
   constructor(node: NodeRef, parts: HeartbeatParts) {
     this.#node = node;
     this.#parts = parts;
     this.#calculator = new DynamicHeartbeatCalculator(parts.limits);
     this.#lag = new LoopLag(parts.clock, Math.min(TICK_MS, parts.limits.graceMs / 10));
+    this.#lagLines = new Throttle({ clock: parts.clock, gapMs: LAG_LINE_EVERY_MS });
     this.#namedMs = parts.clock.monotonicMs();
   }
 
@@ -132,7 +134,7 @@ export class Heartbeat {
       changed: (message) => this.#parts.logger.warn(`node ${this.#node.id}: ${message}`),
     });
     this.#update();
-    this.#lag.start((lagMs) => inOwnContext(() => this.#tick(lagMs)));
+    this.#lag.start((lagMs) => this.#tick(lagMs));
   }
 
   /** The node has another name or epoch from now on. It has no lease until a beat of that is acknowledged. */
@@ -256,13 +258,11 @@ export class Heartbeat {
   }
 
   #tellLag(lagMs: number): void {
-    const { listener, events, clock, logger } = this.#parts;
+    const { listener, events, logger } = this.#parts;
     const handlers = listener.recentHandlers();
     if (lagMs < LAG_WORTH_A_LINE_MS) return;
     events.emit('loop_lag', { node: this.#node.id, lagMs: Math.round(lagMs), handlers });
-    const nowMs = clock.monotonicMs();
-    if (nowMs < this.#nextLagLineMs) return;
-    this.#nextLagLineMs = nowMs + LAG_LINE_EVERY_MS;
+    if (!this.#lagLines.allows()) return;
     const which = handlers.length === 0 ? 'no handler ran' : `these handlers ran: ${handlers.join(', ')}`;
     logger.warn(
       `node ${this.#node.id}: the event loop stood still for ${Math.round(lagMs)} ms while ${which}; ` +

@@ -1,19 +1,22 @@
+import { Alarm } from '../../timing/alarm.js';
 import { type Clock } from '../../timing/clock.js';
 
 /** Measures how late a timer comes that should come every `everyMs`: so long did the event loop stand still. */
 export class LoopLag {
   #dueMs: number | undefined;
-  #cancel: (() => void) | undefined;
+  readonly #nextTick: Alarm;
 
   constructor(
     private readonly clock: Clock,
     readonly everyMs: number,
-  ) {}
+  ) {
+    this.#nextTick = new Alarm(clock);
+  }
 
   /** Calls back at each tick, with the lateness of this one. */
   start(onTick: (lagMs: number) => void): void {
     this.#dueMs = this.clock.monotonicMs() + this.everyMs;
-    this.#cancel = this.clock.timer(this.everyMs, () => {
+    this.#nextTick.set(this.everyMs, () => {
       const lagMs = Math.max(0, this.clock.monotonicMs() - (this.#dueMs ?? 0));
       this.start(onTick);
       onTick(lagMs);
@@ -27,6 +30,6 @@ export class LoopLag {
 
   stop(): void {
     this.#dueMs = undefined;
-    this.#cancel?.();
+    this.#nextTick.clear();
   }
 }

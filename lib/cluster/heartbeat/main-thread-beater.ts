@@ -1,6 +1,7 @@
-import { inOwnContext } from '../../timing/own-context.js';
 import { type BeatAnswer, type BeatRequest } from '../../store/membership.js';
+import { Alarm } from '../../timing/alarm.js';
 import { type Clock } from '../../timing/clock.js';
+import { inOwnContext } from '../../timing/own-context.js';
 import { type Beater, type BeatListener, type BeatState } from './beater.js';
 
 /** After a beat that failed the next one comes sooner, so that a short outage costs one beat and not the lease. */
@@ -14,7 +15,7 @@ export class MainThreadBeater implements Beater {
   acknowledgedAtMs: number | undefined;
   #listener: BeatListener | undefined;
   #state: BeatState | undefined;
-  #cancel: (() => void) | undefined;
+  readonly #nextBeat: Alarm;
   #beating: Promise<void> = Promise.resolve();
   #busy = false;
   #again = false;
@@ -23,7 +24,9 @@ export class MainThreadBeater implements Beater {
   constructor(
     private readonly store: { beat(request: BeatRequest): Promise<BeatAnswer> },
     private readonly clock: Clock,
-  ) {}
+  ) {
+    this.#nextBeat = new Alarm(clock);
+  }
 
   start(listener: BeatListener): void {
     this.#listener = listener;
@@ -42,14 +45,14 @@ export class MainThreadBeater implements Beater {
       this.#again = true;
       return;
     }
-    this.#cancel?.();
+    this.#nextBeat.clear();
     this.#busy = true;
     this.#beating = inOwnContext(() => this.#beat(this.#state as BeatState));
   }
 
   async stop(): Promise<void> {
     this.#stopped = true;
-    this.#cancel?.();
+    this.#nextBeat.clear();
     await this.#beating;
   }
 
@@ -72,6 +75,6 @@ export class MainThreadBeater implements Beater {
     if (this.#stopped) return;
     if (this.#again) waitMs = 0;
     this.#again = false;
-    this.#cancel = this.clock.timer(waitMs, () => this.beatNow());
+    this.#nextBeat.set(waitMs, () => this.beatNow());
   }
 }

@@ -4,8 +4,9 @@ import { fileURLToPath } from 'node:url';
 import { Worker } from 'node:worker_threads';
 import { describeError, type ErrorDescription } from '../../errors/describe-error.js';
 import { type BeatAnswer, type BeatRequest, type NodeRef } from '../../store/membership.js';
-import { inOwnContext } from '../../timing/own-context.js';
+import { Alarm } from '../../timing/alarm.js';
 import { type Clock } from '../../timing/clock.js';
+import { inOwnContext } from '../../timing/own-context.js';
 import { within } from '../../timing/waits.js';
 import { type Beater, type BeatListener, type BeatState, MAIN_THREAD_BEATS } from './beater.js';
 import { threadFlags } from './thread-flags.js';
@@ -83,7 +84,8 @@ export class WorkerThreadBeater implements Beater {
   #listener: BeatListener | undefined;
   #state: BeatState | undefined;
   #worker: Worker | undefined;
-  #cancelTimer: (() => void) | undefined;
+  /** For the first sign of life of a thread, or for the start of the next. */
+  readonly #alarm: Alarm;
   #starts = 0;
   #lifeless = 0;
   #naming = 0;
@@ -99,6 +101,7 @@ export class WorkerThreadBeater implements Beater {
 
   constructor(options: WorkerThreadBeaterOptions) {
     this.#options = options;
+    this.#alarm = new Alarm(options.clock);
   }
 
   get acknowledgedAtMs(): number | undefined {
@@ -144,7 +147,7 @@ export class WorkerThreadBeater implements Beater {
 
   async stop(): Promise<void> {
     this.#stopped = true;
-    this.#cancelTimer?.();
+    this.#alarm.clear();
     if (this.#fallenBack) await this.#options.fallback.stop();
     const worker = this.#worker;
     if (!worker) return;
@@ -162,7 +165,7 @@ export class WorkerThreadBeater implements Beater {
   }
 
   #spawn(state: BeatState): void {
-    const { program, stallMs, clock, script = scriptPath() } = this.#options;
+    const { program, stallMs, script = scriptPath() } = this.#options;
     const worker = new Worker(script, {
       workerData: {
         shared: this.#shared.buffer,
@@ -194,13 +197,10 @@ export class WorkerThreadBeater implements Beater {
         resolve();
       });
     });
-    this.#cancelTimer = clock.timer(
-      START_MS,
-      () => {
-        if (!this.#isLive()) void worker.terminate();
-      },
-      true,
-    );
+    const endIfLifeless = (): void => {
+      if (!this.#isLive()) void worker.terminate();
+    };
+    this.#alarm.set(START_MS, endIfLifeless, { background: true });
   }
 
   /** Seen without a message, which would wait behind a blocked event loop. */
@@ -209,7 +209,7 @@ export class WorkerThreadBeater implements Beater {
   }
 
   #ended(cause: ErrorDescription | undefined): void {
-    this.#cancelTimer?.();
+    this.#alarm.clear();
     if (this.#stopped || !this.#state) return;
     this.#lifeless = this.#isLive() ? 0 : this.#lifeless + 1;
     // Node lists where it has looked in the lines that follow.
@@ -219,7 +219,7 @@ export class WorkerThreadBeater implements Beater {
       return;
     }
     void this.#standIn(why);
-    this.#cancelTimer = this.#options.clock.timer(RESTART_MS, () => {
+    this.#alarm.set(RESTART_MS, () => {
       if (!this.#stopped && this.#state) this.#start(this.#state);
     });
   }
