@@ -1,7 +1,7 @@
-import { type Clock } from '../timing/clock.js';
 import { counted } from '../errors/counted.js';
 import { nearest } from '../errors/nearest.js';
 import { JOB_PRIORITIES, priorityOf } from '../jobs/priority.js';
+import { type LineLogger } from '../logging/line-logger.js';
 import { type EngineEvents } from '../observability/engine-events.js';
 import {
   type HandlerFilter,
@@ -10,6 +10,9 @@ import {
   type StarvingAnswer,
   type StarvingStream,
 } from '../store/job-store.js';
+import { type Clock } from '../timing/clock.js';
+import { PeriodicTask } from '../timing/periodic-task.js';
+import { spread } from '../timing/retry.js';
 import { Bucket } from './bucket.js';
 
 /** A node looks at least this often, and five times while a job comes to be due for long. */
@@ -46,7 +49,7 @@ export interface FallbackWatchParts {
   /** The only lanes that it may make a bucket for; absent: any. */
   readonly serveLanes?: readonly string[] | undefined;
   readonly afterMs: number;
-  readonly logger: { log(message: string): void; warn(message: string): void };
+  readonly logger: Pick<LineLogger, 'log' | 'warn'>;
   readonly onFault: (error: unknown) => void;
 }
 
@@ -61,8 +64,7 @@ export interface FallbackWatchParts {
 export class FallbackWatch {
   readonly #parts: FallbackWatchParts;
   #node: NodeRef | undefined;
-  #cancelTimer: (() => void) | undefined;
-  #round: Promise<void> | undefined;
+  readonly #looks: PeriodicTask;
   #stopped = false;
   /** Lanes that starved when it looked last. */
   #starved = new Set<string>();
@@ -71,61 +73,52 @@ export class FallbackWatch {
 
   constructor(parts: FallbackWatchParts) {
     this.#parts = parts;
+    this.#looks = new PeriodicTask({
+      clock: parts.clock,
+      everyMs: () => spread(Math.min(LONGEST_WAIT_MS, parts.afterMs / LOOKS), JITTER),
+      run: () => this.#look(),
+      onError: (error) => this.#failed(error),
+      background: true,
+    });
   }
 
   /** Begins, or goes on under another name. */
   attend(node: NodeRef): void {
     this.#node = node;
-    if (!this.#cancelTimer) this.#arm();
+    if (!this.#stopped) this.#looks.start();
   }
 
   /** No further look; resolves when the one under way has ended. */
   async stop(): Promise<void> {
     this.#stopped = true;
-    this.#cancelTimer?.();
-    await this.#round;
+    await this.#looks.stop();
   }
 
   /** One look. Never rejects. */
   runOnce(): Promise<void> {
-    this.#round ??= this.#look().finally(() => (this.#round = undefined));
-    return this.#round;
-  }
-
-  #arm(): void {
-    if (this.#stopped) return;
-    const { clock, afterMs } = this.#parts;
-    const waitMs = Math.min(LONGEST_WAIT_MS, afterMs / LOOKS) * (1 + JITTER * (2 * Math.random() - 1));
-    this.#cancelTimer = clock.timer(waitMs, () => void this.runOnce().then(() => this.#arm()), true);
+    return this.#looks.runOnce();
   }
 
   async #look(): Promise<void> {
-    const { store, host, handlers, serveLanes, afterMs, events, onFault } = this.#parts;
+    const { store, host, handlers, serveLanes, afterMs, events } = this.#parts;
     const node = this.#node;
     if (!node) return;
-    try {
-      for (const bucket of host.buckets) await this.#apart(() => this.#judge(bucket));
-      const answer = await store.starving({ node, handlers, afterMs, known: host.known });
-      const lanes = new Set(
-        answer.streams.map(({ lane }) => lane).filter((lane) => serveLanes?.includes(lane) ?? true),
-      );
-      for (const lane of lanes) {
-        if (this.#starved.has(lane)) await this.#apart(() => this.#open(node, lane, answer));
-      }
-      this.#starved = lanes;
-      events.emit('fallback_looked', { node: node.id, starving: [...lanes] });
-    } catch (error) {
-      if (!this.#stopped) onFault(error);
+    // One that fails does not keep the look from the others.
+    const failed = (error: unknown): void => this.#failed(error);
+    for (const bucket of host.buckets) await this.#judge(bucket).catch(failed);
+    const answer = await store.starving({ node, handlers, afterMs, known: host.known });
+    const lanes = new Set(
+      answer.streams.map(({ lane }) => lane).filter((lane) => serveLanes?.includes(lane) ?? true),
+    );
+    for (const lane of lanes) {
+      if (this.#starved.has(lane)) await this.#open(node, lane, answer).catch(failed);
     }
+    this.#starved = lanes;
+    events.emit('fallback_looked', { node: node.id, starving: [...lanes] });
   }
 
-  /** One that fails does not keep the look from the others. */
-  async #apart(step: () => Promise<void>): Promise<void> {
-    try {
-      await step();
-    } catch (error) {
-      if (!this.#stopped) this.#parts.onFault(error);
-    }
+  #failed(error: unknown): void {
+    if (!this.#stopped) this.#parts.onFault(error);
   }
 
   async #open(node: NodeRef, lane: string, { streams, served }: StarvingAnswer): Promise<void> {

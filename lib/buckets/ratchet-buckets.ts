@@ -1,4 +1,3 @@
-import { Logger } from '@nestjs/common';
 import { type ClusterMessages } from '../cluster/cluster-messages.js';
 import {
   BucketNotFoundError,
@@ -13,6 +12,7 @@ import { showValue } from '../errors/show-value.js';
 import { unknownKey } from '../errors/wrong-value.js';
 import { JOB_LIMITS, textFault } from '../jobs/limits.js';
 import { JOB_PRIORITIES, type JobPriority, priorityOf, rankOf } from '../jobs/priority.js';
+import { loggerOf } from '../logging/line-logger.js';
 import { type EngineEvents } from '../observability/engine-events.js';
 import {
   type BucketStore,
@@ -66,7 +66,7 @@ const NODE_ID_LENGTH = 64;
  * ```
  */
 export class RatchetBuckets {
-  static readonly #logger = new Logger('RatchetBuckets');
+  readonly #logger = loggerOf('RatchetBuckets');
 
   readonly #store: BucketStore;
   readonly #messages: Pick<ClusterMessages, 'newWork'>;
@@ -113,7 +113,7 @@ export class RatchetBuckets {
   async pauseLane(lane: string): Promise<boolean> {
     requireLane('pauseLane', 'lane', lane);
     const changed = await this.#store.pauseLane(lane);
-    this.#say(
+    this.#logger.log(
       `lane ${showValue(lane)} ${changed ? 'is paused: no node claims of it' : 'was paused already'}`,
     );
     await this.#mindSpelling(lane);
@@ -133,7 +133,7 @@ export class RatchetBuckets {
   async resumeLane(lane: string): Promise<boolean> {
     requireLane('resumeLane', 'lane', lane);
     const changed = await this.#store.resumeLane(lane);
-    this.#say(`lane ${showValue(lane)} ${changed ? 'goes on' : 'was not paused'}`);
+    this.#logger.log(`lane ${showValue(lane)} ${changed ? 'goes on' : 'was not paused'}`);
     if (!changed) await this.#mindSpelling(lane);
     this.#wake([lane]);
     return changed;
@@ -153,7 +153,7 @@ export class RatchetBuckets {
   async drainBucket(id: string): Promise<boolean> {
     const drained = await this.#store.drainBucket(id);
     if (!drained) throw new BucketNotFoundError(id);
-    if (drained.moved.length === 0) this.#say(`bucket ${id} is on its way out already`);
+    if (drained.moved.length === 0) this.#logger.log(`bucket ${id} is on its way out already`);
     this.#drained(drained.moved, (where) => `bucket ${id}${where} claims nothing more and ends`);
     return drained.moved.length > 0;
   }
@@ -172,7 +172,7 @@ export class RatchetBuckets {
     requireLane('drainLane', 'lane', lane);
     await this.#store.pauseLane(lane);
     const { moved } = await this.#store.drainLane(lane);
-    this.#say(
+    this.#logger.log(
       `lane ${showValue(lane)} is paused, and ${counted(moved.length, 'active bucket')} of it ${moved.length === 1 ? 'ends' : 'end'}`,
     );
     await this.#mindSpelling(lane);
@@ -196,7 +196,7 @@ export class RatchetBuckets {
     const drained = textFault(id, NODE_ID_LENGTH) ? undefined : await this.#store.drainNode(id);
     if (!drained) throw new NodeNotFoundError('drainNode', id);
     const { moved, changed, lanes } = drained;
-    this.#say(
+    this.#logger.log(
       `node ${showValue(id)} ${changed ? 'is drained: it opens no bucket' : 'was drained already'}; ${counted(moved.length, 'active bucket')} of it ${moved.length === 1 ? 'ends' : 'end'}`,
     );
     this.#drained(moved);
@@ -216,7 +216,7 @@ export class RatchetBuckets {
   async undrainNode(id: string): Promise<boolean> {
     const node = textFault(id, NODE_ID_LENGTH) ? undefined : await this.#store.undrainNode(id);
     if (!node) throw new NodeNotFoundError('undrainNode', id);
-    this.#say(`node ${showValue(id)} ${node.changed ? 'opens buckets again' : 'was not drained'}`);
+    this.#logger.log(`node ${showValue(id)} ${node.changed ? 'opens buckets again' : 'was not drained'}`);
     this.#wake(node.lanes);
     return node.changed;
   }
@@ -245,7 +245,7 @@ export class RatchetBuckets {
       throw new PriorityDisabledError('moveLane', to, priorityOf(obstacle.priority), obstacle.nodes);
     }
     const moved = await this.#moveAll(move);
-    this.#say(
+    this.#logger.log(
       `${counted(moved, 'job')}${priority === undefined ? '' : ` of priority "${priorityOf(priority)}"`} moved from lane ${showValue(from)} to lane ${showValue(to)}`,
     );
     await this.#mindSpelling(to);
@@ -271,7 +271,7 @@ export class RatchetBuckets {
   #drained(moved: readonly DrainedByHand[], line?: (where: string) => string): void {
     for (const { id, lane, node } of moved) {
       this.#events.emit('bucket', { bucket: id, lane, from: 'active', to: 'completing' });
-      if (line) this.#say(line(` of lane ${showValue(lane)} on node ${showValue(node.id)}`));
+      if (line) this.#logger.log(line(` of lane ${showValue(lane)} on node ${showValue(node.id)}`));
     }
     this.#wake(moved.map(({ lane }) => lane));
   }
@@ -287,22 +287,9 @@ export class RatchetBuckets {
     const served = lanes?.filter(({ nodes }) => nodes.length > 0).map(({ name }) => name);
     if (!served || served.length === 0 || served.includes(lane)) return;
     const near = nearest(lane, served);
-    RatchetBuckets.#tell(
-      'warn',
+    this.#logger.warn(
       `no node serves lane ${showValue(lane)}${near === undefined ? '' : `; did you mean ${showValue(near)}?`}`,
     );
-  }
-
-  #say(line: string): void {
-    RatchetBuckets.#tell('log', line);
-  }
-
-  static #tell(level: 'log' | 'warn', line: string): void {
-    try {
-      RatchetBuckets.#logger[level](line);
-    } catch {
-      // A logger that throws must not hide what was done.
-    }
   }
 }
 

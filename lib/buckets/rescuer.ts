@@ -1,5 +1,6 @@
 import { counted } from '../errors/counted.js';
-import { type Clock } from '../timing/clock.js';
+import { type LineLogger } from '../logging/line-logger.js';
+import { Throttle } from '../logging/throttle.js';
 import { type EngineEvents } from '../observability/engine-events.js';
 import {
   type DrainedBucket,
@@ -8,6 +9,7 @@ import {
   type NodeRef,
   type RescueReport,
 } from '../store/job-store.js';
+import { type Clock } from '../timing/clock.js';
 
 export interface RescuerParts {
   readonly store: Pick<JobStore, 'rescueLost'>;
@@ -15,7 +17,7 @@ export interface RescuerParts {
   readonly events: EngineEvents;
   readonly graceMs: number;
   readonly maxCrashRedeliveries: number;
-  readonly logger: { warn(message: string): void; error(message: string): void };
+  readonly logger: Pick<LineLogger, 'warn' | 'error'>;
   /** Jobs of these lanes are due again. */
   readonly onWork: (lanes: readonly string[]) => void;
   readonly onFault: (error: unknown) => void;
@@ -41,10 +43,11 @@ export class Rescuer {
   #round: Promise<void> | undefined;
   #again = false;
   #mayDeclare = false;
-  #nextStuckLineMs = 0;
+  readonly #stuckLines: Throttle;
 
   constructor(parts: RescuerParts) {
     this.#parts = parts;
+    this.#stuckLines = new Throttle({ clock: parts.clock, gapMs: STUCK_LINE_EVERY_MS });
   }
 
   /** Never rejects. `mayDeclare`: not only what has no owner is taken back, nodes past the grace are declared dead first. */
@@ -117,13 +120,9 @@ export class Rescuer {
   }
 
   #tellStuck(drained: readonly DrainedBucket[]): void {
-    const { clock, logger } = this.#parts;
     const stuck = drained.flatMap((bucket) => bucket.stuck);
-    if (stuck.length === 0) return;
-    const nowMs = clock.monotonicMs();
-    if (nowMs < this.#nextStuckLineMs) return;
-    this.#nextStuckLineMs = nowMs + STUCK_LINE_EVERY_MS;
-    logger.error(
+    if (stuck.length === 0 || !this.#stuckLines.allows()) return;
+    this.#parts.logger.error(
       `${counted(stuck.length, 'job')} of nodes that stopped cannot be taken back (${stuck.slice(0, 3).join(', ')}): a transaction holds their rows, ` +
         'or the rows are broken; the others run again, these are tried again every few seconds',
     );
