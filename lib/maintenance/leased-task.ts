@@ -1,7 +1,8 @@
-import { type Clock } from '../timing/clock.js';
 import { type EngineEvents } from '../observability/engine-events.js';
 import { type NodeRef } from '../store/job-store.js';
 import { type LockStore } from '../store/lock-store.js';
+import { type Clock } from '../timing/clock.js';
+import { PeriodicTask } from '../timing/periodic-task.js';
 
 /** A node that dies in a round blocks the others for so long at most; one that lives renews the lease while it works. */
 const LEASE_MS = 5 * 60_000;
@@ -28,73 +29,68 @@ export interface LeasedTaskParts {
  */
 export class LeasedTask {
   readonly #parts: LeasedTaskParts;
-  #cancelTimer: (() => void) | undefined;
-  #started = false;
+  readonly #rounds: PeriodicTask;
   #stopped = false;
-  #round: Promise<void> | undefined;
   #calling: AbortController | undefined;
   #kept = false;
 
   constructor(parts: LeasedTaskParts) {
     this.#parts = parts;
+    this.#rounds = new PeriodicTask({
+      clock: parts.clock,
+      everyMs: parts.everyMs,
+      run: () => this.#run(),
+      onError: (error) => this.#failed(error),
+      background: true,
+    });
   }
 
   start(): void {
-    if (this.#started || this.#stopped) return;
-    this.#started = true;
-    void this.#roundAndAgain();
+    if (!this.#stopped) this.#rounds.startNow();
   }
 
   /** No further round; calls the running one off and resolves when it has ended. */
   async stop(): Promise<void> {
     this.#stopped = true;
-    this.#cancelTimer?.();
     this.#calling?.abort(new Error('the node stops'));
     // Sent before anything that the caller does next: its next task may want the lease.
-    const given = this.#round ? undefined : this.#giveUpKept();
-    await this.#round;
+    const given = this.#rounds.isRunning ? undefined : this.#giveUpKept();
+    await this.#rounds.stop();
     await (given ?? this.#giveUpKept());
   }
 
   /** One round. Never rejects. */
   runOnce(): Promise<void> {
-    this.#round ??= this.#run().finally(() => (this.#round = undefined));
-    return this.#round;
-  }
-
-  async #roundAndAgain(): Promise<void> {
-    await this.runOnce();
-    if (this.#stopped) return;
-    this.#cancelTimer = this.#parts.clock.timer(this.#parts.everyMs, () => void this.#roundAndAgain(), true);
+    return this.#rounds.runOnce();
   }
 
   async #run(): Promise<void> {
-    const { name, node, locks, events, work, onError, keepMs } = this.#parts;
+    const { name, node, locks, events, work, keepMs } = this.#parts;
     let done = false;
-    try {
-      if (!(await locks.tryLock(name, LEASE_MS, node))) {
-        events.emit('maintenance', { task: name, outcome: 'elsewhere' });
-        return;
-      }
-      const calling = new AbortController();
-      this.#calling = calling;
-      if (this.#stopped) calling.abort(new Error('the node stops'));
-      const stopRenewing = this.#keepLease(calling);
-      try {
-        await work(calling.signal);
-        done = true;
-      } finally {
-        stopRenewing();
-        if (done && keepMs !== undefined && !this.#stopped)
-          this.#kept = await locks.renew(name, keepMs, node);
-        else await locks.release(name, node);
-      }
-      events.emit('maintenance', { task: name, outcome: 'done' });
-    } catch (error) {
-      // A round that the node's end cut off is no news.
-      if (!this.#stopped) onError(name, error);
-      events.emit('maintenance', { task: name, outcome: 'failed' });
+    if (!(await locks.tryLock(name, LEASE_MS, node))) {
+      events.emit('maintenance', { task: name, outcome: 'elsewhere' });
+      return;
     }
+    const calling = new AbortController();
+    this.#calling = calling;
+    if (this.#stopped) calling.abort(new Error('the node stops'));
+    const renewals = this.#keepLease(calling);
+    try {
+      await work(calling.signal);
+      done = true;
+    } finally {
+      void renewals.stop();
+      if (done && keepMs !== undefined && !this.#stopped) this.#kept = await locks.renew(name, keepMs, node);
+      else await locks.release(name, node);
+    }
+    events.emit('maintenance', { task: name, outcome: 'done' });
+  }
+
+  #failed(error: unknown): void {
+    const { name, events, onError } = this.#parts;
+    // A round that the node's end cut off is no news.
+    if (!this.#stopped) onError(name, error);
+    events.emit('maintenance', { task: name, outcome: 'failed' });
   }
 
   async #giveUpKept(): Promise<void> {
@@ -105,22 +101,21 @@ export class LeasedTask {
     await locks.release(name, node).catch(() => undefined);
   }
 
-  #keepLease(calling: AbortController): () => void {
+  #keepLease(calling: AbortController): PeriodicTask {
     const { name, node, locks, clock } = this.#parts;
-    let cancel: () => void = () => {};
-    let over = false;
-    const arm = (): void => void (cancel = clock.timer(RENEW_MS, () => void renew(), true));
-    const renew = async (): Promise<void> => {
+    const renewals = new PeriodicTask({
+      clock,
+      everyMs: RENEW_MS,
+      run: async () => {
+        if (await locks.renew(name, LEASE_MS, node)) return;
+        void renewals.stop();
+        calling.abort(new Error('another node took the lease'));
+      },
       // A database that does not answer takes the lease from nobody; whoever takes it later is seen then.
-      const held = await locks.renew(name, LEASE_MS, node).catch(() => true);
-      if (over) return;
-      if (held) arm();
-      else calling.abort(new Error('another node took the lease'));
-    };
-    arm();
-    return () => {
-      over = true;
-      cancel();
-    };
+      onError: () => undefined,
+      background: true,
+    });
+    renewals.start();
+    return renewals;
   }
 }

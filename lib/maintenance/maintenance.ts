@@ -1,6 +1,7 @@
-import { counted } from '../errors/counted.js';
 import { taken, tellRescued } from '../buckets/rescuer.js';
-import { type Clock } from '../timing/clock.js';
+import { counted } from '../errors/counted.js';
+import { type LineLogger } from '../logging/line-logger.js';
+import { Throttle } from '../logging/throttle.js';
 import { type EngineEvents } from '../observability/engine-events.js';
 import { type BucketStore } from '../store/bucket-store.js';
 import {
@@ -10,6 +11,7 @@ import {
   type RetentionRequest,
 } from '../store/job-store.js';
 import { type LockStore } from '../store/lock-store.js';
+import { type Clock } from '../timing/clock.js';
 import { LeasedTask } from './leased-task.js';
 import { UnservedLanesReport } from './unserved-lanes-report.js';
 
@@ -25,12 +27,6 @@ const FEWEST_DAYS = 3;
 /** Longer than the pauses of a service that is deployed, or scaled to nothing over night. */
 const FAILURE_HANDLER_AGE_MS = 24 * HOUR_MS;
 
-interface MaintenanceLogger {
-  log(message: string): void;
-  warn(message: string): void;
-  error(message: string): void;
-}
-
 export interface MaintenanceParts {
   readonly node: NodeRef;
   readonly store: JobStore;
@@ -42,7 +38,7 @@ export interface MaintenanceParts {
   readonly schedules?: { run(): Promise<void>; forget(signal: AbortSignal): Promise<void> };
   readonly retention: RetentionRequest;
   readonly maxCrashRedeliveries: number;
-  readonly logger: MaintenanceLogger;
+  readonly logger: LineLogger;
   /** History partitions exist for so many days ahead. */
   readonly onPartitions?: (daysAhead: number) => void;
   readonly onError: (task: string, error: unknown) => void;
@@ -58,7 +54,7 @@ export class Maintenance {
   readonly #tasks: readonly LeasedTask[];
   readonly #parts: MaintenanceParts;
   /** What the role may not do is said once, not every hour. */
-  readonly #refused = new Set<string>();
+  readonly #refused = new Throttle();
 
   constructor(parts: MaintenanceParts) {
     this.#parts = parts;
@@ -176,8 +172,7 @@ export class Maintenance {
           `${droppedForSize.join(', ')} went before the time`,
       );
     }
-    const news = refused.filter((sql) => !this.#refused.has(sql));
-    for (const sql of news) this.#refused.add(sql);
+    const news = refused.filter((sql) => this.#refused.allows(sql));
     if (news.length > 0) {
       logger.warn(`retention needs the owner of the schema; let it run:\n${news.join('\n')}`);
     }

@@ -1,3 +1,4 @@
+import { type LineLogger } from '../logging/line-logger.js';
 import { type UnservedLane } from '../store/job-store.js';
 
 /** From so many on the store has stopped counting. */
@@ -12,7 +13,7 @@ export class UnservedLanesReport {
   #seen = new Set<string>();
   readonly #told = new Map<string, string>();
 
-  constructor(private readonly logger: { warn(message: string): void }) {}
+  constructor(private readonly logger: Pick<LineLogger, 'warn'>) {}
 
   tell(found: readonly UnservedLane[]): void {
     const before = this.#seen;
