@@ -1,10 +1,11 @@
-import { clearTimeout, setTimeout } from 'node:timers';
-import { InvalidJobDefinitionError } from '../errors/definition-errors.js';
 import { counted } from '../errors/counted.js';
+import { InvalidJobDefinitionError } from '../errors/definition-errors.js';
 import { describeError } from '../errors/describe-error.js';
 import { reading } from '../errors/reading.js';
 import { JobFailedError } from '../errors/result-errors.js';
 import { unknownKey } from '../errors/wrong-value.js';
+import { realTime } from '../timing/clock.js';
+import { inTime } from '../timing/waits.js';
 import { type Backoff } from './backoff.js';
 import { FAILURE_SUFFIX, makeDefinition } from './define-job.js';
 import { type Duration } from './duration.js';
@@ -123,25 +124,13 @@ export async function readFailure(
   const { payload, error: text, job } = failure;
   const { id, name, executions, failures, crashes } = job;
   const error = new JobFailedError({ jobId: id, jobName: name, error: text, executions, failures, crashes });
+  const late = (): Error =>
+    new Error(`its upcast or schema had not ended after ${counted(patienceMs, 'millisecond')}`);
   try {
-    const read = await inTime(decodePayload(definition, payload, job.version), patienceMs);
+    const read = await inTime(realTime, patienceMs, decodePayload(definition, payload, job.version), late);
     return { payload: read, error, unread: undefined };
   } catch (cause) {
     return { payload, error, unread: describeError(cause).message };
-  }
-}
-
-/** In real time: what hangs is code of the application, whatever the clock of the jobs does. */
-async function inTime<T>(work: Promise<T>, ms: number): Promise<T> {
-  let timer: NodeJS.Timeout | undefined;
-  const late = new Promise<never>((_, reject) => {
-    const message = `its upcast or schema had not ended after ${counted(ms, 'millisecond')}`;
-    timer = setTimeout(() => reject(new Error(message)), ms);
-  });
-  try {
-    return await Promise.race([work, late]);
-  } finally {
-    clearTimeout(timer);
   }
 }
 
