@@ -1,5 +1,6 @@
 import { describeError } from '../errors/describe-error.js';
 import { type LineLogger } from '../logging/line-logger.js';
+import { Throttle } from '../logging/throttle.js';
 import { type EngineEvents } from '../observability/engine-events.js';
 import { type RatchetSnapshot } from '../observability/ratchet-snapshot.js';
 import { type Clock } from '../timing/clock.js';
@@ -15,7 +16,7 @@ const MOST_FATAL_LINES = 5;
  * again.
  */
 export class FaultLog {
-  #lastMs = Number.NEGATIVE_INFINITY;
+  readonly #lines: Throttle;
   #suppressed = 0;
   readonly #fatal = new Set<string>();
   /** Failures in a row, by owner and statement. */
@@ -28,7 +29,9 @@ export class FaultLog {
     private readonly clock: Clock,
     private readonly logger: LineLogger,
     private readonly events: EngineEvents,
-  ) {}
+  ) {
+    this.#lines = new Throttle({ clock, gapMs: LEAST_GAP_MS });
+  }
 
   /**
    * Notes a failed statement. With `retryInMs` its owner tries again and says {@link FaultLog.worked} in the end, or
@@ -98,12 +101,8 @@ export class FaultLog {
   }
 
   #mayTell(kind: StoreFaultKind, line: string): boolean {
-    const nowMs = this.clock.monotonicMs();
-    const quiet = nowMs - this.#lastMs >= LEAST_GAP_MS;
-    if (quiet) {
-      this.#lastMs = nowMs;
-      this.#fatal.clear();
-    }
+    const quiet = this.#lines.allows();
+    if (quiet) this.#fatal.clear();
     if (kind !== 'fatal') return quiet;
     const news = !this.#fatal.has(line) && this.#fatal.size < MOST_FATAL_LINES;
     if (news) this.#fatal.add(line);

@@ -1,5 +1,5 @@
-import { performance } from 'node:perf_hooks';
-import { setTimeout as pause } from 'node:timers/promises';
+import { realTime } from '../../timing/clock.js';
+import { listedDelayMs, retry } from '../../timing/retry.js';
 import { faultKindOf, type StoreFaultKind } from '../store-fault.js';
 
 /** Waits between the attempts, in milliseconds, before the jitter. */
@@ -12,19 +12,14 @@ const PATIENCE_MS = 1_500;
 const PASSING: ReadonlySet<StoreFaultKind> = new Set(['rolled_back', 'unavailable', 'unknown']);
 
 /** Runs one statement about a lease, through faults that pass. Rejects with the last one. */
-export async function retriedLease<T>(
-  work: () => Promise<T>,
-  random: () => number = Math.random,
-): Promise<T> {
-  const startedMs = performance.now();
-  for (let attempt = 0; ; attempt += 1) {
-    try {
-      return await work();
-    } catch (error) {
-      const delayMs = RETRY_DELAYS_MS[attempt];
-      const spent = performance.now() - startedMs > PATIENCE_MS;
-      if (delayMs === undefined || spent || !PASSING.has(faultKindOf(error))) throw error;
-      await pause(delayMs * (0.5 + random() / 2));
-    }
-  }
+export function retriedLease<T>(work: () => Promise<T>, random: () => number = Math.random): Promise<T> {
+  const startedMs = realTime.monotonicMs();
+  return retry(work, {
+    clock: realTime,
+    delayMs: (error, failures) => {
+      const spent = realTime.monotonicMs() - startedMs > PATIENCE_MS;
+      if (spent || !PASSING.has(faultKindOf(error))) return undefined;
+      return listedDelayMs(RETRY_DELAYS_MS, failures, random);
+    },
+  });
 }

@@ -1,5 +1,5 @@
-import { Logger } from '@nestjs/common';
 import { describeError } from '../../errors/describe-error.js';
+import { loggerOf } from '../../logging/line-logger.js';
 import { type RetentionReport, type RetentionRequest } from '../job-store.js';
 import { type Row } from '../sql-client.js';
 import { faultKindOf, mayBeOneRow, type StoreError } from '../store-fault.js';
@@ -83,7 +83,7 @@ class Round {
  * days that only the owner can drop, too. What was left behind all the same (a day that somebody dropped by hand) is found by a slow sweep.
  */
 export class Retention {
-  static readonly #logger = new Logger('RatchetStore');
+  static readonly #logger = loggerOf('RatchetStore');
   readonly #patient: PatientClient;
   /** Days that could not be dropped yet, and have no payloads left: not to be read through every hour. */
   #emptied: ReadonlySet<string> = new Set();

@@ -1,4 +1,3 @@
-import { Logger } from '@nestjs/common';
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { randomUUID } from 'node:crypto';
 import { type DataSource, type EntityManager, type QueryRunner } from 'typeorm';
@@ -10,6 +9,7 @@ import {
   TransactionEndedByHandlerError,
   TransactionOverError,
 } from '../../../errors/transaction-errors.js';
+import { loggerOf } from '../../../logging/line-logger.js';
 import {
   type AppTransaction,
   type AppTransactionRequest,
@@ -185,7 +185,7 @@ class DataSourceTransaction implements AppTransaction {
         return { inDoubt: error };
       }
       if (!this.#is('committed')) throw error;
-      new Logger('RatchetTransaction').warn(
+      loggerOf('RatchetTransaction').warn(
         `${this.#owner}: a subscriber failed after the commit, which stands: ${describeError(error).message}`,
       );
     }
@@ -220,7 +220,7 @@ class DataSourceTransaction implements AppTransaction {
       if (!committed && runner.isTransactionActive) await this.#rollBack();
       await this.#own.release();
     } catch (error) {
-      new Logger('RatchetTransaction').warn(
+      loggerOf('RatchetTransaction').warn(
         `${this.#owner}: its transaction could not be rolled back, so its connection is closed: ${describeError(error).message}`,
       );
       await this.#giveUp(error);

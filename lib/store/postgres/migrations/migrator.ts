@@ -1,5 +1,3 @@
-import { setTimeout as pause } from 'node:timers/promises';
-import { Logger } from '@nestjs/common';
 import { describeError } from '../../../errors/describe-error.js';
 import {
   DatabaseVersionError,
@@ -7,6 +5,9 @@ import {
   SchemaOlderError,
   SchemaPrivilegeError,
 } from '../../../errors/store-errors.js';
+import { loggerOf } from '../../../logging/line-logger.js';
+import { realTime } from '../../../timing/clock.js';
+import { sleep } from '../../../timing/waits.js';
 import { type StoreTransaction } from '../../job-store.js';
 import { type SqlClient } from '../../sql-client.js';
 import { faultKindOf, isLockTimeout } from '../../store-fault.js';
@@ -44,7 +45,7 @@ interface Versions {
  * fails leaves nothing behind.
  */
 export class Migrator {
-  static readonly #logger = new Logger('RatchetStore');
+  static readonly #logger = loggerOf('RatchetStore');
 
   constructor(
     private readonly client: SqlClient,
@@ -75,7 +76,7 @@ export class Migrator {
             'which). Running nodes go on; this one starts when that transaction has ended',
         );
       }
-      await pause(PAUSE_FACTOR * lockWaitMs);
+      await sleep(realTime, PAUSE_FACTOR * lockWaitMs);
     }
   }
 

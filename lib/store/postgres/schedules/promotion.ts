@@ -1,7 +1,8 @@
-import { setTimeout as pause } from 'node:timers/promises';
-import { Logger } from '@nestjs/common';
 import { describeError } from '../../../errors/describe-error.js';
 import { showValue } from '../../../errors/show-value.js';
+import { loggerOf } from '../../../logging/line-logger.js';
+import { realTime } from '../../../timing/clock.js';
+import { sleep } from '../../../timing/waits.js';
 import { type FiredJob, type OnHeld } from '../../schedule-store.js';
 import { faultKindOf, mayBeOneRow } from '../../store-fault.js';
 import { type PostgresSession } from '../postgres-session.js';
@@ -21,7 +22,7 @@ const MOST_LINES = 5;
  * broken: nobody else would hear of it, and it would be tried for ever.
  */
 export class Promotion {
-  static readonly #logger = new Logger('RatchetStore');
+  static readonly #logger = loggerOf('RatchetStore');
 
   constructor(private readonly session: PostgresSession) {}
 
@@ -32,7 +33,7 @@ export class Promotion {
       jobs.push(...promoted);
       const waitMs = WAITS_MS[attempt];
       if (!held || waitMs === undefined || jobs.length >= limit) return jobs;
-      await pause(waitMs);
+      await sleep(realTime, waitMs);
     }
   }
 
@@ -86,12 +87,8 @@ export class Promotion {
   }
 
   static #tell(id: string, fault: string): void {
-    try {
-      Promotion.#logger.error(
-        `the recurring schedule ${showValue(id)} is broken, and does not run until it is changed (or its node starts again): ${fault}`,
-      );
-    } catch {
-      // A logger that fails must not undo what is done.
-    }
+    Promotion.#logger.error(
+      `the recurring schedule ${showValue(id)} is broken, and does not run until it is changed (or its node starts again): ${fault}`,
+    );
   }
 }
