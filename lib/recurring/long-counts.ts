@@ -1,7 +1,9 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
-import { type Clock } from '../timing/clock.js';
 import { showValue } from '../errors/show-value.js';
+import { type LineLogger } from '../logging/line-logger.js';
 import { type DueAnswer, type DueSchedule } from '../store/schedule-store.js';
+import { type Clock } from '../timing/clock.js';
+import { within } from '../timing/waits.js';
 import { type FiringPlanner } from './firing-planner.js';
 import { type DueTimes } from './occurrence-planner.js';
 
@@ -14,7 +16,7 @@ const SAY_AFTER_MS = 5_000;
 
 export interface LongCountsParts {
   readonly clock: Clock;
-  readonly logger: { warn(message: string): void };
+  readonly logger: Pick<LineLogger, 'warn'>;
   readonly planner: Pick<FiringPlanner, 'count'>;
   /** Ends all counts. */
   readonly signal: AbortSignal;
@@ -150,10 +152,7 @@ export class LongCounts {
       return;
     }
     const sinceMs = clock.monotonicMs();
-    let cancel: (() => void) | undefined;
-    const over = new Promise<void>((resolve) => (cancel = clock.timer(ms, resolve)));
-    await Promise.race([ended, over]);
-    cancel?.();
+    await within(clock, ms, ended);
     this.#waitMs -= clock.monotonicMs() - sinceMs;
   }
 

@@ -1,7 +1,9 @@
-import { type Clock } from '../timing/clock.js';
 import { counted } from '../errors/counted.js';
 import { showValue } from '../errors/show-value.js';
+import { type LineLogger } from '../logging/line-logger.js';
+import { Throttle } from '../logging/throttle.js';
 import { type Firing } from '../store/schedule-store.js';
+import { type Clock } from '../timing/clock.js';
 
 /** However many schedules come late. */
 const LINE_EVERY_MS = 10_000;
@@ -12,12 +14,14 @@ const MOST_IDS = 5;
 export class MissedLines {
   #missed = 0;
   readonly #ids = new Set<string>();
-  #nextMs = Number.NEGATIVE_INFINITY;
+  readonly #lines: Throttle;
 
   constructor(
-    private readonly clock: Clock,
-    private readonly logger: { warn(message: string): void },
-  ) {}
+    clock: Clock,
+    private readonly logger: Pick<LineLogger, 'warn'>,
+  ) {
+    this.#lines = new Throttle({ clock, gapMs: LINE_EVERY_MS });
+  }
 
   note({ id, missed }: Pick<Firing, 'id' | 'missed'>): void {
     if (missed.length === 0) return;
@@ -27,9 +31,7 @@ export class MissedLines {
 
   /** What was noted, at most a line in ten seconds; what is not told now is told with the next. */
   tell(): void {
-    const nowMs = this.clock.monotonicMs();
-    if (this.#missed === 0 || nowMs < this.#nextMs) return;
-    this.#nextMs = nowMs + LINE_EVERY_MS;
+    if (this.#missed === 0 || !this.#lines.allows()) return;
     const ids = [...this.#ids];
     const shown = ids.slice(0, MOST_IDS).map((id) => showValue(id));
     const more = ids.length > MOST_IDS ? `, and of ${ids.length - MOST_IDS} more` : '';

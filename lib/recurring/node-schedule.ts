@@ -1,14 +1,14 @@
 import { showValue } from '../errors/show-value.js';
 import { type AnnotatedSchedule } from '../jobs/schedule-spec.js';
+import { type LineLogger } from '../logging/line-logger.js';
 import { type EngineEvents } from '../observability/engine-events.js';
 import { type ClaimedJob } from '../store/job-store.js';
 import { MOST_WAITING } from '../store/schedule-store.js';
-import { type NodeRun, nodeJob } from './node-run.js';
-import { type RecurringLogger } from './recurring-parts.js';
+import { nodeJob, type NodeRun } from './node-run.js';
 
 export interface NodeScheduleParts {
   readonly events: EngineEvents;
-  readonly logger: RecurringLogger;
+  readonly logger: LineLogger;
   readonly run: (job: ClaimedJob) => NodeRun;
   /** A run has ended, and nothing follows it at once. */
   readonly onEnded: () => void;

@@ -1,7 +1,7 @@
-import { within } from '../timing/waits.js';
 import { showValue } from '../errors/show-value.js';
 import { type AnnotatedSchedule } from '../jobs/schedule-spec.js';
 import { type ClaimedJob } from '../store/job-store.js';
+import { Waiters, within } from '../timing/waits.js';
 import { DatabaseTime } from './database-time.js';
 import { jitterOf } from './jitter.js';
 import { type NodeRun } from './node-run.js';
@@ -50,7 +50,7 @@ export class NodeScopeRunner {
   readonly #timer: ScheduleTimer;
   /** Of runs that wait for their jitter. */
   readonly #delays = new Set<() => void>();
-  readonly #idle: (() => void)[] = [];
+  readonly #idle = new Waiters();
   #started = false;
   #stopped = false;
   #turning = false;
@@ -94,7 +94,7 @@ export class NodeScopeRunner {
   }
 
   whenIdle(): Promise<void> {
-    return this.running === 0 ? Promise.resolve() : new Promise((resolve) => this.#idle.push(resolve));
+    return this.#idle.wait(this.running === 0);
   }
 
   abort(): void {
@@ -113,8 +113,7 @@ export class NodeScopeRunner {
   }
 
   #ended(): void {
-    if (this.running > 0) return;
-    for (const resolve of this.#idle.splice(0)) resolve();
+    if (this.running === 0) this.#idle.tell();
   }
 
   #wake(ms: number): void {

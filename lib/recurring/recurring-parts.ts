@@ -1,9 +1,10 @@
 import { type ClusterMessages } from '../cluster/cluster-messages.js';
-import { type Clock } from '../timing/clock.js';
+import { type LineLogger } from '../logging/line-logger.js';
 import { type DebugPoints } from '../observability/debug-points.js';
 import { type EngineEvents } from '../observability/engine-events.js';
 import { type LockStore } from '../store/lock-store.js';
 import { type ScheduleStore } from '../store/schedule-store.js';
+import { type Clock } from '../timing/clock.js';
 
 /** Who logs failed statements, at most a line a second for the whole node, and says when they work again. */
 export interface RecurringFaults {
@@ -14,12 +15,6 @@ export interface RecurringFaults {
   delayMs(failures: number): number;
 }
 
-export interface RecurringLogger {
-  log(message: string): void;
-  warn(message: string): void;
-  error(message: string): void;
-}
-
 /** What the running side of recurring schedules is made of. */
 export interface RecurringParts {
   readonly store: ScheduleStore;
@@ -28,6 +23,6 @@ export interface RecurringParts {
   readonly clock: Clock;
   readonly events: EngineEvents;
   readonly debug: DebugPoints;
-  readonly logger: RecurringLogger;
+  readonly logger: LineLogger;
   readonly faults: RecurringFaults;
 }

@@ -2,10 +2,10 @@ import { counted } from '../errors/counted.js';
 import { ScheduleIdTakenError, ScheduleRegistrationError } from '../errors/schedule-registration-errors.js';
 import { showValue } from '../errors/show-value.js';
 import { type AnnotatedSchedule } from '../jobs/schedule-spec.js';
+import { type LineLogger } from '../logging/line-logger.js';
 import { type EngineEvents } from '../observability/engine-events.js';
 import { type ScheduleRow, type ScheduleStore, type ScheduleWrite } from '../store/schedule-store.js';
 import { annotatedWrite } from './annotated-write.js';
-import { type RecurringLogger } from './recurring-parts.js';
 import { renamedLines } from './renamed-lines.js';
 import { type RuleCache } from './rule-cache.js';
 
@@ -19,7 +19,7 @@ export interface ScheduleRegistrationParts {
   readonly store: ScheduleStore;
   readonly rules: RuleCache;
   readonly events: EngineEvents;
-  readonly logger: RecurringLogger;
+  readonly logger: LineLogger;
   /** Repeats a step until the database lets it through. */
   readonly until: <T>(what: string, step: () => Promise<T>) => Promise<T>;
 }

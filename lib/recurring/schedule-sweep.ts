@@ -1,5 +1,6 @@
 import { counted } from '../errors/counted.js';
 import { showValue } from '../errors/show-value.js';
+import { type LineLogger } from '../logging/line-logger.js';
 import { type ScheduleStore } from '../store/schedule-store.js';
 
 /** Beyond it their number says more. */
@@ -11,7 +12,7 @@ export interface ScheduleSweepParts {
   readonly convergenceMs: number;
   /** Occurrences are kept for so long, as the history of jobs is. */
   readonly historyMs: number;
-  readonly logger: { warn(message: string): void };
+  readonly logger: Pick<LineLogger, 'warn'>;
 }
 
 /**

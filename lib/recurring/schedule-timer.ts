@@ -1,5 +1,5 @@
+import { Alarm } from '../timing/alarm.js';
 import { type Clock } from '../timing/clock.js';
-import { inOwnContext } from '../timing/own-context.js';
 
 /** Timers of Node may ring up to a millisecond early, and a look that comes too early is a statement for nothing. */
 const LATE_MS = 1;
@@ -9,35 +9,31 @@ const LATE_MS = 1;
  * until something is due, and whoever finds nothing when it rings is told the next one by the database.
  */
 export class ScheduleTimer {
-  #atMs: number | undefined;
-  #cancel: (() => void) | undefined;
+  /** As it was told: the alarm is set a little later. */
+  #atMs = 0;
+  readonly #alarm: Alarm;
 
   constructor(
     private readonly clock: Clock,
     private readonly ring: () => void,
-  ) {}
+  ) {
+    this.#alarm = new Alarm(clock);
+  }
 
   /** Milliseconds until it rings; undefined while it does not. */
   get leftMs(): number | undefined {
-    return this.#atMs === undefined ? undefined : Math.max(0, this.#atMs - this.clock.monotonicMs());
+    return this.#alarm.isSet ? Math.max(0, this.#atMs - this.clock.monotonicMs()) : undefined;
   }
 
   /** Rings in so many milliseconds, unless it does so earlier. */
   lower(ms: number): void {
     const atMs = this.clock.monotonicMs() + Math.max(0, ms);
-    if (this.#atMs !== undefined && this.#atMs <= atMs) return;
-    this.#cancel?.();
+    if (this.#alarm.isSet && this.#atMs <= atMs) return;
     this.#atMs = atMs;
-    this.#cancel = this.clock.timer(ms > 0 ? Math.ceil(ms) + LATE_MS : 0, () => {
-      this.#atMs = undefined;
-      this.#cancel = undefined;
-      inOwnContext(this.ring);
-    });
+    this.#alarm.set(ms > 0 ? Math.ceil(ms) + LATE_MS : 0, this.ring);
   }
 
   clear(): void {
-    this.#cancel?.();
-    this.#cancel = undefined;
-    this.#atMs = undefined;
+    this.#alarm.clear();
   }
 }
