@@ -1,6 +1,6 @@
-import { Logger } from '@nestjs/common';
 import { counted } from '../../errors/counted.js';
 import { showValue } from '../../errors/show-value.js';
+import { loggerOf } from '../../logging/line-logger.js';
 
 /** Beyond it their number says more. */
 const MOST_IDS = 10;
@@ -10,22 +10,21 @@ const MOST_IDS = 10;
  * throw, since the change is made by then.
  */
 export class ScheduleLog {
-  readonly #logger = new Logger('RatchetRecurring');
+  readonly #logger = loggerOf('RatchetRecurring');
 
   changed(id: string, what: string): void {
-    this.#say('log', `the recurring schedule ${showValue(id, 200)} was ${what}`);
+    this.#logger.log(`the recurring schedule ${showValue(id, 200)} was ${what}`);
   }
 
   /** Beside the plan: as many as somebody asks for. */
   triggered(id: string, outcome: string): void {
-    this.#say('debug', `the recurring schedule ${showValue(id, 200)} was triggered: ${outcome}`);
+    this.#logger.debug(`the recurring schedule ${showValue(id, 200)} was triggered: ${outcome}`);
   }
 
   deleted(ids: readonly string[], canceledJobs: number): void {
     if (ids.length === 0) return;
     const those = ids.length === 1 ? 'the recurring schedule' : `${ids.length} recurring schedules:`;
-    this.#say(
-      'log',
+    this.#logger.log(
       `${those} ${listed(ids)} ${ids.length === 1 ? 'was' : 'were'} deleted, ` +
         `with ${counted(canceledJobs, 'job')} canceled`,
     );
@@ -34,19 +33,10 @@ export class ScheduleLog {
   /** Of `@Recurring`, which a call that ends schedules has left alone. */
   staying(call: string, ids: readonly string[]): void {
     if (ids.length === 0) return;
-    this.#say(
-      'warn',
+    this.#logger.warn(
       `${call}: ${counted(ids.length, 'schedule of @Recurring stays', 'schedules of @Recurring stay')}: ${listed(ids)}; ` +
         'pause(id) stops one, and the option { pauseAnnotated: true } all that have the tag',
     );
-  }
-
-  #say(level: 'warn' | 'log' | 'debug', message: string): void {
-    try {
-      this.#logger[level](message);
-    } catch {
-      // There is nobody left to tell.
-    }
   }
 }
 

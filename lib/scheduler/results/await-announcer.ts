@@ -1,5 +1,6 @@
-import { type Clock } from '../../timing/clock.js';
 import { type ClusterMessages } from '../../cluster/cluster-messages.js';
+import { Alarm } from '../../timing/alarm.js';
+import { type Clock } from '../../timing/clock.js';
 
 /** What ends sooner is found by the first questions. */
 const PATIENCE_MS = 200;
@@ -16,11 +17,12 @@ export class AwaitAnnouncer {
   /** Awaited and not told of: since when. Oldest first. */
   readonly #untold = new Map<string, number>();
   readonly #told = new Set<string>();
-  #cancelTimer: (() => void) | undefined;
+  readonly #alarm: Alarm;
 
   constructor(clock: Clock, messages: Pick<ClusterMessages, 'signal'>) {
     this.#clock = clock;
     this.#messages = messages;
+    this.#alarm = new Alarm(clock, { background: true });
   }
 
   add(jobId: string): void {
@@ -47,18 +49,16 @@ export class AwaitAnnouncer {
 
   #arm(): void {
     if (this.#isQuiet) {
-      this.#cancelTimer?.();
-      this.#cancelTimer = undefined;
+      this.#alarm.clear();
       return;
     }
-    if (this.#cancelTimer) return;
+    if (this.#alarm.isSet) return;
     const [sinceMs = 0] = this.#untold.values();
     const dueInMs = Math.max(0, sinceMs + PATIENCE_MS - this.#clock.monotonicMs());
-    this.#cancelTimer = this.#clock.timer(dueInMs, () => this.#announce(), true);
+    this.#alarm.set(dueInMs, () => this.#announce());
   }
 
   #announce(): void {
-    this.#cancelTimer = undefined;
     const nowMs = this.#clock.monotonicMs();
     for (const [jobId, sinceMs] of this.#untold) {
       if (nowMs - sinceMs < PATIENCE_MS) break;

@@ -2,6 +2,8 @@ import { laneSettings } from '../../buckets/lanes-of-node.js';
 import { type EngineSettings } from '../../engine/engine-settings.js';
 import { type JobContext } from '../../jobs/job-context.js';
 import { type LineLogger } from '../../logging/line-logger.js';
+import { Throttle } from '../../logging/throttle.js';
+import { type Clock } from '../../timing/clock.js';
 
 /** What is known of an awaited job without asking. */
 export interface AboutJob {
@@ -24,14 +26,16 @@ const NODE = Symbol('node');
 export class LaneWaits {
   /** Executions that wait, by lane and of the node, with how many results each awaits. */
   readonly #waiting = new Map<string | typeof NODE, Map<Runner, number>>();
-  readonly #told = new Set<string>();
-  readonly #fullMs = new Map<string | typeof NODE, number>();
+  readonly #pairLines = new Throttle();
+  readonly #fullLines: Throttle;
 
   constructor(
     private readonly settings: Pick<EngineSettings, 'lanes' | 'serveLanes' | 'concurrency'>,
-    private readonly clock: { monotonicMs(): number },
+    clock: Pick<Clock, 'monotonicMs'>,
     private readonly logger: LineLogger,
-  ) {}
+  ) {
+    this.#fullLines = new Throttle({ clock, gapMs: LEAST_GAP_MS });
+  }
 
   /** `running` awaits `awaited` from now on; returns the function to call when it does no more. */
   enter(running: Runner, awaited: AboutJob | undefined): (() => void) | undefined {
@@ -68,9 +72,7 @@ export class LaneWaits {
   }
 
   #warn(running: Runner, awaited: AboutJob): void {
-    const pair = `${running.name}\n${awaited.name}`;
-    if (this.#told.has(pair)) return;
-    this.#told.add(pair);
+    if (!this.#pairLines.allows(`${running.name}\n${awaited.name}`)) return;
     const slots = this.#slotsOf(running.lane);
     this.logger.warn(
       `a handler of ${running.name} awaits the result of ${awaited.name} in its own lane "${running.lane}" (concurrency ${slots}): ` +
@@ -81,10 +83,8 @@ export class LaneWaits {
   #warnIfFull(where: string | typeof NODE, running: Runner, awaited: AboutJob): void {
     const slots = this.#slotsOf(where);
     if ((this.#waiting.get(where)?.size ?? 0) < slots) return;
-    const nowMs = this.clock.monotonicMs();
-    if (nowMs - (this.#fullMs.get(where) ?? Number.NEGATIVE_INFINITY) < LEAST_GAP_MS) return;
-    this.#fullMs.set(where, nowMs);
     const whose = where === NODE ? 'this node' : `lane "${where}"`;
+    if (!this.#fullLines.allows(whose)) return;
     const what = where === NODE ? 'jobs that have no slots of their own' : 'jobs of that lane';
     const mend = where === NODE ? reserve(awaited.lane) : ownLane(awaited);
     this.logger.error(

@@ -1,11 +1,6 @@
-import { Logger } from '@nestjs/common';
-import { type Clock } from '../../timing/clock.js';
 import { type ClusterMessages } from '../../cluster/cluster-messages.js';
 import { currentJob } from '../../engine/async-context.js';
-import { faultDelayMs } from '../../timing/retry.js';
-import { FaultLog } from '../../store/fault-log.js';
 import { type EngineSettings } from '../../engine/engine-settings.js';
-import { guardedLogger, type LineLogger } from '../../logging/line-logger.js';
 import {
   InvalidResultOptionError,
   ResultAbandonedError,
@@ -16,9 +11,14 @@ import {
 import { type JobArrival } from '../../intake/transaction-end.js';
 import { abortReason, isAborted } from '../../jobs/abort-signal.js';
 import { type TransactionalJobContext } from '../../jobs/job-context.js';
+import { loggerOf } from '../../logging/line-logger.js';
 import { type EngineEvents } from '../../observability/engine-events.js';
-import { inOwnContext } from '../../timing/own-context.js';
+import { FaultLog } from '../../store/fault-log.js';
 import { type EndedAnswer, type JobStore } from '../../store/job-store.js';
+import { Alarm } from '../../timing/alarm.js';
+import { type Clock } from '../../timing/clock.js';
+import { inOwnContext } from '../../timing/own-context.js';
+import { faultDelayMs } from '../../timing/retry.js';
 import { AbortListeners } from './abort-listeners.js';
 import { AwaitAnnouncer } from './await-announcer.js';
 import { AwaitedJobs, type Waiting } from './awaited-jobs.js';
@@ -61,7 +61,7 @@ const WHERE = 'the question for awaited results';
  * database. While that is away they wait on. `close` leaves nobody waiting.
  */
 export class ResultWaiter {
-  readonly #logger: LineLogger = guardedLogger(new Logger('RatchetResults'));
+  readonly #logger = loggerOf('RatchetResults');
   readonly #parts: ResultWaiterParts;
   readonly #pacing: Clock;
   readonly #faults: FaultLog;
@@ -72,17 +72,18 @@ export class ResultWaiter {
   readonly #announcer: AwaitAnnouncer;
   /** Whose handles were waited for too long, and were said to be. */
   readonly #told = new WeakSet<JobArrival>();
-  #timer: { readonly atMs: number; readonly cancel: () => void } | undefined;
+  readonly #nextQuestion: Alarm;
   #asking = false;
   #failures = 0;
-  #deaf: (() => void)[] = [];
-  #deafToSignals: (() => void) | undefined;
+  #unsubscribes: (() => void)[] = [];
+  #stopHearingSignals: (() => void) | undefined;
   #closed = false;
 
   constructor(parts: ResultWaiterParts) {
     const { clock, pacing = clock, events, messages, settings } = parts;
     this.#parts = parts;
     this.#pacing = pacing;
+    this.#nextQuestion = new Alarm(pacing);
     this.#faults = new FaultLog(pacing, this.#logger, events);
     this.#announcer = new AwaitAnnouncer(pacing, messages);
     this.#laneWaits = new LaneWaits(settings, pacing, this.#logger);
@@ -115,8 +116,8 @@ export class ResultWaiter {
     this.#closed = true;
     this.#awaited.abandon((id) => new ResultAbandonedError(id));
     this.#rest();
-    this.#deafToSignals?.();
-    this.#deafToSignals = undefined;
+    this.#stopHearingSignals?.();
+    this.#stopHearingSignals = undefined;
     return Promise.resolve();
   }
 
@@ -172,9 +173,9 @@ export class ResultWaiter {
   }
 
   #listen(): void {
-    if (this.#deaf.length > 0) return;
+    if (this.#unsubscribes.length > 0) return;
     const { events, messages } = this.#parts;
-    this.#deaf = [
+    this.#unsubscribes = [
       events.on('settled', ({ jobId, outcome }) => {
         if (outcome === 'succeeded' || outcome === 'failed') this.#hurry(jobId);
       }),
@@ -182,7 +183,7 @@ export class ResultWaiter {
       events.on('withdrawn', ({ jobId }) => this.#hurry(jobId)),
       events.on('canceled', ({ jobId }) => this.#hurry(jobId)),
     ];
-    this.#deafToSignals ??= messages.onSignal((signal) => {
+    this.#stopHearingSignals ??= messages.onSignal((signal) => {
       // A running job that is canceled ends at once: only its handler goes on.
       if (signal.kind === 'ended' || signal.kind === 'cancel') this.#hurry(signal.jobId);
     });
@@ -203,29 +204,20 @@ export class ResultWaiter {
 
   /** Nobody waits. */
   #rest(): void {
-    this.#timer?.cancel();
-    this.#timer = undefined;
-    for (const off of this.#deaf) off();
-    this.#deaf = [];
+    this.#nextQuestion.clear();
+    for (const off of this.#unsubscribes.splice(0)) off();
     this.#announcer.clear();
     this.#faults.forget('');
   }
 
   #arm(): void {
     if (this.#asking || this.#closed) return;
-    const nowMs = this.#pacing.monotonicMs();
-    const dueInMs = this.#questions.dueInMs(nowMs);
-    if (dueInMs === undefined) return;
-    const atMs = nowMs + dueInMs;
-    if (this.#timer && this.#timer.atMs <= atMs) return;
-    this.#timer?.cancel();
-    const cancel = this.#pacing.timer(dueInMs, () => inOwnContext(() => void this.#ask()));
-    this.#timer = { atMs, cancel };
+    const dueInMs = this.#questions.dueInMs(this.#pacing.monotonicMs());
+    if (dueInMs !== undefined) this.#nextQuestion.setIfSooner(dueInMs, () => void this.#ask());
   }
 
   /** Never rejects. */
   async #ask(): Promise<void> {
-    this.#timer = undefined;
     const question = this.#questions.next(this.#pacing.monotonicMs());
     if (question.ids.length > 0) {
       this.#asking = true;
