@@ -3,24 +3,24 @@ import { type ClusterMessages } from '../cluster/cluster-messages.js';
 import { type EngineSettings } from '../engine/engine-settings.js';
 import { RatchetRuntime } from '../engine/runtime.js';
 import { type HandlerTransactions } from '../engine/transactions/handler-transactions.js';
+import { DURATION_WORDS } from '../jobs/backoff.js';
 import { type ChildIntake } from '../jobs/child-intake.js';
 import { type Duration, durationMs } from '../jobs/duration.js';
 import { type HandlerRegistry } from '../jobs/handler-registry.js';
 import { type JobDefinition } from '../jobs/job-definition.js';
 import { type RetryPolicy } from '../jobs/retry-policy.js';
-import { DURATION_WORDS } from '../jobs/backoff.js';
+import { type EngineEvents } from '../observability/engine-events.js';
 import { jobInfo } from '../scheduler/job-info.js';
 import { type HandlerFilter } from '../store/job-store.js';
-import { type EngineEvents } from '../observability/engine-events.js';
 import { type ClaimRequest, type JobSource } from './job-source.js';
 import { ManualRuntime } from './manual-runtime.js';
+import { nothingDue, obstacleOf, type RunnerFacts } from './nothing-due.js';
 import { type EnqueuedJob, type RanJob } from './ran-job.js';
 import { TestSchedules } from './schedules/test-schedules.js';
 import { eventLoopTurns } from './settled.js';
 import { TestExecutions } from './test-executions.js';
 import { EndlessDrainError, InvalidTravelError, NoTesterError } from './testing-errors.js';
 import { type VirtualClock } from './virtual-clock.js';
-import { nothingDue, obstacleOf, type RunnerFacts } from './nothing-due.js';
 
 export interface RatchetTesterParts {
   readonly source: JobSource;
@@ -84,7 +84,7 @@ export class RatchetTester {
   readonly #parts: RatchetTesterParts;
   readonly #executions: TestExecutions;
   readonly #schedules: TestSchedules;
-  readonly #deaf: readonly (() => void)[];
+  readonly #unsubscribes: readonly (() => void)[];
   /** The last thing asked of the source: one at a time, as a bucket has one exchange in flight. */
   #tail: Promise<unknown> = Promise.resolve();
   #closing: Promise<void> | undefined;
@@ -93,7 +93,7 @@ export class RatchetTester {
     this.#parts = parts;
     this.#executions = new TestExecutions(parts, (work) => this.#turn(work));
     this.#schedules = new TestSchedules(parts);
-    this.#deaf = [
+    this.#unsubscribes = [
       parts.messages.onSignal((signal) => {
         if (signal.kind === 'cancel') this.#executions.cut(signal.jobId, signal.claimSeq, 'canceled');
       }),
@@ -277,7 +277,7 @@ export class RatchetTester {
   }
 
   async #close(): Promise<void> {
-    for (const deaf of this.#deaf) deaf();
+    for (const off of this.#unsubscribes) off();
     await this.#executions.release();
     await this.#turn(() => this.#parts.source.close());
   }

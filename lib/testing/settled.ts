@@ -1,6 +1,6 @@
-import { clearTimeout as clear, setImmediate as immediate, setTimeout as timeout } from 'node:timers';
-
-// Imported, not the globals: a test runner's fake timers would stop those.
+import { setImmediate } from 'node:timers';
+import { realTime } from '../timing/clock.js';
+import { within } from '../timing/waits.js';
 
 /** Enough for handlers that only wait for promises. */
 const TURNS = 3;
@@ -9,16 +9,10 @@ const SOON_MS = 250;
 
 /** Lets running handlers get on. */
 export async function eventLoopTurns(): Promise<void> {
-  for (let turn = 0; turn < TURNS; turn += 1) await new Promise<void>((resolve) => immediate(resolve));
+  for (let turn = 0; turn < TURNS; turn += 1) await new Promise(setImmediate);
 }
 
 /** Waits for what ought to end now, but not for ever: a handler may ignore its signal. */
 export async function endedSoon(ending: Promise<void>): Promise<void> {
-  await new Promise<void>((resolve) => {
-    const timer = timeout(resolve, SOON_MS);
-    void ending.then(() => {
-      clear(timer);
-      resolve();
-    });
-  });
+  await within(realTime, SOON_MS, ending);
 }

@@ -1,10 +1,11 @@
 import { performance } from 'node:perf_hooks';
-import { clearTimeout, setTimeout } from 'node:timers';
 import {
   type ClusterCoordinator,
   type ClusterSignal,
   type Wakeup,
 } from '../../cluster/cluster-coordinator.js';
+import { realTime } from '../../timing/clock.js';
+import { inTime, sleep } from '../../timing/waits.js';
 import { type ContractRunner } from './contract-runner.js';
 
 /** An implementation of {@link ClusterCoordinator} to examine, on a transport that nothing else uses. */
@@ -118,20 +119,14 @@ export class CoordinatorBench {
     const untilMs = performance.now() + this.patienceMs;
     while (!isSo()) {
       if (performance.now() > untilMs) throw new Error(`Not within ${String(this.patienceMs)} ms: ${what}`);
-      await new Promise((resolve) => setTimeout(resolve, AGAIN_MS));
+      await sleep(realTime, AGAIN_MS);
     }
   }
 
   /** What `work` resolves to, or an error that names it. */
   async soon<T>(what: string, work: Promise<T>): Promise<T> {
-    let guard: NodeJS.Timeout | undefined;
-    const late = new Promise<never>((_, reject) => {
-      guard = setTimeout(
-        () => reject(new Error(`Not within ${String(this.patienceMs)} ms: ${what}`)),
-        this.patienceMs,
-      );
-    });
-    return Promise.race([work, late]).finally(() => clearTimeout(guard));
+    const late = (): Error => new Error(`Not within ${String(this.patienceMs)} ms: ${what}`);
+    return await inTime(realTime, this.patienceMs, work, late);
   }
 
   async closeAll(): Promise<void> {

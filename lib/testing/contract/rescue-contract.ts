@@ -1,4 +1,3 @@
-import { setTimeout } from 'node:timers';
 import { uuidv7 } from 'uuidv7';
 import {
   type ClaimedJob,
@@ -8,6 +7,8 @@ import {
   type NodeRef,
   type NodeRegistration,
 } from '../../store/job-store.js';
+import { realTime } from '../../timing/clock.js';
+import { sleep } from '../../timing/waits.js';
 import { type ContractBench, ContractNode } from './job-store-subject.js';
 
 /** Longer than the suite takes: by the clock alone, no node of it is ever past the grace. */
@@ -333,5 +334,5 @@ function registrationOf(id: string, process?: string): NodeRegistration {
 }
 
 function aMoment(): Promise<void> {
-  return new Promise((resolve) => setTimeout(resolve, 20));
+  return sleep(realTime, 20);
 }

@@ -1,8 +1,9 @@
-import { Logger } from '@nestjs/common';
 import { type EngineSettings } from '../../engine/engine-settings.js';
 import { showValue } from '../../errors/show-value.js';
 import { type HandlerRegistry } from '../../jobs/handler-registry.js';
 import { jsonText } from '../../jobs/json-writer.js';
+import { loggerOf } from '../../logging/line-logger.js';
+import { Throttle } from '../../logging/throttle.js';
 import { RuleCache } from '../../recurring/rule-cache.js';
 import { type JobStore, type NodeRef } from '../../store/job-store.js';
 import { PostgresJobStore } from '../../store/postgres/postgres-job-store.js';
@@ -22,7 +23,7 @@ interface SharedSchedulesParts {
 export class SharedSchedules {
   readonly #rules = new RuleCache();
   #isHeld = false;
-  #hasWarned = false;
+  readonly #once = new Throttle();
 
   private constructor(
     private readonly parts: SharedSchedulesParts,
@@ -46,9 +47,8 @@ export class SharedSchedules {
   async hold(node: NodeRef): Promise<void> {
     this.#isHeld = true;
     const [other] = await this.session.app(holdSchedules, [this.#graceMs, node.id, this.ids]);
-    if (!other || this.#hasWarned) return;
-    this.#hasWarned = true;
-    new Logger('RatchetTester').warn(
+    if (!other || !this.#once.allows()) return;
+    loggerOf('RatchetTester').warn(
       `node ${showValue(other['node'])} uses schedule ${showValue(other['schedule'])} too, so this test may miss occurrences: ` +
         'close that application, or give the test a schema of its own',
     );

@@ -57,7 +57,7 @@ export class StoreJobSource extends JobSource {
   readonly #claims = new Map<string, Bucket>();
   /** Those that the application has created, changed or triggered. */
   readonly #usedSchedules = new Set<string>();
-  readonly #deaf: readonly (() => void)[];
+  readonly #unsubscribes: readonly (() => void)[];
   #startedAt = EVER;
   #node: NodeRef | undefined;
   #shared: SharedSchedules | undefined;
@@ -66,7 +66,7 @@ export class StoreJobSource extends JobSource {
   constructor(parts: StoreJobSourceParts) {
     super();
     this.#parts = parts;
-    this.#deaf = [
+    this.#unsubscribes = [
       parts.events.on('schedule_used', ({ scheduleId }) => void this.#usedSchedules.add(scheduleId)),
       parts.events.on('schedule_fired', ({ scheduleId, jobId }) => {
         if (jobId !== undefined && this.firesFrom(scheduleId)) parts.intake.note(jobId);
@@ -198,7 +198,7 @@ export class StoreJobSource extends JobSource {
   }
 
   override async close(): Promise<void> {
-    for (const deaf of this.#deaf) deaf();
+    for (const off of this.#unsubscribes) off();
     if (this.#node) await this.#shared?.end(this.#node, this.#parts.intake.ids);
     let clean = true;
     for (const bucket of this.#buckets.values()) clean = (await bucket.remove()) && clean;
