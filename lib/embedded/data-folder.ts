@@ -2,14 +2,14 @@ import { randomBytes } from 'node:crypto';
 import { readdirSync, readlinkSync, realpathSync, rmSync } from 'node:fs';
 import { chown, mkdir, readdir, readFile, rename, rm, rmdir, stat, writeFile } from 'node:fs/promises';
 import { basename, dirname, join, resolve } from 'node:path';
-import { Logger } from '@nestjs/common';
 import { describeError } from '../errors/describe-error.js';
 import { EmbeddedFolderError, EmbeddedVersionError } from '../errors/embedded-errors.js';
+import { loggerOf } from '../logging/line-logger.js';
 import { LOGIN } from './postmaster.js';
 import { type Programs } from './programs.js';
 import { reachablePlace, requireOwned } from './reachable.js';
 
-const logger = new Logger('RatchetEmbedded');
+const logger = loggerOf('RatchetEmbedded');
 
 /**
  * The server's data, and beside it `<dataDir>.run`: the lock, the server's log, and a file for each application that uses

@@ -1,6 +1,6 @@
 import { createServer } from 'node:net';
-import { Logger } from '@nestjs/common';
 import { EmbeddedInProductionError, EmbeddedStartError } from '../errors/embedded-errors.js';
+import { loggerOf } from '../logging/line-logger.js';
 import { DEFAULTS } from '../ratchet.defaults.js';
 import { type EmbeddedDatabaseOptions } from '../ratchet.options.js';
 import { findBinaries } from './binaries.js';
@@ -21,7 +21,7 @@ export interface EmbeddedPostgres {
 }
 
 const START_ATTEMPTS = 3;
-const logger = new Logger('RatchetEmbedded');
+const logger = loggerOf('RatchetEmbedded');
 
 /**
  * Starts PostgreSQL on a folder, or joins the server that already runs on it: one that a killed process left behind, or

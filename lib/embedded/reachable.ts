@@ -1,13 +1,13 @@
 import { createHash, randomBytes } from 'node:crypto';
 import { chmod, cp, lstat, rename, rm } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
-import { Logger } from '@nestjs/common';
 import { EmbeddedFolderError } from '../errors/embedded-errors.js';
+import { loggerOf } from '../logging/line-logger.js';
 import { type Binaries } from './binaries.js';
 
 /** Survives a reboot, unlike /tmp; only Unix has a root to whom this matters. */
 const COMMON_GROUND = '/var/tmp';
-const logger = new Logger('RatchetEmbedded');
+const logger = loggerOf('RatchetEmbedded');
 
 /** A place that every user can enter, always the same one for a path that only root can reach (a project below /root). */
 export function reachablePlace(path: string, kind: string): string {
