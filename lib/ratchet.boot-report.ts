@@ -1,10 +1,11 @@
+import { type OnApplicationBootstrap } from '@nestjs/common';
 import { doubtedLanes, servedOnlyLine } from './buckets/lanes-of-node.js';
 import { DynamicHeartbeatCalculator } from './cluster/heartbeat/dynamic-heartbeat-calculator.js';
+import { type HandlerTransactions } from './engine/transactions/handler-transactions.js';
 import { counted } from './errors/counted.js';
 import { escapeControls } from './errors/show-value.js';
-import { Logger, type OnApplicationBootstrap } from '@nestjs/common';
-import { type HandlerTransactions } from './engine/transactions/handler-transactions.js';
 import { type HandlerRegistry } from './jobs/handler-registry.js';
+import { loggerOf } from './logging/line-logger.js';
 import { adoptedLine, adoptedSlips } from './ratchet.adopted-line.js';
 import { type ResolvedOptions } from './ratchet.resolve.js';
 import { PACKAGE_VERSION } from './ratchet.version.js';
@@ -22,7 +23,7 @@ export interface BootFacts {
 
 /** One line at boot that says what this process is: what an operator compares when two nodes behave differently. */
 export class BootReport implements OnApplicationBootstrap {
-  readonly #logger = new Logger('RatchetModule');
+  readonly #logger = loggerOf('RatchetModule');
 
   constructor(private readonly facts: BootFacts) {}
 

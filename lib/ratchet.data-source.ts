@@ -1,11 +1,12 @@
 import { clearInterval, setInterval } from 'node:timers';
-import { Inject, type InjectionToken, Logger } from '@nestjs/common';
+import { Inject, type InjectionToken } from '@nestjs/common';
 import { ModuleRef, type ModulesContainer } from '@nestjs/core';
 import { DataSource } from 'typeorm';
 import { DataSourceNotFoundError, DataSourceUnfitError } from './errors/boot-errors.js';
+import { loggerOf } from './logging/line-logger.js';
 
 const REMIND_MS = 15_000;
-const logger = new Logger('RatchetModule');
+const logger = loggerOf('RatchetModule');
 
 /**
  * Finds the app's DataSource by name, token or as itself, without knowing @nestjs/typeorm, and waits until its factory
