@@ -49,6 +49,16 @@ const fakedGlobals = [
   { name: 'queueMicrotask', message: 'Fake timers stop it: use a promise.' },
 ];
 
+const instanceofError = {
+  selector: "BinaryExpression[operator='instanceof'][right.name='Error']",
+  message: 'jest realms and worker threads break instanceof Error: use describeError().',
+};
+
+const bareLogger = {
+  selector: "NewExpression[callee.name='Logger']",
+  message: "The application's logger may throw: use loggerOf() of lib/logging.",
+};
+
 export default ts.config(
   {
     ignores: [
@@ -105,14 +115,14 @@ export default ts.config(
       'max-lines': ['error', { max: 700 }],
       'no-console': 'error',
       'no-restricted-globals': ['error', ...fakedGlobals],
-      'no-restricted-syntax': [
-        'error',
-        {
-          selector: "BinaryExpression[operator='instanceof'][right.name='Error']",
-          message: 'jest realms and worker threads break instanceof Error: use describeError().',
-        },
-      ],
+      'no-restricted-syntax': ['error', instanceofError],
     },
+  },
+  {
+    files: ['lib/**/*.ts'],
+    // A handler is given Nest's own logger, and the entries that use the public one only cannot reach lib/logging.
+    ignores: ['lib/{logging,engine,class-validator,health}/**', 'lib/worker/context.ts'],
+    rules: { 'no-restricted-syntax': ['error', instanceofError, bareLogger] },
   },
   {
     files: ['test/**/*.ts', 'sample/**/*.spec.ts'],
