@@ -8,7 +8,7 @@ const layers = [
   ['jobs'],
   ['store', 'cluster'],
   ['intake', 'buckets', 'recurring'],
-  ['engine', 'maintenance'],
+  ['worker', 'maintenance'],
   ['scheduler'],
 ];
 

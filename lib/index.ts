@@ -140,8 +140,8 @@ export {
   type MoveLaneOptions,
   RatchetBuckets,
 } from './buckets/ratchet-buckets.js';
-export { currentJob } from './engine/async-context.js';
-export { type DrainOptions, RatchetRuntime, type RuntimeState } from './engine/runtime.js';
+export { currentJob } from './worker/execution/context.js';
+export { type DrainOptions, RatchetRuntime, type RuntimeState } from './worker/runtime.js';
 
 export { RatchetEvents, type RatchetEventListener } from './observability/ratchet-events.js';
 export { RatchetMonitor } from './observability/ratchet-monitor.js';

@@ -8,8 +8,8 @@ import {
 } from '@nestjs/common';
 import { DiscoveryModule, ModulesContainer } from '@nestjs/core';
 import { RatchetBuckets } from './buckets/ratchet-buckets.js';
-import { AppBoot } from './engine/app-boot.js';
-import { RatchetRuntime } from './engine/runtime.js';
+import { AppBoot } from './worker/node/app-boot.js';
+import { RatchetRuntime } from './worker/runtime.js';
 import { RatchetEvents } from './observability/ratchet-events.js';
 import { RatchetMonitor } from './observability/ratchet-monitor.js';
 import { guardModuleGraph } from './ratchet.boot-guard.js';

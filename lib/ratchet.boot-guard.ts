@@ -5,7 +5,7 @@ import { refuseSecondCopy } from './ratchet.copies.js';
 import { PORT_TOKENS } from './ratchet.ports.js';
 import { JobScheduler } from './scheduler/job-scheduler.js';
 import { RecurringScheduler } from './scheduler/recurring/recurring-scheduler.js';
-import { RatchetRuntime } from './engine/runtime.js';
+import { RatchetRuntime } from './worker/runtime.js';
 
 /** Tokens that only the core module may provide, with the option that replaces them where there is one. */
 const RESERVED: readonly (readonly [token: { readonly name: string }, option: string | undefined])[] = [

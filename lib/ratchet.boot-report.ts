@@ -1,7 +1,7 @@
 import { type OnApplicationBootstrap } from '@nestjs/common';
 import { doubtedLanes, servedOnlyLine } from './buckets/lanes-of-node.js';
 import { DynamicHeartbeatCalculator } from './cluster/heartbeat/dynamic-heartbeat-calculator.js';
-import { type HandlerTransactions } from './engine/transactions/handler-transactions.js';
+import { type HandlerTransactions } from './worker/execution/handler-transactions.js';
 import { counted } from './errors/counted.js';
 import { escapeControls } from './errors/show-value.js';
 import { type HandlerRegistry } from './jobs/handler-registry.js';

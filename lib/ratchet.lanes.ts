@@ -1,10 +1,10 @@
 import { type LaneSettings } from './buckets/lane-settings.js';
-import { type EngineSettings } from './engine/engine-settings.js';
 import { showValue } from './errors/show-value.js';
-import { JOB_PRIORITIES, type JobPriority } from './jobs/priority.js';
 import { JOB_LIMITS, textFault } from './jobs/limits.js';
+import { JOB_PRIORITIES, type JobPriority } from './jobs/priority.js';
 import { DEFAULTS } from './ratchet.defaults.js';
 import { isPlainObject, type OptionReader } from './ratchet.option-reader.js';
+import { type WorkerSettings } from './worker/settings.js';
 
 const MOST_SLOTS = 10_000;
 const MOST_BUCKETS = 50;
@@ -14,7 +14,7 @@ const MOST_BUFFERED = 10_000;
 export function readLanes(
   options: OptionReader,
   concurrency: number,
-): Pick<EngineSettings, 'lanes' | 'serveLanes'> {
+): Pick<WorkerSettings, 'lanes' | 'serveLanes'> {
   const serveLanes = readServeLanes(options);
   // Nodes of different sizes may share one `lanes`: what a node does not serve need not fit its slots.
   const serves = (name: string): boolean => serveLanes?.includes(name) ?? true;

@@ -1,4 +1,4 @@
-import { type RatchetRuntime } from './engine/runtime.js';
+import { type RatchetRuntime } from './worker/runtime.js';
 import { RatchetMonitor } from './observability/ratchet-monitor.js';
 import { type NodeInfo } from './observability/ratchet-snapshot.js';
 import { type ResolvedOptions } from './ratchet.resolve.js';

@@ -8,12 +8,6 @@ import { PostgresCoordinator } from './cluster/coordinators/postgres-coordinator
 import { beaterOf } from './cluster/heartbeat/beater-of.js';
 import { DefaultNodeIdentity, NodeIdentityProvider } from './cluster/node-identity.js';
 import { LeaseStartupCoordinator } from './cluster/startup-coordinator.js';
-import { AppBoot } from './engine/app-boot.js';
-import { type EngineParts } from './engine/engine-parts.js';
-import { Executor } from './engine/executor.js';
-import { RatchetRuntime } from './engine/runtime.js';
-import { Stragglers } from './engine/stragglers.js';
-import { HandlerTransactions } from './engine/transactions/handler-transactions.js';
 import { InvalidOptionError } from './errors/boot-errors.js';
 import { describeError } from './errors/describe-error.js';
 import { showValue } from './errors/show-value.js';
@@ -38,7 +32,7 @@ import { isMadeHere, portProvider, type RatchetPorts } from './ratchet.ports.js'
 import { recurringScheduler } from './ratchet.recurring.js';
 import { type ResolvedOptions } from './ratchet.resolve.js';
 import { servedLanes } from './ratchet.served-lanes.js';
-import { DATABASE, ENGINE_PARTS, NODE_ID, OPEN_STORE, RESOLVED_OPTIONS } from './ratchet.tokens.js';
+import { DATABASE, NODE_ID, OPEN_STORE, RESOLVED_OPTIONS, WORKER_PARTS } from './ratchet.tokens.js';
 import { handlerTransactions } from './ratchet.transactions.js';
 import { PACKAGE_VERSION } from './ratchet.version.js';
 import { JobMaker } from './scheduler/job-maker.js';
@@ -59,6 +53,11 @@ import { PostgresScheduleStore } from './store/postgres/postgres-schedule-store.
 import { maxConnections } from './store/postgres/statements/server-limits.js';
 import { ScheduleStore } from './store/schedule-store.js';
 import { Clock, SystemClock } from './timing/clock.js';
+import { Executor } from './worker/execution/execution.js';
+import { HandlerTransactions } from './worker/execution/handler-transactions.js';
+import { AppBoot } from './worker/node/app-boot.js';
+import { type WorkerParts } from './worker/parts.js';
+import { RatchetRuntime } from './worker/runtime.js';
 
 /** Longest id that the node table takes. */
 const NODE_ID_LENGTH = 64;
@@ -293,16 +292,16 @@ export function engineProviders(ports: RatchetPorts): Provider[] {
       ],
       bootReport,
     ),
-    made(Stragglers, [Clock], (clock) => new Stragglers(clock)),
-    engineParts(ports),
-    made(RatchetRuntime, [ENGINE_PARTS], (parts: EngineParts) => new RatchetRuntime(parts)),
+
+    workerParts(ports),
+    made(RatchetRuntime, [WORKER_PARTS], (parts: WorkerParts) => new RatchetRuntime(parts)),
     made(RatchetMonitor, [RatchetRuntime, OPEN_STORE, RESOLVED_OPTIONS], ratchetMonitor),
   ];
 }
 
-function engineParts(ports: RatchetPorts): Provider {
+function workerParts(ports: RatchetPorts): Provider {
   return made(
-    ENGINE_PARTS,
+    WORKER_PARTS,
     [
       RESOLVED_OPTIONS,
       OPEN_STORE,
@@ -323,7 +322,6 @@ function engineParts(ports: RatchetPorts): Provider {
       ScheduleStore,
       BucketStore,
       AppBoot,
-      Stragglers,
     ],
     (
       { engine: settings }: ResolvedOptions,
@@ -345,8 +343,7 @@ function engineParts(ports: RatchetPorts): Provider {
       schedules,
       buckets,
       boot,
-      stragglers,
-    ): EngineParts => ({
+    ): WorkerParts => ({
       boot,
       settings,
       store,
@@ -363,8 +360,7 @@ function engineParts(ports: RatchetPorts): Provider {
       debug,
       version: PACKAGE_VERSION,
       beater: () => beaterOf(store, clock, settings.heartbeat.stallMs),
-      executor: (hooks) =>
-        new Executor({ settings, handlers, retryPolicy, clock, children, transactions, hooks, stragglers }),
+      executor: () => new Executor({ settings, handlers, retryPolicy, clock, children, transactions }),
       resources: [
         results,
         transactions,

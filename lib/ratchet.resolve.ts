@@ -1,6 +1,5 @@
 import { type EntityManager } from 'typeorm';
 import { type EnhancerSettings } from './discovery/handler-enhancers.js';
-import { type EngineSettings } from './engine/engine-settings.js';
 import { InvalidOptionError, type OptionProblem } from './errors/boot-errors.js';
 import { describeError } from './errors/describe-error.js';
 import { reading } from './errors/reading.js';
@@ -11,13 +10,14 @@ import { JOB_LIMITS } from './jobs/limits.js';
 import { type DatabaseChoice, readDatabase } from './ratchet.database-choice.js';
 import { DEFAULTS } from './ratchet.defaults.js';
 import { readLanes } from './ratchet.lanes.js';
-import { OptionReader, isPlainObject } from './ratchet.option-reader.js';
+import { isPlainObject, OptionReader } from './ratchet.option-reader.js';
 import { type RatchetOptions } from './ratchet.options.js';
 import { zoneName } from './recurring/time/zone-name.js';
+import { type WorkerSettings } from './worker/settings.js';
 
 /** The options with every default filled in: milliseconds, nothing undefined that has a default. */
 export interface ResolvedOptions {
-  readonly engine: EngineSettings;
+  readonly engine: WorkerSettings;
   readonly database: DatabaseChoice;
   /** Undefined: the node makes up its own. */
   readonly nodeId: string | undefined;
@@ -128,7 +128,7 @@ function read(reader: OptionReader): ResolvedOptions {
   };
 }
 
-function readWorker(reader: OptionReader): EngineSettings['worker'] {
+function readWorker(reader: OptionReader): WorkerSettings['worker'] {
   const value = reader.peek('worker');
   if (value === undefined) return DEFAULTS.worker;
   if (typeof value === 'boolean' || value === 'drain') return value;
@@ -138,8 +138,8 @@ function readWorker(reader: OptionReader): EngineSettings['worker'] {
 
 function readEngine(
   reader: OptionReader,
-  worker: EngineSettings['worker'],
-): Omit<EngineSettings, 'recurring'> {
+  worker: WorkerSettings['worker'],
+): Omit<WorkerSettings, 'recurring'> {
   const concurrency = reader.whole('concurrency', DEFAULTS.concurrency, 1, 10_000);
   return {
     worker,
@@ -160,7 +160,7 @@ function readEngine(
   };
 }
 
-function readPoll(poll: OptionReader): EngineSettings['poll'] {
+function readPoll(poll: OptionReader): WorkerSettings['poll'] {
   const read = {
     burstMs: poll.duration('burst', DEFAULTS.poll.burst, '20ms', '1h'),
     minMs: poll.duration('min', DEFAULTS.poll.min, '20ms', '1h'),
@@ -183,7 +183,7 @@ function readPoll(poll: OptionReader): EngineSettings['poll'] {
   return read;
 }
 
-function readHeartbeat(heartbeat: OptionReader): EngineSettings['heartbeat'] {
+function readHeartbeat(heartbeat: OptionReader): WorkerSettings['heartbeat'] {
   const read = {
     baseMs: heartbeat.duration('interval', DEFAULTS.heartbeat.interval, '100ms', '10m'),
     ...(heartbeat.has('interval') && { baseIsGiven: true }),
@@ -201,7 +201,7 @@ function readBoost(reader: OptionReader): number {
   return ms;
 }
 
-function readLimits(limits: OptionReader): EngineSettings['limits'] {
+function readLimits(limits: OptionReader): WorkerSettings['limits'] {
   const read = {
     payloadBytes: limits.whole('payloadBytes', DEFAULTS.limits.payloadBytes, 100, 100_000_000),
     // One exchange carries at most 1 MB of results.
@@ -212,7 +212,7 @@ function readLimits(limits: OptionReader): EngineSettings['limits'] {
   return read;
 }
 
-function readRetention(retention: OptionReader): EngineSettings['retention'] {
+function readRetention(retention: OptionReader): WorkerSettings['retention'] {
   const read = {
     historyMs: retention.duration('history', DEFAULTS.retention.history, '1h'),
     historyBytes: retention.whole(

@@ -5,4 +5,4 @@ export const DATABASE = Symbol('ratchet: database');
 export const OPEN_STORE = Symbol('ratchet: open store');
 export const NODE_ID = Symbol('ratchet: node id');
 /** What the runtime is made of: the test kit makes another one of it. */
-export const ENGINE_PARTS = Symbol('ratchet: engine parts');
+export const WORKER_PARTS = Symbol('ratchet: engine parts');

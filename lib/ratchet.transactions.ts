@@ -1,5 +1,5 @@
 import { SystemClock } from './timing/clock.js';
-import { HandlerTransactions } from './engine/transactions/handler-transactions.js';
+import { HandlerTransactions } from './worker/execution/handler-transactions.js';
 import { type HandlerRegistry } from './jobs/handler-registry.js';
 import { type DebugPoints } from './observability/debug-points.js';
 import { type EngineEvents } from './observability/engine-events.js';

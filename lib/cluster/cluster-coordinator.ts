@@ -31,7 +31,11 @@ export interface JobSignal {
   readonly claimSeq?: string;
 }
 
-/** A node has free slots in a lane and found nothing due: one that has claimed more ahead than it runs should give some of it back. */
+/**
+ * A node has free slots in a lane and found nothing due.
+ *
+ * @deprecated Only nodes of earlier releases send or heed it: a buffer now holds the work of moments.
+ */
 export interface HungrySignal {
   readonly kind: 'hungry';
   /** Node id of the sender, for people. */
@@ -39,6 +43,7 @@ export interface HungrySignal {
   readonly lane: string;
 }
 
+// eslint-disable-next-line @typescript-eslint/no-deprecated -- older nodes may be in the cluster
 export type ClusterSignal = JobSignal | HungrySignal;
 
 /** How a coordinator is. */
@@ -69,7 +74,7 @@ export abstract class ClusterCoordinator {
    * coordinator guards against those that do.
    */
   abstract registerWakeupListener(listener: (wakeup: Wakeup) => void): () => void;
-  /** Tells other nodes of one job, or of a hungry node, soon. Must return at once. */
+  /** Tells other nodes of one job, soon. Must return at once. */
   abstract publish(signal: ClusterSignal): void;
   /** As {@link registerWakeupListener}, for signals. */
   abstract registerSignalListener(listener: (signal: ClusterSignal) => void): () => void;

@@ -6,7 +6,6 @@ import { inOwnContext } from '../timing/own-context.js';
 import {
   type ClusterCoordinator,
   type ClusterSignal,
-  type HungrySignal,
   type JobSignal,
   type Wakeup,
   type WakeupHint,
@@ -45,7 +44,7 @@ export class ClusterMessages {
     });
   }
 
-  signal(signal: Omit<JobSignal, 'source'> | Omit<HungrySignal, 'source'>): void {
+  signal(signal: Omit<JobSignal, 'source'>): void {
     const stamped = { ...signal, source: this.source };
     inOwnContext(() => {
       this.#signalListeners.tell(stamped);

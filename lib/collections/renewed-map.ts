@@ -39,6 +39,10 @@ export class RenewedMap<K, V> {
     return true;
   }
 
+  keys(): IterableIterator<K> {
+    return this.#map.keys();
+  }
+
   values(): IterableIterator<V> {
     return this.#map.values();
   }

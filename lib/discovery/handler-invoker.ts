@@ -5,7 +5,7 @@ import { type JobContext } from '../jobs/job-context.js';
 export type ProviderWrapper = ReturnType<DiscoveryService['getProviders']>[number];
 
 /** Calls a marked method with these parameters, the context among them. */
-export type CallMethod = (parameters: readonly unknown[], context: JobContext) => Promise<unknown>;
+export type CallMethod = (parameters: readonly unknown[], context: JobContext) => unknown;
 
 type Method = (...parameters: unknown[]) => unknown;
 
@@ -14,7 +14,7 @@ type Method = (...parameters: unknown[]) => unknown;
  * call, so that a spy put on the instance is called too.
  */
 export function callOnInstance(instance: object, key: string | symbol): CallMethod {
-  return async (parameters) => await methodOf(instance, key).apply(instance, [...parameters]);
+  return (parameters) => methodOf(instance, key).call(instance, ...parameters);
 }
 
 /** Makes an instance for each execution, and calls its method directly. */

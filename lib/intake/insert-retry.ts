@@ -49,11 +49,17 @@ export class InsertRetry {
   /**
    * All or nothing, as {@link JobStore.insert}. Rejects with the store's last error; `unknown` when an attempt may have been
    * committed.
+   *
+   * @param lost - of an attempt that somebody else has made, and whose reply was lost.
    */
-  async insert(jobs: readonly NewJob[], persistence?: Persistence): Promise<readonly Inserted[]> {
+  async insert(
+    jobs: readonly NewJob[],
+    persistence?: Persistence,
+    lost?: { readonly error: unknown },
+  ): Promise<readonly Inserted[]> {
     const startedAt = performance.now();
     /** Of the first attempt that may have been committed: what the later ones say does not take that back. */
-    let doubt: { readonly error: unknown } | undefined;
+    let doubt = lost;
     let clash = false;
     for (let attempt = 0; ; attempt += 1) {
       try {

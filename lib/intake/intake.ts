@@ -27,6 +27,15 @@ import { Wakeups } from './wakeups.js';
 /** What became of one job; written into a caller's transaction, it is not there before that has committed, if it does. */
 export type Submitted = Accepted & { readonly within?: TransactionEnd };
 
+/** The worker of this process, which may take new jobs as its own claims: they are *born claimed*, and need no wakeup. */
+export interface JobTaker {
+  /**
+   * For jobs without keys, outside transactions. Resolves with whether they are committed; `undefined` is a no at once. Rejects only
+   * when the commit is unknown.
+   */
+  insertClaimed(jobs: readonly NewJob[]): Promise<boolean> | undefined;
+}
+
 export interface IntakeOptions {
   readonly store: JobStore;
   readonly messages: ClusterMessages;
@@ -74,6 +83,7 @@ export class Intake {
   readonly #joined: JoinedTransactions;
   readonly #afterCommit: AfterCommit;
   readonly #outstanding = new RenewedSet<Promise<unknown>>();
+  #taker: JobTaker | undefined;
 
   constructor({ store, messages, events, dataSource, ambient, limits, ...options }: IntakeOptions) {
     this.#store = store;
@@ -83,10 +93,10 @@ export class Intake {
     this.#waiting = new Backlog(limits);
     this.#inserts = new InsertRetry(store);
     const committed = (jobs: readonly NewJob[], inserted: readonly Inserted[]): void => {
-      new Wakeups(created(jobs, inserted)).send(messages);
+      new Wakeups(pending(jobs, inserted)).send(messages);
       announce(events, jobs, inserted);
     };
-    this.#gathering = new Gathering(this.#inserts, committed);
+    this.#gathering = new Gathering({ insert: (jobs) => this.#insertUnkeyed(jobs) }, committed);
     this.#report = new UnsavedReport(options.logger ?? SILENT, events);
     this.#buffer = new SaveBuffer({
       inserts: this.#inserts,
@@ -133,6 +143,10 @@ export class Intake {
    */
   async submitBuffered(making: Promise<readonly NewJob[]>): Promise<Buffered> {
     return await this.#buffer.add(this.#noted(await making));
+  }
+
+  offerTo(taker: JobTaker): void {
+    this.#taker = taker;
   }
 
   /** Whether a plain call would join a transaction of its own accord now. */
@@ -197,10 +211,20 @@ export class Intake {
     const keys = keysOf(jobs);
     if (gathered && first && keys.length === 0) return await this.#gathering.add([first]);
     const insert = (): Promise<readonly Inserted[]> => this.#inserts.insert(jobs);
-    const inserted = await (keys.length > 0 ? this.#inTurn(keys, jobs, insert) : insert());
-    new Wakeups(created(jobs, inserted)).send(this.#messages);
+    const inserted = await (keys.length > 0 ? this.#inTurn(keys, jobs, insert) : this.#insertUnkeyed(jobs));
+    new Wakeups(pending(jobs, inserted)).send(this.#messages);
     announce(this.#events, jobs, inserted);
     return accepted(jobs, inserted);
+  }
+
+  async #insertUnkeyed(jobs: readonly NewJob[]): Promise<readonly Inserted[]> {
+    try {
+      const taking = this.#taker?.insertClaimed(jobs);
+      if (taking && (await taking)) return jobs.map(({ id }) => ({ outcome: 'created', id, claimed: true }));
+    } catch (error) {
+      return this.#inserts.insert(jobs, undefined, { error });
+    }
+    return this.#inserts.insert(jobs);
   }
 
   async #inTurn<T>(keys: readonly string[], jobs: readonly NewJob[], work: () => Promise<T>): Promise<T> {
@@ -235,7 +259,7 @@ export class Intake {
     // Before the insert: who sends COMMIT as text does not wait for us.
     this.#afterCommit.listen(joined.runner, () => committed());
     const inserted = await this.#store.insert(jobs, joined);
-    const wakeups = new Wakeups(created(jobs, inserted), startedAt);
+    const wakeups = new Wakeups(pending(jobs, inserted), startedAt);
     committed = () => {
       if (joined.isUndone) return;
       wakeups.send(this.#messages);
@@ -266,6 +290,7 @@ function keysOf(jobs: readonly NewJob[]): string[] {
   return [...keys];
 }
 
-function created(jobs: readonly NewJob[], inserted: readonly Inserted[]): NewJob[] {
-  return jobs.filter((_, index) => inserted[index]?.outcome === 'created');
+/** Those that were created, and wait for a claim. */
+function pending(jobs: readonly NewJob[], inserted: readonly Inserted[]): NewJob[] {
+  return jobs.filter((_, index) => inserted[index]?.outcome === 'created' && !('claimed' in inserted[index]));
 }

@@ -14,8 +14,8 @@ export interface RegisteredHandler {
   readonly transactional?: TransactionSettings;
   /** Of a schedule of scope `node`: this node calls it, and no job is ever for it. */
   readonly ofNode?: boolean;
-  /** Calls the method on its instance (an instance of its own for request-scoped providers). */
-  invoke(payload: unknown, context: JobContext): Promise<unknown>;
+  /** Calls the method on its instance (an instance of its own for request-scoped providers). Returns or throws what it does. */
+  invoke(payload: unknown, context: JobContext): unknown;
 }
 
 /** What the engine asks of discovery. Filled at init, read-only afterwards. */

@@ -1,7 +1,9 @@
 /** Places between two awaits of the engine where an interleaving matters. */
 export type DebugPoint =
-  | 'exchange.sending'
-  | 'exchange.answered'
+  | 'claim.sending'
+  | 'claim.answered'
+  | 'record.sending'
+  | 'record.answered'
   | 'reconcile.sending'
   | 'reconcile.answered'
   | 'probe.answered'

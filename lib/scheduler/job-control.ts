@@ -1,6 +1,6 @@
 import { setImmediate } from 'node:timers';
-import { type ClusterMessages } from '../cluster/cluster-messages.js';
 import { type WakeupHint } from '../cluster/cluster-coordinator.js';
+import { type ClusterMessages } from '../cluster/cluster-messages.js';
 import { BulkInterruptedError, JobRowHeldError } from '../errors/control-errors.js';
 import { BusinessKeyHeldError, JobNotFoundError } from '../errors/enqueue-errors.js';
 import { JobNotFailedError } from '../errors/intake-errors.js';
@@ -170,21 +170,22 @@ export class JobControl {
         for (const job of changed) this.#tellCanceled(job);
         return;
       case 'pause':
+        // One that is claimed may only wait in a buffer, which is compared with the database after such a wakeup.
+        this.#wake(changed.filter(isClaimed), { behind: true });
         return;
       case 'resume':
       case 'redrive':
       case 'reschedule':
-        this.#tellWork(changed, hintOf(action));
+        this.#wake(
+          changed.filter((job) => !isClaimed(job)),
+          hintOf(action),
+        );
     }
   }
 
-  /** Once for each lane and priority. A job that runs is no new work. */
-  #tellWork(changed: readonly ControlledJob[], hint: WakeupHint): void {
-    const streams = new Map(
-      changed
-        .filter(({ claimSeq }) => claimSeq === undefined)
-        .map((job) => [`${job.priority} ${job.lane}`, job] as const),
-    );
+  /** Once for each lane and priority.  */
+  #wake(changed: readonly ControlledJob[], hint: WakeupHint): void {
+    const streams = new Map(changed.map((job) => [`${job.priority} ${job.lane}`, job] as const));
     for (const { lane, priority } of streams.values()) this.#parts.messages.newWork(lane, priority, hint);
   }
 
@@ -196,6 +197,10 @@ export class JobControl {
       events.emit('withdrawn', { jobId, name, lane, running: claimSeq !== undefined });
     }
   }
+}
+
+function isClaimed({ claimSeq }: ControlledJob): boolean {
+  return claimSeq !== undefined;
 }
 
 /** A `runAt` is compared by the database alone: whoever is woken asks it when the next job is due. */

@@ -1,4 +1,4 @@
-/** What a turn of a bucket says and hears, and what keeps it right: parts of the port `JobStore`. */
+/** What a worker asks for a bucket and what it hears, and what keeps it right: parts of the port `JobStore`. */
 
 import { type ResolvedBackoff } from '../jobs/backoff.js';
 import { type ExecutionOutcome } from '../jobs/job-status.js';
@@ -9,6 +9,12 @@ import { type BucketRef } from './membership.js';
 export interface HandlerFilter {
   readonly name: string;
   readonly version: number;
+}
+
+/** One claim of a job. */
+export interface ClaimRef {
+  readonly id: string;
+  readonly claimSeq: string;
 }
 
 /** One finished (or reported) execution, matched by `(id, claimSeq)`. */
@@ -44,8 +50,15 @@ export interface ExchangeRequest {
   readonly bucket: BucketRef;
   readonly settle: readonly Settlement[];
   readonly progress: readonly ProgressReport[];
-  /** How many jobs to claim at most; 0 claims nothing. */
+  /** How many jobs to claim at most for free slots: they begin by their claim. */
   readonly want: number;
+  /**
+   * How many more to claim ahead, in the same order. The claim ends before the first of them that ran before, and `nextDueInMs` is 0.
+   * Only for stores with {@link JobStoreFeatures.claimAhead}.
+   */
+  readonly wantAhead?: number;
+  /** Claims that wait in a buffer: `gone` names those that must not begin. Writes nothing. For the same stores. */
+  readonly check?: readonly ClaimRef[];
   readonly handlers: readonly HandlerFilter[];
   /** For `manualRatchet`: only these jobs and their children are claimed, and count for `nextDueInMs`. */
   readonly only?: readonly string[];
@@ -53,9 +66,9 @@ export interface ExchangeRequest {
   readonly floors: Partial<Record<PriorityRank, StreamPlace>>;
   /** May one job be claimed that was running in two crashes or more? A node runs at most one of those at a time. */
   readonly suspect: boolean;
-  /** Jobs of other nodes that stand at a floor, before ours: the claim reads so many rows more than it usually would. */
+  /** Jobs that other nodes are to run, or are claiming, may stand before ours: the claim reads so many rows more than it usually would. */
   readonly readPast?: number;
-  /** Of a bucket that claims ahead. */
+  /** @deprecated Claims ahead with start marks, which no worker asks for any more: see `wantAhead`. */
   readonly ahead?: {
     /** So many of the claimed jobs, the first ones in claim order, begin at once; the others only wait in the node's buffer. */
     readonly beginNow: number;
@@ -77,9 +90,9 @@ export interface ExchangeAnswer {
   readonly owned: boolean;
   /** Somebody asked for its end: it claims nothing any more. */
   readonly completing: boolean;
-  /** Its lane is paused: nothing is claimed, and nothing that was claimed ahead may begin. Told of turns that would do one of them. */
+  /** Its lane is paused: nothing is claimed, and nothing that was claimed ahead may begin. Told at least to requests that claim or check. */
   readonly paused: boolean;
-  /** Of those that were to begin: their claims stand no more, or a pause was asked for. They must not begin. */
+  /** Of those that were checked: their claims stand no more, or a pause was asked for. They must not begin. */
   readonly gone: readonly string[];
   /** Ids that were recorded. */
   readonly recorded: readonly string[];
@@ -93,7 +106,7 @@ export interface ExchangeAnswer {
   readonly spawned: readonly { readonly lane: string; readonly priority: PriorityRank }[];
   /**
    * Milliseconds until the next pending job of the lane is due; `undefined` when there is none. Does not see this statement's
-   * own retries. 0: more are due than the answer had room for, because of the size of their payloads.
+   * own retries. 0: more are due than the answer had room for, because of their payloads or because the next one needs a free slot.
    */
   readonly nextDueInMs: number | undefined;
 }
@@ -112,7 +125,7 @@ export interface ClaimedJob {
   /** The database's text of `scheduledAt`, for floors. */
   readonly place: StreamPlace;
   readonly createdAt: Date;
-  /** False: it was claimed ahead. It must not run before its start is durable. */
+  /** False: it was claimed ahead. Its outcome says when it began. */
   readonly begun: boolean;
   /** From its due time to this claim. */
   readonly waitedMs: number;

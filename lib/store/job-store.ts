@@ -3,6 +3,7 @@ import { type ResolvedBackoff } from '../jobs/backoff.js';
 import { type ExecutionOutcome } from '../jobs/job-status.js';
 import { type PriorityRank } from '../jobs/priority.js';
 import {
+  type ClaimedJob,
   type ExchangeAnswer,
   type ExchangeRequest,
   type ForeignRequest,
@@ -13,6 +14,13 @@ import {
   type ReconcileRequest,
   type Settlement,
 } from './exchange.js';
+import {
+  type FallbackNeed,
+  type FallbackNeedRequest,
+  type FallbackRequest,
+  type StarvingAnswer,
+  type StarvingRequest,
+} from './fallback.js';
 import {
   type Canceled,
   type ControlAction,
@@ -25,13 +33,6 @@ import {
   type Redriven,
 } from './job-control.js';
 import { type ExecutionView, type JobView } from './job-view.js';
-import {
-  type FallbackNeed,
-  type FallbackNeedRequest,
-  type FallbackRequest,
-  type StarvingAnswer,
-  type StarvingRequest,
-} from './fallback.js';
 import {
   type BeatAnswer,
   type BeatRequest,
@@ -134,7 +135,18 @@ export interface LateOutcome {
   readonly error?: string;
 }
 
+/** What a store can do beyond what every store must. */
+export interface JobStoreFeatures {
+  /** It takes several exchanges at once, also of one bucket. Otherwise it gets one at a time. */
+  readonly concurrentExchanges?: boolean;
+  /** It knows `wantAhead` and `check`, and its rescue counts an execution for what was claimed ahead. Otherwise nothing is. */
+  readonly claimAhead?: boolean;
+}
+
 export abstract class JobStore {
+  /** Absent: none. */
+  declare readonly features?: JobStoreFeatures;
+
   /** Prepares connections and the schema (migrations by mode). Called once, before any other method. Safe from many nodes at once. */
   abstract open(): Promise<void>;
   /** Closes what the store opened itself; bounded in time, also while the database is away; idempotent. */
@@ -193,6 +205,17 @@ export abstract class JobStore {
   abstract insert(jobs: readonly NewJob[], transaction?: StoreTransaction): Promise<readonly Inserted[]>;
 
   /**
+   * Inserts jobs that have no keys and are due now as claims of a bucket, begun: all of them or none. It may decline for any reason,
+   * and must when the bucket could not claim them or a parent's claim is lost; they then go through {@link JobStore.insert}.
+   *
+   * @returns the claims; none when it declines, which is what the default does.
+   */
+  // eslint-disable-next-line @typescript-eslint/no-unused-vars
+  insertClaimed(bucket: BucketRef, jobs: readonly NewJob[]): Promise<readonly ClaimedJob[]> {
+    return Promise.resolve([]);
+  }
+
+  /**
    * Told when a caller's transaction (or savepoint) is joined, before anything else is sent to it; sends its statement within
    * the call. From then on an insert with the same `mark` writes inside it, or nothing: once it has been rolled back or
    * committed, whatever the connection is used for by then, the insert rejects with `TransactionNotActiveError` and leaves
@@ -204,7 +227,7 @@ export abstract class JobStore {
   /** Whether statements of a caller's transaction reach this store's own tables. Leaves that transaction usable. */
   abstract reachedBy(transaction: StoreTransaction): Promise<boolean>;
 
-  /** One turn of one bucket: settle what finished, claim what fits, one autocommit statement. */
+  /** For one bucket, all or nothing: records outcomes and progress, and claims. The worker asks for one of the two at a time. */
   abstract exchange(request: ExchangeRequest): Promise<ExchangeAnswer>;
   abstract probe(request: ProbeRequest): Promise<ProbeAnswer>;
   abstract foreign(request: ForeignRequest): Promise<readonly ForeignStream[]>;

@@ -1,11 +1,7 @@
 import { type FactoryProvider } from '@nestjs/common';
-import { Clock } from '../timing/clock.js';
 import { ClusterCoordinator } from '../cluster/cluster-coordinator.js';
 import { ClusterMessages } from '../cluster/cluster-messages.js';
 import { NoCoordinator } from '../cluster/no-coordinator.js';
-import { type EngineParts } from '../engine/engine-parts.js';
-import { RatchetRuntime } from '../engine/runtime.js';
-import { HandlerTransactions } from '../engine/transactions/handler-transactions.js';
 import { InvalidOptionError } from '../errors/boot-errors.js';
 import { showValue } from '../errors/show-value.js';
 import { Intake } from '../intake/intake.js';
@@ -14,15 +10,19 @@ import { RetryPolicy } from '../jobs/retry-policy.js';
 import { EngineEvents } from '../observability/engine-events.js';
 import { type RatchetDatabaseLink } from '../ratchet.database.js';
 import { type ResolvedOptions } from '../ratchet.resolve.js';
-import { DATABASE, ENGINE_PARTS, NODE_ID, OPEN_STORE, RESOLVED_OPTIONS } from '../ratchet.tokens.js';
+import { DATABASE, NODE_ID, OPEN_STORE, RESOLVED_OPTIONS, WORKER_PARTS } from '../ratchet.tokens.js';
 import { ResultWaiter } from '../scheduler/results/result-waiter.js';
 import { type JobStore } from '../store/job-store.js';
 import { ScheduleStore } from '../store/schedule-store.js';
+import { Clock } from '../timing/clock.js';
+import { HandlerTransactions } from '../worker/execution/handler-transactions.js';
+import { type WorkerParts } from '../worker/parts.js';
+import { RatchetRuntime } from '../worker/runtime.js';
 import { ManualRuntime } from './manual-runtime.js';
 import { RatchetTester } from './ratchet-tester.js';
-import { testResults } from './test-results.js';
 import { RecordingIntake } from './store/recording-intake.js';
 import { StoreJobSource } from './store/store-job-source.js';
+import { testResults } from './test-results.js';
 import { VirtualClock } from './virtual-clock.js';
 
 /** What is asked of a `TestingModuleBuilder` of @nestjs/testing. */
@@ -87,7 +87,7 @@ export function manualRatchet<Builder extends OverridableBuilder>(
   override(
     builder,
     RatchetRuntime,
-    [ENGINE_PARTS, Intake, NODE_ID, Clock, RetryPolicy, ChildIntake, HandlerTransactions, ScheduleStore],
+    [WORKER_PARTS, Intake, NODE_ID, Clock, RetryPolicy, ChildIntake, HandlerTransactions, ScheduleStore],
     manualRuntime.bind(undefined, jobs === 'own'),
   );
   return builder;
@@ -105,7 +105,7 @@ function recordingIntake(
 
 function manualRuntime(
   ownOnly: boolean,
-  parts: EngineParts,
+  parts: WorkerParts,
   intake: RecordingIntake,
   nodeId: string,
   clock: VirtualClock,

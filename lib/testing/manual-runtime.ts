@@ -1,11 +1,11 @@
-import { SystemClock } from '../timing/clock.js';
-import { type EngineParts } from '../engine/engine-parts.js';
-import { RatchetRuntime } from '../engine/runtime.js';
 import { DebugPoints } from '../observability/debug-points.js';
+import { SystemClock } from '../timing/clock.js';
+import { type WorkerParts } from '../worker/parts.js';
+import { RatchetRuntime } from '../worker/runtime.js';
 import { type RatchetTester } from './ratchet-tester.js';
 
 /** A runtime without a worker makes no executor, and its clock only bounds the shutdown, in real time. */
-export type ManualRuntimeParts = Omit<EngineParts, 'executor' | 'beater' | 'clock' | 'debug'>;
+export type ManualRuntimeParts = Omit<WorkerParts, 'executor' | 'beater' | 'clock' | 'debug'>;
 
 /** The runtime of an application under test: it starts nothing, and its jobs run when the tester says so. */
 export class ManualRuntime extends RatchetRuntime {

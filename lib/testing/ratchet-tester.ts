@@ -1,8 +1,5 @@
 import { lanesOfNode } from '../buckets/lanes-of-node.js';
 import { type ClusterMessages } from '../cluster/cluster-messages.js';
-import { type EngineSettings } from '../engine/engine-settings.js';
-import { RatchetRuntime } from '../engine/runtime.js';
-import { type HandlerTransactions } from '../engine/transactions/handler-transactions.js';
 import { DURATION_WORDS } from '../jobs/backoff.js';
 import { type ChildIntake } from '../jobs/child-intake.js';
 import { type Duration, durationMs } from '../jobs/duration.js';
@@ -12,6 +9,9 @@ import { type RetryPolicy } from '../jobs/retry-policy.js';
 import { type EngineEvents } from '../observability/engine-events.js';
 import { jobInfo } from '../scheduler/job-info.js';
 import { type HandlerFilter } from '../store/job-store.js';
+import { type HandlerTransactions } from '../worker/execution/handler-transactions.js';
+import { RatchetRuntime } from '../worker/runtime.js';
+import { type WorkerSettings } from '../worker/settings.js';
 import { type ClaimRequest, type JobSource } from './job-source.js';
 import { ManualRuntime } from './manual-runtime.js';
 import { nothingDue, obstacleOf, type RunnerFacts } from './nothing-due.js';
@@ -25,7 +25,7 @@ import { type VirtualClock } from './virtual-clock.js';
 export interface RatchetTesterParts {
   readonly source: JobSource;
   readonly clock: VirtualClock;
-  readonly settings: EngineSettings;
+  readonly settings: WorkerSettings;
   readonly handlers: HandlerRegistry;
   readonly retryPolicy: RetryPolicy;
   readonly children: ChildIntake;

@@ -7,7 +7,7 @@ import { Clock } from '../timing/clock.js';
 import { NoCoordinator } from '../cluster/no-coordinator.js';
 import { DefaultNodeIdentity, NodeIdentityProvider } from '../cluster/node-identity.js';
 import { LoneStartupCoordinator, StartupCoordinator } from '../cluster/startup-coordinator.js';
-import { RatchetRuntime } from '../engine/runtime.js';
+import { RatchetRuntime } from '../worker/runtime.js';
 import { ChildIntake } from '../jobs/child-intake.js';
 import { DefaultRetryPolicy } from '../jobs/default-retry-policy.js';
 import { HandlerRegistry } from '../jobs/handler-registry.js';

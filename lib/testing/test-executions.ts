@@ -1,7 +1,6 @@
-import { executionEvent, tellSettled } from '../engine/execution-events.js';
-import { Executor } from '../engine/executor.js';
-import { type RunningExecution } from '../engine/running-execution.js';
 import { type ClaimedJob, type LateOutcome, type Settlement } from '../store/job-store.js';
+import { Executor, type RunningExecution } from '../worker/execution/execution.js';
+import { tellLost, tellSettled, tellStarted } from '../worker/running.js';
 import { type RanJob } from './ran-job.js';
 import { type RatchetTesterParts } from './ratchet-tester.js';
 import { RecordedFailure } from './recorded-failure.js';
@@ -60,11 +59,9 @@ export class TestExecutions {
     const { source, clock, settings, handlers, children, retryPolicy, transactions } = this.parts;
     const failure = new RecordedFailure(retryPolicy);
     const reports: Promise<void>[] = [];
-    const hooks = {
-      onProgress: (report: Parameters<typeof source.report>[0]): void => {
-        // One that is lost costs a display, as with the engine; a source that is gone fails the settlement too.
-        reports.push(this.turn(() => source.report(report)).catch(() => undefined));
-      },
+    const progressed = (report: Parameters<typeof source.report>[0]): void => {
+      // One that is lost costs a display, as with the engine; a source that is gone fails the settlement too.
+      reports.push(this.turn(() => source.report(report)).catch(() => undefined));
     };
     const executor = new Executor({
       settings,
@@ -73,10 +70,9 @@ export class TestExecutions {
       children,
       retryPolicy: failure,
       ...(transactions ? { transactions } : {}),
-      hooks,
     });
-    this.#tellStart(job);
-    const execution = executor.start(job);
+    tellStarted(this.parts.events, job, job.waitedMs, this.#holder);
+    const execution = executor.start(job, progressed);
     const cut = new Promise<'canceled' | 'released'>((resolve) => {
       this.#running.set(keyOf(job.id, job.claimSeq), { execution, cut: resolve });
     });
@@ -131,7 +127,7 @@ export class TestExecutions {
       execution.commit === 'done' || (await this.turn(() => this.parts.source.settle(settlement)));
     if (recorded) {
       this.#tellEnd(execution.job, settlement, this.parts.clock.monotonicMs() - beganMs);
-      execution.recorded(settlement);
+
       // Whoever awaits its result.
       this.parts.messages.signal({ kind: 'ended', jobId: settlement.id });
     } else this.#tellLost(execution.job, 'claim');
@@ -147,22 +143,12 @@ export class TestExecutions {
     if (late) await this.#record(late);
   }
 
-  #tellStart(job: ClaimedJob): void {
-    const { events } = this.parts;
-    if (events.heard('claimed')) {
-      events.emit('claimed', { ...executionEvent(job, this.#holder), bucket: '', waitedMs: job.waitedMs });
-    }
-  }
-
   #tellEnd(job: ClaimedJob, settlement: Settlement, tookMs: number | undefined): void {
-    tellSettled(this.parts.events, { job, tookMs }, settlement, this.#holder);
+    tellSettled(this.parts.events, { job, tookMs, beganMs: undefined }, settlement, this.#holder);
   }
 
   #tellLost(job: ClaimedJob, reason: 'canceled' | 'claim'): void {
-    const { events } = this.parts;
-    if (events.heard('lost')) {
-      events.emit('lost', { ...executionEvent(job, this.#holder), bucket: '', reason });
-    }
+    tellLost(this.parts.events, job, reason, this.#holder);
   }
 
   /** The source knows which bucket; for events only the node counts. */

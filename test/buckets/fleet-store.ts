@@ -1,8 +1,8 @@
-import { createStore } from '../support/store.js';
-import { type Statement } from '../../lib/store/sql-client.js';
 import { PostgresBucketStore } from '../../lib/store/postgres/postgres-bucket-store.js';
 import { type PostgresJobStore } from '../../lib/store/postgres/postgres-job-store.js';
+import { type Statement } from '../../lib/store/sql-client.js';
 import { StoreError } from '../../lib/store/store-fault.js';
+import { createStore } from '../support/store.js';
 
 /** A change of the SQL that breaks the store on purpose. */
 export interface Edit {
@@ -68,11 +68,10 @@ export class FleetStore {
 
   #broken(store: PostgresJobStore): PostgresJobStore {
     const { session } = store;
-    const { engine } = session;
+
     const made = session.statement.bind(session);
     session.statement = (make) => this.#edit(made(make));
-    const exchange = engine.exchange.bind(engine);
-    engine.exchange = (statement, parameters) => exchange(this.#edit(statement), parameters);
+
     return store;
   }
 

@@ -15,7 +15,7 @@ import pg from 'pg';
 const [url, nodeId, options, library, sideUrl = url] = process.argv.slice(2);
 const { defineJob, Job, OnJobFailure, RatchetModule, UnrecoverableError } = await import(library);
 const { DebugPoints } = await import(new URL('./observability/debug-points.js', library).href);
-const { ENGINE_PARTS } = await import(new URL('./ratchet.tokens.js', library).href);
+const { WORKER_PARTS } = await import(new URL('./ratchet.tokens.js', library).href);
 const side = new pg.Pool({
   connectionString: sideUrl,
   max: 4,
@@ -223,7 +223,7 @@ async function start(id) {
   })(App);
   const app = await NestFactory.createApplicationContext(App, { logger: ['error', 'warn'] });
   app.enableShutdownHooks();
-  const { events } = app.get(ENGINE_PARTS, { strict: false });
+  const { events } = app.get(WORKER_PARTS, { strict: false });
   for (const event of [
     'registered',
     'declared_dead',
@@ -238,7 +238,7 @@ async function start(id) {
   ]) {
     events.on(event, (detail) => say(event, detail));
   }
-  app.get(DebugPoints, { strict: false }).at('exchange.answered', async () => {
+  app.get(DebugPoints, { strict: false }).at('claim.answered', async () => {
     if (!mortal) return;
     const { rows } = await side.query('select 1 from ratchet.dead_letter');
     if (rows.length === 0) return;

@@ -88,7 +88,6 @@ class Subject {
         lost: tell('lost'),
         noticed: tell('noticed'),
         cordoned: (yes) => void this.cordoned.push(yes),
-        buffersElsewhere: () => undefined,
         scheduled: tell('scheduled'),
         declaredDead: tell('declaredDead'),
         lease: tell('lease'),

@@ -31,12 +31,12 @@ describe('EngineEvents', () => {
 describe('DebugPoints', () => {
   it('does nothing until a test holds a point', async () => {
     const debug = new DebugPoints();
-    expect(debug.reach('exchange.sending', 'b')).toBeUndefined();
+    expect(debug.reach('record.sending', 'b')).toBeUndefined();
     const visited: string[] = [];
-    const off = debug.at('exchange.sending', async (detail) => void visited.push(detail));
-    await debug.reach('exchange.sending', 'b');
+    const off = debug.at('record.sending', async (detail) => void visited.push(detail));
+    await debug.reach('record.sending', 'b');
     off();
-    expect(debug.reach('exchange.sending', 'b')).toBeUndefined();
+    expect(debug.reach('record.sending', 'b')).toBeUndefined();
     expect(visited).toEqual(['b']);
   });
 });

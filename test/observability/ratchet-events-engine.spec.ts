@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { currentJob } from '../../lib/engine/async-context.js';
+import { currentJob } from '../../lib/worker/execution/context.js';
 import { BRIDGES } from '../../lib/observability/ratchet-event-bridge.js';
 import { type RatchetEventName } from '../../lib/observability/ratchet-event-map.js';
 import { RatchetEvents } from '../../lib/observability/ratchet-events.js';

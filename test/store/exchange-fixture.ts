@@ -1,11 +1,10 @@
 import pg from 'pg';
-import { decodeExchange } from '../../lib/store/postgres/statements/exchange/answer.js';
 import {
+  decodeExchange,
   type ExchangeStatement,
   exchangeStatement,
 } from '../../lib/store/postgres/statements/exchange/exchange.js';
-import { exchangeParameters } from '../../lib/store/postgres/statements/exchange/parameters.js';
-import { shapeOf } from '../../lib/store/postgres/statements/exchange/shape.js';
+import { exchangeParameters, shapeOf } from '../../lib/store/postgres/statements/exchange/request.js';
 import { MIGRATIONS } from '../../lib/store/postgres/migrations/index.js';
 import { type BucketRef, type ExchangeAnswer, type ExchangeRequest } from '../../lib/store/job-store.js';
 import { PLAN_SETTINGS } from '../../lib/store/postgres/plan-settings.js';

@@ -6,10 +6,10 @@ import { ClusterMessages } from '../../lib/cluster/cluster-messages.js';
 import { NoCoordinator } from '../../lib/cluster/no-coordinator.js';
 import { DefaultNodeIdentity } from '../../lib/cluster/node-identity.js';
 import { type LaneSettings } from '../../lib/buckets/lane-settings.js';
-import { type EngineSettings } from '../../lib/engine/engine-settings.js';
-import { type EngineParts } from '../../lib/engine/engine-parts.js';
-import { Executor } from '../../lib/engine/executor.js';
-import { RatchetRuntime } from '../../lib/engine/runtime.js';
+import { type WorkerSettings } from '../../lib/worker/settings.js';
+import { type WorkerParts } from '../../lib/worker/parts.js';
+import { Executor } from '../../lib/worker/execution/execution.js';
+import { RatchetRuntime } from '../../lib/worker/runtime.js';
 import { DEFAULT_BACKOFF } from '../../lib/jobs/backoff.js';
 import { ChildIntake } from '../../lib/jobs/child-intake.js';
 import { DefaultRetryPolicy } from '../../lib/jobs/default-retry-policy.js';
@@ -79,7 +79,7 @@ class NoChildren extends ChildIntake {
   }
 }
 
-export const testSettings: EngineSettings = {
+export const testSettings: WorkerSettings = {
   worker: true,
   lanes: new Map(),
   concurrency: 10,
@@ -129,9 +129,9 @@ export interface EngineNodeOptions {
   readonly handlers?: TestHandlers;
   /** What its methods are annotated with. */
   readonly schedules?: readonly AnnotatedSchedule[];
-  readonly settings?: Partial<EngineSettings>;
+  readonly settings?: Partial<WorkerSettings>;
   readonly nodeId?: string;
-  readonly parts?: Partial<EngineParts>;
+  readonly parts?: Partial<WorkerParts>;
 }
 
 export function createEngineNode(
@@ -155,14 +155,13 @@ export function createEngineNode(
     locks,
     handlers,
     beater: () => Promise.resolve(new MainThreadBeater(store, clock)),
-    executor: (hooks) =>
+    executor: () =>
       new Executor({
         settings,
         handlers,
         retryPolicy: new DefaultRetryPolicy(),
         clock,
         children: new NoChildren(),
-        hooks,
       }),
     identity,
     messages,

@@ -1,8 +1,8 @@
-import { type EngineSettings } from '../../lib/engine/engine-settings.js';
+import { type WorkerSettings } from '../../lib/worker/settings.js';
 import { type Duration } from '../../lib/index.js';
 
 /** The same wait whatever happens, as settings of the engine. */
-export function pollEvery(ms: number): Pick<EngineSettings, 'poll'> {
+export function pollEvery(ms: number): Pick<WorkerSettings, 'poll'> {
   return { poll: { burstMs: ms, minMs: ms, maxMs: ms, deepIdleMs: ms, deepIdleAfterMs: 300_000 } };
 }
 

@@ -1,6 +1,6 @@
 import { EventEmitter } from 'node:events';
 import { describe, expect, it } from '@jest/globals';
-import { DrainSignals } from '../../lib/engine/drain-signals.js';
+import { DrainSignals } from '../../lib/worker/node/shutdown.js';
 
 /** A process that only notes how it would end. */
 class Process extends EventEmitter {

@@ -20,7 +20,7 @@ describe('the lines about an execution', () => {
     await one.runtime.start();
     const sending = deferred();
     const hold = deferred();
-    const free = one.debug.at('exchange.sending', () => {
+    const free = one.debug.at('record.sending', () => {
       if (!thrown) return undefined;
       sending.resolve();
       return hold.promise;

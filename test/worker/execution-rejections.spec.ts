@@ -3,8 +3,8 @@ import { spawn } from 'node:child_process';
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
-import { runInJob } from '../../lib/engine/async-context.js';
-import { watchRejections } from '../../lib/engine/execution-rejections.js';
+import { runInJob } from '../../lib/worker/execution/context.js';
+import { watchRejections } from '../../lib/worker/execution/rejections.js';
 import ts from 'typescript';
 
 const lib = join(import.meta.dirname, '../../lib');

@@ -1,5 +1,4 @@
-import { Executor, type ExecutorParts } from '../../lib/engine/executor.js';
-import { type RunningExecution } from '../../lib/engine/running-execution.js';
+import { Executor, type ExecutorParts, type RunningExecution } from '../../lib/worker/execution/execution.js';
 import { DEFAULT_BACKOFF } from '../../lib/jobs/backoff.js';
 import { ChildIntake, type ParentClaim } from '../../lib/jobs/child-intake.js';
 import { defineJob } from '../../lib/jobs/define-job.js';
@@ -107,17 +106,17 @@ export class ExecutorFixture {
         owner: 'Works.work',
         ...(transactional ? { transactional: { isolation: undefined } } : {}),
         // As the registry does: the handler's own throw arrives as a rejection or at once.
-        invoke: (payload, context) => body(payload, context) as Promise<unknown>,
+        invoke: (payload, context) => body(payload, context),
       }),
       retryPolicy: new DefaultRetryPolicy(() => 0.5),
       clock: this.clock,
       children: this.children,
-      hooks: { onProgress: (report) => this.reports.push(report) },
+
       ...parts,
     });
   }
 
   start(given: Partial<ClaimedJob> = {}): RunningExecution {
-    return this.executor.start(claimed(given));
+    return this.executor.start(claimed(given), (report) => this.reports.push(report));
   }
 }

@@ -3,7 +3,7 @@ import { Logger } from '@nestjs/common';
 import { PassThrough } from 'node:stream';
 import { runInNewContext } from 'node:vm';
 import { z } from 'zod';
-import { currentJob } from '../../lib/engine/async-context.js';
+import { currentJob } from '../../lib/worker/execution/context.js';
 import { UnrecoverableError } from '../../lib/errors/execution-errors.js';
 import { defineJob } from '../../lib/jobs/define-job.js';
 import { type JobContext } from '../../lib/jobs/job-context.js';

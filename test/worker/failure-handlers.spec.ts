@@ -263,7 +263,7 @@ describe('@OnJobFailure', () => {
     const buried = deferred();
     const never = deferred();
     let isHeld = false;
-    debug.at('exchange.answered', async () => {
+    debug.at('record.answered', async () => {
       if (isHeld || (await database.query('select 1 from ratchet.dead_letter')).length === 0) return;
       isHeld = true;
       buried.resolve();

@@ -1,6 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
+import { FAST_PROBE_MS, Floors, type FloorProbe, type FloorsInUse } from '../../lib/worker/claim-starts.js';
 import fc from 'fast-check';
-import { FAST_PROBE_MS, Floors, type FloorProbe, type FloorsInUse } from '../../lib/engine/floors.js';
 
 const SLOW = FAST_PROBE_MS * 5;
 const P = 2;

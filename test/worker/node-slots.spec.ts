@@ -1,7 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
+import { type LaneSlots, NodeSlots, type BucketSlots } from '../../lib/worker/slots.js';
 import fc from 'fast-check';
-import { type LaneSlots, NodeSlots } from '../../lib/engine/node-slots.js';
-import { type BucketSlots } from '../../lib/engine/slots.js';
 
 /** A bucket's loop, as far as slots go: it claims what it finds, an exchange may be on its way, and it rests by saying what it wants. */
 class Loop {

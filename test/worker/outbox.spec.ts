@@ -1,7 +1,7 @@
 import { describe, expect, it } from '@jest/globals';
-import fc from 'fast-check';
-import { MOST_SENT_BYTES, Outbox, SKIPS_BEFORE_WAITING } from '../../lib/engine/outbox.js';
+import { MOST_SENT_BYTES, Outbox, SKIPS_BEFORE_WAITING } from '../../lib/worker/outbox.js';
 import { type Settlement } from '../../lib/store/job-store.js';
+import fc from 'fast-check';
 
 const done = (id: string, claimSeq = '1', result?: string): Settlement => ({
   id,

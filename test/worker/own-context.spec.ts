@@ -1,7 +1,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { describe, expect, it } from '@jest/globals';
 import { SystemClock } from '../../lib/timing/clock.js';
-import { currentJob } from '../../lib/engine/async-context.js';
+import { currentJob } from '../../lib/worker/execution/context.js';
 import { type JobContext } from '../../lib/jobs/job-context.js';
 import { engineFixture, type Node } from './engine-fixture.js';
 import { pollEvery } from '../support/poll.js';

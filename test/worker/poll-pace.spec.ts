@@ -1,6 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
+import { type PollSettings, type PollSituation, PollPace, paceOf } from '../../lib/worker/poll.js';
 import fc from 'fast-check';
-import { type PollSettings, type PollSituation, PollPace, paceOf } from '../../lib/engine/poll-pace.js';
 
 const DEFAULT: PollSettings = {
   burstMs: 500,

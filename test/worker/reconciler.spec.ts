@@ -46,7 +46,7 @@ describe('the reconcile of every minute', () => {
     await one.events.next('idle');
     const claimed = deferred();
     const goOn = deferred();
-    const off = one.debug.at('exchange.answered', () => {
+    const off = one.debug.at('claim.answered', () => {
       claimed.resolve();
       return goOn.promise;
     });

@@ -151,7 +151,7 @@ describe('rules of the exchange', () => {
     const one = await fixture.node({ handlers: { work: () => {} } });
     const answered = deferred();
     const goOn = deferred();
-    const off = one.debug.at('exchange.answered', () => {
+    const off = one.debug.at('claim.answered', () => {
       answered.resolve();
       return goOn.promise;
     });

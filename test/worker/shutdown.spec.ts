@@ -96,7 +96,7 @@ describe('start and shutdown', () => {
     await one.events.next('idle');
     const answered = deferred();
     const goOn = deferred();
-    one.debug.at('exchange.answered', () => {
+    one.debug.at('claim.answered', () => {
       answered.resolve();
       return goOn.promise;
     });

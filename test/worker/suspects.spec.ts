@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { Suspects } from '../../lib/engine/suspects.js';
+import { Suspects } from '../../lib/worker/slots.js';
 
 describe('Suspects', () => {
   it('lets one exchange at a time ask, and none while one runs', () => {

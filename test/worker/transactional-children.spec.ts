@@ -1,7 +1,7 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
 import { Injectable } from '@nestjs/common';
 import { defineJob, Job, type JobScheduler, TransactionalJobContext } from 'nestjs-ratchet';
-import { HandlerChildren } from '../../lib/engine/transactions/handler-children.js';
+import { HandlerChildren } from '../../lib/worker/execution/handler-children.js';
 import { deferred } from '../support/engine-node.js';
 import { TransactionalFixture } from './transactional-fixture.js';
 

@@ -3,7 +3,7 @@ import { Test, type TestingModule } from '@nestjs/testing';
 import { JobScheduler, RatchetModule, RatchetRuntime } from 'nestjs-ratchet';
 import { DataSource, type DataSourceOptions } from 'typeorm';
 import { SystemClock } from '../../lib/timing/clock.js';
-import { HandlerTransactions } from '../../lib/engine/transactions/handler-transactions.js';
+import { HandlerTransactions } from '../../lib/worker/execution/handler-transactions.js';
 import { HandlerRegistry } from '../../lib/jobs/handler-registry.js';
 import { DebugPoints } from '../../lib/observability/debug-points.js';
 import { EngineEvents } from '../../lib/observability/engine-events.js';

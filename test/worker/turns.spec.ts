@@ -1,6 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
 import { SystemClock } from '../../lib/timing/clock.js';
-import { MOST_CLAIMS } from '../../lib/engine/turn-plan.js';
+import { MOST_CLAIMS } from '../../lib/worker/claimer.js';
 import { type ExchangeAnswer } from '../../lib/store/job-store.js';
 import { newJob } from '../support/store.js';
 import { deferred } from '../support/engine-node.js';
@@ -49,7 +49,7 @@ describe('the turns of a bucket', () => {
     await one.events.next('idle');
     const answered = deferred();
     const goOn = deferred();
-    const off = one.debug.at('exchange.answered', () => {
+    const off = one.debug.at('claim.answered', () => {
       answered.resolve();
       return goOn.promise;
     });

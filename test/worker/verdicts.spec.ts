@@ -1,7 +1,7 @@
 import { describe, expect, it } from '@jest/globals';
 import { type EndedWork } from '../../lib/engine/execution-events.js';
 import { type LateRecorder } from '../../lib/engine/late-recorder.js';
-import { Outbox } from '../../lib/engine/outbox.js';
+import { Outbox } from '../../lib/worker/outbox.js';
 import { Verdicts } from '../../lib/engine/verdicts.js';
 import { EngineEvents } from '../../lib/observability/engine-events.js';
 import { type BucketRef, type ClaimedJob } from '../../lib/store/job-store.js';

@@ -30,8 +30,6 @@ export interface HeartbeatListener {
   noticed(notices: readonly Notice[]): void;
   /** Whether somebody has drained the node by hand: told with each beat that found it alive. */
   cordoned(yes: boolean): void;
-  /** Whether other nodes may have claimed jobs ahead: told as well. */
-  buffersElsewhere(yes: boolean): void;
   /** A recurring schedule is due in so many milliseconds; 0 also when an occurrence that waited can become a job. */
   scheduled(inMs: number): void;
   /** Others declared this node dead, and take its claims back. */
@@ -223,7 +221,7 @@ export class Heartbeat {
     this.#nodes = nodes;
     this.#checkLease();
     listener.cordoned(answer.cordoned ?? false);
-    listener.buffersElsewhere(answer.buffersElsewhere ?? false);
+
     if (lost) listener.lost(this.#mayDeclare());
     if (scheduleInMs !== undefined) listener.scheduled(scheduleInMs);
   }

@@ -1,9 +1,9 @@
 import { laneSettings } from '../../buckets/lanes-of-node.js';
-import { type EngineSettings } from '../../engine/engine-settings.js';
 import { type JobContext } from '../../jobs/job-context.js';
 import { type LineLogger } from '../../logging/line-logger.js';
 import { Throttle } from '../../logging/throttle.js';
 import { type Clock } from '../../timing/clock.js';
+import { type WorkerSettings } from '../../worker/settings.js';
 
 /** What is known of an awaited job without asking. */
 export interface AboutJob {
@@ -30,7 +30,7 @@ export class LaneWaits {
   readonly #fullLines: Throttle;
 
   constructor(
-    private readonly settings: Pick<EngineSettings, 'lanes' | 'serveLanes' | 'concurrency'>,
+    private readonly settings: Pick<WorkerSettings, 'lanes' | 'serveLanes' | 'concurrency'>,
     clock: Pick<Clock, 'monotonicMs'>,
     private readonly logger: LineLogger,
   ) {

@@ -1,6 +1,4 @@
 import { type ClusterMessages } from '../../cluster/cluster-messages.js';
-import { currentJob } from '../../engine/async-context.js';
-import { type EngineSettings } from '../../engine/engine-settings.js';
 import {
   InvalidResultOptionError,
   ResultAbandonedError,
@@ -19,6 +17,8 @@ import { Alarm } from '../../timing/alarm.js';
 import { type Clock } from '../../timing/clock.js';
 import { inOwnContext } from '../../timing/own-context.js';
 import { faultDelayMs } from '../../timing/retry.js';
+import { currentJob } from '../../worker/execution/context.js';
+import { type WorkerSettings } from '../../worker/settings.js';
 import { AbortListeners } from './abort-listeners.js';
 import { AwaitAnnouncer } from './await-announcer.js';
 import { AwaitedJobs, type Waiting } from './awaited-jobs.js';
@@ -34,7 +34,7 @@ export interface ResultWaiterParts {
   readonly pacing?: Clock;
   readonly events: EngineEvents;
   readonly messages: Pick<ClusterMessages, 'onSignal' | 'signal'>;
-  readonly settings: Pick<EngineSettings, 'lanes' | 'concurrency'>;
+  readonly settings: Pick<WorkerSettings, 'lanes' | 'concurrency'>;
   /** Somebody begins to await a result. */
   readonly onWait?: () => void;
 }

@@ -44,7 +44,7 @@ export class DatabaseEncoding {
 
   /** The same, with `\u{141}` for a character that cannot be stored: a reader loses nothing, and keys of objects stay apart. */
   async clean<T extends Said>(all: readonly T[], ask: Ask): Promise<readonly T[]> {
-    if (this.holdsAll) return all;
+    if (this.holdsAll || all.every(saysNothing)) return all;
     const lacking = await this.#lacking(
       all.flatMap((said) => SAID.map((field) => said[field])),
       ask,
@@ -125,4 +125,8 @@ export class DatabaseEncoding {
 
 function hexOf(character: string): string {
   return (character.codePointAt(0) ?? 0).toString(16).toUpperCase();
+}
+
+function saysNothing(said: Said): boolean {
+  return SAID.every((field) => said[field] === undefined);
 }

@@ -1,6 +1,6 @@
 import { uuidv7 } from 'uuidv7';
-import { type RowHolder } from '../../errors/control-errors.js';
 import { NodeCordonedError } from '../../errors/bucket-errors.js';
+import { type RowHolder } from '../../errors/control-errors.js';
 import { NodeDeposedError, TravelRefusedError } from '../../errors/store-errors.js';
 import { isUuid } from '../../jobs/job-id.js';
 import { type PriorityRank } from '../../jobs/priority.js';
@@ -8,6 +8,7 @@ import {
   type BucketRef,
   type BucketStatus,
   type Canceled,
+  type ClaimedJob,
   type ControlAction,
   type ControlPlace,
   type ControlStep,
@@ -18,11 +19,9 @@ import {
   type FallbackNeed,
   type FallbackNeedRequest,
   type FallbackRequest,
-  type StarvingAnswer,
-  type StarvingRequest,
-  type FoundJobs,
   type ForeignRequest,
   type ForeignStream,
+  type FoundJobs,
   type Inserted,
   type JobQuery,
   JobStore,
@@ -41,6 +40,8 @@ import {
   type RetentionReport,
   type RetentionRequest,
   type Settlement,
+  type StarvingAnswer,
+  type StarvingRequest,
   type StoreTransaction,
   type UnservedLane,
 } from '../job-store.js';
@@ -51,14 +52,15 @@ import {
   type NodeView,
   type RescueRequest,
 } from '../membership.js';
-import { type BeatProgram, beatProgram } from './beat-program.js';
-import { BucketMoves } from './bucket-moves.js';
-import { JobInserter } from './insert/job-inserter.js';
 import { agreeOnPriorities } from './agree-on-priorities.js';
-import { cancel, holderOf, redrive } from './job-control.js';
+import { beatProgram, type BeatProgram } from './beat-program.js';
+import { BucketMoves } from './bucket-moves.js';
 import { endedJobs } from './ended-jobs.js';
 import { fallbackNeeded, openFallback, starving } from './fallback.js';
 import { findById } from './find-by-id.js';
+import { HotPath } from './hot-path.js';
+import { JobInserter } from './insert/job-inserter.js';
+import { cancel, holderOf, redrive } from './job-control.js';
 import { type MigrationMode, Migrator } from './migrations/migrator.js';
 import { PostgresSession, type PostgresSessionOptions } from './postgres-session.js';
 import { JobQueries } from './query/job-query.js';
@@ -68,15 +70,12 @@ import { Retention } from './retention.js';
 import { fateOf, settleWithin, stands } from './settle-within.js';
 import { StartUp, type StartUpOptions } from './start-up.js';
 import { deleteEmptyBucketsOf, loseBucketsOf, openBucket } from './statements/buckets.js';
-import { recordLate } from './statements/late-outcome.js';
-import { decodeExchange } from './statements/exchange/answer.js';
-import { type ExchangeStatement, exchangeStatement } from './statements/exchange/exchange.js';
-import { exchangeParameters } from './statements/exchange/parameters.js';
-import { shapeName, shapeOf } from './statements/exchange/shape.js';
-import { decodeForeign, foreign, foreignParameters } from './statements/foreign.js';
-import { markTransaction } from './statements/joined.js';
-import { beat, beatParameters, decodeBeat, decodeNode, selectNodes } from './statements/heartbeat.js';
 import { databaseIdentity } from './statements/database-identity.js';
+import { forgetFailureHandlers } from './statements/failure-handlers.js';
+import { decodeForeign, foreign, foreignParameters } from './statements/foreign.js';
+import { beat, beatParameters, decodeBeat, decodeNode, selectNodes } from './statements/heartbeat.js';
+import { markTransaction } from './statements/joined.js';
+import { recordLate } from './statements/late-outcome.js';
 import {
   registerNode,
   registerParameters,
@@ -84,7 +83,6 @@ import {
   returnNode,
   setNodeState,
 } from './statements/nodes.js';
-import { forgetFailureHandlers } from './statements/failure-handlers.js';
 import { selectNow } from './statements/now.js';
 import { ensurePartitions } from './statements/partitions.js';
 import { decodeProbe, probe, probeParameters } from './statements/probe.js';
@@ -105,6 +103,7 @@ export interface PostgresJobStoreOptions extends PostgresSessionOptions {
  * its own connections.
  */
 export class PostgresJobStore extends JobStore {
+  override readonly features = { concurrentExchanges: true, claimAhead: true };
   /** Shared with the lock store. */
   readonly session: PostgresSession;
   readonly #inserter: JobInserter;
@@ -113,8 +112,7 @@ export class PostgresJobStore extends JobStore {
   readonly #startUp: StartUp;
   readonly #moves: BucketMoves;
   readonly #retention: Retention;
-  /** By shape, each made once. */
-  readonly #exchanges = new Map<string, ExchangeStatement>();
+  readonly #hotPath: HotPath;
 
   constructor(options: PostgresJobStoreOptions) {
     super();
@@ -124,6 +122,7 @@ export class PostgresJobStore extends JobStore {
     this.#moves = new BucketMoves(this.session);
     this.#retention = new Retention(this.session);
     this.#inserter = new JobInserter(this.session, options.inlinePayloadBytes);
+    this.#hotPath = new HotPath(this.session, options.inlinePayloadBytes);
     this.#startUp = new StartUp(
       new Migrator(options.client, options.schema, options.migrations),
       options.startup,
@@ -215,23 +214,13 @@ export class PostgresJobStore extends JobStore {
     jobs: readonly NewJob[],
     transaction?: StoreTransaction,
   ): Promise<readonly Inserted[]> {
-    await this.session.encoding.require(
-      jobs,
-      ({ name, lane, payload, metadata, tags, businessKey, idempotencyKey }) => [
-        name,
-        {
-          name,
-          lane,
-          payload,
-          metadata,
-          tags: tags.join(),
-          businessKey,
-          idempotencyKey: idempotencyKey?.key,
-        },
-      ],
-      this.session.byApp(transaction),
-    );
+    await this.#requireStorable(jobs, transaction);
     return this.#withPartitions(() => this.#inserter.insert(jobs, transaction), transaction);
+  }
+
+  override async insertClaimed(bucket: BucketRef, jobs: readonly NewJob[]): Promise<readonly ClaimedJob[]> {
+    await this.#requireStorable(jobs);
+    return this.#hotPath.insertClaimed(bucket, jobs);
   }
 
   override async enlist(transaction: StoreTransaction): Promise<{ readonly isolation: string }> {
@@ -246,20 +235,8 @@ export class PostgresJobStore extends JobStore {
     return typeof theirs?.['identity'] === 'string' && theirs['identity'] === ours?.['identity'];
   }
 
-  override async exchange(request: ExchangeRequest): Promise<ExchangeAnswer> {
-    const { engine, offsetMs, schema, encoding, byService } = this.session;
-    const shape = shapeOf(request);
-    const name = shapeName(shape);
-    const statement = this.#exchanges.get(name) ?? exchangeStatement(schema, shape);
-    this.#exchanges.set(name, statement);
-    const settle = await encoding.clean(request.settle, byService);
-    const progress = await encoding.clean(request.progress, byService);
-    const parameters = exchangeParameters({ ...request, settle, progress }, offsetMs, statement);
-    // One that waits for locked rows must not hold up the turns of the other buckets.
-    const rows = await (request.wait
-      ? engine.service.query(statement, parameters)
-      : engine.exchange(statement, parameters));
-    return decodeExchange(request, rows);
+  override exchange(request: ExchangeRequest): Promise<ExchangeAnswer> {
+    return this.#hotPath.exchange(request);
   }
 
   override async probe(request: ProbeRequest): Promise<ProbeAnswer> {
@@ -399,6 +376,25 @@ export class PostgresJobStore extends JobStore {
   override travel(offsetMs: number): void {
     if (process.env['NODE_ENV'] === 'production') throw new TravelRefusedError();
     this.session.offsetMs = offsetMs;
+  }
+
+  #requireStorable(jobs: readonly NewJob[], transaction?: StoreTransaction): Promise<void> {
+    return this.session.encoding.require(
+      jobs,
+      ({ name, lane, payload, metadata, tags, businessKey, idempotencyKey }) => [
+        name,
+        {
+          name,
+          lane,
+          payload,
+          metadata,
+          tags: tags.join(),
+          businessKey,
+          idempotencyKey: idempotencyKey?.key,
+        },
+      ],
+      this.session.byApp(transaction),
+    );
   }
 
   /** Calls of the application write history too. In its transaction a missing partition must not be met at all. */

@@ -1,4 +1,3 @@
-import { type EngineSettings } from '../../engine/engine-settings.js';
 import { showValue } from '../../errors/show-value.js';
 import { type HandlerRegistry } from '../../jobs/handler-registry.js';
 import { jsonText } from '../../jobs/json-writer.js';
@@ -11,12 +10,13 @@ import { type PostgresSession } from '../../store/postgres/postgres-session.js';
 import { eraseJobs } from '../../store/postgres/statements/retention.js';
 import { holdSchedules, rewindSchedules } from '../../store/postgres/statements/schedules/rewind.js';
 import { type ScheduleStore } from '../../store/schedule-store.js';
+import { type WorkerSettings } from '../../worker/settings.js';
 
 interface SharedSchedulesParts {
   readonly store: JobStore;
   readonly schedules: ScheduleStore;
   readonly handlers: HandlerRegistry;
-  readonly settings: EngineSettings;
+  readonly settings: WorkerSettings;
 }
 
 /** The rows of an application's annotated schedules outlive a test: it neither finds nor leaves them in the future. */

@@ -1,6 +1,5 @@
 import { hostname } from 'node:os';
 import { Bucket } from '../../buckets/bucket.js';
-import { type EngineSettings } from '../../engine/engine-settings.js';
 import { type HandlerRegistry } from '../../jobs/handler-registry.js';
 import { failureHandlersOf } from '../../jobs/job-failure.js';
 import { type EngineEvents } from '../../observability/engine-events.js';
@@ -22,6 +21,7 @@ import { MissingScheduleStore } from '../../store/missing-schedule-store.js';
 import { PostgresJobStore } from '../../store/postgres/postgres-job-store.js';
 import { eraseJobs } from '../../store/postgres/statements/retention.js';
 import { type ScheduleStore } from '../../store/schedule-store.js';
+import { type WorkerSettings } from '../../worker/settings.js';
 import { type ClaimAnswer, type ClaimRequest, EVER, JobSource, type Others } from '../job-source.js';
 import { type RecordingIntake } from './recording-intake.js';
 import { SharedSchedules } from './shared-schedules.js';
@@ -30,7 +30,7 @@ export interface StoreJobSourceParts {
   readonly store: JobStore;
   readonly intake: RecordingIntake;
   readonly events: EngineEvents;
-  readonly settings: EngineSettings;
+  readonly settings: WorkerSettings;
   readonly nodeId: string;
   readonly version: string;
   readonly handlers: HandlerRegistry;

@@ -10,6 +10,8 @@ export const PINNED: Readonly<Record<string, string>> = {
   lock_timeout: '5s',
   statement_timeout: '25s',
   idle_in_transaction_session_timeout: '30s',
+  // A frozen process reads no reply, and a server that cannot finish sending one would keep the claim's locks for ever.
+  tcp_user_timeout: '20s',
   default_transaction_isolation: 'read committed',
   datestyle: 'ISO',
   timezone: 'UTC',

@@ -1,6 +1,6 @@
-import { type ClaimedJob } from '../../job-store.js';
 import { type ResolvedBackoff } from '../../../jobs/backoff.js';
 import { type PriorityRank } from '../../../jobs/priority.js';
+import { type ClaimedJob } from '../../job-store.js';
 
 /** A row as {@link claimedJobColumns} selects it, on a connection of the engine (pg's own type parsers). */
 export interface ClaimedJobRow {
@@ -12,9 +12,9 @@ export interface ClaimedJobRow {
   claim_seq: string;
   payload: unknown;
   place: string;
-  scheduled_us: number;
+  scheduled_ms: number;
   waited_ms: number;
-  created_us: number;
+  created_ms: number;
   executions: number;
   failures: number;
   crashes: number;
@@ -30,17 +30,19 @@ export interface ClaimedJobRow {
   begun: boolean;
 }
 
+/** Half a microsecond makes up for what a double rounds off. */
+const epochMs = (time: string): string => `floor(date_part('epoch', ${time}) * 1000 + 0.0005)`;
+
 /**
- * The columns of a claimed job, of the live row `j`. Times travel as whole microseconds in a double (exact until the year
- * 2255), `place` as the database's own text: a JS Date would lose the microseconds that order a stream.
+ * The columns of a claimed job, of the live row `j`. `place` is the database's own text: a JS Date would lose the microseconds that
+ * order a stream. `date_part`, since `extract` reckons in `numeric`. Without `payloadTable` the payload is inline.
  */
-export const claimedJobColumns = (payloadTable: string, now = 'now()'): string => `
+export const claimedJobColumns = (payloadTable: string | undefined, now = 'now()'): string => `
   j.id, j.name, j.version, j.lane, j.priority, j.claim_seq,
-  coalesce(j.payload, (select p.payload from ${payloadTable} p where p.job_id = j.id)) as payload,
-  j.scheduled_at::text as place,
-  (extract(epoch from j.scheduled_at) * 1000000)::float8 as scheduled_us,
-  (extract(epoch from coalesce(j.begun_at, ${now}) - j.scheduled_at) * 1000)::float8 as waited_ms,
-  (extract(epoch from j.created_at) * 1000000)::float8 as created_us,
+  ${payloadTable ? `coalesce(j.payload, (select p.payload from ${payloadTable} p where p.job_id = j.id))` : 'j.payload'} as payload,
+  j.scheduled_at::text as place, ${epochMs('j.scheduled_at')} as scheduled_ms,
+  date_part('epoch', coalesce(j.begun_at, ${now}) - j.scheduled_at) * 1000 as waited_ms,
+  ${epochMs('j.created_at')} as created_ms,
   j.executions, j.failures, j.crashes, j.max_retries, j.backoff, j.timeout_ms, j.business_key, j.tags, j.metadata,
   j.parent_id, j.idempotency_key, j.last_error, j.begun_at is not null as begun`;
 
@@ -54,9 +56,9 @@ export const CLAIMED_JOB_COLUMN_NAMES = [
   'claim_seq',
   'payload',
   'place',
-  'scheduled_us',
+  'scheduled_ms',
   'waited_ms',
-  'created_us',
+  'created_ms',
   'executions',
   'failures',
   'crashes',
@@ -81,9 +83,9 @@ export function decodeClaimedJob(row: ClaimedJobRow): ClaimedJob {
     priority: row.priority as PriorityRank,
     claimSeq: row.claim_seq,
     payload: row.payload,
-    scheduledAt: new Date(row.scheduled_us / 1000),
+    scheduledAt: new Date(row.scheduled_ms),
     place: row.place,
-    createdAt: new Date(row.created_us / 1000),
+    createdAt: new Date(row.created_ms),
     waitedMs: row.waited_ms,
     // One that was claimed ahead is counted when its outcome is recorded.
     executions: row.begun ? row.executions : row.executions + 1,

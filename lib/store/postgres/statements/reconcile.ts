@@ -4,7 +4,7 @@ import { type MakeStatement } from '../postgres-session.js';
 import { claimedJobColumns, type ClaimedJobRow, decodeClaimedJob } from './claimed-job.js';
 
 /**
- * The buckets that are still ours, locked for a moment: an exchange whose reply was lost may still run on the server, and
+ * The buckets that are still ours, locked for a moment: a claim whose reply was lost may still run on the server, and
  * holds the row while it does. A statement of its own, so that the next one's snapshot is later than that commit.
  */
 export const awaitBuckets: MakeStatement = (schema) => ({
@@ -24,7 +24,7 @@ select j.bucket, ${claimedJobColumns(`${schema}.job_payload`)}
 
 /**
  * What became of outcomes whose settle may or may not have been committed. `$1` offset, `$2` ids, `$3` claims, `$4` those
- * whose success leaves no trace: absent counts as recorded while the bucket is ours.
+ * whose success leaves no trace: absent counts as recorded while the bucket is ours. A release without a beginning is a rescue's.
  */
 export const selectUnsettled: MakeStatement = (schema) => {
   const recent = `ended_at >= now() + $1::float8 * interval '1 millisecond' - interval '1 day'`;
@@ -33,7 +33,7 @@ export const selectUnsettled: MakeStatement = (schema) => {
 select u.id, case
          when exists (select from ${schema}.job j where j.id = u.id and j.claim_seq = u.seq and j.status = 1) then 'live'
          when exists (select from ${schema}.execution e where e.job_id = u.id and e.claim_seq = u.seq and ${recent}
-                        and e.outcome in ('retried', 'snoozed', 'released'))
+                        and e.outcome in ('retried', 'snoozed', 'released') and e.began_at is not null)
            or exists (select from ${schema}.job_history h where h.id = u.id and h.claim_seq = u.seq and ${recent}
                         and h.outcome <> 'canceled')
            or exists (select from ${schema}.dead_letter d where d.id = u.id and d.claim_seq = u.seq and d.outcome <> 'crashed')

@@ -1,8 +1,8 @@
+import { statusesBefore } from '../../bucket-transitions.js';
+import { type BucketStatus } from '../../membership.js';
 import { type MakeStatement } from '../postgres-session.js';
 import { storeClock } from './clock.js';
 import { failureJobs } from './failure-jobs.js';
-import { type BucketStatus } from '../../membership.js';
-import { statusesBefore } from '../../bucket-transitions.js';
 import { bucketIsUnowned, bucketPauses } from './heartbeat.js';
 import { marksOf, orphanedMarks } from './start-marks.js';
 
@@ -128,10 +128,11 @@ select j.id::text as id from ${schema}.job j
 });
 
 /**
- * `$1` offset, bucket, crash budget, node id (null: unknown, the bucket is gone), ids: gives back these claims. What was only claimed
- * ahead goes back as it came. What had begun, by its claim or by a start mark, pays one
+ * `$1` offset, bucket, crash budget, node id (null: unknown, the bucket is gone), ids: gives back these claims. What was claimed
+ * ahead may have begun: it goes back uncharged with one execution more, so that it is never claimed ahead again and its next crash is
+ * charged. What had begun, by its claim or by the start mark of an older node, pays one
  * crash; the first redelivery is at once, later ones wait 1 s doubling up to a minute; a row over the budget goes to the
- * dead letter. Both leave a closed execution under the claim that was lost, where its late worker may still leave its word.
+ * dead letter. All leave a closed execution under the claim that was lost, where its late worker may still leave its word.
  * `claim_seq` rises, so that nothing else of that worker counts.
  */
 export const rescueClaims = (wait: boolean): MakeStatement => (wait ? rescueWaiting : rescueSkipping);
@@ -189,15 +190,19 @@ back as (
 ),
 unbegun as (
   update ${schema}.job j
-     set status = case when j.pause_requested then 2 else 0 end, pause_requested = false, bucket = null, claim_seq = j.claim_seq + 1
+     set status = case when j.pause_requested then 2 else 0 end, pause_requested = false, bucket = null, claim_seq = j.claim_seq + 1,
+         executions = j.executions + 1
     from taken t where j.id = t.id and t.begun_at is null
-  returning j.id
+  returning j.id, j.claim_seq - 1 as claim_seq, j.executions
 ),
 closed as (
   insert into ${schema}.execution (job_id, claim_seq, number, node, outcome, error, began_at, ended_at)
   select e.id, e.claim_seq, e.executions, $4::text, 'crashed', c.error, e.begun_at, c.now
     from (select id, claim_seq, executions, begun_at from back
           union all select id, claim_seq, executions, begun_at from dead) e cross join clock c
+  union all
+  select u.id, u.claim_seq, u.executions, $4::text, 'released', c.error || '; it was claimed ahead and may have begun', null, c.now
+    from unbegun u cross join clock c
 )
 select (select count(*) from back)::int as recovered, (select count(*) from dead)::int as failed,
        (select count(*) from unbegun)::int as unbegun,

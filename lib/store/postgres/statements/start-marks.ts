@@ -1,6 +1,6 @@
 /**
- * When a running row `j` began. One that was claimed ahead began when a start mark of its bucket names its claim; without one it
- * has only waited in its node's buffer. Only rows without a time of their own are looked up, and in the newest marks first: under an
+ * When a running row `j` began. Nodes of the last release write start marks for what they claimed ahead; without one, only
+ * its outcome will say. Only rows without a time of their own are looked up, and in the newest marks first: under an
  * old snapshot a bucket has many dead ones. `known`: what else may say when it began, before the marks are asked.
  */
 export const begunAt = (

@@ -1,5 +1,4 @@
-import { CLAIMED_JOB_COLUMN_NAMES, claimedJobColumns } from '../claimed-job.js';
-import { type ExchangeShape } from './shape.js';
+import { claimedJobColumns } from '../claimed-job.js';
 
 /** Index entries that a slice reads beyond what it wants: rows of other nodes' handlers, rows locked by others. */
 export const READ_AHEAD = 300;
@@ -13,20 +12,32 @@ const MOST_BOOSTS = 20;
 
 const BOOST = `(@boost::bigint * interval '1 millisecond')`;
 
-/** A further condition on a row, of a turn that claims among given jobs. */
+/** A further condition on a row, of a request that claims among given jobs. */
 const among = (row: string, only = false): string =>
   only ? ` and (${row}.id = any (@only::uuid[]) or ${row}.parent_id = any (@only::uuid[]))` : '';
 
-/** CTEs that claim what fits; they read `bucket_row (status, paused)`, and make `chosen`, `fitting` and `claimed`. */
-export function claimPart(schema: string, { marking, only }: ExchangeShape, now: string): string {
-  // The first ones go into free slots, and have begun by this claim; the others wait in the buffer.
-  const begins = 'j.id = any (array(select id from fitting limit @beginNow::int))';
-  const begun = marking
-    ? `begun_at = case when ${begins} then ${now} end, executions = j.executions + (${begins})::int`
-    : `begun_at = ${now}, executions = j.executions + 1`;
+/**
+ * CTEs that claim; they read `bucket_row (status, paused)`.
+ *
+ * - `slices` are the ordered ranges (priority, k-th boost interval of age) whose order *is* `priority + floor(overdue / boost)`, then
+ *   time. Each is pulled lazily, so a claim never comes back short while another stream has work, and future jobs lie behind every range.
+ * - `suspect`: a job that was running in two crashes or more is claimed apart from the others and one at a time, so that a poison
+ *   pill cannot take the same innocents along until their budget is spent.
+ * - `chosen`: a slice reads at most `want + readPast` index entries, without a lock. Only what this node has a handler for is locked, by
+ *   its ctid. The conditions on `j` are the recheck after a lock that had to follow a newer version.
+ * - `claimed`: the first `free` ones begin by this claim, the others are claimed ahead. The claim ends, and passes over nothing, where
+ *   a job that ran before finds no free slot, or where payloads would make the reply too large to arrive in time. A stored size is read
+ *   without the payload, and is a guess where that is compressed.
+ */
+export function claimPart(
+  schema: string,
+  { mark, only }: { mark: boolean; only: boolean },
+  now: string,
+): string {
+  const needsSlot = mark ? '' : ' or (ran and no > @free::int)';
   return `slices as (
   select t.p, k,
-         case when k = head.oldest then coalesce(t.floor, '-infinity') - interval '1 microsecond'
+         case when k = head.oldest then head.scheduled_at - interval '1 microsecond'
               else ${now} - (k + 1) * ${BOOST} end as after,
          ${now} - k * ${BOOST} as until
     from bucket_row
@@ -34,7 +45,7 @@ export function claimPart(schema: string, { marking, only }: ExchangeShape, now:
    cross join lateral (
      select case when @boost::bigint = 0 then 0
                  else least(floor(extract(epoch from ${now} - h.scheduled_at) * 1000 / @boost::bigint), ${MOST_BOOSTS})::int
-            end as oldest
+            end as oldest, h.scheduled_at
        from ${schema}.job h
       where h.status = 0 and h.crashes < 2 and h.lane = @lane::text and h.priority = t.p
         and h.scheduled_at >= coalesce(t.floor, '-infinity') and h.scheduled_at <= ${now}
@@ -45,7 +56,7 @@ export function claimPart(schema: string, { marking, only }: ExchangeShape, now:
    order by t.p + k desc, k desc
 ),
 suspect as materialized (
-  select j.id, j.payload is null as apart from ${schema}.job j
+  select j.ctid as place, j.id, j.payload is null as apart, true as ran from ${schema}.job j
    where @suspect::boolean and exists (select from bucket_row where status = 'active' and not paused)
      and j.status = 0 and j.crashes >= 2 and j.lane = @lane::text and j.scheduled_at <= ${now}${among('j', only)}
      and j.priority = any (@priorities::smallint[]) and j.version <= (@versions::int[])[array_position(@handlers::text[], j.name)]
@@ -53,18 +64,18 @@ suspect as materialized (
      for update skip locked
 ),
 chosen as (
-  select x.id, x.apart from (
-    select id, apart from suspect
+  select x.* from (
+    select * from suspect
     union all
-    select c.id, c.apart from slices o
+    select c.* from slices o
      cross join lateral (
-       select j.id, j.payload is null as apart
+       select j.ctid as place, j.id, j.payload is null as apart, j.executions > 0 as ran
          from (
            select r.ctid as place, r.name, r.version from ${schema}.job r
             where r.status = 0 and r.crashes < 2 and r.lane = @lane::text and r.priority = o.p
               and r.scheduled_at > o.after and r.scheduled_at <= o.until${among('r', only)}
             order by r.lane, r.priority, r.scheduled_at, r.id
-            limit @want::int + @ahead::int
+            limit @want::int + @readPast::int
          ) r
          join ${schema}.job j on j.ctid = r.place
         where r.version <= (@versions::int[])[array_position(@handlers::text[], r.name)]
@@ -74,32 +85,32 @@ chosen as (
      ) c
   ) x limit @want::int
 ),
-fitting as materialized (
-  select f.id from (
-    select s.id, sum(s.bytes) over (rows unbounded preceding) - s.bytes as before
-      from (
-        select x.id, case when x.apart then coalesce((
-                 select pg_column_size(p.payload) * case when pg_column_compression(p.payload) is null then 1
-                                                         else ${COMPRESSED_COUNTS} end
-                   from ${schema}.job_payload p where p.job_id = x.id), 0) else 0 end as bytes
-          from chosen x
-      ) s
-  ) f where f.before < ${MOST_PAYLOAD_BYTES}
+numbered as materialized (
+  select s.place, s.ran, row_number() over w as no, sum(s.bytes) over w - s.bytes as bytes_before
+    from (
+      select x.place, x.ran, case when x.apart then coalesce((
+               select pg_column_size(p.payload) * case when pg_column_compression(p.payload) is null then 1
+                                                       else ${COMPRESSED_COUNTS} end
+                 from ${schema}.job_payload p where p.job_id = x.id), 0) else 0 end as bytes
+        from chosen x offset 0
+    ) s
+  window w as (rows unbounded preceding)
 ),
 claimed as (
   update ${schema}.job j
-     set status = 1, claim_seq = j.claim_seq + 1, bucket = @bucket::uuid, ${begun}
-   where j.id = any (array(select id from fitting))
-  returning ${claimedJobColumns(`${schema}.job_payload`, now)},
-            j.priority + case when @boost::bigint = 0 then 0
-              else least(floor(extract(epoch from ${now} - j.scheduled_at) * 1000 / @boost::bigint), ${MOST_BOOSTS}) end::int as level
+     set status = 1, claim_seq = j.claim_seq + 1, bucket = @bucket::uuid,
+         begun_at = case when n.no <= @free::int then ${now} end, executions = j.executions + (n.no <= @free::int)::int
+    from numbered n
+   where j.ctid = n.place
+     and n.no < (select coalesce(min(no), @want::int + 1) from numbered where bytes_before >= ${MOST_PAYLOAD_BYTES}${needsSlot})
+  returning ${claimedJobColumns(`${schema}.job_payload`, now)}, n.no
 )`;
 }
 
-/** When the next pending job of the bucket's streams is due: null when the claim came back full, 0 when its answer had no room. */
+/** When the next pending job of the bucket's streams is due: null when the claim came back full, 0 when it ended early. */
 export function nextDue(schema: string, now: string, only?: boolean): string {
-  return `case when (select count(*) from fitting) < (select count(*) from chosen) then 0
-            when (select count(*) from chosen) < @want::int then (
+  return `case when (select count(*) from claimed) < (select count(*) from numbered) then 0
+            when (select count(*) from numbered) < @want::int then (
          select extract(epoch from min(d.scheduled_at) - ${now})::float8 * 1000 from (
            select e.scheduled_at from unnest(@priorities::smallint[]) as t (p)
             cross join lateral (
@@ -115,6 +126,3 @@ export function nextDue(schema: string, now: string, only?: boolean): string {
          ) d
        ) end`;
 }
-
-/** The columns of `claimed`, in the order of the answer. */
-export const claimedColumns = CLAIMED_JOB_COLUMN_NAMES.join(', ');

@@ -1,6 +1,16 @@
+/**
+ * CTEs that record outcomes. What a reader must know:
+ *
+ * - `locked` takes the rows with SKIP LOCKED. `unrecorded` are the others: `skipped` if the claim stands in the statement's snapshot
+ *   (somebody holds the row, send it again), else `lost`.
+ * - Rows are looked up by `id = any (array[…])`, not by `=`: that is no merge clause, so the primary key cannot be read from end
+ *   to end for its order. On a table that was analyzed empty, with an index full of dead entries, the planner does so.
+ * - A job that was claimed ahead has no `begun_at`: `ran_us` says how long ago it began, and that it did. One that is given back
+ *   without it never began, so it counts no execution and leaves none.
+ */
+
 import { type Settlement } from '../../../job-store.js';
 import { failureJobs } from '../failure-jobs.js';
-import { type ExchangeShape } from './shape.js';
 
 /** How an outcome travels. */
 export const KIND: Record<Settlement['outcome'], number> = {
@@ -13,52 +23,54 @@ export const KIND: Record<Settlement['outcome'], number> = {
 export const PROGRESS = 5;
 
 /**
- * CTEs that record what finished; they make `sent`, `standing` (its claim stands in this snapshot) and `locked` (and its row is
- * ours). A job that was claimed ahead has no `begun_at` of its own: `ran_ms` says how long ago it began, and that it did; one
- * that is given back without it was never begun, so it counts no execution and leaves none.
+ * Bucket and status are compared in a form from which the planner can prove no index: otherwise a plan made on a quiet night drives
+ * the settle by the bucket's index and goes quadratic.
  */
-export function settlePart(schema: string, { wait, failing, marking }: ExchangeShape, now: string): string {
-  const moved = 'j.id, j.name, j.version, j.lane, j.priority';
-  const counters = marking ? 'j.executions + l.counts as executions' : 'j.executions';
-  const begun = marking
-    ? `coalesce(j.begun_at, ${now} - s.ran_ms * interval '1 millisecond') as begun_at,
-         (j.begun_at is null and s.ran_ms is not null)::int as counts`
-    : 'j.begun_at';
-  const standing = `j.claim_seq = s.seq and j.status is not distinct from 1 and j.bucket is not distinct from @bucket::uuid`;
+const FENCE =
+  'j.claim_seq = s.seq and j.status is not distinct from 1 and j.bucket is not distinct from @bucket::uuid';
+
+/** What history and dead letter keep alike, of the live row `j` and its outcome `l`. */
+const KEPT = `j.id, j.name, j.version, j.lane, j.priority, j.scheduled_at, j.created_at, j.payload, j.claim_seq, l.begun_at,
+            j.executions + l.counts as executions, j.failures, j.crashes, j.max_retries, j.business_key, j.tags, j.metadata,
+            j.parent_id, coalesce(l.progress::jsonb, j.progress) as progress, l.result, l.dropped`;
+
+/** Successes alone. A row that was changed since the snapshot is not found by its ctid, and counts as skipped. */
+export function succeedPart(schema: string, now: string): string {
+  return `sent as not materialized (
+  select unnest(@ids::uuid[]) as id, unnest(@seqs::bigint[]) as seq, unnest(@ran::bigint[]) as ran_us,
+         unnest(@results::text[]) as result, unnest(@drops::boolean[]) as dropped, unnest(@progress::text[]) as progress
+),
+locked as not materialized (${lockedRows(schema, now)} skip locked
+),
+succeeded as (
+  delete from ${schema}.job j using locked l where j.ctid = l.place
+  returning ${KEPT}
+),
+${toHistory(schema, now)},
+${unrecorded(schema, 'succeeded')}`;
+}
+
+/** Outcomes of every kind, and progress. `given_back` pauses a job for which a pause was asked while it ran. */
+export function settlePart(
+  schema: string,
+  { wait, failing }: { wait: boolean; failing: boolean },
+  now: string,
+): string {
   return `sent as materialized (
   select s.* from unnest(@ids::uuid[], @seqs::bigint[], @kinds::smallint[], @results::text[], @errors::text[], @delays::bigint[],
-                         @drops::boolean[], @progress::text[]${marking ? ', @ran::float8[]' : ''})
-    as s (id, seq, kind, result, error, delay_ms, dropped, progress${marking ? ', ran_ms' : ''})
+                         @drops::boolean[], @progress::text[], @ran::bigint[])
+    as s (id, seq, kind, result, error, delay_ms, dropped, progress, ran_us)
 ),
-standing as materialized (
-  select s.id from sent s join ${schema}.job j on j.id = any (array[s.id])
-   where ${standing}
-),
-locked as materialized (
-  select s.*, ${begun} from sent s join ${schema}.job j on j.id = any (array[s.id])
-   where ${standing}
-     for update of j${wait ? '' : ' skip locked'}
+locked as materialized (${lockedRows(schema, now)}${wait ? '' : ' skip locked'}
 ),
 ended as (
   delete from ${schema}.job j using locked l
    where j.id = any (array[l.id]) and l.kind in (${KIND.succeeded}, ${KIND.failed})
-  returning ${moved}, j.scheduled_at, j.created_at, j.payload, j.claim_seq, l.begun_at, ${counters}, j.failures, j.crashes,
-            j.max_retries, j.backoff, j.timeout_ms, j.business_key, j.tags, j.metadata, j.parent_id, j.idempotency_key,
-            coalesce(l.progress::jsonb, j.progress) as progress, l.kind, l.result, l.error, l.dropped
+  returning ${KEPT},
+            j.backoff, j.timeout_ms, j.idempotency_key, l.kind, l.error
 ),
-to_history as (
-  insert into ${schema}.job_history (id, name, version, lane, priority, outcome, scheduled_at, created_at, payload, claim_seq,
-         node, begun_at, ended_at, executions, failures, crashes, max_retries, business_key, tags, metadata, parent_id,
-         progress, result)
-  select e.id, e.name, e.version, e.lane, e.priority, 'succeeded', e.scheduled_at, e.created_at, e.payload, e.claim_seq,
-         @node::text, e.begun_at, ${now}, e.executions, e.failures, e.crashes, e.max_retries, e.business_key, e.tags, e.metadata,
-         e.parent_id, e.progress, e.result::jsonb
-    from ended e where e.kind = ${KIND.succeeded} and not e.dropped
-),
-dropped_payload as (
-  delete from ${schema}.job_payload p using ended e
-   where e.dropped and e.kind = ${KIND.succeeded} and e.payload is null and p.job_id = e.id
-),
+succeeded as not materialized (select * from ended where kind = ${KIND.succeeded}),
+${toHistory(schema, now)},
 ${failing ? buriedJobs(schema, now) : ''}given_back as (
   update ${schema}.job j
      set status = case when j.pause_requested then 2 else 0 end, pause_requested = false, bucket = null, begun_at = null,
@@ -67,7 +79,7 @@ ${failing ? buriedJobs(schema, now) : ''}given_back as (
          failures = j.failures + case l.kind when ${KIND.retried} then 1 else 0 end,
          claim_seq = j.claim_seq + case l.kind when ${KIND.released} then 1 else 0 end,
          last_error = case l.kind when ${KIND.retried} then l.error else j.last_error end,
-         progress = coalesce(l.progress::jsonb, j.progress)${marking ? ', executions = j.executions + l.counts' : ''}
+         progress = coalesce(l.progress::jsonb, j.progress), executions = j.executions + l.counts
     from locked l
    where j.id = any (array[l.id]) and l.kind in (${KIND.retried}, ${KIND.snoozed}, ${KIND.released})
   returning j.id, l.seq, j.executions, l.kind, l.error, l.begun_at
@@ -77,10 +89,44 @@ closed as (
   select g.id, g.seq, g.executions, @node::text,
          case g.kind when ${KIND.retried} then 'retried' when ${KIND.snoozed} then 'snoozed' else 'released' end,
          g.error, g.begun_at, ${now}
-    from given_back g${marking ? ' where g.begun_at is not null' : ''}
+    from given_back g where g.begun_at is not null
 ),
 progressed as (
   update ${schema}.job j set progress = l.progress::jsonb from locked l where j.id = any (array[l.id]) and l.kind = ${PROGRESS}
+),
+${unrecorded(schema, 'locked')}`;
+}
+
+function lockedRows(schema: string, now: string): string {
+  return `
+  select s.*, j.ctid as place, coalesce(j.begun_at, ${now} - s.ran_us * interval '1 microsecond') as begun_at,
+         (j.begun_at is null and s.ran_us is not null)::int as counts
+    from sent s join ${schema}.job j on j.id = any (array[s.id])
+   where ${FENCE}
+     for update of j`;
+}
+
+function toHistory(schema: string, now: string): string {
+  return `to_history as (
+  insert into ${schema}.job_history (id, name, version, lane, priority, outcome, scheduled_at, created_at, payload, claim_seq,
+         node, begun_at, ended_at, executions, failures, crashes, max_retries, business_key, tags, metadata, parent_id,
+         progress, result)
+  select e.id, e.name, e.version, e.lane, e.priority, 'succeeded', e.scheduled_at, e.created_at, e.payload, e.claim_seq,
+         @node::text, e.begun_at, ${now}, e.executions, e.failures, e.crashes, e.max_retries, e.business_key, e.tags, e.metadata,
+         e.parent_id, e.progress, e.result::jsonb
+    from succeeded e where e.dropped is not true
+),
+dropped_payload as (
+  delete from ${schema}.job_payload p using succeeded e where e.dropped and e.payload is null and p.job_id = e.id
+)`;
+}
+
+/** Costs a count while all were recorded. */
+function unrecorded(schema: string, recorded: string): string {
+  return `unrecorded as (
+  select s.id, coalesce((select 'skipped' from ${schema}.job j where j.id = any (array[s.id]) and ${FENCE}), 'lost') as tag
+    from sent s
+   where (select count(*) from ${recorded}) < cardinality(@ids::uuid[]) and s.id not in (select id from ${recorded})
 )`;
 }
 

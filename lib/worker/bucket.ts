@@ -1,0 +1,359 @@
+/**
+ * A bucket as its node works in it. The claimer fills it, the recorder empties it, and they meet nowhere else:
+ *
+ *     claimer → buffer → running → outbox → recorder
+ *
+ * Its states:
+ *
+ * - `serving`: it is claimed into, and a slot that comes free starts the next job of its buffer.
+ * - `held`: no heartbeat of the node was acknowledged within the grace. Nothing is claimed or started until one is; then `serving`.
+ * - `finishing`: the node drains, somebody drained the bucket by hand, or a fallback bucket is not needed any more. Its buffer goes
+ *   back, as does what a claim in flight still brings; what runs may end. Once idle it is removed.
+ * - `lost`: somebody took it away, with all its claims. Its executions are aborted, and keep their slots until they end.
+ *
+ * The last two are final. Outcomes are offered to the database in every state: the fence decides.
+ */
+
+import { setImmediate } from 'node:timers';
+import { type Bucket } from '../buckets/bucket.js';
+import { type WakeupHint } from '../cluster/cluster-coordinator.js';
+import { rankOf } from '../jobs/priority.js';
+import { FailureStreak } from '../store/exchange-pace.js';
+import {
+  type BucketRef,
+  type ClaimedJob,
+  type ClaimRef,
+  type ExchangeAnswer,
+  type ExchangeRequest,
+} from '../store/job-store.js';
+import { type Loop } from '../timing/loop.js';
+import { inOwnContext } from '../timing/own-context.js';
+import { Waiters } from '../timing/waits.js';
+import { JobBuffer } from './buffer.js';
+import { ClaimStarts } from './claim-starts.js';
+import { Outbox } from './outbox.js';
+import { type NodeParts } from './parts.js';
+import { Poll, type PollSituation } from './poll.js';
+import { releaseOf, RunningJobs } from './running.js';
+import { type BucketSlots } from './slots.js';
+
+export type BucketState = 'serving' | 'held' | 'finishing' | 'lost';
+
+/** Jobs start one from the end of the other for no longer than this; then the rest of the process has its turn. */
+const TIME_SLICE_MS = 5;
+
+export interface BucketOptions {
+  readonly row: Bucket;
+  readonly isFallback: boolean;
+  readonly bufferSize: number;
+  readonly claimer: Pick<Loop, 'poke'>;
+  readonly recorder: Pick<Loop, 'poke'>;
+  /** Somebody else has ended its serving. */
+  readonly onEnded: (how: 'lost' | 'drained') => void;
+}
+
+export class WorkerBucket {
+  readonly ref: BucketRef;
+  /** Its row in the database, and the status that this node gave it. */
+  readonly row: Bucket;
+  readonly isFallback: boolean;
+  readonly slots: BucketSlots;
+  readonly poll: Poll;
+  readonly starts: ClaimStarts;
+  readonly buffer: JobBuffer;
+  readonly running: RunningJobs;
+  readonly outbox = new Outbox();
+  readonly claimFailures: FailureStreak;
+  readonly recordFailures: FailureStreak;
+  /** A request that may bring claims is on its way. There is never more than one. */
+  claiming = false;
+  /** Why the database may have claims for it that it does not know. They are looked for before the next claim. */
+  unsure: 'unknown_commit' | 'interval' | undefined;
+  /** Its lane, as of the last answer. */
+  paused = false;
+  readonly #node: NodeParts;
+  readonly #options: BucketOptions;
+  readonly #idleWaiters = new Waiters();
+  readonly #recordedWaiters = new Waiters();
+  #state: BucketState = 'serving';
+  #sliceEndsMs: number | undefined;
+  #toldIdle = false;
+
+  constructor(node: NodeParts, options: BucketOptions) {
+    const { row, bufferSize, recorder } = options;
+    const { ref } = row;
+    this.#node = node;
+    this.#options = options;
+    this.row = row;
+    this.isFallback = options.isFallback;
+    this.ref = ref;
+    // A fallback bucket comes first: nobody else runs what waits there.
+    this.slots = node.slots.of(ref.lane, { first: options.isFallback, onRoom: () => this.#beginSlice() });
+    this.poll = new Poll(node.settings.poll);
+    this.starts = new ClaimStarts(node, ref, () => this.wake());
+    this.buffer = new JobBuffer(node.clock, node.store.features?.claimAhead ? bufferSize : 0, {
+      onSurplus: (jobs) => this.giveBack(jobs),
+      onDoubt: options.claimer.poke,
+    });
+    this.running = new RunningJobs(node, ref, this.slots, this.outbox, {
+      onReport: recorder.poke,
+      onSlotFree: (tookMs, nowMs) => this.#slotFree(tookMs, nowMs),
+      onDueIn: (delayMs) => this.dueAgain(delayMs),
+    });
+    this.claimFailures = new FailureStreak(node.faults, `claims of ${ref.id}`);
+    this.recordFailures = new FailureStreak(node.faults, `outcomes of ${ref.id}`);
+  }
+
+  get state(): BucketState {
+    return this.#state;
+  }
+
+  /** `finishing` or `lost`. */
+  get hasEnded(): boolean {
+    return this.#state === 'finishing' || this.#state === 'lost';
+  }
+
+  /** Nothing is on its way from the database or to it, but for outcomes that it refuses. */
+  get isRecorded(): boolean {
+    return (
+      this.outbox.size === this.outbox.parked && !this.claiming && !this.unsure && !this.running.committing
+    );
+  }
+
+  get isIdle(): boolean {
+    return this.running.size === 0 && this.buffer.size === 0 && this.isRecorded;
+  }
+
+  /** Slots that a claim may fill. What waits in the buffer is more urgent, and what could not be recorded must not begin. */
+  get freeSlots(): number {
+    return this.buffer.size > 0 ? 0 : Math.min(this.slots.free, this.outbox.room);
+  }
+
+  get pollSituation(): PollSituation {
+    return {
+      claiming: this.#state === 'serving',
+      // Only one that wants to claim is told of room: what other buckets have taken must not keep it from looking.
+      freeSlots: this.poll.mayHaveWork ? this.freeSlots : Infinity,
+      wakeupsExpected: this.#node.messages.connected,
+    };
+  }
+
+  whenRecorded(): Promise<void> {
+    return this.#recordedWaiters.wait(this.isRecorded);
+  }
+
+  whenIdle(): Promise<void> {
+    return this.#idleWaiters.wait(this.isIdle);
+  }
+
+  /** Every claim that it has an account of. */
+  known(): ClaimRef[] {
+    const all = [...this.buffer.jobs(), ...this.running.standing(), ...this.outbox.claims()];
+    return all.map(({ id, claimSeq }) => ({ id, claimSeq }));
+  }
+
+  /** A request for nothing, for either loop to fill in. */
+  request(asked: Partial<ExchangeRequest>): ExchangeRequest {
+    const {
+      runnable: handlers,
+      settings: { priorityBoostMs },
+    } = this.#node;
+    return {
+      bucket: this.ref,
+      handlers,
+      priorityBoostMs,
+      settle: [],
+      progress: [],
+      want: 0,
+      floors: {},
+      suspect: false,
+      wait: false,
+      ...asked,
+    };
+  }
+
+  /** What every answer says of the bucket itself, whichever loop has asked. */
+  answered(request: ExchangeRequest, answer: ExchangeAnswer, tookMs: number): void {
+    this.paused = answer.paused;
+    if (!answer.owned) this.lose();
+    else if (answer.completing && !this.hasEnded) {
+      this.finish();
+      this.row.completesByHand();
+      this.#options.onEnded('drained');
+    } else if (answer.paused) this.giveBack(this.buffer.takeAll());
+    this.#node.events.emit('turn', {
+      bucket: this.ref.id,
+      lane: this.ref.lane,
+      sent: request.settle.length,
+      recorded: answer.recorded.length,
+      skipped: answer.skipped.length,
+      lost: answer.lost.length,
+      wanted: request.want + (request.wantAhead ?? 0),
+      claimed: answer.claimed.length,
+      tookMs,
+    });
+  }
+
+  /** New claims: what has begun by its claim starts now, the rest waits. */
+  take(jobs: readonly ClaimedJob[]): void {
+    const nowMs = this.#node.clock.monotonicMs();
+    for (const job of jobs) {
+      if (this.hasEnded) this.giveBack([job]);
+      else if (job.begun) this.running.start(job, 0);
+      else this.buffer.add(job, nowMs);
+    }
+  }
+
+  /** Claims whose handlers were never called go back, uncharged. */
+  giveBack(jobs: readonly ClaimedJob[]): void {
+    for (const job of jobs) this.outbox.add(job, releaseOf(job, this.ref));
+    this.#options.recorder.poke();
+  }
+
+  /** There may be work: now, later, or behind the floors. */
+  wake({ dueInMs = 0, behind }: WakeupHint = {}): void {
+    if (behind) this.starts.behind();
+    if (dueInMs > 0) this.poll.dueIn(this.#node.clock.monotonicMs(), dueInMs);
+    else this.poll.wake();
+    this.#options.claimer.poke();
+  }
+
+  /** A job that it had is pending again: after a delay or, released, in its old place. */
+  dueAgain(delayMs: number | undefined): void {
+    const hint = delayMs === undefined ? { behind: true } : { dueInMs: delayMs };
+    this.wake(hint);
+    if (delayMs === undefined || this.hasEnded) this.#tellOthers(hint);
+  }
+
+  /** Without `claimSeq`: whatever claim of the job. True when it was here. */
+  cancel(jobId: string, claimSeq: string | undefined): boolean {
+    const isIt = (job: ClaimRef): boolean => job.id === jobId && (claimSeq ?? job.claimSeq) === job.claimSeq;
+    const waited = this.buffer.takeAll(isIt).length > 0;
+    if (this.running.abort('canceled', isIt) || waited) return true;
+    // The cancel may have overtaken the answer that brings its job.
+    if (this.claiming) this.buffer.doubt();
+    return false;
+  }
+
+  /** Between `serving` and `held`. */
+  hold(held: boolean): void {
+    if (this.hasEnded) return;
+    this.#state = held ? 'held' : 'serving';
+    this.wake();
+  }
+
+  /** To `finishing`. */
+  finish(): void {
+    if (this.hasEnded) return;
+    this.#state = 'finishing';
+    this.starts.stop();
+    this.giveBack(this.buffer.takeAll());
+    this.slots.wants(false);
+    this.#options.claimer.poke();
+    // It may have been the only one who knew.
+    const dueInMs = this.poll.dueInMs(this.#node.clock.monotonicMs());
+    if (dueInMs < Infinity) this.#tellOthers({ dueInMs });
+  }
+
+  /** To `lost`. */
+  lose(): void {
+    if (this.#state === 'lost') return;
+    this.buffer.takeAll();
+    this.finish();
+    this.#state = 'lost';
+    this.running.abort('lost');
+    this.#node.events.emit('deposed', { bucket: this.ref.id, lane: this.ref.lane });
+    this.#options.onEnded('lost');
+  }
+
+  /** The last step of `finishing`: gives back what still runs, and what the database refuses to record. Returns how many ran. */
+  release(): number {
+    this.outbox.beginLastFlush();
+    this.#options.recorder.poke();
+    return this.running.release();
+  }
+
+  /** Neither loop serves it any more. */
+  close(): void {
+    this.finish();
+    this.claimFailures.forget();
+    this.recordFailures.forget();
+    this.#node.faults.forget(this.ref.id);
+  }
+
+  /** A loop has worked an answer in, or a failure. */
+  changed(): void {
+    this.advance();
+    this.#tell();
+  }
+
+  /** Starts what can start, and asks for the slots that it lacks. */
+  advance(): void {
+    const nowMs = this.#node.clock.monotonicMs();
+    this.#startBuffered(nowMs);
+    const mayClaim = this.poll.mayHaveWork && !this.claiming && this.claimFailures.waitMs(nowMs) === 0;
+    this.slots.wants(this.#mayStart() && (mayClaim || this.buffer.size > 0));
+  }
+
+  /** The claimer has nothing to ask for it. Returns for how many milliseconds. */
+  rest(nowMs: number): number {
+    const { events } = this.#node;
+    const { id, lane } = this.ref;
+    const situation = this.pollSituation;
+    const pace = this.poll.newPace(situation);
+    if (pace) events.emit('pace', { bucket: id, lane, ...pace });
+    if (!this.#toldIdle && this.isIdle) {
+      this.#toldIdle = true;
+      events.emit('idle', { bucket: id, lane });
+    }
+    return this.poll.mayHaveWork ? Infinity : this.poll.nextInMs(nowMs, situation);
+  }
+
+  #slotFree(tookMs: number, nowMs: number): void {
+    this.buffer.count(tookMs, nowMs);
+    this.#startBuffered(nowMs);
+    this.#tell();
+  }
+
+  #mayStart(): boolean {
+    return this.#state === 'serving' && this.outbox.room > 0;
+  }
+
+  #startBuffered(fromMs: number): void {
+    let nowMs = fromMs;
+    while (
+      this.#mayStart() &&
+      this.buffer.hasNext(nowMs) &&
+      this.slots.free > 0 &&
+      nowMs < this.#beginSlice()
+    ) {
+      const { job, sinceMs } = this.buffer.next();
+      this.running.start(job, nowMs - sinceMs);
+      // Its handler may have blocked the process.
+      nowMs = this.#node.clock.monotonicMs();
+    }
+  }
+
+  /** Unless one is running. Returns its end; whatever is left then goes on in the next turn of the event loop. */
+  #beginSlice(): number {
+    if (this.#sliceEndsMs !== undefined) return this.#sliceEndsMs;
+    setImmediate(() => {
+      this.#sliceEndsMs = undefined;
+      inOwnContext(() => this.advance());
+    });
+    this.#options.claimer.poke();
+    return (this.#sliceEndsMs = this.#node.clock.monotonicMs() + TIME_SLICE_MS);
+  }
+
+  #tell(): void {
+    this.#toldIdle = false;
+    this.#options.claimer.poke();
+    if (!this.isRecorded) return;
+    this.#recordedWaiters.tell();
+    if (this.isIdle) this.#idleWaiters.tell();
+  }
+
+  #tellOthers(hint: WakeupHint): void {
+    this.#node.messages.newWorkElsewhere(this.ref.lane, rankOf('normal'), hint);
+  }
+}

@@ -1,0 +1,238 @@
+import { setImmediate } from 'node:timers';
+import { type WakeupHint } from '../cluster/cluster-coordinator.js';
+import {
+  type ClaimedJob,
+  type ExchangeAnswer,
+  type ExchangeRequest,
+  type NewJob,
+} from '../store/job-store.js';
+import { faultKindOf } from '../store/store-fault.js';
+import { Loop } from '../timing/loop.js';
+import { inOwnContext } from '../timing/own-context.js';
+import { type WorkerBucket } from './bucket.js';
+import { type NodeParts } from './parts.js';
+import { adoptStrays } from './strays.js';
+
+/** One claim takes no more, however many slots are free: its reply must arrive in time, and the next one leaves at once. */
+export const MOST_CLAIMS = 1_000;
+
+/**
+ * The loop that keeps a node supplied. In each round every bucket that may have work, and has room for it, sends one claim; they
+ * travel together. A saturated bucket does not poll; an idle one waits for a wakeup, its next due job or its poll.
+ *
+ * It must never claim for a bucket whose last claim has an unknown commit: a blind retry would strand what the lost reply had claimed.
+ */
+export class Claimer extends Loop {
+  readonly #node: NodeParts;
+  readonly #buckets: ReadonlySet<WorkerBucket>;
+  #unregister: (() => void)[] = [];
+  #rounds = 0;
+
+  constructor(node: NodeParts, buckets: ReadonlySet<WorkerBucket>) {
+    super(node.clock, (error) => void node.faults.failed('turn', error));
+    this.#node = node;
+    this.#buckets = buckets;
+  }
+
+  /** Hears of work and of cancels, in this process and the cluster. */
+  listen(): void {
+    const { messages, events } = this.#node;
+    this.#unregister = [
+      messages.onWakeup((wakeup) => this.wake(wakeup, wakeup.lane)),
+      messages.onCatchUp(() => this.wake({ behind: true })),
+      messages.onSignal((signal) => {
+        if (signal.kind === 'cancel') this.cancel(signal.jobId, signal.claimSeq);
+      }),
+      // Without wakeups buckets poll more often.
+      events.on('coordinator', this.poke),
+    ];
+  }
+
+  stopListening(): void {
+    for (const unregister of this.#unregister.splice(0)) unregister();
+  }
+
+  /** The buckets of one lane, or all. */
+  wake(hint: WakeupHint = {}, lane?: string): void {
+    for (const bucket of this.#buckets) {
+      if (lane !== undefined && bucket.ref.lane !== lane) continue;
+      // Whoever pauses or drains something says `behind`.
+      if (hint.behind) bucket.buffer.doubt();
+      bucket.wake(hint);
+    }
+  }
+
+  cancel(jobId: string, claimSeq: string | undefined): void {
+    for (const bucket of this.#buckets) {
+      if (bucket.cancel(jobId, claimSeq))
+        this.#node.events.emit('canceled', { jobId, claimSeq: claimSeq ?? '' });
+    }
+  }
+
+  /** See {@link JobTaker}. */
+  insertClaimed(jobs: readonly NewJob[]): Promise<boolean> | undefined {
+    const bucket = this.#bucketFor(jobs);
+    return bucket && inOwnContext(() => this.#insertClaimed(bucket, jobs));
+  }
+
+  protected override round(): Promise<unknown> | number {
+    const buckets = [...this.#buckets];
+    const requests: Promise<void>[] = [];
+    let restMs = Infinity;
+    // They take turns at being the first, who finds the free slots and may ask for a suspect.
+    for (const bucket of [...buckets.splice(this.#rounds % buckets.length), ...buckets]) {
+      const next = this.#serve(bucket);
+      if (typeof next === 'number') restMs = Math.min(restMs, next);
+      else requests.push(next);
+    }
+    if (requests.length === 0) return restMs;
+    this.#rounds += 1;
+    return Promise.all(requests);
+  }
+
+  /** Sends what the bucket needs most, or says in how many milliseconds it will need something. */
+  #serve(bucket: WorkerBucket): Promise<void> | number {
+    const { poll, buffer, outbox, claimFailures } = bucket;
+    const nowMs = this.#node.clock.monotonicMs();
+    if (!poll.mayHaveWork && !bucket.claiming) poll.wakeIfDue(nowMs, bucket.pollSituation);
+    bucket.advance();
+    if (bucket.claiming) return Infinity;
+    if (claimFailures.waitMs(nowMs) > 0) return claimFailures.waitMs(nowMs);
+    if (bucket.unsure) {
+      // On the service connection, for which the other buckets need not wait.
+      void adoptStrays(this.#node, bucket);
+      return Infinity;
+    }
+    if (bucket.state !== 'serving') return bucket.rest(nowMs);
+    if (buffer.isInDoubt) return this.#check(bucket);
+    if (poll.mayHaveWork) {
+      const want = Math.min(bucket.freeSlots, MOST_CLAIMS);
+      const wantAhead = Math.min(buffer.wanted(nowMs, want > 0), MOST_CLAIMS - want);
+      // What could not start for a full outbox would only wait here.
+      const fits = buffer.size + want + wantAhead <= outbox.room;
+      if (fits && want + wantAhead > 0) return this.#claim(bucket, want, wantAhead, nowMs);
+    }
+    // With all slots taken it would not learn that a fault is over.
+    return claimFailures.count > 0 ? this.#check(bucket) : bucket.rest(nowMs);
+  }
+
+  async #claim(bucket: WorkerBucket, want: number, wantAhead: number, nowMs: number): Promise<void> {
+    const { suspects } = this.#node;
+    const { slots, poll, starts, buffer } = bucket;
+    const from = starts.inUse();
+    const suspect = suspects.ask();
+    const reserved = slots.reserve(want);
+    poll.looking();
+    if (wantAhead > 0) buffer.expect(nowMs);
+    await this.#ask(
+      bucket,
+      { want, wantAhead, suspect, floors: from.floors, readPast: from.readPast },
+      (answer, answeredMs) => {
+        const { claimed, nextDueInMs, owned, paused } = answer;
+        const how = claimed.length === want + wantAhead ? 'full' : nextDueInMs === 0 ? 'cut_off' : 'short';
+        buffer.claimed(how, claimed.length);
+        poll.looked(answeredMs, { found: claimed.length > 0, more: how !== 'short', nextDueInMs });
+        bucket.take(claimed);
+        if (owned && !paused) starts.claimed(from, claimed, how === 'short');
+      },
+    );
+    if (suspect) suspects.asked();
+    this.#landed(bucket, reserved);
+  }
+
+  async #check(bucket: WorkerBucket): Promise<void> {
+    const { buffer } = bucket;
+    await this.#ask(bucket, { check: buffer.beginCheck() }, ({ gone, owned }, nowMs) => {
+      // One that is to pause does so when it is given back; the fence drops the others.
+      if (owned) bucket.giveBack(buffer.checked(gone, nowMs));
+    });
+    this.#landed(bucket, 0);
+  }
+
+  /** Never rejects. */
+  async #ask(
+    bucket: WorkerBucket,
+    asked: Partial<ExchangeRequest>,
+    workIn: (answer: ExchangeAnswer, nowMs: number) => void,
+  ): Promise<void> {
+    const { exchange, clock, debug } = this.#node;
+    const request = bucket.request(asked);
+    let answer: ExchangeAnswer | undefined;
+    bucket.claiming = true;
+    try {
+      const sentMs = clock.monotonicMs();
+      await debug.reach('claim.sending', bucket.ref.id);
+      answer = await exchange(request);
+      await debug.reach('claim.answered', bucket.ref.id);
+      const nowMs = clock.monotonicMs();
+      workIn(answer, nowMs);
+      bucket.answered(request, answer, nowMs - sentMs);
+      bucket.claimFailures.worked('exchange');
+    } catch (error) {
+      // An answer that was not worked in to its end is as good as a lost one.
+      if (answer || faultKindOf(error) === 'unknown') bucket.unsure = 'unknown_commit';
+      bucket.claimFailures.failed('exchange', error, clock.monotonicMs());
+    }
+  }
+
+  #landed(bucket: WorkerBucket, reservedSlots: number): void {
+    bucket.claiming = false;
+    bucket.buffer.expectNone();
+    bucket.slots.unreserve(reservedSlots);
+    bucket.changed();
+  }
+
+  /** One that could start all of them now, without passing a job that this node knows to be waiting. */
+  #bucketFor(jobs: readonly NewJob[]): WorkerBucket | undefined {
+    const { handlers, clock } = this.#node;
+    const nowMs = clock.monotonicMs();
+    const ofLane = [...this.#buckets].filter(
+      ({ ref, state }) => ref.lane === jobs[0]?.lane && state === 'serving',
+    );
+    if (ofLane.some(({ poll, paused }) => paused || poll.mayHaveWork || poll.dueInMs(nowMs) === 0))
+      return undefined;
+    const runsNow = ({ name, version, delayMs, runAt }: NewJob): boolean => {
+      const handler = handlers.find(name);
+      return (
+        delayMs === 0 &&
+        !runAt &&
+        handler !== undefined &&
+        !handler.ofNode &&
+        version <= handler.definition.version
+      );
+    };
+    return ofLane.find(
+      ({ ref, isFallback, claiming, unsure, freeSlots }) =>
+        !claiming &&
+        !unsure &&
+        !isFallback &&
+        Math.min(freeSlots, MOST_CLAIMS) >= jobs.length &&
+        jobs.every(
+          (job) => job.lane === ref.lane && job.priority === (ref.priority ?? job.priority) && runsNow(job),
+        ),
+    );
+  }
+
+  async #insertClaimed(bucket: WorkerBucket, jobs: readonly NewJob[]): Promise<boolean> {
+    const { store, clock } = this.#node;
+    const reserved = bucket.slots.reserve(jobs.length);
+    let claimed: readonly ClaimedJob[] = [];
+    bucket.claiming = true;
+    try {
+      claimed = await store.insertClaimed(bucket.ref, jobs);
+      return claimed.length > 0;
+    } catch (error) {
+      // The usual insert meets it again, and tells the caller.
+      if (faultKindOf(error) !== 'unknown') return false;
+      bucket.unsure = 'unknown_commit';
+      bucket.claimFailures.failed('exchange', error, clock.monotonicMs());
+      throw error;
+    } finally {
+      // The caller has its handle, and listeners have heard of the enqueue, before the handler's first line.
+      setImmediate(() => {
+        bucket.take(claimed);
+        this.#landed(bucket, reserved);
+      });
+    }
+  }
+}

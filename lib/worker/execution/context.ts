@@ -1,0 +1,295 @@
+/** What a handler is given, and how the code that it calls finds it. */
+
+import { AsyncLocalStorage, AsyncResource } from 'node:async_hooks';
+import { setMaxListeners } from 'node:events';
+import { Logger, type LoggerService } from '@nestjs/common';
+import { type EntityManager } from 'typeorm';
+import { errorText } from '../../errors/describe-error.js';
+import { InvalidSnoozeError } from '../../errors/execution-errors.js';
+import { NodeRunError } from '../../errors/node-run-errors.js';
+import { DURATION_WORDS } from '../../jobs/backoff.js';
+import { type ChildIntake, type ParentClaim } from '../../jobs/child-intake.js';
+import { type Duration, durationMs } from '../../jobs/duration.js';
+import { type ChildEnqueueOptions, type EnqueueArgs, type JobHandle } from '../../jobs/enqueue-options.js';
+import { JobContext, type TransactionalJobContext } from '../../jobs/job-context.js';
+import { type JobDefinition } from '../../jobs/job-definition.js';
+import { type CleanJson, encodeProgress } from '../../jobs/payload-codec.js';
+import { type JobPriority, priorityOf } from '../../jobs/priority.js';
+import { type Recurrence, recurrenceOf } from '../../jobs/recurrence.js';
+import { type RecurringContext } from '../../jobs/recurring-context.js';
+import { type ClaimedJob } from '../../store/job-store.js';
+import { Alarm } from '../../timing/alarm.js';
+import { type Clock } from '../../timing/clock.js';
+import { inOwnContext } from '../../timing/own-context.js';
+import { guardListeners } from './guarded-signal.js';
+import { HandlerChildren } from './handler-children.js';
+import { type ExecutionLog } from './outcome.js';
+
+const storage = new AsyncLocalStorage<JobContext>();
+
+/**
+ * The job that the calling code runs for, however deep it is called; `undefined` outside of jobs. For log lines and traces:
+ * work that needs the context takes it as a parameter.
+ */
+export function currentJob(): JobContext | undefined {
+  return storage.getStore();
+}
+
+/** Runs `work` and all that it starts as part of a job, and of nothing else: whoever woke the worker is no part of it. */
+export function runInJob<T>(context: JobContext, work: () => T): T {
+  // A resource of its own: what a handler enters with `enterWith` must not stay behind for the next one.
+  return inOwnContext(() =>
+    new AsyncResource('RatchetJob').runInAsyncScope(() => storage.run(context, work)),
+  );
+}
+
+/** What the context of one execution is made of. */
+export interface ExecutionContextParts {
+  readonly job: ClaimedJob;
+  readonly children: ChildIntake;
+  readonly progress: ExecutionProgress;
+  readonly log: ExecutionLog;
+}
+
+/**
+ * The context of one execution: a `JobContext`, which is a `RecurringContext` when it stands for an occurrence. Cheap to make:
+ * signal and logger come into being when a handler asks for them.
+ */
+export class ExecutionContext extends JobContext implements RecurringContext {
+  /** Set once the payload has been decoded, before the handler's first line. */
+  override payload: unknown = undefined;
+  /** Set once the timeout runs. */
+  override deadline: Date | undefined = undefined;
+  override readonly idempotencyKey: string | undefined;
+  readonly #parts: ExecutionContextParts;
+  /** Null: there is none. */
+  #recurrence: Recurrence | null | undefined;
+  #controller: AbortController | undefined;
+  #abortReason: Error | undefined;
+  #logger: Logger | undefined;
+  #snoozeMs: number | undefined;
+  #warned = false;
+
+  constructor(parts: ExecutionContextParts) {
+    super();
+    this.#parts = parts;
+    this.idempotencyKey = parts.job.idempotencyKey;
+  }
+
+  override get jobId(): string {
+    return this.#parts.job.id;
+  }
+  override get name(): string {
+    return this.#parts.job.name;
+  }
+  override get execution(): number {
+    return this.#parts.job.executions;
+  }
+  override get failures(): number {
+    return this.#parts.job.failures;
+  }
+  override get claimSeq(): string {
+    return this.#parts.job.claimSeq;
+  }
+  override get lane(): string {
+    return this.#parts.job.lane;
+  }
+  override get priority(): JobPriority {
+    return priorityOf(this.#parts.job.priority);
+  }
+  override get tags(): readonly string[] {
+    return this.#parts.job.tags;
+  }
+  override get metadata(): unknown {
+    return this.#parts.job.metadata;
+  }
+  override get businessKey(): string | undefined {
+    return this.#parts.job.businessKey;
+  }
+  override get scheduledFor(): Date {
+    return this.recurrence?.scheduledFor ?? this.#parts.job.scheduledAt;
+  }
+  override get recurrence(): Recurrence | undefined {
+    if (this.#recurrence === undefined) this.#recurrence = recurrenceOf(this.#parts.job.metadata) ?? null;
+    return this.#recurrence ?? undefined;
+  }
+  /** Only jobs of schedules have one, and only methods of these see it. */
+  get scheduleId(): string {
+    return this.recurrence?.scheduleId ?? '';
+  }
+  get previous(): Date | undefined {
+    return this.recurrence?.previous;
+  }
+  get missed(): number {
+    return this.recurrence?.missed ?? 0;
+  }
+
+  override get signal(): AbortSignal {
+    if (!this.#controller) {
+      this.#controller = new AbortController();
+      // A handler may hand it to any number of requests at once, and it ends with its execution: no leak to warn of.
+      setMaxListeners(Number.POSITIVE_INFINITY, this.#controller.signal);
+      guardListeners(this.#controller.signal, (error) =>
+        this.#parts.log.error(
+          `a listener of its ctx.signal failed; the outcome of the job is not touched by it\n${errorText(error)}`,
+        ),
+      );
+      if (this.#abortReason) this.#controller.abort(this.#abortReason);
+    }
+    return this.#controller.signal;
+  }
+
+  override get logger(): LoggerService {
+    return (this.#logger ??= new Logger(`RatchetJob ${this.name} ${this.jobId}`));
+  }
+
+  /** The wish of the last `snooze`; undefined for none. */
+  get snoozeMs(): number | undefined {
+    return this.#snoozeMs;
+  }
+
+  override progress(value: unknown): void {
+    this.#parts.progress.set(value);
+  }
+
+  override snooze(delay: Duration): void {
+    const ms = durationMs(delay);
+    if (ms === undefined) throw new InvalidSnoozeError(this.name, delay, DURATION_WORDS);
+    this.#snoozeMs = ms;
+    if (this.#parts.progress.stopped) this.#warnOfLateSnooze();
+  }
+
+  override async enqueue<In, Out, Result>(
+    definition: JobDefinition<In, Out, Result>,
+    ...[payload, options = {}]: EnqueueArgs<NoInfer<In>, ChildEnqueueOptions>
+  ): Promise<JobHandle<Result>> {
+    return (await this.#parts.children.enqueueChild(
+      this.parent(),
+      definition,
+      payload,
+      options,
+    )) as JobHandle<Result>;
+  }
+
+  /** On whose behalf children are enqueued. */
+  protected parent(): ParentClaim {
+    return { id: this.jobId, claimSeq: this.claimSeq };
+  }
+
+  /** Not thrown: the body may be cleaning up after its signal was aborted. */
+  #warnOfLateSnooze(): void {
+    if (this.#warned) return;
+    this.#warned = true;
+    this.#parts.log.warn(
+      'ctx.snooze() came after the execution had ended or was aborted, and does nothing; await what the handler starts',
+    );
+  }
+
+  /** Aborts the signal, also one that nobody has asked for yet. */
+  abort(reason: Error): void {
+    this.#abortReason ??= reason;
+    this.#controller?.abort(reason);
+  }
+}
+
+/** The context of an execution that runs in a transaction. */
+export class TransactionalExecutionContext extends ExecutionContext implements TransactionalJobContext {
+  /** Set once the transaction has begun, before the handler's first line. */
+  manager!: EntityManager;
+  readonly #children = new HandlerChildren();
+
+  override enqueue<In, Out, Result>(
+    definition: JobDefinition<In, Out, Result>,
+    ...rest: EnqueueArgs<NoInfer<In>, ChildEnqueueOptions>
+  ): Promise<JobHandle<Result>> {
+    return this.#children.watch(super.enqueue(definition, ...rest));
+  }
+
+  /** Once the handler has ended and its children are in: the first refusal that it did not look at. */
+  missedRefusal(): Promise<{ readonly error: unknown } | undefined> {
+    return this.#children.missedRefusal();
+  }
+
+  protected override parent(): ParentClaim {
+    return { ...super.parent(), transaction: this.manager };
+  }
+}
+
+/**
+ * The context of a run of scope `node`, which has no job: what needs one is refused, and its progress is kept nowhere.
+ */
+export class NodeRunContext extends ExecutionContext {
+  override snooze(): void {
+    throw new NodeRunError('snooze', this.scheduleId, 'return, and wait for the next run');
+  }
+
+  override enqueue<Result>(): Promise<JobHandle<Result>> {
+    const mend = 'inject JobScheduler and enqueue with that';
+    return Promise.reject(new NodeRunError('enqueue', this.scheduleId, mend));
+  }
+}
+
+/** The shortest time between two reports of one execution. */
+const REPORT_EVERY_MS = 1_000;
+
+/** Keeps the last `ctx.progress()` value of one execution, and hands it on at most once a second: the first at once. */
+export class ExecutionProgress {
+  #last: CleanJson | undefined;
+  #alarm: Alarm | undefined;
+  #pending = false;
+  #warned = false;
+  #stopped = false;
+  #kept = false;
+
+  constructor(
+    private readonly clock: Clock,
+    private readonly report: (value: string) => void,
+    private readonly log: ExecutionLog,
+  ) {}
+
+  /** The last value as JSON text. */
+  get last(): string | undefined {
+    return this.#last?.text;
+  }
+
+  /** The execution is settled, or its claim is lost: nothing that its body says counts any more. */
+  get stopped(): boolean {
+    return this.#stopped;
+  }
+
+  set(value: unknown): void {
+    if (this.#stopped) return;
+    // Written now, not when it is reported: the handler may go on changing the object.
+    this.#last = encodeProgress(value === undefined ? null : value);
+    if (this.#last.replaced !== undefined && !this.#warned) {
+      this.#warned = true;
+      this.log.warn(`ctx.progress: the value is ${this.#last.replaced} and is not kept`);
+    }
+    if (this.#kept) return;
+    if (this.#alarm?.isSet) this.#pending = true;
+    else this.#hand();
+  }
+
+  /**
+   * No reports, only the settlement tells the last value. For a transaction whose snapshot stands: another's write to the job's
+   * row would make its own last statement fail (40001).
+   */
+  keep(): void {
+    this.#kept = true;
+  }
+
+  /** No more reports: the settlement carries the last value, or the claim is no longer ours. */
+  stop(): void {
+    this.#stopped = true;
+    this.#alarm?.clear();
+  }
+
+  #hand(): void {
+    this.#pending = false;
+    if (this.#last) this.report(this.#last.text);
+    this.#alarm ??= new Alarm(this.clock, { background: true });
+    this.#alarm.set(REPORT_EVERY_MS, () => {
+      if (this.#pending) this.#hand();
+    });
+  }
+}

@@ -1,0 +1,453 @@
+import { describeError } from '../../errors/describe-error.js';
+import {
+  type AbortKind,
+  ClaimLostError,
+  JobTimeoutError,
+  RatchetAbort,
+} from '../../errors/execution-errors.js';
+import { TransactionalNeedsDataSourceError } from '../../errors/transaction-errors.js';
+import { type ChildIntake } from '../../jobs/child-intake.js';
+import { makeDefinition } from '../../jobs/define-job.js';
+import { type HandlerRegistry, type RegisteredHandler } from '../../jobs/handler-registry.js';
+import { decodePayload } from '../../jobs/payload-codec.js';
+import { type RetryPolicy } from '../../jobs/retry-policy.js';
+import {
+  type ClaimedJob,
+  type LateOutcome,
+  type ProgressReport,
+  type Settlement,
+} from '../../store/job-store.js';
+import { faultKindOf } from '../../store/store-fault.js';
+import { Alarm } from '../../timing/alarm.js';
+import { type Clock } from '../../timing/clock.js';
+import { inOwnContext } from '../../timing/own-context.js';
+import { NodeStopping } from '../retries.js';
+import { type WorkerSettings } from '../settings.js';
+import {
+  ExecutionContext,
+  ExecutionProgress,
+  NodeRunContext,
+  runInJob,
+  TransactionalExecutionContext,
+} from './context.js';
+import { type HandlerTransaction, type SettlementWithin } from './handler-transaction.js';
+import { type HandlerTransactions } from './handler-transactions.js';
+import { ExecutionLog, ExecutionOutcome, rulesOf } from './outcome.js';
+import { Stragglers } from './stragglers.js';
+
+/** A job whose transaction could not begin, because the database or its pool was out of reach, comes back after this long. */
+const NOT_BEGUN_DELAY_MS = 5_000;
+
+/** The part of a timeout after which the handler's owner is warned. */
+const SOFT_LIMIT = 0.8;
+/** A job that came to a node without its handler tries again after this long, on whatever node claims it then. */
+const NO_HANDLER_DELAY_MS = 30_000;
+
+export interface ExecutorParts {
+  readonly settings: Pick<WorkerSettings, 'maxRetries' | 'backoff' | 'timeoutMs' | 'limits'>;
+  readonly handlers: HandlerRegistry;
+  readonly retryPolicy: RetryPolicy;
+  readonly clock: Clock;
+  readonly children: ChildIntake;
+  /** For transactional handlers; without it they fail. */
+  readonly transactions?: Pick<HandlerTransactions, 'begin'>;
+}
+
+/** What an execution tells its owner. None of it may throw. */
+export interface ExecutionListener {
+  /** At most once a second; the last value rides on the settlement too. */
+  progressed(report: ProgressReport): void;
+  /** What to record, as soon as that is known: the handler's end, or its timeout. Never called for one that was aborted before. */
+  settled(execution: Execution, settlement: Settlement): void;
+  /** The handler has ended, perhaps long after a timeout. `late` is what it said, when the settlement did not carry that. */
+  ended(execution: Execution, late: LateOutcome | undefined): void;
+}
+
+/** An execution with promises in place of a listener. They never reject. */
+export type RunningExecution = Execution & {
+  readonly settlement: Promise<Settlement>;
+  readonly ended: Promise<LateOutcome | undefined>;
+};
+
+/**
+ * Runs claimed jobs: decodes the payload, calls the handler, and makes of what it does the settlement to record. It knows no store and
+ * no loop, so that the test kit runs jobs by the same code. Nothing that a handler does escapes it.
+ */
+export class Executor {
+  readonly #parts: ExecutionParts;
+  readonly #started = new Set<string>();
+
+  constructor(parts: ExecutorParts) {
+    this.#parts = { ...parts, stragglers: new Stragglers(parts.clock) };
+  }
+
+  /** The owner takes note of it, and then calls {@link Execution.run}. */
+  prepare(job: ClaimedJob, listener: ExecutionListener): Execution {
+    this.#started.add(job.name);
+    return new Execution(
+      this.#parts,
+      job,
+      this.#parts.handlers.find(job.name) ?? missingHandler(job),
+      listener,
+    );
+  }
+
+  /** For those who run few jobs, and would rather await them. */
+  start(job: ClaimedJob, progressed: ExecutionListener['progressed'] = () => {}): RunningExecution {
+    const listener: ExecutionListener = { progressed, settled: () => {}, ended: () => {} };
+    const execution = Object.assign(this.prepare(job, listener), {
+      settlement: new Promise<Settlement>(
+        (resolve) => (listener.settled = (_, settlement) => resolve(settlement)),
+      ),
+      ended: new Promise<LateOutcome | undefined>((resolve) => (listener.ended = (_, late) => resolve(late))),
+    });
+    execution.run();
+    return execution;
+  }
+
+  /** The names of the jobs that it started since it was last asked. */
+  takeStarted(): string[] {
+    const names = [...this.#started];
+    this.#started.clear();
+    return names;
+  }
+}
+
+/** Claims ask for the handlers that a node has, so this is a fault; it must cost the job nothing and must not spin. */
+function missingHandler(job: ClaimedJob): RegisteredHandler {
+  new ExecutionLog(job).warn(
+    `this node has no handler for it; given back for ${NO_HANDLER_DELAY_MS / 1_000} s`,
+  );
+  return {
+    definition: makeDefinition('missing', {}),
+    owner: 'no handler',
+    invoke: (_, context) => Promise.resolve(context.snooze(NO_HANDLER_DELAY_MS)),
+  };
+}
+
+type ExecutionParts = ExecutorParts & { readonly stragglers: Stragglers };
+
+type BodyEnd = { readonly result: unknown } | { readonly error: unknown };
+
+/**
+ * One attempt at one job.
+ *
+ * - `open`: the body runs and its end will be the settlement.
+ * - `settled`: the settlement is given: by the body's end, or by the timeout while the body goes on.
+ * - `cut`: aborted before it was settled; nothing will be recorded under its claim.
+ *
+ * Whatever the body does once it is no longer `open` is a late outcome. The slot is free when the body ends, not before.
+ *
+ * In a transaction a success is settled by the transaction's own last statement: while that may be under way (`commit` is
+ * `pending`) nothing cuts the execution off any more, and the row's lock decides. Until then the body counts as running, since what
+ * it left behind is waited for. Everything else rolls back first, and is then settled as ever; what is aborted or timed out is
+ * rolled back at once, however long its body goes on: it must not keep its locks from the next execution.
+ */
+export class Execution {
+  /** On the monotonic clock. */
+  readonly beganMs: number;
+  readonly #context: ExecutionContext;
+  readonly #progress: ExecutionProgress;
+  readonly #outcome: ExecutionOutcome;
+  readonly #log: ExecutionLog;
+  readonly #timeoutMs: number | undefined;
+  #state: 'open' | 'settled' | 'cut' = 'open';
+  /** `waiting`: for its transaction. */
+  #body: 'waiting' | 'running' | 'ended' = 'waiting';
+  #commit: Execution['commit'];
+  #abortReason: Error | undefined;
+  #transaction: HandlerTransaction | undefined;
+  /** Ends what watches the body: its timeout, or once it was aborted the look whether it goes on all the same. */
+  #unwatch: (() => void) | undefined;
+
+  constructor(
+    private readonly parts: ExecutionParts,
+    readonly job: ClaimedJob,
+    private readonly handler: RegisteredHandler,
+    private readonly listener: ExecutionListener,
+  ) {
+    const { clock, children, settings, retryPolicy } = parts;
+    const rules = rulesOf(job, handler.definition, settings);
+    const log = new ExecutionLog(job);
+    const progress = new ExecutionProgress(
+      clock,
+      (value) => listener.progressed({ id: job.id, claimSeq: job.claimSeq, value }),
+      log,
+    );
+    const Context = handler.transactional
+      ? TransactionalExecutionContext
+      : handler.ofNode
+        ? NodeRunContext
+        : ExecutionContext;
+    this.beganMs = clock.monotonicMs();
+    this.#context = new Context({ job, children, progress, log });
+    this.#progress = progress;
+    this.#outcome = new ExecutionOutcome(job, rules, retryPolicy, log);
+    this.#log = log;
+    this.#timeoutMs = rules.timeoutMs;
+    this.#commit = handler.transactional && 'none';
+  }
+
+  /**
+   * Of an execution that records its outcome itself, in its own transaction. `pending`: that may be happening now, so that only
+   * the database knows, and nobody else may speak for the claim. `done`: its settlement is recorded. Undefined for all others.
+   */
+  get commit(): 'none' | 'pending' | 'done' | undefined {
+    return this.#commit;
+  }
+
+  /** Its end is told later, never within this call, and in the async context of this call. */
+  run(): void {
+    const context = this.#context;
+    if (context instanceof TransactionalExecutionContext) {
+      void runInJob(context, () => this.#runWithin(context)).then((late) => this.listener.ended(this, late));
+      return;
+    }
+    this.#bodyBegins();
+    const end = (how: BodyEnd): void => {
+      this.#bodyDone();
+      this.listener.ended(this, this.#ended(how));
+    };
+    runInJob(context, () => this.#invoke()).then(
+      (result) => end({ result }),
+      (error: unknown) => end({ error }),
+    );
+  }
+
+  /** Aborts the handler's signal. It settles nothing: the claim is no longer ours to settle. */
+  abort(kind: AbortKind): void {
+    if (this.#body === 'ended') return;
+    this.#cut();
+    this.#stop(kind);
+  }
+
+  /** The claim is being given back; the body may go on until it is aborted, but a transaction is not committed. */
+  handedBack(): void {
+    if (this.#body !== 'ended') this.#cut();
+  }
+
+  /** With nothing to decode, the handler's first line runs within this call. */
+  #invoke(): Promise<unknown> {
+    const { definition } = this.handler;
+    const { payload, version } = this.job;
+    if (!definition.schema && version >= definition.version) return this.#call(payload);
+    return decodePayload(definition, payload, version).then((decoded) => this.#call(decoded));
+  }
+
+  /** Not `async`: each promise costs every job the hooks of the async context. */
+  #call(payload: unknown): Promise<unknown> {
+    const context = this.#context;
+    try {
+      // A schema or an upcast may end after the timeout, or after a cancel: too late to begin.
+      if (this.#abortReason) throw this.#abortReason;
+      context.payload = payload;
+      return Promise.resolve(this.handler.invoke(payload, context));
+    } catch (error) {
+      // eslint-disable-next-line @typescript-eslint/prefer-promise-reject-errors -- whatever the handler threw
+      return Promise.reject(error);
+    }
+  }
+
+  #ended(end: BodyEnd): LateOutcome | undefined {
+    if (this.#state !== 'open') return this.#late(end);
+    this.#record(this.#settlementOf(end));
+    return undefined;
+  }
+
+  async #runWithin(context: TransactionalExecutionContext): Promise<LateOutcome | undefined> {
+    const transaction = await this.#begin();
+    if (!transaction) return undefined;
+    this.#transaction = transaction;
+    context.manager = transaction.manager;
+    if (transaction.isStrict) this.#progress.keep();
+    this.#bodyBegins();
+    const end: BodyEnd = await this.#invoke().then(
+      (result) => ({ result }),
+      (error: unknown) => ({ error }),
+    );
+    if (this.#state === 'open' && 'result' in end) return this.#complete(end, transaction, context);
+    return this.#undo(end, transaction);
+  }
+
+  /** Undefined: there is nothing to run. */
+  async #begin(): Promise<HandlerTransaction | undefined> {
+    const { transactions } = this.parts;
+    try {
+      if (!transactions) throw new TransactionalNeedsDataSourceError([this.handler.owner]);
+      const transaction = await transactions.begin(this.job, this.handler, this.#context.signal);
+      if (transaction && this.#state === 'open') return transaction;
+      await transaction?.rollBack();
+      this.#cut();
+    } catch (error) {
+      if (this.#state === 'open' && isOutage(error)) {
+        this.#log.warn(
+          `its transaction could not begin, it is given back for ${NOT_BEGUN_DELAY_MS / 1_000} s: ${describeError(error).message}`,
+        );
+        this.#record(this.#outcome.snoozed(NOT_BEGUN_DELAY_MS));
+      } else if (this.#state === 'open') this.#record(this.#outcome.failed(error));
+    }
+    this.#bodyDone();
+    return undefined;
+  }
+
+  async #complete(
+    end: BodyEnd,
+    transaction: HandlerTransaction,
+    context: TransactionalExecutionContext,
+  ): Promise<LateOutcome | undefined> {
+    let settlement = this.#settlementOf(end);
+    const missed = await unlessAborted(context.signal, context.missedRefusal());
+    if (missed || this.#isCut()) return this.#undo(missed ?? end, transaction);
+    try {
+      const completed = await transaction.complete(() => {
+        if (this.#isCut()) throw new ClaimLostError(this.job.id, this.job.claimSeq);
+        this.#commit = 'pending';
+        this.#bodyDone();
+        this.#progress.stop();
+        settlement = this.#withProgress(settlement);
+        return this.#withRun(settlement as SettlementWithin);
+      });
+      this.#commit = completed === 'recorded' ? 'done' : 'none';
+      if (completed === 'recorded') {
+        this.#state = 'settled';
+        // Listeners of events are no part of the job.
+        inOwnContext(() => this.listener.settled(this, settlement));
+        return undefined;
+      }
+      if (completed !== 'lost') return this.#givenBack(completed.excused);
+    } catch (error) {
+      // Nobody will know any more, here: it stays pending.
+      if (error instanceof NodeStopping) return undefined;
+      this.#commit = 'none';
+      this.#bodyDone();
+      if (this.#isCut()) return this.#late(end);
+      this.#record(this.#outcome.failed(error));
+      return undefined;
+    }
+    this.#cut();
+    return this.#late(end);
+  }
+
+  async #undo(end: BodyEnd, transaction: HandlerTransaction): Promise<LateOutcome | undefined> {
+    this.#bodyDone();
+    // Before its failure is recorded: the next execution must not wait for what this one holds.
+    await transaction.rollBack();
+    this.#commit = 'none';
+    if (this.#state === 'open' && 'error' in end && (await transaction.excuses(end.error)))
+      return this.#givenBack(end.error);
+    return this.#ended(end);
+  }
+
+  /** Not the handler's doing: uncharged, and due at once. */
+  #givenBack(cause: unknown): undefined {
+    this.#log.warn(`it is given back, uncharged: ${describeError(cause).message}`);
+    this.#record(this.#outcome.released(cause));
+  }
+
+  #bodyBegins(): void {
+    this.#body = 'running';
+    const { clock } = this.parts;
+    const timeoutMs = this.#timeoutMs;
+    if (timeoutMs === undefined) return;
+    const softMs = Math.floor(timeoutMs * SOFT_LIMIT);
+    const alarm = new Alarm(clock, { background: true });
+    this.#context.deadline = new Date(clock.now().getTime() + timeoutMs);
+    this.#unwatch = () => alarm.clear();
+    alarm.set(softMs, () => {
+      this.#log.warn(`${this.handler.owner} has used ${softMs} ms of its timeout of ${timeoutMs} ms`);
+      alarm.set(timeoutMs - softMs, () => this.#timedOut(timeoutMs));
+    });
+  }
+
+  /** A method, since TypeScript takes a state that was looked at before an `await` for granted. */
+  #isCut(): boolean {
+    return this.#state !== 'open';
+  }
+
+  /** There is no body any more, or will never be one. */
+  #bodyDone(): void {
+    this.#body = 'ended';
+    this.#unwatch?.();
+  }
+
+  #cut(): void {
+    if (this.#state !== 'open') return;
+    this.#state = 'cut';
+    this.#progress.stop();
+  }
+
+  /** The settlement, given at once; what comes after it is late. */
+  #record(settlement: Settlement): void {
+    this.#state = 'settled';
+    this.#progress.stop();
+    this.listener.settled(this, this.#withProgress(settlement));
+  }
+
+  #withProgress(settlement: Settlement): Settlement {
+    const { last } = this.#progress;
+    return last === undefined ? settlement : { ...settlement, progress: last };
+  }
+
+  /** With the time since it began, where the database does not know it. */
+  #withRun(settlement: SettlementWithin): SettlementWithin {
+    return this.job.begun
+      ? settlement
+      : { ...settlement, ranMs: this.parts.clock.monotonicMs() - this.beganMs };
+  }
+
+  #settlementOf(end: BodyEnd): Settlement {
+    // The application's RetryPolicy is a part of the job.
+    if ('error' in end) return runInJob(this.#context, () => this.#outcome.failed(end.error));
+    const { snoozeMs } = this.#context;
+    return snoozeMs === undefined ? this.#outcome.succeeded(end.result) : this.#outcome.snoozed(snoozeMs);
+  }
+
+  /** For the closed execution row; the job is past it, so nobody is asked for a retry. */
+  #late(end: BodyEnd): LateOutcome {
+    const { job } = this;
+    const claim = { jobId: job.id, claimSeq: job.claimSeq };
+    if ('error' in end) return { ...claim, outcome: 'failed', error: this.#outcome.errorOf(end.error) };
+    // It returned, and nothing of it was kept.
+    if (this.handler.transactional)
+      return {
+        ...claim,
+        outcome: 'failed',
+        error: this.#outcome.errorOf(new ClaimLostError(job.id, job.claimSeq)),
+      };
+    return { ...claim, outcome: this.#context.snoozeMs === undefined ? 'succeeded' : 'snoozed' };
+  }
+
+  #timedOut(timeoutMs: number): void {
+    if (this.#state !== 'open') return;
+    // Settled first: what listens on the signal runs within abort().
+    this.#record(this.#outcome.failed(new JobTimeoutError(this.job.name, timeoutMs)));
+    this.#stop('timeout');
+  }
+
+  #stop(kind: AbortKind): void {
+    this.#unwatch?.();
+    // One that waits for its transaction ignores nothing: it never begins.
+    if (this.#body === 'running')
+      this.#unwatch = this.parts.stragglers.watch({ job: this.job, kind, owner: this.handler.owner });
+    // Listeners on the signal are part of the job, whoever canceled it.
+    const reason = new RatchetAbort(kind, this.job.name, this.job.id);
+    this.#abortReason ??= reason;
+    runInJob(this.#context, () => this.#context.abort(reason));
+    void this.#transaction?.rollBack(reason);
+  }
+}
+
+/** Undefined when it was aborted first. */
+function unlessAborted<T>(signal: AbortSignal, work: Promise<T>): Promise<T | undefined> {
+  if (signal.aborted) return Promise.resolve(undefined);
+  return new Promise((resolve, reject) => {
+    const aborted = (): void => resolve(undefined);
+    signal.addEventListener('abort', aborted, { once: true });
+    work.then(resolve, reject).finally(() => signal.removeEventListener('abort', aborted));
+  });
+}
+
+/** No fault of the handler's. */
+function isOutage(error: unknown): boolean {
+  return ['unavailable', 'unknown', 'rolled_back'].includes(faultKindOf(error));
+}

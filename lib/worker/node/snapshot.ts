@@ -1,0 +1,98 @@
+import { type ServedLane } from '../../buckets/lanes-of-node.js';
+import { describeError } from '../../errors/describe-error.js';
+import { priorityOf } from '../../jobs/priority.js';
+import {
+  type BucketSnapshot,
+  type LaneSnapshot,
+  type RatchetSnapshot,
+} from '../../observability/ratchet-snapshot.js';
+import { type WorkerBucket } from '../bucket.js';
+import { type WorkerParts } from '../parts.js';
+
+/** The parts of a snapshot that a node knows. */
+export type NodeReport = Pick<
+  RatchetSnapshot,
+  'heartbeat' | 'eventLoop' | 'slots' | 'lanes' | 'buckets' | 'blocked' | 'faults' | 'partitions'
+> & { readonly node: RatchetSnapshot['node'] | undefined };
+
+const NOTHING: NodeReport = { node: undefined, lanes: [], buckets: [], faults: { standing: [] } };
+
+/** Puts a snapshot together. Nothing that was given to us (an identity, a coordinator) may break it. */
+export function snapshotOf(
+  { settings, identity, coordinator }: WorkerParts,
+  {
+    state,
+    startFault,
+    running,
+  }: Pick<RatchetSnapshot, 'state' | 'running'> & { startFault: string | undefined },
+  report: NodeReport = NOTHING,
+): RatchetSnapshot {
+  return {
+    state,
+    ...(startFault === undefined ? {} : { startFault }),
+    worker: settings.worker,
+    running,
+    ...report,
+    node: report.node ?? {
+      id: attempt(
+        () => identity.nodeId(),
+        () => 'unknown',
+      ),
+    },
+    coordinator: attempt(
+      () => coordinator.health(),
+      (message) => ({ state: 'down', detail: `health() threw: ${message}` }) as const,
+    ),
+  };
+}
+
+/** Of one bucket that the node has, or of one that was taken away and whose executions have not ended. */
+export function bucketSnapshot({
+  ref,
+  row,
+  state,
+  isFallback,
+  running,
+  buffer,
+  outbox,
+  poll,
+  pollSituation,
+}: WorkerBucket): BucketSnapshot {
+  const { id, lane, priority } = ref;
+  return {
+    id,
+    lane,
+    ...(priority === undefined ? {} : { priority: priorityOf(priority) }),
+    kind: isFallback ? 'fallback' : 'standard',
+    status: state === 'lost' ? state : row.status,
+    running: running.size,
+    buffered: buffer.size,
+    waiting: outbox.size,
+    poll: poll.pace(pollSituation),
+  };
+}
+
+/** Of one lane: what its buckets, those that claim and those before them, have in hand. */
+export function laneSnapshot(
+  { lane, concurrency }: ServedLane,
+  all: readonly BucketSnapshot[],
+): LaneSnapshot {
+  const buckets = all.filter((bucket) => bucket.lane === lane && bucket.kind === 'standard');
+  const shown =
+    buckets.find(({ status }) => status === 'active') ?? buckets.find(({ status }) => status !== 'lost');
+  return {
+    lane,
+    ...(shown ? { bucket: shown.status, poll: shown.poll } : {}),
+    slots: concurrency,
+    running: buckets.reduce((sum, { running }) => sum + running, 0),
+    waiting: buckets.reduce((sum, { waiting }) => sum + waiting, 0),
+  };
+}
+
+function attempt<T, U>(look: () => T, otherwise: (message: string) => U): T | U {
+  try {
+    return look();
+  } catch (error) {
+    return otherwise(describeError(error).message);
+  }
+}

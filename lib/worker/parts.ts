@@ -1,0 +1,68 @@
+import { type ClusterCoordinator } from '../cluster/cluster-coordinator.js';
+import { type ClusterMessages } from '../cluster/cluster-messages.js';
+import { type Beater } from '../cluster/heartbeat/beater.js';
+import { type NodeIdentityProvider } from '../cluster/node-identity.js';
+import { type Intake } from '../intake/intake.js';
+import { type HandlerRegistry } from '../jobs/handler-registry.js';
+import { type LineLogger } from '../logging/line-logger.js';
+import { type Throttle } from '../logging/throttle.js';
+import { type DebugPoints } from '../observability/debug-points.js';
+import { type EngineEvents } from '../observability/engine-events.js';
+import { type BucketStore } from '../store/bucket-store.js';
+import { type FaultLog } from '../store/fault-log.js';
+import { type HandlerFilter, type JobStore } from '../store/job-store.js';
+import { type LockStore } from '../store/lock-store.js';
+import { type ScheduleStore } from '../store/schedule-store.js';
+import { type Clock } from '../timing/clock.js';
+import { type Executor } from './execution/execution.js';
+import { type LateOutcomes } from './late-outcomes.js';
+import { type AppBoot } from './node/app-boot.js';
+import { type WorkerSettings } from './settings.js';
+import { type NodeSlots, type Suspects } from './slots.js';
+
+/** What {@link RatchetRuntime} is made of. The core module puts it together. */
+export interface WorkerParts {
+  readonly settings: WorkerSettings;
+  readonly store: JobStore;
+  readonly locks: LockStore;
+  /** Without it, or with a `MissingScheduleStore`, nothing recurs. */
+  readonly schedules?: ScheduleStore;
+  /** Without it nobody puts right what lanes say of switched-off priorities. */
+  readonly buckets?: Pick<BucketStore, 'agreeOnPriorities' | 'lanes'>;
+  /** Read at start, when discovery has filled it. */
+  readonly handlers: HandlerRegistry;
+  /** Made at start: what runs the handlers. */
+  readonly executor: () => Executor;
+  /** Made at start: what sends the heartbeats. */
+  readonly beater: () => Promise<Beater>;
+  readonly identity: NodeIdentityProvider;
+  readonly messages: ClusterMessages;
+  /** Flushed first at a drain. */
+  readonly intake?: Pick<Intake, 'flush' | 'abandon' | 'offerTo'>;
+  readonly coordinator: ClusterCoordinator;
+  readonly clock: Clock;
+  /** Of this package, for the node's row. */
+  readonly version: string;
+  readonly events: EngineEvents;
+  readonly debug: DebugPoints;
+  /** Claims wait for its end. Default: one that `start()` ends. */
+  readonly boot?: AppBoot;
+  /** Closed last, in order, each bounded: what the core module made for the worker. Default: the coordinator, then the store. */
+  readonly resources?: readonly { close(): Promise<void> }[];
+}
+
+/** The same, with what the buckets and loops of one node share. */
+export interface NodeParts extends Omit<WorkerParts, 'executor'> {
+  readonly executor: Executor;
+  readonly logger: LineLogger;
+  readonly faults: FaultLog;
+  /** The store's, for two loops that do not wait for each other. */
+  readonly exchange: JobStore['exchange'];
+  /** What the node claims. */
+  readonly runnable: readonly HandlerFilter[];
+  readonly slots: NodeSlots;
+  readonly suspects: Suspects;
+  readonly lateOutcomes: LateOutcomes;
+  /** Each name for which it has no handler is told once. */
+  readonly passedOver: Throttle;
+}

@@ -1,0 +1,252 @@
+import { describeError } from '../errors/describe-error.js';
+import { PARTITION_DAYS } from '../maintenance/maintenance.js';
+import { type ExchangeAnswer, type Settlement } from '../store/job-store.js';
+import { faultKindOf, mayBeOneRow, type StoreFaultKind } from '../store/store-fault.js';
+import { Loop } from '../timing/loop.js';
+import { type WorkerBucket } from './bucket.js';
+import { lateOf } from './late-outcomes.js';
+import { type Batch, type Outcome, PARKED_MS } from './outbox.js';
+import { type NodeParts } from './parts.js';
+import { tellLost, tellSettled } from './running.js';
+import { reconcile } from './strays.js';
+
+/** After so many failures in a row the rows are suspected, whatever the fault says of itself. */
+const FAILURES_BEFORE_SUSPICION = 4;
+/** A statement that took this long may have inserted jobs behind a claim that has passed their due time. */
+const SLOW_STATEMENT_MS = 100;
+/** The fault that stands while an outcome is refused in every form. */
+const STUCK = 'recording of an outcome';
+
+/**
+ * The loop that writes outcomes and progress. In each round every bucket sends all that has come since the last one, and the batches
+ * travel together: they grow with the load, and a lone outcome waits for nothing. There is no timer for batching.
+ *
+ * It must never drop an outcome for which the database has not answered, nor let one that is refused hold up the others.
+ */
+export class Recorder extends Loop {
+  readonly #node: NodeParts;
+  readonly #buckets: ReadonlySet<WorkerBucket>;
+
+  constructor(node: NodeParts, buckets: ReadonlySet<WorkerBucket>) {
+    super(node.clock, (error) => void node.faults.failed('turn', error));
+    this.#node = node;
+    this.#buckets = buckets;
+  }
+
+  protected override round(): Promise<unknown> | number {
+    const nowMs = this.#node.clock.monotonicMs();
+    const writes: Promise<void>[] = [];
+    let restMs = Infinity;
+    for (const bucket of this.#buckets) {
+      const waitMs = bucket.recordFailures.waitMs(nowMs);
+      const batch = waitMs > 0 ? undefined : bucket.outbox.take(nowMs);
+      if (!batch) restMs = Math.min(restMs, waitMs || bucket.outbox.dueAtMs() - nowMs);
+      else if (batch.kind !== 'locked') writes.push(this.#record(bucket, batch));
+      else {
+        // It may wait for seconds, and the rounds go on beside it.
+        void this.#record(bucket, batch).then(this.poke);
+        this.poke();
+      }
+    }
+    return writes.length > 0 ? Promise.all(writes) : restMs;
+  }
+
+  /** Never rejects. */
+  async #record(bucket: WorkerBucket, batch: Batch): Promise<void> {
+    const { outbox, ref } = bucket;
+    const wasStuck = outbox.hasStuck;
+    const unknown = batch.outcomes.filter(({ commit }) => commit === 'unknown');
+    await (unknown.length > 0 ? this.#lookUp(bucket, batch, unknown) : this.#write(bucket, batch));
+    if (wasStuck && !outbox.hasStuck) this.#node.faults.worked(STUCK, ref.id);
+    outbox.landed(batch);
+    bucket.changed();
+  }
+
+  async #write(bucket: WorkerBucket, batch: Batch): Promise<void> {
+    const { exchange, clock, debug } = this.#node;
+    try {
+      await debug.reach('record.sending', bucket.ref.id);
+      const sentMs = clock.monotonicMs();
+      const request = bucket.request({
+        settle: batch.outcomes.map((outcome) => settlementOf(outcome, sentMs)),
+        progress: batch.progress,
+        wait: batch.kind === 'locked' || bucket.outbox.isLastFlush,
+      });
+      const answer = await exchange(request);
+      await debug.reach('record.answered', bucket.ref.id);
+      const nowMs = clock.monotonicMs();
+      this.#wakeFailureHandlers(answer.spawned, nowMs - sentMs);
+      bucket.answered(request, answer, nowMs - sentMs);
+      bucket.recordFailures.worked('exchange');
+      this.#written(bucket, batch, answer, nowMs);
+    } catch (error) {
+      await this.#failed(bucket, unanswered(batch), error);
+    }
+  }
+
+  #written(bucket: WorkerBucket, { outcomes, progress }: Batch, answer: ExchangeAnswer, nowMs: number): void {
+    const { outbox, running } = bucket;
+    const lost = new Set(answer.lost);
+    const skipped = new Set(answer.skipped);
+    const again: Outcome[] = [];
+    outbox.passed(outcomes);
+    for (const outcome of outcomes) {
+      const { id } = outcome.job;
+      if (skipped.has(id)) again.push(outcome);
+      else if (!lost.has(id)) this.#recorded(bucket, outcome);
+      else if (outcome.commit !== 'looked_up') this.#lost(bucket, outcome);
+      else {
+        // It may have lost to itself: the statement whose reply was lost may have been committed after the look.
+        outcome.commit = 'unknown';
+        again.push(outcome);
+      }
+    }
+    this.#tellReleases(bucket, outcomes);
+    for (const { id, claimSeq } of progress) {
+      if (lost.has(id)) running.abort('lost', (job) => job.id === id && job.claimSeq === claimSeq);
+    }
+    outbox.skipped(again, nowMs);
+  }
+
+  /** After a lost reply: finds out which outcomes were committed. The rest of the batch goes with the next round. */
+  async #lookUp(bucket: WorkerBucket, batch: Batch, unknown: readonly Outcome[]): Promise<void> {
+    const { events, clock } = this.#node;
+    const { outbox, recordFailures, ref } = bucket;
+    try {
+      const unsettled = unknown.map(({ settlement: { id, claimSeq, drop } }) => ({
+        id,
+        claimSeq,
+        ...(drop ? { drop } : {}),
+      }));
+      const answer = await reconcile(this.#node, [bucket], ref.id, unsettled);
+      const recorded = new Set(answer.recorded);
+      const lost = new Set(answer.lost);
+      for (const outcome of unknown) {
+        if (recorded.has(outcome.job.id)) this.#recorded(bucket, outcome);
+        else if (lost.has(outcome.job.id)) this.#lost(bucket, outcome);
+        else outcome.commit = 'looked_up';
+      }
+      this.#tellReleases(bucket, unknown);
+      recordFailures.worked('reconcile');
+      if (recorded.size + lost.size === unknown.length) recordFailures.worked('exchange');
+      // The lost reply may have told of failure handlers.
+      if (recorded.size > 0) bucket.wake();
+      events.emit('reconciled', {
+        cause: 'unknown_commit',
+        buckets: 1,
+        strays: 0,
+        recorded: recorded.size,
+        lost: lost.size,
+      });
+    } catch (error) {
+      recordFailures.failed('reconcile', error, clock.monotonicMs());
+    }
+    outbox.putBack(unanswered(batch));
+  }
+
+  #recorded(bucket: WorkerBucket, outcome: Outcome): void {
+    const { events, lateOutcomes } = this.#node;
+    const { settlement, late } = outcome;
+    bucket.outbox.remove(outcome);
+    tellSettled(events, outcome, settlement, bucket.ref);
+    if (late) lateOutcomes.record(late);
+    // No claim in flight can have seen it.
+    if (settlement.delayMs !== undefined) bucket.dueAgain(settlement.delayMs);
+  }
+
+  #lost(bucket: WorkerBucket, outcome: Outcome): void {
+    const { events, lateOutcomes } = this.#node;
+    const { job, settlement, beganMs, late } = outcome;
+    bucket.outbox.remove(outcome);
+    // It only waited: there was no execution to lose.
+    if (!job.begun && beganMs === undefined) return;
+    tellLost(events, job, 'claim', bucket.ref);
+    if (late ?? settlement.outcome !== 'released') lateOutcomes.record(late ?? lateOf(settlement), 'lost');
+  }
+
+  /** Once for a batch. Also of those that count as lost: a release of what never began leaves no trace to look up. */
+  #tellReleases(bucket: WorkerBucket, outcomes: readonly Outcome[]): void {
+    if (outcomes.some(({ settlement, commit }) => settlement.outcome === 'released' && commit === 'answered'))
+      bucket.dueAgain(undefined);
+  }
+
+  /** Their jobs are inserted by the statement that buries a job, so that no intake tells of them. */
+  #wakeFailureHandlers(jobs: ExchangeAnswer['spawned'], tookMs: number): void {
+    const streams = new Map(jobs.map((job) => [`${job.priority}${job.lane}`, job]));
+    const hint = tookMs > SLOW_STATEMENT_MS ? { behind: true } : {};
+    for (const { lane, priority } of streams.values()) this.#node.messages.newWork(lane, priority, hint);
+  }
+
+  async #failed(bucket: WorkerBucket, batch: Batch, error: unknown): Promise<void> {
+    const { outbox, recordFailures } = bucket;
+    const { outcomes, progress } = batch;
+    const kind = faultKindOf(error);
+    recordFailures.failed('exchange', error, this.#node.clock.monotonicMs(), kind === 'bad_row');
+    if (kind === 'unknown') for (const outcome of outcomes) outcome.commit = 'unknown';
+    if (!(await this.#isFaultOfRows(bucket, batch, kind))) return outbox.putBack(batch);
+    // Each step brings an outcome nearer to its end, and the others wait meanwhile. Progress is not worth a second try.
+    recordFailures.endWait();
+    const [only] = outcomes;
+    if (!only) recordFailures.worked('exchange');
+    else if (outcomes.length + progress.length > 1) outbox.halve(outcomes);
+    else this.#refusedAlone(bucket, only, error);
+  }
+
+  /**
+   * A trigger may raise any SQLSTATE, so the code does not tell a refused row from a database that refuses everything. A statement
+   * without rows does. Mends on the way what can be mended.
+   */
+  async #isFaultOfRows(bucket: WorkerBucket, batch: Batch, kind: StoreFaultKind): Promise<boolean> {
+    const { exchange, clock } = this.#node;
+    if (kind === 'bad_row') return true;
+    if (kind === 'unavailable' && batch.kind === 'locked') {
+      bucket.outbox.waitedInVain(clock.monotonicMs());
+      return false;
+    }
+    if (kind === 'missing_partition' && !(await this.#makePartitions())) return false;
+    if (
+      kind !== 'fatal' &&
+      batch.kind !== 'suspect' &&
+      bucket.recordFailures.count < FAILURES_BEFORE_SUSPICION
+    )
+      return false;
+    try {
+      await exchange(bucket.request({}));
+      return true;
+    } catch {
+      return false;
+    }
+  }
+
+  async #makePartitions(): Promise<boolean> {
+    try {
+      await this.#node.store.ensurePartitions(PARTITION_DAYS);
+      return true;
+    } catch (error) {
+      this.#node.faults.failed('partitions', error);
+      return false;
+    }
+  }
+
+  #refusedAlone({ outbox, ref }: WorkerBucket, outcome: Outcome, error: unknown): void {
+    const { clock, faults } = this.#node;
+    const nowMs = clock.monotonicMs();
+    const kind = faultKindOf(error);
+    const mayBeGeneral =
+      kind === 'fatal' ? !mayBeOneRow(error) : kind === 'unavailable' || kind === 'unknown';
+    if (kind !== 'bad_row' && outbox.rest(outcome, mayBeGeneral, nowMs)) return;
+    const { message } = describeError(error);
+    if (!outbox.giveUp(outcome, message, nowMs)) return;
+    const line = `job ${outcome.job.id} has ended, but stays running until the trigger or constraint that refuses even its failure is mended: ${message}`;
+    faults.failed(STUCK, new Error(line), PARKED_MS, ref.id);
+  }
+}
+
+/** With the time since it began, where the database does not know when that was. */
+function settlementOf({ settlement, job, beganMs }: Outcome, nowMs: number): Settlement {
+  return job.begun || beganMs === undefined ? settlement : { ranMs: nowMs - beganMs, ...settlement };
+}
+
+function unanswered(batch: Batch): Batch {
+  return { ...batch, outcomes: batch.outcomes.filter(({ commit }) => commit !== 'answered') };
+}

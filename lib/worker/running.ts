@@ -1,0 +1,222 @@
+import { RenewedMap } from '../collections/renewed-map.js';
+import { recurrenceOf } from '../jobs/recurrence.js';
+import { type EngineEvents } from '../observability/engine-events.js';
+import { type ExecutionEvent } from '../observability/ratchet-event-map.js';
+import {
+  type BucketRef,
+  type ClaimedJob,
+  type ClaimRef,
+  type LateOutcome,
+  type ProgressReport,
+  type Settlement,
+} from '../store/job-store.js';
+import { Waiters } from '../timing/waits.js';
+import { type Execution, type ExecutionListener } from './execution/execution.js';
+import { logFailure } from './execution/outcome.js';
+import { type LateCause, lateOf } from './late-outcomes.js';
+import { type EndedJob, type Outbox, type Outcome } from './outbox.js';
+import { type NodeParts } from './parts.js';
+import { type BucketSlots, Suspects } from './slots.js';
+
+/** An execution whose handler has not ended. */
+export interface SlotHolder {
+  readonly job: ClaimedJob;
+  readonly ageMs: number;
+  /** It was canceled, timed out or lost, and goes on. */
+  readonly aborted: boolean;
+}
+
+export interface RunningListener {
+  /** There is something new in the outbox. */
+  readonly onReport: () => void;
+  readonly onSlotFree: (tookMs: number, nowMs: number) => void;
+  /** A job was given back by a transaction of its own, and is due again after that. */
+  readonly onDueIn: (delayMs: number) => void;
+}
+
+/** A claim `stands` until an outcome speaks for it, its own transaction has `committed` one, or it is no longer ours. */
+type ClaimState = 'stands' | Outcome | 'committed' | LateCause;
+
+/** The executions of one bucket, each with a slot until its handler ends. What they report goes into the outbox: one outcome a claim. */
+export class RunningJobs implements ExecutionListener {
+  readonly #claims = new RenewedMap<Execution, ClaimState>();
+  readonly #emptyWaiters = new Waiters();
+
+  constructor(
+    private readonly node: NodeParts,
+    private readonly bucket: BucketRef,
+    private readonly slots: BucketSlots,
+    private readonly outbox: Outbox,
+    private readonly listener: RunningListener,
+  ) {}
+
+  get size(): number {
+    return this.#claims.size;
+  }
+
+  /** A handler's own transaction may be committing its outcome now. */
+  get committing(): boolean {
+    for (const { commit } of this.#claims.keys()) if (commit === 'pending') return true;
+    return false;
+  }
+
+  holders(): SlotHolder[] {
+    const nowMs = this.node.clock.monotonicMs();
+    return [...this.#claims.keys()].map((execution) => ({
+      job: execution.job,
+      ageMs: nowMs - execution.beganMs,
+      aborted: !this.#stands(execution),
+    }));
+  }
+
+  /** Claims that are ours and have no outcome yet. */
+  standing(): ClaimRef[] {
+    return this.holders().flatMap(({ job, aborted }) => (aborted ? [] : [job]));
+  }
+
+  whenEmpty(): Promise<void> {
+    return this.#emptyWaiters.wait(this.size === 0);
+  }
+
+  /** Calls the handler before it returns. */
+  start(job: ClaimedJob, bufferedMs: number): void {
+    const { executor, events, suspects } = this.node;
+    const execution = executor.prepare(job, this);
+    this.#claims.set(execution, 'stands');
+    this.slots.take();
+    if (Suspects.is(job)) suspects.began();
+    tellStarted(events, job, job.waitedMs + bufferedMs, this.bucket);
+    execution.run();
+  }
+
+  /** True when something was told to stop. */
+  abort(kind: LateCause | 'shutdown', which: (job: ClaimedJob) => boolean = () => true): boolean {
+    const told = this.#interruptible().filter(({ job }) => which(job));
+    for (const execution of told) {
+      if (kind !== 'shutdown' && this.#stands(execution)) this.#lose(execution, kind);
+      execution.abort(kind);
+    }
+    return told.length > 0;
+  }
+
+  /** Gives the claims back, uncharged, and returns how many. Their handlers go on until they are aborted, but speak for nothing. */
+  release(): number {
+    const standing = this.#interruptible().filter((execution) => this.#stands(execution));
+    for (const execution of standing) {
+      const { job, beganMs } = execution;
+      execution.handedBack();
+      this.#claims.set(execution, this.outbox.add(job, releaseOf(job, this.bucket), beganMs));
+    }
+    return standing.length;
+  }
+
+  progressed(report: ProgressReport): void {
+    this.outbox.report(report);
+    this.listener.onReport();
+  }
+
+  settled(execution: Execution, settlement: Settlement): void {
+    const { job, beganMs } = execution;
+    const tookMs = this.node.clock.monotonicMs() - beganMs;
+    if (execution.commit === 'done') {
+      this.#claims.set(execution, 'committed');
+      tellSettled(this.node.events, { job, beganMs, tookMs }, settlement, this.bucket);
+      if (settlement.delayMs !== undefined) this.listener.onDueIn(settlement.delayMs);
+    } else if (this.#stands(execution)) {
+      this.#claims.set(execution, this.outbox.add(job, settlement, beganMs, tookMs));
+      this.listener.onReport();
+    } else this.#late(execution, lateOf(settlement));
+  }
+
+  ended(execution: Execution, late: LateOutcome | undefined): void {
+    // A transaction that found its claim gone, before or after its handler.
+    if (execution.commit === 'none' && this.#stands(execution)) this.#lose(execution, 'lost');
+    if (late) this.#late(execution, late);
+    this.#claims.delete(execution);
+    this.slots.giveBack();
+    if (Suspects.is(execution.job)) this.node.suspects.ended();
+    const nowMs = this.node.clock.monotonicMs();
+    this.listener.onSlotFree(nowMs - execution.beganMs, nowMs);
+    if (this.size === 0) this.#emptyWaiters.tell();
+  }
+
+  #stands(execution: Execution): boolean {
+    return this.#claims.get(execution) === 'stands';
+  }
+
+  /** One that may be committing is the database's to decide: it is recorded, or a failure follows soon. */
+  #interruptible(): Execution[] {
+    return [...this.#claims.keys()].filter(({ commit }) => commit !== 'pending');
+  }
+
+  #lose(execution: Execution, cause: LateCause): void {
+    this.#claims.set(execution, cause);
+    tellLost(this.node.events, execution.job, cause === 'canceled' ? cause : 'claim', this.bucket);
+  }
+
+  #late(execution: Execution, late: LateOutcome): void {
+    const state = this.#claims.get(execution);
+    if (typeof state === 'object' && state.commit !== 'answered') state.late ??= late;
+    else this.node.lateOutcomes.record(late, state === 'canceled' || state === 'lost' ? state : undefined);
+  }
+}
+
+/** The text is kept only of an execution that had begun, and those are given back only by a node that stops. */
+export function releaseOf({ id, claimSeq }: ClaimRef, { node }: BucketRef): Settlement {
+  return { id, claimSeq, outcome: 'released', error: `node ${node.id} shut down; job released` };
+}
+
+/** Whose claim it is. */
+type Holder = Pick<BucketRef, 'id' | 'node'>;
+
+/** The events of an execution are made only when somebody listens. */
+export function tellStarted(events: EngineEvents, job: EndedJob, waitedMs: number, bucket: Holder): void {
+  if (events.heard('claimed')) events.emit('claimed', Object.assign(eventOf(job, bucket), { waitedMs }));
+}
+
+export function tellLost(
+  events: EngineEvents,
+  job: EndedJob,
+  reason: 'canceled' | 'claim',
+  bucket: Holder,
+): void {
+  if (events.heard('lost')) events.emit('lost', Object.assign(eventOf(job, bucket), { reason }));
+}
+
+/** Only once the outcome is durable: until then a node that dies makes it untrue. */
+export function tellSettled(
+  events: EngineEvents,
+  { job, beganMs, tookMs }: Pick<Outcome, 'job' | 'beganMs' | 'tookMs'>,
+  settlement: Settlement,
+  bucket: Holder,
+): void {
+  const { outcome, error, delayMs } = settlement;
+  const failed = outcome === 'failed' || outcome === 'retried';
+  if (failed) logFailure(job, settlement);
+  if (events.heard('settled')) {
+    const failures = job.failures + (failed ? 1 : 0);
+    const begun = job.begun || beganMs !== undefined;
+    events.emit(
+      'settled',
+      Object.assign(eventOf(job, bucket), {
+        outcome,
+        error,
+        failures,
+        crashes: job.crashes,
+        delayMs,
+        durationMs: tookMs,
+        begun,
+      }),
+    );
+  }
+  if (!job.metadata || (outcome !== 'succeeded' && outcome !== 'failed')) return;
+  const scheduleId = recurrenceOf(job.metadata)?.scheduleId;
+  if (scheduleId !== undefined) events.emit('schedule_job_ended', { scheduleId, jobId: job.id });
+}
+
+function eventOf(
+  { id, name, lane, claimSeq, executions }: EndedJob,
+  bucket: Holder,
+): ExecutionEvent & { bucket: string } {
+  return { jobId: id, name, lane, node: bucket.node.id, claimSeq, execution: executions, bucket: bucket.id };
+}

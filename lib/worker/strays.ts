@@ -1,0 +1,86 @@
+/** Strays are claims that the database has for a bucket and that its node does not know. Nobody else would ever run them. */
+
+import { type ReconcileAnswer, type ReconcileRequest } from '../store/job-store.js';
+import { PeriodicTask } from '../timing/periodic-task.js';
+import { type WorkerBucket } from './bucket.js';
+import { type NodeParts } from './parts.js';
+
+const LOOK_EVERY_MS = 60_000;
+
+/** Takes the place of a claim of the bucket, so that what the node knows cannot grow meanwhile. Never rejects. */
+export async function adoptStrays(node: NodeParts, bucket: WorkerBucket): Promise<void> {
+  const { clock, events, logger } = node;
+  const { unsure: cause = 'interval', ref } = bucket;
+  bucket.claiming = true;
+  try {
+    bucket.buffer.expect(clock.monotonicMs());
+    const { strays } = await reconcile(node, [bucket], ref.id);
+    bucket.claimFailures.worked('reconcile');
+    bucket.unsure = undefined;
+    // The lost reply had their order.
+    const jobs = strays.map(({ job }) => job);
+    bucket.take(
+      jobs.sort((a, b) => b.priority - a.priority || b.waitedMs - a.waitedMs || (a.id < b.id ? -1 : 1)),
+    );
+    events.emit('reconciled', { cause, buckets: 1, strays: jobs.length, recorded: 0, lost: 0 });
+    if (cause === 'interval' && jobs.length > 0) {
+      logger.error(
+        `${jobs.length} claimed jobs were known to nobody on this node and are run now; no work was lost, ` +
+          `but please report it with the log lines before this one`,
+      );
+    }
+  } catch (error) {
+    bucket.claimFailures.failed('reconcile', error, clock.monotonicMs());
+  }
+  bucket.claiming = false;
+  bucket.buffer.expectNone();
+  bucket.changed();
+}
+
+/**
+ * The safety net: once a minute it looks for strays in all buckets at once, while they go on claiming. What it finds may have been
+ * claimed meanwhile, so the claimer looks again, by {@link adoptStrays}.
+ */
+export function strayWatch(node: NodeParts, all: ReadonlySet<WorkerBucket>): PeriodicTask {
+  const { clock, events, faults } = node;
+  const run = async (): Promise<void> => {
+    const buckets = [...all];
+    if (buckets.length === 0) return;
+    const { strays } = await reconcile(node, buckets, 'interval');
+    if (strays.length === 0)
+      events.emit('reconciled', {
+        cause: 'interval',
+        buckets: buckets.length,
+        strays: 0,
+        recorded: 0,
+        lost: 0,
+      });
+    for (const bucket of buckets) {
+      if (bucket.hasEnded && bucket.isIdle) continue;
+      if (!strays.some(({ bucketId }) => bucketId === bucket.ref.id)) continue;
+      bucket.unsure ??= 'interval';
+      bucket.changed();
+    }
+  };
+  return new PeriodicTask({
+    clock,
+    everyMs: LOOK_EVERY_MS,
+    run,
+    onError: (error) => void faults.failed('reconcile', error),
+  });
+}
+
+/** Compares what buckets know with the database; those that are no longer ours are told. `who` asks: for debug points. */
+export async function reconcile(
+  { store, debug }: NodeParts,
+  buckets: readonly WorkerBucket[],
+  who: string,
+  unsettled: ReconcileRequest['unsettled'] = [],
+): Promise<ReconcileAnswer> {
+  await debug.reach('reconcile.sending', who);
+  const known = buckets.flatMap((bucket) => bucket.known());
+  const answer = await store.reconcile({ buckets: buckets.map(({ ref }) => ref), known, unsettled });
+  await debug.reach('reconcile.answered', who);
+  for (const bucket of buckets) if (answer.deposed.includes(bucket.ref.id)) bucket.lose();
+  return answer;
+}
