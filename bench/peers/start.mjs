@@ -1,0 +1,65 @@
+/**
+ * `npm run bench:peers`: installs the peers and the packed Ratchet in this folder, each only if it has changed since
+ * the last time, and hands over to run.mjs on the one Node that all of them support.
+ */
+import { execFileSync, spawn } from 'node:child_process';
+import { createHash } from 'node:crypto';
+import {
+  chmodSync,
+  existsSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { pack, ROOT } from '../../tools/packed.mjs';
+
+const HERE = import.meta.dirname;
+const npm = (cwd, ...parameters) =>
+  execFileSync('npm', [...parameters, '--prefer-offline', '--loglevel=error'], {
+    cwd,
+    stdio: ['ignore', 2, 2],
+  });
+
+// The servers keep their files here too, so that an interrupted run leaves no gigabytes behind.
+const scratch = mkdtempSync(join(tmpdir(), 'ratchet-peers-'));
+chmodSync(scratch, 0o711); // Under root, PostgreSQL runs as another user.
+process.on('exit', () => rmSync(scratch, { recursive: true, force: true, maxRetries: 5 }));
+
+async function installIfChanged(what, sources, install) {
+  const hash = createHash('sha256');
+  for (const path of sources.map((source) => join(ROOT, source)).sort()) {
+    if (statSync(path).isFile()) hash.update(path.slice(ROOT.length)).update(readFileSync(path));
+  }
+  const digest = hash.digest('hex');
+  const stamp = join(HERE, 'node_modules', `.installed-${what}`);
+  if (existsSync(stamp) && readFileSync(stamp, 'utf8') === digest) return;
+  console.error(`installing ${what}`);
+  rmSync(stamp, { force: true });
+  await install();
+  writeFileSync(stamp, digest);
+}
+
+await installIfChanged('peers', ['bench/peers/package-lock.json'], () => npm(HERE, 'ci'));
+
+const lib = readdirSync(join(ROOT, 'lib'), { recursive: true }).map((file) => join('lib', file));
+await installIfChanged(
+  'ratchet',
+  [...lib, 'package.json', 'tsconfig.json', 'tsconfig.build.json'],
+  async () => {
+    npm(ROOT, 'run', 'build');
+    npm(HERE, 'install', '--no-save', await pack(scratch));
+  },
+);
+
+const runner = spawn(
+  join(HERE, 'node_modules/node/bin/node'),
+  [join(HERE, 'run.mjs'), ...process.argv.slice(2)],
+  { stdio: 'inherit', env: { ...process.env, TMPDIR: scratch } },
+);
+for (const signal of ['SIGINT', 'SIGTERM']) process.on(signal, () => runner.kill(signal));
+runner.on('exit', (code) => (process.exitCode = code ?? 1));
