@@ -1,0 +1,99 @@
+/**
+ * The worker's own statements in two loops of `pg` alone: no Nest, no handler, no context, no fault handling. What the worker does
+ * less than this is the cost of its code. `npm run bench:peers` has it as `bare`; `node bench/bare.mjs [JOBS] [SLOTS]` runs it alone.
+ */
+import { randomUUID } from 'node:crypto';
+import { pathToFileURL } from 'node:url';
+import pg from 'pg';
+
+/** Prepares to drain the pending jobs called `name`, with the statements of the build at the URL `dist`. */
+export async function drainBare({ url, dist, name, slots }) {
+  const load = (path) => import(`${String(dist).replace(/\/$/, '')}/${path}.js`);
+  const { exchangeStatement, lockBucket } = await load('store/postgres/statements/exchange/exchange');
+  const { exchangeParameters, shapeOf } = await load('store/postgres/statements/exchange/request');
+  const { pinnedOptions } = await load('store/postgres/connections/pinned-settings');
+  const { MOST_CLAIMS } = await load('worker/claimer');
+
+  const connection = () => new pg.Client({ connectionString: url, options: pinnedOptions(), pipeline: true });
+  const [claims, outcomes] = [connection(), connection()];
+  await Promise.all([claims.connect(), outcomes.connect()]);
+  const bucket = { id: randomUUID(), epoch: 1, lane: 'default', node: { id: 'bare' } };
+  await claims.query(
+    `insert into ratchet.bucket (id, node_id, node_epoch, lane, status) values ($1, 'bare', 0, 'default', 'active')`,
+    [bucket.id],
+  );
+
+  const nothing = {
+    bucket,
+    handlers: [{ name, version: 1 }],
+    settle: [],
+    progress: [],
+    want: 0,
+    floors: {},
+    suspect: true,
+    priorityBoostMs: 900_000,
+  };
+  function queryFor(asked) {
+    const request = { ...nothing, ...asked };
+    const statement = exchangeStatement('ratchet', { ...shapeOf(request), lock: false });
+    return { ...statement, values: exchangeParameters(request, 0, statement) };
+  }
+  const lock = { ...lockBucket('ratchet'), values: [bucket.id, bucket.epoch] };
+  const claim = queryFor({ want: slots, wantAhead: MOST_CLAIMS - slots });
+
+  async function record(jobs) {
+    const settle = jobs.map(({ id, claim_seq }) => ({
+      id,
+      claimSeq: claim_seq,
+      outcome: 'succeeded',
+      ranMs: 0,
+    }));
+    const { rows } = await outcomes.query(queryFor({ settle }));
+    if (rows.length > 1) throw new Error(`${rows.length - 1} outcomes were not recorded`);
+    return jobs.length;
+  }
+
+  return {
+    async run() {
+      const batches = [];
+      for (;;) {
+        const [, , { rows }] = await Promise.all(
+          ['begin', lock, claim, 'commit'].map((query) => claims.query(query)),
+        );
+        const jobs = rows.filter(({ tag }) => tag === null);
+        if (jobs.length === 0) return (await Promise.all(batches)).reduce((sum, count) => sum + count, 0);
+        batches.push(record(jobs));
+        // As far ahead of its outcomes as the worker may be.
+        await batches.at(-4);
+      }
+    },
+    async close() {
+      await claims.query('delete from ratchet.bucket where id = $1', [bucket.id]);
+      await Promise.all([claims.end(), outcomes.end()]);
+    },
+  };
+}
+
+if (import.meta.url === pathToFileURL(process.argv[1]).href) {
+  const [jobs = 100_000, slots = 24] = process.argv.slice(2).map(Number);
+  const { freshDatabase, startServer } = await import('./server.mjs');
+  const { fill, openStore } = await import('./turns.mjs');
+  const server = await startServer();
+  try {
+    const { url } = await freshDatabase(server.url, 'bare');
+    await (await openStore(url)).store.close();
+    await fill(url, jobs);
+    const bare = await drainBare({
+      url,
+      dist: new URL('../dist', import.meta.url),
+      name: 'bench.noop',
+      slots,
+    });
+    const start = performance.now();
+    const drained = await bare.run();
+    console.log(`${Math.round((drained * 1000) / (performance.now() - start))} jobs/s`);
+    await bare.close();
+  } finally {
+    await server.stop();
+  }
+}
