@@ -30,6 +30,7 @@ export async function drainBare({ url, dist, name, slots }) {
     progress: [],
     want: 0,
     floors: {},
+    readAll: true,
     suspect: true,
     priorityBoostMs: 900_000,
   };
@@ -42,14 +43,14 @@ export async function drainBare({ url, dist, name, slots }) {
   const claim = queryFor({ want: slots, wantAhead: MOST_CLAIMS - slots });
 
   async function record(jobs) {
-    const settle = jobs.map(({ id, claim_seq }) => ({
+    const settle = jobs.map(([id, claimSeq]) => ({
       id,
-      claimSeq: claim_seq,
+      claimSeq,
       outcome: 'succeeded',
       ranMs: 0,
     }));
     const { rows } = await outcomes.query(queryFor({ settle }));
-    if (rows.length > 1) throw new Error(`${rows.length - 1} outcomes were not recorded`);
+    if (rows[0].unrecorded) throw new Error(`${rows[0].unrecorded.length} outcomes were not recorded`);
     return jobs.length;
   }
 
@@ -60,8 +61,8 @@ export async function drainBare({ url, dist, name, slots }) {
         const [, , { rows }] = await Promise.all(
           ['begin', lock, claim, 'commit'].map((query) => claims.query(query)),
         );
-        const jobs = rows.filter(({ tag }) => tag === null);
-        if (jobs.length === 0) return (await Promise.all(batches)).reduce((sum, count) => sum + count, 0);
+        const [, jobs] = JSON.parse(rows[0].jobs ?? '[]');
+        if (!jobs) return (await Promise.all(batches)).reduce((sum, count) => sum + count, 0);
         batches.push(record(jobs));
         // As far ahead of its outcomes as the worker may be.
         await batches.at(-4);

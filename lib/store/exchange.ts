@@ -64,10 +64,17 @@ export interface ExchangeRequest {
   readonly only?: readonly string[];
   /** Claims of a stream start at its floor. */
   readonly floors: Partial<Record<PriorityRank, StreamPlace>>;
+  /** Among the jobs that are due at a floor, those with smaller ids may be passed too. A store may ignore it. */
+  readonly floorIds?: Partial<Record<PriorityRank, string>>;
   /** May one job be claimed that was running in two crashes or more? A node runs at most one of those at a time. */
   readonly suspect: boolean;
-  /** Jobs that other nodes are to run, or are claiming, may stand before ours: the claim reads so many rows more than it usually would. */
+  /** Jobs of other nodes that stand at a floor, before ours: the claim reads so many rows more than it usually would. */
   readonly readPast?: number;
+  /**
+   * No such jobs were seen of late, so the claim may read on until it is full. One that gave up at the thousands of rows which other
+   * nodes are claiming at that moment would take a backlog for an empty lane.
+   */
+  readonly readAll?: boolean;
   /** @deprecated Claims ahead with start marks, which no worker asks for any more: see `wantAhead`. */
   readonly ahead?: {
     /** So many of the claimed jobs, the first ones in claim order, begin at once; the others only wait in the node's buffer. */

@@ -10,6 +10,7 @@ import { type PriorityRank } from '../jobs/priority.js';
 import {
   type BucketRef,
   type ClaimedJob,
+  type ExchangeRequest,
   type ForeignStream,
   type ProbeAnswer,
   type StreamPlace,
@@ -274,9 +275,6 @@ export class PassOver {
   }
 }
 
-/** Rows that the claims of other nodes may hold at one moment. A claim that gave up before them would take a backlog for an empty lane. */
-const CLAIMED_BY_OTHERS = 20_000;
-
 export class ClaimStarts {
   readonly #floors = new Floors();
   readonly #passOver = new PassOver();
@@ -284,6 +282,10 @@ export class ClaimStarts {
   readonly #lookAlarm: Alarm;
   /** How the claims came back that no look has followed yet. */
   #owed: 'short' | 'full' | undefined;
+  /** As of the last look, no jobs of other nodes stand in the way. */
+  #isClear = false;
+  /** Of each stream, for floors within thousands of jobs that are due at the same time. */
+  readonly #lastClaimed = new Map<PriorityRank, { id: string; place: StreamPlace; generation: number }>();
   #looking = false;
   #stopped = false;
 
@@ -298,17 +300,26 @@ export class ClaimStarts {
   }
 
   /** Where the next claim starts, and how many rows it may have to read past. */
-  inUse(): FloorsInUse & { readonly readPast: number } {
-    const { floors, generation } = this.#floors.inUse();
-    const places = this.#passOver.places(this.#nowMs());
-    const readPast = Object.keys(places).length > 0 ? this.#passOver.hidden : CLAIMED_BY_OTHERS;
-    return { floors: { ...floors, ...places }, generation, readPast };
+  inUse(): FloorsInUse & Pick<ExchangeRequest, 'floorIds' | 'readPast' | 'readAll'> {
+    const { floors: own, generation } = this.#floors.inUse();
+    const floors = { ...own, ...this.#passOver.places(this.#nowMs()) };
+    const floorIds: Partial<Record<PriorityRank, string>> = {};
+    for (const [priority, last] of this.#lastClaimed) {
+      // Until a probe has found a row behind the floor.
+      if (this.#isClear && last.place === own[priority] && last.generation === generation)
+        floorIds[priority] = last.id;
+    }
+    return { floors, floorIds, generation, readPast: this.#passOver.hidden, readAll: this.#isClear };
   }
 
   /** A claim was answered. A look for jobs of other nodes that would come too soon is put off, never left out. */
   claimed(used: FloorsInUse, claimed: readonly ClaimedJob[], short: boolean): void {
     // A suspect is taken from anywhere in its stream: what stands before it was passed over by nobody.
-    const last = lastPlaces(claimed.filter((job) => !Suspects.is(job)));
+    const ofStream = new Map<PriorityRank, ClaimedJob>();
+    for (const job of claimed) if (!Suspects.is(job)) ofStream.set(job.priority, job);
+    for (const [priority, { id, place }] of ofStream)
+      this.#lastClaimed.set(priority, { id, place, generation: used.generation });
+    const last = lastPlaces([...ofStream.values()]);
     this.#floors.claimed(used, last);
     this.#passOver.claimed(last);
     if (this.#owed !== 'short') this.#owed = short ? 'short' : 'full';
@@ -349,7 +360,9 @@ export class ClaimStarts {
       const changes = this.#floors.probed(probe, answer, this.#nowMs());
       events.emit('probe', { bucket, lane, streams: probe.streams.length, tookMs: answer.tookMs });
       for (const change of changes) events.emit('floor', { bucket, lane, ...change });
-      if (changes.some(({ change }) => change !== 'raised')) this.onChange();
+      // A row may also lie behind a floor by its id alone.
+      const behind = Object.keys(answer.oldest).some((priority) => priority in this.#floors.inUse().floors);
+      if (behind || changes.some(({ change }) => change !== 'raised')) this.onChange();
     } catch (error) {
       this.#floors.probeFailed(this.#nowMs());
       faults.failed('probe', error);
@@ -372,7 +385,9 @@ export class ClaimStarts {
     this.#looking = true;
     try {
       const beganMs = this.#nowMs();
-      const floors = { ...this.#floors.inUse().floors, ...this.#passOver.beginLook(beganMs) };
+      const from = this.#passOver.beginLook(beganMs);
+      const fromHeads = Object.keys(from).length === 0;
+      const floors = { ...this.#floors.inUse().floors, ...from };
       const streams = await store.foreign({
         lane,
         handlers,
@@ -382,6 +397,7 @@ export class ClaimStarts {
       if (this.#stopped) return;
       const nowMs = this.#nowMs();
       if (this.#passOver.looked(streams, nowMs, nowMs - beganMs)) this.onChange();
+      this.#isClear = streams.length === 0 && fromHeads;
       if (streams.length > 0) this.#tellPassedOver(streams);
     } catch (error) {
       faults.failed('look for jobs of other nodes', error);

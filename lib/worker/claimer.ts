@@ -119,23 +119,19 @@ export class Claimer extends Loop {
   async #claim(bucket: WorkerBucket, want: number, wantAhead: number, nowMs: number): Promise<void> {
     const { suspects } = this.#node;
     const { slots, poll, starts, buffer } = bucket;
-    const from = starts.inUse();
+    const { generation, ...from } = starts.inUse();
     const suspect = suspects.ask();
     const reserved = slots.reserve(want);
     poll.looking();
     if (wantAhead > 0) buffer.expect(nowMs);
-    await this.#ask(
-      bucket,
-      { want, wantAhead, suspect, floors: from.floors, readPast: from.readPast },
-      (answer, answeredMs) => {
-        const { claimed, nextDueInMs, owned, paused } = answer;
-        const how = claimed.length === want + wantAhead ? 'full' : nextDueInMs === 0 ? 'cut_off' : 'short';
-        buffer.claimed(how, claimed.length);
-        poll.looked(answeredMs, { found: claimed.length > 0, more: how !== 'short', nextDueInMs });
-        bucket.take(claimed);
-        if (owned && !paused) starts.claimed(from, claimed, how === 'short');
-      },
-    );
+    await this.#ask(bucket, { want, wantAhead, suspect, ...from }, (answer, answeredMs) => {
+      const { claimed, nextDueInMs, owned, paused } = answer;
+      const how = claimed.length === want + wantAhead ? 'full' : nextDueInMs === 0 ? 'cut_off' : 'short';
+      buffer.claimed(how, claimed.length);
+      poll.looked(answeredMs, { found: claimed.length > 0, more: how !== 'short', nextDueInMs });
+      bucket.take(claimed);
+      if (owned && !paused) starts.claimed({ floors: from.floors, generation }, claimed, how === 'short');
+    });
     if (suspect) suspects.asked();
     this.#landed(bucket, reserved);
   }

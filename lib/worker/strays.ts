@@ -17,11 +17,9 @@ export async function adoptStrays(node: NodeParts, bucket: WorkerBucket): Promis
     const { strays } = await reconcile(node, [bucket], ref.id);
     bucket.claimFailures.worked('reconcile');
     bucket.unsure = undefined;
-    // The lost reply had their order.
+
     const jobs = strays.map(({ job }) => job);
-    bucket.take(
-      jobs.sort((a, b) => b.priority - a.priority || b.waitedMs - a.waitedMs || (a.id < b.id ? -1 : 1)),
-    );
+    bucket.take(jobs);
     events.emit('reconciled', { cause, buckets: 1, strays: jobs.length, recorded: 0, lost: 0 });
     if (cause === 'interval' && jobs.length > 0) {
       logger.error(

@@ -8,7 +8,7 @@ import {
 import { type Row } from '../sql-client.js';
 import { type Call } from './connections/engine-connection.js';
 import { type MakeStatement, type PostgresSession } from './postgres-session.js';
-import { type ClaimedJobRow, decodeClaimedJob } from './statements/claimed-job.js';
+import { decodeClaimedJobs } from './statements/claimed-job.js';
 import {
   decodeExchange,
   exchangeStatement,
@@ -39,7 +39,7 @@ export class HotPath {
     // A large payload would keep claims waiting.
     if (jobs.some((job) => isLarge(job, inlinePayloadBytes))) return [];
     const fenced = jobs.some(({ parent }) => parent);
-    const rows = await session.engine.loops.claimAtOnce({
+    const [row] = await session.engine.loops.claimAtOnce({
       statement: session.statement(fenced ? insertClaimedChildren : insertClaimed),
       parameters: [
         session.offsetMs,
@@ -49,7 +49,7 @@ export class HotPath {
         ...(fenced ? parentParameters(jobs) : []),
       ],
     });
-    return (rows as unknown as ClaimedJobRow[]).map(decodeClaimedJob);
+    return decodeClaimedJobs(row?.['jobs'], bucket.lane);
   }
 
   #send(request: ExchangeRequest): Promise<Row[]> {

@@ -1,105 +1,130 @@
+/**
+ * How claimed jobs travel: all of an answer as one JSON text, each an array that ends before the fields that few jobs have. A row of
+ * two dozen columns for each would cost the server and the driver more than the rest of the worker does.
+ */
+
 import { type ResolvedBackoff } from '../../../jobs/backoff.js';
 import { type PriorityRank } from '../../../jobs/priority.js';
 import { type ClaimedJob } from '../../job-store.js';
 
-/** A row as {@link claimedJobColumns} selects it, on a connection of the engine (pg's own type parsers). */
-export interface ClaimedJobRow {
-  id: string;
-  name: string;
-  version: number;
-  lane: string;
-  priority: number;
-  claim_seq: string;
-  payload: unknown;
-  place: string;
-  scheduled_ms: number;
-  waited_ms: number;
-  created_ms: number;
-  executions: number;
-  failures: number;
-  crashes: number;
-  max_retries: number | null;
-  backoff: ResolvedBackoff | null;
-  timeout_ms: string | null;
-  business_key: string | null;
-  tags: string[] | null;
-  metadata: unknown;
-  parent_id: string | null;
-  idempotency_key: string | null;
-  last_error: string | null;
-  begun: boolean;
+/** Beyond so many boost intervals of age the order is oldest first. */
+export const MOST_BOOSTS = 20;
+
+type Usual = [
+  id: string,
+  claimSeq: string,
+  place: string,
+  name: string,
+  version: number,
+  priority: PriorityRank,
+  scheduledUs: number,
+  createdUs: number,
+  executions: number,
+  begun: 0 | 1,
+  payload: unknown,
+  rare?: Rare,
+];
+
+type Rare = [
+  failures: number,
+  crashes: number,
+  maxRetries: number | null,
+  backoff: ResolvedBackoff | null,
+  timeoutMs: number | null,
+  businessKey: string | null,
+  idempotencyKey: string | null,
+  tags: string[] | null,
+  metadata: unknown,
+  parentId: string | null,
+  lastError: string | null,
+];
+
+const RARE =
+  'j.max_retries, j.backoff, j.timeout_ms, j.business_key, j.idempotency_key, j.tags, j.metadata, j.parent_id, j.last_error';
+const NOTHING_RARE: Rare = [0, 0, null, null, null, null, null, null, null, null, null];
+
+/** `date_part`, since `extract` reckons in `numeric`. */
+const micros = (time: string): string => `(date_part('epoch', ${time}) * 1000000)::bigint`;
+
+/** The live row `j` as the inside of an array. Without `payloadTable` its payload is inline. */
+export function claimedJob(payloadTable?: string): string {
+  const apart = payloadTable ? `(select p.payload from ${payloadTable} p where p.job_id = j.id), ` : '';
+  return `concat_ws(',', format('"%s","%s","%s"', j.id, j.claim_seq, j.scheduled_at), to_json(j.name), j.version, j.priority,
+              ${micros('j.scheduled_at')}, ${micros('j.created_at')},
+              j.executions, (j.begun_at is not null)::int, coalesce(j.payload, ${apart}'null'),
+              case when j.failures + j.crashes + num_nonnulls(${RARE}) > 0
+                   then json_build_array(j.failures, j.crashes, ${RARE}) end)`;
 }
 
-/** Half a microsecond makes up for what a double rounds off. */
-const epochMs = (time: string): string => `floor(date_part('epoch', ${time}) * 1000 + 0.0005)`;
+/** Aggregates those, after the time of the claim. Null when there is none. */
+export function claimedJobs(job: string, now: string): string {
+  return `'[' || ${micros(now)} || ',[[' || string_agg(${job}, '],[') || ']]]'`;
+}
 
-/**
- * The columns of a claimed job, of the live row `j`. `place` is the database's own text: a JS Date would lose the microseconds that
- * order a stream. `date_part`, since `extract` reckons in `numeric`. Without `payloadTable` the payload is inline.
- */
-export const claimedJobColumns = (payloadTable: string | undefined, now = 'now()'): string => `
-  j.id, j.name, j.version, j.lane, j.priority, j.claim_seq,
-  ${payloadTable ? `coalesce(j.payload, (select p.payload from ${payloadTable} p where p.job_id = j.id))` : 'j.payload'} as payload,
-  j.scheduled_at::text as place, ${epochMs('j.scheduled_at')} as scheduled_ms,
-  date_part('epoch', coalesce(j.begun_at, ${now}) - j.scheduled_at) * 1000 as waited_ms,
-  ${epochMs('j.created_at')} as created_ms,
-  j.executions, j.failures, j.crashes, j.max_retries, j.backoff, j.timeout_ms, j.business_key, j.tags, j.metadata,
-  j.parent_id, j.idempotency_key, j.last_error, j.begun_at is not null as begun`;
+/** In claim order, which `UPDATE … RETURNING` loses. */
+export function decodeClaimedJobs(text: unknown, lane: string, priorityBoostMs = 0): ClaimedJob[] {
+  if (typeof text !== 'string') return [];
+  const [nowUs, rows] = JSON.parse(text) as [number, Usual[]];
+  const levelOf = ({ priority, waitedMs }: ClaimedJob): number =>
+    priority + (priorityBoostMs && Math.min(MOST_BOOSTS, Math.floor(waitedMs / priorityBoostMs)));
+  return rows
+    .map((row) => decodeJob(row, lane, nowUs))
+    .sort((a, b) => levelOf(b) - levelOf(a) || b.waitedMs - a.waitedMs || (a.id < b.id ? -1 : 1));
+}
 
-/** The names of {@link claimedJobColumns}, in order, for statements that pass them through a CTE. */
-export const CLAIMED_JOB_COLUMN_NAMES = [
-  'id',
-  'name',
-  'version',
-  'lane',
-  'priority',
-  'claim_seq',
-  'payload',
-  'place',
-  'scheduled_ms',
-  'waited_ms',
-  'created_ms',
-  'executions',
-  'failures',
-  'crashes',
-  'max_retries',
-  'backoff',
-  'timeout_ms',
-  'business_key',
-  'tags',
-  'metadata',
-  'parent_id',
-  'idempotency_key',
-  'last_error',
-  'begun',
-] as const satisfies readonly (keyof ClaimedJobRow)[];
-
-export function decodeClaimedJob(row: ClaimedJobRow): ClaimedJob {
+function decodeJob(row: Usual, lane: string, nowUs: number): ClaimedJob {
+  const [
+    id,
+    claimSeq,
+    place,
+    name,
+    version,
+    priority,
+    scheduledUs,
+    createdUs,
+    executions,
+    begun,
+    payload,
+    rare,
+  ] = row;
+  const [
+    failures,
+    crashes,
+    maxRetries,
+    backoff,
+    timeoutMs,
+    businessKey,
+    idempotencyKey,
+    tags,
+    metadata,
+    parentId,
+    lastError,
+  ] = rare ?? NOTHING_RARE;
   return {
-    id: row.id,
-    name: row.name,
-    version: row.version,
-    lane: row.lane,
-    priority: row.priority as PriorityRank,
-    claimSeq: row.claim_seq,
-    payload: row.payload,
-    scheduledAt: new Date(row.scheduled_ms),
-    place: row.place,
-    createdAt: new Date(row.created_ms),
-    waitedMs: row.waited_ms,
+    id,
+    name,
+    version,
+    lane,
+    priority,
+    claimSeq,
+    payload,
+    scheduledAt: new Date(scheduledUs / 1000),
+    place,
+    createdAt: new Date(createdUs / 1000),
+    waitedMs: (nowUs - scheduledUs) / 1000,
     // One that was claimed ahead is counted when its outcome is recorded.
-    executions: row.begun ? row.executions : row.executions + 1,
-    begun: row.begun,
-    failures: row.failures,
-    crashes: row.crashes,
-    maxRetries: row.max_retries ?? undefined,
-    backoff: row.backoff ?? undefined,
-    timeoutMs: row.timeout_ms === null ? undefined : Number(row.timeout_ms),
-    businessKey: row.business_key ?? undefined,
-    idempotencyKey: row.idempotency_key ?? undefined,
-    tags: row.tags ?? [],
-    metadata: row.metadata ?? undefined,
-    parentId: row.parent_id ?? undefined,
-    lastError: row.last_error ?? undefined,
+    executions: begun ? executions : executions + 1,
+    begun: begun === 1,
+    failures,
+    crashes,
+    maxRetries: maxRetries ?? undefined,
+    backoff: backoff ?? undefined,
+    timeoutMs: timeoutMs ?? undefined,
+    businessKey: businessKey ?? undefined,
+    idempotencyKey: idempotencyKey ?? undefined,
+    tags: tags ?? [],
+    metadata: metadata ?? undefined,
+    parentId: parentId ?? undefined,
+    lastError: lastError ?? undefined,
   };
 }

@@ -1,7 +1,7 @@
 import { type ReconcileAnswer, type ReconcileRequest } from '../../job-store.js';
 import { type Row } from '../../sql-client.js';
 import { type MakeStatement } from '../postgres-session.js';
-import { claimedJobColumns, type ClaimedJobRow, decodeClaimedJob } from './claimed-job.js';
+import { claimedJob, claimedJobs, decodeClaimedJobs } from './claimed-job.js';
 
 /**
  * The buckets that are still ours, locked for a moment: a claim whose reply was lost may still run on the server, and
@@ -13,13 +13,14 @@ select b.id from ${schema}.bucket b join unnest($1::uuid[], $2::int[]) as o (id,
  where b.status <> 'lost' order by b.id for update of b`,
 });
 
-/** Claims in our buckets that the node does not know. */
+/** Claims in our buckets that the node does not know. `not in` is hashed, where an anti-join would be a nested loop. */
 export const selectStrays: MakeStatement = (schema) => ({
   text: `
-select j.bucket, ${claimedJobColumns(`${schema}.job_payload`)}
+select j.bucket, j.lane, ${claimedJobs(claimedJob(`${schema}.job_payload`), 'now()')} as jobs
   from ${schema}.job j
  where j.status = 1 and j.bucket = any ($1::uuid[])
-   and not exists (select from unnest($2::uuid[], $3::bigint[]) as k (id, seq) where k.id = j.id and k.seq = j.claim_seq)`,
+   and (j.id, j.claim_seq) not in (select * from unnest($2::uuid[], $3::bigint[]))
+ group by j.bucket, j.lane`,
 });
 
 /**
@@ -61,8 +62,7 @@ export function unsettledParameters(
 }
 
 export function decodeStrays(rows: readonly Row[]): ReconcileAnswer['strays'] {
-  return rows.map((row) => ({
-    bucketId: row['bucket'] as string,
-    job: decodeClaimedJob(row as unknown as ClaimedJobRow),
-  }));
+  return rows.flatMap(({ bucket, lane, jobs }) =>
+    decodeClaimedJobs(jobs, lane as string).map((job) => ({ bucketId: bucket as string, job })),
+  );
 }

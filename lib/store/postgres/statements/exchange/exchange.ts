@@ -4,11 +4,10 @@
  * docs/architecture.md has the rules behind the clauses.
  */
 
-import { type PriorityRank } from '../../../../jobs/priority.js';
 import { type ExchangeAnswer, type ExchangeRequest } from '../../../job-store.js';
 import { type Statement } from '../../../sql-client.js';
 import { type MakeStatement } from '../../postgres-session.js';
-import { CLAIMED_JOB_COLUMN_NAMES, type ClaimedJobRow, decodeClaimedJob } from '../claimed-job.js';
+import { decodeClaimedJobs } from '../claimed-job.js';
 import { checkPart, markPart } from './check-part.js';
 import { claimPart, nextDue } from './claim-part.js';
 import { type ExchangeShape, shapeName } from './request.js';
@@ -49,25 +48,17 @@ export function exchangeStatement(schema: string, shape: ExchangeShape): Exchang
   };
 }
 
-/** Rows of several kinds, told apart by their tag. The last says how the bucket stands. */
+/** One row: how the bucket stands, and what each part has to say. */
 function answer(schema: string, { claim, succeed, settle, failing, check, only }: ExchangeShape): string {
-  const columns: readonly string[] = claim ? CLAIMED_JOB_COLUMN_NAMES : ['id', 'lane'];
-  const row = (tag: string, given: Readonly<Record<string, string>>): string => {
-    const values: typeof given = { id: 'null::uuid', lane: 'null::text', number: 'null::float8', ...given };
-    return `select ${tag} as tag, ${[...columns, 'number'].map((column) => `${values[column] ?? 'null'} as ${column}`).join(', ')}`;
-  };
-  const standing = `coalesce((select case when status = 'completing' then 'completing' when paused then 'paused' else 'owned' end
-                   from bucket_row), 'deposed')`;
-  return [
-    claim && `select null::text as tag, ${columns.join(', ')}, no::float8 as number from claimed`,
-    (succeed || settle) && `${row('u.tag', { id: 'u.id' })} from unrecorded u`,
-    failing && `${row("'spawned'", { lane: 'f.lane', number: 'f.priority' })} from failure_jobs f`,
+  const columns = [
+    `(select case when paused and status = 'active' then 'paused' else status end from bucket_row) as status`,
+    claim && `(select jobs from answer) as jobs, ${nextDue(schema, NOW, only)} as due`,
+    (succeed || settle) && `(select json_agg(u) from unrecorded u) as unrecorded`,
+    failing && `(select json_agg(f) from (select lane, priority from failure_jobs) f) as spawned`,
     check &&
-      `${row("'gone'", { id: 'c.id' })} from unnest(@checkIds::uuid[]) as c (id) where c.id not in (select id from may_begin)`,
-    row(standing, claim ? { number: nextDue(schema, NOW, only) } : {}),
-  ]
-    .filter(Boolean)
-    .join('\nunion all\n');
+      `(select json_agg(c.id) from unnest(@checkIds::uuid[]) as c (id) where c.id not in (select id from may_begin)) as gone`,
+  ];
+  return `select ${columns.filter(Boolean).join(',\n       ')}`;
 }
 
 /** Numbers the parameters of a text that calls them `@name`, in the order of their first appearance. */
@@ -80,48 +71,33 @@ function numbered(text: string): Omit<ExchangeStatement, 'name'> {
   return { text: positional, names };
 }
 
-interface ExchangeRow extends ClaimedJobRow {
-  /** Null: a claimed job. */
-  tag: null | 'skipped' | 'lost' | 'gone' | 'spawned' | 'owned' | 'paused' | 'completing' | 'deposed';
-  number: number | null;
+interface AnswerRow {
+  /** Null: the bucket is not ours. */
+  readonly status: 'active' | 'paused' | 'completing' | null;
+  readonly jobs?: string | null;
+  readonly due?: number | null;
+  readonly unrecorded?: readonly { readonly id: string; readonly stands: boolean }[] | null;
+  readonly spawned?: ExchangeAnswer['spawned'] | null;
+  readonly gone?: readonly string[] | null;
 }
 
-/** Makes the answer of the statement's rows. `UPDATE … RETURNING` promises no order: the claim's numbers restore it. */
-export function decodeExchange(request: ExchangeRequest, rows: readonly object[]): ExchangeAnswer {
-  const claimed: ExchangeRow[] = [];
-  const ids: Record<'skipped' | 'lost' | 'gone', string[]> = { skipped: [], lost: [], gone: [] };
-  const spawned: { lane: string; priority: PriorityRank }[] = [];
-  let status: 'owned' | 'paused' | 'completing' | 'deposed' = 'deposed';
-  let nextDueInMs: number | undefined;
-  for (const row of rows as readonly ExchangeRow[]) {
-    switch (row.tag) {
-      case null:
-        claimed.push(row);
-        break;
-      case 'skipped':
-      case 'lost':
-      case 'gone':
-        ids[row.tag].push(row.id);
-        break;
-      case 'spawned':
-        spawned.push({ lane: row.lane, priority: row.number as PriorityRank });
-        break;
-      default:
-        status = row.tag;
-        nextDueInMs = row.number ?? undefined;
-    }
-  }
-  claimed.sort((a, b) => (a.number ?? 0) - (b.number ?? 0));
-  const sent = request.settle.map(({ id }) => id);
-  const unrecorded = new Set([...ids.skipped, ...ids.lost]);
+export function decodeExchange(
+  { bucket, settle, priorityBoostMs }: ExchangeRequest,
+  [row]: readonly object[],
+): ExchangeAnswer {
+  const { status, jobs, due, unrecorded, spawned, gone } = row as AnswerRow;
+  const left = new Map(unrecorded?.map(({ id, stands }) => [id, stands]));
+  const sent = settle.map(({ id }) => id);
   return {
-    owned: status !== 'deposed',
+    owned: status !== null,
     completing: status === 'completing',
     paused: status === 'paused',
-    recorded: unrecorded.size === 0 ? sent : sent.filter((id) => !unrecorded.has(id)),
-    ...ids,
-    claimed: claimed.map(decodeClaimedJob),
-    spawned,
-    nextDueInMs,
+    recorded: left.size === 0 ? sent : sent.filter((id) => !left.has(id)),
+    skipped: [...left.keys()].filter((id) => left.get(id)),
+    lost: [...left.keys()].filter((id) => !left.get(id)),
+    gone: gone ?? [],
+    claimed: decodeClaimedJobs(jobs, bucket.lane, priorityBoostMs),
+    spawned: spawned ?? [],
+    nextDueInMs: due ?? undefined,
   };
 }

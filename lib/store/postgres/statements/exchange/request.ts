@@ -22,6 +22,8 @@ export interface ExchangeShape {
   readonly check: boolean;
   readonly mark: boolean;
   readonly claim: boolean;
+  /** It reads a limited number of rows for that. */
+  readonly bounded: boolean;
   /** It claims among given jobs. */
   readonly only: boolean;
   /** It takes the lock on the bucket's row itself. */
@@ -37,6 +39,7 @@ export function shapeOf({
   check,
   ahead,
   only,
+  readAll,
 }: ExchangeRequest): ExchangeShape {
   const claim = want + wantAhead > 0;
   const mark = ahead !== undefined;
@@ -55,6 +58,7 @@ export function shapeOf({
     check: mark || check !== undefined,
     mark,
     claim,
+    bounded: claim && !readAll,
     only: only !== undefined,
     lock: claim || mark,
   };
@@ -86,10 +90,13 @@ export function exchangeParameters(
     seqs: () => plainArray(sent, ({ claimSeq }) => claimSeq),
     kinds: () => plainArray(sent, ({ outcome }) => (outcome ? KIND[outcome] : PROGRESS)),
     ran: () => plainArray(sent, ({ ranMs }) => (ranMs === undefined ? 'null' : Math.round(ranMs * 1_000))),
+    took: () => plainArray(sent, ({ ranMs = 0 }) => Math.round(ranMs * 1_000)),
+    resultOf: () => jsonByPlace(sent, ({ result }) => result),
+    progressOf: () => jsonByPlace(sent, ({ progress }) => progress),
     results: () => sparseArray(sent, ({ result }) => result),
     errors: () => sparseArray(sent, ({ error }) => error),
     delays: () => sparseArray(sent, ({ delayMs }) => delayMs),
-    drops: () => sparseArray(sent, ({ drop }) => drop),
+    drops: () => (sent.some(({ drop }) => drop) ? plainArray(sent, ({ drop }) => (drop ? 't' : 'f')) : []),
     progress: () => sparseArray(sent, ({ progress }) => progress),
     only: () => request.only,
     want: () => want + wantAhead,
@@ -98,6 +105,7 @@ export function exchangeParameters(
     versions: () => plainArray(handlers, ({ version }) => version),
     priorities: () => plainArray(ranks, (rank) => rank),
     floors: () => sparseArray(ranks, (rank) => request.floors[rank]),
+    floorIds: () => sparseArray(ranks, (rank) => request.floorIds?.[rank]),
     boost: () => request.priorityBoostMs,
     readPast: () => READ_AHEAD + (request.readPast ?? 0),
     suspect: () => request.suspect,
@@ -109,9 +117,12 @@ export function exchangeParameters(
   return names.map((name) => values[name]?.());
 }
 
-/** Outcomes, then reports of progress, which have no outcome. That of a job which settles beside it is left out: one row, one change. */
+/**
+ * Outcomes alone are sorted as the database sorts their ids. Reports of progress have no outcome; that of
+ * a job which settles beside it is left out: one row, one change.
+ */
 function rowsOf({ settle, progress }: ExchangeRequest): readonly (ClaimRef & Partial<Settlement>)[] {
-  if (progress.length === 0) return settle;
+  if (progress.length === 0) return settle.toSorted((a, b) => (a.id < b.id ? -1 : 1));
   const settled = new Set(settle.map(({ id }) => id));
   const reports = progress.filter(({ id }) => !settled.has(id));
   return [...settle, ...reports.map(({ id, claimSeq, value }) => ({ id, claimSeq, progress: value }))];
@@ -120,6 +131,11 @@ function rowsOf({ settle, progress }: ExchangeRequest): readonly (ClaimRef & Par
 /** Of ids and numbers, which need none of the quoting that `pg` would give each of them. */
 function plainArray<T>(rows: readonly T[], valueOf: (row: T) => string | number): string {
   return `{${rows.map(valueOf).join()}}`;
+}
+
+/** JSON texts, each in an array of its own at its row's place from 1: a `text[]` would be walked from its start for each. */
+function jsonByPlace<T>(rows: readonly T[], textOf: (row: T) => string | undefined): string | null {
+  return rows.some(textOf) ? `[[],[${rows.map(textOf).join('],[')}]]` : null;
 }
 
 /** Empty when no row has a value: `unnest` fills up with nulls. */

@@ -1,8 +1,8 @@
 /**
  * CTEs that record outcomes. What a reader must know:
  *
- * - `locked` takes the rows with SKIP LOCKED. `unrecorded` are the others: `skipped` if the claim stands in the statement's snapshot
- *   (somebody holds the row, send it again), else `lost`.
+ * - Rows are taken with SKIP LOCKED. `unrecorded` are the others: skipped if the claim stands in the statement's snapshot
+ *   (somebody holds the row, send it again), else lost.
  * - Rows are looked up by `id = any (array[…])`, not by `=`: that is no merge clause, so the primary key cannot be read from end
  *   to end for its order. On a table that was analyzed empty, with an index full of dead entries, the planner does so.
  * - A job that was claimed ahead has no `begun_at`: `ran_us` says how long ago it began, and that it did. One that is given back
@@ -26,28 +26,36 @@ export const PROGRESS = 5;
  * Bucket and status are compared in a form from which the planner can prove no index: otherwise a plan made on a quiet night drives
  * the settle by the bucket's index and goes quadratic.
  */
-const FENCE =
-  'j.claim_seq = s.seq and j.status is not distinct from 1 and j.bucket is not distinct from @bucket::uuid';
+const fence = (seq: string): string =>
+  `j.claim_seq = ${seq} and j.status is not distinct from 1 and j.bucket is not distinct from @bucket::uuid`;
 
-/** What history and dead letter keep alike, of the live row `j` and its outcome `l`. */
-const KEPT = `j.id, j.name, j.version, j.lane, j.priority, j.scheduled_at, j.created_at, j.payload, j.claim_seq, l.begun_at,
-            j.executions + l.counts as executions, j.failures, j.crashes, j.max_retries, j.business_key, j.tags, j.metadata,
-            j.parent_id, coalesce(l.progress::jsonb, j.progress) as progress, l.result, l.dropped`;
+/** What history and dead letter keep alike of the live row `j`. */
+const KEPT = `j.id, j.name, j.version, j.lane, j.priority, j.scheduled_at, j.created_at, j.payload, j.claim_seq, j.failures, j.crashes,
+            j.max_retries, j.business_key, j.tags, j.metadata, j.parent_id`;
 
-/** Successes alone. A row that was changed since the snapshot is not found by its ctid, and counts as skipped. */
+/**
+ * Successes alone, without a join: one pass over the primary key finds all rows, and each finds its own values by its place among the
+ * ids, which are sorted (`width_bucket` is a binary search). A row that was changed since the snapshot is not found by its ctid, and
+ * counts as skipped.
+ */
 export function succeedPart(schema: string, now: string): string {
-  return `sent as not materialized (
-  select unnest(@ids::uuid[]) as id, unnest(@seqs::bigint[]) as seq, unnest(@ran::bigint[]) as ran_us,
-         unnest(@results::text[]) as result, unnest(@drops::boolean[]) as dropped, unnest(@progress::text[]) as progress
+  const place = 'width_bucket(j.id, @ids::uuid[])';
+  return `ended as (
+  delete from ${schema}.job j where j.ctid = any (array(
+    select j.ctid from ${schema}.job j
+     where j.id = any (@ids::uuid[]) and ${fence(`(@seqs::bigint[])[${place}]`)}
+       for update skip locked))
+  returning ${place} as no, ${KEPT}, j.begun_at, j.executions, j.progress
 ),
-locked as not materialized (${lockedRows(schema, now)} skip locked
-),
-succeeded as (
-  delete from ${schema}.job j using locked l where j.ctid = l.place
-  returning ${KEPT}
+succeeded as not materialized (
+  select ${KEPT},
+         coalesce(j.begun_at, (select ${now}) - (@took::bigint[])[no] * interval '1 microsecond') as begun_at,
+         j.executions + (j.begun_at is null)::int as executions, (@drops::boolean[])[no] as dropped,
+         @resultOf::jsonb -> no -> 0 as result, coalesce(@progressOf::jsonb -> no -> 0, j.progress) as progress
+    from ended j
 ),
 ${toHistory(schema, now)},
-${unrecorded(schema, 'succeeded')}`;
+${unrecorded(schema, 'ended')}`;
 }
 
 /** Outcomes of every kind, and progress. `given_back` pauses a job for which a pause was asked while it ran. */
@@ -61,13 +69,19 @@ export function settlePart(
                          @drops::boolean[], @progress::text[], @ran::bigint[])
     as s (id, seq, kind, result, error, delay_ms, dropped, progress, ran_us)
 ),
-locked as materialized (${lockedRows(schema, now)}${wait ? '' : ' skip locked'}
+locked as materialized (
+  select s.*, coalesce(j.begun_at, ${now} - s.ran_us * interval '1 microsecond') as begun_at,
+         (j.begun_at is null and s.ran_us is not null)::int as counts
+    from sent s join ${schema}.job j on j.id = any (array[s.id])
+   where ${fence('s.seq')}
+     for update of j${wait ? '' : ' skip locked'}
 ),
 ended as (
   delete from ${schema}.job j using locked l
    where j.id = any (array[l.id]) and l.kind in (${KIND.succeeded}, ${KIND.failed})
   returning ${KEPT},
-            j.backoff, j.timeout_ms, j.idempotency_key, l.kind, l.error
+            j.backoff, j.timeout_ms, j.idempotency_key, l.begun_at, j.executions + l.counts as executions,
+            coalesce(l.progress::jsonb, j.progress) as progress, l.kind, l.result, l.error, l.dropped
 ),
 succeeded as not materialized (select * from ended where kind = ${KIND.succeeded}),
 ${toHistory(schema, now)},
@@ -97,22 +111,13 @@ progressed as (
 ${unrecorded(schema, 'locked')}`;
 }
 
-function lockedRows(schema: string, now: string): string {
-  return `
-  select s.*, j.ctid as place, coalesce(j.begun_at, ${now} - s.ran_us * interval '1 microsecond') as begun_at,
-         (j.begun_at is null and s.ran_us is not null)::int as counts
-    from sent s join ${schema}.job j on j.id = any (array[s.id])
-   where ${FENCE}
-     for update of j`;
-}
-
 function toHistory(schema: string, now: string): string {
   return `to_history as (
   insert into ${schema}.job_history (id, name, version, lane, priority, outcome, scheduled_at, created_at, payload, claim_seq,
          node, begun_at, ended_at, executions, failures, crashes, max_retries, business_key, tags, metadata, parent_id,
          progress, result)
   select e.id, e.name, e.version, e.lane, e.priority, 'succeeded', e.scheduled_at, e.created_at, e.payload, e.claim_seq,
-         @node::text, e.begun_at, ${now}, e.executions, e.failures, e.crashes, e.max_retries, e.business_key, e.tags, e.metadata,
+         @node::text, e.begun_at, (select ${now}), e.executions, e.failures, e.crashes, e.max_retries, e.business_key, e.tags, e.metadata,
          e.parent_id, e.progress, e.result::jsonb
     from succeeded e where e.dropped is not true
 ),
@@ -124,8 +129,8 @@ dropped_payload as (
 /** Costs a count while all were recorded. */
 function unrecorded(schema: string, recorded: string): string {
   return `unrecorded as (
-  select s.id, coalesce((select 'skipped' from ${schema}.job j where j.id = any (array[s.id]) and ${FENCE}), 'lost') as tag
-    from sent s
+  select s.id, (select true from ${schema}.job j where j.id = any (array[s.id]) and ${fence('s.seq')}) is true as stands
+    from unnest(@ids::uuid[], @seqs::bigint[]) as s (id, seq)
    where (select count(*) from ${recorded}) < cardinality(@ids::uuid[]) and s.id not in (select id from ${recorded})
 )`;
 }
