@@ -1,8 +1,9 @@
 import { randomBytes } from 'node:crypto';
 import { describeError } from '../../errors/describe-error.js';
 import { type PriorityRank } from '../../jobs/priority.js';
-import { inOwnContext } from '../../timing/own-context.js';
 import { SystemClock } from '../../timing/clock.js';
+import { inOwnContext } from '../../timing/own-context.js';
+import { within } from '../../timing/waits.js';
 import {
   ClusterCoordinator,
   type ClusterSignal,
@@ -11,7 +12,6 @@ import {
   type WakeupHint,
 } from '../cluster-coordinator.js';
 import { Listeners } from '../listeners.js';
-import { within } from '../../timing/waits.js';
 import { type CoordinatorMessage, decode, encode, readMessage } from './coordinator-message.js';
 import { Publisher } from './publisher.js';
 import { TransportLog } from './transport-log.js';
@@ -20,12 +20,13 @@ import { TransportLog } from './transport-log.js';
 export interface BroadcastOptions {
   /** The longest text that the transport carries, in bytes. @defaultValue `64_000` */
   readonly maxBytes?: number;
-  /** The least time between two calls of `broadcast`, in milliseconds. @defaultValue `20` */
+  /** The least time between two calls of `broadcast`, in milliseconds. @defaultValue `20`, and `2` after a message that came alone */
   readonly intervalMs?: number;
 }
 
 const MAX_BYTES = 64_000;
 const INTERVAL_MS = 20;
+const LONE_INTERVAL_MS = 2;
 /** For what is still pending at the end: the database may be away, and nobody loses work by it. */
 const LAST_WORD_MS = 300;
 const DISCONNECT_MS = 1_000;
@@ -35,7 +36,7 @@ const clock = new SystemClock();
 /**
  * A coordinator over anything that can carry a text to all other processes: a channel of a broker, a socket, a topic. A subclass
  * says how to connect, to send and to close; the rest is done here: messages are gathered (the first goes at once, then one batch
- * every 20 ms), split to the size that the transport takes, tried again while it is away, bounded, checked on receipt, and told to
+ * every 20 ms while many come), split to the size that the transport takes, tried again while it is away, bounded, checked on receipt, and told to
  * guarded listeners. A process never hears itself: each has a random word, because node ids can repeat and change.
  *
  * @example
@@ -70,12 +71,13 @@ export abstract class BroadcastCoordinator extends ClusterCoordinator {
   #sawForeign = false;
   #closing: Promise<void> | undefined;
 
-  constructor({ maxBytes = MAX_BYTES, intervalMs = INTERVAL_MS }: BroadcastOptions = {}) {
+  constructor({ maxBytes = MAX_BYTES, intervalMs }: BroadcastOptions = {}) {
     super();
     this.#maxBytes = maxBytes;
     this.#publisher = new Publisher({
       clock,
-      intervalMs,
+      intervalMs: intervalMs ?? INTERVAL_MS,
+      loneIntervalMs: intervalMs ?? LONE_INTERVAL_MS,
       send: (messages) => this.#send(messages),
       onFault: (error) =>
         this.#log.warn(

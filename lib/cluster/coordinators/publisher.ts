@@ -11,6 +11,8 @@ export interface PublisherParts {
   readonly clock: Clock;
   /** The least time from one send to the next, in milliseconds. */
   readonly intervalMs: number;
+  /** The same after a send that carried a single message: where nothing is gathered, waiting saves nothing. Default: `intervalMs`. */
+  readonly loneIntervalMs?: number;
   /** Called at the first failure, and with nothing when it works again. */
   readonly onFault: (error: unknown) => void;
   readonly onMended: () => void;
@@ -29,6 +31,8 @@ export class Publisher {
   #state: 'idle' | 'soon' | 'sending' | 'resting' | 'closed' = 'idle';
   #sending: Promise<void> = Promise.resolve();
   #failures = 0;
+  /** Since the last send. */
+  #added = 0;
   readonly #restEnd: Alarm;
 
   constructor(parts: PublisherParts) {
@@ -40,6 +44,7 @@ export class Publisher {
   add(message: CoordinatorMessage): void {
     if (this.#state === 'closed') return;
     this.#pending.add(message, this.#parts.clock.monotonicMs());
+    this.#added += 1;
     if (this.#state !== 'idle') return;
     this.#state = 'soon';
     // Whatever the same tick asks for besides, such as the streams of one enqueueMany, goes along.
@@ -59,7 +64,9 @@ export class Publisher {
   #send(): void {
     if (this.#state === 'closed') return;
     this.#state = 'sending';
-    const { clock, intervalMs } = this.#parts;
+    const { clock, intervalMs: usualMs, loneIntervalMs = usualMs } = this.#parts;
+    const intervalMs = this.#added > 1 ? usualMs : loneIntervalMs;
+    this.#added = 0;
     const beganMs = clock.monotonicMs();
     this.#sending = this.#attempt().then((waitMs) => {
       if (this.#state === 'closed') return;
