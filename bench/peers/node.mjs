@@ -13,6 +13,7 @@ const inspector = new Session();
 let queue;
 let handled;
 let first;
+let gate;
 let starts;
 
 function cpuMicros() {
@@ -23,23 +24,33 @@ function cpuMicros() {
 const commands = {
   ready() {},
 
-  /** Starts a worker. An `idle` one notes when each job begins. */
+  /** Starts a worker. An `idle` one notes when each job begins; the handlers of others wait for `go`. */
   async work({ slots, idle }) {
     handled = 0;
     starts = [];
     first = Promise.withResolvers();
-    const begin = () => first.resolve({ at: now(), cpuMicros: cpuMicros() });
+    gate = idle ? undefined : Promise.withResolvers();
+    const atGate = () => {
+      first.resolve();
+      return gate.promise;
+    };
     const handler = async () => {
       if (idle) starts.push(now());
-      if (handled++ === 0) begin();
+      if (gate) await atGate();
+      handled += 1;
     };
     queue = await system.open({ url, mode, slots, idle, handler });
     if (queue.run) {
-      begin();
+      await atGate();
       handled = await queue.run();
     }
   },
   firstJob: () => first.promise,
+  go() {
+    gate.resolve();
+    gate = undefined;
+    return { at: now(), cpuMicros: cpuMicros() };
+  },
   progress: () => ({ handled, cpuMicros: cpuMicros(), rss: process.memoryUsage.rss() }),
   starts: () => starts,
   liveHeap() {

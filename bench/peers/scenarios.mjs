@@ -27,6 +27,8 @@ const BATCHING = ['graphile-batched', 'pgboss-fetch'];
 const SLOTS = 24;
 const MILLION = 1_000_000;
 const PAUSE_MS = 5;
+/** For what a worker still loads after its first job. */
+const BOOT_MS = 200;
 const STALL_MS = 60_000;
 
 const askAll = (nodes, command, argument) => Promise.all(nodes.map((node) => node.ask(command, argument)));
@@ -55,19 +57,21 @@ async function untilDrained(storage) {
   throw new Error('jobs were handled, but their outcomes are not recorded');
 }
 
-/** Starts the workers, and times them from the first handler until the server has the outcomes. */
+/** Starts the workers, holds their first handlers until all have booted, and times them from then until the server has the outcomes. */
 async function work({ nodes, storage, server }, jobs, { slots = SLOTS, watch, end = untilDrained } = {}) {
   async function measure() {
-    const first = await Promise.race(nodes.map((node) => node.ask('firstJob')));
+    await askAll(nodes, 'firstJob');
+    await sleep(BOOT_MS * Math.ceil(nodes.length / 2));
     const serverBefore = server.cpuMicros();
-    const before = nodes.length === 1 ? [first] : await askAll(nodes, 'progress');
-    await untilHandled(nodes, jobs, first.at, watch);
+    const before = await askAll(nodes, 'go');
+    const start = Math.min(...before.map(({ at }) => at));
+    await untilHandled(nodes, jobs, start, watch);
     const { at, recorded = jobs } = await end(storage);
     const after = await askAll(nodes, 'progress');
     const processCpu = sum(after.map((node, i) => node.cpuMicros - before[i].cpuMicros)) / recorded;
     const serverCpu = (server.cpuMicros() - serverBefore) / recorded;
     return {
-      rate: (recorded * 1000) / (at - first.at),
+      rate: (recorded * 1000) / (at - start),
       processCpu,
       serverCpu,
       cpu: processCpu + serverCpu,
@@ -94,8 +98,8 @@ async function drain(entry, jobs, options = {}) {
  */
 function drains({ seconds, slots, pinned }) {
   async function drainAndResize(entry) {
-    const figures = await drain(entry, entry.backlog ?? 2000 * entry.nodes.length, { slots });
-    entry.backlog = Math.ceil((figures.rate * seconds) / 1000) * 1000;
+    const figures = await drain(entry, entry.backlog ?? 3000 * entry.nodes.length, { slots });
+    entry.backlog = Math.max(3 * entry.nodes.length, Math.ceil((figures.rate * seconds) / 1000)) * 1000;
     return figures;
   }
   const drainPinned = (entry) => drain(entry, entry.backlog, { slots, pinned: entry.variant !== 'unpinned' });
