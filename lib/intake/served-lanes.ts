@@ -64,7 +64,8 @@ export class ServedLanes implements OnApplicationBootstrap {
 
   /** A job goes into the lane. Cannot throw. */
   note(lane: string): void {
-    if (this.#served?.has(lane)) return;
+    if (this.#served?.has(lane) || this.#doubted.has(lane)) return;
+    if (this.#nodes === 0 && this.#hasJustLooked()) return;
     this.#doubt(lane, `a job was enqueued into lane ${showValue(lane)}`);
   }
 
@@ -78,8 +79,12 @@ export class ServedLanes implements OnApplicationBootstrap {
     if (this.#served.has(lane) || this.#doubted.size >= MOST_DOUBTED) return;
     if (!this.#doubted.has(lane)) this.#doubted.set(lane, what);
     if (this.#looking) return;
-    if (this.#parts.clock.monotonicMs() - this.#lookedAtMs < LOOK_EVERY_MS) this.#judge();
+    if (this.#hasJustLooked()) this.#judge();
     else this.#looking = this.#look().finally(() => (this.#looking = undefined));
+  }
+
+  #hasJustLooked(): boolean {
+    return this.#parts.clock.monotonicMs() - this.#lookedAtMs < LOOK_EVERY_MS;
   }
 
   /** Never rejects. */

@@ -6,10 +6,10 @@ import { makeDefinition } from '../jobs/define-job.js';
 import { type EnqueueManyItem } from '../jobs/enqueue-options.js';
 import { type HandlerRegistry } from '../jobs/handler-registry.js';
 import { type JobDefinition } from '../jobs/job-definition.js';
-import { encodePayload } from '../jobs/payload-codec.js';
+import { encodePayload, payloadText } from '../jobs/payload-codec.js';
 import { RECURRING_SUFFIX } from '../jobs/recurrence.js';
 import { type NewJob } from '../store/job-store.js';
-import { resolveEnqueue } from './enqueue-settings.js';
+import { type EnqueueSettings, resolveEnqueue } from './enqueue-settings.js';
 import { itemOf, itemsOf } from './many-items.js';
 
 export interface JobMakerOptions {
@@ -27,6 +27,9 @@ const AT_A_TIME = 1_000;
  * What the options do not say and the row need not say is left out, so that a later deploy of the definition counts.
  */
 export class JobMaker {
+  /** Of calls without options. */
+  readonly #usual = new WeakMap<JobDefinition, EnqueueSettings>();
+
   constructor(private readonly options: JobMakerOptions) {}
 
   /** @param allow - options that the caller reads itself. */
@@ -38,8 +41,14 @@ export class JobMaker {
     allow: readonly string[],
   ): Promise<NewJob> {
     this.#requireDefinition(definition);
-    const settings = resolveEnqueue(definition, options, this.options.idempotencyExpiryMs, { allow });
-    const text = await encodePayload(definition, payload, this.options.payloadBytes);
+    const { idempotencyExpiryMs, payloadBytes } = this.options;
+    const settings =
+      options === undefined
+        ? this.#usualSettings(definition)
+        : resolveEnqueue(definition, options, idempotencyExpiryMs, { allow });
+    const text = definition.schema
+      ? await encodePayload(definition, payload, payloadBytes)
+      : payloadText(definition, payload, payloadBytes);
     return { id, name: definition.name, version: definition.version, payload: text, ...settings };
   }
 
@@ -69,7 +78,10 @@ export class JobMaker {
       const settings = item.options
         ? resolveEnqueue(definition, item.options, idempotencyExpiryMs, { prefix: `${place}.options.` })
         : common;
-      const payload = await encodePayload(definition, item.payload, payloadBytes, `${place}.payload`);
+      const root = `${place}.payload`;
+      const payload = definition.schema
+        ? await encodePayload(definition, item.payload, payloadBytes, root)
+        : payloadText(definition, item.payload, payloadBytes, root);
       jobs.push({ id, name, version, payload, ...settings });
       if (index % AT_A_TIME === AT_A_TIME - 1) await new Promise(setImmediate);
     }
@@ -109,5 +121,15 @@ export class JobMaker {
       definition,
       'what defineJob() returned; for a name alone use enqueueNamed()',
     );
+  }
+
+  #usualSettings(definition: JobDefinition): EnqueueSettings {
+    let settings = this.#usual.get(definition);
+    if (!settings)
+      this.#usual.set(
+        definition,
+        (settings = resolveEnqueue(definition, undefined, this.options.idempotencyExpiryMs)),
+      );
+    return settings;
   }
 }

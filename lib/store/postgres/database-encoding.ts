@@ -22,6 +22,9 @@ const SAID = ['error', 'result', 'progress', 'value'] as const;
 const BEYOND_ASCII = /\P{ASCII}/gu;
 const UNTRANSLATABLE = '22P05';
 
+/** To look through so many, again and again, costs more than to ask for the encoding once. */
+const MANY_TEXTS = 2_000;
+
 /**
  * What a database that is not UTF-8 can hold. The server refuses a whole statement for one character, so texts are looked at before they
  * are sent: what a handler says is cleaned, since its outcome must be kept; what a caller gives is refused, and never changed.
@@ -91,7 +94,9 @@ export class DatabaseEncoding {
   }
 
   async #lacking(texts: readonly (string | undefined)[], ask: Ask): Promise<ReadonlySet<string>> {
-    if (!texts.some((text) => text !== undefined && text.search(BEYOND_ASCII) >= 0)) return new Set();
+    const worthAsking = this.#name === undefined && texts.length >= MANY_TEXTS;
+    if (!worthAsking && !texts.some((text) => text !== undefined && text.search(BEYOND_ASCII) >= 0))
+      return new Set();
     if (this.#name === undefined) {
       const [row] = await ask({ text: `select current_setting('server_encoding') as name` }, []);
       this.#name = row?.['name'] as string;

@@ -1,18 +1,19 @@
 import { showValue } from '../../../errors/show-value.js';
 import { type Inserted, type NewJob, type StoreTransaction } from '../../job-store.js';
-import { StoreError } from '../../store-fault.js';
 import { type Row } from '../../sql-client.js';
+import { StoreError } from '../../store-fault.js';
 import { type PostgresSession } from '../postgres-session.js';
 import {
   insertJobs,
   type InsertKind,
   insertRows,
+  insertRuns,
   isLarge,
   parentParameters,
 } from '../statements/insert-jobs.js';
+import { selectHolders, selectKeyOwners, selectParentsStand, setKeyLockTimeout } from '../statements/keys.js';
 import { selectNodesThatDisable } from '../statements/lanes.js';
 import { refusableRows, selectRefused } from '../statements/refused-jobs.js';
-import { selectHolders, selectKeyOwners, selectParentsStand, setKeyLockTimeout } from '../statements/keys.js';
 import { KeyedGroup } from './keyed-group.js';
 
 /** A holder that ends between a refusal and the look at it leaves the key free: so often it is tried again. */
@@ -58,18 +59,17 @@ export class JobInserter {
     fenced: boolean,
     checked = false,
   ): Promise<Row[]> {
-    const variant = {
-      kind,
-      fenced,
-      large: jobs.some((job) => isLarge(job, this.inlinePayloadBytes)),
-      guarded: !transaction && kind !== 'plain',
-      checked,
-    };
+    const large = jobs.some((job) => isLarge(job, this.inlinePayloadBytes));
+    const runs = kind === 'plain' && jobs.length > 1 && !large && !jobs.some(isKeyed);
+    const variant = { runs, kind, fenced, large, guarded: !transaction && kind !== 'plain', checked };
     const statement = {
       plain: insertJobs({ ...variant, marked: false }),
       marked: insertJobs({ ...variant, marked: true }),
     };
-    const parameters = [this.session.offsetMs, insertRows(jobs, this.inlinePayloadBytes)];
+    const parameters = [
+      this.session.offsetMs,
+      runs ? insertRuns(jobs) : insertRows(jobs, this.inlinePayloadBytes),
+    ];
     return this.session.write(
       statement,
       fenced ? [...parameters, ...parentParameters(jobs)] : parameters,
@@ -90,7 +90,9 @@ export class JobInserter {
     jobs: readonly NewJob[],
     transaction?: StoreTransaction,
   ): Promise<readonly Inserted[] | undefined> {
-    const parameters = [this.session.offsetMs, refusableRows(jobs)];
+    // Of jobs without keys one speaks for its stream.
+    const asked = new Map(jobs.map((job) => [isKeyed(job) ? job.id : streamOf(job), job]));
+    const parameters = [this.session.offsetMs, refusableRows([...asked.values()])];
     return this.#refusalOf(jobs, await this.session.app(selectRefused, parameters, transaction), transaction);
   }
 
@@ -108,7 +110,7 @@ export class JobInserter {
       const rows = await this.send('plain', jobs, transaction, fenced);
       const refusal = await this.#refusalOf(jobs, rows.filter(isRefused), transaction);
       if (refusal) return refusal;
-      const entered = rows.length === jobs.length;
+      const entered = rows.length > 0;
       return jobs.map(({ id }) => (entered ? { outcome: 'created', id } : { outcome: 'fenced' }));
     }
     // Several statements: the fence and the priorities are looked at once, before the first.
@@ -168,14 +170,17 @@ export class JobInserter {
   ): Promise<readonly Inserted[] | undefined> {
     if (rows.length === 0) return undefined;
     const refused = new Set(rows.map(({ id }) => id as string));
+    const switchedOff = new Set(jobs.filter(({ id }) => refused.has(id)).map(streamOf));
     const nodes = new Map<string, readonly string[]>();
     const answers: Inserted[] = [];
-    for (const { id, lane, priority } of jobs) {
-      if (!refused.has(id)) {
+    for (const job of jobs) {
+      const { id, lane, priority } = job;
+      const stream = streamOf(job);
+      if (!(isKeyed(job) ? refused.has(id) : switchedOff.has(stream))) {
         answers.push({ outcome: 'left_out' });
         continue;
       }
-      const stream = `${priority}${lane}`;
+
       const known = nodes.get(stream) ?? (await this.#nodesThatDisable(lane, priority, transaction));
       nodes.set(stream, known);
       answers.push({ outcome: 'disabled', nodes: known });
@@ -220,6 +225,10 @@ export function created(id: string, replaced: string | null | undefined): Insert
 
 function isRefused(row: Row): boolean {
   return row['refused'] === 'true';
+}
+
+function streamOf({ priority, lane }: NewJob): string {
+  return `${priority} ${lane}`;
 }
 
 function isKeyed(job: NewJob): boolean {

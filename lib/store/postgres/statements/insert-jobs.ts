@@ -20,6 +20,8 @@ export interface InsertVariant {
   readonly kind: InsertKind;
   /** Insert only while the parents' claims stand. */
   readonly fenced: boolean;
+  /** Plain jobs as {@link insertRuns} writes them. Of those that enter, one id comes back. */
+  readonly runs: boolean;
   /** Some payloads go to their own table. */
   readonly large: boolean;
   /** Outside a caller's transaction: wait at most two seconds for a key that an open transaction holds. */
@@ -47,7 +49,7 @@ const made = new Map<string, MakeStatement>();
 export function insertJobs(variant: InsertVariant): MakeStatement {
   const flags = [
     variant.kind,
-    ...(['fenced', 'large', 'guarded', 'checked', 'marked'] as const).filter((flag) => variant[flag]),
+    ...(['runs', 'fenced', 'large', 'guarded', 'checked', 'marked'] as const).filter((flag) => variant[flag]),
   ].join('-');
   const known = made.get(flags);
   if (known) return known;
@@ -60,10 +62,13 @@ export function insertJobs(variant: InsertVariant): MakeStatement {
 }
 
 function insertText(schema: string, variant: InsertVariant): string {
-  const { kind, fenced, large, guarded, checked, marked } = variant;
+  const { kind, runs, fenced, large, guarded, checked, marked } = variant;
   const byKey = kind === 'keep' || kind === 'replace';
   // Rows enter in the order of their keys, so that two groups cannot wait for each other.
   const order = byKey ? 'order by i.business_key' : '';
+  const payload = runs
+    ? `nullif(jsonb_array_elements(i.payload), 'null')`
+    : 'case when i.large is null then i.payload end';
   const inside = marked ? isInside(fenced ? '$5' : '$3') : undefined;
   const parts = [
     `clock as materialized (
@@ -73,7 +78,7 @@ function insertText(schema: string, variant: InsertVariant): string {
   select i.*, clock.now
     from clock cross join json_to_recordset($2::json) as i (id uuid, name text, version integer, lane text, priority smallint,
          delay_ms float8, run_at timestamptz, payload jsonb, large boolean, max_retries integer, backoff jsonb,
-         timeout_ms bigint, business_key text, tags text[], metadata jsonb, parent_id uuid, key text, key_ms float8)
+         timeout_ms bigint, business_key text, tags text[], metadata jsonb, parent_id uuid, key text, key_ms float8${runs ? ', ids uuid[]' : ''})
    ${fenced ? `where ${parentsStand(schema, '$3', '$4')}` : ''}
 )`,
     ...(checked
@@ -87,9 +92,9 @@ function insertText(schema: string, variant: InsertVariant): string {
     `created as (
   insert into ${schema}.job (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, backoff,
          timeout_ms, business_key, tags, metadata, parent_id, idempotency_key)
-  select i.id, i.name, i.version, i.lane, i.priority,
+  select ${runs ? 'unnest(i.ids)' : 'i.id'}, i.name, i.version, i.lane, i.priority,
          coalesce(i.run_at, i.now + coalesce(i.delay_ms, 0) * interval '1 millisecond'), i.now,
-         case when i.large is null then i.payload end, i.max_retries, i.backoff, i.timeout_ms, i.business_key, i.tags,
+         ${payload}, i.max_retries, i.backoff, i.timeout_ms, i.business_key, i.tags,
          i.metadata, i.parent_id, i.key
     from input i
     ${kind === 'idempotent' ? 'join claimed_keys k on k.job_id = i.id' : ''}
@@ -103,7 +108,7 @@ function insertText(schema: string, variant: InsertVariant): string {
   return `
 with ${parts.join(',\n')}
 select c.id::text as id, ${kind === 'replace' ? 'h.id::text' : 'null'} as replaced, null as refused
-  from created c ${kind === 'replace' ? 'left join holders h on h.successor = c.id' : ''}${
+  from ${runs ? '(select id from created limit 1)' : 'created'} c ${kind === 'replace' ? 'left join holders h on h.successor = c.id' : ''}${
     checked ? '' : "\n union all select r.id::text, null, 'true' from refused r"
   }${inside ? '\n union all select null, null, null where not exists (select from clock)' : ''}`;
 }
@@ -153,22 +158,58 @@ function largePayloads(schema: string): string {
  * parameter of JSON carries what arrays of arrays cannot (tags).
  */
 export function insertRows(jobs: readonly NewJob[], inlinePayloadBytes: number): string {
-  return `[${jobs.map((job) => insertRow(job, inlinePayloadBytes)).join(',')}]`;
+  return `[${jobs.map((job) => `{${fieldsOf(job)}${isLarge(job, inlinePayloadBytes) ? ',"large":true' : ''}}`).join()}]`;
+}
+
+/**
+ * The same for jobs without keys or large payloads: a run of jobs that differ in nothing but id and payload is one row, with an array of
+ * each. Reading a row costs the server more than inserting its job.
+ */
+export function insertRuns(jobs: readonly NewJob[]): string {
+  const runs: { first: NewJob; ids: string[]; payloads: string[] }[] = [];
+  for (const job of jobs) {
+    let run = runs.at(-1);
+    if (!run || !areAlike(run.first, job)) runs.push((run = { first: job, ids: [], payloads: [] }));
+    run.ids.push(job.id);
+    run.payloads.push(job.payload);
+  }
+  const rows = runs.map(
+    ({ first, ids, payloads }) => `{${fieldsOf(first, `[${payloads.join()}]`)},"ids":"{${ids.join()}}"}`,
+  );
+  return `[${rows.join()}]`;
+}
+
+/** Objects by identity: the jobs of one call share them. A field that {@link fieldsOf} writes must be compared here. */
+function areAlike(a: NewJob, b: NewJob): boolean {
+  return (
+    a.name === b.name &&
+    a.version === b.version &&
+    a.lane === b.lane &&
+    a.priority === b.priority &&
+    a.delayMs === b.delayMs &&
+    a.runAt === b.runAt &&
+    a.maxRetries === b.maxRetries &&
+    a.backoff === b.backoff &&
+    a.timeoutMs === b.timeoutMs &&
+    a.metadata === b.metadata &&
+    a.parent?.id === b.parent?.id &&
+    (a.tags === b.tags || a.tags.length + b.tags.length === 0)
+  );
 }
 
 /** Whether a payload goes to its own table, where it never moves. */
 export function isLarge(job: NewJob, inlinePayloadBytes: number): boolean {
-  return job.payload.length > inlinePayloadBytes || Buffer.byteLength(job.payload) > inlinePayloadBytes;
+  return job.payload.length * 3 > inlinePayloadBytes && Buffer.byteLength(job.payload) > inlinePayloadBytes;
 }
 
-function insertRow(job: NewJob, inlinePayloadBytes: number): string {
+function fieldsOf(job: NewJob, payload = job.payload): string {
   const text: (value: string) => string = JSON.stringify;
   let row =
-    `{"id":"${job.id}","name":${text(job.name)},"version":${String(job.version)},"lane":${text(job.lane)},` +
-    `"priority":${String(job.priority)},"payload":${job.payload}`;
+    `"id":"${job.id}","name":${text(job.name)},"version":${String(job.version)},"lane":${text(job.lane)},` +
+    `"priority":${String(job.priority)},"payload":${payload}`;
   if (job.runAt) row += `,"run_at":"${isoText(job.runAt)}"`;
   else if (job.delayMs > 0) row += `,"delay_ms":${String(job.delayMs)}`;
-  if (isLarge(job, inlinePayloadBytes)) row += ',"large":true';
+
   if (job.maxRetries !== undefined) row += `,"max_retries":${String(job.maxRetries)}`;
   if (job.backoff) row += `,"backoff":${jsonText(job.backoff)}`;
   if (job.timeoutMs !== undefined) row += `,"timeout_ms":${String(job.timeoutMs)}`;
@@ -179,7 +220,7 @@ function insertRow(job: NewJob, inlinePayloadBytes: number): string {
   if (job.idempotencyKey) {
     row += `,"key":${text(job.idempotencyKey.key)},"key_ms":${String(job.idempotencyKey.expiresInMs)}`;
   }
-  return `${row}}`;
+  return row;
 }
 
 /** Fences of a group: each parent once. */
