@@ -18,7 +18,8 @@ export interface BootFacts {
   readonly coordinator: string;
   readonly transactions: Pick<HandlerTransactions, 'limit'>;
   /** Connections of the engine's own, and what the server allows in all; undefined where another store is used. */
-  readonly connections: { readonly engine: number; readonly max: number } | undefined;
+  readonly connections:
+    { readonly engine: number; readonly underLoad: number; readonly max: number } | undefined;
 }
 
 /** One line at boot that says what this process is: what an operator compares when two nodes behave differently. */
@@ -55,7 +56,7 @@ export class BootReport implements OnApplicationBootstrap {
           ? ", takes back the work of nodes that stopped and runs nothing (worker: 'drain')"
           : '';
     const opens = connections
-      ? `, ${counted(connections.engine, 'connection')} of its own (max_connections ${connections.max})`
+      ? `, ${counted(connections.engine, 'connection')} of its own (max_connections ${connections.max})${connections.underLoad > 0 ? `, up to ${connections.underLoad} more under load` : ''}`
       : '';
     const { limit } = transactions;
     const within = limit

@@ -21,7 +21,11 @@ export interface LaneOptions {
    * @defaultValue `1`
    */
   buckets?: number | { readonly [P in JobPriority]?: number | undefined } | undefined;
-  /** Jobs that each bucket may claim ahead of its free slots: 0 to 10 000. @defaultValue `0` */
+  /**
+   * The most jobs that a bucket claims ahead of its free slots: 0 (never) to 10 000. How many it does follows from how quick its handlers are.
+   *
+   * @defaultValue `2_000`
+   */
   bufferSize?: number | undefined;
 }
 
@@ -202,7 +206,7 @@ export interface RatchetSettings {
   /** Connections. */
   pool?:
     | {
-        /** Of the engine, for exchanges. @defaultValue `1` */
+        /** The most that a busy node opens for outcomes, beside the four that it always holds. @defaultValue `1` */
         exchange?: number | undefined;
         /** For enqueues and queries, with `connection` or `database`. @defaultValue `4`, with `worker: false` `2` */
         client?: number | undefined;

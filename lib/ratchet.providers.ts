@@ -61,7 +61,8 @@ import { RatchetRuntime } from './worker/runtime.js';
 
 /** Longest id that the node table takes. */
 const NODE_ID_LENGTH = 64;
-/** Beside those for exchanges: probes, reconciles, maintenance, whatever may wait. */
+const CLAIMER_CONNECTIONS = 1;
+/** Probes, reconciles, maintenance, whatever may wait. */
 const SERVICE_CONNECTIONS = 1;
 /** It does nothing but hear. */
 const LISTEN_CONNECTIONS = 1;
@@ -178,7 +179,7 @@ async function bootReport(
     store instanceof PostgresJobStore ? await maxConnections(client).catch(() => undefined) : undefined;
   const listening = coordinator instanceof PostgresCoordinator ? LISTEN_CONNECTIONS : 0;
   const engine = options.engine.worker
-    ? options.pool.exchange + SERVICE_CONNECTIONS + HEARTBEAT_CONNECTIONS + listening
+    ? CLAIMER_CONNECTIONS + SERVICE_CONNECTIONS + HEARTBEAT_CONNECTIONS + listening
     : 0;
   return new BootReport({
     options,
@@ -186,7 +187,10 @@ async function bootReport(
     nodeId,
     coordinator: coordinator.constructor.name,
     transactions,
-    connections: max === undefined ? undefined : { engine, max },
+    connections:
+      max === undefined
+        ? undefined
+        : { engine, underLoad: options.engine.worker === true ? options.pool.exchange : 0, max },
   });
 }
 

@@ -27,7 +27,7 @@ interface Audience {
  * Events are of this process only, and told once, to whoever listens then: a process that dies between the commit and the
  * listener tells nothing. What must happen after a job belongs in a job (`@OnJobFailure`, `ctx.enqueue`), not here.
  *
- * Listeners are called one after the other, within the engine's turn: a slow synchronous one slows the node. What they start
+ * Listeners are called one after the other, within the worker's loops: a slow synchronous one slows the node. What they start
  * is not awaited. One that throws, or whose promise rejects, is logged with the event's name and stops nobody.
  *
  * @example

@@ -61,7 +61,7 @@ export interface BucketView {
   readonly statusAgeMs: number;
   /** Jobs whose handlers run. */
   readonly begun: number;
-  /** Jobs that are claimed ahead and have not begun. */
+  /** Jobs that were claimed ahead. Some of them may have begun since: only their node knows. */
   readonly buffered: number;
   /** How long the oldest of those that run has run; absent when none does. */
   readonly oldestBegunMs?: number;

@@ -24,7 +24,7 @@ export interface NodeRegistration {
   readonly schedules?: readonly string[];
   /** Priorities that it has switched off, by lane. */
   readonly disabled?: Readonly<Record<string, readonly PriorityRank[]>>;
-  /** It may claim jobs ahead. */
+  /** Said by nodes of earlier releases: it gives jobs back when it hears `hungry`. */
   readonly buffers?: boolean;
   /** It was drained by hand, and was declared dead since: it stays drained. */
   readonly cordoned?: boolean;
@@ -83,7 +83,7 @@ export interface BeatAnswer {
   readonly scheduleInMs: number | undefined;
   /** Somebody has drained this node by hand: it is to have no buckets. */
   readonly cordoned?: boolean;
-  /** Other nodes may claim jobs ahead: a node that finds none may ask them for some. */
+  /** Other nodes have registered with `buffers`. Only nodes of earlier releases read it. */
   readonly buffersElsewhere?: boolean;
 }
 

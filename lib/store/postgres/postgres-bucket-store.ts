@@ -64,7 +64,7 @@ export class PostgresBucketStore extends BucketStore {
     return { moved: rows.map(drainedOf) };
   }
 
-  /** Two transactions: the beats of the node must not wait for the turns of its buckets. */
+  /** Two transactions: the beats of the node must not wait for the claims of its buckets. */
   override async drainNode(id: string): Promise<DrainedNode | undefined> {
     const node = await this.#node(cordonNode, [this.#session.offsetMs, id]);
     if (!node) return undefined;

@@ -49,7 +49,7 @@ interface GiveBack {
  * node that does the same:
  *
  * 1. Nodes past the grace lose their rows. From then on their buckets have no owner.
- * 2. A bucket without an owner becomes `lost`, in a statement that waits for the turn in flight. Nothing is claimed into it any more,
+ * 2. A bucket without an owner becomes `lost`, in a statement that waits for the claim in flight. Nothing is claimed into it any more,
  *    so that a plain count of 0 is final.
  * 3. One node takes it (`draining`), gives its claims back in chunks, and deletes it. When that node dies too, the bucket has
  *    no owner again.

@@ -5,7 +5,7 @@ import { storeClock } from './clock.js';
 
 /**
  * `$1` offset: all buckets, each as JSON text. What runs in a bucket is read by the index of its running rows, one bucket after the
- * other. A row without `begun_at` was claimed ahead: it has begun if a start mark of the bucket names its claim, and waits if none does.
+ * other. A row without `begun_at` was claimed ahead: it counts as buffered, unless the start mark of an older node names its claim.
  * A mark may still name jobs that have ended, so it is the live row that counts.
  */
 export const selectBuckets: MakeStatement = (schema) => ({

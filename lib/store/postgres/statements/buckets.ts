@@ -62,7 +62,7 @@ const LOSABLE = statusesBefore('lost', 'owner')
   .map((status) => `'${status}'`)
   .join(', ');
 
-/** `$1` offset, node id, epoch: buckets of a node that has left. Waits for the turn in flight, after which nothing is claimed into them. */
+/** `$1` offset, node id, epoch: buckets of a node that has left. Waits for the claim in flight, after which nothing is claimed into them. */
 export const loseBucketsOf: MakeStatement = (schema) => ({
   text: `
 update ${schema}.bucket set status = 'lost', epoch = epoch + 1, status_at = ${storeClock('$1')}

@@ -24,7 +24,7 @@ import { occurrenceJobs } from './occurrence-jobs.js';
  * - Of a schedule whose priority is switched off in its lane no occurrence runs or waits: each is skipped, and the answer says why.
  * - So it is while another job holds its business key.
  * - The first run of a firing may find the schedule free; those after it find that one.
- * - Rows are looked up by subqueries with a limit, which no plan can turn round, or by `any (array[…])` (exchange.ts): otherwise a plan
+ * - Rows are looked up by subqueries with a limit, which no plan can turn round, or by `any (array[…])` (settle-part.ts): otherwise a plan
  *   that was made on the empty table walks all schedules for each firing.
  */
 export const fire: MakeStatement = (schema) => ({
