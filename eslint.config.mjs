@@ -121,7 +121,7 @@ export default ts.config(
   {
     files: ['lib/**/*.ts'],
     // A handler is given Nest's own logger, and the entries that use the public one only cannot reach lib/logging.
-    ignores: ['lib/{logging,engine,class-validator,health}/**', 'lib/worker/context.ts'],
+    ignores: ['lib/{logging,class-validator,health}/**', 'lib/worker/execution/context.ts'],
     rules: { 'no-restricted-syntax': ['error', instanceofError, bareLogger] },
   },
   {

@@ -1,6 +1,6 @@
 /**
  * `npm run bench:exit -- [--runs N]`: how long a node takes to leave, from the first word of the drain to the end of `close()`; once idle,
- * once under load with at least 1 000 jobs claimed ahead. Nothing of it may be left behind, and nobody be charged: otherwise it throws.
+ * once under load with at least 500 jobs claimed ahead. Nothing of it may be left behind, and nobody be charged: otherwise it throws.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
@@ -12,9 +12,9 @@ import { freshDatabase, startServer } from './server.mjs';
 
 const { values: args } = parseArgs({ options: { runs: { type: 'string', default: '5' } } });
 const SLOTS = 24;
-const JOBS = 20_000;
-const BUFFERED = 1_000;
-/** Of a handler; it ends earlier when its signal says so. */
+const JOBS = 100_000;
+const BUFFERED = 500;
+/** Of a handler once the buffer is full; it ends earlier when its signal says so. */
 const JOB_MS = 50;
 /** Until the boot and its burst are over. */
 const SETTLE_MS = 2_000;
@@ -42,11 +42,10 @@ async function loaded(url) {
     );
   }
   await filler.close();
-  // A claim fills a buffer that is half empty: it holds its half at least.
-  const { app } = await startApp(
-    url,
-    { concurrency: SLOTS, lanes: { default: { bufferSize: 2 * BUFFERED } } },
-    (_payload, { signal }) => sleep(JOB_MS, undefined, { signal }),
+  // Only quick handlers fill a buffer.
+  let slow = false;
+  const { app } = await startApp(url, { concurrency: SLOTS }, (_payload, context) =>
+    sleep(slow ? JOB_MS : 1, undefined, { signal: context.signal }),
   );
   const buffered = () =>
     app
@@ -54,6 +53,8 @@ async function loaded(url) {
       .snapshot()
       .buckets.reduce((sum, bucket) => sum + bucket.buffered, 0);
   while (buffered() < BUFFERED) await sleep(5);
+  slow = true;
+  await sleep(5);
   const had = buffered();
   return { ms: await leave(app), buffered: had };
 }

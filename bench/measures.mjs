@@ -50,7 +50,7 @@ const drainOf = (jobs, options) => async (url) => {
 
 export const drain = (slots) => drainOf(JOBS, { concurrency: slots });
 
-/** The same with jobs that are claimed ahead. */
+/** The same with another ceiling for the buffer, or more buckets. */
 export const drainAhead = (slots, { bufferSize = 500, buckets = 1, exchange = 1 } = {}) =>
   drainOf(AHEAD_JOBS, {
     concurrency: slots,

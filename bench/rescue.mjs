@@ -3,38 +3,45 @@
  * others only claimed ahead. From the bucket's adoption to its end, as the database sees it, and how many were charged with a crash:
  * those that had begun, or it throws.
  */
-import { fork } from 'node:child_process';
-import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { fileURLToPath } from 'node:url';
 import { parseArgs } from 'node:util';
 import pg from 'pg';
-import { RatchetBuckets } from '../dist/index.js';
 import { Noop, startApp } from './app.mjs';
 import { median } from './measures.mjs';
 import { freshDatabase, startServer } from './server.mjs';
+import { openStore } from './turns.mjs';
 
 const { values: args } = parseArgs({
-  options: { runs: { type: 'string', default: '5' }, child: { type: 'string' } },
+  options: { runs: { type: 'string', default: '5' } },
 });
 const JOBS = 5_000;
 const BEGUN = 50;
 const heartbeat = { interval: '1s', grace: '3s' };
 
-/** Jobs that end at once, so that the buffer is filled: it is, whenever a slot comes free. */
-const QUICK = 1_000;
-
-/** The node that dies: but for the first ones its handlers never end, and its buffer takes all that is left. */
+/** A node that claims and is never heard of again. */
 async function victim(url) {
-  const options = { concurrency: BEGUN, lanes: { default: { bufferSize: 2 * JOBS } }, heartbeat };
-  await startApp(url, options, ({ n }) => (n < QUICK ? undefined : new Promise(() => {})));
+  const { store, bucket } = await openStore(url);
+  const handlers = [{ name: Noop.name, version: 1 }];
+  await store.exchange({
+    bucket,
+    handlers,
+    want: BEGUN,
+    wantAhead: JOBS - BEGUN,
+    settle: [],
+    progress: [],
+    floors: {},
+    suspect: false,
+    wait: false,
+    priorityBoostMs: 0,
+  });
+  await store.close();
 }
 
 async function rescue(url) {
   const looker = await startApp(url, { worker: false });
   await looker.scheduler.enqueueMany(
     Noop,
-    Array.from({ length: QUICK + JOBS }, (_, n) => ({ payload: { n } })),
+    Array.from({ length: JOBS }, (_, n) => ({ payload: { n } })),
   );
   const client = new pg.Client({ connectionString: url });
   await client.connect();
@@ -47,14 +54,7 @@ async function rescue(url) {
       return null;
     end $$;
     create trigger note_move after update or delete on ratchet.bucket for each row execute function note_move()`);
-  const child = fork(fileURLToPath(import.meta.url), ['--child', url]);
-  const held = async () => {
-    const [bucket] = await looker.app.get(RatchetBuckets).list();
-    return bucket && bucket.begun === BEGUN && bucket.begun + bucket.buffered === JOBS;
-  };
-  while (!(await held())) await sleep(50);
-  child.kill('SIGKILL');
-  await once(child, 'exit');
+  await victim(url);
   const heir = await startApp(url, { worker: 'drain', heartbeat });
   const seconds = `select extract(epoch from max(at) filter (where status = 'gone') - max(at) filter (where status = 'draining'))::float8 as s from moves`;
   let took;
@@ -64,7 +64,7 @@ async function rescue(url) {
   }
   const { rows } = await client.query(
     `select count(*)::int as pending, count(*) filter (where crashes = 1)::int as charged,
-            count(*) filter (where crashes = 0 and executions = 0)::int as free from ratchet.job where status = 0`,
+            count(*) filter (where crashes = 0 and executions = 1)::int as free from ratchet.job where status = 0`,
   );
   await client.end();
   await heir.close();
@@ -93,4 +93,4 @@ async function main() {
   }
 }
 
-await (args.child === undefined ? main() : victim(args.child));
+await main();

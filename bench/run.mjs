@@ -29,18 +29,17 @@ const { values: args } = parseArgs({
 const figures = {
   drain24: { measure: drain(24), unit: 'jobs/s', what: '50 000 no-op jobs, 24 slots' },
   drain100: { measure: drain(100), unit: 'jobs/s', what: '50 000 no-op jobs, 100 slots' },
-  // A buffer of 500 is what one claim takes at most. The numbers of buckets and connections are a choice that few runs speak for:
-  // `node bench/ahead.mjs` compares others.
+  // With a ceiling of 500 for the buffer; `node bench/ahead.mjs` compares others.
   ahead24: {
     measure: drainAhead(24),
     unit: 'jobs/s',
-    what: '100 000 no-op jobs, 24 slots, claimed ahead',
+    what: '100 000 no-op jobs, 24 slots, bufferSize 500',
     runs: 5,
   },
   ahead100: {
     measure: drainAhead(100, { buckets: 2, exchange: 2 }),
     unit: 'jobs/s',
-    what: '100 000 no-op jobs, 100 slots, claimed ahead',
+    what: '100 000 no-op jobs, 100 slots, bufferSize 500, two buckets',
     runs: 5,
   },
   enqueueMany: { measure: enqueueMany, unit: 'jobs/s', what: 'enqueueMany, 10 000 a call' },

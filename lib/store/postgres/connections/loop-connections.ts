@@ -2,7 +2,7 @@ import { describeError } from '../../../errors/describe-error.js';
 import { type LineLogger } from '../../../logging/line-logger.js';
 import { Throttle } from '../../../logging/throttle.js';
 import { Alarm } from '../../../timing/alarm.js';
-import { SystemClock } from '../../../timing/clock.js';
+import { realTime } from '../../../timing/clock.js';
 import { Waiters, within } from '../../../timing/waits.js';
 import { type Row } from '../../sql-client.js';
 import { type Call, type Calls, type EngineConnection } from './engine-connection.js';
@@ -27,8 +27,7 @@ const ENQUEUE_GUARD_MS = 6_000;
  * in the background and closed when the load is over; nothing depends on their coming, since a pooler may have no place for them.
  */
 export class LoopConnections {
-  readonly #clock = new SystemClock();
-  readonly #stretch = new Alarm(this.#clock, { background: true });
+  readonly #stretch = new Alarm(realTime, { background: true });
   readonly #warning = new Throttle();
   /** Outcomes that wait for the claims in flight, or for a connection of their own. */
   readonly #waiting = new Waiters();
@@ -63,7 +62,7 @@ export class LoopConnections {
   async claimAtOnce(call: Call): Promise<Row[]> {
     const claimer = this.#claimer;
     if (claimer.load > this.#claims) this.#clashed();
-    if (claimer.load > 0) await within(this.#clock, ENQUEUE_WAITS_MS, claimer.whenFree());
+    if (claimer.load > 0) await within(realTime, ENQUEUE_WAITS_MS, claimer.whenFree());
     return claimer.isOpen && claimer.load === 0 ? this.claim(() => [call], ENQUEUE_GUARD_MS) : [];
   }
 
@@ -71,7 +70,7 @@ export class LoopConnections {
     this.#batches += 1;
     if (!this.#idlestRecorder() && this.#claims > 0) {
       this.#clashed();
-      const cancel = this.#clock.timer(SLOW_CLAIM_MS, () => void this.#open(), true);
+      const cancel = realTime.timer(SLOW_CLAIM_MS, () => void this.#open(), true);
       await this.#waiting.wait();
       cancel();
     }
@@ -119,7 +118,7 @@ export class LoopConnections {
   /** Never rejects. */
   async #open(): Promise<void> {
     if (this.#opening || this.#recorders.length >= this.mostRecorders) return;
-    if (!this.#claimer.isOpen || this.#clock.monotonicMs() < this.#openAgainMs) return;
+    if (!this.#claimer.isOpen || realTime.monotonicMs() < this.#openAgainMs) return;
     const connection = (this.#opening = this.connection());
     try {
       await connection.query({ text: 'select' });
@@ -137,7 +136,7 @@ export class LoopConnections {
   #didNotCome(error: unknown): void {
     // An outage is told by those whose statements fail.
     if (this.#openAgainMs === Infinity || !this.#claimer.isOpen) return;
-    this.#openAgainMs = this.#clock.monotonicMs() + OPEN_AGAIN_MS;
+    this.#openAgainMs = realTime.monotonicMs() + OPEN_AGAIN_MS;
     if (!this.#warning.allows()) return;
     this.logger.warn(
       `a further connection for outcomes did not come: ${describeError(error).message}; they share one that is open, which is slower ` +
