@@ -17,7 +17,7 @@ import { makeDefinition } from '../../lib/jobs/define-job.js';
 import { HandlerRegistry, type RegisteredHandler } from '../../lib/jobs/handler-registry.js';
 import { type JobContext } from '../../lib/jobs/job-context.js';
 import { type AnnotatedSchedule } from '../../lib/jobs/schedule-spec.js';
-import { DebugPoints } from '../../lib/observability/debug-points.js';
+import { type DebugPoint, DebugPoints } from '../../lib/observability/debug-points.js';
 import {
   EngineEvents,
   type EngineEventMap,
@@ -232,4 +232,19 @@ export function deferred<T = void>(): { promise: Promise<T>; resolve: (value: T)
   let resolve!: (value: T) => void;
   const promise = new Promise<T>((done) => (resolve = done));
   return { promise, resolve };
+}
+
+/** Holds whoever comes to that point, until `goOn` is called. */
+export function holdAt(debug: DebugPoints, point: DebugPoint): { reached: Promise<void>; goOn: () => void } {
+  const reached = deferred();
+  const held = deferred();
+  const off = debug.at(point, () => {
+    reached.resolve();
+    return held.promise;
+  });
+  const goOn = (): void => {
+    off();
+    held.resolve();
+  };
+  return { reached: reached.promise, goOn };
 }

@@ -1,7 +1,7 @@
 import { type JobStore } from '../../lib/store/job-store.js';
 import { StoreError, type StoreFaultKind } from '../../lib/store/store-fault.js';
 
-type Method = Exclude<keyof JobStore, 'travel'>;
+type Method = Exclude<keyof JobStore, 'travel' | 'features'>;
 
 /** `before`: the statement is not sent. `after`: it was carried out, and its reply is lost. */
 export interface Fault {

@@ -1,283 +1,405 @@
 import { describe, expect, it } from '@jest/globals';
-import {
-  ClusterCoordinator,
-  type ClusterSignal,
-  type Wakeup,
-  type WakeupHint,
-} from '../../lib/cluster/cluster-coordinator.js';
-import { ClusterMessages } from '../../lib/cluster/cluster-messages.js';
 import { type PriorityRank } from '../../lib/jobs/priority.js';
 import { PostgresBucketStore } from '../../lib/store/postgres/postgres-bucket-store.js';
+import { deferred, holdAt, type TestHandler } from '../support/engine-node.js';
+import { settled } from '../support/fake-clock.js';
 import { registerTestNode } from '../support/store.js';
-import { deferred, laneOf, type TestHandler } from '../support/engine-node.js';
 import { engineFixture, type Node } from './engine-fixture.js';
+import { claimingAhead, many, StoppedClock } from './pace-fixture.js';
 
 const SLOTS = 4;
 const BUFFER = 20;
 
-/** Carries messages between the nodes of a test, at once. */
-class Wire {
-  readonly ends = new Set<WireEnd>();
+const fixture = engineFixture();
+
+type PacedNode = Node & {
+  readonly clock: StoppedClock;
+  /** The jobs `work`, in the order of their starts. */
+  readonly ran: string[];
+};
+
+async function pacedNode(work: TestHandler = () => {}, bufferSize = BUFFER): Promise<PacedNode> {
+  const clock = new StoppedClock();
+  const ran: string[] = [];
+  const node = await fixture.node({
+    settings: claimingAhead({ concurrency: SLOTS, bufferSize }),
+    parts: { clock },
+    handlers: {
+      quick: () => {},
+      work: (payload, context) => {
+        ran.push(context.jobId);
+        return work(payload, context);
+      },
+    },
+  });
+  return { ...node, clock, ran };
 }
 
-class WireEnd extends ClusterCoordinator {
-  readonly #wakeups = new Set<(wakeup: Wakeup) => void>();
-  readonly #signals = new Set<(signal: ClusterSignal) => void>();
-
-  constructor(private readonly wire: Wire) {
-    super();
-    wire.ends.add(this);
-  }
-
-  override notifyNewWork(priority: PriorityRank, source: string, lane: string, hint?: WakeupHint): void {
-    for (const end of this.#others())
-      for (const hear of end.#wakeups) hear({ priority, source, lane, ...hint });
-  }
-
-  override registerWakeupListener(listener: (wakeup: Wakeup) => void): () => void {
-    this.#wakeups.add(listener);
-    return () => this.#wakeups.delete(listener);
-  }
-
-  override publish(signal: ClusterSignal): void {
-    for (const end of this.#others()) for (const hear of end.#signals) hear(signal);
-  }
-
-  override registerSignalListener(listener: (signal: ClusterSignal) => void): () => void {
-    this.#signals.add(listener);
-    return () => this.#signals.delete(listener);
-  }
-
-  override close(): Promise<void> {
-    this.wire.ends.delete(this);
-    return Promise.resolve();
-  }
-
-  #others(): WireEnd[] {
-    return [...this.wire.ends].filter((end) => end !== this);
-  }
+function recorded(node: Node, count: number, outcome = 'succeeded'): Promise<void> {
+  return node.count('settled', count, (event) => event.outcome === outcome);
 }
+
+/** Starts the node. Resolves with the most jobs that ever waited in it. */
+async function workOff(node: PacedNode, count: number): Promise<number> {
+  let claims = 0;
+  let most = 0;
+  node.events.on('turn', ({ claimed }) => (most = Math.max(most, (claims += claimed) - node.ran.length)));
+  await Promise.all([recorded(node, count), node.runtime.start()]);
+  return most;
+}
+
+describe('how much a bucket claims ahead', () => {
+  it('is nothing with slow handlers', async () => {
+    const node: PacedNode = await pacedNode(() => node.clock.block(60), 2_000);
+    await node.enqueue(...many(40));
+    expect(await workOff(node, 40)).toBe(0);
+  });
+
+  it('is hundreds with quick ones', async () => {
+    const node: PacedNode = await pacedNode(() => node.clock.block(0.1), 2_000);
+    await node.enqueue(...many(1_000));
+    expect(await workOff(node, 1_000)).toBeGreaterThan(200);
+  });
+
+  it.each([0, 1, 30])('is at most a bufferSize of %i', async (bufferSize) => {
+    const node = await pacedNode(settled, bufferSize);
+    await node.enqueue(...many(150));
+    const most = await workOff(node, 150);
+    expect(most).toBeLessThanOrEqual(bufferSize);
+    expect(most).toBeGreaterThanOrEqual(bufferSize / 2);
+  });
+});
 
 describe('a bucket that claims ahead', () => {
-  const fixture = engineFixture();
-  const ahead = {
-    concurrency: SLOTS,
-    lanes: new Map([['default', laneOf({ concurrency: SLOTS, bufferSize: BUFFER })]]),
-  };
-  const many = (count: number): object[] => Array.from({ length: count }, () => ({}));
-
-  async function started(work: TestHandler, options: { nodeId?: string; wire?: Wire } = {}): Promise<Node> {
-    const { nodeId = `ahead-${String(Math.random()).slice(2, 10)}`, wire = new Wire() } = options;
-    const coordinator = new WireEnd(wire);
-    const node = await fixture.node({
-      handlers: { work },
-      settings: ahead,
-      nodeId,
-      parts: { coordinator, messages: new ClusterMessages(coordinator, nodeId) },
-    });
-    await node.runtime.start();
-    return node;
-  }
-
-  /** A node whose slots and buffer are full, because its handlers wait. */
-  async function full(options: { nodeId?: string; wire?: Wire } = {}): Promise<{
-    node: Node;
-    ids: readonly string[];
-    ran: Set<string>;
-    finish: () => void;
-  }> {
-    const { promise, resolve } = deferred();
-    const ran = new Set<string>();
-    const node = await started((_, { jobId, signal }) => {
-      ran.add(jobId);
-      return Promise.race([promise, new Promise((done) => signal.addEventListener('abort', done))]);
-    }, options);
-    const claimed = node.count('turn', 1, (turn) => turn.claimed === SLOTS + BUFFER);
-    const ids = await node.enqueue(...many(SLOTS + BUFFER));
-    await claimed;
-    return { node, ids, ran, finish: () => resolve() };
-  }
-
-  it('runs what it claimed, each once, never more than its slots, and mostly without a claim in the statement', async () => {
+  it('runs what it claimed, each once, never more than its slots, and records when each began', async () => {
     let running = 0;
     let most = 0;
-    const ran: string[] = [];
-    const node = await started(async (_, { jobId }) => {
-      running += 1;
-      most = Math.max(most, running);
-      ran.push(jobId);
-      await new Promise((done) => setImmediate(done));
+    const node = await pacedNode(async () => {
+      most = Math.max(most, (running += 1));
+      await settled();
       running -= 1;
     });
-    const turns: number[] = [];
-    node.events.on('turn', ({ wanted }) => turns.push(wanted));
-    const done = node.count('settled', 400);
     const ids = await node.enqueue(...many(400));
-    await done;
-    expect([...ran].sort()).toEqual([...ids].sort());
+    await workOff(node, 400);
+    expect([...node.ran].sort()).toEqual([...ids].sort());
     expect(most).toBe(SLOTS);
-    expect(turns.filter((wanted) => wanted > 0).length).toBeLessThan(turns.length / 2);
-    const [{ wrong }] = (await fixture.database.query<{ wrong: number }>(
-      'select count(*)::int as wrong from ratchet.job_history where executions <> 1 or begun_at is null or begun_at > ended_at',
-    )) as [{ wrong: number }];
-    expect(wrong).toBe(0);
-    // The marks of what is answered for are forgotten with a later exchange.
-    const last = node.count('settled', 1);
-    await node.enqueue({});
-    await last;
-    await node.runtime.drain();
+    expect(
+      await fixture.database.query(
+        'select id from ratchet.job_history where executions <> 1 or begun_at is null or begun_at > ended_at',
+      ),
+    ).toEqual([]);
     expect(await fixture.database.query('select 1 from ratchet.start_mark')).toEqual([]);
   });
 
-  it('starts a handler only when its start is durable', async () => {
-    const outcomes: unknown[] = [];
-    const node: Node = await started(async (_, { jobId }) => {
-      const executions = await node.store.executions(jobId);
-      outcomes.push(executions.map(({ outcome, number }) => [outcome, number]));
-    });
-    const done = node.count('settled', 40);
-    await node.enqueue(...many(40));
-    await done;
-    expect(outcomes).toEqual(Array.from({ length: 40 }, () => [['running', 1]]));
+  it('keeps the exact order, also of jobs that ran before, which begin by their claim', async () => {
+    const node = await pacedNode(settled);
+    const ids = await node.enqueue(...many(300).map((_, n) => ({ priority: (1 + (n % 3)) as PriorityRank })));
+    const retried = ids.filter((_, n) => n % 37 < 2);
+    await fixture.database.query('update ratchet.job set executions = 1, failures = 1 where id = any($1)', [
+      retried,
+    ]);
+    const order = await fixture.database.query<{ id: string }>(
+      'select id from ratchet.job order by priority desc, scheduled_at, id',
+    );
+    const ahead: string[] = [];
+    const exchange = node.real.exchange.bind(node.real);
+    node.real.exchange = async (request) => {
+      const answer = await exchange(request);
+      for (const { id, begun } of answer.claimed) if (!begun) ahead.push(id);
+      return answer;
+    };
+    await workOff(node, 300);
+    expect(node.ran).toEqual(order.map(({ id }) => id));
+    expect(ahead.length).toBeGreaterThan(100);
+    expect(ahead.filter((id) => retried.includes(id))).toEqual([]);
   });
 
+  it.each([
+    ['is retried', 'executions = 1, failures = 1'],
+    ['may be a poison pill', 'executions = 2, crashes = 2'],
+  ])('a job that %s does not starve behind a buffer that is never empty', async (_, past) => {
+    // Slower than claims are, so that the buffer is filled again before it runs dry.
+    const node = await pacedNode(() => fixture.database.query('select pg_sleep(0.003)').then(() => {}));
+    const ids = await node.enqueue(...many(200));
+    const id = ids[80]!;
+    await fixture.database.query(`update ratchet.job set ${past} where id = $1`, [id]);
+    await workOff(node, 200);
+    expect(node.ran.indexOf(id)).toBeLessThanOrEqual(80);
+  });
+
+  it('a job that becomes a suspect while the buffer is full runs before the backlog ends', async () => {
+    const node = await pacedNode(() => fixture.database.query('select pg_sleep(0.003)').then(() => {}));
+    const [id] = await node.enqueue({ delayMs: 3_600_000 }, ...many(300));
+    const done = workOff(node, 301);
+    await node.count('claimed', 50);
+    await fixture.database.query(
+      `update ratchet.job set executions = 2, crashes = 2, scheduled_at = now() - interval '1 s' where id = $1`,
+      [id],
+    );
+    const before = node.ran.length;
+    await done;
+    expect(node.ran.indexOf(id!)).toBeLessThanOrEqual(before + 2 * (SLOTS + BUFFER));
+  });
+
+  it.each(['before', 'after'] as const)(
+    'loses and repeats nothing when commits are unknown (%s)',
+    async (when) => {
+      const node = await pacedNode();
+      node.clock.go();
+      let turns = 0;
+      node.events.on('turn', () => {
+        if ((turns += 1) % 5 === 0) void node.faults.fail('exchange', { kind: 'unknown', when });
+      });
+      const ids = await node.enqueue(...many(200));
+      await workOff(node, 200);
+      expect([...node.ran].sort()).toEqual([...ids].sort());
+    },
+  );
+
+  it('lets the event loop turn between handlers that never wait', async () => {
+    let inThisTurn = 0;
+    let most = 0;
+    const node: PacedNode = await pacedNode(() => {
+      if (inThisTurn === 0) setImmediate(() => (inThisTurn = 0));
+      most = Math.max(most, (inThisTurn += 1));
+      node.clock.block(0.5);
+    }, 2_000);
+    await node.enqueue(...many(600));
+    expect(await workOff(node, 600)).toBeGreaterThan(100);
+    expect(most).toBeLessThan(40);
+  });
+
+  it.each([
+    ['never wait', () => {}],
+    ['wait', settled],
+  ])('shares the slots with another lane when both have a backlog of quick jobs that %s', async (_, body) => {
+    const clock = new StoppedClock();
+    const run = (): unknown => {
+      clock.block(0.2);
+      return body();
+    };
+    const node = await fixture.node({
+      settings: claimingAhead({ concurrency: SLOTS, bufferSize: 100 }, ['default', 'mail']),
+      parts: { clock },
+      handlers: { work: run, mail: { policy: { lane: 'mail' }, run } },
+    });
+    const lanes: string[] = [];
+    node.events.on('claimed', ({ lane }) => lanes.push(lane));
+    await Promise.all([node.count('idle', 2), node.runtime.start()]);
+    const half = node.count('claimed', 1_000);
+    await node.enqueue(...many(1_000), ...many(1_000, { name: 'mail', lane: 'mail' }));
+    await half;
+    const mails = lanes.slice(0, 1_000).filter((lane) => lane === 'mail').length;
+    expect(Math.abs(mails - 500)).toBeLessThan(250);
+  });
+});
+
+describe('a full buffer', () => {
+  /** Handlers were quick, and now they wait until `finish` gives them their result. */
+  async function full(size = BUFFER) {
+    const held = deferred<string | undefined>();
+    const node = await pacedNode(
+      (_, { signal }) =>
+        Promise.race([
+          held.promise,
+          new Promise<void>((done) => signal.addEventListener('abort', () => done())),
+        ]),
+      size,
+    );
+    await node.enqueue(...many(size, { name: 'quick' }));
+    const exhausted = node.events.next('turn', ({ wanted, claimed }) => claimed < wanted);
+    await Promise.all([exhausted, recorded(node, size), node.runtime.start()]);
+    const filled = node.events.next('turn', ({ claimed }) => claimed > 0);
+    const ids = await node.enqueue(...many(SLOTS + size));
+    expect(await filled).toMatchObject({ claimed: SLOTS + size });
+    const running = ids.slice(0, SLOTS);
+    expect(node.ran).toEqual(running);
+    return { node, running, waiting: ids.slice(SLOTS), finish: (result?: string) => held.resolve(result) };
+  }
+
+  async function expectJobs(
+    node: Node,
+    ids: readonly string[],
+    state: Record<string, unknown>,
+  ): Promise<void> {
+    for (const id of ids) expect(await node.store.get(id)).toMatchObject(state);
+  }
+
+  const UNTOUCHED = { status: 'pending', executions: 0, failures: 0, crashes: 0 };
+
   it('a crash is charged to what runs and not to what waits', async () => {
-    const { node, ids, ran } = await full({ nodeId: 'ahead-crash' });
-    expect(ran.size).toBe(SLOTS);
-    const next = await registerTestNode(node.real, 'ahead-crash');
+    const { node, running, waiting, finish } = await full();
+    const next = await registerTestNode(node.real, node.id);
     expect(await node.real.rescueOwn(next, 3)).toMatchObject({
       recovered: SLOTS,
       failed: 0,
       unbegun: BUFFER,
     });
-    for (const id of ids) {
-      expect(await node.store.get(id)).toMatchObject({ status: 'pending', crashes: ran.has(id) ? 1 : 0 });
-      expect(await node.store.executions(id)).toHaveLength(ran.has(id) ? 1 : 0);
-    }
+    await expectJobs(node, running, { ...UNTOUCHED, executions: 1, crashes: 1 });
+    // Nobody knows whether they had begun.
+    await expectJobs(node, waiting, { ...UNTOUCHED, executions: 1 });
+    expect(await node.store.executions(waiting[0]!)).toMatchObject([{ outcome: 'released' }]);
+    finish();
   });
 
   it('a drain gives back what waits, at once and uncharged, and lets the rest finish', async () => {
-    const { node, ids, ran, finish } = await full();
-    const back = node.count('settled', BUFFER, ({ outcome }) => outcome === 'released');
+    const { node, running, waiting, finish } = await full();
     const drained = node.runtime.drain();
-    await back;
-    expect(ran.size).toBe(SLOTS);
+    await recorded(node, BUFFER, 'released');
     finish();
     await drained;
-    for (const id of ids) {
-      const expected = ran.has(id)
-        ? { status: 'succeeded', executions: 1 }
-        : { status: 'pending', executions: 0, crashes: 0 };
-      expect(await node.store.get(id)).toMatchObject(expected);
-    }
+    expect(node.ran).toEqual(running);
+    await expectJobs(node, running, { status: 'succeeded', executions: 1 });
+    await expectJobs(node, waiting, UNTOUCHED);
     expect(await fixture.database.query('select 1 from ratchet.bucket')).toEqual([]);
   });
 
+  it('a drain with a full outbox beside it records all that has ended, and gives the rest back', async () => {
+    const { node, waiting, finish } = await full(100);
+    const recorder = holdAt(node.debug, 'record.sending');
+    // 64 of them fill the outbox.
+    finish('x'.repeat(250_000));
+    await recorder.reached;
+    await settled();
+    const ran = [...node.ran];
+    expect(ran.length).toBeGreaterThanOrEqual(64);
+    expect(ran.length).toBeLessThan(64 + SLOTS);
+    const steps: string[] = [];
+    node.events.on('drain', ({ step }) => steps.push(step));
+    const drained = node.runtime.drain({ timeout: '1m' });
+    expect(await fixture.database.query('select 1 from ratchet.job')).toHaveLength(SLOTS + 100);
+    expect(node.runtime.running).toBe(0);
+    expect(steps).not.toContain('wait');
+    recorder.goOn();
+    await drained;
+    expect(node.ran).toEqual(ran);
+    expect(
+      await fixture.database.query(`select 1 from ratchet.job_history where name = 'work'`),
+    ).toHaveLength(ran.length);
+    await expectJobs(node, waiting.slice(ran.length - SLOTS), UNTOUCHED);
+  });
+
+  it('goes back when handlers turn slow, so that another node runs it', async () => {
+    const { node, running, waiting, finish } = await full();
+    node.clock.go();
+    await recorded(node, BUFFER, 'released');
+    await expectJobs(node, waiting, UNTOUCHED);
+    const second = await pacedNode();
+    await workOff(second, BUFFER);
+    expect([node.ran, second.ran]).toEqual([running, waiting]);
+    finish();
+  });
+
+  it('is claimed again, and told to nobody as lost, when the reply to its release was lost', async () => {
+    const { node, running, waiting, finish } = await full();
+    const lost: unknown[] = [];
+    node.events.on('lost', (event) => lost.push(event));
+    node.debug.at('record.sending', () => {
+      node.debug.at('record.sending', () => undefined);
+      return void node.faults.fail('exchange', { kind: 'unknown', when: 'after' });
+    });
+    node.clock.go();
+    await node.events.next('reconciled');
+    finish();
+    await recorded(node, SLOTS + BUFFER);
+    expect(node.ran).toEqual([...running, ...waiting]);
+    expect(lost).toEqual([]);
+  });
+
   it('a job that is canceled or paused while it waits does not run', async () => {
-    const { node, ids, ran, finish } = await full();
-    const [canceled, paused, ...others] = ids.filter((id) => !ran.has(id)).reverse();
-    const { claimSeq } = (await node.store.cancel(canceled!)) as { claimSeq?: string };
-    node.messages.signal({ kind: 'cancel', jobId: canceled!, ...(claimSeq ? { claimSeq } : {}) });
-    await node.store.control({ kind: 'pause' }, { ids: [paused!] });
-    const done = node.count('settled', SLOTS + others.length, ({ outcome }) => outcome === 'succeeded');
-    const released = node.count('settled', 1, ({ outcome }) => outcome === 'released');
+    const { node, running, waiting, finish } = await full();
+    const [canceled, paused, ...others] = waiting as [string, string, ...string[]];
+    await node.store.cancel(canceled);
+    node.messages.signal({ kind: 'cancel', jobId: canceled, claimSeq: '1' });
+    await node.store.control({ kind: 'pause' }, { ids: [paused] });
+    node.messages.newWork('default', 2, { behind: true });
     finish();
-    await Promise.all([done, released]);
-    expect(ran.has(canceled!) || ran.has(paused!)).toBe(false);
-    expect(await node.store.get(canceled!)).toMatchObject({ status: 'canceled', executions: 0 });
-    expect(await node.store.get(paused!)).toMatchObject({ status: 'paused', executions: 0 });
+    await node.events.next('idle');
+    expect(node.ran).toEqual([...running, ...others]);
+    await expectJobs(node, [canceled], { status: 'canceled', executions: 0 });
+    await expectJobs(node, [paused], { status: 'paused', executions: 0 });
   });
 
-  it('a second node that finds nothing gets half of what the first has claimed ahead', async () => {
-    const wire = new Wire();
-    const { node, ids, finish } = await full({ wire });
-    const elsewhere: string[] = [];
-    const second = await started((_, { jobId }) => void elsewhere.push(jobId), { wire });
-    const got = second.count('settled', BUFFER / 2);
-    // Whether others may have claimed ahead it hears with its heartbeat.
-    await second.events.next('beat');
-    second.messages.newWork('default', 2);
-    await got;
-    expect(elsewhere).toHaveLength(BUFFER / 2);
-    const rest = node.count('settled', SLOTS, ({ outcome }) => outcome === 'succeeded');
+  it('the outcome of a job whose cancel was not heard counts for nothing', async () => {
+    const { node, waiting, finish } = await full();
+    const [jobId] = waiting;
+    await node.store.cancel(jobId!);
     finish();
-    await rest;
-    expect(new Set([...elsewhere, ...ids]).size).toBe(ids.length);
+    expect(await node.events.next('lost')).toMatchObject({ jobId, reason: 'claim' });
+    await expectJobs(node, [jobId!], { status: 'canceled' });
   });
 
-  it.each(['before', 'after'] as const)(
-    'loses nothing when the commit of a start is unknown (%s)',
-    async (when) => {
-      const ran: string[] = [];
-      const node = await started((_, { jobId }) => void ran.push(jobId));
-      let struck = 0;
-      node.events.on('turn', () => {
-        struck += 1;
-        if (struck % 5 === 0) void node.faults.fail('exchange', { kind: 'unknown', when });
-      });
-      const done = node.count('settled', 200, ({ outcome }) => outcome === 'succeeded');
-      const ids = await node.enqueue(...many(200));
-      await done;
-      expect([...ran].sort()).toEqual([...ids].sort());
-    },
-  );
-
-  it('a job that may be a poison pill is run beside a full buffer', async () => {
-    const node = await started(() => new Promise((done) => setImmediate(done)));
-    const ids = await node.enqueue(...many(300));
-    await fixture.database.query(
-      `update ratchet.job set crashes = 2 where id = (select max(id::text)::uuid from ratchet.job where status = 0)`,
-    );
-    await node.count('settled', 1, ({ crashes }) => crashes === 2);
-    const [{ waiting }] = (await fixture.database.query<{ waiting: number }>(
-      'select count(*)::int as waiting from ratchet.job',
-    )) as [{ waiting: number }];
-    expect(waiting).toBeGreaterThan(0);
-    expect(ids).toHaveLength(300);
-  });
-
-  it('gives back what waits when its lane is paused or its bucket drained by hand, with every slot taken', async () => {
-    const paused = await full();
-    const lanes = new PostgresBucketStore(paused.node.real);
-    const back = paused.node.count('settled', BUFFER, ({ outcome }) => outcome === 'released');
+  it('goes back when its lane is paused, with every slot taken, and runs when it is resumed', async () => {
+    const { node, running, waiting, finish } = await full();
+    const lanes = new PostgresBucketStore(node.real);
     await lanes.pauseLane('default');
-    paused.node.messages.newWork('default', 2, { behind: true });
-    await back;
-    expect(paused.ran.size).toBe(SLOTS);
+    node.messages.newWork('default', 2, { behind: true });
+    await recorded(node, BUFFER, 'released');
+    finish();
+    await node.events.next('idle');
+    await expectJobs(node, waiting, UNTOUCHED);
+    const done = recorded(node, BUFFER);
     await lanes.resumeLane('default');
-    const again = paused.node.count('turn', 1, ({ claimed }) => claimed > 0);
-    paused.finish();
-    await again;
+    node.messages.newWork('default', 2, { behind: true });
+    await done;
+    expect(node.ran).toEqual([...running, ...waiting]);
   });
 
-  it('does not give the same jobs back again and again to a node that cannot use them', async () => {
-    const wire = new Wire();
-    const { node, finish } = await full({ wire });
-    const beggar = new WireEnd(wire);
-    const hungry = (): void => beggar.publish({ kind: 'hungry', source: 'beggar', lane: 'default' });
-    const back = node.count('settled', BUFFER / 2, ({ outcome }) => outcome === 'released');
-    hungry();
-    await back;
-    let released = 0;
-    node.events.on('settled', ({ outcome }) => (released += outcome === 'released' ? 1 : 0));
-    // Nobody takes them: they come back to the giver, which does not listen for a while then.
-    const refilled = node.count('turn', 1, ({ claimed }) => claimed > 0);
+  it('goes back when its bucket is drained by hand, with every slot taken', async () => {
+    const { node, running, finish } = await full();
+    await fixture.database.query(`update ratchet.bucket set status = 'completing'`);
+    node.messages.newWork('default', 2, { behind: true });
+    await recorded(node, BUFFER, 'released');
+    expect(node.ran).toEqual(running);
     finish();
-    await refilled;
-    for (let times = 0; times < 5; times += 1) hungry();
-    await node.runtime.drain();
-    expect(released).toBe(0);
-    await beggar.close();
   });
 
-  it('drops what waits when the bucket is taken away', async () => {
-    const { node, ids, ran, finish } = await full();
-    await fixture.database.query(`update ratchet.bucket set status = 'lost', epoch = epoch + 1`);
-    const deposed = node.events.next('deposed');
-    node.messages.newWork('default', 2);
-    finish();
-    await deposed;
-    expect(ran.size).toBe(SLOTS);
-    expect(ids).toHaveLength(SLOTS + BUFFER);
+  describe('after a blocked event loop', () => {
+    it('starts nothing that was canceled, paused or taken by another meanwhile', async () => {
+      const { node, running, waiting, finish } = await full();
+      const [canceled, paused, taken, ...others] = waiting as [string, string, string, ...string[]];
+      await node.store.cancel(canceled);
+      await node.store.control({ kind: 'pause' }, { ids: [paused] });
+      await fixture.database.query('update ratchet.job set claim_seq = claim_seq + 1 where id = $1', [taken]);
+      node.clock.block(200);
+      finish();
+      await node.events.next('idle');
+      expect(node.ran).toEqual([...running, ...others]);
+      await expectJobs(node, [paused], { status: 'paused', executions: 0 });
+      await expectJobs(node, [taken], { claimSeq: '2' });
+    });
+
+    it('starts nothing when the lane was paused meanwhile', async () => {
+      const { node, running, waiting, finish } = await full();
+      await new PostgresBucketStore(node.real).pauseLane('default');
+      node.clock.block(200);
+      finish();
+      await node.events.next('idle');
+      expect(node.ran).toEqual(running);
+      await expectJobs(node, waiting, UNTOUCHED);
+    });
+
+    it('drops what waits when the bucket was taken away meanwhile', async () => {
+      const { node, running, finish } = await full();
+      await fixture.database.query(`update ratchet.bucket set status = 'lost', epoch = epoch + 1`);
+      node.clock.block(200);
+      finish();
+      await node.events.next('deposed');
+      await node.runtime.drain();
+      expect(node.ran).toEqual(running);
+    });
+
+    it('does not trust a check whose answer was on its way meanwhile', async () => {
+      const { node, running, waiting, finish } = await full();
+      const check = holdAt(node.debug, 'claim.answered');
+      node.clock.block(200);
+      finish();
+      await check.reached;
+      await node.store.cancel(waiting[0]!);
+      node.clock.block(200);
+      check.goOn();
+      await node.events.next('idle');
+      expect(node.ran).toEqual([...running, ...waiting.slice(1)]);
+    });
   });
 });

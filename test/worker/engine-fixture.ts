@@ -23,7 +23,7 @@ export function engineFixture(): EngineFixture {
     await Promise.all(nodes.splice(0).map((node) => node.runtime.close()));
     await database.query(
       'truncate ratchet.job, ratchet.job_history, ratchet.dead_letter, ratchet.execution, ratchet.bucket, ratchet.node, ratchet.notice, ' +
-        'ratchet.schedule, ratchet.occurrence, ratchet.lease',
+        'ratchet.schedule, ratchet.occurrence, ratchet.lease, ratchet.lane',
     );
     logs.length = 0;
   });

@@ -1,23 +1,16 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import { spawn } from 'node:child_process';
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
-import { dirname, join } from 'node:path';
-import { runInJob } from '../../lib/worker/execution/context.js';
-import { watchRejections } from '../../lib/worker/execution/rejections.js';
-import ts from 'typescript';
+import { join } from 'node:path';
+import { compileFolder } from '../support/compile.mjs';
 
-const lib = join(import.meta.dirname, '../../lib');
-const FILES = [
-  'engine/execution-rejections.ts',
-  'engine/async-context.ts',
-  'errors/describe-error.ts',
-  'errors/show-value.ts',
-  'timing/own-context.ts',
-];
+const ROOT = join(import.meta.dirname, '../..');
 
 /** Each case is a process of its own, because what is at stake is whether it lives. */
 const PRELUDE = `
+import { runInJob } from './lib/worker/execution/context.js';
+import { watchRejections } from './lib/worker/execution/rejections.js';
 const job = { name: 'invoice.send', jobId: 'j1' };
 const logger = { error: (line) => console.log('LOGGED ' + line.split('\\n')[0]) };
 const inJob = (work) => runInJob(job, work);
@@ -28,18 +21,8 @@ let folder: string;
 beforeAll(() => {
   folder = mkdtempSync(join(tmpdir(), 'ratchet-rejections-'));
   writeFileSync(join(folder, 'package.json'), '{ "type": "module" }');
-  for (const file of FILES) {
-    const target = join(folder, file.replace(/\.ts$/, '.js'));
-    mkdirSync(dirname(target), { recursive: true });
-    const compilerOptions = {
-      module: ts.ModuleKind.ESNext,
-      target: ts.ScriptTarget.ES2022,
-    };
-    writeFileSync(
-      target,
-      ts.transpileModule(readFileSync(join(lib, file), 'utf8'), { compilerOptions }).outputText,
-    );
-  }
+  symlinkSync(join(ROOT, 'node_modules'), join(folder, 'node_modules'));
+  compileFolder(join(ROOT, 'lib'), join(folder, 'lib'));
 });
 afterAll(() => rmSync(folder, { recursive: true, force: true }));
 
@@ -89,7 +72,10 @@ describe('a promise that a handler left behind', () => {
 
   it('leaves the process alive when the logger fails', async () => {
     const { code } = await run(
-      `watchRejections({ error() { throw new Error('logger'); } }); inJob(() => { Promise.reject(new Error('x')); }); ${ALIVE}`,
+      `import { Logger } from '@nestjs/common';
+       import { loggerOf } from './lib/logging/line-logger.js';
+       Logger.overrideLogger({ error() { throw new Error('logger'); } });
+       watchRejections(loggerOf('RatchetRuntime')); inJob(() => { Promise.reject(new Error('x')); }); ${ALIVE}`,
     );
     expect(code).toBe(0);
   });

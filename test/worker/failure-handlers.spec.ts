@@ -255,13 +255,15 @@ describe('@OnJobFailure', () => {
   });
 
   it('is called once when the node dies right after the dead letter has the job', async () => {
-    SendJobs.act = () => {
-      throw new UnrecoverableError('closed account');
-    };
     const app = await boot([SendJobs, Failures], { nodeId: 'mortal' });
     const debug = app.get(DebugPoints, { strict: false });
     const buried = deferred();
     const never = deferred();
+    SendJobs.act = () => {
+      // Both loops of a dead node stand.
+      debug.at('claim.sending', () => never.promise);
+      throw new UnrecoverableError('closed account');
+    };
     let isHeld = false;
     debug.at('record.answered', async () => {
       if (isHeld || (await database.query('select 1 from ratchet.dead_letter')).length === 0) return;

@@ -5,6 +5,7 @@ import { deferred, laneOf } from '../support/engine-node.js';
 import { pollEvery } from '../support/poll.js';
 import { newJob } from '../support/store.js';
 import { engineFixture, type Node } from './engine-fixture.js';
+import { many, StoppedClock } from './pace-fixture.js';
 
 const NONE: Record<JobPriority, number> = { lowest: 0, low: 0, normal: 0, high: 0, critical: 0 };
 /** So that a beat comes three times a second. */
@@ -148,11 +149,15 @@ describe('the buckets of a node', () => {
     const hold = deferred();
     const one = await fixture.node({
       settings: { concurrency: 1, lanes: lanes({ mail: { bufferSize: 10 } }) },
+      parts: { clock: new StoppedClock() },
       handlers: { work: () => {}, mail: { policy: { lane: 'mail' }, run: () => hold.promise } },
     });
-    await one.runtime.start();
+    // As many are claimed ahead as have just run.
+    await one.enqueue(...many(5, { lane: 'mail' }));
+    await Promise.all([one.count('settled', 5), one.runtime.start()]);
+    await one.events.next('idle', ({ lane }) => lane === 'mail');
     const claimed = one.count('turn', 1, (turn) => turn.lane === 'mail' && turn.claimed === 5);
-    await one.enqueue(...Array.from({ length: 5 }, () => ({ name: 'mail', lane: 'mail' })));
+    await one.enqueue(...many(5, { name: 'mail', lane: 'mail' }));
     await claimed;
     await one.enqueue({}, {}, {});
     const settled = one.count('settled', 8);

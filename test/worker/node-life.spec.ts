@@ -87,13 +87,14 @@ describe('the life of a node', () => {
     const earlier = await registerTestNode(one.real, name);
     const bucket = await one.real.openBucket(earlier, 'elsewhere');
     await one.real.insert([newJob({ lane: 'elsewhere' }), newJob({ lane: 'elsewhere' })]);
-    const ahead = { beginNow: 0, begin: [], mark: 0, forget: [] };
-    expect((await one.real.exchange(turn(bucket, { want: 2, ahead }))).claimed).toHaveLength(2);
+    expect((await one.real.exchange(turn(bucket, { want: 0, wantAhead: 2 }))).claimed).toHaveLength(2);
     const rescued = one.events.next('rescued');
     await one.runtime.start();
     expect(await rescued).toMatchObject({ recovered: 0, failed: 0, unbegun: 2 });
     expect(fixture.logs.map(({ line }) => line)).toContainEqual(
-      expect.stringMatching(/stopped without a drain: 0 jobs to run again, .*; 2 jobs that had not begun/),
+      expect.stringMatching(
+        /stopped without a drain: 0 jobs to run again, .*; 2 jobs claimed ahead, uncharged/,
+      ),
     );
   });
 

@@ -1,109 +1,209 @@
 import { describe, expect, it } from '@jest/globals';
-import { MOST_SENT_BYTES, Outbox, SKIPS_BEFORE_WAITING } from '../../lib/worker/outbox.js';
-import { type Settlement } from '../../lib/store/job-store.js';
 import fc from 'fast-check';
+import { type Settlement } from '../../lib/store/job-store.js';
+import {
+  type Batch,
+  MOST_SENT_BYTES,
+  MOST_UNRECORDED,
+  Outbox,
+  type Outcome,
+  PARKED_MS,
+  SKIPS_BEFORE_WAITING,
+} from '../../lib/worker/outbox.js';
+import { claimed } from './executor-fixture.js';
 
-const done = (id: string, claimSeq = '1', result?: string): Settlement => ({
-  id,
-  claimSeq,
-  outcome: 'succeeded',
-  ...(result === undefined ? {} : { result }),
+const BIG = 'x'.repeat(MOST_SENT_BYTES * 0.6);
+
+function add(outbox: Outbox, id: string, given: Partial<Settlement> = {}): Outcome {
+  const settlement: Settlement = { id, claimSeq: '1', outcome: 'succeeded', ...given };
+  return outbox.add(claimed({ id, claimSeq: settlement.claimSeq }), settlement);
+}
+
+/** Added, sent, and not answered for. */
+function sent(...given: Parameters<typeof add>): Outcome {
+  const [outbox] = given;
+  const outcome = add(...given);
+  outbox.landed(outbox.take(0)!);
+  return outcome;
+}
+
+function* batches(outbox: Outbox, nowMs = 0): Generator<Batch> {
+  for (let batch = outbox.take(nowMs); batch; batch = outbox.take(nowMs)) {
+    yield batch;
+    outbox.landed(batch);
+  }
+}
+
+function record(outbox: Outbox, outcomes: readonly Outcome[]): void {
+  outbox.passed(outcomes);
+  for (const outcome of outcomes) outbox.remove(outcome);
+}
+
+/** The ids in each batch that is due. */
+function flush(outbox: Outbox, nowMs = 0): string[][] {
+  return Array.from(batches(outbox, nowMs), ({ outcomes }) => {
+    record(outbox, outcomes);
+    return outcomes.map(({ job }) => job.id);
+  });
+}
+
+function park(...given: Parameters<typeof add>): Outcome {
+  const [outbox] = given;
+  const outcome = add(...given);
+  for (const { outcomes } of batches(outbox)) outbox.giveUp(outcomes[0]!, 'no', 0);
+  return outcome;
+}
+
+describe('the batches of an outbox', () => {
+  it('take everything along, in the order of finishing', () => {
+    const outbox = new Outbox();
+    for (const id of ['a', 'b', 'c']) add(outbox, id);
+    expect(flush(outbox)).toEqual([['a', 'b', 'c']]);
+    expect(outbox.size).toBe(0);
+  });
+
+  it('hold two claims of one job apart, because answers are by job', () => {
+    const outbox = new Outbox();
+    const both = ['1', '2'].map((claimSeq) => [add(outbox, 'a', { claimSeq })]);
+    expect([...batches(outbox)].map(({ outcomes }) => outcomes)).toEqual(both);
+  });
+
+  it('carry at most a megabyte of results, errors and progress, but always at least one', () => {
+    const outbox = new Outbox();
+    add(outbox, 'a', { result: BIG + BIG });
+    add(outbox, 'b', { outcome: 'failed', error: BIG });
+    add(outbox, 'c', { outcome: 'snoozed', progress: BIG });
+    add(outbox, 'd', { result: BIG });
+    add(outbox, 'e');
+    expect(flush(outbox)).toEqual([['a'], ['b'], ['c'], ['d', 'e']]);
+  });
+
+  it('carry the last progress of what runs, also after a failure, and none of what has ended', () => {
+    const outbox = new Outbox();
+    for (const id of ['a', 'b', 'c']) outbox.report({ id, claimSeq: '1', value: '1' });
+    const failed = outbox.take(0)!;
+    outbox.report({ id: 'a', claimSeq: '1', value: '2' });
+    outbox.putBack(failed);
+    add(outbox, 'c');
+    const progress = [...batches(outbox)].flatMap((batch) => batch.progress);
+    expect(progress.map(({ id, value }) => id + value)).toEqual(['a2', 'b1']);
+  });
+
+  it('wait for a row only after it was skipped five times, and apart from the others', () => {
+    const outbox = new Outbox();
+    const held = add(outbox, 'a');
+    for (let skips = 0; skips < SKIPS_BEFORE_WAITING; skips += 1) {
+      expect(outbox.take(0)).toMatchObject({ kind: 'usual', outcomes: [held] });
+      outbox.skipped([held], 0);
+    }
+    const other = add(outbox, 'b');
+    expect([...batches(outbox)]).toMatchObject([
+      { kind: 'locked', outcomes: [held] },
+      { kind: 'usual', outcomes: [other] },
+    ]);
+  });
+
+  it('neither spin nor wait again for half a minute after a wait in vain', () => {
+    const outbox = new Outbox();
+    const held = sent(outbox, 'a');
+    outbox.waitedInVain(0);
+    let nowMs = 0;
+    let batch: Batch | undefined;
+    while (batch?.kind !== 'locked' && held.skips < 50) {
+      outbox.skipped([held], nowMs);
+      batch = outbox.take(nowMs) ?? outbox.take((nowMs = outbox.dueAtMs()));
+    }
+    expect(batch?.kind).toBe('locked');
+    expect(Math.floor(nowMs / 1_000)).toBe(30);
+  });
 });
 
-describe('Outbox', () => {
-  it('takes everything along, in the order of finishing', () => {
-    const outbox = new Outbox();
-    for (const id of ['a', 'b', 'c']) outbox.add(done(id));
-    expect(outbox.next().entries.map(({ settlement }) => settlement.id)).toEqual(['a', 'b', 'c']);
-  });
-
-  it('holds two claims of one job apart, because answers are by job', () => {
-    const outbox = new Outbox();
-    outbox.add(done('a', '1'));
-    outbox.add(done('a', '2'));
-    const first = outbox.next();
-    expect(first.entries).toHaveLength(1);
-    outbox.remove(first.entries[0]!.key);
-    expect(outbox.next().entries[0]?.settlement.claimSeq).toBe('2');
-  });
-
-  it('carries at most a megabyte of results, but always at least one', () => {
-    const outbox = new Outbox();
-    const big = 'x'.repeat(MOST_SENT_BYTES * 0.6);
-    outbox.add(done('a', '1', big + big));
-    outbox.add(done('b', '1', big));
-    outbox.add(done('c', '1', big));
-    const sent: number[] = [];
-    while (outbox.size > 0) {
-      const { entries } = outbox.next();
-      sent.push(entries.length);
-      for (const { key } of entries) outbox.remove(key);
-    }
-    expect(sent).toEqual([1, 1, 1]);
-  });
-
-  it('counts error texts and progress too', () => {
-    const outbox = new Outbox();
-    const big = 'x'.repeat(MOST_SENT_BYTES * 0.6);
-    outbox.add({ id: 'a', claimSeq: '1', outcome: 'failed', error: big });
-    outbox.add({ id: 'b', claimSeq: '1', outcome: 'snoozed', progress: big });
-    outbox.add(done('c', '1', big));
-    expect(outbox.next().entries.map(({ settlement }) => settlement.id)).toEqual(['a']);
-    outbox.remove('a/1');
-    expect(outbox.next().entries.map(({ settlement }) => settlement.id)).toEqual(['b']);
-  });
-
-  it('sends only the overdue ones when they are waited for', () => {
-    const outbox = new Outbox();
-    outbox.add(done('a'));
-    outbox.add(done('b'));
-    const [a] = outbox.next().entries;
-    for (let skips = 0; skips < SKIPS_BEFORE_WAITING; skips += 1) outbox.skip(a!);
-    expect(outbox.fresh).toBe(1);
-    expect(outbox.next(SKIPS_BEFORE_WAITING)).toMatchObject({ entries: [a], overdue: true });
-    expect(outbox.next()).toMatchObject({ overdue: false });
-    outbox.forgetSkips([a!]);
-    expect(outbox.next(SKIPS_BEFORE_WAITING)).toMatchObject({ overdue: false });
-  });
-
+describe('refused outcomes', () => {
   it('whatever rows are bad: each is recorded or parked, the good ones as they are, in few sends', () => {
     const kind = fc.constantFrom('good', 'bad result', 'bad reason', 'hopeless');
     fc.assert(
       fc.property(fc.array(kind, { minLength: 1, maxLength: 40 }), (kinds) => {
         const outbox = new Outbox();
-        kinds.forEach((_, id) => outbox.add(done(String(id), '1', '"r"')));
-        const refused = ({ id, outcome, error }: Settlement): boolean => {
+        const all = kinds.map((_, id) => add(outbox, String(id), { result: '"r"' }));
+        const refused = ({ settlement: { id, outcome, error } }: Outcome): boolean => {
           const row = kinds[Number(id)];
           if (row === 'bad result') return outcome === 'succeeded';
           if (row === 'bad reason') return outcome === 'succeeded' || error?.includes('reason') === true;
           return row === 'hopeless';
         };
-        const recorded = new Map<string, Settlement>();
         let sends = 0;
-        while (outbox.size > 0) {
+        for (const { outcomes } of batches(outbox)) {
           sends += 1;
-          const parcel = outbox.next();
-          if (parcel.entries.some(({ settlement }) => refused(settlement))) {
-            outbox.split(parcel, 'the reason');
-            continue;
-          }
-          outbox.passed(parcel);
-          for (const { key, settlement } of parcel.entries) {
-            recorded.set(settlement.id, settlement);
-            outbox.remove(key);
-          }
+          // One that it forgot would be adopted as a stray, and run again.
+          expect(outbox.claims()).toHaveLength(outbox.size);
+          if (!outcomes.some(refused)) record(outbox, outcomes);
+          else if (outcomes.length > 1) outbox.halve(outcomes);
+          else outbox.giveUp(outcomes[0]!, 'the reason', 0);
         }
         const bad = kinds.filter((row) => row !== 'good').length;
         expect(sends).toBeLessThanOrEqual(1 + bad * (2 * Math.ceil(Math.log2(kinds.length + 1)) + 4));
-        kinds.forEach((row, id) => {
-          const outcome = recorded.get(String(id))?.outcome;
-          expect(outcome).toBe(row === 'good' ? 'succeeded' : row === 'hopeless' ? undefined : 'failed');
-        });
-        expect(outbox.parked).toBe(kinds.filter((row) => row === 'hopeless').length);
-        const before = outbox.parked;
-        outbox.unpark();
-        expect(outbox.size).toBe(before);
+        expect(all.map(({ commit, settlement }) => commit === 'answered' && settlement.outcome)).toEqual(
+          kinds.map((row) => row !== 'hopeless' && (row === 'good' ? 'succeeded' : 'failed')),
+        );
+        const hopeless = kinds.filter((row) => row === 'hopeless').length;
+        expect(outbox.parked).toBe(hopeless);
+        expect(flush(outbox, PARKED_MS - 1)).toEqual([]);
+        expect(flush(outbox, PARKED_MS)).toHaveLength(hopeless);
+        expect([outbox.size, outbox.hasStuck]).toEqual([0, false]);
       }),
+      { seed: 1 },
     );
+  });
+
+  /** Refuses one until its tries are used up; after each, another one is recorded `beside` it. */
+  function tried(mayBeGeneral: boolean, beside?: Settlement['outcome']): { tries: number; minutes: number } {
+    const outbox = new Outbox();
+    const outcome = sent(outbox, 'a');
+    let tries = 1;
+    let nowMs = 0;
+    for (; outbox.rest(outcome, mayBeGeneral, nowMs); tries += 1) {
+      if (beside) add(outbox, 'b', { outcome: beside });
+      expect(flush(outbox, nowMs)).toEqual(beside ? [['b']] : []);
+      nowMs = outbox.dueAtMs();
+      expect(outbox.take(nowMs)?.outcomes).toEqual([outcome]);
+    }
+    return { tries, minutes: Math.floor(nowMs / 60_000) };
+  }
+
+  it('are tried five times when the fault is their own, or their like is recorded beside them', () => {
+    expect([tried(false).tries, tried(true, 'succeeded').tries]).toEqual([5, 5]);
+  });
+
+  it('are tried for five minutes while the fault may be everybody’s', () => {
+    expect([tried(true).minutes, tried(true, 'retried').minutes]).toEqual([5, 5]);
+  });
+
+  it('are given back by the last flush', () => {
+    const outbox = new Outbox();
+    const parked = park(outbox, 'a');
+    const resting = sent(outbox, 'b');
+    outbox.beginLastFlush();
+    expect(flush(outbox)).toEqual([['a']]);
+    outbox.rest(resting, true, 0);
+    expect([parked, resting].map(({ settlement }) => settlement.outcome)).toEqual(['released', 'released']);
+  });
+});
+
+describe('the room of an outbox', () => {
+  const megabyte = { result: 'x'.repeat(1_000_000) };
+
+  it.each<[number, string, (outbox: Outbox, id: string) => unknown]>([
+    [MOST_UNRECORDED, 'outcomes', add],
+    [16, 'megabytes', (outbox, id) => add(outbox, id, megabyte)],
+    [100, 'that rest', (outbox, id) => outbox.rest(sent(outbox, id), true, 0)],
+    [1_000, 'that are parked, whatever their results were', (outbox, id) => park(outbox, id, megabyte)],
+  ])('ends at %i %s, and comes back when they are recorded', (most, _, fill) => {
+    const outbox = new Outbox();
+    for (let round = 0; round < 2; round += 1) {
+      for (let n = 0; n <= most && outbox.room > 0; n += 1) fill(outbox, String(n));
+      expect(outbox.size).toBe(most);
+      flush(outbox, PARKED_MS);
+      expect(outbox.room).toBe(MOST_UNRECORDED);
+    }
   });
 });

@@ -3,7 +3,9 @@ import { describe, expect, it } from '@jest/globals';
 import { SystemClock } from '../../lib/timing/clock.js';
 import { currentJob } from '../../lib/worker/execution/context.js';
 import { type JobContext } from '../../lib/jobs/job-context.js';
+import { type TestHandler } from '../support/engine-node.js';
 import { engineFixture, type Node } from './engine-fixture.js';
+import { claimingAhead, many, StoppedClock } from './pace-fixture.js';
 import { pollEvery } from '../support/poll.js';
 
 /** What a request would hold: its tenant, its trace, its open transaction. */
@@ -90,6 +92,31 @@ describe('the async context of jobs', () => {
     await settled;
     expect(one.seen).toEqual(['own', 'own', 'own', 'own']);
   });
+
+  it.each(['in its first line', 'after an await'])(
+    'keeps what a handler enters %s from the jobs and listeners after it',
+    async (when) => {
+      const seen = new Set<unknown>();
+      const enter: TestHandler = (_, { jobId }) => {
+        seen.add(request.getStore());
+        request.enterWith(jobId);
+      };
+      const enterLater: TestHandler = async (...given) => {
+        await Promise.resolve();
+        enter(...given);
+      };
+      const one = await fixture.node({
+        settings: claimingAhead({ concurrency: 3, bufferSize: 20 }),
+        parts: { clock: new StoppedClock() },
+        handlers: { work: when === 'after an await' ? enterLater : enter },
+      });
+      for (const event of ['claimed', 'settled'] as const)
+        one.events.on(event, () => seen.add(request.getStore()));
+      await one.enqueue(...many(60));
+      await Promise.all([one.count('settled', 60), one.runtime.start()]);
+      expect([...seen]).toEqual([undefined]);
+    },
+  );
 
   it('holds for the listeners of its signal, whoever cancels it', async () => {
     const seen: unknown[] = [];

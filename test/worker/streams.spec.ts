@@ -49,7 +49,7 @@ describe('what stands at the head of a stream', () => {
     const floorsSent: (StreamPlace | undefined)[] = [];
     const exchange = one.real.exchange.bind(one.real);
     one.real.exchange = (request) => {
-      floorsSent.push(request.floors[2]);
+      if (request.want > 0) floorsSent.push(request.floors[2]);
       return exchange(request);
     };
     await one.runtime.start();

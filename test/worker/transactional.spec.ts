@@ -11,6 +11,7 @@ import {
 import { DataSource } from 'typeorm';
 import { DataSource as DataSource03 } from 'typeorm-03';
 import { deferred } from '../support/engine-node.js';
+import { StoppedClock } from './pace-fixture.js';
 import { TransactionalFixture } from './transactional-fixture.js';
 
 const fixture = new TransactionalFixture();
@@ -410,24 +411,22 @@ describe('a transactional handler', () => {
 
 describe('a transactional job that was claimed ahead', () => {
   it('tells how long it ran, and one that began with its claim does not', async () => {
-    const gate = deferred();
-    const { scheduler, ended, store, events } = await fixture.boot(
-      handlerOf(() => gate.promise),
-      { options: { lanes: { default: { concurrency: 1, bufferSize: 5 } } } },
+    const { scheduler, ended, store } = await fixture.boot(
+      handlerOf(() => Promise.resolve()),
+      { options: { clock: StoppedClock, lanes: { default: { concurrency: 1, bufferSize: 5 } } } },
     );
+    // As many are claimed ahead as have just run.
+    for (const text of ['x', 'y']) await ended((await scheduler.enqueue(Work, { text })).id);
     const told = new Map<string, number | undefined>();
     const settle = store.settleWithin.bind(store);
     store.settleWithin = (transaction, settlement) => {
       told.set(settlement.id, settlement.ranMs);
       return settle(transaction, settlement);
     };
-    const claimed = events.next('turn', (turn) => turn.claimed > 0);
     const [first, ...others] = await scheduler.enqueueMany(
       Work,
       ['a', 'b', 'c'].map((text) => ({ payload: { text } })),
     );
-    await claimed;
-    gate.resolve();
     for (const { id } of [first!, ...others])
       expect(await ended(id)).toMatchObject({ status: 'succeeded', executions: 1 });
     expect(told.get(first!.id)).toBeUndefined();

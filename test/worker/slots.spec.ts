@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { type LaneSlots, NodeSlots, type BucketSlots } from '../../lib/worker/slots.js';
+import { type LaneSlots, NodeSlots, type BucketSlots, Suspects } from '../../lib/worker/slots.js';
 import fc from 'fast-check';
 
 /** A bucket's loop, as far as slots go: it claims what it finds, an exchange may be on its way, and it rests by saying what it wants. */
@@ -315,3 +315,21 @@ function hasRoom({ capacity, lanes }: Case, loops: readonly Loop[], name: string
   const own = sum(loops.filter((one) => one.lane === name).map(({ held }) => held));
   return own < lane.concurrency && capacity > 0;
 }
+
+describe('Suspects', () => {
+  it('lets one exchange at a time ask, and none while one runs', () => {
+    let freed = 0;
+    const suspects = new Suspects(() => (freed += 1));
+    expect(suspects.ask()).toBe(true);
+    expect(suspects.ask()).toBe(false);
+    suspects.began();
+    suspects.asked();
+    expect(suspects.ask()).toBe(false);
+    suspects.began(); // An adopted claim may overfill.
+    suspects.ended();
+    expect(freed).toBe(0);
+    suspects.ended();
+    expect(freed).toBe(1);
+    expect(suspects.ask()).toBe(true);
+  });
+});

@@ -1,5 +1,12 @@
 import { describe, expect, it } from '@jest/globals';
-import { FAST_PROBE_MS, Floors, type FloorProbe, type FloorsInUse } from '../../lib/worker/claim-starts.js';
+import {
+  FAST_PROBE_MS,
+  Floors,
+  type FloorProbe,
+  type FloorsInUse,
+  PASS_OVER_MS,
+  PassOver,
+} from '../../lib/worker/claim-starts.js';
 import fc from 'fast-check';
 
 const SLOW = FAST_PROBE_MS * 5;
@@ -172,5 +179,46 @@ describe('Floors', () => {
       ),
       { numRuns: 300 },
     );
+  });
+});
+
+describe('PassOver', () => {
+  const stream = {
+    priority: 2,
+    foreign: 300,
+    names: ['other'],
+    own: false,
+    resumeAt: 'p9',
+    hidden: 40,
+  } as const;
+
+  it('holds for a while, goes along with the claims, and is cleared by what comes behind', () => {
+    const over = new PassOver();
+    expect(over.lookAtMs(true)).toBeLessThan(0);
+    over.beginLook(0);
+    expect(over.lookAtMs(true)).toBe(1_000);
+    expect(over.looked([stream], 10, 5)).toBe(true);
+    expect(over.hidden).toBe(40);
+    expect(over.places(20)).toEqual({ 2: 'p9' });
+    over.claimed({ 1: 'q1', 2: 'q2' });
+    expect(over.places(20)).toEqual({ 2: 'q2' });
+    expect(over.places(10 + PASS_OVER_MS)).toEqual({});
+    expect(over.hidden).toBe(0);
+    over.looked([stream], 0, 5);
+    expect(over.places(1)).toEqual({ 2: 'p9' });
+    over.clear();
+    expect(over.places(1)).toEqual({});
+    expect(over.lookAtMs(true)).toBeLessThan(1);
+  });
+
+  it('looks again within a second, and walks from the heads for a twentieth of the time at most', () => {
+    const over = new PassOver();
+    over.beginLook(0);
+    over.looked([stream], 300, 300);
+    expect(over.lookAtMs(true)).toBe(1_000);
+    expect(over.beginLook(5_999)).toEqual({ 2: 'p9' });
+    expect(over.looked([stream], 6_000, 1)).toBe(false);
+    expect(over.lookAtMs(true)).toBe(6_099);
+    expect(over.beginLook(6_099)).toEqual({});
   });
 });

@@ -1,10 +1,12 @@
 import { describe, expect, it } from '@jest/globals';
 import { SystemClock } from '../../lib/timing/clock.js';
 import { MOST_CLAIMS } from '../../lib/worker/claimer.js';
+import { MOST_UNRECORDED } from '../../lib/worker/outbox.js';
 import { type ExchangeAnswer } from '../../lib/store/job-store.js';
 import { newJob } from '../support/store.js';
-import { deferred } from '../support/engine-node.js';
+import { deferred, holdAt } from '../support/engine-node.js';
 import { engineFixture } from './engine-fixture.js';
+import { claimingAhead, many, StoppedClock } from './pace-fixture.js';
 import { pollEvery } from '../support/poll.js';
 
 /** Breaks once, when a test says so. */
@@ -39,26 +41,20 @@ class EarlyClock extends SystemClock {
   }
 }
 
-describe('the turns of a bucket', () => {
+describe('the claimer', () => {
   const fixture = engineFixture();
   const settings = { ...pollEvery(59_000) };
 
-  it('a job told as delayed during a turn runs when it is due, although that turn’s answer knows nothing of it', async () => {
+  it('a job told as delayed during a claim runs when it is due, although that claim’s answer knows nothing of it', async () => {
     const one = await fixture.node({ settings, handlers: { work: () => {} } });
     await one.runtime.start();
     await one.events.next('idle');
-    const answered = deferred();
-    const goOn = deferred();
-    const off = one.debug.at('claim.answered', () => {
-      answered.resolve();
-      return goOn.promise;
-    });
+    const claim = holdAt(one.debug, 'claim.answered');
     one.messages.newWork('default', 2);
-    await answered.promise;
-    off();
+    await claim.reached;
     const settled = one.events.next('settled');
     await one.enqueue({ delayMs: 100 });
-    goOn.resolve();
+    claim.goOn();
     await settled;
   });
 
@@ -80,7 +76,7 @@ describe('the turns of a bucket', () => {
     },
   );
 
-  it('a fault of our own in a turn does not end the bucket', async () => {
+  it('a fault of our own in a round does not end the bucket', async () => {
     const clock = new BrittleClock();
     const one = await fixture.node({ settings, parts: { clock }, handlers: { work: () => {} } });
     one.real.foreign = () => Promise.resolve([]);
@@ -151,30 +147,41 @@ describe('the turns of a bucket', () => {
     expect(Math.max(...claims)).toBe(MOST_CLAIMS);
   });
 
-  it('reports of progress come in exchanges of a bounded size', async () => {
+  it('asks for nothing while all slots are taken, whatever it hears', async () => {
+    const hold = deferred();
+    const one = await fixture.node({ settings: { concurrency: 2 }, handlers: { work: () => hold.promise } });
+    await one.enqueue({}, {}, {});
+    await Promise.all([one.count('claimed', 2), one.runtime.start()]);
+    const before = one.faults.calls('exchange');
+    for (let times = 0; times < 3; times += 1) await one.enqueue({});
+    expect(one.faults.calls('exchange')).toBe(before);
+    hold.resolve();
+    await one.count('settled', 6);
+  });
+
+  it('goes on while the recorder is held, until the bound of what is not recorded', async () => {
+    let ran = 0;
+    const concurrency = 50;
+    const jobs = MOST_UNRECORDED + 300;
     const one = await fixture.node({
-      settings: { ...settings, concurrency: 100 },
-      handlers: {
-        work: async (_payload, context) => {
-          context.progress('x'.repeat(15_000));
-          await goOn.promise;
-        },
-      },
+      settings: claimingAhead({ concurrency, bufferSize: 500 }),
+      parts: { clock: new StoppedClock() },
+      handlers: { work: () => void (ran += 1) },
     });
-    const goOn = deferred();
-    const sent: number[] = [];
-    const exchange = one.real.exchange.bind(one.real);
-    const all = deferred();
-    one.real.exchange = async (request) => {
-      sent.push(request.progress.length);
-      const answer = await exchange(request);
-      if (sent.reduce((sum, count) => sum + count, 0) === 100) all.resolve();
-      return answer;
-    };
-    await one.store.insert(Array.from({ length: 100 }, () => newJob({ name: 'work' })));
-    await one.runtime.start();
-    await all.promise;
-    goOn.resolve();
-    expect(Math.max(...sent) * 15_000).toBeLessThan(1_000_000);
+    const recorder = holdAt(one.debug, 'record.sending');
+    await one.enqueue(...many(jobs));
+    // A claim that would not fit is not sent.
+    await Promise.all([one.count('claimed', MOST_UNRECORDED - 500 - concurrency), one.runtime.start()]);
+    let claiming = false as boolean;
+    one.debug.at('claim.sending', () => void (claiming = true));
+    one.events.on('turn', () => (claiming = false));
+    for (let before = 0; before < ran || claiming;) {
+      before = ran;
+      expect(await fixture.database.query('select 1 from ratchet.job_history')).toEqual([]);
+    }
+    expect(ran).toBeLessThanOrEqual(MOST_UNRECORDED);
+    recorder.goOn();
+    await one.count('settled', jobs);
+    expect(ran).toBe(jobs);
   });
 });

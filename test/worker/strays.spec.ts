@@ -85,6 +85,7 @@ describe('the reconcile of every minute', () => {
     // Looks first (by hand, while the claim stands), is answered last.
     const real = one.real.reconcile.bind(one.real);
     one.real.reconcile = async (request) => {
+      one.real.reconcile = real;
       held.resolve();
       await goOn.promise;
       return {

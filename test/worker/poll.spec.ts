@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { type PollSettings, type PollSituation, PollPace, paceOf } from '../../lib/worker/poll.js';
+import { Poll, type PollSettings, type PollSituation, PollPace, paceOf } from '../../lib/worker/poll.js';
 import fc from 'fast-check';
 
 const DEFAULT: PollSettings = {
@@ -143,5 +143,41 @@ describe('PollPace', () => {
       return idleWaits(pace, 0, 20).reduce((sum, ms) => sum + ms, 0);
     });
     expect(new Set(steps).size).toBe(3);
+  });
+});
+
+describe('Poll', () => {
+  const short = { found: false, more: false, nextDueInMs: undefined };
+
+  it('looks when something is due', () => {
+    const poll = new Poll(DEFAULT);
+    expect(poll.dueInMs(0)).toBe(Infinity);
+    poll.looked(0, { ...short, nextDueInMs: 300 });
+    expect(poll.nextInMs(0, FREE)).toBe(301);
+    poll.dueIn(0, 100);
+    poll.wakeIfDue(99, FREE);
+    expect(poll.mayHaveWork).toBe(false);
+    poll.wakeIfDue(100, FREE);
+    expect(poll.mayHaveWork).toBe(true);
+  });
+
+  it('keeps what it was told while a claim was under way, whose answer cannot know it', () => {
+    const poll = new Poll(DEFAULT);
+    poll.dueIn(0, 50);
+    poll.looking();
+    poll.dueIn(0, 300);
+    poll.wake();
+    poll.looked(100, short);
+    expect([poll.dueInMs(100), poll.mayHaveWork]).toEqual([200, true]);
+    poll.looking();
+    poll.looked(400, short);
+    expect([poll.dueInMs(400), poll.mayHaveWork]).toEqual([Infinity, false]);
+  });
+
+  it('does not look while saturated or held, whatever is due', () => {
+    const poll = new Poll(DEFAULT);
+    poll.looked(0, { ...short, nextDueInMs: 10 });
+    expect(poll.nextInMs(20, { ...FREE, freeSlots: 0 })).toBe(Infinity);
+    expect(poll.nextInMs(20, { ...FREE, claiming: false })).toBe(Infinity);
   });
 });

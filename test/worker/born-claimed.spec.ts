@@ -1,0 +1,280 @@
+import { AsyncLocalStorage } from 'node:async_hooks';
+import { describe, expect, it, jest } from '@jest/globals';
+import {
+  ClaimLostError,
+  ClusterCoordinator,
+  defineJob,
+  type EnqueueNamedOptions,
+  type JobContext,
+  JobStore,
+  NoCoordinator,
+  RatchetBuckets,
+  RatchetEvents,
+  RatchetRuntime,
+} from 'nestjs-ratchet';
+import { DataSource } from 'typeorm';
+import { DebugPoints } from '../../lib/observability/debug-points.js';
+import { EngineEvents } from '../../lib/observability/engine-events.js';
+import { StoreError } from '../../lib/store/store-fault.js';
+import { deferred, holdAt } from '../support/engine-node.js';
+import { HandlerApps } from '../support/handler-app.js';
+import { pollOption } from '../support/poll.js';
+
+const Work = defineJob<unknown>('work');
+const apps = new HandlerApps();
+
+/** An app with two slots that has looked for work, and found none. */
+async function idleApp(...[handlers = {}, options = {}]: Partial<Parameters<HandlerApps['module']>>) {
+  const ran: string[] = [];
+  const work = (payload: unknown, { jobId }: JobContext): unknown => {
+    ran.push(jobId);
+    return payload;
+  };
+  const { app, scheduler } = await apps.boot(
+    { work, ...handlers },
+    // One that connects makes the node look for work at a moment of its own.
+    { concurrency: 2, poll: pollOption('1m'), coordinator: NoCoordinator, ...options },
+  );
+  const engine = app.get(EngineEvents);
+  await engine.next('idle');
+  const store = app.get(JobStore);
+  const insertClaimed = store.insertClaimed.bind(store);
+  const born: string[] = [];
+  const offers = jest.spyOn(store, 'insertClaimed').mockImplementation(async (...given) => {
+    const claimed = await insertClaimed(...given);
+    born.push(...claimed.map(({ id }) => id));
+    return claimed;
+  });
+  return { app, scheduler, engine, ran, born, offers, insertClaimed };
+}
+
+describe('a job that is born claimed', () => {
+  it('runs without a claim and without a wakeup, and has the history of any other', async () => {
+    const { app, scheduler, engine, born } = await idleApp();
+    const wakeups = jest.spyOn(app.get(ClusterCoordinator), 'notifyNewWork');
+    let wanted = 0;
+    engine.on('turn', (turn) => (wanted += turn.wanted));
+    const options = { priority: 'high', tags: ['a'], metadata: { trace: 1 } } as const;
+    for (let n = 0; n < 3; n += 1) {
+      const job = await scheduler.enqueue(Work, { n }, options);
+      expect(await job.result()).toEqual({ n });
+      expect(born[n]).toBe(job.id);
+      expect(await scheduler.get(job.id)).toMatchObject({ ...options, status: 'succeeded', executions: 1 });
+      expect(await scheduler.executions(job.id)).toMatchObject([{ number: 1, outcome: 'succeeded' }]);
+    }
+    expect(wanted).toBe(0);
+    expect(wakeups).not.toHaveBeenCalled();
+  });
+
+  it('begins after its commit, its event and its caller’s handle, in no async context of the caller', async () => {
+    const request = new AsyncLocalStorage<string>();
+    const order: string[] = [];
+    const { app, scheduler, engine, born } = await idleApp({
+      work: () => {
+        order.push(`handler for ${request.getStore() ?? 'nobody'}`);
+        return apps.database.query('select executions, begun_at is not null as begun from ratchet.job');
+      },
+    });
+    for (const name of ['job.enqueued', 'job.started', 'job.succeeded'] as const)
+      app.get(RatchetEvents).on(name, () => order.push(name));
+    const job = await request.run('tenant', () => scheduler.enqueue(Work, 1));
+    order.push('handle');
+    await engine.next('settled');
+    expect(await job.result()).toEqual([{ executions: 1, begun: true }]);
+    expect(born).toEqual([job.id]);
+    expect(order).toEqual(['job.enqueued', 'handle', 'job.started', 'handler for nobody', 'job.succeeded']);
+  });
+
+  it('is retried by its own options', async () => {
+    const { scheduler, born } = await idleApp({ work: () => Promise.reject(new Error('no')) });
+    const job = await scheduler.enqueue(Work, 1, { maxRetries: 1, backoff: { type: 'fixed', delay: 1 } });
+    await expect(job.result()).rejects.toThrow('no');
+    expect(born).toEqual([job.id]);
+    expect(await scheduler.get(job.id)).toMatchObject({ status: 'failed', executions: 2 });
+  });
+
+  it('may be one of many that all have a slot', async () => {
+    const { scheduler, born } = await idleApp();
+    for (const payloads of [
+      [1, 2],
+      [3, 4, 5],
+    ]) {
+      const jobs = await scheduler.enqueueMany(
+        Work,
+        payloads.map((payload) => ({ payload })),
+      );
+      expect(await Promise.all(jobs.map((job) => job.result()))).toEqual(payloads);
+      expect(born).toHaveLength(2);
+    }
+  });
+
+  it('is the claim of a bucket of its priority', async () => {
+    const { scheduler, engine, born } = await idleApp(
+      {
+        work: () =>
+          apps.database.query(
+            'select b.priority from ratchet.job j join ratchet.bucket b on b.id = j.bucket',
+          ),
+      },
+      { lanes: { default: { buckets: { lowest: 1, low: 1, normal: 1, high: 1, critical: 1 } } } },
+    );
+    // The other buckets may still be looking for work.
+    while (born.length === 0) {
+      const [job] = await Promise.all([
+        scheduler.enqueue(Work, 1, { priority: 'high' }),
+        engine.next('settled'),
+      ]);
+      expect(await job.result()).toEqual([{ priority: 3 }]);
+    }
+  });
+
+  it('may be a child, unless its parent’s claim is gone', async () => {
+    const second = deferred<unknown>();
+    const { scheduler, born, ran, offers } = await idleApp({
+      parent: async (_, context) => {
+        await (await context.enqueue(Work, 1)).result();
+        await apps.database.query('update ratchet.job set claim_seq = claim_seq + 1');
+        await context.enqueue(Work, 2).then(second.resolve, second.resolve);
+      },
+    });
+    const parent = await scheduler.enqueueNamed('parent');
+    expect(await second.promise).toBeInstanceOf(ClaimLostError);
+    expect(offers).toHaveBeenCalledTimes(3);
+    expect(born).toEqual([parent.id, ran[0]]);
+    expect(await scheduler.get(ran[0]!)).toMatchObject({ parentId: parent.id });
+    expect(await apps.database.query('select id from ratchet.job')).toEqual([{ id: parent.id }]);
+  });
+
+  it.each([
+    ['unknown', true],
+    ['unknown', false],
+    ['unavailable', false],
+  ] as const)('runs once when its insert fails (%s, committed: %s)', async (kind, committed) => {
+    const { app, scheduler, ran, offers, insertClaimed } = await idleApp();
+    offers.mockImplementationOnce(async (...given) => {
+      if (committed) await insertClaimed(...given);
+      throw new StoreError(kind, 'the connection was cut', undefined);
+    });
+    const job = await scheduler.enqueue(Work, 1);
+    expect(await job.result()).toBe(1);
+    await app.get(RatchetRuntime).drain();
+    expect(offers).toHaveBeenCalledTimes(1);
+    expect(ran).toEqual([job.id]);
+    expect(await scheduler.get(job.id)).toMatchObject({ executions: 1 });
+  });
+
+  it('goes back, uncharged, when a drain begins while it is inserted', async () => {
+    const { app, scheduler, ran, offers, insertClaimed } = await idleApp();
+    const runtime = app.get(RatchetRuntime);
+    offers.mockImplementationOnce(async (...given) => {
+      const claimed = await insertClaimed(...given);
+      void runtime.drain();
+      return claimed;
+    });
+    const job = await scheduler.enqueue(Work, 1);
+    await runtime.drained();
+    expect(ran).toEqual([]);
+    expect(await scheduler.get(job.id)).toMatchObject({ status: 'pending', failures: 0, crashes: 0 });
+    expect(await apps.database.query('select 1 from ratchet.bucket')).toEqual([]);
+  });
+});
+
+describe('a job is not born claimed', () => {
+  it('with a key, a time, a large payload or buffered; nor where this node could not run it', async () => {
+    const { scheduler, engine, born } = await idleApp();
+    const cases: [string, unknown, EnqueueNamedOptions][] = [
+      ['work', 1, { businessKey: 'a' }],
+      ['work', 1, { idempotencyKey: 'a' }],
+      ['work', 1, { delay: '1h' }],
+      ['work', 1, { runAt: new Date(Date.now() + 3_600_000) }],
+      ['work', 'x'.repeat(200_000), {}],
+      ['work', 1, { durability: 'buffered' }],
+      ['work', 1, { version: 2 }],
+      ['unknown', 1, {}],
+      ['work', 1, { lane: 'elsewhere' }],
+    ];
+    for (const [name, payload, options] of cases) {
+      const job = await scheduler.enqueueNamed(name, payload, options);
+      await job.saved;
+      expect({ name, options, born: born.includes(job.id) }).toEqual({ name, options, born: false });
+      // Until a plain one is again: the next case must not pass because the node is busy.
+      let plain;
+      do {
+        plain = await scheduler.enqueue(Work, 1);
+        await engine.next('idle');
+      } while (!born.includes(plain.id));
+    }
+  });
+
+  it('in a transaction', async () => {
+    const { scheduler, born } = await idleApp();
+    const source = await new DataSource({ type: 'postgres', url: apps.database.url }).initialize();
+    const job = await source
+      .transaction((transaction) => scheduler.enqueue(Work, 1, { transaction }))
+      .finally(() => source.destroy());
+    expect(await job.result()).toBe(1);
+    expect(born).toEqual([]);
+  });
+
+  it('without a free slot', async () => {
+    const hold = deferred();
+    const { scheduler, engine, born } = await idleApp({ slow: () => hold.promise }, { concurrency: 1 });
+    await Promise.all([engine.next('claimed'), scheduler.enqueueNamed('slow')]);
+    const job = await scheduler.enqueue(Work, 1);
+    expect(await scheduler.get(job.id)).toMatchObject({ status: 'pending' });
+    hold.resolve();
+    await job.result();
+    expect(born).not.toContain(job.id);
+  });
+
+  it('past a job that the node knows to be waiting', async () => {
+    const { app, scheduler, born, ran } = await idleApp({}, { concurrency: 2_000 });
+    const claim = holdAt(app.get(DebugPoints), 'claim.sending');
+    const first = await scheduler.enqueue(Work, 1, { businessKey: 'a' });
+    const second = await scheduler.enqueue(Work, 2);
+    claim.goOn();
+    await second.result();
+    expect([born, ran]).toEqual([[], [first.id, second.id]]);
+  });
+
+  it('in a paused lane, although the node has not heard of the pause', async () => {
+    const { scheduler, born, offers } = await idleApp();
+    const other = await apps.boot({}, { worker: false, coordinator: NoCoordinator });
+    await other.app.get(RatchetBuckets).pauseLane('default');
+    const job = await scheduler.enqueue(Work, 1);
+    expect(offers).toHaveBeenCalledTimes(1);
+    expect(born).toEqual([]);
+    expect(await scheduler.get(job.id)).toMatchObject({ status: 'pending', executions: 0 });
+  });
+
+  it('in a bucket that is being taken away, for which the caller does not wait', async () => {
+    const { scheduler, born } = await idleApp();
+    const taker = await apps.database.connect();
+    await taker.query(`begin; update ratchet.bucket set status = 'lost', epoch = epoch + 1`);
+    const job = await scheduler.enqueue(Work, 1);
+    await taker.query('commit');
+    expect(await job.result()).toBe(1);
+    expect(born).toEqual([]);
+  });
+
+  it('in a bucket that was taken away', async () => {
+    const { scheduler, born } = await idleApp();
+    await apps.database.query(`update ratchet.bucket set status = 'lost', epoch = epoch + 1`);
+    expect(await (await scheduler.enqueue(Work, 1)).result()).toBe(1);
+    expect(born).toEqual([]);
+  });
+
+  it('on a node that drains', async () => {
+    const { app, scheduler, offers } = await idleApp();
+    app.get(RatchetRuntime).beginDrain();
+    const job = await scheduler.enqueue(Work, 1);
+    expect(offers).not.toHaveBeenCalled();
+    expect(await scheduler.get(job.id)).toMatchObject({ status: 'pending', executions: 0 });
+  });
+
+  it('in a store that does not know how', async () => {
+    const { app, scheduler, offers } = await idleApp();
+    offers.mockImplementation(JobStore.prototype.insertClaimed.bind(app.get(JobStore)));
+    expect(await (await scheduler.enqueue(Work, 1)).result()).toBe(1);
+  });
+});

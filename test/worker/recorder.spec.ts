@@ -1,0 +1,107 @@
+import { describe, expect, it } from '@jest/globals';
+import { StoreError } from '../../lib/store/store-fault.js';
+import { deferred, holdAt } from '../support/engine-node.js';
+import { newJob } from '../support/store.js';
+import { engineFixture } from './engine-fixture.js';
+import { many } from './pace-fixture.js';
+
+describe('the recorder', () => {
+  const fixture = engineFixture();
+
+  it('goes on while the claimer is held', async () => {
+    const hold = deferred();
+    const one = await fixture.node({ handlers: { work: () => hold.promise } });
+    const [id] = await one.enqueue({});
+    await Promise.all([one.events.next('claimed'), one.runtime.start()]);
+    const claim = holdAt(one.debug, 'claim.answered');
+    await one.enqueue({});
+    await claim.reached;
+    hold.resolve();
+    await one.events.next('settled');
+    expect(await one.store.get(id!)).toMatchObject({ status: 'succeeded' });
+    claim.goOn();
+    await one.events.next('settled');
+  });
+
+  it('keeps no slot waiting, and writes all that has ended since its last write in one batch', async () => {
+    const one = await fixture.node({ settings: { concurrency: 1 }, handlers: { work: () => {} } });
+    const batches: number[] = [];
+    one.events.on('turn', ({ sent }) => sent > 0 && batches.push(sent));
+    const write = holdAt(one.debug, 'record.sending');
+    await one.enqueue({});
+    await Promise.all([write.reached, one.runtime.start()]);
+    await Promise.all([one.count('claimed', 9), one.enqueue(...many(9))]);
+    write.goOn();
+    await one.count('settled', 10);
+    expect(batches).toEqual([1, 9]);
+  });
+
+  it.each(['succeeded', 'retried', 'failed'] as const)(
+    'takes an outcome (%s) whose lost statement commits after the look-up for recorded, not for lost',
+    async (outcome) => {
+      const run = (): void => {
+        if (outcome !== 'succeeded') throw new Error('no');
+      };
+      const policy = { maxRetries: outcome === 'retried' ? 1 : 0, backoff: { type: 'fixed', delay: '1h' } };
+      const one = await fixture.node({ handlers: { work: { policy, run } } });
+      const exchange = one.real.exchange.bind(one.real);
+      one.real.exchange = (request) => {
+        if (request.settle.length === 0) return exchange(request);
+        one.real.exchange = exchange;
+        const off = one.debug.at('reconcile.answered', async () => {
+          off();
+          await exchange(request);
+        });
+        return Promise.reject(new StoreError('unknown', 'the connection was cut', undefined));
+      };
+      const told: string[] = [];
+      one.events.on('settled', (event) => told.push(event.outcome));
+      one.events.on('lost', () => told.push('lost'));
+      one.events.on('late', () => told.push('late'));
+      const [id] = await one.enqueue({});
+      await Promise.all([one.events.next('idle'), one.runtime.start()]);
+      await one.runtime.drain();
+      expect(told).toEqual([outcome]);
+      expect(await one.store.executions(id!)).toHaveLength(1);
+    },
+  );
+
+  it('tells of a running job that a drain gives back in vain as lost', async () => {
+    const hold = deferred();
+    const one = await fixture.node({ handlers: { work: () => hold.promise } });
+    const [jobId] = await one.enqueue({});
+    await Promise.all([one.events.next('claimed'), one.runtime.start()]);
+    await fixture.database.query('update ratchet.job set claim_seq = claim_seq + 1');
+    const drained = one.runtime.drain({ timeout: 0 });
+    expect(await one.events.next('lost')).toMatchObject({ jobId, reason: 'claim' });
+    hold.resolve();
+    await drained;
+  });
+
+  it('reports of progress come in exchanges of a bounded size', async () => {
+    const one = await fixture.node({
+      settings: { concurrency: 100 },
+      handlers: {
+        work: async (_payload, context) => {
+          context.progress('x'.repeat(15_000));
+          await goOn.promise;
+        },
+      },
+    });
+    const goOn = deferred();
+    const sent: number[] = [];
+    const exchange = one.real.exchange.bind(one.real);
+    const all = deferred();
+    one.real.exchange = async (request) => {
+      sent.push(request.progress.length);
+      const answer = await exchange(request);
+      if (sent.reduce((sum, count) => sum + count, 0) === 100) all.resolve();
+      return answer;
+    };
+    await one.store.insert(Array.from({ length: 100 }, () => newJob({ name: 'work' })));
+    await one.runtime.start();
+    await all.promise;
+    goOn.resolve();
+    expect(Math.max(...sent) * 15_000).toBeLessThan(1_000_000);
+  });
+});
