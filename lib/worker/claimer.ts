@@ -120,7 +120,7 @@ export class Claimer extends Loop {
     const { suspects } = this.#node;
     const { slots, poll, starts, buffer } = bucket;
     const { generation, ...from } = starts.inUse();
-    const suspect = suspects.ask();
+    const suspect = ![...this.#buckets].some(({ outbox }) => outbox.hasCrashSuspect) && suspects.ask();
     const reserved = slots.reserve(want);
     poll.looking();
     if (wantAhead > 0) buffer.expect(nowMs);

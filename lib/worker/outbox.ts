@@ -17,6 +17,7 @@ import {
   type Settlement,
 } from '../store/job-store.js';
 import { faultDelayMs, retryDelayMs, type RetryPace } from '../timing/retry.js';
+import { Suspects } from './slots.js';
 
 /** With so much in hand nothing more starts in the bucket: a crash would make it all run again. */
 export const MOST_UNRECORDED = 4_000;
@@ -96,6 +97,7 @@ export class Outbox {
   #passed = 0;
   #size = 0;
   #bytes = 0;
+  #crashSuspects = 0;
   #waitAgainMs = 0;
   #lastFlush = false;
 
@@ -109,6 +111,11 @@ export class Outbox {
 
   get hasStuck(): boolean {
     return this.#stuck.size > 0;
+  }
+
+  /** The outcome of one of the {@link Suspects} is here: until it is recorded, a crash is still charged to that job. */
+  get hasCrashSuspect(): boolean {
+    return this.#crashSuspects > 0;
   }
 
   get isLastFlush(): boolean {
@@ -157,6 +164,7 @@ export class Outbox {
     };
     this.#fresh.push(outcome);
     this.#size += 1;
+    if (Suspects.is(job)) this.#crashSuspects += 1;
     this.#bytes += bytes;
     // An outcome carries its own.
     if (this.#progress.size > 0) this.#progress.delete(id);
@@ -189,6 +197,7 @@ export class Outbox {
   remove(outcome: Outcome): void {
     outcome.commit = 'answered';
     this.#size -= 1;
+    if (Suspects.is(outcome.job)) this.#crashSuspects -= 1;
     if (!outcome.refused || !this.#stuck.delete(outcome)) this.#bytes -= outcome.bytes;
   }
 

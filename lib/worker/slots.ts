@@ -245,7 +245,7 @@ export class Suspects {
     this.#onFree = onFree;
   }
 
-  static is(job: ClaimedJob): boolean {
+  static is(job: Pick<ClaimedJob, 'crashes'>): boolean {
     return job.crashes >= SUSPECT_CRASHES;
   }
 
