@@ -1,4 +1,5 @@
 import { connect, createServer, type AddressInfo, type Socket } from 'node:net';
+import { isAnswered } from './tcp-proxy.js';
 
 /** A road to the test server that an engine test can block: whole outages, and replies lost after a given statement. */
 export interface FlakyNetwork {
@@ -18,7 +19,8 @@ export interface FlakyNetwork {
 
 interface Pair {
   readonly client: Socket;
-  doomed: boolean;
+  /** The request whose reply is to be lost. */
+  doomed?: string;
 }
 
 export async function createFlakyNetwork(targetUrl: string): Promise<FlakyNetwork> {
@@ -37,7 +39,7 @@ export async function createFlakyNetwork(targetUrl: string): Promise<FlakyNetwor
       return;
     }
     const server = connect(Number(target.port || 5432), target.hostname);
-    const pair: Pair = { client, doomed: false };
+    const pair: Pair = { client };
     pairs.add(pair);
     const end = (): void => {
       if (pairs.delete(pair)) ended += 1;
@@ -49,15 +51,17 @@ export async function createFlakyNetwork(targetUrl: string): Promise<FlakyNetwor
     client.on('close', end);
     client.on('data', (chunk) => {
       if (mode === 'swallow') return;
-      if (losing?.request.test(chunk.toString('latin1'))) pair.doomed = true;
+      const request = chunk.toString('latin1');
+      if (losing?.request.test(request)) pair.doomed = request;
       server.write(chunk);
     });
-    server.on('data', (chunk) => {
+    server.on('data', (chunk: Buffer) => {
       if (mode === 'swallow') return;
       if (!pair.doomed) {
         client.write(chunk);
         return;
       }
+      if (!isAnswered(pair.doomed, chunk)) return;
       // The server has answered, so the statement is committed; nobody will hear of it.
       losing?.lost();
       losing = undefined;

@@ -18,6 +18,16 @@ export interface TcpProxy {
   close(): Promise<void>;
 }
 
+/** The reply ends with ReadyForQuery, outside a transaction. */
+export function isIdleAfter(reply: Buffer): boolean {
+  return reply.toString('latin1').endsWith('Z\0\0\0\x05I');
+}
+
+/** A transaction that was sent in one flush is answered statement by statement: it is not committed at the first answer. */
+export function isAnswered(request: string, reply: Buffer): boolean {
+  return !(request.includes('begin\0') && request.includes('commit\0')) || isIdleAfter(reply);
+}
+
 export async function createTcpProxy(target: string): Promise<TcpProxy> {
   const upstream = new URL(target);
   const sockets = new Set<Socket>();
@@ -44,12 +54,14 @@ export async function createTcpProxy(target: string): Promise<TcpProxy> {
         down.destroy();
       });
     }
+    let request = '';
     down.on('data', (chunk) => {
+      request = chunk.toString('latin1');
       if (!frozen) up.write(chunk);
     });
-    up.on('data', (chunk) => {
+    up.on('data', (chunk: Buffer) => {
       if (frozen) return;
-      if (losing) {
+      if (losing && isAnswered(request, chunk)) {
         losing = false;
         down.destroy();
         return;
