@@ -1,11 +1,12 @@
 import { afterAll, afterEach, beforeAll, beforeEach } from '@jest/globals';
 import { Module, type INestApplicationContext } from '@nestjs/common';
 import { NestFactory } from '@nestjs/core';
-import { JobScheduler, RatchetBuckets, RatchetModule } from 'nestjs-ratchet';
+import { defineJob, JobScheduler, RatchetBuckets, RatchetModule } from 'nestjs-ratchet';
 import { auditBuckets } from '../support/bucket-audit.js';
 import { type Mutation } from '../support/compile.mjs';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { createSideTables, type Finding, judge, type Known, watchMembership } from './history-checker.js';
+import { Network } from './network.js';
 import { type OwnServer } from './own-server.js';
 import { compileLibrary, WorkerProcess, type WorkerEvent } from './worker-process.js';
 
@@ -21,6 +22,22 @@ export const FLEET = {
   lanes: { default: { bufferSize: 20 }, mail: { bufferSize: 20, concurrency: 6, reserved: 1 } },
 };
 
+/** Nodes that claim `bufferSize` jobs ahead and keep them, however slow their handlers are, or the machine. */
+export const FULL_BUFFER: Mutation = {
+  file: 'worker/buffer.ts',
+  from: /#worth\(\w*\) \{/g,
+  to: '$& return this.ceiling;',
+};
+
+/** An outcome is recorded for whatever claim of its job stands. */
+export const NO_FENCE: Mutation = {
+  file: 'exchange/settle-part.ts',
+  from: 'j.claim_seq = ${seq} and j.status is not distinct from 1 and j.bucket is not distinct from @bucket::uuid',
+  to: 'j.status is not distinct from 1',
+};
+
+const Quick = defineJob<object>('chaos.quick');
+
 /** How much of something: with `RATCHET_CHAOS_FULL=1` more than what is enough to see it. */
 export function size(enough: number, full: number): number {
   return process.env['RATCHET_CHAOS_FULL'] === '1' ? full : enough;
@@ -33,6 +50,7 @@ export class ChaosFixture {
   /** For the operator of the cluster. */
   buckets!: RatchetBuckets;
   readonly #workers: WorkerProcess[] = [];
+  readonly #networks: Network[] = [];
   #client!: INestApplicationContext;
   #library!: string;
 
@@ -69,11 +87,50 @@ export class ChaosFixture {
     return worker;
   }
 
+  /** A road to the database that lasts as long as the test. */
+  async network(): Promise<Network> {
+    const network = await Network.to(this.database.url);
+    this.#networks.push(network);
+    return network;
+  }
+
   async enqueue(name: string, payload: object, count: number): Promise<string[]> {
     const handles = await Promise.all(
       Array.from({ length: count }, () => this.scheduler.enqueueNamed(name, payload)),
     );
     return handles.map(({ id }) => id);
+  }
+
+  /** For thousands. */
+  async enqueueQuick(count: number): Promise<string[]> {
+    const jobs = Array.from({ length: count }, () => ({ payload: {} }));
+    return (await this.scheduler.enqueueMany(Quick, jobs)).map(({ id }) => id);
+  }
+
+  /** The query selects at least so many rows. */
+  sees(select: string, count = 1): Promise<true> {
+    return until(async () => (await this.database.query(select)).length >= count);
+  }
+
+  /** So many jobs are claimed, begun or not. */
+  claimed(count: number): Promise<true> {
+    return this.sees('select from ratchet.job where status = 1', count);
+  }
+
+  /** So many sessions wait for locks of others. */
+  blocked(count: number): Promise<true> {
+    return this.sees(
+      `select from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'`,
+      count,
+    );
+  }
+
+  /** How many jobs have which account, and how often their handlers really `ran`. */
+  tally(): Promise<object[]> {
+    return this.database.query(
+      `select status, crashes, executions, (select count(*)::int from side s where s.job = j.id) as ran, count(*)::int as jobs
+         from ratchet.jobs j group by 1, 2, 3, 4 order by 1, 2, 3, 4`,
+    );
   }
 
   /** Lets a held job go on: in every process, or in one. */
@@ -115,6 +172,7 @@ export class ChaosFixture {
 
   async #close(): Promise<void> {
     await Promise.all(this.#workers.splice(0).map((worker) => worker.end()));
+    await Promise.all(this.#networks.splice(0).map((network) => network.close()));
     await this.#client.close();
     await this.database.drop();
   }

@@ -2,21 +2,15 @@ import { describe, expect, it } from '@jest/globals';
 import { type Edit, FleetStore } from '../buckets/fleet-store.js';
 import { type Mutation } from '../support/compile.mjs';
 import { registerTestNode } from '../support/store.js';
-import { begun, ChaosFixture, SOON, until } from './chaos-fixture.js';
+import { begun, ChaosFixture, FULL_BUFFER, NO_FENCE, SOON, until } from './chaos-fixture.js';
 import { type Finding } from './history-checker.js';
-import { type WorkerEvent } from './worker-process.js';
 
 /**
  * Negative controls: each scenario is judged good with the library as it is, and bad when the one thing is taken out of it that
  * makes it so. The interleaving is forced. If a control is not found out, the chaos suite proves nothing any more.
  */
-const FENCE: Mutation = {
-  file: 'exchange/settle-part.ts',
-  from: /j\.claim_seq = s\.seq and j\.status is not distinct from 1 and j\.bucket is not distinct from @bucket::uuid/g,
-  to: 'j.status is not distinct from 1',
-};
-const SHARE_LOCK: Mutation = { file: 'exchange/exchange.ts', from: /\n +for share of b\n/g, to: '\n' };
-/** So that the exchange still waits when the other node, however slow it is to start, has noticed. */
+const SHARE_LOCK: Mutation = { file: 'exchange/exchange.ts', from: 'for share of b', to: '' };
+/** So that the claim still waits when the other node, however slow it is to start, has noticed. */
 const PATIENT: Mutation = {
   file: 'pinned-settings.ts',
   from: "lock_timeout: '5s'",
@@ -32,11 +26,13 @@ const GRACE: readonly Mutation[] = [
   { file: 'statements/rescue.ts', from: 'greatest($2::float8, n.grace_ms)', to: '$2::float8' },
   { file: 'heartbeat/heartbeat.ts', from: /if \(lost\)/g, to: 'if (true)' },
 ];
-/** What was claimed ahead begins without a mark that outlives its process. */
-const START_MARKS: Mutation = {
-  file: 'engine/bucket-turns.ts',
-  from: 'begin: begin.map(({ id, claimSeq }) => ({ id, claimSeq })),',
-  to: 'begin: [],',
+/** Jobs that ran before are claimed ahead like any other. */
+const ALL_AHEAD: Mutation = { file: 'exchange/claim-part.ts', from: 'j.executions > 0', to: 'false' };
+/** The claim relies on the lock before it, and takes its bucket for active. */
+const TRUSTING: Mutation = {
+  file: 'exchange/claim-part.ts',
+  from: `exists (select from bucket_row where status = 'active' and not paused)`,
+  to: 'true',
 };
 /** Whoever takes back the jobs of a dead process charges for all of them. */
 const GREEDY: Edit = {
@@ -45,8 +41,8 @@ const GREEDY: Edit = {
 };
 /** A node that does not hear of its death: so nothing but the fence stands between it and the job of its heir. */
 const DEAF: readonly Mutation[] = [
-  { file: 'engine/membership.ts', from: '(dead) => this.#declaredDead(dead)', to: '() => {}' },
-  { file: 'engine/exchange-loop.ts', from: /if \(!answer\.owned\)/g, to: 'if (false)' },
+  { file: 'node/worker-node.ts', from: '(dead) => this.#declaredDead(dead)', to: '() => {}' },
+  { file: 'worker/bucket.ts', from: /if \(!answer\.owned\)/g, to: 'if (false)' },
 ];
 
 const rules = (findings: readonly Finding[]): string[] => [...new Set(findings.map(({ rule }) => rule))];
@@ -69,7 +65,7 @@ describe('a node that wakes up after its death, and ends a job that its heir is 
   });
 
   describe('without the fence', () => {
-    const chaos = new ChaosFixture('control-fence', [...DEAF, FENCE]);
+    const chaos = new ChaosFixture('control-fence', [...DEAF, NO_FENCE]);
     it('is recorded, and the checker finds it out', async () => {
       const { id } = await lateFinish(chaos);
       await chaos.ended([id]);
@@ -83,7 +79,7 @@ describe('a node that wakes up after its death, and ends a job that its heir is 
   });
 });
 
-describe('an exchange that is under way while the bucket is taken from its node', () => {
+describe('a claim that is under way while the bucket is taken from its node', () => {
   describe('as it is', () => {
     const chaos = new ChaosFixture('control-none', [PATIENT]);
     it('is waited for', async () => {
@@ -111,17 +107,59 @@ describe('an exchange that is under way while the bucket is taken from its node'
   });
 });
 
+describe('a takeover while the statements of a claim arrive one by one', () => {
+  describe('as it is', () => {
+    const chaos = new ChaosFixture('control-torn', [PATIENT]);
+    it('between the lock and the claim: it waits, and takes back what was claimed', async () => {
+      const { id, deliver } = await tornClaim(chaos, 'ratchet-exchange-claim');
+      await chaos.sees(
+        `select from pg_stat_activity where datname = current_database() and state = 'idle in transaction' and query like '%for share%'`,
+      );
+      chaos.start({}, 'a');
+      await chaos.blocked(1);
+      await deliver();
+      await chaos.ended([id]);
+      expect(await chaos.tally()).toEqual([
+        { status: 'succeeded', crashes: 1, executions: 2, ran: 1, jobs: 1 },
+      ]);
+      expect(await chaos.judge([id])).toEqual([]);
+    }, 60_000);
+
+    it('before the lock: nothing is claimed', async () => {
+      const { id, deliver } = await tornClaim(chaos, 'ratchet-lock-bucket');
+      await takeBack(chaos);
+      await deliver();
+      expect(await chaos.scheduler.get(id)).toMatchObject({ status: 'pending', executions: 0 });
+    }, 60_000);
+  });
+
+  describe('when the claim does not read the row of its bucket again', () => {
+    const chaos = new ChaosFixture('control-trusting', [TRUSTING]);
+    it('claims into a bucket that is gone, and the checker finds it out', async () => {
+      const { id, deliver } = await tornClaim(chaos, 'ratchet-lock-bucket');
+      await takeBack(chaos);
+      await deliver();
+      expect(rules(await chaos.judge([id]))).toEqual([
+        'every job ends',
+        'nothing is claimed into a bucket that is gone',
+      ]);
+    }, 60_000);
+  });
+});
+
 describe('a process that is killed while it runs a job that it had claimed ahead', () => {
   describe('as it is', () => {
-    const chaos = new ChaosFixture('control-ahead');
-    it('is charged for that one, and not for those that waited', async () => {
-      const { all, begun, waiting } = await killedAhead(chaos);
+    const chaos = new ChaosFixture('control-ahead', [FULL_BUFFER]);
+    it('the job is charged from the second time on, and those that waited never', async () => {
+      const { all, running, waiting } = await killedAhead(chaos);
+      await killWhileRunning(chaos, running);
+      await chaos.go(running);
       chaos.start(AHEAD, 'a');
       await chaos.ended(all);
       expect(await chaos.judge(all, { slots: 1 })).toEqual([]);
-      expect(await chaos.scheduler.get(begun)).toMatchObject({ crashes: 1, executions: 2 });
+      expect(await chaos.scheduler.get(running)).toMatchObject({ crashes: 1, executions: 3 });
       for (const id of waiting) {
-        expect(await chaos.scheduler.get(id)).toMatchObject({ crashes: 0, executions: 1 });
+        expect(await chaos.scheduler.get(id)).toMatchObject({ crashes: 0, executions: 2 });
       }
     }, 60_000);
 
@@ -134,17 +172,17 @@ describe('a process that is killed while it runs a job that it had claimed ahead
     }, 60_000);
   });
 
-  describe('without start marks', () => {
-    const chaos = new ChaosFixture('control-start-marks', [START_MARKS]);
-    it('is not charged, and the checker finds it out', async () => {
-      const { all } = await killedAhead(chaos);
+  describe('when jobs that ran before are claimed ahead', () => {
+    const chaos = new ChaosFixture('control-all-ahead', [FULL_BUFFER, ALL_AHEAD]);
+    it('the job is never charged, and the checker finds it out', async () => {
+      const { all, running } = await killedAhead(chaos);
+      await killWhileRunning(chaos, running);
       await takeBack(chaos);
-      expect(rules(await chaos.judge(all, { slots: 1 }))).toEqual(
-        expect.arrayContaining([
-          'every execution has a record',
-          'what ran in a process that was killed is charged',
-        ]),
-      );
+      expect(await chaos.scheduler.get(running)).toMatchObject({ crashes: 0, executions: 2 });
+      expect(rules(await chaos.judge(all, { slots: 1 }))).toEqual([
+        'every job ends',
+        'only the first execution of a job crashes free of charge',
+      ]);
     }, 60_000);
   });
 });
@@ -166,23 +204,34 @@ describe('when the grace is ignored', () => {
   }, 60_000);
 });
 
-const AHEAD = { ...SOON, concurrency: 1, lanes: { default: { bufferSize: 10 } } };
+const AHEAD = { concurrency: 1, lanes: { default: { bufferSize: 10 } } };
 
-/** Its second job has begun, by a start mark, and others wait. */
+/** One job has begun from the buffer, and others wait there. */
 async function killedAhead(chaos: ChaosFixture) {
-  const all = await chaos.enqueue('chaos.hold', {}, 5);
+  const { id: running } = await chaos.scheduler.enqueueNamed('chaos.hold', {});
+  const waiting = await chaos.enqueueQuick(3);
+  await killWhileRunning(chaos, running);
+  return { all: [running, ...waiting], running, waiting };
+}
+
+/** A more urgent job takes the one slot first, so that this one is claimed ahead if it may be. */
+async function killWhileRunning(chaos: ChaosFixture, id: string): Promise<void> {
+  const urgent = await chaos.scheduler.enqueueNamed('chaos.quick', {}, { priority: 'critical' });
   const node = chaos.start(AHEAD, 'a');
-  const { job } = await node.until((event) => event.event === 'begin');
-  await until(async () => {
-    const rows = await chaos.database.query('select from ratchet.job where status = 1');
-    return rows.length === all.length;
-  });
-  await chaos.go(job!);
-  const second = (await node.until(begunOther(job!))).job!;
-  node.kill();
-  await node.exited;
-  for (const id of all) await chaos.go(id);
-  return { all, begun: second, waiting: all.filter((id) => id !== job && id !== second) };
+  await node.until(begun(id));
+  await chaos.ended([urgent.id]);
+  await node.end();
+}
+
+/** Node `a` is frozen, and the database has got its first claim only up to that statement. */
+async function tornClaim(chaos: ChaosFixture, statement: string) {
+  const { id } = await chaos.scheduler.enqueueNamed('chaos.quick', {});
+  const network = await chaos.network();
+  const delayed = network.delayFrom(statement);
+  const node = chaos.start({}, 'a', { url: network.url });
+  const deliver = await delayed;
+  node.kill('SIGSTOP');
+  return { id, deliver };
 }
 
 /** As a new process of the node does first of all. */
@@ -192,11 +241,6 @@ async function takeBack(chaos: ChaosFixture, ...edits: Edit[]): Promise<void> {
   await fleet.close();
   expect([...fleet.used]).toEqual(edits);
 }
-
-const begunOther =
-  (job: string) =>
-  (event: WorkerEvent): boolean =>
-    event.event === 'begin' && event.job !== job;
 
 async function lateFinish(chaos: ChaosFixture) {
   const { id } = await chaos.scheduler.enqueueNamed('chaos.hold', {});
@@ -222,19 +266,9 @@ async function claimUnderWay(chaos: ChaosFixture, waiting: number) {
       execute function side_gate()`);
   const { id } = await chaos.scheduler.enqueueNamed('chaos.hold', {});
   const frozen = chaos.start(SOON, 'a');
-  await waits(chaos, 1);
+  await chaos.blocked(1);
   frozen.kill('SIGSTOP');
   chaos.start(SOON, 'b');
-  await waits(chaos, waiting);
+  await chaos.blocked(waiting);
   return { id, open: () => gate.query('select pg_advisory_unlock(4711)') };
-}
-
-/** So many sessions wait for locks of others. */
-async function waits(chaos: ChaosFixture, count: number): Promise<void> {
-  await until(async () => {
-    const [row] = await chaos.database.query<{ n: number }>(
-      `select count(*)::int as n from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'`,
-    );
-    return row!.n >= count;
-  });
 }

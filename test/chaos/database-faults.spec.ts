@@ -1,16 +1,12 @@
-import { afterEach, describe, expect, it } from '@jest/globals';
+import { describe, expect, it } from '@jest/globals';
 import { begun, ChaosFixture, said, SOON, until } from './chaos-fixture.js';
 import { LimitedRole } from './limited-role.js';
-import { Network } from './network.js';
 import { OwnServer } from './own-server.js';
 import { type WorkerProcess } from './worker-process.js';
 
 /** The database goes away, refuses, or falls silent: processes stay, nothing is lost, and work goes on as soon as it is back. */
 const server = new OwnServer();
 const chaos = new ChaosFixture('database-faults', [], server);
-const networks: Network[] = [];
-
-afterEach(() => Promise.all(networks.splice(0).map((network) => network.close())));
 
 const OPTIONS = { ...SOON, concurrency: 5, maxCrashRedeliveries: 1_000 };
 
@@ -89,8 +85,7 @@ describe('no connection is left for the nodes', () => {
 
 describe('a black hole', () => {
   it('of all that a node sends: it claims nothing, others take its jobs, and it comes back', async () => {
-    const network = await Network.to(chaos.database.url);
-    networks.push(network);
+    const network = await chaos.network();
     const ids = await chaos.enqueue('chaos.hold', {}, 5);
     const lost = chaos.start(SOON, 'a', { url: network.url });
     await lost.until(begun(), 5);
@@ -121,8 +116,7 @@ describe('a black hole', () => {
   }, 90_000);
 
   it('of the LISTEN connection alone: jobs are found by polling', async () => {
-    const network = await Network.to(chaos.database.url);
-    networks.push(network);
+    const network = await chaos.network();
     const node = chaos.start(SOON, 'a', { url: network.url });
     await node.until(said('coordinator', { state: 'up' }));
     network.swallow('listener');

@@ -1,5 +1,5 @@
 import { expect, it } from '@jest/globals';
-import { begun, ChaosFixture } from './chaos-fixture.js';
+import { begun, ChaosFixture, NO_FENCE } from './chaos-fixture.js';
 import { pollOption } from '../support/poll.js';
 
 /**
@@ -7,13 +7,7 @@ import { pollOption } from '../support/poll.js';
  * `claim_seq` (nor the bucket, its second fence). The frozen process then ends a job that its heir is still running. If this
  * spec fails, the scenario proves nothing any more.
  */
-const chaos = new ChaosFixture('fence-removed', [
-  {
-    file: 'exchange/settle-part.ts',
-    from: /j\.claim_seq = s\.seq and j\.status is not distinct from 1 and j\.bucket is not distinct from @bucket::uuid/g,
-    to: 'j.status is not distinct from 1',
-  },
-]);
+const chaos = new ChaosFixture('fence-removed', [NO_FENCE]);
 
 it('without the fence a late finisher ends the job of its heir', async () => {
   const { id } = await chaos.scheduler.enqueueNamed('chaos.hold', {});

@@ -1,18 +1,12 @@
 import { expect, it } from '@jest/globals';
-import { defineJob } from 'nestjs-ratchet';
-import { begun, ChaosFixture, SOON, until } from './chaos-fixture.js';
+import { begun, ChaosFixture, FULL_BUFFER, SOON, until } from './chaos-fixture.js';
 
 /** A node that has claimed far ahead ends without a word, and so does the one that takes its jobs back. */
-const chaos = new ChaosFixture('fleet-drain');
-const Quick = defineJob<object>('chaos.quick');
+const chaos = new ChaosFixture('fleet-drain', [FULL_BUFFER]);
 
 it('the node that gives back what another had claimed ahead, in the middle: the next one finishes it', async () => {
   const held = await chaos.enqueue('chaos.hold', {}, 4);
-  const quick = await chaos.scheduler.enqueueMany(
-    Quick,
-    Array.from({ length: 4_000 }, () => ({ payload: {} })),
-  );
-  const all = [...held, ...quick.map(({ id }) => id)];
+  const all = [...held, ...(await chaos.enqueueQuick(4_000))];
   const dead = chaos.start({ ...SOON, concurrency: 8, lanes: { default: { bufferSize: 10_000 } } }, 'a');
   await Promise.all(held.map((job) => dead.until(begun(job))));
   await until(async () => (await running()).length > 2_000);

@@ -39,6 +39,8 @@ export interface Known {
   readonly budget?: number;
   /** `concurrency` of the nodes: so many jobs of one can have begun without a word of it when it was killed. */
   readonly slots?: number;
+  /** Processes whose jobs a node of the last release took back: it leaves no record of what was claimed ahead without a start mark. */
+  readonly rescuedByLastRelease?: readonly number[];
 }
 
 /** One thing that must not be. */
@@ -47,7 +49,13 @@ export interface Finding {
   readonly detail: Record<string, unknown>;
 }
 
-/** The parameters `known` are `ids`, `rolled_back`, `killed`, `grace_ms`, `budget`, `slots`; every row that a rule selects is a finding. */
+/** The record `e` is that of a job that was claimed ahead, and taken back by a rescue. */
+const MAY_HAVE_BEGUN = `(e.outcome = 'released' and e.began_at is null)`;
+/** Before the execution `s`. */
+const RAN_BEFORE = 'exists (select from side b where b.job = s.job and b.seq < s.seq)';
+const NEEDS_RECORD = `(s.pid <> all (known.rescued_by_last_release) or ${RAN_BEFORE})`;
+
+/** The table `known` has one row, of {@link Known}; every row that a rule selects is a finding. */
 const RULES: Readonly<Record<string, string>> = {
   'an acknowledged job stands in exactly one place': `
     select w.id, count(j.id) as places from known, unnest(known.ids) w (id) left join ratchet.jobs j on j.id = w.id
@@ -65,16 +73,16 @@ const RULES: Readonly<Record<string, string>> = {
     select j.id, j.claim_seq, j.result, s.pid from ratchet.jobs j join side s on s.job = j.id and s.seq = j.claim_seq
      where j.status = 'succeeded' and (j.result->>'seq' <> j.claim_seq::text or j.result->>'pid' <> s.pid::text)`,
   'every execution has a record': `
-    select s.job, s.seq from side s where not exists
+    select s.job, s.seq from known, side s where ${NEEDS_RECORD} and not exists
       (select from ratchet.executions e where e.job_id = s.job and e.claim_seq = s.seq)`,
   'no execution is recorded twice': `
     select job_id, claim_seq from ratchet.executions group by job_id, claim_seq having count(*) > 1`,
   'a claim is taken back from a node that was silent for the grace, or replaced': `
     select e.job_id, e.claim_seq, e.node, e.began_at, e.ended_at
       from known cross join ratchet.executions e left join side s on s.job = e.job_id and s.seq = e.claim_seq
-     where e.outcome = 'crashed' and not exists (
+     where (e.outcome = 'crashed' or ${MAY_HAVE_BEGUN}) and not exists (
        select from side_gone g where g.node = e.node and g.pid = coalesce(s.pid, g.pid) and g.at <= e.ended_at
-          and g.at >= e.began_at - known.grace_ms * interval '1 millisecond'
+          and g.at >= coalesce(e.began_at, '-infinity') - known.grace_ms * interval '1 millisecond'
           and (g.replaced or g.silent_ms >= known.grace_ms))`,
   'nothing is claimed into a bucket that is gone': `
     select e.job_id, e.claim_seq, e.outcome from ratchet.executions e
@@ -83,11 +91,14 @@ const RULES: Readonly<Record<string, string>> = {
   'the charges of a job are its crashed executions': `
     select j.id, j.crashes from ratchet.jobs j where j.crashes <>
       (select count(*) from ratchet.executions e where e.job_id = j.id and e.outcome = 'crashed')`,
-  'what ran in a process that was killed is charged': `
+  'what ran in a process that was killed is charged or given back': `
     select s.job, s.seq, e.outcome, e.error from known cross join side s
       left join ratchet.executions e on e.job_id = s.job and e.claim_seq = s.seq
      where s.ended is null and s.pid = any (known.killed) and coalesce(e.outcome, 'none') not in ('crashed', 'released')
-       and coalesce(e.error, '') not ilike '%timeout%'`,
+       and coalesce(e.error, '') not ilike '%timeout%' and ${NEEDS_RECORD}`,
+  'only the first execution of a job crashes free of charge': `
+    select s.job, s.seq, e.number from side s join ratchet.executions e on e.job_id = s.job and e.claim_seq = s.seq
+     where ${MAY_HAVE_BEGUN} and (e.number > 1 or ${RAN_BEFORE})`,
   'what only waited in a buffer is not charged': `
     select e.node, count(*) as charged from known cross join ratchet.executions e
      where e.outcome = 'crashed' and known.slots is not null and not exists (select from side s where s.job = e.job_id and s.seq = e.claim_seq)
@@ -119,11 +130,13 @@ export async function judge(database: TestDatabase, known: Known): Promise<Findi
     known.graceMs ?? 30_000,
     known.budget ?? 3,
     known.slots ?? null,
+    known.rescuedByLastRelease ?? [],
   ];
   const findings: Finding[] = [];
   for (const [rule, select] of Object.entries(RULES)) {
     const rows = await database.query(
-      `with known as (select $1::uuid[] as ids, $2::int[] as rolled_back, $3::int[] as killed, $4::float8 as grace_ms, $5::int as budget, $6::int as slots)
+      `with known as (select $1::uuid[] as ids, $2::int[] as rolled_back, $3::int[] as killed, $4::float8 as grace_ms, $5::int as budget, $6::int as slots,
+                             $7::int[] as rescued_by_last_release)
        ${select}`,
       parameters,
     );

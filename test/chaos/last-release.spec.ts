@@ -1,7 +1,7 @@
 import { beforeAll, describe, expect, it } from '@jest/globals';
 import { compileLastRelease, hasLastRelease, LAST_RELEASE } from '../support/last-release.mjs';
-import { begun, ChaosFixture, said, SOON } from './chaos-fixture.js';
-import { type WorkerProcess } from './worker-process.js';
+import { begun, ChaosFixture, FULL_BUFFER, said, SOON } from './chaos-fixture.js';
+import { compileLibrary, type WorkerProcess } from './worker-process.js';
 
 const isHere = hasLastRelease();
 const title = isHere
@@ -16,10 +16,10 @@ const title = isHere
     release = compileLastRelease('chaos');
   }, 60_000);
 
-  const start = (version: 'old' | 'new'): WorkerProcess =>
+  const start = (version: 'old' | 'new', options = SOON): WorkerProcess =>
     version === 'new'
-      ? chaos.start(SOON, 'new')
-      : chaos.start(SOON, 'old', { library: release.library, script: release.worker });
+      ? chaos.start(options, 'new')
+      : chaos.start(options, 'old', { library: release.library, script: release.worker });
 
   it.each([
     ['old', 'new'],
@@ -41,8 +41,47 @@ const title = isHere
       await chaos.ended([...held, ...quick]);
       const ran = new Set(staying.events.filter(begun()).map(({ job }) => job));
       expect(taken.filter((job) => held.includes(job) && !ran.has(job))).toEqual([]);
-      expect(await chaos.judge([...held, ...quick])).toEqual([]);
+      const rescuedByLastRelease = left === 'old' ? [dying.pid] : [];
+      expect(await chaos.judge([...held, ...quick], { rescuedByLastRelease })).toEqual([]);
     },
     60_000,
   );
+
+  describe('killed while one job of its buffer runs and three wait', () => {
+    const AHEAD = { ...SOON, concurrency: 1, lanes: { default: { bufferSize: 10 } } };
+
+    async function handOver(startDying: () => WorkerProcess, heir: 'old' | 'new') {
+      const all = await chaos.enqueue('chaos.hold', {}, 5);
+      const dying = startDying();
+      const { job } = await dying.until(begun());
+      await chaos.claimed(5);
+      await chaos.go(job!);
+      await Promise.all([dying.until(begun(), 2), chaos.ended([job!])]);
+      await dying.end();
+      for (const id of all) await chaos.go(id);
+      start(heir, AHEAD);
+      await chaos.ended(all);
+      return { all, dying };
+    }
+
+    it('the old one: the new one reads its start mark, and charges that job alone', async () => {
+      const { all } = await handOver(() => start('old', AHEAD), 'new');
+      expect(await chaos.tally()).toMatchObject([
+        { crashes: 0, executions: 1, ran: 1, jobs: 1 },
+        { crashes: 0, executions: 2, ran: 1, jobs: 3 },
+        { crashes: 1, executions: 2, ran: 2, jobs: 1 },
+      ]);
+      expect(await chaos.judge(all, { slots: 1 })).toEqual([]);
+    }, 60_000);
+
+    it('the new one: the old one finds no start mark, and runs all four uncharged', async () => {
+      const library = compileLibrary('last-release-ahead', [FULL_BUFFER]);
+      const { all, dying } = await handOver(() => chaos.start(AHEAD, 'new', { library }), 'old');
+      expect(await chaos.tally()).toMatchObject([
+        { crashes: 0, ran: 1, jobs: 4 },
+        { crashes: 0, ran: 2, jobs: 1 },
+      ]);
+      expect(await chaos.judge(all, { slots: 1, rescuedByLastRelease: [dying.pid] })).toEqual([]);
+    }, 60_000);
+  });
 });

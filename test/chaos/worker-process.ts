@@ -23,6 +23,7 @@ export interface WorkerEvent {
     | 'abort'
     | 'child'
     | 'freezing'
+    | 'held'
     | 'failed'
     | 'ended'
     | 'exit'

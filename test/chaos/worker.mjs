@@ -4,12 +4,13 @@
  * done, and work while the database is read-only for everybody else.
  *
  * argv: database URL, node id, JSON of module options, URL of the compiled library, URL for the side tables. Prints a line per
- * event for the parent. With `nodes` among the options the process is so many nodes, which die together.
+ * event for the parent. With `nodes` among the options the process is so many nodes, which die together. With `holdAt` the loop
+ * that reaches this debug point stays there.
  */
 import { existsSync } from 'node:fs';
 import 'reflect-metadata';
 import { Module } from '@nestjs/common';
-import { NestFactory } from '@nestjs/core';
+import { ModuleRef, NestFactory } from '@nestjs/core';
 import pg from 'pg';
 
 const [url, nodeId, options, library, sideUrl = url] = process.argv.slice(2);
@@ -26,6 +27,7 @@ side.on('error', () => {});
 const say = (event, detail = {}) =>
   process.stdout.write(`${JSON.stringify({ event, pid: process.pid, ...detail })}\n`);
 const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
+const never = new Promise(() => {});
 
 async function write(text, values) {
   for (;;) {
@@ -87,6 +89,7 @@ const definitions = {
   work: defineJob('chaos.work', { maxRetries: 5, backoff: quick }),
   poison: defineJob('chaos.poison'),
   abort: defineJob('chaos.abort'),
+  sudden: defineJob('chaos.sudden'),
   hold: defineJob('chaos.hold'),
   spin: defineJob('chaos.spin'),
   nap: defineJob('chaos.nap'),
@@ -120,12 +123,17 @@ class Handlers {
   async poison(_payload, ctx) {
     await begin(ctx);
     process.kill(process.pid, 'SIGKILL');
-    await new Promise(() => {});
+    await never;
   }
 
   /** Ends the process, as a native crash would. */
   async abort(_payload, ctx) {
     await begin(ctx);
+    process.abort();
+  }
+
+  /** In its first line: nothing that the node meant to write in a moment is written. */
+  sudden() {
     process.abort();
   }
 
@@ -212,14 +220,30 @@ OnJobFailure(definitions.doomed)(
   'doomedFailed',
   Object.getOwnPropertyDescriptor(Handlers.prototype, 'doomedFailed'),
 );
-const { nodes = 1, ...settings } = JSON.parse(options);
+const { nodes = 1, holdAt, ...settings } = JSON.parse(options);
+
+/** At init, since the first claim leaves during the bootstrap. */
+const watchPoints = (modules) => ({
+  onModuleInit() {
+    const points = modules.get(DebugPoints, { strict: false });
+    points.at('claim.sending', () => (mortal ? never : undefined));
+    points.at('record.answered', () => {
+      if (mortal) process.kill(process.pid, 'SIGKILL');
+    });
+    if (!holdAt) return;
+    points.at(holdAt, () => {
+      say('held');
+      return never;
+    });
+  },
+});
 
 process.on('unhandledRejection', (reason) => say('unhandledRejection', { reason: String(reason) }));
 async function start(id) {
   class App {}
   Module({
     imports: [RatchetModule.forRoot({ connection: url, nodeId: id, ...settings })],
-    providers: [Handlers],
+    providers: [Handlers, { provide: 'points', useFactory: watchPoints, inject: [ModuleRef] }],
   })(App);
   const app = await NestFactory.createApplicationContext(App, { logger: ['error', 'warn'] });
   app.enableShutdownHooks();
@@ -238,13 +262,6 @@ async function start(id) {
   ]) {
     events.on(event, (detail) => say(event, detail));
   }
-  app.get(DebugPoints, { strict: false }).at('claim.answered', async () => {
-    if (!mortal) return;
-    const { rows } = await side.query('select 1 from ratchet.dead_letter');
-    if (rows.length === 0) return;
-    process.kill(process.pid, 'SIGKILL');
-    await new Promise(() => {});
-  });
 }
 if (nodes === 1) await start(nodeId);
 else await Promise.all(Array.from({ length: nodes }, (_, n) => start(`${nodeId}-${n + 1}`)));
