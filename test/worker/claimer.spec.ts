@@ -85,7 +85,8 @@ describe('the claimer', () => {
     const fault = one.events.next('fault');
     const settled = one.events.next('settled');
     await one.store.insert([newJob({ name: 'work' })]);
-    clock.broken = true;
+    // Right before the round, so that no timer reads the clock first.
+    setImmediate(() => (clock.broken = true));
     one.messages.newWork('default', 2);
     expect(await fault).toMatchObject({ where: 'turn', message: 'the clock broke' });
     await settled;
