@@ -113,10 +113,14 @@ select c.id::text as id, ${kind === 'replace' ? 'h.id::text' : 'null'} as replac
   }${inside ? '\n union all select null, null, null where not exists (select from clock)' : ''}`;
 }
 
-/** True while all claims of `ids` and `sequences` are running. A plain read: a lock would make the parent's settle wait. */
+/**
+ * True while all claims of `ids` and `sequences` are running. A plain read: a lock would make the parent's settle wait. Written as
+ * the fence of settle-part.ts is, so that it goes by the primary key and never through the index of all running jobs.
+ */
 export function parentsStand(schema: string, ids: string, sequences: string): string {
   return `(select count(*) from unnest(${ids}::uuid[], ${sequences}::bigint[]) p (id, seq)
-      join ${schema}.job j on j.id = p.id and j.claim_seq = p.seq and j.status = 1) = cardinality(${ids}::uuid[])`;
+      join ${schema}.job j on j.id = any (array[p.id]) and j.claim_seq = p.seq and j.status is not distinct from 1
+    ) = cardinality(${ids}::uuid[])`;
 }
 
 /** The idempotency rows, from `input`. A key that has expired is taken over; one that has not stays the first job's. */
