@@ -247,7 +247,7 @@ export function engineProviders(ports: RatchetPorts): Provider[] {
       [OPEN_STORE, Clock, EngineEvents, ClusterMessages, RESOLVED_OPTIONS, AppBoot],
       (store: JobStore, clock, events, messages, { engine }: ResolvedOptions, boot) =>
         // A hook that awaits a result must not wait for claims that wait for the hook.
-        new ResultWaiter({ store, clock, events, messages, settings: engine, onWait: () => boot.end() }),
+        new ResultWaiter({ store, clock, events, messages, settings: engine, onFirstWait: () => boot.end() }),
     ),
     made(
       JobScheduler,

@@ -35,8 +35,8 @@ export interface ResultWaiterParts {
   readonly events: EngineEvents;
   readonly messages: Pick<ClusterMessages, 'onSignal' | 'signal'>;
   readonly settings: Pick<WorkerSettings, 'lanes' | 'concurrency'>;
-  /** Somebody begins to await a result. */
-  readonly onWait?: () => void;
+  /** Somebody begins to await a result, for the first time. */
+  readonly onFirstWait?: () => void;
 }
 
 /** The job whose result is awaited, and what its handle knows of it. */
@@ -78,6 +78,7 @@ export class ResultWaiter {
   #unsubscribes: (() => void)[] = [];
   #stopHearingSignals: (() => void) | undefined;
   #closed = false;
+  #wasAwaited = false;
 
   constructor(parts: ResultWaiterParts) {
     const { clock, pacing = clock, events, messages, settings } = parts;
@@ -126,7 +127,8 @@ export class ResultWaiter {
     { timeoutMs, signal }: ResultSettings,
     ends: Pick<Waiting, 'resolve' | 'reject'> & { readonly left: (() => void) | undefined },
   ): void {
-    this.#parts.onWait?.();
+    if (!this.#wasAwaited) this.#parts.onFirstWait?.();
+    this.#wasAwaited = true;
     const undo: (() => void)[] = ends.left ? [ends.left] : [];
     const waiting: Waiting = { ...ends, name: about?.name, within, stop: () => undo.forEach((one) => one()) };
     const giveUp = (reason: () => unknown): void => {
