@@ -2,6 +2,7 @@ import { contractRunner } from './contract/contract-runner.js';
 import { describeControl } from './contract/control-contract.js';
 import { describeEnded } from './contract/ended-contract.js';
 import { describeFallback } from './contract/fallback-contract.js';
+import { describeConcurrentExchanges, describeInsertClaimed } from './contract/hot-path-contract.js';
 import { ContractBench, type JobStoreSubject } from './contract/job-store-subject.js';
 import { describeKeys } from './contract/keys-contract.js';
 import { describeLife } from './contract/life-contract.js';
@@ -12,7 +13,7 @@ import { describeUpkeep } from './contract/upkeep-contract.js';
 
 /**
  * What every {@link JobStore} must do, as tests of the runner whose globals are present (jest, or vitest with
- * `globals: true`). `create` is called once.
+ * `globals: true`). `create` is called once. What belongs to one of `JobStore.features` is asked only of a store that declares it.
  *
  * @example
  * ```ts
@@ -39,7 +40,9 @@ export function describeJobStoreContract(name: string, create: () => Promise<Job
     runner.describe('keys and transactions', () => describeKeys(bench));
     runner.describe('ownership', () => describeOwnership(bench));
     runner.describe('rescue', () => describeRescue(bench));
-    runner.describe('claims ahead', () => describeAhead(bench));
+    runner.describe('with the feature claimAhead', () => describeAhead(bench));
+    runner.describe('with the feature concurrentExchanges', () => describeConcurrentExchanges(bench));
+    runner.describe('insertClaimed', () => describeInsertClaimed(bench));
     runner.describe('control', () => describeControl(bench));
     runner.describe('ends', () => describeEnded(bench));
     runner.describe('fallback', () => describeFallback(bench));

@@ -1,14 +1,17 @@
 import { createTestDatabase } from '../support/database.js';
-import { createStore } from '../support/store.js';
+import { createPlainStore, createStore } from '../support/store.js';
 import { clientConfigOf } from '../../lib/store/postgres/connections/connection-config.js';
 import { PoolSqlClient } from '../../lib/store/postgres/connections/pool-sql-client.js';
 import { PostgresLockStore } from '../../lib/store/postgres/postgres-lock-store.js';
-import { describeJobStoreContract } from '../../lib/testing/job-store-contract.js';
+import { describeJobStoreContract, type JobStoreSubject } from '../../lib/testing/job-store-contract.js';
 import { describeLockStoreContract } from '../../lib/testing/lock-store-contract.js';
 
-describeJobStoreContract('PostgresJobStore', async () => {
+describeJobStoreContract('PostgresJobStore', () => subjectOf(createStore));
+describeJobStoreContract('A store without features', () => subjectOf(createPlainStore));
+
+async function subjectOf(create: typeof createStore): Promise<JobStoreSubject> {
   const database = await createTestDatabase();
-  const store = createStore(database.url);
+  const store = create(database.url);
   await store.open();
   const application = new PoolSqlClient(clientConfigOf(database.url), 2);
   return {
@@ -18,7 +21,7 @@ describeJobStoreContract('PostgresJobStore', async () => {
       await database.query('delete from ratchet.bucket where id = $1', [id]);
     },
     peer: async () => {
-      const peer = createStore(database.url);
+      const peer = create(database.url);
       await peer.open();
       return peer;
     },
@@ -28,7 +31,7 @@ describeJobStoreContract('PostgresJobStore', async () => {
       await database.drop();
     },
   };
-});
+}
 
 describeLockStoreContract('PostgresLockStore', async () => {
   const database = await createTestDatabase();

@@ -10,6 +10,7 @@ import {
 import {
   type BucketRef,
   type ExchangeRequest,
+  JobStore,
   type NewJob,
   type NodeRef,
   type StoreTransaction,
@@ -29,6 +30,19 @@ export function createStore(url: string, options: Partial<PostgresJobStoreOption
     inlinePayloadBytes: INLINE_PAYLOAD_BYTES,
     ...options,
   });
+}
+
+/** One that does only what every store must, and refuses to be asked for more. */
+export function createPlainStore(url: string): PostgresJobStore {
+  const store = createStore(url);
+  const exchange = store.exchange.bind(store);
+  Reflect.deleteProperty(store, 'features');
+  store.insertClaimed = JobStore.prototype.insertClaimed.bind(store);
+  store.exchange = (request) =>
+    request.wantAhead || request.check || 'ahead' in request
+      ? Promise.reject(new Error('this store claims nothing ahead'))
+      : exchange(request);
+  return store;
 }
 
 let nodes = 0;

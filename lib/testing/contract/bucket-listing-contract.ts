@@ -33,40 +33,28 @@ export function describeListing(bench: BucketBench): void {
     }
   });
 
-  bench.it(
-    'counts what has begun, by its claim or by a start mark, apart from what waits in a buffer',
-    async () => {
-      const lane = bench.lane();
-      const bucket = await bench.jobs.openBucket(await bench.node([lane]), lane);
-      await bench.insert(lane, 6);
-      const ahead = { beginNow: 2, begin: [], mark: 1, forget: [] };
-      const { claimed } = await bench.claim(bucket, 6, { ahead });
-      const [first] = claimed;
-      const buffered = claimed.filter(({ begun }) => !begun);
-      bench.expect(await bench.bucketsOf(lane)).toMatchObject([{ begun: 2, buffered: 4 }]);
+  bench.it('counts what has begun by its claim apart from what was claimed ahead', async () => {
+    const lane = bench.lane();
+    const bucket = await bench.jobs.openBucket(await bench.node([lane]), lane);
+    await bench.insert(lane, 6);
+    const buffered = bench.jobs.features?.claimAhead ? 2 : 0;
+    const { claimed } = await bench.claim(bucket, 4, buffered > 0 ? { wantAhead: buffered } : {});
+    const [first, canceled] = claimed;
+    bench.expect(await bench.bucketsOf(lane)).toMatchObject([{ begun: 4, buffered }]);
 
-      const [next, canceled] = buffered;
-      const begin = [next, canceled].flatMap((job) => (job ? [{ id: job.id, claimSeq: job.claimSeq }] : []));
-      await bench.claim(bucket, 0, { ahead: { ...ahead, beginNow: 0, begin, mark: 2 } });
-      bench.expect(await bench.bucketsOf(lane)).toMatchObject([{ begun: 4, buffered: 2 }]);
-
-      // A mark goes on naming what has ended.
-      await bench.jobs.cancel(canceled?.id ?? '');
-      bench.expect(await bench.bucketsOf(lane)).toMatchObject([{ begun: 3, buffered: 2 }]);
-      const settle = [
-        { id: first?.id ?? '', claimSeq: first?.claimSeq ?? '', outcome: 'succeeded' as const },
-      ];
-      await bench.claim(bucket, 0, { settle });
-      bench.jobs.travel(90_000);
-      try {
-        const [shown] = await bench.bucketsOf(lane);
-        bench.expect(shown).toMatchObject({ begun: 2, buffered: 2 });
-        bench.expect((shown?.oldestBegunMs ?? 0) >= 90_000).toBe(true);
-      } finally {
-        bench.jobs.travel(0);
-      }
-    },
-  );
+    await bench.jobs.cancel(canceled?.id ?? '');
+    bench.expect(await bench.bucketsOf(lane)).toMatchObject([{ begun: 3, buffered }]);
+    const settle = [{ id: first?.id ?? '', claimSeq: first?.claimSeq ?? '', outcome: 'succeeded' as const }];
+    await bench.claim(bucket, 0, { settle });
+    bench.jobs.travel(90_000);
+    try {
+      const [shown] = await bench.bucketsOf(lane);
+      bench.expect(shown).toMatchObject({ begun: 2, buffered });
+      bench.expect((shown?.oldestBegunMs ?? 0) >= 90_000).toBe(true);
+    } finally {
+      bench.jobs.travel(0);
+    }
+  });
 
   bench.it(
     'shows lanes that are served, that have jobs, running or paused ones too, or that were spoken of',

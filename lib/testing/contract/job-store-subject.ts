@@ -2,8 +2,10 @@ import { uuidv7 } from 'uuidv7';
 import {
   type BucketRef,
   type ClaimedJob,
+  type ClaimRef,
   type ExchangeRequest,
   type JobStore,
+  type JobStoreFeatures,
   type NewJob,
   type NodeRef,
   type Settlement,
@@ -23,6 +25,8 @@ export interface JobStoreSubject {
   /** Called once at the end; closes the store too. */
   close(): Promise<void>;
 }
+
+export const keyOf = ({ id, claimSeq }: ClaimRef): ClaimRef => ({ id, claimSeq });
 
 /** Short words for the suite's tests. Every test works in a lane and on a node of its own. */
 export class ContractBench {
@@ -55,6 +59,14 @@ export class ContractBench {
 
   expect(actual: unknown): ReturnType<ContractRunner['expect']> {
     return this.runner.expect(actual);
+  }
+
+  /** An `it` for what only stores that declare a feature must do. The store does not exist yet, so others pass instead of skipping. */
+  itWith(feature: keyof JobStoreFeatures): ContractRunner['it'] {
+    return (name, body) =>
+      this.runner.it(name, async () => {
+        if (this.store.features?.[feature]) await body();
+      });
   }
 
   /** A node with one bucket, in a lane that nobody else uses. */
@@ -131,6 +143,12 @@ export class ContractNode {
 
   async claim(want = 10): Promise<readonly ClaimedJob[]> {
     return (await this.exchange({ want })).claimed;
+  }
+
+  /** The process dies, and a new one under its id takes back what it held. */
+  async crash(): ReturnType<JobStore['rescueOwn']> {
+    const row = { id: this.ref.id, host: 'contract', pid: 2, version: '1', lanes: [], handlers: [] };
+    return this.store.rescueOwn(await this.store.registerNode(row), 3);
   }
 
   async claimOne(overrides: Partial<NewJob> = {}): Promise<ClaimedJob> {

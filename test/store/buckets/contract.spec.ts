@@ -1,11 +1,17 @@
 import { PostgresBucketStore } from '../../../lib/store/postgres/postgres-bucket-store.js';
-import { describeBucketStoreContract } from '../../../lib/testing/bucket-store-contract.js';
+import {
+  type BucketStoreSubject,
+  describeBucketStoreContract,
+} from '../../../lib/testing/bucket-store-contract.js';
 import { createTestDatabase } from '../../support/database.js';
-import { createStore } from '../../support/store.js';
+import { createPlainStore, createStore } from '../../support/store.js';
 
-describeBucketStoreContract('PostgresBucketStore', async () => {
+describeBucketStoreContract('PostgresBucketStore', () => subjectOf(createStore));
+describeBucketStoreContract('One whose job store has no features', () => subjectOf(createPlainStore));
+
+async function subjectOf(create: typeof createStore): Promise<BucketStoreSubject> {
   const database = await createTestDatabase();
-  const jobs = createStore(database.url);
+  const jobs = create(database.url);
   await jobs.open();
   return {
     jobs,
@@ -15,4 +21,4 @@ describeBucketStoreContract('PostgresBucketStore', async () => {
       await database.drop();
     },
   };
-});
+}
