@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { type PriorityRank } from '../../lib/jobs/priority.js';
-import { LANES, type Lane, type Outcome, OUTCOMES } from './fleet-model.js';
+import { type Buffers, LANES, type Lane, type Outcome, OUTCOMES } from './fleet-model.js';
 
 /** What happens to a fleet. A number stands for one of those that there are, if there is one. */
 export type Command =
@@ -41,17 +41,22 @@ export type Command =
 export interface NewBucket {
   readonly lane: Lane;
   readonly priority: PriorityRank | undefined;
-  readonly buffers: boolean;
+  readonly buffers: Buffers;
 }
 
-/** One exchange: settle some, give back and begin some that were claimed ahead, claim some. */
+/** What a bucket does next: settle some, give back and begin some that were claimed ahead, claim some. */
 export interface Turn {
   readonly bucket: number;
   readonly settle: readonly { readonly claim: number; readonly outcome: Outcome }[];
   readonly release: number;
   readonly begin: number;
+  /** All that it claims, of which `beginNow` have a free slot if it claims ahead. */
   readonly want: number;
   readonly beginNow: number;
+  /** It begins without asking whether the claims still stand. */
+  readonly unchecked?: boolean;
+  /** New jobs that it offers as its own claims. */
+  readonly born?: number;
 }
 
 const index = fc.nat(30);
@@ -63,7 +68,7 @@ const maybe = <T>(arbitrary: fc.Arbitrary<T>): fc.Arbitrary<T | undefined> =>
 const newBucket = {
   lane,
   priority: fc.option(fc.constantFrom<PriorityRank>(2, 4), { nil: undefined, freq: 2 }),
-  buffers: fc.boolean(),
+  buffers: fc.constantFrom<Buffers>('unmarked', 'none', 'marked'),
 };
 /** On the way of a rescue: most are over after a dozen. */
 const dies = fc.option(fc.integer({ min: 1, max: 12 }), { nil: undefined, freq: 3 });
@@ -74,6 +79,8 @@ const turn = {
   begin: fc.nat(3),
   want: fc.nat(8),
   beginNow: fc.nat(2),
+  unchecked: fc.boolean(),
+  born: fc.constantFrom(0, 0, 1, 2),
 };
 
 export const command: fc.Arbitrary<Command> = fc.oneof(

@@ -12,6 +12,9 @@ export const GRACE_MS = 600_000;
 export const OUTCOMES = ['succeeded', 'failed', 'retried', 'snoozed', 'released'] as const;
 export type Outcome = (typeof OUTCOMES)[number];
 
+/** How a bucket claims ahead: not at all, as the worker does, or with the start marks of the last release. */
+export type Buffers = 'none' | 'unmarked' | 'marked';
+
 /** A process, under one registration. */
 export class ModelNode {
   /** It runs. One that does not may have been stopped for good, or only for a while. */
@@ -44,7 +47,7 @@ export class ModelBucket {
   constructor(
     readonly ref: BucketRef,
     readonly node: ModelNode,
-    readonly buffers: boolean,
+    readonly buffers: Buffers,
   ) {}
 
   /** Its owner may finish in it. */
@@ -67,9 +70,8 @@ export interface ModelClaim {
   readonly job: ModelJob;
   readonly seq: string;
   readonly bucket: ModelBucket;
-  /** By its claim, or by a start mark. */
-  begun: boolean;
-  byMark: boolean;
+  /** Undefined: it waits in a buffer. `unrecorded`: only its process knows that it has begun. */
+  begun: 'by claim' | 'by mark' | 'unrecorded' | undefined;
 }
 
 export class ModelJob {
@@ -92,11 +94,13 @@ export class ModelJob {
     this.place = 'running';
     this.seq += 1;
     this.executions += begun ? 1 : 0;
-    this.claim = { job: this, seq: String(this.seq), bucket, begun, byMark: false };
+    this.claim = { job: this, seq: String(this.seq), bucket, begun: begun ? 'by claim' : undefined };
     return this.claim;
   }
 
   settled(outcome: Outcome): void {
+    const begun = this.claim?.begun;
+    if (begun && begun !== 'by claim') this.executions += 1;
     this.#leave();
     if (outcome === 'succeeded') this.place = 'succeeded';
     else if (outcome === 'failed') this.place = 'dead';
@@ -104,18 +108,18 @@ export class ModelJob {
     if (outcome === 'released') this.seq += 1;
   }
 
-  /** Its node stopped: charged if it had begun, and only then. */
+  /** Its node stopped: charged if the database knows that it had begun. Any other may have, and counts an execution. */
   takenBack(): void {
-    const begun = this.claim?.begun ?? false;
+    const begun = this.claim?.begun;
+    if (begun !== 'by claim') this.executions += 1;
     this.#leave();
     this.seq += 1;
-    if (!begun) return;
+    if (!begun || begun === 'unrecorded') return;
     this.crashes += 1;
     if (this.crashes > BUDGET) this.place = 'dead';
   }
 
   #leave(): void {
-    this.executions += this.claim?.byMark ? 1 : 0;
     this.claim = undefined;
     this.place = 'pending';
   }

@@ -55,10 +55,30 @@ const BROKEN: readonly Tooth[] = [
   {
     what: 'a claim that does not mind the pause of its lane',
     edit: {
-      from: "where bucket_row.status = 'active' and not bucket_row.paused",
-      to: "where bucket_row.status = 'active'",
+      from: "from bucket_row where status = 'active' and not paused",
+      to: "from bucket_row where status = 'active'",
     },
     finds: /was claimed, although it could not be/,
+  },
+  {
+    what: 'a claim that takes ahead what ran before',
+    edit: { from: 'j.executions > 0 as ran', to: 'false as ran' },
+    finds: /was claimed ahead, although it ran before/,
+  },
+  {
+    what: 'a rescue that forgets that what was claimed ahead may have begun',
+    edit: { from: 'executions = j.executions + 1\n', to: 'executions = j.executions\n' },
+    finds: /\+ +"executions": \d/,
+  },
+  {
+    what: 'a check that lets everything begin',
+    edit: { from: 'c.id not in (select id from may_begin)', to: 'false' },
+    finds: /"gone": Array/,
+  },
+  {
+    what: 'a job that is born claimed in a bucket that claims no more',
+    edit: { from: "b.epoch = $4::int and b.status = 'active'", to: 'b.epoch = $4::int' },
+    finds: /- +"bornClaimed": 0/,
   },
 ];
 
@@ -69,7 +89,7 @@ describe('the property of a fleet finds out', () => {
       async () => {
         const fleet = await FleetStore.open(database.url, [edit]);
         try {
-          const settings = { numRuns: 200, endOnFailure: true };
+          const settings = { seed: 1, numRuns: 200, endOnFailure: true };
           const { errorInstance } = await fc.check(fleetProperty(fleet, database), settings);
           expect(fleet.used).toContain(edit);
           expect(String(errorInstance)).toMatch(finds);

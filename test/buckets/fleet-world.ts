@@ -40,8 +40,9 @@ export class FleetWorld {
     fleet.travel(0);
     const world = new FleetWorld(fleet, database);
     // Nobody has to wait for something to happen to.
-    const buckets = LANES.map((lane) => ({ lane, priority: undefined, buffers: true }));
-    for (let n = 0; n < 2; n++) await world.run({ do: 'join', buckets });
+    for (const buffers of ['unmarked', 'marked', 'unmarked'] as const) {
+      await world.run({ do: 'join', buckets: LANES.map((lane) => ({ lane, priority: undefined, buffers })) });
+    }
     for (const lane of LANES) await world.run({ do: 'insert', lane, priority: 2, count: 8, late: false });
     return world;
   }
@@ -143,7 +144,7 @@ export class FleetWorld {
   /** A node that serves everything, for the end of a run. */
   async healer(): Promise<ModelNode> {
     const node = await this.#register(`n${String((names += 1))}`);
-    for (const lane of LANES) await this.#open(node, { lane, priority: undefined, buffers: false });
+    for (const lane of LANES) await this.#open(node, { lane, priority: undefined, buffers: 'none' });
     return node;
   }
 

@@ -7,7 +7,8 @@ import { FleetStore } from './fleet-store.js';
 
 /**
  * Nodes come, leave, crash, freeze and write after their death, people drain and pause: a job is always in exactly one place, a bucket is
- * never owned twice and moves only as the table says, a crash is charged to what had begun and to nothing else, and in the end all is done.
+ * never owned twice and moves only as the table says, a crash is charged to what is known to have begun and to nothing else,
+ * nothing that ran before is claimed ahead without a start mark, and in the end all is done.
  */
 let database: TestDatabase;
 let fleet: FleetStore;
