@@ -4,7 +4,11 @@ import {
   type ExchangeStatement,
   exchangeStatement,
 } from '../../lib/store/postgres/statements/exchange/exchange.js';
-import { exchangeParameters, shapeOf } from '../../lib/store/postgres/statements/exchange/request.js';
+import {
+  exchangeParameters,
+  type ExchangeShape,
+  shapeOf,
+} from '../../lib/store/postgres/statements/exchange/request.js';
 import { MIGRATIONS } from '../../lib/store/postgres/migrations/index.js';
 import { type BucketRef, type ExchangeAnswer, type ExchangeRequest } from '../../lib/store/job-store.js';
 import { PLAN_SETTINGS } from '../../lib/store/postgres/plan-settings.js';
@@ -40,9 +44,27 @@ export async function engineClient(database: TestDatabase): Promise<pg.Client> {
 }
 
 /** The statement of a turn, with its values. */
-export function exchangeCall(request: ExchangeRequest): ExchangeStatement & { readonly values: unknown[] } {
-  const statement = exchangeStatement(SCHEMA, shapeOf(request));
+export function exchangeCall(
+  request: ExchangeRequest,
+  shape: Partial<ExchangeShape> = {},
+): ExchangeStatement & { readonly values: unknown[] } {
+  const statement = exchangeStatement(SCHEMA, { ...shapeOf(request), ...shape });
   return { ...statement, values: exchangeParameters(request, 0, statement) };
+}
+
+export function wholeRequest(bucket: BucketRef, request: Partial<ExchangeRequest>): ExchangeRequest {
+  return {
+    bucket,
+    settle: [],
+    progress: [],
+    want: 0,
+    handlers: [{ name: 'job', version: 1 }],
+    floors: {},
+    wait: false,
+    suspect: true,
+    priorityBoostMs: 900_000,
+    ...request,
+  };
 }
 
 export type Turn = (bucket: BucketRef, request?: Partial<ExchangeRequest>) => Promise<ExchangeAnswer>;
@@ -50,18 +72,7 @@ export type Turn = (bucket: BucketRef, request?: Partial<ExchangeRequest>) => Pr
 /** Turns on a connection. */
 export function turnsOn(client: pg.Client): Turn {
   return async (bucket, request = {}) => {
-    const whole: ExchangeRequest = {
-      bucket,
-      settle: [],
-      progress: [],
-      want: 0,
-      handlers: [{ name: 'job', version: 1 }],
-      floors: {},
-      wait: false,
-      suspect: true,
-      priorityBoostMs: 900_000,
-      ...request,
-    };
+    const whole = wholeRequest(bucket, request);
     const { name, text, values } = exchangeCall(whole);
     const { rows } = await client.query<object>({ name, text, values });
     return decodeExchange(whole, rows);

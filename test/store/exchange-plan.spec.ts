@@ -1,20 +1,33 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
-import type pg from 'pg';
+import pg from 'pg';
+import { INLINE_PAYLOAD_BYTES } from '../../lib/store/postgres/inline-payload.js';
+import { lockBucket } from '../../lib/store/postgres/statements/exchange/exchange.js';
+import { insertClaimed, insertClaimedChildren } from '../../lib/store/postgres/statements/insert-claimed.js';
+import { insertRows, parentParameters } from '../../lib/store/postgres/statements/insert-jobs.js';
+import { type Statement } from '../../lib/store/sql-client.js';
 import { READ_AHEAD } from '../../lib/store/postgres/statements/exchange/claim-part.js';
-import { type BucketRef, type ExchangeRequest, type Settlement } from '../../lib/store/job-store.js';
+import {
+  type BucketRef,
+  type ExchangeRequest,
+  type ClaimRef,
+  type Settlement,
+} from '../../lib/store/job-store.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
+import { newJob } from '../support/store.js';
 import {
   createSchema,
   engineClient,
   exchangeCall,
   openBucket,
+  SCHEMA,
   turnsOn,
   uuid,
   type Turn,
+  wholeRequest,
 } from './exchange-fixture.js';
 
 /**
- * Rule 6: one shape from the first row to the millionth, whatever the statistics say. The statement is prepared once, on
+ * Rule 6: one shape from the first row to the millionth, whatever the statistics say. Each statement is prepared once, on
  * the empty table, as a node does that starts on a young schema; then it is explained (and run) in each state.
  */
 const MILLION = 1_000_000;
@@ -50,48 +63,97 @@ interface Plan {
   Plans?: Plan[];
 }
 
-const AHEAD = { beginNow: 8, begin: [{ id: uuid(900_001), claimSeq: '1' }], mark: 1, forget: [7] };
+/** A statement as it is sent, and what it may do. */
+interface Case {
+  readonly call: Statement & { readonly values: unknown[] };
+  /** How it finds jobs: by these indexes, or by `ctid`. Nothing is ever driven by the bucket. */
+  readonly by: readonly string[];
+  /** A row touches a handful of blocks; the bound fails at any scan of the table. */
+  readonly mostBlocks: number;
+}
 
-/** Each shape that this connection sends is prepared now, on the table as it is. */
-async function prepare(): Promise<void> {
-  for (const want of [24, 0]) {
-    await turnsOn(client)(bucket, { want });
-    await turnsOn(client)(bucket, { want, ahead: { ...AHEAD, begin: [] } });
-  }
+const BLOCKS_A_ROW = 40;
+const CLAIMING = ['ctid', 'job_claim', 'job_suspect'];
+/** Claims that do not stand. */
+const LOST: ClaimRef[] = Array.from({ length: 50 }, (_, n) => ({ id: uuid(n), claimSeq: '1' }));
+
+/** `lock`: as on a connection without pipelining. */
+function claim(request: Partial<ExchangeRequest>, lock = false): Case {
+  const { want = 0, wantAhead = 0 } = request;
+  const call = exchangeCall(wholeRequest(bucket, request), { lock });
+  return { call, by: CLAIMING, mostBlocks: 1500 + (want + wantAhead) * BLOCKS_A_ROW };
+}
+
+function claims(from: Partial<ExchangeRequest> = {}): Case[] {
+  const sizes = [{ want: 24 }, { want: 24, wantAhead: 476 }];
+  const requests = sizes.flatMap((size) => [false, true].map((readAll) => ({ ...from, ...size, readAll })));
+  // What the port allows, and no worker sends: everything at once.
+  const ahead = { beginNow: 8, begin: LOST, mark: 1, forget: [7] };
+  const together = claim({ ...from, want: 24, settle: outcomes(LOST, 'succeeded'), ahead }, true);
+  return [
+    { call: { ...lockBucket(SCHEMA), values: [bucket.id, bucket.epoch] }, by: [], mostBlocks: BLOCKS_A_ROW },
+    ...requests.flatMap((request) => [claim(request), claim(request, true)]),
+    { ...together, by: [...CLAIMING, 'job_pkey'] },
+  ];
+}
+
+/** All that names jobs by their claims: outcomes, progress, a check, and jobs that are born claimed, as their children or not. */
+function aboutClaims(held: readonly ClaimRef[]): Case[] {
+  const mostBlocks = held.length * BLOCKS_A_ROW;
+  const exchange = (request: Partial<ExchangeRequest>, by = ['job_pkey']): Case => ({
+    call: exchangeCall(wholeRequest(bucket, request)),
+    by,
+    mostBlocks,
+  });
+  const jobs = held.map(({ id, claimSeq }) => newJob({ parent: { id, claimSeq } }));
+  const values = [0, insertRows(jobs, INLINE_PAYLOAD_BYTES), bucket.id, bucket.epoch];
+  return [
+    exchange({ settle: outcomes(held, 'succeeded') }, ['ctid', 'job_pkey']),
+    exchange({ settle: outcomes(held, 'succeeded'), wait: true }),
+    exchange({ settle: outcomes(held, 'retried') }),
+    exchange({ settle: outcomes(held, 'failed') }),
+    exchange({ progress: held.map(({ id, claimSeq }) => ({ id, claimSeq, value: '1' })) }),
+    exchange({ check: held }),
+    { call: { ...insertClaimed(SCHEMA), values }, by: [], mostBlocks },
+    {
+      call: { ...insertClaimedChildren(SCHEMA), values: [...values, ...parentParameters(jobs)] },
+      by: ['job_pkey'],
+      mostBlocks,
+    },
+  ];
+}
+
+function outcomes(held: readonly ClaimRef[], outcome: Settlement['outcome']): Settlement[] {
+  const said = outcome === 'succeeded' ? { result: 'null' } : { error: 'no' };
+  return held.map(({ id, claimSeq }) => ({ id, claimSeq, outcome, ...said }));
+}
+
+async function rolledBack<T>(on: pg.Client, work: () => Promise<T>): Promise<T> {
+  await on.query('begin');
+  return work().finally(() => on.query('rollback'));
+}
+
+/** Plans them on the table as it is. */
+async function prepare(on: pg.Client, cases: readonly Case[]): Promise<void> {
+  for (const { call } of cases) await rolledBack(on, () => on.query({ ...call }));
+}
+
+function literal(value: unknown): string {
+  if (value === null || value === undefined) return 'null';
+  return pg.escapeLiteral(
+    Array.isArray(value) ? `{${JSON.stringify(value).slice(1, -1)}}` : `${value as string | number}`,
+  );
 }
 
 async function explain(
-  want: number,
-  settle: readonly Settlement[],
-  ahead?: ExchangeRequest['ahead'],
+  on: pg.Client,
+  { name, values }: Case['call'],
 ): Promise<{ nodes: Plan[]; blocks: number }> {
-  const { name, values } = exchangeCall({
-    bucket,
-    settle,
-    progress: [],
-    want,
-    handlers: [{ name: 'job', version: 1 }],
-    floors: {},
-    wait: false,
-    suspect: true,
-    priorityBoostMs: 900_000,
-    ...(ahead ? { ahead } : {}),
-  });
-  const literal = (value: string | number | boolean | null): string => (value === null ? 'null' : `${value}`);
-  const literals = (
-    values as (string | number | boolean | null | (string | number | boolean | null)[])[]
-  ).map((value) =>
-    Array.isArray(value)
-      ? `'{${value.map(literal).join(',')}}'`
-      : value === null
-        ? 'null'
-        : `'${literal(value)}'`,
+  const { rows } = await rolledBack(on, () =>
+    on.query<{ 'QUERY PLAN': { Plan: Plan }[] }>(
+      `explain (analyze, buffers, format json) execute "${name}"(${values.map(literal).join(', ')})`,
+    ),
   );
-  await client.query('begin');
-  const { rows } = await client.query<{ 'QUERY PLAN': { Plan: Plan }[] }>(
-    `explain (analyze, buffers, format json) execute "${name}"(${literals.join(', ')})`,
-  );
-  await client.query('rollback');
   const top = rows[0]!['QUERY PLAN'][0]!.Plan;
   const nodes: Plan[] = [];
   const walk = (plan: Plan): void => {
@@ -102,50 +164,47 @@ async function explain(
   return { nodes, blocks: (top['Shared Hit Blocks'] ?? 0) + (top['Shared Read Blocks'] ?? 0) };
 }
 
-function expectTheShape(nodes: Plan[], claiming: boolean): void {
-  const onJobs = nodes.filter(
-    (node) => node['Relation Name'] === 'job' && node['Node Type'] !== 'ModifyTable',
-  );
-  expect(new Set(onJobs.map((node) => node['Node Type']))).toEqual(
-    new Set(claiming ? ['Index Scan', 'Index Only Scan', 'Tid Scan'] : ['Index Scan']),
-  );
-  // Settles go by primary key, claims by the claim index; nothing is ever driven by the bucket.
-  expect(new Set(onJobs.flatMap((node) => node['Index Name'] ?? []))).toEqual(
-    new Set(claiming ? ['job_pkey', 'job_claim', 'job_suspect'] : ['job_pkey']),
-  );
-  for (const node of onJobs.filter((n) => n['Index Name'] === 'job_pkey'))
-    expect(node['Index Cond']).toMatch(/\bid = /);
-  expect(nodes.map((node) => node['Node Type'])).not.toContain('Hash Join');
-  expect(nodes.map((node) => node['Node Type'])).not.toContain('Merge Join');
-  expect(nodes.map((node) => node['Node Type'])).not.toContain('Materialize');
-  // The only sort is that of the slices: at most five streams of 21.
-  for (const sort of nodes.filter((node) => node['Node Type'] === 'Sort'))
-    expect(sort['Actual Rows'] ?? 0).toBeLessThanOrEqual(105);
+/** What is wrong with the plan of a prepared statement. */
+async function faultsOf(on: pg.Client, { call, by, mostBlocks }: Case): Promise<string[]> {
+  const { nodes, blocks } = await explain(on, call);
+  const faults = blocks < mostBlocks ? [] : [`${blocks} blocks`];
+  const ways = new Set<string>();
+  for (const node of nodes) {
+    const { 'Node Type': type, 'Index Name': index, 'Index Cond': condition = '' } = node;
+    if (node['Relation Name'] === 'job' && type !== 'ModifyTable')
+      ways.add(type === 'Tid Scan' ? 'ctid' : (index ?? type));
+    if (index === 'job_pkey' && !/\bid = /.test(condition)) faults.push('reads the whole primary key');
+    if (['Hash Join', 'Merge Join', 'Materialize'].includes(type)) faults.push(type);
+    // The only sort is that of the slices: at most five streams of 21.
+    if (type === 'Sort' && (node['Actual Rows'] ?? 0) > 105) faults.push('sorts jobs');
+  }
+  const found = [...ways].sort().join();
+  if (found !== by.toSorted().join()) faults.push(`finds jobs by ${found}`);
+  return faults.map((fault) => `${call.name}: ${fault}`);
 }
 
-const settleOf = (n: number): Settlement[] =>
-  Array.from({ length: n }, (_, i) => ({
-    id: uuid(i),
-    claimSeq: '1',
-    outcome: 'succeeded' as const,
-    result: 'null',
-  }));
+const everything = (): Case[] => [...claims(), ...aboutClaims(LOST)];
 
-async function expectCheapTurns(): Promise<void> {
-  for (const want of [0, 24, 500]) {
-    for (const ahead of [undefined, AHEAD]) {
-      const { nodes, blocks } = await explain(want, settleOf(50), ahead);
-      expectTheShape(nodes, want > 0);
-      // A claim of a row touches a handful of blocks; the bound fails at any scan of the table.
-      expect(blocks).toBeLessThan(1500 + want * 40);
-    }
+async function expectCheap(cases: readonly Case[], on = client): Promise<void> {
+  const faults: string[] = [];
+  for (const each of cases) faults.push(...(await faultsOf(on, each)));
+  expect(faults).toEqual([]);
+}
+
+async function expectCheapWhenPreparedNow(cases: readonly Case[]): Promise<void> {
+  const fresh = await engineClient(database);
+  try {
+    await prepare(fresh, cases);
+    await expectCheap(cases, fresh);
+  } finally {
+    await fresh.end();
   }
 }
 
-describe('the exchange keeps its plan', () => {
+describe('the statements of the worker keep their plans', () => {
   it('on an empty table, where it is prepared', async () => {
-    await prepare();
-    await expectCheapTurns();
+    await prepare(client, everything());
+    await expectCheap(everything());
   });
 
   it('after a million rows without ANALYZE', async () => {
@@ -156,39 +215,25 @@ describe('the exchange keeps its plan', () => {
          from generate_series(1, $1::int) g`,
       [MILLION],
     );
-    await expectCheapTurns();
+    await expectCheap(everything());
   }, 120_000);
 
   it('after ANALYZE', async () => {
     await database.query('analyze ratchet.job');
-    await expectCheapTurns();
-    // A statement prepared afresh now has the same shape.
-    const fresh = await engineClient(database);
-    const before = client;
-    client = fresh;
-    await prepare();
-    await expectCheapTurns();
-    client = before;
-    await fresh.end();
+    await expectCheap(everything());
+    await expectCheapWhenPreparedNow(everything());
   }, 120_000);
 
   it('after an ANALYZE while nothing runs, with a bucket full of running rows later', async () => {
     const { claimed } = await turn(bucket, { want: 2000 });
     expect(claimed).toHaveLength(2000);
-    const { nodes, blocks } = await explain(
-      0,
-      claimed
-        .slice(0, 1000)
-        .map((job) => ({ id: job.id, claimSeq: job.claimSeq, outcome: 'succeeded' as const })),
-    );
-    expectTheShape(nodes, false);
-    expect(blocks).toBeLessThan(1000 * 40);
+    await expectCheap([...claims(), ...aboutClaims(claimed.slice(0, 1000))]);
   }, 120_000);
 
   it('a stream full of jobs for other nodes costs a bounded read', async () => {
     await database.query(`update ratchet.job set name = 'foreign' where status = 0 and priority = 4`);
-    const { nodes } = await explain(24, []);
-    expectTheShape(nodes, true);
+    const { nodes } = await explain(client, claim({ want: 24 }).call);
+    await expectCheap([{ ...claim({ want: 24 }), mostBlocks: 10_000 }]);
     const read = nodes.filter(
       (node) => node['Node Type'] === 'Index Scan' && node['Index Name'] === 'job_claim',
     );
@@ -201,15 +246,10 @@ describe('the exchange keeps its plan', () => {
     await pin.query('select txid_current()');
     await database.query('delete from ratchet.job');
     await database.query('vacuum analyze ratchet.job');
-    const fresh = await engineClient(database);
-    const before = client;
-    client = fresh;
-    await turnsOn(fresh)(bucket, { want: 0 });
-    const { nodes, blocks } = await explain(0, settleOf(50));
-    expectTheShape(nodes, false);
-    expect(blocks).toBeLessThan(50 * 40);
-    client = before;
-    await fresh.end();
+    // A claim is kept from the dead entries by its floors.
+    const floor = (await database.query<{ now: string }>('select now()::text'))[0]!.now;
+    const floors = { 0: floor, 1: floor, 2: floor, 3: floor, 4: floor };
+    await expectCheapWhenPreparedNow([...claims({ floors }), ...aboutClaims(LOST)]);
     await pin.query('rollback');
   }, 120_000);
 });
