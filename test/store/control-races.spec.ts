@@ -2,6 +2,7 @@ import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/glob
 import type pg from 'pg';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { createStore, newJob, registerTestNode, transactionOf, turn } from '../support/store.js';
+import { until } from '../support/until.js';
 import { type PostgresJobStore } from '../../lib/store/postgres/postgres-job-store.js';
 import { noticesOf } from '../../lib/testing/contract/notices-of.js';
 import {
@@ -435,7 +436,3 @@ describe('a chunk that is done job by job', () => {
     expect((await store.get(keyed.id))?.status).toBe('failed');
   });
 });
-
-async function until(holds: () => Promise<boolean>): Promise<void> {
-  while (!(await holds()));
-}
