@@ -6,7 +6,7 @@ const lane = (given: Partial<LaneSettings> = {}): LaneSettings => ({
   concurrency: 10,
   reserved: 0,
   buckets: 1,
-  bufferSize: 0,
+  bufferSize: 2_000,
   ...given,
 });
 

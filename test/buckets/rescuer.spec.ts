@@ -104,10 +104,10 @@ describe('Rescuer', () => {
     expect(subject.woken).toEqual([['mail', 'pdf']]);
     expect(subject.warnings).toEqual([
       expect.stringContaining(
-        '0 jobs to run again, 0 over the crash budget and in the dead letter; 3 jobs that had not begun, uncharged',
+        '0 jobs to run again, 0 over the crash budget and in the dead letter; 3 jobs claimed ahead, uncharged',
       ),
       expect.stringContaining(
-        '1 job to run again, 0 over the crash budget and in the dead letter; 2 jobs that had not begun, uncharged',
+        '1 job to run again, 0 over the crash budget and in the dead letter; 2 jobs claimed ahead, uncharged',
       ),
     ]);
     expect(subject.told.filter((line) => line.startsWith('rescued'))).toEqual([

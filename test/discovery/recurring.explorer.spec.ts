@@ -54,7 +54,7 @@ const CONTEXT = { jobId: 'j' } as unknown as JobContext;
 const call = (handlers: DiscoveredHandlers, name: string, payload: unknown = null): Promise<unknown> => {
   const handler = handlers.find(name);
   if (!handler) throw new Error(`no handler of ${name}`);
-  return handler.invoke(payload, CONTEXT);
+  return Promise.resolve(handler.invoke(payload, CONTEXT));
 };
 
 const Send = defineJob<{ list: string }>('send', { lane: 'mail', priority: 'high' });

@@ -158,14 +158,14 @@ describe('resolveOptions', () => {
       },
     });
     expect([...resolved.engine.lanes]).toEqual([
-      ['default', { concurrency: 3, reserved: 0, bufferSize: 0, buckets: 2 }],
+      ['default', { concurrency: 3, reserved: 0, bufferSize: 2_000, buckets: 2 }],
       ['mail', { concurrency: 2, reserved: 1, bufferSize: 50, buckets: 4 }],
       [
         'video',
         {
           concurrency: 3,
           reserved: 0,
-          bufferSize: 0,
+          bufferSize: 2_000,
           buckets: { lowest: 0, low: 1, normal: 1, high: 1, critical: 5 },
         },
       ],

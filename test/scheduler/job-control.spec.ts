@@ -96,10 +96,15 @@ describe('an action on all jobs of a filter', () => {
     expect(signals).toEqual([]);
   });
 
-  it('pause tells nobody: there is nothing to hear', async () => {
-    const { scheduler, wakeups, signals } = scripted([step(2, [job(), job({ claimSeq: '3' })])]);
-    await expect(scheduler.pause({ tag: 'a' })).resolves.toMatchObject({ changed: 2 });
+  it('pause tells only of claimed jobs, which may wait in a buffer', async () => {
+    const { scheduler, wakeups, signals } = scripted([
+      step(1, [job()]),
+      step(2, [job(), job({ claimSeq: '3' })]),
+    ]);
+    await scheduler.pause({ tag: 'a' });
     expect([wakeups, signals]).toEqual([[], []]);
+    await expect(scheduler.pause({ tag: 'a' })).resolves.toMatchObject({ changed: 2 });
+    expect([wakeups, signals]).toMatchObject([[{ lane: 'default', behind: true }], []]);
   });
 
   it('reschedule says when the jobs are due, if its own clock need not be asked', async () => {
