@@ -7,7 +7,8 @@ export const SendMail = defineJob<{ n: number }>('lanes.mail', { lane: 'mail' })
 /** Reports: fewer, longer. */
 export const BuildReport = defineJob<{ n: number }>('lanes.report', { lane: 'reports' });
 
-const MAIL_MS = 60;
+/** Quick enough for a node to claim mail ahead of its free slots. Reports are not. */
+const MAIL_MS = 20;
 const REPORT_MS = 120;
 
 /** Stands for work that waits for something else, as most work does; it ends at once when its signal says so. */

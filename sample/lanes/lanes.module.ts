@@ -21,9 +21,8 @@ export class LanesModule {
             // Buckets of their own for each priority: a crowd of low ones cannot take the slots of the critical ones. Those that are not
             // named (high, low) have one each; lowest is switched off, and an enqueue of it is refused.
             mail: { buckets: { critical: 2, normal: 1, lowest: 0 } },
-            // One bucket for all priorities. Two slots are its own whatever the mail does, it never has more than four, and its next jobs
-            // are claimed already when a slot is free.
-            reports: { concurrency: 4, reserved: 2, bufferSize: 8 },
+            // One bucket for all priorities. Two slots are its own whatever the mail does, and it never has more than four.
+            reports: { concurrency: 4, reserved: 2 },
           },
           // Three seconds until the jobs of a killed process are taken back, so that nobody has to wait for it here.
           heartbeat: { interval: '1s', grace: '3s' },

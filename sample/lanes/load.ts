@@ -27,6 +27,11 @@ export class Load {
     await this.#enqueue(300, 60);
   }
 
+  /** More mail than the nodes can start at once. */
+  async rush(): Promise<void> {
+    await this.#enqueue(1_500, 10);
+  }
+
   start(): void {
     this.#tick = setInterval(() => {
       this.#feeding = this.#feeding.then(() => this.#enqueue(30, 7));

@@ -58,7 +58,7 @@ async function underLoad(
     view.say(`mail of priority lowest is refused:\n  ${await load.refusal()}`);
     await load.backlog();
     load.start();
-    const crashed = await new Story({ buckets, scheduler, view, nodes }).tell();
+    const crashed = await new Story({ buckets, scheduler, view, nodes, load }).tell();
     await load.stop();
     view.say('no more jobs; those that wait are finished');
     for (const lastMs = performance.now() + PATIENCE_MS; ;) {

@@ -1,18 +1,22 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { type BucketInfo, type JobScheduler, type RatchetBuckets } from 'nestjs-ratchet';
 import { type LiveView } from './live-view.js';
+import { type Load } from './load.js';
 import { type NodeProcess } from './node-process.js';
 
 export interface StoryParts {
   readonly buckets: RatchetBuckets;
   readonly scheduler: JobScheduler;
   readonly view: LiveView;
+  readonly load: Load;
   readonly nodes: readonly NodeProcess[];
 }
 
 /** No step takes longer, or something is wrong. */
 export const PATIENCE_MS = 20_000;
 const WATCH_MS = 1_200;
+/** More than a node has slots, so that they do not all end before the signal arrives. */
+const BUFFERED_AT_KILL = 10;
 
 /** What happens to the nodes under load. Each step waits until the buckets show its effect, and says by numbers what that is. */
 export class Story {
@@ -59,11 +63,14 @@ export class Story {
   }
 
   async #kill(nodeId: string): Promise<number> {
-    const { view, nodes } = this.#parts;
+    const { view, nodes, load } = this.#parts;
     const victim = nodes.find((node) => node.nodeId === nodeId);
+    view.say('a rush of mail: the nodes claim ahead');
+    await load.rush();
     // Not before it has something of both kinds to leave behind.
-    await this.#until(`${nodeId} has buffered jobs`, (list) =>
-      of(list, nodeId).some(({ buffered }) => buffered > 0),
+    await this.#until(
+      `${nodeId} has buffered jobs`,
+      (list) => total(of(list, nodeId), 'buffered') >= BUFFERED_AT_KILL,
     );
     victim?.kill();
     await victim?.ended;
@@ -73,7 +80,7 @@ export class Story {
     const [begun, buffered] = [total(left, 'begun'), total(left, 'buffered')];
     view.say(
       `kill -9 ${nodeId}: it leaves ${String(left.length)} buckets with ${String(begun)} jobs that had begun and ` +
-        `${String(buffered)} that were only claimed`,
+        `${String(buffered)} that were claimed ahead`,
     );
     await this.#until(`${nodeId} is rescued`, (list) => of(list, nodeId).length === 0);
     view.say(
@@ -108,10 +115,8 @@ function total(list: readonly BucketInfo[], what: 'begun' | 'buffered'): number 
   return list.reduce((sum, bucket) => sum + bucket[what], 0);
 }
 
-/** Jobs of a lane that run. */
+/** Jobs of a lane that run or may: the database is not told when one begins that was claimed ahead. */
 function sum(list: readonly BucketInfo[], lane: string): number {
-  return total(
-    list.filter((bucket) => bucket.lane === lane),
-    'begun',
-  );
+  const ofLane = list.filter((bucket) => bucket.lane === lane);
+  return total(ofLane, 'begun') + total(ofLane, 'buffered');
 }
