@@ -14,7 +14,9 @@ import { ModuleRef, NestFactory } from '@nestjs/core';
 import pg from 'pg';
 
 const [url, nodeId, options, library, sideUrl = url] = process.argv.slice(2);
-const { defineJob, Job, OnJobFailure, RatchetModule, UnrecoverableError } = await import(library);
+const { defineJob, Job, NoCoordinator, OnJobFailure, RatchetModule, UnrecoverableError } = await import(
+  library
+);
 const { DebugPoints } = await import(new URL('./observability/debug-points.js', library).href);
 const { WORKER_PARTS } = await import(new URL('./ratchet.tokens.js', library).href);
 const side = new pg.Pool({
@@ -221,6 +223,7 @@ OnJobFailure(definitions.doomed)(
   Object.getOwnPropertyDescriptor(Handlers.prototype, 'doomedFailed'),
 );
 const { nodes = 1, holdAt, ...settings } = JSON.parse(options);
+if (settings.coordinator === 'none') settings.coordinator = NoCoordinator;
 
 /** At init, since the first claim leaves during the bootstrap. */
 const watchPoints = (modules) => ({

@@ -1,0 +1,41 @@
+import { afterEach, expect, it } from '@jest/globals';
+import { ChaosFixture } from '../chaos/chaos-fixture.js';
+import { pollOption } from '../support/poll.js';
+import { type PgBouncer, startPgBouncer } from './pgbouncer.js';
+
+/**
+ * In session mode each connection keeps its place. The client pool, the service connection and the claimer take one each, LISTEN a
+ * fourth, and none is left for the recorder.
+ */
+const chaos = new ChaosFixture('few-places', [
+  { file: 'engine-connection.ts', from: /CONNECT_TIMEOUT_MS = \w+/g, to: 'CONNECT_TIMEOUT_MS = 3_000' },
+]);
+let pooler: PgBouncer;
+
+afterEach(() => pooler.close());
+
+it.each([
+  [3, { coordinator: 'none', poll: pollOption(100) }],
+  [4, {}],
+])(
+  'behind PgBouncer in session mode with %i places, a node under load runs each job once',
+  async (places, options) => {
+    pooler = await startPgBouncer(chaos.database.url, { pool_mode: 'session', default_pool_size: places });
+    const small = { pool: { client: 1 }, lanes: { default: { bufferSize: 10 } } };
+    const node = chaos.start({ ...options, ...small }, 'a', { url: pooler.url });
+    const warnings = (): string[] => node.log.filter((line) => line.includes('for outcomes did not come'));
+    const all: string[] = [];
+    const load = async (): Promise<void> => {
+      // The parent enqueues behind a backlog, so by the client pool, which thus keeps its place.
+      all.push(...(await chaos.enqueueQuick(300)));
+      all.push((await chaos.scheduler.enqueueNamed('chaos.parent', {}, { priority: 'critical' })).id);
+      await chaos.sees('select where not exists (select from ratchet.job)');
+    };
+    while (warnings().length === 0) await load();
+    await load();
+    expect(warnings()).toHaveLength(1);
+    expect(await chaos.tally()).toMatchObject([{ status: 'succeeded', crashes: 0, executions: 1, ran: 1 }]);
+    expect(await chaos.judge(all)).toEqual([]);
+  },
+  60_000,
+);
