@@ -175,6 +175,7 @@ describe('a job in a priority that every node of its lane has switched off', () 
       guarded: false,
       checked: false,
       marked: false,
+      runs: false,
     })(SCHEMA);
     const client = await database.connect();
     await client.query(`prepare enter (float8, json) as ${text}`);
