@@ -54,12 +54,11 @@ export class Recorder extends Loop {
   /** Never rejects. */
   async #record(bucket: WorkerBucket, batch: Batch): Promise<void> {
     const { outbox, ref } = bucket;
-    const wasStuck = outbox.hasStuck;
-    const hadCrashSuspect = outbox.hasCrashSuspect;
+    const had = { stuck: outbox.hasStuck, crashSuspect: outbox.hasCrashSuspect };
     const unknown = batch.outcomes.filter(({ commit }) => commit === 'unknown');
     await (unknown.length > 0 ? this.#lookUp(bucket, batch, unknown) : this.#write(bucket, batch));
-    if (wasStuck && !outbox.hasStuck) this.#node.faults.worked(STUCK, ref.id);
-    if (hadCrashSuspect && !outbox.hasCrashSuspect) for (const each of this.#buckets) each.wake();
+    if (had.stuck && !outbox.hasStuck) this.#node.faults.worked(STUCK, ref.id);
+    if (had.crashSuspect && !outbox.hasCrashSuspect) for (const each of this.#buckets) each.wake();
     outbox.landed(batch);
     bucket.changed();
   }
