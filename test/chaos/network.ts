@@ -1,5 +1,5 @@
 import { connect, createServer, type AddressInfo, type Server, type Socket } from 'node:net';
-import { isIdleAfter } from '../support/tcp-proxy.js';
+import { isIdleAfter, reset } from '../support/tcp-proxy.js';
 
 export type LoopName = 'claimer' | 'recorder';
 /** What becomes of a connection, and of the request that it carries then. */
@@ -64,11 +64,11 @@ export class Network {
   /** Packets pass again. Connections that lost some are cut, as TCP does when it gives up. */
   heal(): void {
     this.#hole = undefined;
-    for (const pair of this.#pairs) if (pair.harmed) pair.client.resetAndDestroy();
+    for (const pair of this.#pairs) if (pair.harmed) reset(pair.client);
   }
 
   async close(): Promise<void> {
-    for (const { client } of this.#pairs) client.resetAndDestroy();
+    for (const { client } of this.#pairs) reset(client);
     await new Promise((resolve) => this.#server.close(resolve));
   }
 
@@ -89,7 +89,7 @@ export class Network {
       if (!this.#vanishes(pair) && pair.blow !== 'silent from the request on') this.#forward(chunk, server);
     });
     server.on('data', (chunk) => {
-      if (pair.blow === 'cut before the reply') client.resetAndDestroy();
+      if (pair.blow === 'cut before the reply') reset(client);
       else if (!this.#vanishes(pair) && !pair.blow) client.write(chunk);
     });
   }

@@ -1,5 +1,5 @@
 import { connect, createServer, type AddressInfo, type Socket } from 'node:net';
-import { isAnswered } from './tcp-proxy.js';
+import { isAnswered, reset } from './tcp-proxy.js';
 
 /** A road to the test server that an engine test can block: whole outages, and replies lost after a given statement. */
 export interface FlakyNetwork {
@@ -30,12 +30,12 @@ export async function createFlakyNetwork(targetUrl: string): Promise<FlakyNetwor
   let mode: 'pass' | 'refuse' | 'swallow' = 'pass';
   let losing: { request: RegExp; lost: () => void } | undefined;
   const cut = (): void => {
-    for (const { client } of pairs) client.resetAndDestroy();
+    for (const { client } of pairs) reset(client);
   };
   const listener = createServer((client) => {
     client.on('error', () => {});
     if (mode === 'refuse') {
-      client.resetAndDestroy();
+      reset(client);
       return;
     }
     const server = connect(Number(target.port || 5432), target.hostname);
@@ -65,7 +65,7 @@ export async function createFlakyNetwork(targetUrl: string): Promise<FlakyNetwor
       // The server has answered, so the statement is committed; nobody will hear of it.
       losing?.lost();
       losing = undefined;
-      client.resetAndDestroy();
+      reset(client);
     });
   });
   await new Promise<void>((resolve) => listener.listen(0, '127.0.0.1', resolve));

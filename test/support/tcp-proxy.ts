@@ -18,6 +18,12 @@ export interface TcpProxy {
   close(): Promise<void>;
 }
 
+/** A reset of a socket that is ending leaves its handle open, and Node 20 then spins at exit. */
+export function reset(socket: Socket): void {
+  if (socket.writableEnded) socket.destroy();
+  else socket.resetAndDestroy();
+}
+
 /** The reply ends with ReadyForQuery, outside a transaction. */
 export function isIdleAfter(reply: Buffer): boolean {
   return reply.toString('latin1').endsWith('Z\0\0\0\x05I');
