@@ -38,7 +38,7 @@ export interface EngineEventMap {
     readonly buckets: number;
     readonly recovered: number;
     readonly failed: number;
-    /** Claimed ahead and never begun; absent when there are none. */
+    /** Claimed ahead, so not known to have begun; absent when there are none. */
     readonly unbegun?: number;
   };
   /** A rescue moved a job to the dead letter. */

@@ -146,7 +146,7 @@ export interface RescueReport {
   readonly recovered: number;
   /** Over the crash budget: moved to the dead letter. */
   readonly failed: number;
-  /** Claimed ahead and never begun: back to pending, uncharged. Absent when there are none. */
+  /** Claimed ahead, so not known to have begun: back to pending, uncharged. Absent when there are none. */
   readonly unbegun?: number;
   /** Those; absent when there are none. */
   readonly buried?: readonly BuriedJob[];
@@ -164,7 +164,7 @@ export interface DrainedBucket {
   readonly recovered: number;
   /** Over the crash budget: in the dead letter. */
   readonly failed: number;
-  /** Claimed ahead and never begun: back to work, uncharged. Absent when there are none. */
+  /** Claimed ahead, so not known to have begun: back to work, uncharged. Absent when there are none. */
   readonly unbegun?: number;
   /** Those; absent when there are none. */
   readonly buried?: readonly BuriedJob[];

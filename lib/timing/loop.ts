@@ -52,8 +52,9 @@ export abstract class Loop {
       const work = this.round();
       if (typeof work === 'number') return this.#rest(work);
       if (this.#state !== 'stopped') this.#state = 'busy';
-      await work;
-      if (this.#move('busy', 'resting')) this.poke();
+      // The next round leaves before the process turns to what this one has brought, but never within the same turn of the event loop.
+      await Promise.all([work, new Promise(setImmediate)]);
+      if (this.#move('busy', 'due')) void this.#run();
     } catch (error) {
       if (this.#state !== 'stopped') this.#state = 'resting';
       this.#rest(BROKEN_ROUND_MS);

@@ -6,7 +6,8 @@
  * Its states:
  *
  * - `serving`: it is claimed into, and a slot that comes free starts the next job of its buffer.
- * - `held`: no heartbeat of the node was acknowledged within the grace. Nothing is claimed or started until one is; then `serving`.
+ * - `held`: no heartbeat of the node was acknowledged within the grace. Nothing is claimed, or started from the buffer, until one is;
+ *   then `serving`.
  * - `finishing`: the node drains, somebody drained the bucket by hand, or a fallback bucket is not needed any more. Its buffer goes
  *   back, as does what a claim in flight still brings; what runs may end. Once idle it is removed.
  * - `lost`: somebody took it away, with all its claims. Its executions are aborted, and keep their slots until they end.
@@ -30,12 +31,12 @@ import { type Loop } from '../timing/loop.js';
 import { inOwnContext } from '../timing/own-context.js';
 import { Waiters } from '../timing/waits.js';
 import { JobBuffer } from './buffer.js';
-import { ClaimStarts } from './claim-starts.js';
 import { Outbox } from './outbox.js';
 import { type NodeParts } from './parts.js';
 import { Poll, type PollSituation } from './poll.js';
 import { releaseOf, RunningJobs } from './running.js';
 import { type BucketSlots } from './slots.js';
+import { StreamPlaces } from './stream-places.js';
 
 export type BucketState = 'serving' | 'held' | 'finishing' | 'lost';
 
@@ -59,14 +60,13 @@ export class WorkerBucket {
   readonly isFallback: boolean;
   readonly slots: BucketSlots;
   readonly poll: Poll;
-  readonly starts: ClaimStarts;
+  readonly places: StreamPlaces;
   readonly buffer: JobBuffer;
   readonly running: RunningJobs;
   readonly outbox = new Outbox();
   readonly claimFailures: FailureStreak;
   readonly recordFailures: FailureStreak;
-  /** A request that may bring claims is on its way. There is never more than one. */
-  claiming = false;
+
   /** Why the database may have claims for it that it does not know. They are looked for before the next claim. */
   unsure: 'unknown_commit' | 'interval' | undefined;
   /** Its lane, as of the last answer. */
@@ -78,6 +78,8 @@ export class WorkerBucket {
   #state: BucketState = 'serving';
   #sliceEndsMs: number | undefined;
   #toldIdle = false;
+  /** The claimer's request that is on its way, with the cancels that have overtaken its answer. */
+  #request: { readonly slots: number; readonly canceled: Map<string, string | undefined> } | undefined;
 
   constructor(node: NodeParts, options: BucketOptions) {
     const { row, bufferSize, recorder } = options;
@@ -90,7 +92,7 @@ export class WorkerBucket {
     // A fallback bucket comes first: nobody else runs what waits there.
     this.slots = node.slots.of(ref.lane, { first: options.isFallback, onRoom: () => this.#beginSlice() });
     this.poll = new Poll(node.settings.poll);
-    this.starts = new ClaimStarts(node, ref, () => this.wake());
+    this.places = new StreamPlaces(node, ref, () => this.wake());
     this.buffer = new JobBuffer(node.clock, node.store.features?.claimAhead ? bufferSize : 0, {
       onSurplus: (jobs) => this.giveBack(jobs),
       onDoubt: options.claimer.poke,
@@ -108,6 +110,11 @@ export class WorkerBucket {
     return this.#state;
   }
 
+  /** A request that may bring claims is on its way. There is never more than one. */
+  get isAsking(): boolean {
+    return this.#request !== undefined;
+  }
+
   /** `finishing` or `lost`. */
   get hasEnded(): boolean {
     return this.#state === 'finishing' || this.#state === 'lost';
@@ -116,7 +123,7 @@ export class WorkerBucket {
   /** Nothing is on its way from the database or to it, but for outcomes that it refuses. */
   get isRecorded(): boolean {
     return (
-      this.outbox.size === this.outbox.parked && !this.claiming && !this.unsure && !this.running.committing
+      this.outbox.size === this.outbox.parked && !this.isAsking && !this.unsure && !this.running.committing
     );
   }
 
@@ -172,6 +179,19 @@ export class WorkerBucket {
     };
   }
 
+  /** Keeps so many slots for what it brings, until {@link WorkerBucket.endRequest}. */
+  beginRequest(slots: number, mayFillBuffer: boolean): void {
+    if (mayFillBuffer) this.buffer.expect(this.#node.clock.monotonicMs());
+    this.#request = { slots: this.slots.reserve(slots), canceled: new Map() };
+  }
+
+  endRequest(): void {
+    this.slots.unreserve(this.#request?.slots ?? 0);
+    this.#request = undefined;
+    this.buffer.expectNone();
+    this.changed();
+  }
+
   /** What every answer says of the bucket itself, whichever loop has asked. */
   answered(request: ExchangeRequest, answer: ExchangeAnswer, tookMs: number): void {
     this.paused = answer.paused;
@@ -197,7 +217,9 @@ export class WorkerBucket {
   /** New claims: what has begun by its claim starts now, the rest waits. */
   take(jobs: readonly ClaimedJob[]): void {
     const nowMs = this.#node.clock.monotonicMs();
+    const canceled = this.#request?.canceled;
     for (const job of jobs) {
+      if (canceled?.has(job.id) && (canceled.get(job.id) ?? job.claimSeq) === job.claimSeq) continue;
       if (this.hasEnded) this.giveBack([job]);
       else if (job.begun) this.running.start(job, 0);
       else this.buffer.add(job, nowMs);
@@ -212,7 +234,7 @@ export class WorkerBucket {
 
   /** There may be work: now, later, or behind the floors. */
   wake({ dueInMs = 0, behind }: WakeupHint = {}): void {
-    if (behind) this.starts.behind();
+    if (behind) this.places.behind();
     if (dueInMs > 0) this.poll.dueIn(this.#node.clock.monotonicMs(), dueInMs);
     else this.poll.wake();
     this.#options.claimer.poke();
@@ -230,8 +252,7 @@ export class WorkerBucket {
     const isIt = (job: ClaimRef): boolean => job.id === jobId && (claimSeq ?? job.claimSeq) === job.claimSeq;
     const waited = this.buffer.takeAll(isIt).length > 0;
     if (this.running.abort('canceled', isIt) || waited) return true;
-    // The cancel may have overtaken the answer that brings its job.
-    if (this.claiming) this.buffer.doubt();
+    this.#request?.canceled.set(jobId, claimSeq);
     return false;
   }
 
@@ -246,7 +267,7 @@ export class WorkerBucket {
   finish(): void {
     if (this.hasEnded) return;
     this.#state = 'finishing';
-    this.starts.stop();
+    this.places.stop();
     this.giveBack(this.buffer.takeAll());
     this.slots.wants(false);
     this.#options.claimer.poke();
@@ -291,7 +312,7 @@ export class WorkerBucket {
   advance(): void {
     const nowMs = this.#node.clock.monotonicMs();
     this.#startBuffered(nowMs);
-    const mayClaim = this.poll.mayHaveWork && !this.claiming && this.claimFailures.waitMs(nowMs) === 0;
+    const mayClaim = this.poll.mayHaveWork && !this.isAsking && this.claimFailures.waitMs(nowMs) === 0;
     this.slots.wants(this.#mayStart() && (mayClaim || this.buffer.size > 0));
   }
 

@@ -4,7 +4,7 @@
  *
  * - As many are worth it as the bucket started and saw end in the last 50 ms: none with slow handlers, hundreds with quick ones. Five
  *   times as many while claims come back full: then there is enough for every node, and larger claims cost less.
- * - When handlers turn slow, what has waited for half a second goes back.
+ * - When a job has waited for half a second, handlers have turned slow: all that is not worth it any more goes back.
  * - After the process stood still, or heard that something may be paused, the buffer is *in doubt*: nothing of it starts before the
  *   claimer has compared it with the database.
  */
@@ -21,7 +21,8 @@ const LONGEST_WAIT_MS = 500;
 /** While jobs wait or are on their way, a timer rings this often. When it has not rung for the second time span, the process stood still. */
 const TICK_MS = 50;
 const STOOD_STILL_MS = 150;
-/** Messages may come all the time: between two checks for their sake jobs start for at least this long. */
+/** Messages may come all the time, and nothing starts during a check: beyond so many in a second, jobs start for a while between two. */
+const DOUBTS_A_SECOND = 20;
 const BETWEEN_CHECKS_MS = 100;
 
 export interface BufferedJob {
@@ -48,6 +49,7 @@ export class JobBuffer {
   #trust: 'trusted' | 'in_doubt' | 'checking' = 'trusted';
   #checkedMs = -Infinity;
   #checkLater = false;
+  #doubts = { sinceMs: -Infinity, count: 0 };
 
   constructor(
     private readonly clock: Clock,
@@ -126,11 +128,22 @@ export class JobBuffer {
     this.#most = 2 * (how === 'cut_off' ? count + 1 : this.#most);
   }
 
-  /** A message says that something of it may be paused or canceled. */
+  /** A message says that something of it may be paused. */
   doubt(): void {
-    this.#checkLater =
-      this.#trust === 'checking' || this.clock.monotonicMs() - this.#checkedMs < BETWEEN_CHECKS_MS;
-    if (!this.#checkLater) this.#distrust();
+    if (this.#trust === 'in_doubt') return;
+    const nowMs = this.clock.monotonicMs();
+    if (nowMs - this.#doubts.sinceMs >= 1_000) this.#doubts = { sinceMs: nowMs, count: 0 };
+    this.#doubts.count += 1;
+    const wasJustChecked = this.#trust === 'checking' || nowMs - this.#checkedMs < BETWEEN_CHECKS_MS;
+    if (wasJustChecked && this.#doubts.count > DOUBTS_A_SECOND) this.#checkLater = true;
+    else this.distrust();
+  }
+
+  /** Nothing of it starts before a check that leaves from now on. */
+  distrust(): void {
+    this.#trust = 'in_doubt';
+    this.#checkLater = false;
+    this.listener.onDoubt();
   }
 
   /** What to compare with the database. */
@@ -180,11 +193,6 @@ export class JobBuffer {
   #noticeStandstill(nowMs: number): void {
     if (nowMs - this.#tickMs < STOOD_STILL_MS) return;
     this.#tickMs = nowMs;
-    this.#distrust();
-  }
-
-  #distrust(): void {
-    this.#trust = 'in_doubt';
-    this.listener.onDoubt();
+    this.distrust();
   }
 }

@@ -1,12 +1,14 @@
 import { setImmediate } from 'node:timers';
 import { type WakeupHint } from '../cluster/cluster-coordinator.js';
+import { describeError } from '../errors/describe-error.js';
+import { Throttle } from '../logging/throttle.js';
 import {
   type ClaimedJob,
   type ExchangeAnswer,
   type ExchangeRequest,
   type NewJob,
 } from '../store/job-store.js';
-import { faultKindOf } from '../store/store-fault.js';
+import { faultKindOf, mayBeOneRow } from '../store/store-fault.js';
 import { Loop } from '../timing/loop.js';
 import { inOwnContext } from '../timing/own-context.js';
 import { type WorkerBucket } from './bucket.js';
@@ -27,6 +29,7 @@ export class Claimer extends Loop {
   readonly #buckets: ReadonlySet<WorkerBucket>;
   #unregister: (() => void)[] = [];
   #rounds = 0;
+  readonly #insertFault = new Throttle();
 
   constructor(node: NodeParts, buckets: ReadonlySet<WorkerBucket>) {
     super(node.clock, (error) => void node.faults.failed('turn', error));
@@ -94,9 +97,9 @@ export class Claimer extends Loop {
   #serve(bucket: WorkerBucket): Promise<void> | number {
     const { poll, buffer, outbox, claimFailures } = bucket;
     const nowMs = this.#node.clock.monotonicMs();
-    if (!poll.mayHaveWork && !bucket.claiming) poll.wakeIfDue(nowMs, bucket.pollSituation);
+    if (!poll.mayHaveWork && !bucket.isAsking) poll.wakeIfDue(nowMs, bucket.pollSituation);
     bucket.advance();
-    if (bucket.claiming) return Infinity;
+    if (bucket.isAsking) return Infinity;
     if (claimFailures.waitMs(nowMs) > 0) return claimFailures.waitMs(nowMs);
     if (bucket.unsure) {
       // On the service connection, for which the other buckets need not wait.
@@ -110,39 +113,41 @@ export class Claimer extends Loop {
       const wantAhead = Math.min(buffer.wanted(nowMs, want > 0), MOST_CLAIMS - want);
       // What could not start for a full outbox would only wait here.
       const fits = buffer.size + want + wantAhead <= outbox.room;
-      if (fits && want + wantAhead > 0) return this.#claim(bucket, want, wantAhead, nowMs);
+      if (fits && want + wantAhead > 0) return this.#claim(bucket, want, wantAhead);
     }
     // With all slots taken it would not learn that a fault is over.
     return claimFailures.count > 0 ? this.#check(bucket) : bucket.rest(nowMs);
   }
 
-  async #claim(bucket: WorkerBucket, want: number, wantAhead: number, nowMs: number): Promise<void> {
+  async #claim(bucket: WorkerBucket, want: number, wantAhead: number): Promise<void> {
     const { suspects } = this.#node;
-    const { slots, poll, starts, buffer } = bucket;
-    const { generation, ...from } = starts.inUse();
-    const suspect = ![...this.#buckets].some(({ outbox }) => outbox.hasCrashSuspect) && suspects.ask();
-    const reserved = slots.reserve(want);
+    const { poll, places, buffer } = bucket;
+    const { generation, ...from } = places.inUse();
+    bucket.beginRequest(want, wantAhead > 0);
+    const suspect = ![...this.#buckets].some(({ outbox }) => outbox.hasSuspect) && suspects.ask();
+
     poll.looking();
-    if (wantAhead > 0) buffer.expect(nowMs);
+
     await this.#ask(bucket, { want, wantAhead, suspect, ...from }, (answer, answeredMs) => {
       const { claimed, nextDueInMs, owned, paused } = answer;
       const how = claimed.length === want + wantAhead ? 'full' : nextDueInMs === 0 ? 'cut_off' : 'short';
       buffer.claimed(how, claimed.length);
       poll.looked(answeredMs, { found: claimed.length > 0, more: how !== 'short', nextDueInMs });
       bucket.take(claimed);
-      if (owned && !paused) starts.claimed({ floors: from.floors, generation }, claimed, how === 'short');
+      if (owned && !paused) places.claimed({ floors: from.floors, generation }, claimed, how === 'short');
     });
     if (suspect) suspects.asked();
-    this.#landed(bucket, reserved);
+    bucket.endRequest();
   }
 
   async #check(bucket: WorkerBucket): Promise<void> {
     const { buffer } = bucket;
+    bucket.beginRequest(0, false);
     await this.#ask(bucket, { check: buffer.beginCheck() }, ({ gone, owned }, nowMs) => {
       // One that is to pause does so when it is given back; the fence drops the others.
       if (owned) bucket.giveBack(buffer.checked(gone, nowMs));
     });
-    this.#landed(bucket, 0);
+    bucket.endRequest();
   }
 
   /** Never rejects. */
@@ -154,7 +159,7 @@ export class Claimer extends Loop {
     const { exchange, clock, debug } = this.#node;
     const request = bucket.request(asked);
     let answer: ExchangeAnswer | undefined;
-    bucket.claiming = true;
+
     try {
       const sentMs = clock.monotonicMs();
       await debug.reach('claim.sending', bucket.ref.id);
@@ -171,21 +176,19 @@ export class Claimer extends Loop {
     }
   }
 
-  #landed(bucket: WorkerBucket, reservedSlots: number): void {
-    bucket.claiming = false;
-    bucket.buffer.expectNone();
-    bucket.slots.unreserve(reservedSlots);
-    bucket.changed();
-  }
-
-  /** One that could start all of them now, without passing a job that this node knows to be waiting. */
+  /** One that could start all of them now, without passing a job that this node knows to be waiting, or a poll that is due. */
   #bucketFor(jobs: readonly NewJob[]): WorkerBucket | undefined {
     const { handlers, clock } = this.#node;
     const nowMs = clock.monotonicMs();
     const ofLane = [...this.#buckets].filter(
       ({ ref, state }) => ref.lane === jobs[0]?.lane && state === 'serving',
     );
-    if (ofLane.some(({ poll, paused }) => paused || poll.mayHaveWork || poll.dueInMs(nowMs) === 0))
+    if (
+      ofLane.some(
+        ({ poll, paused, pollSituation }) =>
+          paused || poll.mayHaveWork || poll.nextInMs(nowMs, pollSituation) === 0,
+      )
+    )
       return undefined;
     const runsNow = ({ name, version, delayMs, runAt }: NewJob): boolean => {
       const handler = handlers.find(name);
@@ -198,8 +201,8 @@ export class Claimer extends Loop {
       );
     };
     return ofLane.find(
-      ({ ref, isFallback, claiming, unsure, freeSlots }) =>
-        !claiming &&
+      ({ ref, isFallback, isAsking, unsure, freeSlots }) =>
+        !isAsking &&
         !unsure &&
         !isFallback &&
         Math.min(freeSlots, MOST_CLAIMS) >= jobs.length &&
@@ -210,16 +213,21 @@ export class Claimer extends Loop {
   }
 
   async #insertClaimed(bucket: WorkerBucket, jobs: readonly NewJob[]): Promise<boolean> {
-    const { store, clock } = this.#node;
-    const reserved = bucket.slots.reserve(jobs.length);
+    const { store, clock, logger } = this.#node;
     let claimed: readonly ClaimedJob[] = [];
-    bucket.claiming = true;
+    bucket.beginRequest(jobs.length, false);
     try {
       claimed = await store.insertClaimed(bucket.ref, jobs);
       return claimed.length > 0;
     } catch (error) {
-      // The usual insert meets it again, and tells the caller.
-      if (faultKindOf(error) !== 'unknown') return false;
+      const kind = faultKindOf(error);
+      if (kind === 'fatal' && !mayBeOneRow(error) && this.#insertFault.allows()) {
+        logger.warn(
+          `a job could not be inserted as a claim: ${describeError(error).message}; it takes the usual way, which is slower (said once)`,
+        );
+      }
+      // What is wrong with the job the usual insert meets again, and tells the caller.
+      if (kind !== 'unknown') return false;
       bucket.unsure = 'unknown_commit';
       bucket.claimFailures.failed('exchange', error, clock.monotonicMs());
       throw error;
@@ -227,7 +235,7 @@ export class Claimer extends Loop {
       // The caller has its handle, and listeners have heard of the enqueue, before the handler's first line.
       setImmediate(() => {
         bucket.take(claimed);
-        this.#landed(bucket, reserved);
+        bucket.endRequest();
       });
     }
   }

@@ -73,8 +73,8 @@ interface Refusals {
 }
 
 export interface Batch {
-  /** `suspect`: a part of one that failed for one of its rows. `locked`: skipped too often. */
-  readonly kind: 'usual' | 'suspect' | 'locked';
+  /** `split`: a part of one that failed for one of its rows. `locked`: skipped too often. */
+  readonly kind: 'usual' | 'split' | 'locked';
   /** Each job once, because answers are by job id. */
   readonly outcomes: readonly Outcome[];
   readonly progress: readonly ProgressReport[];
@@ -97,7 +97,7 @@ export class Outbox {
   #passed = 0;
   #size = 0;
   #bytes = 0;
-  #crashSuspects = 0;
+  #suspects = 0;
   #waitAgainMs = 0;
   #lastFlush = false;
 
@@ -114,8 +114,8 @@ export class Outbox {
   }
 
   /** The outcome of one of the {@link Suspects} is here: until it is recorded, a crash is still charged to that job. */
-  get hasCrashSuspect(): boolean {
-    return this.#crashSuspects > 0;
+  get hasSuspect(): boolean {
+    return this.#suspects > 0;
   }
 
   get isLastFlush(): boolean {
@@ -164,7 +164,7 @@ export class Outbox {
     };
     this.#fresh.push(outcome);
     this.#size += 1;
-    if (Suspects.is(job)) this.#crashSuspects += 1;
+    if (Suspects.is(job)) this.#suspects += 1;
     this.#bytes += bytes;
     // An outcome carries its own.
     if (this.#progress.size > 0) this.#progress.delete(id);
@@ -197,8 +197,7 @@ export class Outbox {
   remove(outcome: Outcome): void {
     outcome.commit = 'answered';
     this.#size -= 1;
-    if (Suspects.is(outcome.job)) this.#crashSuspects -= 1;
-    if (!outcome.refused || !this.#stuck.delete(outcome)) this.#bytes -= outcome.bytes;
+    if (!outcome.refused || !this.#stuck.delete(outcome)) this.#discount(outcome);
   }
 
   /** A statement with these outcomes went through. */
@@ -210,11 +209,15 @@ export class Outbox {
 
   /** Somebody held their rows. */
   skipped(outcomes: readonly Outcome[], nowMs: number): void {
+    if (outcomes.length === 0) return;
     const locked: Outcome[] = [];
+    // One wait at a time: each keeps the service connection for seconds.
+    const mayWait =
+      nowMs >= this.#waitAgainMs && ![...this.#apart, ...this.#sent].some(({ kind }) => kind === 'locked');
     for (const outcome of outcomes) {
       outcome.skips += 1;
       if (outcome.skips < SKIPS_BEFORE_WAITING) this.#fresh.push(outcome);
-      else if (nowMs >= this.#waitAgainMs) locked.push(outcome);
+      else if (mayWait) locked.push(outcome);
       else
         this.#held.set(outcome, nowMs + retryDelayMs(WHILE_HELD, outcome.skips - SKIPS_BEFORE_WAITING + 1));
     }
@@ -227,7 +230,7 @@ export class Outbox {
 
   /** It failed for no fault of its rows. */
   putBack({ kind, outcomes, progress }: Batch): void {
-    if (kind === 'suspect') this.#suspect(outcomes);
+    if (kind === 'split') this.#sendApart(outcomes);
     else this.#fresh = [...outcomes, ...this.#fresh];
     for (const report of progress) if (!this.#progress.has(report.id)) this.report(report);
   }
@@ -236,8 +239,8 @@ export class Outbox {
   halve(outcomes: readonly Outcome[]): void {
     for (const outcome of outcomes) this.#refusalsOf(outcome);
     const middle = Math.ceil(outcomes.length / 2);
-    this.#suspect(outcomes.slice(middle));
-    this.#suspect(outcomes.slice(0, middle));
+    this.#sendApart(outcomes.slice(middle));
+    this.#sendApart(outcomes.slice(0, middle));
   }
 
   /**
@@ -270,7 +273,7 @@ export class Outbox {
     } else if (this.#lastFlush && outcome.settlement.outcome !== 'released')
       outcome.settlement = givenBack(outcome.job);
     else return this.#park(outcome, nowMs);
-    this.#suspect([outcome]);
+    this.#sendApart([outcome]);
     return false;
   }
 
@@ -304,7 +307,7 @@ export class Outbox {
         if (untilMs > nowMs) continue;
         waiting.delete(outcome);
         if (waiting === this.#held) this.#fresh.push(outcome);
-        else this.#apart.push({ kind: 'suspect', outcomes: [outcome], progress: [] });
+        else this.#apart.push({ kind: 'split', outcomes: [outcome], progress: [] });
       }
     }
   }
@@ -313,13 +316,18 @@ export class Outbox {
     this.#parked.set(outcome, nowMs + PARKED_MS);
     if (this.#stuck.has(outcome)) return false;
     this.#stuck.add(outcome);
-    // Its result is gone.
-    this.#bytes -= outcome.bytes;
+    // Its result is gone, and nobody can wait for it.
+    this.#discount(outcome);
     return true;
   }
 
-  #suspect(outcomes: readonly Outcome[]): void {
-    if (outcomes.length > 0) this.#apart.unshift({ kind: 'suspect', outcomes, progress: [] });
+  #discount({ job, bytes }: Outcome): void {
+    this.#bytes -= bytes;
+    if (Suspects.is(job)) this.#suspects -= 1;
+  }
+
+  #sendApart(outcomes: readonly Outcome[]): void {
+    if (outcomes.length > 0) this.#apart.unshift({ kind: 'split', outcomes, progress: [] });
   }
 
   #refusalsOf(outcome: Outcome): Refusals {

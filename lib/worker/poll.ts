@@ -44,9 +44,9 @@ export function paceOf(settings: PollSettings, quietMs: number, wakeupsExpected:
     return { state: 'burst', waitMs: burstMs };
   if (quietMs >= deepIdleAfterMs && wakeupsExpected) {
     // As long again as it has been so quiet: the waits double.
-    return { state: 'deep_idle', waitMs: within(maxMs, quietMs - deepIdleAfterMs, deepIdleMs) };
+    return { state: 'deep_idle', waitMs: clamp(maxMs, quietMs - deepIdleAfterMs, deepIdleMs) };
   }
-  return { state: 'idle', waitMs: within(minMs, quietMs, maxMs) };
+  return { state: 'idle', waitMs: clamp(minMs, quietMs, maxMs) };
 }
 
 /**
@@ -109,7 +109,7 @@ export class PollPace {
   }
 }
 
-function within(least: number, value: number, most: number): number {
+function clamp(least: number, value: number, most: number): number {
   return Math.min(most, Math.max(least, value));
 }
 

@@ -26,6 +26,8 @@ const STUCK = 'recording of an outcome';
 export class Recorder extends Loop {
   readonly #node: NodeParts;
   readonly #buckets: ReadonlySet<WorkerBucket>;
+  /** Those whose batch is on the service connection, and comes before their next. */
+  readonly #away = new Set<WorkerBucket>();
 
   constructor(node: NodeParts, buckets: ReadonlySet<WorkerBucket>) {
     super(node.clock, (error) => void node.faults.failed('turn', error));
@@ -38,27 +40,34 @@ export class Recorder extends Loop {
     const writes: Promise<void>[] = [];
     let restMs = Infinity;
     for (const bucket of this.#buckets) {
+      if (this.#away.has(bucket)) continue;
       const waitMs = bucket.recordFailures.waitMs(nowMs);
       const batch = waitMs > 0 ? undefined : bucket.outbox.take(nowMs);
       if (!batch) restMs = Math.min(restMs, waitMs || bucket.outbox.dueAtMs() - nowMs);
-      else if (batch.kind !== 'locked') writes.push(this.#record(bucket, batch));
-      else {
-        // It may wait for seconds, and the rounds go on beside it.
-        void this.#record(bucket, batch).then(this.poke);
-        this.poke();
-      }
+      else if (needsService(bucket, batch)) void this.#recordBeside(bucket, batch);
+      else writes.push(this.#record(bucket, batch));
     }
     return writes.length > 0 ? Promise.all(writes) : restMs;
+  }
+
+  /** It may wait for seconds, and the rounds go on. */
+  async #recordBeside(bucket: WorkerBucket, batch: Batch): Promise<void> {
+    const comesFirst = batch.kind !== 'locked';
+    if (comesFirst) this.#away.add(bucket);
+    else this.poke();
+    await this.#record(bucket, batch);
+    if (comesFirst) this.#away.delete(bucket);
+    this.poke();
   }
 
   /** Never rejects. */
   async #record(bucket: WorkerBucket, batch: Batch): Promise<void> {
     const { outbox, ref } = bucket;
-    const had = { stuck: outbox.hasStuck, crashSuspect: outbox.hasCrashSuspect };
+    const had = { stuck: outbox.hasStuck, suspect: outbox.hasSuspect };
     const unknown = batch.outcomes.filter(({ commit }) => commit === 'unknown');
     await (unknown.length > 0 ? this.#lookUp(bucket, batch, unknown) : this.#write(bucket, batch));
     if (had.stuck && !outbox.hasStuck) this.#node.faults.worked(STUCK, ref.id);
-    if (had.crashSuspect && !outbox.hasCrashSuspect) for (const each of this.#buckets) each.wake();
+    if (had.suspect && !outbox.hasSuspect) for (const each of this.#buckets) each.wake();
     outbox.landed(batch);
     bucket.changed();
   }
@@ -205,11 +214,7 @@ export class Recorder extends Loop {
       return false;
     }
     if (kind === 'missing_partition' && !(await this.#makePartitions())) return false;
-    if (
-      kind !== 'fatal' &&
-      batch.kind !== 'suspect' &&
-      bucket.recordFailures.count < FAILURES_BEFORE_SUSPICION
-    )
+    if (kind !== 'fatal' && batch.kind !== 'split' && bucket.recordFailures.count < FAILURES_BEFORE_SUSPICION)
       return false;
     try {
       await exchange(bucket.request({}));
@@ -246,6 +251,11 @@ export class Recorder extends Loop {
 /** With the time since it began, where the database does not know when that was. */
 function settlementOf({ settlement, job, beganMs }: Outcome, nowMs: number): Settlement {
   return job.begun || beganMs === undefined ? settlement : { ranMs: nowMs - beganMs, ...settlement };
+}
+
+/** To wait for locked rows, or to look up an unknown commit. */
+function needsService({ outbox }: WorkerBucket, { kind, outcomes }: Batch): boolean {
+  return kind === 'locked' || outbox.isLastFlush || outcomes.some(({ commit }) => commit === 'unknown');
 }
 
 function unanswered(batch: Batch): Batch {

@@ -161,7 +161,7 @@ export class RunningJobs implements ExecutionListener {
   }
 }
 
-/** The text is kept only of an execution that had begun, and those are given back only by a node that stops. */
+/** The text is kept only of a claim that had begun, and as a rule those are given back by a node that stops. */
 export function releaseOf({ id, claimSeq }: ClaimRef, { node }: BucketRef): Settlement {
   return { id, claimSeq, outcome: 'released', error: `node ${node.id} shut down; job released` };
 }

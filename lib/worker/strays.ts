@@ -11,15 +11,16 @@ const LOOK_EVERY_MS = 60_000;
 export async function adoptStrays(node: NodeParts, bucket: WorkerBucket): Promise<void> {
   const { clock, events, logger } = node;
   const { unsure: cause = 'interval', ref } = bucket;
-  bucket.claiming = true;
+  bucket.beginRequest(0, true);
   try {
-    bucket.buffer.expect(clock.monotonicMs());
     const { strays } = await reconcile(node, [bucket], ref.id);
     bucket.claimFailures.worked('reconcile');
     bucket.unsure = undefined;
 
     const jobs = strays.map(({ job }) => job);
     bucket.take(jobs);
+    // They may have been paused while nobody knew of them.
+    bucket.buffer.distrust();
     events.emit('reconciled', { cause, buckets: 1, strays: jobs.length, recorded: 0, lost: 0 });
     if (cause === 'interval' && jobs.length > 0) {
       logger.error(
@@ -30,21 +31,22 @@ export async function adoptStrays(node: NodeParts, bucket: WorkerBucket): Promis
   } catch (error) {
     bucket.claimFailures.failed('reconcile', error, clock.monotonicMs());
   }
-  bucket.claiming = false;
-  bucket.buffer.expectNone();
-  bucket.changed();
+  bucket.endRequest();
 }
 
 /**
  * The safety net: once a minute it looks for strays in all buckets at once, while they go on claiming. What it finds may have been
- * claimed meanwhile, so the claimer looks again, by {@link adoptStrays}.
+ * claimed meanwhile, so it looks twice before it asks the claimer to stop and {@link adoptStrays}.
  */
 export function strayWatch(node: NodeParts, all: ReadonlySet<WorkerBucket>): PeriodicTask {
   const { clock, events, faults } = node;
   const run = async (): Promise<void> => {
     const buckets = [...all];
     if (buckets.length === 0) return;
-    const { strays } = await reconcile(node, buckets, 'interval');
+    const look = async (): Promise<ReconcileAnswer['strays']> =>
+      (await reconcile(node, buckets, 'interval')).strays;
+    const first = new Set((await look()).map(({ job }) => job.id));
+    const strays = first.size === 0 ? [] : (await look()).filter(({ job }) => first.has(job.id));
     if (strays.length === 0)
       events.emit('reconciled', {
         cause: 'interval',

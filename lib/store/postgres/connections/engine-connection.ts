@@ -83,6 +83,10 @@ export class EngineConnection {
     return this.#link !== undefined;
   }
 
+  get isPooled(): boolean {
+    return this.#link?.session.pooled ?? false;
+  }
+
   whenFree(): Promise<void> {
     return this.#free.wait(this.load === 0);
   }

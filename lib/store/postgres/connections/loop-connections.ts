@@ -13,8 +13,8 @@ const STRETCH_MS = 2_000;
 const CLASHES_TO_OPEN = 10;
 /** With fewer batches of outcomes in a stretch the recorder's own connections are closed. */
 const BATCHES_TO_KEEP = 10;
-/** Outcomes wait for a claim no longer than this, before a connection is opened for them. */
-const SLOW_CLAIM_MS = 100;
+/** One loop waits for the other no longer than this, before another connection is opened. */
+const LONG_WAIT_MS = 100;
 /** After a connection did not come. */
 const OPEN_AGAIN_MS = 30_000;
 /** An enqueue waits so long for the claimer's connection to be free, and so long for its answer: just above `lock_timeout`. */
@@ -33,6 +33,7 @@ export class LoopConnections {
   readonly #waiting = new Waiters();
   readonly #claimer: EngineConnection;
   #recorders: EngineConnection[] = [];
+  readonly #closing = new Set<EngineConnection>();
   #opening: EngineConnection | undefined;
   #openAgainMs = 0;
   #claims = 0;
@@ -48,11 +49,12 @@ export class LoopConnections {
   }
 
   async claim(calls: Calls, guardMs?: number): Promise<Row[]> {
-    if (this.#claimer.load > this.#claims) this.#clashed();
+    const endWait = this.#claimer.load > this.#claims ? this.#beginWait() : undefined;
     this.#claims += 1;
     try {
       return await this.#claimer.send(calls, guardMs);
     } finally {
+      endWait?.();
       this.#claims -= 1;
       if (this.#claims === 0) this.#waiting.tell();
     }
@@ -69,10 +71,9 @@ export class LoopConnections {
   async record(calls: Calls): Promise<Row[]> {
     this.#batches += 1;
     if (!this.#idlestRecorder() && this.#claims > 0) {
-      this.#clashed();
-      const cancel = realTime.timer(SLOW_CLAIM_MS, () => void this.#open(), true);
+      const endWait = this.#beginWait();
       await this.#waiting.wait();
-      cancel();
+      endWait();
     }
     const own = this.#idlestRecorder();
     if (own && own.load > 0) this.#clashed();
@@ -85,7 +86,7 @@ export class LoopConnections {
     await Promise.all([
       this.#claimer.close(),
       this.#opening?.close(),
-      ...this.#recorders.map((one) => one.close()),
+      ...[...this.#recorders, ...this.#closing].map((one) => one.close()),
     ]);
   }
 
@@ -96,8 +97,20 @@ export class LoopConnections {
   }
 
   #keep(stays: (connection: EngineConnection) => boolean): void {
-    for (const one of this.#recorders) if (!stays(one)) void one.close();
+    for (const one of this.#recorders) if (!stays(one)) void this.#closeWhenFree(one);
     this.#recorders = this.#recorders.filter(stays);
+  }
+
+  async #closeWhenFree(connection: EngineConnection): Promise<void> {
+    this.#closing.add(connection);
+    await connection.whenFree();
+    await connection.close();
+    this.#closing.delete(connection);
+  }
+
+  #beginWait(): () => void {
+    this.#clashed();
+    return realTime.timer(LONG_WAIT_MS, () => void this.#open(), true);
   }
 
   #clashed(): void {
@@ -110,14 +123,15 @@ export class LoopConnections {
     this.#clashes = 0;
     this.#batches = 0;
     this.#stretch.set(STRETCH_MS, () => {
-      if (this.#batches < BATCHES_TO_KEEP) this.#keep((one) => one.load > 0);
+      // A place in a pooler is given up after each stretch: somebody may be waiting for it who has no other.
+      this.#keep((one) => !one.isPooled && (one.load > 0 || this.#batches >= BATCHES_TO_KEEP));
       if (this.#recorders.length > 0) this.#beginStretch();
     });
   }
 
   /** Never rejects. */
   async #open(): Promise<void> {
-    if (this.#opening || this.#recorders.length >= this.mostRecorders) return;
+    if (this.#opening || this.#recorders.length + this.#closing.size >= this.mostRecorders) return;
     if (!this.#claimer.isOpen || realTime.monotonicMs() < this.#openAgainMs) return;
     const connection = (this.#opening = this.connection());
     try {

@@ -6,7 +6,7 @@ import { storeClock } from './clock.js';
 /**
  * `$1` offset, then id, host, pid, version, lanes, handlers, the jobs with a failure handler (names and lanes), the process, the
  * schedules, the grace in ms, the priorities switched off, whether it is drained by hand,
- * and whether it claims ahead. A known id gets the next epoch; epochs never repeat.
+ * and whether it heeds `hungry`. A known id gets the next epoch; epochs never repeat.
  */
 export const registerNode: MakeStatement = (schema) => ({
   text: registerText(

@@ -6,7 +6,7 @@ import {
   type FloorsInUse,
   PASS_OVER_MS,
   PassOver,
-} from '../../lib/worker/claim-starts.js';
+} from '../../lib/worker/stream-places.js';
 import fc from 'fast-check';
 
 const SLOW = FAST_PROBE_MS * 5;

@@ -1,7 +1,7 @@
 /**
  * Where in its streams the claims of a bucket start. As a rule at their heads; but two things may lie there that each claim would have
  * to walk over: dead index entries ({@link Floors}), and jobs for other nodes ({@link PassOver}). Those two only reckon;
- * {@link ClaimStarts} asks the database for them, on the service connection, away from the hot path.
+ * {@link StreamPlaces} asks the database for them, on the service connection, away from the hot path.
  */
 
 import { isDeepStrictEqual } from 'node:util';
@@ -24,6 +24,8 @@ export const FAST_PROBE_MS = 1;
 /** Slow answers in a row before a floor is set. */
 const SLOW_BEFORE_FLOOR = 2;
 const LEAST_INTERVAL_MS = 1_000;
+/** Each claimed job leaves a dead entry: after so many, a bucket without floors does not wait for that interval. */
+const JOBS_BEFORE_PROBE = 3_000;
 /** A probe may use one twentieth of the time. */
 const INTERVAL_BY_DURATION = 20;
 
@@ -59,7 +61,7 @@ interface Stream {
  * the streams, and every claim would walk over them; a floor skips them. Pure: it knows no clock and no database.
  *
  * - `quiet`: no floor. After claims that found work, a probe reads up to the last claimed place; fast means that nothing is pinned.
- * - `suspect`: one slow probe.
+ * - `slow`: one slow probe.
  * - `floored`: two slow probes. Claims start at the floor and take it along; probes go on, idle or not, and lower the floor
  *   to any row that they find behind it. Only a fast probe drops the floor: the hot path never does, because under a
  *   trickle every answer is short and dropping it would bring the long walk back at each claim.
@@ -68,6 +70,7 @@ export class Floors {
   readonly #streams = new Map<PriorityRank, Stream>();
   #generation = 0;
   #claimedSinceProbe = false;
+  #jobsSinceProbe = 0;
   #behind = false;
   #probing = false;
   #lastEndMs = Number.NEGATIVE_INFINITY;
@@ -81,7 +84,8 @@ export class Floors {
   }
 
   /** A claim was answered: `last` has the last claimed place per stream, in claim order. */
-  claimed(used: FloorsInUse, last: Places): void {
+  claimed(used: FloorsInUse, last: Places, jobs = 0): void {
+    this.#jobsSinceProbe += jobs;
     for (const [priority, place] of entries(last)) {
       const stream = this.#streams.get(priority);
       this.#claimedSinceProbe = true;
@@ -107,12 +111,14 @@ export class Floors {
     // Even a probe asked for at once leaves the connection to others half of the time.
     if (this.#behind) return Math.max(0, this.#lastTookMs - since);
     if (!this.#claimedSinceProbe && !this.#floored()) return undefined;
-    return Math.max(0, Math.max(LEAST_INTERVAL_MS, INTERVAL_BY_DURATION * this.#lastTookMs) - since);
+    const leastMs = this.#jobsSinceProbe >= JOBS_BEFORE_PROBE && !this.#floored() ? 0 : LEAST_INTERVAL_MS;
+    return Math.max(0, Math.max(leastMs, INTERVAL_BY_DURATION * this.#lastTookMs) - since);
   }
 
   /** Begins a probe; the answer goes to {@link Floors.probed}, a failure to {@link Floors.probeFailed}. */
   beginProbe(): FloorProbe {
     this.#probing = true;
+    this.#jobsSinceProbe = 0;
     this.#claimedSinceProbe = false;
     this.#behind = false;
     return {
@@ -275,7 +281,7 @@ export class PassOver {
   }
 }
 
-export class ClaimStarts {
+export class StreamPlaces {
   readonly #floors = new Floors();
   readonly #passOver = new PassOver();
   readonly #probeAlarm: Alarm;
@@ -320,7 +326,7 @@ export class ClaimStarts {
     for (const [priority, { id, place }] of ofStream)
       this.#lastClaimed.set(priority, { id, place, generation: used.generation });
     const last = lastPlaces([...ofStream.values()]);
-    this.#floors.claimed(used, last);
+    this.#floors.claimed(used, last, claimed.length);
     this.#passOver.claimed(last);
     if (this.#owed !== 'short') this.#owed = short ? 'short' : 'full';
     this.#planProbe();
