@@ -133,5 +133,6 @@ function hexOf(character: string): string {
 }
 
 function saysNothing(said: Said): boolean {
-  return SAID.every((field) => said[field] === undefined);
+  for (const field of SAID) if (said[field] !== undefined) return false;
+  return true;
 }

@@ -211,11 +211,9 @@ function flush(link: Link, requests: readonly Request[]): { request: Request; re
 
 /** Every answer is looked at, since the COMMIT of a failed transaction answers ROLLBACK, without an error. */
 async function ask({ session, pipelined }: Link, callsOf: Calls): Promise<Row[]> {
-  const query = ({ statement: { name, text }, parameters }: Call): Promise<pg.QueryResult<Row>> =>
-    session.query({ name, text, values: [...parameters], types: plainTypes });
   const calls = callsOf(pipelined);
-  if (calls.length === 1) return plainRows(await query(calls[0] as Call));
-  const answers = await Promise.allSettled([BEGIN, ...calls, COMMIT].map(query));
+  if (calls.length === 1) return (await run(session, calls[0] as Call)).rows;
+  const answers = await Promise.allSettled([BEGIN, ...calls, COMMIT].map((call) => run(session, call)));
   const results = answers.map((answer, place) => {
     if (answer.status === 'fulfilled') return answer.value;
     if (place > 0) throw answer.reason;
@@ -225,5 +223,18 @@ async function ask({ session, pipelined }: Link, callsOf: Calls): Promise<Row[]>
   });
   if (results.at(-1)?.command !== 'COMMIT')
     throw new StoreError('rolled_back', 'STORE_FAULT: the database rolled a transaction back', undefined);
-  return plainRows(results.at(-2) as pg.QueryResult<Row>);
+  return results.at(-2)?.rows ?? [];
+}
+
+async function run(
+  session: ServerSession,
+  { statement: { name, text }, parameters }: Call,
+): Promise<{ command: string; rows: Row[] }> {
+  const values = [...parameters];
+  const result = await session.query({ name, text, values, types: plainTypes });
+  const rows = plainRows(result);
+  // A query of pg lives until the next full collection, and would keep the text of every job for so long.
+  values.length = 0;
+  result.rows = [];
+  return { command: result.command, rows };
 }
