@@ -14,6 +14,7 @@ const MOST_BUFFERED = 10_000;
 export function readLanes(
   options: OptionReader,
   concurrency: number,
+  bufferSize: number,
 ): Pick<WorkerSettings, 'lanes' | 'serveLanes'> {
   const serveLanes = readServeLanes(options);
   // Nodes of different sizes may share one `lanes`: what a node does not serve need not fit its slots.
@@ -29,7 +30,10 @@ export function readLanes(
     if (short && lane.has('buckets')) {
       lane.refuse('buckets', 'is given twice, here and as the top-level buckets; give one of them');
     }
-    read.set(name, readLane(lane, short ? options : lane, serves(name) ? concurrency : MOST_SLOTS));
+    read.set(
+      name,
+      readLane(lane, short ? options : lane, serves(name) ? concurrency : MOST_SLOTS, bufferSize),
+    );
     lane.finish();
   }
   const reserving = [...read].filter(([name, lane]) => serves(name) && lane.reserved > 0);
@@ -66,8 +70,13 @@ function readServeLanes(options: OptionReader): readonly string[] | undefined {
   return undefined;
 }
 
-function readLane(lane: OptionReader, buckets: OptionReader, slots: number): LaneSettings {
-  const { reserved, bufferSize } = DEFAULTS.lane;
+function readLane(
+  lane: OptionReader,
+  buckets: OptionReader,
+  slots: number,
+  bufferSize: number,
+): LaneSettings {
+  const { reserved } = DEFAULTS.lane;
   const read = {
     concurrency: lane.whole('concurrency', slots, 1, MOST_SLOTS),
     reserved: lane.whole('reserved', reserved, 0, MOST_SLOTS),

@@ -157,7 +157,12 @@ export interface RatchetSettings {
    * @defaultValue `'150s'`
    */
   fallbackAfter?: Duration | undefined;
-  /** How often a job whose node died is run again before it goes to the dead letter. @defaultValue `3` */
+  /**
+   * How often a job whose node died is run again before it goes to the dead letter; once more if it was claimed ahead. With 0 nothing is
+   * claimed ahead, unless a lane sets `bufferSize`.
+   *
+   * @defaultValue `3`
+   */
   maxCrashRedeliveries?: number | undefined;
   /** How long a drain waits for running jobs before it gives them back. @defaultValue `'25s'` */
   drainTimeout?: Duration | undefined;

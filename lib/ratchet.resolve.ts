@@ -1,4 +1,5 @@
 import { type EntityManager } from 'typeorm';
+import { defaultBufferSize } from './buckets/lanes-of-node.js';
 import { type EnhancerSettings } from './discovery/handler-enhancers.js';
 import { InvalidOptionError, type OptionProblem } from './errors/boot-errors.js';
 import { describeError } from './errors/describe-error.js';
@@ -140,11 +141,12 @@ function readEngine(
   reader: OptionReader,
   worker: WorkerSettings['worker'],
 ): Omit<WorkerSettings, 'recurring'> {
+  const maxCrashRedeliveries = reader.whole('maxCrashRedeliveries', DEFAULTS.maxCrashRedeliveries, 0, 1_000);
   const concurrency = reader.whole('concurrency', DEFAULTS.concurrency, 1, 10_000);
   return {
     worker,
     concurrency,
-    ...readLanes(reader, concurrency),
+    ...readLanes(reader, concurrency, defaultBufferSize(maxCrashRedeliveries)),
     maxRetries: reader.whole('maxRetries', DEFAULTS.maxRetries, 0, JOB_LIMITS.maxRetries),
     backoff: reader.resolved('backoff', DEFAULTS.backoff, resolveBackoff),
     timeoutMs: reader.has('timeout') ? reader.duration('timeout', 0, '1ms') : undefined,
@@ -152,7 +154,7 @@ function readEngine(
     poll: readPoll(reader.section('poll')),
     heartbeat: readHeartbeat(reader.section('heartbeat')),
     fallbackAfterMs: reader.duration('fallbackAfter', DEFAULTS.fallbackAfter, '1s', '1d'),
-    maxCrashRedeliveries: reader.whole('maxCrashRedeliveries', DEFAULTS.maxCrashRedeliveries, 0, 1_000),
+    maxCrashRedeliveries,
     drainTimeoutMs: reader.duration('drainTimeout', DEFAULTS.drainTimeout, 0, '1d'),
     shutdownSignals: reader.flag('shutdownSignals', DEFAULTS.shutdownSignals),
     limits: readLimits(reader.section('limits')),

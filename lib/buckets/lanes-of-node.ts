@@ -22,11 +22,22 @@ interface Settings {
   readonly concurrency: number;
   readonly lanes: ReadonlyMap<string, LaneSettings>;
   readonly serveLanes?: readonly string[];
+  readonly maxCrashRedeliveries?: number;
+}
+
+/** Who allows no second run after a crash must not get one unasked: a job that was claimed ahead has its first crash free. */
+export function defaultBufferSize(maxCrashRedeliveries: number | undefined): number {
+  return maxCrashRedeliveries === 0 ? 0 : DEFAULTS.lane.bufferSize;
 }
 
 /** What a lane is given on this node, named by the configuration or not. */
-export function laneSettings({ concurrency, lanes }: Settings, lane: string): LaneSettings {
-  return lanes.get(lane) ?? { concurrency, ...DEFAULTS.lane };
+export function laneSettings(
+  { concurrency, lanes, maxCrashRedeliveries }: Settings,
+  lane: string,
+): LaneSettings {
+  return (
+    lanes.get(lane) ?? { concurrency, ...DEFAULTS.lane, bufferSize: defaultBufferSize(maxCrashRedeliveries) }
+  );
 }
 
 /**

@@ -1,6 +1,7 @@
 import { describe, expect, it } from '@jest/globals';
 import { type LaneSettings } from '../../lib/buckets/lane-settings.js';
-import { disabledPriorities, lanesOfNode, doubtedLanes } from '../../lib/buckets/lanes-of-node.js';
+import { disabledPriorities, doubtedLanes, lanesOfNode } from '../../lib/buckets/lanes-of-node.js';
+import { resolveOptions } from '../../lib/ratchet.resolve.js';
 
 const lane = (given: Partial<LaneSettings> = {}): LaneSettings => ({
   concurrency: 10,
@@ -73,5 +74,21 @@ describe('doubtedLanes', () => {
 
   it('says nothing on a node without handlers, which serves none', () => {
     expect(doubtedLanes(settings, [])).toEqual([]);
+  });
+});
+
+describe('a node that allows no run after a crash', () => {
+  it('claims ahead only in lanes that ask for it', () => {
+    const lanes = { mail: { concurrency: 2 }, bulk: { bufferSize: 50 } };
+    const { engine } = resolveOptions({
+      connection: 'postgres://localhost/shop',
+      maxCrashRedeliveries: 0,
+      lanes,
+    });
+    expect(lanesOfNode(engine, ['default']).map(({ lane, bufferSize }) => [lane, bufferSize])).toEqual([
+      ['default', 0],
+      ['mail', 0],
+      ['bulk', 50],
+    ]);
   });
 });
