@@ -22,7 +22,7 @@ export const SYSTEMS = {
 const PG_BOSS = ['pgboss-fetch', 'pgboss-worker'];
 /** How a system runs its jobs has no bearing on its enqueues, except that pg-boss's worker adds a notification. */
 const PRODUCERS = ['graphile-default', 'pgboss-fetch', 'bullmq'];
-const BATCHING = ['graphile-batched', 'pgboss-fetch'];
+const BATCHING = ['graphile-batched', 'graphile-2000', 'pgboss-fetch'];
 
 const SLOTS = 24;
 const MILLION = 1_000_000;

@@ -136,7 +136,7 @@ export const taken = ({ recovered, failed, unbegun = 0 }: Counts): number => rec
 
 /** What became of them, for people. */
 export function rescuedLine({ recovered, failed, unbegun = 0 }: Counts): string {
-  const waited = unbegun > 0 ? `; ${counted(unbegun, 'job')} claimed ahead, uncharged` : '';
+  const waited = unbegun > 0 ? `; ${counted(unbegun, 'job')} claimed ahead and given back uncharged` : '';
   return `${counted(recovered, 'job')} to run again, ${failed} over the crash budget and in the dead letter${waited}`;
 }
 

@@ -16,7 +16,7 @@ export abstract class JobContext<out P = unknown> {
   abstract readonly jobId: string;
   abstract readonly name: string;
   abstract readonly payload: P;
-  /** 1 for the first execution; crashes and releases count too. */
+  /** 1 for the first execution; crashes and releases count too, also a crash of a node that had only claimed the job ahead. */
   abstract readonly execution: number;
   /** Failures charged so far. */
   abstract readonly failures: number;

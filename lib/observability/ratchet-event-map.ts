@@ -17,7 +17,7 @@ export interface RatchetEventMap {
   'job.failed': JobFailedEvent;
   /** The job was given back until later, by `ctx.snooze()`, uncharged. */
   'job.snoozed': JobSnoozedEvent;
-  /** The job was given back unfinished, uncharged, because this node stops. */
+  /** The job was given back unfinished, uncharged; `reason` says why. */
   'job.released': JobReleasedEvent;
   /** An execution of this node no longer owns its job: what it still says is discarded. */
   'job.lost': JobLostEvent;

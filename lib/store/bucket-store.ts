@@ -59,11 +59,11 @@ export interface BucketView {
   readonly statusAt: Date;
   readonly ageMs: number;
   readonly statusAgeMs: number;
-  /** Jobs whose handlers run. */
+  /** Jobs that began by their claim. */
   readonly begun: number;
   /** Jobs that were claimed ahead. Some of them may have begun since: only their node knows. */
   readonly buffered: number;
-  /** How long the oldest of those that run has run; absent when none does. */
+  /** How long the oldest of `begun` has run; absent when there is none. */
   readonly oldestBegunMs?: number;
   readonly lanePaused: boolean;
 }

@@ -132,7 +132,7 @@ export interface ClaimedJob {
   /** The database's text of `scheduledAt`, for floors. */
   readonly place: StreamPlace;
   readonly createdAt: Date;
-  /** False: it was claimed ahead. Its outcome says when it began. */
+  /** By its claim. False: it was claimed ahead. Its outcome says when it began. */
   readonly begun: boolean;
   /** From its due time to this claim. */
   readonly waitedMs: number;

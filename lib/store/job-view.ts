@@ -15,6 +15,7 @@ export interface JobView {
   readonly progress: unknown;
   readonly scheduledAt: Date;
   readonly createdAt: Date;
+  /** Of a job that was claimed ahead it is known only with its outcome, and `executions` is 0 until then. */
   readonly begunAt: Date | undefined;
   readonly endedAt: Date | undefined;
   /** The node that runs it now, or ran it last. */
@@ -40,6 +41,7 @@ export interface ExecutionView {
   readonly node: string | undefined;
   readonly outcome: ExecutionOutcome | 'running';
   readonly error: string | undefined;
+  /** Undefined: its node died with the job claimed ahead, so that it may or may not have begun. */
   readonly beganAt: Date | undefined;
   readonly endedAt: Date | undefined;
   readonly lateOutcome: string | undefined;

@@ -85,7 +85,7 @@ export class RatchetTester {
   readonly #executions: TestExecutions;
   readonly #schedules: TestSchedules;
   readonly #unsubscribes: readonly (() => void)[];
-  /** The last thing asked of the source: one at a time, as a bucket has one exchange in flight. */
+  /** The last thing asked of the source: one at a time. */
   #tail: Promise<unknown> = Promise.resolve();
   #closing: Promise<void> | undefined;
 

@@ -3,7 +3,7 @@
  *
  *     claimer → buffer → running → outbox → recorder
  *
- * Its states:
+ * Its states, in memory (its row says `active` in the first two, and `completing` or later in the third):
  *
  * - `serving`: it is claimed into, and a slot that comes free starts the next job of its buffer.
  * - `held`: no heartbeat of the node was acknowledged within the grace. Nothing is claimed, or started from the buffer, until one is;
@@ -90,7 +90,10 @@ export class WorkerBucket {
     this.isFallback = options.isFallback;
     this.ref = ref;
     // A fallback bucket comes first: nobody else runs what waits there.
-    this.slots = node.slots.of(ref.lane, { first: options.isFallback, onRoom: () => this.#beginSlice() });
+    this.slots = node.slots.of(ref.lane, {
+      first: options.isFallback, // Told in the midst of another bucket's step: it goes on in the next turn of the event loop.
+      onRoom: () => this.#beginTimeSlice(),
+    });
     this.poll = new Poll(node.settings.poll);
     this.places = new StreamPlaces(node, ref, () => this.wake());
     this.buffer = new JobBuffer(node.clock, node.store.features?.claimAhead ? bufferSize : 0, {
@@ -215,7 +218,7 @@ export class WorkerBucket {
   }
 
   /** New claims: what has begun by its claim starts now, the rest waits. */
-  take(jobs: readonly ClaimedJob[]): void {
+  accept(jobs: readonly ClaimedJob[]): void {
     const nowMs = this.#node.clock.monotonicMs();
     const canceled = this.#request?.canceled;
     for (const job of jobs) {
@@ -305,7 +308,7 @@ export class WorkerBucket {
   /** A loop has worked an answer in, or a failure. */
   changed(): void {
     this.advance();
-    this.#tell();
+    this.#tellWaiters();
   }
 
   /** Starts what can start, and asks for the slots that it lacks. */
@@ -333,7 +336,7 @@ export class WorkerBucket {
   #slotFree(tookMs: number, nowMs: number): void {
     this.buffer.count(tookMs, nowMs);
     this.#startBuffered(nowMs);
-    this.#tell();
+    this.#tellWaiters();
   }
 
   #mayStart(): boolean {
@@ -346,7 +349,7 @@ export class WorkerBucket {
       this.#mayStart() &&
       this.buffer.hasNext(nowMs) &&
       this.slots.free > 0 &&
-      nowMs < this.#beginSlice()
+      nowMs < this.#beginTimeSlice()
     ) {
       const { job, sinceMs } = this.buffer.next();
       this.running.start(job, nowMs - sinceMs);
@@ -356,7 +359,7 @@ export class WorkerBucket {
   }
 
   /** Unless one is running. Returns its end; whatever is left then goes on in the next turn of the event loop. */
-  #beginSlice(): number {
+  #beginTimeSlice(): number {
     if (this.#sliceEndsMs !== undefined) return this.#sliceEndsMs;
     setImmediate(() => {
       this.#sliceEndsMs = undefined;
@@ -366,7 +369,7 @@ export class WorkerBucket {
     return (this.#sliceEndsMs = this.#node.clock.monotonicMs() + TIME_SLICE_MS);
   }
 
-  #tell(): void {
+  #tellWaiters(): void {
     this.#toldIdle = false;
     this.#options.claimer.poke();
     if (!this.isRecorded) return;

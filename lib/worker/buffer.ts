@@ -136,11 +136,11 @@ export class JobBuffer {
     this.#doubts.count += 1;
     const wasJustChecked = this.#trust === 'checking' || nowMs - this.#checkedMs < BETWEEN_CHECKS_MS;
     if (wasJustChecked && this.#doubts.count > DOUBTS_A_SECOND) this.#checkLater = true;
-    else this.distrust();
+    else this.requireCheck();
   }
 
   /** Nothing of it starts before a check that leaves from now on. */
-  distrust(): void {
+  requireCheck(): void {
     this.#trust = 'in_doubt';
     this.#checkLater = false;
     this.listener.onDoubt();
@@ -193,6 +193,6 @@ export class JobBuffer {
   #noticeStandstill(nowMs: number): void {
     if (nowMs - this.#tickMs < STOOD_STILL_MS) return;
     this.#tickMs = nowMs;
-    this.distrust();
+    this.requireCheck();
   }
 }

@@ -133,7 +133,7 @@ export class Claimer extends Loop {
       const how = claimed.length === want + wantAhead ? 'full' : nextDueInMs === 0 ? 'cut_off' : 'short';
       buffer.claimed(how, claimed.length);
       poll.looked(answeredMs, { found: claimed.length > 0, more: how !== 'short', nextDueInMs });
-      bucket.take(claimed);
+      bucket.accept(claimed);
       if (owned && !paused) places.claimed({ floors: from.floors, generation }, claimed, how === 'short');
     });
     if (suspect) suspects.asked();
@@ -234,7 +234,7 @@ export class Claimer extends Loop {
     } finally {
       // The caller has its handle, and listeners have heard of the enqueue, before the handler's first line.
       setImmediate(() => {
-        bucket.take(claimed);
+        bucket.accept(claimed);
         bucket.endRequest();
       });
     }

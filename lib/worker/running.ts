@@ -115,7 +115,7 @@ export class RunningJobs implements ExecutionListener {
     this.listener.onReport();
   }
 
-  settled(execution: Execution, settlement: Settlement): void {
+  decided(execution: Execution, settlement: Settlement): void {
     const { job, beganMs } = execution;
     const tookMs = this.node.clock.monotonicMs() - beganMs;
     if (execution.commit === 'done') {

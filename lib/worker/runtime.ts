@@ -18,7 +18,7 @@ import { DrainDeadline, DrainSignals, onUnheardSignal, type StepLimit } from './
 import { snapshotOf } from './node/snapshot.js';
 import { WorkerNode } from './node/worker-node.js';
 import { type WorkerParts } from './parts.js';
-import { NodeStopping } from './retries.js';
+import { NodeStopping } from './store-retries.js';
 
 /** What a {@link RatchetRuntime} is doing. `draining` begins at once and never goes back. */
 export type RuntimeState = 'idle' | 'starting' | 'running' | 'draining' | 'drained' | 'closed';

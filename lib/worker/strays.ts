@@ -18,9 +18,9 @@ export async function adoptStrays(node: NodeParts, bucket: WorkerBucket): Promis
     bucket.unsure = undefined;
 
     const jobs = strays.map(({ job }) => job);
-    bucket.take(jobs);
+    bucket.accept(jobs);
     // They may have been paused while nobody knew of them.
-    bucket.buffer.distrust();
+    bucket.buffer.requireCheck();
     events.emit('reconciled', { cause, buckets: 1, strays: jobs.length, recorded: 0, lost: 0 });
     if (cause === 'interval' && jobs.length > 0) {
       logger.error(

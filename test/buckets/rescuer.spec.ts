@@ -104,10 +104,10 @@ describe('Rescuer', () => {
     expect(subject.woken).toEqual([['mail', 'pdf']]);
     expect(subject.warnings).toEqual([
       expect.stringContaining(
-        '0 jobs to run again, 0 over the crash budget and in the dead letter; 3 jobs claimed ahead, uncharged',
+        '0 jobs to run again, 0 over the crash budget and in the dead letter; 3 jobs claimed ahead and given back uncharged',
       ),
       expect.stringContaining(
-        '1 job to run again, 0 over the crash budget and in the dead letter; 2 jobs claimed ahead, uncharged',
+        '1 job to run again, 0 over the crash budget and in the dead letter; 2 jobs claimed ahead and given back uncharged',
       ),
     ]);
     expect(subject.told.filter((line) => line.startsWith('rescued'))).toEqual([

@@ -101,8 +101,7 @@ describe('an outcome recorded within the application’s transaction', () => {
 
   it('began when the node says so, of a job that was claimed ahead, and no mark is asked', async () => {
     await store.insert([newJob()]);
-    const ahead = { beginNow: 0, begin: [], mark: 0, forget: [] };
-    const [job] = (await store.exchange(turn(bucket, { want: 1, ahead }))).claimed;
+    const [job] = (await store.exchange(turn(bucket, { want: 0, wantAhead: 1 }))).claimed;
     const transaction = await begun();
     expect(await store.settleWithin(transaction, success(job!, { ranMs: 5_000 }))).toBe(true);
     await client.query('commit');
@@ -184,8 +183,7 @@ describe('when a job began that was claimed ahead', () => {
     'is looked up in the newest marks first (%s)',
     async (view) => {
       await store.insert([newJob()]);
-      const ahead = { beginNow: 0, begin: [], mark: 0, forget: [] };
-      const [job] = (await store.exchange(turn(bucket, { want: 1, ahead }))).claimed;
+      const [job] = (await store.exchange(turn(bucket, { want: 0, wantAhead: 1 }))).claimed;
       await database.query(
         `insert into ratchet.start_mark (bucket, no, ids, seqs, begun_at)
        select $1, no, array[case when no = 500 then $2::uuid else gen_random_uuid() end], array[$3::bigint], now()

@@ -93,7 +93,7 @@ describe('the life of a node', () => {
     expect(await rescued).toMatchObject({ recovered: 0, failed: 0, unbegun: 2 });
     expect(fixture.logs.map(({ line }) => line)).toContainEqual(
       expect.stringMatching(
-        /stopped without a drain: 0 jobs to run again, .*; 2 jobs claimed ahead, uncharged/,
+        /stopped without a drain: 0 jobs to run again, .*; 2 jobs claimed ahead and given back uncharged/,
       ),
     );
   });

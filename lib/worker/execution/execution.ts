@@ -21,8 +21,8 @@ import { faultKindOf } from '../../store/store-fault.js';
 import { Alarm } from '../../timing/alarm.js';
 import { type Clock } from '../../timing/clock.js';
 import { inOwnContext } from '../../timing/own-context.js';
-import { NodeStopping } from '../retries.js';
 import { type WorkerSettings } from '../settings.js';
+import { NodeStopping } from '../store-retries.js';
 import {
   ExecutionContext,
   ExecutionProgress,
@@ -58,7 +58,7 @@ export interface ExecutionListener {
   /** At most once a second; the last value rides on the settlement too. */
   progressed(report: ProgressReport): void;
   /** What to record, as soon as that is known: the handler's end, or its timeout. Never called for one that was aborted before. */
-  settled(execution: Execution, settlement: Settlement): void;
+  decided(execution: Execution, settlement: Settlement): void;
   /** The handler has ended, perhaps long after a timeout. `late` is what it said, when the settlement did not carry that. */
   ended(execution: Execution, late: LateOutcome | undefined): void;
 }
@@ -94,10 +94,10 @@ export class Executor {
 
   /** For those who run few jobs, and would rather await them. */
   start(job: ClaimedJob, progressed: ExecutionListener['progressed'] = () => {}): RunningExecution {
-    const listener: ExecutionListener = { progressed, settled: () => {}, ended: () => {} };
+    const listener: ExecutionListener = { progressed, decided: () => {}, ended: () => {} };
     const execution = Object.assign(this.prepare(job, listener), {
       settlement: new Promise<Settlement>(
-        (resolve) => (listener.settled = (_, settlement) => resolve(settlement)),
+        (resolve) => (listener.decided = (_, settlement) => resolve(settlement)),
       ),
       ended: new Promise<LateOutcome | undefined>((resolve) => (listener.ended = (_, late) => resolve(late))),
     });
@@ -311,7 +311,7 @@ export class Execution {
       if (completed === 'recorded') {
         this.#state = 'settled';
         // Listeners of events are no part of the job.
-        inOwnContext(() => this.listener.settled(this, settlement));
+        inOwnContext(() => this.listener.decided(this, settlement));
         return undefined;
       }
       if (completed !== 'lost') return this.#givenBack(completed.excused);
@@ -380,7 +380,7 @@ export class Execution {
   #record(settlement: Settlement): void {
     this.#state = 'settled';
     this.#progress.stop();
-    this.listener.settled(this, this.#withProgress(settlement));
+    this.listener.decided(this, this.#withProgress(settlement));
   }
 
   #withProgress(settlement: Settlement): Settlement {

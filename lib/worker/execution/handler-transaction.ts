@@ -9,7 +9,7 @@ import { type DebugPoints } from '../../observability/debug-points.js';
 import { type AppTransaction, type CommitEnd } from '../../store/app-transactions.js';
 import { type ClaimedJob, type JobStore, type Settlement } from '../../store/job-store.js';
 import { faultKindOf, type StoreError, type StoreFaultKind } from '../../store/store-fault.js';
-import { type StoreRetries } from '../retries.js';
+import { type StoreRetries } from '../store-retries.js';
 
 /** PostgreSQL's in_failed_sql_transaction: a statement failed before. */
 const IN_FAILED_TRANSACTION = '25P02';

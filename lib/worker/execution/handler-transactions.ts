@@ -11,7 +11,7 @@ import { type AppTransactions } from '../../store/app-transactions.js';
 import { FaultLog } from '../../store/fault-log.js';
 import { type ClaimedJob, type JobStore } from '../../store/job-store.js';
 import { type Clock } from '../../timing/clock.js';
-import { NodeStopping, StoreRetries } from '../retries.js';
+import { NodeStopping, StoreRetries } from '../store-retries.js';
 import { HandlerTransaction, UnchargedTries } from './handler-transaction.js';
 
 /** Left for what runs beside transactional handlers: with all connections in their hands, two that ask for one more deadlock. */

@@ -12,7 +12,7 @@ import { WorkerBucket } from '../bucket.js';
 import { Claimer } from '../claimer.js';
 import { type NodeParts } from '../parts.js';
 import { Recorder } from '../recorder.js';
-import { type StoreRetries } from '../retries.js';
+import { type StoreRetries } from '../store-retries.js';
 import { strayWatch } from '../strays.js';
 import { type OtherProcess, type Registration } from './registration.js';
 

@@ -3,7 +3,7 @@ import { hostname } from 'node:os';
 import { type LineLogger } from '../../logging/line-logger.js';
 import { type EngineEvents } from '../../observability/engine-events.js';
 import { type JobStore, type NodeRef, type NodeRegistration } from '../../store/job-store.js';
-import { type StoreRetries } from '../retries.js';
+import { type StoreRetries } from '../store-retries.js';
 
 /** Longest id that the node table takes. */
 const MOST_ID_LENGTH = 64;

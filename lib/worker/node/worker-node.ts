@@ -11,7 +11,7 @@ import { type NodeRef } from '../../store/job-store.js';
 import { type WorkerBucket } from '../bucket.js';
 import { LateOutcomes } from '../late-outcomes.js';
 import { type NodeParts, type WorkerParts } from '../parts.js';
-import { NodeStopping, StoreRetries } from '../retries.js';
+import { NodeStopping, StoreRetries } from '../store-retries.js';
 import { NodeSlots, Suspects } from '../slots.js';
 import { BackgroundTasks } from './background-tasks.js';
 import { NodeBuckets } from './node-buckets.js';
