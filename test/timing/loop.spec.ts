@@ -83,9 +83,10 @@ describe('Loop', () => {
   it('lets the event loop turn between rounds', async () => {
     const loop = new ScriptedLoop([() => Promise.resolve(), () => Promise.resolve()]);
     loop.poke();
-    await settled();
-    expect(loop.rounds).toBe(1);
-    expect(await loop.roundsAfter()).toBe(3);
+    for (const rounds of [1, 2, 3, 3]) {
+      await settled();
+      expect(loop.rounds).toBe(rounds);
+    }
   });
 
   const broken = new Error('broken');

@@ -2,6 +2,7 @@ import { AsyncLocalStorage } from 'node:async_hooks';
 import { describe, expect, it, jest } from '@jest/globals';
 import {
   ClaimLostError,
+  Clock,
   ClusterCoordinator,
   defineJob,
   type EnqueueNamedOptions,
@@ -19,6 +20,7 @@ import { StoreError } from '../../lib/store/store-fault.js';
 import { deferred, holdAt } from '../support/engine-node.js';
 import { HandlerApps } from '../support/handler-app.js';
 import { pollOption } from '../support/poll.js';
+import { newJob } from '../support/store.js';
 
 const Work = defineJob<unknown>('work');
 const apps = new HandlerApps();
@@ -83,6 +85,22 @@ describe('a job that is born claimed', () => {
     expect(await job.result()).toEqual([{ executions: 1, begun: true }]);
     expect(born).toEqual([job.id]);
     expect(order).toEqual(['job.enqueued', 'handle', 'job.started', 'handler for nobody', 'job.succeeded']);
+  });
+
+  it('gives way to a poll that is due, however closely such jobs follow each other', async () => {
+    const { app, scheduler, engine, ran, born } = await idleApp({}, { poll: pollOption('10s') });
+    const untold = newJob({ name: 'work' });
+    await app.get(JobStore).insert([untold]);
+    const enqueue = () => Promise.all([scheduler.enqueue(Work, 1), engine.next('idle')]);
+    while (born.length < 3) await enqueue();
+    expect(ran).not.toContain(untold.id);
+    // The poll is due, and the next enqueue comes before the claimer's round.
+    const clock = app.get(Clock);
+    const monotonicMs = clock.monotonicMs.bind(clock);
+    jest.spyOn(clock, 'monotonicMs').mockImplementation(() => monotonicMs() + 15_000);
+    await enqueue();
+    expect(born).toHaveLength(3);
+    expect(ran).toContain(untold.id);
   });
 
   it('is retried by its own options', async () => {

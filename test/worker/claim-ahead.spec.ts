@@ -1,6 +1,7 @@
 import { describe, expect, it } from '@jest/globals';
 import { type PriorityRank } from '../../lib/jobs/priority.js';
 import { PostgresBucketStore } from '../../lib/store/postgres/postgres-bucket-store.js';
+import { StoreError } from '../../lib/store/store-fault.js';
 import { deferred, holdAt, type TestHandler } from '../support/engine-node.js';
 import { settled } from '../support/fake-clock.js';
 import { registerTestNode } from '../support/store.js';
@@ -155,6 +156,27 @@ describe('a bucket that claims ahead', () => {
       expect([...node.ran].sort()).toEqual([...ids].sort());
     },
   );
+
+  it('starts no stray that was paused while nobody knew of it', async () => {
+    const node = await pacedNode();
+    node.clock.go();
+    const [paused, other] = (await node.enqueue({}, {})) as [string, string];
+    const exchange = node.real.exchange.bind(node.real);
+    node.real.exchange = async (request) => {
+      node.real.exchange = exchange;
+      await exchange({ ...request, want: 0, wantAhead: 2 });
+      await node.store.control({ kind: 'pause' }, { ids: [paused] });
+      throw new StoreError('unknown', 'the connection was cut', undefined);
+    };
+    const [reconciled] = await Promise.all([
+      node.events.next('reconciled'),
+      node.events.next('idle'),
+      node.runtime.start(),
+    ]);
+    expect(reconciled).toMatchObject({ strays: 2 });
+    expect(node.ran).toEqual([other]);
+    expect(await node.store.get(paused)).toMatchObject({ status: 'paused', executions: 0 });
+  });
 
   it('lets the event loop turn between handlers that never wait', async () => {
     let inThisTurn = 0;
@@ -318,6 +340,23 @@ describe('a full buffer', () => {
     expect(node.ran).toEqual([...running, ...others]);
     await expectJobs(node, [canceled], { status: 'canceled', executions: 0 });
     await expectJobs(node, [paused], { status: 'paused', executions: 0 });
+  });
+
+  it('of two jobs that are paused one right after the other, neither runs', async () => {
+    const { node, running, waiting, finish } = await full();
+    const pause = async (id: string): Promise<void> => {
+      await node.store.control({ kind: 'pause' }, { ids: [id] });
+      node.messages.newWork('default', 2, { behind: true });
+    };
+    const check = holdAt(node.debug, 'claim.answered');
+    await pause(waiting[0]!);
+    await check.reached;
+    await pause(waiting[1]!);
+    finish();
+    check.goOn();
+    await node.events.next('idle');
+    expect(node.ran).toEqual([...running, ...waiting.slice(2)]);
+    await expectJobs(node, waiting.slice(0, 2), { status: 'paused', executions: 0 });
   });
 
   it('the outcome of a job whose cancel was not heard counts for nothing', async () => {

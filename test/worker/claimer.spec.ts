@@ -76,6 +76,20 @@ describe('the claimer', () => {
     },
   );
 
+  it('starts no job whose cancel has overtaken its claim, unless that was of another claim', async () => {
+    const ran: string[] = [];
+    const one = await fixture.node({ settings, handlers: { work: (_, { jobId }) => void ran.push(jobId) } });
+    const [canceled, other] = (await one.enqueue({}, {})) as [string, string];
+    await fixture.database.query('update ratchet.job set claim_seq = 1 where id = $1', [other]);
+    const claim = holdAt(one.debug, 'claim.answered');
+    await Promise.all([claim.reached, one.runtime.start()]);
+    await one.store.cancel(canceled);
+    for (const jobId of [canceled, other]) one.messages.signal({ kind: 'cancel', jobId, claimSeq: '1' });
+    claim.goOn();
+    await one.events.next('idle');
+    expect(ran).toEqual([other]);
+  });
+
   it('a fault of our own in a round does not end the bucket', async () => {
     const clock = new BrittleClock();
     const one = await fixture.node({ settings, parts: { clock }, handlers: { work: () => {} } });

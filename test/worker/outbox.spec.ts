@@ -103,6 +103,22 @@ describe('the batches of an outbox', () => {
     ]);
   });
 
+  it('have one wait for locked rows at a time, queued or sent', () => {
+    const outbox = new Outbox();
+    const [a, b, c] = [sent(outbox, 'a'), sent(outbox, 'b'), sent(outbox, 'c')];
+    for (const outcome of [a, b, c]) outcome.skips = SKIPS_BEFORE_WAITING;
+    outbox.skipped([a], 0);
+    outbox.skipped([b], 0);
+    const wait = outbox.take(0)!;
+    expect(wait).toMatchObject({ kind: 'locked', outcomes: [a] });
+    outbox.skipped([c], 0);
+    expect(outbox.take(0)).toBeUndefined();
+    expect([...batches(outbox, 1_000)]).toMatchObject([{ kind: 'usual', outcomes: [b, c] }]);
+    outbox.landed(wait);
+    outbox.skipped([b, c], 1_000);
+    expect(outbox.take(1_000)).toMatchObject({ kind: 'locked', outcomes: [b, c] });
+  });
+
   it('neither spin nor wait again for half a minute after a wait in vain', () => {
     const outbox = new Outbox();
     const held = sent(outbox, 'a');

@@ -3,7 +3,7 @@ import { StoreError } from '../../lib/store/store-fault.js';
 import { deferred, holdAt } from '../support/engine-node.js';
 import { newJob } from '../support/store.js';
 import { engineFixture } from './engine-fixture.js';
-import { many } from './pace-fixture.js';
+import { claimingAhead, many } from './pace-fixture.js';
 
 describe('the recorder', () => {
   const fixture = engineFixture();
@@ -65,6 +65,38 @@ describe('the recorder', () => {
       expect(await one.store.executions(id!)).toHaveLength(1);
     },
   );
+
+  it('records for another bucket while one looks up an unknown commit', async () => {
+    const one = await fixture.node({
+      settings: claimingAhead({ concurrency: 2, bufferSize: 0 }, ['default', 'mail']),
+      handlers: { work: () => {}, mail: { policy: { lane: 'mail' }, run: () => {} } },
+    });
+    const exchange = one.real.exchange.bind(one.real);
+    one.real.exchange = (request) => {
+      if (request.settle.length === 0) return exchange(request);
+      one.real.exchange = exchange;
+      return Promise.reject(new StoreError('unknown', 'the connection was cut', undefined));
+    };
+    const lookUp = holdAt(one.debug, 'reconcile.sending');
+    const [unknown] = await one.enqueue({});
+    await Promise.all([lookUp.reached, one.runtime.start()]);
+    const [mail] = await one.enqueue({ name: 'mail', lane: 'mail' });
+    expect(await one.events.next('settled')).toMatchObject({ jobId: mail });
+    lookUp.goOn();
+    expect(await one.events.next('settled')).toMatchObject({ jobId: unknown, outcome: 'succeeded' });
+  });
+
+  it('lets the next suspect be claimed when the outcome of the last one is parked', async () => {
+    const one = await fixture.node({ handlers: { work: () => {} } });
+    const [parked, next] = await one.enqueue({}, {});
+    await fixture.database.query(`
+    update ratchet.job set executions = 2, crashes = 2;
+    alter table ratchet.job_history add check (id <> '${parked}');
+    alter table ratchet.dead_letter add check (id <> '${parked}')`);
+    const [settled] = await Promise.all([one.events.next('settled'), one.runtime.start()]);
+    expect(settled).toMatchObject({ jobId: next, outcome: 'succeeded' });
+    expect(await one.store.get(parked!)).toMatchObject({ status: 'running' });
+  });
 
   it('tells of a running job that a drain gives back in vain as lost', async () => {
     const hold = deferred();

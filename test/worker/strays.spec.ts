@@ -55,9 +55,10 @@ describe('the reconcile of every minute', () => {
     await claimed.promise;
     off();
     const settled = one.count('settled', 2);
-    // The database shows the claims; the node has not heard of them yet.
+    // The database shows the claims; the node has not heard of them yet. It looks twice before it believes that.
+    let looks = 0;
     const offReconcile = one.debug.at('reconcile.answered', () => {
-      seen.resolve();
+      if ((looks += 1) === 2) seen.resolve();
       return undefined;
     });
     await seen.promise;

@@ -86,6 +86,19 @@ describe('Floors', () => {
     expect(floors.nextProbeInMs(1_100)).toBe(2_000);
   });
 
+  it('probes early after 3 000 jobs, within its share of the time, unless a floor stands', () => {
+    const waitAfter = (floors: Floors, jobs: number): number | undefined => {
+      floors.claimed(floors.inUse(), { [P]: place(9) }, jobs);
+      return floors.nextProbeInMs(1);
+    };
+    const floors = new Floors();
+    for (let round = 0; round < 2; round += 1) {
+      floors.probed(floors.beginProbe(), { oldest: {}, tookMs: 0.5 }, 1);
+      expect([waitAfter(floors, 2_999), waitAfter(floors, 1)]).toEqual([1_000, 10]);
+    }
+    expect(waitAfter(floored(5), 3_000)).toBe(1_000);
+  });
+
   it('probes on while a floor stands, at once after something came behind, and again when that came during a probe', () => {
     const floors = floored(5);
     expect(floors.nextProbeInMs(1)).toBe(1_000);

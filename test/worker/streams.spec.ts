@@ -1,6 +1,7 @@
-import { describe, expect, it } from '@jest/globals';
+import { describe, expect, it, jest } from '@jest/globals';
 import { type ProbeAnswer, type StreamPlace } from '../../lib/store/job-store.js';
-import { newJob } from '../support/store.js';
+import { openBucket, uuid } from '../store/exchange-fixture.js';
+import { newJob, registerTestNode, turn } from '../support/store.js';
 import { engineFixture } from './engine-fixture.js';
 import { pollEvery } from '../support/poll.js';
 
@@ -74,6 +75,30 @@ describe('what stands at the head of a stream', () => {
     const dropped = one.events.next('floor', ({ change }) => change === 'dropped');
     one.real.probe = async (request): Promise<ProbeAnswer> => ({ ...(await probe(request)), tookMs: 0.1 });
     expect(await dropped).toMatchObject({ place: undefined });
+  });
+
+  it('a floor among jobs of one due time has an id, and a job that is released behind it is found', async () => {
+    const one = await fixture.node({ handlers: { work: () => {} } });
+    const probe = one.real.probe.bind(one.real);
+    one.real.probe = async (request): Promise<ProbeAnswer> => ({ ...(await probe(request)), tookMs: 5 });
+    const requests = jest.spyOn(one.real, 'exchange');
+    const runAt = new Date(Date.now() - 60_000);
+    const [released] = await one.enqueue({ runAt });
+    const elsewhere = await openBucket(fixture.database, uuid(1));
+    await registerTestNode(one.real, elsewhere.node.id);
+    await one.real.exchange(turn(elsewhere, { handlers: [{ name: 'work', version: 1 }] }));
+    await one.runtime.start();
+    for (const event of ['probe', 'floor'] as const)
+      await Promise.all([one.events.next(event), one.events.next('settled'), one.enqueue({ runAt })]);
+    const [[last]] = await Promise.all([one.enqueue({ runAt }), one.events.next('settled')]);
+    await Promise.all([one.enqueue({ runAt }), one.events.next('settled')]);
+    expect(requests).toHaveBeenCalledWith(expect.objectContaining({ floorIds: { 2: last } }));
+    const settled = one.events.next('settled');
+    await one.real.exchange(
+      turn(elsewhere, { want: 0, settle: [{ id: released!, claimSeq: '1', outcome: 'released' }] }),
+    );
+    one.messages.newWork('default', 2, { behind: true });
+    expect(await settled).toMatchObject({ jobId: released });
   });
 
   it('a suspect, which is taken from anywhere in its stream, moves no floor past what nobody claimed', async () => {
