@@ -1,6 +1,11 @@
+import { isDeepStrictEqual } from 'node:util';
 import { afterEach, expect, it } from '@jest/globals';
+import pg from 'pg';
+import { clientConfigOf } from '../../lib/store/postgres/connections/connection-config.js';
+import { EngineConnections } from '../../lib/store/postgres/connections/engine-connections.js';
 import { ChaosFixture } from '../chaos/chaos-fixture.js';
 import { pollOption } from '../support/poll.js';
+import { until } from '../support/until.js';
 import { type PgBouncer, startPgBouncer } from './pgbouncer.js';
 
 /**
@@ -39,3 +44,26 @@ it.each([
   },
   60_000,
 );
+
+it('a busy recorder gives the last place to a client that waits for it, and records on', async () => {
+  pooler = await startPgBouncer(chaos.database.url, { pool_mode: 'session', default_pool_size: 2 });
+  const engine = new EngineConnections(clientConfigOf(pooler.url), 1, 'busy');
+  const client = new pg.Client(pooler.url);
+  const pid = () => [{ statement: { text: 'select pg_backend_pid()' }, parameters: [] }];
+  const sharesAPlace = async (): Promise<boolean> =>
+    isDeepStrictEqual(...(await Promise.all([engine.loops.claim(pid), engine.loops.record(pid)])));
+  try {
+    await until(async () => !(await sharesAPlace()));
+    let served = false;
+    await Promise.all([
+      client
+        .connect()
+        .then(() => client.query('select'))
+        .then(() => (served = true)),
+      until(async () => (await sharesAPlace()) && served),
+    ]);
+    expect(await sharesAPlace()).toBe(true);
+  } finally {
+    await Promise.all([client.end(), engine.close()]);
+  }
+});

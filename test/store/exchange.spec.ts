@@ -226,6 +226,35 @@ describe('claiming', () => {
     expect((await turn(bucket, { want: 1, readPast: 100 })).claimed.map((j) => j.id)).toEqual([uuid(399)]);
   });
 
+  it('with readAll passes thousands of rows that others have locked', async () => {
+    await insertJobs(
+      database,
+      Array.from({ length: 3_002 }, (_, n) => ({ id: uuid(n) })),
+    );
+    const other = await database.connect();
+    await other.query(`begin; select from ratchet.job where id < '${uuid(3_000)}' for update`);
+    const bounded = await turn(bucket, { want: 2 });
+    const all = await turn(bucket, { want: 2, readAll: true });
+    await other.query('rollback');
+    expect(bounded.claimed).toEqual([]);
+    expect(all.claimed.map(({ id }) => id)).toEqual([uuid(3_000), uuid(3_001)]);
+  });
+
+  it.each([false, true])(
+    'passes smaller ids only among the jobs that are due at the floor (readAll: %s)',
+    async (readAll) => {
+      await insertJobs(
+        database,
+        [1, 2, 3, 4, 5].map((n) => ({ id: uuid(n), overdue: n === 1 ? 1 : 60 })),
+      );
+      const [first] = (await turn(bucket, { want: 1 })).claimed;
+      const request = { want: 9, readAll, floors: { 2: first!.place } };
+      const { claimed } = await turn(bucket, { ...request, floorIds: { 2: uuid(4) } });
+      expect(claimed.map(({ id }) => id)).toEqual([4, 5, 1].map(uuid));
+      expect((await turn(bucket, request)).claimed).toMatchObject([{ id: uuid(3) }]);
+    },
+  );
+
   it('starts at a floor, the floor row included', async () => {
     await insertJobs(database, [
       { id: uuid(1), overdue: 100 },
@@ -264,6 +293,45 @@ describe('settling', () => {
     await turn(bucket, { settle: [{ id: uuid(1), claimSeq: '1', outcome: 'succeeded', drop: true }] });
     expect(await database.query('select id from ratchet.jobs')).toEqual([]);
     expect(await database.query('select * from ratchet.job_payload')).toEqual([]);
+  });
+
+  it('successes in any order keep each its own claim, result, progress, drop and time', async () => {
+    const json = fc.oneof(
+      fc.constantFrom('null', '[]', '[[1], 2]', '"a,b"', '{"a": null}'),
+      fc.nat().map(String),
+    );
+    const success = fc.record(
+      { id: fc.uuid(), ranMs: fc.nat(100_000), result: json, progress: json, drop: fc.boolean() },
+      { requiredKeys: ['id', 'ranMs'] },
+    );
+    await fc.assert(
+      fc.asyncProperty(fc.uniqueArray(success, { selector: ({ id }) => id, minLength: 2 }), async (batch) => {
+        await database.query('delete from ratchet.job_history');
+        await insertJobs(database, batch);
+        await database.query('update ratchet.job set claim_seq = array_position($1::uuid[], id) - 1', [
+          batch.map(({ id }) => id),
+        ]);
+        await turn(bucket, { wantAhead: batch.length });
+        const settle = batch.map((one, n) => ({
+          ...one,
+          claimSeq: String(n + 1),
+          outcome: 'succeeded' as const,
+        }));
+        await turn(bucket, { settle });
+        expect(await live()).toEqual([]);
+        expect(
+          await database.query(
+            `select id, result::text, progress::text, (extract(epoch from ended_at - begun_at) * 1000)::int as "ranMs"
+               from ratchet.job_history order by claim_seq`,
+          ),
+        ).toEqual(
+          batch
+            .filter(({ drop }) => !drop)
+            .map(({ id, ranMs, result = null, progress = null }) => ({ id, ranMs, result, progress })),
+        );
+      }),
+      { seed: 1, numRuns: 25 },
+    );
   });
 
   it('failure moves it to the dead letter', async () => {

@@ -1,8 +1,12 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
+import fc from 'fast-check';
 import { uuidv7 } from 'uuidv7';
+import { DEFAULT_BACKOFF } from '../../lib/jobs/backoff.js';
+import { type NewJob } from '../../lib/store/job-store.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { createStore, newJob, registerTestNode, transactionOf, turn } from '../support/store.js';
 import { type PostgresJobStore } from '../../lib/store/postgres/postgres-job-store.js';
+import { openBucket } from './exchange-fixture.js';
 
 let database: TestDatabase;
 let store: PostgresJobStore;
@@ -44,6 +48,70 @@ describe('insert', () => {
     const answers = await store.insert(jobs);
     expect(answers).toEqual(jobs.map(({ id }) => ({ outcome: 'created', id })));
     expect(await count(`lane = 'bulk'`)).toBe(5_000);
+  });
+
+  it('stores each of many plain jobs as it would store it alone', async () => {
+    const parents = [newJob({ lane: 'parents' }), newJob({ lane: 'parents' })];
+    await store.insert(parents);
+    await store.exchange(turn(await openBucket(database, uuidv7(), 'parents')));
+    // A new field of a job does not compile until it is here.
+    const values: {
+      [
+        F in Exclude<keyof NewJob, 'id' | 'payload' | 'businessKey' | 'onConflict' | 'idempotencyKey'>
+      ]: NewJob[F][];
+    } = {
+      name: ['a', 'b"'],
+      version: [1, 2],
+      lane: ['runs-a', 'runs-b'],
+      priority: [0, 4],
+      delayMs: [0, 1_500],
+      runAt: [undefined, new Date(1_000), new Date(2_000)],
+      maxRetries: [undefined, 0, 7],
+      backoff: [undefined, DEFAULT_BACKOFF],
+      timeoutMs: [undefined, 1, 2],
+      tags: [[], ['a'], ['{b,"c"}']],
+      metadata: [undefined, 'null', '{"a":[1]}'],
+      parent: [undefined, ...parents.map(({ id }) => ({ id, claimSeq: '1' }))],
+    };
+    // Neighbours differ in one field at most, so that each field by itself has to end a run.
+    const changes = Object.entries(values).flatMap(([field, all]) =>
+      all.map((value) => ({ [field]: value })),
+    );
+    const payload = fc.constantFrom(
+      'null',
+      '"null"',
+      '[]',
+      '[null]',
+      '[[1],2]',
+      '0',
+      '1.50',
+      'false',
+      '"],["',
+      '{"a":null}',
+    );
+    const step = fc.tuple(fc.constantFrom(...changes), fc.array(payload, { minLength: 1, maxLength: 2 }));
+    const takeRows = () =>
+      database.query(
+        `with gone as (delete from ratchet.job where lane like 'runs-_' returning *)
+         select to_jsonb(g) - 'created_at' - 'scheduled_at' as job, payload::text, metadata::text,
+                case when scheduled_at < created_at then scheduled_at::text else (scheduled_at - created_at)::text end as due
+           from gone g order by id`,
+      );
+    await fc.assert(
+      fc.asyncProperty(fc.array(step, { minLength: 10 }), async (steps) => {
+        const fields = { lane: 'runs-a' };
+        const jobs = steps.flatMap(([change, payloads]) => {
+          Object.assign(fields, change);
+          return payloads.map((text) => newJob({ ...fields, payload: text }));
+        });
+        const answers = await store.insert(jobs);
+        const together = await takeRows();
+        await Promise.all(jobs.map((job) => store.insert([job])));
+        expect(together).toEqual(await takeRows());
+        expect(answers).toEqual(jobs.map(({ id }) => ({ outcome: 'created', id })));
+      }),
+      { seed: 1, numRuns: 15 },
+    );
   });
 
   it('is all or nothing over several statements', async () => {

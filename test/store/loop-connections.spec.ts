@@ -1,3 +1,4 @@
+import { isDeepStrictEqual } from 'node:util';
 import { afterAll, describe, expect, it } from '@jest/globals';
 import { type JobScheduler, type RatchetModuleOptions } from 'nestjs-ratchet';
 import { clientConfigOf } from '../../lib/store/postgres/connections/connection-config.js';
@@ -101,6 +102,20 @@ describe('the connections of a node', () => {
 });
 
 describe('outcomes', () => {
+  const pid = () => [{ statement: { text: 'select pg_backend_pid()' }, parameters: [] }];
+
+  it('get a connection of their own when a claim has to wait behind a slow one', async () => {
+    const engine = new EngineConnections(clientConfigOf(apps.database.url), 1, 'slow');
+    ends.push(() => engine.close());
+    const { loops } = engine;
+    const claimer = await loops.claim(pid);
+    expect(await loops.record(pid)).toEqual(claimer);
+    const slow = () => [{ statement: { text: 'select pg_sleep(0.3)' }, parameters: [] }];
+    await Promise.all([loops.record(slow), loops.claim(pid)]);
+    await until(async () => !isDeepStrictEqual(await loops.record(pid), claimer));
+    expect(await loops.claim(pid)).toEqual(claimer);
+  });
+
   it('do not wait for a connection that neither comes nor is refused', async () => {
     const config = clientConfigOf(apps.database.url);
     const silent = await createTcpProxy(apps.database.url);
@@ -112,7 +127,6 @@ describe('outcomes', () => {
       'counted',
     );
     ends.push(() => engine.close().then(() => silent.close()));
-    const pid = () => [{ statement: { text: 'select pg_backend_pid()' }, parameters: [] }];
     for (let round = 0; round < 100; round++) {
       const [claimer, recorder] = await Promise.all([engine.loops.claim(pid), engine.loops.record(pid)]);
       expect(recorder).toEqual(claimer);
