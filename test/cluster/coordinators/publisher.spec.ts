@@ -11,16 +11,21 @@ class Bench {
   readonly faults: unknown[] = [];
   mended = 0;
   answer: () => Promise<void> = () => Promise.resolve();
-  readonly publisher = new Publisher({
-    clock: this.clock,
-    intervalMs: 20,
-    send: (messages) => {
-      this.sent.push(messages.map((message) => ('lane' in message ? message.lane : message.jobId)));
-      return this.answer();
-    },
-    onFault: (error) => this.faults.push(error),
-    onMended: () => (this.mended += 1),
-  });
+  readonly publisher: Publisher;
+
+  constructor(pace: { loneIntervalMs?: number } = {}) {
+    this.publisher = new Publisher({
+      clock: this.clock,
+      intervalMs: 20,
+      ...pace,
+      send: (messages) => {
+        this.sent.push(messages.map((message) => ('lane' in message ? message.lane : message.jobId)));
+        return this.answer();
+      },
+      onFault: (error) => this.faults.push(error),
+      onMended: () => (this.mended += 1),
+    });
+  }
 
   add(...lanes: string[]): Promise<void> {
     for (const lane of lanes) this.publisher.add(wakeup(lane));
@@ -60,6 +65,22 @@ describe('Publisher', () => {
     expect(bench.sent).toHaveLength(2);
     await bench.add('d');
     expect(bench.sent).toHaveLength(3);
+  });
+
+  it('rests only briefly after a message that came alone, but not after several that became one', async () => {
+    bench = new Bench({ loneIntervalMs: 2 });
+    await bench.add('a');
+    for (const [restMs, ...lanes] of [
+      [2, 'b', 'b'],
+      [20, 'c'],
+      [2, 'd'],
+    ] as const) {
+      await bench.add(...lanes);
+      await bench.pass(restMs - 1);
+      expect(bench.sent.flat()).not.toContain(lanes[0]);
+      await bench.pass(1);
+      expect(bench.sent.at(-1)).toEqual([lanes[0]]);
+    }
   });
 
   it('never sends two at a time', async () => {
