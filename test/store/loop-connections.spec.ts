@@ -1,4 +1,3 @@
-import { isDeepStrictEqual } from 'node:util';
 import { afterAll, describe, expect, it } from '@jest/globals';
 import { type JobScheduler, type RatchetModuleOptions } from 'nestjs-ratchet';
 import { clientConfigOf } from '../../lib/store/postgres/connections/connection-config.js';
@@ -104,16 +103,22 @@ describe('the connections of a node', () => {
 describe('outcomes', () => {
   const pid = () => [{ statement: { text: 'select pg_backend_pid()' }, parameters: [] }];
 
-  it('get a connection of their own when a claim has to wait behind a slow one', async () => {
+  it('that hang on the claimer’s connection keep it, and claims go on through another', async () => {
     const engine = new EngineConnections(clientConfigOf(apps.database.url), 1, 'slow');
     ends.push(() => engine.close());
     const { loops } = engine;
     const claimer = await loops.claim(pid);
     expect(await loops.record(pid)).toEqual(claimer);
-    const slow = () => [{ statement: { text: 'select pg_sleep(0.3)' }, parameters: [] }];
-    await Promise.all([loops.record(slow), loops.claim(pid)]);
-    await until(async () => !isDeepStrictEqual(await loops.record(pid), claimer));
-    expect(await loops.claim(pid)).toEqual(claimer);
+    const holder = await apps.database.connect();
+    await holder.query('begin; select pg_advisory_xact_lock(12)');
+    const hanging = loops.record(() => [
+      { statement: { text: 'select pg_advisory_xact_lock(12)' }, parameters: [] },
+    ]);
+    const other = await loops.claim(pid);
+    expect(other).not.toEqual(claimer);
+    await holder.query('commit');
+    await hanging;
+    expect(await loops.claim(pid)).toEqual(other);
   });
 
   it('do not wait for a connection that neither comes nor is refused', async () => {

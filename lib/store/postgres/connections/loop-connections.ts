@@ -29,9 +29,9 @@ const ENQUEUE_GUARD_MS = 6_000;
 export class LoopConnections {
   readonly #stretch = new Alarm(realTime, { background: true });
   readonly #warning = new Throttle();
-  /** Outcomes that wait for the claims in flight, or for a connection of their own. */
+  /** Requests of one loop that wait for those of the other, or for a further connection. */
   readonly #waiting = new Waiters();
-  readonly #claimer: EngineConnection;
+  #claimer: EngineConnection;
   #recorders: EngineConnection[] = [];
   readonly #closing = new Set<EngineConnection>();
   #opening: EngineConnection | undefined;
@@ -49,12 +49,14 @@ export class LoopConnections {
   }
 
   async claim(calls: Calls, guardMs?: number): Promise<Row[]> {
-    const endWait = this.#claimer.load > this.#claims ? this.#beginWait() : undefined;
+    if (!this.#freeClaimer()) {
+      await this.#wait();
+      this.#freeClaimer();
+    }
     this.#claims += 1;
     try {
       return await this.#claimer.send(calls, guardMs);
     } finally {
-      endWait?.();
       this.#claims -= 1;
       if (this.#claims === 0) this.#waiting.tell();
     }
@@ -70,14 +72,13 @@ export class LoopConnections {
 
   async record(calls: Calls): Promise<Row[]> {
     this.#batches += 1;
-    if (!this.#idlestRecorder() && this.#claims > 0) {
-      const endWait = this.#beginWait();
-      await this.#waiting.wait();
-      endWait();
-    }
+    if (!this.#idlestRecorder() && this.#claims > 0) await this.#wait();
     const own = this.#idlestRecorder();
     if (own && own.load > 0) this.#clashed();
-    return (own ?? this.#claimer).send(calls);
+    if (own) return own.send(calls);
+    return this.#claimer.send(calls).finally(() => {
+      if (this.#claims === 0) this.#waiting.tell();
+    });
   }
 
   async close(): Promise<void> {
@@ -108,9 +109,21 @@ export class LoopConnections {
     this.#closing.delete(connection);
   }
 
-  #beginWait(): () => void {
+  /** False while outcomes hold the claimer's connection. If one of the recorder's is idle by now, the two trade places. */
+  #freeClaimer(): boolean {
+    if (this.#claims > 0 || this.#claimer.load === 0) return true;
+    const idle = this.#idlestRecorder();
+    if (idle?.load !== 0) return false;
+    this.#recorders = this.#recorders.map((one) => (one === idle ? this.#claimer : one));
+    this.#claimer = idle;
+    return true;
+  }
+
+  async #wait(): Promise<void> {
     this.#clashed();
-    return realTime.timer(LONG_WAIT_MS, () => void this.#open(), true);
+    const cancel = realTime.timer(LONG_WAIT_MS, () => void this.#open(), true);
+    await this.#waiting.wait();
+    cancel();
   }
 
   #clashed(): void {
