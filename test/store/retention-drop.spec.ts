@@ -77,12 +77,11 @@ describe("history: 'drop'", () => {
     let runs = 0;
     const one = await fixture.node({
       settings,
-      handlers: {
-        work: drop(() => {
-          runs += 1;
-          void one.faults.fail('exchange', { kind: 'unknown', when: 'after' });
-        }),
-      },
+      handlers: { work: drop(() => void (runs += 1)) },
+    });
+    const off = one.debug.at('record.sending', () => {
+      off();
+      return void one.faults.fail('exchange', { kind: 'unknown', when: 'after' });
     });
     await one.runtime.start();
     const reconciled = one.events.next('reconciled', ({ cause }) => cause === 'unknown_commit');
