@@ -1,6 +1,6 @@
 /**
  * `npm run bench:exit -- [--runs N]`: how long a node takes to leave, from the first word of the drain to the end of `close()`; once idle,
- * once under load with at least 500 jobs claimed ahead. Nothing of it may be left behind, and nobody be charged: otherwise it throws.
+ * once under load with about 500 jobs claimed ahead. Nothing of it may be left behind, and nobody be charged: otherwise it throws.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
