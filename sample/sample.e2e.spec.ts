@@ -140,10 +140,12 @@ describe('the sample, as users run it', () => {
     expect(third.figure('redriven')).toBe(1);
     expect(third.figure('failed for good')).toBe(1);
     expect(third.figure('failed and retried')).toBeGreaterThan(0);
-    expect(third.figure('cut off by a kill')).toBeGreaterThan(0);
+    // What was claimed ahead comes back from a kill uncharged. A row without any is not printed.
+    const killed = (third.figure('cut off by a kill') || 0) + (third.figure('given back') || 0);
+    expect(killed).toBeGreaterThan(0);
     expect(third.figure('invoiced, EUR').toFixed(2)).toBe(total());
-    const parts = ['succeeded', 'failed and retried', 'failed for good', 'cut off by a kill'];
-    expect(third.figure('executions')).toBe(parts.reduce((sum, part) => sum + third.figure(part), 0));
+    const parts = ['succeeded', 'failed and retried', 'failed for good'];
+    expect(third.figure('executions')).toBe(parts.reduce((sum, part) => sum + third.figure(part), killed));
 
     const fourth = new Start(folder);
     expect(await fourth.ended).toEqual({ code: 0, signal: null });

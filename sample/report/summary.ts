@@ -37,7 +37,7 @@ export class Summary {
     this.#row('  failed and retried', ended('retried'));
     this.#row('  failed for good', ended('failed'));
     if (ended('crashed') > 0) this.#row('  cut off by a kill', ended('crashed'));
-    if (ended('released') > 0) this.#row('  given back by a stop', ended('released'));
+    if (ended('released') > 0) this.#row('  given back, uncharged', ended('released'));
     this.#row('redriven', ended('failed') - stillFailed);
     this.#row('invoice files', files.length);
     this.#row('invoiced, EUR', euro(built.reduce((sum, invoice) => sum + invoice.totalCents, 0)));

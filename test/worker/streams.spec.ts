@@ -1,9 +1,8 @@
 import { describe, expect, it, jest } from '@jest/globals';
 import { type ProbeAnswer, type StreamPlace } from '../../lib/store/job-store.js';
-import { openBucket, uuid } from '../store/exchange-fixture.js';
+import { pollEvery } from '../support/poll.js';
 import { newJob, registerTestNode, turn } from '../support/store.js';
 import { engineFixture } from './engine-fixture.js';
-import { pollEvery } from '../support/poll.js';
 
 describe('what stands at the head of a stream', () => {
   const fixture = engineFixture();
@@ -84,8 +83,7 @@ describe('what stands at the head of a stream', () => {
     const requests = jest.spyOn(one.real, 'exchange');
     const runAt = new Date(Date.now() - 60_000);
     const [released] = await one.enqueue({ runAt });
-    const elsewhere = await openBucket(fixture.database, uuid(1));
-    await registerTestNode(one.real, elsewhere.node.id);
+    const elsewhere = await one.real.openBucket(await registerTestNode(one.real), 'default');
     await one.real.exchange(turn(elsewhere, { handlers: [{ name: 'work', version: 1 }] }));
     await one.runtime.start();
     for (const event of ['probe', 'floor'] as const)
