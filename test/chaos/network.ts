@@ -97,7 +97,8 @@ export class Network {
   #read(pair: Pair, request: string): void {
     const claims = request.includes('ratchet-exchange-claim');
     pair.listens ||= /\blisten\b/i.test(request);
-    pair.claims ||= claims;
+    // The loops may trade connections: the claimer's is the one that claimed last.
+    if (claims) for (const each of this.#pairs) each.claims = each === pair;
     const sentBy = {
       claimer: claims,
       recorder: !pair.claims && request.includes('ratchet-exchange-succeed'),
