@@ -9,9 +9,10 @@ import pg from 'pg';
 /** Prepares to drain the pending jobs called `name`, with the statements of the build at the URL `dist`. */
 export async function drainBare({ url, dist, name, slots }) {
   const load = (path) => import(`${String(dist).replace(/\/$/, '')}/${path}.js`);
-  const { exchangeStatement, lockBucket } = await load('store/postgres/statements/exchange/exchange');
-  const { exchangeParameters, shapeOf } = await load('store/postgres/statements/exchange/request');
-  const { pinnedOptions } = await load('store/postgres/connections/pinned-settings');
+  const { exchangeParameters, exchangeStatement, lockBucket, shapeOf } = await load(
+    'postgres/exchange/exchange',
+  );
+  const { pinnedOptions } = await load('postgres/connections/driver');
   const { MOST_CLAIMS } = await load('worker/claimer');
 
   const connection = () => new pg.Client({ connectionString: url, options: pinnedOptions(), pipeline: true });

@@ -8,8 +8,8 @@ export {
   RatchetModule,
   type RatchetModuleAsyncOptions,
   type RatchetModuleOptions,
-} from './ratchet.module.js';
-export { DEFAULTS } from './ratchet.defaults.js';
+} from './module/ratchet.module.js';
+export { DEFAULTS } from './options/defaults.js';
 export {
   type EmbeddedDatabaseOptions,
   type LaneOptions,
@@ -18,22 +18,21 @@ export {
   type RatchetOptions,
   type RatchetOptionsFactory,
   type RatchetSettings,
-} from './ratchet.options.js';
-export { type RatchetExtras } from './ratchet.extras.js';
-export { type PortOverride, type RatchetPorts } from './ratchet.ports.js';
+} from './options/options.js';
+export { type PortOverride, type RatchetExtras, type RatchetPorts } from './module/ports.js';
 
-export { Job } from './decorators/job.decorator.js';
-export { OnJobFailure } from './decorators/on-job-failure.decorator.js';
-export { type PayloadFor, payloadFor } from './decorators/payload-for.js';
+export { Job, OnJobFailure } from './handlers/job.decorator.js';
 export {
   type GivenPayload,
+  type PayloadFor,
+  payloadFor,
   Recurring,
   type RecurringDecorator,
   type RecurringHandler,
   type RecurringOptions,
   type RecurringPayloadHandler,
   type RecurringPayloadOptions,
-} from './decorators/recurring.decorator.js';
+} from './handlers/recurring.decorator.js';
 export { type Backoff, type ResolvedBackoff } from './jobs/backoff.js';
 export { defineJob } from './jobs/define-job.js';
 export { type Duration } from './jobs/duration.js';
@@ -53,28 +52,30 @@ export {
   type ResultOptions,
   type SavedDurability,
 } from './jobs/enqueue-options.js';
-export { JobContext, TransactionalJobContext } from './jobs/job-context.js';
 export {
   type ContextOf,
   type InputOf,
+  JobContext,
   type JobDecorator,
   type JobDefinition,
   type JobHandler,
   type JobPolicy,
   type JobPolicyWithSchema,
   type PayloadOf,
+  RecurringContext,
   type ResultOf,
   type ResultType,
+  resultType,
+  TransactionalJobContext,
 } from './jobs/job-definition.js';
-export { resultType } from './jobs/result-type.js';
 export {
   type BulkOptions,
   type BulkOutcome,
   type BulkPreview,
   type FindOptions,
   type JobFilter,
-  type OneOrMore,
   type MaybePreviewOptions,
+  type OneOrMore,
   type PreviewOptions,
   type RescheduleWhen,
   type TimeWindow,
@@ -92,7 +93,7 @@ export {
   type LiveJobStatus,
   type TerminalJobStatus,
 } from './jobs/job-status.js';
-export { type JsonPrimitive, type JsonValue } from './jobs/json.js';
+export { type JsonPrimitive, type JsonValue } from './jobs/json-payload.js';
 export {
   type ContextFor,
   type JobOptions,
@@ -104,15 +105,13 @@ export {
   type Misfire,
   type Overlap,
   type Recurrence,
-  type RecurringScope,
   recurrenceOf,
+  type RecurringScope,
 } from './jobs/recurrence.js';
-export { RecurringContext } from './jobs/recurring-context.js';
 export { type ScheduleOptions } from './recurring/schedule-options.js';
 export { type RuleSource } from './recurring/time/recurrence-rule.js';
 
-export { type JobPage } from './scheduler/job-finder.js';
-export { type JobInfo } from './scheduler/job-info.js';
+export { type JobInfo, type JobPage } from './scheduler/job-finder.js';
 export { JobScheduler } from './scheduler/job-scheduler.js';
 export { RecurringScheduler } from './scheduler/recurring/recurring-scheduler.js';
 export {
@@ -139,27 +138,26 @@ export {
   type LaneInfo,
   type MoveLaneOptions,
   RatchetBuckets,
-} from './buckets/ratchet-buckets.js';
+} from './scheduler/ratchet-buckets.js';
 export { currentJob } from './worker/execution/context.js';
 export { type DrainOptions, RatchetRuntime, type RuntimeState } from './worker/runtime.js';
 
-export { RatchetEvents, type RatchetEventListener } from './observability/ratchet-events.js';
-export { RatchetMonitor } from './observability/ratchet-monitor.js';
+export { type RatchetEventListener, RatchetEvents } from './observability/ratchet-events.js';
 export {
+  type BucketSnapshot,
   type EventLoopSnapshot,
   type FaultSnapshot,
   type HeartbeatSnapshot,
-  type BucketSnapshot,
   type LaneSnapshot,
   type NodeInfo,
+  RatchetMonitor,
   type RatchetSnapshot,
-} from './observability/ratchet-snapshot.js';
+} from './observability/ratchet-monitor.js';
 export {
   type ExecutionEvent,
   type FallbackEvent,
   type JobCanceledEvent,
   type JobEnqueuedEvent,
-  type JobUnsavedEvent,
   type JobEvent,
   type JobFailedEvent,
   type JobLostEvent,
@@ -168,6 +166,7 @@ export {
   type JobSnoozedEvent,
   type JobStartedEvent,
   type JobSucceededEvent,
+  type JobUnsavedEvent,
   type LaneBlockedEvent,
   type OccurrenceEvent,
   type RatchetEventMap,
@@ -183,20 +182,19 @@ export {
   ClusterCoordinator,
   type ClusterSignal,
   type CoordinatorHealth,
+  NoCoordinator,
   type Wakeup,
   type WakeupHint,
 } from './cluster/cluster-coordinator.js';
 export { BroadcastCoordinator, type BroadcastOptions } from './cluster/coordinators/broadcast-coordinator.js';
-export { NoCoordinator } from './cluster/no-coordinator.js';
 export { DefaultNodeIdentity, NodeIdentityProvider } from './cluster/node-identity.js';
 export { StartupCoordinator } from './cluster/startup-coordinator.js';
-export { DefaultRetryPolicy } from './jobs/default-retry-policy.js';
-export { type FailedExecution, RetryPolicy } from './jobs/retry-policy.js';
+export { DefaultRetryPolicy, type FailedExecution, RetryPolicy } from './jobs/retry-policy.js';
 export * from './store/job-store.js';
 export * from './store/bucket-store.js';
 export { LockStore } from './store/lock-store.js';
 export * from './store/schedule-store.js';
 export { StoreError, type StoreFaultKind } from './store/store-fault.js';
-export { migrationSql } from './store/postgres/migrations/migration-sql.js';
+export { migrationSql } from './postgres/migrations/migration-sql.js';
 
 export * from './errors/index.js';

@@ -1,5 +1,4 @@
-import { counted } from '../errors/counted.js';
-import { nearest } from '../errors/nearest.js';
+import { counted, nearest } from '../errors/wording.js';
 import { JOB_PRIORITIES, priorityOf } from '../jobs/priority.js';
 import { type LineLogger } from '../logging/line-logger.js';
 import { type EngineEvents } from '../observability/engine-events.js';

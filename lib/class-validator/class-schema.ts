@@ -1,9 +1,8 @@
 import { type StandardSchemaV1 } from '@standard-schema/spec';
+import { type ClassTransformOptions } from 'class-transformer';
+import { type ValidationError, type ValidatorOptions } from 'class-validator';
 import { InvalidClassSchemaError } from '../index.js';
-import { type ClassSchemaOptions, readClassSchemaOptions } from './class-schema-options.js';
-import { issuesOf } from './issues.js';
 import { loadPeers, type Peers } from './peers.js';
-import { type PlainOf } from './plain-of.js';
 
 /** What {@link classSchema} returns: takes the plain shape of a class, gives an instance. */
 export type ClassSchema<Input, Dto> = StandardSchemaV1<Input, Dto>;
@@ -69,4 +68,113 @@ function requireDecorated(dto: unknown, { validator }: Peers): void {
     dto,
     'a class with a decorator of class-validator on at least one property (of the copy of the package that this process loads)',
   );
+}
+
+/** What class-validator takes, with its own defaults, and `transformOptions` for class-transformer. */
+export interface ClassSchemaOptions extends Omit<ValidatorOptions, 'validationError'> {
+  /**
+   * Leaves out properties that have no decorator.
+   * @defaultValue `false`
+   */
+  whitelist?: boolean;
+  /**
+   * With `whitelist`: refuses such properties, in place of leaving them out.
+   * @defaultValue `false`
+   */
+  forbidNonWhitelisted?: boolean;
+  /**
+   * Refuses objects of which class-validator knows nothing, such as an item without `@Type`.
+   * @defaultValue `true`
+   */
+  forbidUnknownValues?: boolean;
+  /** Of `plainToInstance`. @defaultValue none */
+  transformOptions?: ClassTransformOptions;
+}
+
+const KEYS: Readonly<Record<keyof ClassSchemaOptions, 'boolean' | 'array' | 'object'>> = {
+  always: 'boolean',
+  dismissDefaultMessages: 'boolean',
+  enableDebugMessages: 'boolean',
+  forbidNonWhitelisted: 'boolean',
+  forbidUnknownValues: 'boolean',
+  groups: 'array',
+  skipMissingProperties: 'boolean',
+  skipNullProperties: 'boolean',
+  skipUndefinedProperties: 'boolean',
+  stopAtFirstError: 'boolean',
+  strictGroups: 'boolean',
+  transformOptions: 'object',
+  whitelist: 'boolean',
+};
+
+/** @throws InvalidClassSchemaError for what is no option: a misspelt `whitelist` would let everything pass. */
+function readClassSchemaOptions(given: unknown): ClassSchemaOptions {
+  if (typeof given !== 'object' || given === null || Array.isArray(given)) {
+    throw new InvalidClassSchemaError('options', given, `an object with ${Object.keys(KEYS).join(', ')}`);
+  }
+  const options = Object.fromEntries(Object.entries(given).filter(([, value]) => value !== undefined));
+  for (const [key, value] of Object.entries(options)) {
+    const kind = Object.hasOwn(KEYS, key) ? KEYS[key as keyof ClassSchemaOptions] : undefined;
+    if (kind === undefined)
+      throw new InvalidClassSchemaError(key, value, `only ${Object.keys(KEYS).join(', ')}`);
+    if (!isOf(kind, value)) throw new InvalidClassSchemaError(key, value, WORDS[kind]);
+  }
+  if (options['forbidNonWhitelisted'] === true && options['whitelist'] !== true) {
+    throw new InvalidClassSchemaError('forbidNonWhitelisted', true, 'only together with whitelist: true');
+  }
+  return options;
+}
+
+const WORDS = { boolean: 'true or false', array: 'an array of texts', object: "class-transformer's options" };
+
+function isOf(kind: keyof typeof WORDS, value: unknown): boolean {
+  if (kind === 'boolean') return typeof value === 'boolean';
+  if (kind === 'array') return Array.isArray(value) && value.every((one) => typeof one === 'string');
+  return typeof value === 'object' && value !== null && !Array.isArray(value);
+}
+
+type AnyFunction = (...parameters: never) => unknown;
+
+/**
+ * The JSON shape of a class: its properties without its methods, and so for what they hold. A `Date` may be given as one, or
+ * as its text.
+ */
+export type PlainOf<T> = unknown extends T
+  ? T
+  : T extends string | number | boolean | null | undefined
+    ? T
+    : T extends bigint
+      ? string | number
+      : T extends Date
+        ? Date | string
+        : T extends AnyFunction
+          ? never
+          : T extends readonly unknown[]
+            ? { [Index in keyof T]: PlainOf<T[Index]> }
+            : {
+                [Key in keyof T as Exclude<T[Key], undefined> extends AnyFunction ? never : Key]: PlainOf<
+                  T[Key]
+                >;
+              };
+
+/**
+ * class-validator's tree of errors as a list, with the path of each: `['items', 2, 'price']`.
+ *
+ * @param owner - what holds the properties that the errors are of: an index of an array is a number.
+ */
+function issuesOf(
+  errors: readonly ValidationError[],
+  owner: unknown,
+  path: readonly PropertyKey[] = [],
+): StandardSchemaV1.Issue[] {
+  return errors.flatMap((error) => {
+    const property = error.property as string | undefined;
+    // An object that it knows nothing of is told without a property.
+    const here =
+      property === undefined ? path : [...path, Array.isArray(owner) ? Number(property) : property];
+    const messages = Object.values(error.constraints ?? {});
+    const own = messages.map((message) => ({ message, path: here }));
+    const nested = issuesOf(error.children ?? [], error.value, here);
+    return own.length + nested.length > 0 ? [...own, ...nested] : [{ message: 'is invalid', path: here }];
+  });
 }

@@ -5,5 +5,5 @@
  * @packageDocumentation
  */
 export { type ClassSchema, classSchema } from './class-schema.js';
-export { type ClassSchemaOptions } from './class-schema-options.js';
-export { type PlainOf } from './plain-of.js';
+export { type ClassSchemaOptions } from './class-schema.js';
+export { type PlainOf } from './class-schema.js';

@@ -1,6 +1,5 @@
 import { type EngineEvents } from '../observability/engine-events.js';
-import { Alarm } from '../timing/alarm.js';
-import { type Clock } from '../timing/clock.js';
+import { Alarm, type Clock } from '../timing/clock.js';
 import { type ClusterMessages } from './cluster-messages.js';
 
 export interface AwaitedEndsParts {

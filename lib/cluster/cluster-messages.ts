@@ -2,7 +2,7 @@ import { describeError } from '../errors/describe-error.js';
 import { type PriorityRank } from '../jobs/priority.js';
 import { loggerOf } from '../logging/line-logger.js';
 import { Throttle } from '../logging/throttle.js';
-import { inOwnContext } from '../timing/own-context.js';
+import { inOwnContext } from '../timing/clock.js';
 import {
   type ClusterCoordinator,
   type ClusterSignal,
@@ -10,7 +10,6 @@ import {
   type Wakeup,
   type WakeupHint,
 } from './cluster-coordinator.js';
-import { Listeners } from './listeners.js';
 
 /**
  * Tells this process first and the cluster second. Everything that makes work available, or cuts it off, speaks through
@@ -129,4 +128,26 @@ export class ClusterMessages {
 
 function isThenable(value: unknown): value is PromiseLike<unknown> {
   return typeof value === 'object' && value !== null && 'then' in value && typeof value.then === 'function';
+}
+
+/** Those who hear one kind of message. One that throws stops neither the others nor the one who tells. */
+export class Listeners<Message> {
+  readonly #listeners = new Set<{ readonly hear: (message: Message) => void }>();
+
+  /** Returns the function that unregisters. A function that is added twice is called twice. */
+  add(hear: (message: Message) => void): () => void {
+    const listener = { hear };
+    this.#listeners.add(listener);
+    return () => void this.#listeners.delete(listener);
+  }
+
+  tell(message: Message): void {
+    for (const { hear } of [...this.#listeners]) {
+      try {
+        hear(message);
+      } catch {
+        // Somebody's committed enqueue, or a socket's data event, is below us on the stack.
+      }
+    }
+  }
 }

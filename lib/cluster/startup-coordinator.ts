@@ -1,5 +1,5 @@
 import { randomInt } from 'node:crypto';
-import { InvalidStartupActionError } from '../errors/startup-errors.js';
+import { InvalidStartupActionError } from '../errors/boot-errors.js';
 import { type Duration, durationMs } from '../jobs/duration.js';
 import { textFault } from '../jobs/limits.js';
 import { type NodeRef } from '../store/job-store.js';

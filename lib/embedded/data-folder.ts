@@ -3,11 +3,10 @@ import { readdirSync, readlinkSync, realpathSync, rmSync } from 'node:fs';
 import { chown, mkdir, readdir, readFile, rename, rm, rmdir, stat, writeFile } from 'node:fs/promises';
 import { basename, dirname, join, resolve } from 'node:path';
 import { describeError } from '../errors/describe-error.js';
-import { EmbeddedFolderError, EmbeddedVersionError } from '../errors/embedded-errors.js';
+import { EmbeddedFolderError, EmbeddedVersionError } from '../errors/subpath-errors.js';
 import { loggerOf } from '../logging/line-logger.js';
 import { LOGIN } from './postmaster.js';
-import { type Programs } from './programs.js';
-import { reachablePlace, requireOwned } from './reachable.js';
+import { type Programs, reachablePlace, requireOwned } from './programs.js';
 
 const logger = loggerOf('RatchetEmbedded');
 

@@ -1,13 +1,16 @@
+import { randomBytes } from 'node:crypto';
+import { open, readFile, rm, stat, utimes } from 'node:fs/promises';
 import { createServer } from 'node:net';
-import { EmbeddedInProductionError, EmbeddedStartError } from '../errors/embedded-errors.js';
+import { clearInterval, setInterval } from 'node:timers';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { describeError } from '../errors/describe-error.js';
+import { EmbeddedInProductionError, EmbeddedStartError } from '../errors/subpath-errors.js';
 import { loggerOf } from '../logging/line-logger.js';
-import { DEFAULTS } from '../ratchet.defaults.js';
-import { type EmbeddedDatabaseOptions } from '../ratchet.options.js';
-import { findBinaries } from './binaries.js';
+import { DEFAULTS } from '../options/defaults.js';
+import { type EmbeddedDatabaseOptions } from '../options/options.js';
 import { DataFolder } from './data-folder.js';
-import { withLock } from './folder-lock.js';
 import { findPostmaster, LOGIN, type Postmaster } from './postmaster.js';
-import { type ProgramEnd, Programs } from './programs.js';
+import { findBinaries, type ProgramEnd, Programs } from './programs.js';
 
 /** A running server for development. */
 export interface EmbeddedPostgres {
@@ -147,4 +150,39 @@ function freePort(): Promise<number> {
       server.close(() => resolve(port));
     });
   });
+}
+
+const REFRESH_MS = 1_000;
+/** A holder refreshes its lock every second: one this old was left behind. No pids are compared, containers reuse them. */
+const STALE_MS = 10_000;
+const LOOK_EVERY_MS = 50;
+
+/** One process at a time sets up, starts or stops the server of a folder. */
+async function withLock<T>(file: string, work: () => Promise<T>): Promise<T> {
+  const mark = randomBytes(8).toString('hex');
+  while (!(await take(file, mark))) await sleep(LOOK_EVERY_MS);
+  const refresh = setInterval(() => {
+    const now = new Date();
+    utimes(file, now, now).catch(() => undefined);
+  }, REFRESH_MS);
+  try {
+    return await work();
+  } finally {
+    clearInterval(refresh);
+    if ((await readFile(file, 'utf8').catch(() => '')) === mark) await rm(file, { force: true });
+  }
+}
+
+async function take(file: string, mark: string): Promise<boolean> {
+  try {
+    const handle = await open(file, 'wx');
+    await handle.writeFile(mark);
+    await handle.close();
+    return true;
+  } catch (error) {
+    if (describeError(error).code !== 'EEXIST') throw error;
+  }
+  const found = await stat(file).catch(() => undefined);
+  if (found && Date.now() - found.mtimeMs > STALE_MS) await rm(file, { force: true });
+  return false;
 }

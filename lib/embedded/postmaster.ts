@@ -6,7 +6,7 @@ import { performance } from 'node:perf_hooks';
 import { setTimeout as sleep } from 'node:timers/promises';
 import pg from 'pg';
 import { describeError } from '../errors/describe-error.js';
-import { EmbeddedFolderError } from '../errors/embedded-errors.js';
+import { EmbeddedFolderError } from '../errors/subpath-errors.js';
 
 /** A server that runs on a data folder. */
 export interface Postmaster {

@@ -1,4 +1,5 @@
 import { RatchetError } from './ratchet-error.js';
+import { showValue } from './wording.js';
 
 /** One thing that is wrong with an option. */
 export interface OptionProblem {
@@ -76,5 +77,18 @@ export class DataSourceUnfitError extends RatchetError {
 
   constructor(asked: string, what: string) {
     super(`DATA_SOURCE_UNFIT: RatchetModule: dataSource: ${asked} is ${what}`);
+  }
+}
+
+/** An argument of a `StartupCoordinator` that cannot be right. */
+export class InvalidStartupActionError extends RatchetError {
+  override readonly code = 'INVALID_STARTUP_ACTION';
+
+  constructor(
+    readonly argument: 'action' | 'ttl',
+    readonly value: unknown,
+    readonly allowed: string,
+  ) {
+    super(`INVALID_STARTUP_ACTION: ${argument}: ${showValue(value)} is wrong; allowed: ${allowed}`);
   }
 }

@@ -1,4 +1,4 @@
-import { showValue } from './show-value.js';
+import { showValue } from './wording.js';
 
 /** What is known of anything that was thrown. */
 export interface ErrorDescription {

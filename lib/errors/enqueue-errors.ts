@@ -1,6 +1,5 @@
 import { RatchetError } from './ratchet-error.js';
-import { showValue } from './show-value.js';
-import { wrongValue } from './wrong-value.js';
+import { showValue, wrongValue } from './wording.js';
 
 /** An option of `enqueue` or `enqueueMany` that cannot be right. */
 export class InvalidEnqueueOptionError extends RatchetError {
@@ -116,6 +115,159 @@ export class JobNotFoundError extends RatchetError {
   constructor(readonly jobId: string) {
     super(
       `JOB_NOT_FOUND: ${showValue(jobId)} is no job: it was never committed, retention has removed it, or it succeeded and its definition keeps nothing (history: 'drop')`,
+    );
+  }
+}
+
+/** Too much waits for the database already: the process takes in more than can be saved. Try again later, or use `enqueueMany`. */
+export class IntakeFullError extends RatchetError {
+  override readonly code = 'INTAKE_FULL';
+  override readonly retryable = true;
+
+  constructor(waiting: number) {
+    super(
+      `INTAKE_FULL: ${waiting} jobs wait to be saved; await some enqueue() calls before making more, or use enqueueMany()`,
+    );
+  }
+}
+
+/** The transaction given is over, and its QueryRunner released: the connection may be in other hands. */
+export class TransactionReleasedError extends RatchetError {
+  override readonly code = 'TRANSACTION_RELEASED';
+
+  constructor() {
+    super(
+      'TRANSACTION_RELEASED: enqueue.transaction: the transaction is over and its QueryRunner released; enqueue and await it inside, before the commit',
+    );
+  }
+}
+
+/** The transaction given belongs to a database that does not hold Ratchet's tables: nothing could be committed together. */
+export class ForeignTransactionError extends RatchetError {
+  override readonly code = 'FOREIGN_TRANSACTION';
+
+  constructor(readonly database: string) {
+    super(
+      `FOREIGN_TRANSACTION: enqueue.transaction: the transaction is one of the ${database}, which is not where Ratchet keeps its jobs; ` +
+        'give the manager of the DataSource that RatchetModule uses, or enqueue after the commit',
+    );
+  }
+}
+
+/** The database was lost while jobs were being saved: nobody can say whether they were. */
+export class EnqueueInDoubtError extends RatchetError {
+  override readonly code = 'ENQUEUE_IN_DOUBT';
+
+  constructor(
+    readonly ids: readonly string[],
+    options: { cause: unknown },
+  ) {
+    super(
+      `ENQUEUE_IN_DOUBT: the database was lost while ${ids.length === 1 ? `job ${String(ids[0])}` : `${ids.length} jobs`} were being saved, and they may or may not be there; ` +
+        'ask get(id) once it is back, or enqueue with an idempotencyKey, which may be repeated safely',
+      options,
+    );
+  }
+}
+
+/** The application stopped before a job of `durability: 'buffered'` was saved: it is not there. */
+export class EnqueueAbandonedError extends RatchetError {
+  override readonly code = 'ENQUEUE_ABANDONED';
+
+  constructor(options?: { cause: unknown }) {
+    super(
+      "ENQUEUE_ABANDONED: enqueue.durability: the application stopped before this 'buffered' job was saved, so it is not there; " +
+        "enqueue it again, and without 'buffered' where it must not be lost",
+      options,
+    );
+  }
+}
+
+/** Only a job in the dead letter can be redriven. */
+export class JobNotFailedError extends RatchetError {
+  override readonly code = 'JOB_NOT_FAILED';
+
+  constructor(
+    readonly jobId: string,
+    readonly status: string,
+  ) {
+    super(
+      `JOB_NOT_FAILED: redrive: job ${jobId} is ${status}; only a failed job, which rests in the dead letter, can be redriven`,
+    );
+  }
+}
+
+/** The payload holds something that JSON or PostgreSQL would refuse or change in silence. */
+export class PayloadNotJsonError extends RatchetError {
+  override readonly code = 'PAYLOAD_NOT_JSON';
+
+  constructor(
+    readonly jobName: string,
+    /** Where: `payload.lines[2].due`. */
+    readonly path: string,
+    problem: string,
+    options?: { cause?: unknown },
+  ) {
+    super(`PAYLOAD_NOT_JSON: ${showValue(jobName)}: ${path} ${problem}`, options);
+  }
+}
+
+/** One thing that a schema found wrong. */
+export interface PayloadIssue {
+  /** `payload.lines[2].count` */
+  readonly path: string;
+  readonly message: string;
+}
+
+/** The payload does not pass the definition's schema. */
+export class PayloadInvalidError extends RatchetError {
+  override readonly code = 'PAYLOAD_INVALID';
+
+  constructor(
+    readonly jobName: string,
+    readonly issues: readonly PayloadIssue[],
+    hint = '',
+    options?: { cause?: unknown },
+  ) {
+    const shown = issues.slice(0, 10).map(({ path, message }) => `${path}: ${message.slice(0, 500)}`);
+    if (issues.length > shown.length) shown.push(`and ${issues.length - shown.length} more`);
+    super(`PAYLOAD_INVALID: ${showValue(jobName)}: ${shown.join('; ')}${hint}`, options);
+  }
+}
+
+/** The payload is larger than `limits.payloadBytes`. */
+export class PayloadTooLargeError extends RatchetError {
+  override readonly code = 'PAYLOAD_TOO_LARGE';
+
+  constructor(
+    readonly jobName: string,
+    readonly maxBytes: number,
+    path = 'payload',
+  ) {
+    super(
+      `PAYLOAD_TOO_LARGE: ${showValue(jobName)}: ${path} is larger than ${maxBytes} bytes; ` +
+        'store the data elsewhere and pass its key, or raise limits.payloadBytes',
+    );
+  }
+}
+
+/** The definition's `upcast` failed on a payload that an older version had stored. */
+export class PayloadUpcastError extends RatchetError {
+  override readonly code = 'PAYLOAD_UPCAST_FAILED';
+
+  constructor(
+    readonly jobName: string,
+    /** The version that stored the payload. */
+    readonly fromVersion: number,
+    /** The version of the definition here. */
+    readonly toVersion: number,
+    reason: string,
+    options: { cause: unknown },
+  ) {
+    super(
+      `PAYLOAD_UPCAST_FAILED: ${showValue(jobName)}: upcast from version ${fromVersion} to ${toVersion} threw: ${reason}; ` +
+        'mend upcast, and redrive what it has put in the dead letter',
+      options,
     );
   }
 }

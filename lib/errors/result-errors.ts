@@ -1,7 +1,5 @@
-import { counted } from './counted.js';
 import { RatchetError } from './ratchet-error.js';
-import { showValue } from './show-value.js';
-import { wrongValue } from './wrong-value.js';
+import { counted, showValue, wrongValue } from './wording.js';
 
 /** How a job failed for good, as the dead letter has it. */
 export interface JobFailureFacts {

@@ -5,4 +5,4 @@
  */
 export { RatchetHealthIndicator } from './ratchet-health.indicator.js';
 export { RatchetHealthModule } from './ratchet-health.module.js';
-export { type HealthDetails, type HealthResult } from './health-result.js';
+export { type HealthDetails, type HealthResult } from './ratchet-health.indicator.js';

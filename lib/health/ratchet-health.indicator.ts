@@ -1,7 +1,19 @@
-import { type RatchetMonitor, type RatchetSnapshot } from '../index.js';
-import { type HealthDetails, type HealthResult } from './health-result.js';
+import { HealthPackageMissingError, type RatchetMonitor, type RatchetSnapshot } from '../index.js';
 import { degradations, whyNotLive, whyNotReady } from './health-rules.js';
-import { type HealthSessions } from './terminus.js';
+
+/** What a check says beside `status`: plain values, without payloads and addresses. */
+export interface HealthDetails extends Record<string, unknown> {
+  readonly nodeId: string;
+  readonly state: RatchetSnapshot['state'];
+  readonly running: number;
+  /** Why it is down. */
+  readonly reason?: string;
+  /** It works, and somebody should look: one sentence each. */
+  readonly degraded?: readonly string[];
+}
+
+/** The result of a check under its key, as terminus takes it. */
+export type HealthResult<K extends string> = Record<K, { readonly status: 'up' | 'down' } & HealthDetails>;
 
 /**
  * Health checks for terminus, by what the process knows of its own engine: no check asks the database, waits, or throws.
@@ -81,4 +93,36 @@ function detailsOf(snapshot: RatchetSnapshot): HealthDetails {
     ...(faults.last ? { lastFault: faults.last } : {}),
     ...(partitions ? { partitionDaysAhead: partitions.daysAhead } : {}),
   };
+}
+
+/** What is used of the `HealthIndicatorService` of terminus 11 and 12. */
+abstract class HealthSessions {
+  abstract check<const K extends string>(
+    key: K,
+  ): {
+    up(details: HealthDetails): HealthResult<K>;
+    down(details: HealthDetails): HealthResult<K>;
+  };
+}
+
+/**
+ * The optional package, loaded when the module boots, so that a missing one can be named.
+ *
+ * @throws HealthPackageMissingError
+ */
+export async function loadTerminus(
+  load: () => Promise<{ HealthIndicatorService: new () => HealthSessions }> = () =>
+    import('@nestjs/terminus'),
+): Promise<HealthSessions> {
+  try {
+    const { HealthIndicatorService } = await load();
+    return new HealthIndicatorService();
+  } catch (error) {
+    const { code } = error as { readonly code?: unknown };
+    const absent = code === 'ERR_MODULE_NOT_FOUND' || code === 'MODULE_NOT_FOUND';
+    throw new HealthPackageMissingError(
+      absent ? 'is not installed' : 'could not be loaded (11 or 12 is needed)',
+      error,
+    );
+  }
 }

@@ -1,7 +1,6 @@
 import { Module } from '@nestjs/common';
 import { RatchetMonitor } from '../index.js';
-import { RatchetHealthIndicator } from './ratchet-health.indicator.js';
-import { loadTerminus } from './terminus.js';
+import { loadTerminus, RatchetHealthIndicator } from './ratchet-health.indicator.js';
 
 /**
  * Provides {@link RatchetHealthIndicator}. Import it, and terminus's own `TerminusModule`, where the health controller is. Needs

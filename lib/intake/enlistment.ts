@@ -1,7 +1,10 @@
-import { TransactionNotActiveError } from '../errors/enqueue-errors.js';
-import { ForeignTransactionError, TransactionReleasedError } from '../errors/intake-errors.js';
+import {
+  ForeignTransactionError,
+  TransactionNotActiveError,
+  TransactionReleasedError,
+} from '../errors/enqueue-errors.js';
 import { type StoreTransaction } from '../store/job-store.js';
-import { type JoinedTransaction } from './joined-transaction.js';
+import { type JoinedTransaction } from './joined-transactions.js';
 import {
   dataSourceOf,
   type DataSourceShape,

@@ -1,9 +1,10 @@
 import { setImmediate } from 'node:timers';
-import { inOwnContext } from '../timing/own-context.js';
+import { PriorityDisabledError } from '../errors/control-errors.js';
+import { IntakeFullError } from '../errors/enqueue-errors.js';
+import { priorityOf } from '../jobs/priority.js';
 import { type Inserted, type NewJob } from '../store/job-store.js';
 import { faultKindOf, mayBeOneRow } from '../store/store-fault.js';
-import { type Accepted, accepted, refusalOf } from './accepted.js';
-import { Backlog } from './backlog.js';
+import { inOwnContext } from '../timing/clock.js';
 import { type InsertRetry } from './insert-retry.js';
 
 /** What one statement carries at most. */
@@ -174,4 +175,123 @@ export class Gathering {
     for (const { reject } of middle) reject(error);
     return error;
   }
+}
+
+/** Statements of keyed jobs at once: they may wait for somebody's key, and the app's pool must not be full of them. */
+const AT_ONCE = 5;
+
+/**
+ * Takes keyed work one at a time per key within this process, in call order, and a few keys at once: a thousand enqueues of
+ * one key would otherwise wait for each other inside the database, each with a connection of the app.
+ */
+export class KeyedTurns {
+  readonly #tails = new Map<string, Promise<void>>();
+  readonly #queue: (() => void)[] = [];
+  #running = 0;
+
+  /** Runs `work` once all of its keys are free here. Rejects as `work` does. */
+  async run<T>(keys: readonly string[], work: () => Promise<T>): Promise<T> {
+    // All tails are replaced in one go, so two calls can never wait for each other.
+    const before = keys.map((key) => this.#tails.get(key) ?? Promise.resolve());
+    let done = (): void => undefined;
+    const turn = new Promise<void>((resolve) => (done = resolve));
+    for (const key of keys) this.#tails.set(key, turn);
+    try {
+      await Promise.all(before);
+      await this.#slot();
+      try {
+        return await work();
+      } finally {
+        this.#pass();
+      }
+    } finally {
+      for (const key of keys) if (this.#tails.get(key) === turn) this.#tails.delete(key);
+      done();
+    }
+  }
+
+  async #slot(): Promise<void> {
+    if (this.#running < AT_ONCE) this.#running += 1;
+    else await new Promise<void>((resolve) => this.#queue.push(resolve));
+  }
+
+  /** The slot goes from hand to hand: counted down and up again, somebody who comes in between would be one too many. */
+  #pass(): void {
+    const next = this.#queue.shift();
+    if (next) next();
+    else this.#running -= 1;
+  }
+}
+
+export interface BacklogLimits {
+  readonly jobs: number;
+  readonly bytes: number;
+}
+
+const LIMITS: BacklogLimits = { jobs: 100_000, bytes: 256_000_000 };
+
+/**
+ * What may wait for its statement. Beyond, the process takes in more than its database can (or the database is silent), and
+ * callers must hear of it.
+ */
+export class Backlog {
+  #jobs = 0;
+  #bytes = 0;
+
+  constructor(private readonly limits = LIMITS) {}
+
+  /** Jobs that wait now. */
+  get jobs(): number {
+    return this.#jobs;
+  }
+
+  /**
+   * Call {@link Backlog.leave} with the same jobs. One call may be larger than the limits when nothing else waits.
+   *
+   * @throws IntakeFullError when too much is waiting already.
+   */
+  enter(jobs: readonly NewJob[]): void {
+    if (!this.hasRoomFor(jobs)) throw new IntakeFullError(this.#jobs);
+    this.#jobs += jobs.length;
+    this.#bytes += bytesOf(jobs);
+  }
+
+  hasRoomFor(jobs: readonly NewJob[]): boolean {
+    const { limits } = this;
+    if (this.#jobs === 0) return true;
+    return this.#jobs + jobs.length <= limits.jobs && this.#bytes + bytesOf(jobs) <= limits.bytes;
+  }
+
+  leave(jobs: readonly NewJob[]): void {
+    this.#jobs -= jobs.length;
+    this.#bytes -= bytesOf(jobs);
+  }
+}
+
+function bytesOf(jobs: readonly NewJob[]): number {
+  return jobs.reduce((sum, { payload, metadata = '' }) => sum + payload.length + metadata.length, 0);
+}
+
+/** What became of a job that nothing is wrong with but, perhaps, its fence or a key of its call. */
+export type Accepted = Exclude<Inserted, { readonly outcome: 'disabled' }>;
+
+/** The error of the first of these jobs that is refused because its priority is switched off. */
+function refusalOf(
+  jobs: readonly NewJob[],
+  inserted: readonly Inserted[],
+): PriorityDisabledError | undefined {
+  for (const [index, answer] of inserted.entries()) {
+    const job = jobs[index];
+    if (job && answer.outcome === 'disabled') {
+      return new PriorityDisabledError(job.name, job.lane, priorityOf(job.priority), answer.nodes);
+    }
+  }
+  return undefined;
+}
+
+/** @throws PriorityDisabledError when one of them is refused: then none was saved. */
+export function accepted(jobs: readonly NewJob[], inserted: readonly Inserted[]): readonly Accepted[] {
+  const refusal = refusalOf(jobs, inserted);
+  if (refusal) throw refusal;
+  return inserted.filter((answer): answer is Accepted => answer.outcome !== 'disabled');
 }

@@ -1,9 +1,9 @@
 import { performance } from 'node:perf_hooks';
+import { EnqueueConflictError, EnqueueInDoubtError } from '../errors/enqueue-errors.js';
 import { type Inserted, type JobStore, type NewJob } from '../store/job-store.js';
-import { faultKindOf, StoreError } from '../store/store-fault.js';
-import { realTime } from '../timing/clock.js';
+import { faultKindOf, isLockTimeout, StoreError } from '../store/store-fault.js';
+import { inTime, realTime, sleep } from '../timing/clock.js';
 import { spread } from '../timing/retry.js';
-import { inTime, sleep } from '../timing/waits.js';
 
 /** Waits between the attempts of one insert, in milliseconds: about half a second in all, then the caller is told. */
 const RETRY_DELAYS_MS = [0, 20, 80, 400];
@@ -162,4 +162,18 @@ function own(id: string, answer: Inserted | undefined): Inserted {
     (answer?.outcome === 'existing' && answer.id === id) ||
     (answer?.outcome === 'held' && answer.holder === id);
   return answer && !mine ? answer : { outcome: 'created', id };
+}
+
+/**
+ * What the caller of an enqueue is told of a store's error. Another transaction stood in the way: named, and worth trying
+ * again (the whole transaction, if it was the caller's). Everything else goes through as it is.
+ *
+ * @param ids - of the jobs, when they were to be committed by us.
+ */
+export function enqueueError(error: unknown, ids: readonly string[]): unknown {
+  const kind = faultKindOf(error);
+  if (kind === 'rolled_back' || isLockTimeout(error)) {
+    return new EnqueueConflictError({ cause: error });
+  }
+  return kind === 'unknown' && ids.length > 0 ? new EnqueueInDoubtError(ids, { cause: error }) : error;
 }

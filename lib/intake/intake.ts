@@ -1,28 +1,22 @@
 import { performance } from 'node:perf_hooks';
 import { setImmediate } from 'node:timers';
+import { type WakeupHint } from '../cluster/cluster-coordinator.js';
 import { type ClusterMessages } from '../cluster/cluster-messages.js';
-import { RenewedSet } from '../collections/renewed-set.js';
+import { RenewedSet } from '../collections/renewed.js';
+import { priorityOf, type PriorityRank } from '../jobs/priority.js';
 import { type LineLogger } from '../logging/line-logger.js';
 import { type EngineEvents } from '../observability/engine-events.js';
-import { type Inserted, type JobStore, type NewJob } from '../store/job-store.js';
-import { realTime } from '../timing/clock.js';
-import { within } from '../timing/waits.js';
-import { accepted, type Accepted } from './accepted.js';
+import { type JobEnqueuedEvent } from '../observability/ratchet-event-map.js';
+import { allOrNothing, type Inserted, type JobStore, type NewJob } from '../store/job-store.js';
+import { realTime, within } from '../timing/clock.js';
 import { AfterCommit } from './after-commit.js';
-import { announce } from './announce.js';
-import { Backlog, type BacklogLimits } from './backlog.js';
 import { Enlistment } from './enlistment.js';
-import { enqueueError } from './enqueue-error.js';
-import { Gathering } from './gathering.js';
-import { InsertRetry } from './insert-retry.js';
-import { type JoinedTransaction } from './joined-transaction.js';
-import { JoinedTransactions } from './joined-transactions.js';
-import { KeyedTurns } from './keyed-turns.js';
-import { type Buffered, SaveBuffer } from './save-buffer.js';
+import { accepted, type Accepted, Backlog, type BacklogLimits, Gathering, KeyedTurns } from './gathering.js';
+import { enqueueError, InsertRetry } from './insert-retry.js';
+import { type JoinedTransaction, JoinedTransactions } from './joined-transactions.js';
+import { type Buffered, SaveBuffer, UnsavedReport } from './save-buffer.js';
 import { type ServedLanes } from './served-lanes.js';
 import { type TransactionEnd } from './transaction-end.js';
-import { UnsavedReport } from './unsaved-report.js';
-import { Wakeups } from './wakeups.js';
 
 /** What became of one job; written into a caller's transaction, it is not there before that has committed, if it does. */
 export type Submitted = Accepted & { readonly within?: TransactionEnd };
@@ -293,4 +287,99 @@ function keysOf(jobs: readonly NewJob[]): string[] {
 /** Those that were created, and wait for a claim. */
 function pending(jobs: readonly NewJob[], inserted: readonly Inserted[]): NewJob[] {
   return jobs.filter((_, index) => inserted[index]?.outcome === 'created' && !('claimed' in inserted[index]));
+}
+
+/** Tells of the jobs that one commit brought, and of those that they took the place of. To be called after the commit. Cannot throw. */
+export function announce(
+  events: EngineEvents | undefined,
+  jobs: readonly NewJob[],
+  inserted: readonly Inserted[],
+  nowMs = Date.now(),
+): void {
+  if (!events || !(events.heard('enqueued') || events.heard('withdrawn'))) return;
+  // A store may answer for each job as if it had come alone.
+  allOrNothing(inserted).forEach((answer, index) => {
+    const job = jobs[index];
+    if (!job || answer.outcome !== 'created') return;
+    if (answer.replaced !== undefined) {
+      events.emit('withdrawn', { jobId: answer.replaced, running: false });
+    }
+    events.emit('enqueued', enqueuedEvent(job, nowMs));
+  });
+}
+
+function enqueuedEvent(job: NewJob, nowMs: number): JobEnqueuedEvent {
+  const { id, name, lane, priority, delayMs, runAt, parent } = job;
+  const dueAt = runAt ?? (delayMs > 0 ? new Date(nowMs + delayMs) : undefined);
+  return {
+    jobId: id,
+    name,
+    lane,
+    priority: priorityOf(priority),
+    ...(dueAt ? { dueAt } : {}),
+    ...(parent ? { parentId: parent.id } : {}),
+  };
+}
+
+/**
+ * A commit this long after its insert may be passed already: a claim has gone beyond the job's due time, and a floor may stand there.
+ */
+const LATE_COMMIT_MS = 100;
+
+/**
+ * An absolute due time is judged by this process's clock, which may be wrong. Within this distance the wakeup says nothing
+ * of time, and whoever it wakes asks the database.
+ */
+const CLOCK_DOUBT_MS = 3_600_000;
+
+interface Stream {
+  readonly lane: string;
+  readonly priority: PriorityRank;
+  /** The earliest of its jobs, from the insert on; 0 is now. */
+  dueInMs: number;
+  behind: boolean;
+}
+
+/** The wakeups that one commit is worth: one for each stream that got a job, whatever their number. */
+export class Wakeups {
+  readonly #streams = new Map<string, Stream>();
+
+  /** @param insertedAt - when the insert was sent, on the monotonic clock. */
+  constructor(
+    jobs: Iterable<NewJob>,
+    private readonly insertedAt = performance.now(),
+  ) {
+    for (const job of jobs) this.#add(job);
+  }
+
+  /** To be called after the commit. Cannot throw. */
+  send(messages: ClusterMessages): void {
+    const age = performance.now() - this.insertedAt;
+    for (const { lane, priority, dueInMs, behind } of this.#streams.values()) {
+      const left = Math.max(0, dueInMs - age);
+      const hint: WakeupHint = {
+        ...(left > 0 ? { dueInMs: left } : {}),
+        ...(behind || (left === 0 && age > LATE_COMMIT_MS) ? { behind: true } : {}),
+      };
+      messages.newWork(lane, priority, hint);
+    }
+  }
+
+  #add({ lane, priority, delayMs, runAt }: NewJob): void {
+    let dueInMs = delayMs;
+    let behind = false;
+    if (runAt) {
+      const distance = runAt.getTime() - Date.now();
+      dueInMs = distance > CLOCK_DOUBT_MS ? distance : 0;
+      behind = dueInMs === 0;
+    }
+    const key = `${priority}${lane}`;
+    const stream = this.#streams.get(key);
+    if (stream) {
+      stream.dueInMs = Math.min(stream.dueInMs, dueInMs);
+      stream.behind ||= behind;
+    } else {
+      this.#streams.set(key, { lane, priority, dueInMs, behind });
+    }
+  }
 }

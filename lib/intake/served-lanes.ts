@@ -1,6 +1,5 @@
 import { type OnApplicationBootstrap } from '@nestjs/common';
-import { nearest } from '../errors/nearest.js';
-import { showValue } from '../errors/show-value.js';
+import { nearest, showValue } from '../errors/wording.js';
 import { guardedLogger, type LineLogger } from '../logging/line-logger.js';
 import { Throttle } from '../logging/throttle.js';
 import { type NodeView } from '../store/job-store.js';

@@ -1,6 +1,5 @@
-import { nearest } from '../errors/nearest.js';
-import { unknownKey } from '../errors/wrong-value.js';
-import { DURATION_WORDS, isSettingFault, type ResolvedBackoff, resolveBackoff } from './backoff.js';
+import { nearest, unknownKey } from '../errors/wording.js';
+import { DURATION_WORDS, isSettingFault, resolveBackoff, type ResolvedBackoff } from './backoff.js';
 import { durationMs, MAX_DURATION_MS } from './duration.js';
 import { countFault, JOB_LIMITS, textFault } from './limits.js';
 

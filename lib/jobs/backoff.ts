@@ -1,4 +1,4 @@
-import { unknownKey } from '../errors/wrong-value.js';
+import { unknownKey } from '../errors/wording.js';
 import { type Duration, durationMs } from './duration.js';
 
 /** How long a failed job waits before its next execution. What is left out has its default, whatever the module says. */

@@ -1,15 +1,19 @@
 import { type StandardSchemaV1 } from '@standard-schema/spec';
-import { InvalidJobDefinitionError } from '../errors/definition-errors.js';
+import { InvalidJobDefinitionError } from '../errors/handler-errors.js';
 import { reading } from '../errors/reading.js';
-import { unknownKey } from '../errors/wrong-value.js';
-import { DURATION_WORDS, isSettingFault, type ResolvedBackoff, resolveBackoff } from './backoff.js';
+import { unknownKey } from '../errors/wording.js';
+import { DURATION_WORDS, isSettingFault, resolveBackoff, type ResolvedBackoff } from './backoff.js';
 import { durationMs } from './duration.js';
-import { type JobDefinition, type JobPolicy, type JobPolicyWithSchema } from './job-definition.js';
+import {
+  isResultType,
+  type JobDefinition,
+  type JobPolicy,
+  type JobPolicyWithSchema,
+} from './job-definition.js';
 import { type IfJson } from './json-payload.js';
 import { countFault, JOB_LIMITS, textFault } from './limits.js';
 import { JOB_PRIORITIES } from './priority.js';
 import { RECURRING_SUFFIX } from './recurrence.js';
-import { isResultType } from './result-type.js';
 
 const HISTORY_MODES: readonly unknown[] = ['keep', 'drop'];
 

@@ -1,6 +1,6 @@
-import { type JobContext } from './job-context.js';
-import { type JobDefinition } from './job-definition.js';
-import { type AnnotatedSchedule } from './schedule-spec.js';
+import { type ChildEnqueueOptions, type JobHandle } from './enqueue-options.js';
+import { type JobContext, type JobDefinition } from './job-definition.js';
+import { type AnnotatedSchedule } from './recurrence.js';
 import { type TransactionSettings } from './transactional.js';
 
 /** A decorated method that discovery found, ready to be called. */
@@ -35,4 +35,23 @@ export abstract class HandlerRegistry {
       ...ofSchedules.map(({ spec }) => spec.template.lane),
     ];
   }
+}
+
+/** The claim on whose behalf a child is enqueued. */
+export interface ParentClaim {
+  readonly id: string;
+  readonly claimSeq: string;
+  /** Of a transactional handler: joined, unless the call names another. */
+  readonly transaction?: unknown;
+}
+
+/** What `ctx.enqueue` calls. The insert is fenced: it happens only while the parent's claim stands. */
+export abstract class ChildIntake {
+  /** Rejects with `ClaimLostError` when the parent's claim no longer stands, else as `JobScheduler.enqueue` does. */
+  abstract enqueueChild(
+    parent: ParentClaim,
+    definition: JobDefinition,
+    payload: unknown,
+    options: ChildEnqueueOptions,
+  ): Promise<JobHandle>;
 }

@@ -1,20 +1,17 @@
-import { counted } from '../errors/counted.js';
-import { InvalidJobDefinitionError } from '../errors/definition-errors.js';
+import { type StandardSchemaV1 } from '@standard-schema/spec';
 import { describeError } from '../errors/describe-error.js';
+import { InvalidJobDefinitionError } from '../errors/handler-errors.js';
 import { reading } from '../errors/reading.js';
 import { JobFailedError } from '../errors/result-errors.js';
-import { unknownKey } from '../errors/wrong-value.js';
-import { realTime } from '../timing/clock.js';
-import { inTime } from '../timing/waits.js';
+import { counted, unknownKey } from '../errors/wording.js';
+import { inTime, realTime } from '../timing/clock.js';
 import { type Backoff } from './backoff.js';
 import { FAILURE_SUFFIX, makeDefinition } from './define-job.js';
 import { type Duration } from './duration.js';
 import { type RegisteredHandler } from './handler-registry.js';
-import { type JobContext } from './job-context.js';
-import { type JobDefinition } from './job-definition.js';
+import { type JobContext, type JobDefinition } from './job-definition.js';
 import { decodePayload } from './payload-codec.js';
-import { type JobPriority } from './priority.js';
-import { FAILURE_SCHEMA } from './stored-failure.js';
+import { type JobPriority, priorityOf, type PriorityRank } from './priority.js';
 
 /** How the job runs that calls an `@OnJobFailure` method. */
 export interface JobFailurePolicy {
@@ -141,4 +138,45 @@ export function failureHandlersOf(
   return handlers.flatMap(({ failureOf, definition }) =>
     failureOf ? [{ jobName: failureOf.name, lane: definition.lane }] : [],
   );
+}
+
+/** The payload of a job `<name>#failed`, as the statement writes it that moves the failed job to the dead letter. */
+export interface StoredFailure {
+  readonly payload: unknown;
+  readonly error: string;
+  readonly job: Omit<FailedJob, 'priority' | 'node' | 'createdAt' | 'failedAt' | 'businessKey' | 'tags'> & {
+    readonly priority: PriorityRank;
+    readonly node: string | null;
+    /** As PostgreSQL writes times in JSON: ISO 8601. */
+    readonly createdAt: string;
+    readonly failedAt: string;
+    readonly businessKey: string | null;
+    readonly tags: readonly string[] | null;
+  };
+}
+
+/** Makes of it what methods are given: the words and types that jobs have everywhere else. */
+const FAILURE_SCHEMA: StandardSchemaV1<StoredFailure, JobFailure> = Object.freeze({
+  '~standard': Object.freeze({
+    version: 1,
+    vendor: 'nestjs-ratchet',
+    validate: (stored: unknown) => ({ value: failureOf(stored as StoredFailure) }),
+  }),
+});
+
+function failureOf({ payload, error, job }: StoredFailure): JobFailure {
+  return {
+    payload,
+    error,
+    job: {
+      ...job,
+      priority: priorityOf(job.priority),
+      node: job.node ?? undefined,
+      createdAt: new Date(job.createdAt),
+      failedAt: new Date(job.failedAt),
+      businessKey: job.businessKey ?? undefined,
+      tags: job.tags ?? [],
+      metadata: job.metadata ?? undefined,
+    },
+  };
 }

@@ -1,4 +1,7 @@
-import { type JsonPrimitive } from './json.js';
+/** What survives a round trip through JSON unchanged. */
+export type JsonPrimitive = string | number | boolean | null;
+export type JsonValue =
+  JsonPrimitive | readonly JsonValue[] | { readonly [key: string]: JsonValue | undefined };
 
 /**
  * Types that find, at compile time, what JSON would change in a payload. The run-time codec is the judge; these only bring

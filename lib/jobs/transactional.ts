@@ -1,6 +1,6 @@
-import { InvalidJobDefinitionError } from '../errors/definition-errors.js';
+import { InvalidJobDefinitionError } from '../errors/handler-errors.js';
 import { reading } from '../errors/reading.js';
-import { type JobContext, type TransactionalJobContext } from './job-context.js';
+import { type JobContext, type TransactionalJobContext } from './job-definition.js';
 
 /** How far a transactional handler is kept apart from other transactions. */
 export type TransactionIsolation = 'READ COMMITTED' | 'REPEATABLE READ' | 'SERIALIZABLE';

@@ -1,5 +1,5 @@
 import { taken, tellRescued } from '../buckets/rescuer.js';
-import { counted } from '../errors/counted.js';
+import { counted } from '../errors/wording.js';
 import { type LineLogger } from '../logging/line-logger.js';
 import { Throttle } from '../logging/throttle.js';
 import { type EngineEvents } from '../observability/engine-events.js';

@@ -1,6 +1,7 @@
+import { setImmediate as nextTurn } from 'node:timers/promises';
 import { describeError } from '../errors/describe-error.js';
-import { showValue } from '../errors/show-value.js';
-import { type JobTemplate } from '../jobs/schedule-spec.js';
+import { showValue } from '../errors/wording.js';
+import { type JobTemplate } from '../jobs/recurrence.js';
 import { type NodeRef } from '../store/job-store.js';
 import {
   type BrokenSchedule,
@@ -10,14 +11,16 @@ import {
   type FiringOutcome,
 } from '../store/schedule-store.js';
 import { faultKindOf, mayBeOneRow } from '../store/store-fault.js';
-import { Breath } from './breath.js';
-import { type BrokenSchedules } from './broken-schedules.js';
-import { type FiringPlanner } from './firing-planner.js';
+import { type Clock } from '../timing/clock.js';
 import { LongCounts } from './long-counts.js';
-import { MissedLines } from './missed-lines.js';
-import { type OccurrenceReport } from './occurrence-report.js';
+import { type FiringPlanner } from './occurrence-planner.js';
 import { type RecurringParts } from './recurring-parts.js';
-import { RefusedLines } from './refused-lines.js';
+import {
+  type BrokenSchedules,
+  MissedLines,
+  type OccurrenceReport,
+  RefusedLines,
+} from './schedule-reports.js';
 
 /** A node that is gone holds up the others for so long at most. */
 export const LEASE_MS = 3_000;
@@ -238,4 +241,26 @@ function untilNext(
   const advanced = firings.flatMap(({ advanceTo }) => (advanceTo ? [advanceTo.getTime()] : []));
   const next = advanced.reduce((least, at) => Math.min(least, at - now.getTime()), nextInMs);
   return next === Infinity ? undefined : Math.max(0, next - passedMs);
+}
+
+/** Of the 10 ms that the event loop may be held; a step, which may count the occurrences of a long outage, takes up to 8. */
+const SLICE_MS = 2;
+
+/** Lets others have the event loop, between two steps of a long piece of work, once it had it for long enough. */
+class Breath {
+  #sinceMs: number;
+
+  constructor(private readonly clock: Pick<Clock, 'monotonicMs'>) {
+    this.#sinceMs = clock.monotonicMs();
+  }
+
+  /** Await it only when it is defined: most steps go on at once. */
+  take(): Promise<void> | undefined {
+    return this.clock.monotonicMs() - this.#sinceMs < SLICE_MS ? undefined : this.#pause();
+  }
+
+  async #pause(): Promise<void> {
+    await nextTurn();
+    this.#sinceMs = this.clock.monotonicMs();
+  }
 }

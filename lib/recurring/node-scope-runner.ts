@@ -1,15 +1,12 @@
-import { showValue } from '../errors/show-value.js';
-import { type AnnotatedSchedule } from '../jobs/schedule-spec.js';
+import { showValue } from '../errors/wording.js';
+import { type AnnotatedSchedule } from '../jobs/recurrence.js';
 import { type ClaimedJob } from '../store/job-store.js';
-import { Waiters, within } from '../timing/waits.js';
-import { DatabaseTime } from './database-time.js';
-import { jitterOf } from './jitter.js';
-import { type NodeRun } from './node-run.js';
-import { NodeSchedule } from './node-schedule.js';
-import { type RecurringParts } from './recurring-parts.js';
-import { type RuleCache } from './rule-cache.js';
-import { ScheduleTimer } from './schedule-timer.js';
-import { occurrencesUntil } from './time/missed.js';
+import { type Clock, Waiters, within } from '../timing/clock.js';
+import { type NodeRun, NodeSchedule } from './node-schedule.js';
+import { jitterOf } from './occurrence-planner.js';
+import { type RecurringParts, ScheduleTimer } from './recurring-parts.js';
+import { occurrencesUntil } from './time/occurrences.js';
+import { type RuleCache } from './time/recurrence-rule.js';
 
 const WHERE = 'schedules of scope node';
 /** Its own clock goes on without the database for so long; then it asks for the time, and who is paused, before the next run. */
@@ -226,5 +223,28 @@ export class NodeScopeRunner {
     } finally {
       this.#asking = false;
     }
+  }
+}
+
+/**
+ * The database's time, known to this process without asking: read once in a while, and carried on by the monotonic clock. The
+ * wall clock of the machine may say what it likes.
+ */
+class DatabaseTime {
+  #offsetMs: number | undefined;
+
+  constructor(private readonly clock: Pick<Clock, 'monotonicMs'>) {}
+
+  /** @param askedAtMs - when it was asked for, on the monotonic clock: the answer is from between then and now. */
+  read(now: Date, askedAtMs: number): void {
+    const nowMs = this.clock.monotonicMs();
+    this.#offsetMs = now.getTime() - (askedAtMs + nowMs) / 2;
+  }
+
+  /** Undefined until it was read. */
+  get now(): Date | undefined {
+    return this.#offsetMs === undefined
+      ? undefined
+      : new Date(Math.floor(this.clock.monotonicMs() + this.#offsetMs));
   }
 }

@@ -1,6 +1,8 @@
+import { uuidv7 } from 'uuidv7';
 import { type Misfire, type Overlap } from '../jobs/recurrence.js';
 import { type DueSchedule, type Firing, type MissedRange, type PlannedRun } from '../store/schedule-store.js';
-import { jitterOf } from './jitter.js';
+import { occurrencesUntil } from './time/occurrences.js';
+import { type RuleCache } from './time/recurrence-rule.js';
 
 /**
  * The newest due occurrence is on time when it is seen to within so long of its time, and so are those before it that the node was
@@ -102,4 +104,69 @@ function missedRanges(
   const before = count - single.length;
   const end = dropped.at(-1 - MISSED_ONE_BY_ONE);
   return before > 0 && oldest && end ? [{ from: oldest, to: end, count: before }, ...single] : single;
+}
+
+/** Makes the firing of a due schedule, in two steps, since the first may take long: counts what its rule has had, and plans it. */
+export class FiringPlanner {
+  /** @param upMs - for how long this node has been there to see what is due. */
+  constructor(
+    private readonly rules: RuleCache,
+    private readonly upMs: () => number,
+  ) {}
+
+  /**
+   * What is due until now.
+   *
+   * @param counted - an earlier answer for the same revision and time: only what came since then is counted.
+   * @throws what is wrong with the rule, and the reason of `signal`.
+   */
+  async count(
+    schedule: DueSchedule,
+    now: Date,
+    signal: AbortSignal,
+    counted: DueTimes = this.#nothing(schedule),
+  ): Promise<DueTimes> {
+    const { first, count, newest, next } = counted;
+    if (!next) return counted;
+    const keep = occurrencesToKeep(schedule.misfire);
+    const since = await occurrencesUntil(this.rules.of(schedule), next, now, schedule.anchor, keep, signal);
+    return {
+      first,
+      count: count + since.count,
+      newest: [...newest, ...since.newest].slice(-keep),
+      next: since.next,
+    };
+  }
+
+  /** @param times - counted until this `now`. */
+  plan(schedule: DueSchedule, times: DueTimes, now: Date): Firing {
+    return planFiring(schedule, times, now, uuidv7, this.upMs());
+  }
+
+  #nothing(schedule: DueSchedule): DueTimes {
+    const first = this.rules.dueAt(schedule, schedule.nextAt);
+    return { first, count: 0, newest: [], next: first };
+  }
+}
+
+/**
+ * A delay from 0 to `mostMs`, both included, that is always the same for the same occurrence: whoever fires it, and however
+ * often, comes to the same due time.
+ *
+ * @param salt - the schedule, and whatever else shall tell two delays apart.
+ */
+export function jitterOf(salt: string, at: Date, mostMs: number): number {
+  if (mostMs <= 0) return 0;
+  return Math.floor((hash(`${salt}@${at.getTime()}`) / 2 ** 32) * (mostMs + 1));
+}
+
+/** FNV-1a, and the last steps of MurmurHash3, without which neighbouring times would have neighbouring delays. */
+function hash(text: string): number {
+  let h = 0x811c9dc5;
+  for (let index = 0; index < text.length; index += 1) {
+    h = Math.imul(h ^ text.charCodeAt(index), 0x01000193);
+  }
+  h = Math.imul(h ^ (h >>> 16), 0x85ebca6b);
+  h = Math.imul(h ^ (h >>> 13), 0xc2b2ae35);
+  return (h ^ (h >>> 16)) >>> 0;
 }

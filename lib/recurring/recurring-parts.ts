@@ -1,10 +1,10 @@
 import { type ClusterMessages } from '../cluster/cluster-messages.js';
+import { rankOf } from '../jobs/priority.js';
 import { type LineLogger } from '../logging/line-logger.js';
-import { type DebugPoints } from '../observability/debug-points.js';
-import { type EngineEvents } from '../observability/engine-events.js';
+import { type DebugPoints, type EngineEvents } from '../observability/engine-events.js';
 import { type LockStore } from '../store/lock-store.js';
 import { type ScheduleStore } from '../store/schedule-store.js';
-import { type Clock } from '../timing/clock.js';
+import { Alarm, type Clock } from '../timing/clock.js';
 
 /** Who logs failed statements, at most a line a second for the whole node, and says when they work again. */
 export interface RecurringFaults {
@@ -25,4 +25,49 @@ export interface RecurringParts {
   readonly debug: DebugPoints;
   readonly logger: LineLogger;
   readonly faults: RecurringFaults;
+}
+
+/** No lane of jobs: wakeups of it say that a schedule is due earlier than nodes may know. */
+export const RECURRING_LANE = '#recurring';
+
+/** Tells all nodes, this one first, that a schedule was made or changed: when it is due, or at once when that is not known. */
+export function tellSchedule(messages: ClusterMessages, dueInMs = 0): void {
+  messages.newWork(RECURRING_LANE, rankOf('normal'), dueInMs > 0 ? { dueInMs } : {});
+}
+
+/** Timers of Node may ring up to a millisecond early, and a look that comes too early is a statement for nothing. */
+const LATE_MS = 1;
+
+/**
+ * Rings once at the earliest of the times that it was told, however far ahead. It is only ever lowered: what is told are times
+ * until something is due, and whoever finds nothing when it rings is told the next one by the database.
+ */
+export class ScheduleTimer {
+  /** As it was told: the alarm is set a little later. */
+  #atMs = 0;
+  readonly #alarm: Alarm;
+
+  constructor(
+    private readonly clock: Clock,
+    private readonly ring: () => void,
+  ) {
+    this.#alarm = new Alarm(clock);
+  }
+
+  /** Milliseconds until it rings; undefined while it does not. */
+  get leftMs(): number | undefined {
+    return this.#alarm.isSet ? Math.max(0, this.#atMs - this.clock.monotonicMs()) : undefined;
+  }
+
+  /** Rings in so many milliseconds, unless it does so earlier. */
+  lower(ms: number): void {
+    const atMs = this.clock.monotonicMs() + Math.max(0, ms);
+    if (this.#alarm.isSet && this.#atMs <= atMs) return;
+    this.#atMs = atMs;
+    this.#alarm.set(ms > 0 ? Math.ceil(ms) + LATE_MS : 0, this.ring);
+  }
+
+  clear(): void {
+    this.#alarm.clear();
+  }
 }

@@ -1,13 +1,12 @@
-import { type AnnotatedSchedule } from '../jobs/schedule-spec.js';
+import { type AnnotatedSchedule } from '../jobs/recurrence.js';
 import { type ClaimedJob, type NodeRef } from '../store/job-store.js';
 import { LEASE_MS } from './due-round.js';
-import { type NodeRun } from './node-run.js';
+import { type NodeRun } from './node-schedule.js';
 import { NodeScopeRunner } from './node-scope-runner.js';
-import { RECURRING_LANE } from './recurring-lane.js';
-import { type RecurringParts } from './recurring-parts.js';
+import { RECURRING_LANE, type RecurringParts } from './recurring-parts.js';
 import { RecurringRunner } from './recurring-runner.js';
-import { RuleCache } from './rule-cache.js';
 import { ScheduleRegistration, type ScheduleRegistrationParts } from './schedule-registration.js';
+import { RuleCache } from './time/recurrence-rule.js';
 
 export interface NodeRecurringParts extends RecurringParts {
   readonly annotated: readonly AnnotatedSchedule[];

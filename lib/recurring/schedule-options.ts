@@ -1,10 +1,19 @@
+import { InvalidRecurringOptionError } from '../errors/recurring-errors.js';
 import { type ArgumentCheck, type Given } from '../jobs/argument-check.js';
 import { type Backoff, type ResolvedBackoff } from '../jobs/backoff.js';
 import { FAILURE_SUFFIX } from '../jobs/define-job.js';
 import { type Duration } from '../jobs/duration.js';
+import { type JobDefinition } from '../jobs/job-definition.js';
 import { JOB_LIMITS } from '../jobs/limits.js';
-import { JOB_PRIORITIES, type JobPriority } from '../jobs/priority.js';
-import { type Misfire, type Overlap, RECURRING_SUFFIX } from '../jobs/recurrence.js';
+import { JOB_PRIORITIES, type JobPriority, rankOf } from '../jobs/priority.js';
+import {
+  type JobTemplate,
+  type Misfire,
+  type Overlap,
+  RECURRING_SUFFIX,
+  type ScheduleSpec,
+} from '../jobs/recurrence.js';
+import { everyText, type RecurrenceRule, type StoredRule } from './time/recurrence-rule.js';
 
 /** What a schedule may say beside when it is due and what it runs: the same for `@Recurring` and for `create()`. */
 export interface ScheduleOptions {
@@ -133,4 +142,86 @@ function textOf(check: ArgumentCheck) {
     typeof value === 'string'
       ? value
       : check.refuse(path, value, 'an IANA time zone, such as "Europe/Lisbon"');
+}
+
+/**
+ * A run that waits for its jitter counts as live: one as long as the interval makes the schedule skip its own occurrences. Cron texts
+ * have no one interval, so they are not judged.
+ *
+ * @param owner - `ReportJobs.daily`, `create("digest")`.
+ * @throws InvalidRecurringOptionError
+ */
+export function refuseLongJitter(owner: string, jitterMs: number | undefined, rule: RecurrenceRule): void {
+  const { everyMs } = rule;
+  if (!jitterMs || everyMs === undefined || jitterMs < everyMs) return;
+  const interval = everyText(everyMs).slice('@every '.length);
+  const allowed = `a duration below the interval (${interval}), in milliseconds: a run that waits for its jitter is live`;
+  throw new InvalidRecurringOptionError(owner, 'jitter', jitterMs, allowed);
+}
+
+/** Who a schedule is, and what nobody can choose. */
+export type ScheduleIdentity = Pick<ScheduleSpec, 'id' | 'origin' | 'owner' | 'scope' | 'businessKey'>;
+
+/**
+ * What every occurrence runs, before the options of the schedule. Retries that the definition does not mention are none: the
+ * next occurrence comes anyway, and one that waits for its retry holds up the schedule.
+ *
+ * @param payload - JSON text.
+ */
+export function templateOf(definition: JobDefinition, payload: string): JobTemplate {
+  return {
+    name: definition.name,
+    version: definition.version,
+    lane: definition.lane,
+    priority: rankOf(definition.priority),
+    payload,
+    maxRetries: definition.maxRetries === undefined ? 0 : undefined,
+    backoff: undefined,
+    timeoutMs: undefined,
+    tags: [],
+  };
+}
+
+/** A schedule with every default filled in. */
+export function scheduleSpecOf(
+  identity: ScheduleIdentity,
+  rule: StoredRule,
+  template: JobTemplate,
+  options: ReadScheduleOptions,
+): ScheduleSpec {
+  const defaults: ScheduleSpec = {
+    ...identity,
+    name: identity.id,
+    expression: rule.expression,
+    timeZone: rule.timeZone,
+    template,
+    misfire: 'once',
+    overlap: 'skip',
+    jitterMs: 0,
+    enabled: true,
+  };
+  return withOptions(defaults, options);
+}
+
+/** The schedule with what the options say of it; its rule is left alone. */
+export function withOptions(spec: ScheduleSpec, options: ReadScheduleOptions): ScheduleSpec {
+  const { template } = spec;
+  const { priority } = options;
+  return {
+    ...spec,
+    name: options.name ?? spec.name,
+    misfire: options.misfire ?? spec.misfire,
+    overlap: options.overlap ?? spec.overlap,
+    jitterMs: options.jitterMs ?? spec.jitterMs,
+    enabled: options.enabled ?? spec.enabled,
+    template: {
+      ...template,
+      lane: options.lane ?? template.lane,
+      priority: priority === undefined ? template.priority : rankOf(priority),
+      maxRetries: options.maxRetries ?? template.maxRetries,
+      backoff: options.backoff ?? template.backoff,
+      timeoutMs: options.timeoutMs ?? template.timeoutMs,
+      tags: options.tags ?? template.tags,
+    },
+  };
 }

@@ -1,13 +1,11 @@
-import { counted } from '../errors/counted.js';
-import { ScheduleIdTakenError, ScheduleRegistrationError } from '../errors/schedule-registration-errors.js';
-import { showValue } from '../errors/show-value.js';
-import { type AnnotatedSchedule } from '../jobs/schedule-spec.js';
+import { isDeepStrictEqual } from 'node:util';
+import { ScheduleIdTakenError, ScheduleRegistrationError } from '../errors/recurring-errors.js';
+import { counted, showValue } from '../errors/wording.js';
+import { type AnnotatedSchedule, type ScheduleSpec } from '../jobs/recurrence.js';
 import { type LineLogger } from '../logging/line-logger.js';
 import { type EngineEvents } from '../observability/engine-events.js';
 import { type ScheduleRow, type ScheduleStore, type ScheduleWrite } from '../store/schedule-store.js';
-import { annotatedWrite } from './annotated-write.js';
-import { renamedLines } from './renamed-lines.js';
-import { type RuleCache } from './rule-cache.js';
+import { type RuleCache } from './time/recurrence-rule.js';
 
 /** Each means that another node has written; those of one version agree after the first. */
 const TRIES = 20;
@@ -127,4 +125,132 @@ function listed(what: string, ids: readonly string[]): string {
   if (ids.length === 0) return '';
   const shown = ids.slice(0, MOST_IDS).map((id) => showValue(id));
   return `${ids.length} ${what}: ${shown.join(', ')}${ids.length > MOST_IDS ? ', …' : ''}`;
+}
+
+/**
+ * What registering an annotation writes over the row that stands; undefined: nothing, it says the same. Pure.
+ *
+ * When it is due next is left as it is unless its times are others: what a deploy or an outage passed over is seen by whoever
+ * fires next, and nothing runs because of a deploy. What did not run for a while (removed, disabled, broken) begins afresh.
+ * A paused one stays paused.
+ */
+export function annotatedWrite(
+  spec: ScheduleSpec,
+  row: ScheduleRow | undefined,
+  now: Date,
+  rules: RuleCache,
+): ScheduleWrite | undefined {
+  if (!row) return { spec, revision: undefined, anchor: now, nextAt: firstAt(spec, now, rules) };
+  const isWhole = row.fault === undefined && row.removedAt === undefined;
+  if (isWhole && saysTheSame(spec, row)) return undefined;
+  const { revision, anchor } = row;
+  const times = (each: ScheduleSpec): readonly unknown[] => [
+    each.expression,
+    each.timeZone,
+    each.enabled,
+    each.scope,
+  ];
+  if (isWhole && isDeepStrictEqual(times(spec), times(row)))
+    return { spec, revision, anchor, nextAt: 'keep' };
+  return { spec, revision, anchor: now, nextAt: row.paused ? undefined : firstAt(spec, now, rules) };
+}
+
+function firstAt(spec: ScheduleSpec, now: Date, rules: RuleCache): Date | undefined {
+  if (!spec.enabled || spec.scope === 'node') return undefined;
+  return rules.of(spec).next(now, now);
+}
+
+function saysTheSame(spec: ScheduleSpec, row: ScheduleRow): boolean {
+  return isDeepStrictEqual(comparable(spec), comparable(row));
+}
+
+/** The payload is compared as what it means: the database may write it in another way. */
+function comparable({
+  id,
+  name,
+  expression,
+  timeZone,
+  origin,
+  owner,
+  template,
+  misfire,
+  overlap,
+  jitterMs,
+  scope,
+  enabled,
+  businessKey,
+}: ScheduleSpec): unknown {
+  const { name: jobName, version, lane, priority, payload, maxRetries, backoff, timeoutMs, tags } = template;
+  return {
+    schedule: [id, name, expression, timeZone, origin, owner, misfire, overlap, jitterMs, scope, enabled],
+    businessKey,
+    template: [jobName, version, lane, priority, JSON.parse(payload), maxRetries, backoff, timeoutMs, tags],
+  };
+}
+
+/** Of `ReportJobs.daily`: `daily`. */
+const methodOf = (owner: string): string => owner.slice(owner.lastIndexOf('.') + 1);
+
+/** An id that nobody gave is the class and the method. */
+const isDefault = ({ id, owner }: { readonly id: string; readonly owner: string | undefined }): boolean =>
+  id === owner;
+
+/**
+ * A class that was renamed, or minified, changes the ids of its schedules where none are given: the old one looks removed and the
+ * new one begins afresh. A line for each pair that looks like that.
+ */
+function renamedLines(
+  created: readonly AnnotatedSchedule[],
+  others: readonly Pick<ScheduleRow, 'id' | 'owner' | 'expression' | 'timeZone'>[],
+): string[] {
+  return created
+    .filter(({ spec }) => isDefault(spec))
+    .flatMap(({ spec, method }) => {
+      const old = others.find(
+        (row) =>
+          isDefault(row) &&
+          row.expression === spec.expression &&
+          row.timeZone === spec.timeZone &&
+          methodOf(row.owner ?? '') === method,
+      );
+      if (!old) return [];
+      return [
+        `the recurring schedule ${showValue(spec.id)} is new, and ${showValue(old.id)}, which this node does not have, is of a method of the ` +
+          'same name at the same times: if a class was renamed (or minified), both run until no node has the old one; give ' +
+          `its @Recurring an id (id: ${showValue(old.id)} goes on with the old one)`,
+      ];
+    });
+}
+
+export interface ScheduleSweepParts {
+  readonly store: Pick<ScheduleStore, 'sweep' | 'forget'>;
+  /** An annotated schedule that no node has had for longer is removed. */
+  readonly convergenceMs: number;
+  /** Occurrences are kept for so long, as the history of jobs is. */
+  readonly historyMs: number;
+  readonly logger: Pick<LineLogger, 'warn'>;
+}
+
+/**
+ * The upkeep of recurring schedules, which one node of the cluster does at a time. Schedules whose annotation is gone are removed
+ * only when no node had them for a while: during a deploy the nodes of the old version live on. It never touches those that were
+ * created in code.
+ */
+export class ScheduleSweep {
+  constructor(private readonly parts: ScheduleSweepParts) {}
+
+  async run(): Promise<void> {
+    const { store, convergenceMs, logger } = this.parts;
+    const removed = await store.sweep(convergenceMs);
+    if (removed.length === 0) return;
+    const shown = removed.slice(0, MOST_IDS).map((id) => showValue(id));
+    logger.warn(
+      `${counted(removed.length, 'recurring schedule')} removed, with the jobs of ${removed.length === 1 ? 'it' : 'them'} that wait, since no node has had the annotation for ` +
+        `${Math.round(convergenceMs / 1_000)} s: ${shown.join(', ')}${removed.length > MOST_IDS ? ', …' : ''}`,
+    );
+  }
+
+  async forget(signal?: AbortSignal): Promise<void> {
+    await this.parts.store.forget(this.parts.historyMs, signal);
+  }
 }

@@ -1,19 +1,19 @@
 import { InvalidJobFilterError } from '../errors/control-errors.js';
+import { InvalidEnqueueOptionError } from '../errors/enqueue-errors.js';
 import { reading } from '../errors/reading.js';
 import { InvalidJobIdError } from '../errors/result-errors.js';
 import { isAbortSignal } from '../jobs/abort-signal.js';
 import { ArgumentCheck } from '../jobs/argument-check.js';
 import { FAILURE_SUFFIX } from '../jobs/define-job.js';
-import { ACTS_ON, type JobAction } from '../jobs/job-actions.js';
+import { type JobDefinition } from '../jobs/job-definition.js';
 import { type JobFilter } from '../jobs/job-filter.js';
 import { isUuid } from '../jobs/job-id.js';
-import { LIVE_STATUSES, TERMINAL_STATUSES } from '../jobs/job-status.js';
+import { ACTS_ON, type JobAction, LIVE_STATUSES, TERMINAL_STATUSES } from '../jobs/job-status.js';
 import { JOB_LIMITS } from '../jobs/limits.js';
 import { JOB_PRIORITIES, rankOf } from '../jobs/priority.js';
 import { RECURRING_SUFFIX } from '../jobs/recurrence.js';
 import { type JobQuery, type PageRequest, type TimeRange } from '../store/job-store.js';
-import { idOfCursor } from './page-cursor.js';
-import { isHandle } from './read-job-id.js';
+import { type AboutJob } from './results/lane-waits.js';
 
 /** The arguments of `find`, `count` and the actions, checked. They take `unknown`: they arrive from JavaScript and from URLs too. */
 
@@ -218,4 +218,61 @@ function checkOf(call: string, isWhole = false): ArgumentCheck {
 
 function readable<T>(call: string, path: string, value: unknown, read: () => T): T {
   return reading(read, (allowed, cause) => new InvalidJobFilterError(call, path, value, allowed, { cause }));
+}
+
+/**
+ * The id of a job that a call was given, as the database writes it, whose answers are told apart by it. What can be nobody's id
+ * is a mistake of the caller, not a job that is gone.
+ *
+ * @throws InvalidJobIdError
+ */
+export function readJobId(call: string, id: unknown): string {
+  if (!isUuid(id)) throw new InvalidJobIdError(call, id);
+  return id.toLowerCase();
+}
+
+/** A handle where an id or a filter is expected. It has an `id`, so that it would be read as a strange filter. */
+function isHandle(target: object | null): boolean {
+  return target !== null && 'result' in target && typeof target.result === 'function';
+}
+
+/**
+ * The arguments of `scheduler.handle`: an id, or a definition and an id.
+ *
+ * @throws InvalidJobIdError, InvalidEnqueueOptionError
+ */
+export function handleTarget(args: readonly unknown[]): { id: string; about: AboutJob | undefined } {
+  const [first, second] = args;
+  if (args.length < 2) return { id: readJobId('handle', first), about: undefined };
+  const { name, lane } = (first ?? {}) as Partial<JobDefinition>;
+  if (typeof name === 'string' && typeof lane === 'string')
+    return { id: readJobId('handle', second), about: { name, lane } };
+  throw new InvalidEnqueueOptionError(
+    'handle',
+    'definition',
+    first,
+    'what defineJob() returned, before the id; or the id alone',
+  );
+}
+
+/** Cursors of another form may follow: what is read back says which it is. */
+const FORM = 1;
+const LENGTH = 17;
+
+/** The place behind a job, as opaque text that fits in a URL. */
+export function cursorBehind(id: string): string {
+  return Buffer.from([FORM, ...Buffer.from(id.replaceAll('-', ''), 'hex')]).toString('base64url');
+}
+
+/** The id of the job that a cursor stands behind; `undefined` for what is none. */
+export function idOfCursor(cursor: unknown): string | undefined {
+  if (typeof cursor !== 'string') return undefined;
+  const bytes = Buffer.from(cursor, 'base64url');
+  // What Buffer does not understand it skips: only what it would write itself was understood.
+  if (bytes.length !== LENGTH || bytes[0] !== FORM || bytes.toString('base64url') !== cursor)
+    return undefined;
+  return bytes
+    .subarray(1)
+    .toString('hex')
+    .replace(/^(.{8})(.{4})(.{4})(.{4})(.{12})$/, '$1-$2-$3-$4-$5');
 }

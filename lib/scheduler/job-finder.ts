@@ -1,8 +1,17 @@
 import { type FindOptions, type JobFilter } from '../jobs/job-filter.js';
-import { type FoundJobs, type JobQuery, type JobStore } from '../store/job-store.js';
-import { readFilter, readPage } from './job-arguments.js';
-import { type JobInfo, jobInfo } from './job-info.js';
-import { cursorBehind } from './page-cursor.js';
+import { type JobPriority, priorityOf } from '../jobs/priority.js';
+import { type FoundJobs, type JobQuery, type JobStore, type JobView } from '../store/job-store.js';
+import { cursorBehind, readFilter, readPage } from './job-arguments.js';
+
+/** A job as it stands: live, finished, or in the dead letter. */
+export interface JobInfo extends Omit<JobView, 'priority'> {
+  readonly priority: JobPriority;
+}
+
+/** The store's view in the words of users. */
+export function jobInfo(view: JobView): JobInfo {
+  return { ...view, priority: priorityOf(view.priority) };
+}
 
 /** One page of `find`. */
 export interface JobPage {

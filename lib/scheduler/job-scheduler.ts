@@ -1,4 +1,6 @@
 import { uuidv7 } from 'uuidv7';
+import { type ClusterMessages } from '../cluster/cluster-messages.js';
+import { type Intake } from '../intake/intake.js';
 import {
   type BufferedEnqueueManyOptions,
   type EnqueueArgs,
@@ -19,16 +21,25 @@ import {
   type RescheduleWhen,
 } from '../jobs/job-filter.js';
 import { isUuid } from '../jobs/job-id.js';
-import { type ExecutionView, type NewJob } from '../store/job-store.js';
-import { isBuffered, optionOf, requireKeyless, transactionOf } from './call-options.js';
-import { isOne, readWhen } from './job-arguments.js';
-import { JobControl } from './job-control.js';
-import { JobFinder, type JobPage } from './job-finder.js';
+import { type EngineEvents } from '../observability/engine-events.js';
+import { type ExecutionView, type JobStore, type NewJob } from '../store/job-store.js';
+import { handleTarget, isOne, readJobId, readWhen } from './job-arguments.js';
+import { JobControl, type JobControlParts } from './job-control.js';
+import { JobFinder, type JobFinderStore, type JobInfo, jobInfo, type JobPage } from './job-finder.js';
 import { bufferedHandles, handleOf, handlesOf, handleTo } from './job-handle.js';
-import { type JobInfo, jobInfo } from './job-info.js';
-import { type JobSchedulerParts } from './job-scheduler-parts.js';
-import { readJobId } from './read-job-id.js';
-import { handleTarget } from './results/handle-target.js';
+import { isBuffered, type JobMaker, optionOf, requireKeyless, transactionOf } from './job-maker.js';
+import { type Results } from './results/result-waiter.js';
+
+/** What a {@link JobScheduler} is made of. */
+export interface JobSchedulerParts {
+  readonly intake: Pick<Intake, 'submit' | 'submitMany' | 'submitBuffered' | 'inTransaction'>;
+  readonly maker: JobMaker;
+  readonly store: Pick<JobStore, 'get' | 'executions'> & JobFinderStore & JobControlParts['store'];
+  readonly messages: Pick<ClusterMessages, 'newWork' | 'signal'>;
+  /** Told of what was canceled. */
+  readonly events?: EngineEvents | undefined;
+  readonly results: Results;
+}
 
 /**
  * Inject it to enqueue jobs, to find them, to ask what became of them, and to cancel, pause, redrive and reschedule them.

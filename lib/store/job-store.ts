@@ -15,24 +15,18 @@ import {
   type Settlement,
 } from './exchange.js';
 import {
-  type FallbackNeed,
-  type FallbackNeedRequest,
-  type FallbackRequest,
-  type StarvingAnswer,
-  type StarvingRequest,
-} from './fallback.js';
-import {
   type Canceled,
   type ControlAction,
   type ControlPlace,
   type ControlStep,
   type EndedAnswer,
+  type ExecutionView,
   type FoundJobs,
   type JobQuery,
+  type JobView,
   type PageRequest,
   type Redriven,
 } from './job-control.js';
-import { type ExecutionView, type JobView } from './job-view.js';
 import {
   type BeatAnswer,
   type BeatRequest,
@@ -45,15 +39,23 @@ import {
   type RescueReport,
   type RescueRequest,
 } from './membership.js';
-import { type RetentionReport, type RetentionRequest, type UnservedLane } from './upkeep.js';
+import {
+  type FallbackNeed,
+  type FallbackNeedRequest,
+  type FallbackRequest,
+  type RetentionReport,
+  type RetentionRequest,
+  type StarvingAnswer,
+  type StarvingRequest,
+  type UnservedLane,
+} from './upkeep.js';
 
 export * from './exchange.js';
-export * from './fallback.js';
 export * from './job-control.js';
 export * from './membership.js';
 export * from './upkeep.js';
 
-export type { ExecutionView, JobView } from './job-view.js';
+export type { ExecutionView, JobView } from './job-control.js';
 
 /**
  * The port to the database. Its methods are meanings, not tables, so that another database can implement them and pass

@@ -1,8 +1,8 @@
 import { type PriorityRank } from '../jobs/priority.js';
-import { type ScheduleSpec } from '../jobs/schedule-spec.js';
+import { type ScheduleSpec } from '../jobs/recurrence.js';
 import { type NodeRef } from './membership.js';
 
-export type { JobTemplate, ScheduleSpec } from '../jobs/schedule-spec.js';
+export type { JobTemplate, ScheduleSpec } from '../jobs/recurrence.js';
 
 /** The lease of the node that fires what is due: {@link ScheduleStore.due} takes it. */
 export const RECURRING_LEASE = 'ratchet:recurring';

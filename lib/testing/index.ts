@@ -5,7 +5,7 @@
  * @packageDocumentation
  */
 export { manualRatchet, type ManualRatchetOptions, type OverridableBuilder } from './manual-ratchet.js';
-export { type EnqueuedJob, type RanJob } from './ran-job.js';
+export { type EnqueuedJob, type RanJob } from './test-executions.js';
 export {
   RatchetTester,
   type AppUnderTest,
@@ -14,11 +14,14 @@ export {
   type FireOptions,
 } from './ratchet-tester.js';
 export { RatchetTestingModule } from './ratchet-testing.module.js';
-export { type RatchetTestingOptions } from './ratchet-testing.options.js';
+export { type RatchetTestingOptions } from './ratchet-testing.module.js';
 export * from './testing-errors.js';
 
-export { describeBucketStoreContract, type BucketStoreSubject } from './bucket-store-contract.js';
-export { describeCoordinatorContract, type CoordinatorSubject } from './coordinator-contract.js';
-export { describeJobStoreContract, type JobStoreSubject } from './job-store-contract.js';
-export { describeLockStoreContract, type LockStoreSubject } from './lock-store-contract.js';
-export { describeScheduleStoreContract, type ScheduleStoreSubject } from './schedule-store-contract.js';
+export { describeBucketStoreContract, type BucketStoreSubject } from './contract/bucket-store-contract.js';
+export { describeCoordinatorContract, type CoordinatorSubject } from './contract/coordinator-contract.js';
+export { describeJobStoreContract, type JobStoreSubject } from './contract/job-store-contract.js';
+export { describeLockStoreContract, type LockStoreSubject } from './contract/lock-store-contract.js';
+export {
+  describeScheduleStoreContract,
+  type ScheduleStoreSubject,
+} from './contract/schedule-store-contract.js';

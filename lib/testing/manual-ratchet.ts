@@ -1,16 +1,15 @@
 import { type FactoryProvider } from '@nestjs/common';
-import { ClusterCoordinator } from '../cluster/cluster-coordinator.js';
+import { ClusterCoordinator, NoCoordinator } from '../cluster/cluster-coordinator.js';
 import { ClusterMessages } from '../cluster/cluster-messages.js';
-import { NoCoordinator } from '../cluster/no-coordinator.js';
 import { InvalidOptionError } from '../errors/boot-errors.js';
-import { showValue } from '../errors/show-value.js';
+import { showValue } from '../errors/wording.js';
 import { Intake } from '../intake/intake.js';
-import { ChildIntake } from '../jobs/child-intake.js';
+import { ChildIntake } from '../jobs/handler-registry.js';
 import { RetryPolicy } from '../jobs/retry-policy.js';
+import { type RatchetDatabaseLink } from '../module/database.js';
+import { DATABASE, NODE_ID, OPEN_STORE, RESOLVED_OPTIONS, WORKER_PARTS } from '../module/ports.js';
 import { EngineEvents } from '../observability/engine-events.js';
-import { type RatchetDatabaseLink } from '../ratchet.database.js';
-import { type ResolvedOptions } from '../ratchet.resolve.js';
-import { DATABASE, NODE_ID, OPEN_STORE, RESOLVED_OPTIONS, WORKER_PARTS } from '../ratchet.tokens.js';
+import { type ResolvedOptions } from '../options/resolve-options.js';
 import { ResultWaiter } from '../scheduler/results/result-waiter.js';
 import { type JobStore } from '../store/job-store.js';
 import { ScheduleStore } from '../store/schedule-store.js';
@@ -18,11 +17,9 @@ import { Clock } from '../timing/clock.js';
 import { HandlerTransactions } from '../worker/execution/handler-transactions.js';
 import { type WorkerParts } from '../worker/parts.js';
 import { RatchetRuntime } from '../worker/runtime.js';
-import { ManualRuntime } from './manual-runtime.js';
+import { ManualRuntime, testResults } from './manual-runtime.js';
 import { RatchetTester } from './ratchet-tester.js';
-import { RecordingIntake } from './store/recording-intake.js';
-import { StoreJobSource } from './store/store-job-source.js';
-import { testResults } from './test-results.js';
+import { RecordingIntake, StoreJobSource } from './store-job-source.js';
 import { VirtualClock } from './virtual-clock.js';
 
 /** What is asked of a `TestingModuleBuilder` of @nestjs/testing. */

@@ -1,4 +1,5 @@
-import { DebugPoints } from '../observability/debug-points.js';
+import { DebugPoints } from '../observability/engine-events.js';
+import { ResultWaiter, type ResultWaiterParts } from '../scheduler/results/result-waiter.js';
 import { SystemClock } from '../timing/clock.js';
 import { type WorkerParts } from '../worker/parts.js';
 import { RatchetRuntime } from '../worker/runtime.js';
@@ -43,4 +44,12 @@ export class ManualRuntime extends RatchetRuntime {
     await this.tester.close();
     await super.close();
   }
+}
+
+/**
+ * For an application under test, whose clock stands still: timeouts of `result()` pass when the tester moves it, and ends are
+ * noticed all the same.
+ */
+export function testResults(parts: Omit<ResultWaiterParts, 'pacing'>): ResultWaiter {
+  return new ResultWaiter({ ...parts, pacing: new SystemClock() });
 }

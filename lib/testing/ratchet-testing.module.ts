@@ -1,49 +1,101 @@
 import { type DynamicModule, Module, type Provider } from '@nestjs/common';
-import { DiscoveryModule, ModulesContainer } from '@nestjs/core';
-import { RatchetBuckets } from '../buckets/ratchet-buckets.js';
-import { ClusterCoordinator } from '../cluster/cluster-coordinator.js';
+import {
+  DiscoveryModule,
+  type DiscoveryService,
+  type ExternalContextCreator,
+  ModulesContainer,
+} from '@nestjs/core';
+import { ClusterCoordinator, NoCoordinator } from '../cluster/cluster-coordinator.js';
 import { ClusterMessages } from '../cluster/cluster-messages.js';
-import { Clock } from '../timing/clock.js';
-import { NoCoordinator } from '../cluster/no-coordinator.js';
 import { DefaultNodeIdentity, NodeIdentityProvider } from '../cluster/node-identity.js';
 import { LoneStartupCoordinator, StartupCoordinator } from '../cluster/startup-coordinator.js';
-import { RatchetRuntime } from '../worker/runtime.js';
-import { ChildIntake } from '../jobs/child-intake.js';
-import { DefaultRetryPolicy } from '../jobs/default-retry-policy.js';
-import { HandlerRegistry } from '../jobs/handler-registry.js';
-import { RetryPolicy } from '../jobs/retry-policy.js';
+import { type Discovered, DiscoveredHandlers } from '../handlers/job.explorer.js';
+import { ChildIntake, HandlerRegistry } from '../jobs/handler-registry.js';
+import { DefaultRetryPolicy, RetryPolicy } from '../jobs/retry-policy.js';
+import { guardModuleGraph, PACKAGE_VERSION } from '../module/boot-checks.js';
+import { PORT_TOKENS, portProvider, type RatchetExtras, RESOLVED_OPTIONS } from '../module/ports.js';
+import {
+  handlerParts,
+  HANDLERS_INJECT,
+  ratchetEvents,
+  ratchetMonitor,
+  recurringScheduler,
+} from '../module/providers.js';
 import { EngineEvents } from '../observability/engine-events.js';
 import { RatchetEvents } from '../observability/ratchet-events.js';
 import { RatchetMonitor } from '../observability/ratchet-monitor.js';
-import { guardModuleGraph } from '../ratchet.boot-guard.js';
-import { ratchetEvents } from '../ratchet.events.js';
-import { HANDLERS_INJECT } from '../ratchet.handlers.js';
-import { ratchetMonitor } from '../ratchet.monitor.js';
-import { recurringScheduler } from '../ratchet.recurring.js';
-import { PORT_TOKENS, portProvider } from '../ratchet.ports.js';
-import { type ResolvedOptions } from '../ratchet.resolve.js';
-import { RESOLVED_OPTIONS } from '../ratchet.tokens.js';
-import { PACKAGE_VERSION } from '../ratchet.version.js';
+import { type RatchetSettings } from '../options/options.js';
+import { type ResolvedOptions, resolveOptions } from '../options/resolve-options.js';
+import { SchedulerChildIntake } from '../scheduler/child-intake.js';
 import { JobMaker } from '../scheduler/job-maker.js';
 import { JobScheduler } from '../scheduler/job-scheduler.js';
-import { SchedulerChildIntake } from '../scheduler/scheduler-child-intake.js';
+import { RatchetBuckets } from '../scheduler/ratchet-buckets.js';
 import { RecurringScheduler } from '../scheduler/recurring/recurring-scheduler.js';
 import { ResultWaiter } from '../scheduler/results/result-waiter.js';
-import { JobStore } from '../store/job-store.js';
 import { BucketStore } from '../store/bucket-store.js';
+import { JobStore } from '../store/job-store.js';
 import { LockStore } from '../store/lock-store.js';
 import { ScheduleStore } from '../store/schedule-store.js';
-import { handlersUnderTest } from './handlers-under-test.js';
+import { Clock } from '../timing/clock.js';
+import { RatchetRuntime } from '../worker/runtime.js';
 import { JobList } from './list/job-list.js';
-import { LIST_NODE } from './list/listed-job.js';
 import { ListJobSource } from './list/list-job-source.js';
-import { ManualRuntime } from './manual-runtime.js';
+import { LIST_NODE } from './list/listed-job.js';
+import { ScheduleList } from './list/schedule-list.js';
+import { ManualRuntime, testResults } from './manual-runtime.js';
 import { RatchetTester } from './ratchet-tester.js';
-import { type RatchetTestingOptions, resolveTestingOptions } from './ratchet-testing.options.js';
-import { refusal } from './refusal.js';
-import { ScheduleList } from './schedules/schedule-list.js';
-import { testResults } from './test-results.js';
+import { TestingNeedsDatabaseError } from './testing-errors.js';
 import { VirtualClock } from './virtual-clock.js';
+
+/**
+ * What `RatchetTestingModule.forRoot` takes: the settings of `RatchetModule`, so that a test can use the app's own. Those
+ * about connections, polling and shutdown are checked and have no effect.
+ */
+export type RatchetTestingOptions = Omit<RatchetSettings, 'transaction'> &
+  Pick<RatchetExtras, 'isGlobal' | 'imports' | 'extraProviders' | 'retryPolicy'> & {
+    /** The time at the beginning. It stands still until the tester moves it. @defaultValue the real one */
+    startAt?: Date | undefined;
+  };
+
+/** Known to `RatchetModule`, and impossible here. */
+const NEED_DATABASE: readonly string[] = [
+  'dataSource',
+  'connection',
+  'database',
+  'transaction',
+  'jobStore',
+  'lockStore',
+  'scheduleStore',
+  'bucketStore',
+  'startupCoordinator',
+  'coordinator',
+  'nodeIdentity',
+  'clock',
+];
+const OF_THE_MODULE: readonly string[] = [
+  'isGlobal',
+  'imports',
+  'extraProviders',
+  'retryPolicy',
+  'startAt',
+] satisfies (keyof RatchetTestingOptions)[];
+
+/**
+ * Checked as `RatchetModule` checks them.
+ *
+ * @throws InvalidOptionError, TestingNeedsDatabaseError
+ */
+function resolveTestingOptions(options: RatchetTestingOptions): ResolvedOptions {
+  const settings: Record<string, unknown> = {};
+  for (const [key, value] of Object.entries(options)) {
+    if (NEED_DATABASE.includes(key) && value !== undefined) {
+      throw new TestingNeedsDatabaseError(`RatchetTestingModule.forRoot: ${key}`);
+    }
+    if (!OF_THE_MODULE.includes(key)) settings[key] = value;
+  }
+  // Nothing is ever opened by that name: the check asks for a database, and there is none.
+  return resolveOptions({ ...settings, dataSource: 'none' });
+}
 
 /**
  * `RatchetModule` for unit tests: no database, nothing runs by itself, time stands still. Jobs are kept in a list, run by the
@@ -246,4 +298,52 @@ function providers(options: RatchetTestingOptions): Provider[] {
       },
     },
   ];
+}
+
+/**
+ * Handlers of an application that may never be initialised: many unit tests stop at `compile()`. By then every provider is made, so
+ * that the first look is kept; a look for each job would take longer than the job.
+ */
+export class HandlersUnderTest extends DiscoveredHandlers {
+  #early: Discovered | undefined;
+
+  protected override early(): Discovered {
+    return (this.#early ??= super.early());
+  }
+}
+
+/** Factory of the provider. */
+function handlersUnderTest(
+  discovery: DiscoveryService,
+  creator: ExternalContextCreator,
+  modules: ModulesContainer,
+  options: ResolvedOptions,
+): HandlersUnderTest {
+  return new HandlersUnderTest(...handlerParts(discovery, creator, modules, options));
+}
+
+/** Asked by Nest, by `await` and by printers of every object they meet. */
+const ASKED_OF_EVERYTHING = new Set<string | symbol>([
+  'then',
+  'constructor',
+  'toJSON',
+  'toString',
+  'onModuleInit',
+  'onApplicationBootstrap',
+  'onModuleDestroy',
+  'beforeApplicationShutdown',
+  'onApplicationShutdown',
+]);
+
+/** Stands where a port would be, and says at the first call that there is none. */
+function refusal<T extends object>(port: string): T {
+  const target: object = {};
+  return new Proxy(target, {
+    get(_, key): unknown {
+      if (typeof key === 'symbol' || ASKED_OF_EVERYTHING.has(key)) return Reflect.get(target, key);
+      return () => {
+        throw new TestingNeedsDatabaseError(`${port}.${key}`);
+      };
+    },
+  }) as T;
 }

@@ -1,11 +1,38 @@
+import { setImmediate } from 'node:timers';
+import { type ExecutionOutcome } from '../jobs/job-status.js';
+import { type FailedExecution, RetryPolicy } from '../jobs/retry-policy.js';
+import { type JobInfo } from '../scheduler/job-finder.js';
 import { type ClaimedJob, type LateOutcome, type Settlement } from '../store/job-store.js';
+import { realTime, within } from '../timing/clock.js';
 import { Executor, type RunningExecution } from '../worker/execution/execution.js';
 import { tellLost, tellSettled, tellStarted } from '../worker/running.js';
-import { type RanJob } from './ran-job.js';
 import { type RatchetTesterParts } from './ratchet-tester.js';
-import { RecordedFailure } from './recorded-failure.js';
-import { endedSoon } from './settled.js';
 import { TestingNeedsDatabaseError } from './testing-errors.js';
+
+/** What came of one execution. */
+export interface RanJob<Payload = unknown, Result = unknown> {
+  readonly id: string;
+  readonly name: string;
+  readonly lane: string;
+  /** As it was enqueued, in its JSON form. */
+  readonly payload: Payload;
+  /** 1 for the first. */
+  readonly execution: number;
+  /**
+   * `failed` is the dead letter; `retried` a failure that is followed by another execution. `canceled`: somebody canceled
+   * it while it ran. `released`: the application was closed meanwhile. `lost`: its claim had gone when it ended.
+   */
+  readonly outcome: Exclude<ExecutionOutcome, 'crashed'> | 'lost';
+  /** As it is stored (JSON); `undefined` unless the job succeeded and keeps its history. */
+  readonly result: Result | undefined;
+  /** The very thing that was thrown; a `JobTimeoutError` after a timeout. */
+  readonly error: unknown;
+  /** Milliseconds from the end until it is due again: `retried` and `snoozed`. */
+  readonly againInMs: number | undefined;
+}
+
+/** A job that waits to be run, with the payload's type. */
+export type EnqueuedJob<Payload = unknown> = Omit<JobInfo, 'payload'> & { readonly payload: Payload };
 
 /** An execution that somebody may cut off. */
 interface Cuttable {
@@ -184,4 +211,33 @@ function ranJob(
 
 function keyOf(id: string, claimSeq: string): string {
   return `${id}/${claimSeq}`;
+}
+
+/** Asks the app's own policy, and keeps the error itself: what is stored of it is text. One for each execution. */
+class RecordedFailure extends RetryPolicy {
+  error: unknown;
+
+  constructor(private readonly policy: RetryPolicy) {
+    super();
+  }
+
+  override nextDelayMs(execution: FailedExecution): number | undefined {
+    this.error = execution.error;
+    return this.policy.nextDelayMs(execution);
+  }
+}
+
+/** Enough for handlers that only wait for promises. */
+const TURNS = 3;
+/** Enough for handlers that wait for a database or a file. */
+const SOON_MS = 250;
+
+/** Lets running handlers get on. */
+export async function eventLoopTurns(): Promise<void> {
+  for (let turn = 0; turn < TURNS; turn += 1) await new Promise(setImmediate);
+}
+
+/** Waits for what ought to end now, but not for ever: a handler may ignore its signal. */
+async function endedSoon(ending: Promise<void>): Promise<void> {
+  await within(realTime, SOON_MS, ending);
 }

@@ -1,5 +1,5 @@
 import { RatchetError } from '../errors/ratchet-error.js';
-import { showValue } from '../errors/show-value.js';
+import { showValue } from '../errors/wording.js';
 
 /** Something was asked of `RatchetTestingModule` that only a database can do. */
 export class TestingNeedsDatabaseError extends RatchetError {

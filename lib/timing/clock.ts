@@ -1,3 +1,4 @@
+import { AsyncLocalStorage } from 'node:async_hooks';
 import { performance } from 'node:perf_hooks';
 import { clearTimeout, setTimeout } from 'node:timers';
 
@@ -37,3 +38,127 @@ export class SystemClock extends Clock {
 
 /** For what knows no other time, whatever the clock of the jobs does: sockets, the server, code of the application. */
 export const realTime: Clock = new SystemClock();
+
+/** One timer that can be set again. It rings in nobody's async context, whoever set it. */
+export class Alarm {
+  #cancel: (() => void) | undefined;
+  #atMs = Infinity;
+
+  /** @param options - `background`: it does not keep the process alive. */
+  constructor(
+    private readonly clock: Clock,
+    private readonly options: { readonly background?: boolean } = {},
+  ) {}
+
+  get isSet(): boolean {
+    return this.#cancel !== undefined;
+  }
+
+  /** The earlier setting is forgotten. With `Infinity` it never rings. */
+  set(ms: number, ring: () => void, { background } = this.options): void {
+    this.clear();
+    if (ms === Infinity) return;
+    this.#atMs = this.clock.monotonicMs() + ms;
+    const rings = (): void => {
+      this.#cancel = undefined;
+      this.#atMs = Infinity;
+      inOwnContext(ring);
+    };
+    this.#cancel = this.clock.timer(ms, rings, background);
+  }
+
+  /** As {@link Alarm.set}, unless it rings by then anyway. */
+  setIfSooner(ms: number, ring: () => void): void {
+    if (this.clock.monotonicMs() + ms < this.#atMs) this.set(ms, ring);
+  }
+
+  clear(): void {
+    this.#cancel?.();
+    this.#cancel = undefined;
+    this.#atMs = Infinity;
+  }
+}
+
+/** Waits for `work`, but no longer than `ms`. False: the time was up (the work goes on). A rejection counts as done. */
+export function within(clock: Clock, ms: number, work: Promise<unknown>): Promise<boolean> {
+  return new Promise((resolve) => {
+    const cancel = clock.timer(ms, () => resolve(false));
+    const done = (): void => {
+      cancel();
+      resolve(true);
+    };
+    work.then(done, done);
+  });
+}
+
+/**
+ * What `work` comes to, or the error of `late` after `ms` or when `signal` is aborted meanwhile. The work goes on, and its end is
+ * told to nobody.
+ */
+export function inTime<T>(
+  clock: Clock,
+  ms: number,
+  work: Promise<T>,
+  late: () => Error,
+  signal?: AbortSignal,
+): Promise<T> {
+  return new Promise((resolve, reject) => {
+    const end = (): void => {
+      cancel();
+      signal?.removeEventListener('abort', giveUp);
+    };
+    const giveUp = (): void => {
+      end();
+      reject(late());
+    };
+    const cancel = clock.timer(ms, giveUp);
+    signal?.addEventListener('abort', giveUp);
+    work.then(end, end);
+    work.then(resolve, reject);
+  });
+}
+
+/** Resolves after `ms`, or as soon as `signal` is aborted. Never rejects. In the `background` it keeps no process alive. */
+export function sleep(
+  clock: Clock,
+  ms: number,
+  signal?: AbortSignal,
+  { background = false } = {},
+): Promise<void> {
+  if (signal?.aborted) return Promise.resolve();
+  return new Promise((resolve) => {
+    const wake = (): void => {
+      cancel();
+      signal?.removeEventListener('abort', wake);
+      resolve();
+    };
+    const cancel = clock.timer(ms, wake, background);
+    signal?.addEventListener('abort', wake);
+  });
+}
+
+/** Those who wait for something to be so. */
+export class Waiters {
+  #resolves: (() => void)[] = [];
+
+  /** Resolves now if it is so, else when they are told. */
+  wait(isSo = false): Promise<void> {
+    return isSo ? Promise.resolve() : new Promise((resolve) => this.#resolves.push(resolve));
+  }
+
+  tell(): void {
+    if (this.#resolves.length > 0) for (const resolve of this.#resolves.splice(0)) resolve();
+  }
+}
+
+/** Taken when this module is loaded, at the top of the program: whatever a caller's request holds is not in it. */
+const run = AsyncLocalStorage.snapshot();
+
+/**
+ * Runs `work`, and all that it starts, in an async context that inherits nothing of whoever happens to call: no tenant, no
+ * trace, no ambient transaction. The worker's loops are set off by enqueues of other requests; without this, a job would
+ * run, and write, in the context of the request that came last.
+ */
+export function inOwnContext<T>(work: () => T): T {
+  return run(work);
+}

@@ -1,7 +1,5 @@
 import { setImmediate } from 'node:timers';
-import { Alarm } from './alarm.js';
-import { type Clock } from './clock.js';
-import { inOwnContext } from './own-context.js';
+import { Alarm, type Clock, inOwnContext } from './clock.js';
 
 /** After a round that broke: it must neither end the loop nor spin. */
 const BROKEN_ROUND_MS = 1_000;

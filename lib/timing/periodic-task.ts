@@ -1,5 +1,4 @@
-import { Alarm } from './alarm.js';
-import { type Clock } from './clock.js';
+import { Alarm, type Clock } from './clock.js';
 
 export interface PeriodicTaskOptions {
   readonly clock: Clock;

@@ -1,5 +1,4 @@
-import { type Clock } from './clock.js';
-import { sleep } from './waits.js';
+import { type Clock, sleep } from './clock.js';
 
 /** Waits that double from failure to failure. */
 export interface RetryPace {

@@ -19,7 +19,7 @@ import { setImmediate } from 'node:timers';
 import { type Bucket } from '../buckets/bucket.js';
 import { type WakeupHint } from '../cluster/cluster-coordinator.js';
 import { rankOf } from '../jobs/priority.js';
-import { FailureStreak } from '../store/exchange-pace.js';
+import { FailureStreak } from '../store/fault-log.js';
 import {
   type BucketRef,
   type ClaimedJob,
@@ -27,9 +27,8 @@ import {
   type ExchangeAnswer,
   type ExchangeRequest,
 } from '../store/job-store.js';
+import { inOwnContext, Waiters } from '../timing/clock.js';
 import { type Loop } from '../timing/loop.js';
-import { inOwnContext } from '../timing/own-context.js';
-import { Waiters } from '../timing/waits.js';
 import { JobBuffer } from './buffer.js';
 import { Outbox } from './outbox.js';
 import { type NodeParts } from './parts.js';

@@ -9,8 +9,8 @@ import {
   type NewJob,
 } from '../store/job-store.js';
 import { faultKindOf, mayBeOneRow } from '../store/store-fault.js';
+import { inOwnContext } from '../timing/clock.js';
 import { Loop } from '../timing/loop.js';
-import { inOwnContext } from '../timing/own-context.js';
 import { type WorkerBucket } from './bucket.js';
 import { type NodeParts } from './parts.js';
 import { adoptStrays } from './strays.js';

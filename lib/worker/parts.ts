@@ -6,8 +6,8 @@ import { type Intake } from '../intake/intake.js';
 import { type HandlerRegistry } from '../jobs/handler-registry.js';
 import { type LineLogger } from '../logging/line-logger.js';
 import { type Throttle } from '../logging/throttle.js';
-import { type DebugPoints } from '../observability/debug-points.js';
-import { type EngineEvents } from '../observability/engine-events.js';
+import { type DebugPoints, type EngineEvents } from '../observability/engine-events.js';
+import { type WorkerSettings } from '../options/worker-settings.js';
 import { type BucketStore } from '../store/bucket-store.js';
 import { type FaultLog } from '../store/fault-log.js';
 import { type HandlerFilter, type JobStore } from '../store/job-store.js';
@@ -17,7 +17,6 @@ import { type Clock } from '../timing/clock.js';
 import { type Executor } from './execution/execution.js';
 import { type LateOutcomes } from './late-outcomes.js';
 import { type AppBoot } from './node/app-boot.js';
-import { type WorkerSettings } from './settings.js';
 import { type NodeSlots, type Suspects } from './slots.js';
 
 /** What {@link RatchetRuntime} is made of. The core module puts it together. */

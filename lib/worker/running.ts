@@ -1,4 +1,4 @@
-import { RenewedMap } from '../collections/renewed-map.js';
+import { RenewedMap } from '../collections/renewed.js';
 import { recurrenceOf } from '../jobs/recurrence.js';
 import { type EngineEvents } from '../observability/engine-events.js';
 import { type ExecutionEvent } from '../observability/ratchet-event-map.js';
@@ -10,7 +10,7 @@ import {
   type ProgressReport,
   type Settlement,
 } from '../store/job-store.js';
-import { Waiters } from '../timing/waits.js';
+import { Waiters } from '../timing/clock.js';
 import { type Execution, type ExecutionListener } from './execution/execution.js';
 import { logFailure } from './execution/outcome.js';
 import { type LateCause, lateOf } from './late-outcomes.js';

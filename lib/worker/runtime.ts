@@ -4,14 +4,13 @@ import {
   type OnModuleDestroy,
   type OnModuleInit,
 } from '@nestjs/common';
-import { counted } from '../errors/counted.js';
 import { describeError } from '../errors/describe-error.js';
-import { showValue } from '../errors/show-value.js';
+import { counted, showValue } from '../errors/wording.js';
 import { type Duration, durationMs } from '../jobs/duration.js';
 import { loggerOf } from '../logging/line-logger.js';
 import { type DrainStep } from '../observability/engine-events.js';
-import { type RatchetSnapshot } from '../observability/ratchet-snapshot.js';
-import { Waiters, within } from '../timing/waits.js';
+import { type RatchetSnapshot } from '../observability/ratchet-monitor.js';
+import { Waiters, within } from '../timing/clock.js';
 import { watchRejections } from './execution/rejections.js';
 import { AppBoot } from './node/app-boot.js';
 import { DrainDeadline, DrainSignals, onUnheardSignal, type StepLimit } from './node/shutdown.js';

@@ -1,9 +1,8 @@
 import { setMaxListeners } from 'node:events';
 import { type FaultLog } from '../store/fault-log.js';
 import { faultKindOf, type StoreFaultKind } from '../store/store-fault.js';
-import { type Clock } from '../timing/clock.js';
+import { type Clock, sleep, Waiters } from '../timing/clock.js';
 import { faultDelayMs, retry } from '../timing/retry.js';
-import { sleep, Waiters } from '../timing/waits.js';
 
 /** Thrown in place of a further try. */
 export class NodeStopping extends Error {

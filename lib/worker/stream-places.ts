@@ -5,7 +5,7 @@
  */
 
 import { isDeepStrictEqual } from 'node:util';
-import { escapeControls } from '../errors/show-value.js';
+import { escapeControls } from '../errors/wording.js';
 import { type PriorityRank } from '../jobs/priority.js';
 import {
   type BucketRef,
@@ -15,7 +15,7 @@ import {
   type ProbeAnswer,
   type StreamPlace,
 } from '../store/job-store.js';
-import { Alarm } from '../timing/alarm.js';
+import { Alarm } from '../timing/clock.js';
 import { type NodeParts } from './parts.js';
 import { Suspects } from './slots.js';
 

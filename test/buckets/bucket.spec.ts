@@ -1,10 +1,10 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import fc from 'fast-check';
-import { BUCKET_TRANSITIONS, mayMove } from '../../lib/store/bucket-transitions.js';
 import { Bucket } from '../../lib/buckets/bucket.js';
 import { EngineEvents } from '../../lib/observability/engine-events.js';
+import { type PostgresJobStore } from '../../lib/postgres/postgres-job-store.js';
+import { BUCKET_TRANSITIONS, mayMove } from '../../lib/store/bucket-transitions.js';
 import { type BucketStatus } from '../../lib/store/job-store.js';
-import { type PostgresJobStore } from '../../lib/store/postgres/postgres-job-store.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { createStore, newJob, registerTestNode } from '../support/store.js';
 

@@ -1,10 +1,10 @@
 import { describe, expect, it } from '@jest/globals';
-import { type LaneSettings } from '../../lib/buckets/lane-settings.js';
 import { type EngineEventMap } from '../../lib/observability/engine-events.js';
+import { type LaneSettings } from '../../lib/options/worker-settings.js';
 import { type NewJob } from '../../lib/store/job-store.js';
-import { engineFixture, type Node } from '../worker/engine-fixture.js';
-import { deferred, laneOf, type EngineNodeOptions } from '../support/engine-node.js';
+import { deferred, type EngineNodeOptions, laneOf } from '../support/engine-node.js';
 import { createStore, newJob, turn } from '../support/store.js';
+import { engineFixture, type Node } from '../worker/engine-fixture.js';
 
 /** Nodes look every 200 ms or so for what has been due for a second. */
 const QUICK = { fallbackAfterMs: 1_000 };

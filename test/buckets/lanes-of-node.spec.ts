@@ -1,7 +1,7 @@
 import { describe, expect, it } from '@jest/globals';
-import { type LaneSettings } from '../../lib/buckets/lane-settings.js';
-import { disabledPriorities, doubtedLanes, lanesOfNode } from '../../lib/buckets/lanes-of-node.js';
-import { resolveOptions } from '../../lib/ratchet.resolve.js';
+import { disabledPriorities, doubtedLanes, lanesOfNode } from '../../lib/options/lanes.js';
+import { resolveOptions } from '../../lib/options/resolve-options.js';
+import { type LaneSettings } from '../../lib/options/worker-settings.js';
 
 const lane = (given: Partial<LaneSettings> = {}): LaneSettings => ({
   concurrency: 10,

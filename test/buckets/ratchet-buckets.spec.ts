@@ -1,12 +1,12 @@
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from '@jest/globals';
 import { Logger } from '@nestjs/common';
 import { uuidv7 } from 'uuidv7';
-import { RatchetBuckets } from '../../lib/buckets/ratchet-buckets.js';
 import { EngineEvents } from '../../lib/observability/engine-events.js';
+import { PostgresBucketStore } from '../../lib/postgres/postgres-bucket-store.js';
+import { type PostgresJobStore } from '../../lib/postgres/postgres-job-store.js';
+import { RatchetBuckets } from '../../lib/scheduler/ratchet-buckets.js';
 import { type BucketStore } from '../../lib/store/bucket-store.js';
 import { type NodeRef } from '../../lib/store/job-store.js';
-import { PostgresBucketStore } from '../../lib/store/postgres/postgres-bucket-store.js';
-import { type PostgresJobStore } from '../../lib/store/postgres/postgres-job-store.js';
 import { StoreError } from '../../lib/store/store-fault.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { createStore, newJob } from '../support/store.js';

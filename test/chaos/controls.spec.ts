@@ -12,25 +12,25 @@ import { type Finding } from './history-checker.js';
 const SHARE_LOCK: Mutation = { file: 'exchange/exchange.ts', from: 'for share of b', to: '' };
 /** So that the claim still waits when the other node, however slow it is to start, has noticed. */
 const PATIENT: Mutation = {
-  file: 'pinned-settings.ts',
+  file: 'connections/driver.ts',
   from: "lock_timeout: '5s'",
   to: "lock_timeout: '20s'",
 };
 const GRACE: readonly Mutation[] = [
   {
-    file: 'postgres/rescue.ts',
+    file: 'cluster/rescue.ts',
     from: '[this.session.offsetMs, graceMs, node.id]',
     to: '[this.session.offsetMs, 0, node.id]',
   },
   // Nor is that of the node itself.
-  { file: 'statements/rescue.ts', from: 'greatest($2::float8, n.grace_ms)', to: '$2::float8' },
+  { file: 'cluster/rescue.ts', from: 'greatest($2::float8, n.grace_ms)', to: '$2::float8' },
   { file: 'heartbeat/heartbeat.ts', from: /if \(lost\)/g, to: 'if (true)' },
 ];
 /** Jobs that ran before are claimed ahead like any other. */
-const ALL_AHEAD: Mutation = { file: 'exchange/claim-part.ts', from: 'j.executions > 0', to: 'false' };
+const ALL_AHEAD: Mutation = { file: 'exchange/claim.ts', from: 'j.executions > 0', to: 'false' };
 /** The claim relies on the lock before it, and takes its bucket for active. */
 const TRUSTING: Mutation = {
-  file: 'exchange/claim-part.ts',
+  file: 'exchange/claim.ts',
   from: `exists (select from bucket_row where status = 'active' and not paused)`,
   to: 'true',
 };

@@ -3,7 +3,7 @@ import { ChaosFixture, said } from './chaos-fixture.js';
 
 /** One loop loses its connection under load, while all others of the node work: no job is lost, charged or run twice. */
 const chaos = new ChaosFixture('loop-connections', [
-  { file: 'pinned-settings.ts', from: /STATEMENT_GUARD_MS = \w+/g, to: 'STATEMENT_GUARD_MS = 2_000' },
+  { file: 'connections/driver.ts', from: /STATEMENT_GUARD_MS = \w+/g, to: 'STATEMENT_GUARD_MS = 2_000' },
 ]);
 
 describe.each(['claimer', 'recorder'] as const)('the connection of the %s alone', (loop) => {

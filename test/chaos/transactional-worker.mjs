@@ -11,7 +11,7 @@ import { DataSource } from 'typeorm';
 
 const [url, nodeId, options, library] = process.argv.slice(2);
 const { Job, RatchetModule } = await import(library);
-const { DebugPoints } = await import(new URL('./observability/debug-points.js', library).href);
+const { DebugPoints } = await import(new URL('./observability/engine-events.js', library).href);
 const { kill, freeze, ...settings } = JSON.parse(options);
 const say = (event, detail = {}) =>
   process.stdout.write(`${JSON.stringify({ event, pid: process.pid, ...detail })}\n`);

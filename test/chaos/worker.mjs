@@ -17,8 +17,10 @@ const [url, nodeId, options, library, sideUrl = url] = process.argv.slice(2);
 const { defineJob, Job, NoCoordinator, OnJobFailure, RatchetModule, UnrecoverableError } = await import(
   library
 );
-const { DebugPoints } = await import(new URL('./observability/debug-points.js', library).href);
-const { WORKER_PARTS } = await import(new URL('./ratchet.tokens.js', library).href);
+/** A file behind the public entry, by its name of today or by that of the last release. */
+const inner = (...names) => import(names.map((name) => new URL(name, library)).findLast(existsSync).href);
+const { DebugPoints } = await inner('observability/engine-events.js', 'observability/debug-points.js');
+const { WORKER_PARTS } = await inner('module/ports.js', 'ratchet.tokens.js');
 const side = new pg.Pool({
   connectionString: sideUrl,
   max: 4,

@@ -1,8 +1,8 @@
 import { afterEach, describe, expect, it } from '@jest/globals';
 import fc from 'fast-check';
+import { MainThreadBeater } from '../../lib/cluster/heartbeat/beater.js';
 import { DynamicHeartbeatCalculator } from '../../lib/cluster/heartbeat/dynamic-heartbeat-calculator.js';
 import { Heartbeat } from '../../lib/cluster/heartbeat/heartbeat.js';
-import { MainThreadBeater } from '../../lib/cluster/heartbeat/main-thread-beater.js';
 import { EngineEvents } from '../../lib/observability/engine-events.js';
 import { type BeatAnswer, type BeatRequest, type NodeRef } from '../../lib/store/membership.js';
 import { FakeClock, settled } from '../support/fake-clock.js';

@@ -1,11 +1,10 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
-import { SystemClock } from '../../lib/timing/clock.js';
-import { type BeatState } from '../../lib/cluster/heartbeat/beater.js';
-import { MainThreadBeater } from '../../lib/cluster/heartbeat/main-thread-beater.js';
+import { type BeatState, MainThreadBeater } from '../../lib/cluster/heartbeat/beater.js';
 import { type BeatProgram, WorkerThreadBeater } from '../../lib/cluster/heartbeat/worker-thread-beater.js';
-import { clientConfigOf } from '../../lib/store/postgres/connections/connection-config.js';
+import { clientConfigOf } from '../../lib/postgres/connections/connection-config.js';
+import { type PostgresJobStore } from '../../lib/postgres/postgres-job-store.js';
 import { type BeatAnswer, type NodeRef } from '../../lib/store/membership.js';
-import { type PostgresJobStore } from '../../lib/store/postgres/postgres-job-store.js';
+import { SystemClock } from '../../lib/timing/clock.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { createStore, registerTestNode } from '../support/store.js';
 import { createTcpProxy } from '../support/tcp-proxy.js';

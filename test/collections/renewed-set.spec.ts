@@ -1,6 +1,6 @@
 import { expect, it } from '@jest/globals';
 import fc from 'fast-check';
-import { RenewedSet } from '../../lib/collections/renewed-set.js';
+import { RenewedSet } from '../../lib/collections/renewed.js';
 
 it('a renewed set is a set, whatever comes and goes', () => {
   const step = fc.record({ member: fc.integer({ min: 0, max: 30 }), stays: fc.boolean() });

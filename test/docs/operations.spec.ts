@@ -1,5 +1,5 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
-import { migrationSql } from '../../lib/store/postgres/migrations/migration-sql.js';
+import { migrationSql } from '../../lib/postgres/migrations/migration-sql.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { snippetsOf } from './markdown.js';
 

@@ -1,8 +1,8 @@
+import { runInNewContext } from 'node:vm';
 import { describe, expect, it } from '@jest/globals';
 import fc from 'fast-check';
-import { runInNewContext } from 'node:vm';
-import { cleanText } from '../../lib/errors/clean-text.js';
 import { describeError, errorText } from '../../lib/errors/describe-error.js';
+import { cleanText } from '../../lib/errors/wording.js';
 
 const revoked = (): object => {
   const { proxy, revoke } = Proxy.revocable({}, {});

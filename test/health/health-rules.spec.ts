@@ -1,7 +1,7 @@
 import { describe, expect, it } from '@jest/globals';
 import { RatchetMonitor, type RatchetSnapshot } from 'nestjs-ratchet';
 import { RatchetHealthIndicator } from 'nestjs-ratchet/health';
-import { loadTerminus } from '../../lib/health/terminus.js';
+import { loadTerminus } from '../../lib/health/ratchet-health.indicator.js';
 
 const WELL: RatchetSnapshot = {
   state: 'running',

@@ -1,6 +1,6 @@
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from '@jest/globals';
-import { type TestingModule } from '@nestjs/testing';
 import { Injectable } from '@nestjs/common';
+import { type TestingModule } from '@nestjs/testing';
 import {
   defineJob,
   type EnqueueArgs,
@@ -317,7 +317,7 @@ describe('a process with buffered enqueues', () => {
         sideUrl: database.url,
         nodeId: 'buffered',
         options: { worker: false },
-        script: '../intake/buffered-worker.mjs',
+        script: './buffered-worker.mjs',
       });
       await worker.until(({ event }) => event === 'ended', 500);
       worker.kill(signal);

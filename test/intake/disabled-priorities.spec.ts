@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from '@jest/globals';
 import { uuidv7 } from 'uuidv7';
-import { type PriorityDisabledError } from '../../lib/errors/bucket-errors.js';
+import { type PriorityDisabledError } from '../../lib/errors/control-errors.js';
 import { defineJob } from '../../lib/jobs/define-job.js';
 import { type NodeRef } from '../../lib/store/job-store.js';
 import { createRatchetDatabase, type RatchetDatabase } from './ratchet-database.js';

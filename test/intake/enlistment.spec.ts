@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from '@jest/globals';
 import { type DataSource } from 'typeorm';
 import { Enlistment } from '../../lib/intake/enlistment.js';
-import { JoinedTransaction } from '../../lib/intake/joined-transaction.js';
+import { JoinedTransaction } from '../../lib/intake/joined-transactions.js';
 import { TransactionEnd } from '../../lib/intake/transaction-end.js';
 import { type QueryRunnerShape } from '../../lib/intake/typeorm-shapes.js';
 import { type StoreTransaction } from '../../lib/store/job-store.js';

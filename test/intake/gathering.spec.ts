@@ -1,7 +1,6 @@
-import { beforeEach, describe, expect, it } from '@jest/globals';
 import { AsyncLocalStorage } from 'node:async_hooks';
-import { Backlog } from '../../lib/intake/backlog.js';
-import { Gathering } from '../../lib/intake/gathering.js';
+import { beforeEach, describe, expect, it } from '@jest/globals';
+import { Backlog, Gathering } from '../../lib/intake/gathering.js';
 import { InsertRetry } from '../../lib/intake/insert-retry.js';
 import { type NewJob } from '../../lib/store/job-store.js';
 import { fault, HeldStore, newJob } from './support.js';

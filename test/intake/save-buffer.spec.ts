@@ -1,7 +1,6 @@
 import { afterEach, beforeEach, describe, expect, it } from '@jest/globals';
 import { InsertRetry } from '../../lib/intake/insert-retry.js';
-import { type Buffered, SaveBuffer } from '../../lib/intake/save-buffer.js';
-import { UnsavedReport } from '../../lib/intake/unsaved-report.js';
+import { type Buffered, SaveBuffer, UnsavedReport } from '../../lib/intake/save-buffer.js';
 import { type EngineEventMap, EngineEvents } from '../../lib/observability/engine-events.js';
 import { type NewJob } from '../../lib/store/job-store.js';
 import { fault, HeldStore, newJob } from './support.js';

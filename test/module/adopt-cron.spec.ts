@@ -12,10 +12,10 @@ import {
 import { REQUEST } from '@nestjs/core';
 import { Cron, Interval, ScheduleModule } from '@nestjs/schedule';
 import { type TestingModule } from '@nestjs/testing';
-import { HandlerRegistry } from '../../lib/jobs/handler-registry.js';
-import { type JobContext } from '../../lib/jobs/job-context.js';
-import { type ScheduleSpec } from '../../lib/jobs/schedule-spec.js';
 import { RatchetModule, Recurring, RecurringScheduler } from 'nestjs-ratchet';
+import { HandlerRegistry } from '../../lib/jobs/handler-registry.js';
+import { type JobContext } from '../../lib/jobs/job-definition.js';
+import { type ScheduleSpec } from '../../lib/jobs/recurrence.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { Apps, ended } from './app.js';
 

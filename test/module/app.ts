@@ -2,7 +2,7 @@ import { type ModuleMetadata } from '@nestjs/common';
 import { Test, type TestingModule, type TestingModuleBuilder } from '@nestjs/testing';
 import { TypeOrmModule } from '@nestjs/typeorm';
 import { EngineEvents } from '../../lib/observability/engine-events.js';
-import { type JobInfo } from '../../lib/scheduler/job-info.js';
+import { type JobInfo } from '../../lib/scheduler/job-finder.js';
 import { JobScheduler } from '../../lib/scheduler/job-scheduler.js';
 import { type TestDatabase } from '../support/database.js';
 

@@ -1,6 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { DebugPoints } from '../../lib/observability/debug-points.js';
-import { EngineEvents } from '../../lib/observability/engine-events.js';
+import { DebugPoints, EngineEvents } from '../../lib/observability/engine-events.js';
 
 const idle = { bucket: 'b', lane: 'default' };
 

@@ -1,11 +1,10 @@
 import { describe, expect, it } from '@jest/globals';
-import { currentJob } from '../../lib/worker/execution/context.js';
-import { BRIDGES } from '../../lib/observability/ratchet-event-bridge.js';
 import { type RatchetEventName } from '../../lib/observability/ratchet-event-map.js';
-import { RatchetEvents } from '../../lib/observability/ratchet-events.js';
-import { engineFixture, type Node } from '../worker/engine-fixture.js';
+import { BRIDGES, RatchetEvents } from '../../lib/observability/ratchet-events.js';
+import { currentJob } from '../../lib/worker/execution/context.js';
 import { deferred } from '../support/engine-node.js';
 import { pollEvery } from '../support/poll.js';
+import { engineFixture, type Node } from '../worker/engine-fixture.js';
 
 const ENDS = [
   'job.succeeded',

@@ -1,8 +1,8 @@
 import { beforeEach, describe, expect, it } from '@jest/globals';
 import { RatchetEvents } from '../../lib/observability/ratchet-events.js';
-import { tellSchedule } from '../../lib/recurring/recurring-lane.js';
-import { deferred } from '../support/engine-node.js';
+import { tellSchedule } from '../../lib/recurring/recurring-parts.js';
 import { annotated, recurringFixture } from '../recurring/recurring-fixture.js';
+import { deferred } from '../support/engine-node.js';
 
 describe('events of recurring schedules', () => {
   const fixture = recurringFixture();

@@ -1,8 +1,8 @@
 import { isDeepStrictEqual } from 'node:util';
 import { afterEach, expect, it } from '@jest/globals';
 import pg from 'pg';
-import { clientConfigOf } from '../../lib/store/postgres/connections/connection-config.js';
-import { EngineConnections } from '../../lib/store/postgres/connections/engine-connections.js';
+import { clientConfigOf } from '../../lib/postgres/connections/connection-config.js';
+import { EngineConnections } from '../../lib/postgres/connections/engine-connections.js';
 import { ChaosFixture } from '../chaos/chaos-fixture.js';
 import { pollOption } from '../support/poll.js';
 import { until } from '../support/until.js';
@@ -13,7 +13,7 @@ import { type PgBouncer, startPgBouncer } from './pgbouncer.js';
  * fourth, and none is left for the recorder.
  */
 const chaos = new ChaosFixture('few-places', [
-  { file: 'engine-connection.ts', from: /CONNECT_TIMEOUT_MS = \w+/g, to: 'CONNECT_TIMEOUT_MS = 3_000' },
+  { file: 'engine-connections.ts', from: /CONNECT_TIMEOUT_MS = \w+/g, to: 'CONNECT_TIMEOUT_MS = 3_000' },
 ]);
 let pooler: PgBouncer;
 

@@ -1,9 +1,8 @@
+import { NoCoordinator } from '../../lib/cluster/cluster-coordinator.js';
 import { ClusterMessages } from '../../lib/cluster/cluster-messages.js';
-import { NoCoordinator } from '../../lib/cluster/no-coordinator.js';
-import { DebugPoints } from '../../lib/observability/debug-points.js';
-import { EngineEvents } from '../../lib/observability/engine-events.js';
+import { DebugPoints, EngineEvents } from '../../lib/observability/engine-events.js';
 import { type RecurringParts } from '../../lib/recurring/recurring-parts.js';
-import { RuleCache } from '../../lib/recurring/rule-cache.js';
+import { RuleCache } from '../../lib/recurring/time/recurrence-rule.js';
 import {
   type DueAnswer,
   type DueSchedule,

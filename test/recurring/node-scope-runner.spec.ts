@@ -1,6 +1,5 @@
 import { afterEach, describe, expect, it } from '@jest/globals';
-import { recurrenceOf, type Recurrence } from '../../lib/jobs/recurrence.js';
-import { type AnnotatedSchedule } from '../../lib/jobs/schedule-spec.js';
+import { type AnnotatedSchedule, type Recurrence, recurrenceOf } from '../../lib/jobs/recurrence.js';
 import { NodeScopeRunner } from '../../lib/recurring/node-scope-runner.js';
 import { type ClaimedJob, type Settlement } from '../../lib/store/job-store.js';
 import { type ScheduleRow, type ScheduleStore } from '../../lib/store/schedule-store.js';

@@ -1,6 +1,6 @@
 import { beforeEach, describe, expect, it } from '@jest/globals';
-import { type JobContext } from '../../lib/jobs/job-context.js';
 import { makeDefinition } from '../../lib/jobs/define-job.js';
+import { type JobContext } from '../../lib/jobs/job-definition.js';
 import { annotated, recurringFixture } from './recurring-fixture.js';
 
 describe('a schedule of scope node, in a node', () => {

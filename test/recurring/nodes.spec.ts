@@ -1,9 +1,9 @@
 import { beforeEach, describe, expect, it } from '@jest/globals';
-import { ClusterMessages } from '../../lib/cluster/cluster-messages.js';
 import { ClusterCoordinator, type Wakeup, type WakeupHint } from '../../lib/cluster/cluster-coordinator.js';
+import { ClusterMessages } from '../../lib/cluster/cluster-messages.js';
 import { type PriorityRank } from '../../lib/jobs/priority.js';
-import { tellSchedule } from '../../lib/recurring/recurring-lane.js';
-import { PostgresScheduleStore } from '../../lib/store/postgres/postgres-schedule-store.js';
+import { PostgresScheduleStore } from '../../lib/postgres/postgres-schedule-store.js';
+import { tellSchedule } from '../../lib/recurring/recurring-parts.js';
 import { type ScheduleStore } from '../../lib/store/schedule-store.js';
 import { deferred } from '../support/engine-node.js';
 import { createStore } from '../support/store.js';

@@ -1,9 +1,9 @@
 import { describe, expect, it } from '@jest/globals';
 import fc from 'fast-check';
 import { type Misfire, type Overlap } from '../../lib/jobs/recurrence.js';
-import { jitterOf } from '../../lib/recurring/jitter.js';
 import {
   type DueTimes,
+  jitterOf,
   MISFIRE_AFTER_MS,
   occurrencesToKeep,
   planFiring,

@@ -1,6 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
-import { OccurrencePromoter } from '../../lib/recurring/occurrence-promoter.js';
-import { OccurrenceReport } from '../../lib/recurring/occurrence-report.js';
+import { OccurrencePromoter } from '../../lib/recurring/recurring-runner.js';
+import { OccurrenceReport } from '../../lib/recurring/schedule-reports.js';
 import { settled } from '../support/fake-clock.js';
 import { firedJob, scriptedParts } from './fake-schedules.js';
 

@@ -1,10 +1,9 @@
-import { type JobContext } from '../../lib/jobs/job-context.js';
-import { type RecurringContext } from '../../lib/jobs/recurring-context.js';
-import { type AnnotatedSchedule, type ScheduleSpec } from '../../lib/jobs/schedule-spec.js';
-import { PostgresScheduleStore } from '../../lib/store/postgres/postgres-schedule-store.js';
+import { type JobContext, type RecurringContext } from '../../lib/jobs/job-definition.js';
+import { type AnnotatedSchedule, type ScheduleSpec } from '../../lib/jobs/recurrence.js';
+import { PostgresScheduleStore } from '../../lib/postgres/postgres-schedule-store.js';
 import { type OccurrenceRow, type ScheduleRow, type ScheduleStore } from '../../lib/store/schedule-store.js';
-import { engineFixture, type EngineFixture, type Node } from '../worker/engine-fixture.js';
 import { type EngineNodeOptions, type TestHandler } from '../support/engine-node.js';
+import { engineFixture, type EngineFixture, type Node } from '../worker/engine-fixture.js';
 import { jobTemplate, scheduleSpec } from './schedule-fixture.js';
 
 /** What a method was told. */

@@ -1,10 +1,9 @@
 import { afterEach, describe, expect, it } from '@jest/globals';
-import { SystemClock } from '../../lib/timing/clock.js';
-import { tellSchedule } from '../../lib/recurring/recurring-lane.js';
+import { tellSchedule } from '../../lib/recurring/recurring-parts.js';
 import { RecurringRunner } from '../../lib/recurring/recurring-runner.js';
-import { RuleCache } from '../../lib/recurring/rule-cache.js';
-import { type RecurrenceRule } from '../../lib/recurring/time/recurrence-rule.js';
+import { type RecurrenceRule, RuleCache } from '../../lib/recurring/time/recurrence-rule.js';
 import { StoreError } from '../../lib/store/store-fault.js';
+import { SystemClock } from '../../lib/timing/clock.js';
 import { settled } from '../support/fake-clock.js';
 import { dueAnswer, dueSchedule, fired, firedJob, NOW, scriptedParts } from './fake-schedules.js';
 

@@ -1,6 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
-import { RuleCache } from '../../lib/recurring/rule-cache.js';
-import { ScheduleTimer } from '../../lib/recurring/schedule-timer.js';
+import { ScheduleTimer } from '../../lib/recurring/recurring-parts.js';
+import { RuleCache } from '../../lib/recurring/time/recurrence-rule.js';
 import { SystemClock } from '../../lib/timing/clock.js';
 import { FakeClock } from '../support/fake-clock.js';
 

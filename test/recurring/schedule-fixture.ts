@@ -1,4 +1,4 @@
-import { type ScheduleSpec, type JobTemplate } from '../../lib/jobs/schedule-spec.js';
+import { type JobTemplate, type ScheduleSpec } from '../../lib/jobs/recurrence.js';
 
 /** What every occurrence of a test's schedule runs. */
 export function jobTemplate(overrides: Partial<JobTemplate> = {}): JobTemplate {

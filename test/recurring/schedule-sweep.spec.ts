@@ -1,12 +1,12 @@
 import { beforeEach, describe, expect, it } from '@jest/globals';
 import { Maintenance } from '../../lib/maintenance/maintenance.js';
 import { EngineEvents } from '../../lib/observability/engine-events.js';
-import { tellSchedule } from '../../lib/recurring/recurring-lane.js';
-import { ScheduleSweep } from '../../lib/recurring/schedule-sweep.js';
-import { PostgresLockStore } from '../../lib/store/postgres/postgres-lock-store.js';
-import { type Node } from '../worker/engine-fixture.js';
+import { PostgresLockStore } from '../../lib/postgres/postgres-lock-store.js';
+import { tellSchedule } from '../../lib/recurring/recurring-parts.js';
+import { ScheduleSweep } from '../../lib/recurring/schedule-registration.js';
 import { FakeClock, settled } from '../support/fake-clock.js';
 import { registerTestNode } from '../support/store.js';
+import { type Node } from '../worker/engine-fixture.js';
 import { annotated, recurringFixture } from './recurring-fixture.js';
 import { scheduleSpec } from './schedule-fixture.js';
 

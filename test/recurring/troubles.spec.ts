@@ -1,9 +1,9 @@
 import { beforeEach, describe, expect, it, jest } from '@jest/globals';
-import { PostgresScheduleStore } from '../../lib/store/postgres/postgres-schedule-store.js';
+import { PostgresScheduleStore } from '../../lib/postgres/postgres-schedule-store.js';
 import { type ScheduleStore } from '../../lib/store/schedule-store.js';
 import { StoreError } from '../../lib/store/store-fault.js';
-import { type Node } from '../worker/engine-fixture.js';
 import { createStore } from '../support/store.js';
+import { type Node } from '../worker/engine-fixture.js';
 import { annotated, recurringFixture } from './recurring-fixture.js';
 
 const SECOND_MS = 1_000;

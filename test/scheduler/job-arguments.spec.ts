@@ -1,9 +1,9 @@
-import { describe, expect, it } from '@jest/globals';
 import { runInNewContext } from 'node:vm';
+import { describe, expect, it } from '@jest/globals';
 import { uuidv7 } from 'uuidv7';
 import { defineJob } from '../../lib/jobs/define-job.js';
-import { ACTS_ON, type JobAction } from '../../lib/jobs/job-actions.js';
 import { type FindOptions, type JobFilter } from '../../lib/jobs/job-filter.js';
+import { ACTS_ON, type JobAction } from '../../lib/jobs/job-status.js';
 import { type JobQuery, type PageRequest } from '../../lib/store/job-store.js';
 import { listScheduler } from './support.js';
 

@@ -1,7 +1,7 @@
 import { describe, expect, it } from '@jest/globals';
 import { uuidv7 } from 'uuidv7';
+import { NoCoordinator } from '../../lib/cluster/cluster-coordinator.js';
 import { ClusterMessages } from '../../lib/cluster/cluster-messages.js';
-import { NoCoordinator } from '../../lib/cluster/no-coordinator.js';
 import { encodeResult } from '../../lib/jobs/payload-codec.js';
 import { EngineEvents } from '../../lib/observability/engine-events.js';
 import { FakeClock, settled } from '../support/fake-clock.js';

@@ -1,10 +1,8 @@
+import { type ClusterSignal, NoCoordinator, type Wakeup } from '../../lib/cluster/cluster-coordinator.js';
 import { ClusterMessages } from '../../lib/cluster/cluster-messages.js';
-import { NoCoordinator } from '../../lib/cluster/no-coordinator.js';
-import { type ClusterSignal, type Wakeup } from '../../lib/cluster/cluster-coordinator.js';
-import { JobMaker, type JobMakerOptions } from '../../lib/scheduler/job-maker.js';
-import { JobScheduler } from '../../lib/scheduler/job-scheduler.js';
-import { type JobSchedulerParts } from '../../lib/scheduler/job-scheduler-parts.js';
 import { type Submitted } from '../../lib/intake/intake.js';
+import { JobMaker, type JobMakerOptions } from '../../lib/scheduler/job-maker.js';
+import { JobScheduler, type JobSchedulerParts } from '../../lib/scheduler/job-scheduler.js';
 import { type NewJob } from '../../lib/store/job-store.js';
 import { noResults } from '../support/results.js';
 

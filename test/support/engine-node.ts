@@ -1,36 +1,35 @@
 import { hostname } from 'node:os';
 import { Logger, type LoggerService } from '@nestjs/common';
-import { SystemClock } from '../../lib/timing/clock.js';
-import { MainThreadBeater } from '../../lib/cluster/heartbeat/main-thread-beater.js';
+import { NoCoordinator } from '../../lib/cluster/cluster-coordinator.js';
 import { ClusterMessages } from '../../lib/cluster/cluster-messages.js';
-import { NoCoordinator } from '../../lib/cluster/no-coordinator.js';
+import { MainThreadBeater } from '../../lib/cluster/heartbeat/beater.js';
 import { DefaultNodeIdentity } from '../../lib/cluster/node-identity.js';
-import { type LaneSettings } from '../../lib/buckets/lane-settings.js';
-import { type WorkerSettings } from '../../lib/worker/settings.js';
-import { type WorkerParts } from '../../lib/worker/parts.js';
-import { Executor } from '../../lib/worker/execution/execution.js';
-import { RatchetRuntime } from '../../lib/worker/runtime.js';
 import { DEFAULT_BACKOFF } from '../../lib/jobs/backoff.js';
-import { ChildIntake } from '../../lib/jobs/child-intake.js';
-import { DefaultRetryPolicy } from '../../lib/jobs/default-retry-policy.js';
 import { makeDefinition } from '../../lib/jobs/define-job.js';
-import { HandlerRegistry, type RegisteredHandler } from '../../lib/jobs/handler-registry.js';
-import { type JobContext } from '../../lib/jobs/job-context.js';
-import { type AnnotatedSchedule } from '../../lib/jobs/schedule-spec.js';
-import { type DebugPoint, DebugPoints } from '../../lib/observability/debug-points.js';
+import { ChildIntake, HandlerRegistry, type RegisteredHandler } from '../../lib/jobs/handler-registry.js';
+import { type JobContext } from '../../lib/jobs/job-definition.js';
+import { type AnnotatedSchedule } from '../../lib/jobs/recurrence.js';
+import { DefaultRetryPolicy } from '../../lib/jobs/retry-policy.js';
 import {
-  EngineEvents,
-  type EngineEventMap,
+  type DebugPoint,
+  DebugPoints,
   type EngineEvent,
+  type EngineEventMap,
+  EngineEvents,
 } from '../../lib/observability/engine-events.js';
+import { type LaneSettings, type WorkerSettings } from '../../lib/options/worker-settings.js';
+import { type PostgresJobStore } from '../../lib/postgres/postgres-job-store.js';
+import { PostgresLockStore } from '../../lib/postgres/postgres-lock-store.js';
+import { PostgresScheduleStore } from '../../lib/postgres/postgres-schedule-store.js';
 import { type JobStore, type NewJob } from '../../lib/store/job-store.js';
 import { type LockStore } from '../../lib/store/lock-store.js';
-import { PostgresLockStore } from '../../lib/store/postgres/postgres-lock-store.js';
-import { PostgresScheduleStore } from '../../lib/store/postgres/postgres-schedule-store.js';
-import { type PostgresJobStore } from '../../lib/store/postgres/postgres-job-store.js';
+import { SystemClock } from '../../lib/timing/clock.js';
+import { Executor } from '../../lib/worker/execution/execution.js';
+import { type WorkerParts } from '../../lib/worker/parts.js';
+import { RatchetRuntime } from '../../lib/worker/runtime.js';
 import { faultyStore, type FaultyStore } from './faulty-store.js';
-import { createStore, newJob } from './store.js';
 import { pollEvery } from './poll.js';
+import { createStore, newJob } from './store.js';
 
 export type TestHandler = (payload: unknown, context: JobContext) => unknown;
 

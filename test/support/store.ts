@@ -1,12 +1,9 @@
 import type pg from 'pg';
 import { uuidv7 } from 'uuidv7';
-import { PoolSqlClient } from '../../lib/store/postgres/connections/pool-sql-client.js';
-import { clientConfigOf } from '../../lib/store/postgres/connections/connection-config.js';
-import { INLINE_PAYLOAD_BYTES } from '../../lib/store/postgres/inline-payload.js';
-import {
-  PostgresJobStore,
-  type PostgresJobStoreOptions,
-} from '../../lib/store/postgres/postgres-job-store.js';
+import { clientConfigOf } from '../../lib/postgres/connections/connection-config.js';
+import { PoolSqlClient } from '../../lib/postgres/connections/pool-sql-client.js';
+import { PostgresJobStore, type PostgresJobStoreOptions } from '../../lib/postgres/postgres-job-store.js';
+import { INLINE_PAYLOAD_BYTES } from '../../lib/postgres/sql.js';
 import {
   type BucketRef,
   type ExchangeRequest,

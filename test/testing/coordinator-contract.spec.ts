@@ -1,10 +1,12 @@
 import { describe, expect, it } from '@jest/globals';
 import { type ClusterCoordinator, NoCoordinator } from 'nestjs-ratchet';
-import { MemoryCoordinator, MemoryHub } from '../cluster/coordinators/memory-coordinator.js';
 import { contractRunner } from '../../lib/testing/contract/contract-runner.js';
-import { CoordinatorBench } from '../../lib/testing/contract/coordinator-subject.js';
-import { describeManners } from '../../lib/testing/contract/coordinator-manners-contract.js';
-import { describeMessages } from '../../lib/testing/contract/coordinator-messages-contract.js';
+import {
+  CoordinatorBench,
+  describeManners,
+  describeMessages,
+} from '../../lib/testing/contract/coordinator-contract.js';
+import { MemoryCoordinator, MemoryHub } from '../cluster/coordinators/memory-coordinator.js';
 
 /** Runs a part of the suite outside the runner, and returns the names of the tests that fail. */
 async function failing(

@@ -1,10 +1,10 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
+import { clientConfigOf } from '../../lib/postgres/connections/connection-config.js';
+import { PoolSqlClient } from '../../lib/postgres/connections/pool-sql-client.js';
+import { type PostgresJobStore } from '../../lib/postgres/postgres-job-store.js';
 import { contractRunner } from '../../lib/testing/contract/contract-runner.js';
-import { ContractBench } from '../../lib/testing/contract/job-store-subject.js';
-import { describeRescue } from '../../lib/testing/contract/rescue-contract.js';
-import { PoolSqlClient } from '../../lib/store/postgres/connections/pool-sql-client.js';
-import { clientConfigOf } from '../../lib/store/postgres/connections/connection-config.js';
-import { type PostgresJobStore } from '../../lib/store/postgres/postgres-job-store.js';
+import { describeRescue } from '../../lib/testing/contract/job-store/rescue.js';
+import { ContractBench } from '../../lib/testing/contract/job-store/subject.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { createStore } from '../support/store.js';
 

@@ -1,8 +1,7 @@
 import { describe, expect, it } from '@jest/globals';
 import fc from 'fast-check';
 import { EngineEvents } from '../../lib/observability/engine-events.js';
-import { FailureStreak } from '../../lib/store/exchange-pace.js';
-import { FaultLog } from '../../lib/store/fault-log.js';
+import { FailureStreak, FaultLog } from '../../lib/store/fault-log.js';
 import { type ExchangeRequest } from '../../lib/store/job-store.js';
 import { StoreError, type StoreFaultKind } from '../../lib/store/store-fault.js';
 import { faultDelayMs } from '../../lib/timing/retry.js';

@@ -1,13 +1,16 @@
-import { Executor, type ExecutorParts, type RunningExecution } from '../../lib/worker/execution/execution.js';
 import { DEFAULT_BACKOFF } from '../../lib/jobs/backoff.js';
-import { ChildIntake, type ParentClaim } from '../../lib/jobs/child-intake.js';
 import { defineJob } from '../../lib/jobs/define-job.js';
-import { DefaultRetryPolicy } from '../../lib/jobs/default-retry-policy.js';
 import { type ChildEnqueueOptions, type JobHandle } from '../../lib/jobs/enqueue-options.js';
-import { HandlerRegistry, type RegisteredHandler } from '../../lib/jobs/handler-registry.js';
-import { type JobContext } from '../../lib/jobs/job-context.js';
-import { type JobDefinition } from '../../lib/jobs/job-definition.js';
+import {
+  ChildIntake,
+  HandlerRegistry,
+  type ParentClaim,
+  type RegisteredHandler,
+} from '../../lib/jobs/handler-registry.js';
+import { type JobContext, type JobDefinition } from '../../lib/jobs/job-definition.js';
+import { DefaultRetryPolicy } from '../../lib/jobs/retry-policy.js';
 import { type ClaimedJob, type ProgressReport } from '../../lib/store/job-store.js';
+import { Executor, type ExecutorParts, type RunningExecution } from '../../lib/worker/execution/execution.js';
 import { FakeClock } from '../support/fake-clock.js';
 
 type Body = (payload: unknown, context: JobContext) => unknown;

@@ -1,14 +1,13 @@
-import { afterEach, beforeEach, describe, expect, it, jest } from '@jest/globals';
-import { Logger } from '@nestjs/common';
 import { PassThrough } from 'node:stream';
 import { runInNewContext } from 'node:vm';
+import { afterEach, beforeEach, describe, expect, it, jest } from '@jest/globals';
+import { Logger } from '@nestjs/common';
 import { z } from 'zod';
-import { currentJob } from '../../lib/worker/execution/context.js';
 import { UnrecoverableError } from '../../lib/errors/execution-errors.js';
 import { defineJob } from '../../lib/jobs/define-job.js';
-import { type JobContext } from '../../lib/jobs/job-context.js';
-import { type JobDefinition } from '../../lib/jobs/job-definition.js';
+import { type JobContext, type JobDefinition } from '../../lib/jobs/job-definition.js';
 import { RetryPolicy } from '../../lib/jobs/retry-policy.js';
+import { currentJob } from '../../lib/worker/execution/context.js';
 import { settled } from '../support/fake-clock.js';
 import { ExecutorFixture } from './executor-fixture.js';
 

@@ -15,13 +15,12 @@ import {
   UnrecoverableError,
 } from 'nestjs-ratchet';
 import { z } from 'zod';
-import { DebugPoints } from '../../lib/observability/debug-points.js';
-import { EngineEvents } from '../../lib/observability/engine-events.js';
+import { DebugPoints, EngineEvents } from '../../lib/observability/engine-events.js';
 import { Apps, ended } from '../module/app.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { captureLogs, deferred } from '../support/engine-node.js';
-import { createStore, newJob, turn } from '../support/store.js';
 import { pollOption } from '../support/poll.js';
+import { createStore, newJob, turn } from '../support/store.js';
 
 interface Told {
   readonly payload: unknown;

@@ -1,7 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
+import { NoCoordinator, type WakeupHint } from '../../lib/cluster/cluster-coordinator.js';
 import { ClusterMessages } from '../../lib/cluster/cluster-messages.js';
-import { type WakeupHint } from '../../lib/cluster/cluster-coordinator.js';
-import { NoCoordinator } from '../../lib/cluster/no-coordinator.js';
 import { engineFixture } from './engine-fixture.js';
 
 /** What other nodes would hear. */

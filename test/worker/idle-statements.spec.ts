@@ -1,9 +1,8 @@
 import { afterEach, describe, expect, it, jest } from '@jest/globals';
+import { type CoordinatorHealth, NoCoordinator } from '../../lib/cluster/cluster-coordinator.js';
 import { ClusterMessages } from '../../lib/cluster/cluster-messages.js';
-import { type CoordinatorHealth } from '../../lib/cluster/cluster-coordinator.js';
-import { NoCoordinator } from '../../lib/cluster/no-coordinator.js';
-import { EngineConnection } from '../../lib/store/postgres/connections/engine-connection.js';
-import { type AnnotatedSchedule } from '../../lib/jobs/schedule-spec.js';
+import { type AnnotatedSchedule } from '../../lib/jobs/recurrence.js';
+import { EngineConnection } from '../../lib/postgres/connections/engine-connections.js';
 import { annotated } from '../recurring/recurring-fixture.js';
 import { FakeClock, settled } from '../support/fake-clock.js';
 import { engineFixture } from './engine-fixture.js';

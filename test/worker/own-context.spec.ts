@@ -1,12 +1,12 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { describe, expect, it } from '@jest/globals';
+import { type JobContext } from '../../lib/jobs/job-definition.js';
 import { SystemClock } from '../../lib/timing/clock.js';
 import { currentJob } from '../../lib/worker/execution/context.js';
-import { type JobContext } from '../../lib/jobs/job-context.js';
 import { type TestHandler } from '../support/engine-node.js';
+import { pollEvery } from '../support/poll.js';
 import { engineFixture, type Node } from './engine-fixture.js';
 import { claimingAhead, many, StoppedClock } from './pace-fixture.js';
-import { pollEvery } from '../support/poll.js';
 
 /** What a request would hold: its tenant, its trace, its open transaction. */
 const request = new AsyncLocalStorage<string>();

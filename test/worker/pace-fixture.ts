@@ -1,7 +1,6 @@
-import { type LaneSettings } from '../../lib/buckets/lane-settings.js';
+import { type LaneSettings, type WorkerSettings } from '../../lib/options/worker-settings.js';
 import { type NewJob } from '../../lib/store/job-store.js';
 import { SystemClock } from '../../lib/timing/clock.js';
-import { type WorkerSettings } from '../../lib/worker/settings.js';
 import { laneOf } from '../support/engine-node.js';
 
 /**

@@ -1,10 +1,9 @@
 import { describe, expect, it } from '@jest/globals';
+import { type CoordinatorHealth, NoCoordinator } from '../../lib/cluster/cluster-coordinator.js';
 import { ClusterMessages } from '../../lib/cluster/cluster-messages.js';
-import { type CoordinatorHealth } from '../../lib/cluster/cluster-coordinator.js';
-import { NoCoordinator } from '../../lib/cluster/no-coordinator.js';
-import { newJob } from '../support/store.js';
 import { deferred } from '../support/engine-node.js';
 import { pollEvery } from '../support/poll.js';
+import { newJob } from '../support/store.js';
 import { engineFixture } from './engine-fixture.js';
 
 class Transport extends NoCoordinator {

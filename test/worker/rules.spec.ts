@@ -2,7 +2,7 @@ import { describe, expect, it } from '@jest/globals';
 import { deferred } from '../support/engine-node.js';
 import { engineFixture } from './engine-fixture.js';
 
-/** The rules of the exchange that the engine keeps, each by one test (those of the statement are in test/store). */
+/** The rules of the exchange that the engine keeps, each by one test (those of the statement are in test/postgres). */
 describe('rules of the exchange', () => {
   const fixture = engineFixture();
   const raise = 'update ratchet.job set claim_seq = claim_seq + 1 where id = $1';

@@ -1,8 +1,8 @@
 import { describe, expect, it } from '@jest/globals';
-import { type JobContext } from '../../lib/jobs/job-context.js';
+import { type JobContext } from '../../lib/jobs/job-definition.js';
 import { deferred } from '../support/engine-node.js';
-import { engineFixture } from './engine-fixture.js';
 import { pollEvery } from '../support/poll.js';
+import { engineFixture } from './engine-fixture.js';
 
 describe('signals to running executions', () => {
   const fixture = engineFixture();

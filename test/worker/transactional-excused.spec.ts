@@ -1,8 +1,8 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it, jest } from '@jest/globals';
 import { Injectable } from '@nestjs/common';
 import { defineJob, Job, StoreError, TransactionalJobContext } from 'nestjs-ratchet';
+import { PostgresJobStore } from '../../lib/postgres/postgres-job-store.js';
 import { type JobStore } from '../../lib/store/job-store.js';
-import { PostgresJobStore } from '../../lib/store/postgres/postgres-job-store.js';
 import { TransactionalFixture } from './transactional-fixture.js';
 
 /** What keeps a transactional handler from its commit and is not its doing is not charged. */

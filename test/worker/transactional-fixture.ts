@@ -2,13 +2,12 @@ import { type LoggerService, type Type } from '@nestjs/common';
 import { Test, type TestingModule } from '@nestjs/testing';
 import { JobScheduler, RatchetModule, RatchetRuntime } from 'nestjs-ratchet';
 import { DataSource, type DataSourceOptions } from 'typeorm';
+import { HandlerRegistry } from '../../lib/jobs/handler-registry.js';
+import { DebugPoints, EngineEvents } from '../../lib/observability/engine-events.js';
+import { DataSourceTransactions } from '../../lib/postgres/connections/data-source-transactions.js';
+import { JobStore } from '../../lib/store/job-store.js';
 import { SystemClock } from '../../lib/timing/clock.js';
 import { HandlerTransactions } from '../../lib/worker/execution/handler-transactions.js';
-import { HandlerRegistry } from '../../lib/jobs/handler-registry.js';
-import { DebugPoints } from '../../lib/observability/debug-points.js';
-import { EngineEvents } from '../../lib/observability/engine-events.js';
-import { JobStore } from '../../lib/store/job-store.js';
-import { DataSourceTransactions } from '../../lib/store/postgres/connections/data-source-transactions.js';
 import { ended } from '../module/app.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 

@@ -1,20 +1,18 @@
 import { randomUUID } from 'node:crypto';
+import pg from 'pg';
 import { describeError } from '../../errors/describe-error.js';
-import { plainRows, plainTypes } from '../../store/postgres/connections/plain-rows.js';
-import { meetSession } from '../../store/postgres/connections/server-session.js';
-import { destroySocket, guarded } from '../../store/postgres/connections/sockets.js';
+import { destroySocket, guarded, plainRows, plainTypes } from '../../postgres/connections/driver.js';
 import {
   ECHO_TEXT,
   LISTEN_SETTINGS,
   LISTENING_TEXT,
   listenText,
   SESSION_TEXT,
-} from '../../store/postgres/statements/listen.js';
-import { type Row } from '../../store/sql-client.js';
-import { type Clock } from '../../timing/clock.js';
+} from '../../postgres/connections/listen.js';
+import { meetSession } from '../../postgres/connections/server-session.js';
+import { type Row } from '../../postgres/sql.js';
+import { type Clock, sleep, within } from '../../timing/clock.js';
 import { retryDelayMs } from '../../timing/retry.js';
-import { sleep, within } from '../../timing/waits.js';
-import pg from 'pg';
 
 /** Milliseconds. */
 export interface ListenTiming {

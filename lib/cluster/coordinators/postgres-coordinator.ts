@@ -1,12 +1,13 @@
 import { performance } from 'node:perf_hooks';
 import { type Client, type ClientConfig } from 'pg';
-import { type PostgresJobStore } from '../../store/postgres/postgres-job-store.js';
-import { type PostgresSession } from '../../store/postgres/postgres-session.js';
-import { channelOf, notifyOthers, PAYLOAD_BYTES } from '../../store/postgres/statements/listen.js';
+import { type EngineEvents } from '../../observability/engine-events.js';
+import { channelOf, notifyOthers, PAYLOAD_BYTES } from '../../postgres/connections/listen.js';
+import { PostgresJobStore } from '../../postgres/postgres-job-store.js';
+import { type PostgresSession } from '../../postgres/session.js';
+import { type JobStore } from '../../store/job-store.js';
 import { SystemClock } from '../../timing/clock.js';
-import { type CoordinatorHealth } from '../cluster-coordinator.js';
-import { BroadcastCoordinator } from './broadcast-coordinator.js';
-import { TransportLog } from './transport-log.js';
+import { type ClusterCoordinator, type CoordinatorHealth, NoCoordinator } from '../cluster-coordinator.js';
+import { BroadcastCoordinator, TransportLog } from './broadcast-coordinator.js';
 import { LISTEN_TIMING, ListenConnection, type ListenTiming, SHARED_SESSIONS } from './listen-connection.js';
 
 export interface PostgresCoordinatorOptions {
@@ -111,4 +112,21 @@ export class PostgresCoordinator extends BroadcastCoordinator {
       // Whoever watches must not cost the connection.
     }
   }
+}
+
+export interface DefaultCoordinatorParts {
+  readonly store: JobStore;
+  readonly nodeId: string;
+  readonly worker: boolean;
+  readonly events: EngineEvents;
+}
+
+/** The coordinator of a module that names none: the database's own, where the jobs are in PostgreSQL. */
+export function defaultCoordinator({ store, events, ...node }: DefaultCoordinatorParts): ClusterCoordinator {
+  if (!(store instanceof PostgresJobStore)) return new NoCoordinator();
+  const onHealth = ({ state, detail = '' }: CoordinatorHealth): void => {
+    if (state === 'connected') events.emit('coordinator', { state: 'up', detail });
+    if (state === 'down') events.emit('coordinator', { state, detail });
+  };
+  return new PostgresCoordinator({ ...node, store, onHealth });
 }

@@ -5,9 +5,9 @@
  * It beats while the main thread shows signs of life in shared memory, and for `stallMs` after the last one. Then it falls
  * silent on purpose: a main thread that never comes back must not keep its jobs for ever.
  */
-import pg from 'pg';
 import { parentPort, workerData } from 'node:worker_threads';
-import { meetSession, refusesOptions } from '../../store/postgres/connections/server-session.js';
+import pg from 'pg';
+import { meetSession, refusesOptions } from '../../postgres/connections/server-session.js';
 
 /** Indexes of the shared memory; worker-thread-beater.ts has the same. Times are milliseconds of the process's monotonic clock. */
 const ALIVE_AT = 0;

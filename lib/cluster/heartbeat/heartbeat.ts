@@ -1,13 +1,11 @@
 import { type LineLogger } from '../../logging/line-logger.js';
 import { Throttle } from '../../logging/throttle.js';
 import { type EngineEvents } from '../../observability/engine-events.js';
-import { type EventLoopSnapshot, type HeartbeatSnapshot } from '../../observability/ratchet-snapshot.js';
+import { type EventLoopSnapshot, type HeartbeatSnapshot } from '../../observability/ratchet-monitor.js';
 import { type BeatAnswer, type NodeRef, type Notice } from '../../store/membership.js';
-import { type Clock } from '../../timing/clock.js';
+import { Alarm, type Clock } from '../../timing/clock.js';
 import { type Beater } from './beater.js';
 import { DynamicHeartbeatCalculator, type HeartbeatLimits } from './dynamic-heartbeat-calculator.js';
-import { LoopLag } from './loop-lag.js';
-import { WorstOfMinute } from './worst-of-minute.js';
 
 /** What a node tells its heartbeat of itself. */
 export interface NodeLoad {
@@ -265,6 +263,63 @@ export class Heartbeat {
     logger.warn(
       `node ${this.#node.id}: the event loop stood still for ${Math.round(lagMs)} ms while ${which}; ` +
         'move work that keeps the CPU busy to a worker thread',
+    );
+  }
+}
+
+/** Measures how late a timer comes that should come every `everyMs`: so long did the event loop stand still. */
+class LoopLag {
+  #dueMs: number | undefined;
+  readonly #nextTick: Alarm;
+
+  constructor(
+    private readonly clock: Clock,
+    readonly everyMs: number,
+  ) {
+    this.#nextTick = new Alarm(clock);
+  }
+
+  /** Calls back at each tick, with the lateness of this one. */
+  start(onTick: (lagMs: number) => void): void {
+    this.#dueMs = this.clock.monotonicMs() + this.everyMs;
+    this.#nextTick.set(this.everyMs, () => {
+      const lagMs = Math.max(0, this.clock.monotonicMs() - (this.#dueMs ?? 0));
+      this.start(onTick);
+      onTick(lagMs);
+    });
+  }
+
+  /** How long the next tick is overdue. */
+  get overdueMs(): number {
+    return this.#dueMs === undefined ? 0 : Math.max(0, this.clock.monotonicMs() - this.#dueMs);
+  }
+
+  stop(): void {
+    this.#dueMs = undefined;
+    this.#nextTick.clear();
+  }
+}
+
+const SLICE_MS = 10_000;
+const SLICES = 6;
+
+/** The largest of the values of the last minute, to the nearest ten seconds. */
+class WorstOfMinute {
+  readonly #slices: { number: number; worst: number }[] = [];
+
+  note(nowMs: number, value: number): void {
+    const number = Math.floor(nowMs / SLICE_MS);
+    const last = this.#slices.at(-1);
+    if (last?.number === number) last.worst = Math.max(last.worst, value);
+    else this.#slices.push({ number, worst: value });
+    if (this.#slices.length > SLICES) this.#slices.shift();
+  }
+
+  worst(nowMs: number): number {
+    const first = Math.floor(nowMs / SLICE_MS) - SLICES + 1;
+    return this.#slices.reduce(
+      (worst, slice) => (slice.number < first ? worst : Math.max(worst, slice.worst)),
+      0,
     );
   }
 }

@@ -3,13 +3,16 @@ import { performance } from 'node:perf_hooks';
 import { fileURLToPath } from 'node:url';
 import { Worker } from 'node:worker_threads';
 import { describeError, type ErrorDescription } from '../../errors/describe-error.js';
+import { loggerOf } from '../../logging/line-logger.js';
 import { type BeatAnswer, type BeatRequest, type NodeRef } from '../../store/membership.js';
-import { Alarm } from '../../timing/alarm.js';
-import { type Clock } from '../../timing/clock.js';
-import { inOwnContext } from '../../timing/own-context.js';
-import { within } from '../../timing/waits.js';
-import { type Beater, type BeatListener, type BeatState, MAIN_THREAD_BEATS } from './beater.js';
-import { threadFlags } from './thread-flags.js';
+import { Alarm, type Clock, inOwnContext, within } from '../../timing/clock.js';
+import {
+  type Beater,
+  type BeatListener,
+  type BeatState,
+  MAIN_THREAD_BEATS,
+  MainThreadBeater,
+} from './beater.js';
 
 /** What a store gives to a worker thread, so that it can beat on a connection of its own. */
 export interface BeatProgram {
@@ -324,4 +327,57 @@ function scriptPath(): string {
 /** The same in all threads of the process. Not `process.hrtime`, which fake timers stop in this one. */
 function monotonicMs(): number {
   return Math.floor(performance.timeOrigin + performance.now());
+}
+
+/**
+ * Which of the process's flags the heartbeat's thread gets. Node would run every preload in it a second time (an agent, a metrics
+ * server on the same port), and refuses to start a thread that is given a flag of the whole process. So it gets only what it needs
+ * to find `pg` and the database as the main thread does.
+ */
+
+const PRELOAD = /^(-r|--require|--import|--loader|--experimental-loader)$/;
+/** Without these, nothing can be imported under Yarn's Plug'n'Play. */
+const OF_YARN = /(^|[/\\])\.pnp\.[^/\\]+$/;
+const SWITCH =
+  /^--(preserve-symlinks|tls-(min|max)-v1\.\d|no-(network-family-autoselection|warnings|deprecation))$/;
+
+/** As options of a `Worker`. */
+function threadFlags(): { execArgv: string[]; env: NodeJS.ProcessEnv } {
+  const words = [...wordsOf(process.env['NODE_OPTIONS'] ?? ''), ...process.execArgv];
+  const execArgv = words.flatMap((word, index) => {
+    const [name = '', value = words[index + 1] ?? ''] = word.split(/=(.*)/);
+    const flag = name.replaceAll('_', '-');
+    if (SWITCH.test(flag)) return [flag];
+    return flag === '--dns-result-order' || (PRELOAD.test(flag) && OF_YARN.test(value)) ? [flag, value] : [];
+  });
+  return { execArgv, env: { ...process.env, NODE_OPTIONS: '' } };
+}
+
+/** As Node reads them: spaces separate, but not within double quotes, where a backslash escapes. */
+function wordsOf(options: string): string[] {
+  const unquote = (quoted: string): string => quoted.slice(1, -1).replace(/\\(.)/g, '$1');
+  const words = options.match(/(?:[^\s"]|"(?:\\.|[^"\\])*")+/g) ?? [];
+  return words.map((word) => word.replace(/"(?:\\.|[^"\\])*"/g, unquote));
+}
+
+interface BeatingStore {
+  beat(request: BeatRequest): Promise<BeatAnswer>;
+  beatProgram?(): Promise<BeatProgram | undefined>;
+}
+
+/** In a worker thread where the store has a program for one and its settings can be given to it, else in the main thread. */
+export async function beaterOf(store: BeatingStore, clock: Clock, stallMs: number): Promise<Beater> {
+  const program = await store.beatProgram?.();
+  const fallback = new MainThreadBeater(store, clock);
+  if (program) {
+    // With the first ones in hand the thread connects although a handler may block this one from its first moment on.
+    const settings = await program.settings().catch(() => undefined);
+    return new WorkerThreadBeater({ program, clock, stallMs, fallback, ...(settings ? { settings } : {}) });
+  }
+  if (store.beatProgram) {
+    loggerOf('RatchetCluster').warn(
+      `the connection settings have functions in them (stream, ssl callbacks), which no worker thread can be given: ${MAIN_THREAD_BEATS}`,
+    );
+  }
+  return fallback;
 }

@@ -1,9 +1,9 @@
 import { CronExpressionParser, type CronFieldCollection } from 'cron-parser';
 import { describeError } from '../../errors/describe-error.js';
-import { nearest } from '../../errors/nearest.js';
 import { InvalidRecurrenceError } from '../../errors/recurring-errors.js';
-import { escapeControls, showValue } from '../../errors/show-value.js';
-import { type WallFields } from './wall-pattern.js';
+import { escapeControls, nearest, showValue } from '../../errors/wording.js';
+import { jsonText } from '../../jobs/json-writer.js';
+import { type WallFields, WallPattern } from './wall-pattern.js';
 
 /**
  * Names for whole cron texts. `@every` is beside them, an interval; `@reboot` is not: what runs once a start is no schedule.
@@ -46,7 +46,7 @@ const LONGEST = 1_024;
  * (`*` + `/90` minutes) for its first value; `4#1.5` for a day that never is. A bare `H` as day of month may be the 31st there, which
  * would leave five months out: here it is drawn from 1 to 28.
  */
-export function cronFields(text: string, owner: string): string[] {
+function cronFields(text: string, owner: string): string[] {
   const refuse = (problem: string) => new InvalidRecurrenceError(owner, text, problem);
   const alias = text.toLowerCase();
   const isAlias = Object.hasOwn(ALIASES, alias);
@@ -115,12 +115,7 @@ export function withSlipsSpeltOut(text: string): string {
  * Each item of each field is read alone. Given a whole text, cron-parser refuses lists that name a value twice (`0,7`, `1-5,3`), cuts
  * the days to the length of a single month, and says what is wrong but not where.
  */
-export function readFields(
-  text: string,
-  fields: readonly string[],
-  hashSeed: string,
-  owner: string,
-): WallFields {
+function readFields(text: string, fields: readonly string[], hashSeed: string, owner: string): WallFields {
   const itemsOf = (index: 0 | 1 | 2 | 3 | 4 | 5): CronFieldCollection[] => {
     const field = fields[index] ?? '';
     // A # holds for the whole field, so that a list beside it has to be refused; so has one with an empty item.
@@ -215,4 +210,29 @@ function readItem(index: number, item: string, hashSeed: string): CronFieldColle
   if (knownItems.size >= MOST_KNOWN) knownItems.clear();
   if (!alone.includes('H')) knownItems.set(alone, fields);
   return fields;
+}
+
+/** Thousands of schedules share a few texts. */
+const KEPT = 2_000;
+const patterns = new Map<string, WallPattern>();
+
+/**
+ * The pattern of a cron text, one for all who have the same.
+ *
+ * @throws InvalidRecurrenceError - it is wrong, or can never occur.
+ */
+export function wallPattern(text: string, hashSeed: string, owner: string): WallPattern {
+  const fields = cronFields(text, owner);
+  const written = fields.join(' ');
+  // Only an H depends on the seed; that of THU does not.
+  const key = /(?<![A-Z])H/i.test(written) ? jsonText([written, hashSeed]) : written;
+  const known = patterns.get(key);
+  if (known) return known;
+  const pattern = new WallPattern(readFields(text, fields, hashSeed, owner));
+  if (pattern.from(0) === undefined) {
+    throw new InvalidRecurrenceError(owner, text, 'never occurs: none of its months has that day');
+  }
+  if (patterns.size >= KEPT) patterns.clear();
+  patterns.set(key, pattern);
+  return pattern;
 }

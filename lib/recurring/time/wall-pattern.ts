@@ -1,5 +1,4 @@
-import { calendarDay, dayNumber, monthLength, weekdayOf } from './calendar.js';
-import { LAST_SECOND } from './instants.js';
+import { calendarDay, dayNumber, LAST_SECOND, monthLength, weekdayOf } from './calendar.js';
 
 /** What a cron text allows, field by field. */
 export interface WallFields {

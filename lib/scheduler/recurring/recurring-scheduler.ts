@@ -1,8 +1,7 @@
 import { JOB_LIMITS } from '../../jobs/limits.js';
-import { RuleCache } from '../../recurring/rule-cache.js';
 import { SCHEDULE_LIMITS } from '../../recurring/schedule-options.js';
-import { preview } from '../../recurring/time/preview.js';
-import { parseRule, type RuleSource } from '../../recurring/time/recurrence-rule.js';
+import { preview } from '../../recurring/time/occurrences.js';
+import { parseRule, RuleCache, type RuleSource } from '../../recurring/time/recurrence-rule.js';
 import { handleTo } from '../job-handle.js';
 import { type Results } from '../results/result-waiter.js';
 import {

@@ -1,14 +1,14 @@
-import { InvalidRecurringOptionError } from '../../errors/recurring-scheduler-errors.js';
 import { reading } from '../../errors/reading.js';
-import { showValue } from '../../errors/show-value.js';
+import { InvalidRecurringOptionError } from '../../errors/recurring-errors.js';
+import { showValue } from '../../errors/wording.js';
 import { ArgumentCheck, type Given } from '../../jobs/argument-check.js';
 import { type JobDefinition } from '../../jobs/job-definition.js';
 import { JOB_LIMITS } from '../../jobs/limits.js';
 import { type Overlap } from '../../jobs/recurrence.js';
 import {
-  type ReadScheduleOptions,
   readOverlap,
   readScheduleId,
+  type ReadScheduleOptions,
   readScheduleOptions,
   SCHEDULE_KEYS,
 } from '../../recurring/schedule-options.js';

@@ -1,7 +1,6 @@
 import { uuidv7 } from 'uuidv7';
 import { type ClusterMessages } from '../../cluster/cluster-messages.js';
-import { PriorityDisabledError } from '../../errors/bucket-errors.js';
-import { nearest } from '../../errors/nearest.js';
+import { PriorityDisabledError } from '../../errors/control-errors.js';
 import {
   AnnotatedScheduleError,
   InvalidRecurringOptionError,
@@ -10,19 +9,24 @@ import {
   RecurringScheduleNotFoundError,
   ScheduleContendedError,
   ScheduleKeyHeldError,
-} from '../../errors/recurring-scheduler-errors.js';
+} from '../../errors/recurring-errors.js';
+import { counted, nearest, showValue } from '../../errors/wording.js';
 import { type HandlerRegistry } from '../../jobs/handler-registry.js';
 import { type JobDefinition } from '../../jobs/job-definition.js';
 import { priorityOf } from '../../jobs/priority.js';
-import { type JobTemplate, type ScheduleSpec } from '../../jobs/schedule-spec.js';
+import { type JobTemplate, type ScheduleSpec } from '../../jobs/recurrence.js';
+import { loggerOf } from '../../logging/line-logger.js';
 import { type EngineEvents } from '../../observability/engine-events.js';
-import { annotatedWrite } from '../../recurring/annotated-write.js';
-import { OccurrenceReport } from '../../recurring/occurrence-report.js';
-import { tellSchedule } from '../../recurring/recurring-lane.js';
-import { RuleCache } from '../../recurring/rule-cache.js';
-import { refuseLongJitter } from '../../recurring/refuse-long-jitter.js';
-import { scheduleSpecOf, templateOf } from '../../recurring/schedule-spec-of.js';
-import { parseRule } from '../../recurring/time/recurrence-rule.js';
+import { tellSchedule } from '../../recurring/recurring-parts.js';
+import {
+  refuseLongJitter,
+  scheduleSpecOf,
+  templateOf,
+  withOptions,
+} from '../../recurring/schedule-options.js';
+import { annotatedWrite } from '../../recurring/schedule-registration.js';
+import { OccurrenceReport } from '../../recurring/schedule-reports.js';
+import { parseRule, RuleCache } from '../../recurring/time/recurrence-rule.js';
 import {
   type ListSchedules,
   type OccurrenceOutcome,
@@ -32,8 +36,6 @@ import {
 } from '../../store/schedule-store.js';
 import { type JobMaker } from '../job-maker.js';
 import { type ReadNewSchedule, type ReadPatch, type ReadTrigger } from './schedule-arguments.js';
-import { ScheduleLog } from './schedule-log.js';
-import { patchedSpec } from './schedule-patch.js';
 
 type Decided = Exclude<OccurrenceOutcome, { readonly outcome: 'disabled' }>;
 
@@ -306,4 +308,101 @@ export class ScheduleControl {
       upcast: undefined,
     };
   }
+}
+
+/**
+ * The schedule as a patch makes it. Pure.
+ *
+ * @param payload - JSON text; undefined: it stays.
+ * @param version - of that payload.
+ * @throws InvalidRecurrenceError, InvalidTimeZoneError, InvalidRecurringOptionError
+ */
+function patchedSpec(
+  spec: ScheduleSpec,
+  patch: ReadPatch,
+  payload: string | undefined,
+  version: number,
+): ScheduleSpec {
+  const { source, options, businessKey, clears } = patch;
+  const isTimed = source !== undefined || options.timeZone !== undefined;
+  const judged =
+    isTimed || options.jitterMs !== undefined
+      ? parseRule(source ?? spec.expression, options.timeZone ?? spec.timeZone, {
+          hashSeed: spec.id,
+          owner: patch.label,
+        })
+      : undefined;
+  if (judged) refuseLongJitter(patch.label, options.jitterMs ?? spec.jitterMs, judged);
+  const rule = (isTimed && judged) || spec;
+  const changed = withOptions(
+    { ...spec, template: withJob(spec.template, patch, payload, version) },
+    options,
+  );
+  const { template } = changed;
+  return {
+    ...changed,
+    expression: rule.expression,
+    timeZone: rule.timeZone,
+    businessKey: businessKey === undefined ? spec.businessKey : (businessKey ?? undefined),
+    template: {
+      ...template,
+      backoff: clears.backoff ? undefined : template.backoff,
+      timeoutMs: clears.timeout ? undefined : template.timeoutMs,
+    },
+  };
+}
+
+/** The same job, named for the type of its payload, changes nothing else. */
+function withJob(
+  template: JobTemplate,
+  { job }: ReadPatch,
+  payload: string | undefined,
+  version: number,
+): JobTemplate {
+  if (payload === undefined) return template;
+  if (!job || job.name === template.name) return { ...template, payload, version };
+  return { ...templateOf(job, payload), tags: template.tags };
+}
+
+/** Beyond it their number says more. */
+const MOST_IDS = 10;
+
+/**
+ * A line for each change that code makes to schedules: what an operator looks for when one is gone, or stands still. It must never
+ * throw, since the change is made by then.
+ */
+class ScheduleLog {
+  readonly #logger = loggerOf('RatchetRecurring');
+
+  changed(id: string, what: string): void {
+    this.#logger.log(`the recurring schedule ${showValue(id, 200)} was ${what}`);
+  }
+
+  /** Beside the plan: as many as somebody asks for. */
+  triggered(id: string, outcome: string): void {
+    this.#logger.debug(`the recurring schedule ${showValue(id, 200)} was triggered: ${outcome}`);
+  }
+
+  deleted(ids: readonly string[], canceledJobs: number): void {
+    if (ids.length === 0) return;
+    const those = ids.length === 1 ? 'the recurring schedule' : `${ids.length} recurring schedules:`;
+    this.#logger.log(
+      `${those} ${listed(ids)} ${ids.length === 1 ? 'was' : 'were'} deleted, ` +
+        `with ${counted(canceledJobs, 'job')} canceled`,
+    );
+  }
+
+  /** Of `@Recurring`, which a call that ends schedules has left alone. */
+  staying(call: string, ids: readonly string[]): void {
+    if (ids.length === 0) return;
+    this.#logger.warn(
+      `${call}: ${counted(ids.length, 'schedule of @Recurring stays', 'schedules of @Recurring stay')}: ${listed(ids)}; ` +
+        'pause(id) stops one, and the option { pauseAnnotated: true } all that have the tag',
+    );
+  }
+}
+
+function listed(ids: readonly string[]): string {
+  const shown = ids.slice(0, MOST_IDS).map((id) => showValue(id, 200));
+  return `${shown.join(', ')}${ids.length > MOST_IDS ? ', …' : ''}`;
 }

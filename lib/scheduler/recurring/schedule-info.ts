@@ -1,7 +1,7 @@
 import { type ResolvedBackoff } from '../../jobs/backoff.js';
 import { type JobPriority, priorityOf } from '../../jobs/priority.js';
 import { type Misfire, type Overlap, type RecurringScope } from '../../jobs/recurrence.js';
-import { type RuleCache } from '../../recurring/rule-cache.js';
+import { type RuleCache } from '../../recurring/time/recurrence-rule.js';
 import { type OccurrenceRow, type ScheduleRow } from '../../store/schedule-store.js';
 
 /** What has become of an occurrence. */

@@ -1,9 +1,9 @@
-import { laneSettings } from '../../buckets/lanes-of-node.js';
-import { type JobContext } from '../../jobs/job-context.js';
+import { type JobContext } from '../../jobs/job-definition.js';
 import { type LineLogger } from '../../logging/line-logger.js';
 import { Throttle } from '../../logging/throttle.js';
+import { laneSettings } from '../../options/lanes.js';
+import { type WorkerSettings } from '../../options/worker-settings.js';
 import { type Clock } from '../../timing/clock.js';
-import { type WorkerSettings } from '../../worker/settings.js';
 
 /** What is known of an awaited job without asking. */
 export interface AboutJob {

@@ -1,4 +1,5 @@
 import { type ClusterMessages } from '../../cluster/cluster-messages.js';
+import { reading } from '../../errors/reading.js';
 import {
   InvalidResultOptionError,
   ResultAbandonedError,
@@ -6,25 +7,21 @@ import {
   ResultOfUncommittedError,
   ResultTimeoutError,
 } from '../../errors/result-errors.js';
+import { unknownKey } from '../../errors/wording.js';
 import { type JobArrival } from '../../intake/transaction-end.js';
-import { abortReason, isAborted } from '../../jobs/abort-signal.js';
-import { type TransactionalJobContext } from '../../jobs/job-context.js';
+import { abortReason, isAborted, isAbortSignal } from '../../jobs/abort-signal.js';
+import { durationMs, MAX_DURATION_MS } from '../../jobs/duration.js';
+import { type TransactionalJobContext } from '../../jobs/job-definition.js';
 import { loggerOf } from '../../logging/line-logger.js';
 import { type EngineEvents } from '../../observability/engine-events.js';
+import { type WorkerSettings } from '../../options/worker-settings.js';
 import { FaultLog } from '../../store/fault-log.js';
 import { type EndedAnswer, type JobStore } from '../../store/job-store.js';
-import { Alarm } from '../../timing/alarm.js';
-import { type Clock } from '../../timing/clock.js';
-import { inOwnContext } from '../../timing/own-context.js';
+import { Alarm, type Clock, inOwnContext } from '../../timing/clock.js';
 import { faultDelayMs } from '../../timing/retry.js';
 import { currentJob } from '../../worker/execution/context.js';
-import { type WorkerSettings } from '../../worker/settings.js';
-import { AbortListeners } from './abort-listeners.js';
-import { AwaitAnnouncer } from './await-announcer.js';
-import { AwaitedJobs, type Waiting } from './awaited-jobs.js';
+import { AwaitAnnouncer, AwaitedJobs, type Question, Questions, type Waiting } from './awaited-jobs.js';
 import { type AboutJob, LaneWaits } from './lane-waits.js';
-import { type Question, Questions } from './questions.js';
-import { resultSettings, type ResultSettings } from './result-settings.js';
 
 export interface ResultWaiterParts {
   readonly store: Pick<JobStore, 'ended'>;
@@ -275,4 +272,88 @@ export class ResultWaiter {
 /** Of the transaction that a job runs in. */
 function connectionOf(running: Partial<TransactionalJobContext>): unknown {
   return running.manager?.queryRunner;
+}
+
+/** The options of `result()`, checked. */
+interface ResultSettings {
+  readonly timeoutMs: number | undefined;
+  readonly signal: AbortSignal | undefined;
+}
+
+const NONE: ResultSettings = { timeoutMs: undefined, signal: undefined };
+
+/** @throws InvalidResultOptionError */
+function resultSettings(options: unknown): ResultSettings {
+  if (options === undefined) return NONE;
+  return reading(
+    () => settingsOf(options),
+    (allowed, cause) => new InvalidResultOptionError('options', undefined, allowed, { cause }),
+  );
+}
+
+function settingsOf(options: unknown): ResultSettings {
+  if (typeof options !== 'object' || options === null || Array.isArray(options)) {
+    throw new InvalidResultOptionError('options', options, '{ timeout, signal }, or nothing');
+  }
+  const { timeout, signal, ...rest } = options as Readonly<Record<string, unknown>>;
+  for (const [key, value] of Object.entries(rest)) {
+    if (value !== undefined)
+      throw new InvalidResultOptionError(key, value, unknownKey(key, ['timeout', 'signal']));
+  }
+  return { timeoutMs: timeoutOf(timeout), signal: signalOf(signal) };
+}
+
+function timeoutOf(timeout: unknown): number | undefined {
+  if (timeout === undefined) return undefined;
+  const ms = durationMs(timeout);
+  if (ms !== undefined && ms > 0) return ms;
+  throw new InvalidResultOptionError(
+    'timeout',
+    timeout,
+    `milliseconds or '30s', from 1 ms to ${String(MAX_DURATION_MS / 86_400_000)} days; to wait without a limit leave it out`,
+  );
+}
+
+function signalOf(signal: unknown): AbortSignal | undefined {
+  if (signal === undefined || isAbortSignal(signal)) return signal;
+  throw new InvalidResultOptionError('signal', signal, 'an AbortSignal');
+}
+
+/**
+ * Hears of aborts, with one listener on each signal, however many wait by it: Node warns of a leak at the eleventh, and a
+ * handler may await a thousand children by its `ctx.signal`.
+ */
+class AbortListeners {
+  readonly #bySignal = new Map<AbortSignal, { readonly calls: Set<() => void>; readonly off: () => void }>();
+
+  /** Calls back once the signal is aborted; throws what a signal that cannot be listened to throws. Returns the function that takes that back. */
+  on(signal: AbortSignal, call: () => void): () => void {
+    const { calls } = this.#bySignal.get(signal) ?? this.#listen(signal);
+    calls.add(call);
+    return () => {
+      calls.delete(call);
+      if (calls.size === 0) this.#deafen(signal);
+    };
+  }
+
+  #listen(signal: AbortSignal): { readonly calls: Set<() => void>; readonly off: () => void } {
+    const calls = new Set<() => void>();
+    const onAbort = (): void => {
+      for (const call of [...calls]) call();
+    };
+    signal.addEventListener('abort', onAbort, { once: true });
+    const heard = { calls, off: () => signal.removeEventListener('abort', onAbort) };
+    this.#bySignal.set(signal, heard);
+    return heard;
+  }
+
+  #deafen(signal: AbortSignal): void {
+    const heard = this.#bySignal.get(signal);
+    this.#bySignal.delete(signal);
+    try {
+      heard?.off();
+    } catch {
+      // A signal of somebody's own making: it calls back to nobody.
+    }
+  }
 }

@@ -1,7 +1,7 @@
-import { type Clock } from '../../timing/clock.js';
-import { type Accepted, accepted } from '../../intake/accepted.js';
-import { announce } from '../../intake/announce.js';
+import { type Accepted, accepted } from '../../intake/gathering.js';
+import { announce } from '../../intake/intake.js';
 import { type Buffered } from '../../intake/save-buffer.js';
+import { ACTS_ON } from '../../jobs/job-status.js';
 import { type EngineEvents } from '../../observability/engine-events.js';
 import {
   type Canceled,
@@ -10,17 +10,17 @@ import {
   type ControlStep,
   type EndedAnswer,
   type EndedJob,
-  type FoundJobs,
   type ExecutionView,
+  type FoundJobs,
   type Inserted,
   type JobQuery,
   type JobView,
   type NewJob,
   type PageRequest,
   type Redriven,
+  type TimeRange,
 } from '../../store/job-store.js';
-import { judge, type KeyHolder } from './key-book.js';
-import { isControllable, matches } from './list-query.js';
+import { type Clock } from '../../timing/clock.js';
 import { ListedJob } from './listed-job.js';
 
 /**
@@ -260,4 +260,86 @@ function normal(id: string): string {
 function endedJob(job: JobView): EndedJob {
   const { id, name, status, result, error, executions, failures, crashes } = job;
   return { id, name, status: status as EndedJob['status'], result, error, executions, failures, crashes };
+}
+
+/** The live job that holds a business key. */
+interface KeyHolder {
+  readonly id: string;
+  readonly running: boolean;
+}
+
+/** What an insert asks of the jobs that are there. */
+export interface KeyBook {
+  holderOf(businessKey: string): KeyHolder | undefined;
+  /** The first job of an idempotency key that has not expired. */
+  ownerOf(key: string): string | undefined;
+}
+
+/**
+ * What becomes of the jobs of one call, by their keys: all of them enter, or, when one is `held`, none. Earlier jobs of the
+ * call count as there.
+ */
+function judge(jobs: readonly NewJob[], book: KeyBook): readonly Inserted[] {
+  const holders = new Map<string, string>();
+  const owners = new Map<string, string>();
+  return jobs.map((job) => {
+    const key = job.idempotencyKey?.key;
+    const owner = key === undefined ? undefined : (owners.get(key) ?? book.ownerOf(key));
+    if (owner !== undefined) return { outcome: 'existing', id: owner };
+    const inserted = byBusinessKey(job, holders, book);
+    if (key !== undefined && 'id' in inserted) owners.set(key, inserted.id);
+    return inserted;
+  });
+}
+
+function byBusinessKey(job: NewJob, holders: Map<string, string>, book: KeyBook): Inserted {
+  const { id, businessKey, onConflict } = job;
+  if (businessKey === undefined) return { outcome: 'created', id };
+  const ofThisCall = holders.get(businessKey);
+  const holder = ofThisCall === undefined ? book.holderOf(businessKey) : { id: ofThisCall, running: false };
+  if (!holder) {
+    holders.set(businessKey, id);
+    return { outcome: 'created', id };
+  }
+  if (onConflict === 'return') return { outcome: 'existing', id: holder.id };
+  if (onConflict === 'replace' && !holder.running && ofThisCall === undefined) {
+    holders.set(businessKey, id);
+    return { outcome: 'created', id, replaced: holder.id };
+  }
+  return { outcome: 'held', holder: holder.id, running: holder.running };
+}
+
+/** Whether a query means a job. */
+function matches(job: JobView, query: JobQuery): boolean {
+  const { ids, statuses, names, lanes, priorities, tags, businessKeys, parentId } = query;
+  return (
+    isOneOf(job.id, ids) &&
+    isOneOf(job.status, statuses) &&
+    isOneOf(job.name, names) &&
+    isOneOf(job.lane, lanes) &&
+    isOneOf(job.priority, priorities) &&
+    isOneOf(job.businessKey, businessKeys) &&
+    (tags ?? []).every((tag) => job.tags.includes(tag)) &&
+    (parentId === undefined || job.parentId === parentId) &&
+    isWithin(job.createdAt, query.created) &&
+    isWithin(job.scheduledAt, query.scheduled) &&
+    isWithin(job.endedAt, query.ended)
+  );
+}
+
+/** Whether an action would change a job. A running job can be marked for a pause once, and only then resumed. */
+function isControllable(job: ListedJob, action: ControlAction['kind']): boolean {
+  if (!ACTS_ON[action].includes(job.status)) return false;
+  if (job.status !== 'running') return true;
+  return action === 'pause' ? !job.pauseRequested : action !== 'resume' || job.pauseRequested;
+}
+
+function isOneOf<T>(value: T | undefined, allowed: readonly T[] | undefined): boolean {
+  return allowed === undefined || (value !== undefined && allowed.includes(value));
+}
+
+function isWithin(time: Date | undefined, range: TimeRange | undefined): boolean {
+  if (!range) return true;
+  if (!time) return false;
+  return (!range.from || time >= range.from) && (!range.until || time < range.until);
 }

@@ -1,6 +1,10 @@
+import { uuidv7 } from 'uuidv7';
 import { FAILURE_SUFFIX } from '../../jobs/define-job.js';
-import { claimOrder } from '../../jobs/claim-order.js';
 import { type HandlerRegistry } from '../../jobs/handler-registry.js';
+import { type StoredFailure } from '../../jobs/job-failure.js';
+import { isoText, jsonText } from '../../jobs/json-writer.js';
+import { claimOrder } from '../../jobs/priority.js';
+import { RECURRENCE_KEYS } from '../../jobs/recurrence.js';
 import {
   type JobView,
   type LateOutcome,
@@ -10,9 +14,8 @@ import {
 } from '../../store/job-store.js';
 import { type ScheduleStore } from '../../store/schedule-store.js';
 import { type ClaimAnswer, type ClaimRequest, EVER, JobSource, type Others } from '../job-source.js';
-import { failureJob } from './failure-job.js';
 import { type JobList } from './job-list.js';
-import { type ListedJob } from './listed-job.js';
+import { LIST_NODE, type ListedJob } from './listed-job.js';
 
 /** Jobs out of a list, on a clock that stands still until it is moved. */
 export class ListJobSource extends JobSource {
@@ -165,3 +168,50 @@ export class ListJobSource extends JobSource {
 
 /** Ends that leave the body running: it may still say something, once. */
 const CUT_OFF = new Set<string>(['released', 'canceled']);
+
+/** The job that a statement inserts when it moves a job to the dead letter: `definition` is its failure handler's. */
+function failureJob(failed: ListedJob, definition: { name: string; lane: string }): NewJob {
+  const { job, id, priority } = failed;
+  const metadata: unknown = job.metadata === undefined ? null : JSON.parse(job.metadata);
+  const own = withoutOccurrence(metadata);
+  const failure: StoredFailure = {
+    payload: JSON.parse(job.payload),
+    error: failed.error ?? '',
+    job: {
+      id,
+      name: job.name,
+      version: job.version,
+      lane: job.lane,
+      priority,
+      node: LIST_NODE,
+      createdAt: isoText(failed.createdAt),
+      failedAt: isoText(failed.endedAt ?? failed.createdAt),
+      executions: failed.begun,
+      failures: failed.failures,
+      crashes: 0,
+      businessKey: job.businessKey ?? null,
+      tags: job.tags.length === 0 ? null : job.tags,
+      metadata,
+    },
+  };
+  return {
+    id: uuidv7(),
+    name: definition.name,
+    version: 1,
+    lane: definition.lane,
+    priority,
+    payload: jsonText(failure),
+    delayMs: 0,
+    tags: [],
+    ...(own === undefined ? {} : { metadata: own }),
+    parent: { id, claimSeq: String(failed.claimSeq) },
+  };
+}
+
+/** As JSON text. The failure handler's job is no occurrence, and must not keep the next one from running. */
+function withoutOccurrence(metadata: unknown): string | undefined {
+  if (typeof metadata !== 'object' || metadata === null) return undefined;
+  const keys: readonly string[] = Object.values(RECURRENCE_KEYS);
+  const left = Object.entries(metadata).filter(([key]) => !keys.includes(key));
+  return left.length === 0 ? undefined : jsonText(Object.fromEntries(left));
+}

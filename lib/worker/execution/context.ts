@@ -5,22 +5,22 @@ import { setMaxListeners } from 'node:events';
 import { Logger, type LoggerService } from '@nestjs/common';
 import { type EntityManager } from 'typeorm';
 import { errorText } from '../../errors/describe-error.js';
-import { InvalidSnoozeError } from '../../errors/execution-errors.js';
-import { NodeRunError } from '../../errors/node-run-errors.js';
+import { InvalidSnoozeError, NodeRunError } from '../../errors/execution-errors.js';
 import { DURATION_WORDS } from '../../jobs/backoff.js';
-import { type ChildIntake, type ParentClaim } from '../../jobs/child-intake.js';
 import { type Duration, durationMs } from '../../jobs/duration.js';
 import { type ChildEnqueueOptions, type EnqueueArgs, type JobHandle } from '../../jobs/enqueue-options.js';
-import { JobContext, type TransactionalJobContext } from '../../jobs/job-context.js';
-import { type JobDefinition } from '../../jobs/job-definition.js';
+import { type ChildIntake, type ParentClaim } from '../../jobs/handler-registry.js';
+import {
+  JobContext,
+  type JobDefinition,
+  type RecurringContext,
+  type TransactionalJobContext,
+} from '../../jobs/job-definition.js';
 import { type CleanJson, encodeProgress } from '../../jobs/payload-codec.js';
 import { type JobPriority, priorityOf } from '../../jobs/priority.js';
 import { type Recurrence, recurrenceOf } from '../../jobs/recurrence.js';
-import { type RecurringContext } from '../../jobs/recurring-context.js';
 import { type ClaimedJob } from '../../store/job-store.js';
-import { Alarm } from '../../timing/alarm.js';
-import { type Clock } from '../../timing/clock.js';
-import { inOwnContext } from '../../timing/own-context.js';
+import { Alarm, type Clock, inOwnContext } from '../../timing/clock.js';
 import { guardListeners } from './guarded-signal.js';
 import { HandlerChildren } from './handler-children.js';
 import { type ExecutionLog } from './outcome.js';

@@ -4,13 +4,17 @@ import {
   ClaimLostError,
   JobTimeoutError,
   RatchetAbort,
+  TransactionalNeedsDataSourceError,
 } from '../../errors/execution-errors.js';
-import { TransactionalNeedsDataSourceError } from '../../errors/transaction-errors.js';
-import { type ChildIntake } from '../../jobs/child-intake.js';
 import { makeDefinition } from '../../jobs/define-job.js';
-import { type HandlerRegistry, type RegisteredHandler } from '../../jobs/handler-registry.js';
+import {
+  type ChildIntake,
+  type HandlerRegistry,
+  type RegisteredHandler,
+} from '../../jobs/handler-registry.js';
 import { decodePayload } from '../../jobs/payload-codec.js';
 import { type RetryPolicy } from '../../jobs/retry-policy.js';
+import { type WorkerSettings } from '../../options/worker-settings.js';
 import {
   type ClaimedJob,
   type LateOutcome,
@@ -18,10 +22,7 @@ import {
   type Settlement,
 } from '../../store/job-store.js';
 import { faultKindOf } from '../../store/store-fault.js';
-import { Alarm } from '../../timing/alarm.js';
-import { type Clock } from '../../timing/clock.js';
-import { inOwnContext } from '../../timing/own-context.js';
-import { type WorkerSettings } from '../settings.js';
+import { Alarm, type Clock, inOwnContext } from '../../timing/clock.js';
 import { NodeStopping } from '../store-retries.js';
 import {
   ExecutionContext,

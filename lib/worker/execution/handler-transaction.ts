@@ -4,8 +4,8 @@ import {
   TransactionBrokenError,
   TransactionCutOffError,
   TransactionEndedByHandlerError,
-} from '../../errors/transaction-errors.js';
-import { type DebugPoints } from '../../observability/debug-points.js';
+} from '../../errors/execution-errors.js';
+import { type DebugPoints } from '../../observability/engine-events.js';
 import { type AppTransaction, type CommitEnd } from '../../store/app-transactions.js';
 import { type ClaimedJob, type JobStore, type Settlement } from '../../store/job-store.js';
 import { faultKindOf, type StoreError, type StoreFaultKind } from '../../store/store-fault.js';

@@ -2,11 +2,10 @@ import { type OnModuleInit } from '@nestjs/common';
 import {
   TransactionalNeedsDataSourceError,
   TransactionalPoolTooSmallError,
-} from '../../errors/transaction-errors.js';
+} from '../../errors/execution-errors.js';
 import { type HandlerRegistry, type RegisteredHandler } from '../../jobs/handler-registry.js';
 import { loggerOf } from '../../logging/line-logger.js';
-import { type DebugPoints } from '../../observability/debug-points.js';
-import { type EngineEvents } from '../../observability/engine-events.js';
+import { type DebugPoints, type EngineEvents } from '../../observability/engine-events.js';
 import { type AppTransactions } from '../../store/app-transactions.js';
 import { FaultLog } from '../../store/fault-log.js';
 import { type ClaimedJob, type JobStore } from '../../store/job-store.js';

@@ -1,15 +1,13 @@
-import { cleanText } from '../../errors/clean-text.js';
 import { errorText } from '../../errors/describe-error.js';
-import { showValue } from '../../errors/show-value.js';
+import { cleanText, showValue } from '../../errors/wording.js';
 import { type ResolvedBackoff } from '../../jobs/backoff.js';
-import { DefaultRetryPolicy } from '../../jobs/default-retry-policy.js';
 import { MAX_DURATION_MS } from '../../jobs/duration.js';
 import { type JobDefinition } from '../../jobs/job-definition.js';
 import { encodeResult } from '../../jobs/payload-codec.js';
-import { type FailedExecution, type RetryPolicy } from '../../jobs/retry-policy.js';
+import { DefaultRetryPolicy, type FailedExecution, type RetryPolicy } from '../../jobs/retry-policy.js';
 import { type LineLogger, loggerOf } from '../../logging/line-logger.js';
+import { type WorkerSettings } from '../../options/worker-settings.js';
 import { type ClaimedJob, type Settlement } from '../../store/job-store.js';
-import { type WorkerSettings } from '../settings.js';
 
 /** What counts for one execution: the row's own setting, else the handler's definition, else the module's. */
 export interface ExecutionRules {

@@ -1,6 +1,6 @@
 import { setImmediate } from 'node:timers';
 import { describeError, errorText } from '../../errors/describe-error.js';
-import { type JobContext } from '../../jobs/job-context.js';
+import { type JobContext } from '../../jobs/job-definition.js';
 import { type LineLogger } from '../../logging/line-logger.js';
 import { currentJob } from './context.js';
 

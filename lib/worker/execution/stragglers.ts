@@ -1,8 +1,7 @@
-import { tally } from '../../errors/counted.js';
 import { type AbortKind } from '../../errors/execution-errors.js';
+import { tally } from '../../errors/wording.js';
 import { loggerOf } from '../../logging/line-logger.js';
-import { Alarm } from '../../timing/alarm.js';
-import { type Clock } from '../../timing/clock.js';
+import { Alarm, type Clock } from '../../timing/clock.js';
 
 /** How long an aborted body may take before it is reported, and the least gap between two lines. The wait doubles from report to report. */
 const FIRST_MS = 5_000;

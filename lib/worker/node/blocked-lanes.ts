@@ -1,4 +1,4 @@
-import { tally } from '../../errors/counted.js';
+import { tally } from '../../errors/wording.js';
 import { type LaneBlockedEvent } from '../../observability/ratchet-event-map.js';
 import { PeriodicTask } from '../../timing/periodic-task.js';
 import { type WorkerBucket } from '../bucket.js';

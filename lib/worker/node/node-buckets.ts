@@ -1,13 +1,12 @@
 import { uuidv7 } from 'uuidv7';
 import { Bucket } from '../../buckets/bucket.js';
 import { type FallbackHost } from '../../buckets/fallback-watch.js';
-import { type PlannedBucket, type ServedLane } from '../../buckets/lanes-of-node.js';
 import { describeError } from '../../errors/describe-error.js';
 import { Throttle } from '../../logging/throttle.js';
+import { type PlannedBucket, type ServedLane } from '../../options/lanes.js';
 import { type BucketRef, type NodeRef } from '../../store/job-store.js';
-import { Alarm } from '../../timing/alarm.js';
+import { Alarm, Waiters } from '../../timing/clock.js';
 import { type PeriodicTask } from '../../timing/periodic-task.js';
-import { Waiters } from '../../timing/waits.js';
 import { WorkerBucket } from '../bucket.js';
 import { Claimer } from '../claimer.js';
 import { type NodeParts } from '../parts.js';

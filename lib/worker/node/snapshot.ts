@@ -1,11 +1,11 @@
-import { type ServedLane } from '../../buckets/lanes-of-node.js';
 import { describeError } from '../../errors/describe-error.js';
 import { priorityOf } from '../../jobs/priority.js';
 import {
   type BucketSnapshot,
   type LaneSnapshot,
   type RatchetSnapshot,
-} from '../../observability/ratchet-snapshot.js';
+} from '../../observability/ratchet-monitor.js';
+import { type ServedLane } from '../../options/lanes.js';
 import { type WorkerBucket } from '../bucket.js';
 import { type WorkerParts } from '../parts.js';
 

@@ -1,5 +1,5 @@
-import { NoCoordinator } from '../../../lib/cluster/no-coordinator.js';
-import { describeCoordinatorContract } from '../../../lib/testing/coordinator-contract.js';
+import { NoCoordinator } from '../../../lib/cluster/cluster-coordinator.js';
+import { describeCoordinatorContract } from '../../../lib/testing/contract/coordinator-contract.js';
 import { MemoryCoordinator, MemoryHub } from './memory-coordinator.js';
 import { PostgresFixture } from './postgres-fixture.js';
 

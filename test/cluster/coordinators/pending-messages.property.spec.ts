@@ -1,7 +1,9 @@
 import { describe, expect, it } from '@jest/globals';
 import fc from 'fast-check';
-import { type CoordinatorMessage } from '../../../lib/cluster/coordinators/coordinator-message.js';
-import { PendingMessages } from '../../../lib/cluster/coordinators/pending-messages.js';
+import {
+  type CoordinatorMessage,
+  PendingMessages,
+} from '../../../lib/cluster/coordinators/coordinator-message.js';
 import { type PriorityRank } from '../../../lib/jobs/priority.js';
 
 type WakeupMessage = Extract<CoordinatorMessage, { kind: 'wakeup' }>;

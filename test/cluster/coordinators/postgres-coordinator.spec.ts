@@ -1,11 +1,11 @@
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from '@jest/globals';
 import { Logger } from '@nestjs/common';
 import { type Wakeup } from '../../../lib/cluster/cluster-coordinator.js';
-import { channelOf } from '../../../lib/store/postgres/statements/listen.js';
+import { channelOf } from '../../../lib/postgres/connections/listen.js';
 import { captureLogs } from '../../support/engine-node.js';
 import { createFakePooler } from '../../support/fake-pooler.js';
-import { createTcpProxy } from '../../support/tcp-proxy.js';
 import { createStore } from '../../support/store.js';
+import { createTcpProxy } from '../../support/tcp-proxy.js';
 import { heard, LISTENERS, PostgresFixture, type TestCoordinator } from './postgres-fixture.js';
 
 let fixture: PostgresFixture;

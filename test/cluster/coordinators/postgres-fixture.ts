@@ -1,11 +1,10 @@
-import { type Client } from 'pg';
-import pg from 'pg';
+import pg, { type Client } from 'pg';
 import { type CoordinatorHealth } from '../../../lib/cluster/cluster-coordinator.js';
 import {
   PostgresCoordinator,
   type PostgresCoordinatorOptions,
 } from '../../../lib/cluster/coordinators/postgres-coordinator.js';
-import { type PostgresJobStore } from '../../../lib/store/postgres/postgres-job-store.js';
+import { type PostgresJobStore } from '../../../lib/postgres/postgres-job-store.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createFlakyNetwork, type FlakyNetwork } from '../../support/flaky-network.js';
 import { createStore, registerTestNode } from '../../support/store.js';

@@ -1,6 +1,6 @@
 import { afterEach, describe, expect, it } from '@jest/globals';
+import { Publisher } from '../../../lib/cluster/coordinators/broadcast-coordinator.js';
 import { type CoordinatorMessage } from '../../../lib/cluster/coordinators/coordinator-message.js';
-import { Publisher } from '../../../lib/cluster/coordinators/publisher.js';
 import { FakeClock, settled } from '../../support/fake-clock.js';
 
 const wakeup = (lane: string): CoordinatorMessage => ({ kind: 'wakeup', lane, priority: 2, source: 'me' });

@@ -1,7 +1,7 @@
 import { describe, expect, it } from '@jest/globals';
 import { CronExpressionParser } from 'cron-parser';
 import fc from 'fast-check';
-import { occurrencesUntil } from '../../../lib/recurring/time/missed.js';
+import { occurrencesUntil } from '../../../lib/recurring/time/occurrences.js';
 import { parseRule, type RecurrenceRule } from '../../../lib/recurring/time/recurrence-rule.js';
 import { disagreement } from './agreement.js';
 import { expressionAbout, withSeconds } from './expressions.js';

@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { occurrencesUntil } from '../../../lib/recurring/time/missed.js';
+import { occurrencesUntil } from '../../../lib/recurring/time/occurrences.js';
 import { parseRule, type RuleSource } from '../../../lib/recurring/time/recurrence-rule.js';
 
 const at = (text: string) => new Date(`2026-${text}Z`);

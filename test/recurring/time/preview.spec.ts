@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { preview } from '../../../lib/recurring/time/preview.js';
+import { preview } from '../../../lib/recurring/time/occurrences.js';
 import { parseRule } from '../../../lib/recurring/time/recurrence-rule.js';
 
 const from = new Date('2026-01-31T00:00:00Z');

@@ -2,7 +2,7 @@ import { describe, expect, it } from '@jest/globals';
 import { CronExpressionParser } from 'cron-parser';
 import fc from 'fast-check';
 import { calendarDay, dayNumber, monthLength, weekdayOf } from '../../../lib/recurring/time/calendar.js';
-import { wallPattern } from '../../../lib/recurring/time/wall-patterns.js';
+import { wallPattern } from '../../../lib/recurring/time/cron-text.js';
 import { expressionAbout, withSeconds } from './expressions.js';
 import { readFields } from './slow-oracle.js';
 

@@ -1,11 +1,11 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
 import { type TestingModule } from '@nestjs/testing';
 import { defineJob, RatchetModule, RecurringScheduler, ScheduleStore } from 'nestjs-ratchet';
-import { ClusterMessages } from '../../../lib/cluster/cluster-messages.js';
 import { type Wakeup } from '../../../lib/cluster/cluster-coordinator.js';
-import { RECURRING_LANE } from '../../../lib/recurring/recurring-lane.js';
-import { createTestDatabase, type TestDatabase } from '../../support/database.js';
+import { ClusterMessages } from '../../../lib/cluster/cluster-messages.js';
+import { RECURRING_LANE } from '../../../lib/recurring/recurring-parts.js';
 import { Apps } from '../../module/app.js';
+import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 
 const Count = defineJob<{ n: number }>('count');
 const apps = new Apps();

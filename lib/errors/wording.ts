@@ -1,0 +1,112 @@
+import { inspect } from 'node:util';
+
+/** For text that others wrote and that stands in a line of ours: what would break the line, or steer a terminal, is shown as its code. */
+export function escapeControls(text: string): string {
+  return text.replace(
+    /[\p{Cc}\u2028\u2029]/gu,
+    (character) => `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`,
+  );
+}
+
+/** How an error message shows a value that was given: short, on one line, and never throwing. */
+export function showValue(value: unknown, maxLength = 80): string {
+  let text: string;
+  try {
+    text =
+      typeof value === 'string'
+        ? escapeControls(JSON.stringify(value.slice(0, maxLength + 1)))
+        : inspect(value, {
+            depth: 1,
+            breakLength: Infinity,
+            maxArrayLength: 5,
+            maxStringLength: maxLength,
+            getters: false,
+          });
+  } catch {
+    text = `a ${typeof value}`;
+  }
+  return text.length > maxLength ? `${text.slice(0, maxLength)}…` : text;
+}
+
+/**
+ * A text that PostgreSQL takes, at most `maxBytes` long in UTF-8: NUL is removed, broken surrogates become U+FFFD, and what
+ * was cut is said at the end. For texts that must not be lost because of one character; payloads are refused instead.
+ */
+export function cleanText(text: string, maxBytes = Number.POSITIVE_INFINITY): string {
+  // Cut before cleaning: no character is shorter than a byte, and messages of many megabytes do occur.
+  const short = text.length > maxBytes ? text.slice(0, maxBytes) : text;
+  const clean = short.replaceAll('\0', '').replace(/\p{Cs}/gu, '\uFFFD');
+  if (
+    short.length === text.length &&
+    (clean.length * 3 <= maxBytes || Buffer.byteLength(clean) <= maxBytes)
+  ) {
+    return clean;
+  }
+  const note = ` … (cut, ${text.length} characters)`;
+  const room = maxBytes - Buffer.byteLength(note);
+  if (room <= 0) return headOf(clean, maxBytes);
+  return headOf(clean, room) + note;
+}
+
+/** The first bytes of a text, without the half of a character that may be left at the cut. */
+function headOf(text: string, bytes: number): string {
+  const head = Buffer.from(text).subarray(0, bytes).toString();
+  return head.replace(/\uFFFD+$/, '');
+}
+
+/** A number and what there are so many of, as people write it: `1 job`, `2 jobs`. */
+export function counted(count: number, one: string, many = `${one}s`): string {
+  return `${count} ${count === 1 ? one : many}`;
+}
+
+/** Each name once, with how often it occurs, the most frequent first: `send (18), print (2)`. */
+export function tally(names: readonly string[]): string {
+  const counts = new Map<string, number>();
+  for (const name of names) counts.set(name, (counts.get(name) ?? 0) + 1);
+  return [...counts]
+    .sort(([, a], [, b]) => b - a)
+    .map(([name, count]) => `${name} (${count})`)
+    .join(', ');
+}
+
+const NO_SUCH_KEY = 'there is no such key; ';
+
+/** What errors say of a key that nobody asked for, as their `allowed`. */
+export function unknownKey(key: string, keys: readonly string[]): string {
+  const near = nearest(key, keys);
+  return NO_SUCH_KEY + (near ? `did you mean ${near}?` : `allowed: ${keys.join(', ')}`);
+}
+
+/** The end of a message: what is wrong with a value. Of an unknown key the value is no matter. */
+export function wrongValue(value: unknown, allowed: string): string {
+  return allowed.startsWith(NO_SUCH_KEY) ? allowed : `${showValue(value)} is wrong; allowed: ${allowed}`;
+}
+
+/** The candidate that a misspelt word was probably meant to be. */
+export function nearest(word: string, candidates: readonly string[]): string | undefined {
+  const limit = Math.max(1, Math.floor(word.length / 3));
+  let best: { candidate: string; distance: number } | undefined;
+  for (const candidate of candidates) {
+    const distance = editDistance(word.toLowerCase(), candidate.toLowerCase());
+    if (distance <= limit && (!best || distance < best.distance)) best = { candidate, distance };
+  }
+  return best?.candidate;
+}
+
+/** Letters that are missing, too many, wrong, or have changed places with their neighbour. */
+function editDistance(a: string, b: string): number {
+  let before: number[] = [];
+  let previous = Array.from({ length: b.length + 1 }, (_, column) => column);
+  for (let row = 1; row <= a.length; row += 1) {
+    const current = [row];
+    for (let column = 1; column <= b.length; column += 1) {
+      const change = (previous[column - 1] ?? 0) + (a[row - 1] === b[column - 1] ? 0 : 1);
+      const swapped = row > 1 && column > 1 && a[row - 1] === b[column - 2] && a[row - 2] === b[column - 1];
+      const swap = swapped ? (before[column - 2] ?? 0) + 1 : Infinity;
+      current.push(Math.min(change, swap, (previous[column] ?? 0) + 1, (current[column - 1] ?? 0) + 1));
+    }
+    before = previous;
+    previous = current;
+  }
+  return previous[b.length] ?? 0;
+}

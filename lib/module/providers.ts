@@ -1,0 +1,501 @@
+import { type FactoryProvider, type Provider } from '@nestjs/common';
+import { DiscoveryService, ExternalContextCreator, ModulesContainer } from '@nestjs/core';
+import { ClusterCoordinator } from '../cluster/cluster-coordinator.js';
+import { ClusterMessages } from '../cluster/cluster-messages.js';
+import { defaultCoordinator, PostgresCoordinator } from '../cluster/coordinators/postgres-coordinator.js';
+import { beaterOf } from '../cluster/heartbeat/worker-thread-beater.js';
+import { DefaultNodeIdentity, NodeIdentityProvider } from '../cluster/node-identity.js';
+import { LeaseStartupCoordinator } from '../cluster/startup-coordinator.js';
+import { InvalidOptionError } from '../errors/boot-errors.js';
+import { describeError } from '../errors/describe-error.js';
+import { counted, showValue } from '../errors/wording.js';
+import { refuseLocalCron } from '../handlers/adopted-cron.js';
+import { DiscoveredHandlers, explorerOf } from '../handlers/job.explorer.js';
+import { Intake } from '../intake/intake.js';
+import { ServedLanes } from '../intake/served-lanes.js';
+import { ChildIntake, HandlerRegistry } from '../jobs/handler-registry.js';
+import { textFault } from '../jobs/limits.js';
+import { DefaultRetryPolicy, RetryPolicy } from '../jobs/retry-policy.js';
+import { loggerOf } from '../logging/line-logger.js';
+import { Throttle } from '../logging/throttle.js';
+import { DebugPoints, EngineEvents } from '../observability/engine-events.js';
+import { type RatchetEventName } from '../observability/ratchet-event-map.js';
+import { RatchetEvents } from '../observability/ratchet-events.js';
+import { type NodeInfo, RatchetMonitor } from '../observability/ratchet-monitor.js';
+import { lanesOfNode } from '../options/lanes.js';
+import { type ResolvedOptions } from '../options/resolve-options.js';
+import { DataSourceTransactions } from '../postgres/connections/data-source-transactions.js';
+import { PostgresBucketStore } from '../postgres/postgres-bucket-store.js';
+import { PostgresJobStore } from '../postgres/postgres-job-store.js';
+import { PostgresLockStore } from '../postgres/postgres-lock-store.js';
+import { PostgresScheduleStore } from '../postgres/postgres-schedule-store.js';
+import { INLINE_PAYLOAD_BYTES, maxConnections } from '../postgres/sql.js';
+import { SchedulerChildIntake } from '../scheduler/child-intake.js';
+import { JobMaker } from '../scheduler/job-maker.js';
+import { JobScheduler } from '../scheduler/job-scheduler.js';
+import { RatchetBuckets } from '../scheduler/ratchet-buckets.js';
+import { RecurringScheduler } from '../scheduler/recurring/recurring-scheduler.js';
+import { ResultWaiter } from '../scheduler/results/result-waiter.js';
+import { BucketStore } from '../store/bucket-store.js';
+import { JobStore, type NodeView } from '../store/job-store.js';
+import { LockStore } from '../store/lock-store.js';
+import { MissingBucketStore, MissingScheduleStore } from '../store/missing-stores.js';
+import { ScheduleStore } from '../store/schedule-store.js';
+import { Clock, realTime, SystemClock } from '../timing/clock.js';
+import { Executor } from '../worker/execution/execution.js';
+import { HandlerTransactions } from '../worker/execution/handler-transactions.js';
+import { AppBoot } from '../worker/node/app-boot.js';
+import { type WorkerParts } from '../worker/parts.js';
+import { RatchetRuntime } from '../worker/runtime.js';
+import { PACKAGE_VERSION } from './boot-checks.js';
+import { BootReport } from './boot-report.js';
+import { openDatabase, type RatchetDatabaseLink } from './database.js';
+import {
+  DATABASE,
+  isMadeHere,
+  NODE_ID,
+  OPEN_STORE,
+  portProvider,
+  type RatchetPorts,
+  RESOLVED_OPTIONS,
+  WORKER_PARTS,
+} from './ports.js';
+
+/** Longest id that the node table takes. */
+const NODE_ID_LENGTH = 64;
+const CLAIMER_CONNECTIONS = 1;
+/** Probes, reconciles, maintenance, whatever may wait. */
+const SERVICE_CONNECTIONS = 1;
+/** It does nothing but hear. */
+const LISTEN_CONNECTIONS = 1;
+/** Of a thread of its own. */
+const HEARTBEAT_CONNECTIONS = 1;
+
+type Token<T> = symbol | (abstract new (...parameters: never[]) => T);
+
+/** A factory provider whose parameters are checked against what it injects. */
+function made<T, Parts extends unknown[]>(
+  provide: Token<T>,
+  inject: { [Index in keyof Parts]: Token<Parts[Index]> },
+  useFactory: (...parts: Parts) => T | Promise<T>,
+): FactoryProvider<T> {
+  return { provide, inject: [...inject], useFactory };
+}
+
+/** The ports, by the user's providers or our own. */
+function portProviders(ports: RatchetPorts): Provider[] {
+  return [
+    portProvider(ports, 'clock', { useFactory: () => new SystemClock() }),
+    portProvider(ports, 'coordinator', {
+      inject: [RESOLVED_OPTIONS, JobStore, NODE_ID, EngineEvents],
+      useFactory: ({ engine }: ResolvedOptions, store: JobStore, nodeId: string, events: EngineEvents) =>
+        defaultCoordinator({ store, nodeId, worker: engine.worker !== false, events }),
+    }),
+    portProvider(ports, 'retryPolicy', { useFactory: () => new DefaultRetryPolicy() }),
+    portProvider(ports, 'nodeIdentity', {
+      inject: [RESOLVED_OPTIONS],
+      useFactory: ({ nodeId }: ResolvedOptions) => new DefaultNodeIdentity(nodeId),
+    }),
+    portProvider(ports, 'jobStore', {
+      inject: [RESOLVED_OPTIONS, DATABASE, NODE_ID],
+      useFactory: postgresJobStore,
+    }),
+    portProvider(ports, 'lockStore', { inject: [JobStore], useFactory: postgresLockStore }),
+    portProvider(ports, 'scheduleStore', { inject: [JobStore], useFactory: postgresScheduleStore }),
+    portProvider(ports, 'bucketStore', { inject: [JobStore], useFactory: postgresBucketStore }),
+    portProvider(ports, 'startupCoordinator', {
+      // Also the open store: whoever is asked in a factory of the app's needs the table.
+      inject: [LockStore, NODE_ID, OPEN_STORE],
+      useFactory: (locks: LockStore, nodeId: string) => new LeaseStartupCoordinator(locks, nodeId),
+    }),
+  ];
+}
+
+function postgresJobStore(options: ResolvedOptions, database: RatchetDatabaseLink, nodeId: string): JobStore {
+  return new PostgresJobStore({
+    schema: options.schema,
+    migrations: options.migrations,
+    engine: database.engine,
+    client: database.client,
+    exchangeConnections: options.pool.exchange,
+    nodeLabel: nodeId,
+    startup: options.startup,
+    inlinePayloadBytes: INLINE_PAYLOAD_BYTES,
+  });
+}
+
+function postgresLockStore(store: JobStore): LockStore {
+  if (store instanceof PostgresJobStore) return new PostgresLockStore(store);
+  throw new InvalidOptionError([
+    {
+      option: 'lockStore',
+      problem: 'is not given, and the one for PostgreSQL needs its jobStore; give a lockStore too',
+    },
+  ]);
+}
+
+/** An app with a store of its own may have no recurring schedules: it is told when it needs what is missing. */
+function postgresScheduleStore(store: JobStore): ScheduleStore {
+  return store instanceof PostgresJobStore ? new PostgresScheduleStore(store) : new MissingScheduleStore();
+}
+
+/** The same: one whose people do nothing by hand needs none. */
+function postgresBucketStore(store: JobStore): BucketStore {
+  return store instanceof PostgresJobStore ? new PostgresBucketStore(store) : new MissingBucketStore();
+}
+
+function checkedNodeId(identity: NodeIdentityProvider): string {
+  const id: unknown = identity.nodeId();
+  const fault = textFault(id, NODE_ID_LENGTH);
+  if (fault) {
+    throw new InvalidOptionError([
+      { option: 'nodeIdentity', problem: `nodeId() returned ${showValue(id)}; allowed: ${fault}` },
+    ]);
+  }
+  return id as string;
+}
+
+/** Whatever was opened before the failure is closed: Nest calls no shutdown hook of an app that did not come up. */
+async function openStore(store: JobStore, database: RatchetDatabaseLink): Promise<JobStore> {
+  try {
+    await store.open();
+    return store;
+  } catch (error) {
+    await store.close().catch(() => undefined);
+    await database.close().catch(() => undefined);
+    throw error;
+  }
+}
+
+async function bootReport(
+  options: ResolvedOptions,
+  store: JobStore,
+  { client }: RatchetDatabaseLink,
+  handlers: HandlerRegistry,
+  nodeId: string,
+  coordinator: ClusterCoordinator,
+  transactions: HandlerTransactions,
+): Promise<BootReport> {
+  // A line in a log is no reason not to boot.
+  const max =
+    store instanceof PostgresJobStore ? await maxConnections(client).catch(() => undefined) : undefined;
+  const listening = coordinator instanceof PostgresCoordinator ? LISTEN_CONNECTIONS : 0;
+  const engine = options.engine.worker
+    ? CLAIMER_CONNECTIONS + SERVICE_CONNECTIONS + HEARTBEAT_CONNECTIONS + listening
+    : 0;
+  return new BootReport({
+    options,
+    handlers,
+    nodeId,
+    coordinator: coordinator.constructor.name,
+    transactions,
+    connections:
+      max === undefined
+        ? undefined
+        : { engine, underLoad: options.engine.worker === true ? options.pool.exchange : 0, max },
+  });
+}
+
+function engineEvents(): EngineEvents {
+  const logger = loggerOf('RatchetEvents');
+  return new EngineEvents((event, error) => {
+    logger.error(
+      `a listener of "${event}" threw: ${describeError(error).message}`,
+      describeError(error).stack,
+    );
+  });
+}
+
+/** Everything that the core module provides beside the options themselves. */
+export function engineProviders(ports: RatchetPorts): Provider[] {
+  return [
+    ...portProviders(ports),
+    made(DATABASE, [RESOLVED_OPTIONS, ModulesContainer], openDatabase),
+    made(NODE_ID, [NodeIdentityProvider], checkedNodeId),
+    made(OPEN_STORE, [JobStore, DATABASE], openStore),
+    made(EngineEvents, [], engineEvents),
+    made(RatchetEvents, [EngineEvents], ratchetEvents),
+    made(DebugPoints, [], () => new DebugPoints()),
+    made(HandlerRegistry, [...HANDLERS_INJECT], discoveredHandlers),
+    made(
+      ClusterMessages,
+      [ClusterCoordinator, NODE_ID],
+      (coordinator, nodeId: string) => new ClusterMessages(coordinator, nodeId),
+    ),
+    made(ServedLanes, [RESOLVED_OPTIONS, OPEN_STORE, HandlerRegistry, Clock], servedLanes),
+    made(
+      Intake,
+      [OPEN_STORE, ClusterMessages, EngineEvents, DATABASE, RESOLVED_OPTIONS, ServedLanes],
+      (
+        store: JobStore,
+        messages,
+        events,
+        { dataSource }: RatchetDatabaseLink,
+        { transaction: ambient, intake: buffer }: ResolvedOptions,
+        lanes,
+      ) => {
+        const logger = loggerOf('RatchetIntake');
+        return new Intake({ store, messages, events, dataSource, ambient, lanes, buffer, logger });
+      },
+    ),
+    made(
+      JobMaker,
+      [RESOLVED_OPTIONS, HandlerRegistry],
+      ({ engine, idempotencyExpiryMs }: ResolvedOptions, handlers) =>
+        new JobMaker({ payloadBytes: engine.limits.payloadBytes, idempotencyExpiryMs, handlers }),
+    ),
+    made(
+      ResultWaiter,
+      [OPEN_STORE, Clock, EngineEvents, ClusterMessages, RESOLVED_OPTIONS, AppBoot],
+      (store: JobStore, clock, events, messages, { engine }: ResolvedOptions, boot) =>
+        // A hook that awaits a result must not wait for claims that wait for the hook.
+        new ResultWaiter({ store, clock, events, messages, settings: engine, onFirstWait: () => boot.end() }),
+    ),
+    made(
+      JobScheduler,
+      [Intake, JobMaker, OPEN_STORE, ClusterMessages, EngineEvents, ResultWaiter],
+      (intake, maker, store: JobStore, messages, events, results) =>
+        new JobScheduler({ intake, maker, store, messages, events, results }),
+    ),
+    made(
+      RecurringScheduler,
+      [
+        ScheduleStore,
+        JobMaker,
+        ClusterMessages,
+        EngineEvents,
+        HandlerRegistry,
+        ResultWaiter,
+        RESOLVED_OPTIONS,
+      ],
+      recurringScheduler,
+    ),
+    made(
+      RatchetBuckets,
+      [BucketStore, ClusterMessages, EngineEvents],
+      (store, messages, events) => new RatchetBuckets({ store, messages, events }),
+    ),
+    made(
+      ChildIntake,
+      [Intake, JobMaker, ResultWaiter],
+      (intake, maker, results) => new SchedulerChildIntake(intake, maker, results),
+    ),
+    made(
+      HandlerTransactions,
+      [RESOLVED_OPTIONS, OPEN_STORE, DATABASE, HandlerRegistry, EngineEvents, DebugPoints],
+      handlerTransactions,
+    ),
+    made(
+      BootReport,
+      [
+        RESOLVED_OPTIONS,
+        OPEN_STORE,
+        DATABASE,
+        HandlerRegistry,
+        NODE_ID,
+        ClusterCoordinator,
+        HandlerTransactions,
+      ],
+      bootReport,
+    ),
+
+    workerParts(ports),
+    made(RatchetRuntime, [WORKER_PARTS], (parts: WorkerParts) => new RatchetRuntime(parts)),
+    made(RatchetMonitor, [RatchetRuntime, OPEN_STORE, RESOLVED_OPTIONS], ratchetMonitor),
+  ];
+}
+
+function workerParts(ports: RatchetPorts): Provider {
+  return made(
+    WORKER_PARTS,
+    [
+      RESOLVED_OPTIONS,
+      OPEN_STORE,
+      LockStore,
+      HandlerRegistry,
+      NodeIdentityProvider,
+      RetryPolicy,
+      ChildIntake,
+      ClusterMessages,
+      ClusterCoordinator,
+      Clock,
+      EngineEvents,
+      DebugPoints,
+      Intake,
+      ResultWaiter,
+      HandlerTransactions,
+      DATABASE,
+      ScheduleStore,
+      BucketStore,
+      AppBoot,
+    ],
+    (
+      { engine: settings }: ResolvedOptions,
+      store: JobStore,
+      locks,
+      handlers,
+      identity,
+      retryPolicy,
+      children,
+      messages,
+      coordinator,
+      clock,
+      events,
+      debug,
+      intake,
+      results,
+      transactions,
+      database: RatchetDatabaseLink,
+      schedules,
+      buckets,
+      boot,
+    ): WorkerParts => ({
+      boot,
+      settings,
+      store,
+      schedules,
+      ...(buckets instanceof MissingBucketStore ? {} : { buckets }),
+      locks,
+      handlers,
+      identity,
+      messages,
+      intake,
+      coordinator,
+      clock,
+      events,
+      debug,
+      version: PACKAGE_VERSION,
+      beater: () => beaterOf(store, clock, settings.heartbeat.stallMs),
+      executor: () => new Executor({ settings, handlers, retryPolicy, clock, children, transactions }),
+      resources: [
+        results,
+        transactions,
+        intake,
+        ...(isMadeHere(ports.coordinator) ? [coordinator] : []),
+        store,
+        database,
+      ],
+    }),
+  );
+}
+
+/** What {@link discoveredHandlers} is given. */
+export const HANDLERS_INJECT = [
+  DiscoveryService,
+  ExternalContextCreator,
+  ModulesContainer,
+  RESOLVED_OPTIONS,
+] as const;
+
+/** The handlers of an application, by its own options. */
+function discoveredHandlers(
+  discovery: DiscoveryService,
+  creator: ExternalContextCreator,
+  modules: ModulesContainer,
+  options: ResolvedOptions,
+): DiscoveredHandlers {
+  return new DiscoveredHandlers(...handlerParts(discovery, creator, modules, options));
+}
+
+/** What {@link DiscoveredHandlers} is made of. */
+export function handlerParts(
+  discovery: DiscoveryService,
+  creator: ExternalContextCreator,
+  modules: ModulesContainer,
+  { enhancers, recurringTimeZone: timeZone, engine, adoptCron }: ResolvedOptions,
+): ConstructorParameters<typeof DiscoveredHandlers> {
+  const defaults = { timeZone, payloadBytes: engine.limits.payloadBytes };
+  const explorer = explorerOf(discovery, creator, modules, enhancers, defaults, adoptCron);
+  return [
+    explorer,
+    () => {
+      if (adoptCron) refuseLocalCron(modules);
+    },
+  ];
+}
+
+/** Between two lines about one event: a listener that fails for every job must not bury the log. */
+const LINE_EVERY_MS = 1_000;
+
+/** The events of the application, whose listeners' errors are logged. */
+export function ratchetEvents(engine: EngineEvents, clock: Clock = realTime): RatchetEvents {
+  const logger = loggerOf('RatchetEvents');
+  const lines = new Map<RatchetEventName, Throttle>();
+  return new RatchetEvents(engine, (event, error) => {
+    const throttle = lines.get(event) ?? new Throttle({ clock, gapMs: LINE_EVERY_MS });
+    lines.set(event, throttle);
+    if (!throttle.allows()) return;
+    const heldBack = throttle.takeHeldBack();
+    const { message, stack } = describeError(error);
+    const left = heldBack > 0 ? ` (and ${counted(heldBack, 'time')} since the line before)` : '';
+    logger.error(`a listener of '${event}' failed, which changes nothing else${left}: ${message}`, stack);
+  });
+}
+
+/** The monitor of an application: its own engine, and the list of nodes by this process's grace. */
+export function ratchetMonitor(
+  runtime: RatchetRuntime,
+  store: JobStore,
+  { engine }: ResolvedOptions,
+): RatchetMonitor {
+  const { graceMs } = engine.heartbeat;
+  return new RatchetMonitor({
+    snapshot: () => runtime.snapshot(),
+    nodes: async () => (await store.nodes()).map((node) => nodeInfo(node, graceMs)),
+  });
+}
+
+function nodeInfo({ state, ...node }: NodeView, graceMs: number): NodeInfo {
+  if (node.heartbeatAgeMs > graceMs) return { ...node, status: 'stale' };
+  return { ...node, status: state === 'draining' ? 'draining' : 'alive' };
+}
+
+/** The `RecurringScheduler` of an application. */
+export function recurringScheduler(
+  store: ScheduleStore,
+  maker: JobMaker,
+  messages: ClusterMessages,
+  events: EngineEvents,
+  handlers: HandlerRegistry,
+  results: ResultWaiter,
+  { recurringTimeZone: timeZone }: ResolvedOptions,
+): RecurringScheduler {
+  return new RecurringScheduler({ store, maker, messages, events, handlers, results, timeZone });
+}
+
+/** What an application knows of the lanes that are served: its own, and those of the list of nodes. */
+function servedLanes(
+  { engine }: ResolvedOptions,
+  store: JobStore,
+  handlers: HandlerRegistry,
+  clock: Clock,
+): ServedLanes {
+  return new ServedLanes({
+    nodes: () => store.nodes(),
+    own: () => (engine.worker === true ? lanesOfNode(engine, handlers.lanes()).map(({ lane }) => lane) : []),
+    handlers: () => handlers.all().map(({ definition, owner }) => ({ lane: definition.lane, owner })),
+    clock,
+    logger: loggerOf('RatchetIntake'),
+  });
+}
+
+/** Factory of the provider. */
+function handlerTransactions(
+  { engine }: ResolvedOptions,
+  store: JobStore,
+  { dataSource }: RatchetDatabaseLink,
+  handlers: HandlerRegistry,
+  events: EngineEvents,
+  debug: DebugPoints,
+): HandlerTransactions {
+  return new HandlerTransactions({
+    store,
+    source: dataSource && new DataSourceTransactions(dataSource),
+    handlers,
+    worker: engine.worker === true,
+    // Not the port, which stands still in tests: it waits for a database.
+    clock: new SystemClock(),
+    events,
+    debug,
+  });
+}

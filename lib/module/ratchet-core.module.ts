@@ -1,0 +1,82 @@
+import {
+  type DynamicModule,
+  Inject,
+  Module,
+  type ModuleMetadata,
+  type OnApplicationBootstrap,
+  type Provider,
+} from '@nestjs/common';
+import { DiscoveryModule, ModulesContainer } from '@nestjs/core';
+import { RatchetEvents } from '../observability/ratchet-events.js';
+import { RatchetMonitor } from '../observability/ratchet-monitor.js';
+import { type RatchetOptions } from '../options/options.js';
+import { resolveOptions } from '../options/resolve-options.js';
+import { JobScheduler } from '../scheduler/job-scheduler.js';
+import { RatchetBuckets } from '../scheduler/ratchet-buckets.js';
+import { RecurringScheduler } from '../scheduler/recurring/recurring-scheduler.js';
+import { AppBoot } from '../worker/node/app-boot.js';
+import { RatchetRuntime } from '../worker/runtime.js';
+import { guardModuleGraph } from './boot-checks.js';
+import { PORT_TOKENS, RATCHET_OPTIONS, type RatchetExtras, RESOLVED_OPTIONS } from './ports.js';
+import { engineProviders } from './providers.js';
+
+/**
+ * Ends the boot. Nest has no hook after `onApplicationBootstrap`; it calls that one module by module, the farthest from the root
+ * first, so this module places itself nearer than the root.
+ */
+@Module({ providers: [AppBoot], exports: [AppBoot] })
+class RatchetBootModule implements OnApplicationBootstrap {
+  constructor(
+    @Inject(ModulesContainer) modules: ModulesContainer,
+    @Inject(AppBoot) private readonly boot: AppBoot,
+  ) {
+    for (const module of modules.values()) if (module.metatype === RatchetBootModule) module.distance = -1;
+  }
+
+  onApplicationBootstrap(): void {
+    this.boot.end();
+  }
+}
+
+/**
+ * Holds the engine's providers. Not global, so that Nest stops it by its place in the graph, before the database of a
+ * TypeOrmModule that was imported later. Users import `RatchetModule`, which imports and exports it.
+ */
+@Module({})
+export class RatchetCoreModule {
+  /**
+   * @param options - the provider of the raw options, as the module builder made it.
+   */
+  static make(
+    options: readonly Provider[],
+    extras: RatchetExtras,
+    imports: NonNullable<ModuleMetadata['imports']>,
+  ): DynamicModule {
+    return {
+      module: RatchetCoreModule,
+      imports: [DiscoveryModule, RatchetBootModule, ...imports],
+      providers: [
+        ...options,
+        ...(extras.extraProviders ?? []),
+        {
+          provide: RESOLVED_OPTIONS,
+          inject: [RATCHET_OPTIONS, ModulesContainer],
+          useFactory: (raw: RatchetOptions, modules: ModulesContainer) => {
+            guardModuleGraph(modules, RatchetCoreModule);
+            return resolveOptions(raw);
+          },
+        },
+        ...engineProviders(extras),
+      ],
+      exports: [
+        JobScheduler,
+        RecurringScheduler,
+        RatchetBuckets,
+        RatchetEvents,
+        RatchetMonitor,
+        RatchetRuntime,
+        ...Object.values(PORT_TOKENS),
+      ],
+    };
+  }
+}

@@ -1,0 +1,106 @@
+import {
+  type ConfigurableModuleAsyncOptions,
+  ConfigurableModuleBuilder,
+  type DynamicModule,
+  Module,
+} from '@nestjs/common';
+import { type RatchetOptions } from '../options/options.js';
+import { readingOptions, requireFactory, requireOptions } from '../options/resolve-options.js';
+import { refuseSecondCopy } from './boot-checks.js';
+import { checkExtras, RATCHET_OPTIONS, type RatchetExtras } from './ports.js';
+import { RatchetCoreModule } from './ratchet-core.module.js';
+
+/** Each named: what is not is taken for an option. */
+const EXTRAS: { [Key in keyof Required<RatchetExtras>]: RatchetExtras[Key] } = {
+  isGlobal: true,
+  imports: [],
+  extraProviders: [],
+  coordinator: undefined,
+  jobStore: undefined,
+  lockStore: undefined,
+  scheduleStore: undefined,
+  bucketStore: undefined,
+  startupCoordinator: undefined,
+  nodeIdentity: undefined,
+  retryPolicy: undefined,
+  clock: undefined,
+};
+
+/**
+ * A global shell over a core that is not global. Nest stops global modules last, after TypeOrmModule has closed the
+ * database when that one was imported later; the core's place follows the graph, and with it the database is alive during
+ * a drain in either order of imports.
+ */
+function shellOverCore(definition: DynamicModule, extras: RatchetExtras): DynamicModule {
+  refuseSecondCopy();
+  // The imports of forRootAsync are its factory's too, so Nest has put them there.
+  checkExtras({ ...extras, imports: definition.imports ?? extras.imports });
+  const core = RatchetCoreModule.make(definition.providers ?? [], extras, [
+    ...(definition.imports ?? []),
+    ...(extras.imports ?? []),
+  ]);
+  return {
+    module: definition.module,
+    global: extras.isGlobal ?? true,
+    imports: [core],
+    exports: [RatchetCoreModule],
+  };
+}
+
+export const { ConfigurableModuleClass } = new ConfigurableModuleBuilder<RatchetOptions>({
+  optionsInjectionToken: RATCHET_OPTIONS,
+})
+  .setClassMethodName('forRoot')
+  .setFactoryMethodName('createRatchetOptions')
+  .setExtras<RatchetExtras>(EXTRAS, shellOverCore)
+  .build();
+
+/** What `RatchetModule.forRoot` takes: the options, and what must be known when the module graph is built. */
+export type RatchetModuleOptions = RatchetOptions & RatchetExtras;
+
+/** What `RatchetModule.forRootAsync` takes: where the options come from, and the same extras. */
+export type RatchetModuleAsyncOptions = ConfigurableModuleAsyncOptions<
+  RatchetOptions,
+  'createRatchetOptions'
+> &
+  RatchetExtras;
+
+/**
+ * Durable background jobs on the PostgreSQL that the app already has. Import it once, in the root module; every module
+ * can then inject `JobScheduler`, and methods marked with `@Job` run.
+ *
+ * It drains in `app.close()`, and on a SIGTERM or SIGINT that nobody else listens to.
+ *
+ * @example
+ * ```ts
+ * @Module({
+ *   imports: [TypeOrmModule.forRoot({ … }), RatchetModule.forRoot({ dataSource: 'default' })],
+ *   providers: [InvoiceJobs],
+ * })
+ * export class AppModule {}
+ * ```
+ */
+@Module({})
+export class RatchetModule extends ConfigurableModuleClass {
+  /**
+   * @throws InvalidOptionError with everything that is wrong with the options: at boot, or at once where no module could be
+   *   built of them (there are none, a port is no provider).
+   */
+  static override forRoot(options: RatchetModuleOptions): DynamicModule {
+    requireOptions(options);
+    return readingOptions(() => super.forRoot(options));
+  }
+
+  /**
+   * The same with options that a factory makes: `{ useFactory, inject, imports }`, `{ useClass }` or `{ useExisting }` of
+   * a `RatchetOptionsFactory`.
+   *
+   * @throws InvalidOptionError with everything that is wrong with the options, as {@link RatchetModule.forRoot}.
+   */
+  static override forRootAsync(options: RatchetModuleAsyncOptions): DynamicModule {
+    return readingOptions(() => {
+      requireFactory(options);
+      return super.forRootAsync(options);
+    });
+  }
+}

@@ -1,0 +1,140 @@
+import { type InjectionToken } from '@nestjs/common';
+import pg from 'pg';
+import { type DataSource } from 'typeorm';
+import { type ConnectionSettings } from '../postgres/connections/connection-config.js';
+import { DEFAULTS } from './defaults.js';
+import { isPlainObject, type OptionReader } from './option-reader.js';
+
+/** The way to the database, as the options chose it. */
+export type DatabaseChoice =
+  | { readonly kind: 'dataSource'; readonly dataSource: DataSource | InjectionToken }
+  | { readonly kind: 'connection'; readonly settings: ConnectionSettings }
+  | { readonly kind: 'embedded'; readonly dataDir: string; readonly port: number | undefined };
+
+/** Reads `dataSource`, `connection` or `database`: exactly one must be there. */
+export function readDatabase(reader: OptionReader): DatabaseChoice {
+  const ways = ['dataSource', 'connection', 'database'].filter((key) => reader.has(key));
+  if (ways.length === 0 && reader.keys().includes('connection')) {
+    return { kind: 'connection', settings: { url: readUrl(reader, 'connection') } };
+  }
+  if (ways.length !== 1) {
+    const found = ways.length === 0 ? 'none of them is given' : `${ways.join(' and ')} are given`;
+    reader.refuse('dataSource, connection, database', `${found}; give exactly one`);
+    return { kind: 'dataSource', dataSource: 'default' };
+  }
+  if (reader.has('connection')) return { kind: 'connection', settings: readConnection(reader) };
+  if (reader.has('database')) return readEmbedded(reader);
+  return { kind: 'dataSource', dataSource: readDataSource(reader) };
+}
+
+function readDataSource(reader: OptionReader): DataSource | InjectionToken {
+  const value = reader.peek('dataSource');
+  const fits =
+    (typeof value === 'string' && value !== '') ||
+    typeof value === 'symbol' ||
+    typeof value === 'function' ||
+    (isPlainObject(value) && 'options' in value && 'createQueryRunner' in value);
+  if (!fits)
+    reader.wrong('dataSource', "'default', a name, an injection token, or a TypeORM DataSource instance");
+  return value as DataSource | InjectionToken;
+}
+
+const POSTGRES_URL = 'a URL such as postgres://user:password@host:5432/database';
+
+/** As `pg` takes them: also without a host (`@/db?host=/cloudsql/…`), which is no URL to others, and the forms for a socket. */
+function isPostgresUrl(value: string): boolean {
+  if (/^(socket:)?\/[^/]/i.test(value)) return true;
+  return (
+    /^(postgres(ql)?|pg|socket):\/\//i.test(value) &&
+    (URL.canParse(value) || URL.canParse(value.replace('@/', '@host/')))
+  );
+}
+
+/** Without the spaces and line ends that files of variables leave. */
+function readUrl(reader: OptionReader, key: string): string {
+  const value = reader.peek(key) ?? 'undefined';
+  const url = typeof value === 'string' ? value.trim() : undefined;
+  if (url === '' || url === 'undefined') {
+    reader.refuse(key, `is ${url || 'empty'}; is DATABASE_URL set? allowed: ${POSTGRES_URL}`);
+  } else if (url === undefined || !isPostgresUrl(url)) {
+    // Not shown: it may hold a password.
+    reader.refuse(key, `is no PostgreSQL URL${slipIn(url ?? '')}; allowed: ${POSTGRES_URL}`);
+  }
+  return url ?? '';
+}
+
+function slipIn(url: string): string {
+  if (/^["']/.test(url)) return ' (take the quotes off)';
+  return /:\/\/.*[#/?].*@/.test(url) ? ' (in a password write # as %23, / as %2F, ? as %3F)' : '';
+}
+
+/** A `url` without a value, and nothing else that says where the database is: `pg` would try one on this machine. */
+function lacksUrl(given: OptionReader, parts: object): boolean {
+  const inEnvironment = ['PGHOST', 'PGPORT', 'PGDATABASE', 'PGUSER'].some((name) => process.env[name]);
+  const { host, port, database, connectionString } = pg.defaults;
+  const inDefaults = host !== 'localhost' || port !== 5432 || Boolean(database ?? connectionString);
+  return (
+    given.keys().includes('url') &&
+    Object.keys(parts).length === 0 &&
+    !given.has('extra') &&
+    !inEnvironment &&
+    !inDefaults
+  );
+}
+
+function readConnection(reader: OptionReader): ConnectionSettings {
+  const value = reader.peek('connection');
+  if (typeof value === 'string' || value === null) return { url: readUrl(reader, 'connection') };
+  const given = reader.section('connection');
+  const parts = readParts(given);
+  if (given.has('url') && Object.keys(parts).length > 0) {
+    given.refuse('url', 'is given beside its parts; give one or the other');
+  }
+  const url = given.has('url') || lacksUrl(given, parts) ? readUrl(given, 'url') : undefined;
+  const extra = given.peek('extra');
+  if (extra !== undefined && !isPlainObject(extra)) given.wrong('extra', 'an object, passed on to pg');
+  const read = { ...parts, url, extra, ssl: given.peek('ssl') };
+  given.finish();
+  return present(read);
+}
+
+function readParts(given: OptionReader): Record<string, unknown> {
+  const anyText = (key: string): string | undefined =>
+    given.text(key, (value) => value.trim() !== '', 'a text that is not empty')?.trim();
+  const password = given.peek('password');
+  if (password !== undefined && typeof password !== 'string' && typeof password !== 'function') {
+    given.refuse('password', 'is neither a text nor a function that returns one');
+  }
+  return present({
+    host: anyText('host'),
+    port: given.whole('port', undefined, 1, 65_535),
+    username: anyText('username'),
+    password,
+    database: anyText('database'),
+  });
+}
+
+function present(settings: Record<string, unknown>): Record<string, unknown> {
+  return Object.fromEntries(Object.entries(settings).filter(([, value]) => value !== undefined));
+}
+
+function readEmbedded(reader: OptionReader): DatabaseChoice {
+  const chosen: DatabaseChoice = { kind: 'embedded', dataDir: DEFAULTS.embedded.dataDir, port: undefined };
+  const value = reader.peek('database');
+  if (value === 'embedded') return chosen;
+  if (!isPlainObject(value)) {
+    reader.wrong('database', "'embedded', or { embedded: { dataDir, port } }");
+    return chosen;
+  }
+  const database = reader.section('database');
+  const embedded = database.section('embedded');
+  const dataDir = embedded.text(
+    'dataDir',
+    (text) => text !== '' && !text.includes('\0'),
+    'the path of a folder',
+  );
+  const port = embedded.whole('port', undefined, 1, 65_535);
+  embedded.finish();
+  database.finish();
+  return { kind: 'embedded', dataDir: dataDir ?? chosen.dataDir, port };
+}

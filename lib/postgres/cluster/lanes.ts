@@ -1,0 +1,205 @@
+import { JOB_PRIORITIES } from '../../jobs/priority.js';
+import { type LaneMove, type LaneView } from '../../store/bucket-store.js';
+import { type UnservedLane } from '../../store/job-store.js';
+import { type PostgresSession } from '../session.js';
+import { type MakeStatement, type Row, storeClock } from '../sql.js';
+
+/** Lanes of live jobs that are looked at: nobody reads more. */
+const MOST_LANES = 10_000;
+
+/** `$1` offset, `$2` lane. A row comes back when it was not paused. */
+export const pauseLane: MakeStatement = (schema) => ({
+  text: `
+insert into ${schema}.lane as l (name, paused_at) values ($2::text, ${storeClock('$1')})
+on conflict (name) do update set paused_at = excluded.paused_at where l.paused_at is null
+returning l.name`,
+});
+
+/** `$1` lane. A row comes back when it was paused. */
+export const resumeLane: MakeStatement = (schema) => ({
+  text: `update ${schema}.lane set paused_at = null where name = $1::text and paused_at is not null returning name`,
+});
+
+/** See the function, in the migration. */
+export const agreeOnDisabled: MakeStatement = (schema) => ({
+  text: `select ${schema}.agree_on_disabled()::text`,
+});
+
+/** Ids of the nodes that have switched off a priority in a lane, both expressions, as JSON. */
+export const nodesThatDisable = (schema: string, lane: string, priority: string): string => `
+  (select coalesce(json_agg(who.id order by who.id), '[]') from ${schema}.node who
+    where who.state = 'running' and ${lane} = any (who.lanes) and coalesce(who.disabled -> ${lane}, '[]') @> to_jsonb(${priority}))`;
+
+/** `$1` lane, `$2` priority. */
+export const selectNodesThatDisable: MakeStatement = (schema) => ({
+  text: `select (${nodesThatDisable(schema, '$1::text', '$2::int')})::text as nodes`,
+});
+
+/**
+ * All lanes, each as JSON text. Those of live jobs are found by hopping in the indexes of pending and paused ones, so that the cost
+ * goes by the lanes, not by the jobs; what runs is in the lane of its bucket.
+ */
+export const selectLanes: MakeStatement = (schema) => {
+  const next = (after: string): string => {
+    const first = (jobs: string): string =>
+      `(select j.lane from ${schema}.job j where ${jobs} ${after} order by j.lane limit 1)`;
+    return `least(${['j.status = 0 and j.crashes < 2', 'j.status = 0 and j.crashes >= 2', 'j.status = 2'].map(first).join(', ')})`;
+  };
+  return {
+    text: `
+with recursive waiting as (
+  select ${next('')} as lane, 1 as hops
+  union all
+  select ${next('and j.lane > w.lane')}, w.hops + 1 from waiting w where w.lane is not null and w.hops < ${String(MOST_LANES)}
+),
+names as (
+  select lane as name from waiting where lane is not null
+  union select unnest(lanes) from ${schema}.node
+  union select lane from ${schema}.bucket
+  union select name from ${schema}.lane where paused_at is not null or disabled <> '{}'
+)
+select json_build_object('name', n.name, 'pausedAt', l.paused_at, 'disabled', coalesce(l.disabled, '{}'),
+         'nodes', (select coalesce(json_agg(d.id order by d.id), '[]') from ${schema}.node d where n.name = any (d.lanes)),
+         'buckets', (select count(*) from ${schema}.bucket b where b.lane = n.name))::text as row
+  from names n left join ${schema}.lane l on l.name = n.name order by n.name`,
+  };
+};
+
+export function decodeLane(row: Row): LaneView {
+  const { pausedAt, ...lane } = JSON.parse(row['row'] as string) as Omit<LaneView, 'pausedAt'> & {
+    readonly pausedAt: string | null;
+  };
+  return pausedAt === null ? lane : { ...lane, pausedAt: new Date(pausedAt) };
+}
+
+/**
+ * After a node has come or gone. What it did stands already, so that a failure here is no failure of it: the sweep of every minute puts
+ * right what is missed.
+ */
+export async function agreeOnPriorities(session: PostgresSession): Promise<void> {
+  await session.service(agreeOnDisabled).catch(() => undefined);
+}
+
+/** Jobs that one step moves at most. */
+export const MOVE_CHUNK = 1_000;
+
+/** Conditions on `j`, one for each index that holds jobs which wait. Each has the lane first. */
+const PENDING = 'j.status = 0 and j.crashes < 2';
+const SUSPECT = 'j.status = 0 and j.crashes >= 2';
+const PAUSED = 'j.status = 2';
+
+/**
+ * `$1` from, `$2` to, `$3` priorities. Jobs that somebody holds are being claimed or changed: they are passed over. Due times, claims and all
+ * else of a job stay as they are, so that nothing of it has to be fenced: nobody has a claim on what waits.
+ */
+export const moveLane: MakeStatement = (schema) => {
+  const left = (...parts: string[]): string =>
+    `greatest(0, ${String(MOVE_CHUNK)} - ${parts.map((part) => `(select count(*) from ${part})`).join(' - ')})`;
+  return {
+    text: `
+with pending as materialized (
+  select s.id from unnest($3::smallint[]) as p
+   cross join lateral (
+     select j.id from ${schema}.job j where ${PENDING} and j.lane = $1::text and j.priority = p
+      order by j.lane, j.priority, j.scheduled_at, j.id limit ${String(MOVE_CHUNK)} for update of j skip locked
+   ) s limit ${String(MOVE_CHUNK)}
+),
+suspects as materialized (
+  select j.id from ${schema}.job j where ${SUSPECT} and j.lane = $1::text and j.priority = any ($3::smallint[])
+   order by j.lane, j.scheduled_at, j.id limit ${left('pending')} for update of j skip locked
+),
+paused as materialized (
+  select j.id from ${schema}.job j where ${PAUSED} and j.lane = $1::text and j.priority = any ($3::smallint[])
+   order by j.lane, j.id limit ${left('pending', 'suspects')} for update of j skip locked
+),
+moved as (
+  update ${schema}.job j set lane = $2::text
+    from (select id from pending union all select id from suspects union all select id from paused) t
+   where j.id = any (array[t.id])
+  returning j.id
+)
+select count(*)::text as moved from moved`,
+  };
+};
+
+/** `$1` from, `$2` to, `$3` priority or null: those of `to` that are switched off, if they were asked for or have jobs to move. */
+export const selectMoveObstacles: MakeStatement = (schema) => {
+  const any = [PENDING, SUSPECT, PAUSED]
+    .map(
+      (jobs) =>
+        `exists (select from ${schema}.job j where ${jobs} and j.lane = $1::text and j.priority = p limit 1)`,
+    )
+    .join(' or ');
+  return {
+    text: `
+select json_build_object('priority', p, 'nodes', ${nodesThatDisable(schema, '$2::text', 'p')})::text as row
+  from ${schema}.lane l cross join lateral unnest(l.disabled) as p
+ where l.name = $2::text and (p = $3::smallint or ($3::smallint is null and (${any})))
+ order by p`,
+  };
+};
+
+export function moveParameters({ from, to, priority }: LaneMove): unknown[] {
+  return [from, to, priority === undefined ? JOB_PRIORITIES.map((_, rank) => rank) : [priority]];
+}
+
+const MOST_UNSERVED = 20;
+/** Due jobs that are counted of each stream. */
+const MOST_COUNTED = 1_000;
+const MOST_NAMES = 10;
+
+/**
+ * `$1` offset: lanes with due jobs that no running node has in its row. It hops from lane to lane in the two indexes of
+ * pending jobs, so that its cost goes by the number of lanes, not of jobs; only the jobs of unserved lanes are read.
+ */
+export const unservedLanes: MakeStatement = (schema) => {
+  // Not min(lane): on a table without statistics PostgreSQL 15 plans that as an aggregate over the whole index.
+  const nextLane = (after: string): string => `least(
+    (select j.lane from ${schema}.job j where j.status = 0 and j.crashes < 2 ${after} order by j.lane limit 1),
+    (select j.lane from ${schema}.job j where j.status = 0 and j.crashes >= 2 ${after} order by j.lane limit 1))`;
+  return {
+    name: 'ratchet-unserved-lanes',
+    text: `
+with recursive clock as materialized (select ${storeClock('$1')} as now),
+served as materialized (select distinct unnest(n.lanes) as lane from ${schema}.node n
+  where n.state = 'running' and n.cordoned_at is null),
+lanes as (
+  select ${nextLane('')} as lane, 1 as hops
+  union all
+  select ${nextLane('and j.lane > l.lane')}, l.hops + 1 from lanes l where l.lane is not null and l.hops < ${String(MOST_LANES)}
+),
+unserved as materialized (
+  select l.lane from lanes l where l.lane is not null and not exists (select from served s where s.lane = l.lane)
+)
+select u.lane, w.due, w.oldest_ms, w.names
+  from unserved u
+ cross join clock c
+ cross join lateral (
+   select count(*)::int as due, (extract(epoch from c.now - min(d.scheduled_at)) * 1000)::float8 as oldest_ms,
+          (array_agg(distinct d.name))[1:${String(MOST_NAMES)}] as names
+     from (
+       select s.name, s.scheduled_at from unnest('{0,1,2,3,4}'::smallint[]) as p
+        cross join lateral (
+          select j.name, j.scheduled_at from ${schema}.job j
+           where j.status = 0 and j.crashes < 2 and j.lane = u.lane and j.priority = p and j.scheduled_at <= c.now
+           order by j.lane, j.priority, j.scheduled_at, j.id limit ${String(MOST_COUNTED)}
+        ) s
+       union all
+       (select j.name, j.scheduled_at from ${schema}.job j
+         where j.status = 0 and j.crashes >= 2 and j.lane = u.lane and j.scheduled_at <= c.now
+         order by j.lane, j.scheduled_at, j.id limit ${String(MOST_COUNTED)})
+     ) d
+ ) w
+ where w.due > 0
+ limit ${String(MOST_UNSERVED)}`,
+  };
+};
+
+export function decodeUnservedLanes(rows: readonly Row[]): UnservedLane[] {
+  return rows.map((row) => ({
+    lane: row['lane'] as string,
+    due: row['due'] as number,
+    oldestMs: row['oldest_ms'] as number,
+    names: row['names'] as string[],
+  }));
+}

@@ -1,0 +1,182 @@
+import { type RowHolder } from '../../errors/control-errors.js';
+import { isUuid } from '../../jobs/job-id.js';
+import { type JobStatus } from '../../jobs/job-status.js';
+import { type PriorityRank } from '../../jobs/priority.js';
+import { type Canceled, type Redriven } from '../../store/job-store.js';
+import { begunAt } from '../exchange/start-marks.js';
+import { KEY_LOCK_TIMEOUT } from '../insert/insert-jobs.js';
+import { selectHolders } from '../insert/keys.js';
+import { findById, selectStatus } from '../query/by-id.js';
+import { type PostgresSession } from '../session.js';
+import { type MakeStatement, quoteLiteral, storeClock } from '../sql.js';
+
+/**
+ * CTEs that move live rows to history as canceled. A running one loses its claim: the execution is closed under that claim,
+ * the row moves on under the next, and its owner finds a notice.
+ *
+ * They read `clock (now)` and `taken (id)`, rows that are locked; and make `changed`, with the claim of those that were running.
+ */
+export function canceling(schema: string): string {
+  return `
+gone as (
+  delete from ${schema}.job j using taken t cross join clock c where j.id = any (array[t.id])
+  returning j.*, c.now
+),
+owned as materialized (
+  select g.*, b.node_id, b.node_epoch, w.began, g.executions + (g.begun_at is null and w.began is not null)::int as counted
+    from gone g cross join lateral (select case when g.status = 1 then ${begunAt(schema, 'g')} end as began) w left join ${schema}.bucket b on b.id = g.bucket
+),
+history as (
+  insert into ${schema}.job_history (id, name, version, lane, priority, outcome, scheduled_at, created_at, payload, claim_seq,
+         node, begun_at, ended_at, executions, failures, crashes, max_retries, business_key, tags, metadata, parent_id,
+         progress, error)
+  select o.id, o.name, o.version, o.lane, o.priority, 'canceled', o.scheduled_at, o.created_at, o.payload,
+         o.claim_seq + (o.status = 1)::int, o.node_id, o.began, o.now, o.counted, o.failures, o.crashes,
+         o.max_retries, o.business_key, o.tags, o.metadata, o.parent_id, o.progress, o.last_error
+    from owned o
+),
+closed as (
+  insert into ${schema}.execution (job_id, claim_seq, number, node, outcome, began_at, ended_at)
+  select o.id, o.claim_seq, o.counted, o.node_id, 'canceled', o.began, o.now from owned o where o.began is not null
+),
+noticed as (
+  insert into ${schema}.notice (node_id, node_epoch, job_id, claim_seq, reason, created_at)
+  select o.node_id, o.node_epoch, o.id, o.claim_seq, 'canceled', o.now from owned o
+   where o.status = 1 and o.node_id is not null
+  on conflict do nothing
+),
+changed as (
+  select o.id, o.name, o.lane, o.priority, case when o.status = 1 then o.claim_seq end as claim_seq, o.node_id as node
+    from owned o
+)`;
+}
+
+/** `$1` offset, `$2` id. Waits a moment for whoever holds the row. */
+const cancelOne: MakeStatement = (schema) => ({
+  text: `
+with clock as materialized (
+  select ${storeClock('$1')} as now, set_config('lock_timeout', '${KEY_LOCK_TIMEOUT}', true)
+),
+taken as materialized (select j.id from ${schema}.job j cross join clock where j.id = $2::uuid for update of j),${canceling(schema)}
+select c.lane, c.name, (c.claim_seq is not null)::text as running, c.claim_seq::text as claim_seq, c.node from changed c`,
+});
+
+/**
+ * CTEs that bring rows of the dead letter back to pending, due now, under the next claim. The delete reads from the insert:
+ * while a live job holds the business key nothing moves. The failed execution, which the dead letter row *was*, becomes a closed
+ * row, unless the partition of its day is gone already.
+ *
+ * They read `clock (now)` and `taken`, locked rows of the dead letter; and make `changed`. Rows enter in the order of their
+ * keys, as those of an enqueue do, so that the two cannot wait for each other.
+ */
+export function redriving(schema: string): string {
+  const partition = `to_regclass(${quoteLiteral(`${schema}.execution_`)} || to_char(d.ended_at at time zone 'UTC', 'YYYYMMDD'))`;
+  return `
+revived as (
+  insert into ${schema}.job (id, name, version, lane, priority, scheduled_at, created_at, payload, claim_seq, executions,
+         max_retries, backoff, timeout_ms, business_key, tags, metadata, parent_id, idempotency_key, progress, last_error)
+  select d.id, d.name, d.version, d.lane, d.priority, c.now, d.created_at, d.payload, d.claim_seq + 1, d.executions,
+         d.max_retries, d.backoff, d.timeout_ms, d.business_key, d.tags, d.metadata, d.parent_id, d.idempotency_key,
+         d.progress, d.error
+    from taken d cross join clock c
+   order by d.business_key, d.id
+  on conflict (business_key) where business_key is not null do nothing
+  returning id, name, lane, priority
+),
+closed as (
+  insert into ${schema}.execution (job_id, claim_seq, number, node, outcome, error, began_at, ended_at, late_outcome,
+         late_error, late_at)
+  select d.id, d.claim_seq, d.executions, d.node, d.outcome, d.error, d.begun_at, d.ended_at, d.late_outcome,
+         d.late_error, d.late_at
+    from taken d join revived r on r.id = d.id
+   where d.outcome <> 'crashed'
+     and exists (select from pg_inherits i where i.inhrelid = ${partition} and not i.inhdetachpending)
+),
+gone as (delete from ${schema}.dead_letter d using revived r where d.id = any (array[r.id])),
+changed as (select r.*, null::bigint as claim_seq from revived r)`;
+}
+
+/** `$1` offset, `$2` id. Waits a moment for whoever holds the row or the key. */
+const redriveOne: MakeStatement = (schema) => ({
+  text: `
+with clock as materialized (select ${storeClock('$1')} as now, set_config('lock_timeout', '${KEY_LOCK_TIMEOUT}', true)),
+taken as materialized (
+  select d.* from ${schema}.dead_letter d cross join clock where d.id = $2::uuid for update of d
+),${redriving(schema)}
+select d.lane, d.priority::text as priority, d.business_key, (exists (select from changed))::text as revived from taken d`,
+});
+
+/**
+ * `$1` id: the session whose transaction has locked, changed or deleted the row of a job and has not ended. A transaction holds a
+ * lock on its own number as long as it lasts; a lock that several share has no such number and is not found.
+ */
+const selectRowHolder: MakeStatement = (schema) => ({
+  text: `
+select a.pid::text as pid, coalesce(a.application_name, '') as application, a.state,
+       (extract(epoch from clock_timestamp() - a.xact_start) * 1000)::text as open_ms
+  from (select j.xmax as holder from ${schema}.job j where j.id = $1::uuid
+         union all
+        select d.xmax from ${schema}.dead_letter d where d.id = $1::uuid) r
+  join pg_locks l on l.locktype = 'transactionid' and l.transactionid = r.holder and l.granted and l.mode = 'ExclusiveLock'
+  join pg_stat_activity a on a.pid = l.pid
+ limit 1`,
+});
+
+/** Cancels a job. Waits for a settle in flight, so that exactly one of the two ends the job. */
+export async function cancel(session: PostgresSession, id: string): Promise<Canceled> {
+  if (!isUuid(id)) return { outcome: 'not_found' };
+  const [row] = await session.app(cancelOne, [session.offsetMs, id]);
+  if (!row) {
+    const status = await statusOf(session, id);
+    return status ? { outcome: 'ended', status } : { outcome: 'not_found' };
+  }
+  const job = { lane: row['lane'] as string, name: row['name'] as string };
+  if (row['running'] !== 'true') return { outcome: 'canceled', ...job };
+  const node = (row['node'] as string | null) ?? undefined;
+  return { outcome: 'canceled_running', ...job, claimSeq: row['claim_seq'] as string, node };
+}
+
+/** Brings a job back from the dead letter. */
+export async function redrive(session: PostgresSession, id: string): Promise<Redriven> {
+  if (!isUuid(id)) return { outcome: 'not_found' };
+  const [row] = await session.app(redriveOne, [session.offsetMs, id]);
+  if (!row) {
+    const status = await statusOf(session, id);
+    return status ? { outcome: 'not_failed', status } : { outcome: 'not_found' };
+  }
+  if (row['revived'] === 'true') {
+    return {
+      outcome: 'redriven',
+      lane: row['lane'] as string,
+      priority: Number(row['priority']) as PriorityRank,
+    };
+  }
+  const businessKey = row['business_key'] as string;
+  const [holder] = await session.app(selectHolders, [[businessKey]]);
+  return { outcome: 'held', holder: holder?.['id'] as string | undefined, businessKey };
+}
+
+/** Who keeps the row of a job locked. */
+export async function holderOf(session: PostgresSession, id: string): Promise<RowHolder | undefined> {
+  if (!isUuid(id)) return undefined;
+  const [row] = await session.app(selectRowHolder, [id]);
+  if (!row) return undefined;
+  const state = row['state'] as string | null;
+  const openMs = row['open_ms'] as string | null;
+  return {
+    pid: Number(row['pid']),
+    application: row['application'] as string,
+    ...(state === null ? {} : { state }),
+    ...(openMs === null ? {} : { openForMs: Math.round(Number(openMs)) }),
+  };
+}
+
+async function statusOf(session: PostgresSession, id: string): Promise<JobStatus | undefined> {
+  const [row] = await findById(
+    id,
+    session.offsetMs,
+    (bound) => session.read(selectStatus, [id, bound]),
+    ({ length }) => length > 0,
+  );
+  return row?.['status'] as JobStatus | undefined;
+}

@@ -1,0 +1,130 @@
+/**
+ * How claimed jobs travel: all of an answer as one JSON text, each an array that ends before the fields that few jobs have. A row of
+ * two dozen columns for each would cost the server and the driver more than the rest of the worker does.
+ */
+
+import { type ResolvedBackoff } from '../../jobs/backoff.js';
+import { type PriorityRank } from '../../jobs/priority.js';
+import { type ClaimedJob } from '../../store/job-store.js';
+
+/** Beyond so many boost intervals of age the order is oldest first. */
+export const MOST_BOOSTS = 20;
+
+type Usual = [
+  id: string,
+  claimSeq: string,
+  place: string,
+  name: string,
+  version: number,
+  priority: PriorityRank,
+  scheduledUs: number,
+  createdUs: number,
+  executions: number,
+  begun: 0 | 1,
+  payload: unknown,
+  rare?: Rare,
+];
+
+type Rare = [
+  failures: number,
+  crashes: number,
+  maxRetries: number | null,
+  backoff: ResolvedBackoff | null,
+  timeoutMs: number | null,
+  businessKey: string | null,
+  idempotencyKey: string | null,
+  tags: string[] | null,
+  metadata: unknown,
+  parentId: string | null,
+  lastError: string | null,
+];
+
+const RARE =
+  'j.max_retries, j.backoff, j.timeout_ms, j.business_key, j.idempotency_key, j.tags, j.metadata, j.parent_id, j.last_error';
+const NOTHING_RARE: Rare = [0, 0, null, null, null, null, null, null, null, null, null];
+
+/** `date_part`, since `extract` reckons in `numeric`. */
+const micros = (time: string): string => `(date_part('epoch', ${time}) * 1000000)::bigint`;
+
+/** The live row `j` as the inside of an array. Without `payloadTable` its payload is inline. */
+export function claimedJob(payloadTable?: string): string {
+  const apart = payloadTable ? `(select p.payload from ${payloadTable} p where p.job_id = j.id), ` : '';
+  return `concat_ws(',', format('"%s","%s","%s"', j.id, j.claim_seq, j.scheduled_at), to_json(j.name), j.version, j.priority,
+              ${micros('j.scheduled_at')}, ${micros('j.created_at')},
+              j.executions, (j.begun_at is not null)::int, coalesce(j.payload, ${apart}'null'),
+              case when j.failures + j.crashes + num_nonnulls(${RARE}) > 0
+                   then json_build_array(j.failures, j.crashes, ${RARE}) end)`;
+}
+
+/** Aggregates those, after the time of the claim. Null when there is none. */
+export function claimedJobs(job: string, now: string): string {
+  return `'[' || ${micros(now)} || ',[[' || string_agg(${job}, '],[') || ']]]'`;
+}
+
+/** In claim order, which `UPDATE … RETURNING` loses. */
+export function decodeClaimedJobs(text: unknown, lane: string, priorityBoostMs = 0): ClaimedJob[] {
+  if (typeof text !== 'string') return [];
+  const [nowUs, rows] = JSON.parse(text) as [number, Usual[]];
+  const levelOf = ({ priority, waitedMs }: ClaimedJob): number =>
+    priority + (priorityBoostMs && Math.min(MOST_BOOSTS, Math.floor(waitedMs / priorityBoostMs)));
+  return rows
+    .map((row) => decodeJob(row, lane, nowUs))
+    .sort((a, b) => levelOf(b) - levelOf(a) || b.waitedMs - a.waitedMs || (a.id < b.id ? -1 : 1));
+}
+
+function decodeJob(row: Usual, lane: string, nowUs: number): ClaimedJob {
+  const [
+    id,
+    claimSeq,
+    place,
+    name,
+    version,
+    priority,
+    scheduledUs,
+    createdUs,
+    executions,
+    begun,
+    payload,
+    rare,
+  ] = row;
+  const [
+    failures,
+    crashes,
+    maxRetries,
+    backoff,
+    timeoutMs,
+    businessKey,
+    idempotencyKey,
+    tags,
+    metadata,
+    parentId,
+    lastError,
+  ] = rare ?? NOTHING_RARE;
+  return {
+    id,
+    name,
+    version,
+    lane,
+    priority,
+    claimSeq,
+    payload,
+    scheduledAt: new Date(scheduledUs / 1000),
+    place,
+    createdAt: new Date(createdUs / 1000),
+    waitedMs: (nowUs - scheduledUs) / 1000,
+    // One that was claimed ahead is counted when its outcome is recorded.
+    executions: begun ? executions : executions + 1,
+    begun: begun === 1,
+    failures,
+    crashes,
+    maxRetries: maxRetries ?? undefined,
+    backoff: backoff ?? undefined,
+    timeoutMs: timeoutMs ?? undefined,
+    businessKey: businessKey ?? undefined,
+    idempotencyKey: idempotencyKey ?? undefined,
+    tags: tags ?? [],
+    metadata: metadata ?? undefined,
+    parentId: parentId ?? undefined,
+    lastError: lastError ?? undefined,
+  };
+}

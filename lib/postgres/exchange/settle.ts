@@ -1,0 +1,176 @@
+/**
+ * CTEs that record outcomes. What a reader must know:
+ *
+ * - Rows are taken with SKIP LOCKED. `unrecorded` are the others: skipped if the claim stands in the statement's snapshot
+ *   (somebody holds the row, send it again), else lost.
+ * - Rows are looked up by `id = any (array[…])`, not by `=`: that is no merge clause, so the primary key cannot be read from end
+ *   to end for its order. On a table that was analyzed empty, with an index full of dead entries, the planner does so.
+ * - A job that was claimed ahead has no `begun_at`: `ran_us` says how long ago it began, and that it did. One that is given back
+ *   without it never began, so it counts no execution and leaves none.
+ */
+
+import { type Settlement } from '../../store/job-store.js';
+import { type MakeStatement, storeClock } from '../sql.js';
+import { failureJobs } from './failure-jobs.js';
+
+/** How an outcome travels. */
+export const KIND: Record<Settlement['outcome'], number> = {
+  succeeded: 0,
+  failed: 1,
+  retried: 2,
+  snoozed: 3,
+  released: 4,
+};
+export const PROGRESS = 5;
+
+/**
+ * Bucket and status are compared in a form from which the planner can prove no index: otherwise a plan made on a quiet night drives
+ * the settle by the bucket's index and goes quadratic.
+ */
+const fence = (seq: string): string =>
+  `j.claim_seq = ${seq} and j.status is not distinct from 1 and j.bucket is not distinct from @bucket::uuid`;
+
+/** What history and dead letter keep alike of the live row `j`. */
+const KEPT = `j.id, j.name, j.version, j.lane, j.priority, j.scheduled_at, j.created_at, j.payload, j.claim_seq, j.failures, j.crashes,
+            j.max_retries, j.business_key, j.tags, j.metadata, j.parent_id`;
+
+/**
+ * Successes alone, without a join: one pass over the primary key finds all rows, and each finds its own values by its place among the
+ * ids, which are sorted (`width_bucket` is a binary search). A row that was changed since the snapshot is not found by its ctid, and
+ * counts as skipped.
+ */
+export function succeedPart(schema: string, now: string): string {
+  const place = 'width_bucket(j.id, @ids::uuid[])';
+  return `ended as (
+  delete from ${schema}.job j where j.ctid = any (array(
+    select j.ctid from ${schema}.job j
+     where j.id = any (@ids::uuid[]) and ${fence(`(@seqs::bigint[])[${place}]`)}
+       for update skip locked))
+  returning ${place} as no, ${KEPT}, j.begun_at, j.executions, j.progress
+),
+succeeded as not materialized (
+  select ${KEPT},
+         coalesce(j.begun_at, (select ${now}) - (@took::bigint[])[no] * interval '1 microsecond') as begun_at,
+         j.executions + (j.begun_at is null)::int as executions, (@drops::boolean[])[no] as dropped,
+         @resultOf::jsonb -> no -> 0 as result, coalesce(@progressOf::jsonb -> no -> 0, j.progress) as progress
+    from ended j
+),
+${toHistory(schema, now)},
+${unrecorded(schema, 'ended')}`;
+}
+
+/** Outcomes of every kind, and progress. `given_back` pauses a job for which a pause was asked while it ran. */
+export function settlePart(
+  schema: string,
+  { wait, failing }: { wait: boolean; failing: boolean },
+  now: string,
+): string {
+  return `sent as materialized (
+  select s.* from unnest(@ids::uuid[], @seqs::bigint[], @kinds::smallint[], @results::text[], @errors::text[], @delays::bigint[],
+                         @drops::boolean[], @progress::text[], @ran::bigint[])
+    as s (id, seq, kind, result, error, delay_ms, dropped, progress, ran_us)
+),
+locked as materialized (
+  select s.*, coalesce(j.begun_at, ${now} - s.ran_us * interval '1 microsecond') as begun_at,
+         (j.begun_at is null and s.ran_us is not null)::int as counts
+    from sent s join ${schema}.job j on j.id = any (array[s.id])
+   where ${fence('s.seq')}
+     for update of j${wait ? '' : ' skip locked'}
+),
+ended as (
+  delete from ${schema}.job j using locked l
+   where j.id = any (array[l.id]) and l.kind in (${KIND.succeeded}, ${KIND.failed})
+  returning ${KEPT},
+            j.backoff, j.timeout_ms, j.idempotency_key, l.begun_at, j.executions + l.counts as executions,
+            coalesce(l.progress::jsonb, j.progress) as progress, l.kind, l.result, l.error, l.dropped
+),
+succeeded as not materialized (select * from ended where kind = ${KIND.succeeded}),
+${toHistory(schema, now)},
+${failing ? buriedJobs(schema, now) : ''}given_back as (
+  update ${schema}.job j
+     set status = case when j.pause_requested then 2 else 0 end, pause_requested = false, bucket = null, begun_at = null,
+         scheduled_at = case when l.delay_ms is null then j.scheduled_at
+                             else ${now} + l.delay_ms * interval '1 millisecond' end,
+         failures = j.failures + case l.kind when ${KIND.retried} then 1 else 0 end,
+         claim_seq = j.claim_seq + case l.kind when ${KIND.released} then 1 else 0 end,
+         last_error = case l.kind when ${KIND.retried} then l.error else j.last_error end,
+         progress = coalesce(l.progress::jsonb, j.progress), executions = j.executions + l.counts
+    from locked l
+   where j.id = any (array[l.id]) and l.kind in (${KIND.retried}, ${KIND.snoozed}, ${KIND.released})
+  returning j.id, l.seq, j.executions, l.kind, l.error, l.begun_at
+),
+closed as (
+  insert into ${schema}.execution (job_id, claim_seq, number, node, outcome, error, began_at, ended_at)
+  select g.id, g.seq, g.executions, @node::text,
+         case g.kind when ${KIND.retried} then 'retried' when ${KIND.snoozed} then 'snoozed' else 'released' end,
+         g.error, g.begun_at, ${now}
+    from given_back g where g.begun_at is not null
+),
+progressed as (
+  update ${schema}.job j set progress = l.progress::jsonb from locked l where j.id = any (array[l.id]) and l.kind = ${PROGRESS}
+),
+${unrecorded(schema, 'locked')}`;
+}
+
+function toHistory(schema: string, now: string): string {
+  return `to_history as (
+  insert into ${schema}.job_history (id, name, version, lane, priority, outcome, scheduled_at, created_at, payload, claim_seq,
+         node, begun_at, ended_at, executions, failures, crashes, max_retries, business_key, tags, metadata, parent_id,
+         progress, result)
+  select e.id, e.name, e.version, e.lane, e.priority, 'succeeded', e.scheduled_at, e.created_at, e.payload, e.claim_seq,
+         @node::text, e.begun_at, (select ${now}), e.executions, e.failures, e.crashes, e.max_retries, e.business_key, e.tags, e.metadata,
+         e.parent_id, e.progress, e.result::jsonb
+    from succeeded e where e.dropped is not true
+),
+dropped_payload as (
+  delete from ${schema}.job_payload p using succeeded e where e.dropped and e.payload is null and p.job_id = e.id
+)`;
+}
+
+/** Costs a count while all were recorded. */
+function unrecorded(schema: string, recorded: string): string {
+  return `unrecorded as (
+  select s.id, (select true from ${schema}.job j where j.id = any (array[s.id]) and ${fence('s.seq')}) is true as stands
+    from unnest(@ids::uuid[], @seqs::bigint[]) as s (id, seq)
+   where (select count(*) from ${recorded}) < cardinality(@ids::uuid[]) and s.id not in (select id from ${recorded})
+)`;
+}
+
+/** From the live table to the dead letter, and into the queues of failure handlers. */
+function buriedJobs(schema: string, now: string): string {
+  return `to_dead_letter as (
+  insert into ${schema}.dead_letter (id, name, version, lane, priority, scheduled_at, created_at, payload, claim_seq,
+         node, begun_at, ended_at, executions, failures, crashes, max_retries, backoff, timeout_ms, business_key, tags,
+         metadata, parent_id, idempotency_key, progress, error)
+  select e.id, e.name, e.version, e.lane, e.priority, e.scheduled_at, e.created_at, e.payload, e.claim_seq,
+         @node::text, e.begun_at, ${now}, e.executions, e.failures + 1, e.crashes, e.max_retries, e.backoff, e.timeout_ms,
+         e.business_key, e.tags, e.metadata, e.parent_id, e.idempotency_key, e.progress, e.error
+    from ended e where e.kind = ${KIND.failed}
+),
+buried as (
+  select e.id, e.name, e.version, e.lane, e.priority, e.created_at, e.payload, @node::text as node, e.executions,
+         e.failures + 1 as failures, e.crashes, e.business_key, e.tags, e.metadata, e.error
+    from ended e where e.kind = ${KIND.failed}
+),${failureJobs(schema, 'buried', now)},
+`;
+}
+
+/**
+ * `$1` offset, job, claim, outcome, error, bound: the last word of a late worker, once, on its own closed execution. Of a job
+ * that timed out for the last time the row in the dead letter is that execution.
+ */
+export const recordLate: MakeStatement = (schema) => ({
+  text: `
+with closed as (
+  update ${schema}.execution set late_outcome = $4, late_error = $5, late_at = ${storeClock('$1')}
+   where job_id = $2::uuid and claim_seq = $3::bigint and outcome in ('crashed', 'released', 'canceled', 'retried', 'failed')
+     and late_at is null and ended_at >= $6::timestamptz
+  returning 1
+),
+failed as (
+  update ${schema}.dead_letter set late_outcome = $4, late_error = $5, late_at = ${storeClock('$1')}
+   where id = $2::uuid and claim_seq = $3::bigint and late_at is null
+  returning 1
+)
+select 1 as taken from closed union all select 1 from failed`,
+});

@@ -1,0 +1,40 @@
+import { claimedJob, claimedJobs } from '../exchange/claimed-job.js';
+import { type MakeStatement } from '../sql.js';
+import { parentsStand } from './insert-jobs.js';
+
+const NOW = `(now() + $1::float8 * interval '1 millisecond')`;
+
+/**
+ * `$1` offset, `$2` jobs as `insertRows` writes them, `$3` bucket, `$4` its epoch; for children `$5` and `$6`, the claims of their
+ * parents. Inserts jobs as a claim would have left them, under the same lock on the bucket's row. A caller waits for it, so it waits
+ * for nobody: with the row locked, the bucket not active, the lane paused or a parent fenced off, nothing is inserted.
+ */
+export const insertClaimed: MakeStatement = (schema) => ({
+  name: 'ratchet-insert-claimed',
+  text: insertText(schema, ''),
+});
+
+export const insertClaimedChildren: MakeStatement = (schema) => ({
+  name: 'ratchet-insert-claimed-children',
+  text: insertText(schema, `and ${parentsStand(schema, '$5', '$6')}`),
+});
+
+function insertText(schema: string, fence: string): string {
+  return `
+with bucket_row as materialized (
+  select b.id, b.lane, ${NOW} as now from ${schema}.bucket b
+   where b.id = $3::uuid and b.epoch = $4::int and b.status = 'active'
+     and not exists (select from ${schema}.lane l where l.name = b.lane and l.paused_at is not null) ${fence}
+     for share of b skip locked
+),
+claimed as (
+  insert into ${schema}.job as j (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, backoff,
+         timeout_ms, tags, metadata, parent_id, status, claim_seq, bucket, begun_at, executions)
+  select i.id, i.name, i.version, b.lane, i.priority, b.now, b.now, i.payload, i.max_retries, i.backoff,
+         i.timeout_ms, i.tags, i.metadata, i.parent_id, 1, 1, b.id, b.now, 1
+    from bucket_row b cross join json_to_recordset($2::json) as i (id uuid, name text, version integer, priority smallint,
+         payload jsonb, max_retries integer, backoff jsonb, timeout_ms bigint, tags text[], metadata jsonb, parent_id uuid)
+  returning ${claimedJob()} as job
+)
+select ${claimedJobs('job', NOW)} as jobs from claimed`;
+}

@@ -1,0 +1,277 @@
+import { isoText, jsonText } from '../../jobs/json-writer.js';
+import { type NewJob } from '../../store/job-store.js';
+import { isInside, type MakeStatement, storeClock } from '../sql.js';
+
+/** How the statement deals with keys. */
+export type InsertKind =
+  /** No key is looked at. */
+  | 'plain'
+  /** Only jobs whose idempotency key is new (or has expired) enter. */
+  | 'idempotent'
+  /** Jobs whose business key is held are left out. */
+  | 'keep'
+  /** A pending or paused holder is canceled as superseded; the insert reads from that delete. */
+  | 'replace';
+
+export interface InsertVariant {
+  readonly kind: InsertKind;
+  /** Insert only while the parents' claims stand. */
+  readonly fenced: boolean;
+  /** Plain jobs as {@link insertRuns} writes them. Of those that enter, one id comes back. */
+  readonly runs: boolean;
+  /** Some payloads go to their own table. */
+  readonly large: boolean;
+  /** Outside a caller's transaction: wait at most two seconds for a key that an open transaction holds. */
+  readonly guarded: boolean;
+  /** Jobs in a priority that is switched off were looked for already; otherwise nothing is inserted if there is one, and those come back. */
+  readonly checked: boolean;
+  /** Only inside the transaction whose mark is the last parameter; elsewhere one row without an id comes back. */
+  readonly marked: boolean;
+}
+
+/** How long an enqueue of our own waits for somebody's open transaction. */
+export const KEY_LOCK_TIMEOUT = '2s';
+
+/** What answers a job with another one, which is no new one: it is not refused. */
+const ANSWERED: Readonly<Record<InsertKind, readonly ('idempotency' | 'business')[]>> = {
+  plain: [],
+  idempotent: ['idempotency'],
+  keep: ['business'],
+  replace: [],
+};
+
+const made = new Map<string, MakeStatement>();
+
+/** The insert for a variant; the same function for the same variant, so that its text is made once. */
+export function insertJobs(variant: InsertVariant): MakeStatement {
+  const flags = [
+    variant.kind,
+    ...(['runs', 'fenced', 'large', 'guarded', 'checked', 'marked'] as const).filter((flag) => variant[flag]),
+  ].join('-');
+  const known = made.get(flags);
+  if (known) return known;
+  const make: MakeStatement = (schema) => ({
+    name: `ratchet-insert-${flags}`,
+    text: insertText(schema, variant),
+  });
+  made.set(flags, make);
+  return make;
+}
+
+function insertText(schema: string, variant: InsertVariant): string {
+  const { kind, runs, fenced, large, guarded, checked, marked } = variant;
+  const byKey = kind === 'keep' || kind === 'replace';
+  // Rows enter in the order of their keys, so that two groups cannot wait for each other.
+  const order = byKey ? 'order by i.business_key' : '';
+  const payload = runs
+    ? `nullif(jsonb_array_elements(i.payload), 'null')`
+    : 'case when i.large is null then i.payload end';
+  const inside = marked ? isInside(fenced ? '$5' : '$3') : undefined;
+  const parts = [
+    `clock as materialized (
+  select ${storeClock('$1')} as now${guarded ? `, set_config('lock_timeout', '${KEY_LOCK_TIMEOUT}', true)` : ''}${inside ? `\n   where ${inside}` : ''}
+)`,
+    `${checked ? 'input' : 'given'} as materialized (
+  select i.*, clock.now
+    from clock cross join json_to_recordset($2::json) as i (id uuid, name text, version integer, lane text, priority smallint,
+         delay_ms float8, run_at timestamptz, payload jsonb, large boolean, max_retries integer, backoff jsonb,
+         timeout_ms bigint, business_key text, tags text[], metadata jsonb, parent_id uuid, key text, key_ms float8${runs ? ', ids uuid[]' : ''})
+   ${fenced ? `where ${parentsStand(schema, '$3', '$4')}` : ''}
+)`,
+    ...(checked
+      ? []
+      : [
+          refusedJobs(schema, ANSWERED[kind]),
+          'input as not materialized (select g.* from given g where not exists (select from refused))',
+        ]),
+    ...(kind === 'idempotent' ? [claimKeys(schema)] : []),
+    ...(kind === 'replace' ? [supersede(schema)] : []),
+    `created as (
+  insert into ${schema}.job (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, backoff,
+         timeout_ms, business_key, tags, metadata, parent_id, idempotency_key)
+  select ${runs ? 'unnest(i.ids)' : 'i.id'}, i.name, i.version, i.lane, i.priority,
+         coalesce(i.run_at, i.now + coalesce(i.delay_ms, 0) * interval '1 millisecond'), i.now,
+         ${payload}, i.max_retries, i.backoff, i.timeout_ms, i.business_key, i.tags,
+         i.metadata, i.parent_id, i.key
+    from input i
+    ${kind === 'idempotent' ? 'join claimed_keys k on k.job_id = i.id' : ''}
+    ${kind === 'replace' ? 'left join holders h on h.successor = i.id' : ''}
+   ${order}
+  ${byKey ? 'on conflict (business_key) where business_key is not null do nothing' : ''}
+  returning id
+)`,
+    ...(large ? [largePayloads(schema)] : []),
+  ];
+  return `
+with ${parts.join(',\n')}
+select c.id::text as id, ${kind === 'replace' ? 'h.id::text' : 'null'} as replaced, null as refused
+  from ${runs ? '(select id from created limit 1)' : 'created'} c ${kind === 'replace' ? 'left join holders h on h.successor = c.id' : ''}${
+    checked ? '' : "\n union all select r.id::text, null, 'true' from refused r"
+  }${inside ? '\n union all select null, null, null where not exists (select from clock)' : ''}`;
+}
+
+/**
+ * True while all claims of `ids` and `sequences` are running. A plain read: a lock would make the parent's settle wait. Written as
+ * the fence of settle-part.ts is, so that it goes by the primary key and never through the index of all running jobs.
+ */
+export function parentsStand(schema: string, ids: string, sequences: string): string {
+  return `(select count(*) from unnest(${ids}::uuid[], ${sequences}::bigint[]) p (id, seq)
+      join ${schema}.job j on j.id = any (array[p.id]) and j.claim_seq = p.seq and j.status is not distinct from 1
+    ) = cardinality(${ids}::uuid[])`;
+}
+
+/** The idempotency rows, from `input`. A key that has expired is taken over; one that has not stays the first job's. */
+export function claimKeys(schema: string): string {
+  return `claimed_keys as (
+  insert into ${schema}.idempotency_key as k (key, job_id, expires_at)
+  select i.key, i.id, i.now + i.key_ms * interval '1 millisecond' from input i where i.key is not null order by i.key
+  on conflict (key) do update set job_id = excluded.job_id, expires_at = excluded.expires_at
+        where k.expires_at <= ${storeClock('$1')}
+  returning k.job_id
+)`;
+}
+
+function supersede(schema: string): string {
+  return `holders as (
+  delete from ${schema}.job j using input i
+   where j.business_key = i.business_key and j.status in (0, 2)
+  returning j.*, i.id as successor, i.now
+),
+superseded as (
+  insert into ${schema}.job_history (id, name, version, lane, priority, outcome, scheduled_at, created_at, payload, claim_seq,
+         ended_at, executions, failures, crashes, max_retries, business_key, tags, metadata, parent_id, progress, error)
+  select h.id, h.name, h.version, h.lane, h.priority, 'canceled', h.scheduled_at, h.created_at, h.payload, h.claim_seq,
+         h.now, h.executions, h.failures, h.crashes, h.max_retries, h.business_key, h.tags, h.metadata, h.parent_id,
+         h.progress, 'superseded by ' || h.successor
+    from holders h
+)`;
+}
+
+function largePayloads(schema: string): string {
+  return `large_payloads as (
+  insert into ${schema}.job_payload (job_id, payload)
+  select i.id, i.payload from input i join created c on c.id = i.id where i.large
+)`;
+}
+
+/**
+ * Jobs as the JSON text that `json_to_recordset` reads. Written by hand: the payload is JSON text already, and one
+ * parameter of JSON carries what arrays of arrays cannot (tags).
+ */
+export function insertRows(jobs: readonly NewJob[], inlinePayloadBytes: number): string {
+  return `[${jobs.map((job) => `{${fieldsOf(job)}${isLarge(job, inlinePayloadBytes) ? ',"large":true' : ''}}`).join()}]`;
+}
+
+/**
+ * The same for jobs without keys or large payloads: a run of jobs that differ in nothing but id and payload is one row, with an array of
+ * each. Reading a row costs the server more than inserting its job.
+ */
+export function insertRuns(jobs: readonly NewJob[]): string {
+  const runs: { first: NewJob; ids: string[]; payloads: string[] }[] = [];
+  for (const job of jobs) {
+    let run = runs.at(-1);
+    if (!run || !areAlike(run.first, job)) runs.push((run = { first: job, ids: [], payloads: [] }));
+    run.ids.push(job.id);
+    run.payloads.push(job.payload);
+  }
+  const rows = runs.map(
+    ({ first, ids, payloads }) => `{${fieldsOf(first, `[${payloads.join()}]`)},"ids":"{${ids.join()}}"}`,
+  );
+  return `[${rows.join()}]`;
+}
+
+/** Objects by identity: the jobs of one call share them. A field that {@link fieldsOf} writes must be compared here. */
+function areAlike(a: NewJob, b: NewJob): boolean {
+  return (
+    a.name === b.name &&
+    a.version === b.version &&
+    a.lane === b.lane &&
+    a.priority === b.priority &&
+    a.delayMs === b.delayMs &&
+    a.runAt === b.runAt &&
+    a.maxRetries === b.maxRetries &&
+    a.backoff === b.backoff &&
+    a.timeoutMs === b.timeoutMs &&
+    a.metadata === b.metadata &&
+    a.parent?.id === b.parent?.id &&
+    (a.tags === b.tags || a.tags.length + b.tags.length === 0)
+  );
+}
+
+/** Whether a payload goes to its own table, where it never moves. */
+export function isLarge(job: NewJob, inlinePayloadBytes: number): boolean {
+  return job.payload.length * 3 > inlinePayloadBytes && Buffer.byteLength(job.payload) > inlinePayloadBytes;
+}
+
+function fieldsOf(job: NewJob, payload = job.payload): string {
+  const text: (value: string) => string = JSON.stringify;
+  let row =
+    `"id":"${job.id}","name":${text(job.name)},"version":${String(job.version)},"lane":${text(job.lane)},` +
+    `"priority":${String(job.priority)},"payload":${payload}`;
+  if (job.runAt) row += `,"run_at":"${isoText(job.runAt)}"`;
+  else if (job.delayMs > 0) row += `,"delay_ms":${String(job.delayMs)}`;
+
+  if (job.maxRetries !== undefined) row += `,"max_retries":${String(job.maxRetries)}`;
+  if (job.backoff) row += `,"backoff":${jsonText(job.backoff)}`;
+  if (job.timeoutMs !== undefined) row += `,"timeout_ms":${String(job.timeoutMs)}`;
+  if (job.businessKey !== undefined) row += `,"business_key":${text(job.businessKey)}`;
+  if (job.tags.length > 0) row += `,"tags":${jsonText(job.tags)}`;
+  if (job.metadata !== undefined) row += `,"metadata":${job.metadata}`;
+  if (job.parent) row += `,"parent_id":"${job.parent.id}"`;
+  if (job.idempotencyKey) {
+    row += `,"key":${text(job.idempotencyKey.key)},"key_ms":${String(job.idempotencyKey.expiresInMs)}`;
+  }
+  return row;
+}
+
+/** Fences of a group: each parent once. */
+export function parentParameters(jobs: readonly NewJob[]): [ids: string[], sequences: string[]] {
+  const parents = new Map(
+    jobs.flatMap(({ parent }) => (parent ? [[`${parent.id}/${parent.claimSeq}`, parent]] : [])),
+  );
+  const each = [...parents.values()];
+  return [each.map(({ id }) => id), each.map(({ claimSeq }) => claimSeq)];
+}
+
+/**
+ * CTEs that end in `refused (id)`: jobs of `given` in a priority that is switched off in their lane. As a rule no lane has such a one,
+ * and the look is one page of a partial index, whatever the number of jobs. A job that a key will answer with another one is not
+ * refused: that one was taken long ago.
+ *
+ * `given` has `id`, `lane`, `priority` and `now`, and the keys that are asked for.
+ */
+function refusedJobs(schema: string, answered: readonly ('idempotency' | 'business')[]): string {
+  const answers = {
+    idempotency: `exists (select from ${schema}.idempotency_key k where k.key = g.key and k.expires_at > g.now)`,
+    business: `exists (select from ${schema}.job j where j.business_key = g.business_key)`,
+  };
+  return `switched_off as materialized (select l.name, l.disabled from ${schema}.lane l where l.disabled <> '{}'),
+refused as materialized (
+  select g.id from given g join switched_off l on l.name = g.lane and g.priority = any (l.disabled)
+   where true${answered.map((key) => ` and not ${answers[key]}`).join('')}
+)`;
+}
+
+/** `$1` offset, `$2` jobs as {@link refusableRows} makes them: which of them are refused. */
+export const selectRefused: MakeStatement = (schema) => ({
+  text: `
+with given as materialized (
+  select i.*, ${storeClock('$1')} as now
+    from json_to_recordset($2::json) as i (id uuid, lane text, priority smallint, key text, business_key text)
+),
+${refusedJobs(schema, ['idempotency', 'business'])}
+select id::text as id from refused`,
+});
+
+/** What has to be known of jobs. Who replaces the holder of its key is not answered by it. */
+export function refusableRows(jobs: readonly NewJob[]): string {
+  return jsonText(
+    jobs.map(({ id, lane, priority, idempotencyKey, businessKey, onConflict }) => ({
+      id,
+      lane,
+      priority,
+      key: idempotencyKey?.key,
+      business_key: onConflict === 'replace' ? undefined : businessKey,
+    })),
+  );
+}

@@ -1,0 +1,211 @@
+import { type ExecutionOutcome, type JobStatus, type TerminalJobStatus } from '../../jobs/job-status.js';
+import { isoText } from '../../jobs/json-writer.js';
+import { type PriorityRank } from '../../jobs/priority.js';
+import { type EndedAnswer, type EndedJob, type ExecutionView, type JobView } from '../../store/job-store.js';
+import { type PostgresSession } from '../session.js';
+import { type MakeStatement, type Row, storedWeight } from '../sql.js';
+
+const DAY_MS = 86_400_000;
+/** As a bound, it rules nothing out. */
+const EVER = '-infinity';
+
+/**
+ * Looks a job up, first without the partitions that its id rules out: a job cannot have ended before it was made, and a
+ * UUIDv7 says when that was (with a day of margin). But it says so by the clock of the node that made it, and a wrong clock
+ * must not hide a job: what is not found that way is looked for everywhere.
+ */
+export async function findById<T>(
+  id: string,
+  offsetMs: number,
+  look: (notEndedBefore: string) => Promise<T>,
+  found: (answer: T) => boolean,
+): Promise<T> {
+  const bound = notEndedBefore(id, offsetMs);
+  const answer = await look(bound);
+  return bound === EVER || found(answer) ? answer : look(EVER);
+}
+
+/** When a UUIDv7 was made, in milliseconds, by the clock of who made it; `undefined` for another id. */
+function idTime(id: string): number | undefined {
+  return id[14] === '7' ? Number.parseInt(id.slice(0, 8) + id.slice(9, 13), 16) : undefined;
+}
+
+function notEndedBefore(id: string, offsetMs: number): string {
+  const madeAt = idTime(id);
+  if (madeAt === undefined) return EVER;
+  const bound = madeAt - DAY_MS + Math.min(0, offsetMs);
+  // An id that is no true UUIDv7 may claim a far future.
+  return bound > Date.now() + DAY_MS ? EVER : isoText(new Date(bound));
+}
+
+/**
+ * Questions of the application, on its own connections: each row comes as JSON text, which no type parser of the
+ * application changes. `$2` is a time bound that spares old partitions.
+ */
+export const selectJob: MakeStatement = (schema) => ({
+  text: `
+select to_json(v)::text as row from (
+  select id, name, version, status, lane, priority, payload, result, error, progress, scheduled_at, created_at, begun_at,
+         ended_at, node, executions, failures, crashes, claim_seq::text as claim_seq, max_retries, business_key, tags,
+         metadata, parent_id, pause_requested
+    from ${schema}.jobs where id = $1::uuid and (ended_at is null or ended_at >= $2::timestamptz)
+) v`,
+});
+
+export const selectExecutions: MakeStatement = (schema) => ({
+  text: `
+select to_json(v)::text as row from (
+  select job_id, claim_seq::text as claim_seq, number, node, outcome, error, began_at, ended_at, late_outcome, late_error,
+         late_at
+    from ${schema}.executions where job_id = $1::uuid and (ended_at is null or ended_at >= $2::timestamptz)
+   order by executions.claim_seq, ended_at nulls last
+) v`,
+});
+
+export const selectStatus: MakeStatement = (schema) => ({
+  text: `select status from ${schema}.jobs where id = $1::uuid and (ended_at is null or ended_at >= $2::timestamptz)`,
+});
+
+type Json = Record<string, unknown>;
+
+const optional = <T>(value: unknown): T | undefined => (value === null ? undefined : (value as T));
+const date = (value: unknown): Date | undefined => (value === null ? undefined : new Date(value as string));
+
+export function decodeJob(row: Row): JobView {
+  const v = JSON.parse(row['row'] as string) as Json;
+  return {
+    id: v['id'] as string,
+    name: v['name'] as string,
+    version: v['version'] as number,
+    status: v['status'] as JobStatus,
+    lane: v['lane'] as string,
+    priority: v['priority'] as PriorityRank,
+    payload: v['payload'],
+    result: optional(v['result']),
+    error: optional(v['error']),
+    progress: optional(v['progress']),
+    scheduledAt: new Date(v['scheduled_at'] as string),
+    createdAt: new Date(v['created_at'] as string),
+    begunAt: date(v['begun_at']),
+    endedAt: date(v['ended_at']),
+    node: optional(v['node']),
+    executions: v['executions'] as number,
+    failures: v['failures'] as number,
+    crashes: v['crashes'] as number,
+    claimSeq: v['claim_seq'] as string,
+    maxRetries: optional(v['max_retries']),
+    businessKey: optional(v['business_key']),
+    tags: (v['tags'] as string[] | null) ?? [],
+    metadata: optional(v['metadata']),
+    parentId: optional(v['parent_id']),
+    pauseRequested: v['pause_requested'] as boolean,
+  };
+}
+
+export function decodeExecution(row: Row): ExecutionView {
+  const v = JSON.parse(row['row'] as string) as Json;
+  return {
+    jobId: v['job_id'] as string,
+    claimSeq: v['claim_seq'] as string,
+    number: v['number'] as number,
+    node: optional(v['node']),
+    outcome: v['outcome'] as ExecutionOutcome | 'running',
+    error: optional(v['error']),
+    beganAt: date(v['began_at']),
+    endedAt: date(v['ended_at']),
+    lateOutcome: optional(v['late_outcome']),
+    lateError: optional(v['late_error']),
+    lateAt: date(v['late_at']),
+  };
+}
+
+/** What one answer carries of results and error texts, about, as stored; one job's always fits. */
+const ROOM_BYTES = 2_000_000;
+
+/**
+ * `$1` ids, `$2` and `$3` the times between which they may have ended. One snapshot for all: a job that is redriven, or ends,
+ * meanwhile is either live or ended.
+ *
+ * The live table is asked id by id: a join would be read as a scan of all live jobs when many ids are asked for, on the
+ * application's connections, whose planner nobody has told otherwise. For who is live that is all. Rows of the others carry
+ * their results as pointers to where large values lie; only those that have room in the answer are fetched.
+ */
+export const selectEnded: MakeStatement = (schema) => ({
+  text: `
+with gone as materialized (
+  select a.id, a.place from unnest($1::uuid[]) with ordinality as a (id, place)
+   where (select true from ${schema}.job j where j.id = a.id) is null
+),
+found as materialized (
+  select g.id, g.place, e.*, e.result is not null as kept from gone g left join lateral (
+    select h.name, h.outcome as status, h.result, h.error, h.executions, h.failures, h.crashes
+      from ${schema}.job_history h
+     where h.id = g.id and h.ended_at >= $2::timestamptz and h.ended_at < $3::timestamptz
+    union all
+    select d.name, 'failed', null, d.error, d.executions, d.failures, d.crashes
+      from ${schema}.dead_letter d where d.id = g.id
+     limit 1
+  ) e on true
+),
+weighed as materialized (
+  select f.*, sum(${storedWeight('result')} + ${storedWeight('error')}) over (order by place rows unbounded preceding) as bytes,
+         count(name) over (order by place rows unbounded preceding) as number
+    from found f
+)
+select w.id::text as id,
+       case when w.name is null then 'absent' when w.bytes > ${ROOM_BYTES} and w.number > 1 then 'postponed' end as lack,
+       case when w.name is not null and (w.bytes <= ${ROOM_BYTES} or w.number = 1) then to_json(w)::text end as row
+  from weighed w`,
+});
+
+function decodeEnded(rows: readonly Row[]): EndedAnswer {
+  const ended: EndedJob[] = [];
+  const lacking = { absent: [] as string[], postponed: [] as string[] };
+  for (const row of rows) {
+    const lack = row['lack'] as keyof typeof lacking | null;
+    if (lack) lacking[lack].push(row['id'] as string);
+    else ended.push(decodeEndedJob(JSON.parse(row['row'] as string) as Record<string, unknown>));
+  }
+  return { ended, ...lacking };
+}
+
+function decodeEndedJob(v: Record<string, unknown>): EndedJob {
+  const status = v['status'] as TerminalJobStatus;
+  return {
+    id: v['id'] as string,
+    name: v['name'] as string,
+    status,
+    // A handler may have returned null, which is not nothing.
+    result: v['kept'] === true ? v['result'] : undefined,
+    error: (v['error'] as string | null) ?? undefined,
+    executions: v['executions'] as number,
+    failures: v['failures'] as number,
+    crashes: v['crashes'] as number,
+  };
+}
+
+/** The store makes no partition that far ahead. */
+const NEVER = 'infinity';
+
+/**
+ * How jobs ended, in one statement. Without `everywhere` only the days between the oldest id and tomorrow are looked into,
+ * with a day of margin: neither old history nor the partitions of days to come cost anything.
+ */
+export async function endedJobs(
+  session: PostgresSession,
+  ids: readonly string[],
+  everywhere: boolean,
+): Promise<EndedAnswer> {
+  const bounds = everywhere ? { since: EVER, until: NEVER } : boundsOf(ids, session.offsetMs);
+  return decodeEnded(await session.read(selectEnded, [[...ids], bounds.since, bounds.until]));
+}
+
+function boundsOf(ids: readonly string[], offsetMs: number): { since: string; until: string } {
+  const nowMs = Date.now();
+  let oldestMs = nowMs;
+  for (const id of ids) oldestMs = Math.min(oldestMs, idTime(id) ?? Number.NEGATIVE_INFINITY);
+  return {
+    since: Number.isFinite(oldestMs) ? isoText(new Date(oldestMs - DAY_MS + Math.min(0, offsetMs))) : EVER,
+    until: isoText(new Date(nowMs + DAY_MS + Math.max(0, offsetMs))),
+  };
+}

@@ -1,0 +1,254 @@
+import { isoText, jsonText } from '../../jobs/json-writer.js';
+import { RECURRENCE_KEYS } from '../../jobs/recurrence.js';
+import { type ScheduleMark, type ScheduleWrite, type WriteOutcome } from '../../store/schedule-store.js';
+import { faultKindOf } from '../../store/store-fault.js';
+import { type PostgresSession, retriedRollback } from '../session.js';
+import { type MakeStatement, quoteLiteral, type Row, storeClock } from '../sql.js';
+
+/** A place in the order of all changes of schedules. */
+export const nextRevision = (schema: string): string =>
+  `nextval(${quoteLiteral(`${schema}.schedule_revision`)})`;
+
+/** What a write sets, of a row of `input`, and the column that it sets. */
+const COLUMNS = [
+  'name',
+  'expression',
+  'time_zone',
+  'origin',
+  'owner',
+  'job_name',
+  'job_version',
+  'lane',
+  'priority',
+  'payload',
+  'max_retries',
+  'backoff',
+  'timeout_ms',
+  'tags',
+  'misfire',
+  'catch_up',
+  'overlap',
+  'jitter_ms',
+  'scope',
+  'business_key',
+  'enabled',
+  'anchor_at',
+] as const;
+
+/**
+ * `$1` offset, `$2` schedules as JSON. Rows are locked, and new ones enter, in the order of their ids, so that nodes that start
+ * together cannot wait for each other. A written schedule is whole again: neither broken nor orphaned nor removed.
+ *
+ * Returns `written` rows, and `held` ones: who has the business key that a schedule asks for.
+ */
+const upsertSchedules: MakeStatement = (schema) => ({
+  text: `
+with clock as materialized (select date_trunc('milliseconds', ${storeClock('$1')}) as now),
+input as materialized (
+  select i.*, c.now
+    from clock c cross join json_to_recordset($2::json) as i (id text, revision bigint, name text, expression text, time_zone text,
+         origin text, owner text, job_name text, job_version integer, lane text, priority smallint, payload jsonb,
+         max_retries integer, backoff jsonb, timeout_ms bigint, tags text[], misfire text, catch_up integer, overlap text,
+         jitter_ms bigint, scope text, business_key text, enabled boolean, anchor_at timestamptz, next_at timestamptz,
+         keeps_next boolean)
+),
+locked as materialized (
+  select i.* from input i join ${schema}.schedule s on s.id = any (array[i.id])
+   where s.revision = i.revision
+     and not exists (select from ${schema}.schedule o where o.business_key = i.business_key and o.id <> i.id)
+   order by s.id for update of s
+),
+updated as (
+  update ${schema}.schedule s
+     set ${COLUMNS.map((column) => `${column} = l.${column}`).join(', ')},
+         next_at = case when l.keeps_next then s.next_at else l.next_at end, revision = ${nextRevision(schema)},
+         updated_at = l.now, fault = null, orphaned_at = null, removed_at = null
+    from locked l where s.id = any (array[l.id])
+  returning s.id
+),
+inserted as (
+  insert into ${schema}.schedule (id, revision, next_at, created_at, updated_at, ${COLUMNS.join(', ')})
+  select i.id, ${nextRevision(schema)}, i.next_at, i.now, i.now, ${COLUMNS.map((column) => `i.${column}`).join(', ')}
+    from input i where i.revision is null order by i.id
+  on conflict do nothing
+  returning id
+)
+select 'written' as tag, id, null as holder from updated
+union all select 'written', id, null from inserted
+union all select 'held', i.id, o.id from input i join ${schema}.schedule o on o.business_key = any (array[i.business_key]) and o.id <> i.id`,
+});
+
+function writeParameters(writes: readonly ScheduleWrite[], offsetMs: number): unknown[] {
+  return [offsetMs, `[${writes.map(writeRow).join(',')}]`];
+}
+
+/** The payload is JSON text already. */
+function writeRow({ spec, revision, anchor, nextAt }: ScheduleWrite): string {
+  const { template, misfire } = spec;
+  const row = {
+    id: spec.id,
+    revision,
+    name: spec.name,
+    expression: spec.expression,
+    time_zone: spec.timeZone,
+    origin: spec.origin,
+    owner: spec.owner,
+    job_name: template.name,
+    job_version: template.version,
+    lane: template.lane,
+    priority: template.priority,
+    max_retries: template.maxRetries,
+    backoff: template.backoff,
+    timeout_ms: template.timeoutMs,
+    tags: template.tags,
+    misfire: typeof misfire === 'object' ? 'catchUp' : misfire,
+    catch_up: typeof misfire === 'object' ? misfire.catchUp : undefined,
+    overlap: spec.overlap,
+    jitter_ms: spec.jitterMs,
+    scope: spec.scope,
+    business_key: spec.businessKey,
+    enabled: spec.enabled,
+    anchor_at: anchor,
+    next_at: nextAt === 'keep' ? undefined : nextAt,
+    keeps_next: nextAt === 'keep',
+  };
+  return `${jsonText(row).slice(0, -1)},"payload":${template.payload}}`;
+}
+
+/** In the order of `writes`. */
+function decodeWritten(writes: readonly ScheduleWrite[], rows: readonly Row[]): WriteOutcome[] {
+  const ofTag = (tag: string): Row[] => rows.filter((row) => row['tag'] === tag);
+  const written = new Set(ofTag('written').map((row) => row['id']));
+  const holders = new Map(ofTag('held').map((row) => [row['id'], row['holder'] as string]));
+  return writes.map(({ spec }) => {
+    if (written.has(spec.id)) return 'written';
+    const heldBy = holders.get(spec.id);
+    return heldBy === undefined ? 'conflict' : { heldBy };
+  });
+}
+
+/** When a key changed hands during a write the statement is sent again: it then sees who has it. */
+const KEY_TRIES = 3;
+const UNIQUE_VIOLATION = '23505';
+
+/**
+ * Writes schedules in one statement. Only when two of them want the same business key, or somebody takes one meanwhile, can the
+ * database refuse it for one of them: then they are written one by one.
+ */
+export async function writeSchedules(
+  session: PostgresSession,
+  writes: readonly ScheduleWrite[],
+): Promise<readonly WriteOutcome[]> {
+  const [first, ...others] = writes;
+  if (!first) return [];
+  await session.encoding.require(
+    writes,
+    ({ spec: { id, name, businessKey, template } }) => [
+      `schedule ${id}`,
+      { id, name, businessKey, payload: template.payload, tags: template.tags.join() },
+    ],
+    session.byApp(),
+  );
+  try {
+    return await send(session, writes);
+  } catch (error) {
+    if (!isTakenKey(error)) throw error;
+    if (others.length === 0) return [await alone(session, first, error)];
+  }
+  const outcomes: WriteOutcome[] = [];
+  for (const write of writes) outcomes.push(...(await writeSchedules(session, [write])));
+  return outcomes;
+}
+
+async function alone(session: PostgresSession, write: ScheduleWrite, first: unknown): Promise<WriteOutcome> {
+  let last = first;
+  for (let attempt = 1; attempt < KEY_TRIES; attempt += 1) {
+    try {
+      return (await send(session, [write]))[0] as WriteOutcome;
+    } catch (error) {
+      if (!isTakenKey(error)) throw error;
+      last = error;
+    }
+  }
+  throw last;
+}
+
+async function send(session: PostgresSession, writes: readonly ScheduleWrite[]): Promise<WriteOutcome[]> {
+  const parameters = writeParameters(writes, session.offsetMs);
+  return decodeWritten(writes, await retriedRollback(() => session.app(upsertSchedules, parameters)));
+}
+
+const isTakenKey = (error: unknown): boolean =>
+  faultKindOf(error) === 'bad_row' && (error as { sourceCode?: unknown }).sourceCode === UNIQUE_VIOLATION;
+
+/**
+ * `$1` offset, id, revision, `$4` kind of the mark, `$5` fault, `$6` next time. Nothing but a resume leaves it due. A resumed one counts
+ * as mended.
+ */
+export const markSchedule: MakeStatement = (schema) => ({
+  text: `
+update ${schema}.schedule s
+   set revision = ${nextRevision(schema)}, updated_at = date_trunc('milliseconds', ${storeClock('$1')}),
+       paused = case $4::text when 'paused' then true when 'resumed' then false else s.paused end,
+       fault = case $4::text when 'broken' then $5::text when 'resumed' then null else s.fault end,
+       next_at = case $4::text when 'resumed' then $6::timestamptz end
+ where s.id = $2::text and s.revision = $3::bigint and s.removed_at is null
+returning s.id`,
+});
+
+export function markParameters(
+  id: string,
+  revision: string,
+  mark: ScheduleMark,
+  offsetMs: number,
+): unknown[] {
+  const fault = mark.kind === 'broken' ? mark.fault : null;
+  const nextAt = mark.kind === 'resumed' && mark.nextAt ? isoText(mark.nextAt) : null;
+  return [offsetMs, id, revision, mark.kind, fault, nextAt];
+}
+
+/** For tests. All times are the real ones: what was decided or made later than now comes of time travel. */
+
+/** `$1` grace in ms. A tester sends no regular heartbeats, and so has no grace of its own. */
+const liveNodes = (schema: string): string => `
+  select id, schedules, grace_ms = 0 as is_tester from ${schema}.node
+   where heartbeat_at > now() - greatest(grace_ms, $1::float8) * interval '1 millisecond'`;
+
+/** `$1` grace, `$2` node, `$3` the schedules that it uses. Returns another live node that has one of them. */
+export const holdSchedules: MakeStatement = (schema) => ({
+  text: `
+with held as (update ${schema}.node set schedules = $3::text[], heartbeat_at = now() where id = $2 and grace_ms = 0)
+select n.id as node, s.id as schedule from (${liveNodes(schema)}) n join unnest($3::text[]) s (id) on s.id = any (n.schedules)
+ where n.id <> $2 limit 1`,
+});
+
+/**
+ * `$1` grace, `$2` plans as JSON, `$3` the caller's jobs: undoes time travel, of schedules that no tester holds. Their real past stays.
+ * Returns their live jobs that are the caller's or come of time travel, to be erased: never one that a live node runs.
+ */
+export const rewindSchedules: MakeStatement = (schema) => ({
+  text: `
+with live as (${liveNodes(schema)}),
+plan as (
+  select p.*, not exists (select from live n where n.is_tester and p.id = any (n.schedules)) as free
+    from json_to_recordset($2::json) as p (id text, next_at timestamptz)
+),
+locked as materialized (
+  select p.* from plan p join ${schema}.schedule s using (id) where p.free order by s.id for update of s
+),
+forgotten as (
+  delete from ${schema}.occurrence o using locked p
+   where o.schedule_id = p.id and o.decided_at > clock_timestamp()
+),
+rewound as (
+  update ${schema}.schedule s
+     set next_at = case when s.next_at > p.next_at then p.next_at else s.next_at end,
+         last_at = case when s.last_at <= clock_timestamp() then s.last_at else (
+           select max(o.due_at) from ${schema}.occurrence o where o.schedule_id = s.id and o.outcome = 'enqueued' and o.due_at <= now()
+         ) end
+    from locked p where s.id = p.id
+)
+select j.id from ${schema}.job j join plan p on j.metadata ->> '${RECURRENCE_KEYS.schedule}' = p.id
+ where (j.id = any ($3::uuid[]) or (p.free and j.created_at > clock_timestamp()))
+   and not exists (select from ${schema}.bucket b join live n on n.id = b.node_id where b.id = j.bucket)`,
+});

@@ -1,0 +1,121 @@
+import { SchemaNameError } from '../errors/store-errors.js';
+import { type StoreTransaction } from '../store/job-store.js';
+
+/** A statement by name (named ones are prepared once per connection, where the client can). */
+export interface Statement {
+  readonly name?: string;
+  readonly text: string;
+}
+
+/** Makes a statement for a quoted schema. */
+export type MakeStatement = (schema: string) => Statement;
+
+/** A statement that writes for a caller. `marked` takes the transaction's mark as one parameter more, and minds it. */
+export interface MarkableStatement {
+  readonly plain: MakeStatement;
+  readonly marked: MakeStatement;
+}
+
+export type Row = Record<string, unknown>;
+
+export interface TransactionOptions {
+  /** Its statements may take as long as they need (a migration): silence is no sign that the server is gone. */
+  readonly patient?: boolean;
+}
+
+/**
+ * Where statements of the application's side run: enqueues, questions, migrations. Never the engine's own connections, so
+ * that an enqueue that waits for a key cannot stop an exchange. The caller's pg type parsers may have been changed, so
+ * statements return text and JSON text only. Errors of statements come as the driver throws them, those of a connect as
+ * `StoreError`.
+ */
+export interface SqlClient {
+  query(statement: Statement, parameters?: readonly unknown[]): Promise<Row[]>;
+  /** Runs `work` in a transaction on one connection: commits when it resolves, rolls back when it rejects. */
+  transaction<T>(
+    work: (transaction: StoreTransaction) => Promise<T>,
+    options?: TransactionOptions,
+  ): Promise<T>;
+  /** Closes what the client opened itself. Idempotent. */
+  close(): Promise<void>;
+}
+
+const LONGEST_BYTES = 63;
+
+/** A schema's name as statements need it: checked once, always quoted. */
+export function quoteSchema(name: string): string {
+  if (name === '') throw new SchemaNameError(name, 'is empty');
+  if (Buffer.byteLength(name) > LONGEST_BYTES) throw new SchemaNameError(name, 'is longer than 63 bytes');
+  if (name.includes('\0')) throw new SchemaNameError(name, 'contains a NUL character');
+  if (name.startsWith('pg_'))
+    throw new SchemaNameError(name, 'begins with "pg_", which PostgreSQL keeps for itself');
+  return `"${name.replaceAll('"', '""')}"`;
+}
+
+/** A string as a literal of SQL text that is printed for people. */
+export function quoteLiteral(value: string): string {
+  const quoted = `'${value.replaceAll("'", "''")}'`;
+  return value.includes('\\') ? ` E${quoted.replaceAll('\\', '\\\\')}` : quoted;
+}
+
+/**
+ * The store's time in SQL: the database's clock plus the offset of {@link JobStore.travel}, a parameter in milliseconds.
+ * Not `now()`: in a long transaction of the caller that would be its beginning.
+ */
+export const storeClock = (parameter: string): string =>
+  `(clock_timestamp() + ${parameter}::float8 * interval '1 millisecond')`;
+
+/** `$1` offset: the store's time in milliseconds since 1970. */
+export const selectNow: MakeStatement = () => ({
+  text: `select (extract(epoch from ${storeClock('$1')}) * 1000)::text as ms`,
+});
+
+/** True for rows whose name and version a node can run; a null (no such handler) is no truth. */
+export const runnable = (row: string, names: string, versions: string): string =>
+  `${row}.version <= (${versions}::int[])[array_position(${names}::text[], ${row}.name)]`;
+
+/** What the server compressed is taken for so many times its stored size: to see its true one it would have to unpack it. */
+const COMPRESSION = 10;
+
+/** How many bytes a value of a column adds to an answer, about: by its stored size, which is known without fetching it. */
+export const storedWeight = (column: string): string =>
+  `coalesce(pg_column_size(${column}) * case when pg_column_compression(${column}) is null then 1 else ${COMPRESSION} end, 0)`;
+
+/** Payloads of more bytes of JSON are written once, to a table of their own, and never move. */
+export const INLINE_PAYLOAD_BYTES = 1_000;
+
+/** Marks of the transaction and its open savepoints, separated by spaces. */
+const SETTING = 'ratchet.joined';
+
+/**
+ * `$1` the mark. A local setting lasts as long as the transaction that it was made in, and goes with a savepoint that is
+ * rolled back: exactly as long as the rows that are written there. Outside a transaction it is gone with the statement.
+ */
+export const markTransaction: MakeStatement = () => ({
+  text: `select set_config('${SETTING}', concat_ws(' ', nullif(current_setting('${SETTING}', true), ''), $1::text), true),
+       current_setting('transaction_isolation') as isolation`,
+});
+
+/** True while the statement runs where `mark` (a parameter) was made. */
+export function isInside(mark: string): string {
+  return `coalesce(${mark}::text = any (string_to_array(current_setting('${SETTING}', true), ' ')), false)`;
+}
+
+/**
+ * `$1` the schema's name. A text that two connections share when both reach the same live table of the same server, and
+ * `null` when there is no such table. Read from the catalog, which needs no privilege: `to_regclass` would fail on a schema
+ * that the role may not use, and so end a caller's transaction.
+ */
+export const databaseIdentity: MakeStatement = () => ({
+  text: `select (select d.oid::text || '/' || c.oid::text || '/' || extract(epoch from pg_postmaster_start_time())::text
+           from pg_class c
+           join pg_namespace n on n.oid = c.relnamespace
+           join pg_database d on d.datname = current_database()
+          where n.nspname = $1 and c.relname = 'job') as identity`,
+});
+
+/** How many connections the server allows in all: shown at boot beside what a node opens. */
+export async function maxConnections(client: SqlClient): Promise<number | undefined> {
+  const [row] = await client.query({ text: `select current_setting('max_connections') as max` });
+  return row ? Number(row['max']) : undefined;
+}

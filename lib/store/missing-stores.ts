@@ -1,0 +1,45 @@
+/**
+ * What stands in where a `jobStore` of the app's own comes without a `bucketStore` or a `scheduleStore`. An app that never uses
+ * them needs none; one that does is told at its first call.
+ */
+import { InvalidOptionError } from '../errors/boot-errors.js';
+import { BucketStore } from './bucket-store.js';
+import { ScheduleStore } from './schedule-store.js';
+
+function missing(option: string, whoNeeds: string): () => Promise<never> {
+  const problem = `is not given, and the one for PostgreSQL needs its jobStore; ${whoNeeds} a ${option} too`;
+  return () => Promise.reject(new InvalidOptionError([{ option, problem }]));
+}
+
+const noBucketStore = missing('bucketStore', 'RatchetBuckets needs');
+const noScheduleStore = missing('scheduleStore', 'recurring schedules need');
+
+export class MissingBucketStore extends BucketStore {
+  override buckets = noBucketStore;
+  override lanes = noBucketStore;
+  override pauseLane = noBucketStore;
+  override resumeLane = noBucketStore;
+  override drainBucket = noBucketStore;
+  override drainLane = noBucketStore;
+  override drainNode = noBucketStore;
+  override undrainNode = noBucketStore;
+  override moveObstacles = noBucketStore;
+  override move = noBucketStore;
+  override agreeOnPriorities = noBucketStore;
+}
+
+export class MissingScheduleStore extends ScheduleStore {
+  override now = noScheduleStore;
+  override byIds = noScheduleStore;
+  override list = noScheduleStore;
+  override write = noScheduleStore;
+  override mark = noScheduleStore;
+  override delete = noScheduleStore;
+  override due = noScheduleStore;
+  override fire = noScheduleStore;
+  override promote = noScheduleStore;
+  override trigger = noScheduleStore;
+  override occurrences = noScheduleStore;
+  override sweep = noScheduleStore;
+  override forget = noScheduleStore;
+}

@@ -1,0 +1,471 @@
+import { uuidv7 } from 'uuidv7';
+import { type BucketStore, type BucketView, type LaneView } from '../../store/bucket-store.js';
+import {
+  type BucketRef,
+  type ExchangeAnswer,
+  type ExchangeRequest,
+  type JobStore,
+  type NewJob,
+  type NodeRef,
+  type NodeRegistration,
+} from '../../store/job-store.js';
+import { type ContractExpectation, contractRunner, type ContractRunner } from './contract-runner.js';
+
+/**
+ * What every {@link BucketStore} must do, as tests of the runner whose globals are present (jest, or vitest with
+ * `globals: true`). `create` is called once.
+ *
+ * @example
+ * ```ts
+ * describeBucketStoreContract('MyBucketStore', async () => ({ buckets, jobs, close: () => jobs.close() }));
+ * ```
+ */
+export function describeBucketStoreContract(name: string, create: () => Promise<BucketStoreSubject>): void {
+  const runner = contractRunner();
+  runner.describe(`${name} keeps the contract of BucketStore`, () => {
+    let subject: BucketStoreSubject | undefined;
+    runner.beforeAll(async () => {
+      subject = await create();
+    });
+    runner.afterAll(async () => {
+      await subject?.close();
+    });
+    const bench = new BucketBench(runner, () => {
+      if (!subject) throw new Error('The factory of the contract suite has failed');
+      return subject;
+    });
+    runner.describe('lists', () => describeListing(bench));
+    runner.describe('acts', () => describeActs(bench));
+    runner.describe('moves', () => describeMoves(bench));
+    runner.describe('priorities', () => describeAgreement(bench));
+  });
+}
+
+/** An implementation of {@link BucketStore} to examine, on a database that nothing else uses. */
+export interface BucketStoreSubject {
+  readonly buckets: BucketStore;
+  /** Whose buckets they are, opened. Its `travel` moves the clock of both. */
+  readonly jobs: JobStore;
+  /** Called once at the end; closes the stores too. */
+  close(): Promise<void>;
+}
+
+/** Short words for the suite's tests. Every test works in lanes and on nodes of its own. */
+class BucketBench {
+  constructor(
+    readonly runner: ContractRunner,
+    private readonly current: () => BucketStoreSubject,
+  ) {}
+
+  get store(): BucketStore {
+    return this.current().buckets;
+  }
+
+  get jobs(): JobStore {
+    return this.current().jobs;
+  }
+
+  it(name: string, body: () => Promise<void>): void {
+    this.runner.it(name, body);
+  }
+
+  expect(actual: unknown): ContractExpectation {
+    return this.runner.expect(actual);
+  }
+
+  lane(): string {
+    return `lane-${uuidv7()}`;
+  }
+
+  node(
+    lanes: readonly string[],
+    disabled?: NodeRegistration['disabled'],
+    id = `node-${uuidv7()}`,
+  ): Promise<NodeRef> {
+    const row = { id, host: 'contract', pid: 1, version: '1', lanes, handlers: ['contract.job'] };
+    return this.jobs.registerNode(disabled === undefined ? row : { ...row, disabled });
+  }
+
+  newJob(lane: string, job: Partial<NewJob> = {}): NewJob {
+    return {
+      id: uuidv7(),
+      name: 'contract.job',
+      version: 1,
+      lane,
+      priority: 2,
+      payload: '{}',
+      delayMs: 0,
+      tags: [],
+      ...job,
+    };
+  }
+
+  async insert(lane: string, count = 1, job: Partial<NewJob> = {}): Promise<readonly string[]> {
+    const jobs = Array.from({ length: count }, () => this.newJob(lane, job));
+    await this.jobs.insert(jobs);
+    return jobs.map(({ id }) => id);
+  }
+
+  claim(bucket: BucketRef, want: number, more: Partial<ExchangeRequest> = {}): Promise<ExchangeAnswer> {
+    return this.jobs.exchange({
+      bucket,
+      settle: [],
+      progress: [],
+      want,
+      handlers: [{ name: 'contract.job', version: 1 }],
+      floors: {},
+      suspect: true,
+      wait: false,
+      priorityBoostMs: 0,
+      ...more,
+    });
+  }
+
+  async bucketsOf(lane: string): Promise<readonly BucketView[]> {
+    return (await this.store.buckets()).filter((bucket) => bucket.lane === lane);
+  }
+
+  async laneOf(name: string): Promise<LaneView | undefined> {
+    return (await this.store.lanes()).find((lane) => lane.name === name);
+  }
+}
+
+/** What the lists show. */
+function describeListing(bench: BucketBench): void {
+  bench.it('shows a bucket: whose it is, what it serves, and since when', async () => {
+    const [lane, other] = [bench.lane(), bench.lane()];
+    const node = await bench.node([lane, other]);
+    const all = await bench.jobs.openBucket(node, lane);
+    const low = await bench.jobs.openBucket(node, other, 1);
+    const [shown] = await bench.bucketsOf(lane);
+    bench.expect(shown).toMatchObject({
+      id: all.id,
+      lane,
+      kind: 'standard',
+      status: 'active',
+      node,
+      begun: 0,
+      buffered: 0,
+      lanePaused: false,
+    });
+    bench.expect('priority' in (shown ?? {})).toBe(false);
+    bench.expect('drainer' in (shown ?? {})).toBe(false);
+    bench.expect('oldestBegunMs' in (shown ?? {})).toBe(false);
+    bench.expect(await bench.bucketsOf(other)).toMatchObject([{ id: low.id, priority: 1 }]);
+    bench.jobs.travel(60_000);
+    try {
+      const [later] = await bench.bucketsOf(lane);
+      bench.expect((later?.ageMs ?? 0) >= 60_000).toBe(true);
+      bench.expect((later?.statusAgeMs ?? 0) >= 60_000).toBe(true);
+      bench.expect(later?.createdAt).toEqual(shown?.createdAt);
+    } finally {
+      bench.jobs.travel(0);
+    }
+  });
+
+  bench.it('counts what has begun by its claim apart from what was claimed ahead', async () => {
+    const lane = bench.lane();
+    const bucket = await bench.jobs.openBucket(await bench.node([lane]), lane);
+    await bench.insert(lane, 6);
+    const buffered = bench.jobs.features?.claimAhead ? 2 : 0;
+    const { claimed } = await bench.claim(bucket, 4, buffered > 0 ? { wantAhead: buffered } : {});
+    const [first, canceled] = claimed;
+    bench.expect(await bench.bucketsOf(lane)).toMatchObject([{ begun: 4, buffered }]);
+
+    await bench.jobs.cancel(canceled?.id ?? '');
+    bench.expect(await bench.bucketsOf(lane)).toMatchObject([{ begun: 3, buffered }]);
+    const settle = [{ id: first?.id ?? '', claimSeq: first?.claimSeq ?? '', outcome: 'succeeded' as const }];
+    await bench.claim(bucket, 0, { settle });
+    bench.jobs.travel(90_000);
+    try {
+      const [shown] = await bench.bucketsOf(lane);
+      bench.expect(shown).toMatchObject({ begun: 2, buffered });
+      bench.expect((shown?.oldestBegunMs ?? 0) >= 90_000).toBe(true);
+    } finally {
+      bench.jobs.travel(0);
+    }
+  });
+
+  bench.it(
+    'shows lanes that are served, that have jobs, running or paused ones too, or that were spoken of',
+    async () => {
+      const [served, waits, paused, runs, spoken] = Array.from({ length: 5 }, () => bench.lane()) as [
+        string,
+        string,
+        string,
+        string,
+        string,
+      ];
+      const node = await bench.node([served]);
+      await bench.insert(waits);
+      const held = await bench.insert(paused);
+      await bench.jobs.control({ kind: 'pause' }, { ids: held });
+      await bench.insert(runs);
+      await bench.claim(await bench.jobs.openBucket(node, runs), 1);
+      await bench.store.pauseLane(spoken);
+
+      bench.expect(await bench.laneOf(served)).toEqual({
+        name: served,
+        disabled: [],
+        nodes: [node.id],
+        buckets: 0,
+      });
+      for (const lane of [waits, paused]) {
+        bench.expect(await bench.laneOf(lane)).toEqual({ name: lane, disabled: [], nodes: [], buckets: 0 });
+      }
+      bench.expect(await bench.laneOf(runs)).toMatchObject({ nodes: [], buckets: 1 });
+      bench.expect((await bench.laneOf(spoken))?.pausedAt instanceof Date).toBe(true);
+      await bench.store.resumeLane(spoken);
+      bench.expect(await bench.laneOf(spoken)).toBe(undefined);
+    },
+  );
+}
+
+/** What people do, and what it says of it. */
+function describeActs(bench: BucketBench): void {
+  bench.it('pauses a lane and lets it go on, and says whether that was new', async () => {
+    const lane = bench.lane();
+    const node = await bench.node([lane]);
+    await bench.jobs.openBucket(node, lane);
+    bench.expect(await bench.store.pauseLane(lane)).toBe(true);
+    const since = (await bench.laneOf(lane))?.pausedAt;
+    bench.expect(await bench.store.pauseLane(lane)).toBe(false);
+    bench.expect((await bench.laneOf(lane))?.pausedAt).toEqual(since);
+    bench.expect(await bench.bucketsOf(lane)).toMatchObject([{ lanePaused: true, status: 'active' }]);
+    bench.expect(await bench.store.resumeLane(lane)).toBe(true);
+    bench.expect(await bench.store.resumeLane(lane)).toBe(false);
+    bench.expect(await bench.bucketsOf(lane)).toMatchObject([{ lanePaused: false }]);
+  });
+
+  bench.it('drains a bucket once; its owner keeps it, and ends it', async () => {
+    const lane = bench.lane();
+    const node = await bench.node([lane]);
+    const bucket = await bench.jobs.openBucket(node, lane);
+    const [id = ''] = await bench.insert(lane);
+    const { claimed } = await bench.claim(bucket, 1);
+    const moved = [{ id: bucket.id, lane, node }];
+    bench.expect(await bench.store.drainBucket(bucket.id)).toEqual({ moved });
+    bench.expect(await bench.store.drainBucket(bucket.id)).toEqual({ moved: [] });
+    bench.expect(await bench.store.drainBucket(uuidv7())).toBe(undefined);
+    bench.expect(await bench.store.drainBucket('no bucket')).toBe(undefined);
+    await bench.insert(lane);
+    const settle = claimed.map(({ claimSeq }) => ({ id, claimSeq, outcome: 'succeeded' as const }));
+    bench
+      .expect(await bench.claim(bucket, 5, { settle }))
+      .toMatchObject({ owned: true, recorded: [id], claimed: [] });
+    // Its owner has not heard of it yet.
+    bench.expect(await bench.jobs.setBucketStatus(bucket, 'active', 'completing')).toBe(true);
+    for (const [from, to] of [
+      ['completing', 'ready_to_drain'],
+      ['ready_to_drain', 'draining'],
+      ['draining', 'ready_to_delete'],
+    ] as const) {
+      bench.expect(await bench.jobs.setBucketStatus(bucket, from, to)).toBe(true);
+    }
+    bench.expect(await bench.bucketsOf(lane)).toEqual([]);
+  });
+
+  bench.it('drains the buckets of a lane, of whatever node and priority, and no other', async () => {
+    const [lane, other] = [bench.lane(), bench.lane()];
+    const [a, b] = [await bench.node([lane]), await bench.node([lane, other])];
+    const buckets = [
+      await bench.jobs.openBucket(a, lane),
+      await bench.jobs.openBucket(b, lane, 4),
+      await bench.jobs.openBucket(b, lane, 0),
+    ];
+    await bench.jobs.openBucket(b, other);
+    const { moved } = await bench.store.drainLane(lane);
+    bench.expect(moved.map(({ id }) => id).sort()).toEqual(buckets.map(({ id }) => id).sort());
+    bench.expect(await bench.store.drainLane(lane)).toEqual({ moved: [] });
+    bench.expect(await bench.bucketsOf(other)).toMatchObject([{ status: 'active' }]);
+  });
+
+  bench.it('drains a node: no bucket of it stays active, and it opens none until it is let', async () => {
+    const lane = bench.lane();
+    const node = await bench.node([lane]);
+    const bucket = await bench.jobs.openBucket(node, lane);
+    bench.expect(await bench.store.drainNode(node.id)).toEqual({
+      node,
+      lanes: [lane],
+      changed: true,
+      moved: [{ id: bucket.id, lane, node }],
+    });
+    bench
+      .expect(await bench.store.drainNode(node.id))
+      .toEqual({ node, lanes: [lane], changed: false, moved: [] });
+    const refusal = bench.jobs.openBucket(node, lane).then(
+      () => undefined,
+      (error: unknown) => (error as { code?: unknown }).code,
+    );
+    bench.expect(await refusal).toBe('NODE_CORDONED');
+    const beat = { node, graceMs: 30_000, running: 0, lagMs: 0 };
+    bench.expect((await bench.jobs.beat(beat)).cordoned).toBe(true);
+    bench.expect(await bench.store.undrainNode(node.id)).toMatchObject({ changed: true });
+    bench.expect(await bench.store.undrainNode(node.id)).toMatchObject({ changed: false });
+    bench.expect((await bench.jobs.beat(beat)).cordoned).toBe(false);
+    await bench.jobs.openBucket(node, lane);
+    bench.expect(await bench.store.drainNode('no node')).toBe(undefined);
+    bench.expect(await bench.store.undrainNode('no node')).toBe(undefined);
+  });
+
+  bench.it('a process that starts again under the id of a drained node is not drained', async () => {
+    const lane = bench.lane();
+    const node = await bench.node([lane]);
+    await bench.store.drainNode(node.id);
+    const next = await bench.node([lane], undefined, node.id);
+    await bench.jobs.openBucket(next, lane);
+    bench.expect(await bench.store.undrainNode(node.id)).toMatchObject({ node: next, changed: false });
+  });
+
+  bench.it('leaves out no bucket that a drained node is just opening', async () => {
+    const lane = bench.lane();
+    for (let round = 0; round < 10; round += 1) {
+      const node = await bench.node([lane]);
+      const opening = Array.from({ length: 4 }, () =>
+        bench.jobs.openBucket(node, lane).then(
+          ({ id }) => [id],
+          () => [],
+        ),
+      );
+      const drained = await bench.store.drainNode(node.id);
+      const opened = (await Promise.all(opening)).flat();
+      bench.expect(drained?.moved.map(({ id }) => id).sort()).toEqual(opened.sort());
+      const left = (await bench.bucketsOf(lane)).filter((each) => each.node.id === node.id);
+      bench.expect(left.every(({ status }) => status === 'completing')).toBe(true);
+    }
+  });
+}
+
+/** Jobs that change their lane. */
+function describeMoves(bench: BucketBench): void {
+  bench.it('moves what waits, and nothing else of it', async () => {
+    const [from, to] = [bench.lane(), bench.lane()];
+    const bucket = await bench.jobs.openBucket(await bench.node([from]), from);
+    const [running = ''] = await bench.insert(from);
+    await bench.claim(bucket, 1);
+    const [pending = ''] = await bench.insert(from, 1, { priority: 4, businessKey: `key of ${from}` });
+    const [later = ''] = await bench.insert(from, 1, { delayMs: 3_600_000, priority: 0 });
+    const [paused = ''] = await bench.insert(from);
+    await bench.jobs.control({ kind: 'pause' }, { ids: [paused] });
+    const waiting = [pending, later, paused];
+    const before = await Promise.all(waiting.map((id) => bench.jobs.get(id)));
+    bench.expect(await bench.store.move({ from, to })).toEqual({ moved: 3, more: false });
+    bench
+      .expect(await Promise.all(waiting.map((id) => bench.jobs.get(id))))
+      .toEqual(before.map((job) => ({ ...job, lane: to })));
+    bench.expect(await bench.jobs.get(running)).toMatchObject({ lane: from, status: 'running' });
+    bench.expect(await bench.store.move({ from, to })).toEqual({ moved: 0, more: false });
+  });
+
+  bench.it('moves one priority alone, if it is asked to', async () => {
+    const [from, to] = [bench.lane(), bench.lane()];
+    const [low = ''] = await bench.insert(from, 1, { priority: 1 });
+    const [normal = ''] = await bench.insert(from);
+    bench.expect(await bench.store.move({ from, to, priority: 1 })).toEqual({ moved: 1, more: false });
+    bench.expect(await bench.jobs.get(low)).toMatchObject({ lane: to });
+    bench.expect(await bench.jobs.get(normal)).toMatchObject({ lane: from });
+  });
+
+  bench.it('moves a thousand at most in one step, and says that there is more', async () => {
+    const [from, to] = [bench.lane(), bench.lane()];
+    await bench.insert(from, 1_001);
+    bench.expect(await bench.store.move({ from, to })).toEqual({ moved: 1_000, more: true });
+    bench.expect(await bench.store.move({ from, to })).toEqual({ moved: 1, more: false });
+    bench.expect(await bench.jobs.count({ lanes: [to] })).toBe(1_001);
+  });
+
+  bench.it('two movers and a claimer never have one job', async () => {
+    const [from, to] = [bench.lane(), bench.lane()];
+    const bucket = await bench.jobs.openBucket(await bench.node([from]), from);
+    await bench.insert(from, 1_500);
+    const moves = [bench.store.move({ from, to }), bench.store.move({ from, to })];
+    const claims = [await bench.claim(bucket, 100), await bench.claim(bucket, 100)];
+    const steps = await Promise.all(moves);
+    const claimed = claims.reduce((sum, each) => sum + each.claimed.length, 0);
+    let moved = steps.reduce((sum, each) => sum + each.moved, 0);
+    for (let more = true; more;) {
+      const step = await bench.store.move({ from, to });
+      moved += step.moved;
+      more = step.moved > 0;
+    }
+    bench.expect(moved + claimed).toBe(1_500);
+    bench.expect(await bench.jobs.count({ lanes: [to], statuses: ['pending'] })).toBe(moved);
+  });
+
+  bench.it('says which priorities of the target are switched off, and by whom', async () => {
+    const [from, to] = [bench.lane(), bench.lane()];
+    const node = await bench.node([to], { [to]: [0, 3] });
+    bench.expect(await bench.store.moveObstacles({ from, to })).toEqual([]);
+    bench
+      .expect(await bench.store.moveObstacles({ from, to, priority: 3 }))
+      .toEqual([{ priority: 3, nodes: [node.id] }]);
+    bench.expect(await bench.store.moveObstacles({ from, to, priority: 2 })).toEqual([]);
+    await bench.insert(from);
+    bench.expect(await bench.store.moveObstacles({ from, to })).toEqual([]);
+    await bench.insert(from, 1, { priority: 0 });
+    bench.expect(await bench.store.moveObstacles({ from, to })).toEqual([{ priority: 0, nodes: [node.id] }]);
+  });
+}
+
+/** What the nodes of a lane agree on. */
+function describeAgreement(bench: BucketBench): void {
+  const off = async (lane: string): Promise<unknown> => (await bench.laneOf(lane))?.disabled ?? [];
+
+  bench.it(
+    'a priority is off in a lane while every node that serves the lane has switched it off',
+    async () => {
+      const [lane, other] = [bench.lane(), bench.lane()];
+      const first = await bench.node([lane], { [lane]: [0, 1], [other]: [4] });
+      bench.expect(await off(lane)).toEqual([0, 1]);
+      bench.expect(await off(other)).toEqual([]);
+      const second = await bench.node([lane, other], { [lane]: [1, 3] });
+      bench.expect(await off(lane)).toEqual([1]);
+      const third = await bench.node([lane]);
+      bench.expect(await off(lane)).toEqual([]);
+      await bench.jobs.removeNode(third);
+      bench.expect(await off(lane)).toEqual([1]);
+      await bench.jobs.removeNode(first);
+      bench.expect(await off(lane)).toEqual([1, 3]);
+      // It starts again with other settings.
+      const again = await bench.node([lane], { [lane]: [4] }, second.id);
+      bench.expect(await off(lane)).toEqual([4]);
+      await bench.jobs.removeNode(again);
+      bench.expect(await off(lane)).toEqual([]);
+    },
+  );
+
+  bench.it('normal is never off: it is the priority of every job that says none', async () => {
+    const lane = bench.lane();
+    await bench.node([lane], { [lane]: [1, 2] });
+    bench.expect(await off(lane)).toEqual([1]);
+  });
+
+  bench.it('a node that is declared dead has no say any more', async () => {
+    const lane = bench.lane();
+    const row = { host: 'contract', pid: 1, version: '1', lanes: [lane], handlers: [] };
+    await bench.jobs.registerNode({ ...row, id: `dead of ${lane}` });
+    bench.jobs.travel(120_000);
+    try {
+      const node = await bench.node([lane], { [lane]: [0] });
+      bench.expect(await off(lane)).toEqual([]);
+      await bench.jobs.rescueLost({ node, maxCrashRedeliveries: 3, graceMs: 60_000 });
+      bench.expect(await off(lane)).toEqual([0]);
+    } finally {
+      bench.jobs.travel(0);
+    }
+  });
+
+  bench.it('comes out right when many come and go at once', async () => {
+    const lane = bench.lane();
+    for (let round = 0; round < 5; round += 1) {
+      const nodes = await Promise.all(
+        Array.from({ length: 8 }, (_, index) => bench.node([lane], { [lane]: index === 0 ? [0] : [0, 1] })),
+      );
+      bench.expect(await off(lane)).toEqual([0]);
+      await Promise.all(nodes.slice(0, 4).map((node) => bench.jobs.removeNode(node)));
+      bench.expect(await off(lane)).toEqual([0, 1]);
+      await Promise.all(nodes.slice(4).map((node) => bench.jobs.removeNode(node)));
+      bench.expect(await off(lane)).toEqual([]);
+    }
+  });
+}

@@ -1,0 +1,411 @@
+import { performance } from 'node:perf_hooks';
+import {
+  type ClusterCoordinator,
+  type ClusterSignal,
+  type Wakeup,
+  type WakeupHint,
+} from '../../cluster/cluster-coordinator.js';
+import { type PriorityRank } from '../../jobs/priority.js';
+import { inTime, realTime, sleep } from '../../timing/clock.js';
+import { contractRunner, type ContractRunner } from './contract-runner.js';
+
+/**
+ * What every {@link ClusterCoordinator} must do, as tests of the runner whose globals are present (jest, or vitest with
+ * `globals: true`). `create` is called once; allow each test 30 seconds.
+ *
+ * @param traits - what the tests need to know before the subject exists: whether it `carries` messages at all (the default), and
+ * whether its transport `canBeCut` (then the subject has `cutTransport` and `restoreTransport`; not the default).
+ *
+ * @example
+ * ```ts
+ * describeCoordinatorContract('RedisCoordinator', async () => {
+ *   const redis = await startRedis();
+ *   return { create: () => new RedisCoordinator(redis.connect()), close: () => redis.stop() };
+ * });
+ * ```
+ */
+export function describeCoordinatorContract(
+  name: string,
+  create: () => Promise<CoordinatorSubject> | CoordinatorSubject,
+  traits: { readonly carries?: boolean; readonly canBeCut?: boolean } = {},
+): void {
+  const { carries = true, canBeCut = false } = traits;
+  const runner = contractRunner();
+  runner.describe(`${name} keeps the contract of ClusterCoordinator`, () => {
+    const bench = new CoordinatorBench(runner, carries, async () => create());
+    runner.beforeAll(() => bench.open());
+    runner.afterAll(() => bench.end());
+    runner.describe('manners', () => describeManners(bench));
+    if (carries) runner.describe('messages', () => describeMessages(bench));
+    if (carries && canBeCut) runner.describe('outages', () => describeOutages(bench));
+  });
+}
+
+/** An implementation of {@link ClusterCoordinator} to examine, on a transport that nothing else uses. */
+export interface CoordinatorSubject {
+  /** One coordinator more on the same transport, as another process would make it. The suite closes it. */
+  create(): ClusterCoordinator | Promise<ClusterCoordinator>;
+  /** Cuts the transport off for all coordinators, as an outage would; needed for `canBeCut`. */
+  cutTransport?(): Promise<void> | void;
+  restoreTransport?(): Promise<void> | void;
+  /** Called once at the end. */
+  close(): Promise<void> | void;
+}
+
+/** The longest that a message may take in the suite, an outage that has just ended included. */
+const PATIENCE_MS = 15_000;
+const AGAIN_MS = 25;
+
+/** One coordinator, and what it has heard. */
+class ContractParty {
+  readonly wakeups: Wakeup[] = [];
+  readonly signals: ClusterSignal[] = [];
+  catchUps = 0;
+  readonly off: readonly (() => void)[];
+
+  constructor(
+    readonly name: string,
+    readonly coordinator: ClusterCoordinator,
+  ) {
+    this.off = [
+      coordinator.registerWakeupListener((wakeup) => void this.wakeups.push(wakeup)),
+      coordinator.registerSignalListener((signal) => void this.signals.push(signal)),
+      coordinator.registerCatchUpListener(() => void (this.catchUps += 1)),
+    ];
+  }
+
+  /** Tells of work in a lane. */
+  wake(lane: string): void {
+    this.coordinator.notifyNewWork(2, this.name, lane);
+  }
+
+  hasHeard(lane: string): boolean {
+    return this.wakeups.some((wakeup) => wakeup.lane === lane);
+  }
+}
+
+/** Short words for the suite's tests. Every test works in lanes of its own. */
+export class CoordinatorBench {
+  readonly #open: ClusterCoordinator[] = [];
+  #lanes = 0;
+  #subject: CoordinatorSubject | undefined;
+
+  constructor(
+    readonly runner: ContractRunner,
+    readonly carries: boolean,
+    private readonly make: () => Promise<CoordinatorSubject>,
+    private readonly patienceMs = PATIENCE_MS,
+  ) {}
+
+  get subject(): CoordinatorSubject {
+    if (!this.#subject) throw new Error('The factory of the contract suite has failed');
+    return this.#subject;
+  }
+
+  async open(): Promise<void> {
+    this.#subject = await this.make();
+  }
+
+  /** Two tests never hear each other. */
+  lane(): string {
+    this.#lanes += 1;
+    return `contract-${String(this.#lanes)}`;
+  }
+
+  async create(): Promise<ClusterCoordinator> {
+    const coordinator = await this.subject.create();
+    this.#open.push(coordinator);
+    return coordinator;
+  }
+
+  /** Coordinators that hear each other. */
+  async parties(...names: string[]): Promise<ContractParty[]> {
+    const parties: ContractParty[] = [];
+    for (const name of names) parties.push(new ContractParty(name, await this.create()));
+    if (this.carries) await this.hearEachOther(parties);
+    return parties;
+  }
+
+  /** Hints may be lost until everyone is connected: they are repeated until each has heard each. */
+  async hearEachOther(parties: readonly ContractParty[]): Promise<void> {
+    for (const speaker of parties) {
+      const lane = this.lane();
+      const others = parties.filter((party) => party !== speaker);
+      await this.until(`${speaker.name} is heard by the others`, () => {
+        speaker.wake(lane);
+        return others.every((party) => party.hasHeard(lane));
+      });
+    }
+  }
+
+  /** Resolves when all that was told before has been heard: one process tells in order. */
+  async heardSoFar(speaker: ContractParty, ...listeners: readonly ContractParty[]): Promise<void> {
+    const lane = this.lane();
+    await this.until(`the others hear what ${speaker.name} says last`, () => {
+      speaker.wake(lane);
+      return listeners.every((party) => party.hasHeard(lane));
+    });
+  }
+
+  /** Asks again and again: what it waits for may need any number of tries. */
+  async until(what: string, isSo: () => boolean): Promise<void> {
+    const untilMs = performance.now() + this.patienceMs;
+    while (!isSo()) {
+      if (performance.now() > untilMs) throw new Error(`Not within ${String(this.patienceMs)} ms: ${what}`);
+      await sleep(realTime, AGAIN_MS);
+    }
+  }
+
+  /** What `work` resolves to, or an error that names it. */
+  async soon<T>(what: string, work: Promise<T>): Promise<T> {
+    const late = (): Error => new Error(`Not within ${String(this.patienceMs)} ms: ${what}`);
+    return await inTime(realTime, this.patienceMs, work, late);
+  }
+
+  async closeAll(): Promise<void> {
+    await this.soon('close', Promise.all(this.#open.splice(0).map((coordinator) => coordinator.close())));
+  }
+
+  async end(): Promise<void> {
+    await this.closeAll();
+    await this.#subject?.close();
+  }
+}
+
+const BURST = 10_000;
+const BURST_LANES = 7;
+/** A burst takes some milliseconds; at one wakeup a lane every 20 ms this is generous. */
+const MOST_OF_A_BURST = BURST / 10;
+
+/** What others hear, and who does not. */
+export function describeMessages(bench: CoordinatorBench): void {
+  const { expect, it } = bench.runner;
+
+  it('carries wakeups with all that they say, to all others, not to the sender', async () => {
+    const [a, b, c] = (await bench.parties('a', 'b', 'c')) as [ContractParty, ContractParty, ContractParty];
+    const hints: [PriorityRank, WakeupHint][] = [
+      [0, {}],
+      [4, { behind: true }],
+      [3, { dueInMs: 60_000 }],
+    ];
+    for (const [priority, hint] of hints) {
+      const lane = bench.lane();
+      a.coordinator.notifyNewWork(priority, 'a', lane, hint);
+      await bench.heardSoFar(a, b, c);
+      for (const { wakeups } of [b, c]) {
+        const [heard, ...more] = wakeups.filter((wakeup) => wakeup.lane === lane);
+        const { dueInMs = 0, ...rest } = heard ?? {};
+        const { dueInMs: saidMs = 0, ...said } = hint;
+        expect(rest).toEqual({ lane, priority, source: 'a', ...said });
+        // Time has passed on the way; nobody's clock is asked how much.
+        expect(saidMs === 0 ? dueInMs === 0 : dueInMs > saidMs / 2 && dueInMs <= saidMs).toBe(true);
+        expect(more).toEqual([]);
+      }
+      expect(a.hasHeard(lane)).toBe(false);
+    }
+    await bench.closeAll();
+  });
+
+  it('carries signals with all that they say, to all others, not to the sender', async () => {
+    const [a, b, c] = (await bench.parties('a', 'b', 'c')) as [ContractParty, ContractParty, ContractParty];
+    const signals: ClusterSignal[] = [
+      {
+        kind: 'cancel',
+        source: 'a',
+        jobId: '01890a5d-ac96-774b-bcce-b302099a8057',
+        claimSeq: '9007199254740993',
+      },
+      { kind: 'ended', source: 'a', jobId: '01890a5d-ac96-774b-bcce-b302099a8058' },
+      { kind: 'awaited', source: 'a', jobId: '01890a5d-ac96-774b-bcce-b302099a8059' },
+      { kind: 'hungry', source: 'a', lane: 'mail' },
+    ];
+    for (const signal of signals) a.coordinator.publish(signal);
+    await bench.heardSoFar(a, b, c);
+    const inOrder = (heard: readonly ClusterSignal[]): ClusterSignal[] =>
+      [...heard].sort((one, other) => keyOf(one).localeCompare(keyOf(other)));
+    expect(inOrder(b.signals)).toEqual(signals);
+    expect(inOrder(c.signals)).toEqual(signals);
+    expect(a.signals).toEqual([]);
+    await bench.closeAll();
+  });
+
+  it('carries between two processes that have the same node id', async () => {
+    const [one, other] = (await bench.parties('pod', 'pod')) as [ContractParty, ContractParty];
+    const lane = bench.lane();
+    one.wake(lane);
+    await bench.heardSoFar(one, other);
+    expect(other.hasHeard(lane)).toBe(true);
+    expect(one.hasHeard(lane)).toBe(false);
+    await bench.closeAll();
+  });
+
+  it('carries names that are not plain', async () => {
+    const [a, b] = (await bench.parties('a', 'b')) as [ContractParty, ContractParty];
+    const lane = `${bench.lane()} "quoted" 'n' \\ %s\n\u{1F427} Größe`;
+    a.wake(lane);
+    await bench.heardSoFar(a, b);
+    expect(b.hasHeard(lane)).toBe(true);
+    await bench.closeAll();
+  });
+
+  it('tells every listener, also when one throws, and none that has unregistered', async () => {
+    const [a, b] = (await bench.parties('a', 'b')) as [ContractParty, ContractParty];
+    const fail = (): never => {
+      throw new Error('a listener of the contract suite throws on purpose');
+    };
+    b.coordinator.registerWakeupListener(fail);
+    b.coordinator.registerSignalListener(fail);
+    const heard: string[] = [];
+    const lane = bench.lane();
+    b.coordinator.registerWakeupListener((wakeup) => void heard.push(wakeup.lane));
+    b.coordinator.registerSignalListener((signal) => void heard.push(keyOf(signal)));
+    const off = b.coordinator.registerWakeupListener(() => void heard.push('unregistered'));
+    off();
+    a.coordinator.publish({ kind: 'cancel', source: 'a', jobId: 'j' });
+    a.wake(lane);
+    await bench.heardSoFar(a, b);
+    expect(heard.filter((what) => what === 'j').length).toBe(1);
+    expect(heard.filter((what) => what === lane).length).toBe(1);
+    expect(heard.includes('unregistered')).toBe(false);
+    await bench.closeAll();
+  });
+
+  it('gathers a burst: each lane is told of, and not ten thousand times', async () => {
+    const [a, b] = (await bench.parties('a', 'b')) as [ContractParty, ContractParty];
+    const before = b.wakeups.length;
+    const lanes = Array.from({ length: BURST_LANES }, () => bench.lane());
+    for (let n = 0; n < BURST; n += 1) {
+      const priority = (n % 5) as PriorityRank;
+      a.coordinator.notifyNewWork(
+        priority,
+        'a',
+        lanes[n % BURST_LANES] ?? '',
+        n === 0 ? { behind: true } : {},
+      );
+    }
+    await bench.heardSoFar(a, b);
+    const heard = b.wakeups.slice(before);
+    expect(lanes.filter((lane) => !b.hasHeard(lane))).toEqual([]);
+    expect(heard.length < MOST_OF_A_BURST).toBe(true);
+    expect(lanes.every((lane) => heard.some((one) => one.lane === lane && one.priority === 4))).toBe(true);
+    expect(heard.some(({ lane, behind }) => lane === lanes[0] && behind === true)).toBe(true);
+    await bench.closeAll();
+  });
+
+  it('is heard no more after its close, and hears no more', async () => {
+    const [a, b, c] = (await bench.parties('a', 'b', 'c')) as [ContractParty, ContractParty, ContractParty];
+    await bench.soon('close', a.coordinator.close());
+    const lanes = [bench.lane(), bench.lane()] as const;
+    a.wake(lanes[0]);
+    b.wake(lanes[1]);
+    await bench.heardSoFar(b, c);
+    expect(c.hasHeard(lanes[0])).toBe(false);
+    expect(a.hasHeard(lanes[1])).toBe(false);
+    await bench.closeAll();
+  });
+}
+
+const keyOf = (signal: ClusterSignal): string => (signal.kind === 'hungry' ? signal.lane : signal.jobId);
+
+const STATES = ['none', 'connected', 'connecting', 'down'];
+
+/** What holds for a coordinator that tells nobody anything, too. */
+export function describeManners(bench: CoordinatorBench): void {
+  const { expect, it } = bench.runner;
+
+  const speak = (coordinator: ClusterCoordinator): unknown[] => [
+    coordinator.notifyNewWork(2, 'a', bench.lane()),
+    coordinator.notifyNewWork(4, 'a', bench.lane(), { dueInMs: 5, behind: true }),
+    coordinator.publish({ kind: 'cancel', source: 'a', jobId: 'j' }),
+    coordinator.publish({ kind: 'ended', source: 'a', jobId: 'j', claimSeq: '1' }),
+  ];
+
+  it('speaks before anybody listens, without a wait and without a throw', async () => {
+    const coordinator = await bench.create();
+    expect(speak(coordinator)).toEqual([undefined, undefined, undefined, undefined]);
+    await bench.closeAll();
+  });
+
+  it('speaks after its close without a throw', async () => {
+    const [party] = await bench.parties('a', 'b');
+    await bench.soon('close', bench.closeAll());
+    expect(party && speak(party.coordinator)).toEqual([undefined, undefined, undefined, undefined]);
+  });
+
+  it('takes and forgets listeners at any time, each as often as it is told to', async () => {
+    const coordinator = await bench.create();
+    const register = (): (() => void)[] => [
+      coordinator.registerWakeupListener(() => undefined),
+      coordinator.registerSignalListener(() => undefined),
+      coordinator.registerCatchUpListener(() => undefined),
+    ];
+    for (const off of register()) {
+      off();
+      off();
+    }
+    await bench.soon('close', coordinator.close());
+    for (const off of register()) off();
+    await bench.closeAll();
+  });
+
+  it('closes twice, and while it connects', async () => {
+    const unused = await bench.create();
+    await bench.soon('close', Promise.all([unused.close(), unused.close()]));
+    const connecting = await bench.create();
+    connecting.registerWakeupListener(() => undefined);
+    await bench.soon('close', Promise.all([connecting.close(), connecting.close()]));
+    await bench.soon('close', connecting.close());
+    await bench.closeAll();
+  });
+
+  it('says how it is, at any time', async () => {
+    const coordinator = await bench.create();
+    const states = [coordinator.health().state];
+    coordinator.registerWakeupListener(() => undefined);
+    states.push(coordinator.health().state);
+    await bench.soon('close', coordinator.close());
+    states.push(coordinator.health().state);
+    expect(states.filter((state) => !STATES.includes(state))).toEqual([]);
+    await bench.closeAll();
+  });
+}
+
+/** A transport that goes away costs latency, and nothing else. */
+function describeOutages(bench: CoordinatorBench): void {
+  const { expect, it } = bench.runner;
+
+  it('goes on after an outage, and tells that messages may have been missed', async () => {
+    const [a, b] = (await bench.parties('a', 'b')) as [ContractParty, ContractParty];
+    await bench.subject.cutTransport?.();
+    await bench.until('the outage shows', () =>
+      [a, b].every((party) => party.coordinator.health().state !== 'connected'),
+    );
+    for (let n = 0; n < 100; n += 1) a.wake(bench.lane());
+    const before = b.catchUps;
+    await bench.subject.restoreTransport?.();
+    await bench.until('the listener is told to catch up', () => b.catchUps > before);
+    await bench.hearEachOther([a, b]);
+    expect([a, b].some((party) => party.coordinator.health().state === 'down')).toBe(false);
+    await bench.closeAll();
+  });
+
+  it('begins during an outage, and connects when it is over', async () => {
+    await bench.subject.cutTransport?.();
+    const parties = [
+      new ContractParty('a', await bench.create()),
+      new ContractParty('b', await bench.create()),
+    ];
+    parties[0]?.wake(bench.lane());
+    await bench.subject.restoreTransport?.();
+    await bench.hearEachOther(parties);
+    await bench.closeAll();
+  });
+
+  it('closes in bounded time during an outage', async () => {
+    const [a] = (await bench.parties('a', 'b')) as [ContractParty];
+    await bench.subject.cutTransport?.();
+    a.wake(bench.lane());
+    await bench.soon('close', bench.closeAll());
+    await bench.subject.restoreTransport?.();
+  });
+}

@@ -1,0 +1,51 @@
+import { contractRunner } from './contract-runner.js';
+import { describeControl } from './job-store/control.js';
+import { describeFallback } from './job-store/fallback.js';
+import { describeAhead, describeConcurrentExchanges, describeInsertClaimed } from './job-store/hot-path.js';
+import { describeKeys } from './job-store/keys.js';
+import { describeEnded, describeLife } from './job-store/life.js';
+import { describeOwnership } from './job-store/ownership.js';
+import { describeRescue } from './job-store/rescue.js';
+import { ContractBench, type JobStoreSubject } from './job-store/subject.js';
+import { describeUpkeep } from './job-store/upkeep.js';
+
+/**
+ * What every {@link JobStore} must do, as tests of the runner whose globals are present (jest, or vitest with
+ * `globals: true`). `create` is called once. What belongs to one of `JobStore.features` is asked only of a store that declares it.
+ *
+ * @example
+ * ```ts
+ * describeJobStoreContract('MyJobStore', async () => ({
+ *   store, peer, transaction: (work) => pool.transaction(work), deleteBucket, close,
+ * }));
+ * ```
+ */
+export function describeJobStoreContract(name: string, create: () => Promise<JobStoreSubject>): void {
+  const runner = contractRunner();
+  runner.describe(`${name} keeps the contract of JobStore`, () => {
+    let subject: JobStoreSubject | undefined;
+    runner.beforeAll(async () => {
+      subject = await create();
+    });
+    runner.afterAll(async () => {
+      await subject?.close();
+    });
+    const bench = new ContractBench(runner, () => {
+      if (!subject) throw new Error('The factory of the contract suite has failed');
+      return subject;
+    });
+    runner.describe('life of a job', () => describeLife(bench));
+    runner.describe('keys and transactions', () => describeKeys(bench));
+    runner.describe('ownership', () => describeOwnership(bench));
+    runner.describe('rescue', () => describeRescue(bench));
+    runner.describe('with the feature claimAhead', () => describeAhead(bench));
+    runner.describe('with the feature concurrentExchanges', () => describeConcurrentExchanges(bench));
+    runner.describe('insertClaimed', () => describeInsertClaimed(bench));
+    runner.describe('control', () => describeControl(bench));
+    runner.describe('ends', () => describeEnded(bench));
+    runner.describe('fallback', () => describeFallback(bench));
+    runner.describe('upkeep', () => describeUpkeep(bench));
+  });
+}
+
+export { type JobStoreSubject };

@@ -1,0 +1,253 @@
+import { type ClaimedJob, type NewJob } from '../../../store/job-store.js';
+import { type ContractBench, type ContractNode, keyOf } from './subject.js';
+
+/** Jobs that a bucket claims ahead of its free slots. Nothing is written when they begin: their outcome says when they did. */
+export function describeAhead(bench: ContractBench): void {
+  const it = bench.itWith('claimAhead');
+
+  const buffered = async (node: ContractNode, count: number): Promise<readonly ClaimedJob[]> => {
+    await bench.store.insert(Array.from({ length: count }, () => node.job()));
+    return (await node.exchange({ wantAhead: count })).claimed;
+  };
+  const expectSucceededAfter = async (id: string, ranMs: number): Promise<void> => {
+    const ended = await bench.store.get(id);
+    bench.expect(ended).toMatchObject({ status: 'succeeded', executions: 1 });
+    bench.expect(Number(ended?.endedAt) - Number(ended?.begunAt)).toBe(ranMs);
+  };
+
+  it('begins as many as there are free slots, in claim order, and keeps the others waiting', async () => {
+    const node = await bench.node();
+    const jobs = [node.job({ priority: 1 }), node.job({ priority: 4 }), node.job({ priority: 3 })];
+    await bench.store.insert(jobs);
+    const { claimed } = await node.exchange({ want: 1, wantAhead: 2 });
+    bench.expect(claimed.map(({ id, begun, executions }) => ({ id, begun, executions }))).toEqual([
+      { id: jobs[1]?.id, begun: true, executions: 1 },
+      { id: jobs[2]?.id, begun: false, executions: 1 },
+      { id: jobs[0]?.id, begun: false, executions: 1 },
+    ]);
+    bench.expect(await bench.store.executions(jobs[0]?.id ?? '')).toEqual([]);
+    bench
+      .expect(await bench.store.get(jobs[0]?.id ?? ''))
+      .toMatchObject({ status: 'running', executions: 0 });
+    bench.expect(await bench.store.executions(jobs[1]?.id ?? '')).toMatchObject([{ outcome: 'running' }]);
+  });
+
+  it('ends the claim before a job that ran before and has no free slot, and passes over nothing', async () => {
+    const node = await bench.node();
+    const ran = await node.claimOne();
+    await node.settle(ran, { outcome: 'retried', error: 'no', delayMs: 0 });
+    const [first, second, last] = [
+      node.job({ priority: 4 }),
+      node.job({ priority: 3 }),
+      node.job({ priority: 1 }),
+    ];
+    await bench.store.insert([first, second, last]);
+    bench
+      .expect(await node.exchange({ want: 1, wantAhead: 9 }))
+      .toMatchObject({ claimed: [{ id: first.id }, { id: second.id }], nextDueInMs: 0 });
+    bench.expect(await node.exchange({ wantAhead: 9 })).toMatchObject({ claimed: [], nextDueInMs: 0 });
+    bench.expect((await node.exchange({ want: 1, wantAhead: 9 })).claimed).toMatchObject([
+      { id: ran.id, begun: true, executions: 2 },
+      { id: last.id, begun: false, executions: 1 },
+    ]);
+  });
+
+  it('begins nothing by a check, which goes by the claim and not by the job', async () => {
+    const node = await bench.node();
+    const [job] = await buffered(node, 1);
+    if (!job) throw new Error('nothing was claimed');
+    bench.expect(await node.exchange({ check: [keyOf(job)] })).toMatchObject({ owned: true, gone: [] });
+    bench.expect(await bench.store.executions(job.id)).toEqual([]);
+    await node.settle(job, { outcome: 'released' });
+    bench.expect((await node.exchange({ wantAhead: 1 })).claimed).toMatchObject([{ id: job.id }]);
+    bench.expect((await node.exchange({ check: [keyOf(job)] })).gone).toEqual([job.id]);
+  });
+
+  it('counts an execution when its outcome is recorded, from when it began', async () => {
+    const node = await bench.node();
+    const [done, retried, unbegun] = await buffered(node, 3);
+    if (!done || !retried || !unbegun) throw new Error('nothing was claimed');
+    const answer = await node.exchange({
+      settle: [
+        { ...keyOf(done), outcome: 'succeeded', result: '1', ranMs: 5_000 },
+        { ...keyOf(retried), outcome: 'retried', error: 'no', delayMs: 0, ranMs: 1_000 },
+        { ...keyOf(unbegun), outcome: 'released', error: 'the node stops' },
+      ],
+    });
+    bench.expect(answer).toMatchObject({ skipped: [], lost: [] });
+    await expectSucceededAfter(done.id, 5_000);
+    bench.expect(await bench.store.get(retried.id)).toMatchObject({ status: 'pending', executions: 1 });
+    bench.expect(await bench.store.executions(retried.id)).toMatchObject([{ outcome: 'retried', number: 1 }]);
+    bench.expect(await bench.store.get(unbegun.id)).toMatchObject({ status: 'pending', executions: 0 });
+    bench.expect(await bench.store.executions(unbegun.id)).toEqual([]);
+  });
+
+  it('charges a crash to what began by its claim; the rest may have begun, and pays for the next one', async () => {
+    const node = await bench.node();
+    await bench.store.insert([node.job(), node.job()]);
+    const [begun, ahead] = (await node.exchange({ want: 1, wantAhead: 1 })).claimed;
+    if (!begun || !ahead) throw new Error('too few were claimed');
+    bench.expect(await node.crash()).toMatchObject({ buckets: 1, recovered: 1, failed: 0, unbegun: 1 });
+    bench
+      .expect(await bench.store.get(begun.id))
+      .toMatchObject({ status: 'pending', crashes: 1, executions: 1 });
+    bench.expect(await bench.store.executions(begun.id)).toMatchObject([{ outcome: 'crashed', number: 1 }]);
+    bench
+      .expect(await bench.store.get(ahead.id))
+      .toMatchObject({ status: 'pending', crashes: 0, executions: 1 });
+    const executions = await bench.store.executions(ahead.id);
+    bench.expect(executions).toMatchObject([{ outcome: 'released', number: 1 }]);
+    bench.expect(executions[0]?.beganAt).toBe(undefined);
+    // The owner that comes late has lost it.
+    bench
+      .expect(await node.exchange({ check: [keyOf(ahead)] }))
+      .toMatchObject({ owned: false, gone: [ahead.id] });
+    bench.expect((await node.settle(ahead, { outcome: 'succeeded', ranMs: 1 })).lost).toEqual([ahead.id]);
+
+    await bench.store.cancel(begun.id);
+    const heir = await bench.nodeIn(node.bucket.lane);
+    bench.expect((await heir.exchange({ wantAhead: 1 })).claimed).toEqual([]);
+    bench.expect(await heir.claim()).toMatchObject([{ id: ahead.id, begun: true, executions: 2 }]);
+    await heir.crash();
+    bench.expect(await bench.store.get(ahead.id)).toMatchObject({ crashes: 1, executions: 2 });
+  });
+
+  it('names in a check what was canceled, or is to pause', async () => {
+    const node = await bench.node();
+    const [canceled, paused, fine] = await buffered(node, 3);
+    if (!canceled || !paused || !fine) throw new Error('nothing was claimed');
+    await bench.store.cancel(canceled.id);
+    await bench.store.control({ kind: 'pause' }, { ids: [paused.id] });
+    const { gone } = await node.exchange({ check: [canceled, paused, fine].map(keyOf) });
+    bench.expect([...gone].sort()).toEqual([canceled.id, paused.id].sort());
+    bench.expect(await bench.store.executions(canceled.id)).toEqual([]);
+    bench.expect(await bench.store.get(canceled.id)).toMatchObject({ status: 'canceled', executions: 0 });
+    await node.exchange({ settle: [{ ...keyOf(paused), outcome: 'released', error: 'to pause' }] });
+    bench.expect(await bench.store.get(paused.id)).toMatchObject({ status: 'paused', executions: 0 });
+  });
+
+  it('knows when each one began in a batch of successes alone', async () => {
+    const node = await bench.node();
+    const settle = (await buffered(node, 3))
+      .toReversed()
+      .map((job, place) => ({ ...keyOf(job), outcome: 'succeeded' as const, ranMs: place * 1_000 }));
+    bench.expect((await node.exchange({ settle })).recorded.length).toBe(3);
+    for (const { id, ranMs } of settle) await expectSucceededAfter(id, ranMs);
+  });
+
+  it('counts the execution of one that records its outcome in a transaction of the application', async () => {
+    const node = await bench.node();
+    const [job] = await buffered(node, 1);
+    if (!job) throw new Error('nothing was claimed');
+    await bench.transaction(async (transaction) => {
+      const stood = await bench.store.settleWithin(transaction, {
+        ...keyOf(job),
+        outcome: 'succeeded',
+        ranMs: 2_000,
+      });
+      bench.expect(stood).toBe(true);
+    });
+    await expectSucceededAfter(job.id, 2_000);
+  });
+
+  it('finds what waits in a buffer that nobody knows as not begun', async () => {
+    const node = await bench.node();
+    const [known, stray] = await buffered(node, 2);
+    if (!known || !stray) throw new Error('nothing was claimed');
+    const { strays } = await bench.store.reconcile({
+      buckets: [node.bucket],
+      known: [keyOf(known)],
+      unsettled: [],
+    });
+    bench.expect(strays.map(({ job }) => [job.id, job.begun])).toEqual([[stray.id, false]]);
+  });
+}
+
+/** `insertClaimed` may always decline. What it takes is a claim like any other. */
+export function describeInsertClaimed(bench: ContractBench): void {
+  const { it } = bench.runner;
+
+  /** All or none. */
+  const offer = async (node: ContractNode, jobs: readonly NewJob[]): Promise<readonly ClaimedJob[]> => {
+    // A worker has looked for a backlog before it offers anything.
+    await node.claim();
+    // A store that only implements the port has not inherited the default.
+    const store: Partial<Pick<typeof bench.store, 'insertClaimed'>> = bench.store;
+    const claimed = (await store.insertClaimed?.(node.bucket, jobs)) ?? [];
+    if (claimed.length > 0) bench.expect(idsOf(claimed)).toEqual(idsOf(jobs));
+    else for (const { id } of jobs) bench.expect(await bench.store.get(id)).toBe(undefined);
+    return claimed;
+  };
+
+  it('inserts nothing, or begun claims that nobody else gets and that settle', async () => {
+    const node = await bench.node();
+    const given = { priority: 3, tags: ['a'], maxRetries: 7, timeoutMs: 9_000 } as const;
+    const claimed = await offer(node, [node.job(given), node.job(given)]);
+    bench.expect(await (await bench.nodeIn(node.bucket.lane)).claim()).toEqual([]);
+    for (const job of claimed) {
+      bench.expect(job).toMatchObject({ ...given, payload: { contract: true }, begun: true, executions: 1 });
+      bench.expect(await bench.store.executions(job.id)).toMatchObject([{ outcome: 'running', number: 1 }]);
+      bench.expect((await node.settle(job, { outcome: 'succeeded' })).recorded).toEqual([job.id]);
+      bench.expect(await bench.store.get(job.id)).toMatchObject({ status: 'succeeded', executions: 1 });
+    }
+  });
+
+  it('charges a crash to what it took, and declines for the bucket that was lost', async () => {
+    const node = await bench.node();
+    const claimed = await offer(node, [node.job()]);
+    await node.crash();
+    for (const { id } of claimed) {
+      bench.expect(await bench.store.get(id)).toMatchObject({ status: 'pending', crashes: 1, executions: 1 });
+    }
+    bench.expect(await offer(node, [node.job()])).toEqual([]);
+  });
+
+  it('declines for a bucket that is completing', async () => {
+    const node = await bench.node();
+    await bench.store.setBucketStatus(node.bucket, 'active', 'completing');
+    bench.expect(await offer(node, [node.job()])).toEqual([]);
+  });
+
+  it('keeps the parent of a child, and declines all when the claim of a parent is lost', async () => {
+    const node = await bench.node();
+    const parent = keyOf(await node.claimOne());
+    for (const child of await offer(node, [node.job({ parent })]))
+      bench.expect(child.parentId).toBe(parent.id);
+    await bench.store.cancel(parent.id);
+    bench.expect(await offer(node, [node.job(), node.job({ parent })])).toEqual([]);
+  });
+}
+
+/** The two loops of a worker do not wait for each other. */
+export function describeConcurrentExchanges(bench: ContractBench): void {
+  const it = bench.itWith('concurrentExchanges');
+
+  it('claims and records for several buckets at once, each job once', async () => {
+    const first = await bench.node();
+    const nodes = [first, await bench.nodeIn(first.bucket.lane)];
+    const jobs = Array.from({ length: 100 }, () => first.job());
+    await bench.store.insert(jobs);
+    const ran: ClaimedJob[] = [];
+    const work = async (node: ContractNode): Promise<void> => {
+      let held = await node.claim(5);
+      while (held.length > 0) {
+        const settle = held.map((job) => ({ ...keyOf(job), outcome: 'succeeded' as const }));
+        const [claimed, { recorded, skipped, lost }] = await Promise.all([
+          node.claim(5),
+          node.exchange({ settle }),
+        ]);
+        bench.expect(lost).toEqual([]);
+        bench.expect([...recorded, ...skipped].sort()).toEqual(idsOf(held));
+        ran.push(...held.filter(({ id }) => recorded.includes(id)));
+        held = [...held.filter(({ id }) => skipped.includes(id)), ...claimed];
+      }
+    };
+    await Promise.all(nodes.map(work));
+    bench.expect(idsOf(ran)).toEqual(idsOf(jobs));
+    bench.expect(await bench.store.count({ ids: idsOf(jobs), statuses: ['succeeded'] })).toBe(jobs.length);
+  });
+}
+
+function idsOf(jobs: readonly { readonly id: string }[]): string[] {
+  return jobs.map(({ id }) => id).sort();
+}
