@@ -67,7 +67,7 @@ function closedAfter<T extends { close(): Promise<void> }>(thing: T): T {
   return thing;
 }
 
-async function pooler(settings: Record<string, string | number>): Promise<string> {
+async function pooler(settings: Partial<Record<string, string | number>>): Promise<string> {
   return closedAfter(await startPgBouncer(network.url, settings)).url;
 }
 

@@ -13,7 +13,7 @@ export interface PgBouncer {
 /** A PgBouncer of the test's own in front of one database, with `settings` as in its ini file. */
 export async function startPgBouncer(
   target: string,
-  settings: Record<string, string | number>,
+  settings: Partial<Record<string, string | number>>,
 ): Promise<PgBouncer> {
   const url = new URL(target);
   const folder = await mkdtemp(join(tmpdir(), 'ratchet-pgbouncer-'));

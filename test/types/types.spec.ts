@@ -17,7 +17,8 @@ function compile(file: string, edit: (source: string) => string = (source) => so
       },
     },
   )!;
-  const options: ts.CompilerOptions = { ...config.options, noEmit: true, isolatedModules: true };
+  // As the strictest of apps compiles.
+  const options: ts.CompilerOptions = { ...config.options, exactOptionalPropertyTypes: true };
   const path = join(here, file);
   const host = ts.createCompilerHost(options);
   const readFile = host.readFile.bind(host);
