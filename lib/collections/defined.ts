@@ -1,0 +1,4 @@
+/** A copy without the keys whose value is `undefined`: for objects that users see, compare or spread. */
+export function defined<T extends object>(fields: T): T {
+  return Object.fromEntries(Object.entries(fields).filter(([, value]) => value !== undefined)) as T;
+}
