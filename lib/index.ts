@@ -35,7 +35,7 @@ export {
 } from './handlers/recurring.decorator.js';
 export { type Backoff, type ResolvedBackoff } from './jobs/backoff.js';
 export { defineJob } from './jobs/define-job.js';
-export { type Duration } from './jobs/duration.js';
+export { type Duration } from './input/values.js';
 export {
   type BufferedDurability,
   type BufferedEnqueueManyOptions,

@@ -1,7 +1,7 @@
 import { randomInt } from 'node:crypto';
 import { InvalidStartupActionError } from '../errors/boot-errors.js';
-import { type Duration, durationMs } from '../jobs/duration.js';
-import { textFault } from '../jobs/limits.js';
+import { type Duration, durationMs } from '../input/values.js';
+import { textFault } from '../jobs/job-rules.js';
 import { type NodeRef } from '../store/job-store.js';
 import { type LockStore } from '../store/lock-store.js';
 

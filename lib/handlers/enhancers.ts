@@ -11,13 +11,8 @@ import { describeError } from '../errors/describe-error.js';
 import { GuardRefusedError } from '../errors/execution-errors.js';
 import { EnhancerUnreachableError } from '../errors/handler-errors.js';
 import { type JobContext } from '../jobs/job-definition.js';
+import { type EnhancerSettings } from '../options/worker-settings.js';
 import { type CallMethod, executionScope, instanceIn, methodOf, type ProviderWrapper } from './invoker.js';
-
-/** Which of the app's enhancers stand before handlers. */
-export interface EnhancerSettings {
-  readonly interceptors: boolean;
-  readonly guards: boolean;
-}
 
 /** What `context.getType()` says in a guard or an interceptor. */
 const CONTEXT_TYPE = 'ratchet';

@@ -10,8 +10,9 @@ import { differingKey } from '../jobs/define-job.js';
 import { HandlerRegistry, type RegisteredHandler } from '../jobs/handler-registry.js';
 import { type JobDefinition } from '../jobs/job-definition.js';
 import { type AnnotatedSchedule } from '../jobs/recurrence.js';
+import { type EnhancerSettings } from '../options/worker-settings.js';
 import { adoptedCron } from './adopted-cron.js';
-import { type EnhancerSettings, HandlerEnhancers } from './enhancers.js';
+import { HandlerEnhancers } from './enhancers.js';
 import { type FoundSchedule, foundSchedule, type ScheduleDefaults } from './found-schedule.js';
 import {
   type CallMethod,

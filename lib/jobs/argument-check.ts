@@ -1,7 +1,7 @@
 import { nearest, unknownKey } from '../errors/wording.js';
-import { DURATION_WORDS, isSettingFault, resolveBackoff, type ResolvedBackoff } from './backoff.js';
-import { durationMs, MAX_DURATION_MS } from './duration.js';
-import { countFault, JOB_LIMITS, textFault } from './limits.js';
+import { DURATION_WORDS, durationMs, MAX_DURATION_MS } from '../input/values.js';
+import { isSettingFault, resolveBackoff, type ResolvedBackoff } from './backoff.js';
+import { countFault, JOB_LIMITS, textFault } from './job-rules.js';
 
 export type Given = Readonly<Record<string, unknown>>;
 

@@ -1,5 +1,5 @@
 import { unknownKey } from '../errors/wording.js';
-import { type Duration, durationMs } from './duration.js';
+import { type Duration, DURATION_WORDS, durationMs } from '../input/values.js';
 
 /** How long a failed job waits before its next execution. What is left out has its default, whatever the module says. */
 export interface Backoff {
@@ -78,10 +78,6 @@ export function resolveBackoff(value: unknown): ResolvedBackoff | SettingFault {
 export function isSettingFault<T extends object>(value: T | SettingFault): value is SettingFault {
   return 'allowed' in value;
 }
-
-/** How errors word what a duration may be. */
-export const DURATION_WORDS =
-  "milliseconds or a text like '500ms', '30s', '15m', '24h', '7d', at most 100 years";
 
 /**
  * Milliseconds until the next execution.

@@ -2,16 +2,16 @@ import { type StandardSchemaV1 } from '@standard-schema/spec';
 import { InvalidJobDefinitionError } from '../errors/handler-errors.js';
 import { reading } from '../errors/reading.js';
 import { unknownKey } from '../errors/wording.js';
-import { DURATION_WORDS, isSettingFault, resolveBackoff, type ResolvedBackoff } from './backoff.js';
-import { durationMs } from './duration.js';
+import { DURATION_WORDS, durationMs } from '../input/values.js';
+import { isSettingFault, resolveBackoff, type ResolvedBackoff } from './backoff.js';
 import {
   isResultType,
   type JobDefinition,
   type JobPolicy,
   type JobPolicyWithSchema,
 } from './job-definition.js';
+import { countFault, JOB_LIMITS, textFault } from './job-rules.js';
 import { type IfJson } from './json-payload.js';
-import { countFault, JOB_LIMITS, textFault } from './limits.js';
 import { JOB_PRIORITIES } from './priority.js';
 import { RECURRING_SUFFIX } from './recurrence.js';
 

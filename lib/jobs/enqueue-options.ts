@@ -1,6 +1,6 @@
 import { type EntityManager, type QueryRunner } from 'typeorm';
+import { type Duration } from '../input/values.js';
 import { type Backoff } from './backoff.js';
-import { type Duration } from './duration.js';
 import { type JobPriority } from './priority.js';
 
 /** An idempotency key with its own expiry. */

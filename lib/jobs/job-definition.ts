@@ -1,8 +1,8 @@
 import { type LoggerService } from '@nestjs/common';
 import { type StandardSchemaV1 } from '@standard-schema/spec';
 import { type EntityManager } from 'typeorm';
+import { type Duration } from '../input/values.js';
 import { type Backoff, type ResolvedBackoff } from './backoff.js';
-import { type Duration } from './duration.js';
 import { type ChildEnqueueOptions, type EnqueueArgs, type JobHandle } from './enqueue-options.js';
 import { type JobPriority } from './priority.js';
 import { type Recurrence } from './recurrence.js';

@@ -1,4 +1,4 @@
-import { type Duration } from './duration.js';
+import { type Duration } from '../input/values.js';
 import { type JobDefinition } from './job-definition.js';
 import { type JobStatus } from './job-status.js';
 import { type JobPriority } from './priority.js';

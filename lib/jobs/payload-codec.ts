@@ -8,9 +8,10 @@ import {
   PayloadTooLargeError,
   PayloadUpcastError,
 } from '../errors/enqueue-errors.js';
+import { cleanText } from '../errors/wording.js';
 import { type JobDefinition } from './job-definition.js';
+import { JOB_LIMITS } from './job-rules.js';
 import { JsonFault, JsonTooLarge, JsonWriter, pathText } from './json-writer.js';
-import { JOB_LIMITS } from './limits.js';
 import { RECURRENCE_KEYS } from './recurrence.js';
 
 export { cleanText } from '../errors/wording.js';

@@ -14,7 +14,7 @@ import { DiscoveredHandlers, explorerOf } from '../handlers/job.explorer.js';
 import { Intake } from '../intake/intake.js';
 import { ServedLanes } from '../intake/served-lanes.js';
 import { ChildIntake, HandlerRegistry } from '../jobs/handler-registry.js';
-import { textFault } from '../jobs/limits.js';
+import { textFault } from '../jobs/job-rules.js';
 import { DefaultRetryPolicy, RetryPolicy } from '../jobs/retry-policy.js';
 import { loggerOf } from '../logging/line-logger.js';
 import { Throttle } from '../logging/throttle.js';

@@ -1,5 +1,5 @@
 import { nearest, showValue } from '../errors/wording.js';
-import { JOB_LIMITS, textFault } from '../jobs/limits.js';
+import { JOB_LIMITS, textFault } from '../jobs/job-rules.js';
 import { JOB_PRIORITIES, type JobPriority, type PriorityRank, rankOf } from '../jobs/priority.js';
 import { type NodeRegistration } from '../store/membership.js';
 import { DEFAULTS } from './defaults.js';

@@ -1,7 +1,7 @@
 import { type OptionProblem } from '../errors/boot-errors.js';
 import { nearest, showValue, wrongValue } from '../errors/wording.js';
-import { DURATION_WORDS, isSettingFault, type SettingFault } from '../jobs/backoff.js';
-import { type Duration, durationMs } from '../jobs/duration.js';
+import { type Duration, DURATION_WORDS, durationMs } from '../input/values.js';
+import { isSettingFault, type SettingFault } from '../jobs/backoff.js';
 
 /**
  * Reads one level of the options, key by key, and notes what is wrong instead of throwing, so that a user mends

@@ -1,7 +1,7 @@
 import { type InjectionToken } from '@nestjs/common';
 import { type DataSource, type EntityManager } from 'typeorm';
+import { type Duration } from '../input/values.js';
 import { type Backoff } from '../jobs/backoff.js';
-import { type Duration } from '../jobs/duration.js';
 import { type JobPriority } from '../jobs/priority.js';
 
 /** Settings of one lane on this node. */

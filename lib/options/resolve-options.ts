@@ -4,16 +4,15 @@ import { describeError } from '../errors/describe-error.js';
 import { reading } from '../errors/reading.js';
 import { InvalidTimeZoneError } from '../errors/recurring-errors.js';
 import { showValue } from '../errors/wording.js';
-import { type EnhancerSettings } from '../handlers/enhancers.js';
+import { zoneName } from '../input/zone-name.js';
 import { resolveBackoff } from '../jobs/backoff.js';
-import { JOB_LIMITS } from '../jobs/limits.js';
-import { zoneName } from '../recurring/time/zone-name.js';
+import { JOB_LIMITS } from '../jobs/job-rules.js';
 import { type DatabaseChoice, readDatabase } from './database-choice.js';
 import { DEFAULTS } from './defaults.js';
 import { defaultBufferSize, readLanes } from './lanes.js';
 import { isPlainObject, OptionReader } from './option-reader.js';
 import { type RatchetOptions } from './options.js';
-import { type WorkerSettings } from './worker-settings.js';
+import { type EnhancerSettings, type WorkerSettings } from './worker-settings.js';
 
 /** The options with every default filled in: milliseconds, nothing undefined that has a default. */
 export interface ResolvedOptions {

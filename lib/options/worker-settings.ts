@@ -1,6 +1,5 @@
 import { type ResolvedBackoff } from '../jobs/backoff.js';
 import { type JobPriority } from '../jobs/priority.js';
-import { type PollSettings } from '../worker/poll.js';
 
 /** What the worker needs of the module's options, resolved: milliseconds, no undefined. Made by `resolveOptions`. */
 export interface WorkerSettings {
@@ -61,4 +60,19 @@ export interface LaneSettings {
   readonly buckets: number | Readonly<Record<JobPriority, number>>;
   /** Jobs that each bucket may claim ahead of its free slots. */
   readonly bufferSize: number;
+}
+
+/** How often a bucket looks for work that nobody told it of. Milliseconds; `burst <= min <= max <= deepIdle`. */
+export interface PollSettings {
+  readonly burstMs: number;
+  readonly minMs: number;
+  readonly maxMs: number;
+  readonly deepIdleMs: number;
+  readonly deepIdleAfterMs: number;
+}
+
+/** Which of the app's enhancers stand before handlers. */
+export interface EnhancerSettings {
+  readonly interceptors: boolean;
+  readonly guards: boolean;
 }

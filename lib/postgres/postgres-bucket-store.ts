@@ -1,4 +1,4 @@
-import { isUuid } from '../jobs/job-id.js';
+import { isUuid } from '../input/values.js';
 import {
   BucketStore,
   type BucketView,

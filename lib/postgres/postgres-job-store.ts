@@ -1,7 +1,7 @@
 import { uuidv7 } from 'uuidv7';
 import { NodeCordonedError, type RowHolder } from '../errors/control-errors.js';
 import { NodeDeposedError, TravelRefusedError } from '../errors/store-errors.js';
-import { isUuid } from '../jobs/job-id.js';
+import { isUuid } from '../input/values.js';
 import { type PriorityRank } from '../jobs/priority.js';
 import {
   type BucketRef,

@@ -1,10 +1,10 @@
 import { InvalidRecurringOptionError } from '../errors/recurring-errors.js';
+import { type Duration } from '../input/values.js';
 import { type ArgumentCheck, type Given } from '../jobs/argument-check.js';
 import { type Backoff, type ResolvedBackoff } from '../jobs/backoff.js';
 import { FAILURE_SUFFIX } from '../jobs/define-job.js';
-import { type Duration } from '../jobs/duration.js';
 import { type JobDefinition } from '../jobs/job-definition.js';
-import { JOB_LIMITS } from '../jobs/limits.js';
+import { JOB_LIMITS } from '../jobs/job-rules.js';
 import { JOB_PRIORITIES, type JobPriority, rankOf } from '../jobs/priority.js';
 import {
   type JobTemplate,

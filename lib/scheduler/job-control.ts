@@ -3,7 +3,7 @@ import { type WakeupHint } from '../cluster/cluster-coordinator.js';
 import { type ClusterMessages } from '../cluster/cluster-messages.js';
 import { BulkInterruptedError, JobRowHeldError } from '../errors/control-errors.js';
 import { BusinessKeyHeldError, JobNotFailedError, JobNotFoundError } from '../errors/enqueue-errors.js';
-import { isAborted } from '../jobs/abort-signal.js';
+import { isAborted } from '../input/values.js';
 import { type BulkOutcome, type BulkPreview } from '../jobs/job-filter.js';
 import { type EngineEvents } from '../observability/engine-events.js';
 import {

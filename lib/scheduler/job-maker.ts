@@ -8,7 +8,7 @@ import { makeDefinition } from '../jobs/define-job.js';
 import { type EnqueueItemOptions, type EnqueueManyItem } from '../jobs/enqueue-options.js';
 import { type HandlerRegistry } from '../jobs/handler-registry.js';
 import { type JobDefinition } from '../jobs/job-definition.js';
-import { JOB_LIMITS } from '../jobs/limits.js';
+import { JOB_LIMITS } from '../jobs/job-rules.js';
 import { encodeMetadata, encodePayload, payloadText } from '../jobs/payload-codec.js';
 import { JOB_PRIORITIES, rankOf } from '../jobs/priority.js';
 import { RECURRING_SUFFIX } from '../jobs/recurrence.js';

@@ -1,5 +1,6 @@
 import { uuidv7 } from 'uuidv7';
 import { type ClusterMessages } from '../cluster/cluster-messages.js';
+import { isUuid } from '../input/values.js';
 import { type Intake } from '../intake/intake.js';
 import {
   type BufferedEnqueueManyOptions,
@@ -20,7 +21,6 @@ import {
   type PreviewOptions,
   type RescheduleWhen,
 } from '../jobs/job-filter.js';
-import { isUuid } from '../jobs/job-id.js';
 import { type EngineEvents } from '../observability/engine-events.js';
 import { type ExecutionView, type JobStore, type NewJob } from '../store/job-store.js';
 import { handleTarget, isOne, readJobId, readWhen } from './job-arguments.js';

@@ -7,7 +7,7 @@ import {
   PriorityDisabledError,
 } from '../errors/control-errors.js';
 import { counted, nearest, showValue, unknownKey } from '../errors/wording.js';
-import { JOB_LIMITS, textFault } from '../jobs/limits.js';
+import { JOB_LIMITS, textFault } from '../jobs/job-rules.js';
 import { JOB_PRIORITIES, type JobPriority, priorityOf, rankOf } from '../jobs/priority.js';
 import { loggerOf } from '../logging/line-logger.js';
 import { type EngineEvents } from '../observability/engine-events.js';

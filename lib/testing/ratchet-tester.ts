@@ -1,6 +1,5 @@
 import { type ClusterMessages } from '../cluster/cluster-messages.js';
-import { DURATION_WORDS } from '../jobs/backoff.js';
-import { type Duration, durationMs } from '../jobs/duration.js';
+import { type Duration, DURATION_WORDS, durationMs } from '../input/values.js';
 import { type ChildIntake, type HandlerRegistry } from '../jobs/handler-registry.js';
 import { type JobDefinition } from '../jobs/job-definition.js';
 import { type RetryPolicy } from '../jobs/retry-policy.js';

@@ -1,11 +1,4 @@
-/** How often a bucket looks for work that nobody told it of. Milliseconds; `burst <= min <= max <= deepIdle`. */
-export interface PollSettings {
-  readonly burstMs: number;
-  readonly minMs: number;
-  readonly maxMs: number;
-  readonly deepIdleMs: number;
-  readonly deepIdleAfterMs: number;
-}
+import { type PollSettings } from '../options/worker-settings.js';
 
 /**
  * What a bucket does between its looks for work.

@@ -6,7 +6,7 @@ import {
 } from '@nestjs/common';
 import { describeError } from '../errors/describe-error.js';
 import { counted, showValue } from '../errors/wording.js';
-import { type Duration, durationMs } from '../jobs/duration.js';
+import { type Duration, durationMs } from '../input/values.js';
 import { loggerOf } from '../logging/line-logger.js';
 import { type DrainStep } from '../observability/engine-events.js';
 import { type RatchetSnapshot } from '../observability/ratchet-monitor.js';

@@ -1,6 +1,7 @@
 import { describe, expect, it } from '@jest/globals';
-import { Poll, type PollSettings, type PollSituation, PollPace, paceOf } from '../../lib/worker/poll.js';
 import fc from 'fast-check';
+import { type PollSettings } from '../../lib/options/worker-settings.js';
+import { paceOf, Poll, PollPace, type PollSituation } from '../../lib/worker/poll.js';
 
 const DEFAULT: PollSettings = {
   burstMs: 500,

@@ -1,4 +1,4 @@
-import { JOB_LIMITS } from '../../jobs/limits.js';
+import { JOB_LIMITS } from '../../jobs/job-rules.js';
 import { type PriorityRank } from '../../jobs/priority.js';
 import { type ClusterSignal, type JobSignal, type Wakeup, type WakeupHint } from '../cluster-coordinator.js';
 

@@ -1,5 +1,5 @@
 import { performance } from 'node:perf_hooks';
-import { isUuid } from '../../jobs/job-id.js';
+import { isUuid } from '../../input/values.js';
 import { ACTS_ON, LIVE_STATUSES } from '../../jobs/job-status.js';
 import { isoText } from '../../jobs/json-writer.js';
 import { type PriorityRank } from '../../jobs/priority.js';

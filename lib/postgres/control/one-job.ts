@@ -1,5 +1,5 @@
 import { type RowHolder } from '../../errors/control-errors.js';
-import { isUuid } from '../../jobs/job-id.js';
+import { isUuid } from '../../input/values.js';
 import { type JobStatus } from '../../jobs/job-status.js';
 import { type PriorityRank } from '../../jobs/priority.js';
 import { type Canceled, type Redriven } from '../../store/job-store.js';

@@ -1,4 +1,4 @@
-import { isUuid } from '../../jobs/job-id.js';
+import { isUuid } from '../../input/values.js';
 import { LIVE_STATUSES, type LiveJobStatus } from '../../jobs/job-status.js';
 import { isoText } from '../../jobs/json-writer.js';
 import { type JobQuery, type PageRequest, type TimeRange } from '../../store/job-store.js';

@@ -1,6 +1,6 @@
 import { performance } from 'node:perf_hooks';
 import { setImmediate } from 'node:timers';
-import { abortReason, isAborted } from '../../jobs/abort-signal.js';
+import { abortReason, isAborted } from '../../input/values.js';
 import { millisecondsOf } from './calendar.js';
 import { type RecurrenceRule } from './recurrence-rule.js';
 

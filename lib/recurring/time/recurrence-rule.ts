@@ -1,12 +1,12 @@
 import { InvalidRecurrenceError } from '../../errors/recurring-errors.js';
-import { type Duration, durationMs } from '../../jobs/duration.js';
+import { type Duration, durationMs } from '../../input/values.js';
+import { zoneName } from '../../input/zone-name.js';
 import { jsonText } from '../../jobs/json-writer.js';
 import { type ScheduleSpec } from '../../jobs/recurrence.js';
 import { LAST_SECOND, millisecondsOf } from './calendar.js';
 import { wallPattern } from './cron-text.js';
 import { TimeZone, type ZoneSpan } from './time-zone.js';
 import { type WallPattern } from './wall-pattern.js';
-import { zoneName } from './zone-name.js';
 
 /**
  * When a schedule is due, as the user says it: a cron text of 5 or 6 fields, an alias (`@daily`), `'@every 15s'`, or an

@@ -1,4 +1,4 @@
-import { JOB_LIMITS } from '../../jobs/limits.js';
+import { JOB_LIMITS } from '../../jobs/job-rules.js';
 import { SCHEDULE_LIMITS } from '../../recurring/schedule-options.js';
 import { preview } from '../../recurring/time/occurrences.js';
 import { parseRule, RuleCache, type RuleSource } from '../../recurring/time/recurrence-rule.js';

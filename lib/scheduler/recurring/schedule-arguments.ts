@@ -3,7 +3,7 @@ import { InvalidRecurringOptionError } from '../../errors/recurring-errors.js';
 import { showValue } from '../../errors/wording.js';
 import { ArgumentCheck, type Given } from '../../jobs/argument-check.js';
 import { type JobDefinition } from '../../jobs/job-definition.js';
-import { JOB_LIMITS } from '../../jobs/limits.js';
+import { JOB_LIMITS } from '../../jobs/job-rules.js';
 import { type Overlap } from '../../jobs/recurrence.js';
 import {
   readOverlap,

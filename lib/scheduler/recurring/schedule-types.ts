@@ -1,5 +1,5 @@
+import { type Duration } from '../../input/values.js';
 import { type Backoff } from '../../jobs/backoff.js';
-import { type Duration } from '../../jobs/duration.js';
 import { type JobHandle } from '../../jobs/enqueue-options.js';
 import { type JobDefinition } from '../../jobs/job-definition.js';
 import { type Overlap } from '../../jobs/recurrence.js';

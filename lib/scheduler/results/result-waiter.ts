@@ -8,9 +8,8 @@ import {
   ResultTimeoutError,
 } from '../../errors/result-errors.js';
 import { unknownKey } from '../../errors/wording.js';
+import { abortReason, durationMs, isAborted, isAbortSignal, MAX_DURATION_MS } from '../../input/values.js';
 import { type JobArrival } from '../../intake/transaction-end.js';
-import { abortReason, isAborted, isAbortSignal } from '../../jobs/abort-signal.js';
-import { durationMs, MAX_DURATION_MS } from '../../jobs/duration.js';
 import { type TransactionalJobContext } from '../../jobs/job-definition.js';
 import { loggerOf } from '../../logging/line-logger.js';
 import { type EngineEvents } from '../../observability/engine-events.js';

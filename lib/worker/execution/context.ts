@@ -6,8 +6,7 @@ import { Logger, type LoggerService } from '@nestjs/common';
 import { type EntityManager } from 'typeorm';
 import { errorText } from '../../errors/describe-error.js';
 import { InvalidSnoozeError, NodeRunError } from '../../errors/execution-errors.js';
-import { DURATION_WORDS } from '../../jobs/backoff.js';
-import { type Duration, durationMs } from '../../jobs/duration.js';
+import { type Duration, DURATION_WORDS, durationMs } from '../../input/values.js';
 import { type ChildEnqueueOptions, type EnqueueArgs, type JobHandle } from '../../jobs/enqueue-options.js';
 import { type ChildIntake, type ParentClaim } from '../../jobs/handler-registry.js';
 import {

@@ -1,7 +1,7 @@
 import { errorText } from '../../errors/describe-error.js';
 import { cleanText, showValue } from '../../errors/wording.js';
+import { MAX_DURATION_MS } from '../../input/values.js';
 import { type ResolvedBackoff } from '../../jobs/backoff.js';
-import { MAX_DURATION_MS } from '../../jobs/duration.js';
 import { type JobDefinition } from '../../jobs/job-definition.js';
 import { encodeResult } from '../../jobs/payload-codec.js';
 import { DefaultRetryPolicy, type FailedExecution, type RetryPolicy } from '../../jobs/retry-policy.js';

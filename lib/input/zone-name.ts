@@ -1,5 +1,5 @@
-import { InvalidTimeZoneError } from '../../errors/recurring-errors.js';
-import { nearest } from '../../errors/wording.js';
+import { InvalidTimeZoneError } from '../errors/recurring-errors.js';
+import { nearest } from '../errors/wording.js';
 
 /** The names of three letters that IANA has; ICU knows more, and takes BST for Bangladesh and IST for India. */
 const SHORT = new Set('CET EET EST GMT HST MET MST PRC ROC ROK UCT UTC WET'.split(' '));
