@@ -1,7 +1,6 @@
 import { describeError } from '../errors/describe-error.js';
 import { type PriorityRank } from '../jobs/priority.js';
 import { loggerOf } from '../logging/line-logger.js';
-import { Throttle } from '../logging/throttle.js';
 import { inOwnContext } from '../timing/clock.js';
 import {
   type ClusterCoordinator,
@@ -22,7 +21,7 @@ export class ClusterMessages {
   readonly #wakeupListeners = new Listeners<Wakeup>();
   readonly #signalListeners = new Listeners<ClusterSignal>();
   /** What fails now: said once, until it works again. */
-  readonly #failing = new Throttle();
+  readonly #failing = new Set<string>();
 
   constructor(
     private readonly coordinator: ClusterCoordinator,
@@ -104,11 +103,11 @@ export class ClusterMessages {
       const answer = call();
       if (isThenable(answer)) {
         answer.then(
-          () => this.#failing.forget(method),
+          () => this.#failing.delete(method),
           (error: unknown) => this.#failed(method, error),
         );
       } else {
-        this.#failing.forget(method);
+        this.#failing.delete(method);
       }
       return answer;
     } catch (error) {
@@ -118,7 +117,8 @@ export class ClusterMessages {
   }
 
   #failed(method: string, error: unknown): void {
-    if (!this.#failing.allows(method)) return;
+    if (this.#failing.has(method)) return;
+    this.#failing.add(method);
     ClusterMessages.#logger.error(
       `the coordinator's ${method}() failed, so other nodes hear of work when they poll: ${describeError(error).message}`,
       describeError(error).stack,

@@ -1,3 +1,7 @@
+/**
+ * How enqueues wait for their insert: those without keys are gathered into one statement, those with keys take turns, and
+ * a backlog bounds both.
+ */
 import { setImmediate } from 'node:timers';
 import { PriorityDisabledError } from '../errors/control-errors.js';
 import { IntakeFullError } from '../errors/enqueue-errors.js';

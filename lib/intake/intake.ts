@@ -1,9 +1,9 @@
 import { performance } from 'node:perf_hooks';
 import { setImmediate } from 'node:timers';
-import { type WakeupHint } from '../cluster/cluster-coordinator.js';
 import { type ClusterMessages } from '../cluster/cluster-messages.js';
-import { RenewedSet } from '../collections/renewed.js';
-import { priorityOf, type PriorityRank } from '../jobs/priority.js';
+import { defined } from '../collections/defined.js';
+import { Outstanding } from '../collections/renewed-map.js';
+import { priorityOf } from '../jobs/priority.js';
 import { type LineLogger } from '../logging/line-logger.js';
 import { type EngineEvents } from '../observability/engine-events.js';
 import { type JobEnqueuedEvent } from '../observability/ratchet-event-map.js';
@@ -34,19 +34,19 @@ export interface IntakeOptions {
   readonly store: JobStore;
   readonly messages: ClusterMessages;
   /** Told of every commit that is heard of. */
-  readonly events?: EngineEvents | undefined;
+  readonly events?: EngineEvents;
   /** The app's DataSource, when Ratchet's tables are reached by it. */
-  readonly dataSource?: object | undefined;
+  readonly dataSource?: object;
   /** The module option `transaction`. */
-  readonly ambient?: (() => unknown) | undefined;
+  readonly ambient?: () => unknown;
   /** How many jobs with keys may wait. */
-  readonly limits?: BacklogLimits | undefined;
+  readonly limits?: BacklogLimits;
   /** Told of the lanes that jobs go into. Must not throw. */
   readonly lanes?: Pick<ServedLanes, 'note'> | undefined;
   /** What `durability: 'buffered'` may keep in memory. */
-  readonly buffer?: BacklogLimits | undefined;
+  readonly buffer?: BacklogLimits;
   /** Hears of buffered jobs that are not saved. */
-  readonly logger?: LineLogger | undefined;
+  readonly logger?: LineLogger;
 }
 
 /** The default of the module option `intake`. */
@@ -67,6 +67,7 @@ export class Intake {
   readonly #events: EngineEvents | undefined;
   readonly #lanes: Pick<ServedLanes, 'note'> | undefined;
   readonly #enlistment: Enlistment;
+  readonly #hasAmbient: boolean;
   readonly #inserts: InsertRetry;
   readonly #gathering: Gathering;
   readonly #report: UnsavedReport;
@@ -76,7 +77,7 @@ export class Intake {
   readonly #waiting: Backlog;
   readonly #joined: JoinedTransactions;
   readonly #afterCommit: AfterCommit;
-  readonly #outstanding = new RenewedSet<Promise<unknown>>();
+  readonly #outstanding = new Outstanding();
   #taker: JobTaker | undefined;
 
   constructor({ store, messages, events, dataSource, ambient, limits, ...options }: IntakeOptions) {
@@ -86,10 +87,7 @@ export class Intake {
     this.#lanes = options.lanes;
     this.#waiting = new Backlog(limits);
     this.#inserts = new InsertRetry(store);
-    const committed = (jobs: readonly NewJob[], inserted: readonly Inserted[]): void => {
-      new Wakeups(pending(jobs, inserted)).send(messages);
-      announce(events, jobs, inserted);
-    };
+    const committed = this.#committed.bind(this);
     this.#gathering = new Gathering({ insert: (jobs) => this.#insertUnkeyed(jobs) }, committed);
     this.#report = new UnsavedReport(options.logger ?? SILENT, events);
     this.#buffer = new SaveBuffer({
@@ -99,6 +97,7 @@ export class Intake {
       report: this.#report,
     });
     this.#joined = new JoinedTransactions((transaction) => store.enlist(transaction));
+    this.#hasAmbient = ambient !== undefined;
     this.#afterCommit = new AfterCommit(this.#joined);
     this.#enlistment = new Enlistment({
       dataSource,
@@ -186,12 +185,12 @@ export class Intake {
   #find(given: unknown, making: Promise<unknown>): JoinedTransaction | undefined {
     // Awaited later, or never when this throws.
     making.catch(() => undefined);
-    return this.#enlistment.find(given);
+    return given === undefined && !this.#hasAmbient ? undefined : this.#enlistment.find(given);
   }
 
   async #commit(jobs: readonly NewJob[], gathered: boolean): Promise<readonly Accepted[]> {
     try {
-      return await this.#count(this.#insert(this.#noted(jobs), gathered));
+      return await this.#outstanding.add(this.#insert(this.#noted(jobs), gathered));
     } catch (error) {
       throw enqueueError(
         error,
@@ -206,8 +205,7 @@ export class Intake {
     if (gathered && first && keys.length === 0) return await this.#gathering.add([first]);
     const insert = (): Promise<readonly Inserted[]> => this.#inserts.insert(jobs);
     const inserted = await (keys.length > 0 ? this.#inTurn(keys, jobs, insert) : this.#insertUnkeyed(jobs));
-    new Wakeups(pending(jobs, inserted)).send(this.#messages);
-    announce(this.#events, jobs, inserted);
+    this.#committed(jobs, inserted);
     return accepted(jobs, inserted);
   }
 
@@ -237,7 +235,7 @@ export class Intake {
       try {
         await joined.requireOpen();
         await this.#enlistment.requireReach(joined);
-        inserted = await this.#count(this.#write(jobs, joined));
+        inserted = await this.#outstanding.add(this.#write(jobs, joined));
       } catch (error) {
         this.#joined.doubt(joined);
         throw enqueueError(error, []);
@@ -253,25 +251,21 @@ export class Intake {
     // Before the insert: who sends COMMIT as text does not wait for us.
     this.#afterCommit.listen(joined.runner, () => committed());
     const inserted = await this.#store.insert(jobs, joined);
-    const wakeups = new Wakeups(pending(jobs, inserted), startedAt);
     committed = () => {
-      if (joined.isUndone) return;
-      wakeups.send(this.#messages);
-      announce(this.#events, jobs, inserted);
+      if (!joined.isUndone) this.#committed(jobs, inserted, performance.now() - startedAt);
     };
     return inserted;
+  }
+
+  /** Cannot throw. */
+  #committed(jobs: readonly NewJob[], inserted: readonly Inserted[], sinceInsertMs = 0): void {
+    wakeLanes(this.#messages, pending(jobs, inserted), sinceInsertMs);
+    announce(this.#events, jobs, inserted);
   }
 
   #noted(jobs: readonly NewJob[]): readonly NewJob[] {
     if (this.#lanes) for (const { lane } of jobs) this.#lanes.note(lane);
     return jobs;
-  }
-
-  #count<T>(answer: Promise<T>): Promise<T> {
-    this.#outstanding.add(answer);
-    const done = (): void => void this.#outstanding.delete(answer);
-    answer.then(done, done);
-    return answer;
   }
 }
 
@@ -311,14 +305,7 @@ export function announce(
 function enqueuedEvent(job: NewJob, nowMs: number): JobEnqueuedEvent {
   const { id, name, lane, priority, delayMs, runAt, parent } = job;
   const dueAt = runAt ?? (delayMs > 0 ? new Date(nowMs + delayMs) : undefined);
-  return {
-    jobId: id,
-    name,
-    lane,
-    priority: priorityOf(priority),
-    ...(dueAt ? { dueAt } : {}),
-    ...(parent ? { parentId: parent.id } : {}),
-  };
+  return defined({ jobId: id, name, lane, priority: priorityOf(priority), dueAt, parentId: parent?.id });
 }
 
 /**
@@ -332,54 +319,18 @@ const LATE_COMMIT_MS = 100;
  */
 const CLOCK_DOUBT_MS = 3_600_000;
 
-interface Stream {
-  readonly lane: string;
-  readonly priority: PriorityRank;
-  /** The earliest of its jobs, from the insert on; 0 is now. */
-  dueInMs: number;
-  behind: boolean;
-}
-
-/** The wakeups that one commit is worth: one for each stream that got a job, whatever their number. */
-export class Wakeups {
-  readonly #streams = new Map<string, Stream>();
-
-  /** @param insertedAt - when the insert was sent, on the monotonic clock. */
-  constructor(
-    jobs: Iterable<NewJob>,
-    private readonly insertedAt = performance.now(),
-  ) {
-    for (const job of jobs) this.#add(job);
+/** Sends the wakeups that one commit is worth: one for each stream that got a job, with the earliest due time. */
+export function wakeLanes(messages: ClusterMessages, jobs: readonly NewJob[], sinceInsertMs = 0): void {
+  const streams = new Map<string, { readonly job: NewJob; dueInMs: number; behind: boolean }>();
+  for (const job of jobs) {
+    const distance = job.runAt ? job.runAt.getTime() - Date.now() : job.delayMs - sinceInsertMs;
+    const dueInMs = distance > (job.runAt ? CLOCK_DOUBT_MS : 0) ? distance : 0;
+    const key = `${job.priority}${job.lane}`;
+    const stream = streams.get(key) ?? { job, dueInMs, behind: false };
+    stream.dueInMs = Math.min(stream.dueInMs, dueInMs);
+    stream.behind ||= dueInMs === 0 && (job.runAt !== undefined || sinceInsertMs > LATE_COMMIT_MS);
+    streams.set(key, stream);
   }
-
-  /** To be called after the commit. Cannot throw. */
-  send(messages: ClusterMessages): void {
-    const age = performance.now() - this.insertedAt;
-    for (const { lane, priority, dueInMs, behind } of this.#streams.values()) {
-      const left = Math.max(0, dueInMs - age);
-      const hint: WakeupHint = {
-        ...(left > 0 ? { dueInMs: left } : {}),
-        ...(behind || (left === 0 && age > LATE_COMMIT_MS) ? { behind: true } : {}),
-      };
-      messages.newWork(lane, priority, hint);
-    }
-  }
-
-  #add({ lane, priority, delayMs, runAt }: NewJob): void {
-    let dueInMs = delayMs;
-    let behind = false;
-    if (runAt) {
-      const distance = runAt.getTime() - Date.now();
-      dueInMs = distance > CLOCK_DOUBT_MS ? distance : 0;
-      behind = dueInMs === 0;
-    }
-    const key = `${priority}${lane}`;
-    const stream = this.#streams.get(key);
-    if (stream) {
-      stream.dueInMs = Math.min(stream.dueInMs, dueInMs);
-      stream.behind ||= behind;
-    } else {
-      this.#streams.set(key, { lane, priority, dueInMs, behind });
-    }
-  }
+  for (const { job, dueInMs, behind } of streams.values())
+    messages.newWork(job.lane, job.priority, behind ? { behind } : dueInMs > 0 ? { dueInMs } : {});
 }

@@ -1,3 +1,4 @@
+/** The callers' transactions that jobs are written into, from the first enqueue to the commit or rollback. */
 import { randomUUID } from 'node:crypto';
 import { TransactionNotActiveError } from '../errors/enqueue-errors.js';
 import { type StoreTransaction } from '../store/job-store.js';

@@ -1,4 +1,5 @@
-import { RenewedSet } from '../collections/renewed.js';
+/** `durability: 'buffered'`: jobs that are kept in memory until they are saved, and the report on those that could not be. */
+import { Outstanding } from '../collections/renewed-map.js';
 import { describeError } from '../errors/describe-error.js';
 import { EnqueueAbandonedError } from '../errors/enqueue-errors.js';
 import { counted } from '../errors/wording.js';
@@ -46,7 +47,7 @@ export class SaveBuffer {
   readonly #taken: Backlog;
   readonly #before: Backlog;
   readonly #callers: Caller[] = [];
-  readonly #outstanding = new RenewedSet<Promise<unknown>>();
+  readonly #outstanding = new Outstanding();
   #stop = new AbortController();
   #isClosed = false;
 
@@ -83,7 +84,7 @@ export class SaveBuffer {
     const room = new Promise<Buffered>((resolve, reject) => {
       this.#callers.push({ jobs, enter: () => resolve(this.#take(jobs)), turnAway: reject });
     });
-    return await this.#remember(room);
+    return await this.#outstanding.add(room);
   }
 
   /** Resolves when all that was added so far is saved or refused. Never rejects. */
@@ -113,7 +114,7 @@ export class SaveBuffer {
 
   #take(jobs: readonly NewJob[]): Buffered {
     this.#taken.enter(jobs);
-    return { saved: this.#remember(this.#save(jobs)) };
+    return { saved: this.#outstanding.add(this.#save(jobs)) };
   }
 
   async #save(jobs: readonly NewJob[]): Promise<void> {
@@ -159,13 +160,6 @@ export class SaveBuffer {
       const isCutOff = signal.aborted && (kind === 'unavailable' || kind === 'rolled_back');
       throw isCutOff ? new EnqueueAbandonedError({ cause }) : cause;
     }
-  }
-
-  #remember<T>(answer: Promise<T>): Promise<T> {
-    this.#outstanding.add(answer);
-    const done = (): void => void this.#outstanding.delete(answer);
-    answer.then(done, done);
-    return answer;
   }
 }
 

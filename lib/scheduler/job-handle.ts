@@ -1,3 +1,4 @@
+/** What the caller of an enqueue gets for the store's answer: a handle, or an error. */
 import { BusinessKeyHeldError } from '../errors/enqueue-errors.js';
 import { ClaimLostError } from '../errors/execution-errors.js';
 import { type Submitted } from '../intake/intake.js';
@@ -6,16 +7,14 @@ import { type JobArrival } from '../intake/transaction-end.js';
 import { type JobHandle, type ResultOptions } from '../jobs/enqueue-options.js';
 import { type NewJob } from '../store/job-store.js';
 import { type AboutJob } from './results/lane-waits.js';
-import { type Results } from './results/result-waiter.js';
+import { type AwaitedJob, type Results } from './results/result-waiter.js';
 
 /** A handle that knows whom to ask. There may be a hundred thousand of them: it keeps nothing of the job but names. */
 class AwaitableHandle implements JobHandle<never> {
   readonly id: string;
   readonly created: boolean;
   readonly #results: Results;
-  readonly #name: string | undefined;
-  readonly #lane: string | undefined;
-  readonly #within: JobArrival | undefined;
+  readonly #job: AwaitedJob;
   readonly #saved: Promise<void> | undefined;
 
   constructor(
@@ -28,9 +27,7 @@ class AwaitableHandle implements JobHandle<never> {
     this.id = id;
     this.created = created;
     this.#results = results;
-    this.#name = about?.name;
-    this.#lane = about?.lane;
-    this.#within = within;
+    this.#job = { id, about: about && { name: about.name, lane: about.lane }, within };
     this.#saved = saved;
   }
 
@@ -39,12 +36,7 @@ class AwaitableHandle implements JobHandle<never> {
   }
 
   result(options?: ResultOptions): Promise<never> {
-    const about =
-      this.#name === undefined || this.#lane === undefined
-        ? undefined
-        : { name: this.#name, lane: this.#lane };
-    const job = { id: this.id, about, within: this.#within };
-    return this.#results.result(job, options) as Promise<never>;
+    return this.#results.result(this.#job, options) as Promise<never>;
   }
 }
 

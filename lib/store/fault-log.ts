@@ -1,3 +1,4 @@
+/** What a node does when the store fails: it logs the fault without flooding, shows it in health, and waits before it tries again. */
 import { describeError } from '../errors/describe-error.js';
 import { type LineLogger } from '../logging/line-logger.js';
 import { Throttle } from '../logging/throttle.js';
@@ -5,7 +6,6 @@ import { type EngineEvents } from '../observability/engine-events.js';
 import { type RatchetSnapshot } from '../observability/ratchet-monitor.js';
 import { type Clock } from '../timing/clock.js';
 import { faultDelayMs } from '../timing/retry.js';
-import { type JobStore } from './job-store.js';
 import { faultKindOf, type StoreError, type StoreFaultKind } from './store-fault.js';
 
 const LEAST_GAP_MS = 1_000;
@@ -139,21 +139,8 @@ function mendOf(kind: StoreFaultKind, sourceCode: unknown): string {
   return BY_STATE.find(([state]) => state.test(code))?.[1] ?? BY_KIND[kind];
 }
 
-/** How a worker paces its exchanges with a store. */
-
 /** Certain rollbacks are tried again at once, so many times in a row. */
 const ROLLBACKS_AT_ONCE = 10;
-
-/** The store's `exchange`, for callers who do not wait for each other. Unless it says that it takes more, it gets one at a time. */
-export function exchangeOf(store: JobStore): JobStore['exchange'] {
-  if (store.features?.concurrentExchanges) return (request) => store.exchange(request);
-  let last: Promise<unknown> = Promise.resolve();
-  return (request) => {
-    const answer = last.then(() => store.exchange(request));
-    last = answer.catch(() => undefined);
-    return answer;
-  };
-}
 
 /** The failures in a row of one sender of exchanges, and when it may try again. They stand in the node's health until they are over. */
 export class FailureStreak {

@@ -1,3 +1,7 @@
+/**
+ * Time inside this process: the `Clock` port, an alarm that can be set again, waits with a limit, and the empty async context
+ * in which timers and loops run. Due times are never decided here: the database compares those.
+ */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { performance } from 'node:perf_hooks';
 import { clearTimeout, setTimeout } from 'node:timers';

@@ -45,7 +45,7 @@ export interface RetryOptions {
   /** The wait after the n-th failure (from 1); `undefined` gives up with that error. */
   readonly delayMs: (error: unknown, failures: number) => number | undefined;
   /** Its abort ends the wait, and its reason is thrown in place of the next try. */
-  readonly signal?: AbortSignal | undefined;
+  readonly signal?: AbortSignal;
 }
 
 /** Repeats a step until it resolves. */

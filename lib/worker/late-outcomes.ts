@@ -1,3 +1,4 @@
+import { defined } from '../collections/defined.js';
 import { describeError } from '../errors/describe-error.js';
 import { loggerOf } from '../logging/line-logger.js';
 import { Throttle } from '../logging/throttle.js';
@@ -9,7 +10,7 @@ import { faultKindOf } from '../store/store-fault.js';
 export type LateCause = 'canceled' | 'lost';
 
 export function lateOf({ id, claimSeq, outcome, error }: Settlement): LateOutcome {
-  return { jobId: id, claimSeq, outcome, ...(error === undefined ? {} : { error }) };
+  return defined({ jobId: id, claimSeq, outcome, error });
 }
 
 /**

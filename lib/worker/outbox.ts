@@ -42,13 +42,13 @@ export const PARKED_MS = 60_000;
 const UNRECORDABLE = 'the outcome could not be recorded';
 
 /** What is kept of a job after its handler: not its payload, which may be large. */
-export type EndedJob = Pick<
+export type JobFacts = Pick<
   ClaimedJob,
   'id' | 'name' | 'lane' | 'claimSeq' | 'executions' | 'failures' | 'crashes' | 'begun' | 'metadata'
 >;
 
 export interface Outcome {
-  readonly job: EndedJob;
+  readonly job: JobFacts;
   settlement: Settlement;
   /** When its handler was called, if it was, and how long it took, if it was let finish. */
   readonly beganMs: number | undefined;
@@ -143,7 +143,7 @@ export class Outbox {
   }
 
   add(
-    { id, name, lane, claimSeq, executions, failures, crashes, begun, metadata }: EndedJob,
+    { id, name, lane, claimSeq, executions, failures, crashes, begun, metadata }: JobFacts,
     settlement: Settlement,
     beganMs?: number,
     tookMs?: number,

@@ -65,3 +65,14 @@ export interface NodeParts extends Omit<WorkerParts, 'executor'> {
   /** Each name for which it has no handler is told once. */
   readonly passedOver: Throttle;
 }
+
+/** The store's `exchange`, for callers who do not wait for each other. Unless it says that it takes more, it gets one at a time. */
+export function exchangeOf(store: JobStore): JobStore['exchange'] {
+  if (store.features?.concurrentExchanges) return (request) => store.exchange(request);
+  let last: Promise<unknown> = Promise.resolve();
+  return (request) => {
+    const answer = last.then(() => store.exchange(request));
+    last = answer.catch(() => undefined);
+    return answer;
+  };
+}

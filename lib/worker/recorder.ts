@@ -1,3 +1,4 @@
+import { defined } from '../collections/defined.js';
 import { describeError } from '../errors/describe-error.js';
 import { PARTITION_DAYS } from '../maintenance/maintenance.js';
 import { type ExchangeAnswer, type Settlement } from '../store/job-store.js';
@@ -123,11 +124,9 @@ export class Recorder extends Loop {
     const { events, clock } = this.#node;
     const { outbox, recordFailures, ref } = bucket;
     try {
-      const unsettled = unknown.map(({ settlement: { id, claimSeq, drop } }) => ({
-        id,
-        claimSeq,
-        ...(drop ? { drop } : {}),
-      }));
+      const unsettled = unknown.map(({ settlement: { id, claimSeq, drop } }) =>
+        defined({ id, claimSeq, drop }),
+      );
       const answer = await reconcile(this.#node, [bucket], ref.id, unsettled);
       const recorded = new Set(answer.recorded);
       const lost = new Set(answer.lost);

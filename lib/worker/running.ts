@@ -1,4 +1,4 @@
-import { RenewedMap } from '../collections/renewed.js';
+import { RenewedMap } from '../collections/renewed-map.js';
 import { recurrenceOf } from '../jobs/recurrence.js';
 import { type EngineEvents } from '../observability/engine-events.js';
 import { type ExecutionEvent } from '../observability/ratchet-event-map.js';
@@ -14,7 +14,7 @@ import { Waiters } from '../timing/clock.js';
 import { type Execution, type ExecutionListener } from './execution/execution.js';
 import { logFailure } from './execution/outcome.js';
 import { type LateCause, lateOf } from './late-outcomes.js';
-import { type EndedJob, type Outbox, type Outcome } from './outbox.js';
+import { type JobFacts, type Outbox, type Outcome } from './outbox.js';
 import { type NodeParts } from './parts.js';
 import { type BucketSlots, Suspects } from './slots.js';
 
@@ -170,13 +170,13 @@ export function releaseOf({ id, claimSeq }: ClaimRef, { node }: BucketRef): Sett
 type Holder = Pick<BucketRef, 'id' | 'node'>;
 
 /** The events of an execution are made only when somebody listens. */
-export function tellStarted(events: EngineEvents, job: EndedJob, waitedMs: number, bucket: Holder): void {
+export function tellStarted(events: EngineEvents, job: JobFacts, waitedMs: number, bucket: Holder): void {
   if (events.heard('claimed')) events.emit('claimed', Object.assign(eventOf(job, bucket), { waitedMs }));
 }
 
 export function tellLost(
   events: EngineEvents,
-  job: EndedJob,
+  job: JobFacts,
   reason: 'canceled' | 'claim',
   bucket: Holder,
 ): void {
@@ -215,7 +215,7 @@ export function tellSettled(
 }
 
 function eventOf(
-  { id, name, lane, claimSeq, executions }: EndedJob,
+  { id, name, lane, claimSeq, executions }: JobFacts,
   bucket: Holder,
 ): ExecutionEvent & { bucket: string } {
   return { jobId: id, name, lane, node: bucket.node.id, claimSeq, execution: executions, bucket: bucket.id };

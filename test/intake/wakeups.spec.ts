@@ -1,7 +1,7 @@
 import { describe, expect, it } from '@jest/globals';
 import { NoCoordinator, type Wakeup } from '../../lib/cluster/cluster-coordinator.js';
 import { ClusterMessages } from '../../lib/cluster/cluster-messages.js';
-import { Wakeups } from '../../lib/intake/intake.js';
+import { wakeLanes } from '../../lib/intake/intake.js';
 import { type NewJob } from '../../lib/store/job-store.js';
 import { newJob } from './support.js';
 
@@ -14,11 +14,11 @@ function sent(jobs: NewJob[], insertedAgoMs = 0): Omit<Wakeup, 'source'>[] {
     expect(source).toBe('n');
     heard.push(wakeup);
   });
-  new Wakeups(jobs, performance.now() - insertedAgoMs).send(messages);
+  wakeLanes(messages, jobs, insertedAgoMs);
   return heard;
 }
 
-describe('Wakeups', () => {
+describe('wakeLanes', () => {
   it('sends one for each stream, whatever the number of jobs', () => {
     const jobs = [newJob(), newJob(), newJob({ lane: 'mail' }), newJob({ priority: 4 }), newJob()];
     expect(sent(jobs)).toEqual([

@@ -1,9 +1,11 @@
+/** What all coordinators share, whatever carries their texts: listeners, the pace of sending, and lines about the transport. */
 import { randomBytes } from 'node:crypto';
+import { defined } from '../../collections/defined.js';
 import { describeError } from '../../errors/describe-error.js';
 import { type PriorityRank } from '../../jobs/priority.js';
 import { loggerOf } from '../../logging/line-logger.js';
 import { Throttle } from '../../logging/throttle.js';
-import { Alarm, type Clock, inOwnContext, realTime, SystemClock, within } from '../../timing/clock.js';
+import { Alarm, type Clock, inOwnContext, realTime, within } from '../../timing/clock.js';
 import { retryDelayMs, type RetryPace } from '../../timing/retry.js';
 import {
   ClusterCoordinator,
@@ -35,8 +37,6 @@ const LONE_INTERVAL_MS = 2;
 /** For what is still pending at the end: the database may be away, and nobody loses work by it. */
 const LAST_WORD_MS = 300;
 const DISCONNECT_MS = 1_000;
-
-const clock = new SystemClock();
 
 /**
  * A coordinator over anything that can carry a text to all other processes: a channel of a broker, a socket, a topic. A subclass
@@ -80,7 +80,7 @@ export abstract class BroadcastCoordinator extends ClusterCoordinator {
     super();
     this.#maxBytes = maxBytes;
     this.#publisher = new Publisher({
-      clock,
+      clock: realTime,
       intervalMs: intervalMs ?? INTERVAL_MS,
       loneIntervalMs: intervalMs ?? LONE_INTERVAL_MS,
       send: (messages) => this.#send(messages),
@@ -171,13 +171,7 @@ export abstract class BroadcastCoordinator extends ClusterCoordinator {
   #tell(message: CoordinatorMessage): void {
     if (message.kind === 'wakeup') {
       const { lane, priority, source, dueInMs, behind } = message;
-      this.#wakeups.tell({
-        lane,
-        priority,
-        source,
-        ...(dueInMs === undefined ? {} : { dueInMs }),
-        ...(behind === undefined ? {} : { behind }),
-      });
+      this.#wakeups.tell(defined({ lane, priority, source, dueInMs, behind }));
     } else {
       this.#signals.tell(message);
     }
@@ -197,9 +191,9 @@ export abstract class BroadcastCoordinator extends ClusterCoordinator {
   }
 
   async #close(): Promise<void> {
-    await within(clock, LAST_WORD_MS, this.#publisher.close());
+    await within(realTime, LAST_WORD_MS, this.#publisher.close());
     await within(
-      clock,
+      realTime,
       DISCONNECT_MS,
       Promise.resolve().then(() => this.disconnect()),
     );
@@ -214,7 +208,7 @@ export interface PublisherParts {
   readonly intervalMs: number;
   /** The same after a send that carried a single message: where nothing is gathered, waiting saves nothing. Default: `intervalMs`. */
   readonly loneIntervalMs?: number;
-  /** Called at the first failure, and with nothing when it works again. */
+  /** Called at the first failure of a series; `onMended` when it works again. */
   readonly onFault: (error: unknown) => void;
   readonly onMended: () => void;
 }
@@ -305,12 +299,12 @@ export class Publisher {
   }
 }
 
-const LEAST_MS = 1_000;
+const LINE_EVERY_MS = 1_000;
 
 /** Lines about a transport, each kind at most once a second, whatever happens to it. A logger that throws stops nothing. */
 export class TransportLog {
   readonly #logger = loggerOf('RatchetCoordinator');
-  readonly #lines = new Throttle({ clock: realTime, gapMs: LEAST_MS });
+  readonly #lines = new Throttle({ clock: realTime, gapMs: LINE_EVERY_MS });
 
   log(kind: string, line: string): void {
     if (this.#lines.allows(kind)) this.#logger.log(line);

@@ -52,7 +52,7 @@ export interface ListenConnectionParts {
   /** It does not, or could not; it is tried again. */
   readonly onDown: (reason: string) => void;
   /** Makes a client that is not connected. @defaultValue one of `pg` */
-  readonly createClient?: ((config: pg.ClientConfig) => pg.Client) | undefined;
+  readonly createClient?: (config: pg.ClientConfig) => pg.Client;
 }
 
 const CLOSE_MS = 500;

@@ -5,7 +5,7 @@ import { channelOf, notifyOthers, PAYLOAD_BYTES } from '../../postgres/connectio
 import { PostgresJobStore } from '../../postgres/postgres-job-store.js';
 import { type PostgresSession } from '../../postgres/session.js';
 import { type JobStore } from '../../store/job-store.js';
-import { SystemClock } from '../../timing/clock.js';
+import { realTime } from '../../timing/clock.js';
 import { type ClusterCoordinator, type CoordinatorHealth, NoCoordinator } from '../cluster-coordinator.js';
 import { BroadcastCoordinator, TransportLog } from './broadcast-coordinator.js';
 import { LISTEN_TIMING, ListenConnection, type ListenTiming, SHARED_SESSIONS } from './listen-connection.js';
@@ -47,7 +47,7 @@ export class PostgresCoordinator extends BroadcastCoordinator {
       config: session.engineConfig,
       applicationName: `ratchet/${options.nodeId}`,
       channel: this.#channel,
-      clock: new SystemClock(),
+      clock: realTime,
       timing: { ...LISTEN_TIMING, ...options.timing },
       onPayload: (payload) => this.receive(payload),
       elsewhere: (text, parameters) => session.engine.service.query({ text }, parameters),

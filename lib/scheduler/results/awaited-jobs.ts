@@ -1,3 +1,7 @@
+/**
+ * The books of the `ResultWaiter`: who waits for which job, which ids to ask the database for next, and which waits the
+ * cluster has been told of.
+ */
 import { type ClusterMessages } from '../../cluster/cluster-messages.js';
 import { JobNotFoundError } from '../../errors/enqueue-errors.js';
 import {
@@ -14,7 +18,7 @@ import { Alarm, type Clock } from '../../timing/clock.js';
 /** One call of `result()` that has not been answered. */
 export interface Waiting {
   /** Of the definition that the handle has its type from, if there is one. */
-  readonly name?: string | undefined;
+  readonly name?: string;
   /** What the job has to wait for before it is there: the caller's transaction, or its place in the buffer. */
   readonly within: JobArrival | undefined;
   /** Gives up its timer and its listener. */

@@ -331,7 +331,7 @@ class AbortListeners {
     calls.add(call);
     return () => {
       calls.delete(call);
-      if (calls.size === 0) this.#deafen(signal);
+      if (calls.size === 0) this.#stopListening(signal);
     };
   }
 
@@ -346,7 +346,7 @@ class AbortListeners {
     return heard;
   }
 
-  #deafen(signal: AbortSignal): void {
+  #stopListening(signal: AbortSignal): void {
     const heard = this.#bySignal.get(signal);
     this.#bySignal.delete(signal);
     try {

@@ -42,14 +42,6 @@ export function runInJob<T>(context: JobContext, work: () => T): T {
   );
 }
 
-/** What the context of one execution is made of. */
-export interface ExecutionContextParts {
-  readonly job: ClaimedJob;
-  readonly children: ChildIntake;
-  readonly progress: ExecutionProgress;
-  readonly log: ExecutionLog;
-}
-
 /**
  * The context of one execution: a `JobContext`, which is a `RecurringContext` when it stands for an occurrence. Cheap to make:
  * signal and logger come into being when a handler asks for them.
@@ -60,7 +52,10 @@ export class ExecutionContext extends JobContext implements RecurringContext {
   /** Set once the timeout runs. */
   override deadline: Date | undefined = undefined;
   override readonly idempotencyKey: string | undefined;
-  readonly #parts: ExecutionContextParts;
+  readonly #job: ClaimedJob;
+  readonly #intake: ChildIntake;
+  readonly #progress: ExecutionProgress;
+  readonly #log: ExecutionLog;
   /** Null: there is none. */
   #recurrence: Recurrence | null | undefined;
   #controller: AbortController | undefined;
@@ -69,47 +64,50 @@ export class ExecutionContext extends JobContext implements RecurringContext {
   #snoozeMs: number | undefined;
   #warned = false;
 
-  constructor(parts: ExecutionContextParts) {
+  constructor(job: ClaimedJob, intake: ChildIntake, progress: ExecutionProgress, log: ExecutionLog) {
     super();
-    this.#parts = parts;
-    this.idempotencyKey = parts.job.idempotencyKey;
+    this.#job = job;
+    this.#intake = intake;
+    this.#progress = progress;
+    this.#log = log;
+    this.idempotencyKey = job.idempotencyKey;
   }
 
   override get jobId(): string {
-    return this.#parts.job.id;
+    return this.#job.id;
   }
   override get name(): string {
-    return this.#parts.job.name;
+    return this.#job.name;
   }
   override get execution(): number {
-    return this.#parts.job.executions;
+    return this.#job.executions;
   }
   override get failures(): number {
-    return this.#parts.job.failures;
+    return this.#job.failures;
   }
   override get claimSeq(): string {
-    return this.#parts.job.claimSeq;
+    return this.#job.claimSeq;
   }
   override get lane(): string {
-    return this.#parts.job.lane;
+    return this.#job.lane;
   }
   override get priority(): JobPriority {
-    return priorityOf(this.#parts.job.priority);
+    return priorityOf(this.#job.priority);
   }
   override get tags(): readonly string[] {
-    return this.#parts.job.tags;
+    return this.#job.tags;
   }
   override get metadata(): unknown {
-    return this.#parts.job.metadata;
+    return this.#job.metadata;
   }
   override get businessKey(): string | undefined {
-    return this.#parts.job.businessKey;
+    return this.#job.businessKey;
   }
   override get scheduledFor(): Date {
-    return this.recurrence?.scheduledFor ?? this.#parts.job.scheduledAt;
+    return this.recurrence?.scheduledFor ?? this.#job.scheduledAt;
   }
   override get recurrence(): Recurrence | undefined {
-    if (this.#recurrence === undefined) this.#recurrence = recurrenceOf(this.#parts.job.metadata) ?? null;
+    if (this.#recurrence === undefined) this.#recurrence = recurrenceOf(this.#job.metadata) ?? null;
     return this.#recurrence ?? undefined;
   }
   /** Only jobs of schedules have one, and only methods of these see it. */
@@ -129,7 +127,7 @@ export class ExecutionContext extends JobContext implements RecurringContext {
       // A handler may hand it to any number of requests at once, and it ends with its execution: no leak to warn of.
       setMaxListeners(Number.POSITIVE_INFINITY, this.#controller.signal);
       guardListeners(this.#controller.signal, (error) =>
-        this.#parts.log.error(
+        this.#log.error(
           `a listener of its ctx.signal failed; the outcome of the job is not touched by it\n${errorText(error)}`,
         ),
       );
@@ -148,21 +146,21 @@ export class ExecutionContext extends JobContext implements RecurringContext {
   }
 
   override progress(value: unknown): void {
-    this.#parts.progress.set(value);
+    this.#progress.set(value);
   }
 
   override snooze(delay: Duration): void {
     const ms = durationMs(delay);
     if (ms === undefined) throw new InvalidSnoozeError(this.name, delay, DURATION_WORDS);
     this.#snoozeMs = ms;
-    if (this.#parts.progress.stopped) this.#warnOfLateSnooze();
+    if (this.#progress.stopped) this.#warnOfLateSnooze();
   }
 
   override async enqueue<In, Out, Result>(
     definition: JobDefinition<In, Out, Result>,
     ...[payload, options = {}]: EnqueueArgs<NoInfer<In>, ChildEnqueueOptions>
   ): Promise<JobHandle<Result>> {
-    return (await this.#parts.children.enqueueChild(
+    return (await this.#intake.enqueueChild(
       this.parent(),
       definition,
       payload,
@@ -179,7 +177,7 @@ export class ExecutionContext extends JobContext implements RecurringContext {
   #warnOfLateSnooze(): void {
     if (this.#warned) return;
     this.#warned = true;
-    this.#parts.log.warn(
+    this.#log.warn(
       'ctx.snooze() came after the execution had ended or was aborted, and does nothing; await what the handler starts',
     );
   }

@@ -14,7 +14,6 @@ import {
 } from '../../jobs/handler-registry.js';
 import { decodePayload } from '../../jobs/payload-codec.js';
 import { type RetryPolicy } from '../../jobs/retry-policy.js';
-import { type WorkerSettings } from '../../options/worker-settings.js';
 import {
   type ClaimedJob,
   type LateOutcome,
@@ -33,7 +32,7 @@ import {
 } from './context.js';
 import { type HandlerTransaction, type SettlementWithin } from './handler-transaction.js';
 import { type HandlerTransactions } from './handler-transactions.js';
-import { ExecutionLog, ExecutionOutcome, rulesOf } from './outcome.js';
+import { ExecutionLog, ExecutionOutcome, type ExecutionSettings } from './outcome.js';
 import { Stragglers } from './stragglers.js';
 
 /** A job whose transaction could not begin, because the database or its pool was out of reach, comes back after this long. */
@@ -45,7 +44,7 @@ const SOFT_LIMIT = 0.8;
 const NO_HANDLER_DELAY_MS = 30_000;
 
 export interface ExecutorParts {
-  readonly settings: Pick<WorkerSettings, 'maxRetries' | 'backoff' | 'timeoutMs' | 'limits'>;
+  readonly settings: ExecutionSettings;
   readonly handlers: HandlerRegistry;
   readonly retryPolicy: RetryPolicy;
   readonly clock: Clock;
@@ -168,7 +167,7 @@ export class Execution {
     private readonly listener: ExecutionListener,
   ) {
     const { clock, children, settings, retryPolicy } = parts;
-    const rules = rulesOf(job, handler.definition, settings);
+    const { definition } = handler;
     const log = new ExecutionLog(job);
     const progress = new ExecutionProgress(
       clock,
@@ -181,11 +180,11 @@ export class Execution {
         ? NodeRunContext
         : ExecutionContext;
     this.beganMs = clock.monotonicMs();
-    this.#context = new Context({ job, children, progress, log });
+    this.#context = new Context(job, children, progress, log);
     this.#progress = progress;
-    this.#outcome = new ExecutionOutcome(job, rules, retryPolicy, log);
+    this.#outcome = new ExecutionOutcome(job, definition, settings, retryPolicy, log);
     this.#log = log;
-    this.#timeoutMs = rules.timeoutMs;
+    this.#timeoutMs = job.timeoutMs ?? definition.timeoutMs ?? settings.timeoutMs;
     this.#commit = handler.transactional && 'none';
   }
 

@@ -1,7 +1,7 @@
+/** From what a handler returned or threw to the settlement that is recorded, and the log lines about it. */
 import { errorText } from '../../errors/describe-error.js';
 import { cleanText, showValue } from '../../errors/wording.js';
 import { MAX_DURATION_MS } from '../../input/values.js';
-import { type ResolvedBackoff } from '../../jobs/backoff.js';
 import { type JobDefinition } from '../../jobs/job-definition.js';
 import { encodeResult } from '../../jobs/payload-codec.js';
 import { DefaultRetryPolicy, type FailedExecution, type RetryPolicy } from '../../jobs/retry-policy.js';
@@ -9,46 +9,26 @@ import { type LineLogger, loggerOf } from '../../logging/line-logger.js';
 import { type WorkerSettings } from '../../options/worker-settings.js';
 import { type ClaimedJob, type Settlement } from '../../store/job-store.js';
 
-/** What counts for one execution: the row's own setting, else the handler's definition, else the module's. */
-export interface ExecutionRules {
-  readonly maxRetries: number;
-  readonly backoff: ResolvedBackoff;
-  readonly timeoutMs: number | undefined;
-  /** Keep nothing of a success. */
-  readonly drop: boolean;
-  readonly resultBytes: number;
-  readonly errorBytes: number;
-}
-
-export function rulesOf(
-  job: ClaimedJob,
-  definition: JobDefinition,
-  settings: Pick<WorkerSettings, 'maxRetries' | 'backoff' | 'timeoutMs' | 'limits'>,
-): ExecutionRules {
-  return {
-    maxRetries: job.maxRetries ?? definition.maxRetries ?? settings.maxRetries,
-    backoff: job.backoff ?? definition.backoff ?? settings.backoff,
-    timeoutMs: job.timeoutMs ?? definition.timeoutMs ?? settings.timeoutMs,
-    drop: definition.history === 'drop',
-    resultBytes: settings.limits.resultBytes,
-    errorBytes: settings.limits.errorBytes,
-  };
-}
+export type ExecutionSettings = Pick<WorkerSettings, 'maxRetries' | 'backoff' | 'timeoutMs' | 'limits'>;
 
 const FALLBACK_POLICY = new DefaultRetryPolicy();
 
-/** Makes settlements of what a handler did. No I/O; never throws, whatever was returned or thrown. */
+/**
+ * Makes settlements of what a handler did. No I/O; never throws, whatever was returned or thrown. The job's own setting counts
+ * first, then that of the handler's definition, then the module's.
+ */
 export class ExecutionOutcome {
   constructor(
     private readonly job: ClaimedJob,
-    private readonly rules: ExecutionRules,
+    private readonly definition: JobDefinition,
+    private readonly settings: ExecutionSettings,
     private readonly policy: RetryPolicy,
     private readonly log: ExecutionLog,
   ) {}
 
   succeeded(value: unknown): Settlement {
-    const { drop, resultBytes } = this.rules;
-    const result = drop ? undefined : encodeResult(value, resultBytes);
+    const drop = this.definition.history === 'drop';
+    const result = drop ? undefined : encodeResult(value, this.settings.limits.resultBytes);
     if (result?.replaced !== undefined) this.log.warn(`the result is ${result.replaced} and is not kept`);
     const { id, claimSeq } = this.job;
     const outcome = 'succeeded';
@@ -75,17 +55,17 @@ export class ExecutionOutcome {
 
   /** The text to store for an error. */
   errorOf(error: unknown): string {
-    return cleanText(errorText(error), this.rules.errorBytes);
+    return cleanText(errorText(error), this.settings.limits.errorBytes);
   }
 
   #nextDelayMs(error: unknown): number | undefined {
-    const { maxRetries, backoff } = this.rules;
+    const { job, definition, settings } = this;
     const failure: FailedExecution = {
-      name: this.job.name,
+      name: job.name,
       error,
-      failures: this.job.failures + 1,
-      maxRetries,
-      backoff,
+      failures: job.failures + 1,
+      maxRetries: job.maxRetries ?? definition.maxRetries ?? settings.maxRetries,
+      backoff: job.backoff ?? definition.backoff ?? settings.backoff,
     };
     try {
       const delayMs: unknown = this.policy.nextDelayMs(failure);

@@ -48,27 +48,19 @@ export class RenewedMap<K, V> {
   }
 }
 
-/** A set for what comes and goes without end, for the reason that {@link RenewedMap} has, and under the same condition. */
-export class RenewedSet<T> implements Iterable<T> {
-  readonly #members = new RenewedMap<T, T>();
+/** Promises that have not settled yet, for whoever must wait for them before it closes. */
+export class Outstanding implements Iterable<Promise<unknown>> {
+  readonly #promises = new RenewedMap<Promise<unknown>, true>();
 
-  get size(): number {
-    return this.#members.size;
+  /** Returns what it was given. A rejection that nobody else looks at is not an unhandled one. */
+  add<T>(promise: Promise<T>): Promise<T> {
+    this.#promises.set(promise, true);
+    const done = (): void => void this.#promises.delete(promise);
+    promise.then(done, done);
+    return promise;
   }
 
-  has(member: T): boolean {
-    return this.#members.has(member);
-  }
-
-  add(member: T): void {
-    this.#members.set(member, member);
-  }
-
-  delete(member: T): boolean {
-    return this.#members.delete(member);
-  }
-
-  [Symbol.iterator](): IterableIterator<T> {
-    return this.#members.values();
+  [Symbol.iterator](): IterableIterator<Promise<unknown>> {
+    return this.#promises.keys();
   }
 }
