@@ -1,37 +1,21 @@
-import { type ClusterMessages } from '../cluster/cluster-messages.js';
+import { defined } from '../collections/defined.js';
 import { type Duration, DURATION_WORDS, durationMs } from '../input/values.js';
-import { type ChildIntake, type HandlerRegistry } from '../jobs/handler-registry.js';
 import { type JobDefinition } from '../jobs/job-definition.js';
-import { type RetryPolicy } from '../jobs/retry-policy.js';
-import { type EngineEvents } from '../observability/engine-events.js';
 import { lanesOfNode } from '../options/lanes.js';
-import { type WorkerSettings } from '../options/worker-settings.js';
 import { jobInfo } from '../scheduler/job-finder.js';
 import { type HandlerFilter } from '../store/job-store.js';
-import { type HandlerTransactions } from '../worker/execution/handler-transactions.js';
 import { RatchetRuntime } from '../worker/runtime.js';
-import { type ClaimRequest, type JobSource } from './job-source.js';
-import { ManualRuntime } from './manual-runtime.js';
+import { type ClaimRequest } from './job-source.js';
 import { nothingDue, obstacleOf, type RunnerFacts } from './nothing-due.js';
-import { type EnqueuedJob, eventLoopTurns, type RanJob, TestExecutions } from './test-executions.js';
+import {
+  type EnqueuedJob,
+  eventLoopTurns,
+  type RanJob,
+  type RatchetTesterParts,
+  TestExecutions,
+} from './test-executions.js';
 import { TestSchedules } from './test-schedules.js';
 import { EndlessDrainError, InvalidTravelError, NoTesterError } from './testing-errors.js';
-import { type VirtualClock } from './virtual-clock.js';
-
-export interface RatchetTesterParts {
-  readonly source: JobSource;
-  readonly clock: VirtualClock;
-  readonly settings: WorkerSettings;
-  readonly handlers: HandlerRegistry;
-  readonly retryPolicy: RetryPolicy;
-  readonly children: ChildIntake;
-  /** Undefined: there is no database. */
-  readonly transactions?: HandlerTransactions;
-  readonly messages: ClusterMessages;
-  readonly events: EngineEvents;
-  /** The node that events name. */
-  readonly nodeId: string;
-}
 
 /** What a `TestingModule` or an `INestApplication` has. */
 export interface AppUnderTest {
@@ -108,14 +92,14 @@ export class RatchetTester {
    * @throws NoTesterError when its engine runs by itself.
    */
   static of(app: AppUnderTest): RatchetTester {
-    let runtime: RatchetRuntime | undefined;
     try {
-      runtime = app.get(RatchetRuntime, { strict: false });
+      // A ManualRuntime has one.
+      const runtime = app.get(RatchetRuntime, { strict: false });
+      if ('tester' in runtime && runtime.tester instanceof RatchetTester) return runtime.tester;
     } catch {
       // Nest knows no such provider.
     }
-    if (!(runtime instanceof ManualRuntime)) throw new NoTesterError();
-    return runtime.tester;
+    throw new NoTesterError();
   }
 
   /** Executions whose handlers have not returned. */
@@ -196,11 +180,7 @@ export class RatchetTester {
    */
   async fire(scheduleId: string, { at, previous, missed }: FireOptions = {}): Promise<EnqueuedJob> {
     const id = await this.#scheduleTurn(() =>
-      this.#schedules.fire(scheduleId, {
-        ...(at ? { scheduledFor: at } : {}),
-        ...(previous ? { previous } : {}),
-        ...(missed === undefined ? {} : { missed }),
-      }),
+      this.#schedules.fire(scheduleId, defined({ scheduledFor: at, previous: previous, missed })),
     );
     const job = (await this.#parts.source.jobs()).find((one) => one.id === id);
     if (!job) throw new TypeError(`the job of schedule ${scheduleId} is not there`);
@@ -209,8 +189,7 @@ export class RatchetTester {
 
   /**
    * Moves the clock on. Timeouts and progress reports of running handlers happen on the way; jobs that become due wait for
-   * `runNext` or `drain`. Recurring
-   * schedules fire on the way, each occurrence at its time.
+   * `runNext` or `drain`. Recurring schedules fire on the way, each occurrence at its time.
    *
    * @throws InvalidTravelError
    *

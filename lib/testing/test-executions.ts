@@ -1,13 +1,19 @@
 import { setImmediate } from 'node:timers';
+import { type ClusterMessages } from '../cluster/cluster-messages.js';
+import { type ChildIntake, type HandlerRegistry } from '../jobs/handler-registry.js';
 import { type ExecutionOutcome } from '../jobs/job-status.js';
 import { type FailedExecution, RetryPolicy } from '../jobs/retry-policy.js';
+import { type EngineEvents } from '../observability/engine-events.js';
+import { type WorkerSettings } from '../options/worker-settings.js';
 import { type JobInfo } from '../scheduler/job-finder.js';
 import { type ClaimedJob, type LateOutcome, type Settlement } from '../store/job-store.js';
 import { realTime, within } from '../timing/clock.js';
 import { Executor, type RunningExecution } from '../worker/execution/execution.js';
+import { type HandlerTransactions } from '../worker/execution/handler-transactions.js';
 import { tellLost, tellSettled, tellStarted } from '../worker/running.js';
-import { type RatchetTesterParts } from './ratchet-tester.js';
+import { type JobSource } from './job-source.js';
 import { TestingNeedsDatabaseError } from './testing-errors.js';
+import { type VirtualClock } from './virtual-clock.js';
 
 /** What came of one execution. */
 export interface RanJob<Payload = unknown, Result = unknown> {
@@ -40,19 +46,21 @@ interface Cuttable {
   readonly cut: (kind: 'canceled' | 'released') => void;
 }
 
-type Parts = Pick<
-  RatchetTesterParts,
-  | 'source'
-  | 'clock'
-  | 'settings'
-  | 'handlers'
-  | 'retryPolicy'
-  | 'children'
-  | 'messages'
-  | 'transactions'
-  | 'events'
-  | 'nodeId'
->;
+/** What the tester uses of an application under test. */
+export interface RatchetTesterParts {
+  readonly source: JobSource;
+  readonly clock: VirtualClock;
+  readonly settings: WorkerSettings;
+  readonly handlers: HandlerRegistry;
+  readonly retryPolicy: RetryPolicy;
+  readonly children: ChildIntake;
+  /** Undefined: there is no database. */
+  readonly transactions?: HandlerTransactions;
+  readonly messages: ClusterMessages;
+  readonly events: EngineEvents;
+  /** The node that events name. */
+  readonly nodeId: string;
+}
 
 /** Runs claimed jobs by the engine's executor and records what became of them. */
 export class TestExecutions {
@@ -60,7 +68,7 @@ export class TestExecutions {
 
   /** @param turn - does work on the source when its turn has come. */
   constructor(
-    private readonly parts: Parts,
+    private readonly parts: RatchetTesterParts,
     private readonly turn: <T>(work: () => Promise<T>) => Promise<T>,
   ) {}
 
@@ -96,7 +104,7 @@ export class TestExecutions {
       clock,
       children,
       retryPolicy: failure,
-      ...(transactions ? { transactions } : {}),
+      transactions,
     });
     tellStarted(this.parts.events, job, job.waitedMs, this.#holder);
     const execution = executor.start(job, progressed);
