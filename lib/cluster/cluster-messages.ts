@@ -62,6 +62,13 @@ export class ClusterMessages {
     );
   }
 
+  /** As {@link ClusterMessages.onWakeup}, for one lane. */
+  onWakeupOf(lane: string, listener: (wakeup: Wakeup) => void): () => void {
+    return this.onWakeup((wakeup) => {
+      if (wakeup.lane === lane) listener(wakeup);
+    });
+  }
+
   onSignal(listener: (signal: ClusterSignal) => void): () => void {
     return this.#register(this.#signalListeners, listener, 'registerSignalListener', () =>
       this.coordinator.registerSignalListener(listener),

@@ -15,7 +15,6 @@ import { accepted, type Accepted, Backlog, type BacklogLimits, Gathering, KeyedT
 import { enqueueError, InsertRetry } from './insert-retry.js';
 import { type JoinedTransaction, JoinedTransactions } from './joined-transactions.js';
 import { type Buffered, SaveBuffer, UnsavedReport } from './save-buffer.js';
-import { type ServedLanes } from './served-lanes.js';
 import { type TransactionEnd } from './transaction-end.js';
 
 /** What became of one job; written into a caller's transaction, it is not there before that has committed, if it does. */
@@ -41,8 +40,8 @@ export interface IntakeOptions {
   readonly ambient?: () => unknown;
   /** How many jobs with keys may wait. */
   readonly limits?: BacklogLimits;
-  /** Told of the lanes that jobs go into. Must not throw. */
-  readonly lanes?: Pick<ServedLanes, 'note'> | undefined;
+  /** `note` hears of each job whose lane is not among the `served`. It must not throw. */
+  readonly lanes?: { readonly served: ReadonlySet<string>; note(lane: string): void };
   /** What `durability: 'buffered'` may keep in memory. */
   readonly buffer?: BacklogLimits;
   /** Hears of buffered jobs that are not saved. */
@@ -65,7 +64,7 @@ export class Intake {
   readonly #store: JobStore;
   readonly #messages: ClusterMessages;
   readonly #events: EngineEvents | undefined;
-  readonly #lanes: Pick<ServedLanes, 'note'> | undefined;
+  readonly #lanes: IntakeOptions['lanes'];
   readonly #enlistment: Enlistment;
   readonly #hasAmbient: boolean;
   readonly #inserts: InsertRetry;
@@ -264,7 +263,8 @@ export class Intake {
   }
 
   #noted(jobs: readonly NewJob[]): readonly NewJob[] {
-    if (this.#lanes) for (const { lane } of jobs) this.#lanes.note(lane);
+    const lanes = this.#lanes;
+    if (lanes) for (const { lane } of jobs) if (!lanes.served.has(lane)) lanes.note(lane);
     return jobs;
   }
 }

@@ -1,3 +1,4 @@
+import { type LaneWatch } from '../buckets/lane-watch.js';
 import { taken, tellRescued } from '../buckets/rescuer.js';
 import { counted } from '../errors/wording.js';
 import { type LineLogger } from '../logging/line-logger.js';
@@ -13,7 +14,6 @@ import {
 import { type LockStore } from '../store/lock-store.js';
 import { type Clock } from '../timing/clock.js';
 import { LeasedTask } from './leased-task.js';
-import { UnservedLanesReport } from './unserved-lanes-report.js';
 
 const MINUTE_MS = 60_000;
 const HOUR_MS = 60 * MINUTE_MS;
@@ -33,6 +33,7 @@ export interface MaintenanceParts {
   readonly locks: LockStore;
   readonly clock: Clock;
   readonly events: EngineEvents;
+  readonly lanes?: Pick<LaneWatch, 'sweep'>;
   readonly buckets?: Pick<BucketStore, 'agreeOnPriorities'>;
   /** Of recurring schedules. */
   readonly schedules?: { run(): Promise<void>; forget(signal: AbortSignal): Promise<void> };
@@ -47,8 +48,7 @@ export interface MaintenanceParts {
 /**
  * The housekeeping of the schema, each task on one node at a time: partitions ahead and retention every hour, and every
  * minute a look for jobs in lanes that nobody serves, for claims of buckets that do not exist, for priorities that the nodes of a lane have
- * switched off, and for recurring schedules that no
- * node has any more.
+ * switched off, and for recurring schedules that no node has any more.
  */
 export class Maintenance {
   readonly #tasks: readonly LeasedTask[];
@@ -58,8 +58,7 @@ export class Maintenance {
 
   constructor(parts: MaintenanceParts) {
     this.#parts = parts;
-    const { node, locks, clock, events, onError, store, logger } = parts;
-    const unserved = new UnservedLanesReport(logger);
+    const { node, locks, clock, events, onError } = parts;
     const shared = { node, locks, clock, events, onError };
     this.#tasks = [
       new LeasedTask({
@@ -94,7 +93,7 @@ export class Maintenance {
         keepMs: SWEEP_KEPT_MS,
         work: async (signal) => {
           await inTurn(
-            async () => unserved.tell(await store.unservedLanes()),
+            async () => parts.lanes?.sweep(),
             () => this.#orphans(signal),
             async () => parts.buckets?.agreeOnPriorities(),
             async () => parts.schedules?.run(),

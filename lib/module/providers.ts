@@ -1,5 +1,6 @@
 import { type FactoryProvider, type Provider } from '@nestjs/common';
 import { DiscoveryService, ExternalContextCreator, ModulesContainer } from '@nestjs/core';
+import { LaneWatch } from '../buckets/lane-watch.js';
 import { ClusterCoordinator } from '../cluster/cluster-coordinator.js';
 import { ClusterMessages } from '../cluster/cluster-messages.js';
 import { defaultCoordinator, PostgresCoordinator } from '../cluster/coordinators/postgres-coordinator.js';
@@ -12,7 +13,6 @@ import { counted, showValue } from '../errors/wording.js';
 import { refuseLocalCron } from '../handlers/adopted-cron.js';
 import { DiscoveredHandlers, explorerOf } from '../handlers/job.explorer.js';
 import { Intake } from '../intake/intake.js';
-import { ServedLanes } from '../intake/served-lanes.js';
 import { ChildIntake, HandlerRegistry } from '../jobs/handler-registry.js';
 import { textFault } from '../jobs/job-rules.js';
 import { DefaultRetryPolicy, RetryPolicy } from '../jobs/retry-policy.js';
@@ -22,7 +22,6 @@ import { DebugPoints, EngineEvents } from '../observability/engine-events.js';
 import { type RatchetEventName } from '../observability/ratchet-event-map.js';
 import { RatchetEvents } from '../observability/ratchet-events.js';
 import { type NodeInfo, RatchetMonitor } from '../observability/ratchet-monitor.js';
-import { lanesOfNode } from '../options/lanes.js';
 import { type ResolvedOptions } from '../options/resolve-options.js';
 import { DataSourceTransactions } from '../postgres/connections/data-source-transactions.js';
 import { PostgresBucketStore } from '../postgres/postgres-bucket-store.js';
@@ -222,10 +221,15 @@ export function engineProviders(ports: RatchetPorts): Provider[] {
       [ClusterCoordinator, NODE_ID],
       (coordinator, nodeId: string) => new ClusterMessages(coordinator, nodeId),
     ),
-    made(ServedLanes, [RESOLVED_OPTIONS, OPEN_STORE, HandlerRegistry, Clock], servedLanes),
+    made(
+      LaneWatch,
+      [RESOLVED_OPTIONS, OPEN_STORE, HandlerRegistry, Clock],
+      ({ engine: settings }: ResolvedOptions, store: JobStore, handlers, clock) =>
+        new LaneWatch({ store, settings, handlers, clock, logger: loggerOf('RatchetIntake') }),
+    ),
     made(
       Intake,
-      [OPEN_STORE, ClusterMessages, EngineEvents, DATABASE, RESOLVED_OPTIONS, ServedLanes],
+      [OPEN_STORE, ClusterMessages, EngineEvents, DATABASE, RESOLVED_OPTIONS, LaneWatch],
       (
         store: JobStore,
         messages,
@@ -461,22 +465,6 @@ export function recurringScheduler(
   { recurringTimeZone: timeZone }: ResolvedOptions,
 ): RecurringScheduler {
   return new RecurringScheduler({ store, maker, messages, events, handlers, results, timeZone });
-}
-
-/** What an application knows of the lanes that are served: its own, and those of the list of nodes. */
-function servedLanes(
-  { engine }: ResolvedOptions,
-  store: JobStore,
-  handlers: HandlerRegistry,
-  clock: Clock,
-): ServedLanes {
-  return new ServedLanes({
-    nodes: () => store.nodes(),
-    own: () => (engine.worker === true ? lanesOfNode(engine, handlers.lanes()).map(({ lane }) => lane) : []),
-    handlers: () => handlers.all().map(({ definition, owner }) => ({ lane: definition.lane, owner })),
-    clock,
-    logger: loggerOf('RatchetIntake'),
-  });
 }
 
 /** Factory of the provider. */

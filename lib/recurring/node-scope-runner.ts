@@ -2,6 +2,7 @@ import { showValue } from '../errors/wording.js';
 import { type AnnotatedSchedule } from '../jobs/recurrence.js';
 import { type ClaimedJob } from '../store/job-store.js';
 import { type Clock, Waiters, within } from '../timing/clock.js';
+import { faultDelayMs } from '../timing/retry.js';
 import { type NodeRun, NodeSchedule } from './node-schedule.js';
 import { jitterOf } from './occurrence-planner.js';
 import { type RecurringParts, ScheduleTimer } from './recurring-parts.js';
@@ -143,7 +144,7 @@ export class NodeScopeRunner {
     if (this.#stopped) return;
     const { now } = this.#time;
     if (!now) {
-      this.#wake(this.#parts.faults.delayMs(this.#failures));
+      this.#wake(faultDelayMs(this.#failures));
       return;
     }
     for (const entry of this.#entries) {
@@ -217,7 +218,7 @@ export class NodeScopeRunner {
       }
     } catch (error) {
       this.#failures += 1;
-      const delayMs = this.#time.now ? ASK_AGAIN_MS : faults.delayMs(this.#failures);
+      const delayMs = this.#time.now ? ASK_AGAIN_MS : faultDelayMs(this.#failures);
       this.#askAtMs = clock.monotonicMs() + delayMs;
       faults.failed(WHERE, error, delayMs);
     } finally {

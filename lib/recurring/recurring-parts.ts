@@ -2,18 +2,10 @@ import { type ClusterMessages } from '../cluster/cluster-messages.js';
 import { rankOf } from '../jobs/priority.js';
 import { type LineLogger } from '../logging/line-logger.js';
 import { type DebugPoints, type EngineEvents } from '../observability/engine-events.js';
+import { type FaultLog } from '../store/fault-log.js';
 import { type LockStore } from '../store/lock-store.js';
 import { type ScheduleStore } from '../store/schedule-store.js';
 import { Alarm, type Clock } from '../timing/clock.js';
-
-/** Who logs failed statements, at most a line a second for the whole node, and says when they work again. */
-export interface RecurringFaults {
-  /** With `retryInMs` it is tried again then, and {@link RecurringFaults.worked} follows. */
-  failed(where: string, error: unknown, retryInMs?: number): void;
-  worked(where: string): void;
-  /** How long to wait after the n-th failure in a row. */
-  delayMs(failures: number): number;
-}
 
 /** What the running side of recurring schedules is made of. */
 export interface RecurringParts {
@@ -24,7 +16,7 @@ export interface RecurringParts {
   readonly events: EngineEvents;
   readonly debug: DebugPoints;
   readonly logger: LineLogger;
-  readonly faults: RecurringFaults;
+  readonly faults: Pick<FaultLog, 'failed' | 'worked'>;
 }
 
 /** No lane of jobs: wakeups of it say that a schedule is due earlier than nodes may know. */

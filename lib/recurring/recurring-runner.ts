@@ -1,5 +1,6 @@
 import { type NodeRef } from '../store/job-store.js';
 import { RECURRING_LEASE } from '../store/schedule-store.js';
+import { faultDelayMs } from '../timing/retry.js';
 import { DueRound, LEASE_MS, type RoundResult } from './due-round.js';
 import { FiringPlanner } from './occurrence-planner.js';
 import { RECURRING_LANE, type RecurringParts, ScheduleTimer, tellSchedule } from './recurring-parts.js';
@@ -68,9 +69,7 @@ export class RecurringRunner {
     this.#notBeforeMs = this.#startedMs + yieldMs;
     const { messages, events } = this.#parts;
     this.#unregister = [
-      messages.onWakeup(({ lane, dueInMs }) => {
-        if (lane === RECURRING_LANE) this.dueIn(dueInMs ?? 0);
-      }),
+      messages.onWakeupOf(RECURRING_LANE, ({ dueInMs }) => this.dueIn(dueInMs ?? 0)),
       messages.onCatchUp(() => this.dueIn(0)),
       events.on('schedule_job_ended', () => this.#promoter.wake()),
       // Whose jobs they were is not told.
@@ -162,14 +161,14 @@ export class RecurringRunner {
     if (promotable) this.#promoter.wake();
     this.#contended = contended ? this.#contended + 1 : 0;
     if (nextInMs !== undefined) this.dueIn(nextInMs);
-    if (this.#contended > CONTENDED_AT_ONCE) this.dueIn(faults.delayMs(this.#contended - CONTENDED_AT_ONCE));
+    if (this.#contended > CONTENDED_AT_ONCE) this.dueIn(faultDelayMs(this.#contended - CONTENDED_AT_ONCE));
     else if (more || contended) this.#again = true;
   }
 
   #failed(error: unknown): void {
     const { faults, clock } = this.#parts;
     this.#failures += 1;
-    const delayMs = faults.delayMs(this.#failures);
+    const delayMs = faultDelayMs(this.#failures);
     faults.failed(WHERE, error, delayMs);
     this.#notBeforeMs = clock.monotonicMs() + delayMs;
     this.#again = false;
@@ -271,7 +270,7 @@ export class OccurrencePromoter {
       if (jobs.length >= LIMIT) this.#again = true;
     } catch (error) {
       this.#failures += 1;
-      const delayMs = faults.delayMs(this.#failures);
+      const delayMs = faultDelayMs(this.#failures);
       faults.failed('promotion of occurrences', error, delayMs);
       this.#again = false;
       // Also when the reply was lost: the jobs are there then, and polls find them.

@@ -71,9 +71,7 @@ export class Recurring {
     const ofNode = new NodeScopeRunner(parts.annotated, { ...parts, nodeId: node.id });
     this.#ofNode = ofNode;
     ofNode.start();
-    this.#unregister = parts.messages.onWakeup(({ lane }) => {
-      if (lane === RECURRING_LANE) ofNode.changed();
-    });
+    this.#unregister = parts.messages.onWakeupOf(RECURRING_LANE, () => ofNode.changed());
   }
 
   /** The database says that something is due in so many milliseconds. */

@@ -7,6 +7,7 @@ import { PostgresLockStore } from '../../lib/postgres/postgres-lock-store.js';
 import { type NodeRef } from '../../lib/store/job-store.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { FakeClock } from '../support/fake-clock.js';
+import { laneWatch } from '../support/lane-watch.js';
 import { createStore, newJob, registerTestNode } from '../support/store.js';
 
 describe('maintenance', () => {
@@ -175,6 +176,7 @@ describe('maintenance', () => {
       events,
       retention: { historyMs: day, executionMs: day, deadLetterMs: day },
       maxCrashRedeliveries: 3,
+      lanes: laneWatch({ store, logger: { warn: (line) => warnings.push(line) } }),
       logger: { log: () => {}, warn: (line) => warnings.push(line), error: () => {} },
       onError: (name, error) => warnings.push(`${name} ${String(error)}`),
     });

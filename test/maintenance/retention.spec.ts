@@ -28,7 +28,6 @@ function retaining(...reports: Partial<RetentionReport>[]) {
   const requests: RetentionRequest[] = [];
   const store = {
     ensurePartitions: () => Promise.resolve(14),
-    unservedLanes: () => Promise.resolve([]),
     rescueOrphans: () => Promise.resolve({ buckets: 0, recovered: 0, failed: 0 }),
     retain(request: RetentionRequest) {
       requests.push(request);

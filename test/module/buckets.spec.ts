@@ -2,7 +2,7 @@ import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from
 import { Injectable, type LoggerService } from '@nestjs/common';
 import { type TestingModule } from '@nestjs/testing';
 import { defineJob, Job, JobScheduler, RatchetBuckets, RatchetModule } from 'nestjs-ratchet';
-import { ServedLanes } from '../../lib/intake/served-lanes.js';
+import { LaneWatch } from '../../lib/buckets/lane-watch.js';
 import { EngineEvents } from '../../lib/observability/engine-events.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { Apps, ended } from './app.js';
@@ -113,7 +113,7 @@ describe('an enqueue', () => {
     const app = await enqueuer();
     await app.get(JobScheduler).enqueue(Mail);
     await app.get(JobScheduler).enqueue(Mail, undefined, { lane: 'mial' });
-    await app.get(ServedLanes, { strict: false }).settled();
+    await app.get(LaneWatch, { strict: false }).settled();
     const warned = lines.filter((line) => line.includes('which no live node serves'));
     expect(warned).toEqual([
       expect.stringContaining(
@@ -127,7 +127,7 @@ describe('the boot of a process that runs no jobs', () => {
   it('says that a definition of it names a lane that no node serves', async () => {
     await worker();
     const app = await enqueuer([Mails, Misspelt]);
-    await app.get(ServedLanes, { strict: false }).settled();
+    await app.get(LaneWatch, { strict: false }).settled();
     const warned = lines.filter((line) => line.includes('which no live node serves'));
     expect(warned).toEqual([
       expect.stringContaining('the definition of Misspelt.send names lane "mial", which no live node serves'),

@@ -12,6 +12,7 @@ import {
   type ScheduleMark,
   type ScheduleStore,
 } from '../../lib/store/schedule-store.js';
+import { faultKindOf } from '../../lib/store/store-fault.js';
 import { FakeClock } from '../support/fake-clock.js';
 import { scheduleSpec } from './schedule-fixture.js';
 
@@ -122,11 +123,13 @@ export function scriptedParts() {
     debug,
     logger: { log: say, warn: say, error: say },
     faults: {
-      failed: (where, _error, retryInMs) => void faults.push(`${where} ${retryInMs ?? 0}`),
+      failed: (where, error, retryInMs = 0) => {
+        faults.push(`${where} ${Math.ceil(retryInMs)}`);
+        return faultKindOf(error);
+      },
       worked: (where) => {
         if (faults.length > 0) faults.push(`${where} worked`);
       },
-      delayMs: (failures) => failures * 100,
     },
     rules: new RuleCache(),
   };

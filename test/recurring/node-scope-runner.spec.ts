@@ -251,9 +251,10 @@ describe('schedules of scope node', () => {
     database.away = true;
     runner.start();
     await pass(0);
-    await pass(500);
+    // In steps shorter than any wait after a failure.
+    for (let ms = 0; ms < 500; ms += 25) await pass(25);
     database.away = false;
-    await pass(1_000);
+    for (let ms = 0; ms < 2_000; ms += 25) await pass(25);
     await pass(10_000);
     expect(times()).toEqual([10]);
   });

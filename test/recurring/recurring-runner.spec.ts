@@ -12,6 +12,12 @@ const HOUR_MS = 3_600_000;
 const unknown = (): StoreError => new StoreError('unknown', 'STORE_FAULT: cut', undefined);
 const due = (id: string): ReturnType<typeof dueAnswer> => dueAnswer({ due: [dueSchedule({ id })] });
 
+/** Waits double from 100 ms, and chance takes up to half off each: this puts it back. */
+const withoutJitter = (faults: string[]): string[] =>
+  faults.map((line) =>
+    line.replace(/\d+$/, (ms) => String(100 * 2 ** Math.ceil(Math.log2(Number(ms) / 100)))),
+  );
+
 describe('the runner of recurring schedules', () => {
   const runners: RecurringRunner[] = [];
   afterEach(() => Promise.all(runners.splice(0).map((runner) => runner.stop())));
@@ -188,10 +194,10 @@ describe('the runner of recurring schedules', () => {
     runner.start();
     await pass(0);
     expect(woken).toEqual(['default true']);
-    expect(faults).toEqual(['recurring schedules 100']);
+    expect(withoutJitter(faults)).toEqual(['recurring schedules 100']);
     await pass(101);
     expect(schedules.asked.due).toBe(2);
-    expect(faults).toEqual(['recurring schedules 100', 'recurring schedules worked']);
+    expect(withoutJitter(faults)).toEqual(['recurring schedules 100', 'recurring schedules worked']);
   });
 
   it('backs off while the database is away, whatever wakes it, and goes on when it is back', async () => {
@@ -200,19 +206,19 @@ describe('the runner of recurring schedules', () => {
     runner.start();
     await pass(0);
     for (let wakeups = 0; wakeups < 10; wakeups += 1) tellSchedule(messages);
-    await pass(50);
+    await pass(25);
     runner.dueIn(0);
-    await pass(49);
+    await pass(24);
     expect(schedules.asked.due).toBe(1);
-    await pass(2);
+    await pass(52);
     expect(schedules.asked.due).toBe(2);
     await pass(201);
-    await pass(301);
+    await pass(401);
     expect(schedules.firings).toHaveLength(1);
-    expect(faults).toEqual([
+    expect(withoutJitter(faults)).toEqual([
       'recurring schedules 100',
       'recurring schedules 200',
-      'recurring schedules 300',
+      'recurring schedules 400',
       'recurring schedules worked',
     ]);
   });
@@ -340,7 +346,10 @@ describe('the runner of recurring schedules', () => {
     expect(schedules.asked.promote).toBe(1);
     await pass(101);
     expect(schedules.asked.promote).toBe(2);
-    expect(faults).toEqual(['promotion of occurrences 100', 'promotion of occurrences worked']);
+    expect(withoutJitter(faults)).toEqual([
+      'promotion of occurrences 100',
+      'promotion of occurrences worked',
+    ]);
   });
 
   it('stops at any time, twice too, and leaves nothing behind', async () => {

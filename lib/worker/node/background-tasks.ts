@@ -1,4 +1,5 @@
-import { type FallbackHost, FallbackWatch } from '../../buckets/fallback-watch.js';
+import { FallbackBuckets, type FallbackHost } from '../../buckets/fallback-buckets.js';
+import { LaneWatch } from '../../buckets/lane-watch.js';
 import { Rescuer } from '../../buckets/rescuer.js';
 import { AwaitedEnds } from '../../cluster/awaited-ends.js';
 import { failureHandlersOf } from '../../jobs/job-failure.js';
@@ -11,7 +12,6 @@ import { ScheduleSweep } from '../../recurring/schedule-registration.js';
 import { type NodeRef } from '../../store/job-store.js';
 import { MissingScheduleStore } from '../../store/missing-stores.js';
 import { type ScheduleStore } from '../../store/schedule-store.js';
-import { faultDelayMs } from '../../timing/retry.js';
 import { type NodeParts } from '../parts.js';
 import { BlockedLanes } from './blocked-lanes.js';
 import { type NodeBuckets } from './node-buckets.js';
@@ -27,7 +27,8 @@ export class BackgroundTasks {
   readonly rescuer: Rescuer;
   readonly awaitedEnds: AwaitedEnds;
   readonly #node: NodeParts;
-  readonly #fallback: FallbackWatch | undefined;
+  readonly #laneWatch: LaneWatch;
+  readonly #fallback: FallbackBuckets | undefined;
   readonly #blocked: BlockedLanes;
   #maintenance: Maintenance | undefined;
   #partitions: { readonly days: number; readonly atMs: number } | undefined;
@@ -37,7 +38,8 @@ export class BackgroundTasks {
     this.recurring = node.settings.worker === true ? recurringOf(node) : undefined;
     this.rescuer = rescuerOf(node);
     this.awaitedEnds = new AwaitedEnds(node);
-    this.#fallback = node.runnable.length > 0 ? fallbackWatchOf(node, buckets) : undefined;
+    this.#laneWatch = new LaneWatch(node);
+    this.#fallback = node.runnable.length > 0 ? fallbackBucketsOf(node, this.#laneWatch, buckets) : undefined;
     this.#blocked = new BlockedLanes(node, lanes, buckets);
   }
 
@@ -86,10 +88,9 @@ export class BackgroundTasks {
       clock,
       events,
       logger,
-      ...(buckets && { buckets }),
-      ...(schedules && {
-        schedules: new ScheduleSweep({ store: schedules, convergenceMs, historyMs, logger }),
-      }),
+      buckets,
+      lanes: this.#laneWatch,
+      schedules: schedules && new ScheduleSweep({ store: schedules, convergenceMs, historyMs, logger }),
       retention: { historyMs, historyBytes, executionMs: executionsMs, deadLetterMs },
       maxCrashRedeliveries: settings.maxCrashRedeliveries,
       onPartitions: (days) => (this.#partitions = { days, atMs: clock.monotonicMs() }),
@@ -128,18 +129,19 @@ function rescuerOf({
   });
 }
 
-function fallbackWatchOf(
+function fallbackBucketsOf(
   { store, clock, events, settings, logger, faults, runnable }: NodeParts,
+  lanes: LaneWatch,
   host: FallbackHost,
-): FallbackWatch {
-  return new FallbackWatch({
+): FallbackBuckets {
+  return new FallbackBuckets({
     store,
     clock,
     events,
     logger,
     host,
     handlers: runnable,
-    serveLanes: settings.serveLanes,
+    lanes,
     afterMs: settings.fallbackAfterMs,
     onFault: (error) => void faults.failed('the look for lanes that nobody serves', error),
   });
@@ -160,11 +162,7 @@ function recurringOf(node: NodeParts): Recurring | undefined {
     events,
     debug,
     logger,
-    faults: {
-      failed: (where, error, retryInMs) => void faults.failed(where, error, retryInMs),
-      worked: (where) => faults.worked(where),
-      delayMs: (failures) => faultDelayMs(failures),
-    },
+    faults,
     run: (job) => executor.start(job),
     othersRun: (ref) => othersRun(node, ref),
   });

@@ -1,6 +1,6 @@
 import { uuidv7 } from 'uuidv7';
 import { Bucket } from '../../buckets/bucket.js';
-import { type FallbackHost } from '../../buckets/fallback-watch.js';
+import { type FallbackHost } from '../../buckets/fallback-buckets.js';
 import { describeError } from '../../errors/describe-error.js';
 import { Throttle } from '../../logging/throttle.js';
 import { type PlannedBucket, type ServedLane } from '../../options/lanes.js';
@@ -135,7 +135,7 @@ export class NodeBuckets implements FallbackHost {
     this.#stopLoops();
   }
 
-  // What the watch for lanes that nobody serves needs: see FallbackHost.
+  // What FallbackBuckets needs: see FallbackHost.
 
   get buckets(): readonly Bucket[] {
     return this.all.flatMap(({ isFallback, row, hasEnded }) => (isFallback && !hasEnded ? [row] : []));

@@ -1,15 +1,16 @@
 import { beforeEach, describe, expect, it } from '@jest/globals';
-import { type LaneOfHandler, ServedLanes } from '../../lib/intake/served-lanes.js';
+import { LaneWatch } from '../../lib/buckets/lane-watch.js';
+import { resolveOptions } from '../../lib/options/resolve-options.js';
 import { FakeClock } from '../support/fake-clock.js';
 
-describe('ServedLanes', () => {
+describe('LaneWatch', () => {
   let clock: FakeClock;
   let lines: string[];
   let looks: number;
   let nodes: { lanes: string[] }[] | Error;
   let own: string[];
-  let handlers: LaneOfHandler[];
-  let lanes: ServedLanes;
+  let handlers: { lane: string; owner: string }[];
+  let lanes: LaneWatch;
 
   beforeEach(() => {
     clock = new FakeClock();
@@ -18,18 +19,33 @@ describe('ServedLanes', () => {
     nodes = [{ lanes: ['default', 'mail'] }, { lanes: ['reports'] }];
     own = [];
     handlers = [];
-    lanes = new ServedLanes({
-      nodes: async () => {
-        looks += 1;
-        if (!Array.isArray(nodes)) throw nodes;
-        return nodes;
-      },
-      own: () => own,
-      handlers: () => handlers,
-      clock,
-      logger: { warn: (line) => void lines.push(line) },
-    });
+    lanes = watch((line) => void lines.push(line));
   });
+
+  function watch(warn: (line: string) => void): LaneWatch {
+    return new LaneWatch({
+      store: {
+        nodes: async () => {
+          looks += 1;
+          if (!Array.isArray(nodes)) throw nodes;
+          return nodes as never;
+        },
+        unservedLanes: async () => [],
+      },
+      settings: {
+        ...resolveOptions({ dataSource: 'none' }).engine,
+        get serveLanes() {
+          return own;
+        },
+      },
+      handlers: {
+        all: () => handlers.map(({ lane, owner }) => ({ definition: { lane }, owner })) as never,
+        lanes: () => own,
+      },
+      clock,
+      logger: { warn },
+    });
+  }
 
   async function note(...names: string[]): Promise<void> {
     for (const name of names) lanes.note(name);
@@ -118,16 +134,8 @@ describe('ServedLanes', () => {
   });
 
   it('is stopped by no logger', async () => {
-    lanes = new ServedLanes({
-      nodes: () => Promise.resolve([{ lanes: [] }]),
-      own: () => [],
-      handlers: () => [],
-      clock,
-      logger: {
-        warn: () => {
-          throw new Error('no disk');
-        },
-      },
+    lanes = watch(() => {
+      throw new Error('no disk');
     });
     lanes.note('a');
     await lanes.settled();

@@ -1,9 +1,10 @@
 import { beforeEach, describe, expect, it } from '@jest/globals';
 import { type Bucket } from '../../lib/buckets/bucket.js';
-import { type FallbackHost, FallbackWatch } from '../../lib/buckets/fallback-watch.js';
+import { type FallbackHost, FallbackBuckets } from '../../lib/buckets/fallback-buckets.js';
 import { EngineEvents } from '../../lib/observability/engine-events.js';
 import { type FallbackNeed, type StarvingStream } from '../../lib/store/job-store.js';
 import { FakeClock } from '../support/fake-clock.js';
+import { laneWatch } from '../support/lane-watch.js';
 
 const NODE = { id: 'a', epoch: '1' };
 
@@ -30,7 +31,7 @@ class Host implements FallbackHost {
   }
 }
 
-describe('FallbackWatch', () => {
+describe('FallbackBuckets', () => {
   let clock: FakeClock;
   let host: Host;
   let streams: StarvingStream[];
@@ -44,7 +45,7 @@ describe('FallbackWatch', () => {
   let known: (readonly string[])[];
   let taken: boolean;
   let events: EngineEvents;
-  let watch: FallbackWatch;
+  let watch: FallbackBuckets;
 
   const stream = (lane: string, overrides: Partial<StarvingStream> = {}): StarvingStream => ({
     lane,
@@ -70,7 +71,7 @@ describe('FallbackWatch', () => {
     [faulty, known] = [new Set(), []];
     taken = false;
     events = new EngineEvents();
-    watch = new FallbackWatch({
+    watch = new FallbackBuckets({
       store: {
         starving: ({ afterMs, known: ids }) => {
           known.push(ids);
@@ -92,7 +93,8 @@ describe('FallbackWatch', () => {
       host,
       handlers: [{ name: 'mail.send', version: 1 }],
       afterMs: 150_000,
-      logger: { log: (line) => lines.push(line), warn: (line) => lines.push(line) },
+      logger: { log: (line) => lines.push(line) },
+      lanes: laneWatch({ logger: { warn: (line) => lines.push(line) } }),
       onFault: (error) => faults.push(error),
     });
     watch.attend(NODE);

@@ -1,18 +1,11 @@
-import { counted, nearest } from '../errors/wording.js';
-import { JOB_PRIORITIES, priorityOf } from '../jobs/priority.js';
 import { type LineLogger } from '../logging/line-logger.js';
 import { type EngineEvents } from '../observability/engine-events.js';
-import {
-  type HandlerFilter,
-  type JobStore,
-  type NodeRef,
-  type StarvingAnswer,
-  type StarvingStream,
-} from '../store/job-store.js';
+import { type HandlerFilter, type JobStore, type NodeRef, type StarvingAnswer } from '../store/job-store.js';
 import { type Clock } from '../timing/clock.js';
 import { PeriodicTask } from '../timing/periodic-task.js';
 import { spread } from '../timing/retry.js';
 import { Bucket } from './bucket.js';
+import { type LaneWatch } from './lane-watch.js';
 
 /** A node looks at least this often, and five times while a job comes to be due for long. */
 const LONGEST_WAIT_MS = 30_000;
@@ -21,8 +14,6 @@ const LOOKS = 5;
 const JITTER = 0.2;
 /** After so many looks that found nothing for it, a fallback bucket ends. */
 const IDLE_LOOKS = 3;
-/** From so many on the store has stopped counting. */
-const COUNTED = 1_000;
 
 /** Who runs the jobs of a fallback bucket. */
 export interface FallbackHost {
@@ -38,39 +29,35 @@ export interface FallbackHost {
   retire(bucket: Bucket): void;
 }
 
-export interface FallbackWatchParts {
+export interface FallbackBucketsParts {
   readonly store: Pick<JobStore, 'starving' | 'openFallback' | 'fallbackNeeded' | 'setBucketStatus'>;
   readonly clock: Clock;
   readonly events: EngineEvents;
   readonly host: FallbackHost;
   /** What the node can run. */
   readonly handlers: readonly HandlerFilter[];
-  /** The only lanes that it may make a bucket for; absent: any. */
-  readonly serveLanes?: readonly string[] | undefined;
+  readonly lanes: LaneWatch;
   readonly afterMs: number;
-  readonly logger: Pick<LineLogger, 'log' | 'warn'>;
+  readonly logger: Pick<LineLogger, 'log'>;
   readonly onFault: (error: unknown) => void;
 }
 
 /**
- * Looks for due jobs that no bucket of a live node serves, and sees to it that they run all the same: a node that has their handlers
- * makes a fallback bucket for their lane, one in the whole cluster, and says what is misconfigured.
+ * Gets due jobs run that no bucket of a live node serves. When {@link LaneWatch} finds that a lane starves, a node that has the handlers
+ * opens a fallback bucket for it: one in the whole cluster, for every priority.
  *
- * A lane must starve in two looks in a row, so that a node that is restarted is no news. The bucket serves every priority of
- * the lane. It ends when other buckets serve all that it could run, or when there has been nothing to run for a while; when its node
+ * The bucket ends when other buckets serve all that it could run, or when there has been nothing to run for a while; when its node
  * leaves or dies, it goes the way of that node's other buckets, and another node's next look makes the next one.
  */
-export class FallbackWatch {
-  readonly #parts: FallbackWatchParts;
+export class FallbackBuckets {
+  readonly #parts: FallbackBucketsParts;
   #node: NodeRef | undefined;
   readonly #looks: PeriodicTask;
   #stopped = false;
-  /** Lanes that starved when it looked last. */
-  #starved = new Set<string>();
   /** Looks in a row that found nothing for a bucket. */
   readonly #idleLooks = new Map<string, number>();
 
-  constructor(parts: FallbackWatchParts) {
+  constructor(parts: FallbackBucketsParts) {
     this.#parts = parts;
     this.#looks = new PeriodicTask({
       clock: parts.clock,
@@ -99,41 +86,30 @@ export class FallbackWatch {
   }
 
   async #look(): Promise<void> {
-    const { store, host, handlers, serveLanes, afterMs, events } = this.#parts;
+    const { store, host, handlers, lanes, afterMs, events } = this.#parts;
     const node = this.#node;
     if (!node) return;
     // One that fails does not keep the look from the others.
     const failed = (error: unknown): void => this.#failed(error);
     for (const bucket of host.buckets) await this.#judge(bucket).catch(failed);
     const answer = await store.starving({ node, handlers, afterMs, known: host.known });
-    const lanes = new Set(
-      answer.streams.map(({ lane }) => lane).filter((lane) => serveLanes?.includes(lane) ?? true),
-    );
-    for (const lane of lanes) {
-      if (this.#starved.has(lane)) await this.#open(node, lane, answer).catch(failed);
-    }
-    this.#starved = lanes;
-    events.emit('fallback_looked', { node: node.id, starving: [...lanes] });
+    const { now, still } = lanes.starving(answer);
+    for (const lane of still) await this.#open(node, lane, answer).catch(failed);
+    events.emit('fallback_looked', { node: node.id, starving: now });
   }
 
   #failed(error: unknown): void {
     if (!this.#stopped) this.#parts.onFault(error);
   }
 
-  async #open(node: NodeRef, lane: string, { streams, served }: StarvingAnswer): Promise<void> {
-    const { store, host, events, logger } = this.#parts;
+  async #open(node: NodeRef, lane: string, answer: StarvingAnswer): Promise<void> {
+    const { store, host, events, lanes } = this.#parts;
     if (this.#stopped) return;
     const ref = await store.openFallback({ node, lane, known: host.known });
     if (!ref) return;
     const bucket = new Bucket(ref, store, events);
     events.emit('fallback', { bucket: ref.id, lane, change: 'opened' });
-    logger.warn(
-      warning(
-        lane,
-        streams.filter((stream) => stream.lane === lane),
-        served,
-      ),
-    );
+    lanes.tellFallback(lane, answer);
     host.open(bucket);
   }
 
@@ -157,28 +133,4 @@ export class FallbackWatch {
     logger.log(`lane "${lane}": ${why}: its fallback bucket on this node ends`);
     host.retire(bucket);
   }
-}
-
-/** One line: which jobs, since when, and what is missing in the configuration. */
-function warning(lane: string, streams: readonly StarvingStream[], served: readonly string[]): string {
-  const jobs = streams.map(({ priority, due, oldestMs, names }) => {
-    const count = due >= COUNTED ? `${due} or more due jobs` : counted(due, 'due job');
-    return `${count} of priority ${priorityOf(priority)}, the oldest for ${Math.round(oldestMs / 1_000)} s (${[...names].sort().join(', ')})`;
-  });
-  const rest = 'a fallback bucket of this node runs them until one does';
-  const near = nearest(lane, served);
-  if (!served.includes(lane)) {
-    return (
-      `no live node serves lane "${lane}": ${jobs.join('; ')}; ${rest}; add it to lanes, or fix the name where they are enqueued` +
-      (near === undefined ? '' : `; nearest: ${near}`)
-    );
-  }
-  const priorities = JOB_PRIORITIES.filter((name) =>
-    streams.some(({ priority }) => priorityOf(priority) === name),
-  );
-  const options = priorities.map((name) => `lanes.${lane}.buckets.${name}`);
-  return (
-    `no live node serves priority ${priorities.join(', ')} of lane "${lane}": ${jobs.join('; ')}; ${rest}; ` +
-    `give ${options.join(', ')} a bucket on some node, or cancel them`
-  );
 }

@@ -1,0 +1,14 @@
+import { LaneWatch, type LaneWatchParts } from '../../lib/buckets/lane-watch.js';
+import { resolveOptions } from '../../lib/options/resolve-options.js';
+import { FakeClock } from './fake-clock.js';
+
+/** Unless the parts say otherwise, that of a process with the default settings, no handlers and an empty store. */
+export function laneWatch(parts: Partial<LaneWatchParts> & Pick<LaneWatchParts, 'logger'>): LaneWatch {
+  return new LaneWatch({
+    store: { nodes: async () => [], unservedLanes: async () => [] },
+    settings: resolveOptions({ dataSource: 'none' }).engine,
+    handlers: { all: () => [], lanes: () => [] },
+    clock: new FakeClock(),
+    ...parts,
+  });
+}
