@@ -115,7 +115,7 @@ export class Rescuer {
     }
     if (taken(bucket) === 0) return;
     const counts = { recovered, failed, ...(unbegun > 0 ? { unbegun } : {}) };
-    tellRescued(events, { buckets: 1, ...counts, ...(buried ? { buried } : {}) });
+    tellRescued(events, { buckets: 1, ...counts, buried });
     logger.warn(`bucket ${id} of lane "${lane}", lost by node ${node.id}: ${rescuedLine(counts)}`);
   }
 

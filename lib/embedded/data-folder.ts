@@ -5,7 +5,7 @@ import { basename, dirname, join, resolve } from 'node:path';
 import { describeError } from '../errors/describe-error.js';
 import { EmbeddedFolderError, EmbeddedVersionError } from '../errors/subpath-errors.js';
 import { loggerOf } from '../logging/line-logger.js';
-import { LOGIN } from './postmaster.js';
+import { isLive, LOGIN } from './postmaster.js';
 import { type Programs, reachablePlace, requireOwned } from './programs.js';
 
 const logger = loggerOf('RatchetEmbedded');
@@ -151,14 +151,5 @@ function withoutLinks(path: string): string {
     return withoutLinks(resolve(parent, readlinkSync(path)));
   } catch {
     return join(parent, basename(path));
-  }
-}
-
-function isLive(pid: number): boolean {
-  try {
-    process.kill(pid, 0);
-    return true;
-  } catch (error) {
-    return describeError(error).code === 'EPERM';
   }
 }

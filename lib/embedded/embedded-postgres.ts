@@ -1,3 +1,5 @@
+/** Starts, joins and stops the development server of a data folder, under a lock file that processes share. */
+
 import { randomBytes } from 'node:crypto';
 import { open, readFile, rm, stat, utimes } from 'node:fs/promises';
 import { createServer } from 'node:net';

@@ -1,3 +1,5 @@
+/** Finds out whether a server runs on a data folder, and whether it is ours. */
+
 import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { realpath, rm } from 'node:fs/promises';
@@ -61,7 +63,7 @@ export async function findPostmaster(dataDir: string): Promise<Postmaster | unde
 }
 
 /** What the folder says of its server. */
-export function readPidFile(dataDir: string): Postmaster | undefined {
+function readPidFile(dataDir: string): Postmaster | undefined {
   try {
     const lines = readFileSync(pidFile(dataDir), 'utf8').split('\n');
     const pid = Number.parseInt(lines[0] ?? '', 10);
@@ -77,13 +79,19 @@ function pidFile(dataDir: string): string {
   return join(dataDir, 'postmaster.pid');
 }
 
-/** Pids are used again, and a container without an init leaves zombies: alive alone says little. */
-function isLivePostgres(pid: number): boolean {
+/** Whether a process of that id exists, whoever owns it. */
+export function isLive(pid: number): boolean {
   try {
     process.kill(pid, 0);
+    return true;
   } catch (error) {
-    if (describeError(error).code !== 'EPERM') return false;
+    return describeError(error).code === 'EPERM';
   }
+}
+
+/** Pids are used again, and a container without an init leaves zombies: alive alone says little. */
+function isLivePostgres(pid: number): boolean {
+  if (!isLive(pid)) return false;
   const state = programOf(pid);
   return state === undefined || (!state.startsWith('Z') && state.includes('postgres'));
 }

@@ -1,3 +1,5 @@
+/** Finds PostgreSQL's programs and runs them. Under root they run as another user, from a place which that user can reach. */
+
 import { type ChildProcess, spawn, type SpawnOptions } from 'node:child_process';
 import { createHash, randomBytes } from 'node:crypto';
 import { chmod, cp, lstat, realpath, rename, rm } from 'node:fs/promises';

@@ -1,6 +1,8 @@
+/** Judges a snapshot: whether the process is live, whether it is ready, and what is degraded. */
+
 import { type RatchetSnapshot } from '../index.js';
 
-/** Settles would soon have to make their own. */
+/** With fewer days of history partitions ahead, recording a job would soon have to make its own. */
 const FEWEST_DAYS = 3;
 
 /** Why the process should be started again; undefined when it should not. What a restart does not mend is no reason. */
@@ -50,48 +52,46 @@ export function whyNotReady(snapshot: RatchetSnapshot): string | undefined {
 export function degradations(snapshot: RatchetSnapshot): string[] {
   const { coordinator, partitions, faults, lanes, heartbeat, state, eventLoop } = snapshot;
   const found: string[] = [];
-  const say = (is: boolean, what: () => string): void => {
-    if (is) found.push(what());
-  };
   if (state !== 'running') return found;
-  say(
-    coordinator.state === 'down',
-    () =>
+  if (coordinator.state === 'down') {
+    found.push(
       `messages of other nodes do not arrive (${coordinator.detail ?? 'no reason given'}): work is found by polling`,
-  );
-  say(faults.standing.length > 0, () => `fails and is tried again: ${faults.standing.join(', ')}`);
+    );
+  }
+  if (faults.standing.length > 0) {
+    found.push(`fails and is tried again: ${faults.standing.join(', ')}`);
+  }
   for (const { lane, handlers, aborted, sinceMs } of snapshot.blocked ?? []) {
     const deaf = aborted > 0 ? ` (${aborted} of them canceled or timed out)` : '';
     found.push(
       `lane "${lane}" is blocked: jobs are due, and all slots have been held for ${Math.floor(sinceMs / 60_000)} minutes by ${handlers.join(', ')}${deaf}`,
     );
   }
-  if (partitions) {
-    say(
-      partitions.daysAhead < FEWEST_DAYS,
-      () =>
-        `history partitions exist for ${partitions.daysAhead} more ${partitions.daysAhead === 1 ? 'day' : 'days'} only`,
+  if (partitions && partitions.daysAhead < FEWEST_DAYS) {
+    found.push(
+      `history partitions exist for ${partitions.daysAhead} more ${partitions.daysAhead === 1 ? 'day' : 'days'} only`,
     );
   }
   if (heartbeat) {
     const ageMs = heartbeat.acknowledgedAgeMs ?? 0;
-    say(ageMs > heartbeat.graceMs / 2, () => `the last acknowledged heartbeat is ${ageMs} ms old`);
+    if (ageMs > heartbeat.graceMs / 2) {
+      found.push(`the last acknowledged heartbeat is ${ageMs} ms old`);
+    }
   }
-  if (eventLoop && heartbeat) {
-    say(
-      eventLoop.worstMs > heartbeat.graceMs,
-      () => `the event loop stood still for ${eventLoop.worstMs} ms within the last minute`,
-    );
+  if (eventLoop && heartbeat && eventLoop.worstMs > heartbeat.graceMs) {
+    found.push(`the event loop stood still for ${eventLoop.worstMs} ms within the last minute`);
   }
   for (const { lane, kind, status } of snapshot.buckets) {
-    say(
-      kind === 'fallback' && status === 'active',
-      () =>
+    if (kind === 'fallback' && status === 'active') {
+      found.push(
         `jobs of lane "${lane}" run in a fallback bucket: let a node serve the lane and their priority (serveLanes, lanes)`,
-    );
+      );
+    }
   }
   for (const { lane, bucket } of lanes) {
-    say(bucket === undefined, () => `lane "${lane}" has no bucket: nothing of it is claimed`);
+    if (bucket === undefined) {
+      found.push(`lane "${lane}" has no bucket: nothing of it is claimed`);
+    }
   }
   return found;
 }

@@ -3,6 +3,5 @@
  *
  * @packageDocumentation
  */
-export { RatchetHealthIndicator } from './ratchet-health.indicator.js';
+export { RatchetHealthIndicator, type HealthDetails, type HealthResult } from './ratchet-health.indicator.js';
 export { RatchetHealthModule } from './ratchet-health.module.js';
-export { type HealthDetails, type HealthResult } from './ratchet-health.indicator.js';

@@ -1,3 +1,5 @@
+/** The health indicator, its results, and the loading of terminus, which is an optional peer. */
+
 import { HealthPackageMissingError, type RatchetMonitor, type RatchetSnapshot } from '../index.js';
 import { degradations, whyNotLive, whyNotReady } from './health-rules.js';
 

@@ -17,7 +17,7 @@ import { LeasedTask } from './leased-task.js';
 
 const MINUTE_MS = 60_000;
 const HOUR_MS = 60 * MINUTE_MS;
-/** Of the minute: when its holder is gone, the next one of another node finds the lease free. */
+/** Just under the sweeps' interval: when the holder is gone, the next sweep of another node finds the lease free. */
 const SWEEP_KEPT_MS = 0.9 * MINUTE_MS;
 /** Days of history partitions that exist ahead of time. */
 export const PARTITION_DAYS = 14;
@@ -178,7 +178,7 @@ export class Maintenance {
   }
 }
 
-/** All of them, whatever becomes of one: what the first of those that fail says is thrown in the end. */
+/** Runs every step, also after one has failed, and then throws the first failure. */
 async function inTurn(...steps: (() => Promise<unknown>)[]): Promise<void> {
   const failures: unknown[] = [];
   for (const step of steps) await step().catch((error: unknown) => void failures.push(error));

@@ -1,3 +1,5 @@
+/** The internal events of the engine, their emitter, and the debug points at which tests can hold it. */
+
 import { neverThrowing } from '../logging/line-logger.js';
 import {
   type ExecutionEvent,
@@ -15,13 +17,13 @@ export interface SettledExecution extends ExecutionEvent {
   readonly bucket: string;
   readonly outcome: string;
   /** As it is stored. */
-  readonly error?: string | undefined;
+  readonly error?: string;
   /** Of the job, this outcome included. */
   readonly failures: number;
   readonly crashes: number;
-  readonly delayMs?: number | undefined;
+  readonly delayMs?: number;
   /** Until the body ended, or timed out; none when it was given back before. */
-  readonly durationMs?: number | undefined;
+  readonly durationMs?: number;
   /** False: it only waited in a buffer, and was given back. */
   readonly begun?: boolean;
 }
@@ -174,7 +176,7 @@ export interface EngineEventMap {
     readonly scheduleId: string;
     readonly scheduledFor: Date;
     readonly outcome: string;
-    readonly error?: string | undefined;
+    readonly error?: string;
   };
   /** Messages of other nodes arrive again (or for the first time), or do not: then work is found by polling. */
   coordinator: { readonly state: 'up' | 'down'; readonly detail: string };

@@ -1,6 +1,6 @@
 /**
  * The catalogue of {@link RatchetEvents}: every event with what it carries, in this file only. Names are `<thing>.<past
- * tense>`; later features add theirs here. An event says what **this process** did; none is sent to other processes.
+ * tense>`. An event says what **this process** did; none is sent to other processes.
  */
 export interface RatchetEventMap {
   /** This process enqueued a job, and its commit was heard of. */
@@ -91,7 +91,7 @@ export interface ExecutionEvent extends JobEvent {
   readonly node: string;
   /** The claim: with `jobId` it names one execution for ever. */
   readonly claimSeq: string;
-  /** The how-many-eth execution of the job this is, from 1. */
+  /** The number of this execution of the job, from 1. */
   readonly execution: number;
 }
 

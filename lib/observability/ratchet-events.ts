@@ -1,3 +1,5 @@
+/** The events that an application can listen to, and how each is made from the engine's own. */
+
 import { InvalidListenerError, UnknownEventError } from '../errors/control-errors.js';
 import { nearest } from '../errors/wording.js';
 import { neverThrowing } from '../logging/line-logger.js';
@@ -117,16 +119,12 @@ export class RatchetEvents {
     inOwnContext(() => {
       try {
         const result = listener(payload);
-        if (isObject(result)) Promise.resolve(result).then(undefined, fail);
+        if (typeof result === 'object' && result !== null) Promise.resolve(result).then(undefined, fail);
       } catch (error) {
         fail(error);
       }
     });
   }
-}
-
-function isObject(value: unknown): value is object {
-  return typeof value === 'object' && value !== null;
 }
 
 /** Hears the engine for one event of the catalogue, and tells what it makes of it. Returns the function that unregisters. */

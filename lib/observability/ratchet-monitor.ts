@@ -1,3 +1,5 @@
+/** The monitor that an application injects, and the types of what it shows. */
+
 import { type LaneBlockedEvent } from './ratchet-event-map.js';
 
 /** Where a {@link RatchetMonitor} looks. */

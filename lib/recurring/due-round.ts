@@ -11,15 +11,16 @@ import {
   type FiringOutcome,
 } from '../store/schedule-store.js';
 import { faultKindOf, mayBeOneRow } from '../store/store-fault.js';
-import { type Clock } from '../timing/clock.js';
 import { LongCounts } from './long-counts.js';
 import { type FiringPlanner } from './occurrence-planner.js';
 import { type RecurringParts } from './recurring-parts.js';
 import {
   type BrokenSchedules,
-  MissedLines,
+  missedCount,
+  missedTally,
   type OccurrenceReport,
-  RefusedLines,
+  type OccurrenceTally,
+  refusedTally,
 } from './schedule-reports.js';
 
 /** A node that is gone holds up the others for so long at most. */
@@ -32,6 +33,8 @@ const LIMIT = 250;
 const MOST_RUNS = 1_000;
 /** After so long what was planned is fired first: many counts of middling length make nobody late. */
 const PLAN_MS = 500;
+/** Planning yields the event loop after so long. It may be held for 10 ms, and one count of a long outage takes up to 8. */
+const SLICE_MS = 2;
 /** While something is counted: prolongs the lease, so that no other node counts the same, and sees a pause that nobody told. */
 const COUNTING_LOOK_MS = 2_000;
 
@@ -80,14 +83,14 @@ interface Findings {
  */
 export class DueRound {
   readonly #parts: DueRoundParts;
-  readonly #missed: MissedLines;
-  readonly #refused: RefusedLines;
+  readonly #missed: OccurrenceTally;
+  readonly #refused: OccurrenceTally;
   readonly #counts: LongCounts;
 
   constructor(parts: DueRoundParts) {
     this.#parts = parts;
-    this.#missed = new MissedLines(parts.clock, parts.logger);
-    this.#refused = new RefusedLines(parts.clock, parts.logger);
+    this.#missed = missedTally(parts.clock, parts.logger);
+    this.#refused = refusedTally(parts.clock, parts.logger);
     this.#counts = new LongCounts({ ...parts, onEnded: parts.lookAgain });
   }
 
@@ -131,7 +134,7 @@ export class DueRound {
   /** In slices: others may have the event loop in between. */
   async #plan({ due, now }: DueAnswer, findings: Findings, signal: AbortSignal): Promise<readonly Firing[]> {
     const { clock } = this.#parts;
-    const breath = new Breath(clock);
+    let sliceBeganMs = clock.monotonicMs();
     const untilMs = clock.monotonicMs() + PLAN_MS;
     const firings: Firing[] = [];
     for (const schedule of due) {
@@ -142,7 +145,9 @@ export class DueRound {
       }
       const firing = await this.#planOne(schedule, now, findings, signal);
       if (firing) firings.push(firing);
-      await breath.take();
+      if (clock.monotonicMs() - sliceBeganMs < SLICE_MS) continue;
+      await nextTurn();
+      sliceBeganMs = clock.monotonicMs();
     }
     return firings;
   }
@@ -193,8 +198,8 @@ export class DueRound {
     switch (outcome.outcome) {
       case 'fired':
         this.#parts.report.decided(firing, outcome);
-        this.#missed.note(firing);
-        this.#refused.note(id, outcome.refused);
+        this.#missed.note(id, missedCount(firing));
+        this.#refused.note(id, outcome.refused?.length ?? 0);
         break;
       case 'superseded':
         findings.contended = true;
@@ -216,7 +221,7 @@ function isOwnFault(error: unknown): boolean {
   return kind === 'bad_row' || (kind === 'fatal' && !mayBeOneRow(error));
 }
 
-/** Of so many runs that a statement stays small. */
+/** Splits firings into batches that keep a statement small. */
 function batchesOf(firings: readonly Firing[]): readonly (readonly Firing[])[] {
   const batches: Firing[][] = [];
   let room = 0;
@@ -241,26 +246,4 @@ function untilNext(
   const advanced = firings.flatMap(({ advanceTo }) => (advanceTo ? [advanceTo.getTime()] : []));
   const next = advanced.reduce((least, at) => Math.min(least, at - now.getTime()), nextInMs);
   return next === Infinity ? undefined : Math.max(0, next - passedMs);
-}
-
-/** Of the 10 ms that the event loop may be held; a step, which may count the occurrences of a long outage, takes up to 8. */
-const SLICE_MS = 2;
-
-/** Lets others have the event loop, between two steps of a long piece of work, once it had it for long enough. */
-class Breath {
-  #sinceMs: number;
-
-  constructor(private readonly clock: Pick<Clock, 'monotonicMs'>) {
-    this.#sinceMs = clock.monotonicMs();
-  }
-
-  /** Await it only when it is defined: most steps go on at once. */
-  take(): Promise<void> | undefined {
-    return this.clock.monotonicMs() - this.#sinceMs < SLICE_MS ? undefined : this.#pause();
-  }
-
-  async #pause(): Promise<void> {
-    await nextTurn();
-    this.#sinceMs = this.clock.monotonicMs();
-  }
 }

@@ -7,6 +7,18 @@ import { type EngineEvents } from '../observability/engine-events.js';
 import { type ClaimedJob, type Settlement } from '../store/job-store.js';
 import { MOST_WAITING } from '../store/schedule-store.js';
 
+/** A run of scope `node` under way: like the execution of a job, but nothing of it is recorded. */
+export interface NodeRun {
+  /** Never rejects; stays pending when it was aborted before its end. */
+  readonly settlement: Promise<Settlement>;
+  /** The handler's body has ended. Never rejects. */
+  readonly ended: Promise<unknown>;
+  abort(kind: AbortKind): void;
+}
+
+/** The `claimSeq` of such a run. The database never gives this number to a claim. */
+const NO_CLAIM = '0';
+
 export interface NodeScheduleParts {
   readonly events: EngineEvents;
   readonly logger: LineLogger;
@@ -98,7 +110,7 @@ export class NodeSchedule {
       scheduleId: id,
       scheduledFor: at,
       outcome: isFailure ? 'failed' : outcome,
-      ...(isFailure ? { error } : {}),
+      error,
     });
     if (isFailure)
       logger.error(
@@ -106,18 +118,6 @@ export class NodeSchedule {
       );
   }
 }
-
-/** A run of scope `node` under way: like the execution of a job, but nothing of it is recorded. */
-export interface NodeRun {
-  /** Never rejects; stays pending when it was aborted before its end. */
-  readonly settlement: Promise<Settlement>;
-  /** The handler's body has ended. Never rejects. */
-  readonly ended: Promise<unknown>;
-  abort(kind: AbortKind): void;
-}
-
-/** The claim of what nobody claimed: the database never gives this one. */
-export const NO_CLAIM = '0';
 
 /** What an executor runs for an occurrence of scope `node`. It is in no table, and has no retries. */
 function nodeJob({ spec: { template }, jobName }: AnnotatedSchedule, recurrence: Recurrence): ClaimedJob {

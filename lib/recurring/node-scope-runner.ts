@@ -1,7 +1,7 @@
 import { showValue } from '../errors/wording.js';
 import { type AnnotatedSchedule } from '../jobs/recurrence.js';
 import { type ClaimedJob } from '../store/job-store.js';
-import { type Clock, Waiters, within } from '../timing/clock.js';
+import { Waiters, within } from '../timing/clock.js';
 import { faultDelayMs } from '../timing/retry.js';
 import { type NodeRun, NodeSchedule } from './node-schedule.js';
 import { jitterOf } from './occurrence-planner.js';
@@ -12,7 +12,7 @@ import { type RuleCache } from './time/recurrence-rule.js';
 const WHERE = 'schedules of scope node';
 /** Its own clock goes on without the database for so long; then it asks for the time, and who is paused, before the next run. */
 const ASK_EVERY_MS = 60_000;
-/** After one that failed. */
+/** The wait after a question that failed. */
 const ASK_AGAIN_MS = 10_000;
 /** A database that does not answer holds up no run for longer. */
 const ASK_MS = 500;
@@ -44,7 +44,6 @@ interface Entry {
 export class NodeScopeRunner {
   readonly #parts: NodeScopeParts;
   readonly #entries: readonly Entry[];
-  readonly #time: DatabaseTime;
   readonly #timer: ScheduleTimer;
   /** Of runs that wait for their jitter. */
   readonly #delays = new Set<() => void>();
@@ -55,13 +54,14 @@ export class NodeScopeRunner {
   #asking = false;
   #askAtMs = Number.NEGATIVE_INFINITY;
   #failures = 0;
+  /** The database's time minus the monotonic clock's; undefined until the first answer. */
+  #offsetMs: number | undefined;
 
   constructor(annotated: readonly AnnotatedSchedule[], parts: NodeScopeParts) {
     this.#parts = parts;
     this.#entries = annotated.flatMap((each) =>
       each.spec.scope === 'node' && each.spec.enabled ? [this.#entry(each)] : [],
     );
-    this.#time = new DatabaseTime(parts.clock);
     this.#timer = new ScheduleTimer(parts.clock, () => this.#ring());
   }
 
@@ -110,6 +110,12 @@ export class NodeScopeRunner {
     };
   }
 
+  /** The database's time, carried on by the monotonic clock: the wall clock of this machine plays no part. */
+  #now(): Date | undefined {
+    if (this.#offsetMs === undefined) return undefined;
+    return new Date(Math.floor(this.#parts.clock.monotonicMs() + this.#offsetMs));
+  }
+
   #ended(): void {
     if (this.running === 0) this.#idle.tell();
   }
@@ -142,7 +148,7 @@ export class NodeScopeRunner {
     const { clock } = this.#parts;
     if (clock.monotonicMs() >= this.#askAtMs) await within(clock, ASK_MS, this.#ask());
     if (this.#stopped) return;
-    const { now } = this.#time;
+    const now = this.#now();
     if (!now) {
       this.#wake(faultDelayMs(this.#failures));
       return;
@@ -189,7 +195,7 @@ export class NodeScopeRunner {
   }
 
   #arm(): void {
-    const now = this.#time.now?.getTime() ?? 0;
+    const now = this.#now()?.getTime() ?? 0;
     for (const { next, paused } of this.#entries) if (next && !paused) this.#wake(next.getTime() - now);
     // Nobody need tell that it is not paused any more.
     if (this.#entries.some(({ paused }) => paused)) this.#wake(ASK_EVERY_MS);
@@ -207,7 +213,8 @@ export class NodeScopeRunner {
       const { now, schedules } = await store.byIds(ids);
       this.#failures = 0;
       faults.worked(WHERE);
-      this.#time.read(now, askedAtMs);
+      // The database read its clock between the question and the answer.
+      this.#offsetMs = now.getTime() - (askedAtMs + clock.monotonicMs()) / 2;
       const rows = new Map(schedules.map((row) => [row.id, row]));
       for (const entry of this.#entries) {
         const row = rows.get(entry.schedule.annotated.spec.id);
@@ -218,34 +225,11 @@ export class NodeScopeRunner {
       }
     } catch (error) {
       this.#failures += 1;
-      const delayMs = this.#time.now ? ASK_AGAIN_MS : faultDelayMs(this.#failures);
+      const delayMs = this.#now() ? ASK_AGAIN_MS : faultDelayMs(this.#failures);
       this.#askAtMs = clock.monotonicMs() + delayMs;
       faults.failed(WHERE, error, delayMs);
     } finally {
       this.#asking = false;
     }
-  }
-}
-
-/**
- * The database's time, known to this process without asking: read once in a while, and carried on by the monotonic clock. The
- * wall clock of the machine may say what it likes.
- */
-class DatabaseTime {
-  #offsetMs: number | undefined;
-
-  constructor(private readonly clock: Pick<Clock, 'monotonicMs'>) {}
-
-  /** @param askedAtMs - when it was asked for, on the monotonic clock: the answer is from between then and now. */
-  read(now: Date, askedAtMs: number): void {
-    const nowMs = this.clock.monotonicMs();
-    this.#offsetMs = now.getTime() - (askedAtMs + nowMs) / 2;
-  }
-
-  /** Undefined until it was read. */
-  get now(): Date | undefined {
-    return this.#offsetMs === undefined
-      ? undefined
-      : new Date(Math.floor(this.clock.monotonicMs() + this.#offsetMs));
   }
 }

@@ -1,3 +1,5 @@
+/** Plans the firing of a due schedule by the rules of misfire, overlap and jitter. It asks no database. */
+
 import { uuidv7 } from 'uuidv7';
 import { type Misfire, type Overlap } from '../jobs/recurrence.js';
 import { type DueSchedule, type Firing, type MissedRange, type PlannedRun } from '../store/schedule-store.js';

@@ -1,3 +1,5 @@
+/** What the runners of schedules share: their dependencies, the wakeup that says a schedule has changed, and their timer. */
+
 import { type ClusterMessages } from '../cluster/cluster-messages.js';
 import { rankOf } from '../jobs/priority.js';
 import { type LineLogger } from '../logging/line-logger.js';
@@ -19,7 +21,7 @@ export interface RecurringParts {
   readonly faults: Pick<FaultLog, 'failed' | 'worked'>;
 }
 
-/** No lane of jobs: wakeups of it say that a schedule is due earlier than nodes may know. */
+/** A reserved lane that holds no jobs. Its wakeups say that a schedule is due earlier than nodes may know. */
 export const RECURRING_LANE = '#recurring';
 
 /** Tells all nodes, this one first, that a schedule was made or changed: when it is due, or at once when that is not known. */

@@ -1,3 +1,5 @@
+/** The two loops that turn schedules into jobs: the runner fires what is due, and its promoter lets queued occurrences follow. */
+
 import { type NodeRef } from '../store/job-store.js';
 import { RECURRING_LEASE } from '../store/schedule-store.js';
 import { faultDelayMs } from '../timing/retry.js';
@@ -8,7 +10,7 @@ import { BrokenSchedules, OccurrenceReport } from './schedule-reports.js';
 import { type RuleCache } from './time/recurrence-rule.js';
 
 const WHERE = 'recurring schedules';
-/** Rounds in a row of which somebody else did a part, or holds one: each means that something was done, unless it is held for long. */
+/** So many contended rounds in a row are repeated at once. Beyond that somebody holds a row for long, and the runner backs off. */
 const CONTENDED_AT_ONCE = 5;
 
 /**
@@ -21,7 +23,7 @@ const CONTENDED_AT_ONCE = 5;
  * - `backing off`: after a failure only the timer looks.
  * - `held`: the node's own heartbeats are not acknowledged: others may fire, this one does not.
  *
- * Nothing here throws into its callers, and nothing is right because of it: see `ScheduleStore.fire`.
+ * Nothing here throws into its callers, and no guarantee depends on it: see `ScheduleStore.fire`.
  */
 export class RecurringRunner {
   readonly #parts: RecurringParts;
@@ -185,8 +187,8 @@ export class RecurringRunner {
   }
 }
 
-/** So many in one statement. */
-const LIMIT = 500;
+/** Occurrences that one statement promotes. */
+const MOST_PROMOTED = 500;
 /** After an answer that found none: many jobs of schedules that never wait may be ending. */
 const REST_MS = 20;
 
@@ -261,13 +263,13 @@ export class OccurrencePromoter {
   async #once(): Promise<void> {
     const { store, clock, events, faults, report } = this.#parts;
     try {
-      const jobs = await store.promote(LIMIT, (held) => report.held(held));
+      const jobs = await store.promote(MOST_PROMOTED, (held) => report.held(held));
       this.#restUntilMs = jobs.length === 0 ? clock.monotonicMs() + REST_MS : 0;
       this.#failures = 0;
       faults.worked('promotion of occurrences');
       report.fired(jobs);
       events.emit('schedules_promoted', { jobs: jobs.length });
-      if (jobs.length >= LIMIT) this.#again = true;
+      if (jobs.length >= MOST_PROMOTED) this.#again = true;
     } catch (error) {
       this.#failures += 1;
       const delayMs = faultDelayMs(this.#failures);

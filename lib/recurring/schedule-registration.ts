@@ -1,3 +1,5 @@
+/** The rows of annotated schedules: written when a node starts, and swept away when no node has the annotation any more. */
+
 import { isDeepStrictEqual } from 'node:util';
 import { ScheduleIdTakenError, ScheduleRegistrationError } from '../errors/recurring-errors.js';
 import { counted, showValue } from '../errors/wording.js';
@@ -7,10 +9,10 @@ import { type EngineEvents } from '../observability/engine-events.js';
 import { type ScheduleRow, type ScheduleStore, type ScheduleWrite } from '../store/schedule-store.js';
 import { type RuleCache } from './time/recurrence-rule.js';
 
-/** Each means that another node has written; those of one version agree after the first. */
+/** A try fails only when another node has written meanwhile; nodes of one version agree after the first. */
 const TRIES = 20;
 const PAGE = 500;
-/** Beyond it their number says more. */
+/** A line names so many schedules at most. */
 const MOST_IDS = 10;
 
 export interface ScheduleRegistrationParts {
@@ -122,9 +124,12 @@ function refuseTaken(row: ScheduleRow | undefined, owner: string): void {
 }
 
 function listed(what: string, ids: readonly string[]): string {
-  if (ids.length === 0) return '';
+  return ids.length === 0 ? '' : `${ids.length} ${what}: ${shownIds(ids)}`;
+}
+
+function shownIds(ids: readonly string[]): string {
   const shown = ids.slice(0, MOST_IDS).map((id) => showValue(id));
-  return `${ids.length} ${what}: ${shown.join(', ')}${ids.length > MOST_IDS ? ', …' : ''}`;
+  return `${shown.join(', ')}${ids.length > MOST_IDS ? ', …' : ''}`;
 }
 
 /**
@@ -243,10 +248,9 @@ export class ScheduleSweep {
     const { store, convergenceMs, logger } = this.parts;
     const removed = await store.sweep(convergenceMs);
     if (removed.length === 0) return;
-    const shown = removed.slice(0, MOST_IDS).map((id) => showValue(id));
     logger.warn(
       `${counted(removed.length, 'recurring schedule')} removed, with the jobs of ${removed.length === 1 ? 'it' : 'them'} that wait, since no node has had the annotation for ` +
-        `${Math.round(convergenceMs / 1_000)} s: ${shown.join(', ')}${removed.length > MOST_IDS ? ', …' : ''}`,
+        `${Math.round(convergenceMs / 1_000)} s: ${shownIds(removed)}`,
     );
   }
 

@@ -1,3 +1,8 @@
+/**
+ * What is told about firings: wakeups and events, log lines for occurrences that did not run, and the mark on a broken
+ * schedule.
+ */
+
 import { type ClusterMessages } from '../cluster/cluster-messages.js';
 import { cleanText, counted, showValue } from '../errors/wording.js';
 import { type PriorityRank } from '../jobs/priority.js';
@@ -51,7 +56,7 @@ export class OccurrenceReport {
     const [first] = firing.missed;
     const last = firing.missed.at(-1);
     if (first && last) {
-      const count = firing.missed.reduce((sum, range) => sum + range.count, 0);
+      const count = missedCount(firing);
       this.#events.emit('schedule_missed', { scheduleId, scheduledFor: first.from, through: last.to, count });
     }
     for (const occurrence of held) this.held(occurrence);
@@ -82,77 +87,62 @@ export class OccurrenceReport {
   }
 }
 
-/** However many schedules come late. */
+export function missedCount({ missed }: Firing): number {
+  return missed.reduce((sum, { count }) => sum + count, 0);
+}
+
 const MISSED_LINE_EVERY_MS = 10_000;
-/** Beyond it their number says more. */
+const REFUSED_LINE_EVERY_MS = 60_000;
+/** A line names so many schedules, and counts the rest. */
 const MOST_IDS = 5;
 
-/** Says that occurrences were missed, which somebody may want to know of: nodes were away, or stood still. */
-export class MissedLines {
-  #missed = 0;
+/** Adds up occurrences that did not run, for one line of the log however many schedules they belong to. */
+export class OccurrenceTally {
+  #count = 0;
   readonly #ids = new Set<string>();
-  readonly #lines: Throttle;
 
   constructor(
-    clock: Clock,
-    private readonly logger: Pick<LineLogger, 'warn'>,
-  ) {
-    this.#lines = new Throttle({ clock, gapMs: MISSED_LINE_EVERY_MS });
-  }
+    private readonly lines: Throttle,
+    private readonly say: (occurrences: string, schedules: string) => void,
+  ) {}
 
-  note({ id, missed }: Pick<Firing, 'id' | 'missed'>): void {
-    if (missed.length === 0) return;
-    this.#missed += missed.reduce((sum, { count }) => sum + count, 0);
+  note(id: string, count: number): void {
+    if (count === 0) return;
+    this.#count += count;
     this.#ids.add(id);
   }
 
-  /** What was noted, at most a line in ten seconds; what is not told now is told with the next. */
+  /** What the throttle holds back now is told with the next line. */
   tell(): void {
-    if (this.#missed === 0 || !this.#lines.allows()) return;
+    if (this.#count === 0 || !this.lines.allows()) return;
     const ids = [...this.#ids];
     const shown = ids.slice(0, MOST_IDS).map((id) => showValue(id));
     const more = ids.length > MOST_IDS ? `, and of ${ids.length - MOST_IDS} more` : '';
-    this.logger.warn(
-      `${counted(this.#missed, 'occurrence')} of recurring schedules passed while no node saw to them, and have no run of their own ` +
-        `(misfire): of ${shown.join(', ')}${more}`,
-    );
-    this.#missed = 0;
+    this.say(counted(this.#count, 'occurrence'), shown.join(', ') + more);
+    this.#count = 0;
     this.#ids.clear();
   }
 }
 
-/** However many schedules it is. */
-const REFUSED_LINE_EVERY_MS = 60_000;
+/** Occurrences that were missed: nodes were away, or stood still. */
+export function missedTally(clock: Clock, logger: Pick<LineLogger, 'warn'>): OccurrenceTally {
+  return new OccurrenceTally(new Throttle({ clock, gapMs: MISSED_LINE_EVERY_MS }), (occurrences, schedules) =>
+    logger.warn(
+      `${occurrences} of recurring schedules passed while no node saw to them, and have no run of their own (misfire): of ${schedules}`,
+    ),
+  );
+}
 
-/** Says that occurrences do not run because every node that serves their lane has switched their priority off: a mistake of the settings. */
-export class RefusedLines {
-  readonly #counts = new Map<string, number>();
-  readonly #lines: Throttle;
-
-  constructor(
-    clock: Clock,
-    private readonly logger: Pick<LineLogger, 'error'>,
-  ) {
-    this.#lines = new Throttle({ clock, gapMs: REFUSED_LINE_EVERY_MS });
-  }
-
-  note(id: string, refused: readonly Date[] = []): void {
-    if (refused.length > 0) this.#counts.set(id, (this.#counts.get(id) ?? 0) + refused.length);
-  }
-
-  /** What was noted, at most a line a minute; what is not told now is told with the next. */
-  tell(): void {
-    if (this.#counts.size === 0 || !this.#lines.allows()) return;
-    const ids = [...this.#counts.keys()];
-    const count = [...this.#counts.values()].reduce((sum, each) => sum + each, 0);
-    const shown = ids.slice(0, MOST_IDS).map((id) => showValue(id));
-    const more = ids.length > MOST_IDS ? `, and of ${ids.length - MOST_IDS} more` : '';
-    this.#counts.clear();
-    this.logger.error(
-      `${counted(count, 'occurrence')} of recurring schedules did not become jobs (PRIORITY_DISABLED), of ${shown.join(', ')}${more}: every ` +
-        'node that serves the lane has switched the priority off; give it a bucket (option "buckets" of the lane), or the schedule another priority',
-    );
-  }
+/** Occurrences whose priority is switched off: a mistake in the settings. */
+export function refusedTally(clock: Clock, logger: Pick<LineLogger, 'error'>): OccurrenceTally {
+  return new OccurrenceTally(
+    new Throttle({ clock, gapMs: REFUSED_LINE_EVERY_MS }),
+    (occurrences, schedules) =>
+      logger.error(
+        `${occurrences} of recurring schedules did not become jobs (PRIORITY_DISABLED), of ${schedules}: every ` +
+          'node that serves the lane has switched the priority off; give it a bucket (option "buckets" of the lane), or the schedule another priority',
+      ),
+  );
 }
 
 const FAULT_BYTES = 2_000;

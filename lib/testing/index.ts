@@ -13,8 +13,7 @@ export {
   type DrainJobsOptions,
   type FireOptions,
 } from './ratchet-tester.js';
-export { RatchetTestingModule } from './ratchet-testing.module.js';
-export { type RatchetTestingOptions } from './ratchet-testing.module.js';
+export { RatchetTestingModule, type RatchetTestingOptions } from './ratchet-testing.module.js';
 export * from './testing-errors.js';
 
 export { describeBucketStoreContract, type BucketStoreSubject } from './contract/bucket-store-contract.js';

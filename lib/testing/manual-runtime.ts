@@ -1,3 +1,5 @@
+/** The runtime and the result waiter of an application under test, with or without a database. */
+
 import { DebugPoints } from '../observability/engine-events.js';
 import { ResultWaiter, type ResultWaiterParts } from '../scheduler/results/result-waiter.js';
 import { SystemClock } from '../timing/clock.js';

@@ -1,3 +1,5 @@
+/** Explains why the tester found no job to run. */
+
 import { type HandlerRegistry } from '../jobs/handler-registry.js';
 import { type JobView } from '../store/job-store.js';
 import { type Others } from './job-source.js';

@@ -17,6 +17,10 @@ import {
 import { TestSchedules } from './test-schedules.js';
 import { EndlessDrainError, InvalidTravelError, NoTesterError } from './testing-errors.js';
 
+/** Occurrences that one move of the clock stops at; those beyond them fire at its end. */
+const MOST_STEPS = 250;
+const NOTHING: Awaited<ReturnType<TestSchedules['look']>> = { fired: false };
+
 /** What a `TestingModule` or an `INestApplication` has. */
 export interface AppUnderTest {
   get<T>(token: abstract new (...parameters: never[]) => T, options: { strict: false }): T;
@@ -337,10 +341,6 @@ export class RatchetTester {
     return turn;
   }
 }
-
-/** Occurrences that one journey stops at; those beyond them fire at its end. */
-const MOST_STEPS = 250;
-const NOTHING: Awaited<ReturnType<TestSchedules['look']>> = { fired: false };
 
 function travelMs(call: string, duration: Duration): number {
   const ms = durationMs(duration);

@@ -1,3 +1,5 @@
+/** The module for tests without a database: its options, its providers, and what stands in for the ports. */
+
 import { type DynamicModule, Module, type Provider } from '@nestjs/common';
 import {
   DiscoveryModule,
@@ -57,46 +59,6 @@ export type RatchetTestingOptions = Omit<RatchetSettings, 'transaction'> &
     startAt?: Date | undefined;
   };
 
-/** Known to `RatchetModule`, and impossible here. */
-const NEED_DATABASE: readonly string[] = [
-  'dataSource',
-  'connection',
-  'database',
-  'transaction',
-  'jobStore',
-  'lockStore',
-  'scheduleStore',
-  'bucketStore',
-  'startupCoordinator',
-  'coordinator',
-  'nodeIdentity',
-  'clock',
-];
-const OF_THE_MODULE: readonly string[] = [
-  'isGlobal',
-  'imports',
-  'extraProviders',
-  'retryPolicy',
-  'startAt',
-] satisfies (keyof RatchetTestingOptions)[];
-
-/**
- * Checked as `RatchetModule` checks them.
- *
- * @throws InvalidOptionError, TestingNeedsDatabaseError
- */
-function resolveTestingOptions(options: RatchetTestingOptions): ResolvedOptions {
-  const settings: Record<string, unknown> = {};
-  for (const [key, value] of Object.entries(options)) {
-    if (NEED_DATABASE.includes(key) && value !== undefined) {
-      throw new TestingNeedsDatabaseError(`RatchetTestingModule.forRoot: ${key}`);
-    }
-    if (!OF_THE_MODULE.includes(key)) settings[key] = value;
-  }
-  // Nothing is ever opened by that name: the check asks for a database, and there is none.
-  return resolveOptions({ ...settings, dataSource: 'none' });
-}
-
 /**
  * `RatchetModule` for unit tests: no database, nothing runs by itself, time stands still. Jobs are kept in a list, run by the
  * engine's own executor when {@link RatchetTester} says so, and known to `JobScheduler` as usual: due times, priorities
@@ -139,6 +101,46 @@ export class RatchetTestingModule {
       ],
     };
   }
+}
+
+/** Known to `RatchetModule`, and impossible here. */
+const NEED_DATABASE: readonly string[] = [
+  'dataSource',
+  'connection',
+  'database',
+  'transaction',
+  'jobStore',
+  'lockStore',
+  'scheduleStore',
+  'bucketStore',
+  'startupCoordinator',
+  'coordinator',
+  'nodeIdentity',
+  'clock',
+];
+const OF_THE_MODULE: readonly string[] = [
+  'isGlobal',
+  'imports',
+  'extraProviders',
+  'retryPolicy',
+  'startAt',
+] satisfies (keyof RatchetTestingOptions)[];
+
+/**
+ * Checked as `RatchetModule` checks them.
+ *
+ * @throws InvalidOptionError, TestingNeedsDatabaseError
+ */
+function resolveTestingOptions(options: RatchetTestingOptions): ResolvedOptions {
+  const settings: Record<string, unknown> = {};
+  for (const [key, value] of Object.entries(options)) {
+    if (NEED_DATABASE.includes(key) && value !== undefined) {
+      throw new TestingNeedsDatabaseError(`RatchetTestingModule.forRoot: ${key}`);
+    }
+    if (!OF_THE_MODULE.includes(key)) settings[key] = value;
+  }
+  // Nothing is ever opened by that name: the check asks for a database, and there is none.
+  return resolveOptions({ ...settings, dataSource: 'none' });
 }
 
 function providers(options: RatchetTestingOptions): Provider[] {
@@ -304,7 +306,7 @@ function providers(options: RatchetTestingOptions): Provider[] {
  * Handlers of an application that may never be initialised: many unit tests stop at `compile()`. By then every provider is made, so
  * that the first look is kept; a look for each job would take longer than the job.
  */
-export class HandlersUnderTest extends DiscoveredHandlers {
+class HandlersUnderTest extends DiscoveredHandlers {
   #early: Discovered | undefined;
 
   protected override early(): Discovered {

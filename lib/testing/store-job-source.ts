@@ -1,3 +1,5 @@
+/** The tester's jobs on a real database, which other tests may share: it tracks which are its own, and resets their schedules. */
+
 import { hostname } from 'node:os';
 import { Bucket } from '../buckets/bucket.js';
 import { showValue } from '../errors/wording.js';
@@ -319,13 +321,6 @@ export class RecordingIntake extends Intake {
   }
 }
 
-interface SharedSchedulesParts {
-  readonly store: JobStore;
-  readonly schedules: ScheduleStore;
-  readonly handlers: HandlerRegistry;
-  readonly settings: WorkerSettings;
-}
-
 /** The rows of an application's annotated schedules outlive a test: it neither finds nor leaves them in the future. */
 class SharedSchedules {
   readonly #rules = new RuleCache();
@@ -333,13 +328,13 @@ class SharedSchedules {
   readonly #once = new Throttle();
 
   private constructor(
-    private readonly parts: SharedSchedulesParts,
+    private readonly parts: StoreJobSourceParts,
     private readonly session: PostgresSession,
     private readonly ids: readonly string[],
   ) {}
 
   /** Undefined: there are none, or they are not a test's to set back. */
-  static of(parts: SharedSchedulesParts): SharedSchedules | undefined {
+  static of(parts: StoreJobSourceParts): SharedSchedules | undefined {
     const { store, handlers } = parts;
     const ids = handlers.schedules().map(({ spec }) => spec.id);
     if (ids.length === 0 || process.env['NODE_ENV'] === 'production') return undefined;

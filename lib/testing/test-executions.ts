@@ -1,3 +1,5 @@
+/** How the tester runs one claimed job, and what it reports of it. */
+
 import { setImmediate } from 'node:timers';
 import { type ClusterMessages } from '../cluster/cluster-messages.js';
 import { type ChildIntake, type HandlerRegistry } from '../jobs/handler-registry.js';
@@ -6,7 +8,7 @@ import { type FailedExecution, RetryPolicy } from '../jobs/retry-policy.js';
 import { type EngineEvents } from '../observability/engine-events.js';
 import { type WorkerSettings } from '../options/worker-settings.js';
 import { type JobInfo } from '../scheduler/job-finder.js';
-import { type ClaimedJob, type LateOutcome, type Settlement } from '../store/job-store.js';
+import { type ClaimedJob, type Settlement } from '../store/job-store.js';
 import { realTime, within } from '../timing/clock.js';
 import { Executor, type RunningExecution } from '../worker/execution/execution.js';
 import { type HandlerTransactions } from '../worker/execution/handler-transactions.js';
@@ -175,7 +177,8 @@ export class TestExecutions {
   async #ended(execution: RunningExecution): Promise<void> {
     const late = await execution.ended;
     this.#running.delete(keyOf(execution.job.id, execution.job.claimSeq));
-    if (late) await this.#record(late);
+    // The source may be closed by now, and then nobody asks.
+    if (late) await this.turn(() => this.parts.source.late(late)).catch(() => undefined);
   }
 
   #tellEnd(job: ClaimedJob, settlement: Settlement, tookMs: number | undefined): void {
@@ -189,11 +192,6 @@ export class TestExecutions {
   /** The source knows which bucket; for events only the node counts. */
   get #holder(): { id: string; node: { id: string; epoch: string } } {
     return { id: '', node: { id: this.parts.nodeId, epoch: '' } };
-  }
-
-  /** The source may be closed by now, and then nobody asks. */
-  async #record(late: LateOutcome): Promise<void> {
-    await this.turn(() => this.parts.source.late(late)).catch(() => undefined);
   }
 }
 

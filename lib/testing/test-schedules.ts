@@ -1,5 +1,6 @@
 import { uuidv7 } from 'uuidv7';
 import { type ClusterMessages } from '../cluster/cluster-messages.js';
+import { defined } from '../collections/defined.js';
 import { RecurringScheduleNotFoundError } from '../errors/recurring-errors.js';
 import { nearest } from '../errors/wording.js';
 import { type HandlerRegistry } from '../jobs/handler-registry.js';
@@ -58,7 +59,7 @@ export class TestSchedules {
   }
 
   /** Fires what is due, and says how long it is until something else is; undefined: nothing will be. */
-  async look(): Promise<{ readonly fired: boolean; readonly nextInMs?: number | undefined }> {
+  async look(): Promise<{ readonly fired: boolean; readonly nextInMs?: number }> {
     const { schedules: store } = this.#parts.source;
     if (!store) return { fired: false };
     await this.register();
@@ -168,7 +169,7 @@ function occurrenceJob(
   now: Date,
 ): NewJob {
   const { name, version, lane, priority, payload, maxRetries, backoff, timeoutMs, tags } = template;
-  return {
+  return defined({
     id: uuidv7(),
     name,
     version,
@@ -178,8 +179,8 @@ function occurrenceJob(
     delayMs: 0,
     tags,
     metadata: recurrenceMetadata({ scheduleId, scheduledFor: scheduledFor ?? now, previous, missed }),
-    ...(maxRetries === undefined ? {} : { maxRetries }),
-    ...(backoff === undefined ? {} : { backoff }),
-    ...(timeoutMs === undefined ? {} : { timeoutMs }),
-  };
+    maxRetries,
+    backoff,
+    timeoutMs,
+  });
 }

@@ -1,3 +1,5 @@
+/** The errors of the testing module and the tester. */
+
 import { RatchetError } from '../errors/ratchet-error.js';
 import { showValue } from '../errors/wording.js';
 

@@ -1,3 +1,5 @@
+/** What sends the heartbeats of a node: the interface, and the plain implementation in the main thread. */
+
 import { type BeatAnswer, type BeatRequest } from '../../store/membership.js';
 import { Alarm, type Clock, inOwnContext } from '../../timing/clock.js';
 

@@ -15,7 +15,7 @@ export interface HeartbeatLimits {
 
 /** The shortest wait that is worth a statement, unless the grace is short. */
 const SHORTEST_MS = 5_000;
-/** That the options take. */
+/** The shortest grace that the options accept. */
 const LEAST_GRACE_MS = 1_000;
 /** Of the grace: two beats may be lost, and a third on its way, before anybody counts as dead. */
 const PARTS_OF_GRACE = 3;

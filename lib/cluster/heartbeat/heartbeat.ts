@@ -1,3 +1,5 @@
+/** What a node's heartbeats say and what their answers mean, with the measurement of event loop lag that they report. */
+
 import { type LineLogger } from '../../logging/line-logger.js';
 import { Throttle } from '../../logging/throttle.js';
 import { type EngineEvents } from '../../observability/engine-events.js';
@@ -169,7 +171,7 @@ export class Heartbeat {
     });
   }
 
-  /** A beat under the name of now was, within the grace. */
+  /** Whether a beat under the node's present name was acknowledged within the grace. */
   #isAcknowledged(): boolean {
     const { beater, clock, limits } = this.#parts;
     const atMs = beater.acknowledgedAtMs ?? (this.#renamed ? -Infinity : this.#namedMs);

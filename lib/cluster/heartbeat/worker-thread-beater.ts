@@ -1,3 +1,5 @@
+/** Heartbeats from a worker thread, so that a handler that blocks the event loop does not make its node look dead. */
+
 import { dirname, join } from 'node:path';
 import { performance } from 'node:perf_hooks';
 import { fileURLToPath } from 'node:url';
@@ -74,6 +76,28 @@ interface FromWorker {
   readonly aliveAgoMs?: number;
   readonly node?: NodeRef;
   readonly error?: { readonly message: string; readonly code?: string };
+}
+
+interface BeatingStore {
+  beat(request: BeatRequest): Promise<BeatAnswer>;
+  beatProgram?(): Promise<BeatProgram | undefined>;
+}
+
+/** In a worker thread where the store has a program for one and its settings can be given to it, else in the main thread. */
+export async function beaterOf(store: BeatingStore, clock: Clock, stallMs: number): Promise<Beater> {
+  const program = await store.beatProgram?.();
+  const fallback = new MainThreadBeater(store, clock);
+  if (program) {
+    // Given its first settings, the thread can connect even if a handler blocks the main thread right away.
+    const settings = await program.settings().catch(() => undefined);
+    return new WorkerThreadBeater({ program, clock, stallMs, fallback, settings });
+  }
+  if (store.beatProgram) {
+    loggerOf('RatchetCluster').warn(
+      `the connection settings have functions in them (stream, ssl callbacks), which no worker thread can be given: ${MAIN_THREAD_BEATS}`,
+    );
+  }
+  return fallback;
 }
 
 /**
@@ -329,19 +353,17 @@ function monotonicMs(): number {
   return Math.floor(performance.timeOrigin + performance.now());
 }
 
-/**
- * Which of the process's flags the heartbeat's thread gets. Node would run every preload in it a second time (an agent, a metrics
- * server on the same port), and refuses to start a thread that is given a flag of the whole process. So it gets only what it needs
- * to find `pg` and the database as the main thread does.
- */
-
 const PRELOAD = /^(-r|--require|--import|--loader|--experimental-loader)$/;
 /** Without these, nothing can be imported under Yarn's Plug'n'Play. */
 const OF_YARN = /(^|[/\\])\.pnp\.[^/\\]+$/;
 const SWITCH =
   /^--(preserve-symlinks|tls-(min|max)-v1\.\d|no-(network-family-autoselection|warnings|deprecation))$/;
 
-/** As options of a `Worker`. */
+/**
+ * Which of the process's flags the heartbeat's thread gets. Node would run every preload in it a second time (an agent, a metrics
+ * server on the same port), and refuses to start a thread that is given a flag of the whole process. So it gets only what it needs
+ * to find `pg` and the database as the main thread does.
+ */
 function threadFlags(): { execArgv: string[]; env: NodeJS.ProcessEnv } {
   const words = [...wordsOf(process.env['NODE_OPTIONS'] ?? ''), ...process.execArgv];
   const execArgv = words.flatMap((word, index) => {
@@ -358,26 +380,4 @@ function wordsOf(options: string): string[] {
   const unquote = (quoted: string): string => quoted.slice(1, -1).replace(/\\(.)/g, '$1');
   const words = options.match(/(?:[^\s"]|"(?:\\.|[^"\\])*")+/g) ?? [];
   return words.map((word) => word.replace(/"(?:\\.|[^"\\])*"/g, unquote));
-}
-
-interface BeatingStore {
-  beat(request: BeatRequest): Promise<BeatAnswer>;
-  beatProgram?(): Promise<BeatProgram | undefined>;
-}
-
-/** In a worker thread where the store has a program for one and its settings can be given to it, else in the main thread. */
-export async function beaterOf(store: BeatingStore, clock: Clock, stallMs: number): Promise<Beater> {
-  const program = await store.beatProgram?.();
-  const fallback = new MainThreadBeater(store, clock);
-  if (program) {
-    // With the first ones in hand the thread connects although a handler may block this one from its first moment on.
-    const settings = await program.settings().catch(() => undefined);
-    return new WorkerThreadBeater({ program, clock, stallMs, fallback, ...(settings ? { settings } : {}) });
-  }
-  if (store.beatProgram) {
-    loggerOf('RatchetCluster').warn(
-      `the connection settings have functions in them (stream, ssl callbacks), which no worker thread can be given: ${MAIN_THREAD_BEATS}`,
-    );
-  }
-  return fallback;
 }

@@ -57,7 +57,7 @@ export function monthLength(year: number, month: number): number {
 export const LAST_SECOND = 253_402_300_799;
 
 /**
- * Milliseconds of a date that is one.
+ * Milliseconds of a valid date.
  *
  * @throws RangeError - it is invalid: arithmetic with NaN would search for ever.
  */

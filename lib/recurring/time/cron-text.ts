@@ -1,3 +1,5 @@
+/** Reads a cron text into the wall-clock times that it allows, or says which field is wrong and how to mend it. */
+
 import { CronExpressionParser, type CronFieldCollection } from 'cron-parser';
 import { describeError } from '../../errors/describe-error.js';
 import { InvalidRecurrenceError } from '../../errors/recurring-errors.js';
@@ -38,6 +40,31 @@ const MONTH_NAMES = 'jan feb mar apr may jun jul aug sep oct nov dec'.split(' ')
 const WEEKDAY_NAMES = 'sun mon tue wed thu fri sat'.split(' ');
 /** Room for a list of all values in each field. */
 const LONGEST = 1_024;
+
+/** Thousands of schedules share a few texts. */
+const KEPT = 2_000;
+const patterns = new Map<string, WallPattern>();
+
+/**
+ * The pattern of a cron text, one for all who have the same.
+ *
+ * @throws InvalidRecurrenceError - it is wrong, or can never occur.
+ */
+export function wallPattern(text: string, hashSeed: string, owner: string): WallPattern {
+  const fields = cronFields(text, owner);
+  const written = fields.join(' ');
+  // Only an H depends on the seed; that of THU does not.
+  const key = /(?<![A-Z])H/i.test(written) ? jsonText([written, hashSeed]) : written;
+  const known = patterns.get(key);
+  if (known) return known;
+  const pattern = new WallPattern(readFields(text, fields, hashSeed, owner));
+  if (pattern.from(0) === undefined) {
+    throw new InvalidRecurrenceError(owner, text, 'never occurs: none of its months has that day');
+  }
+  if (patterns.size >= KEPT) patterns.clear();
+  patterns.set(key, pattern);
+  return pattern;
+}
 
 /**
  * The six fields of a cron text, with aliases and missing seconds filled in, each as cron-parser is to read it.
@@ -210,29 +237,4 @@ function readItem(index: number, item: string, hashSeed: string): CronFieldColle
   if (knownItems.size >= MOST_KNOWN) knownItems.clear();
   if (!alone.includes('H')) knownItems.set(alone, fields);
   return fields;
-}
-
-/** Thousands of schedules share a few texts. */
-const KEPT = 2_000;
-const patterns = new Map<string, WallPattern>();
-
-/**
- * The pattern of a cron text, one for all who have the same.
- *
- * @throws InvalidRecurrenceError - it is wrong, or can never occur.
- */
-export function wallPattern(text: string, hashSeed: string, owner: string): WallPattern {
-  const fields = cronFields(text, owner);
-  const written = fields.join(' ');
-  // Only an H depends on the seed; that of THU does not.
-  const key = /(?<![A-Z])H/i.test(written) ? jsonText([written, hashSeed]) : written;
-  const known = patterns.get(key);
-  if (known) return known;
-  const pattern = new WallPattern(readFields(text, fields, hashSeed, owner));
-  if (pattern.from(0) === undefined) {
-    throw new InvalidRecurrenceError(owner, text, 'never occurs: none of its months has that day');
-  }
-  if (patterns.size >= KEPT) patterns.clear();
-  patterns.set(key, pattern);
-  return pattern;
 }

@@ -1,3 +1,5 @@
+/** Walks a rule: counts the occurrences that have passed, and previews those to come. */
+
 import { performance } from 'node:perf_hooks';
 import { setImmediate } from 'node:timers';
 import { abortReason, isAborted } from '../../input/values.js';
@@ -71,7 +73,7 @@ function byArithmetic(
   return { count: more + 1, newest: newest.reverse(), next: rule.next(new Date(limit), anchor) };
 }
 
-export const MAX_PREVIEW = 1_000;
+const MAX_PREVIEW = 1_000;
 
 /**
  * The occurrences after a date, oldest first: fewer than `count` only when there are no more.

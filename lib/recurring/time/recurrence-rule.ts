@@ -1,3 +1,5 @@
+/** When a schedule is due: the two kinds of rule (cron text and interval), how they are read, and a cache of them. */
+
 import { InvalidRecurrenceError } from '../../errors/recurring-errors.js';
 import { type Duration, durationMs } from '../../input/values.js';
 import { zoneName } from '../../input/zone-name.js';
@@ -33,7 +35,7 @@ export interface RecurrenceRule extends StoredRule {
    * until the year 9999. Called with its own results it skips none and repeats none.
    *
    * @param anchor - matters to intervals only: they occur at `anchor + k * every`, `k` from 1.
-   * @throws RangeError - a date is none.
+   * @throws RangeError - a date is invalid.
    */
   next(after: Date, anchor: Date): Date | undefined;
 }
@@ -158,9 +160,9 @@ class IntervalRule implements RecurrenceRule {
 }
 
 /** Below it a loop in the handler is the better tool: each occurrence is a row. */
-export const MIN_EVERY_MS = 1_000;
+const MIN_EVERY_MS = 1_000;
 /** Ten years of 365 days. */
-export const MAX_EVERY_MS = 10 * 365 * 86_400_000;
+const MAX_EVERY_MS = 10 * 365 * 86_400_000;
 
 const ALLOWED = 'an interval is a duration from 1s to 3650d: "15s", "90m", or milliseconds';
 const UNITS = [
@@ -215,7 +217,7 @@ export function everyText(ms: number): string {
 }
 
 /** Rules are small, and what is parsed again when it is due costs microseconds. */
-const MOST = 5_000;
+const MOST_CACHED = 5_000;
 
 /**
  * The rules of the schedules that were looked at last, parsed. Schedules that say the same share one, unless a part of it is
@@ -233,7 +235,7 @@ export class RuleCache {
     const rule = this.#rules.get(key) ?? parseRule(expression, timeZone, { hashSeed: id });
     this.#rules.delete(key);
     this.#rules.set(key, rule);
-    if (this.#rules.size > MOST) this.#rules.delete(this.#rules.keys().next().value as string);
+    if (this.#rules.size > MOST_CACHED) this.#rules.delete(this.#rules.keys().next().value as string);
     return rule;
   }
 

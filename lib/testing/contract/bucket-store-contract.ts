@@ -1,3 +1,5 @@
+/** The contract suite of a bucket store: its entry, the helpers of its tests, and the tests by topic. */
+
 import { uuidv7 } from 'uuidv7';
 import { type BucketStore, type BucketView, type LaneView } from '../../store/bucket-store.js';
 import {

@@ -1,3 +1,5 @@
+/** The contract suite of a coordinator: its entry, the helpers of its tests, and the tests by topic. */
+
 import { performance } from 'node:perf_hooks';
 import {
   type ClusterCoordinator,

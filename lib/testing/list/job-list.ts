@@ -24,8 +24,8 @@ import { type Clock } from '../../timing/clock.js';
 import { ListedJob } from './listed-job.js';
 
 /**
- * The jobs of an application under test without a database: what the scheduler's intake and store are for it. It promises
- * what the engine's promises look like from outside, as far as one process can see them; `test/testing/` runs one table of
+ * The jobs of an application under test without a database: it stands in for the scheduler's intake and store. It keeps
+ * the engine's guarantees as far as one process can see them; `test/testing/` runs one table of
  * behaviour against this list and against PostgreSQL.
  *
  * It implements no port: nothing else of the engine runs on it.
@@ -173,7 +173,7 @@ export class JobList {
       const ran = job.status === 'running' ? String(job.claimSeq) : undefined;
       if (!(await this.#change(job, action))) continue;
       const { name, lane, priority } = job.job;
-      changed.push({ id: job.id, name, lane, priority, ...(ran === undefined ? {} : { claimSeq: ran }) });
+      changed.push({ id: job.id, name, lane, priority, claimSeq: ran });
     }
     return { matched: matched.length, changed, next: undefined };
   }
@@ -269,7 +269,7 @@ interface KeyHolder {
 }
 
 /** What an insert asks of the jobs that are there. */
-export interface KeyBook {
+interface KeyBook {
   holderOf(businessKey: string): KeyHolder | undefined;
   /** The first job of an idempotency key that has not expired. */
   ownerOf(key: string): string | undefined;

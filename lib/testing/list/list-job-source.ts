@@ -92,7 +92,7 @@ export class ListJobSource extends JobSource {
     return EVER;
   }
 
-  /** They are there. */
+  /** The list of schedules has the annotated ones by itself. */
   override register(): Promise<void> {
     return Promise.resolve();
   }
@@ -203,7 +203,7 @@ function failureJob(failed: ListedJob, definition: { name: string; lane: string 
     payload: jsonText(failure),
     delayMs: 0,
     tags: [],
-    ...(own === undefined ? {} : { metadata: own }),
+    metadata: own,
     parent: { id, claimSeq: String(failed.claimSeq) },
   };
 }

@@ -28,8 +28,8 @@ import { type DecidedOccurrence, ListedSchedule } from './listed-schedule.js';
 
 /**
  * The recurring schedules of an application under test without a database: those that are annotated are there from the first
- * question on, as a node would have registered them. The contract of the port is kept as far as one process can see it; a lease and
- * the maintenance of a cluster there is not.
+ * question on, as a node would have registered them. The contract of the port is kept as far as one process can see it; there is
+ * no lease, and no maintenance of a cluster.
  */
 export class ScheduleList extends ScheduleStore {
   readonly #schedules = new Map<string, ListedSchedule>();
@@ -291,10 +291,10 @@ export class ScheduleList extends ScheduleStore {
       runAt,
       tags,
       metadata: recurrenceMetadata({ scheduleId, scheduledFor, previous, missed }),
-      ...(key === undefined || this.jobs.keyHolder(key) ? {} : { businessKey: key }),
-      ...(maxRetries === undefined ? {} : { maxRetries }),
-      ...(backoff === undefined ? {} : { backoff }),
-      ...(timeoutMs === undefined ? {} : { timeoutMs }),
+      businessKey: key === undefined || this.jobs.keyHolder(key) ? undefined : key,
+      maxRetries,
+      backoff,
+      timeoutMs,
     });
     schedule.jobIds.add(jobId);
     if (!previous || previous < scheduledFor) schedule.lastAt = scheduledFor;

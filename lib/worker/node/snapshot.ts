@@ -1,3 +1,5 @@
+/** Builds what `RatchetMonitor.snapshot()` returns from the state of a node, its lanes and its buckets. */
+
 import { describeError } from '../../errors/describe-error.js';
 import { priorityOf } from '../../jobs/priority.js';
 import {

@@ -4,7 +4,7 @@ import { NoCoordinator } from '../../../lib/cluster/cluster-coordinator.js';
 import { ClusterMessages } from '../../../lib/cluster/cluster-messages.js';
 import { type Overlap } from '../../../lib/jobs/recurrence.js';
 import { EngineEvents } from '../../../lib/observability/engine-events.js';
-import { OccurrenceReport, RefusedLines } from '../../../lib/recurring/schedule-reports.js';
+import { OccurrenceReport, refusedTally } from '../../../lib/recurring/schedule-reports.js';
 import { RuleCache } from '../../../lib/recurring/time/recurrence-rule.js';
 import { scheduleInfo } from '../../../lib/scheduler/recurring/schedule-info.js';
 import { type NodeRef } from '../../../lib/store/job-store.js';
@@ -135,9 +135,9 @@ describe('a recurring schedule whose priority is switched off in its lane', () =
 
     const clock = new FakeClock();
     const lines: string[] = [];
-    const report = new RefusedLines(clock, { error: (line) => void lines.push(line) });
+    const report = refusedTally(clock, { error: (line) => void lines.push(line) });
     for (let round = 0; round < 70; round += 1) {
-      report.note('off', [at]);
+      report.note('off', 1);
       report.tell();
       clock.advance(1_000);
     }
