@@ -24,16 +24,14 @@ import {
   decodeLane,
   MOVE_CHUNK,
   moveLane,
-  moveParameters,
   pauseLane,
   resumeLane,
   selectLanes,
   selectMoveObstacles,
 } from './cluster/lanes.js';
-import { ownTransaction } from './control/many-jobs.js';
 import { type PostgresJobStore } from './postgres-job-store.js';
-import { type PostgresSession } from './session.js';
-import { type MakeStatement, type Row } from './sql.js';
+import { ownTransaction, type PostgresSession } from './session.js';
+import { ALL_RANKS, type MakeStatement, type Row } from './sql.js';
 
 /**
  * Buckets, lanes and nodes under the hands of people, on the application's connections, so that a process without an engine has it all.
@@ -95,8 +93,9 @@ export class PostgresBucketStore extends BucketStore {
     return rows.map(({ row }) => JSON.parse(row as string) as SwitchedOff);
   }
 
-  override async move(move: LaneMove): Promise<MoveStep> {
-    const [row] = await this.#send(moveLane, moveParameters(move));
+  override async move({ from, to, priority }: LaneMove): Promise<MoveStep> {
+    const ranks = priority === undefined ? ALL_RANKS : [priority];
+    const [row] = await this.#send(moveLane, [from, to, ranks]);
     const moved = Number(row?.['moved']);
     return { moved, more: moved === MOVE_CHUNK };
   }

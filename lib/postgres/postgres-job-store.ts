@@ -1,13 +1,12 @@
-import { uuidv7 } from 'uuidv7';
-import { NodeCordonedError, type RowHolder } from '../errors/control-errors.js';
-import { NodeDeposedError, TravelRefusedError } from '../errors/store-errors.js';
-import { isUuid } from '../input/values.js';
+import { type RowHolder } from '../errors/control-errors.js';
+import { TravelRefusedError } from '../errors/store-errors.js';
 import { type PriorityRank } from '../jobs/priority.js';
 import {
   type BucketRef,
   type BucketStatus,
   type Canceled,
   type ClaimedJob,
+  type ClaimRef,
   type ControlAction,
   type ControlPlace,
   type ControlStep,
@@ -51,49 +50,28 @@ import {
   type NodeView,
   type RescueRequest,
 } from '../store/membership.js';
-import { BucketMoves, deleteEmptyBucketsOf, loseBucketsOf, openBucket } from './cluster/buckets.js';
+import { enlist, reachedBy } from './callers-transaction.js';
+import { BucketMoves, openBucket } from './cluster/buckets.js';
 import { fallbackNeeded, openFallback, starving } from './cluster/fallback.js';
-import {
-  beat,
-  beatParameters,
-  beatProgram,
-  type BeatProgram,
-  decodeBeat,
-  decodeNode,
-  selectNodes,
-} from './cluster/heartbeat.js';
-import { agreeOnPriorities, decodeUnservedLanes, unservedLanes } from './cluster/lanes.js';
-import { registerNode, registerParameters, removeNode, returnNode, setNodeState } from './cluster/nodes.js';
+import { beatProgram, type BeatProgram, sendBeat } from './cluster/heartbeat.js';
+import { findUnservedLanes } from './cluster/lanes.js';
+import { listNodes, registerNode, removeNode, returnNode, setNodeState } from './cluster/nodes.js';
 import { Rescue } from './cluster/rescue.js';
+import { BulkStep, countControllable } from './control/many-jobs.js';
 import { cancel, holderOf, redrive } from './control/one-job.js';
 import { HotPath } from './exchange/exchange.js';
 import { forgetFailureHandlers } from './exchange/failure-jobs.js';
-import {
-  decodeForeign,
-  decodeProbe,
-  foreign,
-  foreignParameters,
-  probe,
-  probeParameters,
-} from './exchange/probe.js';
-import { reconcile } from './exchange/reconcile.js';
+import { foreign, probe } from './exchange/probe.js';
+import { reconcile, recordLate } from './exchange/reconcile.js';
 import { fateOf, settleWithin, stands } from './exchange/settle-within.js';
-import { recordLate } from './exchange/settle.js';
-import { ensurePartitions, ensureToday, withPartitions } from './history/partitions.js';
+import { ensurePartitions } from './history/partitions.js';
 import { Retention } from './history/retention.js';
+import { requireStorable } from './insert/insert-jobs.js';
 import { JobInserter } from './insert/job-inserter.js';
 import { type MigrationMode, Migrator, StartUp, type StartUpOptions } from './migrations/migrator.js';
-import {
-  decodeExecution,
-  decodeJob,
-  endedJobs,
-  findById,
-  selectExecutions,
-  selectJob,
-} from './query/by-id.js';
-import { JobQueries } from './query/job-query.js';
+import { endedJobs, executionsOf, getJob } from './query/by-id.js';
+import { countJobs, findPage } from './query/find-jobs.js';
 import { PostgresSession, type PostgresSessionOptions } from './session.js';
-import { databaseIdentity, markTransaction, selectNow } from './sql.js';
 
 export interface PostgresJobStoreOptions extends PostgresSessionOptions {
   readonly migrations: MigrationMode;
@@ -103,16 +81,15 @@ export interface PostgresJobStoreOptions extends PostgresSessionOptions {
 }
 
 /**
- * The job store on PostgreSQL 15 and later. Each statement is a file in `statements/`; what takes several is a class of its
- * own. Exchanges run on connections of their own, what may wait on the service connection, the application's calls on
+ * The job store on PostgreSQL 15 and later. Each method names the function or class that does its work, beside
+ * its SQL. Exchanges run on connections of their own, what may wait on the service connection, the application's calls on
  * its own connections.
  */
 export class PostgresJobStore extends JobStore {
   override readonly features = { concurrentExchanges: true, claimAhead: true };
-  /** Shared with the lock store. */
+  /** Shared with the lock, bucket and schedule stores. */
   readonly session: PostgresSession;
   readonly #inserter: JobInserter;
-  readonly #queries: JobQueries;
   readonly #rescue: Rescue;
   readonly #startUp: StartUp;
   readonly #moves: BucketMoves;
@@ -122,7 +99,6 @@ export class PostgresJobStore extends JobStore {
   constructor(options: PostgresJobStoreOptions) {
     super();
     this.session = new PostgresSession(options);
-    this.#queries = new JobQueries(this.session);
     this.#rescue = new Rescue(this.session);
     this.#moves = new BucketMoves(this.session);
     this.#retention = new Retention(this.session);
@@ -145,21 +121,16 @@ export class PostgresJobStore extends JobStore {
     await this.session.close();
   }
 
-  override async registerNode(node: NodeRegistration): Promise<NodeRef> {
-    const [row] = await this.session.service(registerNode, registerParameters(node, this.session.offsetMs));
-    await agreeOnPriorities(this.session);
-    return { id: node.id, epoch: row?.['epoch'] as string };
+  override registerNode(node: NodeRegistration): Promise<NodeRef> {
+    return registerNode(this.session, node);
   }
 
-  override async returnNode(node: NodeRegistration): Promise<NodeRef | undefined> {
-    const [row] = await this.session.service(returnNode, registerParameters(node, this.session.offsetMs));
-    await agreeOnPriorities(this.session);
-    return row && { id: node.id, epoch: row['epoch'] as string };
+  override returnNode(node: NodeRegistration): Promise<NodeRef | undefined> {
+    return returnNode(this.session, node);
   }
 
-  override async beat(request: BeatRequest): Promise<BeatAnswer> {
-    const [row] = await this.session.beat(beat, beatParameters(request, this.session.offsetMs));
-    return decodeBeat(row);
+  override beat(request: BeatRequest): Promise<BeatAnswer> {
+    return sendBeat(this.session, request);
   }
 
   /** What a worker thread needs to beat on a connection of its own; undefined where a connection setting cannot be given to one. */
@@ -167,36 +138,20 @@ export class PostgresJobStore extends JobStore {
     return beatProgram(this.session);
   }
 
-  override async nodes(): Promise<readonly NodeView[]> {
-    const rows = await this.session.app(selectNodes, [this.session.offsetMs]);
-    return rows.map(decodeNode);
+  override nodes(): Promise<readonly NodeView[]> {
+    return listNodes(this.session);
   }
 
-  override async setNodeState(node: NodeRef, state: 'running' | 'draining'): Promise<void> {
-    await this.session.service(setNodeState, [node.id, node.epoch, state]);
+  override setNodeState(node: NodeRef, state: 'running' | 'draining'): Promise<void> {
+    return setNodeState(this.session, node, state);
   }
 
-  override async removeNode(node: NodeRef): Promise<void> {
-    await this.session.service(removeNode, [node.id, node.epoch]);
-    await this.session.service(loseBucketsOf, [this.session.offsetMs, node.id, node.epoch]);
-    await this.session.service(deleteEmptyBucketsOf, [node.id, node.epoch]);
-    await agreeOnPriorities(this.session);
+  override removeNode(node: NodeRef): Promise<void> {
+    return removeNode(this.session, node);
   }
 
-  override async openBucket(
-    node: NodeRef,
-    lane: string,
-    priority?: PriorityRank,
-    id: string = uuidv7(),
-  ): Promise<BucketRef> {
-    const parameters = [this.session.offsetMs, id, node.id, node.epoch, lane, priority ?? null];
-    const [row] = await this.session.service(openBucket, parameters);
-    if (typeof row?.['epoch'] !== 'number') {
-      if (row?.['cordoned'] === 'true') throw new NodeCordonedError(node.id);
-      const by = row && { host: row['host'] as string, pid: row['pid'] as number };
-      throw new NodeDeposedError(node.id, by);
-    }
-    return { id, epoch: row['epoch'], lane, node, ...(priority === undefined ? {} : { priority }) };
+  override openBucket(node: NodeRef, lane: string, priority?: PriorityRank, id?: string): Promise<BucketRef> {
+    return openBucket(this.session, node, lane, priority, id);
   }
 
   override starving(request: StarvingRequest): Promise<StarvingAnswer> {
@@ -219,39 +174,33 @@ export class PostgresJobStore extends JobStore {
     jobs: readonly NewJob[],
     transaction?: StoreTransaction,
   ): Promise<readonly Inserted[]> {
-    await this.#requireStorable(jobs, transaction);
-    return this.#withPartitions(() => this.#inserter.insert(jobs, transaction), transaction);
+    await requireStorable(this.session, jobs, transaction);
+    return this.session.withPartitions(() => this.#inserter.insert(jobs, transaction), transaction);
   }
 
   override async insertClaimed(bucket: BucketRef, jobs: readonly NewJob[]): Promise<readonly ClaimedJob[]> {
-    await this.#requireStorable(jobs);
+    await requireStorable(this.session, jobs);
     return this.#hotPath.insertClaimed(bucket, jobs);
   }
 
-  override async enlist(transaction: StoreTransaction): Promise<{ readonly isolation: string }> {
-    const [row] = await this.session.app(markTransaction, [transaction.mark], transaction);
-    return { isolation: row?.['isolation'] as string };
+  override enlist(transaction: StoreTransaction): Promise<{ readonly isolation: string }> {
+    return enlist(this.session, transaction);
   }
 
-  override async reachedBy(transaction: StoreTransaction): Promise<boolean> {
-    const parameters = [this.session.schemaName];
-    const [theirs] = await this.session.app(databaseIdentity, parameters, transaction);
-    const [ours] = await this.session.app(databaseIdentity, parameters);
-    return typeof theirs?.['identity'] === 'string' && theirs['identity'] === ours?.['identity'];
+  override reachedBy(transaction: StoreTransaction): Promise<boolean> {
+    return reachedBy(this.session, transaction);
   }
 
   override exchange(request: ExchangeRequest): Promise<ExchangeAnswer> {
     return this.#hotPath.exchange(request);
   }
 
-  override async probe(request: ProbeRequest): Promise<ProbeAnswer> {
-    return decodeProbe(await this.session.service(probe, probeParameters(request)));
+  override probe(request: ProbeRequest): Promise<ProbeAnswer> {
+    return probe(this.session, request);
   }
 
-  override async foreign(request: ForeignRequest): Promise<readonly ForeignStream[]> {
-    return decodeForeign(
-      await this.session.service(foreign, foreignParameters(request, this.session.offsetMs)),
-    );
+  override foreign(request: ForeignRequest): Promise<readonly ForeignStream[]> {
+    return foreign(this.session, request);
   }
 
   override reconcile(request: ReconcileRequest): Promise<ReconcileAnswer> {
@@ -270,43 +219,20 @@ export class PostgresJobStore extends JobStore {
     return this.#rescue.lost(request, signal);
   }
 
-  override async recordLate(late: LateOutcome): Promise<boolean> {
-    const { offsetMs, encoding, byService } = this.session;
-    const [cleaned = late] = await encoding.clean([late], byService);
-    const { jobId, claimSeq, outcome, error } = cleaned;
-    const rows = await findById(
-      jobId,
-      offsetMs,
-      (bound) => this.session.service(recordLate, [offsetMs, jobId, claimSeq, outcome, error ?? null, bound]),
-      ({ length }) => length > 0,
-    );
-    return rows.length > 0;
+  override recordLate(late: LateOutcome): Promise<boolean> {
+    return recordLate(this.session, late);
   }
 
-  override async get(id: string): Promise<JobView | undefined> {
-    if (!isUuid(id)) return undefined;
-    const [row] = await findById(
-      id,
-      this.session.offsetMs,
-      (bound) => this.session.read(selectJob, [id, bound]),
-      ({ length }) => length > 0,
-    );
-    return row && decodeJob(row);
+  override get(id: string): Promise<JobView | undefined> {
+    return getJob(this.session, id);
   }
 
-  override async executions(id: string): Promise<readonly ExecutionView[]> {
-    if (!isUuid(id)) return [];
-    return findById(
-      id,
-      this.session.offsetMs,
-      async (bound) => (await this.session.read(selectExecutions, [id, bound])).map(decodeExecution),
-      // What the bound hides are the oldest ones.
-      ([first]) => first?.number === 1,
-    );
+  override executions(id: string): Promise<readonly ExecutionView[]> {
+    return executionsOf(this.session, id);
   }
 
   override cancel(id: string): Promise<Canceled> {
-    return this.#withPartitions(() => cancel(this.session, id));
+    return this.session.withPartitions(() => cancel(this.session, id));
   }
 
   override redrive(id: string): Promise<Redriven> {
@@ -318,29 +244,26 @@ export class PostgresJobStore extends JobStore {
   }
 
   override find(query: JobQuery, page: PageRequest): Promise<FoundJobs> {
-    return this.#queries.find(query, page);
+    return findPage(this.session, query, page);
   }
 
   override count(query: JobQuery): Promise<number> {
-    return this.#queries.count(query);
+    return countJobs(this.session, query);
   }
 
   override countControllable(action: ControlAction['kind'], query: JobQuery): Promise<number> {
-    return this.#queries.countControllable(action, query);
+    return countControllable(this.session, action, query);
   }
 
   override control(action: ControlAction, query: JobQuery, place?: ControlPlace): Promise<ControlStep> {
-    return this.#withPartitions(() => this.#queries.control(action, query, place));
+    return this.session.withPartitions(() => new BulkStep(this.session, action, query, place).run());
   }
 
   override ended(ids: readonly string[], everywhere = false): Promise<EndedAnswer> {
     return endedJobs(this.session, ids, everywhere);
   }
 
-  override stands(
-    claim: { readonly id: string; readonly claimSeq: string },
-    connection: StoreTransaction,
-  ): Promise<boolean> {
+  override stands(claim: ClaimRef, connection: StoreTransaction): Promise<boolean> {
     return stands(this.session, claim, connection);
   }
 
@@ -348,20 +271,22 @@ export class PostgresJobStore extends JobStore {
     transaction: StoreTransaction,
     settlement: Settlement & { readonly outcome: 'succeeded' | 'snoozed' },
   ): Promise<boolean> {
-    return this.#withPartitions(() => settleWithin(this.session, transaction, settlement), transaction);
+    return this.session.withPartitions(
+      () => settleWithin(this.session, transaction, settlement),
+      transaction,
+    );
   }
 
   override fateOf(claim: { id: string; claimSeq: string; drop?: boolean }): ReturnType<JobStore['fateOf']> {
     return fateOf(this.session, claim);
   }
 
-  override async unservedLanes(): Promise<readonly UnservedLane[]> {
-    return decodeUnservedLanes(await this.session.service(unservedLanes, [this.session.offsetMs]));
+  override unservedLanes(): Promise<readonly UnservedLane[]> {
+    return findUnservedLanes(this.session);
   }
 
-  override async forgetFailureHandlers(ageMs: number): Promise<readonly string[]> {
-    const rows = await this.session.service(forgetFailureHandlers, [this.session.offsetMs, ageMs]);
-    return rows.map((row) => row['job_name'] as string);
+  override forgetFailureHandlers(ageMs: number): Promise<readonly string[]> {
+    return forgetFailureHandlers(this.session, ageMs);
   }
 
   override async ensurePartitions(days: number): Promise<number> {
@@ -373,39 +298,12 @@ export class PostgresJobStore extends JobStore {
     return this.#retention.retain(request, signal);
   }
 
-  override async now(): Promise<Date> {
-    const [row] = await this.session.app(selectNow, [this.session.offsetMs]);
-    return new Date(Math.floor(Number(row?.['ms'])));
+  override now(): Promise<Date> {
+    return this.session.now();
   }
 
   override travel(offsetMs: number): void {
     if (process.env['NODE_ENV'] === 'production') throw new TravelRefusedError();
     this.session.offsetMs = offsetMs;
-  }
-
-  #requireStorable(jobs: readonly NewJob[], transaction?: StoreTransaction): Promise<void> {
-    return this.session.encoding.require(
-      jobs,
-      ({ name, lane, payload, metadata, tags, businessKey, idempotencyKey }) => [
-        name,
-        {
-          name,
-          lane,
-          payload,
-          metadata,
-          tags: tags.join(),
-          businessKey,
-          idempotencyKey: idempotencyKey?.key,
-        },
-      ],
-      this.session.byApp(transaction),
-    );
-  }
-
-  /** Calls of the application write history too. In its transaction a missing partition must not be met at all. */
-  async #withPartitions<T>(work: () => Promise<T>, transaction?: StoreTransaction): Promise<T> {
-    if (!transaction) return withPartitions(this.session, work);
-    if (this.session.offsetMs !== 0) await ensureToday(this.session);
-    return work();
   }
 }

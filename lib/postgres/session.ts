@@ -1,3 +1,7 @@
+/**
+ * How a statement reaches the database: on which connection, in which transaction, when it is sent again, and whether the
+ * database's encoding can store its texts.
+ */
 import { type ClientConfig } from 'pg';
 import { TransactionNotActiveError } from '../errors/enqueue-errors.js';
 import { showValue } from '../errors/wording.js';
@@ -10,11 +14,14 @@ import { listedDelayMs, retry } from '../timing/retry.js';
 import { toStoreError } from './connections/classify-fault.js';
 import { withPlainNames } from './connections/driver.js';
 import { EngineConnections } from './connections/engine-connections.js';
+import { ensurePartitions } from './history/partitions.js';
 import {
+  KEY_LOCK_TIMEOUT,
   type MakeStatement,
   type MarkableStatement,
   quoteSchema,
   type Row,
+  selectNow,
   type SqlClient,
   type Statement,
 } from './sql.js';
@@ -129,6 +136,27 @@ export class PostgresSession {
     }
   }
 
+  /**
+   * Runs what may write history. When the day has no partition yet it is made, and the work is done again. That error would break a
+   * caller's transaction: there the partition is made beforehand, if the clock was moved.
+   */
+  async withPartitions<T>(work: () => Promise<T>, transaction?: StoreTransaction): Promise<T> {
+    if (transaction && this.offsetMs !== 0) await this.app(ensurePartitions, [0, this.offsetMs]);
+    try {
+      return await work();
+    } catch (error) {
+      if (transaction || faultKindOf(error) !== 'missing_partition') throw error;
+      await this.app(ensurePartitions, [0, this.offsetMs]);
+      return work();
+    }
+  }
+
+  /** The store's time, in whole milliseconds. */
+  async now(): Promise<Date> {
+    const [row] = await this.app(selectNow, [this.offsetMs]);
+    return new Date(Math.floor(Number(row?.['ms'])));
+  }
+
   async close(): Promise<void> {
     await Promise.all([this.engine.close(), this.#client.close()]);
   }
@@ -155,6 +183,35 @@ export function retriedRollback<T>(work: () => Promise<T>): Promise<T> {
     delayMs: (error, failures) =>
       faultKindOf(error) === 'rolled_back' ? listedDelayMs(RETRY_DELAYS_MS, failures) : undefined,
   });
+}
+
+/**
+ * `$1` lock_timeout. On a table without statistics the planner would sort all of it for each window; the application's
+ * connections do not pin plans.
+ */
+export const setForStep: MakeStatement = () => ({
+  text: `select set_config('lock_timeout', $1::text, true), set_config('enable_seqscan', 'off', true),
+                set_config('enable_bitmapscan', 'off', true), set_config('jit', 'off', true)`,
+});
+
+const readCommitted: MakeStatement = () => ({ text: 'set transaction isolation level read committed' });
+
+/**
+ * A transaction of our own on the application's side, each of whose statements looks anew, whatever the application's default is,
+ * waits two seconds for a lock at most, and goes by the indexes: the application's connections pin no plans. What is rolled back is
+ * done again.
+ */
+export function ownTransaction<T>(
+  session: PostgresSession,
+  work: (inside: StoreTransaction) => Promise<T>,
+): Promise<T> {
+  return retriedRollback(() =>
+    session.transaction(async (inside) => {
+      await session.app(readCommitted, [], inside);
+      await session.app(setForStep, [KEY_LOCK_TIMEOUT], inside);
+      return work(inside);
+    }),
+  );
 }
 
 /** Sends a question the way that the texts are about to go: a caller inside a transaction may get no second connection. */

@@ -1,4 +1,6 @@
+/** What all statements share: their types, the client that sends them, quoting, and small pieces of SQL. */
 import { SchemaNameError } from '../errors/store-errors.js';
+import { JOB_PRIORITIES, type PriorityRank } from '../jobs/priority.js';
 import { type StoreTransaction } from '../store/job-store.js';
 
 /** A statement by name (named ones are prepared once per connection, where the client can). */
@@ -70,6 +72,9 @@ export const selectNow: MakeStatement = () => ({
   text: `select (extract(epoch from ${storeClock('$1')}) * 1000)::text as ms`,
 });
 
+/** A list of job-columns.ts as columns of one row: `j.id, j.name`. */
+export const columnsOf = (row: string, columns: string): string => columns.replaceAll(/\w+/g, `${row}.$&`);
+
 /** True for rows whose name and version a node can run; a null (no such handler) is no truth. */
 export const runnable = (row: string, names: string, versions: string): string =>
   `${row}.version <= (${versions}::int[])[array_position(${names}::text[], ${row}.name)]`;
@@ -81,38 +86,17 @@ const COMPRESSION = 10;
 export const storedWeight = (column: string): string =>
   `coalesce(pg_column_size(${column}) * case when pg_column_compression(${column}) is null then 1 else ${COMPRESSION} end, 0)`;
 
+/** How long a call of our own waits for somebody's open transaction. */
+export const KEY_LOCK_TIMEOUT = '2s';
+
+/** Sorts before every id. */
+export const FIRST_ID = '00000000-0000-0000-0000-000000000000';
+
+/** The values of the column `priority`. */
+export const ALL_RANKS = JOB_PRIORITIES.map((_, rank) => rank as PriorityRank);
+
 /** Payloads of more bytes of JSON are written once, to a table of their own, and never move. */
 export const INLINE_PAYLOAD_BYTES = 1_000;
-
-/** Marks of the transaction and its open savepoints, separated by spaces. */
-const SETTING = 'ratchet.joined';
-
-/**
- * `$1` the mark. A local setting lasts as long as the transaction that it was made in, and goes with a savepoint that is
- * rolled back: exactly as long as the rows that are written there. Outside a transaction it is gone with the statement.
- */
-export const markTransaction: MakeStatement = () => ({
-  text: `select set_config('${SETTING}', concat_ws(' ', nullif(current_setting('${SETTING}', true), ''), $1::text), true),
-       current_setting('transaction_isolation') as isolation`,
-});
-
-/** True while the statement runs where `mark` (a parameter) was made. */
-export function isInside(mark: string): string {
-  return `coalesce(${mark}::text = any (string_to_array(current_setting('${SETTING}', true), ' ')), false)`;
-}
-
-/**
- * `$1` the schema's name. A text that two connections share when both reach the same live table of the same server, and
- * `null` when there is no such table. Read from the catalog, which needs no privilege: `to_regclass` would fail on a schema
- * that the role may not use, and so end a caller's transaction.
- */
-export const databaseIdentity: MakeStatement = () => ({
-  text: `select (select d.oid::text || '/' || c.oid::text || '/' || extract(epoch from pg_postmaster_start_time())::text
-           from pg_class c
-           join pg_namespace n on n.oid = c.relnamespace
-           join pg_database d on d.datname = current_database()
-          where n.nspname = $1 and c.relname = 'job') as identity`,
-});
 
 /** How many connections the server allows in all: shown at boot beside what a node opens. */
 export async function maxConnections(client: SqlClient): Promise<number | undefined> {

@@ -1,3 +1,4 @@
+/** The port to the transactions in which transactional handlers run. */
 import { type EntityManager } from 'typeorm';
 import { type StoreTransaction } from './job-store.js';
 

@@ -1,3 +1,4 @@
+/** The steps that a bucket may take from status to status, and who may take each. */
 import { type BucketStatus } from './membership.js';
 
 /**

@@ -1,3 +1,4 @@
+/** Questions about jobs, what is done to jobs, and what comes of it: parts of the port `JobStore`. */
 import { type ExecutionOutcome, type JobStatus, type TerminalJobStatus } from '../jobs/job-status.js';
 import { type PriorityRank } from '../jobs/priority.js';
 
@@ -48,8 +49,6 @@ export interface ExecutionView {
   readonly lateError: string | undefined;
   readonly lateAt: Date | undefined;
 }
-
-/** Questions about many jobs, what is done to jobs, and what comes of it: parts of the port `JobStore`. */
 
 export type Canceled =
   | { readonly outcome: 'canceled'; readonly lane: string; readonly name: string }

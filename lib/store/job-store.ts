@@ -55,8 +55,6 @@ export * from './job-control.js';
 export * from './membership.js';
 export * from './upkeep.js';
 
-export type { ExecutionView, JobView } from './job-control.js';
-
 /**
  * The port to the database. Its methods are meanings, not tables, so that another database can implement them and pass
  * `describeJobStoreContract` (nestjs-ratchet/testing).
@@ -64,87 +62,6 @@ export type { ExecutionView, JobView } from './job-control.js';
  * For every implementor: time is the database's clock plus the offset set by {@link JobStore.travel}. A method that fails
  * changes nothing, or rejects with an error for which {@link StoreFault} says that the outcome is unknown.
  */
-
-/** A job that enters the live table. */
-export interface NewJob {
-  /** UUIDv7. */
-  readonly id: string;
-  readonly name: string;
-  readonly version: number;
-  readonly lane: string;
-  readonly priority: PriorityRank;
-  /** The payload as JSON text, already checked by the codec. */
-  readonly payload: string;
-  /** Due this long after the insert (database clock); 0 is now. Exactly one of `delayMs` and `runAt` counts: `runAt` wins. */
-  readonly delayMs: number;
-  /** An absolute due time. */
-  readonly runAt?: Date;
-  readonly maxRetries?: number;
-  readonly backoff?: ResolvedBackoff;
-  readonly timeoutMs?: number;
-  readonly businessKey?: string;
-  /** What happens when a live job holds the business key. Default `reject`. */
-  readonly onConflict?: 'reject' | 'return' | 'replace';
-  readonly idempotencyKey?: { readonly key: string; readonly expiresInMs: number };
-  readonly tags: readonly string[];
-  /** JSON text. */
-  readonly metadata?: string;
-  /** With it the insert is fenced: it happens only while that claim stands, and records the parent. */
-  readonly parent?: { readonly id: string; readonly claimSeq: string };
-}
-
-/** What became of one {@link NewJob}. */
-export type Inserted =
-  | { readonly outcome: 'created'; readonly id: string; readonly replaced?: string }
-  /** An idempotent repeat, or `onConflict: 'return'`. */
-  | { readonly outcome: 'existing'; readonly id: string }
-  /** A live job holds the business key (`running`: `replace` refuses to touch it). */
-  | { readonly outcome: 'held'; readonly holder?: string; readonly running: boolean }
-  /** The parent's claim no longer stands. */
-  | { readonly outcome: 'fenced' }
-  /** Every live node that serves the lane has switched the priority off: `nodes` are their ids. */
-  | { readonly outcome: 'disabled'; readonly nodes: readonly string[] }
-  /** Nothing is wrong with it, but another job of the call is `held` or `disabled`. */
-  | { readonly outcome: 'left_out' };
-
-/** The answers of one call, of those that its jobs would have had alone: beside one that is `held`, none is created. */
-export function allOrNothing(answers: readonly Inserted[]): readonly Inserted[] {
-  if (!answers.some(({ outcome }) => outcome === 'held')) return answers;
-  const unborn = new Set(answers.flatMap((answer) => (answer.outcome === 'created' ? [answer.id] : [])));
-  return answers.map((answer) =>
-    'id' in answer && unborn.has(answer.id) ? { outcome: 'left_out' } : answer,
-  );
-}
-
-/**
- * The caller's transaction. The store only needs to send statements into it; `query` returns rows.
- * `intake/enlistment.ts` makes one of an EntityManager or QueryRunner.
- */
-export interface StoreTransaction {
-  /**
-   * Unique to one transaction or savepoint, if it is known to end without our doing: what is written for it is written
-   * inside it or not at all. See {@link JobStore.enlist}.
-   */
-  readonly mark?: string;
-  query(text: string, parameters: readonly unknown[]): Promise<Record<string, unknown>[]>;
-}
-
-/** What a late worker has to say of a claim that was closed without it. */
-export interface LateOutcome {
-  readonly jobId: string;
-  readonly claimSeq: string;
-  readonly outcome: ExecutionOutcome;
-  readonly error?: string;
-}
-
-/** What a store can do beyond what every store must. */
-export interface JobStoreFeatures {
-  /** It takes several exchanges at once, also of one bucket. Otherwise it gets one at a time. */
-  readonly concurrentExchanges?: boolean;
-  /** It knows `wantAhead` and `check`, and its rescue counts an execution for what was claimed ahead. Otherwise nothing is. */
-  readonly claimAhead?: boolean;
-}
-
 export abstract class JobStore {
   /** Absent: none. */
   declare readonly features?: JobStoreFeatures;
@@ -306,4 +223,84 @@ export abstract class JobStore {
   abstract now(): Promise<Date>;
   /** Moves this store's clock by an offset (tests only; refused under NODE_ENV=production). */
   abstract travel(offsetMs: number): void;
+}
+
+/** A job that enters the live table. */
+export interface NewJob {
+  /** UUIDv7. */
+  readonly id: string;
+  readonly name: string;
+  readonly version: number;
+  readonly lane: string;
+  readonly priority: PriorityRank;
+  /** The payload as JSON text, already checked by the codec. */
+  readonly payload: string;
+  /** Due this long after the insert (database clock); 0 is now. Exactly one of `delayMs` and `runAt` counts: `runAt` wins. */
+  readonly delayMs: number;
+  /** An absolute due time. */
+  readonly runAt?: Date;
+  readonly maxRetries?: number;
+  readonly backoff?: ResolvedBackoff;
+  readonly timeoutMs?: number;
+  readonly businessKey?: string;
+  /** What happens when a live job holds the business key. Default `reject`. */
+  readonly onConflict?: 'reject' | 'return' | 'replace';
+  readonly idempotencyKey?: { readonly key: string; readonly expiresInMs: number };
+  readonly tags: readonly string[];
+  /** JSON text. */
+  readonly metadata?: string;
+  /** With it the insert is fenced: it happens only while that claim stands, and records the parent. */
+  readonly parent?: { readonly id: string; readonly claimSeq: string };
+}
+
+/** What became of one {@link NewJob}. */
+export type Inserted =
+  | { readonly outcome: 'created'; readonly id: string; readonly replaced?: string }
+  /** An idempotent repeat, or `onConflict: 'return'`. */
+  | { readonly outcome: 'existing'; readonly id: string }
+  /** A live job holds the business key (`running`: `replace` refuses to touch it). */
+  | { readonly outcome: 'held'; readonly holder?: string; readonly running: boolean }
+  /** The parent's claim no longer stands. */
+  | { readonly outcome: 'fenced' }
+  /** Every live node that serves the lane has switched the priority off: `nodes` are their ids. */
+  | { readonly outcome: 'disabled'; readonly nodes: readonly string[] }
+  /** Nothing is wrong with it, but another job of the call is `held` or `disabled`. */
+  | { readonly outcome: 'left_out' };
+
+/** The answers of one call, of those that its jobs would have had alone: beside one that is `held`, none is created. */
+export function allOrNothing(answers: readonly Inserted[]): readonly Inserted[] {
+  if (!answers.some(({ outcome }) => outcome === 'held')) return answers;
+  const unborn = new Set(answers.flatMap((answer) => (answer.outcome === 'created' ? [answer.id] : [])));
+  return answers.map((answer) =>
+    'id' in answer && unborn.has(answer.id) ? { outcome: 'left_out' } : answer,
+  );
+}
+
+/**
+ * The caller's transaction. The store only needs to send statements into it; `query` returns rows.
+ * `intake/enlistment.ts` makes one of an EntityManager or QueryRunner.
+ */
+export interface StoreTransaction {
+  /**
+   * Unique to one transaction or savepoint, if it is known to end without our doing: what is written for it is written
+   * inside it or not at all. See {@link JobStore.enlist}.
+   */
+  readonly mark?: string;
+  query(text: string, parameters: readonly unknown[]): Promise<Record<string, unknown>[]>;
+}
+
+/** What a late worker has to say of a claim that was closed without it. */
+export interface LateOutcome {
+  readonly jobId: string;
+  readonly claimSeq: string;
+  readonly outcome: ExecutionOutcome;
+  readonly error?: string;
+}
+
+/** What a store can do beyond what every store must. */
+export interface JobStoreFeatures {
+  /** It takes several exchanges at once, also of one bucket. Otherwise it gets one at a time. */
+  readonly concurrentExchanges?: boolean;
+  /** It knows `wantAhead` and `check`, and its rescue counts an execution for what was claimed ahead. Otherwise nothing is. */
+  readonly claimAhead?: boolean;
 }

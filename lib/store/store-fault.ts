@@ -1,3 +1,4 @@
+/** The error of every store, and the questions that callers ask of it. */
 import { RatchetError } from '../errors/ratchet-error.js';
 
 /**

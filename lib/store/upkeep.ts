@@ -1,7 +1,6 @@
+/** Lanes that nobody serves, retention and fallback buckets: parts of the port `JobStore`. */
 import { type PriorityRank } from '../jobs/priority.js';
 import { type BucketRef, type NodeRef } from './membership.js';
-
-/** What the upkeep of the store asks and reports: parts of the port `JobStore`. */
 
 /** A lane whose due jobs nobody runs. */
 export interface UnservedLane {
@@ -37,8 +36,6 @@ export interface RetentionReport {
   /** What stays until the next round; everything else was done. Absent when nothing failed. */
   readonly failed?: readonly { readonly what: string; readonly error: unknown }[];
 }
-
-/** Due jobs that nobody serves, and the buckets that are made for them: parts of the port `JobStore`. */
 
 /** Which jobs a node can run. */
 interface Runnable {

@@ -12,10 +12,9 @@ import { loggerOf } from '../logging/line-logger.js';
 import { Throttle } from '../logging/throttle.js';
 import { type EngineEvents } from '../observability/engine-events.js';
 import { type WorkerSettings } from '../options/worker-settings.js';
-import { eraseJobs } from '../postgres/history/retention.js';
 import { PostgresJobStore } from '../postgres/postgres-job-store.js';
-import { holdSchedules, rewindSchedules } from '../postgres/schedules/write.js';
 import { type PostgresSession } from '../postgres/session.js';
+import { eraseJobs, holdSchedules, rewindSchedules } from '../postgres/test-statements.js';
 import { ScheduleRegistration } from '../recurring/schedule-registration.js';
 import { RuleCache } from '../recurring/time/recurrence-rule.js';
 import {

@@ -1,7 +1,13 @@
+/** The rows of buckets: opened, moved and deleted by their owner, drained and listed by hand. */
 import { setImmediate } from 'node:timers';
+import { uuidv7 } from 'uuidv7';
+import { defined } from '../../collections/defined.js';
+import { NodeCordonedError } from '../../errors/control-errors.js';
+import { NodeDeposedError } from '../../errors/store-errors.js';
+import { type PriorityRank } from '../../jobs/priority.js';
 import { type BucketView } from '../../store/bucket-store.js';
 import { statusesBefore } from '../../store/bucket-transitions.js';
-import { type BucketRef, type BucketStatus } from '../../store/membership.js';
+import { type BucketRef, type BucketStatus, type NodeRef } from '../../store/membership.js';
 import { type PostgresSession } from '../session.js';
 import { type MakeStatement, type Row, storeClock } from '../sql.js';
 
@@ -11,7 +17,7 @@ import { type MakeStatement, type Row, storeClock } from '../sql.js';
  * says which; without a row, that one has left too, or somebody deleted the row. The share lock makes such a registration,
  * and the rescue after it, wait for the bucket; and the drain of the node by hand, after which it opens none (`cordoned`).
  */
-export const openBucket: MakeStatement = (schema) => ({
+const insertBucket: MakeStatement = (schema) => ({
   text: `
 with owner as materialized (select id, epoch, host, pid, cordoned_at from ${schema}.node where id = $3 for share),
 opened as (
@@ -28,6 +34,23 @@ before as (
 )
 select coalesce(b.epoch, e.epoch) as epoch, o.host, o.pid, (o.epoch = $4::bigint and o.cordoned_at is not null)::text as cordoned from owner o left join opened b on true left join before e on true`,
 });
+
+export async function openBucket(
+  session: PostgresSession,
+  node: NodeRef,
+  lane: string,
+  priority?: PriorityRank,
+  id: string = uuidv7(),
+): Promise<BucketRef> {
+  const parameters = [session.offsetMs, id, node.id, node.epoch, lane, priority ?? null];
+  const [row] = await session.service(insertBucket, parameters);
+  if (typeof row?.['epoch'] !== 'number') {
+    if (row?.['cordoned'] === 'true') throw new NodeCordonedError(node.id);
+    const by = row && { host: row['host'] as string, pid: row['pid'] as number };
+    throw new NodeDeposedError(node.id, by);
+  }
+  return defined({ id, epoch: row['epoch'], lane, node, priority });
+}
 
 /**
  * `$1` offset, then ids, their epochs, from, to. Waits for the exchange in flight, which holds the row. One that is there already counts

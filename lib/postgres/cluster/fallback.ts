@@ -1,3 +1,4 @@
+/** Fallback buckets: finding due jobs that nobody serves, opening a bucket for them, and asking whether it is still needed. */
 import { uuidv7 } from 'uuidv7';
 import { type PriorityRank } from '../../jobs/priority.js';
 import {
@@ -9,10 +10,10 @@ import {
   type StarvingRequest,
 } from '../../store/job-store.js';
 import { type PostgresSession } from '../session.js';
-import { type MakeStatement, type Row, runnable, storeClock } from '../sql.js';
+import { type MakeStatement, runnable, storeClock } from '../sql.js';
+import { pendingLanes } from './lanes.js';
 
-/** Lanes that are looked at, and streams that are told: nobody reads more. */
-const MOST_LANES = 10_000;
+/** Streams that are reported: nobody reads more. */
 const MOST_STREAMS = 100;
 /** Rows of one stream that are read, in search of jobs that the node can run, and jobs that are counted. */
 const MOST_READ = 10_000;
@@ -52,20 +53,12 @@ const cutShort = (schema: string, lane: string, priority: string): string => `(
  * are read. A paused lane starves by somebody's wish.
  */
 export const starvingStreams: MakeStatement = (schema) => {
-  // Not min(lane): on a table without statistics PostgreSQL 15 plans that as an aggregate over the whole index.
-  const nextLane = (after: string): string => `least(
-    (select j.lane from ${schema}.job j where j.status = 0 and j.crashes < 2 ${after} order by j.lane limit 1),
-    (select j.lane from ${schema}.job j where j.status = 0 and j.crashes >= 2 ${after} order by j.lane limit 1))`;
   return {
     name: 'ratchet-starving-streams',
     text: `
 with recursive clock as materialized (select ${storeClock('$1')} as now),
 serving as materialized (${serving(schema)}),
-lanes as (
-  select ${nextLane('')} as lane, 1 as hops
-  union all
-  select ${nextLane('and j.lane > l.lane')}, l.hops + 1 from lanes l where l.lane is not null and l.hops < ${String(MOST_LANES)}
-),
+${pendingLanes(schema)},
 unserved as materialized (
   select l.lane, p.priority from lanes l cross join unnest('{0,1,2,3,4}'::smallint[]) as p (priority)
    where l.lane is not null
@@ -94,12 +87,10 @@ select u.lane, u.priority, w.due, w.oldest_ms, w.names, (select array_agg(distin
   };
 };
 
-function starvingParameters(request: StarvingRequest, offsetMs: number): unknown[] {
+export async function starving(session: PostgresSession, request: StarvingRequest): Promise<StarvingAnswer> {
   const { node, afterMs, known } = request;
-  return [offsetMs, ...handlersOf(request), afterMs, node.id, node.epoch, [...known]];
-}
-
-function decodeStarving(rows: readonly Row[]): StarvingAnswer {
+  const parameters = [session.offsetMs, ...handlersOf(request), afterMs, node.id, node.epoch, [...known]];
+  const rows = await session.service(starvingStreams, parameters);
   return {
     streams: rows.map((row) => ({
       lane: row['lane'] as string,
@@ -134,6 +125,15 @@ select b.id::text, b.epoch from owner o join ${schema}.bucket b on b.node_id = o
  where b.lane = $5::text and b.kind = 'fallback' and b.status = 'active' and b.id <> all ($6::uuid[])`,
 });
 
+export async function openFallback(
+  session: PostgresSession,
+  { node, lane, known }: FallbackRequest,
+): Promise<BucketRef | undefined> {
+  const parameters = [session.offsetMs, uuidv7(), node.id, node.epoch, lane, [...known]];
+  const [row] = await session.service(insertFallback, parameters);
+  return row && { id: row['id'] as string, epoch: row['epoch'] as number, lane, kind: 'fallback', node };
+}
+
 /**
  * `$1` lane, names and versions of the handlers. Also jobs that are not due yet count: their bucket would be missed again. So does a stream
  * whose first rows are all for others, and that is longer: nobody knows.
@@ -151,39 +151,14 @@ select case when exists (select from pending where not served) then 'starving'
             when exists (select from pending) then 'served' else 'idle' end as need`,
 });
 
-function neededParameters(request: FallbackNeedRequest): unknown[] {
-  return [request.bucket.lane, ...handlersOf(request)];
-}
-
-function decodeNeed(row: Row | undefined): FallbackNeed {
+export async function fallbackNeeded(
+  session: PostgresSession,
+  request: FallbackNeedRequest,
+): Promise<FallbackNeed> {
+  const [row] = await session.service(selectNeed, [request.bucket.lane, ...handlersOf(request)]);
   return row?.['need'] as FallbackNeed;
 }
 
 function handlersOf({ handlers }: Pick<StarvingRequest, 'handlers'>): [string[], number[]] {
   return [handlers.map(({ name }) => name), handlers.map(({ version }) => version)];
-}
-
-/** See {@link JobStore.starving}. */
-export async function starving(session: PostgresSession, request: StarvingRequest): Promise<StarvingAnswer> {
-  const parameters = starvingParameters(request, session.offsetMs);
-  return decodeStarving(await session.service(starvingStreams, parameters));
-}
-
-/** See {@link JobStore.openFallback}. */
-export async function openFallback(
-  session: PostgresSession,
-  { node, lane, known }: FallbackRequest,
-): Promise<BucketRef | undefined> {
-  const parameters = [session.offsetMs, uuidv7(), node.id, node.epoch, lane, [...known]];
-  const [row] = await session.service(insertFallback, parameters);
-  return row && { id: row['id'] as string, epoch: row['epoch'] as number, lane, kind: 'fallback', node };
-}
-
-/** See {@link JobStore.fallbackNeeded}. */
-export async function fallbackNeeded(
-  session: PostgresSession,
-  request: FallbackNeedRequest,
-): Promise<FallbackNeed> {
-  const [row] = await session.service(selectNeed, neededParameters(request));
-  return decodeNeed(row);
 }

@@ -1,6 +1,7 @@
+/** The heartbeat's statement, and what a worker thread needs to send it. */
 import pg, { type ClientConfig } from 'pg';
 import { type Notice } from '../../store/job-store.js';
-import { type BeatAnswer, type BeatRequest, type NodeView } from '../../store/membership.js';
+import { type BeatAnswer, type BeatRequest } from '../../store/membership.js';
 import { type DriverError, toConnectError, toStoreError } from '../connections/classify-fault.js';
 import { PINNED, pinnedOptions } from '../connections/driver.js';
 import { nextDueInMs, promotableSchedules } from '../schedules/next-due.js';
@@ -60,13 +61,18 @@ select (exists (select from beaten))::text as alive,
        (exists (select from ${schema}.node n where n.buffers and n.id <> $2::text))::text as buffers_elsewhere`,
 });
 
-export function beatParameters(request: BeatRequest, offsetMs: number): unknown[] {
+export async function sendBeat(session: PostgresSession, request: BeatRequest): Promise<BeatAnswer> {
+  const [row] = await session.beat(beat, beatParameters(request, session.offsetMs));
+  return decodeBeat(row);
+}
+
+function beatParameters(request: BeatRequest, offsetMs: number): unknown[] {
   const { node, graceMs, running, lagMs } = request;
   return [offsetMs, node.id, node.epoch, graceMs, running, Math.round(lagMs)];
 }
 
 /** Every column is text, so that it is the same from a connection with any type parsers, and through a worker thread. */
-export function decodeBeat(row: Row | undefined): BeatAnswer {
+function decodeBeat(row: Row | undefined): BeatAnswer {
   const notices = row?.['notices'] as string | null | undefined;
   return {
     alive: row?.['alive'] === 'true',
@@ -82,29 +88,6 @@ export function decodeBeat(row: Row | undefined): BeatAnswer {
 /** Of a column of text. */
 const millisecondsOf = (text: unknown): number | undefined =>
   typeof text === 'string' ? Number(text) : undefined;
-
-/** `$1` offset. */
-export const selectNodes: MakeStatement = (schema) => ({
-  text: `
-select json_build_object('id', n.id, 'epoch', n.epoch::text, 'host', n.host, 'pid', n.pid, 'version', n.version, 'lanes', n.lanes,
-         'handlers', n.handlers, 'schedules', n.schedules, 'state', n.state, 'startedAt', n.started_at, 'heartbeatAt', n.heartbeat_at,
-         'heartbeatAgeMs', greatest(0, round(extract(epoch from ${storeClock('$1')} - n.heartbeat_at) * 1000)),
-         'running', n.running, 'lagMs', n.lag_ms, 'drainedAt', n.cordoned_at)::text as row
-  from ${schema}.node n order by n.started_at, n.id`,
-});
-
-export function decodeNode(row: Row): NodeView {
-  const { drainedAt, ...node } = JSON.parse(row['row'] as string) as Omit<
-    NodeView,
-    'startedAt' | 'heartbeatAt' | 'drainedAt'
-  > & { startedAt: string; heartbeatAt: string; drainedAt: string | null };
-  return {
-    ...node,
-    startedAt: new Date(node.startedAt),
-    heartbeatAt: new Date(node.heartbeatAt),
-    ...(drainedAt === null ? {} : { drainedAt: new Date(drainedAt) }),
-  };
-}
 
 /** What a worker thread needs to beat on a connection of its own. */
 export interface BeatProgram {

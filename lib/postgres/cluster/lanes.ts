@@ -1,5 +1,5 @@
-import { JOB_PRIORITIES } from '../../jobs/priority.js';
-import { type LaneMove, type LaneView } from '../../store/bucket-store.js';
+/** Lanes: pausing and listing them, priorities that are switched off, moving jobs, and finding lanes that nobody serves. */
+import { type LaneView } from '../../store/bucket-store.js';
 import { type UnservedLane } from '../../store/job-store.js';
 import { type PostgresSession } from '../session.js';
 import { type MakeStatement, type Row, storeClock } from '../sql.js';
@@ -139,8 +139,17 @@ select json_build_object('priority', p, 'nodes', ${nodesThatDisable(schema, '$2:
   };
 };
 
-export function moveParameters({ from, to, priority }: LaneMove): unknown[] {
-  return [from, to, priority === undefined ? JOB_PRIORITIES.map((_, rank) => rank) : [priority]];
+/** The recursive CTE `lanes (lane)`: those with pending jobs, and a null at the end. */
+export function pendingLanes(schema: string): string {
+  // Not min(lane): on a table without statistics PostgreSQL 15 plans that as an aggregate over the whole index.
+  const nextLane = (after: string): string => `least(
+    (select j.lane from ${schema}.job j where j.status = 0 and j.crashes < 2 ${after} order by j.lane limit 1),
+    (select j.lane from ${schema}.job j where j.status = 0 and j.crashes >= 2 ${after} order by j.lane limit 1))`;
+  return `lanes as (
+  select ${nextLane('')} as lane, 1 as hops
+  union all
+  select ${nextLane('and j.lane > l.lane')}, l.hops + 1 from lanes l where l.lane is not null and l.hops < ${String(MOST_LANES)}
+)`;
 }
 
 const MOST_UNSERVED = 20;
@@ -153,21 +162,13 @@ const MOST_NAMES = 10;
  * pending jobs, so that its cost goes by the number of lanes, not of jobs; only the jobs of unserved lanes are read.
  */
 export const unservedLanes: MakeStatement = (schema) => {
-  // Not min(lane): on a table without statistics PostgreSQL 15 plans that as an aggregate over the whole index.
-  const nextLane = (after: string): string => `least(
-    (select j.lane from ${schema}.job j where j.status = 0 and j.crashes < 2 ${after} order by j.lane limit 1),
-    (select j.lane from ${schema}.job j where j.status = 0 and j.crashes >= 2 ${after} order by j.lane limit 1))`;
   return {
     name: 'ratchet-unserved-lanes',
     text: `
 with recursive clock as materialized (select ${storeClock('$1')} as now),
 served as materialized (select distinct unnest(n.lanes) as lane from ${schema}.node n
   where n.state = 'running' and n.cordoned_at is null),
-lanes as (
-  select ${nextLane('')} as lane, 1 as hops
-  union all
-  select ${nextLane('and j.lane > l.lane')}, l.hops + 1 from lanes l where l.lane is not null and l.hops < ${String(MOST_LANES)}
-),
+${pendingLanes(schema)},
 unserved as materialized (
   select l.lane from lanes l where l.lane is not null and not exists (select from served s where s.lane = l.lane)
 )
@@ -195,7 +196,8 @@ select u.lane, w.due, w.oldest_ms, w.names
   };
 };
 
-export function decodeUnservedLanes(rows: readonly Row[]): UnservedLane[] {
+export async function findUnservedLanes(session: PostgresSession): Promise<UnservedLane[]> {
+  const rows = await session.service(unservedLanes, [session.offsetMs]);
   return rows.map((row) => ({
     lane: row['lane'] as string,
     due: row['due'] as number,

@@ -1,3 +1,4 @@
+/** The statements about leases, and how they are retried. */
 import { faultKindOf, type StoreFaultKind } from '../../store/store-fault.js';
 import { realTime } from '../../timing/clock.js';
 import { listedDelayMs, retry } from '../../timing/retry.js';

@@ -1,13 +1,17 @@
+/** The rows of nodes: registering, leaving, and the list. */
 import { jsonText } from '../../jobs/json-writer.js';
-import { type NodeRegistration } from '../../store/job-store.js';
-import { type MakeStatement, storeClock } from '../sql.js';
+import { type NodeRef, type NodeRegistration, type NodeView } from '../../store/job-store.js';
+import { type PostgresSession } from '../session.js';
+import { type MakeStatement, type Row, storeClock } from '../sql.js';
+import { deleteEmptyBucketsOf, loseBucketsOf } from './buckets.js';
+import { agreeOnPriorities } from './lanes.js';
 
 /**
  * `$1` offset, then id, host, pid, version, lanes, handlers, the jobs with a failure handler (names and lanes), the process, the
  * schedules, the grace in ms, the priorities switched off, whether it is drained by hand,
  * and whether it heeds `hungry`. A known id gets the next epoch; epochs never repeat.
  */
-export const registerNode: MakeStatement = (schema) => ({
+const upsertNode: MakeStatement = (schema) => ({
   text: registerText(
     schema,
     `on conflict (id) do update set epoch = excluded.epoch, host = excluded.host, pid = excluded.pid, version = excluded.version,
@@ -17,16 +21,31 @@ export const registerNode: MakeStatement = (schema) => ({
   ),
 });
 
+export async function registerNode(session: PostgresSession, node: NodeRegistration): Promise<NodeRef> {
+  const [row] = await session.service(upsertNode, registerParameters(node, session.offsetMs));
+  await agreeOnPriorities(session);
+  return { id: node.id, epoch: row?.['epoch'] as string };
+}
+
 /**
  * The same for a node whose row was removed: no row comes back when another process has the id by now. Safe to repeat after a lost
  * reply: a row that this process has just made is its own.
  */
-export const returnNode: MakeStatement = (schema) => ({
+const reinsertNode: MakeStatement = (schema) => ({
   text: registerText(
     schema,
     'on conflict (id) do update set heartbeat_at = excluded.heartbeat_at where n.process = excluded.process',
   ),
 });
+
+export async function returnNode(
+  session: PostgresSession,
+  node: NodeRegistration,
+): Promise<NodeRef | undefined> {
+  const [row] = await session.service(reinsertNode, registerParameters(node, session.offsetMs));
+  await agreeOnPriorities(session);
+  return row && { id: node.id, epoch: row['epoch'] as string };
+}
 
 /**
  * Schedules that were about to be removed stay: whoever removes one looks again under the lock that this takes, so that either it sees
@@ -50,18 +69,7 @@ values ($2, nextval('${schema.replaceAll("'", "''")}.node_epoch'), $3, $4, $5, $
 ${onConflict}
 returning epoch::text as epoch`;
 
-export const setNodeState: MakeStatement = (schema) => ({
-  text: `update ${schema}.node set state = $3 where id = $1 and epoch = $2::bigint`,
-});
-
-/** With its notices, which nobody will read. */
-export const removeNode: MakeStatement = (schema) => ({
-  text: `
-with notices as (delete from ${schema}.notice where node_id = $1 and node_epoch = $2::bigint)
-delete from ${schema}.node where id = $1 and epoch = $2::bigint`,
-});
-
-export function registerParameters(node: NodeRegistration, offsetMs: number): unknown[] {
+function registerParameters(node: NodeRegistration, offsetMs: number): unknown[] {
   const { id, host, pid, version, lanes, handlers, failureHandlers = [], schedules = [], graceMs = 0 } = node;
   const names = failureHandlers.map(({ jobName }) => jobName);
   const failureLanes = failureHandlers.map(({ lane }) => lane);
@@ -82,4 +90,58 @@ export function registerParameters(node: NodeRegistration, offsetMs: number): un
     node.cordoned ?? false,
     node.buffers ?? false,
   ];
+}
+
+const updateState: MakeStatement = (schema) => ({
+  text: `update ${schema}.node set state = $3 where id = $1 and epoch = $2::bigint`,
+});
+
+export async function setNodeState(
+  session: PostgresSession,
+  node: NodeRef,
+  state: 'running' | 'draining',
+): Promise<void> {
+  await session.service(updateState, [node.id, node.epoch, state]);
+}
+
+/** With its notices, which nobody will read. */
+const deleteNode: MakeStatement = (schema) => ({
+  text: `
+with notices as (delete from ${schema}.notice where node_id = $1 and node_epoch = $2::bigint)
+delete from ${schema}.node where id = $1 and epoch = $2::bigint`,
+});
+
+export async function removeNode(session: PostgresSession, node: NodeRef): Promise<void> {
+  await session.service(deleteNode, [node.id, node.epoch]);
+  await session.service(loseBucketsOf, [session.offsetMs, node.id, node.epoch]);
+  await session.service(deleteEmptyBucketsOf, [node.id, node.epoch]);
+  await agreeOnPriorities(session);
+}
+
+/** `$1` offset. */
+const selectNodes: MakeStatement = (schema) => ({
+  text: `
+select json_build_object('id', n.id, 'epoch', n.epoch::text, 'host', n.host, 'pid', n.pid, 'version', n.version, 'lanes', n.lanes,
+         'handlers', n.handlers, 'schedules', n.schedules, 'state', n.state, 'startedAt', n.started_at, 'heartbeatAt', n.heartbeat_at,
+         'heartbeatAgeMs', greatest(0, round(extract(epoch from ${storeClock('$1')} - n.heartbeat_at) * 1000)),
+         'running', n.running, 'lagMs', n.lag_ms, 'drainedAt', n.cordoned_at)::text as row
+  from ${schema}.node n order by n.started_at, n.id`,
+});
+
+export async function listNodes(session: PostgresSession): Promise<readonly NodeView[]> {
+  const rows = await session.app(selectNodes, [session.offsetMs]);
+  return rows.map(decodeNode);
+}
+
+function decodeNode(row: Row): NodeView {
+  const { drainedAt, ...node } = JSON.parse(row['row'] as string) as Omit<
+    NodeView,
+    'startedAt' | 'heartbeatAt' | 'drainedAt'
+  > & { startedAt: string; heartbeatAt: string; drainedAt: string | null };
+  return {
+    ...node,
+    startedAt: new Date(node.startedAt),
+    heartbeatAt: new Date(node.heartbeatAt),
+    ...(drainedAt === null ? {} : { drainedAt: new Date(drainedAt) }),
+  };
 }

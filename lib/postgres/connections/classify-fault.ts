@@ -1,16 +1,17 @@
+/** Turns errors of PostgreSQL, poolers and sockets into a `StoreError` that says what is known of the statement. */
 import { StoreError, type StoreFaultKind } from '../../store/store-fault.js';
 
 /** What drivers put on their errors: pg itself, and TypeORM's QueryFailedError around it. */
 export interface DriverError {
   readonly message: string;
-  readonly code?: string | undefined;
+  readonly code?: string;
   /** Of an answer, in the language of whoever gave it. */
-  readonly severity?: string | undefined;
+  readonly severity?: string;
   /** Where in its source PostgreSQL raised it. Poolers name none. */
-  readonly routine?: string | undefined;
-  readonly constraint?: string | undefined;
+  readonly routine?: string;
+  readonly constraint?: string;
   /** Of a socket's error. */
-  readonly syscall?: string | undefined;
+  readonly syscall?: string;
 }
 
 /** The socket could not be opened: the statement was never sent. */

@@ -1,5 +1,7 @@
+/** Settings for `pg`, from a DataSource, a URL or the option `connection`. */
 import { type ClientConfig } from 'pg';
 import { type DataSource } from 'typeorm';
+import { defined } from '../../collections/defined.js';
 import { DataSourceUnsupportedError } from '../../errors/store-errors.js';
 
 /** Connection settings in TypeORM's words. */
@@ -80,7 +82,7 @@ export function clientConfigOf(settings: ConnectionSettings | string): () => Pro
     ...Object.fromEntries(extra),
   };
   // pg reads its environment variables for what is absent, and `undefined` would count as given.
-  const present = Object.fromEntries(Object.entries(config).filter(([, value]) => value !== undefined));
+  const present = defined(config) as ClientConfig;
   return () => Promise.resolve({ ...present });
 }
 

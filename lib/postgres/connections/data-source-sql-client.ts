@@ -1,3 +1,4 @@
+/** Statements on connections that are borrowed from the application's TypeORM pool. */
 import { type DataSource, type QueryRunner } from 'typeorm';
 import { describeError } from '../../errors/describe-error.js';
 import { StoreClosedError } from '../../errors/store-errors.js';

@@ -1,3 +1,4 @@
+/** The transactions in which transactional handlers run, on the application's TypeORM DataSource. */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { randomUUID } from 'node:crypto';
 import { type DataSource, type EntityManager, type QueryRunner } from 'typeorm';
@@ -261,10 +262,7 @@ class DataSourceTransaction implements AppTransaction {
 
   #giveUp(error: unknown): Promise<void> {
     const giving = this.#runner.releasePostgresConnection?.bind(this.#runner);
-    return giveUp(
-      { release: this.#own.release, ...(giving && { releasePostgresConnection: giving }) },
-      error,
-    );
+    return giveUp({ release: this.#own.release, releasePostgresConnection: giving }, error);
   }
 
   /** What the manager sends, and what the runner sends of itself to end the transaction. */

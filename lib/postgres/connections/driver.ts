@@ -1,4 +1,7 @@
-/** Rows as the server sent them, whatever the application has done to the `pg` that it shares with us. */
+/**
+ * How we use `pg`: rows as the server sent them, whatever the application has patched; a time limit on replies; pinned server
+ * settings; cancel requests.
+ */
 import { connect, type Socket } from 'node:net';
 import pg, { type Client } from 'pg';
 import { StoreError } from '../../store/store-fault.js';

@@ -1,3 +1,4 @@
+/** The engine's own connections: which ones a node has, how one of them works, and how the worker's two loops share theirs. */
 import { type Writable } from 'node:stream';
 import pg, { type ClientConfig } from 'pg';
 import { describeError } from '../../errors/describe-error.js';
@@ -18,6 +19,44 @@ import {
   STATEMENT_GUARD_MS,
 } from './driver.js';
 import { meetSession, refusesOptions, type ServerSession } from './server-session.js';
+
+const BEHIND_A_POOLER =
+  'The database is reached through a pooler, whose sessions may serve others: Ratchet leaves nothing in them, so each of its ' +
+  'statements is planned anew, and in transaction mode the work of other processes is found by polling. ' +
+  'For full speed give Ratchet a direct URL (the option connection, or a second DataSource).';
+
+/**
+ * The connections of a worker node: those of its two loops, and one for everything that may wait (probe, reconcile, rescue,
+ * maintenance), so that nothing of the second kind can delay the first.
+ */
+export class EngineConnections {
+  readonly loops: LoopConnections;
+  readonly service: EngineConnection;
+  /** Opened only where heartbeats are not sent by a worker thread. */
+  readonly heartbeat: EngineConnection;
+  readonly applicationName: string;
+
+  constructor(config: () => Promise<ClientConfig>, mostRecorders: number, nodeLabel: string) {
+    this.applicationName = `ratchet/${nodeLabel}`;
+    const logger = loggerOf('RatchetStore');
+    const warning = new Throttle();
+    const onPooler = (): void => {
+      if (warning.allows()) logger.warn(BEHIND_A_POOLER);
+    };
+    const options = { config, applicationName: this.applicationName, onPooler };
+    this.service = new EngineConnection(options);
+    this.heartbeat = new EngineConnection(options);
+    this.loops = new LoopConnections(
+      () => new EngineConnection({ ...options, pipeline: true }),
+      mostRecorders,
+      logger,
+    );
+  }
+
+  async close(): Promise<void> {
+    await Promise.all([this.service.close(), this.heartbeat.close(), this.loops.close()]);
+  }
+}
 
 const CONNECT_TIMEOUT_MS = 10_000;
 const CLOSE_TIMEOUT_MS = 2_000;
@@ -411,43 +450,5 @@ class LoopConnections {
       `a further connection for outcomes did not come: ${describeError(error).message}; they share one that is open, which is slower ` +
         'and loses nothing; allow each node the connections that docs/operations.md lists (said once)',
     );
-  }
-}
-
-const BEHIND_A_POOLER =
-  'The database is reached through a pooler, whose sessions may serve others: Ratchet leaves nothing in them, so each of its ' +
-  'statements is planned anew, and in transaction mode the work of other processes is found by polling. ' +
-  'For full speed give Ratchet a direct URL (the option connection, or a second DataSource).';
-
-/**
- * The connections of a worker node: those of its two loops, and one for everything that may wait (probe, reconcile, rescue,
- * maintenance), so that nothing of the second kind can delay the first.
- */
-export class EngineConnections {
-  readonly loops: LoopConnections;
-  readonly service: EngineConnection;
-  /** Opened only where heartbeats are not sent by a worker thread. */
-  readonly heartbeat: EngineConnection;
-  readonly applicationName: string;
-
-  constructor(config: () => Promise<ClientConfig>, mostRecorders: number, nodeLabel: string) {
-    this.applicationName = `ratchet/${nodeLabel}`;
-    const logger = loggerOf('RatchetStore');
-    const warning = new Throttle();
-    const onPooler = (): void => {
-      if (warning.allows()) logger.warn(BEHIND_A_POOLER);
-    };
-    const options = { config, applicationName: this.applicationName, onPooler };
-    this.service = new EngineConnection(options);
-    this.heartbeat = new EngineConnection(options);
-    this.loops = new LoopConnections(
-      () => new EngineConnection({ ...options, pipeline: true }),
-      mostRecorders,
-      logger,
-    );
-  }
-
-  async close(): Promise<void> {
-    await Promise.all([this.service.close(), this.heartbeat.close(), this.loops.close()]);
   }
 }

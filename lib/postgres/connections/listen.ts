@@ -1,3 +1,4 @@
+/** The channel and the statements of LISTEN and NOTIFY. */
 import { createHash } from 'node:crypto';
 import { type MakeStatement } from '../sql.js';
 

@@ -20,7 +20,7 @@ export async function meetSession(client, settings = {}) {
   const told = String(client.processID);
   const { rows } = await client.query(MEET, [json, told]);
   const [pid] = Object.values(rows[0]);
-  if (pid === told) return { pooled: false, query: (query) => client.query(query) };
+  if (pid === told) return { pooled: false, query: client.query.bind(client) };
   const send = json === '{}' ? (query) => client.query(query) : (query) => withLocal(client, json, query);
   return { pooled: true, query: (query) => send({ ...query, name: undefined }) };
 }

@@ -1,3 +1,4 @@
+/** Cancel, pause, resume, reschedule and redrive by query: the statement of one step, and `BulkStep`, which sends it. */
 import { performance } from 'node:perf_hooks';
 import { isUuid } from '../../input/values.js';
 import { ACTS_ON, LIVE_STATUSES } from '../../jobs/job-status.js';
@@ -9,10 +10,8 @@ import {
   type ControlPlace,
   type ControlStep,
   type JobQuery,
-  type StoreTransaction,
 } from '../../store/job-store.js';
 import { faultKindOf, isLockTimeout } from '../../store/store-fault.js';
-import { KEY_LOCK_TIMEOUT } from '../insert/insert-jobs.js';
 import {
   ALIASES,
   type ComposedQuery,
@@ -22,8 +21,8 @@ import {
   placesOf,
   tableOf,
 } from '../query/find-jobs.js';
-import { type PostgresSession, retriedRollback } from '../session.js';
-import { type MakeStatement, type Row, storeClock } from '../sql.js';
+import { type PostgresSession, setForStep } from '../session.js';
+import { FIRST_ID, type Row, storeClock } from '../sql.js';
 import { canceling, redriving } from './one-job.js';
 
 /** Jobs that one step acts on at most: locked for some ten milliseconds. */
@@ -67,26 +66,26 @@ interface ControlStatementRequest {
   readonly locks: 'skip' | 'wait' | 'look';
 }
 
-export const controlPlaceOf = ({ kind }: Pick<ControlAction, 'kind'>): 'live' | 'dead' =>
+const controlPlaceOf = ({ kind }: Pick<ControlAction, 'kind'>): 'live' | 'dead' =>
   kind === 'redrive' ? 'dead' : 'live';
 
 /** Whether there can be any such job. */
-export const isControllable = (action: Pick<ControlAction, 'kind'>, query: JobQuery): boolean =>
+const isControllable = (action: Pick<ControlAction, 'kind'>, query: JobQuery): boolean =>
   placesOf(query).includes(controlPlaceOf(action));
 
 /** How many jobs the query means on which the action acts. */
-export function countControllable(
-  schema: string,
+export async function countControllable(
+  session: PostgresSession,
   kind: ControlAction['kind'],
   query: JobQuery,
-): ComposedQuery {
+): Promise<number> {
+  if (!isControllable({ kind }, query)) return 0;
   const parameters = new Parameters();
   const place = controlPlaceOf({ kind });
-  return {
-    text: `select count(*)::text as count from ${tableOf(schema, place)}
-            where ${actedOn(kind)} and ${conditionOn(place, query, parameters)}`,
-    parameters: parameters.values,
-  };
+  const text = `select count(*)::text as count from ${tableOf(session.schema, place)}
+            where ${actedOn(kind)} and ${conditionOn(place, query, parameters)}`;
+  const [row] = await session.read({ text }, parameters.values);
+  return Number(row?.['count']);
 }
 
 /**
@@ -110,7 +109,7 @@ export function controlStatement(schema: string, request: ControlStatementReques
   const condition = [
     actedOn(action.kind),
     conditionOn(place, query, parameters),
-    // Who names the jobs comes to an end by himself.
+    // A list of ids is finite; any other query could go on finding new jobs for ever.
     ...(query.ids ? [] : [`${born} <= (select as_of from clock)`]),
   ].join(' and ');
   const { matched, last } = matching(place, table, query, source, condition, parameters);
@@ -220,20 +219,10 @@ changed as (
 )`;
 }
 
-const FIRST_ID = '00000000-0000-0000-0000-000000000000';
 /** What a step waits in all for rows and keys that others hold. */
 const PATIENCE_MS = 2_000;
 /** What a chunk waits for a business key that an open transaction holds: meanwhile it holds its own rows and keys. */
 const KEY_PATIENCE_MS = 100;
-
-/**
- * `$1` lock_timeout. On a table without statistics the planner would sort all of it for each window; the application's
- * connections do not pin plans.
- */
-export const setForStep: MakeStatement = () => ({
-  text: `select set_config('lock_timeout', $1::text, true), set_config('enable_seqscan', 'off', true),
-                set_config('enable_bitmapscan', 'off', true), set_config('jit', 'off', true)`,
-});
 
 /** What is left of a chunk after its first statement: rows that somebody holds, or all of them, one by one. */
 interface Begun {
@@ -296,7 +285,7 @@ export class BulkStep {
       .sort();
     const chunk = left.slice(0, CONTROL_CHUNK);
     const next = left.length > CONTROL_CHUNK ? chunk.at(-1) : undefined;
-    return { source: { ids: chunk }, ...(next === undefined ? {} : { next }) };
+    return { source: { ids: chunk }, next };
   }
 
   async #begin(source: ControlSource): Promise<Begun> {
@@ -416,24 +405,4 @@ function decodeControlled(row: Row): ControlledJob {
     priority: Number(row['priority']) as PriorityRank,
     ...(claimSeq === null ? {} : { claimSeq }),
   };
-}
-
-const readCommitted: MakeStatement = () => ({ text: 'set transaction isolation level read committed' });
-
-/**
- * A transaction of our own on the application's side, each of whose statements looks anew, whatever the application's default is,
- * waits two seconds for a lock at most, and goes by the indexes: the application's connections pin no plans. What is rolled back is
- * done again.
- */
-export function ownTransaction<T>(
-  session: PostgresSession,
-  work: (inside: StoreTransaction) => Promise<T>,
-): Promise<T> {
-  return retriedRollback(() =>
-    session.transaction(async (inside) => {
-      await session.app(readCommitted, [], inside);
-      await session.app(setForStep, [KEY_LOCK_TIMEOUT], inside);
-      return work(inside);
-    }),
-  );
 }

@@ -1,14 +1,14 @@
+/** Cancel and redrive of one job. Bulk actions use the same CTEs. */
 import { type RowHolder } from '../../errors/control-errors.js';
 import { isUuid } from '../../input/values.js';
-import { type JobStatus } from '../../jobs/job-status.js';
 import { type PriorityRank } from '../../jobs/priority.js';
 import { type Canceled, type Redriven } from '../../store/job-store.js';
 import { begunAt } from '../exchange/start-marks.js';
-import { KEY_LOCK_TIMEOUT } from '../insert/insert-jobs.js';
 import { selectHolders } from '../insert/keys.js';
-import { findById, selectStatus } from '../query/by-id.js';
+import { KEPT, KEPT_FOR_REDRIVE } from '../job-columns.js';
+import { statusOf } from '../query/by-id.js';
 import { type PostgresSession } from '../session.js';
-import { type MakeStatement, quoteLiteral, storeClock } from '../sql.js';
+import { columnsOf, KEY_LOCK_TIMEOUT, type MakeStatement, quoteLiteral, storeClock } from '../sql.js';
 
 /**
  * CTEs that move live rows to history as canceled. A running one loses its claim: the execution is closed under that claim,
@@ -27,12 +27,10 @@ owned as materialized (
     from gone g cross join lateral (select case when g.status = 1 then ${begunAt(schema, 'g')} end as began) w left join ${schema}.bucket b on b.id = g.bucket
 ),
 history as (
-  insert into ${schema}.job_history (id, name, version, lane, priority, outcome, scheduled_at, created_at, payload, claim_seq,
-         node, begun_at, ended_at, executions, failures, crashes, max_retries, business_key, tags, metadata, parent_id,
-         progress, error)
-  select o.id, o.name, o.version, o.lane, o.priority, 'canceled', o.scheduled_at, o.created_at, o.payload,
-         o.claim_seq + (o.status = 1)::int, o.node_id, o.began, o.now, o.counted, o.failures, o.crashes,
-         o.max_retries, o.business_key, o.tags, o.metadata, o.parent_id, o.progress, o.last_error
+  insert into ${schema}.job_history (${KEPT}, outcome, scheduled_at, claim_seq, node, begun_at, ended_at,
+         executions, failures, crashes, progress, error)
+  select ${columnsOf('o', KEPT)}, 'canceled', o.scheduled_at, o.claim_seq + (o.status = 1)::int, o.node_id, o.began, o.now,
+         o.counted, o.failures, o.crashes, o.progress, o.last_error
     from owned o
 ),
 closed as (
@@ -73,11 +71,8 @@ export function redriving(schema: string): string {
   const partition = `to_regclass(${quoteLiteral(`${schema}.execution_`)} || to_char(d.ended_at at time zone 'UTC', 'YYYYMMDD'))`;
   return `
 revived as (
-  insert into ${schema}.job (id, name, version, lane, priority, scheduled_at, created_at, payload, claim_seq, executions,
-         max_retries, backoff, timeout_ms, business_key, tags, metadata, parent_id, idempotency_key, progress, last_error)
-  select d.id, d.name, d.version, d.lane, d.priority, c.now, d.created_at, d.payload, d.claim_seq + 1, d.executions,
-         d.max_retries, d.backoff, d.timeout_ms, d.business_key, d.tags, d.metadata, d.parent_id, d.idempotency_key,
-         d.progress, d.error
+  insert into ${schema}.job (${KEPT_FOR_REDRIVE}, scheduled_at, claim_seq, executions, progress, last_error)
+  select ${columnsOf('d', KEPT_FOR_REDRIVE)}, c.now, d.claim_seq + 1, d.executions, d.progress, d.error
     from taken d cross join clock c
    order by d.business_key, d.id
   on conflict (business_key) where business_key is not null do nothing
@@ -169,14 +164,4 @@ export async function holderOf(session: PostgresSession, id: string): Promise<Ro
     ...(state === null ? {} : { state }),
     ...(openMs === null ? {} : { openForMs: Math.round(Number(openMs)) }),
   };
-}
-
-async function statusOf(session: PostgresSession, id: string): Promise<JobStatus | undefined> {
-  const [row] = await findById(
-    id,
-    session.offsetMs,
-    (bound) => session.read(selectStatus, [id, bound]),
-    ({ length }) => length > 0,
-  );
-  return row?.['status'] as JobStatus | undefined;
 }

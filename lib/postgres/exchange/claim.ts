@@ -1,3 +1,4 @@
+/** The parts of an exchange that claim jobs, and that check those which were claimed ahead. */
 import { runnable } from '../sql.js';
 import { claimedJob, claimedJobs, MOST_BOOSTS } from './claimed-job.js';
 

@@ -1,5 +1,7 @@
+/** The jobs of `@OnJobFailure` handlers: how they are inserted, and how a handler that no node has is forgotten. */
 import { FAILURE_SUFFIX } from '../../jobs/define-job.js';
 import { RECURRENCE_KEYS } from '../../jobs/recurrence.js';
+import { type PostgresSession } from '../session.js';
 import { INLINE_PAYLOAD_BYTES, type MakeStatement, storeClock } from '../sql.js';
 
 /** Without what makes it an occurrence: the failure handler's job is none, and must not keep the next one from running. */
@@ -46,7 +48,7 @@ failure_payloads as (
  * `$1` offset, `$2` age in ms. Notes of each failure handler that a node has it, and deletes those that no node has had for
  * so long. One that registers meanwhile has touched the row, and the deletion passes it.
  */
-export const forgetFailureHandlers: MakeStatement = (schema) => ({
+const deleteUnseenHandlers: MakeStatement = (schema) => ({
   text: `
 with served as materialized (
   select distinct left(h, ${-FAILURE_SUFFIX.length}) as job_name from ${schema}.node n cross join unnest(n.handlers) h
@@ -61,3 +63,11 @@ delete from ${schema}.failure_handler f
    and not exists (select from served s where s.job_name = f.job_name)
 returning f.job_name`,
 });
+
+export async function forgetFailureHandlers(
+  session: PostgresSession,
+  ageMs: number,
+): Promise<readonly string[]> {
+  const rows = await session.service(deleteUnseenHandlers, [session.offsetMs, ageMs]);
+  return rows.map((row) => row['job_name'] as string);
+}

@@ -1,18 +1,20 @@
-import { JOB_PRIORITIES, type PriorityRank } from '../../jobs/priority.js';
+/** Two looks at what a claim does not see: jobs below its floor, and jobs behind those that only other nodes can run. */
+import { type PriorityRank } from '../../jobs/priority.js';
 import {
   type ForeignRequest,
   type ForeignStream,
   type ProbeAnswer,
   type ProbeRequest,
 } from '../../store/job-store.js';
-import { type MakeStatement, type Row, runnable } from '../sql.js';
+import { type PostgresSession } from '../session.js';
+import { ALL_RANKS, type MakeStatement, runnable } from '../sql.js';
 import { READ_AHEAD } from './claim.js';
 
 /**
  * The oldest pending row of each asked stream, up to a place, that the node could run; and, in a row of its own, how long the
  * database took. Measured there: what a slow network adds says nothing about dead index entries.
  */
-export const probe: MakeStatement = (schema) => ({
+const selectOldest: MakeStatement = (schema) => ({
   name: 'ratchet-probe',
   text: `
 with oldest as materialized (
@@ -30,17 +32,14 @@ union all
 select null, null, extract(epoch from clock_timestamp() - statement_timestamp())::float8 * 1000 from (select count(*) from oldest) c`,
 });
 
-export function probeParameters(request: ProbeRequest): unknown[] {
-  return [
+export async function probe(session: PostgresSession, request: ProbeRequest): Promise<ProbeAnswer> {
+  const rows = await session.service(selectOldest, [
     request.streams.map(({ priority }) => priority),
     request.streams.map(({ upTo }) => upTo),
     request.lane,
     request.handlers.map(({ name }) => name),
     request.handlers.map(({ version }) => version),
-  ];
-}
-
-export function decodeProbe(rows: readonly Row[]): ProbeAnswer {
+  ]);
   const oldest: Partial<Record<PriorityRank, string>> = {};
   let tookMs = 0;
   for (const row of rows) {
@@ -50,7 +49,6 @@ export function decodeProbe(rows: readonly Row[]): ProbeAnswer {
   return { oldest, tookMs };
 }
 
-const RANKS = JOB_PRIORITIES.map((_, rank) => rank as PriorityRank);
 const MOST_NAMES = 50;
 /** Rows at the end of a stream whose names are read too: that is where new ones appear. */
 const NEWEST = 2_000;
@@ -61,7 +59,7 @@ const LONGEST_WALK = 500_000;
  * `$1` offset: streams at whose head stand due jobs that the node has no handler for, and the first row behind them that it
  * can run. Only a stream that shows such jobs within the reach of a claim is walked any further.
  */
-export const foreign: MakeStatement = (schema) => {
+const selectForeign: MakeStatement = (schema) => {
   const now = `(now() + $1::float8 * interval '1 millisecond')`;
   const due = `j.status = 0 and j.crashes < 2 and j.lane = $4::text and j.priority = t.p
           and j.scheduled_at >= coalesce(t.floor, '-infinity') and j.scheduled_at <= ${now}`;
@@ -98,19 +96,16 @@ select t.p as priority, w.seen, own.id is not null as own, coalesce(same.hidden,
   };
 };
 
-export function foreignParameters(request: ForeignRequest, offsetMs: number): unknown[] {
-  const ranks = request.priority === undefined ? RANKS : [request.priority];
-  return [
-    offsetMs,
+export async function foreign(session: PostgresSession, request: ForeignRequest): Promise<ForeignStream[]> {
+  const ranks = request.priority === undefined ? ALL_RANKS : [request.priority];
+  const rows = await session.service(selectForeign, [
+    session.offsetMs,
     ranks,
     ranks.map((rank) => request.floors[rank] ?? null),
     request.lane,
     request.handlers.map(({ name }) => name),
     request.handlers.map(({ version }) => version),
-  ];
-}
-
-export function decodeForeign(rows: readonly Row[]): ForeignStream[] {
+  ]);
   return rows.map((row) => ({
     priority: row['priority'] as PriorityRank,
     foreign: row['seen'] as number,

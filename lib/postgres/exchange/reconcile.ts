@@ -1,6 +1,8 @@
-import { type ReconcileAnswer, type ReconcileRequest } from '../../store/job-store.js';
+/** When a node and the database disagree: what was committed while replies were lost, and outcomes that come too late. */
+import { type LateOutcome, type ReconcileAnswer, type ReconcileRequest } from '../../store/job-store.js';
+import { findById } from '../query/by-id.js';
 import { type PostgresSession } from '../session.js';
-import { type MakeStatement, type Row } from '../sql.js';
+import { type MakeStatement, storeClock } from '../sql.js';
 import { claimedJob, claimedJobs, decodeClaimedJobs } from './claimed-job.js';
 
 /**
@@ -47,22 +49,6 @@ select u.id, case
   };
 };
 
-function unsettledParameters(request: ReconcileRequest, offsetMs: number, allOurs: boolean): unknown[] {
-  const { unsettled } = request;
-  return [
-    offsetMs,
-    unsettled.map(({ id }) => id),
-    unsettled.map(({ claimSeq }) => claimSeq),
-    unsettled.map(({ drop }) => allOurs && drop === true),
-  ];
-}
-
-function decodeStrays(rows: readonly Row[]): ReconcileAnswer['strays'] {
-  return rows.flatMap(({ bucket, lane, jobs }) =>
-    decodeClaimedJobs(jobs, lane as string).map((job) => ({ bucketId: bucket as string, job })),
-  );
-}
-
 /** Compares what a node believes of its buckets with what was committed. */
 export async function reconcile(
   session: PostgresSession,
@@ -77,9 +63,55 @@ export async function reconcile(
     request.known.map(({ id }) => id),
     request.known.map(({ claimSeq }) => claimSeq),
   ]);
-  const parameters = unsettledParameters(request, session.offsetMs, deposed.length === 0);
-  const fates = request.unsettled.length === 0 ? [] : await session.service(selectUnsettled, parameters);
+  const { unsettled } = request;
+  const parameters = [
+    session.offsetMs,
+    unsettled.map(({ id }) => id),
+    unsettled.map(({ claimSeq }) => claimSeq),
+    unsettled.map(({ drop }) => deposed.length === 0 && drop === true),
+  ];
+  const fates = unsettled.length === 0 ? [] : await session.service(selectUnsettled, parameters);
   const withFate = (fate: string): string[] =>
     fates.filter((row) => row['fate'] === fate).map((row) => row['id'] as string);
-  return { strays: decodeStrays(strays), recorded: withFate('recorded'), lost: withFate('lost'), deposed };
+  return {
+    strays: strays.flatMap(({ bucket, lane, jobs }) =>
+      decodeClaimedJobs(jobs, lane as string).map((job) => ({ bucketId: bucket as string, job })),
+    ),
+    recorded: withFate('recorded'),
+    lost: withFate('lost'),
+    deposed,
+  };
+}
+
+/**
+ * `$1` offset, job, claim, outcome, error, bound: the last word of a late worker, once, on its own closed execution. Of a job
+ * that timed out for the last time the row in the dead letter is that execution.
+ */
+const updateLate: MakeStatement = (schema) => ({
+  text: `
+with closed as (
+  update ${schema}.execution set late_outcome = $4, late_error = $5, late_at = ${storeClock('$1')}
+   where job_id = $2::uuid and claim_seq = $3::bigint and outcome in ('crashed', 'released', 'canceled', 'retried', 'failed')
+     and late_at is null and ended_at >= $6::timestamptz
+  returning 1
+),
+failed as (
+  update ${schema}.dead_letter set late_outcome = $4, late_error = $5, late_at = ${storeClock('$1')}
+   where id = $2::uuid and claim_seq = $3::bigint and late_at is null
+  returning 1
+)
+select 1 as taken from closed union all select 1 from failed`,
+});
+
+export async function recordLate(session: PostgresSession, late: LateOutcome): Promise<boolean> {
+  const { offsetMs, encoding, byService } = session;
+  const [cleaned = late] = await encoding.clean([late], byService);
+  const { jobId, claimSeq, outcome, error } = cleaned;
+  const rows = await findById(
+    jobId,
+    offsetMs,
+    (bound) => session.service(updateLate, [offsetMs, jobId, claimSeq, outcome, error ?? null, bound]),
+    ({ length }) => length > 0,
+  );
+  return rows.length > 0;
 }

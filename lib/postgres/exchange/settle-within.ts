@@ -1,7 +1,10 @@
-import { type Settlement, type StoreTransaction } from '../../store/job-store.js';
+/** Outcomes that are recorded inside a handler's own transaction, and what became of one whose commit is unknown. */
+import { type ClaimRef, type Settlement, type StoreTransaction } from '../../store/job-store.js';
+import { isInside } from '../callers-transaction.js';
 import { selectParentsStand } from '../insert/keys.js';
+import { KEPT } from '../job-columns.js';
 import { type PostgresSession } from '../session.js';
-import { isInside, type MakeStatement, type MarkableStatement, storeClock } from '../sql.js';
+import { columnsOf, type MakeStatement, type MarkableStatement, storeClock } from '../sql.js';
 import { begunAt } from './start-marks.js';
 
 /**
@@ -35,17 +38,14 @@ locked as materialized (
 ),
 ended as (
   delete from ${schema}.job j using locked l where j.id = any (array[l.id]) and $4::boolean
-  returning j.id, j.name, j.version, j.lane, j.priority, j.scheduled_at, j.created_at, j.payload, j.claim_seq, l.begun_at,
-            j.executions + l.counts as executions, j.failures, j.crashes, j.max_retries, j.business_key, j.tags, j.metadata,
-            j.parent_id, j.progress, l.now, l.node
+  returning ${columnsOf('j', KEPT)}, j.scheduled_at, j.claim_seq, l.begun_at,
+            j.executions + l.counts as executions, j.failures, j.crashes, j.progress, l.now, l.node
 ),
 to_history as (
-  insert into ${schema}.job_history (id, name, version, lane, priority, outcome, scheduled_at, created_at, payload, claim_seq,
-         node, begun_at, ended_at, executions, failures, crashes, max_retries, business_key, tags, metadata, parent_id,
-         progress, result)
-  select e.id, e.name, e.version, e.lane, e.priority, 'succeeded', e.scheduled_at, e.created_at, e.payload, e.claim_seq,
-         e.node, e.begun_at, e.now, e.executions, e.failures, e.crashes, e.max_retries, e.business_key, e.tags, e.metadata,
-         e.parent_id, coalesce($8::text::jsonb, e.progress), $5::text::jsonb
+  insert into ${schema}.job_history (${KEPT}, outcome, scheduled_at, claim_seq, node, begun_at, ended_at,
+         executions, failures, crashes, progress, result)
+  select ${columnsOf('e', KEPT)}, 'succeeded', e.scheduled_at, e.claim_seq, e.node, e.begun_at, e.now,
+         e.executions, e.failures, e.crashes, coalesce($8::text::jsonb, e.progress), $5::text::jsonb
     from ended e where not $7::boolean
 ),
 dropped_payload as (
@@ -95,15 +95,10 @@ select (exists (select from ${schema}.execution e where e.job_id = $2::uuid and 
   };
 };
 
-interface Claim {
-  readonly id: string;
-  readonly claimSeq: string;
-}
-
 /** Whether a claim stands, by a plain read on the caller's connection. */
 export async function stands(
   session: PostgresSession,
-  { id, claimSeq }: Claim,
+  { id, claimSeq }: ClaimRef,
   connection: StoreTransaction,
 ): Promise<boolean> {
   const [row] = await session.app(selectParentsStand, [[id], [claimSeq]], connection);
@@ -142,7 +137,7 @@ export async function settleWithin(
  */
 export async function fateOf(
   session: PostgresSession,
-  { id, claimSeq, drop }: Claim & { readonly drop?: boolean },
+  { id, claimSeq, drop }: ClaimRef & { readonly drop?: boolean },
 ): Promise<'standing' | 'recorded' | 'lost'> {
   const [standing] = await session.service(awaitClaim, [id, claimSeq]);
   if (standing) return 'standing';

@@ -10,7 +10,8 @@
  */
 
 import { type Settlement } from '../../store/job-store.js';
-import { type MakeStatement, storeClock } from '../sql.js';
+import { KEPT, KEPT_FOR_REDRIVE } from '../job-columns.js';
+import { columnsOf } from '../sql.js';
 import { failureJobs } from './failure-jobs.js';
 
 /** How an outcome travels. */
@@ -30,9 +31,8 @@ export const PROGRESS = 5;
 const fence = (seq: string): string =>
   `j.claim_seq = ${seq} and j.status is not distinct from 1 and j.bucket is not distinct from @bucket::uuid`;
 
-/** What history and dead letter keep alike of the live row `j`. */
-const KEPT = `j.id, j.name, j.version, j.lane, j.priority, j.scheduled_at, j.created_at, j.payload, j.claim_seq, j.failures, j.crashes,
-            j.max_retries, j.business_key, j.tags, j.metadata, j.parent_id`;
+/** Of the live row `j`: what its executions may have changed, and a settle passes on. */
+const STATE = 'j.scheduled_at, j.claim_seq, j.failures, j.crashes';
 
 /**
  * Successes alone, without a join: one pass over the primary key finds all rows, and each finds its own values by its place among the
@@ -46,10 +46,10 @@ export function succeedPart(schema: string, now: string): string {
     select j.ctid from ${schema}.job j
      where j.id = any (@ids::uuid[]) and ${fence(`(@seqs::bigint[])[${place}]`)}
        for update skip locked))
-  returning ${place} as no, ${KEPT}, j.begun_at, j.executions, j.progress
+  returning ${place} as no, ${columnsOf('j', KEPT)}, ${STATE}, j.begun_at, j.executions, j.progress
 ),
 succeeded as not materialized (
-  select ${KEPT},
+  select ${columnsOf('j', KEPT)}, ${STATE},
          coalesce(j.begun_at, (select ${now}) - (@took::bigint[])[no] * interval '1 microsecond') as begun_at,
          j.executions + (j.begun_at is null)::int as executions, (@drops::boolean[])[no] as dropped,
          @resultOf::jsonb -> no -> 0 as result, coalesce(@progressOf::jsonb -> no -> 0, j.progress) as progress
@@ -80,8 +80,7 @@ locked as materialized (
 ended as (
   delete from ${schema}.job j using locked l
    where j.id = any (array[l.id]) and l.kind in (${KIND.succeeded}, ${KIND.failed})
-  returning ${KEPT},
-            j.backoff, j.timeout_ms, j.idempotency_key, l.begun_at, j.executions + l.counts as executions,
+  returning ${columnsOf('j', KEPT_FOR_REDRIVE)}, ${STATE}, l.begun_at, j.executions + l.counts as executions,
             coalesce(l.progress::jsonb, j.progress) as progress, l.kind, l.result, l.error, l.dropped
 ),
 succeeded as not materialized (select * from ended where kind = ${KIND.succeeded}),
@@ -114,12 +113,10 @@ ${unrecorded(schema, 'locked')}`;
 
 function toHistory(schema: string, now: string): string {
   return `to_history as (
-  insert into ${schema}.job_history (id, name, version, lane, priority, outcome, scheduled_at, created_at, payload, claim_seq,
-         node, begun_at, ended_at, executions, failures, crashes, max_retries, business_key, tags, metadata, parent_id,
-         progress, result)
-  select e.id, e.name, e.version, e.lane, e.priority, 'succeeded', e.scheduled_at, e.created_at, e.payload, e.claim_seq,
-         @node::text, e.begun_at, (select ${now}), e.executions, e.failures, e.crashes, e.max_retries, e.business_key, e.tags, e.metadata,
-         e.parent_id, e.progress, e.result::jsonb
+  insert into ${schema}.job_history (${KEPT}, outcome, scheduled_at, claim_seq, node, begun_at, ended_at,
+         executions, failures, crashes, progress, result)
+  select ${columnsOf('e', KEPT)}, 'succeeded', e.scheduled_at, e.claim_seq, @node::text, e.begun_at, (select ${now}),
+         e.executions, e.failures, e.crashes, e.progress, e.result::jsonb
     from succeeded e where e.dropped is not true
 ),
 dropped_payload as (
@@ -139,38 +136,15 @@ function unrecorded(schema: string, recorded: string): string {
 /** From the live table to the dead letter, and into the queues of failure handlers. */
 function buriedJobs(schema: string, now: string): string {
   return `to_dead_letter as (
-  insert into ${schema}.dead_letter (id, name, version, lane, priority, scheduled_at, created_at, payload, claim_seq,
-         node, begun_at, ended_at, executions, failures, crashes, max_retries, backoff, timeout_ms, business_key, tags,
-         metadata, parent_id, idempotency_key, progress, error)
-  select e.id, e.name, e.version, e.lane, e.priority, e.scheduled_at, e.created_at, e.payload, e.claim_seq,
-         @node::text, e.begun_at, ${now}, e.executions, e.failures + 1, e.crashes, e.max_retries, e.backoff, e.timeout_ms,
-         e.business_key, e.tags, e.metadata, e.parent_id, e.idempotency_key, e.progress, e.error
+  insert into ${schema}.dead_letter (${KEPT_FOR_REDRIVE}, scheduled_at, claim_seq, node, begun_at, ended_at,
+         executions, failures, crashes, progress, error)
+  select ${columnsOf('e', KEPT_FOR_REDRIVE)}, e.scheduled_at, e.claim_seq, @node::text, e.begun_at, ${now},
+         e.executions, e.failures + 1, e.crashes, e.progress, e.error
     from ended e where e.kind = ${KIND.failed}
 ),
 buried as (
-  select e.id, e.name, e.version, e.lane, e.priority, e.created_at, e.payload, @node::text as node, e.executions,
-         e.failures + 1 as failures, e.crashes, e.business_key, e.tags, e.metadata, e.error
+  select ${columnsOf('e', KEPT)}, @node::text as node, e.executions, e.failures + 1 as failures, e.crashes, e.error
     from ended e where e.kind = ${KIND.failed}
 ),${failureJobs(schema, 'buried', now)},
 `;
 }
-
-/**
- * `$1` offset, job, claim, outcome, error, bound: the last word of a late worker, once, on its own closed execution. Of a job
- * that timed out for the last time the row in the dead letter is that execution.
- */
-export const recordLate: MakeStatement = (schema) => ({
-  text: `
-with closed as (
-  update ${schema}.execution set late_outcome = $4, late_error = $5, late_at = ${storeClock('$1')}
-   where job_id = $2::uuid and claim_seq = $3::bigint and outcome in ('crashed', 'released', 'canceled', 'retried', 'failed')
-     and late_at is null and ended_at >= $6::timestamptz
-  returning 1
-),
-failed as (
-  update ${schema}.dead_letter set late_outcome = $4, late_error = $5, late_at = ${storeClock('$1')}
-   where id = $2::uuid and claim_seq = $3::bigint and late_at is null
-  returning 1
-)
-select 1 as taken from closed union all select 1 from failed`,
-});

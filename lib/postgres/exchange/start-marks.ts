@@ -1,3 +1,5 @@
+/** SQL that reads and removes start marks, which nodes of earlier releases write. */
+
 /**
  * When a running row `j` began. Nodes of the last release write start marks for what they claimed ahead; without one, only
  * its outcome will say. Only rows without a time of their own are looked up, and in the newest marks first: under an

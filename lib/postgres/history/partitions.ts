@@ -1,5 +1,4 @@
-import { faultKindOf } from '../../store/store-fault.js';
-import { type PostgresSession } from '../session.js';
+/** Statements that make and list the day partitions of history and executions. */
 import { type MakeStatement } from '../sql.js';
 
 /** `$1` days ahead, `$2` offset: a moved clock starts at its own day. */
@@ -25,19 +24,3 @@ select c.relname as name, coalesce(p.relname, regexp_replace(c.relname, '_[0-9]{
  where n.nspname = $1::text and c.relkind = 'r' and c.relname ~ '^(job_history|execution)_[0-9]{8}$'
  order by c.relname`,
 });
-
-/** Makes today's partitions, by the store's clock. */
-export async function ensureToday(session: PostgresSession): Promise<void> {
-  await session.app(ensurePartitions, [0, session.offsetMs]);
-}
-
-/** Runs what writes history outside of a caller's transaction; when the day has no partition yet it is made, and the work is done again. */
-export async function withPartitions<T>(session: PostgresSession, work: () => Promise<T>): Promise<T> {
-  try {
-    return await work();
-  } catch (error) {
-    if (faultKindOf(error) !== 'missing_partition') throw error;
-    await ensureToday(session);
-    return work();
-  }
-}

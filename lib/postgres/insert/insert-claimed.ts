@@ -1,5 +1,7 @@
+/** The insert of jobs that the enqueuing node runs at once. `HotPath` sends it on the claimer's connection. */
 import { claimedJob, claimedJobs } from '../exchange/claimed-job.js';
-import { type MakeStatement } from '../sql.js';
+import { GIVEN, GIVEN_TYPED } from '../job-columns.js';
+import { columnsOf, type MakeStatement } from '../sql.js';
 import { parentsStand } from './insert-jobs.js';
 
 const NOW = `(now() + $1::float8 * interval '1 millisecond')`;
@@ -28,12 +30,9 @@ with bucket_row as materialized (
      for share of b skip locked
 ),
 claimed as (
-  insert into ${schema}.job as j (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, backoff,
-         timeout_ms, tags, metadata, parent_id, status, claim_seq, bucket, begun_at, executions)
-  select i.id, i.name, i.version, b.lane, i.priority, b.now, b.now, i.payload, i.max_retries, i.backoff,
-         i.timeout_ms, i.tags, i.metadata, i.parent_id, 1, 1, b.id, b.now, 1
-    from bucket_row b cross join json_to_recordset($2::json) as i (id uuid, name text, version integer, priority smallint,
-         payload jsonb, max_retries integer, backoff jsonb, timeout_ms bigint, tags text[], metadata jsonb, parent_id uuid)
+  insert into ${schema}.job as j (${GIVEN}, id, lane, scheduled_at, created_at, payload, status, claim_seq, bucket, begun_at, executions)
+  select ${columnsOf('i', GIVEN)}, i.id, b.lane, b.now, b.now, i.payload, 1, 1, b.id, b.now, 1
+    from bucket_row b cross join json_to_recordset($2::json) as i (${GIVEN_TYPED}, id uuid, payload jsonb)
   returning ${claimedJob()} as job
 )
 select ${claimedJobs('job', NOW)} as jobs from claimed`;

@@ -1,6 +1,10 @@
+/** The statement that inserts jobs, in its variants, and the JSON in which jobs travel to it. */
 import { isoText, jsonText } from '../../jobs/json-writer.js';
-import { type NewJob } from '../../store/job-store.js';
-import { isInside, type MakeStatement, storeClock } from '../sql.js';
+import { type NewJob, type StoreTransaction } from '../../store/job-store.js';
+import { isInside } from '../callers-transaction.js';
+import { GIVEN, GIVEN_TYPED, KEPT } from '../job-columns.js';
+import { type PostgresSession } from '../session.js';
+import { columnsOf, KEY_LOCK_TIMEOUT, type MakeStatement, storeClock } from '../sql.js';
 
 /** How the statement deals with keys. */
 export type InsertKind =
@@ -28,9 +32,6 @@ export interface InsertVariant {
   /** Only inside the transaction whose mark is the last parameter; elsewhere one row without an id comes back. */
   readonly marked: boolean;
 }
-
-/** How long an enqueue of our own waits for somebody's open transaction. */
-export const KEY_LOCK_TIMEOUT = '2s';
 
 /** What answers a job with another one, which is no new one: it is not refused. */
 const ANSWERED: Readonly<Record<InsertKind, readonly ('idempotency' | 'business')[]>> = {
@@ -73,9 +74,8 @@ function insertText(schema: string, variant: InsertVariant): string {
 )`,
     `${checked ? 'input' : 'given'} as materialized (
   select i.*, clock.now
-    from clock cross join json_to_recordset($2::json) as i (id uuid, name text, version integer, lane text, priority smallint,
-         delay_ms float8, run_at timestamptz, payload jsonb, large boolean, max_retries integer, backoff jsonb,
-         timeout_ms bigint, business_key text, tags text[], metadata jsonb, parent_id uuid, key text, key_ms float8${runs ? ', ids uuid[]' : ''})
+    from clock cross join json_to_recordset($2::json) as i (${GIVEN_TYPED}, id uuid, lane text, delay_ms float8,
+         run_at timestamptz, payload jsonb, large boolean, business_key text, key text, key_ms float8${runs ? ', ids uuid[]' : ''})
    ${fenced ? `where ${parentsStand(schema, '$3', '$4')}` : ''}
 )`,
     ...(checked
@@ -87,12 +87,10 @@ function insertText(schema: string, variant: InsertVariant): string {
     ...(kind === 'idempotent' ? [claimKeys(schema)] : []),
     ...(kind === 'replace' ? [supersede(schema)] : []),
     `created as (
-  insert into ${schema}.job (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, backoff,
-         timeout_ms, business_key, tags, metadata, parent_id, idempotency_key)
-  select ${runs ? 'unnest(i.ids)' : 'i.id'}, i.name, i.version, i.lane, i.priority,
+  insert into ${schema}.job (${GIVEN}, id, lane, scheduled_at, created_at, payload, business_key, idempotency_key)
+  select ${columnsOf('i', GIVEN)}, ${runs ? 'unnest(i.ids)' : 'i.id'}, i.lane,
          coalesce(i.run_at, i.now + coalesce(i.delay_ms, 0) * interval '1 millisecond'), i.now,
-         ${payload}, i.max_retries, i.backoff, i.timeout_ms, i.business_key, i.tags,
-         i.metadata, i.parent_id, i.key
+         ${payload}, i.business_key, i.key
     from input i
     ${kind === 'idempotent' ? 'join claimed_keys k on k.job_id = i.id' : ''}
     ${kind === 'replace' ? 'left join holders h on h.successor = i.id' : ''}
@@ -112,7 +110,7 @@ select c.id::text as id, ${kind === 'replace' ? 'h.id::text' : 'null'} as replac
 
 /**
  * True while all claims of `ids` and `sequences` are running. A plain read: a lock would make the parent's settle wait. Written as
- * the fence of settle-part.ts is, so that it goes by the primary key and never through the index of all running jobs.
+ * the fence of settle.ts is, so that it goes by the primary key and never through the index of all running jobs.
  */
 export function parentsStand(schema: string, ids: string, sequences: string): string {
   return `(select count(*) from unnest(${ids}::uuid[], ${sequences}::bigint[]) p (id, seq)
@@ -138,10 +136,9 @@ function supersede(schema: string): string {
   returning j.*, i.id as successor, i.now
 ),
 superseded as (
-  insert into ${schema}.job_history (id, name, version, lane, priority, outcome, scheduled_at, created_at, payload, claim_seq,
-         ended_at, executions, failures, crashes, max_retries, business_key, tags, metadata, parent_id, progress, error)
-  select h.id, h.name, h.version, h.lane, h.priority, 'canceled', h.scheduled_at, h.created_at, h.payload, h.claim_seq,
-         h.now, h.executions, h.failures, h.crashes, h.max_retries, h.business_key, h.tags, h.metadata, h.parent_id,
+  insert into ${schema}.job_history (${KEPT}, outcome, scheduled_at, claim_seq, ended_at, executions, failures, crashes,
+         progress, error)
+  select ${columnsOf('h', KEPT)}, 'canceled', h.scheduled_at, h.claim_seq, h.now, h.executions, h.failures, h.crashes,
          h.progress, 'superseded by ' || h.successor
     from holders h
 )`;
@@ -222,6 +219,30 @@ function fieldsOf(job: NewJob, payload = job.payload): string {
     row += `,"key":${text(job.idempotencyKey.key)},"key_ms":${String(job.idempotencyKey.expiresInMs)}`;
   }
   return row;
+}
+
+/** @throws StoreError (`bad_row`) for a text that the database's encoding cannot store. */
+export function requireStorable(
+  session: PostgresSession,
+  jobs: readonly NewJob[],
+  transaction?: StoreTransaction,
+): Promise<void> {
+  return session.encoding.require(
+    jobs,
+    ({ name, lane, payload, metadata, tags, businessKey, idempotencyKey }) => [
+      name,
+      {
+        name,
+        lane,
+        payload,
+        metadata,
+        tags: tags.join(),
+        businessKey,
+        idempotencyKey: idempotencyKey?.key,
+      },
+    ],
+    session.byApp(transaction),
+  );
 }
 
 /** Fences of a group: each parent once. */

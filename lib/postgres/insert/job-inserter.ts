@@ -1,3 +1,4 @@
+/** Which statements an enqueue takes, and in which order: `JobInserter` decides, `KeyedGroup` inserts several jobs with keys. */
 import { showValue } from '../../errors/wording.js';
 import { allOrNothing, type Inserted, type NewJob, type StoreTransaction } from '../../store/job-store.js';
 import { StoreError } from '../../store/store-fault.js';

@@ -1,5 +1,7 @@
-import { isInside, type MakeStatement, type MarkableStatement, storeClock } from '../sql.js';
-import { claimKeys, KEY_LOCK_TIMEOUT, parentsStand } from './insert-jobs.js';
+/** The statements around an insert: about idempotency keys, business keys and the claims of parents. */
+import { isInside } from '../callers-transaction.js';
+import { KEY_LOCK_TIMEOUT, type MakeStatement, type MarkableStatement, storeClock } from '../sql.js';
+import { claimKeys, parentsStand } from './insert-jobs.js';
 
 /** Bounds the waits of a transaction of our own. */
 export const setKeyLockTimeout: MakeStatement = () => ({

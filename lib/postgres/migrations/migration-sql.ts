@@ -1,3 +1,8 @@
+/**
+ * Migrations as SQL text, and how to recognize a schema that somebody has cleaned: test helpers empty every table, that of the
+ * migrations too, or drop the tables and leave sequences and functions. The schema may be shared with the app, so no table is
+ * ever dropped here.
+ */
 import { quoteLiteral, quoteSchema } from '../sql.js';
 import { MIGRATIONS } from './index.js';
 import { type Migration } from './migration.js';
@@ -47,11 +52,6 @@ export function migrationSql(schema = 'ratchet', fromVersion = 0): string {
     '',
   ].join('\n');
 }
-
-/**
- * What is left of a schema that somebody has cleaned. Test helpers empty every table, that of the migrations too, or drop every table
- * and leave sequences and functions. The schema may be shared with the app, so no table is ever dropped here.
- */
 
 /**
  * For each migration a column, of a table or an index, that it was the first to make. One that makes none is not listed, and must

@@ -1,3 +1,4 @@
+/** The start of the store: `Migrator` brings the schema up to date, `StartUp` waits for the database to do so. */
 import { describeError } from '../../errors/describe-error.js';
 import {
   DatabaseUnavailableError,

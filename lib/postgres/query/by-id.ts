@@ -1,7 +1,10 @@
+/** Questions about jobs by their ids: a job, its executions, its status, and how jobs ended. */
+import { isUuid } from '../../input/values.js';
 import { type ExecutionOutcome, type JobStatus, type TerminalJobStatus } from '../../jobs/job-status.js';
 import { isoText } from '../../jobs/json-writer.js';
 import { type PriorityRank } from '../../jobs/priority.js';
 import { type EndedAnswer, type EndedJob, type ExecutionView, type JobView } from '../../store/job-store.js';
+import { SHOWN } from '../job-columns.js';
 import { type PostgresSession } from '../session.js';
 import { type MakeStatement, type Row, storedWeight } from '../sql.js';
 
@@ -42,17 +45,27 @@ function notEndedBefore(id: string, offsetMs: number): string {
  * Questions of the application, on its own connections: each row comes as JSON text, which no type parser of the
  * application changes. `$2` is a time bound that spares old partitions.
  */
-export const selectJob: MakeStatement = (schema) => ({
+const selectJob: MakeStatement = (schema) => ({
   text: `
 select to_json(v)::text as row from (
-  select id, name, version, status, lane, priority, payload, result, error, progress, scheduled_at, created_at, begun_at,
-         ended_at, node, executions, failures, crashes, claim_seq::text as claim_seq, max_retries, business_key, tags,
-         metadata, parent_id, pause_requested
+  select ${SHOWN}, status, payload, result, error, progress, scheduled_at, begun_at, ended_at, node,
+         executions, failures, crashes, claim_seq::text as claim_seq, pause_requested
     from ${schema}.jobs where id = $1::uuid and (ended_at is null or ended_at >= $2::timestamptz)
 ) v`,
 });
 
-export const selectExecutions: MakeStatement = (schema) => ({
+export async function getJob(session: PostgresSession, id: string): Promise<JobView | undefined> {
+  if (!isUuid(id)) return undefined;
+  const [row] = await findById(
+    id,
+    session.offsetMs,
+    (bound) => session.read(selectJob, [id, bound]),
+    ({ length }) => length > 0,
+  );
+  return row && decodeJob(row);
+}
+
+const selectExecutions: MakeStatement = (schema) => ({
   text: `
 select to_json(v)::text as row from (
   select job_id, claim_seq::text as claim_seq, number, node, outcome, error, began_at, ended_at, late_outcome, late_error,
@@ -62,9 +75,30 @@ select to_json(v)::text as row from (
 ) v`,
 });
 
-export const selectStatus: MakeStatement = (schema) => ({
+export async function executionsOf(session: PostgresSession, id: string): Promise<readonly ExecutionView[]> {
+  if (!isUuid(id)) return [];
+  return findById(
+    id,
+    session.offsetMs,
+    async (bound) => (await session.read(selectExecutions, [id, bound])).map(decodeExecution),
+    // What the bound hides are the oldest ones.
+    ([first]) => first?.number === 1,
+  );
+}
+
+const selectStatus: MakeStatement = (schema) => ({
   text: `select status from ${schema}.jobs where id = $1::uuid and (ended_at is null or ended_at >= $2::timestamptz)`,
 });
+
+export async function statusOf(session: PostgresSession, id: string): Promise<JobStatus | undefined> {
+  const [row] = await findById(
+    id,
+    session.offsetMs,
+    (bound) => session.read(selectStatus, [id, bound]),
+    ({ length }) => length > 0,
+  );
+  return row?.['status'] as JobStatus | undefined;
+}
 
 type Json = Record<string, unknown>;
 
@@ -102,7 +136,7 @@ export function decodeJob(row: Row): JobView {
   };
 }
 
-export function decodeExecution(row: Row): ExecutionView {
+function decodeExecution(row: Row): ExecutionView {
   const v = JSON.parse(row['row'] as string) as Json;
   return {
     jobId: v['job_id'] as string,
@@ -158,32 +192,6 @@ select w.id::text as id,
   from weighed w`,
 });
 
-function decodeEnded(rows: readonly Row[]): EndedAnswer {
-  const ended: EndedJob[] = [];
-  const lacking = { absent: [] as string[], postponed: [] as string[] };
-  for (const row of rows) {
-    const lack = row['lack'] as keyof typeof lacking | null;
-    if (lack) lacking[lack].push(row['id'] as string);
-    else ended.push(decodeEndedJob(JSON.parse(row['row'] as string) as Record<string, unknown>));
-  }
-  return { ended, ...lacking };
-}
-
-function decodeEndedJob(v: Record<string, unknown>): EndedJob {
-  const status = v['status'] as TerminalJobStatus;
-  return {
-    id: v['id'] as string,
-    name: v['name'] as string,
-    status,
-    // A handler may have returned null, which is not nothing.
-    result: v['kept'] === true ? v['result'] : undefined,
-    error: (v['error'] as string | null) ?? undefined,
-    executions: v['executions'] as number,
-    failures: v['failures'] as number,
-    crashes: v['crashes'] as number,
-  };
-}
-
 /** The store makes no partition that far ahead. */
 const NEVER = 'infinity';
 
@@ -197,7 +205,30 @@ export async function endedJobs(
   everywhere: boolean,
 ): Promise<EndedAnswer> {
   const bounds = everywhere ? { since: EVER, until: NEVER } : boundsOf(ids, session.offsetMs);
-  return decodeEnded(await session.read(selectEnded, [[...ids], bounds.since, bounds.until]));
+  const rows = await session.read(selectEnded, [[...ids], bounds.since, bounds.until]);
+  const ended: EndedJob[] = [];
+  const lacking = { absent: [] as string[], postponed: [] as string[] };
+  for (const row of rows) {
+    const lack = row['lack'] as keyof typeof lacking | null;
+    if (lack) lacking[lack].push(row['id'] as string);
+    else ended.push(decodeEndedJob(JSON.parse(row['row'] as string) as Json));
+  }
+  return { ended, ...lacking };
+}
+
+function decodeEndedJob(v: Json): EndedJob {
+  const status = v['status'] as TerminalJobStatus;
+  return {
+    id: v['id'] as string,
+    name: v['name'] as string,
+    status,
+    // A handler may have returned null, which is not nothing.
+    result: v['kept'] === true ? v['result'] : undefined,
+    error: (v['error'] as string | null) ?? undefined,
+    executions: v['executions'] as number,
+    failures: v['failures'] as number,
+    crashes: v['crashes'] as number,
+  };
 }
 
 function boundsOf(ids: readonly string[], offsetMs: number): { since: string; until: string } {

@@ -1,8 +1,15 @@
+/**
+ * `find` and `count`. Their SQL holds only the conditions that were asked for and is sent unnamed, so that each is planned for
+ * its values.
+ */
 import { isUuid } from '../../input/values.js';
 import { LIVE_STATUSES, type LiveJobStatus } from '../../jobs/job-status.js';
 import { isoText } from '../../jobs/json-writer.js';
-import { type JobQuery, type PageRequest, type TimeRange } from '../../store/job-store.js';
-import { storedWeight } from '../sql.js';
+import { type FoundJobs, type JobQuery, type PageRequest, type TimeRange } from '../../store/job-store.js';
+import { SHOWN } from '../job-columns.js';
+import { type PostgresSession } from '../session.js';
+import { columnsOf, storedWeight } from '../sql.js';
+import { decodeJob } from './by-id.js';
 
 /** Where a job can be: each is a table with indexes of its own, so each is asked for itself. */
 export type JobPlace = 'live' | 'history' | 'dead';
@@ -126,31 +133,14 @@ export interface ComposedQuery {
   readonly parameters: readonly unknown[];
 }
 
+/** What a page shows as it is stored. */
+const AS_STORED = `${SHOWN}, progress, scheduled_at, begun_at, executions, failures, crashes`;
+
 /** What all three tables have, by the same name. */
-const SHARED = [
-  'id',
-  'name',
-  'version',
-  'lane',
-  'priority',
-  'payload',
-  'progress',
-  'scheduled_at',
-  'created_at',
-  'begun_at',
-  'executions',
-  'failures',
-  'crashes',
-  'claim_seq',
-  'max_retries',
-  'business_key',
-  'tags',
-  'metadata',
-  'parent_id',
-];
+const SHARED = `${AS_STORED}, payload, claim_seq`;
 
 /** What they have under names, or from sources, of their own. */
-const OTHERS = ['status', 'result', 'error', 'ended_at', 'node', 'pause_requested', 'bucket'];
+const OTHERS = 'status, result, error, ended_at, node, pause_requested, bucket';
 const OTHERS_OF: Readonly<Record<JobPlace, string>> = {
   live: `(array['pending', 'running', 'paused'])[j.status + 1], null::jsonb, j.last_error, null::timestamptz, null::text,
           j.pause_requested, j.bucket`,
@@ -161,10 +151,6 @@ const OTHERS_OF: Readonly<Record<JobPlace, string>> = {
 /** What one page carries of large values, about, as stored; one job's always fit. */
 const MOST_BYTES = 8_000_000;
 const LARGE = ['payload', 'result', 'error', 'progress', 'metadata', 'tags'];
-
-const PAGE_COLUMNS = SHARED.filter((column) => column !== 'payload' && column !== 'claim_seq')
-  .map((column) => `g.${column}`)
-  .join(', ');
 
 /**
  * A page by id, newest first; `undefined` when nothing can match. Each table gives a page of its own, which its index on the id
@@ -182,7 +168,7 @@ export function findJobs(schema: string, query: JobQuery, page: PageRequest): Co
   const before = page.before === undefined ? undefined : parameters.add(page.before, 'uuid');
   const branches = places.map((place) => {
     const alias = ALIASES[place];
-    return `(select ${SHARED.map((column) => `${alias}.${column}`).join(', ')}, ${OTHERS_OF[place]}
+    return `(select ${columnsOf(alias, SHARED)}, ${OTHERS_OF[place]}
      from ${tableOf(schema, place)}
     where ${conditionOn(place, query, parameters)}${before ? ` and ${alias}.id < ${before}` : ''}
     order by ${alias}.id desc limit ${limit})`;
@@ -194,11 +180,11 @@ export function findJobs(schema: string, query: JobQuery, page: PageRequest): Co
 with page as materialized (
   select * from (
     ${branches.join('\n    union all\n    ')}
-  ) u (${[...SHARED, ...OTHERS].join(', ')})
+  ) u (${SHARED}, ${OTHERS})
   order by id desc limit ${limit}
 ),
 whole as materialized (
-  select ${PAGE_COLUMNS}, g.status, g.result, g.error, g.ended_at, g.pause_requested, g.claim_seq::text as claim_seq,
+  select ${columnsOf('g', AS_STORED)}, g.status, g.result, g.error, g.ended_at, g.pause_requested, g.claim_seq::text as claim_seq,
          coalesce(g.payload, (select p.payload from ${schema}.job_payload p where p.job_id = g.id)) as payload,
          coalesce(g.node, (select b.node_id from ${schema}.bucket b where b.id = g.bucket)) as node
     from page g
@@ -215,14 +201,27 @@ select to_json(v)::text as row, v.found::text as found
   };
 }
 
+export async function findPage(
+  session: PostgresSession,
+  query: JobQuery,
+  page: PageRequest,
+): Promise<FoundJobs> {
+  const composed = findJobs(session.schema, query, page);
+  if (!composed) return { jobs: [], more: false };
+  const rows = await session.read({ text: composed.text }, composed.parameters);
+  return { jobs: rows.map(decodeJob), more: Number(rows[0]?.['found'] ?? 0) > rows.length };
+}
+
 /** How many jobs the query means. Reads no payload. */
-export function countJobs(schema: string, query: JobQuery): ComposedQuery | undefined {
+export async function countJobs(session: PostgresSession, query: JobQuery): Promise<number> {
   const places = placesOf(query);
-  if (places.length === 0) return undefined;
+  if (places.length === 0) return 0;
   const parameters = new Parameters();
   const counts = places.map(
     (place) =>
-      `(select count(*) from ${tableOf(schema, place)} where ${conditionOn(place, query, parameters)})`,
+      `(select count(*) from ${tableOf(session.schema, place)} where ${conditionOn(place, query, parameters)})`,
   );
-  return { text: `select (${counts.join(' + ')})::text as count`, parameters: parameters.values };
+  const text = `select (${counts.join(' + ')})::text as count`;
+  const [row] = await session.read({ text }, parameters.values);
+  return Number(row?.['count']);
 }

@@ -1,3 +1,4 @@
+/** Finds the schedules that are due, and takes the lease to fire them. */
 import { describeError } from '../../errors/describe-error.js';
 import {
   type BrokenSchedule,
@@ -7,6 +8,7 @@ import {
   RECURRING_LEASE as LEASE,
 } from '../../store/schedule-store.js';
 import { prolongsIfFreeOrOwn } from '../cluster/leases.js';
+import { type PostgresSession, retriedRollback } from '../session.js';
 import { type MakeStatement, type Row, storeClock } from '../sql.js';
 import { nextDueInMs, promotableSchedules } from './next-due.js';
 import { epochMs, readSchedule, SCHEDULE_COLUMNS } from './read.js';
@@ -62,8 +64,12 @@ select 'end', null, null, json_build_object(
   from clock c left join head h on true`,
 });
 
-export function dueParameters({ node, leaseMs, limit }: DueRequest, offsetMs: number): unknown[] {
-  return [offsetMs, node.id, node.epoch, leaseMs, limit];
+export async function dueSchedules(
+  session: PostgresSession,
+  { node, leaseMs, limit }: DueRequest,
+): Promise<DueAnswer> {
+  const parameters = [session.offsetMs, node.id, node.epoch, leaseMs, limit];
+  return decodeDue(await retriedRollback(() => session.service(due, parameters)));
 }
 
 interface End {

@@ -1,3 +1,4 @@
+/** Firing: due schedules get their occurrences, their jobs and their next time in one statement. */
 import { jsonText } from '../../jobs/json-writer.js';
 import {
   type FiredJob,
@@ -31,7 +32,7 @@ import {
  * - Of a schedule whose priority is switched off in its lane no occurrence runs or waits: each is skipped, and the answer says why.
  * - So it is while another job holds its business key.
  * - The first run of a firing may find the schedule free; those after it find that one.
- * - Rows are looked up by subqueries with a limit, which no plan can turn round, or by `any (array[…])` (settle-part.ts): otherwise a plan
+ * - Rows are looked up by subqueries with a limit, which no plan can turn round, or by `any (array[…])` (settle.ts): otherwise a plan
  *   that was made on the empty table walks all schedules for each firing.
  */
 export const fire: MakeStatement = (schema) => ({
@@ -174,42 +175,40 @@ const MOST_OCCURRENCES = 2_000;
  * When the database goes away after a part was committed, the rest has failed with that: what was committed is not hidden behind an
  * error.
  */
-export class ScheduleFiring {
-  constructor(private readonly session: PostgresSession) {}
+export async function fireSchedules(
+  session: PostgresSession,
+  firings: readonly Firing[],
+): Promise<readonly FiringOutcome[]> {
+  const outcomes = new Map<Firing, FiringOutcome>();
+  const first = new Map(firings.map((firing) => [firing.id, firing] as const).reverse());
+  for (const part of parts([...first.values()].reverse())) await firePart(session, part, outcomes);
+  return firings.map((firing) => outcomes.get(firing) ?? { id: firing.id, outcome: 'superseded' });
+}
 
-  async fire(firings: readonly Firing[]): Promise<readonly FiringOutcome[]> {
-    const outcomes = new Map<Firing, FiringOutcome>();
-    const first = new Map(firings.map((firing) => [firing.id, firing] as const).reverse());
-    for (const part of parts([...first.values()].reverse())) await this.#firePart(part, outcomes);
-    return firings.map((firing) => outcomes.get(firing) ?? { id: firing.id, outcome: 'superseded' });
-  }
-
-  async #firePart(part: readonly Firing[], outcomes: Map<Firing, FiringOutcome>): Promise<void> {
-    try {
-      const fired = await this.#send(part);
-      part.forEach((firing, index) => outcomes.set(firing, fired[index] as FiringOutcome));
-    } catch (error) {
-      const raced = isKeyRace(error);
-      if (!raced && !mayBeOneRow(error)) {
-        if (![...outcomes.values()].some(({ outcome }) => outcome === 'fired')) throw error;
-        for (const firing of part) outcomes.set(firing, { id: firing.id, outcome: 'failed', error });
-        return;
-      }
-      const [alone, ...others] = part;
-      if (alone && others.length === 0) {
-        if (!raced) outcomes.set(alone, { id: alone.id, outcome: 'failed', error });
-        return;
-      }
-      const half = Math.ceil(part.length / 2);
-      await this.#firePart(part.slice(0, half), outcomes);
-      await this.#firePart(part.slice(half), outcomes);
-    }
-  }
-
-  async #send(part: readonly Firing[]): Promise<FiringOutcome[]> {
-    const { session } = this;
+async function firePart(
+  session: PostgresSession,
+  part: readonly Firing[],
+  outcomes: Map<Firing, FiringOutcome>,
+): Promise<void> {
+  try {
     const rows = await retriedRollback(() => session.service(fire, fireParameters(part, session.offsetMs)));
-    return decodeFired(part, rows);
+    const fired = decodeFired(part, rows);
+    part.forEach((firing, index) => outcomes.set(firing, fired[index] as FiringOutcome));
+  } catch (error) {
+    const raced = isKeyRace(error);
+    if (!raced && !mayBeOneRow(error)) {
+      if (![...outcomes.values()].some(({ outcome }) => outcome === 'fired')) throw error;
+      for (const firing of part) outcomes.set(firing, { id: firing.id, outcome: 'failed', error });
+      return;
+    }
+    const [alone, ...others] = part;
+    if (alone && others.length === 0) {
+      if (!raced) outcomes.set(alone, { id: alone.id, outcome: 'failed', error });
+      return;
+    }
+    const half = Math.ceil(part.length / 2);
+    await firePart(session, part.slice(0, half), outcomes);
+    await firePart(session, part.slice(half), outcomes);
   }
 }
 

@@ -1,3 +1,4 @@
+/** Conditions on schedules that several statements share, the heartbeat's among them. */
 import { RECURRENCE_KEYS } from '../../jobs/recurrence.js';
 
 /**

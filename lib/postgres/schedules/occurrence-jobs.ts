@@ -1,3 +1,4 @@
+/** How an occurrence becomes a job, with its schedule's business key: shared by fire, promote and trigger. */
 import { type PriorityRank } from '../../jobs/priority.js';
 import { RECURRENCE_KEYS, recurrenceOf } from '../../jobs/recurrence.js';
 import { type FiredJob, type HeldOccurrence } from '../../store/schedule-store.js';
@@ -44,7 +45,7 @@ large_payloads as (
 )`;
 }
 
-/** The jobs that occurrence-jobs.ts has made. All columns are text. */
+/** The jobs that {@link occurrenceJobs} has made. All columns are text. */
 export const SELECT_JOBS = `
 select 'job' as tag, j.id::text as id, j.metadata::text as occurrence, j.lane, j.name, j.priority::text as priority,
        greatest(0, ceil(extract(epoch from j.scheduled_at - c.now) * 1000))::text as due_in_ms, null::text as held_by
@@ -77,12 +78,9 @@ export function decodeFiredJob(row: Row): FiredJob {
 }
 
 /**
- * The business key of a schedule, which the jobs of its occurrences carry.
- *
- * A statement decides by its snapshot who holds the key. A job that the snapshot does not show (just committed, or in a transaction
+ * A statement decides by its snapshot who holds a schedule's business key. A job that the snapshot does not show (just committed, or in a transaction
  * that is still open) makes the unique index refuse the whole statement: see {@link isKeyRace}.
  */
-
 const INDEX = 'job_business_key';
 
 /** The key that the jobs of a schedule, `s`, carry, or null: those that may overlap could not share one. */

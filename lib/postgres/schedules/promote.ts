@@ -1,3 +1,4 @@
+/** Occurrences that waited for an earlier job of their schedule become jobs. */
 import { describeError } from '../../errors/describe-error.js';
 import { showValue } from '../../errors/wording.js';
 import { loggerOf } from '../../logging/line-logger.js';

@@ -1,3 +1,4 @@
+/** Reads schedules and their occurrences, also rows that somebody has damaged by hand. */
 import { showValue } from '../../errors/wording.js';
 import { type ResolvedBackoff } from '../../jobs/backoff.js';
 import { isoText } from '../../jobs/json-writer.js';
@@ -9,6 +10,7 @@ import {
   type OccurrencesRequest,
   type ScheduleRow,
 } from '../../store/schedule-store.js';
+import { type PostgresSession } from '../session.js';
 import { type MakeStatement, type Row, storeClock } from '../sql.js';
 import { isSwitchedOff } from './next-due.js';
 
@@ -24,13 +26,129 @@ export const SCHEDULE_COLUMNS = `
        ${epochMs('s.created_at')} as created_at, ${epochMs('s.updated_at')} as updated_at,
        ${epochMs('s.removed_at')} as removed_at`;
 
+/** Rows of a query for schedules, `s`, each as JSON text. */
+const shown = (schema: string, schedules: string): string => `
+select v.id, to_json(v)::text as row from (
+  select ${SCHEDULE_COLUMNS},
+         (select count(*) from ${schema}.job j where j.metadata ->> '${RECURRENCE_KEYS.schedule}' = s.id) as live_jobs,
+         (select count(*) from ${schema}.occurrence o where o.schedule_id = s.id and o.outcome = 'waiting') as waiting,
+         case s.scope when 'node' then exists (select from ${schema}.node n where s.id = any (n.schedules))
+                      else exists (select from ${schema}.node n where s.job_name = any (n.handlers)) end as served,
+         ${isSwitchedOff(schema)} as switched_off
+    from (${schedules}) s
+) v`;
+
+/** `$1` offset, `$2` ids. One row more, without an id, has the time. */
+const selectByIds: MakeStatement = (schema) => ({
+  text: `
+${shown(schema, `select * from ${schema}.schedule where id = any ($2::text[])`)}
+union all select null, ${epochMs(`date_trunc('milliseconds', ${storeClock('$1')})`)}::text`,
+});
+
+export async function schedulesByIds(
+  session: PostgresSession,
+  ids: readonly string[],
+): Promise<{ readonly now: Date; readonly schedules: readonly ScheduleRow[] }> {
+  const rows = await session.app(selectByIds, [session.offsetMs, ids]);
+  const now = rows.find((row) => row['id'] === null);
+  return {
+    now: new Date(Number(now?.['row'])),
+    schedules: rows.filter((row) => row !== now).map(decodeSchedule),
+  };
+}
+
+/** `$1` the id after which they begin, `$2` limit, then tag, business key, origin, each or null, and whether removed ones too. */
+const selectPage: MakeStatement = (schema) => ({
+  text: `
+${shown(
+  schema,
+  `select * from ${schema}.schedule
+    where id > coalesce($1::text, '') and ($3::text is null or $3::text = any (tags))
+      and ($4::text is null or business_key = $4::text) and ($5::text is null or origin = $5::text)
+      and ($6::boolean or removed_at is null)
+    order by id limit $2::int`,
+)} order by v.id`,
+});
+
+export async function listSchedules(
+  session: PostgresSession,
+  request: ListSchedules,
+): Promise<ScheduleRow[]> {
+  const { after, limit, tag, businessKey, origin, removed = false } = request;
+  const parameters = [after ?? null, limit, tag ?? null, businessKey ?? null, origin ?? null, removed];
+  return (await session.app(selectPage, parameters)).map(decodeSchedule);
+}
+
+function decodeSchedule(row: Row): ScheduleRow {
+  const text = row['row'] as string;
+  const shown = JSON.parse(text) as {
+    live_jobs: number;
+    waiting: number;
+    served: boolean;
+    switched_off: boolean;
+  };
+  const { live_jobs: liveJobs, waiting, served, switched_off: switchedOff } = shown;
+  return { ...readSchedule(text).schedule, liveJobs, waiting, served, switchedOff };
+}
+
+/**
+ * `$1` schedule, `$2` limit, `$3` planned before, or null, `$4` planned at or after, or null: newest first. A job ends after it was
+ * made, which spares the days before that.
+ */
+const selectOccurrences: MakeStatement = (schema) => ({
+  text: `
+select json_build_object('scheduledFor', ${epochMs('o.due_at')}, 'through', ${epochMs('o.through_at')}, 'count', o.count,
+         'outcome', o.outcome, 'triggered', o.triggered, 'decidedAt', ${epochMs('o.decided_at')}, 'jobId', o.job_id, 'heldBy', o.held_by,
+         'jobStatus', (select v.status from ${schema}.jobs v
+                        where v.id = o.job_id and (v.ended_at is null or v.ended_at >= o.decided_at - interval '1 day') limit 1))::text as row
+  from (
+    select due_at, through_at, count, outcome, triggered, decided_at, held_by, case outcome when 'enqueued' then job_id end as job_id
+      from ${schema}.occurrence
+     where schedule_id = $1::text and due_at < coalesce($3::timestamptz, 'infinity') and due_at >= coalesce($4::timestamptz, '-infinity')
+     order by due_at desc limit $2::int
+  ) o order by o.due_at desc`,
+});
+
+export async function listOccurrences(
+  session: PostgresSession,
+  { scheduleId, limit, before, since }: OccurrencesRequest,
+): Promise<OccurrenceRow[]> {
+  const parameters = [scheduleId, limit, before ? isoText(before) : null, since ? isoText(since) : null];
+  return (await session.read(selectOccurrences, parameters)).map(decodeOccurrence);
+}
+
+type Stored = Omit<
+  OccurrenceRow,
+  'scheduledFor' | 'through' | 'decidedAt' | 'jobId' | 'jobStatus' | 'heldBy'
+> & {
+  readonly scheduledFor: number;
+  readonly through: number;
+  readonly decidedAt: number;
+  readonly jobId: string | null;
+  readonly heldBy: string | null;
+  readonly jobStatus: string | null;
+};
+
+function decodeOccurrence(row: Row): OccurrenceRow {
+  const { heldBy, ...stored } = JSON.parse(row['row'] as string) as Stored;
+  return {
+    ...stored,
+    ...(heldBy === null ? {} : { heldBy }),
+    scheduledFor: new Date(stored.scheduledFor),
+    through: new Date(stored.through),
+    decidedAt: new Date(stored.decidedAt),
+    jobId: stored.jobId ?? undefined,
+    jobStatus: stored.jobStatus ?? undefined,
+  };
+}
+
 /** A schedule as it is stored. */
-export type StoredSchedule = Omit<ScheduleRow, 'liveJobs' | 'waiting' | 'served' | 'switchedOff'> & {
+type StoredSchedule = Omit<ScheduleRow, 'liveJobs' | 'waiting' | 'served' | 'switchedOff'> & {
   readonly untold: number;
 };
 
 /** What could be read of a row: in place of what could not there is something harmless, and `unreadable` names it. */
-export interface ReadSchedule {
+interface ReadSchedule {
   readonly schedule: StoredSchedule;
   readonly unreadable: string | undefined;
 }
@@ -145,100 +263,4 @@ class Columns {
     const value = this.values[column];
     return value === null || value === undefined ? undefined : read(value);
   }
-}
-
-/** Rows of a query for schedules, `s`, each as JSON text. */
-const shown = (schema: string, schedules: string): string => `
-select v.id, to_json(v)::text as row from (
-  select ${SCHEDULE_COLUMNS},
-         (select count(*) from ${schema}.job j where j.metadata ->> '${RECURRENCE_KEYS.schedule}' = s.id) as live_jobs,
-         (select count(*) from ${schema}.occurrence o where o.schedule_id = s.id and o.outcome = 'waiting') as waiting,
-         case s.scope when 'node' then exists (select from ${schema}.node n where s.id = any (n.schedules))
-                      else exists (select from ${schema}.node n where s.job_name = any (n.handlers)) end as served,
-         ${isSwitchedOff(schema)} as switched_off
-    from (${schedules}) s
-) v`;
-
-/** `$1` offset, `$2` ids. One row more, without an id, has the time. */
-export const schedulesByIds: MakeStatement = (schema) => ({
-  text: `
-${shown(schema, `select * from ${schema}.schedule where id = any ($2::text[])`)}
-union all select null, ${epochMs(`date_trunc('milliseconds', ${storeClock('$1')})`)}::text`,
-});
-
-/** `$1` the id after which they begin, `$2` limit, then tag, business key, origin, each or null, and whether removed ones too. */
-export const listSchedules: MakeStatement = (schema) => ({
-  text: `
-${shown(
-  schema,
-  `select * from ${schema}.schedule
-    where id > coalesce($1::text, '') and ($3::text is null or $3::text = any (tags))
-      and ($4::text is null or business_key = $4::text) and ($5::text is null or origin = $5::text)
-      and ($6::boolean or removed_at is null)
-    order by id limit $2::int`,
-)} order by v.id`,
-});
-
-export function listParameters(request: ListSchedules): unknown[] {
-  const { after, limit, tag, businessKey, origin, removed = false } = request;
-  return [after ?? null, limit, tag ?? null, businessKey ?? null, origin ?? null, removed];
-}
-
-export function decodeSchedule(row: Row): ScheduleRow {
-  const text = row['row'] as string;
-  const shown = JSON.parse(text) as {
-    live_jobs: number;
-    waiting: number;
-    served: boolean;
-    switched_off: boolean;
-  };
-  const { live_jobs: liveJobs, waiting, served, switched_off: switchedOff } = shown;
-  return { ...readSchedule(text).schedule, liveJobs, waiting, served, switchedOff };
-}
-
-/**
- * `$1` schedule, `$2` limit, `$3` planned before, or null, `$4` planned at or after, or null: newest first. A job ends after it was
- * made, which spares the days before that.
- */
-export const selectOccurrences: MakeStatement = (schema) => ({
-  text: `
-select json_build_object('scheduledFor', ${epochMs('o.due_at')}, 'through', ${epochMs('o.through_at')}, 'count', o.count,
-         'outcome', o.outcome, 'triggered', o.triggered, 'decidedAt', ${epochMs('o.decided_at')}, 'jobId', o.job_id, 'heldBy', o.held_by,
-         'jobStatus', (select v.status from ${schema}.jobs v
-                        where v.id = o.job_id and (v.ended_at is null or v.ended_at >= o.decided_at - interval '1 day') limit 1))::text as row
-  from (
-    select due_at, through_at, count, outcome, triggered, decided_at, held_by, case outcome when 'enqueued' then job_id end as job_id
-      from ${schema}.occurrence
-     where schedule_id = $1::text and due_at < coalesce($3::timestamptz, 'infinity') and due_at >= coalesce($4::timestamptz, '-infinity')
-     order by due_at desc limit $2::int
-  ) o order by o.due_at desc`,
-});
-
-export function occurrencesParameters({ scheduleId, limit, before, since }: OccurrencesRequest): unknown[] {
-  return [scheduleId, limit, before ? isoText(before) : null, since ? isoText(since) : null];
-}
-
-type Stored = Omit<
-  OccurrenceRow,
-  'scheduledFor' | 'through' | 'decidedAt' | 'jobId' | 'jobStatus' | 'heldBy'
-> & {
-  readonly scheduledFor: number;
-  readonly through: number;
-  readonly decidedAt: number;
-  readonly jobId: string | null;
-  readonly heldBy: string | null;
-  readonly jobStatus: string | null;
-};
-
-export function decodeOccurrence(row: Row): OccurrenceRow {
-  const { heldBy, ...stored } = JSON.parse(row['row'] as string) as Stored;
-  return {
-    ...stored,
-    ...(heldBy === null ? {} : { heldBy }),
-    scheduledFor: new Date(stored.scheduledFor),
-    through: new Date(stored.through),
-    decidedAt: new Date(stored.decidedAt),
-    jobId: stored.jobId ?? undefined,
-    jobStatus: stored.jobStatus ?? undefined,
-  };
 }

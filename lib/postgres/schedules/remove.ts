@@ -1,11 +1,10 @@
+/** The end of schedules, with their jobs and occurrences: the statements, and `ScheduleRemoval`, which sends them. */
 import { RECURRENCE_KEYS } from '../../jobs/recurrence.js';
 import { type StoreTransaction } from '../../store/job-store.js';
 import { type DeletedSchedule } from '../../store/schedule-store.js';
-import { ownTransaction } from '../control/many-jobs.js';
 import { canceling } from '../control/one-job.js';
-import { withPartitions } from '../history/partitions.js';
 import { RETENTION_CHUNK } from '../history/retention.js';
-import { type PostgresSession, retriedRollback } from '../session.js';
+import { ownTransaction, type PostgresSession, retriedRollback } from '../session.js';
 import { type MakeStatement, type Row, storeClock } from '../sql.js';
 import { nextRevision } from './write.js';
 
@@ -178,7 +177,7 @@ export class ScheduleRemoval {
   async delete(ids: readonly string[]): Promise<readonly DeletedSchedule[]> {
     const canceled = new Map<string, string[]>();
     for (let complete = ids.length === 0; !complete;) {
-      const step = await withPartitions(this.session, () =>
+      const step = await this.session.withPartitions(() =>
         ownTransaction(this.session, (inside) => this.#deleteStep(ids, inside)),
       );
       for (const id of step.found) if (!canceled.has(id)) canceled.set(id, []);
@@ -212,7 +211,7 @@ export class ScheduleRemoval {
     const cancelSome = async (): Promise<CanceledJobs> =>
       decodeCanceledJobs(await session.service(cancelJobsOfRemoved, [session.offsetMs, ids]));
     for (;;) {
-      const { jobs, complete } = await withPartitions(session, () => retriedRollback(cancelSome));
+      const { jobs, complete } = await session.withPartitions(() => retriedRollback(cancelSome));
       if (complete) break;
       if (jobs.length === 0) return;
     }

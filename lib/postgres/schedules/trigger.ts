@@ -1,9 +1,9 @@
+/** An occurrence that is asked for by hand, outside the plan. */
 import { type PriorityRank } from '../../jobs/priority.js';
 import { MOST_WAITING, type OccurrenceOutcome, type TriggerRequest } from '../../store/schedule-store.js';
 import { isLockTimeout, StoreError } from '../../store/store-fault.js';
 import { nodesThatDisable } from '../cluster/lanes.js';
-import { ownTransaction } from '../control/many-jobs.js';
-import { type PostgresSession } from '../session.js';
+import { ownTransaction, type PostgresSession } from '../session.js';
 import { type MakeStatement, type Row, storeClock } from '../sql.js';
 import { hasLiveJob, isSwitchedOff } from './next-due.js';
 import {

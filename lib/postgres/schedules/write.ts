@@ -1,5 +1,5 @@
+/** Writes schedules, and marks them as paused, resumed or broken: each a compare-and-set on the revision. */
 import { isoText, jsonText } from '../../jobs/json-writer.js';
-import { RECURRENCE_KEYS } from '../../jobs/recurrence.js';
 import { type ScheduleMark, type ScheduleWrite, type WriteOutcome } from '../../store/schedule-store.js';
 import { faultKindOf } from '../../store/store-fault.js';
 import { type PostgresSession, retriedRollback } from '../session.js';
@@ -77,10 +77,6 @@ select 'written' as tag, id, null as holder from updated
 union all select 'written', id, null from inserted
 union all select 'held', i.id, o.id from input i join ${schema}.schedule o on o.business_key = any (array[i.business_key]) and o.id <> i.id`,
 });
-
-function writeParameters(writes: readonly ScheduleWrite[], offsetMs: number): unknown[] {
-  return [offsetMs, `[${writes.map(writeRow).join(',')}]`];
-}
 
 /** The payload is JSON text already. */
 function writeRow({ spec, revision, anchor, nextAt }: ScheduleWrite): string {
@@ -174,7 +170,7 @@ async function alone(session: PostgresSession, write: ScheduleWrite, first: unkn
 }
 
 async function send(session: PostgresSession, writes: readonly ScheduleWrite[]): Promise<WriteOutcome[]> {
-  const parameters = writeParameters(writes, session.offsetMs);
+  const parameters = [session.offsetMs, `[${writes.map(writeRow).join(',')}]`];
   return decodeWritten(writes, await retriedRollback(() => session.app(upsertSchedules, parameters)));
 }
 
@@ -196,6 +192,28 @@ update ${schema}.schedule s
 returning s.id`,
 });
 
+export async function writeMark(
+  session: PostgresSession,
+  id: string,
+  revision: string,
+  mark: ScheduleMark,
+): Promise<boolean> {
+  const { encoding, byService, offsetMs } = session;
+  const [said] = mark.kind === 'broken' ? await encoding.clean([{ error: mark.fault }], byService) : [];
+  const parameters = markParameters(
+    id,
+    revision,
+    said ? { kind: 'broken', fault: said.error } : mark,
+    offsetMs,
+  );
+  // Only nodes that fire find one broken: an application that has no connection left must not hold up what is due.
+  const send = (): Promise<readonly unknown[]> =>
+    mark.kind === 'broken'
+      ? session.service(markSchedule, parameters)
+      : session.app(markSchedule, parameters);
+  return (await retriedRollback(send)).length > 0;
+}
+
 export function markParameters(
   id: string,
   revision: string,
@@ -206,49 +224,3 @@ export function markParameters(
   const nextAt = mark.kind === 'resumed' && mark.nextAt ? isoText(mark.nextAt) : null;
   return [offsetMs, id, revision, mark.kind, fault, nextAt];
 }
-
-/** For tests. All times are the real ones: what was decided or made later than now comes of time travel. */
-
-/** `$1` grace in ms. A tester sends no regular heartbeats, and so has no grace of its own. */
-const liveNodes = (schema: string): string => `
-  select id, schedules, grace_ms = 0 as is_tester from ${schema}.node
-   where heartbeat_at > now() - greatest(grace_ms, $1::float8) * interval '1 millisecond'`;
-
-/** `$1` grace, `$2` node, `$3` the schedules that it uses. Returns another live node that has one of them. */
-export const holdSchedules: MakeStatement = (schema) => ({
-  text: `
-with held as (update ${schema}.node set schedules = $3::text[], heartbeat_at = now() where id = $2 and grace_ms = 0)
-select n.id as node, s.id as schedule from (${liveNodes(schema)}) n join unnest($3::text[]) s (id) on s.id = any (n.schedules)
- where n.id <> $2 limit 1`,
-});
-
-/**
- * `$1` grace, `$2` plans as JSON, `$3` the caller's jobs: undoes time travel, of schedules that no tester holds. Their real past stays.
- * Returns their live jobs that are the caller's or come of time travel, to be erased: never one that a live node runs.
- */
-export const rewindSchedules: MakeStatement = (schema) => ({
-  text: `
-with live as (${liveNodes(schema)}),
-plan as (
-  select p.*, not exists (select from live n where n.is_tester and p.id = any (n.schedules)) as free
-    from json_to_recordset($2::json) as p (id text, next_at timestamptz)
-),
-locked as materialized (
-  select p.* from plan p join ${schema}.schedule s using (id) where p.free order by s.id for update of s
-),
-forgotten as (
-  delete from ${schema}.occurrence o using locked p
-   where o.schedule_id = p.id and o.decided_at > clock_timestamp()
-),
-rewound as (
-  update ${schema}.schedule s
-     set next_at = case when s.next_at > p.next_at then p.next_at else s.next_at end,
-         last_at = case when s.last_at <= clock_timestamp() then s.last_at else (
-           select max(o.due_at) from ${schema}.occurrence o where o.schedule_id = s.id and o.outcome = 'enqueued' and o.due_at <= now()
-         ) end
-    from locked p where s.id = p.id
-)
-select j.id from ${schema}.job j join plan p on j.metadata ->> '${RECURRENCE_KEYS.schedule}' = p.id
- where (j.id = any ($3::uuid[]) or (p.free and j.created_at > clock_timestamp()))
-   and not exists (select from ${schema}.bucket b join live n on n.id = b.node_id where b.id = j.bucket)`,
-});

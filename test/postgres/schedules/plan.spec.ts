@@ -1,7 +1,6 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import type pg from 'pg';
 import { beat } from '../../../lib/postgres/cluster/heartbeat.js';
-import { setForStep } from '../../../lib/postgres/control/many-jobs.js';
 import { decodeDue, due } from '../../../lib/postgres/schedules/due.js';
 import { fire, fireParameters } from '../../../lib/postgres/schedules/fire.js';
 import { promote } from '../../../lib/postgres/schedules/promote.js';
@@ -11,6 +10,7 @@ import {
   lockSchedules,
   sweepSchedules,
 } from '../../../lib/postgres/schedules/remove.js';
+import { setForStep } from '../../../lib/postgres/session.js';
 import { type DueSchedule } from '../../../lib/store/schedule-store.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createSchema, engineClient, SCHEMA, uuid } from '../exchange-fixture.js';

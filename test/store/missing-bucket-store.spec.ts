@@ -1,7 +1,7 @@
 import { describe, expect, it } from '@jest/globals';
-import { PostgresBucketStore } from '../../../lib/postgres/postgres-bucket-store.js';
-import { BucketStore } from '../../../lib/store/bucket-store.js';
-import { MissingBucketStore } from '../../../lib/store/missing-stores.js';
+import { PostgresBucketStore } from '../../lib/postgres/postgres-bucket-store.js';
+import { BucketStore } from '../../lib/store/bucket-store.js';
+import { MissingBucketStore } from '../../lib/store/missing-stores.js';
 
 describe('MissingBucketStore', () => {
   it('refuses whatever the port offers, and names the option', async () => {

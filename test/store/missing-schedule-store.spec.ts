@@ -1,7 +1,7 @@
 import { describe, expect, it } from '@jest/globals';
-import { PostgresScheduleStore } from '../../../lib/postgres/postgres-schedule-store.js';
-import { MissingScheduleStore } from '../../../lib/store/missing-stores.js';
-import { ScheduleStore } from '../../../lib/store/schedule-store.js';
+import { PostgresScheduleStore } from '../../lib/postgres/postgres-schedule-store.js';
+import { MissingScheduleStore } from '../../lib/store/missing-stores.js';
+import { ScheduleStore } from '../../lib/store/schedule-store.js';
 
 describe('MissingScheduleStore', () => {
   it('refuses whatever the port offers, and names the option', async () => {

@@ -1,0 +1,68 @@
+/**
+ * Statements with which `nestjs-ratchet/testing` cleans up. They go by the real time: what was decided or made later than now
+ * comes of time travel.
+ */
+import { RECURRENCE_KEYS } from '../jobs/recurrence.js';
+import { type MakeStatement } from './sql.js';
+
+/** `$1` ids, or null for all jobs: leaves nothing of them, of their children and of their keys. */
+export const eraseJobs: MakeStatement = (schema) => {
+  const erase = (table: string, id: string): string =>
+    `delete from ${schema}.${table} where $1::uuid[] is null or ${id} in (select id from family)`;
+  return {
+    text: `
+with recursive family (id) as (
+  select unnest($1::uuid[]) union select j.id from ${schema}.jobs j join family f on j.parent_id = f.id
+),
+live as (${erase('job', 'id')}),
+ended as (${erase('job_history', 'id')}),
+failed as (${erase('dead_letter', 'id')}),
+closed as (${erase('execution', 'job_id')}),
+payloads as (${erase('job_payload', 'job_id')})
+${erase('idempotency_key', 'job_id')}`,
+  };
+};
+
+/** `$1` grace in ms. A tester sends no regular heartbeats, and so has no grace of its own. */
+const liveNodes = (schema: string): string => `
+  select id, schedules, grace_ms = 0 as is_tester from ${schema}.node
+   where heartbeat_at > now() - greatest(grace_ms, $1::float8) * interval '1 millisecond'`;
+
+/** `$1` grace, `$2` node, `$3` the schedules that it uses. Returns another live node that has one of them. */
+export const holdSchedules: MakeStatement = (schema) => ({
+  text: `
+with held as (update ${schema}.node set schedules = $3::text[], heartbeat_at = now() where id = $2 and grace_ms = 0)
+select n.id as node, s.id as schedule from (${liveNodes(schema)}) n join unnest($3::text[]) s (id) on s.id = any (n.schedules)
+ where n.id <> $2 limit 1`,
+});
+
+/**
+ * `$1` grace, `$2` plans as JSON, `$3` the caller's jobs: undoes time travel, of schedules that no tester holds. Their real past stays.
+ * Returns their live jobs that are the caller's or come of time travel, to be erased: never one that a live node runs.
+ */
+export const rewindSchedules: MakeStatement = (schema) => ({
+  text: `
+with live as (${liveNodes(schema)}),
+plan as (
+  select p.*, not exists (select from live n where n.is_tester and p.id = any (n.schedules)) as free
+    from json_to_recordset($2::json) as p (id text, next_at timestamptz)
+),
+locked as materialized (
+  select p.* from plan p join ${schema}.schedule s using (id) where p.free order by s.id for update of s
+),
+forgotten as (
+  delete from ${schema}.occurrence o using locked p
+   where o.schedule_id = p.id and o.decided_at > clock_timestamp()
+),
+rewound as (
+  update ${schema}.schedule s
+     set next_at = case when s.next_at > p.next_at then p.next_at else s.next_at end,
+         last_at = case when s.last_at <= clock_timestamp() then s.last_at else (
+           select max(o.due_at) from ${schema}.occurrence o where o.schedule_id = s.id and o.outcome = 'enqueued' and o.due_at <= now()
+         ) end
+    from locked p where s.id = p.id
+)
+select j.id from ${schema}.job j join plan p on j.metadata ->> '${RECURRENCE_KEYS.schedule}' = p.id
+ where (j.id = any ($3::uuid[]) or (p.free and j.created_at > clock_timestamp()))
+   and not exists (select from ${schema}.bucket b join live n on n.id = b.node_id where b.id = j.bucket)`,
+});
