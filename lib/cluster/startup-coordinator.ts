@@ -1,7 +1,7 @@
 import { randomInt } from 'node:crypto';
 import { InvalidStartupActionError } from '../errors/boot-errors.js';
-import { type Duration, durationMs } from '../input/values.js';
-import { textFault } from '../jobs/job-rules.js';
+import { accept, type InputRefusal, type InputRule, readInput } from '../input/reader.js';
+import { type Duration } from '../input/values.js';
 import { type NodeRef } from '../store/job-store.js';
 import { type LockStore } from '../store/lock-store.js';
 
@@ -70,14 +70,8 @@ export class LeaseStartupCoordinator extends StartupCoordinator {
 
   override async tryAcquire(action: string, ttl: Duration): Promise<boolean> {
     const name = nameOf(action);
-    const ttlMs = durationMs(ttl);
-    if (ttlMs === undefined || ttlMs < 1) {
-      throw new InvalidStartupActionError(
-        'ttl',
-        ttl,
-        "milliseconds from 1 on, or a text like '30s' or '10m'",
-      );
-    }
+    const allowed = "milliseconds from 1 on, or a text like '30s' or '10m'";
+    const ttlMs = readArgument('ttl', ttl, accept.durationIn(1, Infinity, allowed));
     return this.#locks.tryLock(name, ttlMs, this.#process);
   }
 
@@ -98,7 +92,10 @@ export class LoneStartupCoordinator extends StartupCoordinator {
 }
 
 function nameOf(action: unknown): string {
-  const fault = textFault(action, ACTION_LENGTH);
-  if (fault) throw new InvalidStartupActionError('action', action, fault);
-  return PREFIX + (action as string);
+  return PREFIX + readArgument('action', action, accept.text(ACTION_LENGTH));
+}
+
+function readArgument<T>(name: 'action' | 'ttl', given: unknown, rule: InputRule<T>): T {
+  const refusal: InputRefusal = (_, value, allowed) => new InvalidStartupActionError(name, value, allowed);
+  return readInput(given, name, refusal, rule);
 }

@@ -2,8 +2,8 @@ import 'reflect-metadata';
 import { type ModulesContainer } from '@nestjs/core';
 import { CronNotAdoptableError, CronStillLocalError } from '../errors/handler-errors.js';
 import { nearest, showValue } from '../errors/wording.js';
-import { ArgumentCheck, type Given } from '../jobs/argument-check.js';
-import { readScheduleId, readScheduleOptions } from '../recurring/schedule-options.js';
+import { type InputRefusal, readInput } from '../input/reader.js';
+import { defaultScheduleId, readScheduleId, SCHEDULE_RULES } from '../recurring/schedule-options.js';
 import { withSlipsSpeltOut } from '../recurring/time/cron-text.js';
 import { type RecurringDeclaration } from './marks.js';
 
@@ -67,10 +67,9 @@ const A_DATE =
  * @throws CronNotAdoptableError
  */
 export function adoptedCron(owner: string, options: object): AdoptedCron {
-  const given = options as Given;
-  const check = new ArgumentCheck((path, value, allowed) => {
-    return new CronNotAdoptableError(owner, path, value, `allowed: ${allowed}`);
-  });
+  const given = options as Readonly<Record<string, unknown>>;
+  const refusal: InputRefusal = (path, value, allowed) =>
+    new CronNotAdoptableError(owner, path, value, `allowed: ${allowed}`);
   refuseOthers(owner, given);
   const { cronTime, name, timeZone } = given;
   if (typeof cronTime !== 'string') throw new CronNotAdoptableError(owner, 'cronTime', cronTime, A_DATE);
@@ -78,23 +77,28 @@ export function adoptedCron(owner: string, options: object): AdoptedCron {
   return {
     declaration: {
       source: withSlipsSpeltOut(cronTime),
-      id: name === undefined || name === null ? idOf(owner, check) : readScheduleId(check, 'name', name),
+      id:
+        name === undefined || name === null
+          ? defaultScheduleId(owner, 'name', refusal)
+          : readInput(name, 'name', refusal, readScheduleId),
       scope: 'cluster',
       payload: undefined,
-      options: readScheduleOptions(check, {
-        timeZone: zoneOfProcess ? zoneOf(owner) : timeZone,
+      options: {
+        timeZone: zoneOfProcess
+          ? zoneOf(owner)
+          : readInput(timeZone, 'timeZone', refusal, SCHEDULE_RULES.timeZone),
         enabled: !given['disabled'],
         overlap: given['waitForCompletion'] ? 'skip' : 'allow',
         misfire: 'skip',
         maxRetries: 0,
-      }),
+      },
     },
     zoneOfProcess,
     text: cronTime.trim(),
   };
 }
 
-function refuseOthers(owner: string, given: Given): void {
+function refuseOthers(owner: string, given: object): void {
   for (const [option, value] of Object.entries(given)) {
     if (value === undefined || value === null || IGNORED.includes(option) || MAPPED.includes(option))
       continue;
@@ -102,13 +106,6 @@ function refuseOthers(owner: string, given: Given): void {
     const unknown = `adoptCron knows ${MAPPED.join(', ')}${near === undefined ? '' : `; did you mean ${near}?`}`;
     throw new CronNotAdoptableError(owner, option, value, REFUSED[option] ?? unknown);
   }
-}
-
-function idOf(owner: string, check: ArgumentCheck): string {
-  if (owner.startsWith('an anonymous class')) {
-    return check.refuse('name', undefined, 'a text, since the class has no name that could be the default');
-  }
-  return readScheduleId(check, 'name', owner);
 }
 
 /**

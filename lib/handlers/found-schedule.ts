@@ -1,11 +1,11 @@
 import { describeError } from '../errors/describe-error.js';
 import { type RatchetError } from '../errors/ratchet-error.js';
 import { InvalidRecurringOptionError, RecurringPayloadError } from '../errors/recurring-errors.js';
-import { ArgumentCheck } from '../jobs/argument-check.js';
+import { type InputRefusal } from '../input/reader.js';
 import { type JobDefinition } from '../jobs/job-definition.js';
 import { encodePayload, payloadText } from '../jobs/payload-codec.js';
 import { type AnnotatedSchedule, RECURRING_SUFFIX } from '../jobs/recurrence.js';
-import { readScheduleId, scheduleSpecOf, templateOf } from '../recurring/schedule-options.js';
+import { defaultScheduleId, scheduleSpecOf, templateOf } from '../recurring/schedule-options.js';
 import { parseRule } from '../recurring/time/recurrence-rule.js';
 import { type RecurringDeclaration } from './marks.js';
 
@@ -94,14 +94,9 @@ function definitionOf(id: string, { options }: RecurringDeclaration): JobDefinit
 }
 
 function defaultId(owner: string): string {
-  const check = new ArgumentCheck(
-    (path, value, allowed) =>
-      new InvalidRecurringOptionError(owner, path, value, `${allowed}; give the @Recurring an id of its own`),
-  );
-  if (owner.startsWith('an anonymous class')) {
-    return check.refuse('id', undefined, 'a text, since the class has no name that could be the default');
-  }
-  return readScheduleId(check, 'id', owner);
+  const refusal: InputRefusal = (path, value, allowed) =>
+    new InvalidRecurringOptionError(owner, path, value, `${allowed}; give the @Recurring an id of its own`);
+  return defaultScheduleId(owner, 'id', refusal);
 }
 
 function readable<T>(owner: string, id: string, read: () => T): T {

@@ -1,7 +1,65 @@
+import { type OnModuleInit } from '@nestjs/common';
 import { type ContextId, ContextIdFactory, type DiscoveryService, ModuleRef } from '@nestjs/core';
-import { type RegisteredHandler } from '../jobs/handler-registry.js';
+import { HandlerRegistry, type RegisteredHandler } from '../jobs/handler-registry.js';
 import { type JobContext, type JobDefinition } from '../jobs/job-definition.js';
 import { type JobFailure, readFailure } from '../jobs/job-failure.js';
+import { type AnnotatedSchedule } from '../jobs/recurrence.js';
+
+/** What the methods of an app are marked as. */
+export interface Discovered {
+  readonly handlers: ReadonlyMap<string, RegisteredHandler>;
+  readonly schedules: readonly AnnotatedSchedule[];
+  /**
+   * Checks what cannot be checked at once.
+   *
+   * @throws RecurringPayloadError
+   */
+  readonly verify: () => Promise<void>;
+}
+
+/**
+ * The handlers and the annotated schedules of this process. Discovered at init, when every provider is made; the engine starts
+ * later, at bootstrap. Modules that are initialised before this one may enqueue by name in their own hooks, and find the
+ * handlers too: asked earlier it looks at what is there, and looks again the next time.
+ */
+export class DiscoveredHandlers extends HandlerRegistry implements OnModuleInit {
+  #discovered: Discovered | undefined;
+
+  /** @param check - of the app, when every provider is made; throws what must not boot. */
+  constructor(
+    private readonly explorer: { explore(): Discovered },
+    private readonly check: () => void = () => undefined,
+  ) {
+    super();
+  }
+
+  async onModuleInit(): Promise<void> {
+    this.check();
+    this.#discovered = this.explorer.explore();
+    await this.#discovered.verify();
+  }
+
+  override find(name: string): RegisteredHandler | undefined {
+    return this.#now().handlers.get(name);
+  }
+
+  override all(): readonly RegisteredHandler[] {
+    return [...this.#now().handlers.values()].filter(({ ofNode }) => !ofNode);
+  }
+
+  override schedules(): readonly AnnotatedSchedule[] {
+    return this.#now().schedules;
+  }
+
+  /** What there is before the init. */
+  protected early(): Discovered {
+    return this.explorer.explore();
+  }
+
+  #now(): Discovered {
+    return this.#discovered ?? this.early();
+  }
+}
 
 /** Nest's record of a provider: what it knows of scope, host module and instance. */
 export type ProviderWrapper = ReturnType<DiscoveryService['getProviders']>[number];
@@ -11,16 +69,24 @@ export type CallMethod = (parameters: readonly unknown[], context: JobContext) =
 
 type Method = (...parameters: unknown[]) => unknown;
 
+/** Calls a method with nothing of the app's in between. */
+export function directCall(
+  wrapper: ProviderWrapper,
+  { instance, key }: { instance: object; key: string | symbol },
+): CallMethod {
+  return wrapper.isDependencyTreeStatic() ? callOnInstance(instance, key) : callOnOwnInstance(wrapper, key);
+}
+
 /**
  * Calls the method directly: no guard, pipe, interceptor or filter of the app comes between. Looks the method up at each
  * call, so that a spy put on the instance is called too.
  */
-export function callOnInstance(instance: object, key: string | symbol): CallMethod {
+function callOnInstance(instance: object, key: string | symbol): CallMethod {
   return (parameters) => methodOf(instance, key).call(instance, ...parameters);
 }
 
 /** Makes an instance for each execution, and calls its method directly. */
-export function callOnOwnInstance(wrapper: ProviderWrapper, key: string | symbol): CallMethod {
+function callOnOwnInstance(wrapper: ProviderWrapper, key: string | symbol): CallMethod {
   return async (parameters, context) => {
     const isDurable = wrapper.isDependencyTreeDurable();
     const { moduleRef, contextId } = executionScope(wrapper, isDurable, context);
@@ -59,6 +125,11 @@ export function methodOf(instance: object, key: string | symbol): Method {
   const method = (instance as Record<string | symbol, Method | undefined>)[key];
   if (method === undefined) throw new TypeError(`${String(key)} is no longer a method of its provider`);
   return method;
+}
+
+/** Calls a `@Job` method. */
+export function jobInvoke(call: CallMethod): RegisteredHandler['invoke'] {
+  return (payload, context) => call([payload, context], context);
 }
 
 /** How long the payload may take to be read. */

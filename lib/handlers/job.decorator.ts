@@ -1,12 +1,10 @@
-import { InvalidJobDefinitionError } from '../errors/handler-errors.js';
-import { reading } from '../errors/reading.js';
-import { makeDefinition } from '../jobs/define-job.js';
+import { isPlainObject, readInput, type RulesFor } from '../input/reader.js';
+import { definitionRefusal, makeDefinition } from '../jobs/define-job.js';
 import { type JobDecorator, type JobDefinition, type JobPolicy } from '../jobs/job-definition.js';
 import { failureDefinition, type JobFailureDecorator, type JobFailurePolicy } from '../jobs/job-failure.js';
 import {
   type ContextFor,
   type JobOptions,
-  readJobOptions,
   readTransactional,
   type Transactional,
 } from '../jobs/transactional.js';
@@ -63,27 +61,33 @@ export function Job(
       ? inPlace(definitionOrName, options)
       : { definition: definitionOrName, transactional: optionsOf(definitionOrName, options) };
   return (target, key, descriptor) => {
-    markMethod('@Job', definition, { target, key, descriptor }, () => ({
-      definition,
-      ...(transactional ? { transactional } : {}),
-    }));
+    markMethod('@Job', definition, { target, key, descriptor }, () => ({ definition, transactional }));
   };
 }
 
 function inPlace(name: string, given: unknown): Pick<JobMark, 'definition' | 'transactional'> {
-  if (typeof given !== 'object' || given === null || Array.isArray(given))
-    return { definition: makeDefinition(name, given) };
-  const { transactional, ...policy } = reading(
-    (): Record<string, unknown> => ({ ...given }),
-    (allowed, cause) => new InvalidJobDefinitionError(name, 'policy', given, allowed, { cause }),
-  );
-  const settings = readTransactional(name, transactional);
-  return { definition: makeDefinition(name, policy), ...(settings ? { transactional: settings } : {}) };
+  if (!isPlainObject(given)) return { definition: makeDefinition(name, given) };
+  return readInput(given, 'policy', definitionRefusal(name), (input) => {
+    const { transactional, ...policy } = { ...given };
+    return {
+      transactional: transactional === undefined ? undefined : readTransactional(input.at('transactional')),
+      definition: makeDefinition(name, policy),
+    };
+  });
 }
 
 /** What is no definition is refused on the method, by its name. */
 function optionsOf(definition: Partial<JobDefinition> | undefined, given: unknown): JobMark['transactional'] {
-  return readJobOptions(typeof definition?.name === 'string' ? definition.name : '@Job', given);
+  const refusal = definitionRefusal(typeof definition?.name === 'string' ? definition.name : '@Job');
+  const rules = { transactional: readTransactional } satisfies RulesFor<JobOptions>;
+  return readInput(given, 'options', refusal, (input) =>
+    input.orEmpty().fields(rules, {
+      allowed: '{ transactional }',
+      refuseUndefined: 'unknown keys',
+      onUnknown: (stray) =>
+        stray.refuse('only transactional beside a definition; say everything about the job in defineJob'),
+    }),
+  ).transactional;
 }
 
 /**

@@ -1,4 +1,3 @@
-import { type OnModuleInit } from '@nestjs/common';
 import { type DiscoveryService, type ExternalContextCreator, type ModulesContainer } from '@nestjs/core';
 import {
   DuplicateHandlerError,
@@ -7,34 +6,22 @@ import {
 } from '../errors/handler-errors.js';
 import { DuplicateScheduleError } from '../errors/recurring-errors.js';
 import { differingKey } from '../jobs/define-job.js';
-import { HandlerRegistry, type RegisteredHandler } from '../jobs/handler-registry.js';
+import { type RegisteredHandler } from '../jobs/handler-registry.js';
 import { type JobDefinition } from '../jobs/job-definition.js';
-import { type AnnotatedSchedule } from '../jobs/recurrence.js';
 import { type EnhancerSettings } from '../options/worker-settings.js';
 import { adoptedCron } from './adopted-cron.js';
 import { HandlerEnhancers } from './enhancers.js';
 import { type FoundSchedule, foundSchedule, type ScheduleDefaults } from './found-schedule.js';
 import {
   type CallMethod,
-  callOnInstance,
-  callOnOwnInstance,
+  directCall,
+  type Discovered,
   failureInvoke,
+  jobInvoke,
   type ProviderWrapper,
 } from './invoker.js';
 import { classNameOf, JobMetadataAccessor, type MarkedMethod } from './job-metadata.accessor.js';
 import { decoratorOf, recurringDecoratorOf, type RecurringMark } from './marks.js';
-
-/** What the methods of an app are marked as. */
-export interface Discovered {
-  readonly handlers: ReadonlyMap<string, RegisteredHandler>;
-  readonly schedules: readonly AnnotatedSchedule[];
-  /**
-   * Checks what cannot be checked at once.
-   *
-   * @throws RecurringPayloadError
-   */
-  readonly verify: () => Promise<void>;
-}
 
 /** Where something was found: a method of one object. */
 interface Place {
@@ -49,14 +36,14 @@ type FoundHandler = RegisteredHandler & Place;
 /** `by`: what the decorator left. One mark seen twice is one schedule. */
 type Scheduled = FoundSchedule & Place & { readonly by: object };
 
-/** What the decorators of one method are worth. */
-interface RecurringMethod {
+/** What the decorators of one method declare. */
+interface FoundOnMethod {
   readonly schedules: readonly Scheduled[];
   /** Without a `@Job` beside them: one for each. */
   readonly handlers: readonly FoundHandler[];
 }
 
-const NOTHING: RecurringMethod = { schedules: [], handlers: [] };
+const NOTHING: FoundOnMethod = { schedules: [], handlers: [] };
 const DEFAULTS: ScheduleDefaults = { timeZone: 'UTC', payloadBytes: Infinity };
 
 /**
@@ -91,7 +78,7 @@ export class JobExplorer {
     };
   }
 
-  #methodsOf(wrapper: ProviderWrapper): RecurringMethod[] {
+  #methodsOf(wrapper: ProviderWrapper): FoundOnMethod[] {
     const instance = wrapper.instance as unknown;
     // An alias shows a provider that is found under its own token as well. Without an instance it is a scoped factory,
     // whose class nobody knows before it is called.
@@ -105,7 +92,7 @@ export class JobExplorer {
     });
   }
 
-  #method(wrapper: ProviderWrapper, place: Place, { mark, recurring, cron }: MarkedMethod): RecurringMethod {
+  #method(wrapper: ProviderWrapper, place: Place, { mark, recurring, cron }: MarkedMethod): FoundOnMethod {
     const [first] = recurring?.declarations ?? [];
     const decorator = mark ? decoratorOf(mark) : first ? recurringDecoratorOf(first) : '@Cron';
     // Asked first: Nest calls a transient's tree static, and hands out a prototype whose constructor never ran.
@@ -119,11 +106,9 @@ export class JobExplorer {
     const handler: FoundHandler = {
       ...place,
       definition,
-      ...(failureOf ? { failureOf } : {}),
-      ...(transactional ? { transactional } : {}),
-      invoke: failureOf
-        ? failureInvoke(failureOf, definition, call)
-        : (payload, context) => call([payload, context], context),
+      failureOf,
+      transactional,
+      invoke: failureOf ? failureInvoke(failureOf, definition, call) : jobInvoke(call),
     };
     return { schedules, handlers: [...handlers, handler] };
   }
@@ -133,7 +118,7 @@ export class JobExplorer {
     { declarations }: RecurringMark,
     mark: MarkedMethod['mark'],
     call: CallMethod,
-  ): RecurringMethod {
+  ): FoundOnMethod {
     if (mark?.failureOf) {
       const problem = `stands beside ${decoratorOf(mark)}, whose method is called with a failure`;
       throw new JobDecoratorMisplacedError(place.owner, '@Recurring', problem);
@@ -160,7 +145,7 @@ export class JobExplorer {
     place: Place,
     cron: object,
     recurring: RecurringMark | undefined,
-  ): RecurringMethod {
+  ): FoundOnMethod {
     if (recurring) {
       const problem = 'stands beside @Recurring, and adoptCron makes both of them schedules; remove one';
       throw new JobDecoratorMisplacedError(place.owner, '@Cron', problem);
@@ -182,10 +167,6 @@ export class JobExplorer {
     const { instance, key, owner } = place;
     return this.enhancers.call({ wrapper, instance, key, owner });
   }
-}
-
-function directCall(wrapper: ProviderWrapper, { instance, key }: Place): CallMethod {
-  return wrapper.isDependencyTreeStatic() ? callOnInstance(instance, key) : callOnOwnInstance(wrapper, key);
 }
 
 function addSchedule(schedules: Map<string, Scheduled>, scheduled: Scheduled): void {
@@ -248,48 +229,4 @@ export function explorerOf(
   const enhancers =
     settings.guards || settings.interceptors ? new HandlerEnhancers(creator, modules, settings) : undefined;
   return new JobExplorer(discovery, new JobMetadataAccessor(adoptCron), enhancers, defaults);
-}
-
-/**
- * The handlers and the annotated schedules of this process. Discovered at init, when every provider is made; the engine starts
- * later, at bootstrap. Modules that are initialised before this one may enqueue by name in their own hooks, and find the
- * handlers too: asked earlier it looks at what is there, and looks again the next time.
- */
-export class DiscoveredHandlers extends HandlerRegistry implements OnModuleInit {
-  #discovered: Discovered | undefined;
-
-  /** @param check - of the app, when every provider is made; throws what must not boot. */
-  constructor(
-    private readonly explorer: JobExplorer,
-    private readonly check: () => void = () => undefined,
-  ) {
-    super();
-  }
-
-  async onModuleInit(): Promise<void> {
-    this.check();
-    this.#discovered = this.explorer.explore();
-    await this.#discovered.verify();
-  }
-
-  override find(name: string): RegisteredHandler | undefined {
-    return this.#now().handlers.get(name);
-  }
-
-  override all(): readonly RegisteredHandler[] {
-    return [...this.#now().handlers.values()].filter(({ ofNode }) => !ofNode);
-  }
-
-  override schedules(): readonly AnnotatedSchedule[] {
-    return this.#now().schedules;
-  }
-
-  /** What there is before the init. */
-  protected early(): Discovered {
-    return this.explorer.explore();
-  }
-
-  #now(): Discovered {
-    return this.#discovered ?? this.early();
-  }
 }

@@ -1,7 +1,5 @@
 import { JobDecoratorMisplacedError } from '../errors/handler-errors.js';
-import { reading } from '../errors/reading.js';
-import { InvalidRecurringOptionError } from '../errors/recurring-errors.js';
-import { ArgumentCheck, type Given } from '../jobs/argument-check.js';
+import { accept, readInput, type RulesFor } from '../input/reader.js';
 import {
   type JobDefinition,
   type RecurringContext,
@@ -10,10 +8,11 @@ import {
 import { type RecurringScope } from '../jobs/recurrence.js';
 import {
   readScheduleId,
-  readScheduleOptions,
   refuseLongJitter,
-  SCHEDULE_KEYS,
+  SCHEDULE_RULES,
   type ScheduleOptions,
+  scheduleOptionsOf,
+  scheduleRefusal,
 } from '../recurring/schedule-options.js';
 import { parseRule, type RuleSource } from '../recurring/time/recurrence-rule.js';
 import { decoratedMethod, RECURRING_MARK, type RecurringDeclaration, type RecurringMark } from './marks.js';
@@ -132,8 +131,13 @@ function add(mark: RecurringMark, place: object, key?: string | symbol): void {
   else Reflect.defineMetadata(RECURRING_MARK, all, place, key);
 }
 
-const KEYS: readonly string[] = [...SCHEDULE_KEYS, 'id', 'scope', 'payload'];
-const SCOPES = ['cluster', 'node'] as const satisfies readonly RecurringScope[];
+const RECURRING_RULES = {
+  ...SCHEDULE_RULES,
+  id: readScheduleId,
+  scope: accept.oneOf<RecurringScope>(['cluster', 'node']),
+  payload: accept.anything,
+} satisfies RulesFor<RecurringPayloadOptions<unknown>>;
+
 /** What only a job has, and a run in the memory of a node has not. */
 const OF_JOBS = ['priority', 'lane', 'maxRetries', 'backoff', 'misfire'] as const;
 
@@ -144,42 +148,23 @@ const OF_JOBS = ['priority', 'lane', 'maxRetries', 'backoff', 'misfire'] as cons
  * @param owner - `ReportJobs.daily`.
  * @throws InvalidRecurringOptionError, InvalidRecurrenceError, InvalidTimeZoneError
  */
-function readRecurring(owner: string, source: unknown, given: unknown): RecurringDeclaration {
-  const refusal = (path: string, value: unknown, allowed: string): InvalidRecurringOptionError =>
-    new InvalidRecurringOptionError(owner, path, value, allowed);
-  return reading(
-    () => declarationOf(owner, source as RuleSource, given, new ArgumentCheck(refusal)),
-    (allowed, cause) => new InvalidRecurringOptionError(owner, 'options', given, allowed, { cause }),
-  );
-}
-
-function declarationOf(
-  owner: string,
-  source: RuleSource,
-  options: unknown,
-  check: ArgumentCheck,
-): RecurringDeclaration {
-  const given = check.object('options', options === undefined ? {} : options, KEYS, '');
-  const id = check.optional('id', given['id'], (path, value) => readScheduleId(check, path, value));
-  const read = readScheduleOptions(check, given);
-  const scope = check.optional('scope', given['scope'], (path, value) => check.oneOf(path, value, SCOPES));
-  if (scope === 'node') refuseOfJobs(check, given);
-  const rule = parseRule(source, read.timeZone ?? 'UTC', { hashSeed: id ?? owner, owner });
-  refuseLongJitter(owner, read.jitterMs, rule);
-  return {
-    source: typeof source === 'string' ? source : { every: source.every },
-    id,
-    scope: scope ?? 'cluster',
-    options: read,
-    payload: Object.hasOwn(given, 'payload') ? { value: given['payload'] } : undefined,
-  };
-}
-
-function refuseOfJobs(check: ArgumentCheck, given: Given): void {
-  for (const key of OF_JOBS) {
-    if (given[key] === undefined) continue;
-    check.refuse(key, given[key], "nothing with scope 'node': each node calls the method, and makes no job");
-  }
+function readRecurring(owner: string, source: RuleSource, given: object | undefined): RecurringDeclaration {
+  return readInput(given, 'options', scheduleRefusal(owner), (input) => {
+    const { id, scope = 'cluster', payload, ...options } = input.orEmpty().fields(RECURRING_RULES);
+    const ofJobs = OF_JOBS.find((key) => key in options);
+    if (scope === 'node' && ofJobs) {
+      input.at(ofJobs).refuse("nothing with scope 'node': each node calls the method, and makes no job");
+    }
+    const rule = parseRule(source, options.timeZone ?? 'UTC', { hashSeed: id ?? owner, owner });
+    refuseLongJitter(owner, options.jitter, rule);
+    return {
+      source: typeof source === 'string' ? source : { every: source.every },
+      id,
+      scope,
+      options: scheduleOptionsOf(options),
+      payload: given && Object.hasOwn(given, 'payload') ? { value: payload } : undefined,
+    };
+  });
 }
 
 declare const output: unique symbol;

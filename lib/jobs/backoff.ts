@@ -1,5 +1,5 @@
-import { unknownKey } from '../errors/wording.js';
-import { type Duration, DURATION_WORDS, durationMs } from '../input/values.js';
+import { accept, type Input, type RulesFor } from '../input/reader.js';
+import { type Duration } from '../input/values.js';
 
 /** How long a failed job waits before its next execution. What is left out has its default, whatever the module says. */
 export interface Backoff {
@@ -21,7 +21,7 @@ export interface ResolvedBackoff {
   jitter: number;
 }
 
-/** What {@link resolveBackoff} fills in. */
+/** What {@link readBackoff} fills in. */
 export const DEFAULT_BACKOFF: Readonly<ResolvedBackoff> = Object.freeze({
   type: 'exponential',
   delayMs: 1_000,
@@ -29,54 +29,32 @@ export const DEFAULT_BACKOFF: Readonly<ResolvedBackoff> = Object.freeze({
   jitter: 0.2,
 });
 
-const BACKOFF_TYPES: readonly unknown[] = ['none', 'fixed', 'exponential'];
-const BACKOFF_KEYS: readonly string[] = ['type', 'delay', 'maxDelay', 'jitter'];
+const BACKOFF_RULES = {
+  type: accept.nullOr(accept.oneOf(['none', 'fixed', 'exponential'], "'none', 'fixed' or 'exponential'")),
+  delay: accept.duration,
+  maxDelay: accept.duration,
+  jitter: accept.nullOr(accept.when(isFraction, 'a number from 0 to 1')),
+} satisfies RulesFor<Backoff>;
 
-/** What is wrong with one setting: the caller knows what the whole is called and throws its own error. */
-export interface SettingFault {
-  readonly key: string;
-  readonly value: unknown;
-  readonly allowed: string;
+/** Checks a {@link Backoff} and fills in the defaults. */
+export function readBackoff(input: Input): ResolvedBackoff {
+  const { type, delay, maxDelay, jitter } = input.fields(BACKOFF_RULES, {
+    allowed: 'an object { type, delay, maxDelay, jitter }',
+    refuseUndefined: 'unknown keys',
+  });
+  const delayMs = delay ?? DEFAULT_BACKOFF.delayMs;
+  const maxDelayMs = maxDelay ?? Math.max(DEFAULT_BACKOFF.maxDelayMs, delayMs);
+  if (maxDelayMs < delayMs) input.at('maxDelay').refuse('a duration not below backoff.delay');
+  return {
+    type: type ?? DEFAULT_BACKOFF.type,
+    delayMs,
+    maxDelayMs,
+    jitter: jitter ?? DEFAULT_BACKOFF.jitter,
+  };
 }
 
-/** Fills in the defaults, or says what is wrong. Takes `unknown`, because options arrive from JavaScript and from files too. */
-export function resolveBackoff(value: unknown): ResolvedBackoff | SettingFault {
-  if (typeof value !== 'object' || value === null || Array.isArray(value)) {
-    return { key: 'backoff', value, allowed: 'an object { type, delay, maxDelay, jitter }' };
-  }
-  const given = value as Record<string, unknown>;
-  const unknown = Object.keys(given).find((key) => !BACKOFF_KEYS.includes(key));
-  if (unknown !== undefined) {
-    return { key: `backoff.${unknown}`, value: given[unknown], allowed: unknownKey(unknown, BACKOFF_KEYS) };
-  }
-  const type = given['type'] ?? DEFAULT_BACKOFF.type;
-  if (!BACKOFF_TYPES.includes(type)) {
-    return { key: 'backoff.type', value: type, allowed: "'none', 'fixed' or 'exponential'" };
-  }
-  const duration = (key: string, fallback: number): number | undefined =>
-    given[key] === undefined ? fallback : durationMs(given[key]);
-  const delayMs = duration('delay', DEFAULT_BACKOFF.delayMs);
-  if (delayMs === undefined) return { key: 'backoff.delay', value: given['delay'], allowed: DURATION_WORDS };
-  const maxDelayMs = duration('maxDelay', Math.max(DEFAULT_BACKOFF.maxDelayMs, delayMs));
-  if (maxDelayMs === undefined)
-    return { key: 'backoff.maxDelay', value: given['maxDelay'], allowed: DURATION_WORDS };
-  if (maxDelayMs < delayMs) {
-    return {
-      key: 'backoff.maxDelay',
-      value: given['maxDelay'],
-      allowed: 'a duration not below backoff.delay',
-    };
-  }
-  const jitter = given['jitter'] ?? DEFAULT_BACKOFF.jitter;
-  if (typeof jitter !== 'number' || !(jitter >= 0 && jitter <= 1)) {
-    return { key: 'backoff.jitter', value: jitter, allowed: 'a number from 0 to 1' };
-  }
-  return { type: type as ResolvedBackoff['type'], delayMs, maxDelayMs, jitter };
-}
-
-/** Whether a resolver found something wrong. */
-export function isSettingFault<T extends object>(value: T | SettingFault): value is SettingFault {
-  return 'allowed' in value;
+function isFraction(value: unknown): value is number {
+  return typeof value === 'number' && value >= 0 && value <= 1;
 }
 
 /**

@@ -1,37 +1,30 @@
 import { type StandardSchemaV1 } from '@standard-schema/spec';
 import { InvalidJobDefinitionError } from '../errors/handler-errors.js';
-import { reading } from '../errors/reading.js';
-import { unknownKey } from '../errors/wording.js';
-import { DURATION_WORDS, durationMs } from '../input/values.js';
-import { isSettingFault, resolveBackoff, type ResolvedBackoff } from './backoff.js';
-import {
-  isResultType,
-  type JobDefinition,
-  type JobPolicy,
-  type JobPolicyWithSchema,
-} from './job-definition.js';
-import { countFault, JOB_LIMITS, textFault } from './job-rules.js';
+import { accept, type Input, type InputRefusal, readInput, type RulesFor } from '../input/reader.js';
+import { DURATION_WORDS } from '../input/values.js';
+import { isResultType, type JobDefinition, type JobPolicyWithSchema } from './job-definition.js';
+import { JOB_LIMITS, JOB_RULES } from './job-rules.js';
 import { type IfJson } from './json-payload.js';
 import { JOB_PRIORITIES } from './priority.js';
 import { RECURRING_SUFFIX } from './recurrence.js';
 
-const HISTORY_MODES: readonly unknown[] = ['keep', 'drop'];
-
 /** Jobs of this name suffix belong to failure handlers. */
 export const FAILURE_SUFFIX = '#failed';
 
-const POLICY_KEYS: readonly string[] = [
-  'lane',
-  'priority',
-  'maxRetries',
-  'backoff',
-  'timeout',
-  'history',
-  'version',
-  'upcast',
-  'schema',
-  'result',
-] satisfies (keyof JobPolicyWithSchema<StandardSchemaV1>)[];
+const POLICY_RULES = {
+  lane: accept.nullOr(JOB_RULES.lane),
+  priority: accept.nullOr(accept.oneOf(JOB_PRIORITIES, JOB_PRIORITIES.join(', '))),
+  maxRetries: JOB_RULES.maxRetries,
+  backoff: JOB_RULES.backoff,
+  timeout: accept.durationIn(1, Infinity, `${DURATION_WORDS}, above 0`),
+  history: accept.nullOr(accept.oneOf(['keep', 'drop'], "'keep' or 'drop'")),
+  version: accept.nullOr(accept.integer(1, JOB_LIMITS.version)),
+  upcast: accept.when(isUpcast, 'a function (stored, fromVersion) => payload'),
+  schema: accept.when(isStandardSchema, 'a Standard Schema (zod, valibot, arktype, …)'),
+  result: (input) =>
+    isResultType(input.value) ||
+    input.refuse('what resultType<…>() returns; results are not checked when a job runs'),
+} satisfies RulesFor<JobPolicyWithSchema<StandardSchemaV1>>;
 
 /**
  * Says once what a kind of job is. The module that holds the result is imported by whoever enqueues and by whoever handles.
@@ -60,83 +53,49 @@ export function defineJob<
 }
 
 /** The same for what carries no types: `@Job('name', policy)`, JavaScript callers. */
-export function makeDefinition(name: unknown, policy: unknown = {}): JobDefinition {
-  const label = typeof name === 'string' ? name : 'defineJob';
-  return reading(
-    () => definitionOf(label, name, policy),
-    (allowed, cause) => new InvalidJobDefinitionError(label, 'policy', policy, allowed, { cause }),
-  );
-}
-
-function definitionOf(label: string, name: unknown, givenPolicy: unknown): JobDefinition {
-  const refuse = (key: string, value: unknown, allowed: string): never => {
-    throw new InvalidJobDefinitionError(label, key, value, allowed);
-  };
-  const check = (key: string, value: unknown, fault: string | undefined): void => {
-    if (fault !== undefined) refuse(key, value, fault);
-  };
-
-  check('name', name, textFault(name, JOB_LIMITS.nameLength));
-  for (const suffix of [FAILURE_SUFFIX, RECURRING_SUFFIX]) {
-    if (label.endsWith(suffix)) refuse('name', name, `a name that does not end in "${suffix}"`);
-  }
-  if (typeof givenPolicy !== 'object' || givenPolicy === null || Array.isArray(givenPolicy)) {
-    return refuse('policy', givenPolicy, `an object with ${POLICY_KEYS.join(', ')}`);
-  }
-  const policy = givenPolicy as JobPolicyWithSchema<StandardSchemaV1>;
-  for (const key of Object.keys(policy)) {
-    if (!POLICY_KEYS.includes(key)) refuse(key, policy[key as keyof JobPolicy], unknownKey(key, POLICY_KEYS));
-  }
-
-  const lane = policy.lane ?? 'default';
-  check('lane', lane, textFault(lane, JOB_LIMITS.laneLength));
-  const priority = policy.priority ?? 'normal';
-  if (!JOB_PRIORITIES.includes(priority)) refuse('priority', priority, JOB_PRIORITIES.join(', '));
-  const version = policy.version ?? 1;
-  check('version', version, countFault(version, 1, JOB_LIMITS.version));
-  const maxRetries = policy.maxRetries;
-  if (maxRetries !== undefined)
-    check('maxRetries', maxRetries, countFault(maxRetries, 0, JOB_LIMITS.maxRetries));
-  const history = policy.history ?? 'keep';
-  if (!HISTORY_MODES.includes(history)) refuse('history', history, "'keep' or 'drop'");
-  const timeoutMs = policy.timeout === undefined ? undefined : durationMs(policy.timeout);
-  if (policy.timeout !== undefined && (timeoutMs === undefined || timeoutMs === 0)) {
-    refuse('timeout', policy.timeout, `${DURATION_WORDS}, above 0`);
-  }
-  const schema = policy.schema;
-  if (schema !== undefined && !isStandardSchema(schema))
-    refuse('schema', schema, 'a Standard Schema (zod, valibot, arktype, …)');
-  if (policy.result !== undefined && !isResultType(policy.result))
-    refuse('result', policy.result, 'what resultType<…>() returns; results are not checked when a job runs');
-  const upcast = policy.upcast;
-  if (upcast !== undefined && typeof upcast !== 'function')
-    refuse('upcast', upcast, 'a function (stored, fromVersion) => payload');
-  if (upcast !== undefined && version === 1)
-    refuse('upcast', upcast, 'only with a version above 1: no version is older, so it would never be called');
-
-  return Object.freeze({
-    name: label,
-    version,
-    lane,
-    priority,
-    maxRetries,
-    backoff: definedBackoff(policy.backoff, refuse),
-    timeoutMs,
-    history,
-    schema,
-    upcast,
+export function makeDefinition(givenName: unknown, givenPolicy: unknown = {}): JobDefinition {
+  const refusal = definitionRefusal(typeof givenName === 'string' ? givenName : 'defineJob');
+  const name = readInput(givenName, 'name', refusal, readName);
+  return readInput(givenPolicy, 'policy', refusal, (input) => {
+    const policy = input.fields(POLICY_RULES, { refuseUndefined: 'unknown keys' });
+    const version = policy.version ?? 1;
+    if (policy.upcast && version === 1) {
+      input
+        .at('upcast')
+        .refuse('only with a version above 1: no version is older, so it would never be called');
+    }
+    return Object.freeze({
+      name,
+      version,
+      lane: policy.lane ?? 'default',
+      priority: policy.priority ?? 'normal',
+      maxRetries: policy.maxRetries,
+      backoff: policy.backoff && Object.freeze(policy.backoff),
+      timeoutMs: policy.timeout,
+      history: policy.history ?? 'keep',
+      schema: policy.schema,
+      upcast: policy.upcast,
+    });
   });
 }
 
-function definedBackoff(
-  value: unknown,
-  refuse: (key: string, value: unknown, allowed: string) => never,
-): ResolvedBackoff | undefined {
-  if (value === undefined) return undefined;
-  const backoff = resolveBackoff(value);
-  return isSettingFault(backoff)
-    ? refuse(backoff.key, backoff.value, backoff.allowed)
-    : Object.freeze(backoff);
+export function definitionRefusal(jobName: string): InputRefusal {
+  return (...fault) => new InvalidJobDefinitionError(jobName, ...fault);
+}
+
+function readName(input: Input): string {
+  const name = accept.text(JOB_LIMITS.nameLength)(input);
+  const suffix = reservedSuffixOf(name);
+  return suffix ? input.refuse(`a name that does not end in "${suffix}"`) : name;
+}
+
+/** The ending that marks a name as that of a failure handler's or a schedule's jobs, if it has one. */
+export function reservedSuffixOf(name: string): string | undefined {
+  return [FAILURE_SUFFIX, RECURRING_SUFFIX].find((suffix) => name.endsWith(suffix));
+}
+
+function isUpcast(value: unknown): value is JobDefinition['upcast'] {
+  return typeof value === 'function';
 }
 
 /** arktype's schemas are functions, so an object is not asked for. */

@@ -1,13 +1,12 @@
 import { type StandardSchemaV1 } from '@standard-schema/spec';
 import { describeError } from '../errors/describe-error.js';
-import { InvalidJobDefinitionError } from '../errors/handler-errors.js';
-import { reading } from '../errors/reading.js';
 import { JobFailedError } from '../errors/result-errors.js';
-import { counted, unknownKey } from '../errors/wording.js';
+import { counted } from '../errors/wording.js';
+import { readInput } from '../input/reader.js';
 import { type Duration } from '../input/values.js';
 import { inTime, realTime } from '../timing/clock.js';
 import { type Backoff } from './backoff.js';
-import { FAILURE_SUFFIX, makeDefinition } from './define-job.js';
+import { definitionRefusal, FAILURE_SUFFIX, makeDefinition } from './define-job.js';
 import { type RegisteredHandler } from './handler-registry.js';
 import { type JobContext, type JobDefinition } from './job-definition.js';
 import { decodePayload } from './payload-codec.js';
@@ -82,21 +81,9 @@ const POLICY_KEYS: readonly string[] = [
  */
 export function failureDefinition(definition: JobDefinition, policy: unknown = {}): JobDefinition {
   const name = definition.name + FAILURE_SUFFIX;
-  const wrong = (key: string, value: unknown, allowed: string, cause?: unknown): InvalidJobDefinitionError =>
-    new InvalidJobDefinitionError(name, key, value, allowed, { cause });
-  const own = reading(
-    () => {
-      if (typeof policy !== 'object' || policy === null || Array.isArray(policy)) {
-        throw wrong('policy', policy, `an object with ${POLICY_KEYS.join(', ')}`);
-      }
-      const copy: Record<string, unknown> = { ...policy };
-      for (const key of Object.keys(copy)) {
-        if (!POLICY_KEYS.includes(key)) throw wrong(key, copy[key], unknownKey(key, POLICY_KEYS));
-      }
-      return copy;
-    },
-    (allowed, cause) => wrong('policy', policy, allowed, cause),
-  );
+  const own = readInput(policy, 'policy', definitionRefusal(name), (input) => ({
+    ...input.object(POLICY_KEYS, { refuseUndefined: 'unknown keys' }),
+  }));
   const made = makeDefinition(definition.name, { ...own, lane: own['lane'] ?? definition.lane });
   return Object.freeze({ ...made, name, schema: FAILURE_SCHEMA });
 }

@@ -1,3 +1,8 @@
+import { accept, type Input } from '../input/reader.js';
+import { MAX_DURATION_MS } from '../input/values.js';
+import { readBackoff } from './backoff.js';
+import { JOB_PRIORITIES } from './priority.js';
+
 /** Bounds of the texts and numbers that a job carries. Beyond them is a mistake, and an index row has room for no more. */
 export const JOB_LIMITS = Object.freeze({
   nameLength: 200,
@@ -12,21 +17,29 @@ export const JOB_LIMITS = Object.freeze({
   version: 2_147_483_647,
 });
 
-/** Whether PostgreSQL takes a text as it is: it refuses NUL, and surrogates without their other half. */
-export function isStorableText(text: string): boolean {
-  return !text.includes('\0') && !/\p{Cs}/u.test(text);
+/** The settings that definitions, enqueues, schedules and filters have in common. */
+export const JOB_RULES = {
+  lane: accept.text(JOB_LIMITS.laneLength),
+  priority: accept.oneOf(JOB_PRIORITIES),
+  maxRetries: accept.integer(0, JOB_LIMITS.maxRetries),
+  backoff: readBackoff,
+  timeout: accept.positiveDuration,
+  key: accept.text(JOB_LIMITS.keyLength),
+  tag: accept.text(JOB_LIMITS.tagLength),
+  tags: readTags,
+  runAt: readRunAt,
+};
+
+function readTags(input: Input): readonly string[] {
+  const { value } = input;
+  if (!Array.isArray(value) || value.length > JOB_LIMITS.tags) {
+    input.refuse(`at most ${JOB_LIMITS.tags} texts of 1 to ${JOB_LIMITS.tagLength} characters`);
+  }
+  // By `from`, which also visits holes.
+  return [...new Set(Array.from(value, (tag, index) => JOB_RULES.tag(input.item(index, tag ?? null))))];
 }
 
-/** What is wrong with a name, key, lane or tag; `undefined` when nothing is. */
-export function textFault(value: unknown, maxLength: number): string | undefined {
-  const allowed = `a text of 1 to ${maxLength} characters without NUL or broken surrogates`;
-  if (typeof value !== 'string' || value.length === 0 || value.length > maxLength) return allowed;
-  return isStorableText(value) ? undefined : allowed;
-}
-
-/** What is wrong with a count; `undefined` when nothing is. */
-export function countFault(value: unknown, min: number, max: number): string | undefined {
-  return Number.isInteger(value) && (value as number) >= min && (value as number) <= max
-    ? undefined
-    : `an integer from ${min} to ${max}`;
+/** The database's clock says when a job is due; this is only about what it can store. */
+function readRunAt(input: Input): Date {
+  return accept.dateUntil(Date.now() + MAX_DURATION_MS, 'a valid Date, from 1970 to 100 years ahead')(input);
 }

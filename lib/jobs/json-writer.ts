@@ -1,6 +1,6 @@
 import { types } from 'node:util';
 import { describeError } from '../errors/describe-error.js';
-import { isStorableText } from './job-rules.js';
+import { isStorableText } from '../input/reader.js';
 
 /**
  * What becomes of values that JSON or PostgreSQL would refuse or change:

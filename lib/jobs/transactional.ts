@@ -1,15 +1,10 @@
-import { InvalidJobDefinitionError } from '../errors/handler-errors.js';
-import { reading } from '../errors/reading.js';
+import { type Input, isPlainObject } from '../input/reader.js';
 import { type JobContext, type TransactionalJobContext } from './job-definition.js';
 
 /** How far a transactional handler is kept apart from other transactions. */
 export type TransactionIsolation = 'READ COMMITTED' | 'REPEATABLE READ' | 'SERIALIZABLE';
 
-const ISOLATIONS: readonly unknown[] = [
-  'READ COMMITTED',
-  'REPEATABLE READ',
-  'SERIALIZABLE',
-] satisfies TransactionIsolation[];
+const ISOLATIONS: readonly TransactionIsolation[] = ['READ COMMITTED', 'REPEATABLE READ', 'SERIALIZABLE'];
 
 /** The handler runs in a transaction. */
 export type Transactional =
@@ -39,38 +34,11 @@ export interface TransactionSettings {
   readonly isolation: TransactionIsolation | undefined;
 }
 
-const ALLOWED = `true, or { isolation: ${ISOLATIONS.map((level) => `'${String(level)}'`).join(' | ')} }`;
+const ALLOWED = `true, or { isolation: ${ISOLATIONS.map((level) => `'${level}'`).join(' | ')} }`;
 
-/**
- * Reads the options of `@Job(definition, options)`.
- *
- * @throws InvalidJobDefinitionError for an unknown key and a wrong value.
- */
-export function readJobOptions(jobName: string, given: unknown): TransactionSettings | undefined {
-  return reading(
-    () => {
-      if (given === undefined) return undefined;
-      if (typeof given !== 'object' || given === null || Array.isArray(given))
-        throw new InvalidJobDefinitionError(jobName, 'options', given, '{ transactional }');
-      for (const key of Object.keys(given)) {
-        if (key === 'transactional') continue;
-        const value = (given as Record<string, unknown>)[key];
-        const allowed = 'only transactional beside a definition; say everything about the job in defineJob';
-        throw new InvalidJobDefinitionError(jobName, key, value, allowed);
-      }
-      return readTransactional(jobName, (given as JobOptions).transactional);
-    },
-    (allowed, cause) => new InvalidJobDefinitionError(jobName, 'options', given, allowed, { cause }),
-  );
-}
-
-/** @throws InvalidJobDefinitionError */
-export function readTransactional(jobName: string, given: unknown): TransactionSettings | undefined {
-  if (given === undefined) return undefined;
-  if (given === true) return { isolation: undefined };
-  if (typeof given === 'object' && given !== null && Object.keys(given).join() === 'isolation') {
-    const { isolation } = given as { isolation: unknown };
-    if (ISOLATIONS.includes(isolation)) return { isolation: isolation as TransactionIsolation };
-  }
-  throw new InvalidJobDefinitionError(jobName, 'transactional', given, ALLOWED);
+export function readTransactional(input: Input): TransactionSettings {
+  const { value } = input;
+  if (value === true) return { isolation: undefined };
+  const isolation = isPlainObject(value) && Object.keys(value).join() === 'isolation' && value['isolation'];
+  return { isolation: ISOLATIONS.find((level) => level === isolation) ?? input.refuse(ALLOWED) };
 }

@@ -10,9 +10,9 @@ import {
 import { ClusterCoordinator } from '../cluster/cluster-coordinator.js';
 import { NodeIdentityProvider } from '../cluster/node-identity.js';
 import { StartupCoordinator } from '../cluster/startup-coordinator.js';
-import { InvalidOptionError, type OptionProblem } from '../errors/boot-errors.js';
+import { OptionSection } from '../input/option-section.js';
+import { accept, isPlainObject } from '../input/reader.js';
 import { RetryPolicy } from '../jobs/retry-policy.js';
-import { isPlainObject, OptionReader } from '../options/option-reader.js';
 import { BucketStore } from '../store/bucket-store.js';
 import { JobStore } from '../store/job-store.js';
 import { LockStore } from '../store/lock-store.js';
@@ -121,19 +121,14 @@ const PORT_WORDS = 'a class, or one of { useClass }, { useFactory }, { useValue 
  * @throws InvalidOptionError with everything that is wrong.
  */
 export function checkExtras(extras: RatchetExtras): void {
-  const problems: OptionProblem[] = [];
-  const reader = new OptionReader({ ...extras }, problems);
-  reader.flag('isGlobal', true);
-  for (const key of ['imports', 'extraProviders']) {
-    if (reader.has(key) && !Array.isArray(reader.peek(key))) reader.wrong(key, 'an array');
-  }
-  for (const port of Object.keys(PORT_TOKENS)) {
-    if (reader.has(port) && !isProvider(reader.peek(port))) reader.wrong(port, PORT_WORDS);
-  }
-  if (problems.length > 0) throw new InvalidOptionError(problems);
+  OptionSection.collect({ ...extras }, (options) => {
+    options.flag('isGlobal', true);
+    for (const key of ['imports', 'extraProviders']) options.get(key, accept.when(Array.isArray, 'an array'));
+    for (const port of Object.keys(PORT_TOKENS)) options.get(port, accept.when(isProvider, PORT_WORDS));
+  });
 }
 
-function isProvider(value: unknown): boolean {
+function isProvider(value: unknown): value is PortOverride<unknown> {
   if (typeof value === 'function') return true;
   if (!isPlainObject(value)) return false;
   const given = ['useClass', 'useFactory', 'useValue', 'useExisting'].filter((key) => isGiven(value[key]));

@@ -1,9 +1,11 @@
 import { type InjectionToken } from '@nestjs/common';
 import pg from 'pg';
 import { type DataSource } from 'typeorm';
+import { defined } from '../collections/defined.js';
+import { type OptionSection } from '../input/option-section.js';
+import { accept, isPlainObject } from '../input/reader.js';
 import { type ConnectionSettings } from '../postgres/connections/connection-config.js';
 import { DEFAULTS } from './defaults.js';
-import { isPlainObject, type OptionReader } from './option-reader.js';
 
 /** The way to the database, as the options chose it. */
 export type DatabaseChoice =
@@ -12,7 +14,7 @@ export type DatabaseChoice =
   | { readonly kind: 'embedded'; readonly dataDir: string; readonly port: number | undefined };
 
 /** Reads `dataSource`, `connection` or `database`: exactly one must be there. */
-export function readDatabase(reader: OptionReader): DatabaseChoice {
+export function readDatabase(reader: OptionSection): DatabaseChoice {
   const ways = ['dataSource', 'connection', 'database'].filter((key) => reader.has(key));
   if (ways.length === 0 && reader.keys().includes('connection')) {
     return { kind: 'connection', settings: { url: readUrl(reader, 'connection') } };
@@ -27,7 +29,7 @@ export function readDatabase(reader: OptionReader): DatabaseChoice {
   return { kind: 'dataSource', dataSource: readDataSource(reader) };
 }
 
-function readDataSource(reader: OptionReader): DataSource | InjectionToken {
+function readDataSource(reader: OptionSection): DataSource | InjectionToken {
   const value = reader.peek('dataSource');
   const fits =
     (typeof value === 'string' && value !== '') ||
@@ -51,7 +53,7 @@ function isPostgresUrl(value: string): boolean {
 }
 
 /** Without the spaces and line ends that files of variables leave. */
-function readUrl(reader: OptionReader, key: string): string {
+function readUrl(reader: OptionSection, key: string): string {
   const value = reader.peek(key) ?? 'undefined';
   const url = typeof value === 'string' ? value.trim() : undefined;
   if (url === '' || url === 'undefined') {
@@ -69,7 +71,7 @@ function slipIn(url: string): string {
 }
 
 /** A `url` without a value, and nothing else that says where the database is: `pg` would try one on this machine. */
-function lacksUrl(given: OptionReader, parts: object): boolean {
+function lacksUrl(given: OptionSection, parts: object): boolean {
   const inEnvironment = ['PGHOST', 'PGPORT', 'PGDATABASE', 'PGUSER'].some((name) => process.env[name]);
   const { host, port, database, connectionString } = pg.defaults;
   const inDefaults = host !== 'localhost' || port !== 5432 || Boolean(database ?? connectionString);
@@ -82,30 +84,30 @@ function lacksUrl(given: OptionReader, parts: object): boolean {
   );
 }
 
-function readConnection(reader: OptionReader): ConnectionSettings {
+function readConnection(reader: OptionSection): ConnectionSettings {
   const value = reader.peek('connection');
   if (typeof value === 'string' || value === null) return { url: readUrl(reader, 'connection') };
-  const given = reader.section('connection');
+  return reader.section('connection', readConnectionObject);
+}
+
+function readConnectionObject(given: OptionSection): ConnectionSettings {
   const parts = readParts(given);
   if (given.has('url') && Object.keys(parts).length > 0) {
     given.refuse('url', 'is given beside its parts; give one or the other');
   }
   const url = given.has('url') || lacksUrl(given, parts) ? readUrl(given, 'url') : undefined;
-  const extra = given.peek('extra');
-  if (extra !== undefined && !isPlainObject(extra)) given.wrong('extra', 'an object, passed on to pg');
-  const read = { ...parts, url, extra, ssl: given.peek('ssl') };
-  given.finish();
-  return present(read);
+  const extra = given.get('extra', accept.when(isPlainObject, 'an object, passed on to pg'));
+  return defined({ ...parts, url, extra, ssl: given.peek('ssl') as ConnectionSettings['ssl'] });
 }
 
-function readParts(given: OptionReader): Record<string, unknown> {
+function readParts(given: OptionSection): Record<string, unknown> {
   const anyText = (key: string): string | undefined =>
     given.text(key, (value) => value.trim() !== '', 'a text that is not empty')?.trim();
   const password = given.peek('password');
   if (password !== undefined && typeof password !== 'string' && typeof password !== 'function') {
     given.refuse('password', 'is neither a text nor a function that returns one');
   }
-  return present({
+  return defined({
     host: anyText('host'),
     port: given.whole('port', undefined, 1, 65_535),
     username: anyText('username'),
@@ -114,11 +116,7 @@ function readParts(given: OptionReader): Record<string, unknown> {
   });
 }
 
-function present(settings: Record<string, unknown>): Record<string, unknown> {
-  return Object.fromEntries(Object.entries(settings).filter(([, value]) => value !== undefined));
-}
-
-function readEmbedded(reader: OptionReader): DatabaseChoice {
+function readEmbedded(reader: OptionSection): DatabaseChoice {
   const chosen: DatabaseChoice = { kind: 'embedded', dataDir: DEFAULTS.embedded.dataDir, port: undefined };
   const value = reader.peek('database');
   if (value === 'embedded') return chosen;
@@ -126,15 +124,12 @@ function readEmbedded(reader: OptionReader): DatabaseChoice {
     reader.wrong('database', "'embedded', or { embedded: { dataDir, port } }");
     return chosen;
   }
-  const database = reader.section('database');
-  const embedded = database.section('embedded');
-  const dataDir = embedded.text(
-    'dataDir',
-    (text) => text !== '' && !text.includes('\0'),
-    'the path of a folder',
+  const isPath = (text: string): boolean => text !== '' && !text.includes('\0');
+  return reader.section('database', (database) =>
+    database.section('embedded', (embedded) => ({
+      kind: 'embedded',
+      dataDir: embedded.text('dataDir', isPath, 'the path of a folder') ?? chosen.dataDir,
+      port: embedded.whole('port', undefined, 1, 65_535),
+    })),
   );
-  const port = embedded.whole('port', undefined, 1, 65_535);
-  embedded.finish();
-  database.finish();
-  return { kind: 'embedded', dataDir: dataDir ?? chosen.dataDir, port };
 }

@@ -1,9 +1,10 @@
 import { nearest, showValue } from '../errors/wording.js';
-import { JOB_LIMITS, textFault } from '../jobs/job-rules.js';
+import { type OptionSection } from '../input/option-section.js';
+import { isPlainObject, textFault } from '../input/reader.js';
+import { JOB_LIMITS } from '../jobs/job-rules.js';
 import { JOB_PRIORITIES, type JobPriority, type PriorityRank, rankOf } from '../jobs/priority.js';
 import { type NodeRegistration } from '../store/membership.js';
 import { DEFAULTS } from './defaults.js';
-import { isPlainObject, type OptionReader } from './option-reader.js';
 import { type LaneSettings, type WorkerSettings } from './worker-settings.js';
 
 const MOST_SLOTS = 10_000;
@@ -12,30 +13,29 @@ const MOST_BUFFERED = 10_000;
 
 /** The options `serveLanes`, `lanes` and `buckets`: which lanes are served, and what they are given of the `concurrency` of the node. */
 export function readLanes(
-  options: OptionReader,
+  options: OptionSection,
   concurrency: number,
   bufferSize: number,
 ): Pick<WorkerSettings, 'lanes' | 'serveLanes'> {
   const serveLanes = readServeLanes(options);
   // Nodes of different sizes may share one `lanes`: what a node does not serve need not fit its slots.
   const serves = (name: string): boolean => serveLanes?.includes(name) ?? true;
-  const lanes = options.section('lanes');
   const read = new Map<string, LaneSettings>();
   const shared = options.has('buckets');
-  for (const name of shared ? new Set(['default', ...lanes.keys()]) : lanes.keys()) {
-    const lane = lanes.section(name);
+  const addLane = (name: string, lane: OptionSection): void => {
     const fault = textFault(name, JOB_LIMITS.laneLength);
     if (fault) options.refuse('lanes', `${showValue(name)} is no name of a lane; allowed: ${fault}`);
     const short = shared && name === 'default';
     if (short && lane.has('buckets')) {
       lane.refuse('buckets', 'is given twice, here and as the top-level buckets; give one of them');
     }
-    read.set(
-      name,
-      readLane(lane, short ? options : lane, serves(name) ? concurrency : MOST_SLOTS, bufferSize),
-    );
-    lane.finish();
-  }
+    const slots = serves(name) ? concurrency : MOST_SLOTS;
+    read.set(name, readLane(lane, short ? options : lane, slots, bufferSize));
+  };
+  options.section('lanes', (lanes) => {
+    const names = shared ? new Set(['default', ...lanes.keys()]) : lanes.keys();
+    for (const name of names) lanes.section(name, (lane) => addLane(name, lane));
+  });
   const reserving = [...read].filter(([name, lane]) => serves(name) && lane.reserved > 0);
   const reserved = reserving.reduce((sum, [, lane]) => sum + lane.reserved, 0);
   if (reserved > concurrency) {
@@ -54,7 +54,7 @@ export function readLanes(
   return { lanes: read, ...(serveLanes && { serveLanes }) };
 }
 
-function readServeLanes(options: OptionReader): readonly string[] | undefined {
+function readServeLanes(options: OptionSection): readonly string[] | undefined {
   const given = options.peek('serveLanes');
   if (given === undefined) return undefined;
   // Trimmed, since they are often split from a variable of the environment.
@@ -71,8 +71,8 @@ function readServeLanes(options: OptionReader): readonly string[] | undefined {
 }
 
 function readLane(
-  lane: OptionReader,
-  buckets: OptionReader,
+  lane: OptionSection,
+  buckets: OptionSection,
   slots: number,
   bufferSize: number,
 ): LaneSettings {
@@ -98,7 +98,7 @@ function readLane(
   return read;
 }
 
-function readBuckets(owner: OptionReader): LaneSettings['buckets'] {
+function readBuckets(owner: OptionSection): LaneSettings['buckets'] {
   const value = owner.peek('buckets');
   if (!isPlainObject(value)) {
     if (value === undefined || typeof value === 'number')
@@ -106,10 +106,10 @@ function readBuckets(owner: OptionReader): LaneSettings['buckets'] {
     owner.wrong('buckets', `a whole number from 1 to ${MOST_BUCKETS}, or one from 0 for each priority`);
     return DEFAULTS.lane.buckets;
   }
-  const given = owner.section('buckets');
   const each = {} as Record<JobPriority, number>;
-  for (const priority of JOB_PRIORITIES) each[priority] = given.whole(priority, 1, 0, MOST_BUCKETS);
-  given.finish();
+  owner.section('buckets', (given) => {
+    for (const priority of JOB_PRIORITIES) each[priority] = given.whole(priority, 1, 0, MOST_BUCKETS);
+  });
   if (Object.values(each).every((count) => count === 0)) {
     owner.refuse('buckets', 'switches every priority off; leave at least one, or leave the lane out');
   }

@@ -1,16 +1,16 @@
 import { type EntityManager } from 'typeorm';
-import { InvalidOptionError, type OptionProblem } from '../errors/boot-errors.js';
+import { InvalidOptionError } from '../errors/boot-errors.js';
 import { describeError } from '../errors/describe-error.js';
-import { reading } from '../errors/reading.js';
 import { InvalidTimeZoneError } from '../errors/recurring-errors.js';
 import { showValue } from '../errors/wording.js';
+import { OptionSection } from '../input/option-section.js';
+import { accept, type Input, type InputRefusal, isPlainObject, readInput } from '../input/reader.js';
 import { zoneName } from '../input/zone-name.js';
-import { resolveBackoff } from '../jobs/backoff.js';
+import { readBackoff } from '../jobs/backoff.js';
 import { JOB_LIMITS } from '../jobs/job-rules.js';
 import { type DatabaseChoice, readDatabase } from './database-choice.js';
 import { DEFAULTS } from './defaults.js';
 import { defaultBufferSize, readLanes } from './lanes.js';
-import { isPlainObject, OptionReader } from './option-reader.js';
 import { type RatchetOptions } from './options.js';
 import { type EnhancerSettings, type WorkerSettings } from './worker-settings.js';
 
@@ -59,19 +59,17 @@ const EXTRAS = new Set([
  */
 export function resolveOptions(raw: RatchetOptions): ResolvedOptions {
   requireOptions(raw);
-  const problems: OptionProblem[] = [];
-  const reader = new OptionReader(raw, problems);
-  const resolved = readingOptions(() => {
-    const all = read(reader);
-    reader.finish((key) =>
-      EXTRAS.has(key)
-        ? 'a factory of options comes too late for it; give it beside useFactory, useClass or useExisting'
-        : undefined,
-    );
-    return all;
-  });
-  if (problems.length > 0) throw new InvalidOptionError(problems);
-  return resolved;
+  return readingOptions(() =>
+    OptionSection.collect(raw, (reader) => {
+      const resolved = read(reader);
+      reader.refuseUnasked((key) =>
+        EXTRAS.has(key)
+          ? 'a factory of options comes too late for it; give it beside useFactory, useClass or useExisting'
+          : undefined,
+      );
+      return resolved;
+    }),
+  );
 }
 
 /** @throws InvalidOptionError when there are none. What was given instead is not shown: it may be a URL with a password. */
@@ -91,16 +89,15 @@ export function requireFactory(given: unknown): void {
 
 /** @throws InvalidOptionError when a getter or a proxy throws. */
 export function readingOptions<T>(read: () => T): T {
-  return reading(
-    read,
-    (allowed, cause) =>
-      new InvalidOptionError([{ option: 'options', problem: `allowed: ${allowed}` }], { cause }),
-  );
+  const refusal: InputRefusal = (option, _, allowed, thrown) =>
+    new InvalidOptionError([{ option, problem: `allowed: ${allowed}` }], thrown);
+  return readInput(undefined, 'options', refusal, read);
 }
 
-function read(reader: OptionReader): ResolvedOptions {
-  const worker = readWorker(reader);
-  const recurring = readRecurring(reader.section('recurring'));
+function read(reader: OptionSection): ResolvedOptions {
+  const worker =
+    reader.get('worker', accept.oneOf([true, 'drain', false], "true, 'drain' or false")) ?? DEFAULTS.worker;
+  const recurring = reader.section('recurring', readRecurring);
   return {
     engine: { ...readEngine(reader, worker), recurring: { convergenceMs: recurring.convergenceMs } },
     database: readDatabase(reader),
@@ -117,26 +114,18 @@ function read(reader: OptionReader): ResolvedOptions {
       ) ?? DEFAULTS.schema,
     migrations: reader.oneOf('migrations', ['auto', 'check', 'off'], DEFAULTS.migrations),
     idempotencyExpiryMs: reader.duration('idempotencyExpiry', DEFAULTS.idempotencyExpiry, '1s'),
-    intake: readIntake(reader.section('intake')),
-    pool: readPool(reader.section('pool'), worker !== false),
-    startup: readStartup(reader.section('startup')),
-    enhancers: readEnhancers(reader.section('enhancers')),
+    intake: reader.section('intake', readIntake),
+    pool: reader.section('pool', (pool) => readPool(pool, worker !== false)),
+    startup: reader.section('startup', readStartup),
+    enhancers: reader.section('enhancers', readEnhancers),
     recurringTimeZone: recurring.timeZone,
     adoptCron: reader.flag('adoptCron', DEFAULTS.adoptCron),
-    transaction: readTransaction(reader),
+    transaction: reader.get('transaction', readTransaction),
   };
 }
 
-function readWorker(reader: OptionReader): WorkerSettings['worker'] {
-  const value = reader.peek('worker');
-  if (value === undefined) return DEFAULTS.worker;
-  if (typeof value === 'boolean' || value === 'drain') return value;
-  reader.wrong('worker', "true, 'drain' or false");
-  return DEFAULTS.worker;
-}
-
 function readEngine(
-  reader: OptionReader,
+  reader: OptionSection,
   worker: WorkerSettings['worker'],
 ): Omit<WorkerSettings, 'recurring'> {
   const maxCrashRedeliveries = reader.whole('maxCrashRedeliveries', DEFAULTS.maxCrashRedeliveries, 0, 1_000);
@@ -146,21 +135,21 @@ function readEngine(
     concurrency,
     ...readLanes(reader, concurrency, defaultBufferSize(maxCrashRedeliveries)),
     maxRetries: reader.whole('maxRetries', DEFAULTS.maxRetries, 0, JOB_LIMITS.maxRetries),
-    backoff: reader.resolved('backoff', DEFAULTS.backoff, resolveBackoff),
+    backoff: reader.get('backoff', readBackoff) ?? DEFAULTS.backoff,
     timeoutMs: reader.has('timeout') ? reader.duration('timeout', 0, '1ms') : undefined,
     priorityBoostMs: readBoost(reader),
-    poll: readPoll(reader.section('poll')),
-    heartbeat: readHeartbeat(reader.section('heartbeat')),
+    poll: reader.section('poll', readPoll),
+    heartbeat: reader.section('heartbeat', readHeartbeat),
     fallbackAfterMs: reader.duration('fallbackAfter', DEFAULTS.fallbackAfter, '1s', '1d'),
     maxCrashRedeliveries,
     drainTimeoutMs: reader.duration('drainTimeout', DEFAULTS.drainTimeout, 0, '1d'),
     shutdownSignals: reader.flag('shutdownSignals', DEFAULTS.shutdownSignals),
-    limits: readLimits(reader.section('limits')),
-    retention: readRetention(reader.section('retention')),
+    limits: reader.section('limits', readLimits),
+    retention: reader.section('retention', readRetention),
   };
 }
 
-function readPoll(poll: OptionReader): WorkerSettings['poll'] {
+function readPoll(poll: OptionSection): WorkerSettings['poll'] {
   const read = {
     burstMs: poll.duration('burst', DEFAULTS.poll.burst, '20ms', '1h'),
     minMs: poll.duration('min', DEFAULTS.poll.min, '20ms', '1h'),
@@ -179,41 +168,36 @@ function readPoll(poll: OptionReader): WorkerSettings['poll'] {
     if (ms < shorterMs)
       poll.refuse(longer, `${ms} ms are less than poll.${shorter} (${shorterMs} ms); allowed: at least that`);
   }
-  poll.finish();
   return read;
 }
 
-function readHeartbeat(heartbeat: OptionReader): WorkerSettings['heartbeat'] {
-  const read = {
+function readHeartbeat(heartbeat: OptionSection): WorkerSettings['heartbeat'] {
+  return {
     baseMs: heartbeat.duration('interval', DEFAULTS.heartbeat.interval, '100ms', '10m'),
     ...(heartbeat.has('interval') && { baseIsGiven: true }),
     graceMs: heartbeat.duration('grace', DEFAULTS.heartbeat.grace, '1s', '1h'),
     stallMs: heartbeat.duration('stallLimit', DEFAULTS.heartbeat.stallLimit, '1s', '1d'),
   };
-  heartbeat.finish();
-  return read;
 }
 
 /** `0` is off; a boost of some milliseconds would only be a slow way to say "oldest first". */
-function readBoost(reader: OptionReader): number {
+function readBoost(reader: OptionSection): number {
   const ms = reader.duration('priorityBoost', DEFAULTS.priorityBoost);
   if (ms > 0 && ms < 1_000) reader.wrong('priorityBoost', '0 (off), or at least 1s');
   return ms;
 }
 
-function readLimits(limits: OptionReader): WorkerSettings['limits'] {
-  const read = {
+function readLimits(limits: OptionSection): WorkerSettings['limits'] {
+  return {
     payloadBytes: limits.whole('payloadBytes', DEFAULTS.limits.payloadBytes, 100, 100_000_000),
     // One exchange carries at most 1 MB of results.
     resultBytes: limits.whole('resultBytes', DEFAULTS.limits.resultBytes, 100, 1_000_000),
     errorBytes: limits.whole('errorBytes', DEFAULTS.limits.errorBytes, 100, 1_000_000),
   };
-  limits.finish();
-  return read;
 }
 
-function readRetention(retention: OptionReader): WorkerSettings['retention'] {
-  const read = {
+function readRetention(retention: OptionSection): WorkerSettings['retention'] {
+  return {
     historyMs: retention.duration('history', DEFAULTS.retention.history, '1h'),
     historyBytes: retention.whole(
       'historyBytes',
@@ -224,57 +208,46 @@ function readRetention(retention: OptionReader): WorkerSettings['retention'] {
     executionsMs: retention.duration('executions', DEFAULTS.retention.executions, '1h'),
     deadLetterMs: retention.duration('deadLetter', DEFAULTS.retention.deadLetter, '1h'),
   };
-  retention.finish();
-  return read;
 }
 
-function readIntake(intake: OptionReader): ResolvedOptions['intake'] {
-  const read = {
+function readIntake(intake: OptionSection): ResolvedOptions['intake'] {
+  return {
     jobs: intake.whole('bufferedJobs', DEFAULTS.intake.bufferedJobs, 1, 1_000_000),
     bytes: intake.whole('bufferedBytes', DEFAULTS.intake.bufferedBytes, 1_000, 1_000_000_000),
   };
-  intake.finish();
-  return read;
 }
 
-function readPool(pool: OptionReader, worker: boolean): ResolvedOptions['pool'] {
-  const read = {
+function readPool(pool: OptionSection, worker: boolean): ResolvedOptions['pool'] {
+  return {
     exchange: pool.whole('exchange', DEFAULTS.pool.exchange, 1, 50),
     client: pool.whole('client', worker ? DEFAULTS.pool.client : DEFAULTS.pool.clientWithoutWorker, 1, 200),
   };
-  pool.finish();
-  return read;
 }
 
-function readStartup(startup: OptionReader): ResolvedOptions['startup'] {
-  const read = {
+function readStartup(startup: OptionSection): ResolvedOptions['startup'] {
+  return {
     onDatabaseDown: startup.oneOf('onDatabaseDown', ['wait', 'fail'], DEFAULTS.startup.onDatabaseDown),
     timeoutMs: startup.duration('timeout', DEFAULTS.startup.timeout, 0, '1d'),
   };
-  startup.finish();
-  return read;
 }
 
-function readEnhancers(enhancers: OptionReader): EnhancerSettings {
-  const read = {
+function readEnhancers(enhancers: OptionSection): EnhancerSettings {
+  return {
     interceptors: enhancers.flag('interceptors', DEFAULTS.enhancers.interceptors),
     guards: enhancers.flag('guards', DEFAULTS.enhancers.guards),
   };
-  enhancers.finish();
-  return read;
 }
 
-function readRecurring(recurring: OptionReader): {
+function readRecurring(recurring: OptionSection): {
   readonly timeZone: string;
   readonly convergenceMs: number;
 } {
   const convergenceMs = recurring.duration('convergence', DEFAULTS.recurring.convergence, 0, '30d');
   const timeZone = readTimeZone(recurring);
-  recurring.finish();
   return { timeZone, convergenceMs };
 }
 
-function readTimeZone(recurring: OptionReader): string {
+function readTimeZone(recurring: OptionSection): string {
   const zone = recurring.peek('timeZone') ?? DEFAULTS.recurring.timeZone;
   try {
     return zoneName(zone, 'recurring');
@@ -285,11 +258,7 @@ function readTimeZone(recurring: OptionReader): string {
   }
 }
 
-function readTransaction(reader: OptionReader): ResolvedOptions['transaction'] {
-  const value = reader.peek('transaction');
-  if (value === undefined) return undefined;
-  if (typeof value !== 'function') {
-    reader.wrong('transaction', 'a function that returns the EntityManager of the transaction under way');
-  }
-  return value as ResolvedOptions['transaction'];
+function readTransaction(input: Input): ResolvedOptions['transaction'] {
+  if (typeof input.value === 'function') return input.value as ResolvedOptions['transaction'];
+  return input.refuse('a function that returns the EntityManager of the transaction under way');
 }

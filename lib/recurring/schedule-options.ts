@@ -1,18 +1,19 @@
 import { InvalidRecurringOptionError } from '../errors/recurring-errors.js';
-import { type Duration } from '../input/values.js';
-import { type ArgumentCheck, type Given } from '../jobs/argument-check.js';
-import { type Backoff, type ResolvedBackoff } from '../jobs/backoff.js';
-import { FAILURE_SUFFIX } from '../jobs/define-job.js';
-import { type JobDefinition } from '../jobs/job-definition.js';
-import { JOB_LIMITS } from '../jobs/job-rules.js';
-import { JOB_PRIORITIES, type JobPriority, rankOf } from '../jobs/priority.js';
 import {
-  type JobTemplate,
-  type Misfire,
-  type Overlap,
-  RECURRING_SUFFIX,
-  type ScheduleSpec,
-} from '../jobs/recurrence.js';
+  accept,
+  type Input,
+  type InputRefusal,
+  type ReadFields,
+  readInput,
+  type RulesFor,
+} from '../input/reader.js';
+import { type Duration } from '../input/values.js';
+import { type Backoff } from '../jobs/backoff.js';
+import { reservedSuffixOf } from '../jobs/define-job.js';
+import { type JobDefinition } from '../jobs/job-definition.js';
+import { JOB_RULES } from '../jobs/job-rules.js';
+import { type JobPriority, rankOf } from '../jobs/priority.js';
+import { type JobTemplate, type Misfire, type Overlap, type ScheduleSpec } from '../jobs/recurrence.js';
 import { everyText, type RecurrenceRule, type StoredRule } from './time/recurrence-rule.js';
 
 /** What a schedule may say beside when it is due and what it runs: the same for `@Recurring` and for `create()`. */
@@ -48,38 +49,6 @@ export interface ScheduleOptions {
   jitter?: Duration | undefined;
 }
 
-/** {@link ScheduleOptions}, checked. What is not given is `undefined`: who makes a schedule of them fills in. */
-export interface ReadScheduleOptions {
-  readonly name: string | undefined;
-  readonly timeZone: string | undefined;
-  readonly enabled: boolean | undefined;
-  readonly priority: JobPriority | undefined;
-  readonly lane: string | undefined;
-  readonly maxRetries: number | undefined;
-  readonly backoff: ResolvedBackoff | undefined;
-  readonly timeoutMs: number | undefined;
-  readonly tags: readonly string[] | undefined;
-  readonly misfire: Misfire | undefined;
-  readonly overlap: Overlap | undefined;
-  readonly jitterMs: number | undefined;
-}
-
-/** Of the options that every schedule may have. */
-export const SCHEDULE_KEYS: readonly string[] = [
-  'name',
-  'timeZone',
-  'enabled',
-  'priority',
-  'lane',
-  'maxRetries',
-  'backoff',
-  'timeout',
-  'tags',
-  'misfire',
-  'overlap',
-  'jitter',
-] satisfies (keyof ScheduleOptions)[];
-
 export const SCHEDULE_LIMITS = Object.freeze({
   idLength: 200,
   nameLength: 200,
@@ -87,61 +56,62 @@ export const SCHEDULE_LIMITS = Object.freeze({
   jitterMs: 86_400_000,
 });
 
-const OVERLAPS = ['skip', 'queue', 'allow'] as const satisfies readonly Overlap[];
+export const SCHEDULE_RULES = {
+  name: accept.text(SCHEDULE_LIMITS.nameLength),
+  // Whether there is such a zone is for `parseRule` to judge, with the expression.
+  timeZone: accept.when((value) => typeof value === 'string', 'an IANA time zone, such as "Europe/Lisbon"'),
+  enabled: accept.flag,
+  priority: JOB_RULES.priority,
+  lane: JOB_RULES.lane,
+  maxRetries: JOB_RULES.maxRetries,
+  backoff: JOB_RULES.backoff,
+  timeout: JOB_RULES.timeout,
+  tags: JOB_RULES.tags,
+  misfire: readMisfire,
+  overlap: accept.oneOf<Overlap>(['skip', 'queue', 'allow']),
+  jitter: readJitter,
+} satisfies RulesFor<ScheduleOptions>;
 
-/** The one reader of these options; the zone itself is for `parseRule` to judge, with the expression. */
-export function readScheduleOptions(check: ArgumentCheck, given: Given): ReadScheduleOptions {
-  return {
-    name: check.optionalText('name', given['name'], SCHEDULE_LIMITS.nameLength),
-    timeZone: check.optional('timeZone', given['timeZone'], textOf(check)),
-    enabled: check.optional('enabled', given['enabled'], (path, value) =>
-      typeof value === 'boolean' ? value : check.refuse(path, value, 'true, false'),
-    ),
-    priority: check.optional('priority', given['priority'], (path, value) =>
-      check.oneOf(path, value, JOB_PRIORITIES),
-    ),
-    lane: check.optionalText('lane', given['lane'], JOB_LIMITS.laneLength),
-    maxRetries: check.optional('maxRetries', given['maxRetries'], (path, value) =>
-      check.count(path, value, 0, JOB_LIMITS.maxRetries),
-    ),
-    backoff: check.optional('backoff', given['backoff'], (_, value) => check.backoff(value)),
-    timeoutMs: check.optional('timeout', given['timeout'], (path, value) => check.span(path, value)),
-    tags: check.optional('tags', given['tags'], (path, value) => check.tags(path, value)),
-    misfire: check.optional('misfire', given['misfire'], (path, value) => readMisfire(check, path, value)),
-    overlap: check.optional('overlap', given['overlap'], (path, value) => readOverlap(check, path, value)),
-    jitterMs: check.optional('jitter', given['jitter'], (path, value) => {
-      const ms = check.duration(path, value);
-      return ms <= SCHEDULE_LIMITS.jitterMs ? ms : check.refuse(path, value, 'a duration of at most 1d');
-    }),
-  };
+type ScheduleFields = ReadFields<typeof SCHEDULE_RULES>;
+
+/** {@link ScheduleOptions}, checked, without defaults. */
+export interface ReadScheduleOptions extends Omit<ScheduleFields, 'timeout' | 'jitter'> {
+  readonly timeoutMs?: number;
+  readonly jitterMs?: number;
 }
 
-export function readOverlap(check: ArgumentCheck, path: string, value: unknown): Overlap {
-  return check.oneOf(path, value, OVERLAPS);
+export function scheduleOptionsOf({ timeout, jitter, ...sameName }: ScheduleFields): ReadScheduleOptions {
+  return { ...sameName, timeoutMs: timeout, jitterMs: jitter };
+}
+
+/** @param owner - `ReportJobs.daily`, `create("digest")`. */
+export function scheduleRefusal(owner: string): InputRefusal {
+  return (...fault) => new InvalidRecurringOptionError(owner, ...fault);
 }
 
 /** Of a schedule: its jobs may be called after it, so it must not look like a name of another kind. */
-export function readScheduleId(check: ArgumentCheck, path: string, value: unknown): string {
-  const id = check.text(path, value, SCHEDULE_LIMITS.idLength);
-  const suffix = [FAILURE_SUFFIX, RECURRING_SUFFIX].find((each) => id.endsWith(each));
-  return suffix === undefined ? id : check.refuse(path, id, `a text that does not end in "${suffix}"`);
+export function readScheduleId(input: Input): string {
+  const id = accept.text(SCHEDULE_LIMITS.idLength)(input);
+  const suffix = reservedSuffixOf(id);
+  return suffix ? input.refuse(`a text that does not end in "${suffix}"`) : id;
 }
 
-function readMisfire(check: ArgumentCheck, path: string, value: unknown): Misfire {
-  const allowed = `'skip', 'once', or { catchUp } with an integer from 1 to ${SCHEDULE_LIMITS.catchUp}`;
-  if (value === 'skip' || value === 'once') return value;
-  if (typeof value !== 'object' || value === null || Array.isArray(value)) {
-    return check.refuse(path, value, allowed);
-  }
-  const { catchUp } = check.object(path, value, ['catchUp']);
-  return { catchUp: check.count(`${path}.catchUp`, catchUp, 1, SCHEDULE_LIMITS.catchUp) };
+/** `Class.method` as the id of a schedule that was given none at `path`. */
+export function defaultScheduleId(owner: string, path: string, refusal: InputRefusal): string {
+  if (!owner.startsWith('an anonymous class')) return readInput(owner, path, refusal, readScheduleId);
+  throw refusal(path, undefined, 'a text, since the class has no name that could be the default');
 }
 
-function textOf(check: ArgumentCheck) {
-  return (path: string, value: unknown): string =>
-    typeof value === 'string'
-      ? value
-      : check.refuse(path, value, 'an IANA time zone, such as "Europe/Lisbon"');
+function readMisfire(input: Input): Misfire {
+  if (input.value === 'skip' || input.value === 'once') return input.value;
+  const most = SCHEDULE_LIMITS.catchUp;
+  const allowed = `'skip', 'once', or { catchUp } with an integer from 1 to ${most}`;
+  return input.fields({ catchUp: accept.integer(1, most) }, { allowed, required: ['catchUp'] });
+}
+
+function readJitter(input: Input): number {
+  const ms = accept.duration(input);
+  return ms <= SCHEDULE_LIMITS.jitterMs ? ms : input.refuse('a duration of at most 1d');
 }
 
 /**

@@ -1,44 +1,36 @@
+import { defined } from '../collections/defined.js';
 import { InvalidJobFilterError } from '../errors/control-errors.js';
 import { InvalidEnqueueOptionError } from '../errors/enqueue-errors.js';
-import { reading } from '../errors/reading.js';
 import { InvalidJobIdError } from '../errors/result-errors.js';
+import {
+  accept,
+  type Input,
+  type InputRefusal,
+  type InputRule,
+  isDate,
+  isPlainObject,
+  readInput,
+  type RulesFor,
+} from '../input/reader.js';
 import { isAbortSignal, isUuid } from '../input/values.js';
-import { ArgumentCheck } from '../jobs/argument-check.js';
 import { FAILURE_SUFFIX } from '../jobs/define-job.js';
 import { type JobDefinition } from '../jobs/job-definition.js';
 import { type JobFilter } from '../jobs/job-filter.js';
-import { JOB_LIMITS } from '../jobs/job-rules.js';
+import { JOB_LIMITS, JOB_RULES } from '../jobs/job-rules.js';
 import { ACTS_ON, type JobAction, LIVE_STATUSES, TERMINAL_STATUSES } from '../jobs/job-status.js';
-import { JOB_PRIORITIES, rankOf } from '../jobs/priority.js';
+import { rankOf } from '../jobs/priority.js';
 import { RECURRING_SUFFIX } from '../jobs/recurrence.js';
 import { type JobQuery, type PageRequest, type TimeRange } from '../store/job-store.js';
 import { type AboutJob } from './results/lane-waits.js';
 
-/** The arguments of `find`, `count` and the actions, checked. They take `unknown`: they arrive from JavaScript and from URLs too. */
-
-const FILTER_KEYS: readonly string[] = [
-  'id',
-  'status',
-  'name',
-  'lane',
-  'priority',
-  'tag',
-  'businessKey',
-  'parentId',
-  'created',
-  'scheduled',
-  'ended',
-] satisfies (keyof JobFilter)[];
-
 const STATUSES = [...LIVE_STATUSES, ...TERMINAL_STATUSES] as const;
 const DEFAULT_LIMIT = 50;
 const MAX_LIMIT = 1_000;
-/** The last year that a time of JavaScript and of PostgreSQL write alike. */
-const MAX_TIME_MS = Date.UTC(9999, 11, 31);
+const ALL_SET = { refuseUndefined: 'all keys' } as const;
 
 /** @throws InvalidJobFilterError */
 export function readFilter(call: string, filter: unknown): JobQuery {
-  return readable(call, 'filter', filter, () => queryOf(checkOf(call), filter));
+  return readInput(filter, 'filter', filterRefusal(call), (input) => queryOf(input, false));
 }
 
 /**
@@ -47,43 +39,85 @@ export function readFilter(call: string, filter: unknown): JobQuery {
  * @throws InvalidJobFilterError
  */
 export function readActionFilter(call: string, action: JobAction, filter: unknown): JobQuery {
-  const check: ArgumentCheck = checkOf(call, true);
-  const query = readable(call, 'filter', filter, () => queryOf(check, filter));
-  const acted = ACTS_ON[action];
-  if (Object.keys(query).length === 0) {
-    const all = acted.map((status) => `'${status}'`).join(', ');
-    check.refuse(
-      'filter',
-      filter,
-      `at least one condition; to ${action} every job say it: { status: [${all}] }`,
-    );
-  }
-  for (const status of query.statuses ?? []) {
-    if (!acted.includes(status)) {
-      check.refuse('status', status, `what ${action} acts on: ${acted.join(', ')}`);
+  return readInput(filter, 'filter', filterRefusal(call), (input) => {
+    const query = queryOf(input, true);
+    const acted = ACTS_ON[action];
+    if (Object.keys(query).length === 0) {
+      const all = acted.map((status) => `'${status}'`).join(', ');
+      input.refuse(`at least one condition; to ${action} every job say it: { status: [${all}] }`);
     }
-  }
-  if (query.ended && acted.every((status) => LIVE_STATUSES.some((live) => live === status))) {
-    check.refuse('ended', query.ended, `nothing here: ${action} acts on live jobs, which have not ended`);
-  }
-  return query;
+    const other = query.statuses?.find((status) => !acted.includes(status));
+    if (other) input.at('status', other).refuse(`what ${action} acts on: ${acted.join(', ')}`);
+    if (query.ended && acted.every((status) => LIVE_STATUSES.some((live) => live === status))) {
+      input
+        .at('ended', query.ended)
+        .refuse(`nothing here: ${action} acts on live jobs, which have not ended`);
+    }
+    return query;
+  });
+}
+
+/** @param forAction - refuses `undefined` too: without that condition an action would hit more jobs than were meant. */
+function queryOf(input: Input, forAction: boolean): JobQuery {
+  const timeRange = (given: Input) => readTimeRange(given, forAction);
+  const rules = {
+    id: accept.oneOrMore(readId),
+    status: accept.oneOrMore(accept.oneOf(STATUSES)),
+    name: accept.oneOrMore(readName),
+    lane: accept.oneOrMore(JOB_RULES.lane),
+    priority: accept.oneOrMore(JOB_RULES.priority),
+    tag: accept.oneOrMore(JOB_RULES.tag),
+    businessKey: accept.oneOrMore(JOB_RULES.key),
+    parentId: readId,
+    created: timeRange,
+    scheduled: timeRange,
+    ended: timeRange,
+  } satisfies RulesFor<JobFilter>;
+  const { id, status, name, lane, priority, tag, businessKey, ...sameName } = input
+    .orEmpty()
+    .fields(rules, forAction ? ALL_SET : {});
+  return defined({
+    ids: id,
+    statuses: status,
+    names: name,
+    lanes: lane,
+    priorities: priority?.map(rankOf),
+    tags: tag,
+    businessKeys: businessKey,
+    ...sameName,
+  });
+}
+
+function readId(input: Input): string {
+  return isUuid(input.value) ? input.value.toLowerCase() : input.refuse('the id of a job, a UUID');
+}
+
+/** A name, or a definition that has one. */
+function readName(input: Input): string {
+  const { value } = input;
+  const isDefinition = isPlainObject(value) && 'name' in value && 'version' in value;
+  const longest = JOB_LIMITS.nameLength + Math.max(FAILURE_SUFFIX.length, RECURRING_SUFFIX.length);
+  return accept.text(longest)(isDefinition ? input.at('name') : input);
+}
+
+function readTimeRange(input: Input, forAction: boolean): TimeRange | undefined {
+  // A Date would pass for a range without ends.
+  if (isDate(input.value)) input.refuse('one of its ends: { from, until }');
+  const range = input.fields({ from: accept.date, until: accept.date }, forAction ? ALL_SET : {});
+  const { from, until } = range;
+  if (!from && !until) return forAction ? input.refuse('from, until, or both') : undefined;
+  return from && until && from >= until ? input.refuse('from before until') : range;
 }
 
 /** @throws InvalidJobFilterError */
 export function readPage(call: string, options: unknown): PageRequest {
-  return readable(call, 'options', options, () => {
-    const check: ArgumentCheck = checkOf(call);
-    const { limit = DEFAULT_LIMIT, cursor } = check.object('options', options === undefined ? {} : options, [
-      'limit',
-      'cursor',
-    ]);
-    const most = check.count('options.limit', limit, 1, MAX_LIMIT);
-    if (cursor === undefined) return { limit: most };
-    const before = idOfCursor(cursor);
-    if (before === undefined) {
-      check.refuse('options.cursor', cursor, 'the cursor of a page, as find() returned it');
-    }
-    return { limit: most, before };
+  return readArgument(call, 'options', options, (input) => {
+    const { limit = DEFAULT_LIMIT, cursor } = input.orEmpty().fields({
+      limit: accept.integer(1, MAX_LIMIT),
+      cursor: (given: Input) =>
+        idOfCursor(given.value) ?? given.refuse('the cursor of a page, as find() returned it'),
+    });
+    return { limit, before: cursor };
   });
 }
 
@@ -94,16 +128,13 @@ export interface BulkSettings {
 
 /** @throws InvalidJobFilterError */
 export function readBulkOptions(call: string, options: unknown): BulkSettings {
-  return readable(call, 'options', options, () => {
-    const check: ArgumentCheck = checkOf(call);
-    if (isJoining(options)) check.refuse('options', options, `preview, signal: ${NO_TRANSACTION}`);
-    const { preview = false, signal } = check.object('options', options === undefined ? {} : options, [
-      'preview',
-      'signal',
-    ]);
-    if (typeof preview !== 'boolean') check.refuse('options.preview', preview, 'true, false');
-    if (signal === undefined || isAbortSignal(signal)) return { preview, signal };
-    return check.refuse('options.signal', signal, 'the signal of an AbortController');
+  return readArgument(call, 'options', options, (input) => {
+    if (isJoining(options)) input.refuse(`preview, signal: ${NO_TRANSACTION}`);
+    const { preview = false, signal } = input.orEmpty().fields({
+      preview: accept.flag,
+      signal: accept.when(isAbortSignal, 'the signal of an AbortController'),
+    });
+    return { preview, signal };
   });
 }
 
@@ -119,8 +150,8 @@ export function isOne(call: string, target: unknown, options: unknown): target i
     return false;
   }
   if (options === undefined) return true;
-  const check: ArgumentCheck = checkOf(call);
-  return check.refuse(
+  throw new InvalidJobFilterError(
+    call,
     'options',
     options,
     isJoining(options)
@@ -145,78 +176,20 @@ export interface ReadWhen {
 
 /** @throws InvalidJobFilterError */
 export function readWhen(call: string, when: unknown): ReadWhen {
-  return readable(call, 'when', when, () => {
-    const check: ArgumentCheck = checkOf(call);
-    const { delay, runAt } = check.object('when', when, ['delay', 'runAt']);
-    if ((delay === undefined) === (runAt === undefined)) {
-      check.refuse('when', when, 'one of { delay } and { runAt }');
-    }
-    return delay === undefined
-      ? { delayMs: 0, runAt: check.runAt('when.runAt', runAt) }
-      : { delayMs: check.duration('when.delay', delay) };
+  return readArgument(call, 'when', when, (input) => {
+    const { delay, runAt } = input.fields({ delay: accept.duration, runAt: JOB_RULES.runAt });
+    if ((delay === undefined) === (runAt === undefined)) input.refuse('one of { delay } and { runAt }');
+    return delay === undefined ? { delayMs: 0, runAt } : { delayMs: delay };
   });
 }
 
-function queryOf(check: ArgumentCheck, filter: unknown): JobQuery {
-  const given = check.object('filter', filter === undefined ? {} : filter, FILTER_KEYS, '');
-  const text = (maxLength: number) => (path: string, value: unknown) => check.text(path, value, maxLength);
-  const id = (path: string, value: unknown): string =>
-    isUuid(value) ? value.toLowerCase() : check.refuse(path, value, 'the id of a job, a UUID');
-  const nameText = text(JOB_LIMITS.nameLength + Math.max(FAILURE_SUFFIX.length, RECURRING_SUFFIX.length));
-  const name = (path: string, value: unknown): string =>
-    typeof value === 'object' && value !== null && 'name' in value && 'version' in value
-      ? nameText(`${path}.name`, value.name)
-      : nameText(path, value);
-  const query = {
-    ids: check.list('id', given['id'], id),
-    statuses: check.list('status', given['status'], (path, value) => check.oneOf(path, value, STATUSES)),
-    names: check.list('name', given['name'], name),
-    lanes: check.list('lane', given['lane'], text(JOB_LIMITS.laneLength)),
-    priorities: check.list('priority', given['priority'], (path, value) =>
-      rankOf(check.oneOf(path, value, JOB_PRIORITIES)),
-    ),
-    tags: check.list('tag', given['tag'], text(JOB_LIMITS.tagLength)),
-    businessKeys: check.list('businessKey', given['businessKey'], text(JOB_LIMITS.keyLength)),
-    parentId: check.optional('parentId', given['parentId'], id),
-    created: windowOf(check, 'created', given['created']),
-    scheduled: windowOf(check, 'scheduled', given['scheduled']),
-    ended: windowOf(check, 'ended', given['ended']),
-  };
-  return Object.fromEntries(Object.entries(query).filter(([, value]) => value !== undefined));
+/** An argument whose keys are named with it: `options.limit`. */
+function readArgument<T>(call: string, path: string, value: unknown, rule: InputRule<T>): T {
+  return readInput(value, path, filterRefusal(call), rule, `${path}.`);
 }
 
-function windowOf(check: ArgumentCheck, key: string, value: unknown): TimeRange | undefined {
-  if (value === undefined) return undefined;
-  const given = check.object(key, value, ['from', 'until']);
-  const allowed = 'a valid Date, from 1970 to 9999';
-  const end = (path: string, time: unknown): number => check.date(path, time, MAX_TIME_MS, allowed);
-  const from = check.optional(`${key}.from`, given['from'], end);
-  const until = check.optional(`${key}.until`, given['until'], end);
-  // A Date has no ends either, and a filter with less than what was meant must not be acted on.
-  if (Object.prototype.toString.call(value) === '[object Date]') {
-    check.refuse(key, value, 'one of its ends: { from, until }');
-  }
-  if (from === undefined && until === undefined) {
-    return check.isWhole ? check.refuse(key, value, 'from, until, or both') : undefined;
-  }
-  if (from !== undefined && until !== undefined && from >= until) {
-    check.refuse(key, value, 'from before until');
-  }
-  return {
-    ...(from === undefined ? {} : { from: new Date(from) }),
-    ...(until === undefined ? {} : { until: new Date(until) }),
-  };
-}
-
-function checkOf(call: string, isWhole = false): ArgumentCheck {
-  return new ArgumentCheck(
-    (path, value, allowed) => new InvalidJobFilterError(call, path, value, allowed),
-    isWhole,
-  );
-}
-
-function readable<T>(call: string, path: string, value: unknown, read: () => T): T {
-  return reading(read, (allowed, cause) => new InvalidJobFilterError(call, path, value, allowed, { cause }));
+function filterRefusal(call: string): InputRefusal {
+  return (...fault) => new InvalidJobFilterError(call, ...fault);
 }
 
 /**
@@ -255,12 +228,12 @@ export function handleTarget(args: readonly unknown[]): { id: string; about: Abo
 }
 
 /** Cursors of another form may follow: what is read back says which it is. */
-const FORM = 1;
-const LENGTH = 17;
+const CURSOR_FORM = 1;
+const CURSOR_LENGTH = 17;
 
 /** The place behind a job, as opaque text that fits in a URL. */
 export function cursorBehind(id: string): string {
-  return Buffer.from([FORM, ...Buffer.from(id.replaceAll('-', ''), 'hex')]).toString('base64url');
+  return Buffer.from([CURSOR_FORM, ...Buffer.from(id.replaceAll('-', ''), 'hex')]).toString('base64url');
 }
 
 /** The id of the job that a cursor stands behind; `undefined` for what is none. */
@@ -268,7 +241,7 @@ export function idOfCursor(cursor: unknown): string | undefined {
   if (typeof cursor !== 'string') return undefined;
   const bytes = Buffer.from(cursor, 'base64url');
   // What Buffer does not understand it skips: only what it would write itself was understood.
-  if (bytes.length !== LENGTH || bytes[0] !== FORM || bytes.toString('base64url') !== cursor)
+  if (bytes.length !== CURSOR_LENGTH || bytes[0] !== CURSOR_FORM || bytes.toString('base64url') !== cursor)
     return undefined;
   return bytes
     .subarray(1)

@@ -1,3 +1,4 @@
+import { defined } from '../collections/defined.js';
 import { type FindOptions, type JobFilter } from '../jobs/job-filter.js';
 import { type JobPriority, priorityOf } from '../jobs/priority.js';
 import { type FoundJobs, type JobQuery, type JobStore, type JobView } from '../store/job-store.js';
@@ -58,6 +59,6 @@ export class JobFinder {
   }
 
   #page(query: JobQuery, limit: number, before: string | undefined): Promise<FoundJobs> {
-    return this.store.find(query, { limit, ...(before === undefined ? {} : { before }) });
+    return this.store.find(query, defined({ limit, before }));
   }
 }

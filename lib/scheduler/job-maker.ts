@@ -1,16 +1,24 @@
 import { setImmediate } from 'node:timers';
 import { uuidv7 } from 'uuidv7';
+import { defined } from '../collections/defined.js';
 import { InvalidEnqueueOptionError } from '../errors/enqueue-errors.js';
 import { InvalidJobDefinitionError } from '../errors/handler-errors.js';
-import { reading } from '../errors/reading.js';
-import { ArgumentCheck, type Given } from '../jobs/argument-check.js';
+import {
+  accept,
+  type Input,
+  type InputRefusal,
+  isPlainObject,
+  type ReadFields,
+  readInput,
+  type RulesFor,
+} from '../input/reader.js';
 import { makeDefinition } from '../jobs/define-job.js';
 import { type EnqueueItemOptions, type EnqueueManyItem } from '../jobs/enqueue-options.js';
 import { type HandlerRegistry } from '../jobs/handler-registry.js';
 import { type JobDefinition } from '../jobs/job-definition.js';
-import { JOB_LIMITS } from '../jobs/job-rules.js';
+import { JOB_RULES } from '../jobs/job-rules.js';
 import { encodeMetadata, encodePayload, payloadText } from '../jobs/payload-codec.js';
-import { JOB_PRIORITIES, rankOf } from '../jobs/priority.js';
+import { rankOf } from '../jobs/priority.js';
 import { RECURRING_SUFFIX } from '../jobs/recurrence.js';
 import { type NewJob } from '../store/job-store.js';
 
@@ -18,8 +26,27 @@ export interface JobMakerOptions {
   readonly payloadBytes: number;
   readonly idempotencyExpiryMs: number;
   /** The definitions that this process has handlers of, for `enqueueNamed`. */
-  readonly handlers?: Pick<HandlerRegistry, 'find'> | undefined;
+  readonly handlers?: Pick<HandlerRegistry, 'find'>;
 }
+
+/** What options and definition make of a job, before it has an id and a payload. */
+type EnqueueSettings = Omit<NewJob, 'id' | 'name' | 'version' | 'payload' | 'parent'>;
+
+/** The options of one job. One that has the same name in {@link NewJob} gets there by its line here. */
+const ENQUEUE_RULES = {
+  priority: (input) => rankOf(JOB_RULES.priority(input)),
+  lane: JOB_RULES.lane,
+  tags: JOB_RULES.tags,
+  maxRetries: JOB_RULES.maxRetries,
+  backoff: JOB_RULES.backoff,
+  timeout: JOB_RULES.timeout,
+  metadata: accept.anything,
+  businessKey: JOB_RULES.key,
+  onConflict: accept.oneOf(['reject', 'return', 'replace']),
+  idempotencyKey: readIdempotencyKey,
+  delay: accept.duration,
+  runAt: JOB_RULES.runAt,
+} satisfies RulesFor<EnqueueItemOptions>;
 
 /** Jobs checked at a time before the event loop gets its turn. */
 const AT_A_TIME = 1_000;
@@ -29,7 +56,7 @@ const AT_A_TIME = 1_000;
  * What the options do not say and the row need not say is left out, so that a later deploy of the definition counts.
  */
 export class JobMaker {
-  /** Of calls without options. */
+  /** What each definition gives a job whose call says nothing. */
   readonly #usual = new WeakMap<JobDefinition, EnqueueSettings>();
 
   constructor(private readonly options: JobMakerOptions) {}
@@ -43,11 +70,8 @@ export class JobMaker {
     allow: readonly string[],
   ): Promise<NewJob> {
     this.#requireDefinition(definition);
-    const { idempotencyExpiryMs, payloadBytes } = this.options;
-    const settings =
-      options === undefined
-        ? this.#usualSettings(definition)
-        : resolveEnqueue(definition, options, idempotencyExpiryMs, { allow });
+    const { payloadBytes } = this.options;
+    const settings = this.#settings(definition, options, allow);
     const text = definition.schema
       ? await encodePayload(definition, payload, payloadBytes)
       : payloadText(definition, payload, payloadBytes);
@@ -68,17 +92,15 @@ export class JobMaker {
     this.#requireDefinition(definition);
     const { name, version } = definition;
     const given = itemsOf(name, items);
-    const { idempotencyExpiryMs, payloadBytes } = this.options;
-    const common = resolveEnqueue(definition, shared, idempotencyExpiryMs, {
-      allow: ['transaction', 'durability'],
-    });
+    const { payloadBytes } = this.options;
+    const common = this.#settings(definition, shared, ['transaction', 'durability']);
     const jobs: NewJob[] = [];
     const ids = given.map(() => uuidv7());
     for (const [index, id] of ids.entries()) {
       const place = `items[${index}]`;
       const item = itemOf(name, given[index], place, shared);
       const settings = item.options
-        ? resolveEnqueue(definition, item.options, idempotencyExpiryMs, { prefix: `${place}.options.` })
+        ? this.#settings(definition, item.options, [], `${place}.options`)
         : common;
       const root = `${place}.payload`;
       const payload = definition.schema
@@ -125,144 +147,61 @@ export class JobMaker {
     );
   }
 
+  /**
+   * Lays the options of a call over the usual settings of the definition.
+   *
+   * @param path - of the options of an item of `enqueueMany`.
+   */
+  #settings(
+    definition: JobDefinition,
+    options: unknown,
+    allow: readonly string[],
+    path?: string,
+  ): EnqueueSettings {
+    const usual = this.#usualSettings(definition);
+    if (options === undefined) return usual;
+    const prefix = path ? `${path}.` : '';
+    const read = (input: Input): EnqueueSettings => {
+      const given = input.fields(ENQUEUE_RULES, { also: allow });
+      const { delay, timeout, metadata, idempotencyKey, ...sameName } = given;
+      if (given.runAt && delay !== undefined) input.at('runAt').refuse('delay or runAt, not both');
+      if (given.onConflict && !given.businessKey)
+        input.at('onConflict').refuse('only together with businessKey');
+      const settings = { ...usual, ...sameName };
+      if (delay) settings.delayMs = delay;
+      if (timeout) settings.timeoutMs = timeout;
+      if (metadata !== undefined)
+        settings.metadata = encodeMetadata(definition.name, metadata, `${prefix}metadata`);
+      if (idempotencyKey) {
+        const { key, expiresIn = this.options.idempotencyExpiryMs } = idempotencyKey;
+        settings.idempotencyKey = { key, expiresInMs: expiresIn };
+      }
+      return settings;
+    };
+    return readInput(options, path ?? 'options', enqueueRefusal(definition.name), read, prefix);
+  }
+
   #usualSettings(definition: JobDefinition): EnqueueSettings {
     let settings = this.#usual.get(definition);
-    if (!settings)
-      this.#usual.set(
-        definition,
-        (settings = resolveEnqueue(definition, undefined, this.options.idempotencyExpiryMs)),
-      );
+    if (!settings) {
+      settings = { lane: definition.lane, priority: rankOf(definition.priority), tags: [], delayMs: 0 };
+      this.#usual.set(definition, settings);
+    }
     return settings;
   }
 }
 
-/** What options and definition make of a job, before it has an id and a payload. */
-type EnqueueSettings = Omit<NewJob, 'id' | 'name' | 'version' | 'payload' | 'parent'>;
-
-const ITEM_KEYS: readonly string[] = [
-  'priority',
-  'lane',
-  'tags',
-  'maxRetries',
-  'backoff',
-  'timeout',
-  'metadata',
-  'businessKey',
-  'onConflict',
-  'idempotencyKey',
-  'delay',
-  'runAt',
-] satisfies (keyof EnqueueItemOptions)[];
-
-const CONFLICT_ANSWERS = ['reject', 'return', 'replace'] as const;
-
-/**
- * Checks what `enqueue` was given beside the payload. Takes `unknown`: options arrive from JavaScript and from files too.
- *
- * @param idempotencyExpiryMs - of keys that do not say it.
- * @param place.allow - keys that the caller has read itself.
- * @param place.prefix - where in the call these options are.
- * @throws InvalidEnqueueOptionError for the first option that is wrong: key, value, what is allowed.
- */
-function resolveEnqueue(
-  definition: JobDefinition,
-  options: unknown,
-  idempotencyExpiryMs: number,
-  place: { readonly allow?: readonly string[]; readonly prefix?: string } = {},
-): EnqueueSettings {
-  const { allow = [], prefix = '' } = place;
-  return reading(
-    () => settingsOf(definition, options, idempotencyExpiryMs, allow, prefix),
-    (allowed, cause) =>
-      new InvalidEnqueueOptionError(
-        definition.name,
-        prefix === '' ? 'options' : prefix.slice(0, -1),
-        options,
-        allowed,
-        { cause },
-      ),
-  );
+function enqueueRefusal(jobName: string): InputRefusal {
+  return (...fault) => new InvalidEnqueueOptionError(jobName, ...fault);
 }
 
-function settingsOf(
-  definition: JobDefinition,
-  options: unknown,
-  idempotencyExpiryMs: number,
-  allow: readonly string[],
-  prefix: string,
-): EnqueueSettings {
-  const check = new ArgumentCheck(
-    (path, value, allowed) => new InvalidEnqueueOptionError(definition.name, prefix + path, value, allowed),
-  );
-  const given = check.object('options', options === undefined ? {} : options, [...ITEM_KEYS, ...allow], '');
-  const lane = check.optionalText('lane', given['lane'], JOB_LIMITS.laneLength);
-  const priority = check.optional('priority', given['priority'], (path, value) =>
-    check.oneOf(path, value, JOB_PRIORITIES),
-  );
-  const maxRetries = check.optional('maxRetries', given['maxRetries'], (path, value) =>
-    check.count(path, value, 0, JOB_LIMITS.maxRetries),
-  );
-  const timeoutMs = check.optional('timeout', given['timeout'], (path, value) => check.span(path, value));
-  const backoff = check.optional('backoff', given['backoff'], (_, value) => check.backoff(value));
-  const metadata = encodeMetadata(definition.name, given['metadata'], `${prefix}metadata`);
-  return {
-    lane: lane ?? definition.lane,
-    priority: rankOf(priority ?? definition.priority),
-    tags: check.optional('tags', given['tags'], (path, value) => check.tags(path, value)) ?? [],
-    ...when(check, given),
-    ...keys(check, given, idempotencyExpiryMs),
-    ...(maxRetries === undefined ? {} : { maxRetries }),
-    ...(timeoutMs === undefined ? {} : { timeoutMs }),
-    ...(backoff === undefined ? {} : { backoff }),
-    ...(metadata === undefined ? {} : { metadata }),
-  };
+function readIdempotencyKey(input: Input): { key: string; expiresIn?: number } {
+  if (typeof input.value === 'string') return { key: JOB_RULES.key(input) };
+  const { key, expiresIn } = input.fields({ key: JOB_RULES.key, expiresIn: accept.positiveDuration });
+  return { key: key ?? input.refuse('a text, or { key, expiresIn }'), expiresIn };
 }
 
-function when(check: ArgumentCheck, given: Given): Pick<NewJob, 'delayMs' | 'runAt'> {
-  const { delay, runAt } = given;
-  if (runAt === undefined) {
-    return { delayMs: delay === undefined ? 0 : check.duration('delay', delay) };
-  }
-  if (delay !== undefined) check.refuse('runAt', runAt, 'delay or runAt, not both');
-  return { delayMs: 0, runAt: check.runAt('runAt', runAt) };
-}
-
-function keys(
-  check: ArgumentCheck,
-  given: Given,
-  idempotencyExpiryMs: number,
-): Pick<NewJob, 'businessKey' | 'onConflict' | 'idempotencyKey'> {
-  const businessKey = check.optionalText('businessKey', given['businessKey'], JOB_LIMITS.keyLength);
-  const onConflict = check.optional('onConflict', given['onConflict'], (path, value) =>
-    check.oneOf(path, value, CONFLICT_ANSWERS),
-  );
-  if (onConflict !== undefined && businessKey === undefined) {
-    check.refuse('onConflict', onConflict, 'only together with businessKey');
-  }
-  const asked = given['idempotencyKey'];
-  const named: Given =
-    asked === undefined || typeof asked === 'string'
-      ? { key: asked }
-      : check.object('idempotencyKey', asked, ['key', 'expiresIn']);
-  const key = check.optionalText(
-    asked === named['key'] ? 'idempotencyKey' : 'idempotencyKey.key',
-    named['key'],
-    JOB_LIMITS.keyLength,
-  );
-  if (key === undefined && asked !== undefined)
-    check.refuse('idempotencyKey', asked, 'a text, or { key, expiresIn }');
-  const expiresInMs =
-    check.optional('idempotencyKey.expiresIn', named['expiresIn'], (path, value) =>
-      check.span(path, value),
-    ) ?? idempotencyExpiryMs;
-  return {
-    ...(businessKey === undefined ? {} : { businessKey }),
-    ...(onConflict === undefined ? {} : { onConflict }),
-    ...(key === undefined ? {} : { idempotencyKey: { key, expiresInMs } }),
-  };
-}
-
-const SHAPE = '{ payload, options }';
+const ITEM_SHAPE = '{ payload, options }';
 
 /**
  * The items of one call, copied: they are checked over many turns of the event loop.
@@ -270,46 +209,32 @@ const SHAPE = '{ payload, options }';
  * @throws InvalidEnqueueOptionError
  */
 function itemsOf(jobName: string, items: unknown): readonly unknown[] {
-  const refuse = (allowed: string, cause?: unknown): InvalidEnqueueOptionError =>
-    new InvalidEnqueueOptionError(jobName, 'items', items, allowed, { cause });
-  return reading(() => {
-    if (!Array.isArray(items)) throw refuse(`an array of ${SHAPE}`);
-    return Array.from(items as readonly unknown[]);
-  }, refuse);
-}
-
-/** One item; its options are laid over those of the call. */
-export interface ManyItem {
-  readonly payload: unknown;
-  readonly options: object | undefined;
-}
-
-/** @throws InvalidEnqueueOptionError */
-function itemOf(jobName: string, item: unknown, place: string, shared: object | undefined): ManyItem {
-  const refuse = (
-    path: string,
-    value: unknown,
-    allowed: string,
-    cause?: unknown,
-  ): InvalidEnqueueOptionError => new InvalidEnqueueOptionError(jobName, path, value, allowed, { cause });
-  return reading(
-    () => {
-      if (!isObject(item)) throw refuse(place, item, SHAPE);
-      const { payload, options, ...rest } = item;
-      const [stray] = Object.entries(rest).filter(([, value]) => value !== undefined);
-      if (stray) {
-        throw refuse(`${place}.${stray[0]}`, stray[1], `${SHAPE}, with the options of the job in options`);
-      }
-      if (options === undefined) return { payload, options };
-      if (!isObject(options)) throw refuse(`${place}.options`, options, 'an object');
-      return { payload, options: overlay(shared ?? {}, options) };
-    },
-    (allowed, cause) => refuse(place, item, allowed, cause),
+  return readInput(items, 'items', enqueueRefusal(jobName), (input) =>
+    Array.isArray(items) ? Array.from<unknown>(items) : input.refuse(`an array of ${ITEM_SHAPE}`),
   );
 }
 
-function isObject(value: unknown): value is Record<string, unknown> {
-  return typeof value === 'object' && value !== null && !Array.isArray(value);
+const ITEM_RULES = { payload: accept.anything, options: accept.when(isPlainObject, 'an object') };
+
+function readItem(input: Input): ReadFields<typeof ITEM_RULES> {
+  return input.fields(ITEM_RULES, {
+    allowed: ITEM_SHAPE,
+    onUnknown: (stray) => stray.refuse(`${ITEM_SHAPE}, with the options of the job in options`),
+  });
+}
+
+/** One item, its options laid over those of the call. */
+function itemOf(
+  jobName: string,
+  item: unknown,
+  place: string,
+  shared: object = {},
+): { payload: unknown; options?: object } {
+  const read = (input: Input) => {
+    const { payload, options } = readItem(input);
+    return { payload, options: options && overlay(shared, options) };
+  };
+  return readInput(item, place, enqueueRefusal(jobName), read, `${place}.`);
 }
 
 /** What an item says counts more; its delay replaces a common runAt, and the other way round. */
@@ -321,8 +246,7 @@ function overlay(shared: object, own: Readonly<Record<string, unknown>>): object
     delete common['delay'];
     delete common['runAt'];
   }
-  const said = Object.entries(own).filter(([, value]) => value !== undefined);
-  return { ...common, ...Object.fromEntries(said) };
+  return { ...common, ...defined(own) };
 }
 
 /**
@@ -331,10 +255,8 @@ function overlay(shared: object, own: Readonly<Record<string, unknown>>): object
  * @throws InvalidEnqueueOptionError when it cannot be read.
  */
 export function optionOf(jobName: string, options: unknown, key: string): unknown {
-  return reading(
-    () => (options as Readonly<Record<string, unknown>> | undefined | null)?.[key],
-    (allowed, cause) => new InvalidEnqueueOptionError(jobName, key, undefined, allowed, { cause }),
-  );
+  if (options === undefined || options === null) return undefined;
+  return readInput(undefined, key, enqueueRefusal(jobName), () => (options as Record<string, unknown>)[key]);
 }
 
 /**

@@ -1,4 +1,5 @@
 import { type ClusterMessages } from '../cluster/cluster-messages.js';
+import { defined } from '../collections/defined.js';
 import {
   BucketNotFoundError,
   BulkInterruptedError,
@@ -7,8 +8,9 @@ import {
   PriorityDisabledError,
 } from '../errors/control-errors.js';
 import { counted, nearest, showValue, unknownKey } from '../errors/wording.js';
-import { JOB_LIMITS, textFault } from '../jobs/job-rules.js';
-import { JOB_PRIORITIES, type JobPriority, priorityOf, rankOf } from '../jobs/priority.js';
+import { accept, Input, type InputRefusal, readInput, textFault } from '../input/reader.js';
+import { JOB_RULES } from '../jobs/job-rules.js';
+import { JOB_PRIORITIES, type JobPriority, priorityOf, type PriorityRank, rankOf } from '../jobs/priority.js';
 import { loggerOf } from '../logging/line-logger.js';
 import { type EngineEvents } from '../observability/engine-events.js';
 import {
@@ -236,7 +238,7 @@ export class RatchetBuckets {
     requireLane('moveLane', 'to', to);
     if (from === to) throw new InvalidBucketArgumentError('moveLane', 'to', to, 'another lane than `from`');
     const priority = priorityOption(options);
-    const move = { from, to, ...(priority === undefined ? {} : { priority }) };
+    const move = defined({ from, to, priority });
     const [obstacle] = await this.#store.moveObstacles(move);
     if (obstacle) {
       throw new PriorityDisabledError('moveLane', to, priorityOf(obstacle.priority), obstacle.nodes);
@@ -291,27 +293,24 @@ export class RatchetBuckets {
 }
 
 function requireLane(call: string, argument: string, lane: unknown): void {
-  const fault = textFault(lane, JOB_LIMITS.laneLength);
-  if (fault) throw new InvalidBucketArgumentError(call, argument, lane, fault);
+  readInput(lane, argument, bucketRefusal(call), JOB_RULES.lane);
 }
 
-function priorityOption(options: unknown): ReturnType<typeof rankOf> | undefined {
-  if (typeof options !== 'object' || options === null || Array.isArray(options)) {
-    throw new InvalidBucketArgumentError('moveLane', 'options', options, 'an object, or nothing');
-  }
-  const unknown = Object.keys(options).find((key) => key !== 'priority');
-  if (unknown !== undefined) {
-    throw new InvalidBucketArgumentError(
-      'moveLane',
-      `options.${unknown}`,
-      undefined,
-      unknownKey(unknown, ['priority']),
-    );
-  }
-  const { priority } = options as { readonly priority?: unknown };
-  if (priority === undefined) return undefined;
-  if (!JOB_PRIORITIES.includes(priority as JobPriority)) {
-    throw new InvalidBucketArgumentError('moveLane', 'options.priority', priority, JOB_PRIORITIES.join(', '));
-  }
-  return rankOf(priority as JobPriority);
+function priorityOption(options: unknown): PriorityRank | undefined {
+  const refusal = bucketRefusal('moveLane');
+  const rules = { priority: accept.oneOf(JOB_PRIORITIES, JOB_PRIORITIES.join(', ')) };
+  const read = (input: Input) =>
+    input.fields(rules, {
+      allowed: 'an object, or nothing',
+      refuseUndefined: 'unknown keys',
+      onUnknown: ({ path }, key) => {
+        throw refusal(path, undefined, unknownKey(key, Object.keys(rules)));
+      },
+    });
+  const { priority } = readInput(options, 'options', refusal, read, 'options.');
+  return priority && rankOf(priority);
+}
+
+function bucketRefusal(call: string): InputRefusal {
+  return (path, value, allowed) => new InvalidBucketArgumentError(call, path, value, allowed);
 }

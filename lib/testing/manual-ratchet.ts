@@ -1,8 +1,8 @@
 import { type FactoryProvider } from '@nestjs/common';
 import { ClusterCoordinator, NoCoordinator } from '../cluster/cluster-coordinator.js';
 import { ClusterMessages } from '../cluster/cluster-messages.js';
-import { InvalidOptionError } from '../errors/boot-errors.js';
-import { showValue } from '../errors/wording.js';
+import { optionRefusal } from '../input/option-section.js';
+import { accept, readInput } from '../input/reader.js';
 import { Intake } from '../intake/intake.js';
 import { ChildIntake } from '../jobs/handler-registry.js';
 import { RetryPolicy } from '../jobs/retry-policy.js';
@@ -57,10 +57,7 @@ export function manualRatchet<Builder extends OverridableBuilder>(
   builder: Builder,
   { jobs = 'own' }: ManualRatchetOptions = {},
 ): Builder {
-  if (!['own', 'all'].includes(jobs)) {
-    const problem = `${showValue(jobs)} is wrong; allowed: "own", "all"`;
-    throw new InvalidOptionError([{ option: 'manualRatchet.jobs', problem }]);
-  }
+  readInput(jobs, 'manualRatchet.jobs', optionRefusal, accept.oneOf(['own', 'all'], '"own", "all"'));
   override(builder, ClusterCoordinator, [], () => new NoCoordinator());
   override(builder, Clock, [], () => new VirtualClock(Date.now));
   override(

@@ -1,5 +1,6 @@
 import { defined } from '../collections/defined.js';
-import { type Duration, DURATION_WORDS, durationMs } from '../input/values.js';
+import { accept, type InputRefusal, readInput } from '../input/reader.js';
+import { type Duration } from '../input/values.js';
 import { type JobDefinition } from '../jobs/job-definition.js';
 import { lanesOfNode } from '../options/lanes.js';
 import { jobInfo } from '../scheduler/job-finder.js';
@@ -343,9 +344,8 @@ export class RatchetTester {
 }
 
 function travelMs(call: string, duration: Duration): number {
-  const ms = durationMs(duration);
-  if (ms === undefined) throw new InvalidTravelError(call, duration, DURATION_WORDS);
-  return ms;
+  const refusal: InputRefusal = (_, value, allowed) => new InvalidTravelError(call, value, allowed);
+  return readInput(duration, call, refusal, accept.duration);
 }
 
 function busiest(ran: readonly RanJob[]): string {

@@ -11,7 +11,7 @@ import { ClusterCoordinator, NoCoordinator } from '../cluster/cluster-coordinato
 import { ClusterMessages } from '../cluster/cluster-messages.js';
 import { DefaultNodeIdentity, NodeIdentityProvider } from '../cluster/node-identity.js';
 import { LoneStartupCoordinator, StartupCoordinator } from '../cluster/startup-coordinator.js';
-import { type Discovered, DiscoveredHandlers } from '../handlers/job.explorer.js';
+import { type Discovered, DiscoveredHandlers } from '../handlers/invoker.js';
 import { ChildIntake, HandlerRegistry } from '../jobs/handler-registry.js';
 import { DefaultRetryPolicy, RetryPolicy } from '../jobs/retry-policy.js';
 import { guardModuleGraph, PACKAGE_VERSION } from '../module/boot-checks.js';

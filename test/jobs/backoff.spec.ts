@@ -1,12 +1,8 @@
 import { describe, expect, it } from '@jest/globals';
 import fc from 'fast-check';
-import {
-  DEFAULT_BACKOFF,
-  isSettingFault,
-  nextBackoffMs,
-  resolveBackoff,
-  type ResolvedBackoff,
-} from '../../lib/jobs/backoff.js';
+import { DEFAULT_BACKOFF, nextBackoffMs, readBackoff, type ResolvedBackoff } from '../../lib/jobs/backoff.js';
+import { optionRefusal } from '../../lib/input/option-section.js';
+import { Input } from '../../lib/input/reader.js';
 
 const backoffs = fc
   .record({
@@ -65,10 +61,12 @@ describe('nextBackoffMs', () => {
   });
 });
 
-describe('resolveBackoff', () => {
+describe('readBackoff', () => {
+  const read = (value: unknown): ResolvedBackoff => readBackoff(new Input(value, 'backoff', optionRefusal));
+
   it('fills in the defaults', () => {
-    expect(resolveBackoff({})).toEqual(DEFAULT_BACKOFF);
-    expect(resolveBackoff({ type: 'fixed', delay: '10s' })).toEqual({
+    expect(read({})).toEqual(DEFAULT_BACKOFF);
+    expect(read({ type: 'fixed', delay: '10s' })).toEqual({
       type: 'fixed',
       delayMs: 10_000,
       maxDelayMs: 3_600_000,
@@ -77,7 +75,7 @@ describe('resolveBackoff', () => {
   });
 
   it('does not cap a delay that is longer than the default cap', () => {
-    expect(resolveBackoff({ delay: '2h' })).toMatchObject({ delayMs: 7_200_000, maxDelayMs: 7_200_000 });
+    expect(read({ delay: '2h' })).toMatchObject({ delayMs: 7_200_000, maxDelayMs: 7_200_000 });
   });
 
   it.each([
@@ -94,7 +92,6 @@ describe('resolveBackoff', () => {
     [{ jitter: Number.NaN }, 'backoff.jitter'],
     [{ factor: 2 }, 'backoff.factor'],
   ])('refuses %j and says where', (value, key) => {
-    const fault = resolveBackoff(value);
-    expect(isSettingFault(fault) && fault.key).toBe(key);
+    expect(() => read(value)).toThrow(`: ${key}: `);
   });
 });

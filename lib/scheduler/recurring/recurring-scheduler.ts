@@ -229,7 +229,7 @@ export class RecurringScheduler {
    * const next = after && (await recurring.list({ tag: 'tenant:7', limit: 20, after }));
    */
   async list(options?: ListSchedulesOptions): Promise<RecurringSchedulePage> {
-    const { limit, ...filter } = readList('list', options, ['after', 'limit']);
+    const { limit, ...filter } = readList('list', options, { paged: true });
     const rows = await this.#parts.store.list({ ...filter, limit: limit + 1 });
     const schedules = rows.slice(0, limit).map((row) => scheduleInfo(row, this.#rules));
     return { schedules, after: rows.length > limit ? schedules.at(-1)?.id : undefined };
@@ -244,7 +244,7 @@ export class RecurringScheduler {
    * for await (const { id, handlerMissing } of recurring.listAll()) if (handlerMissing) console.log(id);
    */
   listAll(filter?: ListSchedulesFilter): AsyncIterableIterator<RecurringScheduleInfo> {
-    const { tag, origin, removed } = readList('listAll', filter, []);
+    const { tag, origin, removed } = readList('listAll', filter, { paged: false });
     return this.#each({ tag, origin, removed });
   }
 

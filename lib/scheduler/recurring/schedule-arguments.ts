@@ -1,39 +1,58 @@
-import { reading } from '../../errors/reading.js';
-import { InvalidRecurringOptionError } from '../../errors/recurring-errors.js';
 import { showValue } from '../../errors/wording.js';
-import { ArgumentCheck, type Given } from '../../jobs/argument-check.js';
+import {
+  accept,
+  type Input,
+  isPlainObject,
+  type ReadFields,
+  readInput,
+  type RulesFor,
+} from '../../input/reader.js';
 import { type JobDefinition } from '../../jobs/job-definition.js';
-import { JOB_LIMITS } from '../../jobs/job-rules.js';
+import { JOB_RULES } from '../../jobs/job-rules.js';
 import { type Overlap } from '../../jobs/recurrence.js';
 import {
-  readOverlap,
   readScheduleId,
   type ReadScheduleOptions,
-  readScheduleOptions,
-  SCHEDULE_KEYS,
+  SCHEDULE_RULES,
+  scheduleOptionsOf,
+  scheduleRefusal,
 } from '../../recurring/schedule-options.js';
 import { type RuleSource } from '../../recurring/time/recurrence-rule.js';
 import { type OccurrencesRequest } from '../../store/schedule-store.js';
 import { type ListSchedulesFilter } from './schedule-types.js';
 
-/** The arguments of `RecurringScheduler`, checked. They take `unknown`: they arrive from JavaScript and from URLs too. */
-
-const CHANGE_KEYS: readonly string[] = [
-  ...SCHEDULE_KEYS,
-  'expression',
-  'every',
-  'job',
-  'payload',
-  'businessKey',
-];
-const CREATE_KEYS: readonly string[] = [...CHANGE_KEYS, 'id', 'ifExists'];
-const IF_EXISTS = ['reject', 'keep', 'replace'] as const;
-const ORIGINS = ['annotation', 'api'] as const;
-const MAX_LIMIT = 1_000;
 const DEFAULT_LIMIT = 50;
 const DEFAULT_PREVIEW = 10;
-/** The last year that a time of JavaScript and of PostgreSQL write alike. */
-const MAX_TIME_MS = Date.UTC(9999, 11, 31);
+const readLimit = accept.integer(1, 1_000);
+
+const CHANGE_RULES = {
+  ...SCHEDULE_RULES,
+  expression: accept.anything,
+  every: accept.anything,
+  job: accept.when(isDefinition, 'what defineJob() returned'),
+  payload: accept.anything,
+  businessKey: JOB_RULES.key,
+};
+
+const CREATE_RULES = {
+  ...CHANGE_RULES,
+  id: readScheduleId,
+  ifExists: accept.oneOf(['reject', 'keep', 'replace']),
+};
+
+/** `null` takes a setting away. */
+const PATCH_RULES = {
+  ...CHANGE_RULES,
+  backoff: accept.nullOr(JOB_RULES.backoff),
+  timeout: accept.nullOr(JOB_RULES.timeout),
+  businessKey: accept.nullOr(JOB_RULES.key),
+};
+
+const FILTER_RULES = {
+  tag: JOB_RULES.tag,
+  origin: accept.oneOf(['annotation', 'api']),
+  removed: accept.flag,
+} satisfies RulesFor<ListSchedulesFilter>;
 
 export interface ReadNewSchedule {
   /** Whose errors these are: `create("digest")`. */
@@ -44,27 +63,21 @@ export interface ReadNewSchedule {
   readonly job: JobDefinition;
   readonly payload: unknown;
   readonly businessKey: string | undefined;
-  readonly ifExists: (typeof IF_EXISTS)[number];
+  readonly ifExists: ReturnType<typeof CREATE_RULES.ifExists>;
 }
 
 /** @throws InvalidRecurringOptionError */
 export function readNewSchedule(given: unknown): ReadNewSchedule {
-  const { id } = readable('create', 'schedule', given, () => ({ ...(given as { id?: unknown } | null) }));
-  const label = labelOf('create', id);
-  return readable(label, 'schedule', given, () => {
-    const check: ArgumentCheck = checkOf(label);
-    const all = check.object('schedule', given, CREATE_KEYS, '');
-    return {
-      label,
-      id: readScheduleId(check, 'id', all['id']),
-      source:
-        sourceOf(check, all) ?? check.refuse('expression', undefined, 'one of { expression } and { every }'),
-      options: readScheduleOptions(check, all),
-      job: readJob(check, all['job']),
-      payload: all['payload'],
-      businessKey: check.optionalText('businessKey', all['businessKey'], JOB_LIMITS.keyLength),
-      ifExists: check.optional('ifExists', all['ifExists'], oneOf(check, IF_EXISTS)) ?? 'reject',
-    };
+  const label = readInput(given, 'schedule', scheduleRefusal('create'), () =>
+    labelOf('create', { ...(given as { id?: unknown } | null) }.id),
+  );
+  return readInput(given, 'schedule', scheduleRefusal(label), (input) => {
+    const fields = input.fields(CREATE_RULES, { required: ['id', 'job'] });
+    const { id, expression, every, job, payload, businessKey, ifExists = 'reject', ...options } = fields;
+    const source =
+      sourceOf(input, expression, every) ??
+      input.at('expression').refuse('one of { expression } and { every }');
+    return { label, id, source, options: scheduleOptionsOf(options), job, payload, businessKey, ifExists };
   });
 }
 
@@ -84,26 +97,27 @@ export interface ReadPatch {
 /** @throws InvalidRecurringOptionError */
 export function readPatch(id: unknown, given: unknown): ReadPatch {
   const label = labelOf('update', id);
-  return readable(label, 'patch', given, () => {
-    const check: ArgumentCheck = checkOf(label);
-    const all = check.object('patch', given, CHANGE_KEYS, '');
-    const clears = { backoff: all['backoff'] === null, timeout: all['timeout'] === null };
-    const job = check.optional('job', all['job'], (_, value) => readJob(check, value));
+  return readInput(given, 'patch', scheduleRefusal(label), (input) => {
+    // Of the schedule's options, only own properties change anything.
+    const all = input.object(Object.keys(PATCH_RULES));
+    const keys = Object.keys(PATCH_RULES).filter(
+      (key) => !(key in SCHEDULE_RULES) || Object.hasOwn(all, key),
+    );
+    const patch = input.with(Object.fromEntries(keys.map((key) => [key, all[key]])));
+    const { expression, every, job, payload, businessKey, backoff, timeout, ...options } =
+      patch.fields(PATCH_RULES);
     return {
       label,
-      source: sourceOf(check, all),
-      options: readScheduleOptions(check, {
-        ...all,
-        ...(clears.backoff ? { backoff: undefined } : {}),
-        ...(clears.timeout ? { timeout: undefined } : {}),
+      source: sourceOf(input, expression, every),
+      options: scheduleOptionsOf({
+        ...options,
+        backoff: backoff ?? undefined,
+        timeout: timeout ?? undefined,
       }),
       job,
-      payload: job || all['payload'] !== undefined ? { value: all['payload'] } : undefined,
-      businessKey:
-        all['businessKey'] === null
-          ? null
-          : check.optionalText('businessKey', all['businessKey'], JOB_LIMITS.keyLength),
-      clears,
+      payload: job || payload !== undefined ? { value: payload } : undefined,
+      businessKey,
+      clears: { backoff: backoff === null, timeout: timeout === null },
     };
   });
 }
@@ -119,38 +133,26 @@ const IF_BUSY: Record<Overlap, 'run' | 'skip' | 'wait'> = { allow: 'run', skip: 
 /** @throws InvalidRecurringOptionError */
 export function readTrigger(id: unknown, given: unknown): ReadTrigger {
   const label = labelOf('trigger', id);
-  return readable(label, 'options', given, () => {
-    const check: ArgumentCheck = checkOf(label);
-    const all = optionsOf(check, given, ['payload', 'overlap']);
-    const overlap = check.optional('overlap', all['overlap'], (path, value) =>
-      readOverlap(check, path, value),
-    );
-    return {
-      label,
-      payload: all['payload'] === undefined ? undefined : { value: all['payload'] },
-      ifBusy: overlap && IF_BUSY[overlap],
-    };
+  const { payload, overlap } = readOptions(label, given, {
+    payload: accept.anything,
+    overlap: SCHEDULE_RULES.overlap,
   });
+  return {
+    label,
+    payload: payload === undefined ? undefined : { value: payload },
+    ifBusy: overlap && IF_BUSY[overlap],
+  };
 }
 
 export interface ReadList extends ListSchedulesFilter {
-  readonly after: string | undefined;
+  readonly after?: string;
   readonly limit: number;
 }
 
 /** @throws InvalidRecurringOptionError */
-export function readList(call: string, given: unknown, paging: readonly string[]): ReadList {
-  return readable(call, 'options', given, () => {
-    const check: ArgumentCheck = checkOf(call);
-    const all = optionsOf(check, given, ['tag', 'origin', 'removed', ...paging]);
-    return {
-      tag: check.optionalText('tag', all['tag'], JOB_LIMITS.tagLength),
-      origin: check.optional('origin', all['origin'], oneOf(check, ORIGINS)),
-      removed: check.optional('removed', all['removed'], flagOf(check)),
-      after: check.optional('after', all['after'], (path, value) => readScheduleId(check, path, value)),
-      limit: limitOf(check, all['limit']),
-    };
-  });
+export function readList(call: string, given: unknown, { paged }: { paged: boolean }): ReadList {
+  const rules = paged ? { ...FILTER_RULES, after: readScheduleId, limit: readLimit } : FILTER_RULES;
+  return { limit: DEFAULT_LIMIT, ...readOptions(call, given, rules) };
 }
 
 export interface ReadPreview {
@@ -162,109 +164,54 @@ export interface ReadPreview {
 
 /** @throws InvalidRecurringOptionError */
 export function readPreview(given: unknown): ReadPreview {
-  return readable('preview', 'options', given, () => {
-    const check: ArgumentCheck = checkOf('preview');
-    const all = optionsOf(check, given, ['id', 'timeZone', 'from', 'count']);
-    const { timeZone } = readScheduleOptions(check, { timeZone: all['timeZone'] });
-    return {
-      id: check.optional('id', all['id'], (path, value) => readScheduleId(check, path, value)) ?? 'preview',
-      timeZone,
-      from: check.optional('from', all['from'], dateOf(check)),
-      count:
-        check.optional('count', all['count'], (path, value) => check.count(path, value, 1, MAX_LIMIT)) ??
-        DEFAULT_PREVIEW,
-    };
+  const { id, timeZone, from, count } = readOptions('preview', given, {
+    id: readScheduleId,
+    timeZone: SCHEDULE_RULES.timeZone,
+    from: accept.date,
+    count: readLimit,
   });
+  return { id: id ?? 'preview', timeZone, from, count: count ?? DEFAULT_PREVIEW };
 }
 
 /** @throws InvalidRecurringOptionError */
 export function readOccurrences(id: unknown, given: unknown): Omit<OccurrencesRequest, 'scheduleId'> {
-  const label = labelOf('occurrences', id);
-  return readable(label, 'options', given, () => {
-    const check: ArgumentCheck = checkOf(label);
-    const all = optionsOf(check, given, ['since', 'before', 'limit']);
-    return {
-      since: check.optional('since', all['since'], dateOf(check)),
-      before: check.optional('before', all['before'], dateOf(check)),
-      limit: limitOf(check, all['limit']),
-    };
-  });
+  const rules = { since: accept.date, before: accept.date, limit: readLimit };
+  const { since, before, limit = DEFAULT_LIMIT } = readOptions(labelOf('occurrences', id), given, rules);
+  return { since, before, limit };
 }
 
 /** @throws InvalidRecurringOptionError */
 export function readCancelByTag(label: string, given: unknown): { readonly pauseAnnotated: boolean } {
-  return readable(label, 'options', given, () => {
-    const check: ArgumentCheck = checkOf(label);
-    const all = optionsOf(check, given, ['pauseAnnotated']);
-    return {
-      pauseAnnotated: check.optional('pauseAnnotated', all['pauseAnnotated'], flagOf(check)) ?? false,
-    };
-  });
+  return { pauseAnnotated: false, ...readOptions(label, given, { pauseAnnotated: accept.flag }) };
 }
 
 /** An id, a key or a tag that a call is about. @throws InvalidRecurringOptionError */
 export function readText(call: string, path: string, value: unknown, maxLength: number): string {
-  return checkOf(call).text(path, value, maxLength);
+  return readInput(value, path, scheduleRefusal(call), accept.text(maxLength));
 }
 
-/** How errors call the call: `update("digest")`. */
+/** How errors name the call: `update("digest")`. */
 export function labelOf(call: string, id: unknown): string {
   return typeof id === 'string' ? `${call}(${showValue(id, 200)})` : call;
 }
 
-function sourceOf(check: ArgumentCheck, given: Given): RuleSource | undefined {
-  const { expression, every } = given;
+function sourceOf(input: Input, expression: unknown, every: unknown): RuleSource | undefined {
   if (expression === null)
-    check.refuse('expression', null, 'a cron text such as "0 6 * * *"; leave the key out otherwise');
+    input.at('expression').refuse('a cron text such as "0 6 * * *"; leave the key out otherwise');
   if (every === undefined) return expression as RuleSource | undefined;
-  if (expression !== undefined) check.refuse('every', every, 'expression or every, not both');
+  if (expression !== undefined) input.at('every').refuse('expression or every, not both');
   return { every } as RuleSource;
 }
 
-function readJob(check: ArgumentCheck, value: unknown): JobDefinition {
-  const given = value as Partial<JobDefinition> | undefined | null;
-  const isOne =
-    typeof given === 'object' &&
-    given !== null &&
-    typeof given.name === 'string' &&
-    typeof given.version === 'number' &&
-    typeof given.lane === 'string';
-  return isOne ? (given as JobDefinition) : check.refuse('job', value, 'what defineJob() returned');
+function isDefinition(value: unknown): value is JobDefinition {
+  const { name, version, lane } = isPlainObject(value) ? value : {};
+  return typeof name === 'string' && typeof version === 'number' && typeof lane === 'string';
 }
 
-function limitOf(check: ArgumentCheck, value: unknown): number {
-  return (
-    check.optional('limit', value, (path, limit) => check.count(path, limit, 1, MAX_LIMIT)) ?? DEFAULT_LIMIT
-  );
-}
-
-function dateOf(check: ArgumentCheck) {
-  return (path: string, value: unknown): Date =>
-    new Date(check.date(path, value, MAX_TIME_MS, 'a valid Date, from 1970 to 9999'));
-}
-
-function flagOf(check: ArgumentCheck) {
-  return (path: string, value: unknown): boolean =>
-    typeof value === 'boolean' ? value : check.refuse(path, value, 'true, false');
-}
-
-function oneOf<T extends string>(check: ArgumentCheck, allowed: readonly T[]) {
-  return (path: string, value: unknown): T => check.oneOf(path, value, allowed);
-}
-
-function optionsOf(check: ArgumentCheck, given: unknown, keys: readonly string[]): Given {
-  return check.object('options', given === undefined ? {} : given, keys, '');
-}
-
-function checkOf(label: string): ArgumentCheck {
-  return new ArgumentCheck(
-    (path, value, allowed) => new InvalidRecurringOptionError(label, path, value, allowed),
-  );
-}
-
-function readable<T>(label: string, path: string, value: unknown, read: () => T): T {
-  return reading(
-    read,
-    (allowed, cause) => new InvalidRecurringOptionError(label, path, value, allowed, { cause }),
-  );
+function readOptions<Rules extends RulesFor<Rules>>(
+  label: string,
+  given: unknown,
+  rules: Rules,
+): ReadFields<Rules> {
+  return readInput(given, 'options', scheduleRefusal(label), (input) => input.orEmpty().fields(rules));
 }

@@ -1,5 +1,4 @@
 import { type ClusterMessages } from '../../cluster/cluster-messages.js';
-import { reading } from '../../errors/reading.js';
 import {
   InvalidResultOptionError,
   ResultAbandonedError,
@@ -7,9 +6,10 @@ import {
   ResultOfUncommittedError,
   ResultTimeoutError,
 } from '../../errors/result-errors.js';
-import { unknownKey } from '../../errors/wording.js';
-import { abortReason, durationMs, isAborted, isAbortSignal, MAX_DURATION_MS } from '../../input/values.js';
+import { accept, type InputRefusal, readInput, type RulesFor } from '../../input/reader.js';
+import { abortReason, isAborted, isAbortSignal, MAX_DURATION_MS } from '../../input/values.js';
 import { type JobArrival } from '../../intake/transaction-end.js';
+import { type ResultOptions } from '../../jobs/enqueue-options.js';
 import { type TransactionalJobContext } from '../../jobs/job-definition.js';
 import { loggerOf } from '../../logging/line-logger.js';
 import { type EngineEvents } from '../../observability/engine-events.js';
@@ -281,41 +281,26 @@ interface ResultSettings {
 
 const NONE: ResultSettings = { timeoutMs: undefined, signal: undefined };
 
+const RESULT_RULES = {
+  timeout: accept.durationIn(
+    1,
+    MAX_DURATION_MS,
+    `milliseconds or '30s', from 1 ms to ${MAX_DURATION_MS / 86_400_000} days; to wait without a limit leave it out`,
+  ),
+  signal: accept.when(isAbortSignal, 'an AbortSignal'),
+} satisfies RulesFor<ResultOptions>;
+
+/** Options that threw when they were read are not shown. */
+const resultRefusal: InputRefusal = (path, value, allowed, thrown) =>
+  new InvalidResultOptionError(path, thrown ? undefined : value, allowed, thrown);
+
 /** @throws InvalidResultOptionError */
 function resultSettings(options: unknown): ResultSettings {
   if (options === undefined) return NONE;
-  return reading(
-    () => settingsOf(options),
-    (allowed, cause) => new InvalidResultOptionError('options', undefined, allowed, { cause }),
+  const { timeout, signal } = readInput(options, 'options', resultRefusal, (input) =>
+    input.fields(RESULT_RULES, { allowed: '{ timeout, signal }, or nothing' }),
   );
-}
-
-function settingsOf(options: unknown): ResultSettings {
-  if (typeof options !== 'object' || options === null || Array.isArray(options)) {
-    throw new InvalidResultOptionError('options', options, '{ timeout, signal }, or nothing');
-  }
-  const { timeout, signal, ...rest } = options as Readonly<Record<string, unknown>>;
-  for (const [key, value] of Object.entries(rest)) {
-    if (value !== undefined)
-      throw new InvalidResultOptionError(key, value, unknownKey(key, ['timeout', 'signal']));
-  }
-  return { timeoutMs: timeoutOf(timeout), signal: signalOf(signal) };
-}
-
-function timeoutOf(timeout: unknown): number | undefined {
-  if (timeout === undefined) return undefined;
-  const ms = durationMs(timeout);
-  if (ms !== undefined && ms > 0) return ms;
-  throw new InvalidResultOptionError(
-    'timeout',
-    timeout,
-    `milliseconds or '30s', from 1 ms to ${String(MAX_DURATION_MS / 86_400_000)} days; to wait without a limit leave it out`,
-  );
-}
-
-function signalOf(signal: unknown): AbortSignal | undefined {
-  if (signal === undefined || isAbortSignal(signal)) return signal;
-  throw new InvalidResultOptionError('signal', signal, 'an AbortSignal');
+  return { timeoutMs: timeout, signal };
 }
 
 /**
