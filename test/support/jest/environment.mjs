@@ -1,0 +1,48 @@
+/**
+ * One sandbox for all spec files of a jest worker, so that runtime.mjs can keep the packages that are loaded in it. What a
+ * file may leave behind is cleared after it. `npm test -- --env=node` gives each file a sandbox of its own, as jest does.
+ */
+import { AsyncLocalStorage } from 'node:async_hooks';
+import { runInContext } from 'node:vm';
+import { TestEnvironment } from 'jest-environment-node';
+
+/** Each read of a sandbox's global calls out of the engine; that of a constant does not. `Date` is left to fake timers. */
+const CONSTANTS =
+  'Array, Boolean, Buffer, Error, JSON, Map, Math, Number, Object, Promise, Reflect, Set, String, Symbol';
+
+/** Node 20 copies each storage that was ever used to each new promise, and each file loads the library's storages anew. */
+const storages = new Set();
+const { run } = AsyncLocalStorage.prototype;
+AsyncLocalStorage.prototype.run = function (...given) {
+  storages.add(this);
+  return run.apply(this, given);
+};
+
+export default class SharedEnvironment extends TestEnvironment {
+  static #only;
+  #symbols = new Set(Object.getOwnPropertySymbols(this.context));
+
+  constructor(config, context) {
+    if (SharedEnvironment.#only) return SharedEnvironment.#only;
+    super(config, context);
+    runInContext(`const { ${CONSTANTS} } = globalThis;`, this.context);
+    SharedEnvironment.#only = this;
+  }
+
+  async setup() {
+    const { env } = this.global.process;
+    for (const name of Object.keys(env)) delete env[name];
+    Object.assign(env, process.env);
+  }
+
+  async teardown() {
+    this.fakeTimersModern.useRealTimers();
+    this.global.process.removeAllListeners();
+    // Under these the test runner and the library keep what they have once in a process.
+    for (const symbol of Object.getOwnPropertySymbols(this.context)) {
+      if (!this.#symbols.has(symbol)) Reflect.deleteProperty(this.global, symbol);
+    }
+    for (const storage of storages) storage.disable();
+    storages.clear();
+  }
+}
