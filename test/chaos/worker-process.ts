@@ -1,9 +1,10 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import { createInterface } from 'node:readline';
-import { rmSync } from 'node:fs';
-import { join } from 'node:path';
+import { copyFileSync, existsSync, rmSync, symlinkSync } from 'node:fs';
+import { basename, dirname, join } from 'node:path';
 import { fileURLToPath, pathToFileURL } from 'node:url';
 import { compileFolder, type Mutation } from '../support/compile.mjs';
+import { packPeers } from '../support/packed-peers.mjs';
 
 const ROOT = fileURLToPath(new URL('../..', import.meta.url));
 
@@ -13,6 +14,16 @@ export function compileLibrary(name: string, mutations: readonly Mutation[] = []
   rmSync(folder, { recursive: true, force: true });
   compileFolder(join(ROOT, 'lib'), folder, mutations);
   return pathToFileURL(join(folder, 'index.js')).href;
+}
+
+/** Copies a script to the compiled library, where both find the packed peers. Returns the copy's path. */
+function beside(library: string, script: string): string {
+  const folder = dirname(fileURLToPath(library));
+  const modules = join(folder, 'node_modules');
+  const copy = join(folder, basename(script));
+  if (!existsSync(modules)) symlinkSync(packPeers(), modules, 'junction');
+  if (!existsSync(copy)) copyFileSync(script, copy);
+  return copy;
 }
 
 /** Events of the worker script itself, and of the engine in it (lib/observability/engine-events.ts). */
@@ -79,7 +90,7 @@ export class WorkerProcess {
 
   constructor({ library, url, sideUrl, nodeId, options, script = './worker.mjs' }: WorkerOptions) {
     this.nodeId = nodeId;
-    const path = fileURLToPath(new URL(script, import.meta.url));
+    const path = beside(library, fileURLToPath(new URL(script, import.meta.url)));
     this.#child = spawn(process.execPath, [path, url, nodeId, JSON.stringify(options), library, sideUrl], {
       stdio: ['ignore', 'pipe', 'pipe'],
       env: { ...process.env, NODE_OPTIONS: '' },

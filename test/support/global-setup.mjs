@@ -8,6 +8,7 @@ import { dirname, join } from 'node:path';
 import { fileURLToPath, pathToFileURL } from 'node:url';
 import pg from 'pg';
 import { compileFolder, forgetOldCompilations } from './compile.mjs';
+import { packPeers } from './packed-peers.mjs';
 
 const ROOT = join(dirname(fileURLToPath(import.meta.url)), '..', '..');
 /** Fast and forgetful: these data live as long as the run. */
@@ -30,6 +31,7 @@ async function startContainer(image) {
 }
 
 export default async function setup() {
+  packPeers();
   if (process.env.RATCHET_TEST_DATABASE_URL) return;
   if (process.env.RATCHET_TEST_IMAGE) return startContainer(process.env.RATCHET_TEST_IMAGE);
   // Of this run alone: another may be going on.

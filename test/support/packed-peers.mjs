@@ -1,0 +1,83 @@
+/**
+ * Nest, RxJS and TypeORM in one file, for the worker processes that tests start by the hundred: to find and read their
+ * thousand files is most of such a process's work. The code is that of node_modules; the library and `pg` load as ever.
+ */
+import { createHash } from 'node:crypto';
+import { existsSync, mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
+import { createRequire } from 'node:module';
+import { join } from 'node:path';
+import { fileURLToPath } from 'node:url';
+
+const ROOT = fileURLToPath(new URL('../..', import.meta.url));
+const PEERS = ['@nestjs/common', '@nestjs/core', '@nestjs/platform-express', 'rxjs', 'typeorm'];
+const require = createRequire(import.meta.url);
+
+/** `FILES` has, by path, where a file's imports lead and its code. What is not among them is left to Node. */
+const LOADER = `
+const loaded = new Map();
+module.exports = function load(path) {
+  if (!loaded.has(path)) {
+    const [imports, run] = FILES[path];
+    const own = { exports: {} };
+    const get = (name) => (imports[name] ? load(imports[name]) : require('node:module').createRequire(path)(name));
+    loaded.set(path, own);
+    run.call(own.exports, own, own.exports, get, path, require('node:path').dirname(path));
+  }
+  return loaded.get(path).exports;
+};`;
+
+/** Returns a folder to use as `node_modules`. It is made once for these versions. */
+export function packPeers() {
+  const hash = createHash('sha256')
+    .update(ROOT)
+    .update(readFileSync(fileURLToPath(import.meta.url)));
+  for (const peer of PEERS) hash.update(readFileSync(join(ROOT, 'node_modules', peer, 'package.json')));
+  const folder = join(ROOT, '.ratchet', `peers-${hash.digest('hex').slice(0, 12)}`);
+  if (existsSync(folder)) return folder;
+  // Another run may be at it too.
+  const own = `${folder}.${process.pid}`;
+  write(own);
+  if (existsSync(folder)) rmSync(own, { recursive: true });
+  else renameSync(own, folder);
+  return folder;
+}
+
+function write(folder) {
+  const files = new Map();
+  for (const peer of PEERS) collect(require.resolve(peer), files);
+  const pack = join(folder, 'pack.cjs');
+  mkdirSync(folder, { recursive: true });
+  writeFileSync(pack, `const FILES = {\n${[...files.values()].join(',\n')}\n};${LOADER}`);
+  for (const peer of PEERS) {
+    const entry = require.resolve(peer);
+    const names = Object.keys(require(pack)(entry));
+    mkdirSync(join(folder, peer), { recursive: true });
+    writeFileSync(join(folder, peer, 'package.json'), '{ "type": "module", "exports": "./index.js" }');
+    writeFileSync(
+      join(folder, peer, 'index.js'),
+      `import { createRequire } from 'node:module';
+       const load = createRequire(import.meta.url)('${peer.replace(/[^/]+/g, '..')}/pack.cjs');
+       export const { ${names.join(', ')} } = load(${JSON.stringify(entry)});`,
+    );
+  }
+}
+
+function collect(path, files) {
+  if (files.has(path)) return;
+  files.set(path, '');
+  const { code } = require('@swc/core').transformSync(readFileSync(path, 'utf8'), {
+    isModule: 'unknown',
+    jsc: { target: 'esnext', minify: { compress: false, mangle: false } },
+    module: { type: 'commonjs' },
+    minify: true,
+  });
+  const imports = {};
+  for (const [, name] of code.matchAll(/\brequire\("([^"]+)"\)/g)) {
+    if (!name.startsWith('.') && !PEERS.some((peer) => `${name}/`.startsWith(`${peer}/`))) continue;
+    imports[name] = createRequire(path).resolve(name);
+    collect(imports[name], files);
+  }
+  // In parentheses a function is compiled at once, and not read twice.
+  const run = `(function (module, exports, require, __filename, __dirname) {${code}\n})`;
+  files.set(path, `${JSON.stringify(path)}: [${JSON.stringify(imports)}, ${run}]`);
+}
