@@ -3,7 +3,7 @@ import { randomUUID } from 'node:crypto';
 import { type DataSource, type EntityManager } from 'typeorm';
 import { defineJob } from '../../lib/jobs/define-job.js';
 import { type EnqueueOptions, type JobHandle } from '../../lib/jobs/enqueue-options.js';
-import { createRatchetDatabase, type RatchetDatabase, somebodyWaitsForALock } from './ratchet-database.js';
+import { createRatchetDatabase, type RatchetDatabase } from './ratchet-database.js';
 import { TYPEORM_VERSIONS } from './typeorm-versions.js';
 
 const Note = defineJob<{ n: number }>('note');
@@ -217,7 +217,7 @@ describe.each(TYPEORM_VERSIONS)('enqueue in a transaction of TypeORM $version', 
           await buy(tx);
           return outcome;
         });
-        await somebodyWaitsForALock(app.database);
+        await app.database.somebodyWaits();
         await (end === 'commits' ? first.commitTransaction() : first.rollbackTransaction());
         await first.release();
         const handle = await second;

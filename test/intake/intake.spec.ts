@@ -8,7 +8,7 @@ import { JobMaker } from '../../lib/scheduler/job-maker.js';
 import { type Inserted, type JobStore, type NewJob } from '../../lib/store/job-store.js';
 import { StoreError } from '../../lib/store/store-fault.js';
 import { noResults } from '../support/results.js';
-import { createRatchetDatabase, type RatchetDatabase, somebodyWaitsForALock } from './ratchet-database.js';
+import { createRatchetDatabase, type RatchetDatabase } from './ratchet-database.js';
 
 const Note = defineJob<{ n: number }>('note');
 const Parent = defineJob('parent');
@@ -182,7 +182,7 @@ describe('Intake on a database', () => {
             app.scheduler.enqueue(Note, { n }, n % 100 === 0 ? { businessKey: `${round}/${n}` } : {}),
           ),
         );
-        await somebodyWaitsForALock(app.database);
+        await app.database.somebodyWaits();
         expect(await app.database.terminateBackends()).toBeGreaterThan(0);
         await blocker.query('commit');
         const handles = await wave;

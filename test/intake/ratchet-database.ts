@@ -9,7 +9,7 @@ import { PostgresJobStore } from '../../lib/postgres/postgres-job-store.js';
 import { SchedulerChildIntake } from '../../lib/scheduler/child-intake.js';
 import { JobMaker } from '../../lib/scheduler/job-maker.js';
 import { JobScheduler } from '../../lib/scheduler/job-scheduler.js';
-import { createTestDatabase, type TestDatabase } from '../support/database.js';
+import { createTestDatabase } from '../support/database.js';
 import { resultWaiter } from '../support/results.js';
 import { TYPEORM_VERSIONS } from './typeorm-versions.js';
 
@@ -65,9 +65,3 @@ export async function createRatchetDatabase(
 }
 
 export type RatchetDatabase = Awaited<ReturnType<typeof createRatchetDatabase>>;
-
-/** Resolves when a session of the database waits for a lock. */
-export async function somebodyWaitsForALock(database: TestDatabase): Promise<void> {
-  const waiting = `select 1 from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'`;
-  while ((await database.query(waiting)).length === 0);
-}

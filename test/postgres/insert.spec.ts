@@ -28,14 +28,6 @@ const count = async (where: string, parameters: unknown[] = []): Promise<number>
     )[0]?.n,
   );
 
-/** Waits until somebody waits for a lock in our database. */
-async function somebodyWaits(): Promise<void> {
-  for (;;) {
-    const rows = await database.query(`select 1 from pg_locks where not granted`);
-    if (rows.length > 0) return;
-  }
-}
-
 describe('insert', () => {
   it('takes thousands of jobs in one call, of every kind of key, in call order', async () => {
     const jobs = Array.from({ length: 5_000 }, (_, index) =>
@@ -192,7 +184,7 @@ describe('insert', () => {
     const businessKey = uuidv7();
     await store.insert([newJob({ businessKey })], transaction);
     const waiting = store.insert([newJob({ businessKey })]);
-    await somebodyWaits();
+    await database.somebodyWaits();
     await other.query('rollback');
     expect((await waiting)[0]?.outcome).toBe('created');
   });

@@ -185,7 +185,7 @@ describe('rescueLost', () => {
     await flight.query('begin');
     await flight.query('select 1 from ratchet.bucket where id = $1 for share', [bucket.id]);
     const rescued = rescue(watcher);
-    while ((await database.query(`select 1 from pg_locks where not granted`)).length === 0);
+    await database.somebodyWaits();
     await flight.query(
       `update ratchet.job set status = 1, bucket = $1, claim_seq = 1, begun_at = now(), executions = 1 where id = $2`,
       [bucket.id, job.id],
@@ -365,7 +365,7 @@ describe('removeNode', () => {
     await flight.query('begin');
     await flight.query('select 1 from ratchet.bucket where id = $1 for share', [bucket.id]);
     const removed = store.removeNode(node);
-    while ((await database.query(`select 1 from pg_locks where not granted`)).length === 0);
+    await database.somebodyWaits();
     await flight.query(
       `update ratchet.job set status = 1, bucket = $1, claim_seq = 1, begun_at = now(), executions = 1 where id = $2`,
       [bucket.id, job.id],

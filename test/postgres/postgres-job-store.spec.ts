@@ -66,7 +66,7 @@ describe('setBucketStatus', () => {
     await exchange.query('select 1 from ratchet.bucket where id = $1 for share', [bucket.id]);
     let moved = false;
     const change = store.setBucketStatus(bucket, 'active', 'ready_to_delete').then((yes) => (moved = yes));
-    while ((await database.query('select 1 from pg_locks where not granted')).length === 0);
+    await database.somebodyWaits();
     expect(moved).toBe(false);
     await exchange.query('commit');
     expect(await change).toBe(true);

@@ -16,12 +16,6 @@ afterAll(async () => {
   await database.drop();
 });
 
-async function lockWaits(): Promise<void> {
-  for (;;) {
-    if ((await database.query(`select 1 from pg_locks where not granted`)).length > 0) return;
-  }
-}
-
 describe('rescueOwn', () => {
   it('takes back thousands of claims in chunks and deletes the buckets', async () => {
     const node = await registerTestNode(store, 'many');
@@ -48,7 +42,7 @@ describe('rescueOwn', () => {
     await other.query('begin');
     await other.query('select 1 from ratchet.job where id = $1 for update', [job.id]);
     const rescue = store.rescueOwn(await registerTestNode(store, 'locked'), 3);
-    await lockWaits();
+    await database.somebodyWaits();
     await other.query('commit');
     expect(await rescue).toEqual({ buckets: 1, recovered: 1, failed: 0 });
   });
@@ -67,7 +61,7 @@ describe('rescueOwn', () => {
       [bucket.id, job.id],
     );
     const rescue = store.rescueOwn(await registerTestNode(store, 'flight'), 3);
-    await lockWaits();
+    await database.somebodyWaits();
     await other.query('commit');
     expect(await rescue).toEqual({ buckets: 1, recovered: 1, failed: 0 });
   });
@@ -112,7 +106,7 @@ describe('rescueOrphans', () => {
     await other.query('begin');
     await other.query('select 1 from ratchet.job where id = $1 for update', [claimed[0]!.id]);
     const rescue = store.rescueOrphans(3);
-    await lockWaits();
+    await database.somebodyWaits();
     await other.query('commit');
     expect(await rescue).toEqual({ buckets: 1, recovered: 2_500, failed: 0 });
     expect(await store.rescueOrphans(3)).toEqual({ buckets: 0, recovered: 0, failed: 0 });

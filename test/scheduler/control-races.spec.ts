@@ -2,11 +2,7 @@ import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import { uuidv7 } from 'uuidv7';
 import { defineJob } from '../../lib/jobs/define-job.js';
 import { type JobScheduler } from '../../lib/scheduler/job-scheduler.js';
-import {
-  createRatchetDatabase,
-  type RatchetDatabase,
-  somebodyWaitsForALock,
-} from '../intake/ratchet-database.js';
+import { createRatchetDatabase, type RatchetDatabase } from '../intake/ratchet-database.js';
 
 const Note = defineJob('note');
 
@@ -43,7 +39,7 @@ describe('an action that meets a change under way', () => {
     await other.query('begin');
     await other.query(change, [id]);
     const acting = act(app.scheduler);
-    await somebodyWaitsForALock(app.database);
+    await app.database.somebodyWaits();
     await other.query('commit');
     return acting;
   }

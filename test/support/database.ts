@@ -1,5 +1,6 @@
 import { randomBytes } from 'node:crypto';
 import pg from 'pg';
+import { until } from './until.js';
 
 /** A database of its own for a test file, on the run's server. */
 export interface TestDatabase {
@@ -11,6 +12,8 @@ export interface TestDatabase {
   connect(): Promise<pg.Client>;
   /** Ends every other session of the database, as a failover or an administrator would. */
   terminateBackends(applicationLike?: string): Promise<number>;
+  /** Resolves when a session of this database waits for a lock. */
+  somebodyWaits(): Promise<void>;
   drop(): Promise<void>;
 }
 
@@ -62,6 +65,10 @@ export async function createTestDatabase(encoding?: string): Promise<TestDatabas
         );
         return rowCount ?? 0;
       });
+    },
+    somebodyWaits() {
+      const waiting = `select from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'`;
+      return until(async () => (await pool.query(waiting)).rows.length > 0);
     },
     async drop() {
       await Promise.all(clients.map((client) => client.end().catch(() => {})));
