@@ -33,6 +33,10 @@ export default {
   globalSetup: '<rootDir>/test/support/global-setup.mjs',
   globalTeardown: '<rootDir>/test/support/global-teardown.mjs',
   setupFilesAfterEnv: ['<rootDir>/test/support/setup.ts'],
-  maxWorkers: 2,
+  testSequencer: '<rootDir>/test/support/jest/sequencer.mjs',
+  // Also on two cores: a file waits about half of its time, for graces, backoffs and schedules.
+  maxWorkers: 4,
+  // Node does not free the ES modules of a sandbox.
+  workerIdleMemoryLimit: '700MB',
   testTimeout: 30000,
 };

@@ -22,8 +22,8 @@ export function fleetProperty(
 }
 
 /**
- * `RATCHET_PROPERTY_RUNS`: how many; `RATCHET_PROPERTY_SEED` and `RATCHET_PROPERTY_PATH`: those of a report. Without a seed the first
- * failure is reported as it is; with one it is made smaller first, which takes its time.
+ * `RATCHET_PROPERTY_RUNS`: how many; `RATCHET_PROPERTY_SEED` and `RATCHET_PROPERTY_PATH`: those of a report. Without them the first
+ * failure is reported as it is; with a seed it is made smaller first, which takes its time.
  */
 export function propertySettings(): {
   numRuns: number;

@@ -4,7 +4,8 @@ import { NestFactory } from '@nestjs/core';
 import { defineJob, JobScheduler, RatchetBuckets, RatchetModule } from 'nestjs-ratchet';
 import { auditBuckets } from '../support/bucket-audit.js';
 import { type Mutation } from '../support/compile.mjs';
-import { createTestDatabase, type TestDatabase } from '../support/database.js';
+import { type TestDatabase } from '../support/database.js';
+import { createMigratedDatabase } from '../support/migrated-database.js';
 import { createSideTables, type Finding, judge, type Known, watchMembership } from './history-checker.js';
 import { Network } from './network.js';
 import { type OwnServer } from './own-server.js';
@@ -159,7 +160,7 @@ export class ChaosFixture {
   }
 
   async #open(): Promise<void> {
-    this.database = await createTestDatabase();
+    this.database = await createMigratedDatabase();
     await createSideTables(this.database);
     @Module({ imports: [RatchetModule.forRoot({ connection: this.database.url, worker: false })] })
     class Client {}

@@ -5,7 +5,8 @@ import { Test } from '@nestjs/testing';
 import { Job, RatchetModule, type RatchetModuleOptions } from 'nestjs-ratchet';
 import { RatchetHealthIndicator, RatchetHealthModule } from 'nestjs-ratchet/health';
 import { EngineEvents } from '../../lib/observability/engine-events.js';
-import { createTestDatabase, type TestDatabase } from '../support/database.js';
+import { type TestDatabase } from '../support/database.js';
+import { createMigratedDatabase } from '../support/migrated-database.js';
 import { deferred } from '../support/engine-node.js';
 
 @Controller('health')
@@ -104,7 +105,7 @@ export class HealthFixture {
 
   constructor() {
     beforeEach(async () => {
-      this.database = await createTestDatabase();
+      this.database = await createMigratedDatabase();
     });
     afterEach(async () => {
       for (const close of this.#closing.splice(0).reverse()) await close();

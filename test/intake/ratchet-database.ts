@@ -9,7 +9,7 @@ import { PostgresJobStore } from '../../lib/postgres/postgres-job-store.js';
 import { SchedulerChildIntake } from '../../lib/scheduler/child-intake.js';
 import { JobMaker } from '../../lib/scheduler/job-maker.js';
 import { JobScheduler } from '../../lib/scheduler/job-scheduler.js';
-import { createTestDatabase } from '../support/database.js';
+import { createMigratedDatabase } from '../support/migrated-database.js';
 import { resultWaiter } from '../support/results.js';
 import { TYPEORM_VERSIONS } from './typeorm-versions.js';
 
@@ -17,7 +17,7 @@ import { TYPEORM_VERSIONS } from './typeorm-versions.js';
 export async function createRatchetDatabase(
   options: { make?: (url: string) => DataSource; ambient?: () => unknown } = {},
 ) {
-  const database = await createTestDatabase();
+  const database = await createMigratedDatabase();
   const source = (options.make ?? TYPEORM_VERSIONS[0].make)(database.url);
   await source.initialize();
   const store = new PostgresJobStore({

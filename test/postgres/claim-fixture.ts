@@ -1,7 +1,8 @@
 import { afterEach, beforeEach, expect } from '@jest/globals';
 import { type PostgresJobStore } from '../../lib/postgres/postgres-job-store.js';
 import { type BucketRef, type ClaimedJob, type ExchangeAnswer } from '../../lib/store/job-store.js';
-import { createTestDatabase, type TestDatabase } from '../support/database.js';
+import { type TestDatabase } from '../support/database.js';
+import { createMigratedDatabase } from '../support/migrated-database.js';
 import { createStore, newJob, registerTestNode, turn } from '../support/store.js';
 import { until } from '../support/until.js';
 import { Wire } from '../support/wire.js';
@@ -15,7 +16,7 @@ export class ClaimFixture {
 
   constructor() {
     beforeEach(async () => {
-      this.database = await createTestDatabase();
+      this.database = await createMigratedDatabase();
       this.wire = new Wire(this.database.url);
       this.store = createStore(this.database.url, { engine: this.wire.config });
       await this.store.open();

@@ -24,7 +24,8 @@ export function serverUrl(): string {
   return url;
 }
 
-async function admin<T>(work: (client: pg.Client) => Promise<T>): Promise<T> {
+/** Works on a connection to the server, outside of any test's database. */
+export async function admin<T>(work: (client: pg.Client) => Promise<T>): Promise<T> {
   const client = new pg.Client({ connectionString: serverUrl() });
   await client.connect();
   try {
@@ -34,10 +35,18 @@ async function admin<T>(work: (client: pg.Client) => Promise<T>): Promise<T> {
   }
 }
 
-export async function createTestDatabase(encoding?: string): Promise<TestDatabase> {
+/** An empty one. */
+export function createTestDatabase(encoding?: string): Promise<TestDatabase> {
+  return create(encoding === undefined ? '' : `encoding '${encoding}' locale 'C' template template0`);
+}
+
+export function copyTestDatabase(template: string): Promise<TestDatabase> {
+  return create(`template ${template}`);
+}
+
+async function create(how: string): Promise<TestDatabase> {
   const name = `t_${randomBytes(6).toString('hex')}`;
-  const encoded = encoding === undefined ? '' : ` encoding '${encoding}' locale 'C' template template0`;
-  await admin((client) => client.query(`create database ${name}${encoded}`));
+  await admin((client) => client.query(`create database ${name} ${how}`));
   const url = new URL(serverUrl());
   url.pathname = `/${name}`;
   const pool = new pg.Pool({ connectionString: url.href, max: 2, application_name: 'ratchet-test' });

@@ -2,6 +2,7 @@
  * One PostgreSQL server for the whole run: RATCHET_TEST_DATABASE_URL when it is set, else the library's own embedded one, so
  * that it also starts where only root can enter (a clone below /root).
  */
+import { randomBytes } from 'node:crypto';
 import { chmod, mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
@@ -30,9 +31,21 @@ async function startContainer(image) {
   globalThis.__RATCHET_STOP__ = () => container.stop();
 }
 
+/** That of migrated-database.ts, from a server that outlives the run. */
+async function dropTemplate() {
+  const client = new pg.Client({ connectionString: process.env.RATCHET_TEST_DATABASE_URL });
+  await client.connect();
+  await client.query(`drop database if exists ${process.env.RATCHET_TEST_TEMPLATE}`);
+  await client.end();
+}
+
 export default async function setup() {
   packPeers();
-  if (process.env.RATCHET_TEST_DATABASE_URL) return;
+  process.env.RATCHET_TEST_TEMPLATE = `t_template_${randomBytes(6).toString('hex')}`;
+  if (process.env.RATCHET_TEST_DATABASE_URL) {
+    globalThis.__RATCHET_STOP__ = dropTemplate;
+    return;
+  }
   if (process.env.RATCHET_TEST_IMAGE) return startContainer(process.env.RATCHET_TEST_IMAGE);
   // Of this run alone: another may be going on.
   forgetOldCompilations();

@@ -2,7 +2,8 @@ import { afterEach, beforeEach } from '@jest/globals';
 import { type INestApplicationContext, Module, type ModuleMetadata, type Type } from '@nestjs/common';
 import { NestFactory } from '@nestjs/core';
 import { Job, type JobContext, JobScheduler, RatchetModule, type RatchetModuleOptions } from 'nestjs-ratchet';
-import { createTestDatabase, type TestDatabase } from './database.js';
+import { type TestDatabase } from './database.js';
+import { createMigratedDatabase } from './migrated-database.js';
 import { captureLogs } from './engine-node.js';
 
 type Handlers = Record<string, (payload: never, context: JobContext) => unknown>;
@@ -16,7 +17,7 @@ export class HandlerApps {
 
   constructor() {
     beforeEach(async () => {
-      this.database = await createTestDatabase();
+      this.database = await createMigratedDatabase();
       this.#logs = captureLogs();
     });
     afterEach(async () => {

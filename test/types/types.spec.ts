@@ -6,6 +6,9 @@ import ts from 'typescript';
 const here = import.meta.dirname;
 const root = join(here, '../..');
 
+/** What the files import is the same each time, and much. */
+const parsed = new Map<string, ts.SourceFile | undefined>();
+
 function compile(file: string, edit: (source: string) => string = (source) => source): ts.Diagnostic[] {
   const config = ts.getParsedCommandLineOfConfigFile(
     join(root, 'tsconfig.json'),
@@ -23,6 +26,11 @@ function compile(file: string, edit: (source: string) => string = (source) => so
   const host = ts.createCompilerHost(options);
   const readFile = host.readFile.bind(host);
   host.readFile = (name) => (name === path ? edit(readFileSync(path, 'utf8')) : readFile(name));
+  const parse = host.getSourceFile.bind(host);
+  host.getSourceFile = (name, ...how) => {
+    if (name === path || !parsed.has(name)) parsed.set(name, parse(name, ...how));
+    return parsed.get(name);
+  };
   const program = ts.createProgram([path], options, host);
   return ts
     .getPreEmitDiagnostics(program, program.getSourceFile(path))

@@ -1,5 +1,6 @@
 import { afterAll, afterEach, beforeAll } from '@jest/globals';
-import { createTestDatabase, type TestDatabase } from '../support/database.js';
+import { type TestDatabase } from '../support/database.js';
+import { createMigratedDatabase } from '../support/migrated-database.js';
 import { captureLogs, createPostgresNode, type EngineNodeOptions } from '../support/engine-node.js';
 
 export type Node = Awaited<ReturnType<typeof createPostgresNode>>;
@@ -17,7 +18,7 @@ export function engineFixture(): EngineFixture {
   const nodes: Node[] = [];
   const logs = captureLogs();
   beforeAll(async () => {
-    database = await createTestDatabase();
+    database = await createMigratedDatabase();
   });
   afterEach(async () => {
     await Promise.all(nodes.splice(0).map((node) => node.runtime.close()));

@@ -9,7 +9,8 @@ import { JobStore } from '../../lib/store/job-store.js';
 import { SystemClock } from '../../lib/timing/clock.js';
 import { HandlerTransactions } from '../../lib/worker/execution/handler-transactions.js';
 import { ended } from '../module/app.js';
-import { createTestDatabase, type TestDatabase } from '../support/database.js';
+import { type TestDatabase } from '../support/database.js';
+import { createMigratedDatabase } from '../support/migrated-database.js';
 
 export interface TransactionalApp {
   readonly app: TestingModule;
@@ -31,7 +32,7 @@ export class TransactionalFixture {
   readonly #open: { app: TestingModule; source: DataSource }[] = [];
 
   async open(): Promise<void> {
-    this.database = await createTestDatabase();
+    this.database = await createMigratedDatabase();
     await this.database.query('create table note (text text)');
   }
 

@@ -5,7 +5,8 @@ import {
   type PostgresCoordinatorOptions,
 } from '../../../lib/cluster/coordinators/postgres-coordinator.js';
 import { type PostgresJobStore } from '../../../lib/postgres/postgres-job-store.js';
-import { createTestDatabase, type TestDatabase } from '../../support/database.js';
+import { type TestDatabase } from '../../support/database.js';
+import { createMigratedDatabase } from '../../support/migrated-database.js';
 import { createFlakyNetwork, type FlakyNetwork } from '../../support/flaky-network.js';
 import { createStore, registerTestNode } from '../../support/store.js';
 
@@ -41,7 +42,7 @@ export class PostgresFixture {
   ) {}
 
   static async create(): Promise<PostgresFixture> {
-    const database = await createTestDatabase();
+    const database = await createMigratedDatabase();
     const fixture = new PostgresFixture(database, await createFlakyNetwork(database.url));
     const store = fixture.store();
     await store.open();

@@ -8,7 +8,8 @@ import {
   type ScheduleSpec,
 } from '../../../lib/store/schedule-store.js';
 import { StoreError, type StoreFaultKind } from '../../../lib/store/store-fault.js';
-import { createTestDatabase, type TestDatabase } from '../../support/database.js';
+import { type TestDatabase } from '../../support/database.js';
+import { createMigratedDatabase } from '../../support/migrated-database.js';
 import { createStore } from '../../support/store.js';
 
 /** Both stores on a database, and the levers that tests of schedules need. */
@@ -32,7 +33,7 @@ export class ScheduleFixture {
   }
 
   static async open(): Promise<ScheduleFixture> {
-    const database = await createTestDatabase();
+    const database = await createMigratedDatabase();
     const store = createStore(database.url);
     await store.open();
     return new ScheduleFixture(database, store, new PostgresScheduleStore(store));

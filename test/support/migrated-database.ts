@@ -1,0 +1,19 @@
+/** For fixtures that take a new database for each test: to copy the schema costs a fraction of what its migrations do. */
+import { admin, copyTestDatabase, createTestDatabase, type TestDatabase } from './database.js';
+import { createStore } from './store.js';
+
+/** A database in which the library has migrated the schema `ratchet`, and done nothing else. */
+export async function createMigratedDatabase(): Promise<TestDatabase> {
+  // Named by the global setup; the first who needs it on a server makes it.
+  const template = process.env['RATCHET_TEST_TEMPLATE']!;
+  await admin(async (client) => {
+    await client.query('select pg_advisory_lock(hashtext($1))', [template]);
+    if ((await client.query('select from pg_database where datname = $1', [template])).rowCount) return;
+    const { name, url } = await createTestDatabase();
+    const store = createStore(url);
+    await store.open();
+    await store.close();
+    await client.query(`alter database ${name} rename to ${template}`);
+  });
+  return copyTestDatabase(template);
+}
