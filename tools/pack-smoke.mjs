@@ -4,9 +4,9 @@
  */
 import { fork } from 'node:child_process';
 import { existsSync } from 'node:fs';
-import { chmod, cp, mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
+import { chmod, cp, mkdir, mkdtemp, readdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
-import { join } from 'node:path';
+import { dirname, join } from 'node:path';
 import { transform } from '@swc/core';
 import ts from 'typescript';
 import { Checks, pack, ROOT, run } from './packed.mjs';
@@ -19,6 +19,8 @@ const data = await mkdtemp(join(tmpdir(), 'ratchet-smoke-'));
 const checks = new Checks();
 /** The entries that are for users of optional peers. */
 const OPTIONAL_OF = { './class-validator': ['class-transformer', 'class-validator'] };
+/** The pages that are about the source, which the package leaves out. Only they may link to it. */
+const ABOUT_SOURCE = ['docs/architecture.md', 'docs/guarantees.md'];
 
 async function install() {
   await rm(home, { recursive: true, force: true });
@@ -68,6 +70,27 @@ async function contents() {
     const undeclared = needed.filter((module) => ![...known, ...own].includes(module));
     checks.equal('and nothing that is not declared', undeclared.join(), '');
   }
+}
+
+async function manual() {
+  const docs = (await readdir(join(ROOT, 'docs'), { recursive: true })).map((name) => `docs/${name}`);
+  const pages = ['README.md', 'CHANGELOG.md', ...docs.filter((name) => name.endsWith('.md'))];
+  const isPacked = (file) => existsSync(join(installed, file));
+  checks.equal(
+    'the tarball holds every page of the manual',
+    pages.filter((page) => !isPacked(page)).join(),
+    '',
+  );
+  const dead = [];
+  for (const page of pages.filter(isPacked)) {
+    const text = await readFile(join(installed, page), 'utf8');
+    for (const [, target] of text.matchAll(/\]\((?!https?:)([^)#\s]+)/g)) {
+      const file = join(dirname(page), target);
+      const isSource = ABOUT_SOURCE.includes(page) && existsSync(join(ROOT, file));
+      if (!isPacked(file) && !isSource) dead.push(`${page}: ${target}`);
+    }
+  }
+  checks.equal('and what their links lead to', dead.join(), '');
 }
 
 function peers() {
@@ -198,6 +221,7 @@ async function signals() {
 try {
   await resolutions(await install());
   await contents();
+  await manual();
   await loads();
   await classes();
   await withoutTerminus();

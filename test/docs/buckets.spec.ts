@@ -1,8 +1,6 @@
-import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
-import { migrationSql } from '../../lib/postgres/migrations/migration-sql.js';
+import { describe, expect, it } from '@jest/globals';
 import { BUCKET_ENDS, BUCKET_TRANSITIONS } from '../../lib/store/bucket-transitions.js';
-import { createTestDatabase, type TestDatabase } from '../support/database.js';
-import { readPage, snippetsOf } from './markdown.js';
+import { readPage } from './markdown.js';
 
 const PAGE = 'docs/buckets.md';
 
@@ -22,25 +20,7 @@ describe('docs/buckets.md', () => {
       expect(page).toContain(`| \`${status}\` `);
     }
     for (const actor of new Set(BUCKET_TRANSITIONS.map(({ by }) => by))) {
-      expect(page).toMatch(new RegExp(`\\| (the|a) ${actor} `));
+      expect(page).toContain(`**${actor}**`);
     }
-  });
-
-  describe('its SQL', () => {
-    let database: TestDatabase;
-    beforeAll(async () => {
-      database = await createTestDatabase();
-      await database.query(migrationSql('ratchet'));
-      await database.query(
-        `insert into ratchet.bucket (id, node_id, node_epoch, lane, status) values (gen_random_uuid(), 'a', 1, 'mail', 'lost')`,
-      );
-    });
-    afterAll(() => database.drop());
-
-    it('runs', async () => {
-      const [snippet, ...more] = snippetsOf(PAGE, 'sql');
-      expect(more).toEqual([]);
-      expect(await database.query(snippet!.code)).toMatchObject([{ node_id: 'a', status: 'lost' }]);
-    });
   });
 });

@@ -45,7 +45,7 @@ function optionPaths(file: string, typeName: string): Set<string> {
       .getProperties()
       .filter((property) =>
         property.declarations?.every((node) =>
-          /\/lib\/(ratchet\.(options|extras|ports)|jobs\/backoff)/.test(node.getSourceFile().fileName),
+          /\/lib\/(options\/options|module\/ports|jobs\/backoff)/.test(node.getSourceFile().fileName),
         ),
       );
   }
@@ -59,8 +59,8 @@ describe('docs/configuration.md', () => {
   beforeAll(() => {
     rows = new Map(
       tableRows(readPage('docs/configuration.md'))
-        .filter((cells) => cells.length === 4 && cells[0] !== 'option')
-        .map(([option = '', , fallback = '']) => [unquote(option), fallback]),
+        .filter((cells) => cells[0] !== 'Option')
+        .map(([option = '', fallback = '']) => [unquote(option), fallback]),
     );
   });
 

@@ -25,7 +25,7 @@ function errorsInCode(): ErrorInCode[] {
 }
 
 const documented = tableRows(readPage('docs/errors.md'))
-  .filter(([code]) => code !== 'code')
+  .filter(([code]) => code !== 'Code')
   .map(([code = '', happened = '']) => ({
     code: /`([A-Z_]+)`/.exec(code)?.[1],
     retryable: code.includes('(retry)'),

@@ -1,10 +1,7 @@
-import { existsSync, readFileSync } from 'node:fs';
+import { existsSync } from 'node:fs';
 import { dirname, join, relative } from 'node:path';
 import { describe, expect, it } from '@jest/globals';
 import { pages, readPage, ROOT } from './markdown.js';
-
-/** Pages on which a link to a test is called what the test is. */
-const TEST_NAMING = ['README.md', 'docs/recurring/contract.md'];
 
 interface Link {
   readonly text: string;
@@ -46,15 +43,15 @@ describe('links of README and docs', () => {
     expect(dead).toEqual([]);
   });
 
-  it('to tests name a test that is there', () => {
-    const named = all.filter(
-      ({ page, file }) => TEST_NAMING.includes(page) && /\.spec\.ts$|-contract\.ts$/.test(file),
-    );
-    expect(named.length).toBeGreaterThan(8);
-    const missing = named.filter(({ file, text }) => {
-      const source = existsSync(join(ROOT, file)) ? readFileSync(join(ROOT, file), 'utf8') : '';
-      return !source.replaceAll("\\'", "'").includes(`'${text}'`) && !source.includes(`"${text}"`);
-    });
-    expect(missing).toEqual([]);
+  it('reach every page from README', () => {
+    const reached = new Set(['README.md']);
+    for (const page of reached) for (const link of all) if (link.page === page) reached.add(link.file);
+    expect(pages().filter((page) => !reached.has(page))).toEqual([]);
+  });
+
+  it('to the tests of a guarantee quote a title that is there', () => {
+    const named = all.filter(({ page, file }) => page === 'docs/guarantees.md' && file.endsWith('.ts'));
+    expect(named.length).toBeGreaterThan(30);
+    expect(named.filter(({ file, text }) => !readPage(file).includes(text))).toEqual([]);
   });
 });

@@ -1,5 +1,6 @@
 import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
+import { frameOf } from './given.js';
 
 export const ROOT = join(import.meta.dirname, '..', '..');
 
@@ -13,7 +14,7 @@ export interface Snippet {
   /** What follows the language on the fence: `main` starts something when it is loaded, `spec` is a test. */
   readonly mark: string;
   readonly code: string;
-  /** The whole file: a comment just before the fence may hold what a reader does not need, with `//snippet` where the code goes. */
+  /** The whole file: the code in its frame (given.ts), after what a comment `<!-- ts … -->` just before the fence adds. */
   readonly source: string;
   /** Of the first line of code in `source`, from 0. */
   readonly offset: number;
@@ -40,7 +41,8 @@ export function snippetsOf(page: string, language: string): Snippet[] {
     .filter((match) => match[2] === language)
     .map((match) => {
       const code = match[4] ?? '';
-      const [head = '', tail = ''] = (match[1] ?? '').split(/^ *\/\/snippet\n/m);
+      const [frame, tail] = frameOf(code);
+      const head = (match[1] ?? '') + frame;
       const before = text.slice(0, match.index + match[0].indexOf('```' + language));
       return {
         page,

@@ -19,9 +19,9 @@ function fillIn(sql: string): string {
   return Object.entries(VARIABLES).reduce((text, [name, value]) => text.replaceAll(name, value()), sql);
 }
 
-const snippets = snippetsOf('docs/operations.md', 'sql');
+const snippets = ['docs/troubleshooting.md', 'docs/operations.md'].flatMap((page) => snippetsOf(page, 'sql'));
 
-describe('SQL of docs/operations.md', () => {
+describe('SQL of docs/troubleshooting.md and docs/operations.md', () => {
   let database: TestDatabase;
 
   beforeAll(async () => {

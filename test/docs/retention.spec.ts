@@ -26,14 +26,15 @@ describe(PAGE, () => {
     },
   );
 
-  it('has its SQL', () => expect(snippets.length).toBe(3));
+  it('has its SQL', () => expect(snippets.length).toBe(2));
 
   it('tells history by all its days', async () => {
-    const [, byDay] = snippets;
+    const [sizes] = snippets;
     const [{ days } = { days: 0 }] = await database.query<{ days: number }>(
       `select count(*)::int as days from pg_inherits where inhparent = 'ratchet.job_history'::regclass`,
     );
-    expect(await database.query(byDay?.code ?? '')).toHaveLength(days);
+    const tables = await database.query<{ relname: string }>(sizes?.code ?? '');
+    expect(tables.filter(({ relname }) => relname.startsWith('job_history_'))).toHaveLength(days);
   });
 
   it('names the defaults', () => {

@@ -4,9 +4,10 @@ import { transform } from '@swc/core';
 import { beforeAll, describe, expect, it } from '@jest/globals';
 import ts from 'typescript';
 import { pages, ROOT, snippetsOf, writeSnippets, type Snippet, type SnippetFile } from './markdown.js';
+import { migrationSnippets } from './migration.js';
 
 const snippets = writeSnippets(
-  pages().flatMap((page) => snippetsOf(page, 'ts')),
+  [...pages().flatMap((page) => snippetsOf(page, 'ts')), ...migrationSnippets()],
   'snippets',
 );
 const titled = snippets.map((snippet) => [`${snippet.page}:${snippet.line}`, snippet] as const);
@@ -45,7 +46,8 @@ describe('snippets of README and docs', () => {
   }, 120_000);
 
   it('are there', () => {
-    expect(snippets.length).toBeGreaterThan(20);
+    expect(migrationSnippets().length).toBeGreaterThan(30);
+    expect(snippets.length - migrationSnippets().length).toBeGreaterThan(20);
     expect(new Set(snippets.map((snippet) => snippet.path)).size).toBe(snippets.length);
   });
 
