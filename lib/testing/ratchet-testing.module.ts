@@ -133,7 +133,7 @@ const OF_THE_MODULE: readonly string[] = [
  */
 function resolveTestingOptions(options: RatchetTestingOptions): ResolvedOptions {
   const settings: Record<string, unknown> = {};
-  for (const [key, value] of Object.entries(options)) {
+  for (const [key, value] of Object.entries<unknown>(options)) {
     if (NEED_DATABASE.includes(key) && value !== undefined) {
       throw new TestingNeedsDatabaseError(`RatchetTestingModule.forRoot: ${key}`);
     }

@@ -98,7 +98,7 @@ export class TestSchedules {
     const row = (await store?.byIds([id]))?.schedules[0];
     if (!store || !row || row.removedAt) throw await this.#notFound(id);
     this.#parts.events.emit('schedule_used', { scheduleId: id });
-    const isPlain = Object.values(said).every((value) => value === undefined);
+    const isPlain = Object.values<unknown>(said).every((value) => value === undefined);
     if (row.scope === 'cluster' && isPlain) {
       const fired = await store.trigger({ id, jobId: uuidv7(), ifBusy: 'run' });
       if (fired?.outcome === 'enqueued') {

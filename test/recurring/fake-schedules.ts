@@ -123,8 +123,8 @@ export function scriptedParts() {
     debug,
     logger: { log: say, warn: say, error: say },
     faults: {
-      failed: (where, error, retryInMs = 0) => {
-        faults.push(`${where} ${Math.ceil(retryInMs)}`);
+      failed: (where, error, retryInMs?: number) => {
+        faults.push(`${where} ${Math.ceil(retryInMs ?? 0)}`);
         return faultKindOf(error);
       },
       worked: (where) => {
