@@ -1,3 +1,4 @@
+/** Errors of the boot: wrong options, a wrong module graph, a DataSource that is missing. */
 import { RatchetError } from './ratchet-error.js';
 import { showValue } from './wording.js';
 

@@ -1,3 +1,4 @@
+/** Errors of calls that find or steer jobs, buckets, lanes and nodes, or listen to events. */
 import { RatchetError } from './ratchet-error.js';
 import { counted, showValue, wrongValue } from './wording.js';
 

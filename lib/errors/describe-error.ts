@@ -1,3 +1,4 @@
+/** Reads name, message, code and stack of whatever was thrown. */
 import { showValue } from './wording.js';
 
 /** What is known of anything that was thrown. */

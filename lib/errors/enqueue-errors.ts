@@ -1,3 +1,4 @@
+/** Errors of putting a job into the queue: its options, keys, transaction and payload. */
 import { RatchetError } from './ratchet-error.js';
 import { showValue, wrongValue } from './wording.js';
 

@@ -1,3 +1,4 @@
+/** Errors of a running job: what handlers throw, why they are aborted, and what goes wrong with their transactions. */
 import { RatchetError } from './ratchet-error.js';
 import { showValue } from './wording.js';
 

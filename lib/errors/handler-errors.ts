@@ -1,3 +1,4 @@
+/** Errors in how jobs are defined and handlers declared. */
 import { RatchetError } from './ratchet-error.js';
 import { showValue, wrongValue } from './wording.js';
 

@@ -1,3 +1,4 @@
+/** Errors of recurring schedules. */
 import { RatchetError } from './ratchet-error.js';
 import { counted, showValue, wrongValue } from './wording.js';
 

@@ -1,3 +1,4 @@
+/** Errors of waiting for the result of a job. */
 import { RatchetError } from './ratchet-error.js';
 import { counted, showValue, wrongValue } from './wording.js';
 

@@ -1,3 +1,4 @@
+/** Errors of the database and its schema. */
 import { RatchetError } from './ratchet-error.js';
 
 /** The DataSource is of another database. */

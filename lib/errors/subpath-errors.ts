@@ -1,3 +1,4 @@
+/** Errors of the optional entries: embedded, class-validator and health. */
 import { RatchetError } from './ratchet-error.js';
 import { showValue } from './wording.js';
 

@@ -1,3 +1,4 @@
+/** The pieces that errors and log lines are made of: values shown safely, counts, and "did you mean". */
 import { inspect } from 'node:util';
 
 /** For text that others wrote and that stands in a line of ours: what would break the line, or steer a terminal, is shown as its code. */

@@ -1,3 +1,4 @@
+/** The option `adoptCron`: reads a `@Cron` of @nestjs/schedule as a recurring schedule. */
 import 'reflect-metadata';
 import { type ModulesContainer } from '@nestjs/core';
 import { CronNotAdoptableError, CronStillLocalError } from '../errors/handler-errors.js';
@@ -35,7 +36,7 @@ export function refuseLocalCron(modules: ModulesContainer): void {
 }
 
 /** A `@Cron` as the `@Recurring` that does the same. */
-export interface AdoptedCron {
+interface AdoptedCron {
   readonly declaration: RecurringDeclaration;
   /** It said no zone. */
   readonly zoneOfProcess: boolean;

@@ -1,3 +1,4 @@
+/** Makes a schedule of a `@Recurring`, once its provider and the module's options are known. */
 import { describeError } from '../errors/describe-error.js';
 import { type RatchetError } from '../errors/ratchet-error.js';
 import { InvalidRecurringOptionError, RecurringPayloadError } from '../errors/recurring-errors.js';
@@ -16,7 +17,7 @@ export interface ScheduleDefaults {
 }
 
 /** Where a declaration was found. */
-export interface DeclaredOn {
+interface DeclaredOn {
   /** `ReportJobs.daily`: the class of the instance. */
   readonly owner: string;
   readonly method: string;

@@ -1,3 +1,4 @@
+/** Handlers at run time: finding the one for a job's name, and calling its method on the right instance. */
 import { type OnModuleInit } from '@nestjs/common';
 import { type ContextId, ContextIdFactory, type DiscoveryService, ModuleRef } from '@nestjs/core';
 import { HandlerRegistry, type RegisteredHandler } from '../jobs/handler-registry.js';
@@ -157,11 +158,10 @@ export function failureInvoke(
   };
 }
 
-/** A logger of the app that throws is no reason not to tell of a failure. */
 function warn(context: JobContext, line: string): void {
   try {
     context.logger.warn(line);
   } catch {
-    // See above.
+    // A logger of the app that throws is no reason not to tell of a failure.
   }
 }

@@ -1,3 +1,4 @@
+/** `@Job` and `@OnJobFailure`. They check their arguments and leave a mark for discovery. */
 import { isPlainObject, readInput, type RulesFor } from '../input/reader.js';
 import { definitionRefusal, makeDefinition } from '../jobs/define-job.js';
 import { type JobDecorator, type JobDefinition, type JobPolicy } from '../jobs/job-definition.js';

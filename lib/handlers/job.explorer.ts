@@ -1,3 +1,4 @@
+/** Discovery: turns the marked methods of an app into handlers and schedules. */
 import { type DiscoveryService, type ExternalContextCreator, type ModulesContainer } from '@nestjs/core';
 import {
   DuplicateHandlerError,

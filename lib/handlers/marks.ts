@@ -1,3 +1,4 @@
+/** The metadata that the decorators leave on methods, and where a decorator may stand. */
 import 'reflect-metadata';
 import { JobDecoratorMisplacedError } from '../errors/handler-errors.js';
 import { showValue } from '../errors/wording.js';
@@ -101,7 +102,7 @@ interface MarkedPlace {
 }
 
 /** A place where a handler can be. */
-export interface DecoratedMethod {
+interface DecoratedMethod {
   /** `InvoiceJobs.send`, as it was decorated. */
   readonly owner: string;
   readonly method: object;

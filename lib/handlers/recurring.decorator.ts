@@ -1,3 +1,4 @@
+/** `@Recurring`. It checks its arguments and leaves a mark for discovery. */
 import { JobDecoratorMisplacedError } from '../errors/handler-errors.js';
 import { accept, readInput, type RulesFor } from '../input/reader.js';
 import {
@@ -119,18 +120,6 @@ export function Recurring(expression: RuleSource, options?: RecurringOptions): R
   };
 }
 
-/** A decorator in between may have replaced the method: discovery compares what the two places have. */
-function add(mark: RecurringMark, place: object, key?: string | symbol): void {
-  const earlier = (
-    key === undefined
-      ? Reflect.getOwnMetadata(RECURRING_MARK, place)
-      : Reflect.getOwnMetadata(RECURRING_MARK, place, key)
-  ) as RecurringMark | undefined;
-  const all = { ...mark, declarations: [...(earlier?.declarations ?? []), ...mark.declarations] };
-  if (key === undefined) Reflect.defineMetadata(RECURRING_MARK, all, place);
-  else Reflect.defineMetadata(RECURRING_MARK, all, place, key);
-}
-
 const RECURRING_RULES = {
   ...SCHEDULE_RULES,
   id: readScheduleId,
@@ -165,6 +154,18 @@ function readRecurring(owner: string, source: RuleSource, given: object | undefi
       payload: given && Object.hasOwn(given, 'payload') ? { value: payload } : undefined,
     };
   });
+}
+
+/** A decorator in between may have replaced the method: discovery compares what the two places have. */
+function add(mark: RecurringMark, place: object, key?: string | symbol): void {
+  const earlier = (
+    key === undefined
+      ? Reflect.getOwnMetadata(RECURRING_MARK, place)
+      : Reflect.getOwnMetadata(RECURRING_MARK, place, key)
+  ) as RecurringMark | undefined;
+  const all = { ...mark, declarations: [...(earlier?.declarations ?? []), ...mark.declarations] };
+  if (key === undefined) Reflect.defineMetadata(RECURRING_MARK, all, place);
+  else Reflect.defineMetadata(RECURRING_MARK, all, place, key);
 }
 
 declare const output: unique symbol;

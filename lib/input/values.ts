@@ -1,3 +1,5 @@
+/** Small kinds of values that callers give, and how each is recognised: durations, ids, abort signals. */
+
 /** Milliseconds, or a number with a unit: `500`, `'30s'`, `'15m'`, `'24h'`, `'7d'`. */
 export type Duration = number | `${number}${'ms' | 's' | 'm' | 'h' | 'd'}`;
 
@@ -5,6 +7,10 @@ const UNITS: Record<string, number> = { ms: 1, s: 1_000, m: 60_000, h: 3_600_000
 
 /** A hundred years: what is longer is a mistake, and would leave the range of a PostgreSQL timestamp. */
 export const MAX_DURATION_MS = 100 * 365 * 86_400_000;
+
+/** How errors word what a duration may be. */
+export const DURATION_WORDS =
+  "milliseconds or a text like '500ms', '30s', '15m', '24h', '7d', at most 100 years";
 
 /**
  * Milliseconds of a duration, or `undefined` when the value is none (not finite, negative, misspelt, over 100 years).
@@ -31,6 +37,23 @@ export function isUuid(id: unknown): id is string {
   return typeof id === 'string' && UUID.test(id);
 }
 
+/** Longest id that the node table takes. */
+export const NODE_ID_LENGTH = 64;
+
+/** By shape: a signal of another realm is as good. */
+export function isAbortSignal(value: unknown): value is AbortSignal {
+  return (
+    typeof value === 'object' &&
+    value !== null &&
+    'aborted' in value &&
+    typeof value.aborted === 'boolean' &&
+    'addEventListener' in value &&
+    typeof value.addEventListener === 'function' &&
+    'removeEventListener' in value &&
+    typeof value.removeEventListener === 'function'
+  );
+}
+
 /** A signal that throws when it is asked is no good for going on: it counts as aborted. */
 export function isAborted(signal: AbortSignal | undefined): boolean {
   try {
@@ -48,21 +71,3 @@ export function abortReason(signal: AbortSignal): unknown {
     return error;
   }
 }
-
-/** By shape: a signal of another realm is as good. */
-export function isAbortSignal(value: unknown): value is AbortSignal {
-  return (
-    typeof value === 'object' &&
-    value !== null &&
-    'aborted' in value &&
-    typeof value.aborted === 'boolean' &&
-    'addEventListener' in value &&
-    typeof value.addEventListener === 'function' &&
-    'removeEventListener' in value &&
-    typeof value.removeEventListener === 'function'
-  );
-}
-
-/** How errors word what a duration may be. */
-export const DURATION_WORDS =
-  "milliseconds or a text like '500ms', '30s', '15m', '24h', '7d', at most 100 years";

@@ -1,3 +1,4 @@
+/** Checks the name of a time zone, and says what was probably meant by a wrong one. */
 import { InvalidTimeZoneError } from '../errors/recurring-errors.js';
 import { nearest } from '../errors/wording.js';
 

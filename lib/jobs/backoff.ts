@@ -1,3 +1,4 @@
+/** The wait before a retry: how it is written, read and computed. */
 import { accept, type Input, type RulesFor } from '../input/reader.js';
 import { type Duration } from '../input/values.js';
 

@@ -1,3 +1,4 @@
+/** `defineJob`: checks a name and a policy, and makes the frozen definition of them. */
 import { type StandardSchemaV1 } from '@standard-schema/spec';
 import { InvalidJobDefinitionError } from '../errors/handler-errors.js';
 import { accept, type Input, type InputRefusal, readInput, type RulesFor } from '../input/reader.js';

@@ -1,3 +1,4 @@
+/** The types of an enqueue: the options that it takes and the handle that it returns. */
 import { type EntityManager, type QueryRunner } from 'typeorm';
 import { type Duration } from '../input/values.js';
 import { type Backoff } from './backoff.js';

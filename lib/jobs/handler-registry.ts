@@ -1,3 +1,4 @@
+/** What the worker needs of other rooms to run a job: its handler, and a way to enqueue its children. */
 import { type ChildEnqueueOptions, type JobHandle } from './enqueue-options.js';
 import { type JobContext, type JobDefinition } from './job-definition.js';
 import { type AnnotatedSchedule } from './recurrence.js';

@@ -1,3 +1,4 @@
+/** The types of a kind of job: its policy, its definition, its handler and the handler's context. */
 import { type LoggerService } from '@nestjs/common';
 import { type StandardSchemaV1 } from '@standard-schema/spec';
 import { type EntityManager } from 'typeorm';

@@ -1,3 +1,4 @@
+/** The job that tells an `@OnJobFailure` method of a failure: its definition, and its payload as stored and as given. */
 import { type StandardSchemaV1 } from '@standard-schema/spec';
 import { describeError } from '../errors/describe-error.js';
 import { JobFailedError } from '../errors/result-errors.js';
@@ -89,7 +90,7 @@ export function failureDefinition(definition: JobDefinition, policy: unknown = {
 }
 
 /** What an `@OnJobFailure` method is called with, beside the context. */
-export interface FailureCall {
+interface FailureCall {
   readonly payload: unknown;
   readonly error: JobFailedError;
   /** Why the payload is as it was stored: its definition could not read it. */

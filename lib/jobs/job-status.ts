@@ -1,3 +1,5 @@
+/** The statuses of a job, and the one table of how it moves between them. */
+
 /** What a live job is doing. Index = the `status` column of the live table. */
 export const LIVE_STATUSES = ['pending', 'running', 'paused'] as const;
 /** How a job ended. */
@@ -27,7 +29,7 @@ export type JobTransition =
   | 'redrive';
 
 /** One line of the table. */
-export interface TransitionRule {
+interface TransitionRule {
   readonly from: readonly JobStatus[];
   readonly to: JobStatus;
   /** Where it goes instead when a pause was asked for while it ran. */

@@ -1,3 +1,5 @@
+/** Types that let the compiler refuse a payload which would not survive JSON. */
+
 /** What survives a round trip through JSON unchanged. */
 export type JsonPrimitive = string | number | boolean | null;
 export type JsonValue =

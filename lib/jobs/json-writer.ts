@@ -1,3 +1,4 @@
+/** Writes values as JSON that PostgreSQL takes, and says where a value is no JSON. */
 import { types } from 'node:util';
 import { describeError } from '../errors/describe-error.js';
 import { isStorableText } from '../input/reader.js';
@@ -7,7 +8,7 @@ import { isStorableText } from '../input/reader.js';
  * `strict` refuses all of them; `schema` lets through what has a JSON form of its own (dates, class instances), because the
  * schema is asked again about that form; `clean` refuses nothing and keeps what can be kept.
  */
-export type WriterMode = 'strict' | 'schema' | 'clean';
+type WriterMode = 'strict' | 'schema' | 'clean';
 
 /** Where a value cannot be written, and why. Internal: the codec makes a named error of it. */
 export class JsonFault extends Error {

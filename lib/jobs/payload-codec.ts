@@ -1,3 +1,4 @@
+/** A job's values as stored JSON. A wrong payload or metadata is refused; results and progress are cleaned instead. */
 import { type StandardSchemaV1 } from '@standard-schema/spec';
 import { describeError } from '../errors/describe-error.js';
 import {
@@ -8,13 +9,10 @@ import {
   PayloadTooLargeError,
   PayloadUpcastError,
 } from '../errors/enqueue-errors.js';
-import { cleanText } from '../errors/wording.js';
 import { type JobDefinition } from './job-definition.js';
 import { JOB_LIMITS } from './job-rules.js';
 import { JsonFault, JsonTooLarge, JsonWriter, pathText } from './json-writer.js';
 import { RECURRENCE_KEYS } from './recurrence.js';
-
-export { cleanText } from '../errors/wording.js';
 
 /**
  * The payload as the JSON text to store: its *input* form, checked by the definition's schema when there is one. What it
@@ -102,6 +100,78 @@ async function upcast(definition: JobDefinition, stored: unknown, fromVersion: n
   }
 }
 
+function refusing(jobName: string, maxBytes: number, root: string, write: () => string): string {
+  try {
+    return write();
+  } catch (error) {
+    if (error instanceof JsonTooLarge) throw new PayloadTooLargeError(jobName, maxBytes, root);
+    if (!(error instanceof JsonFault)) throw error;
+    throw new PayloadNotJsonError(jobName, error.path, error.problem, { cause: error.cause });
+  }
+}
+
+/**
+ * The schema's output for a value.
+ *
+ * @throws PayloadInvalidError with the path and the message of each issue; also when the schema itself throws.
+ */
+async function validatePayload(
+  jobName: string,
+  schema: StandardSchemaV1,
+  value: unknown,
+  root: string,
+): Promise<unknown> {
+  return outputOf(jobName, await ask(jobName, schema, value, root), root);
+}
+
+/** The output for what was stored. JSON has no `undefined`: a payload that was left out is stored as `null`. */
+async function validateStored(
+  jobName: string,
+  schema: StandardSchemaV1,
+  stored: unknown,
+  root = 'payload',
+  hint?: string,
+): Promise<unknown> {
+  const result = await ask(jobName, schema, stored, root);
+  if (stored === null && result.issues !== undefined) {
+    const absent = await ask(jobName, schema, undefined, root);
+    if (absent.issues === undefined) return absent.value;
+  }
+  return outputOf(jobName, result, root, hint);
+}
+
+function outputOf(
+  jobName: string,
+  result: StandardSchemaV1.Result<unknown>,
+  root: string,
+  hint?: string,
+): unknown {
+  if (result.issues === undefined) return result.value;
+  const issues = result.issues.map((issue) => toIssue(issue, root));
+  throw new PayloadInvalidError(jobName, issues, hint);
+}
+
+async function ask(
+  jobName: string,
+  schema: StandardSchemaV1,
+  value: unknown,
+  root: string,
+): Promise<StandardSchemaV1.Result<unknown>> {
+  try {
+    return await schema['~standard'].validate(value);
+  } catch (error) {
+    const { message } = describeError(error);
+    throw new PayloadInvalidError(jobName, [{ path: root, message: `the schema threw: ${message}` }], '', {
+      cause: error,
+    });
+  }
+}
+
+function toIssue({ message, path = [] }: StandardSchemaV1.Issue, root: string): PayloadIssue {
+  const keys = path.map((part) => (typeof part === 'object' ? part.key : part));
+  return { path: pathText(root, keys), message };
+}
+
 /**
  * The `metadata` option as JSON text; `undefined` for none.
  *
@@ -184,76 +254,4 @@ function clean(what: string, value: unknown, maxBytes: number): CleanJson {
     const marker = { ratchet: notKept(what), reason: replaced.slice(0, 300) };
     return { text: new JsonWriter('clean', what, Number.POSITIVE_INFINITY).write(marker), replaced };
   }
-}
-
-function refusing(jobName: string, maxBytes: number, root: string, write: () => string): string {
-  try {
-    return write();
-  } catch (error) {
-    if (error instanceof JsonTooLarge) throw new PayloadTooLargeError(jobName, maxBytes, root);
-    if (!(error instanceof JsonFault)) throw error;
-    throw new PayloadNotJsonError(jobName, error.path, error.problem, { cause: error.cause });
-  }
-}
-
-/**
- * The schema's output for a value.
- *
- * @throws PayloadInvalidError with the path and the message of each issue; also when the schema itself throws.
- */
-async function validatePayload(
-  jobName: string,
-  schema: StandardSchemaV1,
-  value: unknown,
-  root: string,
-): Promise<unknown> {
-  return outputOf(jobName, await ask(jobName, schema, value, root), root);
-}
-
-/** The output for what was stored. JSON has no `undefined`: a payload that was left out is stored as `null`. */
-async function validateStored(
-  jobName: string,
-  schema: StandardSchemaV1,
-  stored: unknown,
-  root = 'payload',
-  hint?: string,
-): Promise<unknown> {
-  const result = await ask(jobName, schema, stored, root);
-  if (stored === null && result.issues !== undefined) {
-    const absent = await ask(jobName, schema, undefined, root);
-    if (absent.issues === undefined) return absent.value;
-  }
-  return outputOf(jobName, result, root, hint);
-}
-
-function outputOf(
-  jobName: string,
-  result: StandardSchemaV1.Result<unknown>,
-  root: string,
-  hint?: string,
-): unknown {
-  if (result.issues === undefined) return result.value;
-  const issues = result.issues.map((issue) => toIssue(issue, root));
-  throw new PayloadInvalidError(jobName, issues, hint);
-}
-
-async function ask(
-  jobName: string,
-  schema: StandardSchemaV1,
-  value: unknown,
-  root: string,
-): Promise<StandardSchemaV1.Result<unknown>> {
-  try {
-    return await schema['~standard'].validate(value);
-  } catch (error) {
-    const { message } = describeError(error);
-    throw new PayloadInvalidError(jobName, [{ path: root, message: `the schema threw: ${message}` }], '', {
-      cause: error,
-    });
-  }
-}
-
-function toIssue({ message, path = [] }: StandardSchemaV1.Issue, root: string): PayloadIssue {
-  const keys = path.map((part) => (typeof part === 'object' ? part.key : part));
-  return { path: pathText(root, keys), message };
 }

@@ -1,3 +1,4 @@
+/** What a recurring schedule consists of, and how a job's metadata says which occurrence it is. */
 import { type ResolvedBackoff } from './backoff.js';
 import { isoText, jsonText } from './json-writer.js';
 import { type PriorityRank } from './priority.js';

@@ -1,3 +1,4 @@
+/** The port that decides what follows a failure, and its default. */
 import { describeError } from '../errors/describe-error.js';
 import { nextBackoffMs, type ResolvedBackoff } from './backoff.js';
 
@@ -29,7 +30,7 @@ export class DefaultRetryPolicy extends RetryPolicy {
 }
 
 /** By code or name, so that a second copy of the package, or another library's error of that name, counts too. */
-export function isUnrecoverable(error: unknown): boolean {
+function isUnrecoverable(error: unknown): boolean {
   const { code, name } = describeError(error);
   return code === 'UNRECOVERABLE' || name === 'UnrecoverableError';
 }

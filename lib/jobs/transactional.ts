@@ -1,3 +1,4 @@
+/** The option `transactional` of `@Job`: its types, and how it is read. */
 import { type Input, isPlainObject } from '../input/reader.js';
 import { type JobContext, type TransactionalJobContext } from './job-definition.js';
 

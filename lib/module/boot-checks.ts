@@ -1,3 +1,4 @@
+/** Refuses at boot an app with two engines or two copies of the package, and knows which copy this is. */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';

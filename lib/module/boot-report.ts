@@ -1,3 +1,4 @@
+/** What the log says at boot: what this process is, and what looks like a slip in its configuration. */
 import { type OnApplicationBootstrap } from '@nestjs/common';
 import { DynamicHeartbeatCalculator } from '../cluster/heartbeat/dynamic-heartbeat-calculator.js';
 import { counted, escapeControls, showValue } from '../errors/wording.js';
@@ -9,7 +10,7 @@ import { type ResolvedOptions } from '../options/resolve-options.js';
 import { type HandlerTransactions } from '../worker/execution/handler-transactions.js';
 import { PACKAGE_VERSION } from './boot-checks.js';
 
-export interface BootFacts {
+interface BootFacts {
   readonly options: ResolvedOptions;
   readonly handlers: HandlerRegistry;
   readonly nodeId: string;
@@ -71,8 +72,7 @@ function listed(names: readonly string[]): string {
   return ` (${shown}${names.length > 10 ? `, and ${names.length - 10} more` : ''})`;
 }
 
-/** Beyond it their number says more. */
-const MOST = 20;
+const MOST_ADOPTED_SHOWN = 20;
 
 /**
  * The line at boot that says which `@Cron` methods `adoptCron` found, and in which zone each is read.
@@ -82,13 +82,13 @@ const MOST = 20;
 function adoptedLine(schedules: readonly AnnotatedSchedule[], worker: boolean | 'drain'): string {
   const adopted = schedules.filter((schedule) => schedule.adopted);
   if (adopted.length === 0) return 'adoptCron: no method of this app has a @Cron';
-  const shown = adopted.slice(0, MOST).map(({ spec, adopted: how }) => {
+  const shown = adopted.slice(0, MOST_ADOPTED_SHOWN).map(({ spec, adopted: how }) => {
     const { id, owner, expression, timeZone, enabled } = spec;
     const method = owner === undefined || owner === id ? '' : `${owner}, `;
     const zone = `${timeZone}${how?.zoneOfProcess ? ", this process's own zone" : ''}`;
     return `${showValue(id, 200)} (${method}${showValue(expression)}, ${zone}${enabled ? '' : ', disabled'})`;
   });
-  const more = adopted.length > MOST ? `, and ${adopted.length - MOST} more` : '';
+  const more = adopted.length > MOST_ADOPTED_SHOWN ? `, and ${adopted.length - MOST_ADOPTED_SHOWN} more` : '';
   const run =
     worker === true
       ? `${counted(adopted.length, '@Cron method runs', '@Cron methods run')} once for all nodes`

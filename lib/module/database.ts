@@ -1,3 +1,4 @@
+/** Opens the database that the options chose: the app's DataSource, a pool of our own, or an embedded server. */
 import { clearInterval, setInterval } from 'node:timers';
 import { Inject, type InjectionToken } from '@nestjs/common';
 import { ModuleRef, type ModulesContainer } from '@nestjs/core';

@@ -1,3 +1,4 @@
+/** What an app can replace in the module (ports, and the extras that they need), and the injection tokens inside it. */
 import {
   type ClassProvider,
   type ExistingProvider,
@@ -56,6 +57,16 @@ export interface RatchetPorts {
   clock?: PortOverride<Clock> | undefined;
 }
 
+/** What must be known when the module graph is built, so `forRootAsync` takes it beside its factory and not from it. */
+export interface RatchetExtras extends RatchetPorts {
+  /** Whether every module can inject `JobScheduler` without importing anything. @defaultValue `true` */
+  isGlobal?: boolean | undefined;
+  /** Modules that offer what ports inject. */
+  imports?: NonNullable<ModuleMetadata['imports']> | undefined;
+  /** Providers that ports inject. */
+  extraProviders?: NonNullable<ModuleMetadata['providers']> | undefined;
+}
+
 /** Option and token of each port. */
 export const PORT_TOKENS = {
   coordinator: ClusterCoordinator,
@@ -91,28 +102,6 @@ export function isMadeHere(override: PortOverride<unknown> | undefined): boolean
   );
 }
 
-/** The core module's own tokens. None is exported: what users inject are classes. */
-export const RESOLVED_OPTIONS = Symbol('ratchet: resolved options');
-export const DATABASE = Symbol('ratchet: database');
-/** The JobStore once it is open: migrated, so that whatever injects what depends on it can be used from any hook. */
-export const OPEN_STORE = Symbol('ratchet: open store');
-export const NODE_ID = Symbol('ratchet: node id');
-/** What the runtime is made of: the test kit makes another one of it. */
-export const WORKER_PARTS = Symbol('ratchet: engine parts');
-
-/** Token of the options as they were given. */
-export const RATCHET_OPTIONS = Symbol('ratchet: options');
-
-/** What must be known when the module graph is built, so `forRootAsync` takes it beside its factory and not from it. */
-export interface RatchetExtras extends RatchetPorts {
-  /** Whether every module can inject `JobScheduler` without importing anything. @defaultValue `true` */
-  isGlobal?: boolean | undefined;
-  /** Modules that offer what ports inject. */
-  imports?: NonNullable<ModuleMetadata['imports']> | undefined;
-  /** Providers that ports inject. */
-  extraProviders?: NonNullable<ModuleMetadata['providers']> | undefined;
-}
-
 const PORT_WORDS = 'a class, or one of { useClass }, { useFactory }, { useValue }, { useExisting }';
 
 /**
@@ -141,3 +130,19 @@ function isProvider(value: unknown): value is PortOverride<unknown> {
 function isGiven(value: unknown): boolean {
   return value !== undefined && value !== null;
 }
+
+/** Token of the options as they were given. */
+export const RATCHET_OPTIONS = Symbol('ratchet: options');
+
+/** The core module's own tokens. None is exported: what users inject are classes. */
+export const RESOLVED_OPTIONS = Symbol('ratchet: resolved options');
+
+export const DATABASE = Symbol('ratchet: database');
+
+/** The JobStore once it is open: migrated, so that whatever injects what depends on it can be used from any hook. */
+export const OPEN_STORE = Symbol('ratchet: open store');
+
+export const NODE_ID = Symbol('ratchet: node id');
+
+/** What the runtime is made of: the test kit makes another one of it. */
+export const WORKER_PARTS = Symbol('ratchet: engine parts');

@@ -1,3 +1,7 @@
+/**
+ * How Ratchet is put together: every provider of the core module, from the options to the running worker. `engineProviders` is
+ * the table of contents, and the rest of the file follows its order.
+ */
 import { type FactoryProvider, type Provider } from '@nestjs/common';
 import { DiscoveryService, ExternalContextCreator, ModulesContainer } from '@nestjs/core';
 import { LaneWatch } from '../buckets/lane-watch.js';
@@ -14,6 +18,7 @@ import { refuseLocalCron } from '../handlers/adopted-cron.js';
 import { DiscoveredHandlers } from '../handlers/invoker.js';
 import { explorerOf } from '../handlers/job.explorer.js';
 import { textFault } from '../input/reader.js';
+import { NODE_ID_LENGTH } from '../input/values.js';
 import { Intake } from '../intake/intake.js';
 import { ChildIntake, HandlerRegistry } from '../jobs/handler-registry.js';
 import { DefaultRetryPolicy, RetryPolicy } from '../jobs/retry-policy.js';
@@ -23,7 +28,8 @@ import { DebugPoints, EngineEvents } from '../observability/engine-events.js';
 import { type RatchetEventName } from '../observability/ratchet-event-map.js';
 import { RatchetEvents } from '../observability/ratchet-events.js';
 import { type NodeInfo, RatchetMonitor } from '../observability/ratchet-monitor.js';
-import { type ResolvedOptions } from '../options/resolve-options.js';
+import { type RatchetOptions } from '../options/options.js';
+import { type ResolvedOptions, resolveOptions } from '../options/resolve-options.js';
 import { DataSourceTransactions } from '../postgres/connections/data-source-transactions.js';
 import { PostgresBucketStore } from '../postgres/postgres-bucket-store.js';
 import { PostgresJobStore } from '../postgres/postgres-job-store.js';
@@ -47,7 +53,7 @@ import { HandlerTransactions } from '../worker/execution/handler-transactions.js
 import { AppBoot } from '../worker/node/app-boot.js';
 import { type WorkerParts } from '../worker/parts.js';
 import { RatchetRuntime } from '../worker/runtime.js';
-import { PACKAGE_VERSION } from './boot-checks.js';
+import { guardModuleGraph, PACKAGE_VERSION } from './boot-checks.js';
 import { BootReport } from './boot-report.js';
 import { openDatabase, type RatchetDatabaseLink } from './database.js';
 import {
@@ -56,20 +62,27 @@ import {
   NODE_ID,
   OPEN_STORE,
   portProvider,
+  RATCHET_OPTIONS,
   type RatchetPorts,
   RESOLVED_OPTIONS,
   WORKER_PARTS,
 } from './ports.js';
 
-/** Longest id that the node table takes. */
-const NODE_ID_LENGTH = 64;
-const CLAIMER_CONNECTIONS = 1;
-/** Probes, reconciles, maintenance, whatever may wait. */
-const SERVICE_CONNECTIONS = 1;
-/** It does nothing but hear. */
-const LISTEN_CONNECTIONS = 1;
-/** Of a thread of its own. */
-const HEARTBEAT_CONNECTIONS = 1;
+/** @param core - the module that they are for, of which an app must have only one. */
+export function engineProviders(ports: RatchetPorts, core: unknown): Provider[] {
+  return [
+    made(RESOLVED_OPTIONS, [RATCHET_OPTIONS, ModulesContainer], (raw: RatchetOptions, modules) => {
+      guardModuleGraph(modules, core);
+      return resolveOptions(raw);
+    }),
+    ...portProviders(ports),
+    ...databaseProviders(),
+    ...eventProviders(),
+    made(HandlerRegistry, [...HANDLERS_INJECT], discoveredHandlers),
+    ...enqueueProviders(),
+    ...workerProviders(ports),
+  ];
+}
 
 type Token<T> = symbol | (abstract new (...parameters: never[]) => T);
 
@@ -139,9 +152,18 @@ function postgresScheduleStore(store: JobStore): ScheduleStore {
   return store instanceof PostgresJobStore ? new PostgresScheduleStore(store) : new MissingScheduleStore();
 }
 
-/** The same: one whose people do nothing by hand needs none. */
+/** Likewise: it is needed only by those who use `RatchetBuckets`. */
 function postgresBucketStore(store: JobStore): BucketStore {
   return store instanceof PostgresJobStore ? new PostgresBucketStore(store) : new MissingBucketStore();
+}
+
+/** The way to the database, the name that this process has there, and the store once it is migrated. */
+function databaseProviders(): Provider[] {
+  return [
+    made(DATABASE, [RESOLVED_OPTIONS, ModulesContainer], openDatabase),
+    made(NODE_ID, [NodeIdentityProvider], checkedNodeId),
+    made(OPEN_STORE, [JobStore, DATABASE], openStore),
+  ];
 }
 
 function checkedNodeId(identity: NodeIdentityProvider): string {
@@ -167,33 +189,18 @@ async function openStore(store: JobStore, database: RatchetDatabaseLink): Promis
   }
 }
 
-async function bootReport(
-  options: ResolvedOptions,
-  store: JobStore,
-  { client }: RatchetDatabaseLink,
-  handlers: HandlerRegistry,
-  nodeId: string,
-  coordinator: ClusterCoordinator,
-  transactions: HandlerTransactions,
-): Promise<BootReport> {
-  // A line in a log is no reason not to boot.
-  const max =
-    store instanceof PostgresJobStore ? await maxConnections(client).catch(() => undefined) : undefined;
-  const listening = coordinator instanceof PostgresCoordinator ? LISTEN_CONNECTIONS : 0;
-  const engine = options.engine.worker
-    ? CLAIMER_CONNECTIONS + SERVICE_CONNECTIONS + HEARTBEAT_CONNECTIONS + listening
-    : 0;
-  return new BootReport({
-    options,
-    handlers,
-    nodeId,
-    coordinator: coordinator.constructor.name,
-    transactions,
-    connections:
-      max === undefined
-        ? undefined
-        : { engine, underLoad: options.engine.worker === true ? options.pool.exchange : 0, max },
-  });
+/** How the parts tell each other, the app and other nodes what happens. */
+function eventProviders(): Provider[] {
+  return [
+    made(EngineEvents, [], engineEvents),
+    made(RatchetEvents, [EngineEvents], ratchetEvents),
+    made(DebugPoints, [], () => new DebugPoints()),
+    made(
+      ClusterMessages,
+      [ClusterCoordinator, NODE_ID],
+      (coordinator, nodeId: string) => new ClusterMessages(coordinator, nodeId),
+    ),
+  ];
 }
 
 function engineEvents(): EngineEvents {
@@ -206,22 +213,62 @@ function engineEvents(): EngineEvents {
   });
 }
 
-/** Everything that the core module provides beside the options themselves. */
-export function engineProviders(ports: RatchetPorts): Provider[] {
+/** Between two lines about one event: a listener that fails for every job must not bury the log. */
+const LINE_EVERY_MS = 1_000;
+
+/** The events of the application, whose listeners' errors are logged. */
+export function ratchetEvents(engine: EngineEvents, clock: Clock = realTime): RatchetEvents {
+  const logger = loggerOf('RatchetEvents');
+  const lines = new Map<RatchetEventName, Throttle>();
+  return new RatchetEvents(engine, (event, error) => {
+    const throttle = lines.get(event) ?? new Throttle({ clock, gapMs: LINE_EVERY_MS });
+    lines.set(event, throttle);
+    if (!throttle.allows()) return;
+    const heldBack = throttle.takeHeldBack();
+    const { message, stack } = describeError(error);
+    const left = heldBack > 0 ? ` (and ${counted(heldBack, 'time')} since the line before)` : '';
+    logger.error(`a listener of '${event}' failed, which changes nothing else${left}: ${message}`, stack);
+  });
+}
+
+/** What {@link discoveredHandlers} is given. */
+export const HANDLERS_INJECT = [
+  DiscoveryService,
+  ExternalContextCreator,
+  ModulesContainer,
+  RESOLVED_OPTIONS,
+] as const;
+
+/** The handlers of an application, by its own options. */
+function discoveredHandlers(
+  discovery: DiscoveryService,
+  creator: ExternalContextCreator,
+  modules: ModulesContainer,
+  options: ResolvedOptions,
+): DiscoveredHandlers {
+  return new DiscoveredHandlers(...handlerParts(discovery, creator, modules, options));
+}
+
+/** What {@link DiscoveredHandlers} is made of. */
+export function handlerParts(
+  discovery: DiscoveryService,
+  creator: ExternalContextCreator,
+  modules: ModulesContainer,
+  { enhancers, recurringTimeZone: timeZone, engine, adoptCron }: ResolvedOptions,
+): ConstructorParameters<typeof DiscoveredHandlers> {
+  const defaults = { timeZone, payloadBytes: engine.limits.payloadBytes };
+  const explorer = explorerOf(discovery, creator, modules, enhancers, defaults, adoptCron);
   return [
-    ...portProviders(ports),
-    made(DATABASE, [RESOLVED_OPTIONS, ModulesContainer], openDatabase),
-    made(NODE_ID, [NodeIdentityProvider], checkedNodeId),
-    made(OPEN_STORE, [JobStore, DATABASE], openStore),
-    made(EngineEvents, [], engineEvents),
-    made(RatchetEvents, [EngineEvents], ratchetEvents),
-    made(DebugPoints, [], () => new DebugPoints()),
-    made(HandlerRegistry, [...HANDLERS_INJECT], discoveredHandlers),
-    made(
-      ClusterMessages,
-      [ClusterCoordinator, NODE_ID],
-      (coordinator, nodeId: string) => new ClusterMessages(coordinator, nodeId),
-    ),
+    explorer,
+    () => {
+      if (adoptCron) refuseLocalCron(modules);
+    },
+  ];
+}
+
+/** What every process has: the way of a job into the store, the wait for its result, and what apps inject for both. */
+function enqueueProviders(): Provider[] {
+  return [
     made(
       LaneWatch,
       [RESOLVED_OPTIONS, OPEN_STORE, HandlerRegistry, Clock],
@@ -285,6 +332,25 @@ export function engineProviders(ports: RatchetPorts): Provider[] {
       [Intake, JobMaker, ResultWaiter],
       (intake, maker, results) => new SchedulerChildIntake(intake, maker, results),
     ),
+  ];
+}
+
+/** The `RecurringScheduler` of an application. */
+export function recurringScheduler(
+  store: ScheduleStore,
+  maker: JobMaker,
+  messages: ClusterMessages,
+  events: EngineEvents,
+  handlers: HandlerRegistry,
+  results: ResultWaiter,
+  { recurringTimeZone: timeZone }: ResolvedOptions,
+): RecurringScheduler {
+  return new RecurringScheduler({ store, maker, messages, events, handlers, results, timeZone });
+}
+
+/** What runs jobs, and what reports on it. The runtime starts and stops everything else. */
+function workerProviders(ports: RatchetPorts): Provider[] {
+  return [
     made(
       HandlerTransactions,
       [RESOLVED_OPTIONS, OPEN_STORE, DATABASE, HandlerRegistry, EngineEvents, DebugPoints],
@@ -303,11 +369,67 @@ export function engineProviders(ports: RatchetPorts): Provider[] {
       ],
       bootReport,
     ),
-
     workerParts(ports),
     made(RatchetRuntime, [WORKER_PARTS], (parts: WorkerParts) => new RatchetRuntime(parts)),
     made(RatchetMonitor, [RatchetRuntime, OPEN_STORE, RESOLVED_OPTIONS], ratchetMonitor),
   ];
+}
+
+function handlerTransactions(
+  { engine }: ResolvedOptions,
+  store: JobStore,
+  { dataSource }: RatchetDatabaseLink,
+  handlers: HandlerRegistry,
+  events: EngineEvents,
+  debug: DebugPoints,
+): HandlerTransactions {
+  return new HandlerTransactions({
+    store,
+    source: dataSource && new DataSourceTransactions(dataSource),
+    handlers,
+    worker: engine.worker === true,
+    // Not the port, which stands still in tests: it waits for a database.
+    clock: new SystemClock(),
+    events,
+    debug,
+  });
+}
+
+const CLAIMER_CONNECTIONS = 1;
+/** Probes, reconciles, maintenance, whatever may wait. */
+const SERVICE_CONNECTIONS = 1;
+/** For LISTEN alone. */
+const LISTEN_CONNECTIONS = 1;
+/** Of a thread of its own. */
+const HEARTBEAT_CONNECTIONS = 1;
+
+async function bootReport(
+  options: ResolvedOptions,
+  store: JobStore,
+  { client }: RatchetDatabaseLink,
+  handlers: HandlerRegistry,
+  nodeId: string,
+  coordinator: ClusterCoordinator,
+  transactions: HandlerTransactions,
+): Promise<BootReport> {
+  // A line in a log is no reason not to boot.
+  const max =
+    store instanceof PostgresJobStore ? await maxConnections(client).catch(() => undefined) : undefined;
+  const listening = coordinator instanceof PostgresCoordinator ? LISTEN_CONNECTIONS : 0;
+  const engine = options.engine.worker
+    ? CLAIMER_CONNECTIONS + SERVICE_CONNECTIONS + HEARTBEAT_CONNECTIONS + listening
+    : 0;
+  return new BootReport({
+    options,
+    handlers,
+    nodeId,
+    coordinator: coordinator.constructor.name,
+    transactions,
+    connections:
+      max === undefined
+        ? undefined
+        : { engine, underLoad: options.engine.worker === true ? options.pool.exchange : 0, max },
+  });
 }
 
 function workerParts(ports: RatchetPorts): Provider {
@@ -359,7 +481,7 @@ function workerParts(ports: RatchetPorts): Provider {
       settings,
       store,
       schedules,
-      ...(buckets instanceof MissingBucketStore ? {} : { buckets }),
+      buckets: buckets instanceof MissingBucketStore ? undefined : buckets,
       locks,
       handlers,
       identity,
@@ -384,59 +506,6 @@ function workerParts(ports: RatchetPorts): Provider {
   );
 }
 
-/** What {@link discoveredHandlers} is given. */
-export const HANDLERS_INJECT = [
-  DiscoveryService,
-  ExternalContextCreator,
-  ModulesContainer,
-  RESOLVED_OPTIONS,
-] as const;
-
-/** The handlers of an application, by its own options. */
-function discoveredHandlers(
-  discovery: DiscoveryService,
-  creator: ExternalContextCreator,
-  modules: ModulesContainer,
-  options: ResolvedOptions,
-): DiscoveredHandlers {
-  return new DiscoveredHandlers(...handlerParts(discovery, creator, modules, options));
-}
-
-/** What {@link DiscoveredHandlers} is made of. */
-export function handlerParts(
-  discovery: DiscoveryService,
-  creator: ExternalContextCreator,
-  modules: ModulesContainer,
-  { enhancers, recurringTimeZone: timeZone, engine, adoptCron }: ResolvedOptions,
-): ConstructorParameters<typeof DiscoveredHandlers> {
-  const defaults = { timeZone, payloadBytes: engine.limits.payloadBytes };
-  const explorer = explorerOf(discovery, creator, modules, enhancers, defaults, adoptCron);
-  return [
-    explorer,
-    () => {
-      if (adoptCron) refuseLocalCron(modules);
-    },
-  ];
-}
-
-/** Between two lines about one event: a listener that fails for every job must not bury the log. */
-const LINE_EVERY_MS = 1_000;
-
-/** The events of the application, whose listeners' errors are logged. */
-export function ratchetEvents(engine: EngineEvents, clock: Clock = realTime): RatchetEvents {
-  const logger = loggerOf('RatchetEvents');
-  const lines = new Map<RatchetEventName, Throttle>();
-  return new RatchetEvents(engine, (event, error) => {
-    const throttle = lines.get(event) ?? new Throttle({ clock, gapMs: LINE_EVERY_MS });
-    lines.set(event, throttle);
-    if (!throttle.allows()) return;
-    const heldBack = throttle.takeHeldBack();
-    const { message, stack } = describeError(error);
-    const left = heldBack > 0 ? ` (and ${counted(heldBack, 'time')} since the line before)` : '';
-    logger.error(`a listener of '${event}' failed, which changes nothing else${left}: ${message}`, stack);
-  });
-}
-
 /** The monitor of an application: its own engine, and the list of nodes by this process's grace. */
 export function ratchetMonitor(
   runtime: RatchetRuntime,
@@ -453,38 +522,4 @@ export function ratchetMonitor(
 function nodeInfo({ state, ...node }: NodeView, graceMs: number): NodeInfo {
   if (node.heartbeatAgeMs > graceMs) return { ...node, status: 'stale' };
   return { ...node, status: state === 'draining' ? 'draining' : 'alive' };
-}
-
-/** The `RecurringScheduler` of an application. */
-export function recurringScheduler(
-  store: ScheduleStore,
-  maker: JobMaker,
-  messages: ClusterMessages,
-  events: EngineEvents,
-  handlers: HandlerRegistry,
-  results: ResultWaiter,
-  { recurringTimeZone: timeZone }: ResolvedOptions,
-): RecurringScheduler {
-  return new RecurringScheduler({ store, maker, messages, events, handlers, results, timeZone });
-}
-
-/** Factory of the provider. */
-function handlerTransactions(
-  { engine }: ResolvedOptions,
-  store: JobStore,
-  { dataSource }: RatchetDatabaseLink,
-  handlers: HandlerRegistry,
-  events: EngineEvents,
-  debug: DebugPoints,
-): HandlerTransactions {
-  return new HandlerTransactions({
-    store,
-    source: dataSource && new DataSourceTransactions(dataSource),
-    handlers,
-    worker: engine.worker === true,
-    // Not the port, which stands still in tests: it waits for a database.
-    clock: new SystemClock(),
-    events,
-    debug,
-  });
 }

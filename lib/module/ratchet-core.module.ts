@@ -1,3 +1,4 @@
+/** The modules behind `RatchetModule`. They exist for the order in which Nest starts and stops things. */
 import {
   type DynamicModule,
   Inject,
@@ -9,15 +10,12 @@ import {
 import { DiscoveryModule, ModulesContainer } from '@nestjs/core';
 import { RatchetEvents } from '../observability/ratchet-events.js';
 import { RatchetMonitor } from '../observability/ratchet-monitor.js';
-import { type RatchetOptions } from '../options/options.js';
-import { resolveOptions } from '../options/resolve-options.js';
 import { JobScheduler } from '../scheduler/job-scheduler.js';
 import { RatchetBuckets } from '../scheduler/ratchet-buckets.js';
 import { RecurringScheduler } from '../scheduler/recurring/recurring-scheduler.js';
 import { AppBoot } from '../worker/node/app-boot.js';
 import { RatchetRuntime } from '../worker/runtime.js';
-import { guardModuleGraph } from './boot-checks.js';
-import { PORT_TOKENS, RATCHET_OPTIONS, type RatchetExtras, RESOLVED_OPTIONS } from './ports.js';
+import { PORT_TOKENS, type RatchetExtras } from './ports.js';
 import { engineProviders } from './providers.js';
 
 /**
@@ -58,15 +56,7 @@ export class RatchetCoreModule {
       providers: [
         ...options,
         ...(extras.extraProviders ?? []),
-        {
-          provide: RESOLVED_OPTIONS,
-          inject: [RATCHET_OPTIONS, ModulesContainer],
-          useFactory: (raw: RatchetOptions, modules: ModulesContainer) => {
-            guardModuleGraph(modules, RatchetCoreModule);
-            return resolveOptions(raw);
-          },
-        },
-        ...engineProviders(extras),
+        ...engineProviders(extras, RatchetCoreModule),
       ],
       exports: [
         JobScheduler,

@@ -1,3 +1,4 @@
+/** `RatchetModule`, the one module that apps import. */
 import {
   type ConfigurableModuleAsyncOptions,
   ConfigurableModuleBuilder,
@@ -10,7 +11,7 @@ import { refuseSecondCopy } from './boot-checks.js';
 import { checkExtras, RATCHET_OPTIONS, type RatchetExtras } from './ports.js';
 import { RatchetCoreModule } from './ratchet-core.module.js';
 
-/** Each named: what is not is taken for an option. */
+/** Every extra must be listed: Nest takes any other key for an option. */
 const EXTRAS: { [Key in keyof Required<RatchetExtras>]: RatchetExtras[Key] } = {
   isGlobal: true,
   imports: [],

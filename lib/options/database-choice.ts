@@ -1,3 +1,4 @@
+/** Reads the options that say where the database is. A connection URL or password is never shown in an error. */
 import { type InjectionToken } from '@nestjs/common';
 import pg from 'pg';
 import { type DataSource } from 'typeorm';

@@ -1,3 +1,4 @@
+/** Lanes as the options configure them: how they are read, what a node then serves, and what the boot says of them. */
 import { nearest, showValue } from '../errors/wording.js';
 import { type OptionSection } from '../input/option-section.js';
 import { isPlainObject, textFault } from '../input/reader.js';

@@ -1,3 +1,4 @@
+/** The options of `RatchetModule`, as users write them. */
 import { type InjectionToken } from '@nestjs/common';
 import { type DataSource, type EntityManager } from 'typeorm';
 import { type Duration } from '../input/values.js';

@@ -1,3 +1,4 @@
+/** Turns the module's options into the settings that the engine runs on. Each option is one line: its key, default and bounds. */
 import { type EntityManager } from 'typeorm';
 import { InvalidOptionError } from '../errors/boot-errors.js';
 import { describeError } from '../errors/describe-error.js';

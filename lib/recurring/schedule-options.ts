@@ -1,3 +1,4 @@
+/** The options that `@Recurring` and `create()` share: their types, their rules, and the schedule that they make. */
 import { InvalidRecurringOptionError } from '../errors/recurring-errors.js';
 import {
   accept,

@@ -1,3 +1,4 @@
+/** Reads the arguments of `find`, `count`, `handle` and the actions on jobs: filters, ids, options and cursors. */
 import { defined } from '../collections/defined.js';
 import { InvalidJobFilterError } from '../errors/control-errors.js';
 import { InvalidEnqueueOptionError } from '../errors/enqueue-errors.js';
@@ -121,7 +122,7 @@ export function readPage(call: string, options: unknown): PageRequest {
   });
 }
 
-export interface BulkSettings {
+interface BulkSettings {
   readonly preview: boolean;
   readonly signal: AbortSignal | undefined;
 }
@@ -169,7 +170,7 @@ function isJoining(options: unknown): boolean {
 }
 
 /** Exactly one of the two counts: `runAt` wins. */
-export interface ReadWhen {
+interface ReadWhen {
   readonly delayMs: number;
   readonly runAt?: Date;
 }

@@ -22,11 +22,11 @@ export interface JobControlParts {
   readonly store: Pick<JobStore, 'get' | 'cancel' | 'redrive' | 'holderOf' | 'control' | 'countControllable'>;
   readonly messages: Pick<ClusterMessages, 'newWork' | 'signal'>;
   /** Told of what was canceled. */
-  readonly events?: EngineEvents | undefined;
+  readonly events?: EngineEvents;
 }
 
 /** `claimSeq`: it was running under that claim. */
-type CanceledJob = Pick<ControlledJob, 'id' | 'name' | 'lane'> & { readonly claimSeq?: string | undefined };
+type CanceledJob = Pick<ControlledJob, 'id' | 'name' | 'lane'> & { readonly claimSeq?: string };
 
 /** A row that stays locked for so many tries, each of which waits a moment, is held by somebody who means it. */
 const TRIES = 5;
@@ -182,7 +182,7 @@ export class JobControl {
     }
   }
 
-  /** Once for each lane and priority.  */
+  /** Once for each lane and priority. */
   #wake(changed: readonly ControlledJob[], hint: WakeupHint): void {
     const streams = new Map(changed.map((job) => [`${job.priority} ${job.lane}`, job] as const));
     for (const { lane, priority } of streams.values()) this.#parts.messages.newWork(lane, priority, hint);

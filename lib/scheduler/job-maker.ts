@@ -1,3 +1,7 @@
+/**
+ * From the arguments of an enqueue to a job for the store: `JobMaker`, the items of `enqueueMany`, and the options that decide
+ * how it is saved (`durability`, `transaction`).
+ */
 import { setImmediate } from 'node:timers';
 import { uuidv7 } from 'uuidv7';
 import { defined } from '../collections/defined.js';

@@ -9,6 +9,7 @@ import {
 } from '../errors/control-errors.js';
 import { counted, nearest, showValue, unknownKey } from '../errors/wording.js';
 import { accept, Input, type InputRefusal, readInput, textFault } from '../input/reader.js';
+import { NODE_ID_LENGTH } from '../input/values.js';
 import { JOB_RULES } from '../jobs/job-rules.js';
 import { JOB_PRIORITIES, type JobPriority, priorityOf, type PriorityRank, rankOf } from '../jobs/priority.js';
 import { loggerOf } from '../logging/line-logger.js';
@@ -43,9 +44,6 @@ export interface RatchetBucketsParts {
   readonly messages: Pick<ClusterMessages, 'newWork'>;
   readonly events: EngineEvents;
 }
-
-/** Longest id that the node table takes. */
-const NODE_ID_LENGTH = 64;
 
 /**
  * Inject it to look at buckets, lanes and nodes, and to act on them by hand: to pause a lane, to drain a bucket, a lane or a node, to move

@@ -35,13 +35,7 @@ describe('@Recurring', () => {
           id: 'digest',
           scope: 'cluster',
           payload: undefined,
-          options: expect.objectContaining({
-            misfire: { catchUp: 3 },
-            jitterMs: 60_000,
-            timeoutMs: 600_000,
-            overlap: undefined,
-            timeZone: undefined,
-          }) as never,
+          options: { jitterMs: 60_000, misfire: { catchUp: 3 }, timeoutMs: 600_000 },
         },
       ],
     };

@@ -1,3 +1,4 @@
+/** Reads the arguments of the calls of `RecurringScheduler`. */
 import { showValue } from '../../errors/wording.js';
 import {
   accept,
@@ -144,7 +145,7 @@ export function readTrigger(id: unknown, given: unknown): ReadTrigger {
   };
 }
 
-export interface ReadList extends ListSchedulesFilter {
+interface ReadList extends ListSchedulesFilter {
   readonly after?: string;
   readonly limit: number;
 }
@@ -155,7 +156,7 @@ export function readList(call: string, given: unknown, { paged }: { paged: boole
   return { limit: DEFAULT_LIMIT, ...readOptions(call, given, rules) };
 }
 
-export interface ReadPreview {
+interface ReadPreview {
   readonly id: string;
   readonly timeZone: string | undefined;
   readonly from: Date | undefined;

@@ -1,3 +1,4 @@
+/** The calls that change schedules: the writes, what a patch makes of a schedule, and the lines in the log. */
 import { uuidv7 } from 'uuidv7';
 import { type ClusterMessages } from '../../cluster/cluster-messages.js';
 import { PriorityDisabledError } from '../../errors/control-errors.js';
@@ -49,9 +50,9 @@ export interface ScheduleControlParts {
   readonly timeZone: string;
 }
 
-/** Each means that somebody else has changed the schedule meanwhile. */
+/** How often a change is tried while others keep changing the same schedule. */
 const TRIES = 20;
-/** As many are looked at for an id that was misspelt. */
+/** Ids that a misspelt one is compared with. */
 const NEAR_IDS = 1_000;
 /** Schedules that one call of the store lists or deletes. */
 const PAGE = 100;
@@ -364,7 +365,7 @@ function withJob(
   return { ...templateOf(job, payload), tags: template.tags };
 }
 
-/** Beyond it their number says more. */
+/** Ids shown in one line of the log. */
 const MOST_IDS = 10;
 
 /**
@@ -378,7 +379,7 @@ class ScheduleLog {
     this.#logger.log(`the recurring schedule ${showValue(id, 200)} was ${what}`);
   }
 
-  /** Beside the plan: as many as somebody asks for. */
+  /** Only at debug level: an app may trigger as often as it likes. */
   triggered(id: string, outcome: string): void {
     this.#logger.debug(`the recurring schedule ${showValue(id, 200)} was triggered: ${outcome}`);
   }

@@ -1,3 +1,4 @@
+/** A schedule as users see it, made of its row. */
 import { type ResolvedBackoff } from '../../jobs/backoff.js';
 import { type JobPriority, priorityOf } from '../../jobs/priority.js';
 import { type Misfire, type Overlap, type RecurringScope } from '../../jobs/recurrence.js';

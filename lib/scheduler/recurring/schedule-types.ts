@@ -1,3 +1,4 @@
+/** The types of what the calls of `RecurringScheduler` take. */
 import { type Duration } from '../../input/values.js';
 import { type Backoff } from '../../jobs/backoff.js';
 import { type JobHandle } from '../../jobs/enqueue-options.js';
