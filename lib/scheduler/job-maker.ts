@@ -35,6 +35,7 @@ export interface JobMakerOptions {
 
 /** What options and definition make of a job, before it has an id and a payload. */
 type EnqueueSettings = Omit<NewJob, 'id' | 'name' | 'version' | 'payload' | 'parent'>;
+type Unfinished<T> = { -readonly [Key in keyof T]: T[Key] };
 
 /** The options of one job. One that has the same name in {@link NewJob} gets there by its line here. */
 const ENQUEUE_RULES = {
@@ -171,7 +172,8 @@ export class JobMaker {
       if (given.runAt && delay !== undefined) input.at('runAt').refuse('delay or runAt, not both');
       if (given.onConflict && !given.businessKey)
         input.at('onConflict').refuse('only together with businessKey');
-      const settings = { ...usual, ...sameName };
+      // Not a spread: V8 is slow to add keys to an object that it has cloned.
+      const settings: Unfinished<EnqueueSettings> = Object.assign({}, usual, sameName);
       if (delay) settings.delayMs = delay;
       if (timeout) settings.timeoutMs = timeout;
       if (metadata !== undefined)
