@@ -141,13 +141,15 @@ export class ChaosFixture {
 
   /** All of them have a terminal state. */
   ended(ids: readonly string[]): Promise<true> {
+    // To look for thousands without rest would take the database from the nodes.
+    const pauseMs = Math.min(20 + ids.length / 4, 300);
     return until(async () => {
       const rows = await this.database.query(
         `select from ratchet.jobs where id = any ($1) and status in ('succeeded', 'failed', 'canceled')`,
         [ids],
       );
       return rows.length === ids.length;
-    });
+    }, pauseMs);
   }
 
   /** The verdict on the run; a node id of these processes died with all that it held when it was killed. */
@@ -193,10 +195,10 @@ export const said =
     Object.entries(detail).every(([key, value]) => event[key as keyof WorkerEvent] === value);
 
 /** Asks the database again and again, as the people outside would; also while it is away. */
-export async function until<T>(look: () => Promise<T | undefined | false>): Promise<T> {
+export async function until<T>(look: () => Promise<T | undefined | false>, pauseMs = 20): Promise<T> {
   for (;;) {
     const seen = await look().catch(() => undefined);
     if (seen) return seen;
-    await new Promise((resolve) => setTimeout(resolve, 20));
+    await new Promise((resolve) => setTimeout(resolve, pauseMs));
   }
 }

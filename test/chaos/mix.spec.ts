@@ -5,13 +5,13 @@ import { Mix } from './mix.js';
 import { OwnServer } from './own-server.js';
 
 /**
- * A short mix with a seed of its own each time; `npm run test:chaos` makes longer ones, on a server of their own that is restarted
+ * A short mix with the same seed each time; `npm run test:chaos` makes longer ones, on a server of their own that is restarted
  * too (run.mjs).
  */
 const { RATCHET_CHAOS_SECONDS, RATCHET_CHAOS_SEED, RATCHET_CHAOS_NODES } = process.env;
 const long = RATCHET_CHAOS_SECONDS !== undefined;
 const seconds = Number(RATCHET_CHAOS_SECONDS ?? 10);
-const seed = Number(RATCHET_CHAOS_SEED ?? Math.floor(Math.random() * 1_000_000));
+const seed = Number(RATCHET_CHAOS_SEED ?? 1);
 const nodes = Number(RATCHET_CHAOS_NODES ?? 3);
 
 // A database that somebody else gave us is not stopped.

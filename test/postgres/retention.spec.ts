@@ -6,6 +6,7 @@ import { deletePayloadPage } from '../../lib/postgres/history/retention.js';
 import { type PostgresJobStore } from '../../lib/postgres/postgres-job-store.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { createStore, newJob, registerTestNode, turn } from '../support/store.js';
+import { until } from '../support/until.js';
 
 const DAY_MS = 86_400_000;
 const AGES = { historyMs: 2 * DAY_MS, executionMs: 2 * DAY_MS, deadLetterMs: 2 * DAY_MS };
@@ -93,18 +94,17 @@ describe('retention of partitions', () => {
     store.travel(5 * DAY_MS);
     const round = store.retain(AGES);
     // The retirement waits for the reader; meanwhile jobs are recorded.
-    for (;;) {
-      const waiting = await database.query(
-        `select 1 from pg_stat_activity where datname = $1 and application_name = 'ratchet/retention' and wait_event_type = 'Lock'`,
+    const waiting = (): Promise<object[]> =>
+      database.query(
+        `select query_start from pg_stat_activity where datname = $1 and application_name = 'ratchet/retention' and wait_event_type = 'Lock'`,
         [database.name],
       );
-      if (waiting.length > 0) break;
-    }
+    await until(async () => (await waiting()).length > 0);
+    const retirement = await waiting();
     store.travel(0);
-    const startedAt = performance.now();
     const id = await finishOne();
     expect((await store.get(id))?.status).toBe('succeeded');
-    expect(performance.now() - startedAt).toBeLessThan(1_500);
+    expect(await waiting()).toEqual(retirement);
     // The retirement is cut off half way, as by a crash of the node.
     await database.terminateBackends('ratchet/retention');
     expect((await round).partitionsDropped).toEqual([]);
