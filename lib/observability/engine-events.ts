@@ -17,13 +17,13 @@ export interface SettledExecution extends ExecutionEvent {
   readonly bucket: string;
   readonly outcome: string;
   /** As it is stored. */
-  readonly error?: string;
+  readonly error?: string | undefined;
   /** Of the job, this outcome included. */
   readonly failures: number;
   readonly crashes: number;
-  readonly delayMs?: number;
+  readonly delayMs?: number | undefined;
   /** Until the body ended, or timed out; none when it was given back before. */
-  readonly durationMs?: number;
+  readonly durationMs?: number | undefined;
   /** False: it only waited in a buffer, and was given back. */
   readonly begun?: boolean;
 }
@@ -176,7 +176,7 @@ export interface EngineEventMap {
     readonly scheduleId: string;
     readonly scheduledFor: Date;
     readonly outcome: string;
-    readonly error?: string;
+    readonly error?: string | undefined;
   };
   /** Messages of other nodes arrive again (or for the first time), or do not: then work is found by polling. */
   coordinator: { readonly state: 'up' | 'down'; readonly detail: string };

@@ -156,14 +156,14 @@ export class Claimer extends Loop {
     asked: Partial<ExchangeRequest>,
     workIn: (answer: ExchangeAnswer, nowMs: number) => void,
   ): Promise<void> {
-    const { exchange, clock, debug } = this.#node;
+    const { exchanger, clock, debug } = this.#node;
     const request = bucket.request(asked);
     let answer: ExchangeAnswer | undefined;
 
     try {
       const sentMs = clock.monotonicMs();
       await debug.reach('claim.sending', bucket.ref.id);
-      answer = await exchange(request);
+      answer = await exchanger.exchange(request);
       await debug.reach('claim.answered', bucket.ref.id);
       const nowMs = clock.monotonicMs();
       workIn(answer, nowMs);

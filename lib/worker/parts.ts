@@ -56,7 +56,7 @@ export interface NodeParts extends Omit<WorkerParts, 'executor'> {
   readonly logger: LineLogger;
   readonly faults: FaultLog;
   /** The store's, for two loops that do not wait for each other. */
-  readonly exchange: JobStore['exchange'];
+  readonly exchanger: Pick<JobStore, 'exchange'>;
   /** What the node claims. */
   readonly runnable: readonly HandlerFilter[];
   readonly slots: NodeSlots;
@@ -66,13 +66,15 @@ export interface NodeParts extends Omit<WorkerParts, 'executor'> {
   readonly passedOver: Throttle;
 }
 
-/** The store's `exchange`, for callers who do not wait for each other. Unless it says that it takes more, it gets one at a time. */
-export function exchangeOf(store: JobStore): JobStore['exchange'] {
-  if (store.features?.concurrentExchanges) return (request) => store.exchange(request);
+/** For callers who do not wait for each other: a store that does not say that it takes more gets one exchange at a time. */
+export function exchangerOf(store: JobStore): Pick<JobStore, 'exchange'> {
+  if (store.features?.concurrentExchanges) return store;
   let last: Promise<unknown> = Promise.resolve();
-  return (request) => {
-    const answer = last.then(() => store.exchange(request));
-    last = answer.catch(() => undefined);
-    return answer;
+  return {
+    exchange(request) {
+      const answer = last.then(() => store.exchange(request));
+      last = answer.catch(() => undefined);
+      return answer;
+    },
   };
 }

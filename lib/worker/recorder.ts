@@ -74,7 +74,7 @@ export class Recorder extends Loop {
   }
 
   async #write(bucket: WorkerBucket, batch: Batch): Promise<void> {
-    const { exchange, clock, debug } = this.#node;
+    const { exchanger, clock, debug } = this.#node;
     try {
       await debug.reach('record.sending', bucket.ref.id);
       const sentMs = clock.monotonicMs();
@@ -83,7 +83,7 @@ export class Recorder extends Loop {
         progress: batch.progress,
         wait: batch.kind === 'locked' || bucket.outbox.isLastFlush,
       });
-      const answer = await exchange(request);
+      const answer = await exchanger.exchange(request);
       await debug.reach('record.answered', bucket.ref.id);
       const nowMs = clock.monotonicMs();
       this.#wakeFailureHandlers(answer.spawned, nowMs - sentMs);
@@ -206,7 +206,7 @@ export class Recorder extends Loop {
    * without rows does. Mends on the way what can be mended.
    */
   async #isFaultOfRows(bucket: WorkerBucket, batch: Batch, kind: StoreFaultKind): Promise<boolean> {
-    const { exchange, clock } = this.#node;
+    const { exchanger, clock } = this.#node;
     if (kind === 'bad_row') return true;
     if (kind === 'unavailable' && batch.kind === 'locked') {
       bucket.outbox.waitedInVain(clock.monotonicMs());
@@ -216,7 +216,7 @@ export class Recorder extends Loop {
     if (kind !== 'fatal' && batch.kind !== 'split' && bucket.recordFailures.count < FAILURES_BEFORE_SUSPICION)
       return false;
     try {
-      await exchange(bucket.request({}));
+      await exchanger.exchange(bucket.request({}));
       return true;
     } catch {
       return false;

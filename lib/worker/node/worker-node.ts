@@ -9,7 +9,7 @@ import { FaultLog } from '../../store/fault-log.js';
 import { type NodeRef } from '../../store/job-store.js';
 import { type WorkerBucket } from '../bucket.js';
 import { LateOutcomes } from '../late-outcomes.js';
-import { exchangeOf, type NodeParts, type WorkerParts } from '../parts.js';
+import { exchangerOf, type NodeParts, type WorkerParts } from '../parts.js';
 import { NodeSlots, Suspects } from '../slots.js';
 import { NodeStopping, StoreRetries } from '../store-retries.js';
 import { BackgroundTasks } from './background-tasks.js';
@@ -53,7 +53,7 @@ export class WorkerNode {
       executor: given.executor(),
       logger,
       faults,
-      exchange: exchangeOf(store),
+      exchanger: exchangerOf(store),
       runnable: own.map(({ definition: { name, version } }) => ({ name, version })),
       slots: new NodeSlots(settings.concurrency, lanes),
       suspects: new Suspects(() => this.#buckets.claimer.wake()),
