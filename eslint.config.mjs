@@ -1,43 +1,42 @@
 import js from '@eslint/js';
 import ts from 'typescript-eslint';
 
-/** The folders of `lib/`, lowest layer first; a folder may import from lower layers only (docs/architecture.md). */
+/** The rooms of `lib/`, lowest layer first; a room imports from lower layers only (docs/architecture.md). */
 const layers = [
-  ['errors', 'collections', 'timing', 'logging'],
-  ['observability'],
-  ['jobs'],
-  ['store', 'cluster'],
-  ['intake', 'buckets', 'recurring'],
-  ['worker', 'maintenance'],
+  ['errors', 'collections', 'timing'],
+  ['input', 'logging'],
+  ['jobs', 'observability'],
+  ['store'],
+  ['postgres'],
+  ['options', 'cluster'],
+  ['intake', 'buckets', 'recurring', 'embedded'],
+  ['handlers', 'maintenance'],
+  ['worker'],
   ['scheduler'],
+  ['module'],
+  ['testing', 'health', 'class-validator'],
 ];
 
-const above = (index) => layers.slice(index + 1).flat();
-const layerRules = layers.flatMap((folders, index) =>
-  folders.map((folder) => ({
-    files: [`lib/${folder}/**/*.ts`],
-    rules: {
-      'no-restricted-imports': [
-        'error',
-        {
-          patterns: [
-            {
-              group: [
-                ...above(index),
-                'discovery',
-                'decorators',
-                'testing',
-                'embedded',
-                'class-validator',
-                'health',
-              ].map((f) => `**/${f}/**`),
-              message: `lib/${folder} is below that folder: dependencies point one way (docs/architecture.md).`,
-            },
-          ],
-        },
-      ],
-    },
-  })),
+/** By the depth of a file in its room, since a folder inside a room may have the name of another room. */
+const layerRules = layers.flatMap((rooms, index) =>
+  rooms.flatMap((room) =>
+    [0, 1, 2].map((depth) => ({
+      files: [`lib/${room}/${'*/'.repeat(depth)}*.ts`],
+      rules: {
+        'no-restricted-imports': [
+          'error',
+          {
+            patterns: [
+              {
+                regex: `^(\\.\\./){${depth + 1}}(${layers.slice(index).flat().join('|')})/`,
+                message: `lib/${room} may only import from the layers below it (docs/architecture.md).`,
+              },
+            ],
+          },
+        ],
+      },
+    })),
+  ),
 );
 
 /** What the fake timers of jest and vitest replace. An engine that used them would stand still in its users' tests. */

@@ -1,6 +1,6 @@
 /**
  * How much a reader must open to follow one job: lists the files of `lib/` whose functions run between `enqueue()` and `result()` on a
- * warmed-up node, by V8's coverage of the build, and fails when too many are the worker's.
+ * warmed-up node, by V8's coverage of the build, and fails when they are too many.
  *
  * `npm run build && node tools/job-path.mjs`; it starts an embedded PostgreSQL of its own.
  */
@@ -11,6 +11,7 @@ import { join } from 'node:path';
 import { setTimeout } from 'node:timers/promises';
 import { Checks } from './packed.mjs';
 
+const MOST_FILES = 45;
 const MOST_WORKER_FILES = 12;
 const WARM_UP_JOBS = 20;
 const COUNTED_JOBS = 15;
@@ -75,6 +76,7 @@ try {
     const files = await pathOf(node.scheduler, way);
     const { length } = files.filter((file) => file.startsWith('worker/'));
     console.log(`\nA job that is ${way.name} passes ${files.length} files of lib/:\n  ${files.join('\n  ')}`);
+    checks.equal(`at most ${MOST_FILES} files`, files.length <= MOST_FILES, true);
     checks.equal(
       `${length} of them are in lib/worker/, at most ${MOST_WORKER_FILES} may be`,
       length <= MOST_WORKER_FILES,

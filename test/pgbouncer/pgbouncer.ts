@@ -33,7 +33,7 @@ export async function startPgBouncer(
     '[databases]',
     `${url.pathname.slice(1)} = host=${url.hostname} port=${url.port || 5432}`,
     '[pgbouncer]',
-    ...Object.entries(all).map(([name, value]) => `${name} = ${value}`),
+    ...Object.entries(all).map(([name, value]) => `${name} = ${String(value)}`),
   ];
   url.password ||= 'unasked';
   await writeFile(all.auth_file, `"${url.username}" "${decodeURIComponent(url.password)}"\n`);
