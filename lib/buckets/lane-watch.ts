@@ -173,6 +173,13 @@ export class LaneWatch implements OnApplicationBootstrap {
   }
 }
 
+/** For a lane that a person has named in an action. While no node serves any lane, nothing can be said. */
+export function misspeltLane(lane: string, served: readonly string[]): string | undefined {
+  if (served.length === 0 || served.includes(lane)) return undefined;
+  const near = nearest(lane, served);
+  return `no node serves lane ${showValue(lane)}${near === undefined ? '' : `; did you mean ${showValue(near)}?`}`;
+}
+
 function listed(names: readonly string[]): string {
   const more = names.length > MOST_NAMED ? `, and ${names.length - MOST_NAMED} more` : '';
   return names.slice(0, MOST_NAMED).join(', ') + more;

@@ -190,3 +190,28 @@ export class InvalidListenerError extends RatchetError {
     );
   }
 }
+
+/** There is no such job (any more). */
+export class JobNotFoundError extends RatchetError {
+  override readonly code = 'JOB_NOT_FOUND';
+
+  constructor(readonly jobId: string) {
+    super(
+      `JOB_NOT_FOUND: ${showValue(jobId)} is no job: it was never committed, retention has removed it, or it succeeded and its definition keeps nothing (history: 'drop')`,
+    );
+  }
+}
+
+/** Only a job in the dead letter can be redriven. */
+export class JobNotFailedError extends RatchetError {
+  override readonly code = 'JOB_NOT_FAILED';
+
+  constructor(
+    readonly jobId: string,
+    readonly status: string,
+  ) {
+    super(
+      `JOB_NOT_FAILED: redrive: job ${jobId} is ${status}; only a failed job, which rests in the dead letter, can be redriven`,
+    );
+  }
+}

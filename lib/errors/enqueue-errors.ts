@@ -109,17 +109,6 @@ export class TransactionNotActiveError extends RatchetError {
   }
 }
 
-/** There is no such job (any more). */
-export class JobNotFoundError extends RatchetError {
-  override readonly code = 'JOB_NOT_FOUND';
-
-  constructor(readonly jobId: string) {
-    super(
-      `JOB_NOT_FOUND: ${showValue(jobId)} is no job: it was never committed, retention has removed it, or it succeeded and its definition keeps nothing (history: 'drop')`,
-    );
-  }
-}
-
 /** Too much waits for the database already: the process takes in more than can be saved. Try again later, or use `enqueueMany`. */
 export class IntakeFullError extends RatchetError {
   override readonly code = 'INTAKE_FULL';
@@ -180,20 +169,6 @@ export class EnqueueAbandonedError extends RatchetError {
       "ENQUEUE_ABANDONED: enqueue.durability: the application stopped before this 'buffered' job was saved, so it is not there; " +
         "enqueue it again, and without 'buffered' where it must not be lost",
       options,
-    );
-  }
-}
-
-/** Only a job in the dead letter can be redriven. */
-export class JobNotFailedError extends RatchetError {
-  override readonly code = 'JOB_NOT_FAILED';
-
-  constructor(
-    readonly jobId: string,
-    readonly status: string,
-  ) {
-    super(
-      `JOB_NOT_FAILED: redrive: job ${jobId} is ${status}; only a failed job, which rests in the dead letter, can be redriven`,
     );
   }
 }

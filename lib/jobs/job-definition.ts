@@ -122,6 +122,7 @@ export abstract class JobContext<out P = unknown> {
   abstract readonly metadata: unknown;
   abstract readonly businessKey: string | undefined;
   /** The one that it was enqueued with, also after its expiry: pass it on to systems that take one. */
+  // Not abstract: subclasses that apps wrote before it was added must go on compiling.
   declare readonly idempotencyKey?: string | undefined;
   /** When it was to run; of an occurrence of a recurring schedule the planned time, however often it was tried since. */
   abstract readonly scheduledFor: Date;

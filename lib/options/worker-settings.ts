@@ -1,3 +1,4 @@
+/** The options that the worker reads, with defaults filled in and durations in milliseconds. */
 import { type ResolvedBackoff } from '../jobs/backoff.js';
 import { type JobPriority } from '../jobs/priority.js';
 

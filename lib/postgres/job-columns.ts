@@ -1,6 +1,6 @@
 /**
  * The columns that a job takes along from table to table. Statements that insert, end, redrive or show jobs take them from here,
- * and name only those that they compute themselves.
+ * and name only those that they compute themselves. The jobs of schedules and of failure handlers are made from other rows, with lists of their own.
  */
 
 /** Stored as they were enqueued, kept in `job`, `job_history` and `dead_letter`, and shown. A new field of a job belongs here. */

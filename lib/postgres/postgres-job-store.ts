@@ -1,3 +1,4 @@
+/** `JobStore` on PostgreSQL: the table of contents of this room. */
 import { type RowHolder } from '../errors/control-errors.js';
 import { TravelRefusedError } from '../errors/store-errors.js';
 import { type PriorityRank } from '../jobs/priority.js';

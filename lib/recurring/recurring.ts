@@ -23,7 +23,7 @@ const NEWCOMER_YIELDS_MS = LEASE_MS + 500;
  * The recurring schedules of one node, for the engine: registers those of its methods, fires what is due in the cluster, and
  * runs what each node runs for itself.
  */
-export class Recurring {
+export class NodeRecurring {
   readonly #parts: NodeRecurringParts;
   readonly #rules = new RuleCache();
   #runner: RecurringRunner | undefined;

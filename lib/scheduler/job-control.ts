@@ -1,8 +1,13 @@
 import { setImmediate } from 'node:timers';
 import { type WakeupHint } from '../cluster/cluster-coordinator.js';
 import { type ClusterMessages } from '../cluster/cluster-messages.js';
-import { BulkInterruptedError, JobRowHeldError } from '../errors/control-errors.js';
-import { BusinessKeyHeldError, JobNotFailedError, JobNotFoundError } from '../errors/enqueue-errors.js';
+import {
+  BulkInterruptedError,
+  JobNotFailedError,
+  JobNotFoundError,
+  JobRowHeldError,
+} from '../errors/control-errors.js';
+import { BusinessKeyHeldError } from '../errors/enqueue-errors.js';
 import { isAborted } from '../input/values.js';
 import { type BulkOutcome, type BulkPreview } from '../jobs/job-filter.js';
 import { type EngineEvents } from '../observability/engine-events.js';

@@ -1,3 +1,4 @@
+/** `find`, `findAll` and `count`, and the form in which they show a job. */
 import { defined } from '../collections/defined.js';
 import { type FindOptions, type JobFilter } from '../jobs/job-filter.js';
 import { type JobPriority, priorityOf } from '../jobs/priority.js';

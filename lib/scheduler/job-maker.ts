@@ -339,7 +339,7 @@ export function transactionOf(definition: JobDefinition, options: unknown): unkn
   );
 }
 
-/** What is no definition is refused a moment later, by who makes the job of it. */
+/** It may be no definition at all: `JobMaker` refuses that a moment later. */
 function nameOf(definition: JobDefinition): string {
   return (definition as Partial<JobDefinition> | undefined | null)?.name ?? 'enqueue';
 }

@@ -1,3 +1,4 @@
+import { misspeltLane } from '../buckets/lane-watch.js';
 import { type ClusterMessages } from '../cluster/cluster-messages.js';
 import { defined } from '../collections/defined.js';
 import {
@@ -7,7 +8,7 @@ import {
   NodeNotFoundError,
   PriorityDisabledError,
 } from '../errors/control-errors.js';
-import { counted, nearest, showValue, unknownKey } from '../errors/wording.js';
+import { counted, showValue, unknownKey } from '../errors/wording.js';
 import { accept, Input, type InputRefusal, readInput, textFault } from '../input/reader.js';
 import { NODE_ID_LENGTH } from '../input/values.js';
 import { JOB_RULES } from '../jobs/job-rules.js';
@@ -282,11 +283,8 @@ export class RatchetBuckets {
   async #mindSpelling(lane: string): Promise<void> {
     const lanes = await this.#store.lanes().catch(() => undefined);
     const served = lanes?.filter(({ nodes }) => nodes.length > 0).map(({ name }) => name);
-    if (!served || served.length === 0 || served.includes(lane)) return;
-    const near = nearest(lane, served);
-    this.#logger.warn(
-      `no node serves lane ${showValue(lane)}${near === undefined ? '' : `; did you mean ${showValue(near)}?`}`,
-    );
+    const line = misspeltLane(lane, served ?? []);
+    if (line) this.#logger.warn(line);
   }
 }
 

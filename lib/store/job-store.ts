@@ -60,7 +60,7 @@ export * from './upkeep.js';
  * `describeJobStoreContract` (nestjs-ratchet/testing).
  *
  * For every implementor: time is the database's clock plus the offset set by {@link JobStore.travel}. A method that fails
- * changes nothing, or rejects with an error for which {@link StoreFault} says that the outcome is unknown.
+ * changes nothing, or rejects with an error for which {@link StoreError} says that the outcome is unknown.
  */
 export abstract class JobStore {
   /** Absent: none. */

@@ -1,5 +1,5 @@
 import { type PriorityRank } from '../jobs/priority.js';
-import { type ScheduleSpec } from '../jobs/recurrence.js';
+import { type JobTemplate, type ScheduleSpec } from '../jobs/recurrence.js';
 import { type NodeRef } from './membership.js';
 
 export type { JobTemplate, ScheduleSpec } from '../jobs/recurrence.js';
@@ -21,7 +21,7 @@ export const MOST_WAITING = 1_000;
  * The job of an occurrence carries the business key of its schedule, unless that has `overlap: 'allow'`. While a job that is not of the
  * schedule holds the key, occurrences are skipped, those that waited too; one with `ifBusy: 'run'` runs all the same, without the key.
  *
- * Dates of occurrences have whole milliseconds. A method that fails changes nothing, or rejects with an error for which `StoreFault`
+ * Dates of occurrences have whole milliseconds. A method that fails changes nothing, or rejects with an error for which `StoreError`
  * says that the outcome is unknown; each may then be called again.
  */
 export abstract class ScheduleStore {

@@ -1,3 +1,4 @@
+/** Trying again, with growing waits. */
 import { type Clock, sleep } from './clock.js';
 
 /** Waits that double from failure to failure. */

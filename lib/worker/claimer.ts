@@ -1,3 +1,4 @@
+/** The first of the two loops: it claims jobs. */
 import { setImmediate } from 'node:timers';
 import { type WakeupHint } from '../cluster/cluster-coordinator.js';
 import { describeError } from '../errors/describe-error.js';

@@ -1,3 +1,4 @@
+/** What the worker is given by the module, and what the parts of one node share. */
 import { type ClusterCoordinator } from '../cluster/cluster-coordinator.js';
 import { type ClusterMessages } from '../cluster/cluster-messages.js';
 import { type Beater } from '../cluster/heartbeat/beater.js';

@@ -1,3 +1,4 @@
+/** When a bucket looks for work without having been woken. */
 import { type PollSettings } from '../options/worker-settings.js';
 
 /**

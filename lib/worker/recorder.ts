@@ -1,3 +1,4 @@
+/** The second of the two loops: it records outcomes. */
 import { defined } from '../collections/defined.js';
 import { describeError } from '../errors/describe-error.js';
 import { PARTITION_DAYS } from '../maintenance/maintenance.js';

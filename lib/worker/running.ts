@@ -1,3 +1,4 @@
+/** The executions that hold slots, and the events that tell of them. */
 import { RenewedMap } from '../collections/renewed-map.js';
 import { recurrenceOf } from '../jobs/recurrence.js';
 import { type EngineEvents } from '../observability/engine-events.js';

@@ -1,3 +1,4 @@
+/** How many jobs may run at once: on a node, in a lane, in a bucket. */
 import { type ClaimedJob } from '../store/job-store.js';
 
 /**
@@ -229,7 +230,7 @@ class Share {
 }
 
 /** Crash charges from which on a job is run apart. */
-export const SUSPECT_CRASHES = 2;
+const SUSPECT_CRASHES = 2;
 
 /**
  * Jobs that were running in two crashes or more: one of them may be a poison pill. A node runs at most one at a time, so that

@@ -184,7 +184,7 @@ export class Floors {
 }
 
 /** The last claimed place per stream of one answer. */
-export function lastPlaces(
+function lastPlaces(
   claimed: readonly { readonly priority: PriorityRank; readonly place: StreamPlace }[],
 ): Places {
   const last: Places = {};

@@ -1,6 +1,7 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
 import { type BeatState, MainThreadBeater } from '../../lib/cluster/heartbeat/beater.js';
-import { type BeatProgram, WorkerThreadBeater } from '../../lib/cluster/heartbeat/worker-thread-beater.js';
+import { WorkerThreadBeater } from '../../lib/cluster/heartbeat/worker-thread-beater.js';
+import { type BeatProgram } from '../../lib/postgres/cluster/heartbeat.js';
 import { clientConfigOf } from '../../lib/postgres/connections/connection-config.js';
 import { type PostgresJobStore } from '../../lib/postgres/postgres-job-store.js';
 import { type BeatAnswer, type NodeRef } from '../../lib/store/membership.js';

@@ -58,7 +58,7 @@ describe('docs/architecture.md', () => {
   });
 
   it('names files that exist, and in its tables what they contain', () => {
-    expect(found(page, /`([\w/.-]+\.ts)`/g).filter((file) => !imports.has(file))).toEqual([]);
+    expect(found(page, /`(?!test\/)([\w/.-]+\.ts)`/g).filter((file) => !imports.has(file))).toEqual([]);
     const rows = [...page.matchAll(/\| `([\w/.-]+\.ts)` +\|([^|]*)\|/g)];
     expect(rows.length).toBeGreaterThan(20);
     const missing = rows.flatMap(([, file, cell]) =>

@@ -1,3 +1,4 @@
+/** The `LISTEN` connection of a node, and how it finds out that it has gone deaf. */
 import { randomUUID } from 'node:crypto';
 import pg from 'pg';
 import { describeError } from '../../errors/describe-error.js';

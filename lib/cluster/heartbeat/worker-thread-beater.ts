@@ -6,6 +6,7 @@ import { fileURLToPath } from 'node:url';
 import { Worker } from 'node:worker_threads';
 import { describeError, type ErrorDescription } from '../../errors/describe-error.js';
 import { loggerOf } from '../../logging/line-logger.js';
+import { type BeatProgram } from '../../postgres/cluster/heartbeat.js';
 import { type BeatAnswer, type BeatRequest, type NodeRef } from '../../store/membership.js';
 import { Alarm, type Clock, inOwnContext, within } from '../../timing/clock.js';
 import {
@@ -15,22 +16,6 @@ import {
   MAIN_THREAD_BEATS,
   MainThreadBeater,
 } from './beater.js';
-
-/** What a store gives to a worker thread, so that it can beat on a connection of its own. */
-export interface BeatProgram {
-  readonly statement: { readonly name?: string; readonly text: string };
-  readonly pinned?: Readonly<Record<string, string>>;
-  /** Added to the database's clock. */
-  readonly offsetMs: number;
-  readonly applicationName: string;
-  /** Settings for one connect, start-up options included, without functions in them. Asked anew each time. */
-  settings(): Promise<object>;
-  decode(row: Readonly<Record<string, unknown>> | undefined): BeatAnswer;
-  /** What a driver's error, of which the message and the code have come through, means. */
-  fault(error: { readonly message: string; readonly code?: string }): Error;
-  /** Sends one beat from the main thread, in place of one that the worker thread could not. */
-  standIn?(request: BeatRequest): Promise<BeatAnswer>;
-}
 
 export interface WorkerThreadBeaterOptions {
   readonly program: BeatProgram;

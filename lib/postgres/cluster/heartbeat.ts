@@ -93,14 +93,17 @@ const millisecondsOf = (text: unknown): number | undefined =>
 export interface BeatProgram {
   readonly statement: Statement;
   /** The server's settings under which it runs. */
-  readonly pinned: Readonly<Record<string, string>>;
+  readonly pinned?: Readonly<Record<string, string>>;
+  /** Added to the database's clock. */
   readonly offsetMs: number;
   readonly applicationName: string;
   /** The settings for one connect, without functions in them. `givenOptions` are the start-up options without ours. */
   settings(): Promise<object>;
   decode(row: Row | undefined): BeatAnswer;
+  /** What a driver's error means, of which only message and code have left the thread. */
   fault(error: DriverError & { readonly sent?: boolean }): Error;
-  standIn(request: BeatRequest): Promise<BeatAnswer>;
+  /** Sends one beat from the main thread, in place of one that the worker thread could not. */
+  standIn?(request: BeatRequest): Promise<BeatAnswer>;
 }
 
 /** Where to connect and as whom: what `pg` gathers from the settings, their URL, the environment and `pg.defaults`. */

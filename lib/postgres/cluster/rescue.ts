@@ -20,7 +20,7 @@ import { bucketIsUnowned, bucketPauses } from './heartbeat.js';
 import { agreeOnPriorities } from './lanes.js';
 
 /** Claims that one statement gives back. */
-export const RESCUE_CHUNK = 1_000;
+const RESCUE_CHUNK = 1_000;
 
 /** What became of the claims of a bucket; `stuck` ones could not be given back. */
 interface GivenBack {

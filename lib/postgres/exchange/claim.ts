@@ -1,6 +1,7 @@
 /** The parts of an exchange that claim jobs, and that check those which were claimed ahead. */
+import { MAX_BOOSTS } from '../../jobs/priority.js';
 import { runnable } from '../sql.js';
-import { claimedJob, claimedJobs, MOST_BOOSTS } from './claimed-job.js';
+import { claimedJob, claimedJobs } from './claimed-job.js';
 
 /** Index entries that a slice reads beyond what it wants: rows of other nodes' handlers, rows locked by others. */
 export const READ_AHEAD = 300;
@@ -46,7 +47,7 @@ export function claimPart(
     from unnest(@priorities::smallint[], @floors::timestamptz[], @floorIds::uuid[]) as t (p, floor, floor_id)
    cross join lateral (
      select case when @boost::bigint = 0 then 0
-                 else least(floor(extract(epoch from ${now} - h.scheduled_at) * 1000 / @boost::bigint), ${MOST_BOOSTS})::int
+                 else least(floor(extract(epoch from ${now} - h.scheduled_at) * 1000 / @boost::bigint), ${MAX_BOOSTS})::int
             end as oldest, h.scheduled_at, h.id
        from ${schema}.job h
       where h.status = 0 and h.crashes < 2 and h.lane = @lane::text and h.priority = t.p and h.scheduled_at <= ${now}

@@ -4,11 +4,8 @@
  */
 
 import { type ResolvedBackoff } from '../../jobs/backoff.js';
-import { type PriorityRank } from '../../jobs/priority.js';
+import { claimOrder, type PriorityRank } from '../../jobs/priority.js';
 import { type ClaimedJob } from '../../store/job-store.js';
-
-/** Beyond so many boost intervals of age the order is oldest first. */
-export const MOST_BOOSTS = 20;
 
 type Usual = [
   id: string,
@@ -39,6 +36,7 @@ type Rare = [
   lastError: string | null,
 ];
 
+/** The columns of {@link Rare} after its two counters. These lists agree by position: add to the end of each. */
 const RARE =
   'j.max_retries, j.backoff, j.timeout_ms, j.business_key, j.idempotency_key, j.tags, j.metadata, j.parent_id, j.last_error';
 const NOTHING_RARE: Rare = [0, 0, null, null, null, null, null, null, null, null, null];
@@ -66,13 +64,13 @@ export function decodeClaimedJobs(text: unknown, lane: string, priorityBoostMs =
   if (typeof text !== 'string') return [];
   const [nowUs, rows] = JSON.parse(text) as [number, Usual[]];
   const levelOf = ({ priority, waitedMs }: ClaimedJob): number =>
-    priority + (priorityBoostMs && Math.min(MOST_BOOSTS, Math.floor(waitedMs / priorityBoostMs)));
+    claimOrder(priority, waitedMs, priorityBoostMs);
   return rows
-    .map((row) => decodeJob(row, lane, nowUs))
+    .map((row) => decodeClaimedJob(row, lane, nowUs))
     .sort((a, b) => levelOf(b) - levelOf(a) || b.waitedMs - a.waitedMs || (a.id < b.id ? -1 : 1));
 }
 
-function decodeJob(row: Usual, lane: string, nowUs: number): ClaimedJob {
+function decodeClaimedJob(row: Usual, lane: string, nowUs: number): ClaimedJob {
   const [
     id,
     claimSeq,

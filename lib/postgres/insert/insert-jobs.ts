@@ -33,7 +33,7 @@ export interface InsertVariant {
   readonly marked: boolean;
 }
 
-/** What answers a job with another one, which is no new one: it is not refused. */
+/** A job whose key answers with an existing job adds nothing, so it is not refused. */
 const ANSWERED: Readonly<Record<InsertKind, readonly ('idempotency' | 'business')[]>> = {
   plain: [],
   idempotent: ['idempotency'],

@@ -8,7 +8,7 @@ import { identities } from './0007-identities.js';
 import { heldOccurrences } from './0008-held-occurrences.js';
 import { type Migration } from './migration.js';
 
-/** Every step, in order. A new one also tells remains.ts what it makes. */
+/** Every step, in order. A new one also needs its entry in `LANDMARKS` of migration-sql.ts. */
 export const MIGRATIONS: readonly Migration[] = [
   oneNode,
   jobControl,

@@ -33,7 +33,7 @@ const deleteSchedules: MakeStatement = (schema) => ({
 });
 
 /** Jobs that one statement cancels at most: locked for some ten milliseconds. */
-export const CANCEL_CHUNK = 500;
+const CANCEL_CHUNK = 500;
 
 const ofSchedule = `j.metadata ->> '${RECURRENCE_KEYS.schedule}'`;
 

@@ -1,3 +1,5 @@
+/** Days and instants as plain numbers, without time zones. */
+
 /*
  * The Gregorian calendar in whole days since 1970-01-01. `Date` would do the same with an object for each question, and maps
  * the years 0 to 99 to 1900; the search through months asks thousands of times.

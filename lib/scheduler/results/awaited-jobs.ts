@@ -3,7 +3,7 @@
  * cluster has been told of.
  */
 import { type ClusterMessages } from '../../cluster/cluster-messages.js';
-import { JobNotFoundError } from '../../errors/enqueue-errors.js';
+import { JobNotFoundError } from '../../errors/control-errors.js';
 import {
   JobCanceledError,
   JobFailedError,

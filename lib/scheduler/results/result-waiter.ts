@@ -1,3 +1,4 @@
+/** `handle.result()`: its options, and the one loop that asks the database how awaited jobs ended. */
 import { type ClusterMessages } from '../../cluster/cluster-messages.js';
 import {
   InvalidResultOptionError,

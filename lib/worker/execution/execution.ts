@@ -1,3 +1,4 @@
+/** One attempt at one job, from the call of its handler to its settlement. */
 import { describeError } from '../../errors/describe-error.js';
 import {
   type AbortKind,
@@ -32,7 +33,7 @@ import {
 } from './context.js';
 import { type HandlerTransaction, type SettlementWithin } from './handler-transaction.js';
 import { type HandlerTransactions } from './handler-transactions.js';
-import { ExecutionLog, ExecutionOutcome, type ExecutionSettings } from './outcome.js';
+import { ExecutionLog, SettlementMaker, type ExecutionSettings } from './outcome.js';
 import { Stragglers } from './stragglers.js';
 
 /** A job whose transaction could not begin, because the database or its pool was out of reach, comes back after this long. */
@@ -148,7 +149,7 @@ export class Execution {
   readonly beganMs: number;
   readonly #context: ExecutionContext;
   readonly #progress: ExecutionProgress;
-  readonly #outcome: ExecutionOutcome;
+  readonly #outcome: SettlementMaker;
   readonly #log: ExecutionLog;
   readonly #timeoutMs: number | undefined;
   #state: 'open' | 'settled' | 'cut' = 'open';
@@ -182,7 +183,7 @@ export class Execution {
     this.beganMs = clock.monotonicMs();
     this.#context = new Context(job, children, progress, log);
     this.#progress = progress;
-    this.#outcome = new ExecutionOutcome(job, definition, settings, retryPolicy, log);
+    this.#outcome = new SettlementMaker(job, definition, settings, retryPolicy, log);
     this.#log = log;
     this.#timeoutMs = job.timeoutMs ?? definition.timeoutMs ?? settings.timeoutMs;
     this.#commit = handler.transactional && 'none';

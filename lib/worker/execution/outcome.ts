@@ -17,7 +17,7 @@ const FALLBACK_POLICY = new DefaultRetryPolicy();
  * Makes settlements of what a handler did. No I/O; never throws, whatever was returned or thrown. The job's own setting counts
  * first, then that of the handler's definition, then the module's.
  */
-export class ExecutionOutcome {
+export class SettlementMaker {
   constructor(
     private readonly job: ClaimedJob,
     private readonly definition: JobDefinition,

@@ -7,7 +7,7 @@ import { rankOf } from '../../jobs/priority.js';
 import { Maintenance } from '../../maintenance/maintenance.js';
 import { type RatchetSnapshot } from '../../observability/ratchet-monitor.js';
 import { type ServedLane } from '../../options/lanes.js';
-import { Recurring } from '../../recurring/recurring.js';
+import { NodeRecurring } from '../../recurring/recurring.js';
 import { ScheduleSweep } from '../../recurring/schedule-registration.js';
 import { type NodeRef } from '../../store/job-store.js';
 import { MissingScheduleStore } from '../../store/missing-stores.js';
@@ -23,7 +23,7 @@ const SAME_START_MS = 1_000;
 /** What a node does beside its jobs: recurring schedules, housekeeping, rescues, and the watches for lanes that starve or are blocked. */
 export class BackgroundTasks {
   /** Undefined: the node has no schedules, and nowhere to look for those of others. */
-  readonly recurring: Recurring | undefined;
+  readonly recurring: NodeRecurring | undefined;
   readonly rescuer: Rescuer;
   readonly awaitedEnds: AwaitedEnds;
   readonly #node: NodeParts;
@@ -147,13 +147,13 @@ function fallbackBucketsOf(
   });
 }
 
-function recurringOf(node: NodeParts): Recurring | undefined {
+function recurringOf(node: NodeParts): NodeRecurring | undefined {
   const { locks, messages, clock, events, debug, logger, faults, executor } = node;
   const annotated = node.handlers.schedules();
   // One that is annotated although the store is missing is told so when it registers.
   const store = annotated.length > 0 ? node.schedules : schedulesOf(node);
   if (!store) return undefined;
-  return new Recurring({
+  return new NodeRecurring({
     annotated,
     store,
     locks,

@@ -1,12 +1,12 @@
 import { randomBytes, randomUUID } from 'node:crypto';
 import { hostname } from 'node:os';
+import { NODE_ID_LENGTH } from '../../input/values.js';
 import { type LineLogger } from '../../logging/line-logger.js';
 import { type EngineEvents } from '../../observability/engine-events.js';
 import { type JobStore, type NodeRef, type NodeRegistration } from '../../store/job-store.js';
 import { type StoreRetries } from '../store-retries.js';
 
 /** Longest id that the node table takes. */
-const MOST_ID_LENGTH = 64;
 
 /** The other process, where the database knows it. */
 export type OtherProcess = { readonly host: string; readonly pid: number } | undefined;
@@ -122,5 +122,5 @@ export class Registration {
 
 function ownId(id: string): string {
   const tail = `~${randomBytes(4).toString('hex')}`;
-  return id.replace(/~[0-9a-f]{8}$/, '').slice(0, MOST_ID_LENGTH - tail.length) + tail;
+  return id.replace(/~[0-9a-f]{8}$/, '').slice(0, NODE_ID_LENGTH - tail.length) + tail;
 }
