@@ -4,8 +4,8 @@ import { type HandlerFilter, type JobStore, type NodeRef, type StarvingAnswer } 
 import { type Clock } from '../timing/clock.js';
 import { PeriodicTask } from '../timing/periodic-task.js';
 import { spread } from '../timing/retry.js';
-import { Bucket } from './bucket.js';
 import { type LaneWatch } from './lane-watch.js';
+import { Bucket } from './owned-bucket.js';
 
 /** A node looks at least this often, and five times while a job comes to be due for long. */
 const LONGEST_WAIT_MS = 30_000;

@@ -1,7 +1,7 @@
 /** The tester's jobs on a real database, which other tests may share: it tracks which are its own, and resets their schedules. */
 
 import { hostname } from 'node:os';
-import { Bucket } from '../buckets/bucket.js';
+import { Bucket } from '../buckets/owned-bucket.js';
 import { showValue } from '../errors/wording.js';
 import { Intake, type Submitted } from '../intake/intake.js';
 import { type Buffered } from '../intake/save-buffer.js';

@@ -16,7 +16,7 @@
  */
 
 import { setImmediate } from 'node:timers';
-import { type Bucket } from '../buckets/bucket.js';
+import { type Bucket } from '../buckets/owned-bucket.js';
 import { type WakeupHint } from '../cluster/cluster-coordinator.js';
 import { rankOf } from '../jobs/priority.js';
 import { FailureStreak } from '../store/fault-log.js';

@@ -1,6 +1,6 @@
 import { beforeEach, describe, expect, it } from '@jest/globals';
-import { type Bucket } from '../../lib/buckets/bucket.js';
-import { type FallbackHost, FallbackBuckets } from '../../lib/buckets/fallback-buckets.js';
+import { FallbackBuckets, type FallbackHost } from '../../lib/buckets/fallback-buckets.js';
+import { type Bucket } from '../../lib/buckets/owned-bucket.js';
 import { EngineEvents } from '../../lib/observability/engine-events.js';
 import { type FallbackNeed, type StarvingStream } from '../../lib/store/job-store.js';
 import { FakeClock } from '../support/fake-clock.js';

@@ -7,7 +7,7 @@ import { rankOf } from '../../jobs/priority.js';
 import { Maintenance } from '../../maintenance/maintenance.js';
 import { type RatchetSnapshot } from '../../observability/ratchet-monitor.js';
 import { type ServedLane } from '../../options/lanes.js';
-import { NodeRecurring } from '../../recurring/recurring.js';
+import { NodeRecurring } from '../../recurring/node-recurring.js';
 import { ScheduleSweep } from '../../recurring/schedule-registration.js';
 import { type NodeRef } from '../../store/job-store.js';
 import { MissingScheduleStore } from '../../store/missing-stores.js';

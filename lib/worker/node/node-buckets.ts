@@ -1,6 +1,6 @@
 import { uuidv7 } from 'uuidv7';
-import { Bucket } from '../../buckets/bucket.js';
 import { type FallbackHost } from '../../buckets/fallback-buckets.js';
+import { Bucket } from '../../buckets/owned-bucket.js';
 import { describeError } from '../../errors/describe-error.js';
 import { Throttle } from '../../logging/throttle.js';
 import { type PlannedBucket, type ServedLane } from '../../options/lanes.js';

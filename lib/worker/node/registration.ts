@@ -6,8 +6,6 @@ import { type EngineEvents } from '../../observability/engine-events.js';
 import { type JobStore, type NodeRef, type NodeRegistration } from '../../store/job-store.js';
 import { type StoreRetries } from '../store-retries.js';
 
-/** Longest id that the node table takes. */
-
 /** The other process, where the database knows it. */
 export type OtherProcess = { readonly host: string; readonly pid: number } | undefined;
 

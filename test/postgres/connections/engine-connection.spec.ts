@@ -1,0 +1,144 @@
+import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
+import { clientConfigOf } from '../../../lib/postgres/connections/connection-config.js';
+import { EngineConnection } from '../../../lib/postgres/connections/engine-connections.js';
+import { createTestDatabase, type TestDatabase } from '../../support/database.js';
+import { createFakePooler, type FakePooler } from '../../support/fake-pooler.js';
+import { createTcpProxy } from '../../support/tcp-proxy.js';
+
+let database: TestDatabase;
+const open: EngineConnection[] = [];
+
+beforeAll(async () => {
+  database = await createTestDatabase();
+});
+afterEach(async () => {
+  await Promise.all(open.splice(0).map((connection) => connection.close()));
+});
+afterAll(() => database.drop());
+
+function engine(url = database.url, guardMs?: number): EngineConnection {
+  const connection = new EngineConnection({
+    config: clientConfigOf(url),
+    applicationName: 'ratchet/a-node',
+    ...(guardMs === undefined ? {} : { guardMs }),
+  });
+  open.push(connection);
+  return connection;
+}
+
+const setting = async (connection: EngineConnection, name: string): Promise<unknown> =>
+  (await connection.query({ text: `select current_setting($1) as value` }, [name]))[0]?.['value'];
+
+describe('EngineConnection', () => {
+  it('pins its plans, limits and name at connect', async () => {
+    const connection = engine();
+    expect(await setting(connection, 'plan_cache_mode')).toBe('force_generic_plan');
+    expect(await setting(connection, 'enable_seqscan')).toBe('off');
+    expect(await setting(connection, 'jit')).toBe('off');
+    expect(await setting(connection, 'lock_timeout')).toBe('5s');
+    expect(await setting(connection, 'default_transaction_isolation')).toBe('read committed');
+    expect(await setting(connection, 'application_name')).toBe('ratchet/a-node');
+  });
+
+  it('keeps start-up options of the application beside its own', async () => {
+    const url = new URL(database.url);
+    url.searchParams.set('options', '-c work_mem=7MB');
+    const connection = engine(url.href);
+    expect(await setting(connection, 'work_mem')).toBe('7MB');
+    expect(await setting(connection, 'jit')).toBe('off');
+  });
+
+  it('reads types its own way', async () => {
+    const [row] = await engine().query({
+      text: `select 9007199254740993::bigint as big, 1.5::float8 as float, '{"a":1}'::jsonb as json, array['x,"y', null] as texts,
+                    true as yes, timestamptz '2026-01-02 03:04:05.123456+00' as moment`,
+    });
+    expect(row).toEqual({
+      big: '9007199254740993',
+      float: 1.5,
+      json: { a: 1 },
+      texts: ['x,"y', null],
+      yes: true,
+      moment: '2026-01-02 03:04:05.123456+00',
+    });
+  });
+
+  it('opens another connection after an idle loss, which disturbs nobody', async () => {
+    const connection = engine();
+    const pid = (await connection.query({ text: 'select pg_backend_pid() as pid' }))[0]?.['pid'];
+    const gone = connection.query({ text: 'select pg_terminate_backend(pg_backend_pid())' });
+    await expect(gone).rejects.toMatchObject({ code: 'STORE_FAULT', kind: 'unknown' });
+    const next = (await connection.query({ text: 'select pg_backend_pid() as pid' }))[0]?.['pid'];
+    expect(next).not.toBe(pid);
+    await database.terminateBackends('ratchet/%');
+    // The loss may be noticed before or by the next statement; the one after it works in either case.
+    await connection.query({ text: 'select 1' }).catch(() => undefined);
+    expect(await connection.query({ text: 'select 1 as one' })).toEqual([{ one: 1 }]);
+  });
+
+  it('notices a socket that swallows everything, and goes on with another', async () => {
+    const proxy = await createTcpProxy(database.url);
+    const connection = engine(proxy.url, 300);
+    await connection.query({ text: 'select 1' });
+    proxy.freeze();
+    await expect(connection.query({ text: 'select 2' })).rejects.toMatchObject({
+      kind: 'unknown',
+      sourceCode: 'ETIMEDOUT',
+    });
+    proxy.thaw();
+    expect(await connection.query({ text: 'select 3 as three' })).toEqual([{ three: 3 }]);
+    await connection.close();
+    await proxy.close();
+  });
+
+  it('calls a lost reply unknown, a refused connect unavailable', async () => {
+    const proxy = await createTcpProxy(database.url);
+    const connection = engine(proxy.url);
+    await connection.query({ text: 'select 1' });
+    proxy.loseNextReply();
+    await expect(connection.query({ text: 'select 2' })).rejects.toMatchObject({ kind: 'unknown' });
+    await proxy.close();
+    await expect(connection.query({ text: 'select 3' })).rejects.toMatchObject({ kind: 'unavailable' });
+  });
+
+  it('sends statements one after the other, and a failed one stops nobody', async () => {
+    const connection = engine();
+    const answers = await Promise.allSettled([
+      connection.query({ text: 'select 1 as n' }),
+      connection.query({ text: 'select 1/0' }),
+      connection.query({ text: 'select 3 as n' }),
+    ]);
+    expect(answers.map(({ status }) => status)).toEqual(['fulfilled', 'rejected', 'fulfilled']);
+  });
+
+  it('closes in bounded time, twice, and refuses statements then', async () => {
+    const connection = engine();
+    await connection.query({ text: 'select 1' });
+    await Promise.all([connection.close(), connection.close()]);
+    await expect(connection.query({ text: 'select 1' })).rejects.toMatchObject({ code: 'STORE_CLOSED' });
+  });
+});
+
+describe.each([
+  { options: 'refused', ownPid: false },
+  { options: 'dropped', ownPid: false },
+  { options: 'dropped', ownPid: true },
+] as const)('EngineConnection behind a pooler: %j', (habits) => {
+  let pooler: FakePooler;
+  beforeAll(async () => {
+    pooler = await createFakePooler(database.url, habits);
+  });
+  afterAll(() => pooler.close());
+
+  it('has its settings all the same, also after a statement that failed', async () => {
+    const connection = engine(pooler.url);
+    expect(await setting(connection, 'plan_cache_mode')).toBe('force_generic_plan');
+    await expect(connection.query({ text: 'select 1/0' })).rejects.toMatchObject({ kind: 'bad_row' });
+    expect(await setting(connection, 'default_transaction_isolation')).toBe('read committed');
+  });
+
+  it('names statements only in a session of its own', async () => {
+    const text = 'select count(*)::int as named from pg_prepared_statements';
+    expect(await engine(pooler.url).query({ name: 'n', text })).toEqual([{ named: habits.ownPid ? 0 : 1 }]);
+  });
+});
