@@ -33,7 +33,7 @@ export interface MaintenanceParts {
   readonly locks: LockStore;
   readonly clock: Clock;
   readonly events: EngineEvents;
-  readonly lanes?: Pick<LaneWatch, 'sweep'>;
+  readonly lanes: Pick<LaneWatch, 'sweep'>;
   readonly buckets?: Pick<BucketStore, 'agreeOnPriorities'>;
   /** Of recurring schedules. */
   readonly schedules?: { run(): Promise<void>; forget(signal: AbortSignal): Promise<void> };
@@ -93,7 +93,7 @@ export class Maintenance {
         keepMs: SWEEP_KEPT_MS,
         work: async (signal) => {
           await inTurn(
-            async () => parts.lanes?.sweep(),
+            () => parts.lanes.sweep(),
             () => this.#orphans(signal),
             async () => parts.buckets?.agreeOnPriorities(),
             async () => parts.schedules?.run(),

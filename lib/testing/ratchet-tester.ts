@@ -185,7 +185,10 @@ export class RatchetTester {
    */
   async fire(scheduleId: string, { at, previous, missed }: FireOptions = {}): Promise<EnqueuedJob> {
     const id = await this.#scheduleTurn(() =>
-      this.#schedules.fire(scheduleId, defined({ scheduledFor: at, previous: previous, missed })),
+      this.#schedules.fire(
+        scheduleId,
+        defined({ scheduledFor: at ?? undefined, previous: previous ?? undefined, missed }),
+      ),
     );
     const job = (await this.#parts.source.jobs()).find((one) => one.id === id);
     if (!job) throw new TypeError(`the job of schedule ${scheduleId} is not there`);

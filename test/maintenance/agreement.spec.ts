@@ -29,6 +29,7 @@ describe('the sweep of every minute', () => {
     const events = new EngineEvents();
     const errors: unknown[] = [];
     const maintenance = new Maintenance({
+      lanes: { sweep: async () => {} },
       node,
       store,
       locks: new PostgresLockStore(store),

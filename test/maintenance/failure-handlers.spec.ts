@@ -74,6 +74,7 @@ describe('failure handlers that no node has any more', () => {
     const tell = (line: string): void => void lines.push(line);
     const events = new EngineEvents();
     const maintenance = new Maintenance({
+      lanes: { sweep: async () => {} },
       node,
       store,
       locks: new PostgresLockStore(store),

@@ -236,6 +236,7 @@ describe('maintenance', () => {
       });
     });
     const maintenance = new Maintenance({
+      lanes: { sweep: async () => {} },
       node: one,
       store,
       locks,

@@ -44,6 +44,7 @@ function retaining(...reports: Partial<RetentionReport>[]) {
     (line: string): void =>
       void lines.push(`${level} ${line}`);
   const maintenance = new Maintenance({
+    lanes: { sweep: async () => {} },
     node: { id: 'n', epoch: '1' },
     store,
     locks,

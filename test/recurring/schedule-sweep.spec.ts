@@ -113,6 +113,7 @@ describe('schedules whose annotation is gone', () => {
     const clock = new FakeClock();
     const errors: unknown[] = [];
     const maintenance = new Maintenance({
+      lanes: { sweep: async () => {} },
       node,
       store: two.real,
       locks: new PostgresLockStore(two.real),
