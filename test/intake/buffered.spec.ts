@@ -317,7 +317,7 @@ describe('a process with buffered enqueues', () => {
         sideUrl: database.url,
         nodeId: 'buffered',
         options: { worker: false },
-        script: './buffered-worker.mjs',
+        script: '../intake/buffered-worker.mjs',
       });
       await worker.until(({ event }) => event === 'ended', 500);
       worker.kill(signal);
