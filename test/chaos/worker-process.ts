@@ -91,9 +91,11 @@ export class WorkerProcess {
   constructor({ library, url, sideUrl, nodeId, options, script = './worker.mjs' }: WorkerOptions) {
     this.nodeId = nodeId;
     const path = beside(library, fileURLToPath(new URL(script, import.meta.url)));
-    this.#child = spawn(process.execPath, [path, url, nodeId, JSON.stringify(options), library, sideUrl], {
+    const given = [url, nodeId, JSON.stringify(options), library, sideUrl];
+    // It lives for seconds: to optimize its code, or to read certificates, costs more than it gives.
+    this.#child = spawn(process.execPath, ['--no-opt', path, ...given], {
       stdio: ['ignore', 'pipe', 'pipe'],
-      env: { ...process.env, NODE_OPTIONS: '' },
+      env: { ...process.env, NODE_OPTIONS: '', NODE_EXTRA_CA_CERTS: undefined },
     });
     const hear = (line: string): void => {
       if (line.startsWith('{"event"')) this.events.push(JSON.parse(line) as WorkerEvent);

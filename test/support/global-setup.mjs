@@ -3,8 +3,9 @@
  * that it also starts where only root can enter (a clone below /root).
  */
 import { randomBytes } from 'node:crypto';
-import { chmod, mkdtemp, rm } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { existsSync } from 'node:fs';
+import { chmod, mkdtemp, readdir, rm, statfs } from 'node:fs/promises';
+import { freemem, tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { fileURLToPath, pathToFileURL } from 'node:url';
 import pg from 'pg';
@@ -13,7 +14,15 @@ import { packPeers } from './packed-peers.mjs';
 
 const ROOT = join(dirname(fileURLToPath(import.meta.url)), '..', '..');
 /** Fast and forgetful: these data live as long as the run. */
-const SETTINGS = { fsync: 'off', synchronous_commit: 'off', full_page_writes: 'off', max_connections: '300' };
+const SETTINGS = {
+  fsync: 'off',
+  synchronous_commit: 'off',
+  full_page_writes: 'off',
+  max_connections: '300',
+  max_wal_size: '256',
+};
+const MEMORY = '/dev/shm';
+const ROOM_BYTES = 4e9;
 
 /** Another version in a container, where a Docker engine runs: `RATCHET_TEST_IMAGE=postgres:16 npm test`. */
 async function startContainer(image) {
@@ -29,6 +38,21 @@ async function startContainer(image) {
   const address = `${container.getHost()}:${container.getMappedPort(5432)}`;
   process.env.RATCHET_TEST_DATABASE_URL = `postgres://postgres:postgres@${address}/postgres`;
   globalThis.__RATCHET_STOP__ = () => container.stop();
+}
+
+/** In memory, where there is room: each database that is made, emptied or dropped is hundreds of files. */
+async function makeDataFolder() {
+  const room = await statfs(MEMORY).then(
+    ({ bavail, bsize }) => bavail * bsize,
+    () => 0,
+  );
+  if (Math.min(room, freemem()) < ROOM_BYTES) return mkdtemp(join(tmpdir(), 'ratchet-test-'));
+  // What interrupted runs have left.
+  for (const name of await readdir(MEMORY)) {
+    const pid = /^ratchet-test-(\d+)-/.exec(name)?.[1];
+    if (pid && !existsSync(`/proc/${pid}`)) await rm(join(MEMORY, name), { recursive: true }).catch(() => {});
+  }
+  return mkdtemp(join(MEMORY, `ratchet-test-${process.pid}-`));
 }
 
 /** That of migrated-database.ts, from a server that outlives the run. */
@@ -52,7 +76,7 @@ export default async function setup() {
   const library = join(ROOT, '.ratchet', `test-library-${process.pid}`);
   compileFolder(join(ROOT, 'lib'), library);
   const { startEmbeddedPostgres } = await import(pathToFileURL(join(library, 'embedded', 'index.js')).href);
-  const folder = await mkdtemp(join(tmpdir(), 'ratchet-test-'));
+  const folder = await makeDataFolder();
   await chmod(folder, 0o755);
   const dataDir = join(folder, 'data');
   const first = await startEmbeddedPostgres({ dataDir });
