@@ -9,7 +9,7 @@ import {
   PriorityDisabledError,
 } from '../errors/control-errors.js';
 import { counted, showValue, unknownKey } from '../errors/wording.js';
-import { accept, Input, type InputRefusal, readInput, textFault } from '../input/reader.js';
+import { accept, type Input, type InputRefusal, readInput, textFault } from '../input/reader.js';
 import { NODE_ID_LENGTH } from '../input/values.js';
 import { JOB_RULES } from '../jobs/job-rules.js';
 import { JOB_PRIORITIES, type JobPriority, priorityOf, type PriorityRank, rankOf } from '../jobs/priority.js';

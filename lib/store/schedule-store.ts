@@ -1,5 +1,5 @@
 import { type PriorityRank } from '../jobs/priority.js';
-import { type JobTemplate, type ScheduleSpec } from '../jobs/recurrence.js';
+import { type ScheduleSpec } from '../jobs/recurrence.js';
 import { type NodeRef } from './membership.js';
 
 export type { JobTemplate, ScheduleSpec } from '../jobs/recurrence.js';

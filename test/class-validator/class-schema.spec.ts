@@ -275,7 +275,7 @@ describe('the options of classSchema', () => {
   });
 
   it('may be undefined', () => {
-    expect(() => classSchema(Order, { whitelist: undefined } as object)).not.toThrow();
+    expect(() => classSchema(Order, { whitelist: undefined })).not.toThrow();
   });
 });
 
