@@ -13,6 +13,7 @@ import {
 } from '../../../lib/store/job-store.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { newJob } from '../../support/store.js';
+import { until } from '../../support/until.js';
 import {
   createSchema,
   engineClient,
@@ -201,6 +202,13 @@ async function expectCheapWhenPreparedNow(cases: readonly Case[]): Promise<void>
   }
 }
 
+/** Until then no scan can discard dead index entries: those of other spec files count too, whatever their database. */
+async function olderTransactionsEnded(): Promise<void> {
+  const [now] = await database.query<{ id: string }>('select pg_current_xact_id()::text as id');
+  const passed = 'select 1 where pg_snapshot_xmin(pg_current_snapshot()) > $1::xid8';
+  await until(async () => (await database.query(passed, [now!.id])).length > 0, 90_000);
+}
+
 describe('the statements of the worker keep their plans', () => {
   it('on an empty table, where it is prepared', async () => {
     await prepare(client, everything());
@@ -227,6 +235,7 @@ describe('the statements of the worker keep their plans', () => {
   it('after an ANALYZE while nothing runs, with a bucket full of running rows later', async () => {
     const { claimed } = await turn(bucket, { want: 2000 });
     expect(claimed).toHaveLength(2000);
+    await olderTransactionsEnded();
     await expectCheap([...claims(), ...aboutClaims(claimed.slice(0, 1000))]);
   }, 120_000);
 
