@@ -5,6 +5,7 @@ import ts from 'typescript-eslint';
 const layers = [
   ['errors', 'collections', 'timing'],
   ['input', 'logging'],
+  ['clients'],
   ['jobs', 'observability'],
   ['store'],
   ['postgres'],

@@ -21,6 +21,15 @@ export {
 } from './options/options.js';
 export { type PortOverride, type RatchetExtras, type RatchetPorts } from './module/ports.js';
 
+export { type AnyTransaction } from './clients/any-client.js';
+export { type HandlerTransactionOptions, type HandlerTransactionSource } from './clients/client.js';
+export { fromDrizzle } from './clients/drizzle.js';
+export { fromKnex } from './clients/knex.js';
+export { fromKysely } from './clients/kysely.js';
+export { fromMikroOrm } from './clients/mikro-orm.js';
+export { fromPg } from './clients/pg.js';
+export { fromPrisma } from './clients/prisma.js';
+
 export { Job, OnJobFailure } from './handlers/job.decorator.js';
 export {
   type GivenPayload,
@@ -61,6 +70,7 @@ export {
   type JobHandler,
   type JobPolicy,
   type JobPolicyWithSchema,
+  JobTransactionContext,
   type PayloadOf,
   RecurringContext,
   type ResultOf,
@@ -127,6 +137,7 @@ export {
   type OccurrencesOptions,
   type PreviewScheduleOptions,
   type RecurringSchedulePatch,
+  type ScheduleChangeOptions,
   type ScheduleChanges,
   type SchedulePayload,
   type ScheduleTiming,

@@ -8,7 +8,8 @@ export async function modulesOf(entry) {
   const visit = async (file) => {
     if (seen.has(file)) return;
     seen.add(file);
-    const text = await readFile(file, 'utf8');
+    // An import that is allowed to fail is not needed: test/fixtures/clients compiles without it.
+    const text = (await readFile(file, 'utf8')).replaceAll(/@ts-ignore.*\n.*/g, '');
     for (const [, name] of text.matchAll(/(?:\bfrom|\bimport\(|^import)\s*['"]([^'"]+)['"]/gm)) {
       if (name.startsWith('.')) await visit(join(dirname(file), name.replace(/\.js$/, '.d.ts')));
       else if (!name.startsWith('node:'))

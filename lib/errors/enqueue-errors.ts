@@ -85,9 +85,18 @@ export class TransactionNotActiveError extends RatchetError {
   constructor(
     what: string,
     problem = 'has no active transaction',
-    mend = 'give the manager that dataSource.transaction() hands to its callback, or leave the option out',
+    mend = 'give the manager that dataSource.transaction() hands to its callback, a transaction of Prisma, Drizzle, Kysely, Knex, MikroORM or pg, or leave the option out',
   ) {
     super(`TRANSACTION_NOT_ACTIVE: enqueue.transaction: the ${what} ${problem}; ${mend}`);
+  }
+
+  /** A client's handle outside of a transaction. */
+  static root(what: string, wanted: string): TransactionNotActiveError {
+    return new TransactionNotActiveError(
+      what,
+      'has no active transaction, so its writes would commit on their own',
+      `give ${wanted}, or leave the option out`,
+    );
   }
 
   /** Its connection was lost, or given back, before a commit. */
@@ -103,7 +112,7 @@ export class TransactionNotActiveError extends RatchetError {
   static ended(): TransactionNotActiveError {
     return new TransactionNotActiveError(
       'transaction or savepoint of this call',
-      'ended before the job was written',
+      'ended before the job was written, or never had its BEGIN',
       'await enqueue() before you send COMMIT, ROLLBACK or ROLLBACK TO, and enqueue again where the job is still wanted',
     );
   }
@@ -139,7 +148,7 @@ export class ForeignTransactionError extends RatchetError {
   constructor(readonly database: string) {
     super(
       `FOREIGN_TRANSACTION: enqueue.transaction: the transaction is one of the ${database}, which is not where Ratchet keeps its jobs; ` +
-        'give the manager of the DataSource that RatchetModule uses, or enqueue after the commit',
+        'give the manager of the DataSource that RatchetModule uses, a transaction of another client on that database, or enqueue after the commit',
     );
   }
 }

@@ -93,27 +93,40 @@ export class GuardRefusedError extends RatchetError {
   }
 }
 
-/** A transactional handler in an app whose module has no `dataSource`: there is no transaction that it could run in. */
+/** A transactional handler in an app whose module has no `dataSource` or `handlerTransactions`: there is no transaction that it could run in. */
 export class TransactionalNeedsDataSourceError extends RatchetError {
   override readonly code = 'TRANSACTIONAL_NEEDS_DATA_SOURCE';
 
   constructor(owners: readonly string[]) {
     super(
-      `TRANSACTIONAL_NEEDS_DATA_SOURCE: ${owners.join(', ')}: a transactional handler runs in a transaction of the app's TypeORM ` +
-        'DataSource, and RatchetModule was given none; give it the option dataSource (instead of connection or database), or ' +
-        'leave transactional out',
+      `TRANSACTIONAL_NEEDS_DATA_SOURCE: ${owners.join(', ')}: a transactional handler runs in a transaction of the app's database ` +
+        'client, and RatchetModule was given none; for TypeORM give it the option dataSource (instead of connection or database), for ' +
+        'other clients handlerTransactions: fromPrisma(prisma), fromDrizzle(db) or the like, or leave transactional out',
     );
   }
 }
 
-/** The DataSource's pool is too small for transactional handlers. */
+/** A handler asked for TypeORM's manager, and runs in a transaction of another client. */
+export class NoEntityManagerError extends RatchetError {
+  override readonly code = 'NO_ENTITY_MANAGER';
+
+  constructor(jobName: string) {
+    super(
+      `NO_ENTITY_MANAGER: ${showValue(jobName)}: ctx.manager is TypeORM's, and the transaction comes from the option handlerTransactions; use ctx.transaction`,
+    );
+  }
+}
+
+/** The app's pool is too small for transactional handlers. */
 export class TransactionalPoolTooSmallError extends RatchetError {
   override readonly code = 'TRANSACTIONAL_POOL_TOO_SMALL';
 
-  constructor(owners: readonly string[], size: number, least: number) {
+  constructor(owners: readonly string[], size: number, least: number, option = 'dataSource') {
+    const setting =
+      option === 'dataSource' ? 'poolSize (or extra.max) of the DataSource' : "the size of the client's pool";
     super(
-      `TRANSACTIONAL_POOL_TOO_SMALL: dataSource.poolSize: ${size} connections are too few for ${owners.join(', ')}: each transactional ` +
-        `handler holds one, and two are left for what runs beside them; set poolSize (or extra.max) of the DataSource to at least ${least}`,
+      `TRANSACTIONAL_POOL_TOO_SMALL: ${option}.poolSize: ${size} connections are too few for ${owners.join(', ')}: each transactional ` +
+        `handler holds one, and two are left for what runs beside them; set ${setting} to at least ${least}`,
     );
   }
 }
@@ -175,7 +188,7 @@ export class TransactionOverError extends RatchetError {
   constructor(owner: string, statement: unknown) {
     super(
       `TRANSACTION_OVER: ${owner}: the handler has ended, and so has its transaction; not sent: ${showValue(statement, 200)}; ` +
-        'await everything that the handler starts on ctx.manager',
+        'await everything that the handler starts on ctx.manager or ctx.transaction',
     );
   }
 }

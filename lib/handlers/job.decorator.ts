@@ -4,7 +4,7 @@ import { definitionRefusal, makeDefinition } from '../jobs/define-job.js';
 import { type JobDecorator, type JobDefinition, type JobPolicy } from '../jobs/job-definition.js';
 import { failureDefinition, type JobFailureDecorator, type JobFailurePolicy } from '../jobs/job-failure.js';
 import {
-  type ContextFor,
+  type OfferedContext,
   type JobOptions,
   readTransactional,
   type Transactional,
@@ -40,7 +40,7 @@ import { type JobMark, markMethod } from './marks.js';
 export function Job<In, Out, Result, T extends Transactional | undefined = undefined>(
   definition: JobDefinition<In, Out, Result>,
   options?: JobOptions<T>,
-): JobDecorator<Out, Result, ContextFor<T, Out>>;
+): JobDecorator<Out, Result, OfferedContext<T, Out>>;
 /**
  * Defines the job in place, for jobs that the same process enqueues and runs. Others reach it by
  * `scheduler.enqueueNamed(name, payload)`.
@@ -52,7 +52,7 @@ export function Job<In, Out, Result, T extends Transactional | undefined = undef
 export function Job<T extends Transactional | undefined = undefined>(
   name: string,
   policy?: JobPolicy & JobOptions<T>,
-): JobDecorator<never, unknown, ContextFor<T, never>>;
+): JobDecorator<never, unknown, OfferedContext<T, never>>;
 export function Job(
   definitionOrName: JobDefinition | string,
   options?: object,

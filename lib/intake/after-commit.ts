@@ -3,7 +3,7 @@ import {
   type DataSourceShape,
   type QueryRunnerShape,
   type SubscriberShape,
-} from './typeorm-shapes.js';
+} from '../clients/typeorm.js';
 
 /** Called once, after the commit. What it throws is swallowed: a fault of ours must never reject a committed transaction. */
 export type CommitListener = () => void;

@@ -11,13 +11,11 @@ import {
   isEntityManager,
   isQueryRunner,
   type QueryRunnerShape,
-} from './typeorm-shapes.js';
+} from '../clients/typeorm.js';
 
 export interface EnlistmentOptions {
   /** The DataSource that Ratchet's own tables are reached by, if it shares the app's. */
   readonly dataSource: object | undefined;
-  /** The module option `transaction`: the ambient transaction of @Transactional users. */
-  readonly ambient: (() => unknown) | undefined;
   /** Whether a transaction reaches the store's own tables; it must not fail the transaction. */
   readonly reaches: (transaction: StoreTransaction) => Promise<boolean>;
   /** What the runner is in now. */
@@ -25,7 +23,7 @@ export interface EnlistmentOptions {
 }
 
 /**
- * Finds the caller's transaction: the EntityManager or QueryRunner that was given, or what the module option returns.
+ * Finds the transaction of an EntityManager or QueryRunner.
  * TypeORM 0.3 and 1.x alike, by shape.
  *
  * It never begins, ends or marks a transaction: it is the caller's.
@@ -37,23 +35,19 @@ export class Enlistment {
   constructor(private readonly options: EnlistmentOptions) {}
 
   /**
-   * The transaction to join, or `undefined` for none. Nothing is awaited: it is the one of the moment of the call.
+   * The transaction to join. Nothing is awaited: it is the one of the moment of the call.
    *
-   * @param given - the `transaction` option of the call.
    * @throws TransactionNotActiveError when `given` is no manager or runner inside a transaction, or when the connection of
-   *   that transaction is gone. A manager of the module option outside a transaction counts as none.
+   *   that transaction is gone.
    * @throws TransactionReleasedError when the runner of `given` was released after its transaction.
    * @throws ForeignTransactionError when it is no transaction of PostgreSQL.
    */
-  find(given: unknown): JoinedTransaction | undefined {
-    const candidate = given ?? this.options.ambient?.();
-    if (candidate === undefined || candidate === null) return undefined;
-    const runner = runnerOf(candidate);
+  find(given: unknown): JoinedTransaction {
+    const runner = runnerOf(given);
     if (!runner?.isTransactionActive) {
-      if (given === undefined || given === null) return undefined;
       throw runner?.isReleased
         ? new TransactionReleasedError()
-        : new TransactionNotActiveError(describe(candidate));
+        : new TransactionNotActiveError(describe(given));
     }
     // TypeORM releases a runner whose connection was lost, and leaves its transaction marked as active.
     if (runner.isReleased) throw TransactionNotActiveError.cutOff();
@@ -62,9 +56,8 @@ export class Enlistment {
     return this.options.join(runner);
   }
 
-  /** Whether the module option says that a transaction is under way. */
-  isUnderWay(): boolean {
-    return runnerOf(this.options.ambient?.())?.isTransactionActive === true;
+  isInside(given: unknown): boolean {
+    return runnerOf(given)?.isTransactionActive === true;
   }
 
   /** @throws ForeignTransactionError when the transaction's database is not Ratchet's. */
@@ -83,7 +76,9 @@ function runnerOf(candidate: unknown): QueryRunnerShape | undefined {
 
 function describe(candidate: unknown): string {
   if (typeof candidate !== 'object' || candidate === null) return typeof candidate;
-  return isEntityManager(candidate) ? 'EntityManager' : candidate.constructor.name;
+  return isEntityManager(candidate)
+    ? 'EntityManager'
+    : ((candidate.constructor as { name: string } | undefined)?.name ?? 'object');
 }
 
 function nameOf({ options, driver }: DataSourceShape): string {

@@ -9,11 +9,10 @@ import { type EngineEvents } from '../observability/engine-events.js';
 import { type JobEnqueuedEvent } from '../observability/ratchet-event-map.js';
 import { allOrNothing, type Inserted, type JobStore, type NewJob } from '../store/job-store.js';
 import { realTime, within } from '../timing/clock.js';
-import { AfterCommit } from './after-commit.js';
-import { Enlistment } from './enlistment.js';
+import { CallersTransactions } from './callers-transactions.js';
 import { accepted, type Accepted, Backlog, type BacklogLimits, Gathering, KeyedTurns } from './gathering.js';
 import { enqueueError, InsertRetry } from './insert-retry.js';
-import { type JoinedTransaction, JoinedTransactions } from './joined-transactions.js';
+import { type JoinedCall } from './joined-call.js';
 import { type Buffered, SaveBuffer, UnsavedReport } from './save-buffer.js';
 import { type TransactionEnd } from './transaction-end.js';
 
@@ -61,11 +60,12 @@ const SILENT: LineLogger = { log: () => undefined, warn: () => undefined, error:
  * It checks nothing of a job (the scheduler did) and decides nothing about keys (the store does).
  */
 export class Intake {
+  /** Schedules join them too. */
+  readonly transactions: CallersTransactions;
   readonly #store: JobStore;
   readonly #messages: ClusterMessages;
   readonly #events: EngineEvents | undefined;
   readonly #lanes: IntakeOptions['lanes'];
-  readonly #enlistment: Enlistment;
   readonly #hasAmbient: boolean;
   readonly #inserts: InsertRetry;
   readonly #gathering: Gathering;
@@ -74,8 +74,6 @@ export class Intake {
   readonly #keyed = new KeyedTurns();
   /** For their keys and a slot. */
   readonly #waiting: Backlog;
-  readonly #joined: JoinedTransactions;
-  readonly #afterCommit: AfterCommit;
   readonly #outstanding = new Outstanding();
   #taker: JobTaker | undefined;
 
@@ -95,14 +93,12 @@ export class Intake {
       limits: options.buffer ?? BUFFER,
       report: this.#report,
     });
-    this.#joined = new JoinedTransactions((transaction) => store.enlist(transaction));
     this.#hasAmbient = ambient !== undefined;
-    this.#afterCommit = new AfterCommit(this.#joined);
-    this.#enlistment = new Enlistment({
+    this.transactions = new CallersTransactions({
+      store,
       dataSource,
       ambient,
-      reaches: (transaction) => store.reachedBy(transaction),
-      join: (runner) => this.#joined.of(runner, this.#afterCommit.watch(runner)),
+      logger: options.logger ?? SILENT,
     });
   }
 
@@ -111,7 +107,7 @@ export class Intake {
    *
    * @param making - the job, while it is still being checked: the transaction that counts is the one of the call, and the
    *   checks may last longer than that.
-   * @param transaction - an EntityManager or QueryRunner inside a transaction; without it the module's ambient one is asked.
+   * @param transaction - of any client; without it the module's ambient one is asked.
    */
   async submit(making: Promise<NewJob>, transaction?: unknown): Promise<Submitted> {
     const joined = this.#find(transaction, making);
@@ -143,7 +139,7 @@ export class Intake {
 
   /** Whether a plain call would join a transaction of its own accord now. */
   inTransaction(): boolean {
-    return this.#enlistment.isUnderWay();
+    return this.#hasAmbient && this.transactions.ambient() !== undefined;
   }
 
   /** Jobs of `durability: 'buffered'` that are not saved yet. */
@@ -164,13 +160,13 @@ export class Intake {
   }
 
   /**
-   * Flushes, and takes its subscriber out of the app's DataSource. Idempotent. Buffered jobs that are not saved soon (a handler that
+   * Flushes, and takes its listeners out of the app's clients. Idempotent. Buffered jobs that are not saved soon (a handler that
    * outlived the drain may have made some while the database is away) are refused, and so are those that come later.
    */
   async close(): Promise<void> {
     await Promise.all([Promise.allSettled(this.#outstanding), this.#closeBuffer()]);
     this.#report.tell();
-    this.#afterCommit.close();
+    await this.transactions.close();
   }
 
   async #closeBuffer(): Promise<void> {
@@ -181,10 +177,11 @@ export class Intake {
   }
 
   /** Called before anything is awaited. */
-  #find(given: unknown, making: Promise<unknown>): JoinedTransaction | undefined {
+  #find(given: unknown, making: Promise<unknown>): JoinedCall | undefined {
     // Awaited later, or never when this throws.
     making.catch(() => undefined);
-    return given === undefined && !this.#hasAmbient ? undefined : this.#enlistment.find(given);
+    const handle = given ?? (this.#hasAmbient ? this.transactions.ambient() : undefined);
+    return handle === undefined ? undefined : this.transactions.join(handle);
   }
 
   async #commit(jobs: readonly NewJob[], gathered: boolean): Promise<readonly Accepted[]> {
@@ -227,16 +224,15 @@ export class Intake {
     }
   }
 
-  #join(joined: JoinedTransaction, making: () => Promise<readonly NewJob[]>): Promise<readonly Submitted[]> {
-    return this.#joined.inTurn(joined, async () => {
+  #join(joined: JoinedCall, making: () => Promise<readonly NewJob[]>): Promise<readonly Submitted[]> {
+    return joined.inTurn(async () => {
       const jobs = this.#noted(await making());
       let inserted: readonly Inserted[];
       try {
         await joined.requireOpen();
-        await this.#enlistment.requireReach(joined);
         inserted = await this.#outstanding.add(this.#write(jobs, joined));
       } catch (error) {
-        this.#joined.doubt(joined);
+        joined.doubt?.();
         throw enqueueError(error, []);
       }
       // A refusal has written nothing, and the transaction goes on.
@@ -244,15 +240,16 @@ export class Intake {
     });
   }
 
-  async #write(jobs: readonly NewJob[], joined: JoinedTransaction): Promise<readonly Inserted[]> {
+  async #write(jobs: readonly NewJob[], joined: JoinedCall): Promise<readonly Inserted[]> {
     let committed = (): void => undefined;
     const startedAt = performance.now();
     // Before the insert: who sends COMMIT as text does not wait for us.
-    this.#afterCommit.listen(joined.runner, () => committed());
-    const inserted = await this.#store.insert(jobs, joined);
-    committed = () => {
-      if (!joined.isUndone) this.#committed(jobs, inserted, performance.now() - startedAt);
-    };
+    joined.afterCommit(() => committed());
+    const inserted = await this.#store.insert(jobs, joined.transaction);
+    committed = () => this.#committed(jobs, inserted, performance.now() - startedAt);
+    // A wakeup too many costs one look at an empty queue; an event too many would be untrue.
+    const [created] = joined.follow && isHeard(this.#events) ? pending(jobs, inserted) : [];
+    if (created) await joined.follow?.(created.id);
     return inserted;
   }
 
@@ -290,7 +287,7 @@ export function announce(
   inserted: readonly Inserted[],
   nowMs = Date.now(),
 ): void {
-  if (!events || !(events.heard('enqueued') || events.heard('withdrawn'))) return;
+  if (!events || !isHeard(events)) return;
   // A store may answer for each job as if it had come alone.
   allOrNothing(inserted).forEach((answer, index) => {
     const job = jobs[index];
@@ -300,6 +297,10 @@ export function announce(
     }
     events.emit('enqueued', enqueuedEvent(job, nowMs));
   });
+}
+
+function isHeard(events: EngineEvents | undefined): boolean {
+  return events !== undefined && (events.heard('enqueued') || events.heard('withdrawn'));
 }
 
 function enqueuedEvent(job: NewJob, nowMs: number): JobEnqueuedEvent {

@@ -4,7 +4,7 @@ import { TransactionNotActiveError } from '../errors/enqueue-errors.js';
 import { type StoreTransaction } from '../store/job-store.js';
 import { type TransactionBoundaries } from './after-commit.js';
 import { TransactionEnd } from './transaction-end.js';
-import { type QueryRunnerShape } from './typeorm-shapes.js';
+import { type QueryRunnerShape } from '../clients/typeorm.js';
 
 /** A boundary that is sent as text, perhaps. Wrong guesses cost a statement. */
 const BOUNDARY = /\b(?:savepoint|rollback|abort|commit)\b|(?:^|;)\s*(?:begin|start|end)\b/i;

@@ -19,14 +19,18 @@ export interface JobArrival {
  * in it and is not there from then on never came to be.
  *
  * TypeORM tells of the end, and where nobody hears it, its connection shows it: it has no active transaction, or is released.
+ * Of other clients' transactions the database is asked.
  */
 export class TransactionEnd implements JobArrival {
   readonly reason =
     'the transaction that enqueued it is open: the job is not there before the commit; await result() after the transaction, not inside it';
   #runner: Transactional | undefined;
+  #holder: unknown;
   #brought: Set<string> | undefined;
 
-  constructor(runner: Transactional) {
+  /** @param holder - what {@link TransactionEnd.holds} knows it by. */
+  constructor(runner: Transactional, holder: unknown = runner) {
+    this.#holder = holder;
     this.#runner = runner;
   }
 
@@ -39,6 +43,7 @@ export class TransactionEnd implements JobArrival {
   /** It ended. Lets go of the connection: whoever keeps a handle must not keep that. */
   tell(): void {
     this.#runner = undefined;
+    this.#holder = undefined;
     this.#brought = undefined;
   }
 
@@ -49,6 +54,6 @@ export class TransactionEnd implements JobArrival {
 
   /** While it is open: whether it is the one of that connection, and the job cannot come to be before its commit. */
   holds(jobId: string, runner: unknown): boolean {
-    return !this.isOver && this.#runner === runner && this.#brought?.has(jobId) === true;
+    return !this.isOver && this.#holder === runner && this.#brought?.has(jobId) === true;
   }
 }

@@ -1,5 +1,5 @@
 /** The types of an enqueue: the options that it takes and the handle that it returns. */
-import { type EntityManager, type QueryRunner } from 'typeorm';
+import { type DefaultTransaction } from '../clients/any-client.js';
 import { type Duration } from '../input/values.js';
 import { type Backoff } from './backoff.js';
 import { type JobPriority } from './priority.js';
@@ -53,9 +53,9 @@ export interface EnqueueKeys {
 }
 
 /** The caller's transaction. */
-export interface EnqueueTransaction {
-  /** The jobs are committed with it, or not at all. It must be active. */
-  transaction?: EntityManager | QueryRunner | undefined;
+export interface EnqueueTransaction<Transaction = DefaultTransaction> {
+  /** The jobs are committed with it, or not at all. It must be active: what the app's client hands to its transaction callback. */
+  transaction?: Transaction | undefined;
 }
 
 /** The options of one job within `enqueueMany`. */
@@ -79,7 +79,9 @@ export interface BufferedDurability {
 }
 
 /** The options of `enqueue`. */
-export type EnqueueOptions = EnqueueItemOptions & EnqueueTransaction & SavedDurability;
+export type EnqueueOptions<Transaction = DefaultTransaction> = EnqueueItemOptions &
+  EnqueueTransaction<Transaction> &
+  SavedDurability;
 
 /** The options of an `enqueue` that resolves before the job is saved. It takes no key: the answer about a key is worth waiting for. */
 export type BufferedEnqueueOptions = EnqueueOverrides &
@@ -87,16 +89,22 @@ export type BufferedEnqueueOptions = EnqueueOverrides &
   BufferedDurability & { [Key in keyof EnqueueKeys]?: undefined };
 
 /** The options of `enqueueNamed`: the payload's version is said here, because no definition says it. */
-export type EnqueueNamedOptions = (EnqueueOptions | BufferedEnqueueOptions) & {
+export type EnqueueNamedOptions<Transaction = DefaultTransaction> = (
+  EnqueueOptions<Transaction> | BufferedEnqueueOptions
+) & {
   /** Of the payload's shape. @defaultValue that of the definition, if this process has it, else `1` */
   version?: number | undefined;
 };
 
 /** The options of `ctx.enqueue`: a child is saved while its parent's claim stands, never later. */
-export type ChildEnqueueOptions = EnqueueItemOptions & EnqueueTransaction;
+export type ChildEnqueueOptions<Transaction = DefaultTransaction> = EnqueueItemOptions &
+  EnqueueTransaction<Transaction>;
 
 /** The options of `enqueueMany` as a whole: defaults for its jobs, and the transaction. */
-export type EnqueueManyOptions = EnqueueOverrides & EnqueueWhen & EnqueueTransaction & SavedDurability;
+export type EnqueueManyOptions<Transaction = DefaultTransaction> = EnqueueOverrides &
+  EnqueueWhen &
+  EnqueueTransaction<Transaction> &
+  SavedDurability;
 
 /** The same of an `enqueueMany` that resolves before its jobs are saved; their items have no keys. */
 export type BufferedEnqueueManyOptions = EnqueueOverrides & EnqueueWhen & BufferedDurability;

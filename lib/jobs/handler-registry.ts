@@ -1,4 +1,5 @@
 /** What the worker needs of other rooms to run a job: its handler, and a way to enqueue its children. */
+import { type AnyTransaction } from '../clients/any-client.js';
 import { type ChildEnqueueOptions, type JobHandle } from './enqueue-options.js';
 import { type JobContext, type JobDefinition } from './job-definition.js';
 import { type AnnotatedSchedule } from './recurrence.js';
@@ -53,6 +54,6 @@ export abstract class ChildIntake {
     parent: ParentClaim,
     definition: JobDefinition,
     payload: unknown,
-    options: ChildEnqueueOptions,
+    options: ChildEnqueueOptions<AnyTransaction>,
   ): Promise<JobHandle>;
 }

@@ -1,7 +1,8 @@
 /** The types of a kind of job: its policy, its definition, its handler and the handler's context. */
 import { type LoggerService } from '@nestjs/common';
 import { type StandardSchemaV1 } from '@standard-schema/spec';
-import { type EntityManager } from 'typeorm';
+import { type EntityManager } from '../clients/typeorm.js';
+import { type AnyTransaction } from '../clients/any-client.js';
 import { type Duration } from '../input/values.js';
 import { type Backoff, type ResolvedBackoff } from './backoff.js';
 import { type ChildEnqueueOptions, type EnqueueArgs, type JobHandle } from './enqueue-options.js';
@@ -146,7 +147,7 @@ export abstract class JobContext<out P = unknown> {
    */
   abstract enqueue<In, Out, Result>(
     definition: JobDefinition<In, Out, Result>,
-    ...args: EnqueueArgs<NoInfer<In>, ChildEnqueueOptions>
+    ...args: EnqueueArgs<NoInfer<In>, ChildEnqueueOptions<AnyTransaction>>
   ): Promise<JobHandle<Result>>;
 }
 
@@ -162,6 +163,20 @@ export abstract class TransactionalJobContext<out P = unknown> extends JobContex
    * Ratchet's; `manager.transaction(…)` makes a nested one.
    */
   abstract readonly manager: EntityManager;
+  /** The same, or with the module option `handlerTransactions` that client's: {@link JobTransactionContext} gives it a type. */
+  // Optional: contexts that apps wrote before it was added must go on compiling.
+  declare readonly transaction?: unknown;
+}
+
+/**
+ * {@link TransactionalJobContext} for any database client.
+ *
+ * @typeParam Transaction - what the client of the module option `handlerTransactions` hands to its callbacks. Not checked.
+ * @typeParam P - the payload that the handler receives.
+ */
+export abstract class JobTransactionContext<out Transaction, out P = unknown> extends JobContext<P> {
+  /** The outcome is committed with it. Good until the handler ends: await what you start on it. Its end is Ratchet's. */
+  abstract readonly transaction: Transaction;
 }
 
 /**

@@ -11,16 +11,16 @@ const ISOLATIONS: readonly TransactionIsolation[] = ['READ COMMITTED', 'REPEATAB
 export type Transactional =
   | true
   | {
-      /** @defaultValue the DataSource's, usually `'READ COMMITTED'` */
+      /** @defaultValue the client's, usually `'READ COMMITTED'` */
       readonly isolation: TransactionIsolation;
     };
 
 /** What `@Job` takes beside the definition: what concerns the node that runs the job. */
 export interface JobOptions<T extends Transactional | undefined = Transactional | undefined> {
   /**
-   * Runs the handler in a transaction of the app's DataSource, which also records the outcome: what it writes by
-   * `ctx.manager`, the children that it enqueues by `ctx.enqueue`, and the job's completion are committed together, or not at
-   * all. Needs the module option `dataSource`.
+   * Runs the handler in a transaction of the app's database client, which also records the outcome: what it writes by
+   * `ctx.transaction` (or `ctx.manager`), the children that it enqueues by `ctx.enqueue`, and the job's completion are committed together, or not at
+   * all. Needs the module option `dataSource` or `handlerTransactions`.
    *
    * @defaultValue none: no transaction
    */
@@ -29,6 +29,11 @@ export interface JobOptions<T extends Transactional | undefined = Transactional 
 
 /** The context that a handler gets, by its options. */
 export type ContextFor<T, P> = [T] extends [Transactional] ? TransactionalJobContext<P> : JobContext<P>;
+
+/** The same as `@Job` offers it: the type of the transaction is the handler's to say. */
+export type OfferedContext<T, P> = [T] extends [Transactional]
+  ? ContextFor<T, P> & { readonly transaction: never }
+  : JobContext<P>;
 
 /** {@link Transactional}, read. */
 export interface TransactionSettings {

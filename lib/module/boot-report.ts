@@ -60,7 +60,7 @@ export class BootReport implements OnApplicationBootstrap {
       : '';
     const { limit } = transactions;
     const within = limit
-      ? `, at most ${counted(limit.atOnce, 'transactional handler')} at once (the DataSource has ${limit.poolSize} connections)`
+      ? `, at most ${counted(limit.atOnce, 'transactional handler')} at once (the ${limit.option === 'dataSource' ? 'DataSource' : 'pool of handlerTransactions'} has ${limit.poolSize} connections)`
       : '';
     return `nestjs-ratchet ${PACKAGE_VERSION}: ${who}${runs}, schema ${options.schema}, ${coordinator}${opens}${within}`;
   }

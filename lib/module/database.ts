@@ -3,7 +3,7 @@ import { clearInterval, setInterval } from 'node:timers';
 import { Inject, type InjectionToken } from '@nestjs/common';
 import { ModuleRef, type ModulesContainer } from '@nestjs/core';
 import { type ClientConfig } from 'pg';
-import { DataSource } from 'typeorm';
+import { type DataSource } from '../clients/typeorm.js';
 import { DataSourceNotFoundError, DataSourceUnfitError } from '../errors/boot-errors.js';
 import { loggerOf } from '../logging/line-logger.js';
 import { type ResolvedOptions } from '../options/resolve-options.js';
@@ -73,7 +73,9 @@ async function findDataSource(
   modules: ModulesContainer,
 ): Promise<DataSource> {
   const label = labelOf(asked);
-  const found: unknown = isDataSource(asked) ? asked : await resolveToken(tokensOf(asked), label, modules);
+  const found: unknown = isDataSource(asked)
+    ? asked
+    : await resolveToken(tokensOf(asked, modules), label, modules);
   if (!isDataSource(found)) throw new DataSourceUnfitError(label, 'no TypeORM DataSource');
   if (!found.isInitialized) {
     throw new DataSourceUnfitError(
@@ -85,9 +87,23 @@ async function findDataSource(
 }
 
 /** The tokens that @nestjs/typeorm 11 and 12 give a DataSource of that name; a token stands for itself. */
-function tokensOf(asked: InjectionToken): InjectionToken[] {
-  if (asked === 'default') return [DataSource];
+function tokensOf(asked: InjectionToken, modules: ModulesContainer): InjectionToken[] {
+  if (asked === 'default') return [providedTokens(modules).find(isDataSourceClass) ?? 'DataSource'];
   return typeof asked === 'string' ? [`${asked}DataSource`, asked] : [asked];
+}
+
+/** TypeORM's own class, and no subclass. By shape: the package may not be installed, and a bundler may have renamed the class. */
+function isDataSourceClass(token: InjectionToken): boolean {
+  return (
+    typeof token === 'function' &&
+    ['createQueryRunner', 'createEntityManager', 'buildMetadatas'].every((name) =>
+      Object.hasOwn(Object(token.prototype) as object, name),
+    )
+  );
+}
+
+function providedTokens(modules: ModulesContainer): InjectionToken[] {
+  return [...modules.values()].flatMap((module) => [...module.providers.keys()] as InjectionToken[]);
 }
 
 async function resolveToken(
@@ -129,7 +145,7 @@ function isDataSource(value: unknown): value is DataSource {
 
 /** What the app has, for the message: by the names that TypeOrmModule gives. */
 function dataSourceTokens(modules: ModulesContainer): string[] {
-  const tokens = [...modules.values()].flatMap((module) => [...module.providers.keys()] as InjectionToken[]);
+  const tokens = providedTokens(modules);
   return [...new Set(tokens.map(labelOf).filter((name) => name.endsWith('DataSource')))];
 }
 

@@ -30,6 +30,7 @@ import { RatchetEvents } from '../observability/ratchet-events.js';
 import { type NodeInfo, RatchetMonitor } from '../observability/ratchet-monitor.js';
 import { type RatchetOptions } from '../options/options.js';
 import { type ResolvedOptions, resolveOptions } from '../options/resolve-options.js';
+import { ClientTransactions } from '../postgres/connections/client-transactions.js';
 import { DataSourceTransactions } from '../postgres/connections/data-source-transactions.js';
 import { PostgresBucketStore } from '../postgres/postgres-bucket-store.js';
 import { PostgresJobStore } from '../postgres/postgres-job-store.js';
@@ -319,6 +320,7 @@ function enqueueProviders(): Provider[] {
         HandlerRegistry,
         ResultWaiter,
         RESOLVED_OPTIONS,
+        Intake,
       ],
       recurringScheduler,
     ),
@@ -344,8 +346,18 @@ export function recurringScheduler(
   handlers: HandlerRegistry,
   results: ResultWaiter,
   { recurringTimeZone: timeZone }: ResolvedOptions,
+  intake: Intake | undefined,
 ): RecurringScheduler {
-  return new RecurringScheduler({ store, maker, messages, events, handlers, results, timeZone });
+  return new RecurringScheduler({
+    store,
+    maker,
+    messages,
+    events,
+    handlers,
+    results,
+    timeZone,
+    transactions: intake?.transactions,
+  });
 }
 
 /** What runs jobs, and what reports on it. The runtime starts and stops everything else. */
@@ -353,7 +365,7 @@ function workerProviders(ports: RatchetPorts): Provider[] {
   return [
     made(
       HandlerTransactions,
-      [RESOLVED_OPTIONS, OPEN_STORE, DATABASE, HandlerRegistry, EngineEvents, DebugPoints],
+      [RESOLVED_OPTIONS, OPEN_STORE, DATABASE, HandlerRegistry, EngineEvents, DebugPoints, Intake],
       handlerTransactions,
     ),
     made(
@@ -376,16 +388,19 @@ function workerProviders(ports: RatchetPorts): Provider[] {
 }
 
 function handlerTransactions(
-  { engine }: ResolvedOptions,
+  { engine, handlerTransactions: source }: ResolvedOptions,
   store: JobStore,
-  { dataSource }: RatchetDatabaseLink,
+  { dataSource, client }: RatchetDatabaseLink,
   handlers: HandlerRegistry,
   events: EngineEvents,
   debug: DebugPoints,
+  intake: Intake,
 ): HandlerTransactions {
   return new HandlerTransactions({
     store,
-    source: dataSource && new DataSourceTransactions(dataSource),
+    source: source
+      ? new ClientTransactions({ source, store, beside: client, onEnd: intake.transactions.watch.askNow })
+      : dataSource && new DataSourceTransactions(dataSource),
     handlers,
     worker: engine.worker === true,
     // Not the port, which stands still in tests: it waits for a database.

@@ -5,6 +5,7 @@ import {
   type DynamicModule,
   Module,
 } from '@nestjs/common';
+import { type AnyTransaction, type DefaultAmbient } from '../clients/any-client.js';
 import { type RatchetOptions } from '../options/options.js';
 import { readingOptions, requireFactory, requireOptions } from '../options/resolve-options.js';
 import { refuseSecondCopy } from './boot-checks.js';
@@ -48,7 +49,7 @@ function shellOverCore(definition: DynamicModule, extras: RatchetExtras): Dynami
   };
 }
 
-export const { ConfigurableModuleClass } = new ConfigurableModuleBuilder<RatchetOptions>({
+export const { ConfigurableModuleClass } = new ConfigurableModuleBuilder<RatchetOptions<AnyTransaction>>({
   optionsInjectionToken: RATCHET_OPTIONS,
 })
   .setClassMethodName('forRoot')
@@ -57,11 +58,11 @@ export const { ConfigurableModuleClass } = new ConfigurableModuleBuilder<Ratchet
   .build();
 
 /** What `RatchetModule.forRoot` takes: the options, and what must be known when the module graph is built. */
-export type RatchetModuleOptions = RatchetOptions & RatchetExtras;
+export type RatchetModuleOptions<Ambient = DefaultAmbient> = RatchetOptions<Ambient> & RatchetExtras;
 
 /** What `RatchetModule.forRootAsync` takes: where the options come from, and the same extras. */
-export type RatchetModuleAsyncOptions = ConfigurableModuleAsyncOptions<
-  RatchetOptions,
+export type RatchetModuleAsyncOptions<Ambient = DefaultAmbient> = ConfigurableModuleAsyncOptions<
+  RatchetOptions<Ambient>,
   'createRatchetOptions'
 > &
   RatchetExtras;
@@ -87,7 +88,7 @@ export class RatchetModule extends ConfigurableModuleClass {
    * @throws InvalidOptionError with everything that is wrong with the options: at boot, or at once where no module could be
    *   built of them (there are none, a port is no provider).
    */
-  static override forRoot(options: RatchetModuleOptions): DynamicModule {
+  static override forRoot(options: RatchetModuleOptions<AnyTransaction>): DynamicModule {
     requireOptions(options);
     return readingOptions(() => super.forRoot(options));
   }
@@ -98,7 +99,7 @@ export class RatchetModule extends ConfigurableModuleClass {
    *
    * @throws InvalidOptionError with everything that is wrong with the options, as {@link RatchetModule.forRoot}.
    */
-  static override forRootAsync(options: RatchetModuleAsyncOptions): DynamicModule {
+  static override forRootAsync(options: RatchetModuleAsyncOptions<AnyTransaction>): DynamicModule {
     return readingOptions(() => {
       requireFactory(options);
       return super.forRootAsync(options);

@@ -1,7 +1,7 @@
 /** Reads the options that say where the database is. A connection URL or password is never shown in an error. */
 import { type InjectionToken } from '@nestjs/common';
 import pg from 'pg';
-import { type DataSource } from 'typeorm';
+import { type DataSource } from '../clients/typeorm.js';
 import { defined } from '../collections/defined.js';
 import { type OptionSection } from '../input/option-section.js';
 import { accept, isPlainObject } from '../input/reader.js';

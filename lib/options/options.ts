@@ -1,6 +1,8 @@
 /** The options of `RatchetModule`, as users write them. */
 import { type InjectionToken } from '@nestjs/common';
-import { type DataSource, type EntityManager } from 'typeorm';
+import { type DataSource } from '../clients/typeorm.js';
+import { type DefaultAmbient } from '../clients/any-client.js';
+import { type HandlerTransactionSource } from '../clients/client.js';
 import { type Duration } from '../input/values.js';
 import { type Backoff } from '../jobs/backoff.js';
 import { type JobPriority } from '../jobs/priority.js';
@@ -61,7 +63,7 @@ export type RatchetDatabase =
   | {
       /**
        * The app's TypeORM DataSource: `'default'`, the name that TypeOrmModule knows it by, an injection token, or the
-       * instance. Needed to enqueue within TypeORM transactions.
+       * instance. Transactional handlers run in its transactions.
        */
       dataSource: string | DataSource | InjectionToken;
       connection?: undefined;
@@ -84,7 +86,7 @@ export type RatchetDatabase =
     };
 
 /** Everything but the way to the database. */
-export interface RatchetSettings {
+export interface RatchetSettings<Ambient = DefaultAmbient> {
   /**
    * What this process does beside enqueueing. `true`: it runs jobs. `'drain'`: it runs none, but takes back the work of nodes that
    * stopped and looks after the tables. `false`: nothing, and it opens no connections of the engine.
@@ -262,17 +264,22 @@ export interface RatchetSettings {
    * @defaultValue `false`
    */
   adoptCron?: boolean | undefined;
-  /** The ambient transaction of apps with `@Transactional`: enqueues without an own `transaction` join it. */
-  transaction?: (() => EntityManager | undefined) | undefined;
+  /** The ambient transaction of apps with `@Transactional`: enqueues without an own `transaction` join it. A root handle counts as none. */
+  transaction?: (() => Ambient | undefined) | undefined;
+  /**
+   * The client in whose transactions transactional handlers run: `fromPrisma(prisma)`, `fromDrizzle(db)`, `fromKysely(db)`,
+   * `fromKnex(knex)`, `fromMikroOrm(orm)` or `fromPg(pool)`. Without it they run in those of `dataSource`.
+   */
+  handlerTransactions?: HandlerTransactionSource | undefined;
 }
 
 /**
  * What `RatchetModule.forRoot` takes, and what the factory of `forRootAsync` returns. Checked at boot: `INVALID_OPTION`
  * names every key that is wrong, its value, and what is allowed.
  */
-export type RatchetOptions = RatchetSettings & RatchetDatabase;
+export type RatchetOptions<Ambient = DefaultAmbient> = RatchetSettings<Ambient> & RatchetDatabase;
 
 /** What a `useClass` of `forRootAsync` implements. */
-export interface RatchetOptionsFactory {
-  createRatchetOptions(): RatchetOptions | Promise<RatchetOptions>;
+export interface RatchetOptionsFactory<Ambient = DefaultAmbient> {
+  createRatchetOptions(): RatchetOptions<Ambient> | Promise<RatchetOptions<Ambient>>;
 }

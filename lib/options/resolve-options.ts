@@ -1,5 +1,5 @@
 /** Turns the module's options into the settings that the engine runs on. Each option is one line: its key, default and bounds. */
-import { type EntityManager } from 'typeorm';
+import { at, type HandlerTransactionSource, hasMethods } from '../clients/client.js';
 import { InvalidOptionError } from '../errors/boot-errors.js';
 import { describeError } from '../errors/describe-error.js';
 import { InvalidTimeZoneError } from '../errors/recurring-errors.js';
@@ -34,7 +34,8 @@ export interface ResolvedOptions {
   readonly recurringTimeZone: string;
   /** `@Cron` methods are recurring schedules. */
   readonly adoptCron: boolean;
-  readonly transaction: (() => EntityManager | undefined) | undefined;
+  readonly transaction: (() => unknown) | undefined;
+  readonly handlerTransactions: HandlerTransactionSource | undefined;
 }
 
 /** Given beside the options because the providers must be known before a factory of options has run. */
@@ -81,7 +82,12 @@ export function requireOptions(raw: unknown): asserts raw is Record<string, unkn
 
 /** @throws InvalidOptionError when nothing makes the options. */
 export function requireFactory(given: unknown): void {
-  const { useFactory, useClass, useExisting } = isPlainObject(given) ? given : {};
+  const { useFactory, useClass, useExisting, handlerTransactions } = isPlainObject(given) ? given : {};
+  if (handlerTransactions !== undefined) {
+    const problem =
+      'has no effect beside useFactory, useClass or useExisting; return it with the options that they make';
+    throw new InvalidOptionError([{ option: 'handlerTransactions', problem }]);
+  }
   if (typeof useFactory === 'function' || typeof useClass === 'function' || (useExisting ?? null) !== null)
     return;
   const problem = 'nothing makes them; give forRootAsync one of useFactory, useClass, useExisting';
@@ -122,6 +128,7 @@ function read(reader: OptionSection): ResolvedOptions {
     recurringTimeZone: recurring.timeZone,
     adoptCron: reader.flag('adoptCron', DEFAULTS.adoptCron),
     transaction: reader.get('transaction', readTransaction),
+    handlerTransactions: readHandlerTransactions(reader),
   };
 }
 
@@ -261,5 +268,17 @@ function readTimeZone(recurring: OptionSection): string {
 
 function readTransaction(input: Input): ResolvedOptions['transaction'] {
   if (typeof input.value === 'function') return input.value as ResolvedOptions['transaction'];
-  return input.refuse('a function that returns the EntityManager of the transaction under way');
+  return input.refuse('a function that returns the transaction under way');
+}
+
+function readHandlerTransactions(reader: OptionSection): HandlerTransactionSource | undefined {
+  const source = reader.peek('handlerTransactions');
+  if (source === undefined || (hasMethods(source, 'run') && Number.isInteger(at(source, 'poolSize'))))
+    return source as HandlerTransactionSource | undefined;
+  // Not shown: a client holds its password.
+  reader.refuse(
+    'handlerTransactions',
+    'is not wrapped; give the client to fromPrisma, fromDrizzle, fromKysely, fromKnex, fromMikroOrm or fromPg of nestjs-ratchet',
+  );
+  return undefined;
 }

@@ -1,7 +1,8 @@
-/** Joining a transaction of the application: whether it reaches our tables, and the mark that shows that it is still open. */
-import { type StoreTransaction } from '../store/job-store.js';
+/** Joining a transaction of the application: whether it reaches our tables, the mark that shows that it is still open, and how it ended. */
+import { TransactionNotActiveError } from '../errors/enqueue-errors.js';
+import { type EndedTransaction, type StoreTransaction } from '../store/job-store.js';
 import { type PostgresSession } from './session.js';
-import { type MakeStatement } from './sql.js';
+import { type MakeStatement, quoteLiteral, type Row } from './sql.js';
 
 /** Marks of the transaction and its open savepoints, separated by spaces. */
 const SETTING = 'ratchet.joined';
@@ -15,10 +16,26 @@ const markTransaction: MakeStatement = () => ({
        current_setting('transaction_isolation') as isolation`,
 });
 
+/** The same with the transaction's id. Forgets the marks from `$2` to before `$3`: else each call would be slower than the last. */
+const markUnheard: MakeStatement = () => ({
+  text: `select set_config('${SETTING}', concat_ws(' ', string_agg(mark, ' '), $1::text), true) is null as ignored,
+       current_setting('transaction_isolation') as isolation, pg_current_xact_id()::text as id
+  from string_to_table(current_setting('${SETTING}', true), ' ') as mark
+ where mark collate "C" < $2::text or mark collate "C" >= $3::text`,
+});
+
 export async function enlist(
   session: PostgresSession,
   transaction: StoreTransaction,
-): Promise<{ readonly isolation: string }> {
+): Promise<{ readonly isolation: string; readonly id?: string }> {
+  if (transaction.unheard) {
+    const [row] = await session.app(
+      markUnheard,
+      [transaction.mark, ...transaction.unheard.spentMarks],
+      transaction,
+    );
+    return { isolation: row?.['isolation'] as string, id: row?.['id'] as string };
+  }
   const [row] = await session.app(markTransaction, [transaction.mark], transaction);
   return { isolation: row?.['isolation'] as string };
 }
@@ -46,4 +63,106 @@ export async function reachedBy(session: PostgresSession, transaction: StoreTran
   const [theirs] = await session.app(databaseIdentity, parameters, transaction);
   const [ours] = await session.app(databaseIdentity, parameters);
   return typeof theirs?.['identity'] === 'string' && theirs['identity'] === ours?.['identity'];
+}
+
+/** @throws TransactionNotActiveError when the transaction or savepoint of the mark is over. */
+async function requireInside(session: PostgresSession, transaction: StoreTransaction): Promise<void> {
+  if (transaction.mark === undefined) return;
+  const [row] = await session.app(
+    { text: `select ${isInside('$1')}::text as inside` },
+    [transaction.mark],
+    transaction,
+  );
+  if (row?.['inside'] !== 'true') throw TransactionNotActiveError.ended();
+}
+
+/**
+ * Sends a statement that writes nothing when its parameter number `subject` is null, as that is outside of a marked transaction.
+ *
+ * @throws TransactionNotActiveError when no row came back for that reason.
+ */
+export async function writeInside(
+  session: PostgresSession,
+  make: MakeStatement,
+  parameters: readonly unknown[],
+  subject: number,
+  transaction: StoreTransaction,
+): Promise<Row[]> {
+  if (transaction.mark === undefined) return session.app(make, parameters, transaction);
+  const inside = isInside(`$${parameters.length + 1}`);
+  const text = session
+    .statement(make)
+    .text.replaceAll(
+      new RegExp(`\\$${subject}::\\w+(\\[\\])?`, 'g'),
+      (value) => `(case when ${inside} then ${value} end)`,
+    );
+  const rows = await session.app({ text }, [...parameters, transaction.mark], transaction);
+  if (rows.length === 0) await requireInside(session, transaction);
+  return rows;
+}
+
+const OVERTAKEN =
+  'Ratchet refuses a COMMIT in the middle of a call: await every call that is given the transaction';
+
+/**
+ * Runs writes of several statements so that a COMMIT which does not wait for them fails, and keeps no half. A cursor WITH HOLD is
+ * read at the commit, and this one cannot be read. It is declared and closed on conditions, since the connection may be in
+ * somebody else's transaction by then.
+ */
+export async function asWhole<T>(
+  session: PostgresSession,
+  transaction: StoreTransaction,
+  work: () => Promise<T>,
+): Promise<T> {
+  const { mark, unheard } = transaction;
+  if (mark === undefined || !unheard) return work();
+  const name = `ratchet_${mark.replace(/\W/g, '')}`;
+  const runIf = (condition: string, command: string): Promise<unknown> => {
+    const block = `begin if ${condition} then execute ${quoteLiteral(command)}; end if; end`;
+    return session.app({ text: `do ${quoteLiteral(block)}` }, [], transaction);
+  };
+  const close = (): Promise<unknown> =>
+    runIf(`exists (select from pg_cursors where name = '${name}')`, `close ${name}`);
+  await runIf(
+    isInside(quoteLiteral(mark)),
+    `declare ${name} no scroll cursor with hold for select concat('${OVERTAKEN}')::int`,
+  );
+  const result = await work().catch(async (error: unknown) => {
+    // In a transaction that has failed there is nothing to close.
+    await close().catch(() => undefined);
+    throw error;
+  });
+  await close();
+  return result;
+}
+
+/** `$1` ids. One that the snapshot has not reached is open; pg_xact_status would fail for one that a failover has lost. */
+const selectEnds: MakeStatement = () => ({
+  text: `select id::text as id, case when id < pg_snapshot_xmax(pg_current_snapshot()) then pg_xact_status(id) else 'in progress' end as status
+           from unnest($1::xid8[]) as id`,
+});
+
+export async function transactionEnds(
+  session: PostgresSession,
+  ids: readonly string[],
+): Promise<EndedTransaction[]> {
+  return (await session.app(selectEnds, [ids]))
+    .filter(({ status }) => status !== 'in progress')
+    .map(({ id, status }) => ({ id: id as string, committed: status === 'committed' }));
+}
+
+/** `$1` a job. Its `xmin` is the lower half of the id of the savepoint that wrote it, which follows the transaction's own. */
+const selectWriter: MakeStatement = (schema) => ({
+  text: `select (t.id + ((j.xmin::text::bigint - t.id) & 4294967295))::text as id
+           from ${schema}.job j, (select pg_current_xact_id_if_assigned()::text::bigint as id) t
+          where j.id = $1::uuid and ${isInside('$2')}`,
+});
+
+export async function writerOf(
+  session: PostgresSession,
+  transaction: StoreTransaction,
+  jobId: string,
+): Promise<string | undefined> {
+  const [row] = await session.app(selectWriter, [jobId, transaction.mark], transaction);
+  return row?.['id'] as string | undefined;
 }

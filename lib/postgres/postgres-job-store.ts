@@ -12,6 +12,7 @@ import {
   type ControlPlace,
   type ControlStep,
   type EndedAnswer,
+  type EndedTransaction,
   type ExchangeAnswer,
   type ExchangeRequest,
   type ExecutionView,
@@ -51,7 +52,7 @@ import {
   type NodeView,
   type RescueRequest,
 } from '../store/membership.js';
-import { enlist, reachedBy } from './callers-transaction.js';
+import { enlist, reachedBy, transactionEnds, writerOf } from './callers-transaction.js';
 import { BucketMoves, openBucket } from './cluster/buckets.js';
 import { fallbackNeeded, openFallback, starving } from './cluster/fallback.js';
 import { beatProgram, type BeatProgram, sendBeat } from './cluster/heartbeat.js';
@@ -184,8 +185,18 @@ export class PostgresJobStore extends JobStore {
     return this.#hotPath.insertClaimed(bucket, jobs);
   }
 
-  override enlist(transaction: StoreTransaction): Promise<{ readonly isolation: string }> {
+  override enlist(
+    transaction: StoreTransaction,
+  ): Promise<{ readonly isolation: string; readonly id?: string }> {
     return enlist(this.session, transaction);
+  }
+
+  override transactionEnds(ids: readonly string[]): Promise<readonly EndedTransaction[]> {
+    return transactionEnds(this.session, ids);
+  }
+
+  override writerOf(transaction: StoreTransaction, jobId: string): Promise<string | undefined> {
+    return writerOf(this.session, transaction, jobId);
   }
 
   override reachedBy(transaction: StoreTransaction): Promise<boolean> {

@@ -1,3 +1,4 @@
+import { type StoreTransaction } from '../store/job-store.js';
 import {
   type DeletedSchedule,
   type DueAnswer,
@@ -13,10 +14,12 @@ import {
   type ScheduleMark,
   type ScheduleRow,
   ScheduleStore,
+  type SchedulesWithin,
   type ScheduleWrite,
   type TriggerRequest,
   type WriteOutcome,
 } from '../store/schedule-store.js';
+import { asWhole } from './callers-transaction.js';
 import { type PostgresJobStore } from './postgres-job-store.js';
 import { dueSchedules } from './schedules/due.js';
 import { fireSchedules } from './schedules/fire.js';
@@ -67,6 +70,17 @@ export class PostgresScheduleStore extends ScheduleStore {
 
   override delete(ids: readonly string[]): Promise<readonly DeletedSchedule[]> {
     return this.#removal.delete(ids);
+  }
+
+  override within(transaction: StoreTransaction): Promise<SchedulesWithin> {
+    const session = this.#session;
+    return Promise.resolve({
+      byIds: (ids) => schedulesByIds(session, ids, transaction),
+      list: (request) => listSchedules(session, request, transaction),
+      write: (writes) => writeSchedules(session, writes, transaction),
+      mark: (id, revision, mark) => writeMark(session, id, revision, mark, transaction),
+      delete: (ids) => asWhole(session, transaction, () => this.#removal.delete(ids, transaction)),
+    });
   }
 
   override due(request: DueRequest): Promise<DueAnswer> {

@@ -89,7 +89,7 @@ export class PostgresSession {
         ? withPlainNames(await transaction.query(statement.text, parameters))
         : await this.#client.query(statement, parameters);
     } catch (error) {
-      throw toStoreError(error);
+      throw error instanceof TransactionNotActiveError ? error : toStoreError(error);
     }
   }
 

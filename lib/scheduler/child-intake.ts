@@ -1,4 +1,5 @@
 import { uuidv7 } from 'uuidv7';
+import { type AnyTransaction } from '../clients/any-client.js';
 import { type Intake } from '../intake/intake.js';
 import { type ChildEnqueueOptions, type JobHandle } from '../jobs/enqueue-options.js';
 import { ChildIntake, type ParentClaim } from '../jobs/handler-registry.js';
@@ -25,7 +26,7 @@ export class SchedulerChildIntake extends ChildIntake {
     parent: ParentClaim,
     definition: JobDefinition,
     payload: unknown,
-    options: ChildEnqueueOptions,
+    options: ChildEnqueueOptions<AnyTransaction>,
   ): Promise<JobHandle> {
     const id = uuidv7();
     const { id: parentId, claimSeq } = parent;

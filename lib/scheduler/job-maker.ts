@@ -335,7 +335,7 @@ export function transactionOf(definition: JobDefinition, options: unknown): unkn
     name,
     'transaction',
     null,
-    'the EntityManager or QueryRunner of a transaction; to enqueue outside of one leave it out, or undefined',
+    'the EntityManager or QueryRunner of a transaction, or the transaction of another client; to enqueue outside of one leave it out, or undefined',
   );
 }
 

@@ -1,10 +1,13 @@
 import { uuidv7 } from 'uuidv7';
+import { type AnyTransaction } from '../clients/any-client.js';
 import { type ClusterMessages } from '../cluster/cluster-messages.js';
 import { isUuid } from '../input/values.js';
 import { type Intake } from '../intake/intake.js';
 import {
   type BufferedEnqueueManyOptions,
+  type BufferedEnqueueOptions,
   type EnqueueArgs,
+  type EnqueueOptions,
   type EnqueueManyItem,
   type EnqueueManyOptions,
   type EnqueueNamedOptions,
@@ -88,7 +91,7 @@ export class JobScheduler {
    */
   async enqueue<In, Out, Result>(
     definition: JobDefinition<In, Out, Result>,
-    ...args: EnqueueArgs<NoInfer<In>>
+    ...args: EnqueueArgs<NoInfer<In>, EnqueueOptions<AnyTransaction> | BufferedEnqueueOptions>
   ): Promise<JobHandle<Result>> {
     const [payload, options] = args;
     return await this.#enqueue(definition, payload, options);
@@ -107,7 +110,7 @@ export class JobScheduler {
   async enqueueNamed<Result = unknown>(
     name: string,
     payload?: unknown,
-    options?: EnqueueNamedOptions,
+    options?: EnqueueNamedOptions<AnyTransaction>,
   ): Promise<JobHandle<Result>> {
     const definition = this.#parts.maker.named(name, optionOf(name, options, 'version'));
     return await this.#enqueue(definition, payload, options, ['transaction', 'durability', 'version']);
@@ -128,7 +131,7 @@ export class JobScheduler {
   async enqueueMany<In, Out, Result>(
     definition: JobDefinition<In, Out, Result>,
     items: readonly EnqueueManyItem<NoInfer<In>>[],
-    options?: EnqueueManyOptions | BufferedEnqueueManyOptions,
+    options?: EnqueueManyOptions<AnyTransaction> | BufferedEnqueueManyOptions,
   ): Promise<JobHandle<Result>[]> {
     const { maker, intake } = this.#parts;
     const transaction = transactionOf(definition, options);

@@ -1,5 +1,4 @@
 /** The port to the transactions in which transactional handlers run. */
-import { type EntityManager } from 'typeorm';
 import { type StoreTransaction } from './job-store.js';
 
 /** What a transaction of the application is begun with. */
@@ -8,7 +7,7 @@ export interface AppTransactionRequest {
   readonly owner: string;
   /** Undefined: as the application's connections have it. */
   readonly isolation: string | undefined;
-  /** Asked on the same connection, before the transaction; with false there will be none. */
+  /** Asked before the transaction; with false there will be none. */
   readonly wanted: (connection: StoreTransaction) => Promise<boolean>;
 }
 
@@ -17,6 +16,8 @@ export interface AppTransactionRequest {
  * manager can end them too, by accident; that is told by their mark (see {@link StoreTransaction}).
  */
 export interface AppTransactions {
+  /** The module option that they come from. */
+  readonly option: 'dataSource' | 'handlerTransactions';
   /** Connections of the application's pool. */
   readonly poolSize: number;
   /** Undefined: it was not wanted. Rejects with a {@link StoreError}. */
@@ -25,7 +26,8 @@ export interface AppTransactions {
 
 export interface AppTransaction extends StoreTransaction {
   readonly mark: string;
-  readonly manager: EntityManager;
+  /** What the handler works with, called its manager here: TypeORM's EntityManager, or another client's transaction. */
+  readonly handle: unknown;
   /**
    * From now on the manager sends nothing more for the handler; resolves when what it has sent is answered. Subscribers of the
    * application that hear of the end may still send, within its call.

@@ -140,9 +140,22 @@ export abstract class JobStore {
    * committed, whatever the connection is used for by then, the insert rejects with `TransactionNotActiveError` and leaves
    * the transaction usable that it met instead.
    *
-   * @returns its isolation level, as PostgreSQL writes it: `read committed`.
+   * @returns its isolation level, as PostgreSQL writes it: `read committed`; and for one that is `unheard`, the `id` by which
+   *   {@link JobStore.transactionEnds} knows it. Without an id its jobs wait for the next poll.
    */
-  abstract enlist(transaction: StoreTransaction): Promise<{ readonly isolation: string }>;
+  abstract enlist(
+    transaction: StoreTransaction,
+  ): Promise<{ readonly isolation: string; readonly id?: string }>;
+  /** Those of these transactions and savepoints that are over. The default is for stores that give no ids. */
+  // eslint-disable-next-line @typescript-eslint/no-unused-vars
+  transactionEnds(ids: readonly string[]): Promise<readonly EndedTransaction[]> {
+    return Promise.resolve([]);
+  }
+  /** The id of the savepoint, or else the transaction, in which a job has just been inserted. The default does not know. */
+  // eslint-disable-next-line @typescript-eslint/no-unused-vars
+  writerOf(transaction: StoreTransaction, jobId: string): Promise<string | undefined> {
+    return Promise.resolve(undefined);
+  }
   /** Whether statements of a caller's transaction reach this store's own tables. Leaves that transaction usable. */
   abstract reachedBy(transaction: StoreTransaction): Promise<boolean>;
 
@@ -278,7 +291,8 @@ export function allOrNothing(answers: readonly Inserted[]): readonly Inserted[] 
 
 /**
  * The caller's transaction. The store only needs to send statements into it; `query` returns rows.
- * `intake/enlistment.ts` makes one of an EntityManager or QueryRunner.
+ * `intake/callers-transactions.ts` makes one of what the app gives. Clients other than TypeORM get each parameter as text:
+ * cast it (`$1::int`), and answer in text.
  */
 export interface StoreTransaction {
   /**
@@ -286,7 +300,17 @@ export interface StoreTransaction {
    * inside it or not at all. See {@link JobStore.enlist}.
    */
   readonly mark?: string;
+  /**
+   * Its client does not tell of savepoints, and its commit does not wait for us: each call brings a new mark. Those that sort
+   * from the first of `spentMarks` to before the second may be forgotten.
+   */
+  readonly unheard?: { readonly spentMarks: readonly [from: string, before: string] };
   query(text: string, parameters: readonly unknown[]): Promise<Record<string, unknown>[]>;
+}
+
+export interface EndedTransaction {
+  readonly id: string;
+  readonly committed: boolean;
 }
 
 /** What a late worker has to say of a claim that was closed without it. */

@@ -35,6 +35,7 @@ export class MissingScheduleStore extends ScheduleStore {
   override write = noScheduleStore;
   override mark = noScheduleStore;
   override delete = noScheduleStore;
+  override within = noScheduleStore;
   override due = noScheduleStore;
   override fire = noScheduleStore;
   override promote = noScheduleStore;

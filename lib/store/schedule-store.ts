@@ -1,5 +1,7 @@
+import { InvalidOptionError } from '../errors/boot-errors.js';
 import { type PriorityRank } from '../jobs/priority.js';
 import { type ScheduleSpec } from '../jobs/recurrence.js';
+import { type StoreTransaction } from './job-store.js';
 import { type NodeRef } from './membership.js';
 
 export type { JobTemplate, ScheduleSpec } from '../jobs/recurrence.js';
@@ -45,6 +47,13 @@ export abstract class ScheduleStore {
   /** Deletes schedules with their occurrences, and cancels their jobs that are not running. Says what existed. */
   abstract delete(ids: readonly string[]): Promise<readonly DeletedSchedule[]>;
 
+  /** The same reads and writes inside a caller's transaction, which `JobStore.enlist` has marked. The default refuses. */
+  // eslint-disable-next-line @typescript-eslint/no-unused-vars
+  within(transaction: StoreTransaction): Promise<SchedulesWithin> {
+    const problem = 'cannot join a transaction; implement its within(), or leave the option transaction out';
+    return Promise.reject(new InvalidOptionError([{ option: 'scheduleStore', problem }]));
+  }
+
   /**
    * What is due, for the one node that holds the lease: the oldest `limit` schedules. Takes or prolongs the lease in the same
    * statement, and only when something is due.
@@ -68,6 +77,9 @@ export abstract class ScheduleStore {
   /** Deletes occurrences of so long ago, and schedules removed as long ago; in chunks. Returns how many occurrences. */
   abstract forget(ageMs: number, signal?: AbortSignal): Promise<number>;
 }
+
+/** What {@link ScheduleStore.within} gives. */
+export type SchedulesWithin = Pick<ScheduleStore, 'byIds' | 'list' | 'write' | 'mark' | 'delete'>;
 
 export interface ScheduleWrite {
   readonly spec: ScheduleSpec;

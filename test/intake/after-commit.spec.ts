@@ -1,7 +1,7 @@
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from '@jest/globals';
 import { type DataSource, type QueryRunner } from 'typeorm';
 import { AfterCommit } from '../../lib/intake/after-commit.js';
-import { type QueryRunnerShape } from '../../lib/intake/typeorm-shapes.js';
+import { type QueryRunnerShape } from '../../lib/clients/typeorm.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { TYPEORM_VERSIONS } from './typeorm-versions.js';
 

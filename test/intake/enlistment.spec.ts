@@ -1,12 +1,21 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from '@jest/globals';
 import { type DataSource } from 'typeorm';
+import { CallersTransactions } from '../../lib/intake/callers-transactions.js';
 import { Enlistment } from '../../lib/intake/enlistment.js';
 import { JoinedTransaction } from '../../lib/intake/joined-transactions.js';
 import { TransactionEnd } from '../../lib/intake/transaction-end.js';
-import { type QueryRunnerShape } from '../../lib/intake/typeorm-shapes.js';
-import { type StoreTransaction } from '../../lib/store/job-store.js';
+import { type QueryRunnerShape } from '../../lib/clients/typeorm.js';
+import { type JobStore, type StoreTransaction } from '../../lib/store/job-store.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { TYPEORM_VERSIONS } from './typeorm-versions.js';
+
+const ambientOf = (ambient: () => unknown): unknown =>
+  new CallersTransactions({
+    store: {} as JobStore,
+    dataSource: undefined,
+    ambient,
+    logger: console,
+  }).ambient();
 
 describe.each(TYPEORM_VERSIONS)('Enlistment with TypeORM $version', ({ make }) => {
   let database: TestDatabase;
@@ -24,8 +33,10 @@ describe.each(TYPEORM_VERSIONS)('Enlistment with TypeORM $version', ({ make }) =
   const join = (runner: QueryRunnerShape): JoinedTransaction =>
     new JoinedTransaction(runner, new TransactionEnd(runner));
   const find = async (given: unknown): Promise<JoinedTransaction | undefined> => {
-    const joined = enlistment.find(given);
-    if (joined) await enlistment.requireReach(joined);
+    const handle = given ?? ambientOf(() => ambient);
+    if (handle === undefined) return undefined;
+    const joined = enlistment.find(handle);
+    await enlistment.requireReach(joined);
     return joined;
   };
 
@@ -43,7 +54,7 @@ describe.each(TYPEORM_VERSIONS)('Enlistment with TypeORM $version', ({ make }) =
     ambient = undefined;
     reached = true;
     asked = 0;
-    enlistment = new Enlistment({ dataSource: source, ambient: () => ambient, reaches, join });
+    enlistment = new Enlistment({ dataSource: source, reaches, join });
   });
 
   it('finds none when none is given and none is ambient', async () => {
@@ -115,7 +126,7 @@ describe.each(TYPEORM_VERSIONS)('Enlistment with TypeORM $version', ({ make }) =
   });
 
   it('asks once whether the transaction of another DataSource reaches the tables', async () => {
-    enlistment = new Enlistment({ dataSource: undefined, ambient: undefined, reaches, join });
+    enlistment = new Enlistment({ dataSource: undefined, reaches, join });
     await source.transaction(async (tx) => {
       expect(await find(tx)).toBeDefined();
       expect(await find(tx)).toBeDefined();
@@ -125,7 +136,7 @@ describe.each(TYPEORM_VERSIONS)('Enlistment with TypeORM $version', ({ make }) =
 
   it('names the database of a transaction that does not reach them', async () => {
     reached = false;
-    enlistment = new Enlistment({ dataSource: undefined, ambient: undefined, reaches, join });
+    enlistment = new Enlistment({ dataSource: undefined, reaches, join });
     await source.transaction(async (tx) => {
       await expect(find(tx)).rejects.toMatchObject({
         code: 'FOREIGN_TRANSACTION',
@@ -135,15 +146,11 @@ describe.each(TYPEORM_VERSIONS)('Enlistment with TypeORM $version', ({ make }) =
     });
   });
 
-  it('passes on what the module option throws', async () => {
-    enlistment = new Enlistment({
-      dataSource: source,
-      ambient: () => {
+  it('passes on what the module option throws', () => {
+    expect(() =>
+      ambientOf(() => {
         throw new Error('no store');
-      },
-      reaches,
-      join,
-    });
-    await expect(find(undefined)).rejects.toThrow('no store');
+      }),
+    ).toThrow('no store');
   });
 });

@@ -1,6 +1,6 @@
 /** Settings for `pg`, from a DataSource, a URL or the option `connection`. */
 import { type ClientConfig } from 'pg';
-import { type DataSource } from 'typeorm';
+import { type DataSource } from '../../clients/typeorm.js';
 import { defined } from '../../collections/defined.js';
 import { DataSourceUnsupportedError } from '../../errors/store-errors.js';
 

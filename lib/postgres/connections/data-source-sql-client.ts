@@ -1,5 +1,5 @@
 /** Statements on connections that are borrowed from the application's TypeORM pool. */
-import { type DataSource, type QueryRunner } from 'typeorm';
+import { type DataSource, type QueryRunner } from '../../clients/typeorm.js';
 import { describeError } from '../../errors/describe-error.js';
 import { StoreClosedError } from '../../errors/store-errors.js';
 import { type StoreTransaction } from '../../store/job-store.js';

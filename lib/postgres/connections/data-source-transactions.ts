@@ -1,7 +1,8 @@
 /** The transactions in which transactional handlers run, on the application's TypeORM DataSource. */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { randomUUID } from 'node:crypto';
-import { type DataSource, type EntityManager, type QueryRunner } from 'typeorm';
+import { type DataSource, type EntityManager, type QueryRunner } from '../../clients/typeorm.js';
+import { DEFAULT_POOL_SIZE } from '../../clients/client.js';
 import { describeError } from '../../errors/describe-error.js';
 import {
   NestedTransactionOpenError,
@@ -23,12 +24,10 @@ import { isRefusal, toStoreError } from './classify-fault.js';
 import { connectedRunner, run } from './data-source-sql-client.js';
 import { cancelStatement, destroySocket, guarded, STATEMENT_GUARD_MS } from './driver.js';
 
-/** pg's own default. */
-const DEFAULT_POOL_SIZE = 10;
 /** A rollback that is not answered in this time costs the pool the connection. */
-const ROLLBACK_MS = 5_000;
+export const ROLLBACK_MS = 5_000;
 /** What is still under way at a rollback may take so long; then it is canceled. */
-const ANSWER_MS = 250;
+export const ANSWER_MS = 250;
 
 /** What is there at run time, in TypeORM 0.3 and 1.x alike. */
 type Runner = Pick<QueryRunner, 'connect' | 'isTransactionActive' | 'manager'> & {
@@ -46,6 +45,8 @@ type Runner = Pick<QueryRunner, 'connect' | 'isTransactionActive' | 'manager'> &
 
 /** Transactions on the application's own TypeORM DataSource (0.3 and 1.x). */
 export class DataSourceTransactions implements AppTransactions {
+  readonly option = 'dataSource';
+
   /** @param guardMs - a statement of ours that gets no answer for so long costs the connection. */
   constructor(
     private readonly dataSource: DataSource,
@@ -150,7 +151,7 @@ class DataSourceTransaction implements AppTransaction {
     });
   }
 
-  get manager(): EntityManager {
+  get handle(): EntityManager {
     return this.#runner.manager;
   }
 

@@ -2,6 +2,7 @@
 import { showValue } from '../../errors/wording.js';
 import { allOrNothing, type Inserted, type NewJob, type StoreTransaction } from '../../store/job-store.js';
 import { StoreError } from '../../store/store-fault.js';
+import { asWhole } from '../callers-transaction.js';
 import { selectNodesThatDisable } from '../cluster/lanes.js';
 import { type PostgresSession } from '../session.js';
 import { type Row } from '../sql.js';
@@ -211,7 +212,9 @@ export class JobInserter {
     transaction: StoreTransaction | undefined,
     work: (inside: StoreTransaction) => Promise<T>,
   ): Promise<T> {
-    return transaction ? work(transaction) : this.session.transaction(work);
+    return transaction
+      ? asWhole(this.session, transaction, () => work(transaction))
+      : this.session.transaction(work);
   }
 }
 

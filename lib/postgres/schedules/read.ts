@@ -4,6 +4,7 @@ import { type ResolvedBackoff } from '../../jobs/backoff.js';
 import { isoText } from '../../jobs/json-writer.js';
 import { type PriorityRank } from '../../jobs/priority.js';
 import { type JobTemplate, type Misfire, RECURRENCE_KEYS } from '../../jobs/recurrence.js';
+import { type StoreTransaction } from '../../store/job-store.js';
 import {
   type ListSchedules,
   type OccurrenceRow,
@@ -48,8 +49,9 @@ union all select null, ${epochMs(`date_trunc('milliseconds', ${storeClock('$1')}
 export async function schedulesByIds(
   session: PostgresSession,
   ids: readonly string[],
+  transaction?: StoreTransaction,
 ): Promise<{ readonly now: Date; readonly schedules: readonly ScheduleRow[] }> {
-  const rows = await session.app(selectByIds, [session.offsetMs, ids]);
+  const rows = await session.app(selectByIds, [session.offsetMs, ids], transaction);
   const now = rows.find((row) => row['id'] === null);
   return {
     now: new Date(Number(now?.['row'])),
@@ -73,10 +75,11 @@ ${shown(
 export async function listSchedules(
   session: PostgresSession,
   request: ListSchedules,
+  transaction?: StoreTransaction,
 ): Promise<ScheduleRow[]> {
   const { after, limit, tag, businessKey, origin, removed = false } = request;
   const parameters = [after ?? null, limit, tag ?? null, businessKey ?? null, origin ?? null, removed];
-  return (await session.app(selectPage, parameters)).map(decodeSchedule);
+  return (await session.app(selectPage, parameters, transaction)).map(decodeSchedule);
 }
 
 function decodeSchedule(row: Row): ScheduleRow {

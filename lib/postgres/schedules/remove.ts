@@ -2,6 +2,7 @@
 import { RECURRENCE_KEYS } from '../../jobs/recurrence.js';
 import { type StoreTransaction } from '../../store/job-store.js';
 import { type DeletedSchedule } from '../../store/schedule-store.js';
+import { writeInside } from '../callers-transaction.js';
 import { canceling } from '../control/one-job.js';
 import { RETENTION_CHUNK } from '../history/retention.js';
 import { ownTransaction, type PostgresSession, retriedRollback } from '../session.js';
@@ -172,13 +173,17 @@ export class ScheduleRemoval {
 
   /**
    * Each transaction deals with so many jobs and occurrences that it stays short; the one that finds no more of them deletes the
-   * schedules. They hold the schedules' rows, so that no job can come after the last look.
+   * schedules. They hold the schedules' rows, so that no job can come after the last look. In a caller's `transaction` all steps are part of that.
    */
-  async delete(ids: readonly string[]): Promise<readonly DeletedSchedule[]> {
+  async delete(ids: readonly string[], transaction?: StoreTransaction): Promise<readonly DeletedSchedule[]> {
     const canceled = new Map<string, string[]>();
     for (let complete = ids.length === 0; !complete;) {
-      const step = await this.session.withPartitions(() =>
-        ownTransaction(this.session, (inside) => this.#deleteStep(ids, inside)),
+      const step = await this.session.withPartitions(
+        () =>
+          transaction
+            ? this.#deleteStep(ids, transaction)
+            : ownTransaction(this.session, (inside) => this.#deleteStep(ids, inside)),
+        transaction,
       );
       for (const id of step.found) if (!canceled.has(id)) canceled.set(id, []);
       for (const { id, schedule } of step.jobs) canceled.get(schedule)?.push(id);
@@ -189,11 +194,13 @@ export class ScheduleRemoval {
 
   async #deleteStep(ids: readonly string[], inside: StoreTransaction): Promise<DeleteStep> {
     const { session } = this;
-    const found = await session.app(lockSchedules, [ids], inside);
-    const canceled = decodeCanceledJobs(await session.app(cancelJobsOf, [session.offsetMs, ids], inside));
-    const [occurrences] = await session.app(deleteOccurrencesOf, [ids], inside);
+    const found = await writeInside(session, lockSchedules, [ids], 1, inside);
+    const canceled = decodeCanceledJobs(
+      await writeInside(session, cancelJobsOf, [session.offsetMs, ids], 2, inside),
+    );
+    const [occurrences] = await writeInside(session, deleteOccurrencesOf, [ids], 1, inside);
     const complete = canceled.complete && Number(occurrences?.['deleted']) < DELETE_CHUNK;
-    if (complete) await session.app(deleteSchedules, [ids], inside);
+    if (complete) await writeInside(session, deleteSchedules, [ids], 1, inside);
     return { found: found.map((row) => row['id'] as string), jobs: canceled.jobs, complete };
   }
 

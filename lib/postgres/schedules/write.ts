@@ -1,7 +1,9 @@
 /** Writes schedules, and marks them as paused, resumed or broken: each a compare-and-set on the revision. */
 import { isoText, jsonText } from '../../jobs/json-writer.js';
+import { type StoreTransaction } from '../../store/job-store.js';
 import { type ScheduleMark, type ScheduleWrite, type WriteOutcome } from '../../store/schedule-store.js';
 import { faultKindOf } from '../../store/store-fault.js';
+import { writeInside } from '../callers-transaction.js';
 import { type PostgresSession, retriedRollback } from '../session.js';
 import { type MakeStatement, quoteLiteral, type Row, storeClock } from '../sql.js';
 
@@ -134,6 +136,7 @@ const UNIQUE_VIOLATION = '23505';
 export async function writeSchedules(
   session: PostgresSession,
   writes: readonly ScheduleWrite[],
+  transaction?: StoreTransaction,
 ): Promise<readonly WriteOutcome[]> {
   const [first, ...others] = writes;
   if (!first) return [];
@@ -143,8 +146,10 @@ export async function writeSchedules(
       `schedule ${id}`,
       { id, name, businessKey, payload: template.payload, tags: template.tags.join() },
     ],
-    session.byApp(),
+    session.byApp(transaction),
   );
+  // What fails there has ended the caller's transaction: nothing can be sent again.
+  if (transaction) return send(session, writes, transaction);
   try {
     return await send(session, writes);
   } catch (error) {
@@ -169,9 +174,16 @@ async function alone(session: PostgresSession, write: ScheduleWrite, first: unkn
   throw last;
 }
 
-async function send(session: PostgresSession, writes: readonly ScheduleWrite[]): Promise<WriteOutcome[]> {
+async function send(
+  session: PostgresSession,
+  writes: readonly ScheduleWrite[],
+  transaction?: StoreTransaction,
+): Promise<WriteOutcome[]> {
   const parameters = [session.offsetMs, `[${writes.map(writeRow).join(',')}]`];
-  return decodeWritten(writes, await retriedRollback(() => session.app(upsertSchedules, parameters)));
+  const rows = transaction
+    ? await writeInside(session, upsertSchedules, parameters, 2, transaction)
+    : await retriedRollback(() => session.app(upsertSchedules, parameters));
+  return decodeWritten(writes, rows);
 }
 
 const isTakenKey = (error: unknown): boolean =>
@@ -197,6 +209,7 @@ export async function writeMark(
   id: string,
   revision: string,
   mark: ScheduleMark,
+  transaction?: StoreTransaction,
 ): Promise<boolean> {
   const { encoding, byService, offsetMs } = session;
   const [said] = mark.kind === 'broken' ? await encoding.clean([{ error: mark.fault }], byService) : [];
@@ -206,6 +219,7 @@ export async function writeMark(
     said ? { kind: 'broken', fault: said.error } : mark,
     offsetMs,
   );
+  if (transaction) return (await writeInside(session, markSchedule, parameters, 2, transaction)).length > 0;
   // Only nodes that fire find one broken: an application that has no connection left must not hold up what is due.
   const send = (): Promise<readonly unknown[]> =>
     mark.kind === 'broken'

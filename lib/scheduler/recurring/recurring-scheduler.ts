@@ -13,6 +13,7 @@ import {
   readPatch,
   readPreview,
   readText,
+  readTransaction,
   readTrigger,
 } from './schedule-arguments.js';
 import { ScheduleControl, type ScheduleControlParts } from './schedule-control.js';
@@ -30,6 +31,7 @@ import {
   type OccurrencesOptions,
   type PreviewScheduleOptions,
   type RecurringSchedulePatch,
+  type ScheduleChangeOptions,
   type TriggeredOccurrence,
   type TriggerOptions,
 } from './schedule-types.js';
@@ -83,8 +85,11 @@ export class RecurringScheduler {
    */
   async create<In, Out, Result>(
     schedule: NewRecurringSchedule<In, Out, Result>,
+    options?: ScheduleChangeOptions,
   ): Promise<RecurringScheduleInfo> {
-    return scheduleInfo(await this.#control.create(readNewSchedule(schedule)), this.#rules);
+    const read = readNewSchedule(schedule);
+    const row = await this.#change('create', read.id, options, (control) => control.create(read));
+    return scheduleInfo(row, this.#rules);
   }
 
   /**
@@ -102,9 +107,11 @@ export class RecurringScheduler {
   async update<In, Out, Result>(
     id: string,
     patch: RecurringSchedulePatch<In, Out, Result>,
+    options?: ScheduleChangeOptions,
   ): Promise<RecurringScheduleInfo> {
     const read = readPatch(id, patch);
-    return scheduleInfo(await this.#control.update(readId('update', id), read), this.#rules);
+    const row = await this.#change('update', id, options, (control) => control.update(id, read));
+    return scheduleInfo(row, this.#rules);
   }
 
   /**
@@ -117,8 +124,8 @@ export class RecurringScheduler {
    * @example
    * await recurring.pause('daily-digest');
    */
-  async pause(id: string): Promise<boolean> {
-    return await this.#control.pause(readId('pause', id));
+  async pause(id: string, options?: ScheduleChangeOptions): Promise<boolean> {
+    return await this.#change('pause', id, options, (control) => control.pause(id));
   }
 
   /**
@@ -130,8 +137,8 @@ export class RecurringScheduler {
    * @example
    * await recurring.resume('daily-digest');
    */
-  async resume(id: string): Promise<boolean> {
-    return await this.#control.resume(readId('resume', id));
+  async resume(id: string, options?: ScheduleChangeOptions): Promise<boolean> {
+    return await this.#change('resume', id, options, (control) => control.resume(id));
   }
 
   /**
@@ -170,8 +177,8 @@ export class RecurringScheduler {
    * @example
    * await recurring.delete('digest:7');
    */
-  async delete(id: string): Promise<{ readonly canceledJobs: number }> {
-    return { canceledJobs: await this.#control.delete(readId('delete', id)) };
+  async delete(id: string, options?: ScheduleChangeOptions): Promise<{ readonly canceledJobs: number }> {
+    return { canceledJobs: await this.#change('delete', id, options, (control) => control.delete(id)) };
   }
 
   /**
@@ -283,6 +290,15 @@ export class RecurringScheduler {
     const rows = await store.occurrences({ scheduleId, ...request });
     if (rows.length > 0 || (await store.byIds([scheduleId])).schedules.length > 0) return rows;
     throw await this.#control.notFound('occurrences', scheduleId);
+  }
+
+  #change<T>(
+    call: string,
+    id: string,
+    options: unknown,
+    change: (control: ScheduleControl) => Promise<T>,
+  ): Promise<T> {
+    return this.#control.within(readTransaction(labelOf(call, readId(call, id)), options), change);
   }
 
   async *#each(filter: ListSchedulesFilter): AsyncGenerator<RecurringScheduleInfo, undefined> {

@@ -186,6 +186,13 @@ export function readCancelByTag(label: string, given: unknown): { readonly pause
   return { pauseAnnotated: false, ...readOptions(label, given, { pauseAnnotated: accept.flag }) };
 }
 
+/** `undefined` for none. @throws InvalidRecurringOptionError */
+export function readTransaction(label: string, given: unknown): unknown {
+  const transaction = (input: Input): unknown =>
+    input.value ?? input.refuse('an open transaction; for none leave it out, or undefined');
+  return readOptions(label, given, { transaction }).transaction;
+}
+
 /** An id, a key or a tag that a call is about. @throws InvalidRecurringOptionError */
 export function readText(call: string, path: string, value: unknown, maxLength: number): string {
   return readInput(value, path, scheduleRefusal(call), accept.text(maxLength));

@@ -12,6 +12,7 @@ import {
   ScheduleKeyHeldError,
 } from '../../errors/recurring-errors.js';
 import { counted, nearest, showValue } from '../../errors/wording.js';
+import { type CallersTransactions } from '../../intake/callers-transactions.js';
 import { type HandlerRegistry } from '../../jobs/handler-registry.js';
 import { type JobDefinition } from '../../jobs/job-definition.js';
 import { priorityOf } from '../../jobs/priority.js';
@@ -34,7 +35,9 @@ import {
   type ScheduleMark,
   type ScheduleRow,
   type ScheduleStore,
+  type SchedulesWithin,
 } from '../../store/schedule-store.js';
+import { realTime } from '../../timing/clock.js';
 import { type JobMaker } from '../job-maker.js';
 import { type ReadNewSchedule, type ReadPatch, type ReadTrigger } from './schedule-arguments.js';
 
@@ -48,6 +51,14 @@ export interface ScheduleControlParts {
   readonly handlers: HandlerRegistry;
   /** Of schedules that do not say one. */
   readonly timeZone: string;
+  /** Undefined: there is no database, and a transaction that is given is a stand-in. */
+  readonly transactions?: Pick<CallersTransactions, 'join'> | undefined;
+}
+
+/** Where changes are written, and when they count. */
+interface Place {
+  readonly store: SchedulesWithin;
+  afterCommit(tell: () => void): void;
 }
 
 /** How often a change is tried while others keep changing the same schedule. */
@@ -69,17 +80,37 @@ interface Seen {
  */
 export class ScheduleControl {
   readonly #parts: ScheduleControlParts;
+  readonly #place: Place;
   readonly #rules = new RuleCache();
   readonly #report: OccurrenceReport;
   readonly #log = new ScheduleLog();
 
-  constructor(parts: ScheduleControlParts) {
+  constructor(parts: ScheduleControlParts, place?: Place) {
+    this.#place = place ?? { store: parts.store, afterCommit: (tell) => tell() };
     this.#parts = parts;
     this.#report = new OccurrenceReport(parts);
   }
 
+  /** Makes a change in the caller's transaction, if one is given. The ambient one is never asked. */
+  within<T>(transaction: unknown, change: (control: ScheduleControl) => Promise<T>): Promise<T> {
+    const joined = transaction === undefined ? undefined : this.#parts.transactions?.join(transaction);
+    if (!joined) return change(this);
+    return joined.inTurn(async () => {
+      try {
+        await joined.requireOpen();
+        const store = await this.#parts.store.within(joined.transaction);
+        return await change(
+          new ScheduleControl(this.#parts, { store, afterCommit: (tell) => joined.afterCommit(tell) }),
+        );
+      } catch (error) {
+        joined.doubt?.();
+        throw error;
+      }
+    });
+  }
+
   async create(asked: ReadNewSchedule): Promise<ScheduleRow> {
-    const { store } = this.#parts;
+    const { store } = this.#place;
     const { id, label, ifExists } = asked;
     const annotated = this.#parts.handlers.schedules().find(({ spec }) => spec.id === id);
     if (annotated) throw new RecurringScheduleExistsError(id, annotated.spec.owner ?? id);
@@ -191,9 +222,9 @@ export class ScheduleControl {
 
   /** The error for an id that no schedule has. Asks for the ids that there are. */
   async notFound(call: string, id: string): Promise<RecurringScheduleNotFoundError> {
-    const { store, handlers } = this.#parts;
+    const { handlers } = this.#parts;
     // What would be a hint only must not hide what is wrong.
-    const rows = await store.list({ limit: NEAR_IDS }).catch(() => []);
+    const rows = await this.#place.store.list({ limit: NEAR_IDS }).catch(() => []);
     const ids = [...rows.map((row) => row.id), ...handlers.schedules().map(({ spec }) => spec.id)];
     const near = nearest(
       id,
@@ -227,56 +258,66 @@ export class ScheduleControl {
     row: ScheduleRow | undefined,
     now: Date,
   ): Promise<ScheduleRow | undefined> {
-    const { store, messages } = this.#parts;
+    const { store } = this.#place;
     const write = annotatedWrite(spec, row, now, this.#rules);
     if (!write) return row;
     const [outcome] = await store.write([write]);
     if (typeof outcome === 'object')
       throw new ScheduleKeyHeldError(label, spec.businessKey ?? '', outcome.heldBy);
     if (outcome !== 'written') return undefined;
-    this.#log.changed(spec.id, row && row.removedAt === undefined ? 'changed' : 'created');
+    this.#place.afterCommit(() =>
+      this.#log.changed(spec.id, row && row.removedAt === undefined ? 'changed' : 'created'),
+    );
     const seen = await store.byIds([spec.id]);
     const [written] = seen.schedules;
-    if (written?.nextAt) tellSchedule(messages, written.nextAt.getTime() - seen.now.getTime());
+    if (written?.nextAt) this.#tellDue(written.nextAt, seen.now);
     return written;
   }
 
   async #mark(call: string, id: string, markOf: (seen: Seen) => ScheduleMark | undefined): Promise<boolean> {
-    const { store, messages } = this.#parts;
+    const { store } = this.#place;
     for (let tries = 0; tries < TRIES; tries += 1) {
       const seen = await this.#existing(call, id);
       const mark = markOf(seen);
       if (!mark) return false;
       if (!(await store.mark(id, seen.row.revision, mark))) continue;
-      this.#log.changed(id, mark.kind);
-      if (mark.kind === 'resumed' && mark.nextAt) {
-        tellSchedule(messages, mark.nextAt.getTime() - seen.now.getTime());
-      }
+      this.#place.afterCommit(() => this.#log.changed(id, mark.kind));
+      if (mark.kind === 'resumed' && mark.nextAt) this.#tellDue(mark.nextAt, seen.now);
       // Nodes that run it for themselves have no other way to hear of it soon.
-      if (seen.row.scope === 'node') tellSchedule(messages);
+      if (seen.row.scope === 'node') this.#place.afterCommit(() => tellSchedule(this.#parts.messages));
       return true;
     }
     throw new ScheduleContendedError(call, id, TRIES);
   }
 
+  #tellDue(nextAt: Date, now: Date): void {
+    const writtenMs = realTime.monotonicMs();
+    this.#place.afterCommit(() => {
+      const openMs = Math.floor(realTime.monotonicMs() - writtenMs);
+      tellSchedule(this.#parts.messages, Math.max(0, nextAt.getTime() - now.getTime() - openMs));
+    });
+  }
+
   async #delete(rows: readonly ScheduleRow[]): Promise<ReadonlyMap<string, readonly string[]>> {
-    const { store, events } = this.#parts;
+    const { events } = this.#parts;
     const templates = new Map(rows.map(({ id, template }) => [id, template]));
-    const deleted = rows.length > 0 ? await store.delete([...templates.keys()]) : [];
-    for (const { id, canceled } of deleted) {
-      const { name, lane } = templates.get(id) ?? {};
-      const about = name === undefined || lane === undefined ? {} : { name, lane };
-      for (const jobId of canceled) events.emit('withdrawn', { jobId, ...about, running: false });
-    }
-    this.#log.deleted(
-      deleted.map(({ id }) => id),
-      deleted.reduce((sum, { canceled }) => sum + canceled.length, 0),
-    );
+    const deleted = rows.length > 0 ? await this.#place.store.delete([...templates.keys()]) : [];
+    this.#place.afterCommit(() => {
+      for (const { id, canceled } of deleted) {
+        const { name, lane } = templates.get(id) ?? {};
+        const about = name === undefined || lane === undefined ? {} : { name, lane };
+        for (const jobId of canceled) events.emit('withdrawn', { jobId, ...about, running: false });
+      }
+      this.#log.deleted(
+        deleted.map(({ id }) => id),
+        deleted.reduce((sum, { canceled }) => sum + canceled.length, 0),
+      );
+    });
     return new Map(deleted.map(({ id, canceled }) => [id, canceled]));
   }
 
   async #existing(call: string, id: string): Promise<Seen> {
-    const { now, schedules } = await this.#parts.store.byIds([id]);
+    const { now, schedules } = await this.#place.store.byIds([id]);
     const [row] = schedules;
     if (row && row.removedAt === undefined) return { now, row };
     throw await this.notFound(call, id);

@@ -1,4 +1,5 @@
 /** The types of what the calls of `RecurringScheduler` take. */
+import { type AnyTransaction } from '../../clients/any-client.js';
 import { type Duration } from '../../input/values.js';
 import { type Backoff } from '../../jobs/backoff.js';
 import { type JobHandle } from '../../jobs/enqueue-options.js';
@@ -66,6 +67,12 @@ export type RecurringSchedulePatch<In = unknown, Out = In, Result = unknown> =
       /** Checked by the definition, if this process has its handler. */
       payload?: unknown;
     });
+
+/** The last argument of `create`, `update`, `pause`, `resume` and `delete`. */
+export interface ScheduleChangeOptions {
+  /** The change is committed with it, or not at all. @defaultValue none, also with the module option `transaction` */
+  transaction?: AnyTransaction | undefined;
+}
 
 /** What `RecurringScheduler.trigger` takes. */
 export interface TriggerOptions {

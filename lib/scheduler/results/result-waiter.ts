@@ -1,4 +1,5 @@
 /** `handle.result()`: its options, and the one loop that asks the database how awaited jobs ended. */
+import { isEntityManager } from '../../clients/typeorm.js';
 import { type ClusterMessages } from '../../cluster/cluster-messages.js';
 import {
   InvalidResultOptionError,
@@ -271,7 +272,8 @@ export class ResultWaiter {
 
 /** Of the transaction that a job runs in. */
 function connectionOf(running: Partial<TransactionalJobContext>): unknown {
-  return running.manager?.queryRunner;
+  const { transaction } = running;
+  return isEntityManager(transaction) ? transaction.queryRunner : transaction;
 }
 
 /** The options of `result()`, checked. */

@@ -3,9 +3,10 @@
 import { AsyncLocalStorage, AsyncResource } from 'node:async_hooks';
 import { setMaxListeners } from 'node:events';
 import { Logger, type LoggerService } from '@nestjs/common';
-import { type EntityManager } from 'typeorm';
+import { type EntityManager, isEntityManager } from '../../clients/typeorm.js';
+import { type AnyTransaction } from '../../clients/any-client.js';
 import { errorText } from '../../errors/describe-error.js';
-import { InvalidSnoozeError, NodeRunError } from '../../errors/execution-errors.js';
+import { InvalidSnoozeError, NodeRunError, NoEntityManagerError } from '../../errors/execution-errors.js';
 import { type Duration, DURATION_WORDS, durationMs } from '../../input/values.js';
 import { type ChildEnqueueOptions, type EnqueueArgs, type JobHandle } from '../../jobs/enqueue-options.js';
 import { type ChildIntake, type ParentClaim } from '../../jobs/handler-registry.js';
@@ -158,7 +159,7 @@ export class ExecutionContext extends JobContext implements RecurringContext {
 
   override async enqueue<In, Out, Result>(
     definition: JobDefinition<In, Out, Result>,
-    ...[payload, options = {}]: EnqueueArgs<NoInfer<In>, ChildEnqueueOptions>
+    ...[payload, options = {}]: EnqueueArgs<NoInfer<In>, ChildEnqueueOptions<AnyTransaction>>
   ): Promise<JobHandle<Result>> {
     return (await this.#intake.enqueueChild(
       this.parent(),
@@ -191,13 +192,23 @@ export class ExecutionContext extends JobContext implements RecurringContext {
 
 /** The context of an execution that runs in a transaction. */
 export class TransactionalExecutionContext extends ExecutionContext implements TransactionalJobContext {
-  /** Set once the transaction has begun, before the handler's first line. */
-  manager!: EntityManager;
+  transaction: unknown;
+  declare manager: EntityManager;
   readonly #children = new HandlerChildren();
+
+  /** Once the transaction has begun, before the handler's first line. */
+  enter(transaction: unknown): void {
+    this.transaction = transaction;
+    const refuse = (): never => {
+      throw new NoEntityManagerError(this.name);
+    };
+    if (isEntityManager(transaction)) this.manager = transaction as EntityManager;
+    else Object.defineProperty(this, 'manager', { get: refuse });
+  }
 
   override enqueue<In, Out, Result>(
     definition: JobDefinition<In, Out, Result>,
-    ...rest: EnqueueArgs<NoInfer<In>, ChildEnqueueOptions>
+    ...rest: EnqueueArgs<NoInfer<In>, ChildEnqueueOptions<AnyTransaction>>
   ): Promise<JobHandle<Result>> {
     return this.#children.watch(super.enqueue(definition, ...rest));
   }
@@ -208,7 +219,7 @@ export class TransactionalExecutionContext extends ExecutionContext implements T
   }
 
   protected override parent(): ParentClaim {
-    return { ...super.parent(), transaction: this.manager };
+    return { ...super.parent(), transaction: this.transaction };
   }
 }
 

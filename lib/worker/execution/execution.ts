@@ -259,7 +259,7 @@ export class Execution {
     const transaction = await this.#begin();
     if (!transaction) return undefined;
     this.#transaction = transaction;
-    context.manager = transaction.manager;
+    context.enter(transaction.handle);
     if (transaction.isStrict) this.#progress.keep();
     this.#bodyBegins();
     const end: BodyEnd = await this.#invoke().then(

@@ -1,4 +1,3 @@
-import { type EntityManager } from 'typeorm';
 import { describeError } from '../../errors/describe-error.js';
 import {
   TransactionBrokenError,
@@ -47,8 +46,8 @@ export class HandlerTransaction {
     this.#parts = parts;
   }
 
-  get manager(): EntityManager {
-    return this.#parts.transaction.manager;
+  get handle(): unknown {
+    return this.#parts.transaction.handle;
   }
 
   /** Its snapshot stands from its first statement on: what others write to the job's row meanwhile makes its end fail. */

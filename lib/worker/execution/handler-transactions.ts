@@ -19,7 +19,7 @@ const LEAST_POOL_SIZE = LEFT_TO_OTHERS + 1;
 
 export interface HandlerTransactionsParts {
   readonly store: JobStore;
-  /** Undefined: the module has no DataSource. */
+  /** Undefined: the module has neither a DataSource nor `handlerTransactions`. */
   readonly source: AppTransactions | undefined;
   readonly handlers: HandlerRegistry;
   /** False: nothing runs here, and nothing is needed for it. */
@@ -50,10 +50,10 @@ export class HandlerTransactions implements OnModuleInit {
   }
 
   /** How many run at once; undefined without transactional handlers. */
-  get limit(): { readonly atOnce: number; readonly poolSize: number } | undefined {
+  get limit(): ({ readonly atOnce: number } & Pick<AppTransactions, 'poolSize' | 'option'>) | undefined {
     const { source, handlers, worker } = this.#parts;
     if (!worker || !source || transactionalOf(handlers).length === 0) return undefined;
-    return { atOnce: atOnceOf(source), poolSize: source.poolSize };
+    return { atOnce: atOnceOf(source), poolSize: source.poolSize, option: source.option };
   }
 
   /** @throws TransactionalNeedsDataSourceError, TransactionalPoolTooSmallError */
@@ -124,7 +124,7 @@ export class HandlerTransactions implements OnModuleInit {
     if (!source) throw new TransactionalNeedsDataSourceError(owners);
     const { poolSize } = source;
     if (poolSize < LEAST_POOL_SIZE)
-      throw new TransactionalPoolTooSmallError(owners, poolSize, LEAST_POOL_SIZE);
+      throw new TransactionalPoolTooSmallError(owners, poolSize, LEAST_POOL_SIZE, source.option);
     return source;
   }
 }

@@ -1,0 +1,98 @@
+/**
+ * What Ratchet needs of an app's database client: to send statements into its transactions, and to begin some for handlers.
+ * Clients are known by shape and never imported: the app has one of them, in a version of its own choice.
+ */
+import { InvalidOptionError } from '../errors/boot-errors.js';
+import { optionRefusal } from '../input/option-section.js';
+import { accept, readInput } from '../input/reader.js';
+
+export type ClientRows = Record<string, unknown>[];
+
+export interface Client {
+  /** Of its handles, in errors. */
+  readonly name: string;
+  /** What to give instead of a root handle. */
+  readonly wanted: string;
+  /** Whether it is a handle of this client, inside a transaction or not. */
+  owns(handle: unknown): boolean;
+  /**
+   * `undefined` for a root handle, whose writes commit on their own.
+   *
+   * @throws ForeignTransactionError when it is not for PostgreSQL.
+   */
+  open(handle: unknown): ClientTransaction | undefined;
+}
+
+/** Its identities come from inside the handle, which may be one proxy for the transactions of all requests. */
+export interface ClientTransaction {
+  /** Calls with the same key at the same moment mean the same transaction or savepoint. */
+  readonly key: unknown;
+  /** Shared only by transactions of one database. */
+  readonly database: object;
+  /** Stands for this transaction alone. For clients that let a kept handle send into whatever its connection does later. */
+  readonly scope?: object;
+  query(text: string, parameters: (string | null)[]): Promise<ClientRows>;
+  /** Where the client tells that it has ended, in whatever way. Returns the function that stops listening. */
+  readonly onEnd?: (tell: () => void) => () => void;
+}
+
+/** What the module option `handlerTransactions` takes. Made by `fromPrisma`, `fromDrizzle`, `fromKysely`, `fromKnex`, `fromMikroOrm` or `fromPg`. */
+export interface HandlerTransactionSource {
+  /** Connections of the client's pool. */
+  readonly poolSize: number;
+  /** Commits when `work` resolves, and rolls back when it rejects. `isolation` is in lower case. */
+  run(work: (transaction: unknown) => Promise<void>, isolation: string | undefined): Promise<unknown>;
+  /** What the handler gets, where the client would let it write on after the end. `requireOpen` throws from then on. */
+  guard?(transaction: unknown, requireOpen: (statement: unknown) => void): unknown;
+  /** Sends what the client has kept in memory. */
+  flush?(transaction: unknown): Promise<unknown>;
+}
+
+export interface HandlerTransactionOptions {
+  /**
+   * Connections of the client's pool: two fewer transactional handlers run at once.
+   *
+   * @defaultValue what the client tells, else `10`
+   */
+  poolSize?: number | undefined;
+}
+
+/** That of pg, postgres.js and Knex. */
+export const DEFAULT_POOL_SIZE = 10;
+
+/** What is at the end of a path of properties, if anything. */
+export function at(value: unknown, ...path: PropertyKey[]): unknown {
+  return path.reduce(
+    (inner, key) => (inner as Record<PropertyKey, unknown> | null | undefined)?.[key],
+    value,
+  );
+}
+
+export function hasMethods(value: unknown, ...names: string[]): boolean {
+  return names.every((name) => typeof at(value, name) === 'function');
+}
+
+/** The same object with some methods replaced. The others run on the original, which may have private fields. */
+export function withMethods<T extends object>(original: T, methods: Record<string, unknown>): T {
+  return new Proxy(original, {
+    get(_, key): unknown {
+      if (Object.hasOwn(methods, key)) return at(methods, key);
+      const value = at(original, key);
+      return typeof value === 'function' && key !== 'constructor' ? value.bind(original) : value;
+    },
+  });
+}
+
+/** @throws InvalidOptionError, which does not show what was given: a client holds its password. */
+export function requireRoot(call: string, isRoot: boolean, allowed: string): void {
+  if (isRoot) return;
+  throw new InvalidOptionError([{ option: 'handlerTransactions', problem: `${call}() takes ${allowed}` }]);
+}
+
+/** @throws InvalidOptionError */
+export function poolSizeOf(options: HandlerTransactionOptions | undefined, told?: unknown): number {
+  const { poolSize } = readInput(options, 'handlerTransactions', optionRefusal, (input) =>
+    input.orEmpty().fields({ poolSize: accept.integer(1, 10_000) }),
+  );
+  return poolSize ?? (Number(told) || DEFAULT_POOL_SIZE);
+}

@@ -1,0 +1,30 @@
+/**
+ * Anything with `query(text, parameters)` that sends into one transaction, as `wrapTransaction(tx)` of an executor of
+ * @nestjs/store-kit returns it. Only the database can tell whether it does.
+ */
+import { at, type Client, type ClientRows, hasMethods } from './client.js';
+
+/** A client of pg, or an executor's transaction. Its answer is the rows, or has them as `rows`. */
+export interface QueryHandle {
+  query(text: string, parameters: never[]): PromiseLike<unknown>;
+  /** A DataSource or a repository of TypeORM is none. */
+  readonly createQueryBuilder?: undefined;
+}
+
+export const executor: Client = {
+  name: 'executor',
+  wanted: 'what executor.wrapTransaction(tx) returns',
+  owns: (handle) => hasMethods(handle, 'query') && !hasMethods(handle, 'createQueryBuilder'),
+  open(handle: QueryHandle) {
+    if (hasMethods(handle, 'wrapTransaction')) return undefined;
+    return {
+      // It may send into another transaction for each caller.
+      key: Symbol(),
+      database: handle,
+      async query(text, parameters) {
+        const answer = await handle.query(text, parameters as never[]);
+        return (at(answer, 'rows') ?? answer) as ClientRows;
+      },
+    };
+  },
+};

@@ -1,0 +1,218 @@
+/**
+ * The transactions in which transactional handlers run, on the client of the option `handlerTransactions`. Clients lend a
+ * transaction to a callback; ours waits there until the engine has decided, and then returns or throws.
+ */
+import { randomUUID } from 'node:crypto';
+import { clientOf } from '../../clients/any-client.js';
+import { type ClientTransaction, type HandlerTransactionSource } from '../../clients/client.js';
+import { InvalidOptionError } from '../../errors/boot-errors.js';
+import { describeError } from '../../errors/describe-error.js';
+import { ForeignTransactionError } from '../../errors/enqueue-errors.js';
+import {
+  TransactionBrokenError,
+  TransactionCutOffError,
+  TransactionOverError,
+} from '../../errors/execution-errors.js';
+import { loggerOf } from '../../logging/line-logger.js';
+import {
+  type AppTransaction,
+  type AppTransactionRequest,
+  type AppTransactions,
+  type CommitEnd,
+} from '../../store/app-transactions.js';
+import { type JobStore } from '../../store/job-store.js';
+import { StoreError } from '../../store/store-fault.js';
+import { inTime, realTime, within } from '../../timing/clock.js';
+import { type Row, type SqlClient } from '../sql.js';
+import { isRefusal, toConnectError, toStoreError } from './classify-fault.js';
+import { driverErrorOf, sendThrough } from './client-statements.js';
+import { ANSWER_MS, ROLLBACK_MS } from './data-source-transactions.js';
+import { STATEMENT_GUARD_MS } from './driver.js';
+
+const CONNECT_MS = 10_000;
+
+/** Names the transaction in pg_stat_activity, without giving it an id that would hold up vacuum. */
+const SELECT_BACKEND = 'select pg_backend_pid()::text as pid, extract(epoch from now())::text as began';
+const CANCEL = `select pg_cancel_backend(pid) from pg_stat_activity
+  where pid = $1::int and extract(epoch from xact_start) = $2::numeric and state = 'active' and query !~* '^rollback'`;
+
+export interface ClientTransactionsParts {
+  readonly source: HandlerTransactionSource;
+  /** For questions beside the transaction. */
+  readonly beside: SqlClient;
+  readonly store: Pick<JobStore, 'reachedBy'>;
+  /** Told when one has ended, since its client may not tell. */
+  readonly onEnd: () => void;
+}
+
+export class ClientTransactions implements AppTransactions {
+  readonly option = 'handlerTransactions';
+  #reaches = false;
+
+  constructor(private readonly parts: ClientTransactionsParts) {}
+
+  get poolSize(): number {
+    return this.parts.source.poolSize;
+  }
+
+  async begin({ owner, isolation, wanted }: AppTransactionRequest): Promise<AppTransaction | undefined> {
+    const { beside, store } = this.parts;
+    const stands = (): Promise<boolean> =>
+      wanted({ query: (text, parameters) => beside.query({ text }, parameters) });
+    if (!(await stands())) return undefined;
+    const loan = await borrow(this.parts.source, isolation);
+    try {
+      const transaction = new LentTransaction(this.parts, loan, owner, stands);
+      await transaction.findBackend();
+      this.#reaches ||= await store.reachedBy(transaction);
+      if (!this.#reaches) throw new ForeignTransactionError('database of the option handlerTransactions');
+      return transaction;
+    } catch (error) {
+      loan.decide(false);
+      await within(realTime, ROLLBACK_MS, loan.ended);
+      throw error;
+    }
+  }
+}
+
+interface Loan {
+  readonly handle: unknown;
+  /** Only the first call counts. */
+  decide(commit: boolean): void;
+  /** Resolves when the client has committed. */
+  readonly ended: Promise<unknown>;
+}
+
+/** @throws StoreError. A connection that comes too late is given back at once. */
+async function borrow(source: HandlerTransactionSource, isolation: string | undefined): Promise<Loan> {
+  let decide!: Loan['decide'];
+  const decision = new Promise<boolean>((resolve) => (decide = resolve));
+  let ended!: Loan['ended'];
+  const lent = new Promise((resolve, reject) => {
+    ended = source.run(async (handle) => {
+      resolve(handle);
+      if (!(await decision)) throw new Error('Ratchet rolls the transaction of a handler back');
+    }, isolation?.toLowerCase());
+    ended.catch(reject);
+  });
+  try {
+    const handle = await inTime(
+      realTime,
+      CONNECT_MS,
+      lent,
+      () => new Error(`none came within ${CONNECT_MS} ms`),
+    );
+    return { handle, decide, ended };
+  } catch (thrown) {
+    decide(false);
+    const error = driverErrorOf(thrown);
+    if (isRefusal(error)) throw toConnectError(error);
+    // Each pool has words of its own for being full or closed, and none of that is the job's fault.
+    const words = `STORE_FAULT: handlerTransactions: no connection of its pool was to be had: ${error.message}`;
+    throw new StoreError('unavailable', words, error.code, { cause: error });
+  }
+}
+
+class LentTransaction implements AppTransaction {
+  readonly mark = randomUUID();
+  readonly handle: unknown;
+  /** Ours, past the guard. */
+  readonly #own: ClientTransaction;
+  readonly #abandoned = new AbortController();
+  #backend: Row | undefined;
+  #isOpen = true;
+  #ending: Promise<void> | undefined;
+  /** Why it was ended before its handler had. */
+  #reason: Error | undefined;
+
+  constructor(
+    private readonly parts: ClientTransactionsParts,
+    private readonly loan: Loan,
+    private readonly owner: string,
+    private readonly stands: () => Promise<boolean>,
+  ) {
+    const own = clientOf(loan.handle)?.open(loan.handle);
+    if (!own) {
+      const problem = 'its client began no transaction; switch transactions on in its settings';
+      throw new InvalidOptionError([{ option: 'handlerTransactions', problem }]);
+    }
+    this.#own = own;
+    const requireOpen = (statement: unknown): void => {
+      if (!this.#isOpen) throw this.#reason ?? new TransactionOverError(owner, statement);
+    };
+    this.handle = parts.source.guard?.(loan.handle, requireOpen) ?? loan.handle;
+  }
+
+  async findBackend(): Promise<void> {
+    try {
+      [this.#backend] = await this.query(SELECT_BACKEND, []);
+    } catch (error) {
+      throw toConnectError(error);
+    }
+  }
+
+  query(text: string, parameters: readonly unknown[]): Promise<Row[]> {
+    return this.#answered(sendThrough(this.#own, text, parameters));
+  }
+
+  async close(): Promise<void> {
+    if (this.#isOpen) await this.parts.source.flush?.(this.handle);
+    this.#isOpen = false;
+    if (this.#ending) throw this.#reason ?? new TransactionCutOffError(this.owner);
+  }
+
+  async commit(last: () => Promise<boolean>): Promise<CommitEnd> {
+    if (!(await last())) return 'refused';
+    this.loan.decide(true);
+    try {
+      await this.#answered(this.loan.ended);
+    } catch (thrown) {
+      const error = driverErrorOf(thrown);
+      if (isRefusal(error)) throw error;
+      return { inDoubt: toStoreError(error) };
+    }
+    // A statement that the handler left behind may have failed after ours. COMMIT then rolls back, and clients call that a success.
+    try {
+      if (!(await this.stands())) return 'committed';
+    } catch (error) {
+      return { inDoubt: error };
+    }
+    throw new TransactionBrokenError(this.owner);
+  }
+
+  end(reason?: Error): Promise<void> {
+    if (!this.#ending) this.#reason = reason;
+    return (this.#ending ??= this.#end());
+  }
+
+  abandon(reason: Error): Promise<void> {
+    this.#abandoned.abort();
+    return this.end(reason);
+  }
+
+  async #end(): Promise<void> {
+    this.#isOpen = false;
+    this.loan.decide(false);
+    const deadlineMs = realTime.monotonicMs() + ROLLBACK_MS;
+    let trouble = 'its connection does not answer';
+    // The ROLLBACK waits behind whatever the handler has sent.
+    while (!(await within(realTime, ANSWER_MS, this.loan.ended))) {
+      if (realTime.monotonicMs() > deadlineMs) {
+        loggerOf('RatchetTransaction').warn(
+          `${this.owner}: its transaction has not ended within ${ROLLBACK_MS} ms, and keeps its connection and locks until it does: ${trouble}`,
+        );
+        return;
+      }
+      const cancel = this.parts.beside
+        .query({ text: CANCEL }, [this.#backend?.['pid'], this.#backend?.['began']])
+        .catch((error: unknown) => (trouble = describeError(error).message));
+      await within(realTime, ROLLBACK_MS, cancel);
+    }
+    this.parts.onEnd();
+  }
+
+  #answered<T>(reply: Promise<T>): Promise<T> {
+    const silence = (): Error => new StoreError('unknown', 'STORE_FAULT: no reply came in time', 'ETIMEDOUT');
+    return inTime(realTime, STATEMENT_GUARD_MS, reply, silence, this.#abandoned.signal);
+  }
+}
