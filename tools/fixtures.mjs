@@ -3,9 +3,11 @@
  * against its typings, and runs them on a real database: as they are, bundled, and under jest and vitest.
  * Needs `npm run build` before, and the registry.
  */
+import { existsSync } from 'node:fs';
 import { chmod, cp, mkdtemp, readFile, rename, rm, symlink, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import pg from 'pg';
 import { startEmbeddedPostgres } from '../dist/embedded/index.js';
 import { Checks, pack, ROOT, run } from './packed.mjs';
 
@@ -19,6 +21,7 @@ const EXPECTED = Array(2)
   ])
   .flat()
   .join('\n');
+const TSC = join(ROOT, 'node_modules', 'typescript', 'bin', 'tsc');
 const BUNDLERS = ['esbuild', 'webpack', 'rspack'];
 
 const home = await mkdtemp(join(tmpdir(), 'ratchet-fixtures-'));
@@ -42,20 +45,64 @@ function node(cwd, parameters, env) {
   );
 }
 
-async function tryFixture(name, tarball, url, tryTools) {
+async function install(name, tarball) {
   const folder = join(home, name);
-  const env = { DATABASE_URL: url, RATCHET_SCHEMA: name };
   await cp(join(ROOT, 'test', 'fixtures', name), folder, { recursive: true });
-  await cp(join(ROOT, 'test', 'fixtures', 'main.ts'), join(folder, 'main.ts'));
   const npm = (...parameters) =>
     run('npm', [...parameters, '--no-audit', '--no-fund', '--prefer-offline'], { cwd: folder });
   await npm('ci');
   await npm('install', '--no-save', tarball);
-  const tsc = join(ROOT, 'node_modules', 'typescript', 'bin', 'tsc');
-  checks.equal(`${name}: ${await versions(folder)} compiles`, await node(folder, [tsc]), '');
+  return folder;
+}
+
+async function tryFixture(name, tarball, url, tryTools) {
+  const folder = await install(name, tarball);
+  const env = { DATABASE_URL: url, RATCHET_SCHEMA: name };
+  await cp(join(ROOT, 'test', 'fixtures', 'main.ts'), join(folder, 'main.ts'));
+  checks.equal(`${name}: ${await versions(folder)} compiles`, await node(folder, [TSC]), '');
   checks.equal(`${name}: runs`, await node(folder, ['out/main.js'], env), EXPECTED);
   // Apart from the job that the app has left.
   await tryTools(folder, { ...env, RATCHET_SCHEMA: `${name}_tools` });
+}
+
+/** Apps without TypeORM. They share one installation, and one run of the compiler. */
+async function tryClients(tarball, url) {
+  const folder = await install('clients', tarball);
+  checks.equal(
+    'clients: TypeORM is not installed',
+    existsSync(join(folder, 'node_modules', 'typeorm')),
+    false,
+  );
+  const types = ['module', 'commonjs'];
+  for (const type of types) {
+    await cp(join(folder, 'src'), join(folder, type), { recursive: true });
+    await writeFile(join(folder, type, 'package.json'), JSON.stringify({ type }));
+  }
+  // `generate` does not run the schema engine, but downloads it unless a path is given.
+  const offline = { PRISMA_SCHEMA_ENGINE_BINARY: process.execPath, CHECKPOINT_DISABLE: '1' };
+  checks.equal(
+    'clients: Prisma generates',
+    await node(folder, ['node_modules/prisma/build/index.js', 'generate'], offline),
+    /Generated Prisma Client/,
+  );
+  // Apart, since the typings of Drizzle do not pass that check themselves.
+  checks.equal(
+    'clients: our typings compile with libraries checked',
+    await node(folder, [TSC, '-p', 'tsconfig.typings.json']),
+    '',
+  );
+  checks.equal('clients: the apps compile', await node(folder, [TSC]), '');
+  const pool = new pg.Pool({ connectionString: url });
+  await pool.query('create table note (text text primary key)').finally(() => pool.end());
+  for (const type of types) {
+    for (const client of ['pg', 'prisma', 'drizzle']) {
+      checks.equal(
+        `clients: ${client} runs as ${type}`,
+        await node(folder, [`${type}/${client}.js`], { DATABASE_URL: url, RATCHET_SCHEMA: 'clients' }),
+        'rolled back\nhello Ada\ngreeted Ada,invited Ada',
+      );
+    }
+  }
 }
 
 async function versions(folder) {
@@ -137,6 +184,7 @@ try {
   const ends = await Promise.allSettled([
     tryFixture('nest11', tarball, server.url, toolsOfNest11),
     tryFixture('nest12', tarball, server.url, toolsOfNest12),
+    tryClients(tarball, server.url),
   ]);
   await server.stop();
   for (const end of ends) if (end.status === 'rejected') throw end.reason;

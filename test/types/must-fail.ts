@@ -25,6 +25,7 @@ import {
   type RecurringScheduler,
   resultType,
   SystemClock,
+  type JobTransactionContext,
   type TransactionalJobContext,
 } from 'nestjs-ratchet';
 import { classSchema } from 'nestjs-ratchet/class-validator';
@@ -320,6 +321,10 @@ export class Handlers {
 }
 
 export class TransactionalHandlers {
+  // @ts-expect-error a client's transaction without the option
+  @Job('client.missing')
+  ofClient(_payload: unknown, _ctx: JobTransactionContext<object>): void {}
+
   // @ts-expect-error a transactional context without the option
   @Job(Send)
   missing(_payload: unknown, _ctx: TransactionalJobContext): { number: number } {

@@ -33,12 +33,13 @@ import {
   type RecurringScheduler,
   type ResultOf,
   resultType,
+  type RatchetSettings,
   type TransactionalJobContext,
 } from 'nestjs-ratchet';
 import { classSchema, type PlainOf } from 'nestjs-ratchet/class-validator';
 import { Transform, Type } from 'class-transformer';
 import { IsDate, IsInt, IsOptional, IsString, ValidateNested } from 'class-validator';
-import { type EntityManager } from 'typeorm';
+import { type EntityManager, type QueryRunner } from 'typeorm';
 import { z } from 'zod';
 
 declare const scheduler: JobScheduler;
@@ -552,3 +553,12 @@ export const modules = [
     extraProviders: [Redis],
   }),
 ];
+
+/** Code that knows TypeORM alone reads its options, and writes contexts by hand. */
+export function ofTypeOrm(
+  options: EnqueueOptions,
+  settings: RatchetSettings,
+  byHand: Omit<TransactionalJobContext, 'transaction'>,
+): [EntityManager | QueryRunner | undefined, EntityManager | undefined, TransactionalJobContext] {
+  return [options.transaction, settings.transaction?.(), byHand];
+}

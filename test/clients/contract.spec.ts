@@ -1,0 +1,458 @@
+/** What holds for the transactions of every client. One file: to load the clients takes longer than to test them. */
+import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it, jest } from '@jest/globals';
+import { type EntityManager } from '@mikro-orm/postgresql';
+import { type TestingModule } from '@nestjs/testing';
+import {
+  type AnyTransaction,
+  defineJob,
+  Job,
+  type JobHandle,
+  JobScheduler,
+  JobTransactionContext,
+  RatchetEvents,
+  RatchetModule,
+  RecurringScheduler,
+  type TransactionalJobContext,
+} from 'nestjs-ratchet';
+import { manualRatchet, RatchetTester, RatchetTestingModule } from 'nestjs-ratchet/testing';
+import { ClusterMessages } from '../../lib/cluster/cluster-messages.js';
+import { Apps } from '../module/app.js';
+import { createTestDatabase, serverUrl, type TestDatabase } from '../support/database.js';
+import { captureLogs } from '../support/engine-node.js';
+import { until } from '../support/until.js';
+import { Note, POOL_SIZE, SET_UPS, SOURCES, type Subject } from './set-ups.js';
+
+const Echo = defineJob<unknown, unknown>('echo');
+const Work = defineJob<undefined, unknown>('work', { maxRetries: 0 });
+const Strict = defineJob<undefined, unknown>('strict', { maxRetries: 0 });
+const AWKWARD = `? \\? $1 :name 'a' "b" {c,NULL} \\ é😀`;
+/** No poll comes within a test: a job that starts was woken. */
+const poll = { burst: '1m', min: '1m', max: '1m' } as const;
+const NOT_ACTIVE = { code: expect.stringMatching(/^TRANSACTION_(NOT_ACTIVE|RELEASED)$/) };
+
+type Context = JobTransactionContext<AnyTransaction>;
+let body: (ctx: Context) => Promise<unknown>;
+
+class EchoJobs {
+  @Job(Echo)
+  echo(payload: unknown): unknown {
+    return payload;
+  }
+}
+
+class TransactionalJobs {
+  @Job(Work, { transactional: true })
+  work(_: undefined, ctx: JobTransactionContext<AnyTransaction>): Promise<unknown> {
+    return body(ctx);
+  }
+
+  @Job(Strict, { transactional: { isolation: 'SERIALIZABLE' } })
+  strict(_: undefined, ctx: Context): Promise<unknown> {
+    return body(ctx);
+  }
+}
+
+const apps = new Apps();
+let database: TestDatabase;
+let client: Subject;
+let app: TestingModule;
+let scheduler: JobScheduler;
+
+const column = async (text: string): Promise<unknown[]> =>
+  (await database.query(text)).map((row) => Object.values(row)[0]);
+const notes = () => column('select text from note order by 1');
+const waiting = () => column(`select payload from ratchet.job where name = 'echo' order by 1`);
+const note = (tx: AnyTransaction, text: string) => client.query(tx, `insert into note values ('${text}')`);
+const later = (transaction: AnyTransaction | undefined, payload: unknown, options: object = {}) =>
+  scheduler.enqueue(Echo, payload, { transaction, delay: '1h', ...options });
+const undo = (): never => {
+  throw new Error('undone');
+};
+const rolledBack = (work: (tx: AnyTransaction) => Promise<unknown>) =>
+  expect(client.transaction((tx) => work(tx).then(undo))).rejects.toThrow('undone');
+
+async function nested(
+  tx: AnyTransaction,
+  work: (inner: AnyTransaction) => Promise<unknown>,
+): Promise<unknown> {
+  if (client.nested) return client.nested(tx, work).catch(() => undefined);
+  await client.query(tx, 'savepoint s');
+  return work(tx).then(
+    () => client.query(tx, 'release s'),
+    () => client.query(tx, 'rollback to s'),
+  );
+}
+
+async function cutOff(tx: AnyTransaction): Promise<void> {
+  const [row] = await client.query(tx, 'select pg_backend_pid() as pid');
+  await database.query('select pg_terminate_backend($1, 20000)', [row!['pid']]);
+}
+
+beforeAll(async () => {
+  captureLogs();
+  database = await createTestDatabase();
+  await database.query('create table note (text text unique deferrable initially deferred)');
+});
+afterEach(() =>
+  database.query(
+    'delete from note; delete from ratchet.schedule; delete from ratchet.job; delete from ratchet.idempotency_key',
+  ),
+);
+afterAll(() => database.drop());
+
+describe("a caller's transaction", () => {
+  let ambient: AnyTransaction | undefined;
+  let recurring: RecurringScheduler;
+
+  beforeAll(async () => {
+    // As Prisma writes its URLs.
+    const connection = `${database.url}?schema=public&connection_limit=5`;
+    app = await apps.boot({
+      imports: [RatchetModule.forRoot({ connection, poll, transaction: () => ambient })],
+      providers: [EchoJobs],
+    });
+    scheduler = app.get(JobScheduler);
+    recurring = app.get(RecurringScheduler);
+  });
+  beforeEach(() => (ambient = undefined));
+  afterAll(() => apps.closeAll());
+
+  describe.each(SET_UPS)('of $name', ({ open }) => {
+    beforeAll(async () => void (client = await open(database.url)));
+    afterAll(() => client.close());
+
+    it('commits job and data together, and wakes the lane', async () => {
+      const payload = { snake_case: AWKWARD, at: '2030-01-01T00:00:00.000Z', long: 'x'.repeat(2_000) };
+      const job = await client.transaction(async (transaction) => {
+        await note(transaction, 'order');
+        const job = await scheduler.enqueue(Echo, payload, { transaction, tags: [AWKWARD] });
+        expect(await scheduler.get(job.id)).toBeUndefined();
+        return job;
+      });
+      // Not result(), which would wake it too.
+      await until(async () => (await scheduler.get(job.id))?.status === 'succeeded');
+      expect(await scheduler.get(job.id)).toMatchObject({ result: payload, tags: [AWKWARD] });
+      expect(await notes()).toEqual(['order']);
+    });
+
+    it('leaves nothing after a rollback, and tells who awaits the result', async () => {
+      let job!: JobHandle;
+      await rolledBack(async (tx) => (job = await later(tx, 1, { idempotencyKey: 'k' })));
+      expect(await waiting()).toEqual([]);
+      await expect(job.result()).rejects.toMatchObject({ code: 'JOB_NOT_FOUND' });
+    });
+
+    it('takes back, and does not announce, what a savepoint takes back', async () => {
+      const told: string[] = [];
+      const stop = app.get(RatchetEvents).on('job.enqueued', ({ jobId }) => void told.push(jobId));
+      await client.transaction(async (tx) => {
+        await later(tx, 1);
+        await nested(tx, (inner) => later(inner, 2).then(undo));
+        await nested(tx, (inner) => later(inner, 3));
+        await later(tx, 4);
+      });
+      await until(() => told.length >= 3);
+      stop();
+      expect(await waiting()).toEqual([1, 3, 4]);
+      expect(told.sort()).toEqual(await column('select id from ratchet.job order by id'));
+    });
+
+    it('stays usable after refused keys', async () => {
+      const holder = await later(undefined, 1, { businessKey: AWKWARD, idempotencyKey: 'NULL' });
+      await client.transaction(async (transaction) => {
+        const held = { code: 'BUSINESS_KEY_HELD' };
+        await expect(later(transaction, 2, { businessKey: AWKWARD })).rejects.toMatchObject(held);
+        const group = ['free', AWKWARD].map((businessKey) => ({ payload: 3, options: { businessKey } }));
+        await expect(scheduler.enqueueMany(Echo, group, { transaction })).rejects.toMatchObject(held);
+        expect(await later(transaction, 4, { idempotencyKey: 'NULL' })).toMatchObject({ id: holder.id });
+        await later(transaction, 5, { businessKey: AWKWARD, onConflict: 'replace', idempotencyKey: 'k' });
+        await note(transaction, 'after');
+      });
+      expect([await waiting(), await notes()]).toEqual([[5], ['after']]);
+    });
+
+    it.each(['repeatable read', 'serializable'])('works under %s, and names a conflict', async (level) => {
+      const strictly = (work: (tx: AnyTransaction) => Promise<unknown>) =>
+        client.transaction((tx) =>
+          client.query(tx, `set transaction isolation level ${level}`).then(() => work(tx)),
+        );
+      await strictly((tx) => later(tx, 1, { businessKey: 'a' }));
+      const error = await strictly(async (tx) => {
+        await note(tx, 'snapshot');
+        await later(undefined, 2, { businessKey: 'b' });
+        await later(tx, 'secret', { businessKey: 'b' });
+      }).catch((error: unknown) => error);
+      expect(error).toMatchObject({
+        code: 'ENQUEUE_CONFLICT',
+        cause: { sourceCode: '40001', message: expect.not.stringContaining('secret') },
+      });
+      expect(await waiting()).toEqual([1, 2]);
+    });
+
+    it('takes the calls of a Promise.all in their order', async () => {
+      const options = (n: number) => ({ businessKey: 'one', onConflict: 'replace', idempotencyKey: `k${n}` });
+      await client.transaction((tx) => Promise.all([1, 2, 3, 4].map((n) => later(tx, n, options(n)))));
+      expect(await waiting()).toEqual([4]);
+    });
+
+    it('writes nothing behind a rollback that did not wait', async () => {
+      const calls: Promise<unknown>[] = [];
+      const hasty = async (tx: AnyTransaction) =>
+        void calls.push(Promise.allSettled([later(tx, 1), later(tx, 2)]));
+      await rolledBack(hasty);
+      await client.transaction(async (tx) => {
+        await nested(tx, (inner) => hasty(inner).then(undo));
+        await Promise.all(calls);
+      });
+      expect(await waiting()).toEqual([]);
+    });
+
+    it('keeps all or nothing of a call that a commit overtakes', async () => {
+      const rival = await database.connect();
+      await rival.query('begin');
+      await later(rival, 0, { businessKey: 'b' });
+      const group = [{ payload: 1, options: { businessKey: 'b', idempotencyKey: 'k' } }, { payload: 2 }];
+      let ends!: Promise<PromiseSettledResult<unknown>[]>;
+      await client
+        .transaction(async (transaction) => {
+          const call = scheduler.enqueueMany(Echo, group, { transaction, delay: '1h' });
+          await database.somebodyWaits();
+          ends = Promise.allSettled([call, rival.end()]);
+        })
+        .catch((error: unknown) =>
+          expect(String((error as Error).cause) + String(error)).toContain('await every call'),
+        );
+      const [call] = await ends;
+      const kept = [await waiting(), await column('select key from ratchet.idempotency_key')];
+      expect(kept).toEqual(call!.status === 'fulfilled' ? [[1, 2], ['k']] : [[], []]);
+    });
+
+    it('refuses the root handle, and one that was kept', async () => {
+      await expect(later(client.root, 1)).rejects.toThrow(
+        /^TRANSACTION_NOT_ACTIVE: .*no active transaction.*; give /,
+      );
+      const { kept } = await client.transaction(async (kept) => ({ kept }));
+      await expect(later(kept, 2)).rejects.toMatchObject(NOT_ACTIVE);
+      await expect(later(kept, 3, { businessKey: 'b', idempotencyKey: 'k' })).rejects.toMatchObject(
+        NOT_ACTIVE,
+      );
+      await recurring.create({ id: 'old', every: '1h', job: Echo });
+      const options = { transaction: kept };
+      await expect(recurring.create({ id: 'new', every: '1h', job: Echo }, options)).rejects.toMatchObject(
+        NOT_ACTIVE,
+      );
+      await expect(recurring.pause('old', options)).rejects.toMatchObject(NOT_ACTIVE);
+      await expect(recurring.delete('old', options)).rejects.toMatchObject(NOT_ACTIVE);
+      expect([await waiting(), await column('select id from ratchet.schedule where not paused')]).toEqual([
+        [],
+        ['old'],
+      ]);
+    });
+
+    it('refuses one of another database, which stays usable', async () => {
+      const other = await open(serverUrl());
+      await other
+        .transaction(async (tx) => {
+          await expect(later(tx, 1)).rejects.toMatchObject({ code: 'FOREIGN_TRANSACTION' });
+          await other.query(tx, 'select 1 as one');
+        })
+        .finally(() => other.close());
+    });
+
+    it('is joined as the ambient one, by jobs alone; the root handle is none', async () => {
+      await rolledBack(async (tx) => {
+        ambient = tx;
+        await later(undefined, 1);
+        await expect(later(undefined, 2, { durability: 'buffered' })).rejects.toThrow('in a transaction');
+        await recurring.create({ id: 'apart', every: '1h', job: Echo });
+      });
+      ambient = client.root;
+      await later(undefined, 3);
+      expect([await waiting(), await column('select id from ratchet.schedule')]).toEqual([[3], ['apart']]);
+    });
+
+    it('changes schedules with the commit, or not at all', async () => {
+      const id = AWKWARD;
+      const changes: ((transaction: AnyTransaction) => Promise<unknown>)[] = [
+        (transaction) =>
+          recurring.create({ id, every: '1h', job: Echo, payload: { a_b: 1 } }, { transaction }),
+        (transaction) => recurring.update(id, { every: '2h' }, { transaction }),
+        (transaction) => recurring.pause(id, { transaction }),
+        (transaction) => recurring.resume(id, { transaction }),
+        (transaction) => recurring.delete(id, { transaction }),
+      ];
+      for (const change of changes) {
+        const before = await recurring.get(id);
+        await rolledBack(change);
+        expect(await recurring.get(id)).toEqual(before);
+        await client.transaction(async (transaction) => {
+          await expect(recurring.pause('none', { transaction })).rejects.toThrow('NOT_FOUND');
+          await change(transaction);
+        });
+        expect(await recurring.get(id)).not.toEqual(before);
+      }
+    });
+
+    it('keeps nothing when the connection is lost in the middle', async () => {
+      let second!: Promise<unknown>;
+      let done!: Promise<unknown>;
+      const work = async (tx: AnyTransaction) => {
+        await later(tx, 1);
+        await cutOff(tx);
+        await (second = later(tx, 2));
+      };
+      await expect(client.transaction((tx) => (done = work(tx)))).rejects.toBeDefined();
+      await Promise.allSettled([done]);
+      await expect(second).rejects.toThrow(
+        /^TRANSACTION_NOT_ACTIVE|^STORE_FAULT: the connection to the database broke/,
+      );
+      expect(await waiting()).toEqual([]);
+    });
+  });
+
+  describe('of Drizzle, which lets a kept handle send', () => {
+    beforeAll(
+      async () =>
+        void (client = await SOURCES.find(({ name }) => name.includes('node-postgres'))!.open(database.url)),
+    );
+    afterAll(() => client.close());
+
+    it('is not taken for the next transaction of its connection', async () => {
+      const kept = await client.transaction((tx) => later(tx, 1).then(() => tx));
+      await client.transaction(() => expect(later(kept, 2)).rejects.toMatchObject(NOT_ACTIVE));
+      expect(await waiting()).toEqual([1]);
+    });
+
+    it('carries one mark, however many calls it has seen', async () => {
+      await client.transaction(async (tx) => {
+        for (const n of [1, 2, 3]) await later(tx, n);
+        expect(await client.query(tx, `select current_setting('ratchet.joined') as marks`)).toEqual([
+          { marks: expect.stringMatching(/^\w+$/) },
+        ]);
+      });
+    });
+
+    it('tells the runner of a schedule after the commit, and not before', async () => {
+      const told = jest.spyOn(app.get(ClusterMessages, { strict: false }), 'newWork');
+      await client.transaction(async (transaction) => {
+        await recurring.create({ id: 'soon', every: '1h', job: Echo }, { transaction });
+        expect(told).not.toHaveBeenCalled();
+      });
+      await until(() => told.mock.calls.length > 0);
+    });
+  });
+});
+
+describe.each(SOURCES)('a transactional handler on $name', ({ name, open }) => {
+  const providers = [EchoJobs, TransactionalJobs];
+  const moduleOn = ({ source }: Subject) =>
+    RatchetModule.forRootAsync({
+      useFactory: () => ({ connection: database.url, poll, handlerTransactions: source }),
+    });
+  const run = async (work: typeof body, definition = Work): Promise<unknown> => {
+    body = work;
+    return (await scheduler.enqueue(definition)).result();
+  };
+
+  beforeAll(async () => {
+    client = await open(database.url);
+    app = await apps.boot({ imports: [moduleOn(client)], providers });
+    scheduler = app.get(JobScheduler);
+  });
+  afterAll(async () => {
+    await apps.closeAll();
+    await client.close();
+  });
+
+  it('commits its writes and children with the outcome', async () => {
+    let child!: JobHandle;
+    const result = await run(async (ctx) => {
+      await note(ctx.transaction, 'kept');
+      await nested(ctx.transaction, (inner) => note(inner, 'undone').then(undo));
+      child = await ctx.enqueue(Echo, 'child');
+      await expect(child.result()).rejects.toMatchObject({ code: 'RESULT_OF_UNCOMMITTED' });
+      expect(() => (ctx as unknown as TransactionalJobContext).manager).toThrow('use ctx.transaction');
+      return AWKWARD;
+    });
+    expect([result, await notes(), await child.result()]).toEqual([AWKWARD, ['kept'], 'child']);
+  });
+
+  it('has the isolation that it asks for', async () => {
+    const level = (ctx: Context) =>
+      client.query(ctx.transaction, `select current_setting('transaction_isolation') as level`);
+    expect(await run(level, Strict)).toEqual([{ level: 'serializable' }]);
+  });
+
+  it.each<[string, (tx: AnyTransaction) => Promise<unknown>, RegExp]>([
+    ['throws', undo, /undone/],
+    [
+      'swallows a failed statement',
+      (tx) => client.query(tx, 'select 1 / 0').catch(() => 0),
+      /TRANSACTION_BROKEN/,
+    ],
+    ['breaks a deferred constraint', (tx) => note(tx, 'lost'), /duplicate key/],
+    ['rolls back by itself', (tx) => client.query(tx, 'rollback'), /TRANSACTION_ENDED_BY_HANDLER/],
+    ['loses its connection', cutOff, /TRANSACTION_CUT_OFF/],
+  ])('keeps nothing when it %s', async (_, mishap, error) => {
+    const failing = run(async (ctx) => {
+      await note(ctx.transaction, 'lost');
+      await ctx.enqueue(Echo, 1, { delay: '1h' });
+      await mishap(ctx.transaction);
+    });
+    await expect(failing).rejects.toThrow(error);
+    expect([await notes(), await waiting()]).toEqual([[], []]);
+  });
+
+  it('has its statement canceled with the job, and can write nothing afterwards', async () => {
+    const asleep = async () =>
+      (
+        await column(
+          `select 1 from pg_stat_activity where datname = current_database() and wait_event = 'PgSleep'`,
+        )
+      ).length;
+    const woken = new Promise<Context>((resolve) => {
+      body = (ctx) => client.query(ctx.transaction, 'select pg_sleep(100)::text').finally(() => resolve(ctx));
+    });
+    const { id } = await scheduler.enqueue(Work);
+    await until(async () => (await asleep()) > 0);
+    await scheduler.cancel(id);
+    await expect(note((await woken).transaction, 'late')).rejects.toBeDefined();
+    await expect(note((await woken).transaction, 'later')).rejects.toBeDefined();
+    expect(await notes()).toEqual([]);
+  });
+
+  it('leaves connections of the pool to others', async () => {
+    expect(client.source!.poolSize).toBe(POOL_SIZE);
+    body = (ctx) => client.transaction((second) => note(second, ctx.jobId));
+    const jobs = await scheduler.enqueueMany(
+      Work,
+      Array.from({ length: 2 * POOL_SIZE }, () => ({ payload: undefined })),
+    );
+    await Promise.all(jobs.map((job) => job.result()));
+    expect(await notes()).toHaveLength(2 * POOL_SIZE);
+  });
+
+  if (name === 'MikroORM') {
+    it('is flushed before the outcome', async () => {
+      await run(async (ctx) => void (ctx.transaction as EntityManager).create(Note, { text: 'entity' }));
+      expect(await notes()).toEqual(['entity']);
+    });
+  }
+
+  it('runs in the test kit, which takes the transactions of callers too', async () => {
+    await apps.closeAll();
+    body = (ctx) => note(ctx.transaction, 'by hand');
+    const kits = [
+      { job: Work, kit: await apps.boot({ imports: [moduleOn(client)], providers }, manualRatchet) },
+      { job: Echo, kit: await apps.boot({ imports: [RatchetTestingModule.forRoot()], providers }) },
+    ];
+    for (const { job, kit } of kits) {
+      await client.transaction(async (transaction) => {
+        await kit.get(JobScheduler).enqueue(job as typeof Work, undefined, { transaction });
+        await kit.get(RecurringScheduler).create({ id: 'kit', every: '1h', job: Echo }, { transaction });
+      });
+      expect(await RatchetTester.of(kit).runNext()).toMatchObject({ outcome: 'succeeded' });
+    }
+    expect(await notes()).toEqual(['by hand']);
+  });
+});
