@@ -1,0 +1,56 @@
+/** A customer, her welcome job and her monthly report exist together or not at all. */
+import { Inject, Injectable } from '@nestjs/common';
+import { eq, sql } from 'drizzle-orm';
+import {
+  defineJob,
+  Job,
+  JobContext,
+  type JobHandle,
+  JobScheduler,
+  JobTransactionContext,
+  type PayloadOf,
+  RecurringScheduler,
+} from 'nestjs-ratchet';
+import { customers, DB, type Db, type Tx } from './database.js';
+
+const Welcome = defineJob<{ name: string }>('customer.welcome', {
+  backoff: { type: 'fixed', delay: '100ms' },
+});
+const Report = defineJob<{ name: string }>('customer.report');
+
+@Injectable()
+export class Customers {
+  constructor(
+    @Inject(DB) private readonly db: Db,
+    private readonly scheduler: JobScheduler,
+    private readonly recurring: RecurringScheduler,
+  ) {}
+
+  signUp(name: string, card: 'good' | 'declined'): Promise<JobHandle> {
+    return this.db.transaction(async (transaction) => {
+      await transaction.insert(customers).values({ name });
+      await this.recurring.create(
+        { id: `report:${name}`, expression: '@monthly', job: Report, payload: { name } },
+        { transaction },
+      );
+      const job = await this.scheduler.enqueue(Welcome, { name }, { transaction });
+      if (card === 'declined') throw new Error('the card was declined');
+      return job;
+    });
+  }
+
+  /** Fails once on purpose. The credit is given once all the same: it is committed with the job's success. */
+  @Job(Welcome, { transactional: true })
+  async welcome({ name }: PayloadOf<typeof Welcome>, ctx: JobTransactionContext<Tx>): Promise<void> {
+    await ctx.transaction
+      .update(customers)
+      .set({ credit: sql`${customers.credit} + 10` })
+      .where(eq(customers.name, name));
+    if (ctx.failures === 0) throw new Error('a hiccup after the write');
+  }
+
+  @Job(Report)
+  report({ name }: PayloadOf<typeof Report>, ctx: JobContext): void {
+    ctx.logger.log(`the monthly report of ${name}`);
+  }
+}

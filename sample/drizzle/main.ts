@@ -1,0 +1,11 @@
+/** `npm run sample:drizzle`: an app without TypeORM, on DATABASE_URL or else on an embedded PostgreSQL. */
+import 'reflect-metadata';
+import { startEmbeddedPostgres } from 'nestjs-ratchet/embedded';
+import { tellStory } from './story.js';
+
+const url = process.env['DATABASE_URL']?.trim();
+if (url) await tellStory(url, console.log);
+else {
+  const server = await startEmbeddedPostgres({ dataDir: '.ratchet/sample-drizzle' });
+  await tellStory(server.url, console.log).finally(() => server.stop());
+}

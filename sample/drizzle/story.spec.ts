@@ -1,0 +1,15 @@
+import { expect, it } from '@jest/globals';
+import { createTestDatabase } from '../../test/support/database.js';
+import { tellStory } from './story.js';
+
+it('the sample on Drizzle keeps one customer with her schedule, and credits her once', async () => {
+  const database = await createTestDatabase();
+  const lines: string[] = [];
+  await tellStory(database.url, (line) => lines.push(line)).finally(() => database.drop());
+  expect(lines).toEqual([
+    'Bob: rolled back (Error: the card was declined)',
+    'Ada: welcomed in execution 2',
+    'customer Ada, credit 10',
+    'schedule report:Ada',
+  ]);
+});
