@@ -31,6 +31,8 @@ export interface ClientTransaction {
   readonly database: object;
   /** Stands for this transaction alone. For clients that let a kept handle send into whatever its connection does later. */
   readonly scope?: object;
+  /** A statement that is queued behind the transaction's end may be neither sent nor refused. */
+  readonly dropsLate?: boolean;
   query(text: string, parameters: (string | null)[]): Promise<ClientRows>;
   /** Where the client tells that it has ended, in whatever way. Returns the function that stops listening. */
   readonly onEnd?: (tell: () => void) => () => void;

@@ -20,6 +20,8 @@ export function sqlTransaction(sql: Sql): ClientTransaction {
     key,
     scope: key,
     database: key,
+    // Version 3 does.
+    dropsLate: true,
     query: async (text, parameters) => [...(await sql.unsafe(text, parameters))],
   };
 }

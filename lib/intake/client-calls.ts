@@ -8,10 +8,15 @@ import { randomBytes } from 'node:crypto';
 import { type Client, type ClientTransaction } from '../clients/client.js';
 import { ForeignTransactionError, TransactionNotActiveError } from '../errors/enqueue-errors.js';
 import { sendThrough } from '../postgres/connections/client-statements.js';
+import { STATEMENT_GUARD_MS } from '../postgres/connections/driver.js';
 import { type JobStore, type StoreTransaction } from '../store/job-store.js';
+import { inTime, realTime, within } from '../timing/clock.js';
 import { type CommitWatch } from './commit-watch.js';
 import { Turns, type JoinedCall } from './joined-call.js';
 import { TransactionEnd } from './transaction-end.js';
+
+/** An answer that is on its way has arrived by then. */
+const PATIENCE_MS = 1_000;
 
 interface Marked {
   readonly transaction: StoreTransaction;
@@ -78,16 +83,31 @@ export class ClientCalls {
   #mark(opened: ClientTransaction): Marked {
     const mark = this.#prefix + (this.#count++).toString(16).padStart(12, '0');
     const [oldest] = this.#inUse;
+    let known: string | undefined;
     const transaction: StoreTransaction = {
       mark,
       unheard: { spentMarks: [this.#prefix, oldest?.transaction.mark ?? mark] },
-      query: (text, parameters) => sendThrough(opened, text, parameters),
+      query: (text, parameters) => {
+        const reply = sendThrough(opened, text, parameters);
+        return opened.dropsLate ? this.#unlessDropped(reply, known) : reply;
+      },
     };
-    const id = this.#enlist(opened, transaction).finally(() => this.#onItsWay.delete(opened.key));
+    const id = this.#enlist(opened, transaction)
+      .then((told) => (known = told))
+      .finally(() => this.#onItsWay.delete(opened.key));
     const marked = { transaction, opened, id, calls: 0 };
     this.#inUse.add(marked);
     this.#onItsWay.set(opened.key, marked);
     return marked;
+  }
+
+  /** Gives up on an answer once its transaction is over. Before that has an id only a mark is sent, and only time can tell. */
+  async #unlessDropped<T>(reply: Promise<T>, id: string | undefined): Promise<T> {
+    if (await within(realTime, PATIENCE_MS, reply)) return reply;
+    if (id !== undefined) await Promise.race([reply, new Promise((resolve) => this.watch.add(id, resolve))]);
+    return inTime(realTime, id === undefined ? STATEMENT_GUARD_MS : PATIENCE_MS, reply, () =>
+      TransactionNotActiveError.ended(),
+    );
   }
 
   /** @throws TransactionNotActiveError when the handle was in another transaction before: its connection has moved on. */

@@ -22,9 +22,9 @@ import { captureLogs } from '../support/engine-node.js';
 import { until } from '../support/until.js';
 import { Note, POOL_SIZE, SET_UPS, SOURCES, type Subject } from './set-ups.js';
 
-const Echo = defineJob<unknown, unknown>('echo');
-const Work = defineJob<undefined, unknown>('work', { maxRetries: 0 });
-const Strict = defineJob<undefined, unknown>('strict', { maxRetries: 0 });
+const Echo = defineJob<unknown>('echo');
+const Work = defineJob<undefined>('work', { maxRetries: 0 });
+const Strict = defineJob<undefined>('strict', { maxRetries: 0 });
 const AWKWARD = `? \\? $1 :name 'a' "b" {c,NULL} \\ é😀`;
 /** No poll comes within a test: a job that starts was woken. */
 const poll = { burst: '1m', min: '1m', max: '1m' } as const;
@@ -308,6 +308,20 @@ describe("a caller's transaction", () => {
       );
       expect(await waiting()).toEqual([]);
     });
+  });
+
+  it('refuses a call whose statement is dropped at the rollback, as by postgres.js 3', async () => {
+    const connection = await database.connect();
+    await connection.query('begin');
+    const sql = {
+      savepoint: undo,
+      async unsafe(text: string, parameters?: unknown[]): Promise<unknown> {
+        if (!text.includes('insert into')) return (await connection.query(text, parameters)).rows;
+        await connection.query('rollback');
+        return new Promise(() => undefined);
+      },
+    };
+    await expect(later(sql, 1)).rejects.toMatchObject(NOT_ACTIVE);
   });
 
   describe('of Drizzle, which lets a kept handle send', () => {

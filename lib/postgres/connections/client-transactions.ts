@@ -81,6 +81,8 @@ interface Loan {
   decide(commit: boolean): void;
   /** Resolves when the client has committed. */
   readonly ended: Promise<unknown>;
+  /** The client has given it up. Nothing may be sent then: on a lost connection postgres.js 3 throws where nobody can catch it. */
+  isLost(): boolean;
 }
 
 /** @throws StoreError. A connection that comes too late is given back at once. */
@@ -88,11 +90,16 @@ async function borrow(source: HandlerTransactionSource, isolation: string | unde
   let decide!: Loan['decide'];
   const decision = new Promise<boolean>((resolve) => (decide = resolve));
   let ended!: Loan['ended'];
+  let isLost = false;
   const lent = new Promise((resolve, reject) => {
     ended = source.run(async (handle) => {
       resolve(handle);
-      if (!(await decision)) throw new Error('Ratchet rolls the transaction of a handler back');
+      const commit = await decision;
+      // Nobody waits for this callback any more, and its end would send a ROLLBACK.
+      if (isLost) await new Promise(() => undefined);
+      if (!commit) throw new Error('Ratchet rolls the transaction of a handler back');
     }, isolation?.toLowerCase());
+    ended.catch(() => (isLost = true));
     ended.catch(reject);
   });
   try {
@@ -102,7 +109,7 @@ async function borrow(source: HandlerTransactionSource, isolation: string | unde
       lent,
       () => new Error(`none came within ${CONNECT_MS} ms`),
     );
-    return { handle, decide, ended };
+    return { handle, decide, ended, isLost: () => isLost };
   } catch (thrown) {
     decide(false);
     const error = driverErrorOf(thrown);
@@ -139,6 +146,7 @@ class LentTransaction implements AppTransaction {
     this.#own = own;
     const requireOpen = (statement: unknown): void => {
       if (!this.#isOpen) throw this.#reason ?? new TransactionOverError(owner, statement);
+      if (loan.isLost()) throw new TransactionCutOffError(owner);
     };
     this.handle = parts.source.guard?.(loan.handle, requireOpen) ?? loan.handle;
   }
@@ -152,6 +160,10 @@ class LentTransaction implements AppTransaction {
   }
 
   query(text: string, parameters: readonly unknown[]): Promise<Row[]> {
+    if (this.loan.isLost())
+      return Promise.reject(
+        new StoreError('unknown', 'STORE_FAULT: the connection to the database broke', undefined),
+      );
     return this.#answered(sendThrough(this.#own, text, parameters));
   }
 
