@@ -17,7 +17,7 @@ import {
   type JobHandle,
   type JobInfo,
   type JobPage,
-  type JobScheduler,
+  JobScheduler,
   type JsonValue,
   NoCoordinator,
   OnJobFailure,
@@ -34,6 +34,8 @@ import {
   type ResultOf,
   resultType,
   type RatchetSettings,
+  type EnqueueArgs,
+  type ChildEnqueueOptions,
   type TransactionalJobContext,
 } from 'nestjs-ratchet';
 import { classSchema, type PlainOf } from 'nestjs-ratchet/class-validator';
@@ -561,4 +563,20 @@ export function ofTypeOrm(
   byHand: Omit<TransactionalJobContext, 'transaction'>,
 ): [EntityManager | QueryRunner | undefined, EntityManager | undefined, TransactionalJobContext] {
   return [options.transaction, settings.transaction?.(), byHand];
+}
+
+export abstract class OwnContext extends JobContext {
+  abstract override enqueue<In, Out, Result>(
+    definition: JobDefinition<In, Out, Result>,
+    ...args: EnqueueArgs<NoInfer<In>, ChildEnqueueOptions>
+  ): Promise<JobHandle<Result>>;
+}
+
+export class OwnScheduler extends JobScheduler {
+  override enqueue<In, Out, Result>(
+    definition: JobDefinition<In, Out, Result>,
+    ...args: EnqueueArgs<NoInfer<In>>
+  ): Promise<JobHandle<Result>> {
+    return super.enqueue(definition, ...args);
+  }
 }
