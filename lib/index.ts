@@ -19,7 +19,7 @@ export {
   type RatchetOptionsFactory,
   type RatchetSettings,
 } from './options/options.js';
-export { type PortOverride, type RatchetExtras, type RatchetPorts } from './module/ports.js';
+export { type PortOverride, RATCHET_OPTIONS, type RatchetExtras, type RatchetPorts } from './module/ports.js';
 
 export { type AnyTransaction } from './clients/any-client.js';
 export { type HandlerTransactionOptions, type HandlerTransactionSource } from './clients/client.js';
@@ -43,6 +43,7 @@ export {
   type RecurringPayloadOptions,
 } from './handlers/recurring.decorator.js';
 export { type Backoff, type ResolvedBackoff } from './jobs/backoff.js';
+export { type RetryOptions } from './jobs/retry-option.js';
 export { defineJob } from './jobs/define-job.js';
 export { type Duration } from './input/values.js';
 export {

@@ -128,7 +128,7 @@ const RECURRING_RULES = {
 } satisfies RulesFor<RecurringPayloadOptions<unknown>>;
 
 /** What only a job has, and a run in the memory of a node has not. */
-const OF_JOBS = ['priority', 'lane', 'maxRetries', 'backoff', 'misfire'] as const;
+const OF_JOBS = ['priority', 'lane', 'maxRetries', 'backoff', 'retry', 'misfire'] as const;
 
 /**
  * Reads one `@Recurring`. The rule is judged here, by the zone that is said or by UTC: another zone of the module's options

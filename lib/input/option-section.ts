@@ -32,7 +32,7 @@ export class OptionSection {
     const value = this.peek(key);
     if (value === undefined) return undefined;
     try {
-      return rule(new Input(value, this.prefix + key, optionRefusal));
+      return rule(new Input(this.given, '', optionRefusal, this.prefix).at(key, value));
     } catch (error) {
       if (!(error instanceof InvalidOptionError)) throw error;
       this.problems.push(...error.problems);

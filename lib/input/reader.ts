@@ -71,6 +71,8 @@ export class Input {
     readonly path: string,
     private readonly refusal: InputRefusal,
     private readonly prefix = `${path}.`,
+    /** The object that has it as a key. */
+    private readonly holder?: unknown,
   ) {}
 
   refuse(allowed: string): never {
@@ -79,7 +81,13 @@ export class Input {
 
   /** One key of an object. */
   at(key: string, value = (this.value as Record<string, unknown>)[key]): Input {
-    return new Input(value, this.prefix + key, this.refusal);
+    const path = this.prefix + key;
+    return new Input(value, path, this.refusal, `${path}.`, this.value);
+  }
+
+  /** What was given for another key of the same object. */
+  beside(key: string): unknown {
+    return isPlainObject(this.holder) ? this.holder[key] : undefined;
   }
 
   /** One item of an array. */

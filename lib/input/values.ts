@@ -1,16 +1,23 @@
 /** Small kinds of values that callers give, and how each is recognised: durations, ids, abort signals. */
 
-/** Milliseconds, or a number with a unit: `500`, `'30s'`, `'15m'`, `'24h'`, `'7d'`. */
-export type Duration = number | `${number}${'ms' | 's' | 'm' | 'h' | 'd'}`;
+/** Milliseconds, or a number with a unit: `500`, `'30s'`, `'15m'`, `'24h'`, `'7d'`, `'1w'`. */
+export type Duration = number | `${number}${'ms' | 's' | 'm' | 'h' | 'd' | 'w'}`;
 
-const UNITS: Record<string, number> = { ms: 1, s: 1_000, m: 60_000, h: 3_600_000, d: 86_400_000 };
+const UNITS: Record<string, number> = {
+  ms: 1,
+  s: 1_000,
+  m: 60_000,
+  h: 3_600_000,
+  d: 86_400_000,
+  w: 604_800_000,
+};
 
 /** A hundred years: what is longer is a mistake, and would leave the range of a PostgreSQL timestamp. */
 export const MAX_DURATION_MS = 100 * 365 * 86_400_000;
 
 /** How errors word what a duration may be. */
 export const DURATION_WORDS =
-  "milliseconds or a text like '500ms', '30s', '15m', '24h', '7d', at most 100 years";
+  "milliseconds or a text like '500ms', '30s', '15m', '24h', '7d', '1w', at most 100 years";
 
 /**
  * Milliseconds of a duration, or `undefined` when the value is none (not finite, negative, misspelt, over 100 years).
@@ -21,8 +28,9 @@ export function durationMs(value: unknown): number | undefined {
   if (typeof value === 'number') {
     ms = value;
   } else if (typeof value === 'string') {
-    const match = /^(\d+(?:\.\d+)?)(ms|s|m|h|d)$/.exec(value);
-    if (!match) return undefined;
+    const match = /^(\d+(?:\.\d+)?) *(ms|s|m|h|d|w)$/.exec(value.trim().toLowerCase());
+    // Whoever writes '1M' may mean a month.
+    if (!match || value.trim().endsWith('M')) return undefined;
     ms = Number(match[1]) * (UNITS[match[2] ?? ''] ?? Number.NaN);
   } else {
     return undefined;

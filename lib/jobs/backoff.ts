@@ -1,13 +1,15 @@
 /** The wait before a retry: how it is written, read and computed. */
-import { accept, type Input, type RulesFor } from '../input/reader.js';
+import { accept, type Input, type InputRule, type RulesFor } from '../input/reader.js';
 import { type Duration } from '../input/values.js';
 
 /** How long a failed job waits before its next execution. What is left out has its default, whatever the module says. */
 export interface Backoff {
   /** @defaultValue `'exponential'` */
   type?: 'none' | 'fixed' | 'exponential' | undefined;
-  /** The wait after the first failure; `exponential` doubles it after each further one. @defaultValue `'1s'` */
+  /** The wait after the first failure. @defaultValue `'1s'` */
   delay?: Duration | undefined;
+  /** What `exponential` multiplies the wait by after each further failure, 1 to 100. @defaultValue `2` */
+  factor?: number | undefined;
   /** The longest wait, jitter included. @defaultValue `'1h'` */
   maxDelay?: Duration | undefined;
   /** Part of the wait that is random, 0 to 1: 0.2 spreads it by up to 20 % either way. @defaultValue `0.2` */
@@ -18,6 +20,8 @@ export interface Backoff {
 export interface ResolvedBackoff {
   type: 'none' | 'fixed' | 'exponential';
   delayMs: number;
+  /** Absent: 2. */
+  factor?: number;
   maxDelayMs: number;
   jitter: number;
 }
@@ -30,32 +34,38 @@ export const DEFAULT_BACKOFF: Readonly<ResolvedBackoff> = Object.freeze({
   jitter: 0.2,
 });
 
+const USUAL_FACTOR = 2;
+
 const BACKOFF_RULES = {
   type: accept.nullOr(accept.oneOf(['none', 'fixed', 'exponential'], "'none', 'fixed' or 'exponential'")),
   delay: accept.duration,
+  factor: numberIn(1, 100),
   maxDelay: accept.duration,
-  jitter: accept.nullOr(accept.when(isFraction, 'a number from 0 to 1')),
+  jitter: accept.nullOr(numberIn(0, 1)),
 } satisfies RulesFor<Backoff>;
 
 /** Checks a {@link Backoff} and fills in the defaults. */
 export function readBackoff(input: Input): ResolvedBackoff {
-  const { type, delay, maxDelay, jitter } = input.fields(BACKOFF_RULES, {
-    allowed: 'an object { type, delay, maxDelay, jitter }',
+  const { type, delay, factor, maxDelay, jitter } = input.fields(BACKOFF_RULES, {
+    allowed: 'an object { type, delay, factor, maxDelay, jitter }',
     refuseUndefined: 'unknown keys',
   });
   const delayMs = delay ?? DEFAULT_BACKOFF.delayMs;
   const maxDelayMs = maxDelay ?? Math.max(DEFAULT_BACKOFF.maxDelayMs, delayMs);
   if (maxDelayMs < delayMs) input.at('maxDelay').refuse('a duration not below backoff.delay');
+  if (factor && type && type !== 'exponential') input.at('factor').refuse("only with type 'exponential'");
   return {
     type: type ?? DEFAULT_BACKOFF.type,
     delayMs,
+    ...(factor && factor !== USUAL_FACTOR && { factor }),
     maxDelayMs,
     jitter: jitter ?? DEFAULT_BACKOFF.jitter,
   };
 }
 
-function isFraction(value: unknown): value is number {
-  return typeof value === 'number' && value >= 0 && value <= 1;
+function numberIn(min: number, max: number): InputRule<number> {
+  const fits = (value: unknown): value is number => typeof value === 'number' && value >= min && value <= max;
+  return accept.when(fits, `a number from ${min} to ${max}`);
 }
 
 /**
@@ -66,9 +76,10 @@ function isFraction(value: unknown): value is number {
  */
 export function nextBackoffMs(backoff: ResolvedBackoff, failures: number, random = Math.random()): number {
   if (backoff.type === 'none') return 0;
-  const doublings = backoff.type === 'fixed' ? 0 : Math.max(0, failures - 1);
+  const factor = backoff.type === 'fixed' ? 1 : (backoff.factor ?? USUAL_FACTOR);
   // 2 ** 1024 is Infinity, and 0 * Infinity would be NaN.
-  const wait = Math.min(backoff.delayMs * 2 ** Math.min(doublings, 64), backoff.maxDelayMs);
+  const growth = Math.min(factor ** Math.max(0, failures - 1), Number.MAX_VALUE);
+  const wait = Math.min(backoff.delayMs * growth, backoff.maxDelayMs);
   const spread = wait * backoff.jitter * (2 * random - 1);
   return Math.round(Math.min(Math.max(0, wait + spread), backoff.maxDelayMs));
 }

@@ -8,6 +8,7 @@ import { JOB_LIMITS, JOB_RULES } from './job-rules.js';
 import { type IfJson } from './json-payload.js';
 import { JOB_PRIORITIES } from './priority.js';
 import { RECURRING_SUFFIX } from './recurrence.js';
+import { readRetry } from './retry-option.js';
 
 /** Jobs of this name suffix belong to failure handlers. */
 export const FAILURE_SUFFIX = '#failed';
@@ -17,6 +18,7 @@ const POLICY_RULES = {
   priority: accept.nullOr(accept.oneOf(JOB_PRIORITIES, JOB_PRIORITIES.join(', '))),
   maxRetries: JOB_RULES.maxRetries,
   backoff: JOB_RULES.backoff,
+  retry: readRetry,
   timeout: accept.durationIn(1, Infinity, `${DURATION_WORDS}, above 0`),
   history: accept.nullOr(accept.oneOf(['keep', 'drop'], "'keep' or 'drop'")),
   version: accept.nullOr(accept.integer(1, JOB_LIMITS.version)),
@@ -59,6 +61,7 @@ export function makeDefinition(givenName: unknown, givenPolicy: unknown = {}): J
   const name = readInput(givenName, 'name', refusal, readName);
   return readInput(givenPolicy, 'policy', refusal, (input) => {
     const policy = input.fields(POLICY_RULES, { refuseUndefined: 'unknown keys' });
+    const { maxRetries, backoff } = { ...policy, ...policy.retry };
     const version = policy.version ?? 1;
     if (policy.upcast && version === 1) {
       input
@@ -70,8 +73,8 @@ export function makeDefinition(givenName: unknown, givenPolicy: unknown = {}): J
       version,
       lane: policy.lane ?? 'default',
       priority: policy.priority ?? 'normal',
-      maxRetries: policy.maxRetries,
-      backoff: policy.backoff && Object.freeze(policy.backoff),
+      maxRetries,
+      backoff: backoff && Object.freeze(backoff),
       timeoutMs: policy.timeout,
       history: policy.history ?? 'keep',
       schema: policy.schema,
@@ -125,7 +128,7 @@ export function differingKey(one: JobDefinition, other: JobDefinition): keyof Jo
     one.backoff === other.backoff ||
     (one.backoff !== undefined &&
       other.backoff !== undefined &&
-      (['type', 'delayMs', 'maxDelayMs', 'jitter'] as const).every(
+      (['type', 'delayMs', 'factor', 'maxDelayMs', 'jitter'] as const).every(
         (part) => one.backoff?.[part] === other.backoff?.[part],
       ));
   return same ? undefined : 'backoff';

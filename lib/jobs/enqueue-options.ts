@@ -3,6 +3,7 @@ import { type DefaultTransaction } from '../clients/any-client.js';
 import { type Duration } from '../input/values.js';
 import { type Backoff } from './backoff.js';
 import { type JobPriority } from './priority.js';
+import { type WithRetry } from './retry-option.js';
 
 /** An idempotency key with its own expiry. */
 export interface IdempotencyKey {
@@ -20,7 +21,7 @@ export type EnqueueWhen =
   | { delay?: undefined; /** A time in the past is now. */ runAt?: Date | undefined };
 
 /** What one job may say that its definition does not, or says otherwise. */
-export interface EnqueueOverrides {
+export interface EnqueueOverrides extends WithRetry {
   /** @defaultValue the definition's */
   priority?: JobPriority | undefined;
   /** @defaultValue the definition's */

@@ -8,9 +8,10 @@ import { type Backoff, type ResolvedBackoff } from './backoff.js';
 import { type ChildEnqueueOptions, type EnqueueArgs, type JobHandle } from './enqueue-options.js';
 import { type JobPriority } from './priority.js';
 import { type Recurrence } from './recurrence.js';
+import { type WithRetry } from './retry-option.js';
 
 /** What is said once about a kind of job, because the process that enqueues need not have the handler. */
-export interface JobPolicy {
+export interface JobPolicy extends WithRetry {
   /** @defaultValue `'default'` */
   lane?: string | undefined;
   /** @defaultValue `'normal'` */

@@ -12,9 +12,10 @@ import { type RegisteredHandler } from './handler-registry.js';
 import { type JobContext, type JobDefinition } from './job-definition.js';
 import { decodePayload } from './payload-codec.js';
 import { type JobPriority, priorityOf, type PriorityRank } from './priority.js';
+import { type WithRetry } from './retry-option.js';
 
 /** How the job runs that calls an `@OnJobFailure` method. */
-export interface JobFailurePolicy {
+export interface JobFailurePolicy extends WithRetry {
   /** @defaultValue the lane of the definition */
   lane?: string | undefined;
   /** Failures of the method that are followed by another execution. @defaultValue the module's `maxRetries`, `3` */
@@ -72,6 +73,7 @@ const POLICY_KEYS: readonly string[] = [
   'lane',
   'maxRetries',
   'backoff',
+  'retry',
   'timeout',
 ] satisfies (keyof JobFailurePolicy)[];
 

@@ -131,7 +131,12 @@ function isGiven(value: unknown): boolean {
   return value !== undefined && value !== null;
 }
 
-/** Token of the options as they were given. */
+/**
+ * Token of the options as they were given. Overriding it replaces all of them, the database included; ports stay.
+ *
+ * @example
+ * builder.overrideProvider(RATCHET_OPTIONS).useValue({ connection: testUrl, worker: false } satisfies RatchetOptions);
+ */
 export const RATCHET_OPTIONS = Symbol('ratchet: options');
 
 /** The core module's own tokens. None is exported: what users inject are classes. */

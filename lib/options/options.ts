@@ -5,6 +5,7 @@ import { type DefaultAmbient } from '../clients/any-client.js';
 import { type HandlerTransactionSource } from '../clients/client.js';
 import { type Duration } from '../input/values.js';
 import { type Backoff } from '../jobs/backoff.js';
+import { type WithRetry } from '../jobs/retry-option.js';
 import { type JobPriority } from '../jobs/priority.js';
 
 /** Settings of one lane on this node. */
@@ -86,7 +87,7 @@ export type RatchetDatabase =
     };
 
 /** Everything but the way to the database. */
-export interface RatchetSettings<Ambient = DefaultAmbient> {
+export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
   /**
    * What this process does beside enqueueing. `true`: it runs jobs. `'drain'`: it runs none, but takes back the work of nodes that
    * stopped and looks after the tables. `false`: nothing, and it opens no connections of the engine.

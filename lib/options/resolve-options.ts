@@ -9,6 +9,7 @@ import { accept, type Input, type InputRefusal, isPlainObject, readInput } from 
 import { zoneName } from '../input/zone-name.js';
 import { readBackoff } from '../jobs/backoff.js';
 import { JOB_LIMITS } from '../jobs/job-rules.js';
+import { readRetry } from '../jobs/retry-option.js';
 import { type DatabaseChoice, readDatabase } from './database-choice.js';
 import { DEFAULTS } from './defaults.js';
 import { defaultBufferSize, readLanes } from './lanes.js';
@@ -144,6 +145,7 @@ function readEngine(
     ...readLanes(reader, concurrency, defaultBufferSize(maxCrashRedeliveries)),
     maxRetries: reader.whole('maxRetries', DEFAULTS.maxRetries, 0, JOB_LIMITS.maxRetries),
     backoff: reader.get('backoff', readBackoff) ?? DEFAULTS.backoff,
+    ...reader.get('retry', readRetry),
     timeoutMs: reader.has('timeout') ? reader.duration('timeout', 0, '1ms') : undefined,
     priorityBoostMs: readBoost(reader),
     poll: reader.section('poll', readPoll),

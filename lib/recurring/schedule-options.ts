@@ -15,10 +15,11 @@ import { type JobDefinition } from '../jobs/job-definition.js';
 import { JOB_RULES } from '../jobs/job-rules.js';
 import { type JobPriority, rankOf } from '../jobs/priority.js';
 import { type JobTemplate, type Misfire, type Overlap, type ScheduleSpec } from '../jobs/recurrence.js';
+import { readRetry, type WithRetry } from '../jobs/retry-option.js';
 import { everyText, type RecurrenceRule, type StoredRule } from './time/recurrence-rule.js';
 
 /** What a schedule may say beside when it is due and what it runs: the same for `@Recurring` and for `create()`. */
-export interface ScheduleOptions {
+export interface ScheduleOptions extends WithRetry {
   /** For people: 1 to 200 characters. @defaultValue the id */
   name?: string | undefined;
   /** IANA time zone that the expression is read in. @defaultValue the module option `recurring.timeZone`, `'UTC'` */
@@ -66,6 +67,7 @@ export const SCHEDULE_RULES = {
   lane: JOB_RULES.lane,
   maxRetries: JOB_RULES.maxRetries,
   backoff: JOB_RULES.backoff,
+  retry: readRetry,
   timeout: JOB_RULES.timeout,
   tags: JOB_RULES.tags,
   misfire: readMisfire,
@@ -76,13 +78,18 @@ export const SCHEDULE_RULES = {
 type ScheduleFields = ReadFields<typeof SCHEDULE_RULES>;
 
 /** {@link ScheduleOptions}, checked, without defaults. */
-export interface ReadScheduleOptions extends Omit<ScheduleFields, 'timeout' | 'jitter'> {
+export interface ReadScheduleOptions extends Omit<ScheduleFields, 'retry' | 'timeout' | 'jitter'> {
   readonly timeoutMs?: number;
   readonly jitterMs?: number;
 }
 
-export function scheduleOptionsOf({ timeout, jitter, ...sameName }: ScheduleFields): ReadScheduleOptions {
-  return { ...sameName, timeoutMs: timeout, jitterMs: jitter };
+export function scheduleOptionsOf({
+  retry,
+  timeout,
+  jitter,
+  ...sameName
+}: ScheduleFields): ReadScheduleOptions {
+  return { ...sameName, ...retry, timeoutMs: timeout, jitterMs: jitter };
 }
 
 /** @param owner - `ReportJobs.daily`, `create("digest")`. */

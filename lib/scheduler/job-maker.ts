@@ -24,6 +24,7 @@ import { JOB_RULES } from '../jobs/job-rules.js';
 import { encodeMetadata, encodePayload, payloadText } from '../jobs/payload-codec.js';
 import { rankOf } from '../jobs/priority.js';
 import { RECURRING_SUFFIX } from '../jobs/recurrence.js';
+import { readRetry } from '../jobs/retry-option.js';
 import { type NewJob } from '../store/job-store.js';
 
 export interface JobMakerOptions {
@@ -44,6 +45,7 @@ const ENQUEUE_RULES = {
   tags: JOB_RULES.tags,
   maxRetries: JOB_RULES.maxRetries,
   backoff: JOB_RULES.backoff,
+  retry: readRetry,
   timeout: JOB_RULES.timeout,
   metadata: accept.anything,
   businessKey: JOB_RULES.key,
@@ -99,13 +101,16 @@ export class JobMaker {
     const given = itemsOf(name, items);
     const { payloadBytes } = this.options;
     const common = this.#settings(definition, shared, ['transaction', 'durability']);
+    // Retries have two spellings, so an item inherits them as they were read, and all else as it was given.
+    const { maxRetries, backoff } = common;
+    const inherited = { ...this.#usualSettings(definition), ...defined({ maxRetries, backoff }) };
     const jobs: NewJob[] = [];
     const ids = given.map(() => uuidv7());
     for (const [index, id] of ids.entries()) {
       const place = `items[${index}]`;
       const item = itemOf(name, given[index], place, shared);
       const settings = item.options
-        ? this.#settings(definition, item.options, [], `${place}.options`)
+        ? this.#settings(definition, item.options, [], `${place}.options`, inherited)
         : common;
       const root = `${place}.payload`;
       const payload = definition.schema
@@ -162,18 +167,18 @@ export class JobMaker {
     options: unknown,
     allow: readonly string[],
     path?: string,
+    usual = this.#usualSettings(definition),
   ): EnqueueSettings {
-    const usual = this.#usualSettings(definition);
     if (options === undefined) return usual;
     const prefix = path ? `${path}.` : '';
     const read = (input: Input): EnqueueSettings => {
       const given = input.fields(ENQUEUE_RULES, { also: allow });
-      const { delay, timeout, metadata, idempotencyKey, ...sameName } = given;
+      const { delay, timeout, retry, metadata, idempotencyKey, ...sameName } = given;
       if (given.runAt && delay !== undefined) input.at('runAt').refuse('delay or runAt, not both');
       if (given.onConflict && !given.businessKey)
         input.at('onConflict').refuse('only together with businessKey');
       // Not a spread: V8 is slow to add keys to an object that it has cloned.
-      const settings: Unfinished<EnqueueSettings> = Object.assign({}, usual, sameName);
+      const settings: Unfinished<EnqueueSettings> = Object.assign({}, usual, sameName, retry);
       if (delay) settings.delayMs = delay;
       if (timeout) settings.timeoutMs = timeout;
       if (metadata !== undefined)
@@ -248,6 +253,9 @@ function overlay(shared: object, own: Readonly<Record<string, unknown>>): object
   const common: Record<string, unknown> = { ...shared };
   delete common['transaction'];
   delete common['durability'];
+  delete common['retry'];
+  delete common['maxRetries'];
+  delete common['backoff'];
   if (own['delay'] !== undefined || own['runAt'] !== undefined) {
     delete common['delay'];
     delete common['runAt'];

@@ -33,7 +33,7 @@ function optionPaths(file: string, typeName: string): Set<string> {
         const propertyType = checker.getNonNullableType(checker.getTypeOfSymbol(property));
         if (propertyType.flags & (ts.TypeFlags.Undefined | ts.TypeFlags.Never)) continue;
         found.add(path);
-        walk(propertyType, `${path}.`);
+        if (path !== 'retry.backoff') walk(propertyType, `${path}.`);
       }
     }
   }
@@ -45,7 +45,9 @@ function optionPaths(file: string, typeName: string): Set<string> {
       .getProperties()
       .filter((property) =>
         property.declarations?.every((node) =>
-          /\/lib\/(options\/options|module\/ports|jobs\/backoff)/.test(node.getSourceFile().fileName),
+          /\/lib\/(options\/options|module\/ports|jobs\/backoff|jobs\/retry-option)/.test(
+            node.getSourceFile().fileName,
+          ),
         ),
       );
   }

@@ -126,7 +126,7 @@ describe('@OnJobFailure', () => {
       ['soon', /policy/],
       [
         { priority: 'high' },
-        /"invoice\.send#failed"\.priority: there is no such key; allowed: lane, maxRetries, backoff, timeout/,
+        /"invoice\.send#failed"\.priority: there is no such key; allowed: lane, maxRetries, backoff, retry, timeout/,
       ],
       [{ maxRetries: NaN }, /maxRetries/],
       [{ lane: '' }, /lane/],

@@ -11,6 +11,10 @@ describe('durationMs', () => {
     ['15m', 900_000],
     ['24h', 86_400_000],
     ['7d', 604_800_000],
+    ['1w', 604_800_000],
+    ['5 s', 5_000],
+    [' 5S\r\n', 5_000],
+    ['5MS', 5],
   ])('reads %p', (value, ms) => {
     expect(durationMs(value)).toBe(ms);
   });
@@ -21,11 +25,10 @@ describe('durationMs', () => {
     Infinity,
     '',
     '5',
-    '5 s',
-    '5S',
+    '1M',
     '-5s',
     '1e3s',
-    '5w',
+    '5y',
     'abc',
     null,
     undefined,

@@ -90,7 +90,8 @@ describe('readBackoff', () => {
     [{ delay: '2s', maxDelay: '1s' }, 'backoff.maxDelay'],
     [{ jitter: 1.5 }, 'backoff.jitter'],
     [{ jitter: Number.NaN }, 'backoff.jitter'],
-    [{ factor: 2 }, 'backoff.factor'],
+    [{ factor: 0 }, 'backoff.factor'],
+    [{ growth: 2 }, 'backoff.growth'],
   ])('refuses %j and says where', (value, key) => {
     expect(() => read(value)).toThrow(`: ${key}: `);
   });

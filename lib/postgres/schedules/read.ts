@@ -216,10 +216,16 @@ function misfireOf(columns: Columns): Misfire {
 }
 
 function backoffOf(columns: Columns, value: unknown): ResolvedBackoff | undefined {
-  const { type, delayMs, maxDelayMs, jitter } = value as Partial<Record<keyof ResolvedBackoff, unknown>>;
+  const {
+    type,
+    delayMs,
+    factor = 1,
+    maxDelayMs,
+    jitter,
+  } = value as Partial<Record<keyof ResolvedBackoff, unknown>>;
   const isOne =
     ['none', 'fixed', 'exponential'].includes(type as string) &&
-    [delayMs, maxDelayMs, jitter].every((each) => typeof each === 'number' && each >= 0);
+    [delayMs, factor, maxDelayMs, jitter].every((each) => typeof each === 'number' && each >= 0);
   return isOne ? (value as ResolvedBackoff) : columns.refuse('backoff', value, undefined);
 }
 

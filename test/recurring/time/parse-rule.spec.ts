@@ -154,7 +154,7 @@ describe('parseRule', () => {
     [{ every: Number.NaN }, '{ every: NaN } is no interval'],
     [{ every: Infinity }, 'is no interval'],
     [{ every: '3651d' }, 'is too rare'],
-    [{ every: '15 s' }, 'is no interval'],
+    [{ every: '1M' }, 'is no interval'],
     [{ every: undefined }, 'is no interval'],
     [{ every: '15s', cron: '* * * * *' }, 'has "cron" beside "every"'],
     [{ evry: '15s' }, 'is no schedule; allowed: a cron text, or { every: "15s" }'],
