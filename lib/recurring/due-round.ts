@@ -37,6 +37,8 @@ const PLAN_MS = 500;
 const SLICE_MS = 2;
 /** While something is counted: prolongs the lease, so that no other node counts the same, and sees a pause that nobody told. */
 const COUNTING_LOOK_MS = 2_000;
+/** In a backlog that does not end, contended schedules are tried again after so many rounds that met no further one. */
+const PASSED_ROUNDS = 10;
 
 export interface RoundResult {
   /** This node holds the lease. */
@@ -67,7 +69,8 @@ export interface DueRoundParts extends Pick<
 /** What a round has come upon. */
 interface Findings {
   readonly broken: BrokenSchedule[];
-  contended: boolean;
+  /** Ids. */
+  readonly contended: string[];
   /** Some of what is due is counted in the background, or waits for that. */
   counting: boolean;
   /** The planning has taken so long that the rest has to wait for the next round. */
@@ -86,6 +89,9 @@ export class DueRound {
   readonly #missed: OccurrenceTally;
   readonly #refused: OccurrenceTally;
   readonly #counts: LongCounts;
+  /** Contended, and passed over while more is due: those that an open transaction holds would else fill every answer. */
+  readonly #passed = new Set<string>();
+  #calmRounds = 0;
 
   constructor(parts: DueRoundParts) {
     this.#parts = parts;
@@ -97,7 +103,12 @@ export class DueRound {
   /** Rejects when the database did not carry out all of it; what it did is told. `signal` ends it between two statements. */
   async run(node: NodeRef, signal: AbortSignal): Promise<RoundResult> {
     const { store, clock, events, broken } = this.#parts;
-    const answer = await store.due({ node, leaseMs: LEASE_MS, limit: LIMIT });
+    const answer = await store.due({
+      node,
+      leaseMs: LEASE_MS,
+      limit: LIMIT,
+      ...(this.#passed.size > 0 && { except: [...this.#passed] }),
+    });
     const answeredMs = clock.monotonicMs();
     const { due, heldForMs, promotable } = answer;
     if (heldForMs !== undefined) {
@@ -106,7 +117,7 @@ export class DueRound {
       return { leads: false, more: false, contended: false, promotable, nextInMs };
     }
     this.#counts.begin(answer);
-    const findings: Findings = { broken: [...answer.broken], contended: false, counting: false, cut: false };
+    const findings: Findings = { broken: [...answer.broken], contended: [], counting: false, cut: false };
     const firings = await this.#plan(answer, findings, signal);
     const templates = new Map(due.map(({ id, template }) => [id, template]));
     for (const batch of batchesOf(firings)) {
@@ -119,11 +130,21 @@ export class DueRound {
     const ownNextInMs = untilNext(answer, firings, clock.monotonicMs() - answeredMs);
     const nextInMs = findings.counting ? Math.min(ownNextInMs ?? Infinity, COUNTING_LOOK_MS) : ownNextInMs;
     events.emit('schedules_looked', { due: due.length, held: false, nextInMs });
-    const contended = findings.contended || !allMarked;
+    if (!allMarked) findings.contended.push(...findings.broken.map(({ id }) => id));
     // When all that was told is being counted, the next answer says the same.
     const more = findings.cut || (answer.more && firings.length + findings.broken.length > 0);
     const leads = due.length + answer.broken.length > 0;
-    return { leads, more, contended, promotable, nextInMs };
+    return { leads, ...this.#passOver(findings.contended, more), promotable, nextInMs };
+  }
+
+  #passOver(ids: readonly string[], isMoreDue: boolean): Pick<RoundResult, 'more' | 'contended'> {
+    // A store that passes over nothing would give the same answer for ever.
+    const more = isMoreDue && !ids.some((id) => this.#passed.has(id));
+    for (const id of ids) this.#passed.add(id);
+    const contended = this.#passed.size > 0;
+    this.#calmRounds = ids.length > 0 ? 0 : this.#calmRounds + 1;
+    if (!more || this.#calmRounds >= PASSED_ROUNDS) this.#passed.clear();
+    return { more, contended };
   }
 
   /** Nothing is counted in the background any more; for after the signal. */
@@ -202,14 +223,14 @@ export class DueRound {
         this.#refused.note(id, outcome.refused?.length ?? 0);
         break;
       case 'superseded':
-        findings.contended = true;
+        findings.contended.push(id);
         break;
       case 'failed':
         if (isOwnFault(outcome.error)) {
           findings.broken.push({ id, revision, fault: describeError(outcome.error).message });
         } else {
           this.#parts.faults.failed(`recurring schedule ${showValue(id)}`, outcome.error);
-          findings.contended = true;
+          findings.contended.push(id);
         }
     }
   }

@@ -161,9 +161,10 @@ export class RecurringRunner {
     faults.worked(WHERE);
     if (leads) this.#leadsUntilMs = clock.monotonicMs() + LEASE_MS;
     if (promotable) this.#promoter.wake();
-    this.#contended = contended ? this.#contended + 1 : 0;
+    if (!more) this.#contended = contended ? this.#contended + 1 : 0;
     if (nextInMs !== undefined) this.dueIn(nextInMs);
-    if (this.#contended > CONTENDED_AT_ONCE) this.dueIn(faultDelayMs(this.#contended - CONTENDED_AT_ONCE));
+    if (!more && this.#contended > CONTENDED_AT_ONCE)
+      this.dueIn(faultDelayMs(this.#contended - CONTENDED_AT_ONCE));
     else if (more || contended) this.#again = true;
   }
 

@@ -151,6 +151,8 @@ export interface DueRequest {
   readonly node: NodeRef;
   readonly leaseMs: number;
   readonly limit: number;
+  /** Ids to pass over: somebody holds them. A store whose schedules nobody can hold may ignore it. */
+  readonly except?: readonly string[];
 }
 
 export interface DueAnswer {

@@ -310,6 +310,20 @@ describe("a caller's transaction", () => {
     });
   });
 
+  it('holds up no other schedule, however many due ones it has locked', async () => {
+    const ids = Array.from({ length: 260 }, (_, n) => `held-${n}`);
+    await Promise.all(ids.map((id) => recurring.create({ id, every: '1h', job: Echo })));
+    const holder = await database.connect();
+    await holder.query(`begin; update ratchet.schedule set next_at = date_trunc('second', now()); commit;
+                        begin; select from ratchet.schedule for update`);
+    try {
+      await recurring.create({ id: 'free', every: '1s', job: Echo, overlap: 'allow' });
+      await until(async () => (await recurring.occurrences('free')).length > 0);
+    } finally {
+      await holder.query('delete from ratchet.schedule; commit');
+    }
+  });
+
   it('refuses a call whose statement is dropped at the rollback, as by postgres.js 3', async () => {
     const connection = await database.connect();
     await connection.query('begin');

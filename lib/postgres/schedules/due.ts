@@ -21,9 +21,7 @@ const COMPRESSED_COUNTS = 20;
  * `$1` offset, node id, epoch, lease in ms, limit. Walks the index of due schedules from its head: to the first only when nothing is
  * due, and then the lease is not touched.
  */
-export const due: MakeStatement = (schema) => ({
-  name: 'ratchet-schedules-due',
-  text: `
+const dueText = (schema: string, condition = ''): string => `
 with clock as materialized (select date_trunc('milliseconds', ${storeClock('$1')}) as now),
 head as materialized (
   select s.next_at <= c.now as is_due from clock c
@@ -41,7 +39,7 @@ found as materialized (
       select s.id as key, pg_column_size(s.payload) * case when pg_column_compression(s.payload) is null then 1
                                                            else ${String(COMPRESSED_COUNTS)} end as weight
         from ${schema}.schedule s
-       where s.next_at is not null and s.next_at <= c.now
+       where s.next_at is not null and s.next_at <= c.now ${condition}
        order by s.next_at, s.id limit $5::int + 1
     ) s
 ),
@@ -61,15 +59,25 @@ select 'end', null, null, json_build_object(
          'more', (select count(*) from found) > (select count(*) from chosen),
          'promotable', exists (${promotableSchedules(schema)}),
          'nextInMs', ${nextDueInMs(schema, 'c.now', 's.next_at > c.now')})::text
-  from clock c left join head h on true`,
-});
+  from clock c left join head h on true`;
+
+export const due: MakeStatement = (schema) => ({ name: 'ratchet-schedules-due', text: dueText(schema) });
+
+/** `$6` ids to pass over. */
+const dueExcept: MakeStatement = (schema) => ({ text: dueText(schema, 'and s.id <> all ($6::text[])') });
 
 export async function dueSchedules(
   session: PostgresSession,
-  { node, leaseMs, limit }: DueRequest,
+  { node, leaseMs, limit, except = [] }: DueRequest,
 ): Promise<DueAnswer> {
   const parameters = [session.offsetMs, node.id, node.epoch, leaseMs, limit];
-  return decodeDue(await retriedRollback(() => session.service(due, parameters)));
+  return decodeDue(
+    await retriedRollback(() =>
+      except.length > 0
+        ? session.service(dueExcept, [...parameters, except])
+        : session.service(due, parameters),
+    ),
+  );
 }
 
 interface End {
