@@ -47,6 +47,8 @@ const MENDS: readonly (readonly [RegExp, string])[] = [
     'give Ratchet a schema of its own (the option schema), or drop what is left of its tables',
   ],
   [/^22P05$/, 'leave the character out, or use a database in UTF8'],
+  [/^25P02$/, 'an earlier statement of this transaction has failed: look for its error, and roll back'],
+  [/^25006$/, 'Ratchet has to write: it needs the primary server, and a transaction that is not READ ONLY'],
   [/^(3F000|42P01|42703|42883)$/, 'check the name of the schema, and that its migrations have been run'],
 ];
 /** The socket was lost on the way. */
