@@ -112,7 +112,7 @@ export class TransactionNotActiveError extends RatchetError {
   static ended(): TransactionNotActiveError {
     return new TransactionNotActiveError(
       'transaction or savepoint of this call',
-      'ended before the job was written, or never had its BEGIN',
+      'ended before the job was written (Prisma ends one at its timeout, 5 s by default), or never had its BEGIN',
       'await enqueue() before you send COMMIT, ROLLBACK or ROLLBACK TO, and enqueue again where the job is still wanted',
     );
   }

@@ -1,6 +1,7 @@
 /** Reads the options that say where the database is. A connection URL or password is never shown in an error. */
 import { type InjectionToken } from '@nestjs/common';
 import pg from 'pg';
+import { clientOf } from '../clients/any-client.js';
 import { type DataSource } from '../clients/typeorm.js';
 import { defined } from '../collections/defined.js';
 import { type OptionSection } from '../input/option-section.js';
@@ -25,9 +26,21 @@ export function readDatabase(reader: OptionSection): DatabaseChoice {
     reader.refuse('dataSource, connection, database', `${found}; give exactly one`);
     return { kind: 'dataSource', dataSource: 'default' };
   }
+  const misplaced = ways.find((key) => !isDataSource(reader.peek(key)) && clientOf(reader.peek(key)));
+  if (misplaced) {
+    reader.refuse(
+      misplaced,
+      'is a database client; give its URL instead: { connection: process.env.DATABASE_URL }',
+    );
+    return { kind: 'dataSource', dataSource: 'default' };
+  }
   if (reader.has('connection')) return { kind: 'connection', settings: readConnection(reader) };
   if (reader.has('database')) return readEmbedded(reader);
   return { kind: 'dataSource', dataSource: readDataSource(reader) };
+}
+
+function isDataSource(value: unknown): boolean {
+  return isPlainObject(value) && 'options' in value && 'createQueryRunner' in value;
 }
 
 function readDataSource(reader: OptionSection): DataSource | InjectionToken {
@@ -36,7 +49,7 @@ function readDataSource(reader: OptionSection): DataSource | InjectionToken {
     (typeof value === 'string' && value !== '') ||
     typeof value === 'symbol' ||
     typeof value === 'function' ||
-    (isPlainObject(value) && 'options' in value && 'createQueryRunner' in value);
+    isDataSource(value);
   if (!fits)
     reader.wrong('dataSource', "'default', a name, an injection token, or a TypeORM DataSource instance");
   return value as DataSource | InjectionToken;
@@ -68,6 +81,7 @@ function readUrl(reader: OptionSection, key: string): string {
 
 function slipIn(url: string): string {
   if (/^["']/.test(url)) return ' (take the quotes off)';
+  if (/^prisma[+:]/i.test(url)) return ' (only Prisma can use this one: give the direct URL)';
   return /:\/\/.*[#/?].*@/.test(url) ? ' (in a password write # as %23, / as %2F, ? as %3F)' : '';
 }
 

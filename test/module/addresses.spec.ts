@@ -62,6 +62,7 @@ describe('the option connection', () => {
 
   it.each([
     ['"postgres://db/shop"', 'take the quotes off'],
+    ['prisma+postgres://db/?api_key=1', 'give the direct URL'],
     ['postgres://me:a#b@db/shop', '# as %23'],
   ])('names the slip in %s', async (connection, mend) => {
     await expect(boot(connection)).rejects.toThrow(mend);
