@@ -472,7 +472,7 @@ function workerParts(ports: RatchetPorts): Provider {
       AppBoot,
     ],
     (
-      { engine: settings }: ResolvedOptions,
+      { engine: settings, handlerTransactions }: ResolvedOptions,
       store: JobStore,
       locks,
       handlers,
@@ -493,6 +493,7 @@ function workerParts(ports: RatchetPorts): Provider {
       boot,
     ): WorkerParts => ({
       boot,
+      drainsFirst: handlerTransactions !== undefined,
       settings,
       store,
       schedules,

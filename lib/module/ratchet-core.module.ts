@@ -5,6 +5,7 @@ import {
   Module,
   type ModuleMetadata,
   type OnApplicationBootstrap,
+  type OnModuleDestroy,
   type Provider,
 } from '@nestjs/common';
 import { DiscoveryModule, ModulesContainer } from '@nestjs/core';
@@ -20,10 +21,10 @@ import { engineProviders } from './providers.js';
 
 /**
  * Ends the boot. Nest has no hook after `onApplicationBootstrap`; it calls that one module by module, the farthest from the root
- * first, so this module places itself nearer than the root.
+ * first, so this module places itself nearer than the root. That also makes it the first to hear of a shutdown.
  */
 @Module({ providers: [AppBoot], exports: [AppBoot] })
-class RatchetBootModule implements OnApplicationBootstrap {
+class RatchetBootModule implements OnApplicationBootstrap, OnModuleDestroy {
   constructor(
     @Inject(ModulesContainer) modules: ModulesContainer,
     @Inject(AppBoot) private readonly boot: AppBoot,
@@ -33,6 +34,10 @@ class RatchetBootModule implements OnApplicationBootstrap {
 
   onApplicationBootstrap(): void {
     this.boot.end();
+  }
+
+  async onModuleDestroy(): Promise<void> {
+    await this.boot.beforeShutdown?.();
   }
 }
 

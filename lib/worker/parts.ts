@@ -47,6 +47,8 @@ export interface WorkerParts {
   readonly debug: DebugPoints;
   /** Claims wait for its end. Default: one that `start()` ends. */
   readonly boot?: AppBoot;
+  /** Handlers run on a client that the app closes in a hook of its own, so the drain must end before any of those. */
+  readonly drainsFirst?: boolean;
   /** Closed last, in order, each bounded: what the core module made for the worker. Default: the coordinator, then the store. */
   readonly resources?: readonly { close(): Promise<void> }[];
 }

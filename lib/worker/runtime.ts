@@ -79,6 +79,12 @@ export class RatchetRuntime
 
     this.#boot = parts.boot ?? new AppBoot();
     if (parts.settings.worker) parts.boot?.expectInit(parts.clock, parts.events, this.#logger);
+    if (parts.drainsFirst) {
+      this.#boot.beforeShutdown = () => {
+        this.onModuleDestroy();
+        return this.drained();
+      };
+    }
   }
 
   get state(): RuntimeState {

@@ -8,6 +8,7 @@ import {
   fromPrisma,
   Job,
   RatchetModule,
+  RatchetRuntime,
   RecurringScheduler,
 } from 'nestjs-ratchet';
 import pg from 'pg';
@@ -42,6 +43,10 @@ describe('the option handlerTransactions', () => {
   });
 });
 
+it.each(['connection', 'dataSource'])('asks for the URL, in one line, when %s is a client', (key) => {
+  expect(() => resolveOptions({ [key]: pool } as never)).toThrow(/^.*is a database client; give its URL.*$/);
+});
+
 describe('in an app', () => {
   const apps = new HandlerApps();
   class Jobs {
@@ -63,6 +68,18 @@ describe('in an app', () => {
     const job = await scheduler.enqueueNamed('work', undefined);
     await expect(job.result()).rejects.toThrow('FOREIGN_TRANSACTION');
     await other.end();
+  });
+
+  it('the drain is over before a hook of the app can close the client', async () => {
+    const states: string[] = [];
+    const closer = {
+      provide: 'closer',
+      inject: [RatchetRuntime],
+      useFactory: (runtime: RatchetRuntime) => ({ onModuleDestroy: () => states.push(runtime.state) }),
+    };
+    const { app } = await apps.boot({}, { handlerTransactions: fromPg(pool) }, { providers: [Jobs, closer] });
+    await app.close();
+    expect(states).toEqual(['drained']);
   });
 
   it('a schedule takes neither null nor a bare transaction as its options', async () => {

@@ -10,6 +10,8 @@ const LONG_HOOKS_MS = 10_000;
 
 /** The boot of the app around a node. Jobs run when it is over; one that never begins or never ends must not pass in silence. */
 export class AppBoot {
+  /** Awaited at shutdown, before the hooks of all other modules. */
+  beforeShutdown: (() => Promise<void>) | undefined;
   #over = false;
   #onOver: (() => void) | undefined;
   readonly #reminders: (() => void)[] = [];
