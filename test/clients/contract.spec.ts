@@ -352,7 +352,7 @@ describe("a caller's transaction", () => {
     });
 
     it('carries one mark, however many calls it has seen', async () => {
-      await client.transaction(async (tx) => {
+      await rolledBack(async (tx) => {
         for (const n of [1, 2, 3]) await later(tx, n);
         expect(await client.query(tx, `select current_setting('ratchet.joined') as marks`)).toEqual([
           { marks: expect.stringMatching(/^\w+$/) },
