@@ -51,13 +51,17 @@ export function pgTransaction(client: PgClient): ClientTransaction {
   };
 }
 
+/** Tells once: a busy connection ends many more transactions before the database has answered about this one. */
 export function whenIdle(client: PgClient | undefined, tell: () => void): () => void {
   const connection = client?.connection;
+  const stop = (): void => void connection?.off('readyForQuery', listener);
   const listener = ({ status }: { status: string }): void => {
-    if (status === IDLE) tell();
+    if (status !== IDLE) return;
+    stop();
+    tell();
   };
   connection?.on('readyForQuery', listener);
-  return () => connection?.off('readyForQuery', listener);
+  return stop;
 }
 
 const ignore = (): void => undefined;

@@ -53,6 +53,16 @@ describe('CommitWatch', () => {
       expect(client.connection.listenerCount('readyForQuery')).toBe(listeners);
     }));
 
+  it('piles up no listeners on a connection while its answer is late', () =>
+    admin(async (client) => {
+      const listeners = client.connection.listenerCount('readyForQuery');
+      answer = () => new Promise(() => undefined);
+      await client.query('begin');
+      watch.add('1', told, pgTransaction(client as never).onEnd);
+      await client.query('commit');
+      expect(client.connection.listenerCount('readyForQuery')).toBe(listeners);
+    }));
+
   it('says once that it cannot ask, and asks a last time when it is closed', async () => {
     answer = () => Promise.reject(new Error('away'));
     watch.add('1', told);
