@@ -74,8 +74,13 @@ export class ClientCalls {
       requireOpen: () => this.#requireReach(client, marked),
       afterCommit: (listener) => void listeners.push(listener),
       follow: async (jobId) => {
-        // The job is written: a commit that has overtaken this question must not make the call fail.
-        writer = await this.store.writerOf(transaction, jobId).catch(() => undefined);
+        try {
+          writer = await this.store.writerOf(transaction, jobId);
+        } catch (error) {
+          // The job is written: a commit that has overtaken this question must not make the call fail. Any other fault has
+          // aborted the transaction, whose COMMIT would then roll back and look like a success.
+          if (!(error instanceof TransactionNotActiveError)) throw error;
+        }
       },
     };
   }

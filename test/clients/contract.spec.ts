@@ -338,6 +338,16 @@ describe("a caller's transaction", () => {
     await expect(later(sql, 1)).rejects.toMatchObject(NOT_ACTIVE);
   });
 
+  it('rejects when the statement after the insert aborts the transaction', async () => {
+    const connection = await database.connect();
+    await connection.query('begin');
+    const query = (text: string, parameters: unknown[]) =>
+      text.includes('j.xmin') ? connection.query('select 1 / 0') : connection.query(text, parameters);
+    const stop = app.get(RatchetEvents).on('job.enqueued', () => undefined);
+    await expect(later({ query }, 1).finally(stop)).rejects.toThrow('division by zero');
+    await connection.query('rollback');
+  });
+
   describe('of Drizzle, which lets a kept handle send', () => {
     beforeAll(
       async () =>
