@@ -87,7 +87,7 @@ export class TransactionNotActiveError extends RatchetError {
     problem = 'has no active transaction',
     mend = 'give the manager that dataSource.transaction() hands to its callback, a transaction of Prisma, Drizzle, Kysely, Knex, MikroORM or pg, or leave the option out',
   ) {
-    super(`TRANSACTION_NOT_ACTIVE: enqueue.transaction: the ${what} ${problem}; ${mend}`);
+    super(`TRANSACTION_NOT_ACTIVE: options.transaction: the ${what} ${problem}; ${mend}`);
   }
 
   /** A client's handle outside of a transaction. */
@@ -112,8 +112,8 @@ export class TransactionNotActiveError extends RatchetError {
   static ended(): TransactionNotActiveError {
     return new TransactionNotActiveError(
       'transaction or savepoint of this call',
-      'ended before the job was written (Prisma ends one at its timeout, 5 s by default), or never had its BEGIN',
-      'await enqueue() before you send COMMIT, ROLLBACK or ROLLBACK TO, and enqueue again where the job is still wanted',
+      'ended before the job was written or the schedule changed (Prisma ends one at its timeout, 5 s by default), or never had its BEGIN',
+      'await the call before you send COMMIT, ROLLBACK or ROLLBACK TO, and make it again where it is still wanted',
     );
   }
 }
@@ -136,7 +136,7 @@ export class TransactionReleasedError extends RatchetError {
 
   constructor() {
     super(
-      'TRANSACTION_RELEASED: enqueue.transaction: the transaction is over and its QueryRunner released; enqueue and await it inside, before the commit',
+      'TRANSACTION_RELEASED: options.transaction: the transaction is over and its QueryRunner released; make and await the call inside, before the commit',
     );
   }
 }
@@ -147,8 +147,8 @@ export class ForeignTransactionError extends RatchetError {
 
   constructor(readonly database: string) {
     super(
-      `FOREIGN_TRANSACTION: enqueue.transaction: the transaction is one of the ${database}, which is not where Ratchet keeps its jobs; ` +
-        'give the manager of the DataSource that RatchetModule uses, a transaction of another client on that database, or enqueue after the commit',
+      `FOREIGN_TRANSACTION: options.transaction: the transaction is one of the ${database}, which is not where Ratchet keeps its jobs; ` +
+        'give the manager of the DataSource that RatchetModule uses, a transaction of another client on that database, or make the call after the commit',
     );
   }
 }
