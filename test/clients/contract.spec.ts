@@ -371,12 +371,14 @@ describe("a caller's transaction", () => {
     });
 
     it('tells the runner of a schedule after the commit, and not before', async () => {
-      const told = jest.spyOn(app.get(ClusterMessages, { strict: false }), 'newWork');
+      const newWork = jest.spyOn(app.get(ClusterMessages, { strict: false }), 'newWork');
+      // Wakeups for the jobs of the test before may still come.
+      const isTold = () => newWork.mock.calls.some(([lane]) => lane !== 'default');
       await client.transaction(async (transaction) => {
         await recurring.create({ id: 'soon', every: '1h', job: Echo }, { transaction });
-        expect(told).not.toHaveBeenCalled();
+        expect(isTold()).toBe(false);
       });
-      await until(() => told.mock.calls.length > 0);
+      await until(isTold);
     });
   });
 });
