@@ -48,7 +48,7 @@ export class ClientCalls {
     const marked = this.#onItsWay.get(opened.key) ?? this.#mark(opened);
     marked.calls += 1;
     const { transaction } = marked;
-    const end = new TransactionEnd({ isTransactionActive: true, isReleased: false }, handle);
+    const end = TransactionEnd.whenTold(handle);
     const listeners: (() => void)[] = [];
     let writer: string | undefined;
     const watch = (id: string): void => {

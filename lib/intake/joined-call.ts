@@ -9,7 +9,7 @@ export interface JoinedCall {
   inTurn<T>(work: () => Promise<T>): Promise<T>;
   /** Before the first write. @throws TransactionNotActiveError, ForeignTransactionError */
   requireOpen(): Promise<void>;
-  /** Never called after a rollback, and not for certain after a commit. `listener` must not throw. */
+  /** Never called after a rollback of the whole transaction, and not for certain after a commit. `listener` must not throw. */
   afterCommit(listener: () => void): void;
   /** Where savepoints are not heard of: no listener is called if this new job is rolled back with one. Costs a statement. */
   follow?(jobId: string): Promise<void>;
@@ -19,15 +19,26 @@ export interface JoinedCall {
 
 /** Work of one key runs in the order of its calls. */
 export class Turns {
-  readonly #last = new Map<unknown, Promise<unknown>>();
+  readonly #tails = new Map<unknown, Promise<void>>();
 
-  async run<T>(key: unknown, work: () => Promise<T>): Promise<T> {
-    const turn = (this.#last.get(key) ?? Promise.resolve()).then(work, work);
-    this.#last.set(key, turn);
-    try {
-      return await turn;
-    } finally {
-      if (this.#last.get(key) === turn) this.#last.delete(key);
-    }
+  /** Rejects as `work` does. */
+  run<T>(key: unknown, work: () => Promise<T>): Promise<T> {
+    const turn = (this.#tails.get(key) ?? Promise.resolve()).then(work);
+    const leave = (): void => {
+      if (this.#tails.get(key) === tail) this.#tails.delete(key);
+    };
+    const tail = turn.then(leave, leave);
+    this.#tails.set(key, tail);
+    return turn;
+  }
+
+  /** Resolves when the work so far is done, in whatever way; undefined when there is none. */
+  done(key: unknown): Promise<void> | undefined {
+    return this.#tails.get(key);
+  }
+
+  /** Nobody waits for the work so far any more. */
+  forget(key: unknown): void {
+    this.#tails.delete(key);
   }
 }

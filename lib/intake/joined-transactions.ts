@@ -1,10 +1,11 @@
-/** The callers' transactions that jobs are written into, from the first enqueue to the commit or rollback. */
+/** The transactions of TypeORM that jobs are written into, from the first enqueue to the commit or rollback. */
 import { randomUUID } from 'node:crypto';
+import { type QueryRunnerShape } from '../clients/typeorm.js';
 import { TransactionNotActiveError } from '../errors/enqueue-errors.js';
 import { type StoreTransaction } from '../store/job-store.js';
 import { type TransactionBoundaries } from './after-commit.js';
+import { Turns } from './joined-call.js';
 import { TransactionEnd } from './transaction-end.js';
-import { type QueryRunnerShape } from '../clients/typeorm.js';
 
 /** A boundary that is sent as text, perhaps. Wrong guesses cost a statement. */
 const BOUNDARY = /\b(?:savepoint|rollback|abort|commit)\b|(?:^|;)\s*(?:begin|start|end)\b/i;
@@ -24,7 +25,7 @@ const BOUNDARY = /\b(?:savepoint|rollback|abort|commit)\b|(?:^|;)\s*(?:begin|sta
 export class JoinedTransactions implements TransactionBoundaries {
   /** By query runner: where an enqueue that is made now belongs. */
   readonly #current = new WeakMap<object, JoinedTransaction>();
-  readonly #tails = new WeakMap<object, Promise<void>>();
+  readonly #turns = new Turns();
   readonly #rollingBack = new WeakSet();
   readonly #ends = new WeakMap<object, TransactionEnd>();
   /** The innermost. */
@@ -51,13 +52,7 @@ export class JoinedTransactions implements TransactionBoundaries {
 
   /** Runs `work` when all that was enqueued before on that connection is done. Rejects as `work` does. */
   inTurn<T>({ runner }: JoinedTransaction, work: () => Promise<T>): Promise<T> {
-    const turn = (this.#tails.get(runner) ?? Promise.resolve()).then(work);
-    const tail = turn.then(
-      () => undefined,
-      () => undefined,
-    );
-    this.#tails.set(runner, tail);
-    return turn;
+    return this.#turns.run(runner, work);
   }
 
   /** Something of it failed, perhaps because its mark is gone: what is enqueued from now on does not rely on that. */
@@ -73,11 +68,11 @@ export class JoinedTransactions implements TransactionBoundaries {
   beforeStart(runner: object): Promise<void> | undefined {
     this.#forget(runner);
     this.#levels.set(runner, new TransactionLevel(this.#levels.get(runner)));
-    return this.#tails.get(runner);
+    return this.#turns.done(runner);
   }
 
   beforeCommit(runner: object): Promise<void> | undefined {
-    return this.#tails.get(runner);
+    return this.#turns.done(runner);
   }
 
   beforeRollback(runner: object): void {
@@ -85,7 +80,7 @@ export class JoinedTransactions implements TransactionBoundaries {
     this.#levels.get(runner)?.rollBack();
     this.#rollingBack.add(runner);
     // Nothing of it is sent any more, so nobody need wait for it.
-    this.#tails.delete(runner);
+    this.#turns.forget(runner);
   }
 
   afterEnd(runner: object): void {

@@ -11,7 +11,7 @@ export interface JobArrival {
   /** Why it is not there yet, and what to do, for people. */
   readonly reason: string;
   /** Whether the job cannot come to be before the transaction of that connection is committed. */
-  holds(jobId: string, runner: unknown): boolean;
+  holds(jobId: string, holder: unknown): boolean;
 }
 
 /**
@@ -34,6 +34,11 @@ export class TransactionEnd implements JobArrival {
     this.#runner = runner;
   }
 
+  /** Of a handle that does not show its state: open until {@link TransactionEnd.tell}. */
+  static whenTold(handle: unknown): TransactionEnd {
+    return new TransactionEnd({ isTransactionActive: true, isReleased: false }, handle);
+  }
+
   get isOver(): boolean {
     if (this.#runner?.isTransactionActive && !this.#runner.isReleased) return false;
     this.tell();
@@ -53,7 +58,7 @@ export class TransactionEnd implements JobArrival {
   }
 
   /** While it is open: whether it is the one of that connection, and the job cannot come to be before its commit. */
-  holds(jobId: string, runner: unknown): boolean {
-    return !this.isOver && this.#holder === runner && this.#brought?.has(jobId) === true;
+  holds(jobId: string, holder: unknown): boolean {
+    return !this.isOver && this.#holder === holder && this.#brought?.has(jobId) === true;
   }
 }
