@@ -30,8 +30,8 @@ import { RatchetEvents } from '../observability/ratchet-events.js';
 import { type NodeInfo, RatchetMonitor } from '../observability/ratchet-monitor.js';
 import { type RatchetOptions } from '../options/options.js';
 import { type ResolvedOptions, resolveOptions } from '../options/resolve-options.js';
-import { ClientTransactions } from '../postgres/connections/client-transactions.js';
 import { DataSourceTransactions } from '../postgres/connections/data-source-transactions.js';
+import { LentTransactions } from '../postgres/connections/lent-transactions.js';
 import { PostgresBucketStore } from '../postgres/postgres-bucket-store.js';
 import { PostgresJobStore } from '../postgres/postgres-job-store.js';
 import { PostgresLockStore } from '../postgres/postgres-lock-store.js';
@@ -399,7 +399,7 @@ function handlerTransactions(
   return new HandlerTransactions({
     store,
     source: source
-      ? new ClientTransactions({ source, store, beside: client, onEnd: intake.transactions.watch.askNow })
+      ? new LentTransactions({ source, store, beside: client, onEnd: intake.transactions.watch.askNow })
       : dataSource && new DataSourceTransactions(dataSource),
     handlers,
     worker: engine.worker === true,

@@ -36,7 +36,7 @@ const SELECT_BACKEND = 'select pg_backend_pid()::text as pid, extract(epoch from
 const CANCEL = `select pg_cancel_backend(pid) from pg_stat_activity
   where pid = $1::int and extract(epoch from xact_start) = $2::numeric and state = 'active' and query !~* '^rollback'`;
 
-export interface ClientTransactionsParts {
+export interface LentTransactionsParts {
   readonly source: HandlerTransactionSource;
   /** For questions beside the transaction. */
   readonly beside: SqlClient;
@@ -45,11 +45,11 @@ export interface ClientTransactionsParts {
   readonly onEnd: () => void;
 }
 
-export class ClientTransactions implements AppTransactions {
+export class LentTransactions implements AppTransactions {
   readonly option = 'handlerTransactions';
   #reaches = false;
 
-  constructor(private readonly parts: ClientTransactionsParts) {}
+  constructor(private readonly parts: LentTransactionsParts) {}
 
   get poolSize(): number {
     return this.parts.source.poolSize;
@@ -133,7 +133,7 @@ class LentTransaction implements AppTransaction {
   #reason: Error | undefined;
 
   constructor(
-    private readonly parts: ClientTransactionsParts,
+    private readonly parts: LentTransactionsParts,
     private readonly loan: Loan,
     private readonly owner: string,
     private readonly stands: () => Promise<boolean>,
