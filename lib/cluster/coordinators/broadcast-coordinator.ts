@@ -46,20 +46,19 @@ const DISCONNECT_MS = 1_000;
  *
  * @example
  * ```ts
- * class RedisCoordinator extends BroadcastCoordinator {
- *   constructor(private readonly redis: Redis, private readonly subscriber = redis.duplicate()) {
+ * class BusCoordinator extends BroadcastCoordinator {
+ *   constructor(private readonly bus: Bus) {
  *     super();
  *   }
  *   protected connect() {
- *     this.subscriber.on('message', (_channel, text) => this.receive(text));
- *     this.subscriber.on('ready', () => this.caughtUp());
- *     void this.subscriber.subscribe('ratchet').catch(() => undefined);
+ *     this.bus.on('text', (text) => this.receive(text));
+ *     this.bus.on('connected', () => this.caughtUp());
  *   }
  *   protected async broadcast(texts: readonly string[]) {
- *     for (const text of texts) await this.redis.publish('ratchet', text);
+ *     for (const text of texts) await this.bus.send(text);
  *   }
- *   protected async disconnect() {
- *     this.subscriber.disconnect();
+ *   protected disconnect() {
+ *     return this.bus.close();
  *   }
  * }
  * ```

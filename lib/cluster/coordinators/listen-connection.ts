@@ -1,7 +1,6 @@
 /** The `LISTEN` connection of a node, and how it finds out that it has gone deaf. */
 import { randomUUID } from 'node:crypto';
 import pg from 'pg';
-import { describeError } from '../../errors/describe-error.js';
 import { destroySocket, guarded, plainRows, plainTypes } from '../../postgres/connections/driver.js';
 import {
   ECHO_TEXT,
@@ -13,25 +12,7 @@ import {
 import { meetSession } from '../../postgres/connections/server-session.js';
 import { type Row } from '../../postgres/sql.js';
 import { type Clock, sleep, within } from '../../timing/clock.js';
-import { retryDelayMs } from '../../timing/retry.js';
-
-/** Milliseconds. */
-export interface ListenTiming {
-  /** From one question whether the session still listens to the next. */
-  readonly probeEveryMs: number;
-  /** The longest wait for an answer, or for a connection. */
-  readonly replyMs: number;
-  readonly firstRetryMs: number;
-  readonly lastRetryMs: number;
-}
-
-/** A connection that falls silent is noticed within 25 seconds. */
-export const LISTEN_TIMING: ListenTiming = {
-  probeEveryMs: 15_000,
-  replyMs: 10_000,
-  firstRetryMs: 200,
-  lastRetryMs: 10_000,
-};
+import { type ListenTiming, reasonOf, reconnectPace } from './hearing.js';
 
 /** The reason that does not pass by itself. */
 export const SHARED_SESSIONS = 'a pooler in transaction mode cannot LISTEN; give Ratchet a direct URL';
@@ -100,15 +81,14 @@ export class ListenConnection {
 
   async #run(): Promise<void> {
     const { clock, timing, onDown } = this.#parts;
-    let failures = 0;
+    const waitAfter = reconnectPace(timing);
     while (!this.#closed) {
       const beganMs = clock.monotonicMs();
       const reason = await this.#listen();
       if (reason === undefined) return;
       onDown(reason);
-      // One that lasted was a good one: what ended it may be over.
-      failures = clock.monotonicMs() - beganMs > timing.probeEveryMs ? 0 : failures + 1;
-      await this.#pause(reason === SHARED_SESSIONS ? SHARED_RETRY_MS : this.#backoffMs(failures));
+      const waitMs = waitAfter(clock.monotonicMs() - beganMs);
+      await this.#pause(reason === SHARED_SESSIONS ? SHARED_RETRY_MS : waitMs);
     }
   }
 
@@ -240,11 +220,6 @@ export class ListenConnection {
     if (lost) lost.onLoss = this.#endPause;
     return sleep(this.#parts.clock, ms, pause.signal, { background: true });
   }
-
-  #backoffMs(failures: number): number {
-    const { firstRetryMs, lastRetryMs } = this.#parts.timing;
-    return retryDelayMs({ firstMs: firstRetryMs, mostMs: lastRetryMs, jitter: 0.5 }, failures + 1);
-  }
 }
 
 /** Whether a pooler gives a connection the same session each time, and lends it to no other in between. Changes nothing. */
@@ -271,11 +246,6 @@ class Loss {
     this.reason = reason;
     this.onLoss();
   }
-}
-
-function reasonOf(error: unknown): string {
-  const { message, code } = describeError(error);
-  return code === undefined || message.includes(code) ? message : `${message} (${code})`;
 }
 
 function newClient(config: pg.ClientConfig): pg.Client {

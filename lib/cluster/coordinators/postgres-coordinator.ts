@@ -1,4 +1,3 @@
-import { performance } from 'node:perf_hooks';
 import { type Client, type ClientConfig } from 'pg';
 import { type EngineEvents } from '../../observability/engine-events.js';
 import { channelOf, notifyOthers, PAYLOAD_BYTES } from '../../postgres/connections/listen.js';
@@ -7,8 +6,9 @@ import { type PostgresSession } from '../../postgres/session.js';
 import { type JobStore } from '../../store/job-store.js';
 import { realTime } from '../../timing/clock.js';
 import { type ClusterCoordinator, type CoordinatorHealth, NoCoordinator } from '../cluster-coordinator.js';
-import { BroadcastCoordinator, TransportLog } from './broadcast-coordinator.js';
-import { LISTEN_TIMING, ListenConnection, type ListenTiming, SHARED_SESSIONS } from './listen-connection.js';
+import { BroadcastCoordinator } from './broadcast-coordinator.js';
+import { healthToEvents, Hearing, LISTEN_TIMING, type ListenTiming } from './hearing.js';
+import { ListenConnection, SHARED_SESSIONS } from './listen-connection.js';
 
 export interface PostgresCoordinatorOptions {
   readonly store: PostgresJobStore;
@@ -28,13 +28,11 @@ export interface PostgresCoordinatorOptions {
  * within the writers' transactions would make their commits wait for each other.
  */
 export class PostgresCoordinator extends BroadcastCoordinator {
-  readonly #log = new TransportLog();
   readonly #session: PostgresSession;
   readonly #options: PostgresCoordinatorOptions;
   readonly #channel: string;
   readonly #connection: ListenConnection;
-  #health: CoordinatorHealth;
-  #downAtMs = 0;
+  readonly #hearing: Hearing;
 
   constructor(options: PostgresCoordinatorOptions) {
     super({ maxBytes: PAYLOAD_BYTES });
@@ -42,7 +40,7 @@ export class PostgresCoordinator extends BroadcastCoordinator {
     this.#session = session;
     this.#options = options;
     this.#channel = channelOf(session.schemaName);
-    this.#health = { state: 'none', detail: 'this process does not listen' };
+    this.#hearing = new Hearing(options.onHealth);
     this.#connection = new ListenConnection({
       config: session.engineConfig,
       applicationName: `ratchet/${options.nodeId}`,
@@ -58,12 +56,12 @@ export class PostgresCoordinator extends BroadcastCoordinator {
   }
 
   override health(): CoordinatorHealth {
-    return this.#health;
+    return this.#hearing.health;
   }
 
   protected override connect(): void {
     if (!this.#options.worker) return;
-    this.#turn({ state: 'connecting' });
+    this.#hearing.turn({ state: 'connecting' });
     this.#connection.start();
   }
 
@@ -76,41 +74,18 @@ export class PostgresCoordinator extends BroadcastCoordinator {
 
   protected override async disconnect(): Promise<void> {
     await this.#connection.close();
-    this.#turn({ state: 'none', detail: 'closed' });
+    this.#hearing.turn({ state: 'none', detail: 'closed' });
   }
 
   #up(): void {
-    if (this.#health.state === 'down') {
-      const seconds = ((performance.now() - this.#downAtMs) / 1_000).toFixed(1);
-      this.#log.log('up', `listening on channel ${this.#channel} again, after ${seconds} s`);
-    }
-    this.#turn({ state: 'connected' });
+    this.#hearing.up(`listening on channel ${this.#channel}`);
     this.caughtUp();
   }
 
   #down(reason: string): void {
-    if (this.#health.state === 'down') {
-      this.#health = { ...this.#health, detail: reason };
-      return;
-    }
-    this.#downAtMs = performance.now();
+    const warning = `not listening on channel ${this.#channel} (${reason}): work of other nodes is found by polling; trying again`;
     // Of the pooler the store has warned.
-    if (reason !== SHARED_SESSIONS) {
-      this.#log.warn(
-        'down',
-        `not listening on channel ${this.#channel} (${reason}): work of other nodes is found by polling; trying again`,
-      );
-    }
-    this.#turn({ state: 'down', detail: reason });
-  }
-
-  #turn(health: CoordinatorHealth): void {
-    this.#health = { ...health, since: new Date() };
-    try {
-      this.#options.onHealth?.(this.#health);
-    } catch {
-      // Whoever watches must not cost the connection.
-    }
+    this.#hearing.down(reason, reason === SHARED_SESSIONS ? undefined : warning);
   }
 }
 
@@ -124,9 +99,5 @@ export interface DefaultCoordinatorParts {
 /** The coordinator of a module that names none: the database's own, where the jobs are in PostgreSQL. */
 export function defaultCoordinator({ store, events, ...node }: DefaultCoordinatorParts): ClusterCoordinator {
   if (!(store instanceof PostgresJobStore)) return new NoCoordinator();
-  const onHealth = ({ state, detail = '' }: CoordinatorHealth): void => {
-    if (state === 'connected') events.emit('coordinator', { state: 'up', detail });
-    if (state === 'down') events.emit('coordinator', { state, detail });
-  };
-  return new PostgresCoordinator({ ...node, store, onHealth });
+  return new PostgresCoordinator({ ...node, store, onHealth: healthToEvents(events) });
 }
