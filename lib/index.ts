@@ -200,11 +200,12 @@ export {
 } from './cluster/cluster-coordinator.js';
 export { BroadcastCoordinator, type BroadcastOptions } from './cluster/coordinators/broadcast-coordinator.js';
 export { DefaultNodeIdentity, NodeIdentityProvider } from './cluster/node-identity.js';
+export { type LockAcquisition, type LocksRegistry, RatchetLocks } from './cluster/ratchet-locks.js';
 export { StartupCoordinator } from './cluster/startup-coordinator.js';
 export { DefaultRetryPolicy, type FailedExecution, RetryPolicy } from './jobs/retry-policy.js';
 export * from './store/job-store.js';
 export * from './store/bucket-store.js';
-export { LockStore } from './store/lock-store.js';
+export { type FencedLeases, LockStore } from './store/lock-store.js';
 export * from './store/schedule-store.js';
 export { StoreError, type StoreFaultKind } from './store/store-fault.js';
 export { migrationSql } from './postgres/migrations/migration-sql.js';

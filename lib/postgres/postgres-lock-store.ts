@@ -1,5 +1,6 @@
 import { type NodeRef } from '../store/job-store.js';
-import { LockStore } from '../store/lock-store.js';
+import { type FencedLeases, LockStore } from '../store/lock-store.js';
+import { PostgresFencedLeases } from './cluster/fenced-leases.js';
 import { releaseLease, renewLease, retriedLease, takeLease } from './cluster/leases.js';
 import { type PostgresJobStore } from './postgres-job-store.js';
 import { type PostgresSession } from './session.js';
@@ -24,6 +25,10 @@ export class PostgresLockStore extends LockStore {
 
   override async release(name: string, node: NodeRef): Promise<void> {
     await this.#applies(releaseLease, [name, node.id, node.epoch]);
+  }
+
+  override fencedLeases(): FencedLeases {
+    return new PostgresFencedLeases(this.#session);
   }
 
   /** Whether it touched the lease. */

@@ -16,4 +16,19 @@ export abstract class LockStore {
   abstract renew(name: string, ttlMs: number, node: NodeRef): Promise<boolean>;
   /** Gives it up if it is ours; does nothing otherwise. */
   abstract release(name: string, node: NodeRef): Promise<void>;
+  /** The locks that `RatchetLocks` offers to the app. A store may leave it out: the engine needs none. */
+  fencedLeases?(): FencedLeases;
+}
+
+/** Leases with fencing tokens. Keys and owners are any texts, compared exactly; no key is the name of one of the engine's leases. */
+export interface FencedLeases {
+  /**
+   * Takes a key that is free or expired. Gives an integer above all that the key had before, however it was freed; undefined
+   * while anybody holds it, `owner` too.
+   */
+  acquire(key: string, owner: string, ttlMs: number): Promise<number | undefined>;
+  /** Prolongs a lease of `owner` that has not expired. False: there is none. */
+  renew(key: string, owner: string, ttlMs: number): Promise<boolean>;
+  /** Ends a lease of `owner` that has not expired. False: there is none. */
+  release(key: string, owner: string): Promise<boolean>;
 }
