@@ -10,7 +10,7 @@ const layers = [
   ['store'],
   ['postgres'],
   ['options', 'cluster'],
-  ['intake', 'buckets', 'recurring', 'embedded'],
+  ['intake', 'buckets', 'recurring', 'embedded', 'brokers'],
   ['handlers', 'maintenance'],
   ['worker'],
   ['scheduler'],

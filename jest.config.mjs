@@ -4,7 +4,13 @@ export default {
   runtime: '<rootDir>/test/support/jest/runtime.mjs',
   roots: ['<rootDir>/test', '<rootDir>/sample'],
   testMatch: ['**/*.spec.ts'],
-  testPathIgnorePatterns: ['/node_modules/', '/dist/', '/fixtures/', '<rootDir>/test/pgbouncer/'],
+  testPathIgnorePatterns: [
+    '/node_modules/',
+    '/dist/',
+    '/fixtures/',
+    '<rootDir>/test/pgbouncer/',
+    '<rootDir>/test/brokers/servers/',
+  ],
   modulePathIgnorePatterns: ['<rootDir>/dist/', '<rootDir>/sample/dist/'],
   extensionsToTreatAsEsm: ['.ts'],
   transform: {
@@ -25,6 +31,7 @@ export default {
   moduleNameMapper: {
     '^(\\.{1,2}/.*)\\.js$': '$1',
     '^nestjs-ratchet$': '<rootDir>/lib/index.ts',
+    '^nestjs-ratchet/(redis|nats|amqp)$': '<rootDir>/lib/brokers/$1.ts',
     '^nestjs-ratchet/class-validator$': '<rootDir>/lib/class-validator/index.ts',
     '^nestjs-ratchet/embedded$': '<rootDir>/lib/embedded/index.ts',
     '^nestjs-ratchet/health$': '<rootDir>/lib/health/index.ts',

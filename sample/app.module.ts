@@ -1,6 +1,7 @@
 import { Module, type DynamicModule } from '@nestjs/common';
 import { TypeOrmModule } from '@nestjs/typeorm';
 import { RatchetModule } from 'nestjs-ratchet';
+import { coordinatorByUrl } from './coordinator/by-url.js';
 import { InvoiceFiles } from './invoices/invoice-files.js';
 import { InvoiceHandler } from './invoices/invoice.handler.js';
 import { TaxService } from './invoices/tax-service.js';
@@ -26,6 +27,7 @@ export class AppModule {
         RatchetModule.forRoot({
           dataSource: 'default',
           schema: ENGINE_SCHEMA,
+          coordinator: coordinatorByUrl(),
           // A fixed id: what this process was doing when it was killed comes back as soon as it starts again.
           nodeId: 'sample',
           concurrency: 5,

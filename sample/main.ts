@@ -2,7 +2,7 @@ import 'reflect-metadata';
 import { rm } from 'node:fs/promises';
 import { Logger } from '@nestjs/common';
 import { NestFactory } from '@nestjs/core';
-import { RatchetRuntime } from 'nestjs-ratchet';
+import { RatchetMonitor, RatchetRuntime } from 'nestjs-ratchet';
 import { AppModule } from './app.module.js';
 import { openDatabase } from './database.js';
 import { OrderDay } from './orders/order-day.js';
@@ -26,6 +26,8 @@ async function main(options: SampleOptions): Promise<number> {
     });
     try {
       await app.get(OrderDay).run(stop.signal);
+      const { broker, state, detail } = app.get(RatchetMonitor).snapshot().coordinator;
+      if (broker) console.log(`\nCoordinator ${state}: ${detail ?? broker}`);
       if (stop.signal.aborted) console.log('\nStopping: invoices under way are finished first.');
       // Drained before the app closes: handlers still have everything that they use.
       await app.get(RatchetRuntime).drain();

@@ -26,6 +26,8 @@ npm start -- --output DIR  where the invoices go (sample/output)
 
 DATABASE_URL=postgres://… uses your PostgreSQL. The sample stays inside two schemas of its own:
 sample_shop and sample_ratchet.
+
+COORDINATOR_URL=redis://…, nats://… or amqp://… sends the wakeups through that broker.
 `;
 
 /** Undefined: the user asked for help. Throws on an unknown flag. */

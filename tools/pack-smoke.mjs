@@ -179,6 +179,20 @@ async function withoutTerminus() {
   );
 }
 
+async function brokers() {
+  const preferred = ['ioredis', '@nats-io/transport-node'];
+  checks.equal(
+    'brokers: either package of a broker will do',
+    await node('brokers.cjs', ...preferred),
+    'Redis at broker:1\nNATS at broker:1\nAMQP at broker:1',
+  );
+  checks.equal(
+    'brokers: what is not installed is named',
+    await node('brokers.cjs', ...preferred, 'redis', 'nats', 'amqplib'),
+    /^(BROKER_PACKAGE_MISSING npm install .+\n?){3}$/,
+  );
+}
+
 /** Starts the worker, waits until its job has begun, and ends it. Says how it ended and which job that was. */
 async function killed(dataDir, slowMs, kill) {
   const child = fork(join(home, 'run.mjs'), [dataDir, String(slowMs)], { cwd: home, detached: true });
@@ -225,6 +239,7 @@ try {
   await loads();
   await classes();
   await withoutTerminus();
+  await brokers();
   await signals();
 } finally {
   await rm(data, { recursive: true, force: true });

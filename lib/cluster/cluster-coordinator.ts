@@ -58,6 +58,8 @@ export interface CoordinatorHealth {
   readonly since?: Date;
   /** For people: why it is down. */
   readonly detail?: string;
+  /** For people: what carries the messages, where that is not the database. `Redis at cache:6379`. */
+  readonly broker?: string;
 }
 
 /**

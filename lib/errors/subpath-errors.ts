@@ -1,4 +1,5 @@
-/** Errors of the optional entries: embedded, class-validator and health. */
+/** Errors of the optional entries: embedded, class-validator, health and the brokers. */
+import { describeError } from './describe-error.js';
 import { RatchetError } from './ratchet-error.js';
 import { showValue } from './wording.js';
 
@@ -95,6 +96,26 @@ export class HealthPackageMissingError extends RatchetError {
   constructor(problem: string, cause: unknown) {
     super(
       `HEALTH_PACKAGE_MISSING: RatchetHealthModule: the package @nestjs/terminus ${problem}; npm install @nestjs/terminus`,
+      { cause },
+    );
+  }
+}
+
+/** A coordinator is to connect to its broker, and the client's package is not installed, or would not load. */
+export class BrokerPackageMissingError extends RatchetError {
+  override readonly code = 'BROKER_PACKAGE_MISSING';
+
+  /** @param packageNames - any one of them will do. */
+  constructor(
+    coordinator: string,
+    readonly packageNames: readonly string[],
+    cause?: unknown,
+  ) {
+    const problem =
+      cause === undefined ? 'is not installed' : `could not be loaded (${describeError(cause).message})`;
+    super(
+      `BROKER_PACKAGE_MISSING: ${coordinator}: the package ${packageNames.join(' or ')} ${problem}; ` +
+        packageNames.map((name) => `npm install ${name}`).join(', or '),
       { cause },
     );
   }

@@ -92,6 +92,7 @@ function detailsOf(snapshot: RatchetSnapshot): HealthDetails {
     ...(heartbeat ? { heartbeatAgeMs: heartbeat.acknowledgedAgeMs, nodes: heartbeat.nodes } : {}),
     ...(eventLoop ? { eventLoopWorstMs: eventLoop.worstMs } : {}),
     coordinator: coordinator.state,
+    ...(coordinator.broker ? { broker: coordinator.broker } : {}),
     ...(faults.last ? { lastFault: faults.last } : {}),
     ...(partitions ? { partitionDaysAhead: partitions.daysAhead } : {}),
   };

@@ -4,9 +4,11 @@
  */
 import { type FactoryProvider, type Provider } from '@nestjs/common';
 import { DiscoveryService, ExternalContextCreator, ModulesContainer } from '@nestjs/core';
+import { BrokerCoordinator } from '../brokers/broker-coordinator.js';
 import { LaneWatch } from '../buckets/lane-watch.js';
 import { ClusterCoordinator } from '../cluster/cluster-coordinator.js';
 import { ClusterMessages } from '../cluster/cluster-messages.js';
+import { healthToEvents } from '../cluster/coordinators/hearing.js';
 import { defaultCoordinator, PostgresCoordinator } from '../cluster/coordinators/postgres-coordinator.js';
 import { beaterOf } from '../cluster/heartbeat/worker-thread-beater.js';
 import { DefaultNodeIdentity, NodeIdentityProvider } from '../cluster/node-identity.js';
@@ -196,12 +198,20 @@ function eventProviders(): Provider[] {
     made(EngineEvents, [], engineEvents),
     made(RatchetEvents, [EngineEvents], ratchetEvents),
     made(DebugPoints, [], () => new DebugPoints()),
-    made(
-      ClusterMessages,
-      [ClusterCoordinator, NODE_ID],
-      (coordinator, nodeId: string) => new ClusterMessages(coordinator, nodeId),
-    ),
+    made(ClusterMessages, [ClusterCoordinator, NODE_ID, RESOLVED_OPTIONS, EngineEvents], clusterMessages),
   ];
+}
+
+function clusterMessages(
+  coordinator: ClusterCoordinator,
+  nodeId: string,
+  { schema, engine }: ResolvedOptions,
+  events: EngineEvents,
+): ClusterMessages {
+  if (coordinator instanceof BrokerCoordinator) {
+    coordinator.serve({ schema, worker: engine.worker !== false, onHealth: healthToEvents(events) });
+  }
+  return new ClusterMessages(coordinator, nodeId);
 }
 
 function engineEvents(): EngineEvents {

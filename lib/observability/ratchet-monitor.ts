@@ -137,6 +137,7 @@ export interface RatchetSnapshot {
     readonly state: 'none' | 'connected' | 'connecting' | 'down';
     readonly since?: Date;
     readonly detail?: string;
+    readonly broker?: string;
   };
   readonly faults: {
     /** What fails now and is tried again. */

@@ -1,5 +1,6 @@
 import { type DynamicModule, Module } from '@nestjs/common';
 import { RatchetModule } from 'nestjs-ratchet';
+import { coordinatorByUrl } from '../coordinator/by-url.js';
 import { LaneJobs } from './lane.jobs.js';
 
 /** A schema of its own, dropped at each start. */
@@ -15,6 +16,7 @@ export class LanesModule {
         RatchetModule.forRoot({
           connection: databaseUrl,
           schema: LANES_SCHEMA,
+          coordinator: coordinatorByUrl(),
           // All lanes of a node share these slots.
           concurrency: 8,
           lanes: {

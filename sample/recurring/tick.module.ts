@@ -1,5 +1,6 @@
 import { type DynamicModule, Module } from '@nestjs/common';
 import { RatchetModule } from 'nestjs-ratchet';
+import { coordinatorByUrl } from '../coordinator/by-url.js';
 import { TickJobs } from './tick.jobs.js';
 
 /** A schema of its own, dropped at each start. */
@@ -15,6 +16,7 @@ export class TickModule {
         RatchetModule.forRoot({
           connection: databaseUrl,
           schema: TICK_SCHEMA,
+          coordinator: coordinatorByUrl(),
           // Three seconds until the jobs of a killed process are taken back, so that nobody has to wait for it here.
           heartbeat: { interval: '1s', grace: '3s' },
           ...(nodeId === undefined ? { worker: false } : { nodeId }),

@@ -1,6 +1,6 @@
 import { type INestApplicationContext, Module } from '@nestjs/common';
 import { NestFactory } from '@nestjs/core';
-import { type EnqueueOptions, JobScheduler, RatchetModule } from 'nestjs-ratchet';
+import { type EnqueueOptions, JobScheduler, RatchetModule, type RatchetModuleOptions } from 'nestjs-ratchet';
 import type pg from 'pg';
 import { DataSource } from 'typeorm';
 import { JOB_PRIORITIES } from '../../lib/jobs/priority.js';
@@ -37,13 +37,17 @@ export class Load {
     this.#random = random;
   }
 
-  static async on(url: string, random: Random): Promise<Load> {
+  static async on(
+    url: string,
+    random: Random,
+    coordinator?: RatchetModuleOptions['coordinator'],
+  ): Promise<Load> {
     const source = new DataSource({ type: 'postgres', url, poolSize: POOL_SIZE, poolErrorHandler: () => {} });
     await source.initialize();
     // TypeORM listens to a connection a moment after it is made: one that is ended in that moment would end this process.
     const { master } = source.driver as unknown as { master: pg.Pool };
     master.on('connect', (client) => client.on('error', () => {}));
-    @Module({ imports: [RatchetModule.forRoot({ dataSource: source, worker: false })] })
+    @Module({ imports: [RatchetModule.forRoot({ dataSource: source, worker: false, coordinator })] })
     class Client {}
     const client = await NestFactory.createApplicationContext(Client, { logger: false, abortOnError: false });
     return new Load(source, client, random);

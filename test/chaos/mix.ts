@@ -1,3 +1,4 @@
+import { type RatchetModuleOptions } from 'nestjs-ratchet';
 import { type ChaosFixture, FLEET, GRACE_MS, said } from './chaos-fixture.js';
 import { type Finding } from './history-checker.js';
 import { LimitedRole } from './limited-role.js';
@@ -14,6 +15,12 @@ export interface MixOptions {
   /** Restarts are part of the mix when it is the test's own. */
   readonly server: OwnServer | undefined;
   readonly say: (line: string) => void;
+  /** Carries the wakeups: nodes get its `url`, the load the `coordinator`. The load goes on until it has been restarted. */
+  readonly broker?: {
+    readonly url: string;
+    readonly coordinator: RatchetModuleOptions['coordinator'];
+    restart(): Promise<void>;
+  };
 }
 
 export interface MixReport {
@@ -46,17 +53,17 @@ export class Mix {
   }
 
   async run(): Promise<MixReport> {
-    const { nodes, ms, seed } = this.#options;
+    const { nodes, ms, seed, broker } = this.#options;
+    const settings = { ...FLEET, brokerUrl: broker?.url };
     this.#role = await LimitedRole.on(this.#chaos.database);
-    this.#load = await Load.on(this.#chaos.database.url, new Random(seed + 1));
+    this.#load = await Load.on(this.#chaos.database.url, new Random(seed + 1), broker?.coordinator);
     try {
       for (let n = 0; n < nodes; n++) {
-        this.#nodes.push(await Supervisor.of(this.#chaos, this.#role.url, `node-${String(n)}`, FLEET));
+        this.#nodes.push(await Supervisor.of(this.#chaos, this.#role.url, `node-${String(n)}`, settings));
       }
       await Promise.all(this.#nodes.map(({ worker }) => worker.ready()));
       this.#load.start();
-      const untilMs = performance.now() + ms;
-      while (performance.now() < untilMs) await this.#act();
+      await Promise.all([this.#actFor(ms), broker?.restart()]);
       await this.#load.stop();
       await this.#operator.putRight();
       await this.#allEnded();
@@ -67,6 +74,11 @@ export class Mix {
       await this.#role.drop();
     }
     return { findings: await this.#judge(), summary: await this.#summary() };
+  }
+
+  async #actFor(ms: number): Promise<void> {
+    const untilMs = performance.now() + ms;
+    while (performance.now() < untilMs) await this.#act();
   }
 
   async #act(): Promise<void> {

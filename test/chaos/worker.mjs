@@ -5,7 +5,7 @@
  *
  * argv: database URL, node id, JSON of module options, URL of the compiled library, URL for the side tables. Prints a line per
  * event for the parent. With `nodes` among the options the process is so many nodes, which die together. With `holdAt` the loop
- * that reaches this debug point stays there.
+ * that reaches this debug point stays there. With `brokerUrl` that broker carries the wakeups.
  */
 import { existsSync } from 'node:fs';
 import 'reflect-metadata';
@@ -224,8 +224,12 @@ OnJobFailure(definitions.doomed)(
   'doomedFailed',
   Object.getOwnPropertyDescriptor(Handlers.prototype, 'doomedFailed'),
 );
-const { nodes = 1, holdAt, ...settings } = JSON.parse(options);
+const { nodes = 1, holdAt, brokerUrl, ...settings } = JSON.parse(options);
 if (settings.coordinator === 'none') settings.coordinator = NoCoordinator;
+if (brokerUrl) {
+  const [Coordinator] = Object.values(await inner(`brokers/${brokerUrl.split(':')[0]}.js`));
+  settings.coordinator = { useFactory: () => new Coordinator(brokerUrl, { pingInterval: '1s' }) };
+}
 
 /** At init, since the first claim leaves during the bootstrap. */
 const watchPoints = (modules) => ({

@@ -15,6 +15,8 @@ export interface TcpProxy {
   refused(): Promise<void>;
   /** Resolves when the next connection is there. */
   connected(): Promise<void>;
+  /** How many are open. */
+  connections(): number;
   close(): Promise<void>;
 }
 
@@ -91,6 +93,7 @@ export async function createTcpProxy(target: string): Promise<TcpProxy> {
     refuse: (yes) => (refusing = yes),
     refused: () => new Promise((resolve) => (onRefused = resolve)),
     connected: () => new Promise((resolve) => (onConnected = resolve)),
+    connections: () => Math.ceil(sockets.size / 2),
     async close() {
       cut();
       await new Promise((resolve) => server.close(resolve));

@@ -1,0 +1,144 @@
+/** `nestjs-ratchet/redis`: wakeups by Pub/Sub, through `ioredis` or `redis`. It writes no key. */
+import type * as IoRedis from 'ioredis';
+import { BrokerCoordinator, type BrokerOptions } from './broker-coordinator.js';
+import { type Broker, type Link } from './link.js';
+import { brokerName, type BrokerSource, type ClientOptions, hasMethod, SourceReader } from './source.js';
+
+export type { BrokerOptions, BrokerSource };
+
+/**
+ * Carries wakeups and signals over Redis.
+ *
+ * @example
+ * ```ts
+ * RatchetModule.forRoot({ dataSource: 'default', coordinator: { useFactory: () => new RedisCoordinator(process.env.REDIS_URL) } });
+ * ```
+ */
+export class RedisCoordinator extends BrokerCoordinator {
+  /**
+   * @param source - a URL, or options or a client of `ioredis` or `redis`. A client is only duplicated: never used, never closed.
+   * @throws InvalidOptionError, BrokerPackageMissingError
+   */
+  constructor(source: BrokerSource, options?: BrokerOptions) {
+    super(
+      hasMethod(source, 'publish') ? ofClient(source as object) : ofOptions(reader.options(source)),
+      options,
+    );
+  }
+}
+
+/** What the versions of the package `redis` have in common. */
+interface NodeRedis {
+  readonly options?: { readonly socket?: ClientOptions };
+  duplicate(options: object): NodeRedis;
+  on(event: string, listener: (error?: unknown) => void): unknown;
+  connect(): Promise<unknown>;
+  publish(channel: string, text: string): Promise<unknown>;
+  subscribe(channel: string, listener: (text: string) => void): Promise<unknown>;
+  /** From version 5 on, in place of `disconnect`. */
+  destroy?(): void;
+  disconnect(): Promise<unknown>;
+}
+
+const IOREDIS_ADDRESS = ['host', 'path', 'sentinels'];
+
+const reader = new SourceReader({
+  coordinator: 'RedisCoordinator',
+  schemes: ['redis', 'rediss'],
+  addressKeys: [...IOREDIS_ADDRESS, 'socket'],
+  clients: 'a client of ioredis or redis',
+});
+
+function ofClient(client: object): Broker {
+  if ('slots' in client) {
+    reader.refuse(
+      'a cluster client; give the URL of the cluster or of any one node, which passes messages to all others',
+    );
+  }
+  if (hasMethod(client, 'defineCommand')) return overIoRedis(client as IoRedis.Redis);
+  if ('isPubSubActive' in client) return overNodeRedis(client as unknown as NodeRedis);
+  return reader.refuse(
+    'a sentinel client, a pool or an unknown client; give one of createClient(), or one of ioredis, which may have sentinels',
+  );
+}
+
+/** Makes a client that never connects, and is duplicated as the app's would be. */
+function ofOptions({ url: given, ...options }: ClientOptions): Broker {
+  const url = given === undefined ? undefined : reader.url(given).href;
+  const { name, exported } = reader.load(...packagesFor(options));
+  if (name === 'redis') {
+    const { createClient } = exported as { createClient: (options: object) => NodeRedis };
+    return overNodeRedis(createClient({ ...options, url }));
+  }
+  const Redis = exported as typeof IoRedis.Redis;
+  const lazy = { ...options, lazyConnect: true };
+  return overIoRedis(url === undefined ? new Redis(lazy) : new Redis(url, lazy));
+}
+
+/** Each package would ignore the other's address. */
+function packagesFor(options: ClientOptions): string[] {
+  if (options['socket']) return ['redis'];
+  return IOREDIS_ADDRESS.some((key) => options[key]) ? ['ioredis'] : ['ioredis', 'redis'];
+}
+
+function overIoRedis(model: IoRedis.Redis): Broker {
+  const connect = async (link: Link) => {
+    const client = model.duplicate({
+      lazyConnect: true,
+      retryStrategy: () => null,
+      sentinelRetryStrategy: () => null,
+      // Pub/Sub works while data is loading, and for a user who may not ask for INFO.
+      enableReadyCheck: false,
+      connectTimeout: link.replyMs,
+      disconnectTimeout: 0,
+      // What a replica is told reaches no other server.
+      role: 'master',
+    });
+    client.on('error', link.lose).on('end', link.lose);
+    link.onClose(() => client.disconnect());
+    await client.connect();
+    return client;
+  };
+  const { host, port, path, sentinels } = model.options;
+  return {
+    name: sentinels
+      ? 'Redis by Sentinel'
+      : path
+        ? brokerName('Redis', path)
+        : brokerName('Redis', host, port),
+    async open(link) {
+      const sender = await connect(link);
+      if (link.listens) {
+        const listener = await connect(link);
+        await listener.on('message', (_channel, text) => link.hear(text)).subscribe(link.channel);
+      }
+      return (text) => sender.publish(link.channel, text);
+    },
+  };
+}
+
+function overNodeRedis(model: NodeRedis): Broker {
+  const socket = model.options?.socket ?? {};
+  const connect = async (link: Link): Promise<NodeRedis> => {
+    const client = model.duplicate({
+      socket: { ...socket, reconnectStrategy: false, connectTimeout: link.replyMs },
+      // A cache that is shared with the app's client would be emptied with each link.
+      clientSideCache: undefined,
+    });
+    const close = (): unknown => (client.destroy ? client.destroy() : client.disconnect());
+    client.on('error', link.lose);
+    // Closed before it has its socket, a client goes on to connect, and can then be closed no more.
+    const hasSocket = new Promise((resolve) => client.on('connect', resolve));
+    link.onClose(() => hasSocket.then(close));
+    await client.connect();
+    return client;
+  };
+  return {
+    name: brokerName('Redis', socket['path'] ?? socket['host'], socket['port']),
+    async open(link) {
+      const sender = await connect(link);
+      if (link.listens) await (await connect(link)).subscribe(link.channel, link.hear);
+      return (text) => sender.publish(link.channel, text);
+    },
+  };
+}

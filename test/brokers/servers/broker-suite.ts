@@ -1,0 +1,286 @@
+/** What holds for every broker, with every client. */
+import { describe, expect, it } from '@jest/globals';
+import { Test, type TestingModule } from '@nestjs/testing';
+import {
+  ClusterCoordinator,
+  Job,
+  JobScheduler,
+  RatchetModule,
+  type RatchetModuleOptions,
+} from 'nestjs-ratchet';
+import { RatchetHealthIndicator, RatchetHealthModule } from 'nestjs-ratchet/health';
+import { describeCoordinatorContract } from 'nestjs-ratchet/testing';
+import { type BrokerCoordinator, type BrokerOptions } from '../../../lib/brokers/broker-coordinator.js';
+import { realTime, sleep, Waiters } from '../../../lib/timing/clock.js';
+import { coordinatorByUrl } from '../../../sample/coordinator/by-url.js';
+import { ChaosFixture, said } from '../../chaos/chaos-fixture.js';
+import { tell } from '../../chaos/history-checker.js';
+import { Mix } from '../../chaos/mix.js';
+import { createMigratedDatabase } from '../../support/migrated-database.js';
+import { createTcpProxy } from '../../support/tcp-proxy.js';
+import { until } from '../../support/until.js';
+import { type Parties, Party, QUICK } from '../parties.js';
+import { type Server } from './server.js';
+
+/** A client that the app has made. */
+export interface AppClient {
+  readonly source: object;
+  publish(channel: string, text: string): Promise<unknown>;
+  close(): unknown;
+}
+
+interface Subject {
+  readonly server: Server;
+  readonly parties: Parties;
+  readonly Coordinator: new (source: string | object, options?: BrokerOptions) => BrokerCoordinator;
+  readonly clients: Record<string, (url: string) => Promise<AppClient>>;
+}
+
+export function describeBroker(subject: Subject): void {
+  describeClients(subject);
+  describe('in an app', () => describeApps(subject));
+  describe('in chaos', () => describeChaos(subject));
+}
+
+function waysOf({ clients }: Subject) {
+  return Object.entries({
+    'a URL': async (url: string) => ({ source: url, close: () => undefined }),
+    ...clients,
+  });
+}
+
+/** One for each way to the broker, the URL first. */
+function oneOfEach(subject: Subject, url: string, options: BrokerOptions): Promise<Party[]> {
+  const { parties, Coordinator } = subject;
+  return Promise.all(
+    waysOf(subject).map(async ([, open]) =>
+      parties.add(new Coordinator(parties.closing(await open(url)).source, options)),
+    ),
+  );
+}
+
+const allAre = (all: Party[], state: 'connected' | 'down'): Promise<unknown> =>
+  Promise.all(all.map((one) => one.is(state)));
+
+async function hearEachOther(all: Party[]): Promise<void> {
+  await allAre(all, 'connected');
+  for (const [n, speaker] of all.entries()) {
+    speaker.wake(`lane-${n}`);
+    for (const other of all) if (other !== speaker) await other.hears(`lane-${n}`);
+  }
+}
+
+function describeClients(subject: Subject): void {
+  const { server, parties, Coordinator, clients } = subject;
+
+  for (const [way, open] of waysOf(subject)) {
+    describeCoordinatorContract(
+      `${Coordinator.name} with ${way}`,
+      async () => {
+        const proxy = await createTcpProxy(server.url);
+        const client = await open(proxy.url);
+        return {
+          create: () => new Coordinator(client.source, { pingInterval: 200 }),
+          cutTransport() {
+            proxy.refuse(true);
+            proxy.cut();
+          },
+          restoreTransport: () => proxy.refuse(false),
+          async close() {
+            await Promise.resolve(client.close());
+            await proxy.close();
+          },
+        };
+      },
+      { canBeCut: true },
+    );
+  }
+
+  it.each(Object.entries(clients))(
+    'ignores what else is sent with %s, and leaves that client open',
+    async (_way, open) => {
+      const client = parties.closing(await open(server.url));
+      const party = await parties.add(new Coordinator(client.source)).is('connected');
+      const other = await parties.add(new Coordinator(server.url)).is('connected');
+      for (const text of ['', '\0{', 'null', 'x'.repeat(200_000)])
+        await client.publish('ratchet.ratchet', text);
+      await hearEachOther([party, other]);
+      expect(parties.lines.filter((line) => line.includes('no message of this version'))).toHaveLength(2);
+      await party.coordinator.close();
+      const messages = [{ kind: 'wakeup', lane: 'by hand', priority: 2, source: 'a' }];
+      await client.publish('ratchet.ratchet', JSON.stringify({ v: 1, from: 'app', messages }));
+      await other.hears('by hand');
+    },
+  );
+
+  it('finds a black hole, and comes back after it', async () => {
+    const proxy = parties.closing(await createTcpProxy(server.url));
+    const all = await oneOfEach(subject, proxy.url, QUICK);
+    await allAre(all, 'connected');
+    proxy.freeze();
+    await allAre(all, 'down');
+    proxy.thaw();
+    await all[0]!.is('connected');
+    // The app's own connections have lost bytes, which TCP would not let happen without an end.
+    proxy.cut();
+    await all[0]!.is('down');
+    await hearEachOther(all);
+    expect(all.filter(({ catchUps }) => catchUps < 2)).toEqual([]);
+  });
+
+  it('leaves no socket open when it is closed in a black hole', async () => {
+    const proxy = parties.closing(await createTcpProxy(server.url));
+    const party = await parties.add(new Coordinator(proxy.url)).is('connected');
+    proxy.freeze();
+    party.wake('unheard');
+    expect(proxy.connections()).toBeGreaterThan(0);
+    await party.coordinator.close();
+    await until(() => proxy.connections() === 0);
+  });
+
+  it('tells of a wrong password, and does not show it', async () => {
+    const url = Object.assign(new URL(server.url), { password: 'hunter2' });
+    const { coordinator } = await parties.add(new Coordinator(url)).is('down');
+    expect(parties.lines).toEqual([
+      expect.stringMatching(/^warn: not listening .* check the user, the password/),
+    ]);
+    expect(JSON.stringify([parties.lines, coordinator.health()])).not.toContain('hunter2');
+  });
+
+  it.each([true, false])('tells of a channel that its user may not use (worker: %s)', async (worker) => {
+    for (const [, open] of waysOf(subject)) {
+      const coordinator = new Coordinator(parties.closing(await open(server.url)).source, {
+        channel: 'other',
+      });
+      coordinator.serve({ schema: 'ratchet', worker });
+      await parties.add(coordinator).is('down');
+      expect(parties.lines.splice(0)).toEqual([expect.stringContaining('their permissions')]);
+    }
+  });
+
+  it('keeps schemas and channels apart, and takes a URL in other spellings', async () => {
+    const url = ` ${server.url.replace(/^\w+/, (scheme) => scheme.toUpperCase())}\r\n`;
+    const of = (schema: string, channel?: string): Promise<Party> => {
+      const coordinator = new Coordinator({ url }, { channel });
+      coordinator.serve({ schema, worker: true });
+      return parties.add(coordinator).is('connected');
+    };
+    const pairs = await Promise.all(
+      [['a b.ü'], ['*'], ['shop'], ['shop', 'ratchet.staging']].map(([schema, channel]) =>
+        Promise.all([of(schema!, channel), of(schema!, channel)]),
+      ),
+    );
+    for (const pair of pairs) await hearEachOther(pair);
+    expect(pairs.flat().map(({ lanes }) => lanes.length)).toEqual(Array(8).fill(1));
+  });
+}
+
+function describeApps({ server, parties, Coordinator }: Subject): void {
+  const started = new Waiters();
+  class Jobs {
+    @Job('start')
+    start(): void {
+      started.tell();
+    }
+  }
+
+  /** A worker, and a process that only enqueues. */
+  async function cluster(options: Pick<RatchetModuleOptions, 'coordinator' | 'poll'>) {
+    const database = await createMigratedDatabase();
+    parties.closing({ close: () => database.drop() });
+    const boot = async (worker: boolean): Promise<TestingModule> => {
+      const imports = [
+        RatchetModule.forRoot({ connection: database.url, worker, ...options }),
+        RatchetHealthModule,
+      ];
+      return parties.closing(await Test.createTestingModule({ imports, providers: [Jobs] }).compile()).init();
+    };
+    const [worker, sender] = [await boot(true), await boot(false)];
+    return {
+      worker,
+      sender,
+      party: new Party(worker.get(ClusterCoordinator)),
+      /** Milliseconds from the commit to the handler. */
+      async runOne(): Promise<number> {
+        const start = started.wait();
+        await sender.get(JobScheduler).enqueueNamed('start', {});
+        const committedMs = performance.now();
+        await start;
+        return performance.now() - committedMs;
+      },
+    };
+  }
+
+  it('starts a job within 10 ms of its wakeup or, on a busy machine, within twice the time of NOTIFY', async () => {
+    const poll = { min: '1m', max: '1m' } as const;
+    const both = [
+      await cluster({ poll, coordinator: coordinatorByUrl(server.url) }),
+      await cluster({ poll }),
+    ];
+    const times = both.map((): number[] => []);
+    for (const { party } of both) await party.is('connected');
+    for (let round = 0; round < 61; round += 1) {
+      for (const [n, one] of both.entries()) {
+        times[n]!.push(await one.runOne());
+        // What is measured is a node at rest.
+        await sleep(realTime, 25);
+      }
+    }
+    const [broker, notify] = times.map((all) => all.sort((a, b) => a - b)[30]) as [number, number];
+    process.stderr.write(
+      `${Coordinator.name}: wakeup to start p50 ${broker.toFixed(1)} ms (NOTIFY ${notify.toFixed(1)} ms)\n`,
+    );
+    expect(both[0]!.party.lanes.length).toBeGreaterThan(50);
+    expect(broker).toBeLessThanOrEqual(Math.max(10, 2 * notify));
+  }, 60_000);
+
+  it('boots and works while the broker is away, shows it in health, and closes with the app', async () => {
+    const proxy = parties.closing(await createTcpProxy(server.url));
+    proxy.refuse(true);
+    const apps = await cluster({ poll: { min: 500, max: 500 }, coordinator: coordinatorByUrl(proxy.url) });
+    const health = () => apps.worker.get(RatchetHealthIndicator).isReady().ratchet;
+    const broker = expect.stringContaining(` at ${new URL(proxy.url).host}`);
+    await apps.party.is('down');
+    await until(() => parties.lines.some((line) => line.startsWith('warn: not sending')));
+    await apps.runOne();
+    expect(health()).toMatchObject({ status: 'up', coordinator: 'down', broker, degraded: [broker] });
+    proxy.refuse(false);
+    await apps.party.is('connected');
+    expect(health()).toMatchObject({ coordinator: 'connected', broker });
+    expect(parties.lines.filter((line) => line.startsWith('warn'))).toHaveLength(2);
+    await Promise.all([apps.worker.close(), apps.sender.close()]);
+    await until(() => proxy.connections() === 0);
+  });
+}
+
+function describeChaos(subject: Subject): void {
+  const { server, Coordinator } = subject;
+  const chaos = new ChaosFixture(`mix-${server.scheme}`);
+  const nodesSaid = (state: string): number =>
+    chaos.workers.flatMap(({ events }) => events.filter(said('coordinator', { state }))).length;
+
+  it('three nodes lose and double nothing while the server restarts, and every client comes back', async () => {
+    const bystanders = await oneOfEach(subject, server.url, { pingInterval: 200 });
+    const restart = async (): Promise<void> => {
+      await Promise.all(bystanders.map((one) => one.hears('mail')));
+      await server.kill();
+      await allAre(bystanders, 'down');
+      await until(() => nodesSaid('down') >= 3, 60_000);
+      const ups = nodesSaid('up');
+      await server.start();
+      await until(() => nodesSaid('up') >= ups + 3, 60_000);
+    };
+    const { findings, summary } = await new Mix(chaos, {
+      seed: 1,
+      nodes: 3,
+      ms: 5_000,
+      server: undefined,
+      say: () => {},
+      broker: { url: server.url, coordinator: coordinatorByUrl(server.url), restart },
+    }).run();
+    process.stderr.write(`${Coordinator.name}: ${JSON.stringify(summary)}\n`);
+    expect(tell(findings)).toBe('verdict: good');
+    expect(summary['acknowledged']).toBeGreaterThan(50);
+    await hearEachOther(bystanders);
+  }, 300_000);
+}

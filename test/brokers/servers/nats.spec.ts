@@ -1,0 +1,63 @@
+import { expect, it } from '@jest/globals';
+import { connect } from '@nats-io/transport-node';
+import { connect as connectOld } from 'nats';
+import { NatsCoordinator } from 'nestjs-ratchet/nats';
+import { createTcpProxy } from '../../support/tcp-proxy.js';
+import { until } from '../../support/until.js';
+import { Parties } from '../parties.js';
+import { type AppClient, describeBroker } from './broker-suite.js';
+import { natsServer, PASSWORD, USER } from './server.js';
+
+const server = natsServer();
+const parties = new Parties();
+const optionsOf = (url: string) => ({ servers: new URL(url).host, user: USER, pass: PASSWORD });
+
+const clientBy =
+  (open: typeof connect | typeof connectOld) =>
+  async (url: string): Promise<AppClient> => {
+    const source = await open({ ...optionsOf(url), maxReconnectAttempts: -1, reconnectTimeWait: 50 });
+    return {
+      source,
+      publish(subject, text) {
+        source.publish(subject, text);
+        return source.flush();
+      },
+      close: () => source.close(),
+    };
+  };
+
+describeBroker({
+  server,
+  parties,
+  Coordinator: NatsCoordinator,
+  clients: { '@nats-io/transport-node': clientBy(connect), nats: clientBy(connectOld) },
+});
+
+it('takes options, and a list of servers of which one is away', async () => {
+  const away = parties.closing(await createTcpProxy(server.url));
+  away.refuse(true);
+  const party = await parties
+    .add(new NatsCoordinator({ ...optionsOf(server.url), noEcho: true }))
+    .is('connected');
+  parties.add(new NatsCoordinator(`${away.url}, ${server.url}`)).wake('mail');
+  await party.hears('mail');
+});
+
+it('does not go on without TLS where the URL asks for it', async () => {
+  const { coordinator } = await parties
+    .add(new NatsCoordinator(server.url.replace('nats', 'tls')))
+    .is('down');
+  expect(coordinator.health().detail).toContain('tls');
+});
+
+it.each([connect, connectOld])(
+  'refuses a connection without echo, and tells of one that has given up (%#)',
+  async (open) => {
+    const deaf = parties.closing(await open({ ...optionsOf(server.url), noEcho: true }));
+    expect(() => new NatsCoordinator(deaf)).toThrow('a connection with noEcho');
+    const connection = await open(optionsOf(server.url));
+    await parties.add(new NatsCoordinator(connection)).is('connected');
+    await connection.close();
+    await until(() => parties.lines.some((line) => /^error: .*maxReconnectAttempts: -1/.test(line)));
+  },
+);

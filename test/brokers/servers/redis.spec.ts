@@ -1,0 +1,76 @@
+import { expect, it } from '@jest/globals';
+import { Cluster, Redis } from 'ioredis';
+import { RedisCoordinator } from 'nestjs-ratchet/redis';
+import { createClient, createClientPool, createCluster, createSentinel } from 'redis';
+import { createTcpProxy } from '../../support/tcp-proxy.js';
+import { until } from '../../support/until.js';
+import { Parties } from '../parties.js';
+import { describeBroker } from './broker-suite.js';
+import { PASSWORD, redisServer, sentinelOf, USER } from './server.js';
+
+const server = redisServer();
+const sentinel = sentinelOf(server);
+const parties = new Parties();
+const host = '127.0.0.1';
+
+describeBroker({
+  server,
+  parties,
+  Coordinator: RedisCoordinator,
+  clients: {
+    async ioredis(url) {
+      const source = new Redis(url, { keyPrefix: 'shop:', enableReadyCheck: false }).on('error', () => {});
+      return {
+        source,
+        publish: (channel, text) => source.publish(channel, text),
+        close: () => source.disconnect(),
+      };
+    },
+    async redis(url) {
+      const source = await createClient({ url })
+        .on('error', () => {})
+        .connect();
+      return {
+        source,
+        publish: (channel, text) => source.publish(channel, text),
+        close: () => source.destroy(),
+      };
+    },
+  },
+});
+
+it.each([
+  ['ioredis', () => ({ host, port: server.port })],
+  ['ioredis with sentinels', () => ({ name: 'main', sentinels: [{ host, port: sentinel.port }] })],
+  ['redis', () => ({ socket: { host, port: server.port } })],
+])('takes the options of %s', async (_name, address) => {
+  const party = await parties
+    .add(new RedisCoordinator({ ...address(), username: USER, password: PASSWORD }))
+    .is('connected');
+  parties.add(new RedisCoordinator(server.url)).wake('mail');
+  await party.hears('mail');
+});
+
+it.each([{}, { socket: {} }])('gives up the socket of a server that never answers (%j)', async (options) => {
+  const proxy = parties.closing(await createTcpProxy(server.url));
+  proxy.freeze();
+  const { coordinator } = parties.add(new RedisCoordinator({ url: proxy.url, ...options }));
+  await proxy.connected();
+  expect(coordinator.health().broker).toBe(`Redis at ${new URL(proxy.url).host}`);
+  await coordinator.close();
+  await until(() => proxy.connections() === 0);
+});
+
+it('refuses the clients that it cannot duplicate, and says what to give', () => {
+  const { url, port } = server;
+  for (const cluster of [
+    new Cluster([{ host, port }], { lazyConnect: true }),
+    createCluster({ rootNodes: [{ url }] }),
+  ]) {
+    expect(() => new RedisCoordinator(cluster)).toThrow('a cluster client; give the URL');
+  }
+  const sentinelRootNodes = [{ host, port: sentinel.port }];
+  for (const client of [createSentinel({ name: 'main', sentinelRootNodes }), createClientPool({ url })]) {
+    expect(() => new RedisCoordinator(client)).toThrow('give one of createClient()');
+  }
+});
