@@ -92,15 +92,13 @@ function ofOptions({ url: given, socketOptions, ...options }: ClientOptions): Br
   return {
     name: brokerName('AMQP', url?.host ?? options['hostname'], options['port']),
     async open(link) {
-      // amqplib waits for the answer to its goodbye, and has no other way to give a socket up.
-      const socket = new AbortController();
-      link.onClose(() => socket.abort());
       const settings = {
         noDelay: true,
         clientProperties: { connection_name: 'ratchet' },
         ...(socketOptions as object | undefined),
         recovery: undefined,
-        signal: socket.signal,
+        // amqplib waits for the answer to its goodbye, and has no other way to give a socket up.
+        signal: link.closeSignal(),
       };
       const connection = await connect(url?.href ?? options, settings);
       connection.on('error', link.lose);

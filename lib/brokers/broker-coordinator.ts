@@ -8,13 +8,13 @@ import {
   reasonOf,
   reconnectPace,
 } from '../cluster/coordinators/hearing.js';
-import { escapeControls } from '../errors/wording.js';
 import { OptionSection } from '../input/option-section.js';
 import { type Duration } from '../input/values.js';
 import { loggerOf } from '../logging/line-logger.js';
 import { Throttle } from '../logging/throttle.js';
 import { inOwnContext, realTime, sleep, Waiters } from '../timing/clock.js';
 import { type Broker, ClosedForGood, Link } from './link.js';
+import { withoutSecrets } from './source.js';
 
 /** The same for all brokers. */
 export interface BrokerOptions {
@@ -184,9 +184,4 @@ function readOptions(coordinator: unknown): { channel: string | undefined; timin
 
 function channelOf(schema: string): string {
   return `ratchet.${schema.replace(/[^\w-]/gu, (odd) => `:${Buffer.from(odd).toString('hex')}`)}`;
-}
-
-/** A client may quote a URL, and Redis quotes a command that it does not know, also one that logs in. */
-function withoutSecrets(reason: string): string {
-  return escapeControls(reason.replace(/\/\/\S*@/g, '//').replace(/, with args beginning with.*/s, ''));
 }

@@ -67,6 +67,13 @@ export class Link {
     this.#lost.signal.throwIfAborted();
   }
 
+  /** For the option `signal` of a socket. It is aborted once all that is noted after it has been closed. */
+  closeSignal(): AbortSignal {
+    const closed = new AbortController();
+    this.onClose(() => closed.abort());
+    return closed.signal;
+  }
+
   async open(broker: Broker): Promise<void> {
     this.#send = await this.#inTime('no connection', () => broker.open(this));
   }

@@ -68,11 +68,11 @@ function ofOptions({ url: given, ...options }: ClientOptions): Broker {
   const { name, exported } = reader.load(...packagesFor(options));
   if (name === 'redis') {
     const { createClient } = exported as { createClient: (options: object) => NodeRedis };
-    return overNodeRedis(createClient({ ...options, url }));
+    return overNodeRedis(reader.client(() => createClient({ ...options, url })));
   }
   const Redis = exported as typeof IoRedis.Redis;
   const lazy = { ...options, lazyConnect: true };
-  return overIoRedis(url === undefined ? new Redis(lazy) : new Redis(url, lazy));
+  return overIoRedis(reader.client(() => (url === undefined ? new Redis(lazy) : new Redis(url, lazy))));
 }
 
 /** Each package would ignore the other's address. */
@@ -93,6 +93,8 @@ function overIoRedis(model: IoRedis.Redis): Broker {
       disconnectTimeout: 0,
       // What a replica is told reaches no other server.
       role: 'master',
+      // Channels belong to no database, and ioredis leaves a refused SELECT unhandled.
+      db: 0,
     });
     client.on('error', link.lose).on('end', link.lose);
     link.onClose(() => client.disconnect());
@@ -121,15 +123,21 @@ function overNodeRedis(model: NodeRedis): Broker {
   const socket = model.options?.socket ?? {};
   const connect = async (link: Link): Promise<NodeRedis> => {
     const client = model.duplicate({
-      socket: { ...socket, reconnectStrategy: false, connectTimeout: link.replyMs },
+      // Closed before it has its socket, a client would go on to connect.
+      socket: {
+        ...socket,
+        reconnectStrategy: false,
+        connectTimeout: link.replyMs,
+        signal: link.closeSignal(),
+      },
+      // It has been read into the other options, and would select its database again.
+      url: undefined,
+      database: undefined,
       // A cache that is shared with the app's client would be emptied with each link.
       clientSideCache: undefined,
     });
-    const close = (): unknown => (client.destroy ? client.destroy() : client.disconnect());
     client.on('error', link.lose);
-    // Closed before it has its socket, a client goes on to connect, and can then be closed no more.
-    const hasSocket = new Promise((resolve) => client.on('connect', resolve));
-    link.onClose(() => hasSocket.then(close));
+    link.onClose(() => (client.destroy ? client.destroy() : client.disconnect()));
     await client.connect();
     return client;
   };

@@ -3,9 +3,11 @@
  * was given: there may be a password anywhere in it.
  */
 import { Module } from 'node:module';
+import { defined } from '../collections/defined.js';
 import { InvalidOptionError } from '../errors/boot-errors.js';
 import { describeError } from '../errors/describe-error.js';
 import { BrokerPackageMissingError } from '../errors/subpath-errors.js';
+import { escapeControls } from '../errors/wording.js';
 import { isPlainObject } from '../input/reader.js';
 
 /**
@@ -39,7 +41,13 @@ export class SourceReader {
       this.#wrong('an object without an address');
     if ('channel' in source)
       this.refuse("channel among the client's options; it belongs in the second argument");
-    return source;
+    // The clients have options of these names too, in milliseconds. Given '15s', NATS pings without pause.
+    for (const key of ['pingInterval', 'timeout']) {
+      if (typeof source[key] === 'string')
+        this.refuse(`${key} as a text among the client's options; it belongs in the second argument`);
+    }
+    // What is not set must not override what the URL says.
+    return defined(source);
   }
 
   url(given: unknown): URL {
@@ -74,6 +82,15 @@ export class SourceReader {
     throw new BrokerPackageMissingError(this.form.coordinator, names, broken);
   }
 
+  /** A package that rejects its options may quote the URL, so its error goes no further. */
+  client<T>(make: () => T): T {
+    try {
+      return make();
+    } catch (error) {
+      return this.refuse(`what its client rejects: ${withoutSecrets(describeError(error).message)}`);
+    }
+  }
+
   refuse(what: string): never {
     throw new InvalidOptionError([
       { option: 'coordinator', problem: `${this.form.coordinator} was given ${what}` },
@@ -98,6 +115,16 @@ export function hasMethod(value: unknown, name: string): boolean {
 export function brokerName(kind: string, host: unknown, port?: unknown): string {
   if (typeof host !== 'string' || host.includes('@')) return kind;
   return `${kind} at ${host}${Number(port) > 0 ? `:${Number(port)}` : ''}`;
+}
+
+/** A client may quote a URL, and Redis quotes a command that it does not know, also one that logs in. */
+export function withoutSecrets(reason: string): string {
+  return escapeControls(
+    reason
+      .replace(/\/\/\S*@/g, '//')
+      .replace(/(:\/\/[^\s?]*)\?\S*/g, '$1')
+      .replace(/, with args beginning with.*/s, ''),
+  );
 }
 
 function isUrl(value: unknown): value is URL {

@@ -114,6 +114,7 @@ describe.each([
     [`${scheme}://`, 'malformed'],
     [Promise.resolve(), 'await it'],
     [{ url: `${scheme}://host`, channel: 'shop' }, 'the second argument'],
+    [{ url: `${scheme}://host`, pingInterval: '15s' }, 'the second argument'],
   ])('is refused when it is %j, and not shown', (source, words) => {
     const make = (): unknown => new Made(source);
     expect(make).toThrow(`INVALID_OPTION: RatchetModule: coordinator: ${Made.name} was given`);

@@ -51,10 +51,35 @@ it.each([
   await party.hears('mail');
 });
 
-it.each([{}, { socket: {} }])('gives up the socket of a server that never answers (%j)', async (options) => {
+it.each([
+  ['3', {}],
+  ['3', { socket: {} }],
+  ['undefined', {}],
+])('does not select the database /%s (%j)', async (database, options) => {
+  const url = `${server.url}/${database}`;
+  const party = await parties.add(new RedisCoordinator({ url, ...options })).is('connected');
+  parties.add(new RedisCoordinator(server.url)).wake('mail');
+  await party.hears('mail');
+});
+
+it('keeps the password out of what the client says of wrong options', () => {
+  const make = () =>
+    new RedisCoordinator({ url: 'redis://me:hunter2@host?password=hunter2', socket: { tls: true } });
+  expect(make).toThrow(/INVALID_OPTION.*tls/);
+  expect(make).not.toThrow('hunter2');
+});
+
+it.each([
+  ['redis', {}],
+  ['redis', { socket: {} }],
+  ['rediss', {}],
+  ['rediss', { socket: {} }],
+])('gives up the socket of a server that never answers (%s, %j)', async (scheme, options) => {
   const proxy = parties.closing(await createTcpProxy(server.url));
   proxy.freeze();
-  const { coordinator } = parties.add(new RedisCoordinator({ url: proxy.url, ...options }));
+  const { coordinator } = parties.add(
+    new RedisCoordinator({ url: proxy.url.replace('redis', scheme), ...options }, { timeout: '1h' }),
+  );
   await proxy.connected();
   expect(coordinator.health().broker).toBe(`Redis at ${new URL(proxy.url).host}`);
   await coordinator.close();
