@@ -1,4 +1,7 @@
 /** `nestjs-ratchet/nats`: wakeups on a subject of core NATS, through `@nats-io/transport-node` or `nats`. It needs no JetStream. */
+import { AsyncLocalStorage } from 'node:async_hooks';
+import { subscribe, unsubscribe } from 'node:diagnostics_channel';
+import { type Socket } from 'node:net';
 import { setImmediate } from 'node:timers/promises';
 import { BrokerCoordinator, type BrokerOptions } from './broker-coordinator.js';
 import { type Broker, ClosedForGood, type Link, type Send } from './link.js';
@@ -51,6 +54,7 @@ interface Status {
   readonly permissionContext?: { readonly subject?: string };
 }
 
+const NEW_SOCKETS = 'net.client.socket';
 const CLOSED_FOR_GOOD =
   "the app's connection is closed for good: restart the process, and make it with maxReconnectAttempts: -1, or give a URL";
 
@@ -85,27 +89,59 @@ function ofOptions({ url, servers, ...options }: ClientOptions): Broker {
     reader.url(one),
   );
   const [first = reader.refuse('no server; name at least one')] = urls;
+  const secure = urls.some(({ protocol }) => protocol === 'tls:');
   const hosts = urls.map(({ host }) => host);
   const { connect } = reader.load('@nats-io/transport-node', 'nats').exported as {
     connect: (options: object) => Promise<Connection>;
   };
-  const settings = { name: 'ratchet', ...saidBy(first), ...options, servers: hosts };
+  const settings = {
+    name: 'ratchet',
+    ...loginOf(first),
+    ...options,
+    ...(secure && !options['tls'] && { tls: {} }),
+    servers: hosts,
+  };
   return {
     name: brokerName('NATS', hosts.join()),
     async open(link) {
-      const connection = await connect({
-        ...settings,
-        // A server that is silent must leave time for the others.
-        timeout: link.replyMs / hosts.length,
-        reconnect: false,
-        waitOnFirstConnect: false,
-        noEcho: false,
-      });
+      const connection = await closingSockets(link, () =>
+        connect({
+          ...settings,
+          // A server that is silent must leave time for the others.
+          timeout: link.replyMs / hosts.length,
+          reconnect: false,
+          waitOnFirstConnect: false,
+          noEcho: false,
+        }),
+      );
       link.onClose(() => connection.close());
       watch(connection, () => link);
       return join(connection, link);
     },
   };
+}
+
+/**
+ * The clients never close the socket of a server that does not greet, and do not hand it out: each attempt would leave one, and the
+ * process could not end. Node tells of all new sockets, and the async context says which are of this attempt.
+ */
+async function closingSockets(link: Link, connect: () => Promise<Connection>): Promise<Connection> {
+  const attempt = new AsyncLocalStorage<Socket[]>();
+  const sockets: Socket[] = [];
+  const note = (made: unknown): void => void attempt.getStore()?.push((made as { socket: Socket }).socket);
+  const destroy = (): void => sockets.forEach((socket) => socket.destroy());
+  link.onClose(destroy);
+  subscribe(NEW_SOCKETS, note);
+  try {
+    return await attempt.run(sockets, connect);
+  } catch (error) {
+    // The client goes on to the next server also after the link has closed.
+    destroy();
+    throw error;
+  } finally {
+    unsubscribe(NEW_SOCKETS, note);
+    attempt.disable();
+  }
 }
 
 /** A comma inside a password separates nothing. */
@@ -119,9 +155,9 @@ function withScheme(server: unknown): unknown {
 }
 
 /** The clients read nothing from a URL but host and port. */
-function saidBy({ protocol, username, password }: URL): ClientOptions {
+function loginOf({ username, password }: URL): ClientOptions {
   const [user, pass] = [username, password].map(decodeURIComponent);
-  return { ...(protocol === 'tls:' && { tls: {} }), ...(pass ? { user, pass } : user && { token: user }) };
+  return pass ? { user, pass } : { ...(user && { token: user }) };
 }
 
 function join(connection: Connection, link: Link): Send {

@@ -1,3 +1,5 @@
+import { once } from 'node:events';
+import { type AddressInfo, createServer, type Socket } from 'node:net';
 import { expect, it } from '@jest/globals';
 import { connect } from '@nats-io/transport-node';
 import { connect as connectOld } from 'nats';
@@ -43,12 +45,29 @@ it('takes options, and a list of servers of which one is away', async () => {
   await party.hears('mail');
 });
 
-it('does not go on without TLS where the URL asks for it', async () => {
-  const { coordinator } = await parties
-    .add(new NatsCoordinator(server.url.replace('nats', 'tls')))
-    .is('down');
-  expect(coordinator.health().detail).toContain('tls');
+it('gives up the socket of a server that never greets', async () => {
+  const silent = parties.closing(createServer().listen(0, '127.0.0.1'));
+  await once(silent, 'listening');
+  const url = `nats://127.0.0.1:${(silent.address() as AddressInfo).port}`;
+  const { coordinator } = parties.add(new NatsCoordinator(url, { timeout: '1h' }));
+  const [socket] = (await once(silent, 'connection')) as [Socket];
+  const bystander = await parties.add(new NatsCoordinator(server.url)).is('connected');
+  await coordinator.close();
+  await until(() => socket.closed);
+  parties.add(new NatsCoordinator({ url: server.url, user: undefined, pass: undefined })).wake('mail');
+  await bystander.hears('mail');
+  expect(bystander.catchUps).toBe(1);
 });
+
+it.each([{}, { tls: undefined }, { tls: false }])(
+  'does not go on without TLS where the URL asks for it (%p)',
+  async (options) => {
+    const { coordinator } = await parties
+      .add(new NatsCoordinator({ url: server.url.replace('nats', 'tls'), ...options }))
+      .is('down');
+    expect(coordinator.health().detail).toContain('tls');
+  },
+);
 
 it.each([connect, connectOld])(
   'refuses a connection without echo, and tells of one that has given up (%#)',
