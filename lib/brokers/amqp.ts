@@ -30,13 +30,13 @@ export class AmqpCoordinator extends BrokerCoordinator {
 }
 
 interface Manager {
-  /** Undefined while it reconnects. */
+  /** Undefined until it has connected, and while it reconnects. */
   readonly connection: Amqp.ChannelModel | undefined;
 }
 
 /** The broker keeps no more for a node that has stopped reading. */
 const QUEUE_LENGTH = 1_000;
-const MANAGER_LOOK_MS = 50;
+const LOOK_MS = 50;
 const CLOSED_FOR_GOOD =
   "the app's connection is closed, and a plain one of amqplib never reconnects: restart the process, and give a URL, " +
   'a connection with recovery, or one of amqp-connection-manager';
@@ -56,10 +56,11 @@ function brokerOf(source: unknown): Broker {
 }
 
 function ofConnection(connection: Amqp.ChannelModel): Broker {
+  const nextChannel = channelsOf({ connection });
   return {
     name: 'AMQP',
     async open(link) {
-      const channel = await connection.createConfirmChannel().catch((error: unknown) => {
+      const channel = await nextChannel(link).catch((error: unknown) => {
         throw describeError(error).name === 'IllegalOperationError'
           ? new ClosedForGood(CLOSED_FOR_GOOD)
           : error;
@@ -71,13 +72,21 @@ function ofConnection(connection: Amqp.ChannelModel): Broker {
 
 /** Not by the manager's own channels: they queue without bound while it is away. */
 function ofManager(manager: Manager): Broker {
-  return {
-    name: 'AMQP',
-    async open(link) {
-      // It is handed out before it has connected.
-      while (!manager.connection) await link.rest(MANAGER_LOOK_MS);
-      return join(await manager.connection.createConfirmChannel(), link);
-    },
+  const nextChannel = channelsOf(manager);
+  return { name: 'AMQP', open: async (link) => join(await nextChannel(link), link) };
+}
+
+/** Asks for one at a time: a blocked connection answers nothing, and each request would use up one of the app's channel numbers. */
+function channelsOf(holder: Manager): (link: Link) => Promise<Amqp.ConfirmChannel> {
+  let asking = false;
+  return async (link) => {
+    while (asking || !holder.connection) await link.rest(LOOK_MS);
+    asking = true;
+    try {
+      return await holder.connection.createConfirmChannel();
+    } finally {
+      asking = false;
+    }
   };
 }
 
@@ -102,6 +111,7 @@ function ofOptions({ url: given, socketOptions, ...options }: ClientOptions): Br
       };
       const connection = await connect(url?.href ?? options, settings);
       connection.on('error', link.lose);
+      connection.on('blocked', (why) => link.lose(new Error(`the broker blocks publishers: ${why}`)));
       link.onClose(() => connection.close());
       return join(await connection.createConfirmChannel(), link);
     },

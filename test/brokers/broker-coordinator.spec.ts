@@ -1,10 +1,10 @@
 /** What needs no server. The rest is in servers/: `npm run test:brokers`. */
-import { describe, expect, it } from '@jest/globals';
+import { describe, expect, it, jest } from '@jest/globals';
 import { AmqpCoordinator } from 'nestjs-ratchet/amqp';
 import { NatsCoordinator } from 'nestjs-ratchet/nats';
 import { RedisCoordinator } from 'nestjs-ratchet/redis';
 import { BrokerCoordinator, type BrokerOptions } from '../../lib/brokers/broker-coordinator.js';
-import { type Broker, type Link, type Send } from '../../lib/brokers/link.js';
+import { type Broker, Link, type Send } from '../../lib/brokers/link.js';
 import { Waiters } from '../../lib/timing/clock.js';
 import { until } from '../support/until.js';
 import { Parties } from './parties.js';
@@ -96,6 +96,17 @@ describe('a coordinator over a broker', () => {
   ])('refuses the options %j', (options, words) => {
     expect(() => new Coordinator(new MemoryBroker(), options as BrokerOptions)).toThrow(words);
   });
+});
+
+it("asks the app's AMQP connection for no second channel while it does not answer", async () => {
+  const door = new Waiters();
+  const createConfirmChannel = jest.fn(() => door.wait().then(() => Promise.reject(new Error('ended'))));
+  const attempts = jest.spyOn(Link.prototype, 'open');
+  parties.add(new AmqpCoordinator({ createConfirmChannel }, { pingInterval: 100, timeout: 100 }));
+  await until(() => attempts.mock.calls.length > 2);
+  expect(createConfirmChannel).toHaveBeenCalledTimes(1);
+  door.tell();
+  await until(() => createConfirmChannel.mock.calls.length === 2);
 });
 
 describe.each([
