@@ -142,7 +142,8 @@ class RunningServer implements EmbeddedPostgres {
   }
 }
 
-function freePort(): Promise<number> {
+/** For a program that cannot be told to choose one. */
+export function freePort(): Promise<number> {
   return new Promise((resolve, reject) => {
     const server = createServer();
     server.once('error', reject);
