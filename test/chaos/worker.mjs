@@ -256,7 +256,7 @@ async function start(id) {
   })(App);
   const app = await NestFactory.createApplicationContext(App, { logger: ['error', 'warn'] });
   app.enableShutdownHooks();
-  const { events } = app.get(WORKER_PARTS, { strict: false });
+  const { events, messages } = app.get(WORKER_PARTS, { strict: false });
   for (const event of [
     'registered',
     'declared_dead',
@@ -271,6 +271,8 @@ async function start(id) {
   ]) {
     events.on(event, (detail) => say(event, detail));
   }
+  // What the broker answered during the boot, nobody has heard.
+  if (brokerUrl) say('coordinator', { state: messages.connected ? 'up' : 'down' });
 }
 if (nodes === 1) await start(nodeId);
 else await Promise.all(Array.from({ length: nodes }, (_, n) => start(`${nodeId}-${n + 1}`)));

@@ -36,9 +36,10 @@ interface Subject {
   readonly clients: Record<string, (url: string) => Promise<AppClient>>;
 }
 
+/** The brokers' files run side by side. Latency comes first and chaos last, to keep them apart. */
 export function describeBroker(subject: Subject): void {
-  describeClients(subject);
   describe('in an app', () => describeApps(subject));
+  describeClients(subject);
   describe('in chaos', () => describeChaos(subject));
 }
 
@@ -256,8 +257,16 @@ function describeApps({ server, parties, Coordinator }: Subject): void {
 function describeChaos(subject: Subject): void {
   const { server, Coordinator } = subject;
   const chaos = new ChaosFixture(`mix-${server.scheme}`);
-  const nodesSaid = (state: string): number =>
-    chaos.workers.flatMap(({ events }) => events.filter(said('coordinator', { state }))).length;
+  /** By what the latest process in each place has said last: the mix replaces nodes. */
+  const allNodesAre = (state: 'up' | 'down'): Promise<void> =>
+    until(
+      () =>
+        ['node-0', 'node-1', 'node-2'].every((place) => {
+          const worker = chaos.workers.findLast(({ nodeId }) => nodeId.startsWith(place));
+          return worker?.events.findLast(said('coordinator'))?.state === state;
+        }),
+      60_000,
+    );
 
   it('three nodes lose and double nothing while the server restarts, and every client comes back', async () => {
     const bystanders = await oneOfEach(subject, server.url, { pingInterval: 200 });
@@ -265,10 +274,9 @@ function describeChaos(subject: Subject): void {
       await Promise.all(bystanders.map((one) => one.hears('mail')));
       await server.kill();
       await allAre(bystanders, 'down');
-      await until(() => nodesSaid('down') >= 3, 60_000);
-      const ups = nodesSaid('up');
+      await allNodesAre('down');
       await server.start();
-      await until(() => nodesSaid('up') >= ups + 3, 60_000);
+      await allNodesAre('up');
     };
     const { findings, summary } = await new Mix(chaos, {
       seed: 1,

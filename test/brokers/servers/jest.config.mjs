@@ -6,6 +6,4 @@ export default {
   rootDir: '../../..',
   roots: ['<rootDir>/test/brokers/servers'],
   testPathIgnorePatterns: [],
-  // One file measures latency while no other runs its chaos.
-  maxWorkers: 1,
 };
