@@ -2,10 +2,11 @@
 import { randomUUID } from 'node:crypto';
 import { promisify } from 'node:util';
 import type * as Amqp from 'amqplib';
+import { hasMethods } from '../clients/client.js';
 import { describeError } from '../errors/describe-error.js';
 import { BrokerCoordinator, type BrokerOptions } from './broker-coordinator.js';
 import { type Broker, ClosedForGood, type Link, type Send } from './link.js';
-import { brokerName, type BrokerSource, type ClientOptions, hasMethod, SourceReader } from './source.js';
+import { brokerName, type BrokerSource, type ClientOptions, SourceReader } from './source.js';
 
 export type { BrokerOptions, BrokerSource };
 
@@ -49,9 +50,8 @@ const reader = new SourceReader({
 });
 
 function brokerOf(source: unknown): Broker {
-  if (hasMethod(source, 'createConfirmChannel')) return ofConnection(source as Amqp.ChannelModel);
-  if (hasMethod(source, 'createChannel') && hasMethod(source, 'isConnected'))
-    return ofManager(source as Manager);
+  if (hasMethods(source, 'createConfirmChannel')) return ofConnection(source as Amqp.ChannelModel);
+  if (hasMethods(source, 'createChannel', 'isConnected')) return ofManager(source as Manager);
   return ofOptions(reader.options(source));
 }
 

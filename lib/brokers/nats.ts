@@ -3,9 +3,10 @@ import { AsyncLocalStorage } from 'node:async_hooks';
 import { subscribe, unsubscribe } from 'node:diagnostics_channel';
 import { type Socket } from 'node:net';
 import { setImmediate } from 'node:timers/promises';
+import { hasMethods } from '../clients/client.js';
 import { BrokerCoordinator, type BrokerOptions } from './broker-coordinator.js';
 import { type Broker, ClosedForGood, type Link, type Send } from './link.js';
-import { brokerName, type BrokerSource, type ClientOptions, hasMethod, SourceReader } from './source.js';
+import { brokerName, type BrokerSource, type ClientOptions, SourceReader } from './source.js';
 
 export type { BrokerOptions, BrokerSource };
 
@@ -25,7 +26,9 @@ export class NatsCoordinator extends BrokerCoordinator {
    */
   constructor(source: BrokerSource, options?: BrokerOptions) {
     super(
-      hasMethod(source, 'getServer') ? ofConnection(source as Connection) : ofOptions(reader.options(source)),
+      hasMethods(source, 'getServer')
+        ? ofConnection(source as Connection)
+        : ofOptions(reader.options(source)),
       options,
     );
   }

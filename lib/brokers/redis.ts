@@ -1,8 +1,9 @@
 /** `nestjs-ratchet/redis`: wakeups by Pub/Sub, through `ioredis` or `redis`. It writes no key. */
 import type * as IoRedis from 'ioredis';
+import { hasMethods } from '../clients/client.js';
 import { BrokerCoordinator, type BrokerOptions } from './broker-coordinator.js';
 import { type Broker, type Link } from './link.js';
-import { brokerName, type BrokerSource, type ClientOptions, hasMethod, SourceReader } from './source.js';
+import { brokerName, type BrokerSource, type ClientOptions, SourceReader } from './source.js';
 
 export type { BrokerOptions, BrokerSource };
 
@@ -21,7 +22,7 @@ export class RedisCoordinator extends BrokerCoordinator {
    */
   constructor(source: BrokerSource, options?: BrokerOptions) {
     super(
-      hasMethod(source, 'publish') ? ofClient(source as object) : ofOptions(reader.options(source)),
+      hasMethods(source, 'publish') ? ofClient(source as object) : ofOptions(reader.options(source)),
       options,
     );
   }
@@ -55,7 +56,7 @@ function ofClient(client: object): Broker {
       'a cluster client; give the URL of the cluster or of any one node, which passes messages to all others',
     );
   }
-  if (hasMethod(client, 'defineCommand')) return overIoRedis(client as IoRedis.Redis);
+  if (hasMethods(client, 'defineCommand')) return overIoRedis(client as IoRedis.Redis);
   if ('isPubSubActive' in client) return overNodeRedis(client as unknown as NodeRedis);
   return reader.refuse(
     'a sentinel client, a pool or an unknown client; give one of createClient(), or one of ioredis, which may have sentinels',

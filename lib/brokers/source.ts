@@ -3,6 +3,7 @@
  * was given: there may be a password anywhere in it.
  */
 import { Module } from 'node:module';
+import { hasMethods } from '../clients/client.js';
 import { defined } from '../collections/defined.js';
 import { InvalidOptionError } from '../errors/boot-errors.js';
 import { describeError } from '../errors/describe-error.js';
@@ -35,7 +36,7 @@ export class SourceReader {
   options(source: unknown): ClientOptions {
     if (typeof source === 'string' || isUrl(source)) return { url: source };
     if (source === undefined) this.#wrong('undefined (is an environment variable not set?)');
-    if (hasMethod(source, 'then')) this.refuse('a promise; await it first');
+    if (hasMethods(source, 'then')) this.refuse('a promise; await it first');
     if (!isPlainObject(source)) this.#wrong('neither a URL, options nor a client');
     if (!['url', ...this.form.addressKeys].some((key) => source[key]))
       this.#wrong('an object without an address');
@@ -104,11 +105,6 @@ export class SourceReader {
       `${what}; allowed: a URL with ${urls}, options with ${['url', ...addressKeys].join(' or ')}, or ${clients}`,
     );
   }
-}
-
-/** Clients are known by shape: the app's copy of a package may not be the one that is found from here. */
-export function hasMethod(value: unknown, name: string): boolean {
-  return isPlainObject(value) && typeof value[name] === 'function';
 }
 
 /** `Redis at cache:6379`, as far as that is known, and is no URL in the wrong place. */
