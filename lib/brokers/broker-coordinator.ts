@@ -68,9 +68,13 @@ export abstract class BrokerCoordinator extends BroadcastCoordinator {
     this.#timing = timing;
   }
 
-  /** Called by `RatchetModule`, before anything is sent or heard. */
+  /** Called by `RatchetModule`. */
   serve(host: BrokerHost): void {
     this.#host = host;
+    if (!this.#link || !this.#isOpen()) return;
+    // A provider of the app has registered a listener already, and that link knew no schema.
+    this.#hearing.turn({ state: 'connecting' });
+    this.#link.lose();
   }
 
   /** Called by Nest. So a process that only enqueues hears of a wrong password at boot too, and its first wakeup does not wait. */
@@ -125,7 +129,9 @@ export abstract class BrokerCoordinator extends BroadcastCoordinator {
 
   /** Makes a link, and returns when that is lost and closed. */
   async #keepLink(): Promise<void> {
-    const { schema, worker } = this.#host;
+    const host = this.#host;
+    const { schema, worker } = host;
+    const isWanted = (): boolean => this.#isOpen() && host === this.#host;
     const link = new Link({
       channel: this.#channel ?? channelOf(schema),
       replyMs: this.#timing.replyMs,
@@ -136,13 +142,13 @@ export abstract class BrokerCoordinator extends BroadcastCoordinator {
     try {
       await link.open(this.#broker);
       await link.ping();
-      if (this.#isOpen()) this.#up(doing);
+      if (isWanted()) this.#up(doing);
       for (;;) {
         await link.rest(this.#timing.probeEveryMs);
         await link.ping();
       }
     } catch (error) {
-      if (this.#isOpen()) this.#down(doing, error);
+      if (isWanted()) this.#down(doing, error);
     }
     await link.close();
   }

@@ -68,6 +68,16 @@ describe('a coordinator over a broker', () => {
     ]);
   });
 
+  it("moves to the module's channel if the app has used it earlier", async () => {
+    const broker = new MemoryBroker();
+    const coordinator = new Coordinator(broker);
+    const party = await parties.add(coordinator).is('connected');
+    coordinator.serve({ schema: 'shop', worker: true });
+    await party.is('connected');
+    expect([...broker.links].map(({ channel }) => channel)).toEqual(['ratchet.shop']);
+    expect(parties.lines.slice(1)).toEqual(['log: listening on channel ratchet.shop of Memory']);
+  });
+
   it('closes a connection that comes after its close', async () => {
     const door = new Waiters();
     const broker = Object.assign(new MemoryBroker(), { admit: () => door.wait() });
