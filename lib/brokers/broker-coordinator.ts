@@ -60,6 +60,7 @@ export abstract class BrokerCoordinator extends BroadcastCoordinator {
   #link: Link | undefined;
   #running: Promise<void> | undefined;
 
+  /** @internal */
   protected constructor(broker: Broker, options: BrokerOptions | undefined) {
     super();
     const { channel, timing } = readOptions(options);
