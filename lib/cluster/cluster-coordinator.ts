@@ -50,8 +50,9 @@ export type ClusterSignal = JobSignal | HungrySignal;
 /** How a coordinator is. */
 export interface CoordinatorHealth {
   /**
-   * `connected`: messages of others arrive. `connecting`: not yet, for the first time. `down`: not at present, so that nodes
-   * find each other's work when they poll. `none`: there is nothing that could be up or down, or it does not say.
+   * `connected`: messages of others arrive or, in a process that only enqueues, its own reach the broker. `connecting`: not yet,
+   * for the first time. `down`: not at present, so that nodes find each other's work when they poll.
+   * `none`: there is nothing that could be up or down, or it does not say.
    */
   readonly state: 'none' | 'connected' | 'connecting' | 'down';
   /** When that state began. */

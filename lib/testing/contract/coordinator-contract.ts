@@ -20,9 +20,9 @@ import { contractRunner, type ContractRunner } from './contract-runner.js';
  *
  * @example
  * ```ts
- * describeCoordinatorContract('RedisCoordinator', async () => {
- *   const redis = await startRedis();
- *   return { create: () => new RedisCoordinator(redis.connect()), close: () => redis.stop() };
+ * describeCoordinatorContract('BusCoordinator', async () => {
+ *   const bus = await startBus();
+ *   return { create: () => new BusCoordinator(bus.connect()), close: () => bus.stop() };
  * });
  * ```
  */
