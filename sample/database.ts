@@ -12,8 +12,10 @@ export interface SampleDatabase {
 }
 
 /** The user's PostgreSQL when DATABASE_URL names one, else an embedded server. A server that a killed start left behind is taken over. */
-export async function openDatabase(options: SampleOptions): Promise<SampleDatabase> {
-  const own = process.env['DATABASE_URL'];
+export async function openDatabase(
+  options: SampleOptions,
+  own = process.env['DATABASE_URL'],
+): Promise<SampleDatabase> {
   const embedded = own ? undefined : await startEmbeddedPostgres({ dataDir: options.dataDir });
   const url = own ?? embedded?.url ?? '';
   const guard = await prepare(url, options);
@@ -31,14 +33,24 @@ export async function openDatabase(options: SampleOptions): Promise<SampleDataba
 async function prepare(url: string, options: SampleOptions): Promise<pg.Client> {
   const guard = new pg.Client({ connectionString: url, application_name: 'ratchet-sample' });
   await guard.connect();
+  await beginAlone(guard);
+  if (options.reset) await guard.query(`drop schema if exists ${ENGINE_SCHEMA}, ${SHOP_SCHEMA} cascade`);
+  await guard.query(`create schema if not exists ${SHOP_SCHEMA}`);
+  await guard.query('commit');
+  await beginAlone(guard);
+  return guard;
+}
+
+/** The lock belongs to a transaction: behind a pooler, that of a session would outlive this process. */
+async function beginAlone(guard: pg.Client): Promise<void> {
+  await guard.query(
+    'begin isolation level read committed; set local idle_in_transaction_session_timeout = 0',
+  );
   const { rows } = await guard.query<{ free: boolean }>(
-    `select pg_try_advisory_lock(hashtext('ratchet-sample')) as free`,
+    `select pg_try_advisory_xact_lock(hashtext('ratchet-sample')) as free`,
   );
   if (!rows[0]?.free) {
     await guard.end();
     throw new Error('the sample is already running on this database');
   }
-  if (options.reset) await guard.query(`drop schema if exists ${ENGINE_SCHEMA}, ${SHOP_SCHEMA} cascade`);
-  await guard.query(`create schema if not exists ${SHOP_SCHEMA}`);
-  return guard;
 }

@@ -11,6 +11,8 @@ import {
 } from 'nestjs-ratchet';
 import pg from 'pg';
 import { EngineEvents } from '../../lib/observability/engine-events.js';
+import { openDatabase } from '../../sample/database.js';
+import { readOptions } from '../../sample/sample-options.js';
 import { Apps, ended, typeOrm } from '../module/app.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { pollOption } from '../support/poll.js';
@@ -132,6 +134,15 @@ describe('behind PgBouncer in transaction mode', () => {
     expect(await leftIn(url, settings.default_pool_size)).toEqual([]);
     expect(coordinator).toBe('down');
     expect(warnings).toEqual([expect.stringMatching(/pooler.*direct URL/)]);
+  });
+
+  it('keeps a second start of the sample out, and leaves no lock of the first', async () => {
+    const url = await pooler({ pool_mode: 'transaction', default_pool_size: 2 });
+    const start = () => openDatabase(readOptions([])!, url);
+    const first = await start();
+    await expect(start()).rejects.toThrow('already running');
+    await first.close();
+    await database.query(`select pg_advisory_xact_lock(hashtext('ratchet-sample'))`);
   });
 
   it('drops old days, and leaves nothing of that', async () => {
