@@ -3,6 +3,7 @@ import { Module } from '@nestjs/common';
 import { NestFactory } from '@nestjs/core';
 import { drizzle } from 'drizzle-orm/node-postgres';
 import { fromDrizzle, JobScheduler, RatchetModule, RecurringScheduler } from 'nestjs-ratchet';
+import { coordinatorByUrl } from '../coordinator/by-url.js';
 import { Customers } from './customers.js';
 import { customers, DB, ENGINE_SCHEMA, resetTables } from './database.js';
 
@@ -13,7 +14,12 @@ export async function tellStory(url: string, say: (line: string) => void): Promi
 
   @Module({
     imports: [
-      RatchetModule.forRoot({ connection: url, schema: ENGINE_SCHEMA, handlerTransactions: fromDrizzle(db) }),
+      RatchetModule.forRoot({
+        connection: url,
+        schema: ENGINE_SCHEMA,
+        handlerTransactions: fromDrizzle(db),
+        coordinator: coordinatorByUrl(),
+      }),
     ],
     providers: [Customers, { provide: DB, useValue: db }],
   })
