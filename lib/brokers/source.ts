@@ -35,7 +35,8 @@ export class SourceReader {
   /** For a source that is no client. A URL by itself comes back as `{ url }`, not yet checked. */
   options(source: unknown): ClientOptions {
     if (typeof source === 'string' || isUrl(source)) return { url: source };
-    if (source === undefined) this.#wrong('undefined (is an environment variable not set?)');
+    if (source === undefined)
+      this.#wrong('undefined (is an environment variable not set, or the class given without useFactory?)');
     if (hasMethods(source, 'then')) this.refuse('a promise; await it first');
     if (!isPlainObject(source)) this.#wrong('neither a URL, options nor a client');
     if (!['url', ...this.form.addressKeys].some((key) => source[key]))

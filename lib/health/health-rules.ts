@@ -54,9 +54,10 @@ export function degradations(snapshot: RatchetSnapshot): string[] {
   const found: string[] = [];
   if (state !== 'running') return found;
   if (coordinator.state === 'down') {
-    found.push(
-      `messages of other nodes do not arrive (${coordinator.detail ?? 'no reason given'}): work is found by polling`,
-    );
+    const loss = snapshot.worker
+      ? 'messages of other nodes do not arrive'
+      : 'messages to other nodes are not sent';
+    found.push(`${loss} (${coordinator.detail ?? 'no reason given'}): work is found by polling`);
   }
   if (faults.standing.length > 0) {
     found.push(`fails and is tried again: ${faults.standing.join(', ')}`);

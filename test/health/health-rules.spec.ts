@@ -57,6 +57,10 @@ describe('health rules', () => {
 
   it.each<[string, Partial<RatchetSnapshot>]>([
     ['messages of other nodes do not arrive (cut)', { coordinator: { state: 'down', detail: 'cut' } }],
+    [
+      'messages to other nodes are not sent (cut)',
+      { worker: false, coordinator: { state: 'down', detail: 'cut' } },
+    ],
     ['fails and is tried again: exchange', { faults: { standing: ['exchange'] } }],
     ['history partitions exist for 2 more days only', { partitions: { daysAhead: 2, ageMs: 0 } }],
     [

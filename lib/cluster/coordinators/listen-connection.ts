@@ -15,7 +15,8 @@ import { type Clock, sleep, within } from '../../timing/clock.js';
 import { type ListenTiming, reasonOf, reconnectPace } from './hearing.js';
 
 /** The reason that does not pass by itself. */
-export const SHARED_SESSIONS = 'a pooler in transaction mode cannot LISTEN; give Ratchet a direct URL';
+export const SHARED_SESSIONS =
+  'a pooler in transaction mode cannot LISTEN; give Ratchet a direct URL, or a coordinator for Redis, NATS or AMQP';
 
 type Ask = (text: string, parameters?: unknown[]) => Promise<Row[]>;
 

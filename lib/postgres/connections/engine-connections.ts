@@ -22,7 +22,8 @@ import { meetSession, refusesOptions, type ServerSession } from './server-sessio
 
 const BEHIND_A_POOLER =
   'The database is reached through a pooler, whose sessions may serve others: Ratchet leaves nothing in them, so each of its ' +
-  'statements is planned anew, and in transaction mode the work of other processes is found by polling. ' +
+  'statements is planned anew, and in transaction mode the work of other processes is found by polling, unless the option ' +
+  'coordinator names Redis, NATS or AMQP. ' +
   'For full speed give Ratchet a direct URL (the option connection, or a second DataSource).';
 
 /**
