@@ -6,6 +6,7 @@ import { recurringSchedules } from './0005-recurring-schedules.js';
 import { buckets } from './0006-buckets.js';
 import { identities } from './0007-identities.js';
 import { heldOccurrences } from './0008-held-occurrences.js';
+import { operations } from './0009-operations.js';
 import { type Migration } from './migration.js';
 
 /** Every step, in order. A new one also needs its entry in `LANDMARKS` of migration-sql.ts. */
@@ -18,6 +19,7 @@ export const MIGRATIONS: readonly Migration[] = [
   buckets,
   identities,
   heldOccurrences,
+  operations,
 ];
 
 /** The schema version that this code is written for. */

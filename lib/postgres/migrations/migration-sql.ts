@@ -66,6 +66,7 @@ export const LANDMARKS: Readonly<Record<string, number>> = {
   'start_mark.seqs': 6,
   'dead_letter.idempotency_key': 7,
   'occurrence.held_by': 8,
+  'tally.max_wait_ms': 9,
 };
 
 /** What the migrations make that does not go with the tables. */

@@ -1,0 +1,50 @@
+import { type Migration } from './migration.js';
+
+/** What this step makes. Each has a primary key, which is its replica identity, and none has a sequence. */
+const NEW_TABLES = [
+  'tally', // statistics
+];
+
+/** What operators look at. It reads and rewrites no job, so it takes as long on a full database as on an empty one. */
+export const operations: Migration = {
+  version: 9,
+  name: 'operations',
+  oldestNode: 3,
+  sql: `
+-- What happened in a lane ('': in all) in the step that begins at "at". A ring: a later step takes over the slot of an old one.
+create table $schema$.tally (
+  lane text not null,
+  step_ms integer not null,
+  slot integer not null,
+  at timestamptz not null,
+  succeeded bigint not null,
+  failed bigint not null,
+  retried bigint not null,
+  -- The executions whose waits and durations are summed up.
+  timed bigint not null,
+  wait_ms float8 not null,
+  max_wait_ms float8 not null,
+  duration_ms float8 not null,
+  -- Due jobs at the last count within the step.
+  backlog bigint,
+  primary key (lane, step_ms, slot)
+) with (fillfactor = 70);
+
+-- GRANT ON ALL TABLES covers only those that exist: each role gets on the new tables what it has on "job".
+create function $schema$.carry_grants(tables text[]) returns void language plpgsql set search_path = $schema$, pg_temp as $ratchet$
+declare
+  command text;
+begin
+  for command in
+    select format('grant %s on %I to %s', a.privilege_type, t, case a.grantee when 0 then 'public' else a.grantee::regrole::text end)
+      from pg_class c, aclexplode(coalesce(c.relacl, acldefault('r', c.relowner))) a, unnest(tables) t
+     where c.oid = 'job'::regclass and a.grantee <> (select relowner from pg_class where oid = t::regclass)
+  loop
+    execute command;
+  end loop;
+end
+$ratchet$;
+select $schema$.carry_grants('{${NEW_TABLES.join(',')}}');
+drop function $schema$.carry_grants(text[]);
+`,
+};
