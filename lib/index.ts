@@ -29,6 +29,7 @@ export { fromKysely } from './clients/kysely.js';
 export { fromMikroOrm } from './clients/mikro-orm.js';
 export { fromPg } from './clients/pg.js';
 export { fromPrisma } from './clients/prisma.js';
+export { type Redact, type RedactContext, redactSecrets } from './logging/redact-secrets.js';
 
 export { Job, OnJobFailure } from './handlers/job.decorator.js';
 export {
@@ -181,6 +182,7 @@ export {
   type JobUnsavedEvent,
   type LaneBlockedEvent,
   type OccurrenceEvent,
+  type OperatorActedEvent,
   type RatchetEventMap,
   type RatchetEventName,
   type ScheduleFiredEvent,

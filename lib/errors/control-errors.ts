@@ -19,6 +19,21 @@ export class InvalidJobFilterError extends RatchetError {
   }
 }
 
+/** What the dashboard or the command line was asked to do is no action. Nothing was changed. */
+export class InvalidActionError extends RatchetError {
+  override readonly code = 'INVALID_ACTION';
+
+  constructor(
+    /** Where: `kind`, `id`, `lane`. */
+    readonly path: string,
+    readonly value: unknown,
+    readonly allowed: string,
+    options?: { cause?: unknown },
+  ) {
+    super(`INVALID_ACTION: ${path}: ${wrongValue(value, allowed)}`, options);
+  }
+}
+
 /** The database failed while an action on many jobs was under way: what is done stays done. */
 export class BulkInterruptedError extends RatchetError {
   override readonly code = 'BULK_INTERRUPTED';

@@ -30,10 +30,12 @@ import { DebugPoints, EngineEvents } from '../observability/engine-events.js';
 import { type RatchetEventName } from '../observability/ratchet-event-map.js';
 import { RatchetEvents } from '../observability/ratchet-events.js';
 import { type NodeInfo, RatchetMonitor } from '../observability/ratchet-monitor.js';
+import { Operator } from '../operator/operator.js';
 import { type RatchetOptions } from '../options/options.js';
 import { type ResolvedOptions, resolveOptions } from '../options/resolve-options.js';
 import { DataSourceTransactions } from '../postgres/connections/data-source-transactions.js';
 import { LentTransactions } from '../postgres/connections/lent-transactions.js';
+import { PostgresActionLog } from '../postgres/postgres-action-log.js';
 import { PostgresBucketStore } from '../postgres/postgres-bucket-store.js';
 import { PostgresJobStore } from '../postgres/postgres-job-store.js';
 import { PostgresLockStore } from '../postgres/postgres-lock-store.js';
@@ -84,6 +86,7 @@ export function engineProviders(ports: RatchetPorts, core: unknown): Provider[] 
     made(HandlerRegistry, [...HANDLERS_INJECT], discoveredHandlers),
     ...enqueueProviders(),
     ...workerProviders(ports),
+    operatorProvider(),
   ];
 }
 
@@ -548,4 +551,16 @@ export function ratchetMonitor(
 function nodeInfo({ state, ...node }: NodeView, graceMs: number): NodeInfo {
   if (node.heartbeatAgeMs > graceMs) return { ...node, status: 'stale' };
   return { ...node, status: state === 'draining' ? 'draining' : 'alive' };
+}
+
+/** What the dashboard and the command line read and act through. */
+export function operatorProvider(): Provider {
+  return made(
+    Operator,
+    [JobScheduler, RecurringScheduler, RatchetBuckets, EngineEvents, JobStore, RESOLVED_OPTIONS],
+    (scheduler, recurring, buckets, events, store, { redact }: ResolvedOptions) => {
+      const log = store instanceof PostgresJobStore ? new PostgresActionLog(store.session) : undefined;
+      return new Operator({ scheduler, recurring, buckets, events, redact, log });
+    },
+  );
 }

@@ -11,6 +11,7 @@ import {
 import { DiscoveryModule, ModulesContainer } from '@nestjs/core';
 import { RatchetEvents } from '../observability/ratchet-events.js';
 import { RatchetMonitor } from '../observability/ratchet-monitor.js';
+import { Operator } from '../operator/operator.js';
 import { JobScheduler } from '../scheduler/job-scheduler.js';
 import { RatchetBuckets } from '../scheduler/ratchet-buckets.js';
 import { RecurringScheduler } from '../scheduler/recurring/recurring-scheduler.js';
@@ -67,6 +68,7 @@ export class RatchetCoreModule {
         JobScheduler,
         RecurringScheduler,
         RatchetBuckets,
+        Operator,
         RatchetEvents,
         RatchetMonitor,
         RatchetRuntime,

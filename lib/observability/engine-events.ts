@@ -7,6 +7,7 @@ import {
   type JobEnqueuedEvent,
   type JobUnsavedEvent,
   type LaneBlockedEvent,
+  type OperatorActedEvent,
   type ScheduleFiredEvent,
   type ScheduleMissedEvent,
   type ScheduleSkippedEvent,
@@ -147,6 +148,7 @@ export interface EngineEventMap {
   };
   /** Handlers that do not end hold every slot that a lane with due jobs may use. */
   lane_blocked: LaneBlockedEvent;
+  operator_acted: OperatorActedEvent;
   /** Claims pass over due jobs that this node has no handler for. */
   passed_over: { readonly lane: string; readonly names: readonly string[]; readonly jobs: number };
   /** A look at the schedules that are due, and what came of it. `held`: another node does it. */

@@ -35,6 +35,8 @@ export interface RatchetEventMap {
   'fallback.opened': FallbackEvent;
   /** That bucket is needed no more: a live node serves its jobs again, or none is left. */
   'fallback.retired': FallbackEvent;
+  /** A person acted through the dashboard of this process. */
+  'operator.acted': OperatorActedEvent;
 }
 
 /** The name of an event of {@link RatchetEvents}. */
@@ -75,6 +77,17 @@ export interface FallbackEvent {
   /** Its id. */
   readonly bucket: string;
   readonly lane: string;
+}
+
+/** Who did what by hand. */
+export interface OperatorActedEvent {
+  /** As the dashboard's guard named them; on the command line, the user of the system and of the database. */
+  readonly actor: string;
+  readonly via: 'cli' | 'dashboard';
+  /** `cancel`, `redrive`, `pause_lane`, `drain_node`, … */
+  readonly kind: string;
+  /** What came of it. */
+  readonly sentence: string;
 }
 
 /** Which job. */

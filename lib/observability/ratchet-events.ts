@@ -194,6 +194,7 @@ export const BRIDGES: { readonly [N in RatchetEventName]: Bridge<N> } = {
   'schedule.skipped': (engine, tell) => engine.on('schedule_skipped', tell),
   'fallback.opened': (engine, tell) => onFallback(engine, 'opened', tell),
   'fallback.retired': (engine, tell) => onFallback(engine, 'retired', tell),
+  'operator.acted': (engine, tell) => engine.on('operator_acted', tell),
 };
 
 function onFallback(

@@ -7,6 +7,7 @@ import { type Duration } from '../input/values.js';
 import { type Backoff } from '../jobs/backoff.js';
 import { type WithRetry } from '../jobs/retry-option.js';
 import { type JobPriority } from '../jobs/priority.js';
+import { type Redact } from '../logging/redact-secrets.js';
 
 /** Settings of one lane on this node. */
 export interface LaneOptions {
@@ -243,6 +244,13 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
         guards?: boolean | undefined;
       }
     | undefined;
+  /**
+   * What the dashboard and the command line show of payloads, results, progress, metadata, errors and logs. It changes nothing
+   * that is stored, or that `find` and `get` return.
+   *
+   * @defaultValue `redactSecrets`
+   */
+  redact?: Redact | undefined;
   /** Recurring schedules. */
   recurring?:
     | {

@@ -10,6 +10,7 @@ import { zoneName } from '../input/zone-name.js';
 import { readBackoff } from '../jobs/backoff.js';
 import { JOB_LIMITS } from '../jobs/job-rules.js';
 import { readRetry } from '../jobs/retry-option.js';
+import { type Redact, redactSecrets } from '../logging/redact-secrets.js';
 import { type DatabaseChoice, readDatabase } from './database-choice.js';
 import { DEFAULTS } from './defaults.js';
 import { defaultBufferSize, readLanes } from './lanes.js';
@@ -31,6 +32,7 @@ export interface ResolvedOptions {
   readonly startup: { readonly onDatabaseDown: 'wait' | 'fail'; readonly timeoutMs: number };
   /** Which of the app's own stand before handlers. */
   readonly enhancers: EnhancerSettings;
+  readonly redact: Redact;
   /** Of schedules that do not say one. */
   readonly recurringTimeZone: string;
   /** `@Cron` methods are recurring schedules. */
@@ -126,6 +128,7 @@ function read(reader: OptionSection): ResolvedOptions {
     pool: reader.section('pool', (pool) => readPool(pool, worker !== false)),
     startup: reader.section('startup', readStartup),
     enhancers: reader.section('enhancers', readEnhancers),
+    redact: reader.get('redact', readRedact) ?? redactSecrets,
     recurringTimeZone: recurring.timeZone,
     adoptCron: reader.flag('adoptCron', DEFAULTS.adoptCron),
     transaction: reader.get('transaction', readTransaction),
@@ -246,6 +249,11 @@ function readEnhancers(enhancers: OptionSection): EnhancerSettings {
     interceptors: enhancers.flag('interceptors', DEFAULTS.enhancers.interceptors),
     guards: enhancers.flag('guards', DEFAULTS.enhancers.guards),
   };
+}
+
+function readRedact(input: Input): Redact {
+  if (typeof input.value === 'function') return input.value as Redact;
+  return input.refuse('a function that returns what people may see of a value');
 }
 
 function readRecurring(recurring: OptionSection): {

@@ -19,6 +19,7 @@ import { PORT_TOKENS, portProvider, type RatchetExtras, RESOLVED_OPTIONS } from 
 import {
   handlerParts,
   HANDLERS_INJECT,
+  operatorProvider,
   ratchetEvents,
   ratchetMonitor,
   recurringScheduler,
@@ -26,6 +27,7 @@ import {
 import { EngineEvents } from '../observability/engine-events.js';
 import { RatchetEvents } from '../observability/ratchet-events.js';
 import { RatchetMonitor } from '../observability/ratchet-monitor.js';
+import { Operator } from '../operator/operator.js';
 import { type RatchetSettings } from '../options/options.js';
 import { type ResolvedOptions, resolveOptions } from '../options/resolve-options.js';
 import { SchedulerChildIntake } from '../scheduler/child-intake.js';
@@ -93,6 +95,7 @@ export class RatchetTestingModule {
         JobScheduler,
         RecurringScheduler,
         RatchetBuckets,
+        Operator,
         RatchetEvents,
         RatchetMonitor,
         RatchetRuntime,
@@ -165,6 +168,7 @@ function providers(options: RatchetTestingOptions): Provider[] {
     },
     { provide: ClusterCoordinator, useClass: NoCoordinator },
     { provide: StartupCoordinator, useClass: LoneStartupCoordinator },
+    operatorProvider(),
     { provide: NodeIdentityProvider, useFactory: () => new DefaultNodeIdentity(LIST_NODE) },
     portProvider({ retryPolicy: options.retryPolicy }, 'retryPolicy', {
       useFactory: () => new DefaultRetryPolicy(),

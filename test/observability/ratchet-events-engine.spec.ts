@@ -21,6 +21,7 @@ interface Told {
     readonly jobId?: string;
     readonly claimSeq?: string;
     readonly scheduleId?: string;
+    readonly actor?: string;
     readonly lane?: string;
   };
 }

@@ -2,6 +2,7 @@ import { type Migration } from './migration.js';
 
 /** What this step makes. Each has a primary key, which is its replica identity, and none has a sequence. */
 const NEW_TABLES = [
+  'operator_action', // who did what
   'tally', // statistics
 ];
 
@@ -11,6 +12,17 @@ export const operations: Migration = {
   name: 'operations',
   oldestNode: 3,
   sql: `
+-- What people did from the command line or the dashboard.
+create table $schema$.operator_action (
+  at timestamptz not null,
+  id uuid not null,
+  actor text not null,
+  via text not null,
+  kind text not null,
+  sentence text not null,
+  primary key (at, id)
+);
+
 -- What happened in a lane ('': in all) in the step that begins at "at". A ring: a later step takes over the slot of an old one.
 create table $schema$.tally (
   lane text not null,

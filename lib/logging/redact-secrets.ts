@@ -1,0 +1,167 @@
+/**
+ * The `redact` hook and its default. The default reads what users wrote, so its time must be linear: every pattern begins at a
+ * fixed text or at the start of a word, and none reads on without bound where another match may begin.
+ */
+
+/** What a {@link Redact} hook is told of a value. */
+export interface RedactContext {
+  /** `error`, `log` and `sentence` (of explanations and findings, which quote errors and queries) are strings. */
+  readonly field: 'payload' | 'result' | 'progress' | 'metadata' | 'error' | 'log' | 'sentence';
+  /** Of the job's definition, where the value belongs to a job. */
+  readonly name?: string | undefined;
+}
+
+/** Returns what people may see of a value. It must be synchronous; if it throws, they see nothing of that value. */
+export type Redact = (value: unknown, context: RedactContext) => unknown;
+
+export const REDACTED = '[redacted]';
+
+/** What lies deeper is hidden unread. */
+const MAX_DEPTH = 64;
+
+/**
+ * A copy of a JSON value with `[redacted]` in place of what looks secret: values of keys like `password`, `api_key` or
+ * `X-Auth-Token`, and in strings bearer tokens, JWTs, private keys, passwords in URLs, and such keys in query strings or JSON.
+ *
+ * @example
+ * redact: (value, { name, field }) => (name === 'payroll.run' && field === 'payload' ? '[private]' : redactSecrets(value))
+ */
+export function redactSecrets(value: string): string;
+export function redactSecrets(value: unknown): unknown;
+export function redactSecrets(value: unknown): unknown {
+  return redactValue(value, new Set());
+}
+
+/** @param above - the objects that hold the value. */
+function redactValue(value: unknown, above: Set<object>): unknown {
+  if (typeof value === 'string') return redactJson(value, above) ?? redactText(value);
+  if (typeof value !== 'object' || value === null) return value;
+  if (above.size >= MAX_DEPTH || above.has(value)) return REDACTED;
+  above.add(value);
+  const copy = Array.isArray(value) ? redactList(value, above) : redactObject(value, above);
+  above.delete(value);
+  return copy;
+}
+
+/** Headers come as pairs, and the arguments of a program as `['--password', '…']`. */
+function redactList(list: readonly unknown[], above: Set<object>): unknown[] {
+  return list.map((item, index) => {
+    const before = list[index - 1];
+    const isNamed = isSecretName(before) && (list.length === 2 || before.startsWith('-'));
+    return isNamed ? REDACTED : redactValue(item, above);
+  });
+}
+
+function redactObject(object: object, above: Set<object>): unknown {
+  const { toJSON, name, key, Name, Key } = object as Record<string, unknown>;
+  if (typeof toJSON === 'function') return redactValue(toJSON.call(object), above);
+  // As in `{ name: 'DB_PASSWORD', value: '…' }`.
+  const namesSecret = [name, key, Name, Key].some(isSecretName);
+  return Object.fromEntries(
+    Object.entries(object).map(([field, value]: [string, unknown]) => {
+      const isSecret = isSecretKey(field) || (namesSecret && field.toLowerCase() === 'value');
+      // That a password is missing is often the very fault, and `maxTokens` is a count.
+      const isHarmless = !value || value === true || (typeof value === 'number' && /tokens$/i.test(field));
+      return [redactText(field), isSecret && !isHarmless ? REDACTED : redactValue(value, above)];
+    }),
+  );
+}
+
+/** `undefined` unless the text is JSON with a secret in it. */
+function redactJson(text: string, above: Set<object>): string | undefined {
+  if (!/^\s*[[{]/.test(text) || !text.includes('"')) return undefined;
+  try {
+    const redacted = JSON.stringify(redactValue(JSON.parse(text), above));
+    return redacted.includes(REDACTED) ? redacted : undefined;
+  } catch {
+    return undefined;
+  }
+}
+
+const SECRET_ANYWHERE =
+  /passw(?:or)?[dt]|passphrase|passcode|secret(?!ar)|credential|authori[sz]ation|cookie|(?:api|private|access|account|signing|encryption|master|license|auth|session|ssh)key|connectionstring|cardnumber|creditcard/;
+const SECRET_AT_END =
+  /(?:token(?:s|value|hash)?|signature|sess(?:ion)?id|authheader|(?:otp|auth|recovery)codes?)$/;
+/** Too short to look for inside other words: `compass`, `author`. */
+const SECRET_LAST_WORD = /(?:^| )(?:pass|pwd?|auth|bearer|jwt|t?otp|pin|cv[vc]|ssn|sig|hmac|dsn)$/;
+
+function isSecretKey(key: string): boolean {
+  const words = key
+    .replace(/([a-z])([A-Z])/g, '$1 $2')
+    .toLowerCase()
+    .replace(/[^a-z]+/g, ' ')
+    .trim();
+  const letters = words.replaceAll(' ', '');
+  return SECRET_ANYWHERE.test(letters) || SECRET_AT_END.test(letters) || SECRET_LAST_WORD.test(words);
+}
+
+function isSecretName(value: unknown): value is string {
+  return typeof value === 'string' && /^[\w.-]{1,64}$/.test(value) && isSecretKey(value);
+}
+
+/** Secrets that are known by their form. The first group stays. */
+const SECRET_FORMS = [
+  /()-----BEGIN [A-Z ]{0,20}PRIVATE KEY[^]*?(?:-----END [A-Z ]{1,40}-----|$)/g,
+  // The password of a URL, also with a bare `@` or `/` in it; then a token in place of its user.
+  /(:\/\/[^\s:/?#"[]*:)(?:[^\s/"]+|(?!\d+[/?#])[^\s@"]{1,200})(?=@)/g,
+  /(:\/\/)[\w-]{20}[\w-]*(?=@)/g,
+  /([?&](?:key|code)=)[^\s&#"'\\]+/gi,
+  /(hooks\.slack\.com\/services\/|discord\.com\/api\/webhooks\/|api\.telegram\.org\/bot)[\w/:-]+/g,
+  /(\bbearer +)(?!tokens?(?:\s|$))[\w.~+/=-]+/gi,
+  /(\bBasic )(?![A-Z]?[a-z]+\b)[A-Za-z\d+/]{8}[A-Za-z\d+/=]*/g,
+  /()(?<![\w-])eyJ[\w-]+\.[\w-]*\.[\w.-]*/g,
+  /()(?<![\w-])(?:[sr]k_(?:live|test)_|sk-|whsec_|gh[pousr]_|github_pat_|glpat-|xox[a-z]-|A[KS]IA|AIza)[\w-]{12}[\w-]*/g,
+  // SQL, XML, and the flags of a command.
+  /(\bpassword +E?')[^']*(?:''[^']*){0,20}/gi,
+  /(<[\w:]{0,30}(?:password|secret|token|apikey)>)[^<]+/gi,
+  /(--[a-z-]{0,30}(?:password|secret|token|api-key) +)\S+/gi,
+];
+
+/** In a stack, a colon also follows the class of the error and the names of files. */
+const NO_KEY = /(?:Error|Exception|\.[cm]?[jt]sx?)$/;
+
+function redactText(given: string): string {
+  const text = SECRET_FORMS.reduce((rest, form) => rest.replace(form, `$1${REDACTED}`), given);
+  const keys = /(?<![\w.-])([\w.-]+)(?:\\{0,7}["'])?\]? {0,8}(?:=>|[:=])[ \t]*/g;
+  let redacted = '';
+  let copied = 0;
+  for (let match = keys.exec(text); match; match = keys.exec(text)) {
+    const [, key = ''] = match;
+    if (!isSecretKey(key) || NO_KEY.test(key)) continue;
+    const [from, until] = valueAt(text, keys.lastIndex, key);
+    if (from === until) continue;
+    redacted += text.slice(copied, from) + REDACTED;
+    copied = keys.lastIndex = until;
+  }
+  return redacted + text.slice(copied);
+}
+
+/** Where the value of a key begins and ends, without its quotes. One that was cut off ends with the text. */
+function valueAt(text: string, start: number, key: string): [from: number, until: number] {
+  const [quote] = /^\\*["'`]/.exec(text.slice(start, start + 8)) ?? [];
+  if (quote) {
+    const from = start + quote.length;
+    let until = text.indexOf(quote, from);
+    while (until > from && text[until - 1] === '\\') until = text.indexOf(quote, until + 1);
+    return [from, until < 0 ? text.length : until];
+  }
+  if (text[start] === '{' || text[start] === '[') return [start, endOfBrackets(text, start)];
+  // The value of these headers has several words.
+  const end = /(?:authorization|cookie)$/i.test(key) ? /[\r\n]/g : /[\s&"]|[,;](?:\s|")/g;
+  end.lastIndex = start;
+  return [start, end.exec(text)?.index ?? text.length];
+}
+
+function endOfBrackets(text: string, start: number): number {
+  let open = 0;
+  let isQuoted = false;
+  for (let at = start; at < text.length; at += 1) {
+    const character = text.charAt(at);
+    if (character === '\\') at += 1;
+    else if (character === '"') isQuoted = !isQuoted;
+    else if (!isQuoted && '{['.includes(character)) open += 1;
+    else if (!isQuoted && '}]'.includes(character)) open -= 1;
+    if (open === 0) return at + 1;
+  }
+  return text.length;
+}

@@ -1,0 +1,190 @@
+/** Each action as a call of the public services, with the sentences that say what it would do and what it did. */
+import { JobNotFoundError } from '../errors/control-errors.js';
+import { counted, showValue } from '../errors/wording.js';
+import {
+  type BulkOutcome,
+  type BulkPreview,
+  type JobFilter,
+  type MaybePreviewOptions,
+  type TimeWindow,
+} from '../jobs/job-filter.js';
+import { type JobScheduler } from '../scheduler/job-scheduler.js';
+import { type RatchetBuckets } from '../scheduler/ratchet-buckets.js';
+import { type RecurringScheduler } from '../scheduler/recurring/recurring-scheduler.js';
+import { type Action, type ActionOutcome, type BulkAction, type JobActionKind } from './action.js';
+
+export interface Services {
+  readonly scheduler: JobScheduler;
+  readonly recurring: RecurringScheduler;
+  readonly buckets: RatchetBuckets;
+}
+
+interface Wording {
+  readonly verb: string;
+  readonly past: string;
+  readonly thing: string;
+  /** What follows from it, where the verb does not say. */
+  readonly effect?: string;
+}
+
+const WORDING: Readonly<Record<Action['kind'], Wording>> = {
+  cancel: { verb: 'cancel', past: 'Canceled', thing: 'job' },
+  redrive: { verb: 'redrive', past: 'Redrove', thing: 'job' },
+  pause: { verb: 'pause', past: 'Paused', thing: 'job' },
+  resume: { verb: 'resume', past: 'Resumed', thing: 'job' },
+  run_now: { verb: 'bring forward', past: 'Brought forward', thing: 'job', effect: 'due now' },
+  pause_lane: {
+    verb: 'pause',
+    past: 'Paused',
+    thing: 'lane',
+    effect: 'none of its jobs starts until it is resumed',
+  },
+  resume_lane: { verb: 'resume', past: 'Resumed', thing: 'lane' },
+  drain_lane: {
+    verb: 'drain',
+    past: 'Draining',
+    thing: 'lane',
+    effect: 'running jobs finish, and no other starts until it is resumed',
+  },
+  drain_node: {
+    verb: 'drain',
+    past: 'Draining',
+    thing: 'node',
+    effect: 'running jobs finish, and it takes no other until it is resumed or restarted',
+  },
+  undrain_node: { verb: 'resume', past: 'Resumed', thing: 'node' },
+  drain_bucket: {
+    verb: 'drain',
+    past: 'Draining',
+    thing: 'bucket',
+    effect: 'running jobs finish, and its node opens a new one',
+  },
+  pause_schedule: {
+    verb: 'pause',
+    past: 'Paused',
+    thing: 'schedule',
+    effect: 'it makes no job until it is resumed',
+  },
+  resume_schedule: { verb: 'resume', past: 'Resumed', thing: 'schedule' },
+  run_schedule: { verb: 'trigger', past: 'Triggered', thing: 'schedule' },
+};
+
+const NOW = { delay: 0 } as const;
+/** Of a list in a filter, a sentence names so many. */
+const MOST_NAMED = 5;
+
+export async function previewOf(services: Services, action: Action): Promise<ActionOutcome> {
+  const would = `Would ${WORDING[action.kind].verb}`;
+  if (!('filter' in action)) return { sentence: sentenceOf(would, action) };
+  const { matched } = await onMany(services, action, { preview: true });
+  return { sentence: sentenceOf(would, action, matched), matched };
+}
+
+/** @param signal - ends an action on many jobs between two of its steps. */
+export async function perform(
+  services: Services,
+  action: Action,
+  signal?: AbortSignal,
+): Promise<ActionOutcome> {
+  if ('filter' in action) {
+    const { matched, changed, aborted } = (await onMany(services, action, { signal })) as BulkOutcome;
+    const why = action.kind === 'redrive' ? 'a live job holds the business key' : 'changed meanwhile';
+    const left = matched > changed ? ` Left out ${counted(matched - changed, 'job')}: ${why}.` : '';
+    return {
+      sentence: (aborted ? interrupted(action, changed) : done(action, changed)) + left,
+      matched,
+      changed,
+    };
+  }
+  const answer = await onOne(services, action);
+  if (answer === true) return { sentence: done(action), changed: 1 };
+  const { verb } = WORDING[action.kind];
+  return { sentence: `Nothing to ${verb}: ${targetOf(action)} ${answer}.`, changed: 0 };
+}
+
+/** The sentence of an action on many jobs that did not come to its end. */
+export function interrupted(action: Action, changed: number): string {
+  return `${done(action, changed)} It was interrupted; the same action goes on with the rest.`;
+}
+
+function onMany(
+  { scheduler }: Services,
+  { kind, filter }: BulkAction,
+  options: MaybePreviewOptions,
+): Promise<BulkOutcome | BulkPreview> {
+  return kind === 'run_now' ? scheduler.reschedule(filter, NOW, options) : scheduler[kind](filter, options);
+}
+
+/** @returns true, or why nothing was changed. */
+async function onOne(
+  { scheduler, buckets, recurring }: Services,
+  action: Exclude<Action, BulkAction>,
+): Promise<true | string> {
+  switch (action.kind) {
+    case 'pause_lane':
+      return (await buckets.pauseLane(action.lane)) || 'is paused already';
+    case 'resume_lane':
+      return (await buckets.resumeLane(action.lane)) || 'is not paused';
+    case 'drain_lane':
+      await buckets.drainLane(action.lane);
+      return true;
+    case 'drain_node':
+      await buckets.drainNode(action.id);
+      return true;
+    case 'undrain_node':
+      return (await buckets.undrainNode(action.id)) || 'is not drained';
+    case 'drain_bucket':
+      return (await buckets.drainBucket(action.id)) || 'is on its way out already';
+    case 'pause_schedule':
+      return (await recurring.pause(action.id)) || 'is paused already';
+    case 'resume_schedule':
+      return (await recurring.resume(action.id)) || 'is not paused';
+    case 'run_schedule': {
+      const { outcome, heldBy } = await recurring.trigger(action.id);
+      if (heldBy) return `needs the business key that job ${heldBy} holds`;
+      return outcome !== 'skipped' || 'has a job that has not ended';
+    }
+    default:
+      return onJob(scheduler, action.kind, action.id);
+  }
+}
+
+async function onJob(scheduler: JobScheduler, kind: JobActionKind, id: string): Promise<true | string> {
+  const answer: unknown = await (kind === 'run_now' ? scheduler.reschedule(id, NOW) : scheduler[kind](id));
+  if (answer !== false) return true;
+  const job = await scheduler.get(id);
+  if (!job) throw new JobNotFoundError(id);
+  return `has the status ${job.status}`;
+}
+
+function done(action: Action, jobs?: number): string {
+  return sentenceOf(WORDING[action.kind].past, action, jobs);
+}
+
+function sentenceOf(verb: string, action: Action, jobs?: number): string {
+  const { effect } = WORDING[action.kind];
+  return `${verb} ${targetOf(action, jobs)}${effect ? `: ${effect}` : ''}.`;
+}
+
+function targetOf(action: Action, jobs = 0): string {
+  if ('filter' in action) return `${counted(jobs, 'job')} (${conditionsOf(action.filter)})`;
+  const { thing } = WORDING[action.kind];
+  const name = 'lane' in action ? action.lane : action.id;
+  return `${thing} ${thing === 'job' ? name : showValue(name)}`;
+}
+
+function conditionsOf({ created, scheduled, ended, ...lists }: JobFilter): string {
+  const named = Object.entries(lists).map(([key, value]) => {
+    const values = [value].flat();
+    const shown = values.slice(0, MOST_NAMED).map((one) => showValue(one));
+    if (values.length > MOST_NAMED) shown.push(`${values.length - MOST_NAMED} more`);
+    return `${key} ${shown.join(key === 'tag' ? ' and ' : ' or ')}`;
+  });
+  const times = Object.entries<TimeWindow | undefined>({ created, scheduled, ended }).flatMap(
+    ([key, window]) =>
+      (['from', 'until'] as const).flatMap((end) =>
+        window?.[end] ? `${key} ${end} ${window[end].toISOString()}` : [],
+      ),
+  );
+  return [...named, ...times].join(', ');
+}

@@ -1,0 +1,106 @@
+/** Reads a filter of jobs as people type it, in flags or a query string. What is empty is refused: left out, it would mean more jobs. */
+import { defined } from '../collections/defined.js';
+import { InvalidJobFilterError } from '../errors/control-errors.js';
+import { accept, type Input, type InputRule, readInput } from '../input/reader.js';
+import { durationMs } from '../input/values.js';
+import { type JobFilter, type TimeWindow } from '../jobs/job-filter.js';
+import { LIVE_STATUSES, TERMINAL_STATUSES } from '../jobs/job-status.js';
+import { JOB_PRIORITIES } from '../jobs/priority.js';
+import { readFilter } from '../scheduler/job-arguments.js';
+
+const SYNONYMS = new Map([
+  ['cancelled', 'canceled'],
+  ['dead', 'failed'],
+  ['completed', 'succeeded'],
+  ['waiting', 'pending'],
+]);
+
+const RULES = {
+  id: listOf(readTyped, /[\s,]+/),
+  status: listOf(wordOf([...LIVE_STATUSES, ...TERMINAL_STATUSES]), /[\s,]+/),
+  name: listOf(readTyped),
+  lane: listOf(readTyped),
+  priority: listOf(wordOf(JOB_PRIORITIES), /[\s,]+/),
+  tag: listOf(readTyped),
+  businessKey: accept.oneOrMore(readTyped),
+  parentId: single(readTyped),
+  errorGroup: single((input) => readTyped(input).toLowerCase()),
+  createdFrom: single(readTime),
+  createdUntil: single(readTime),
+  scheduledFrom: single(readTime),
+  scheduledUntil: single(readTime),
+  endedFrom: single(readTime),
+  endedUntil: single(readTime),
+};
+
+export type FilterKey = keyof typeof RULES;
+
+/**
+ * @param given - a text, or a list of texts, for some of the {@link FilterKey}s.
+ * @throws InvalidJobFilterError
+ */
+export function readFilterText(given: unknown): JobFilter {
+  const { createdFrom, createdUntil, scheduledFrom, scheduledUntil, endedFrom, endedUntil, ...same } =
+    readInput(
+      given,
+      'filter',
+      (...fault) => new InvalidJobFilterError('filter', ...fault),
+      (input) => input.fields(RULES, { refuseUndefined: 'all keys' }),
+    );
+  const filter = defined({
+    ...same,
+    created: windowOf(createdFrom, createdUntil),
+    scheduled: windowOf(scheduledFrom, scheduledUntil),
+    ended: windowOf(endedFrom, endedUntil),
+  });
+  readFilter('filter', filter);
+  return filter;
+}
+
+function windowOf(from: Date | undefined, until: Date | undefined): TimeWindow | undefined {
+  return from || until ? defined({ from, until }) : undefined;
+}
+
+function readTyped(input: Input): string {
+  return (typeof input.value === 'string' && input.value.trim()) || input.refuse('a text that is not empty');
+}
+
+function wordOf<const T extends string>(words: readonly T[]): InputRule<T> {
+  return (input) => {
+    const word = readTyped(input).toLowerCase();
+    return accept.oneOf(words)(input.with(SYNONYMS.get(word) ?? word));
+  };
+}
+
+/** Given several times, or separated by commas; `\,` is a comma within a value. */
+function listOf<T>(rule: InputRule<T>, separator = /(?<!\\),/): InputRule<readonly T[]> {
+  const split = (input: Input): T[] =>
+    readTyped(input)
+      .split(separator)
+      .map((part) => rule(input.with(part.replaceAll('\\,', ','))));
+  return (input) => accept.oneOrMore(split)(input).flat();
+}
+
+function single<T>(rule: InputRule<T>): InputRule<T> {
+  return (input) => {
+    const [first, second] = accept.oneOrMore(rule)(input);
+    return first !== undefined && second === undefined ? first : input.refuse('one value');
+  };
+}
+
+const TIME =
+  /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d(?::\d\d(?:\.\d+)?)?) ?(?:Z|UTC|([+-]\d\d)(?::?(\d\d))?)?)?$/i;
+
+/** ISO 8601 or as psql prints it, in UTC unless it says otherwise; or how long ago. */
+function readTime(input: Input): Date {
+  const text = readTyped(input);
+  const agoMs = durationMs(text.toLowerCase().replace(/\s|ago$/g, ''));
+  if (agoMs !== undefined) return new Date(Math.max(0, Date.now() - agoMs));
+  const [, day = '', time = '00:00', hours = '+00', minutes = '00'] = TIME.exec(text) ?? [];
+  const date = new Date(`${day}T${time}${hours}:${minutes}`);
+  // JavaScript takes 30 February for a day in March.
+  const isReal = day !== '' && date.getTime() >= 0 && new Date(day).toISOString().startsWith(day);
+  return isReal
+    ? date
+    : input.refuse('a time like 2026-11-30 or 2026-11-30T14:00+01:00, or how long ago: 30m, 2h, 7d');
+}

@@ -1,0 +1,13 @@
+/** The port that keeps what people did by hand, from the command line or the dashboard. */
+import { type OperatorActedEvent } from '../observability/ratchet-event-map.js';
+
+/** One act, with the time of the store. */
+export interface LoggedAction extends OperatorActedEvent {
+  readonly at: Date;
+}
+
+export interface ActionLog {
+  record(act: OperatorActedEvent): Promise<void>;
+  /** Newest first. */
+  latest(limit: number): Promise<readonly LoggedAction[]>;
+}
