@@ -14,6 +14,7 @@ const layers = [
   ['handlers', 'maintenance'],
   ['worker'],
   ['scheduler'],
+  ['statistics'],
   ['operator'],
   ['module'],
   ['testing', 'health', 'class-validator'],

@@ -213,3 +213,14 @@ export { StoreError, type StoreFaultKind } from './store/store-fault.js';
 export { migrationSql } from './postgres/migrations/migration-sql.js';
 
 export * from './errors/index.js';
+
+// Figures of the whole cluster.
+export type { JobAction } from './jobs/job-status.js';
+export {
+  type BacklogInfo,
+  RatchetStatistics,
+  type SearchPage,
+  type Series,
+  type SeriesOptions,
+} from './statistics/ratchet-statistics.js';
+export type { DeadLetterGroup, DeadLetterSummary, JobCount, SeriesPoint } from './store/statistics-store.js';

@@ -35,6 +35,8 @@ export interface JobFilter {
   readonly businessKey?: OneOrMore<string> | undefined;
   /** The job whose handler enqueued it by `ctx.enqueue`. */
   readonly parentId?: string | undefined;
+  /** The failed jobs of a group of `RatchetStatistics.deadLetter()`. */
+  readonly errorGroup?: OneOrMore<string> | undefined;
   /** When it was enqueued. */
   readonly created?: TimeWindow | undefined;
   /** When it is, or was, due. */

@@ -40,6 +40,7 @@ import { PostgresBucketStore } from '../postgres/postgres-bucket-store.js';
 import { PostgresJobStore } from '../postgres/postgres-job-store.js';
 import { PostgresLockStore } from '../postgres/postgres-lock-store.js';
 import { PostgresScheduleStore } from '../postgres/postgres-schedule-store.js';
+import { PostgresStatisticsStore } from '../postgres/postgres-statistics-store.js';
 import { INLINE_PAYLOAD_BYTES, maxConnections } from '../postgres/sql.js';
 import { SchedulerChildIntake } from '../scheduler/child-intake.js';
 import { JobMaker } from '../scheduler/job-maker.js';
@@ -47,11 +48,14 @@ import { JobScheduler } from '../scheduler/job-scheduler.js';
 import { RatchetBuckets } from '../scheduler/ratchet-buckets.js';
 import { RecurringScheduler } from '../scheduler/recurring/recurring-scheduler.js';
 import { ResultWaiter } from '../scheduler/results/result-waiter.js';
+import { NodeTally } from '../statistics/node-tally.js';
+import { RatchetStatistics } from '../statistics/ratchet-statistics.js';
 import { BucketStore } from '../store/bucket-store.js';
 import { JobStore, type NodeView } from '../store/job-store.js';
 import { LockStore } from '../store/lock-store.js';
-import { MissingBucketStore, MissingScheduleStore } from '../store/missing-stores.js';
+import { MissingBucketStore, MissingScheduleStore, MissingStatisticsStore } from '../store/missing-stores.js';
 import { ScheduleStore } from '../store/schedule-store.js';
+import { StatisticsStore } from '../store/statistics-store.js';
 import { Clock, realTime, SystemClock } from '../timing/clock.js';
 import { Executor } from '../worker/execution/execution.js';
 import { HandlerTransactions } from '../worker/execution/handler-transactions.js';
@@ -85,6 +89,7 @@ export function engineProviders(ports: RatchetPorts, core: unknown): Provider[] 
     ...eventProviders(),
     made(HandlerRegistry, [...HANDLERS_INJECT], discoveredHandlers),
     ...enqueueProviders(),
+    ...statisticsProviders(),
     ...workerProviders(ports),
     operatorProvider(),
   ];
@@ -373,6 +378,21 @@ export function recurringScheduler(
   });
 }
 
+/** Figures of the cluster, and this node's share in them. Both go by real time, as the database does. */
+function statisticsProviders(): Provider[] {
+  return [
+    made(StatisticsStore, [OPEN_STORE], (store: JobStore) =>
+      store instanceof PostgresJobStore
+        ? new PostgresStatisticsStore(store.session)
+        : new MissingStatisticsStore(),
+    ),
+    made(RatchetStatistics, [StatisticsStore], (store) => new RatchetStatistics(store, realTime)),
+    made(NodeTally, [StatisticsStore, EngineEvents], (store, events) =>
+      store instanceof PostgresStatisticsStore ? new NodeTally(store, realTime, events) : null,
+    ),
+  ];
+}
+
 /** What runs jobs, and what reports on it. The runtime starts and stops everything else. */
 function workerProviders(ports: RatchetPorts): Provider[] {
   return [
@@ -476,6 +496,7 @@ function workerParts(ports: RatchetPorts): Provider {
       Clock,
       EngineEvents,
       DebugPoints,
+      NodeTally,
       Intake,
       ResultWaiter,
       HandlerTransactions,
@@ -497,6 +518,7 @@ function workerParts(ports: RatchetPorts): Provider {
       clock,
       events,
       debug,
+      tally: NodeTally | null,
       intake,
       results,
       transactions,
@@ -520,6 +542,7 @@ function workerParts(ports: RatchetPorts): Provider {
       clock,
       events,
       debug,
+      tally: tally ?? undefined,
       version: PACKAGE_VERSION,
       beater: () => beaterOf(store, clock, settings.heartbeat.stallMs),
       executor: () => new Executor({ settings, handlers, retryPolicy, clock, children, transactions }),
@@ -527,6 +550,7 @@ function workerParts(ports: RatchetPorts): Provider {
         results,
         transactions,
         intake,
+        ...(tally ? [tally] : []),
         ...(isMadeHere(ports.coordinator) ? [coordinator] : []),
         store,
         database,

@@ -15,6 +15,7 @@ import { Operator } from '../operator/operator.js';
 import { JobScheduler } from '../scheduler/job-scheduler.js';
 import { RatchetBuckets } from '../scheduler/ratchet-buckets.js';
 import { RecurringScheduler } from '../scheduler/recurring/recurring-scheduler.js';
+import { RatchetStatistics } from '../statistics/ratchet-statistics.js';
 import { AppBoot } from '../worker/node/app-boot.js';
 import { RatchetRuntime } from '../worker/runtime.js';
 import { PORT_TOKENS, type RatchetExtras } from './ports.js';
@@ -71,6 +72,7 @@ export class RatchetCoreModule {
         Operator,
         RatchetEvents,
         RatchetMonitor,
+        RatchetStatistics,
         RatchetRuntime,
         ...Object.values(PORT_TOKENS),
       ],

@@ -166,7 +166,7 @@ export class PostgresSession {
  * Whether a statement met a day of history that was dropped between its planning and its execution: it saw nothing and did
  * nothing, and sent again it is planned without that day. Of servers that let this happen: newer ones look again themselves.
  */
-function isStalePlan(error: unknown): boolean {
+export function isStalePlan(error: unknown): boolean {
   const { sourceCode, message } = error as { sourceCode?: unknown; message?: unknown };
   return (
     sourceCode === '42P01' || (sourceCode === 'XX000' && /could not open relation/.test(message as string))
@@ -215,7 +215,7 @@ export function ownTransaction<T>(
 }
 
 /** Sends a question the way that the texts are about to go: a caller inside a transaction may get no second connection. */
-type Ask = (statement: Statement, parameters: readonly unknown[]) => Promise<Row[]>;
+export type Ask = (statement: Statement, parameters: readonly unknown[]) => Promise<Row[]>;
 
 /** What a handler has to say: a settlement, a progress report (`value`), a late outcome. All but `error` are JSON text. */
 interface Said {

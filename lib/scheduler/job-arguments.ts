@@ -15,13 +15,14 @@ import {
 } from '../input/reader.js';
 import { isAbortSignal, isUuid } from '../input/values.js';
 import { FAILURE_SUFFIX } from '../jobs/define-job.js';
+import { isErrorGroup } from '../jobs/error-group.js';
 import { type JobDefinition } from '../jobs/job-definition.js';
 import { type JobFilter } from '../jobs/job-filter.js';
 import { JOB_LIMITS, JOB_RULES } from '../jobs/job-rules.js';
 import { ACTS_ON, type JobAction, LIVE_STATUSES, TERMINAL_STATUSES } from '../jobs/job-status.js';
 import { rankOf } from '../jobs/priority.js';
 import { RECURRING_SUFFIX } from '../jobs/recurrence.js';
-import { type JobQuery, type PageRequest, type TimeRange } from '../store/job-store.js';
+import { type JobQuery, type JobStore, type PageRequest, type TimeRange } from '../store/job-store.js';
 import { type AboutJob } from './results/lane-waits.js';
 
 const STATUSES = [...LIVE_STATUSES, ...TERMINAL_STATUSES] as const;
@@ -54,8 +55,28 @@ export function readActionFilter(call: string, action: JobAction, filter: unknow
         .at('ended', query.ended)
         .refuse(`nothing here: ${action} acts on live jobs, which have not ended`);
     }
+    if (query.errorGroups && !acted.includes('failed')) {
+      input
+        .at('errorGroup')
+        .refuse(`nothing here: ${action} acts on live jobs, which are not in the dead letter`);
+    }
     return query;
   });
+}
+
+/**
+ * A store that ignored a condition would act on more jobs than were meant.
+ *
+ * @throws InvalidJobFilterError
+ */
+export function knownTo(store: Pick<JobStore, 'features'>, call: string, query: JobQuery): JobQuery {
+  if (!query.errorGroups || store.features?.errorGroups) return query;
+  throw new InvalidJobFilterError(
+    call,
+    'errorGroup',
+    query.errorGroups,
+    'none: this jobStore does not group errors',
+  );
 }
 
 /** @param forAction - refuses `undefined` too: without that condition an action would hit more jobs than were meant. */
@@ -70,11 +91,12 @@ function queryOf(input: Input, forAction: boolean): JobQuery {
     tag: accept.oneOrMore(JOB_RULES.tag),
     businessKey: accept.oneOrMore(JOB_RULES.key),
     parentId: readId,
+    errorGroup: accept.oneOrMore(accept.when(isErrorGroup, 'the errorGroup of a group of the dead letter')),
     created: timeRange,
     scheduled: timeRange,
     ended: timeRange,
   } satisfies RulesFor<JobFilter>;
-  const { id, status, name, lane, priority, tag, businessKey, ...sameName } = input
+  const { id, status, name, lane, priority, tag, businessKey, errorGroup, ...sameName } = input
     .orEmpty()
     .fields(rules, forAction ? ALL_SET : {});
   return defined({
@@ -85,6 +107,7 @@ function queryOf(input: Input, forAction: boolean): JobQuery {
     priorities: priority?.map(rankOf),
     tags: tag,
     businessKeys: businessKey,
+    errorGroups: errorGroup?.map((group) => group.toLowerCase()),
     ...sameName,
   });
 }
@@ -185,7 +208,7 @@ export function readWhen(call: string, when: unknown): ReadWhen {
 }
 
 /** An argument whose keys are named with it: `options.limit`. */
-function readArgument<T>(call: string, path: string, value: unknown, rule: InputRule<T>): T {
+export function readArgument<T>(call: string, path: string, value: unknown, rule: InputRule<T>): T {
   return readInput(value, path, filterRefusal(call), rule, `${path}.`);
 }
 

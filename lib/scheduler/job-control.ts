@@ -21,10 +21,13 @@ import {
   type JobView,
 } from '../store/job-store.js';
 import { isLockTimeout } from '../store/store-fault.js';
-import { readActionFilter, readBulkOptions } from './job-arguments.js';
+import { knownTo, readActionFilter, readBulkOptions } from './job-arguments.js';
 
 export interface JobControlParts {
-  readonly store: Pick<JobStore, 'get' | 'cancel' | 'redrive' | 'holderOf' | 'control' | 'countControllable'>;
+  readonly store: Pick<
+    JobStore,
+    'get' | 'cancel' | 'redrive' | 'holderOf' | 'control' | 'countControllable' | 'features'
+  >;
   readonly messages: Pick<ClusterMessages, 'newWork' | 'signal'>;
   /** Told of what was canceled. */
   readonly events?: EngineEvents;
@@ -98,7 +101,7 @@ export class JobControl {
     filter: unknown,
     options: unknown,
   ): Promise<BulkOutcome | BulkPreview> {
-    const query = readActionFilter(call, action.kind, filter);
+    const query = knownTo(this.#parts.store, call, readActionFilter(call, action.kind, filter));
     const { preview, signal } = readBulkOptions(call, options);
     if (preview) return { matched: await this.#parts.store.countControllable(action.kind, query) };
     return await this.#changeAll(action, query, signal);

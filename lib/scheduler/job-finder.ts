@@ -3,7 +3,7 @@ import { defined } from '../collections/defined.js';
 import { type FindOptions, type JobFilter } from '../jobs/job-filter.js';
 import { type JobPriority, priorityOf } from '../jobs/priority.js';
 import { type FoundJobs, type JobQuery, type JobStore, type JobView } from '../store/job-store.js';
-import { cursorBehind, readFilter, readPage } from './job-arguments.js';
+import { cursorBehind, knownTo, readFilter, readPage } from './job-arguments.js';
 
 /** A job as it stands: live, finished, or in the dead letter. */
 export interface JobInfo extends Omit<JobView, 'priority'> {
@@ -26,14 +26,14 @@ export interface JobPage {
 /** Payloads come with the jobs, so a page that nobody asked for by its size is kept small. */
 const ITERATED_AT_A_TIME = 100;
 
-export type JobFinderStore = Pick<JobStore, 'find' | 'count'>;
+export type JobFinderStore = Pick<JobStore, 'find' | 'count' | 'features'>;
 
 /** Answers questions about many jobs. A page is a place in the order of ids, so jobs that move between the tables stay where they are. */
 export class JobFinder {
   constructor(private readonly store: JobFinderStore) {}
 
   async find(filter: JobFilter | undefined, options: FindOptions | undefined): Promise<JobPage> {
-    const query = readFilter('find', filter);
+    const query = this.#query('find', filter);
     const { limit, before } = readPage('find', options);
     const { jobs, more } = await this.#page(query, limit, before);
     const last = jobs.at(-1);
@@ -42,11 +42,15 @@ export class JobFinder {
 
   /** The filter is checked in the call, not at the first job. */
   all(filter: JobFilter | undefined): AsyncIterableIterator<JobInfo> {
-    return this.#each(readFilter('findAll', filter));
+    return this.#each(this.#query('findAll', filter));
   }
 
   async count(filter: JobFilter | undefined): Promise<number> {
-    return await this.store.count(readFilter('count', filter));
+    return await this.store.count(this.#query('count', filter));
+  }
+
+  #query(call: string, filter: JobFilter | undefined): JobQuery {
+    return knownTo(this.store, call, readFilter(call, filter));
   }
 
   async *#each(query: JobQuery): AsyncGenerator<JobInfo, undefined> {

@@ -79,6 +79,8 @@ export interface JobQuery {
   readonly tags?: readonly string[];
   readonly businessKeys?: readonly string[];
   readonly parentId?: string;
+  /** Only failed jobs have one. For stores with the feature of that name. */
+  readonly errorGroups?: readonly string[];
   /** Half-open: from ≤ time < until. A live job has not ended. */
   readonly created?: TimeRange;
   readonly scheduled?: TimeRange;

@@ -327,4 +327,6 @@ export interface JobStoreFeatures {
   readonly concurrentExchanges?: boolean;
   /** It knows `wantAhead` and `check`, and its rescue counts an execution for what was claimed ahead. Otherwise nothing is. */
   readonly claimAhead?: boolean;
+  /** It knows `errorGroups` of a query. Otherwise such a filter is refused. */
+  readonly errorGroups?: boolean;
 }

@@ -5,6 +5,7 @@
 import { InvalidOptionError } from '../errors/boot-errors.js';
 import { BucketStore } from './bucket-store.js';
 import { ScheduleStore } from './schedule-store.js';
+import { StatisticsStore } from './statistics-store.js';
 
 function missing(option: string, whoNeeds: string): () => Promise<never> {
   const problem = `is not given, and the one for PostgreSQL needs its jobStore; ${whoNeeds} a ${option} too`;
@@ -43,4 +44,18 @@ export class MissingScheduleStore extends ScheduleStore {
   override occurrences = noScheduleStore;
   override sweep = noScheduleStore;
   override forget = noScheduleStore;
+}
+
+function noStatistics(): Promise<never> {
+  const problem =
+    'is not the one for PostgreSQL, which RatchetStatistics needs; use find() and count() of JobScheduler';
+  return Promise.reject(new InvalidOptionError([{ option: 'jobStore', problem }]));
+}
+
+export class MissingStatisticsStore extends StatisticsStore {
+  override backlog = noStatistics;
+  override series = noStatistics;
+  override deadLetter = noStatistics;
+  override search = noStatistics;
+  override count = noStatistics;
 }

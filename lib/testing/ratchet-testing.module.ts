@@ -36,6 +36,7 @@ import { JobScheduler } from '../scheduler/job-scheduler.js';
 import { RatchetBuckets } from '../scheduler/ratchet-buckets.js';
 import { RecurringScheduler } from '../scheduler/recurring/recurring-scheduler.js';
 import { ResultWaiter } from '../scheduler/results/result-waiter.js';
+import { RatchetStatistics } from '../statistics/ratchet-statistics.js';
 import { BucketStore } from '../store/bucket-store.js';
 import { JobStore } from '../store/job-store.js';
 import { LockStore } from '../store/lock-store.js';
@@ -44,6 +45,7 @@ import { Clock } from '../timing/clock.js';
 import { RatchetRuntime } from '../worker/runtime.js';
 import { JobList } from './list/job-list.js';
 import { ListJobSource } from './list/list-job-source.js';
+import { ListStatistics } from './list/list-statistics.js';
 import { LIST_NODE } from './list/listed-job.js';
 import { ScheduleList } from './list/schedule-list.js';
 import { ManualRuntime, testResults } from './manual-runtime.js';
@@ -98,6 +100,7 @@ export class RatchetTestingModule {
         Operator,
         RatchetEvents,
         RatchetMonitor,
+        RatchetStatistics,
         RatchetRuntime,
         RatchetTester,
         ...Object.values(PORT_TOKENS),
@@ -232,6 +235,12 @@ function providers(options: RatchetTestingOptions): Provider[] {
       inject: [BucketStore, ClusterMessages, EngineEvents],
       useFactory: (store: BucketStore, messages: ClusterMessages, events: EngineEvents) =>
         new RatchetBuckets({ store, messages, events }),
+    },
+    {
+      provide: RatchetStatistics,
+      inject: [JobList, Clock],
+      useFactory: (list: JobList, clock: Clock) =>
+        new RatchetStatistics(new ListStatistics(list, clock), clock),
     },
     {
       provide: ChildIntake,

@@ -20,6 +20,13 @@ import { type LateOutcomes } from './late-outcomes.js';
 import { type AppBoot } from './node/app-boot.js';
 import { type NodeSlots, type Suspects } from './slots.js';
 
+/** Counts every execution. It is called directly, since events would cost each job two objects. */
+export interface ExecutionTally {
+  started(lane: string, waitedMs: number): void;
+  /** Once the outcome is durable. */
+  settled(lane: string, outcome: string, tookMs: number | undefined): void;
+}
+
 /** What {@link RatchetRuntime} is made of. The core module puts it together. */
 export interface WorkerParts {
   readonly settings: WorkerSettings;
@@ -45,6 +52,7 @@ export interface WorkerParts {
   readonly version: string;
   readonly events: EngineEvents;
   readonly debug: DebugPoints;
+  readonly tally?: ExecutionTally;
   /** Claims wait for its end. Default: one that `start()` ends. */
   readonly boot?: AppBoot;
   /** Handlers run on a client that the app closes in a hook of its own, so the drain must end before any of those. */

@@ -158,6 +158,7 @@ export class Recorder extends Loop {
     const { events, lateOutcomes } = this.#node;
     const { settlement, late } = outcome;
     bucket.outbox.remove(outcome);
+    this.#node.tally?.settled(outcome.job.lane, settlement.outcome, outcome.tookMs);
     tellSettled(events, outcome, settlement, bucket.ref);
     if (late) lateOutcomes.record(late);
     // No claim in flight can have seen it.

@@ -85,6 +85,7 @@ export class RunningJobs implements ExecutionListener {
     const execution = executor.prepare(job, this);
     this.#claims.set(execution, 'stands');
     this.slots.take();
+    this.node.tally?.started(job.lane, job.waitedMs + bufferedMs);
     if (Suspects.is(job)) suspects.began();
     tellStarted(events, job, job.waitedMs + bufferedMs, this.bucket);
     execution.run();
@@ -121,6 +122,7 @@ export class RunningJobs implements ExecutionListener {
     const tookMs = this.node.clock.monotonicMs() - beganMs;
     if (execution.commit === 'done') {
       this.#claims.set(execution, 'committed');
+      this.node.tally?.settled(job.lane, settlement.outcome, tookMs);
       tellSettled(this.node.events, { job, beganMs, tookMs }, settlement, this.bucket);
       if (settlement.delayMs !== undefined) this.listener.onDueIn(settlement.delayMs);
     } else if (this.#stands(execution)) {

@@ -7,6 +7,11 @@ import { type MakeStatement, type Row, storeClock } from '../sql.js';
 /** Lanes of live jobs that are looked at: nobody reads more. */
 const MOST_LANES = 10_000;
 
+/** Conditions on `j`, one for each index that holds jobs which wait. Each has the lane first. */
+export const PENDING = 'j.status = 0 and j.crashes < 2';
+export const SUSPECT = 'j.status = 0 and j.crashes >= 2';
+export const PAUSED = 'j.status = 2';
+
 /** `$1` offset, `$2` lane. A row comes back when it was not paused. */
 export const pauseLane: MakeStatement = (schema) => ({
   text: `
@@ -36,22 +41,26 @@ export const selectNodesThatDisable: MakeStatement = (schema) => ({
 });
 
 /**
- * All lanes, each as JSON text. Those of live jobs are found by hopping in the indexes of pending and paused ones, so that the cost
- * goes by the lanes, not by the jobs; what runs is in the lane of its bucket.
+ * The recursive CTE `waiting (lane)`: those with pending or paused jobs, and a null at the end. It hops in their indexes, so that the
+ * cost goes by the lanes, not by the jobs.
  */
-export const selectLanes: MakeStatement = (schema) => {
+export function waitingLanes(schema: string): string {
   const next = (after: string): string => {
     const first = (jobs: string): string =>
       `(select j.lane from ${schema}.job j where ${jobs} ${after} order by j.lane limit 1)`;
-    return `least(${['j.status = 0 and j.crashes < 2', 'j.status = 0 and j.crashes >= 2', 'j.status = 2'].map(first).join(', ')})`;
+    return `least(${[PENDING, SUSPECT, PAUSED].map(first).join(', ')})`;
   };
-  return {
-    text: `
-with recursive waiting as (
+  return `waiting as (
   select ${next('')} as lane, 1 as hops
   union all
   select ${next('and j.lane > w.lane')}, w.hops + 1 from waiting w where w.lane is not null and w.hops < ${String(MOST_LANES)}
-),
+)`;
+}
+
+/** All lanes, each as JSON text. What runs is in the lane of its bucket. */
+export const selectLanes: MakeStatement = (schema) => ({
+  text: `
+with recursive ${waitingLanes(schema)},
 names as (
   select lane as name from waiting where lane is not null
   union select unnest(lanes) from ${schema}.node
@@ -62,8 +71,7 @@ select json_build_object('name', n.name, 'pausedAt', l.paused_at, 'disabled', co
          'nodes', (select coalesce(json_agg(d.id order by d.id), '[]') from ${schema}.node d where n.name = any (d.lanes)),
          'buckets', (select count(*) from ${schema}.bucket b where b.lane = n.name))::text as row
   from names n left join ${schema}.lane l on l.name = n.name order by n.name`,
-  };
-};
+});
 
 export function decodeLane(row: Row): LaneView {
   const { pausedAt, ...lane } = JSON.parse(row['row'] as string) as Omit<LaneView, 'pausedAt'> & {
@@ -82,11 +90,6 @@ export async function agreeOnPriorities(session: PostgresSession): Promise<void>
 
 /** Jobs that one step moves at most. */
 export const MOVE_CHUNK = 1_000;
-
-/** Conditions on `j`, one for each index that holds jobs which wait. Each has the lane first. */
-const PENDING = 'j.status = 0 and j.crashes < 2';
-const SUSPECT = 'j.status = 0 and j.crashes >= 2';
-const PAUSED = 'j.status = 2';
 
 /**
  * `$1` from, `$2` to, `$3` priorities. Jobs that somebody holds are being claimed or changed: they are passed over. Due times, claims and all

@@ -37,7 +37,7 @@ const IF_RUNNING: Partial<Record<ControlAction['kind'], string>> = {
 };
 
 /** What the action acts on, besides the query: nothing that is so already. */
-function actedOn(kind: ControlAction['kind']): string {
+export function actedOn(kind: ControlAction['kind']): string {
   const statuses = LIVE_STATUSES.filter((status) => ACTS_ON[kind].includes(status));
   const isAnyRow = statuses.length === LIVE_STATUSES.length && !IF_RUNNING[kind];
   if (controlPlaceOf({ kind }) === 'dead' || isAnyRow) return 'true';

@@ -32,12 +32,13 @@ create table $schema$.tally (
   succeeded bigint not null,
   failed bigint not null,
   retried bigint not null,
-  -- The executions whose waits and durations are summed up.
+  -- How many waits, and how many durations, are in the sums.
+  started bigint not null,
   timed bigint not null,
   wait_ms float8 not null,
   max_wait_ms float8 not null,
   duration_ms float8 not null,
-  -- Due jobs at the last count within the step.
+  -- The most due jobs that were counted within the step.
   backlog bigint,
   primary key (lane, step_ms, slot)
 ) with (fillfactor = 70);

@@ -10,6 +10,7 @@ import { SHOWN } from '../job-columns.js';
 import { type PostgresSession } from '../session.js';
 import { columnsOf, storedWeight } from '../sql.js';
 import { decodeJob } from './by-id.js';
+import { errorGroup, groupedLine, headline } from './error-text.js';
 
 /** Where a job can be: each is a table with indexes of its own, so each is asked for itself. */
 export type JobPlace = 'live' | 'history' | 'dead';
@@ -17,7 +18,7 @@ export type JobPlace = 'live' | 'history' | 'dead';
 /** The short names of the tables in the texts of `query/`. */
 export const ALIASES: Readonly<Record<JobPlace, string>> = { live: 'j', history: 'h', dead: 'd' };
 
-const TABLES: Readonly<Record<JobPlace, string>> = {
+export const TABLES: Readonly<Record<JobPlace, string>> = {
   live: 'job',
   history: 'job_history',
   dead: 'dead_letter',
@@ -47,9 +48,10 @@ export class Parameters {
 }
 
 /** The tables in which the query can find something at all. */
-export function placesOf({ statuses, ended }: JobQuery): JobPlace[] {
+export function placesOf({ statuses, ended, errorGroups }: JobQuery): JobPlace[] {
   const asked = (some: readonly string[]): boolean =>
     statuses === undefined || statuses.some((status) => some.includes(status));
+  if (errorGroups) return asked(['failed']) ? ['dead'] : [];
   const places: JobPlace[] = [];
   if (!bounded(ended) && asked(LIVE_STATUSES)) places.push('live');
   if (asked(IN_HISTORY)) places.push('history');
@@ -96,6 +98,11 @@ export function conditionOn(place: JobPlace, query: JobQuery, parameters: Parame
   if (place === 'history' && query.created?.from) {
     conditions.push(`h.ended_at >= ${time(query.created.from, parameters)} - ${MARGIN}`);
   }
+  if (place === 'dead' && query.errorGroups) {
+    conditions.push(
+      `${errorGroup('d.name', groupedLine('d.error'))} = any (${parameters.add(query.errorGroups, 'text[]')})`,
+    );
+  }
   return conditions.length === 0 ? 'true' : conditions.join(' and ');
 }
 
@@ -136,6 +143,8 @@ export interface ComposedQuery {
 /** What a page shows as it is stored. */
 const AS_STORED = `${SHOWN}, progress, scheduled_at, begun_at, executions, failures, crashes`;
 
+const IN_BRIEF = AS_STORED.replaceAll(/, (metadata|progress)\b/g, '');
+
 /** What all three tables have, by the same name. */
 const SHARED = `${AS_STORED}, payload, claim_seq`;
 
@@ -159,8 +168,14 @@ const LARGE = ['payload', 'result', 'error', 'progress', 'metadata', 'tags'];
  *
  * One row more than the page has is looked for, and counted in `found`. Large values come along as pointers to where they lie;
  * the page ends where they would be more than an answer should have, and only those that are in it are fetched.
+ * A `brief` page has none of them, and only the first line of an error.
  */
-export function findJobs(schema: string, query: JobQuery, page: PageRequest): ComposedQuery | undefined {
+export function findJobs(
+  schema: string,
+  query: JobQuery,
+  page: PageRequest,
+  form: 'whole' | 'brief' = 'whole',
+): ComposedQuery | undefined {
   const places = placesOf(query);
   if (places.length === 0) return undefined;
   const parameters = new Parameters();
@@ -174,6 +189,11 @@ export function findJobs(schema: string, query: JobQuery, page: PageRequest): Co
     order by ${alias}.id desc limit ${limit})`;
   });
   const most = parameters.add(page.limit, 'bigint');
+  const large =
+    form === 'brief'
+      ? `null::jsonb as metadata, null::jsonb as progress, null::jsonb as result, ${headline('g.error')} as error, null::jsonb as payload`
+      : `g.metadata, g.progress, g.result, g.error,
+         coalesce(g.payload, (select p.payload from ${schema}.job_payload p where p.job_id = g.id)) as payload`;
   return {
     parameters: parameters.values,
     text: `
@@ -184,8 +204,8 @@ with page as materialized (
   order by id desc limit ${limit}
 ),
 whole as materialized (
-  select ${columnsOf('g', AS_STORED)}, g.status, g.result, g.error, g.ended_at, g.pause_requested, g.claim_seq::text as claim_seq,
-         coalesce(g.payload, (select p.payload from ${schema}.job_payload p where p.job_id = g.id)) as payload,
+  select ${columnsOf('g', IN_BRIEF)}, g.status, g.ended_at, g.pause_requested, g.claim_seq::text as claim_seq,
+         ${large},
          coalesce(g.node, (select b.node_id from ${schema}.bucket b where b.id = g.bucket)) as node
     from page g
 ),

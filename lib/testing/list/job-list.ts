@@ -1,6 +1,8 @@
+import { createHash } from 'node:crypto';
 import { type Accepted, accepted } from '../../intake/gathering.js';
 import { announce } from '../../intake/intake.js';
 import { type Buffered } from '../../intake/save-buffer.js';
+import { ERROR_GROUP } from '../../jobs/error-group.js';
 import { ACTS_ON } from '../../jobs/job-status.js';
 import { type EngineEvents } from '../../observability/engine-events.js';
 import {
@@ -31,6 +33,7 @@ import { ListedJob } from './listed-job.js';
  * It implements no port: nothing else of the engine runs on it.
  */
 export class JobList {
+  readonly features = { errorGroups: true };
   readonly #jobs = new Map<string, ListedJob>();
   readonly #keys = new Map<string, { readonly id: string; readonly expiresAtMs: number }>();
 
@@ -321,10 +324,25 @@ function matches(job: JobView, query: JobQuery): boolean {
     isOneOf(job.businessKey, businessKeys) &&
     (tags ?? []).every((tag) => job.tags.includes(tag)) &&
     (parentId === undefined || job.parentId === parentId) &&
+    (!query.errorGroups || (job.status === 'failed' && query.errorGroups.includes(errorGroupOf(job)))) &&
     isWithin(job.createdAt, query.created) &&
     isWithin(job.scheduledAt, query.scheduled) &&
     isWithin(job.endedAt, query.ended)
   );
+}
+
+export function firstLine(error = ''): string {
+  return error.split('\n', 1).join();
+}
+
+/** The same groups as in the database, under other hashes. */
+export function errorGroupOf({ name, error }: JobView): string {
+  const { readLength, varying, comparedLength, hashLength } = ERROR_GROUP;
+  const line = firstLine(error).slice(0, readLength).replace(new RegExp(varying, 'g'), '#');
+  return createHash('sha256')
+    .update(`${name}\n${line.slice(0, comparedLength)}`)
+    .digest('hex')
+    .slice(0, hashLength);
 }
 
 /** Whether an action would change a job. A running job can be marked for a pause once, and only then resumed. */

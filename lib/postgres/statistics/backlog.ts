@@ -1,0 +1,74 @@
+/**
+ * The live jobs by lane and priority. Each range of an index is counted up to a limit, and only those that reach it are estimated
+ * from a sample: a small lane beside a huge one stays exact.
+ */
+import { PAUSED, PENDING, SUSPECT, waitingLanes } from '../cluster/lanes.js';
+import { ALL_RANKS, type MakeStatement, storeClock } from '../sql.js';
+import { sampledRows, strideOf } from './sample.js';
+
+/** Shared among the streams that have jobs, each of which gets the least at any rate. */
+const COUNTED_JOBS = 20_000;
+const LEAST_COUNTED_JOBS = 500;
+const SAMPLED_PAGES = 500;
+
+const NOW = '(select now from clock)';
+const MOST = '(select jobs from most)';
+const RANKS = `unnest('{${ALL_RANKS.join(',')}}'::smallint[]) as p (priority)`;
+const KINDS = ['due', 'delayed', 'running', 'paused'];
+const DUE = `j.scheduled_at <= ${NOW}`;
+const DELAYED = `j.scheduled_at > ${NOW}`;
+
+/** `$1` offset. Rows of `BacklogView`. */
+export const selectBacklog: MakeStatement = (schema) => {
+  const stream = (lane: string, priority: string, when = 'true'): string =>
+    `from ${schema}.job j where ${PENDING} and j.lane = ${lane} and j.priority = ${priority} and ${when}
+      order by j.lane, j.priority, j.scheduled_at, j.id`;
+  const ofStreams = (kind: string, when: string): string => `
+  select s.lane, s.priority, '${kind}', c.jobs, c.jobs = ${MOST}, s.oldest
+    from streams s, lateral (select count(*) as jobs from (select ${stream('s.lane', 's.priority', when)} limit ${MOST}) r) c`;
+  // These indexes have no priority: at the limit, every priority of the lane may have more.
+  const ofLanes = (kind: string, jobs: string, order: string): string => `
+  select w.lane, c.* from waiting w, lateral (
+    select priority, '${kind}', coalesce(g.jobs, 0), sum(g.jobs) over () = ${MOST}, g.oldest
+      from ${RANKS} left join (
+        select r.priority, count(*) as jobs, min(r.scheduled_at) as oldest
+          from (select j.priority, j.scheduled_at from ${schema}.job j
+                 where ${jobs} and j.lane = w.lane order by j.lane, ${order} limit ${MOST}) r
+         group by 1) g using (priority)) c`;
+  return {
+    text: `
+with recursive clock as materialized (select ${storeClock('$1')} as now),
+${waitingLanes(schema)},
+streams as materialized (
+  select w.lane, p.priority, f.oldest
+    from waiting w, ${RANKS}, lateral (select j.scheduled_at as oldest ${stream('w.lane', 'p.priority')} limit 1) f
+),
+most as materialized (select greatest(${LEAST_COUNTED_JOBS}, ${COUNTED_JOBS} / greatest(1, count(*))) as jobs from streams),
+counted (lane, priority, kind, jobs, cut, oldest) as materialized (
+  ${ofStreams('due', DUE)}
+  union all ${ofStreams('delayed', DELAYED)}
+  union all ${ofLanes('due', `${SUSPECT} and ${DUE}`, 'j.scheduled_at, j.id')}
+  union all ${ofLanes('delayed', `${SUSPECT} and ${DELAYED}`, 'j.scheduled_at, j.id')}
+  union all ${ofLanes('paused', PAUSED, 'j.id')}
+  union all select j.lane, j.priority, 'running', count(*), false, null from ${schema}.job j where j.status = 1 group by 1, 2
+),
+size as materialized (${strideOf(schema, 'live', SAMPLED_PAGES)}),
+sampled as (
+  select j.lane, j.priority, case when j.status = 2 then 'paused' when ${DUE} then 'due' else 'delayed' end as kind,
+         count(*) * (select stride from size) as jobs
+    from size s, ${sampledRows(schema, 'live')}
+   where j.status <> 1 and exists (select from counted where cut) group by 1, 2, 3
+),
+kinds as (
+  select lane, priority, kind, bool_or(cut) as cut, min(oldest) as oldest,
+         greatest(sum(jobs), case when bool_or(cut) then sum(guess) end) as jobs
+    from (select *, 0 as guess from counted union all select lane, priority, kind, 0, false, null, jobs from sampled) u
+   group by 1, 2, 3
+)
+select json_strip_nulls(json_build_object('lane', lane, 'priority', priority,
+         ${KINDS.map((kind) => `'${kind}', coalesce(sum(jobs) filter (where kind = '${kind}'), 0)`).join(', ')},
+         'oldestDueMs', round(extract(epoch from ${NOW} - min(oldest) filter (where kind = 'due' and oldest <= ${NOW})) * 1000),
+         'estimated', bool_or(cut) is true and (select stride > 1 from size)))::text as row
+  from kinds group by lane, priority having sum(jobs) > 0 order by lane, priority desc`,
+  };
+};
