@@ -17,7 +17,7 @@ export function headline(error: string): string {
 export const groupedLine = (error: string): string =>
   `coalesce(${firstLine(error, ERROR_GROUP.readLength)}, '') collate "C"`;
 
-/** Computed when asked, so that it holds for the rows of older nodes too. It costs as much as reading ten rows or more. */
+/** Computed when asked, so that it holds for the rows of older nodes too. */
 export function errorGroup(name: string, line: string): string {
   const { varying, comparedLength, hashLength } = ERROR_GROUP;
   const compared = `left(regexp_replace(${line}, '${varying}', '#', 'g'), ${comparedLength})`;

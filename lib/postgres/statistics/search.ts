@@ -25,7 +25,25 @@ const DAY_MS = 86_400_000;
 /** So many rows are worth fetching one by one, out of the order of ids. */
 const FEW_ROWS = 5_000;
 
+/** How far the clock of who made an id may be ahead of the database's. */
+const CLOCK_SKEW_MS = 60_000;
+
+/** Ids begin with the time of the enqueue. So a search for earlier jobs that finds none among the newest leaps to that time. */
 export async function searchJobs(
+  ask: Ask,
+  schema: string,
+  query: JobQuery,
+  page: PageRequest,
+): Promise<SearchedJobs> {
+  const found = await searchWindow(ask, schema, query, page);
+  const until = query.created?.until ?? query.ended?.until;
+  if (!until || found.before === undefined || found.jobs.length > 0) return found;
+  const time = (until.getTime() + CLOCK_SKEW_MS).toString(16).padStart(12, '0');
+  const before = `${time.slice(0, 8)}-${time.slice(8)}-0000-0000-000000000000`;
+  return before < found.before ? searchWindow(ask, schema, query, { ...page, before }) : found;
+}
+
+async function searchWindow(
   ask: Ask,
   schema: string,
   query: JobQuery,
@@ -95,13 +113,16 @@ export async function estimateCount(
 ): Promise<JobCount> {
   const query = action ? { ...asked, statuses: asked.statuses ?? ACTS_ON[action] } : asked;
   const total = { count: 0, estimated: false };
-  for (const place of placesOf(query)) {
+  const places = placesOf(query);
+  const { rows, pages } = reachOf(query);
+  const reach = { rows: Math.ceil(rows / places.length), pages: Math.ceil(pages / places.length) };
+  for (const place of places) {
     const parameters = new Parameters();
     const hit = `${conditionOn(place, query, parameters)} and ${action ? actedOn(action) : 'true'}`;
     const few = await fewRows(ask, schema, place, query, parameters);
     const text = few
       ? `select count(*)::text as count from ${few} where ${hit}`
-      : `with ${survey(schema, place, `(${hit}) as hit`, reachOf(query))}
+      : `with ${survey(schema, place, `(${hit}) as hit`, reach)}
          select coalesce(sum(weight), 0)::text as count, ${IS_ESTIMATED}::text as estimated from surveyed where hit`;
     const [row] = await ask({ text }, parameters.values);
     total.count += Number(row?.['count']);
