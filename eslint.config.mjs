@@ -11,7 +11,7 @@ const layers = [
   ['postgres'],
   ['options', 'cluster'],
   ['intake', 'buckets', 'recurring', 'embedded', 'brokers'],
-  ['handlers', 'maintenance'],
+  ['handlers', 'maintenance', 'reasons'],
   ['worker'],
   ['scheduler'],
   ['statistics'],

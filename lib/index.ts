@@ -161,11 +161,13 @@ export {
   type EventLoopSnapshot,
   type FaultSnapshot,
   type HeartbeatSnapshot,
+  type HungHandlers,
   type LaneSnapshot,
   type NodeInfo,
   RatchetMonitor,
   type RatchetSnapshot,
 } from './observability/ratchet-monitor.js';
+export { type Explanation, type Finding, type FindingCode, type Reason } from './reasons/explanation.js';
 export {
   type ExecutionEvent,
   type FallbackEvent,

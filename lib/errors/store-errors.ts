@@ -50,7 +50,11 @@ export class SchemaNameError extends RatchetError {
 export class SchemaOlderError extends RatchetError {
   readonly code = 'SCHEMA_OLDER';
 
-  constructor(schema: string, found: number, needed: number) {
+  constructor(
+    schema: string,
+    readonly found: number,
+    needed: number,
+  ) {
     super(
       `SCHEMA_OLDER: schema: "${schema}" is at migration ${String(found)}, this version needs ${String(needed)}; ` +
         `set migrations to "auto", or run the SQL that migrationSql("${schema}", ${String(found)}) prints`,

@@ -68,6 +68,12 @@ export function degradations(snapshot: RatchetSnapshot): string[] {
       `lane "${lane}" is blocked: jobs are due, and all slots have been held for ${Math.floor(sinceMs / 60_000)} minutes by ${handlers.join(', ')}${deaf}`,
     );
   }
+  for (const { lane, count, handlers, sinceMs } of snapshot.hung ?? []) {
+    const slots = lanes.find((one) => one.lane === lane)?.slots ?? snapshot.slots ?? count;
+    found.push(
+      `${count} of ${slots} slots of lane "${lane}" are held by hung handlers, which have ignored a timeout or cancel for up to ${Math.round(sinceMs / 1_000)} s: ${handlers.join(', ')}`,
+    );
+  }
   if (partitions && partitions.daysAhead < FEWEST_DAYS) {
     found.push(
       `history partitions exist for ${partitions.daysAhead} more ${partitions.daysAhead === 1 ? 'day' : 'days'} only`,

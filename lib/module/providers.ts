@@ -41,7 +41,9 @@ import { PostgresJobStore } from '../postgres/postgres-job-store.js';
 import { PostgresLockStore } from '../postgres/postgres-lock-store.js';
 import { PostgresScheduleStore } from '../postgres/postgres-schedule-store.js';
 import { PostgresStatisticsStore } from '../postgres/postgres-statistics-store.js';
+import { PostgresReasonStore } from '../postgres/reasons/postgres-reason-store.js';
 import { INLINE_PAYLOAD_BYTES, maxConnections } from '../postgres/sql.js';
+import { listedNodes, PortReasonStore } from '../reasons/port-reason-store.js';
 import { SchedulerChildIntake } from '../scheduler/child-intake.js';
 import { JobMaker } from '../scheduler/job-maker.js';
 import { JobScheduler } from '../scheduler/job-scheduler.js';
@@ -54,6 +56,7 @@ import { BucketStore } from '../store/bucket-store.js';
 import { JobStore, type NodeView } from '../store/job-store.js';
 import { LockStore } from '../store/lock-store.js';
 import { MissingBucketStore, MissingScheduleStore, MissingStatisticsStore } from '../store/missing-stores.js';
+import { ReasonStore } from '../store/reason-store.js';
 import { ScheduleStore } from '../store/schedule-store.js';
 import { StatisticsStore } from '../store/statistics-store.js';
 import { Clock, realTime, SystemClock } from '../timing/clock.js';
@@ -322,11 +325,12 @@ function enqueueProviders(): Provider[] {
         // A hook that awaits a result must not wait for claims that wait for the hook.
         new ResultWaiter({ store, clock, events, messages, settings: engine, onFirstWait: () => boot.end() }),
     ),
+    made(ReasonStore, [OPEN_STORE, BucketStore, DATABASE, Clock, RESOLVED_OPTIONS], reasonStore),
     made(
       JobScheduler,
-      [Intake, JobMaker, OPEN_STORE, ClusterMessages, EngineEvents, ResultWaiter],
-      (intake, maker, store: JobStore, messages, events, results) =>
-        new JobScheduler({ intake, maker, store, messages, events, results }),
+      [Intake, JobMaker, OPEN_STORE, ClusterMessages, EngineEvents, ResultWaiter, ReasonStore],
+      (intake, maker, store: JobStore, messages, events, results, reasons) =>
+        new JobScheduler({ intake, maker, store, messages, events, results, reasons }),
     ),
     made(
       RecurringScheduler,
@@ -353,6 +357,24 @@ function enqueueProviders(): Provider[] {
       (intake, maker, results) => new SchedulerChildIntake(intake, maker, results),
     ),
   ];
+}
+
+function reasonStore(
+  store: JobStore,
+  buckets: BucketStore,
+  { client }: RatchetDatabaseLink,
+  clock: Clock,
+  { engine }: ResolvedOptions,
+): ReasonStore {
+  const { graceMs } = engine.heartbeat;
+  if (store instanceof PostgresJobStore)
+    return new PostgresReasonStore(store.session, client, clock, graceMs);
+  return new PortReasonStore({
+    store,
+    now: () => store.now(),
+    nodes: listedNodes(store, graceMs),
+    buckets,
+  });
 }
 
 /** The `RecurringScheduler` of an application. */
@@ -544,6 +566,11 @@ function workerParts(ports: RatchetPorts): Provider {
       debug,
       tally: tally ?? undefined,
       version: PACKAGE_VERSION,
+      connections: () => ({
+        pooled: store instanceof PostgresJobStore && store.session.engine.pooled,
+        pool: database.client.load?.(),
+        transactional: transactions.limit,
+      }),
       beater: () => beaterOf(store, clock, settings.heartbeat.stallMs),
       executor: () => new Executor({ settings, handlers, retryPolicy, clock, children, transactions }),
       resources: [

@@ -108,6 +108,17 @@ export interface FaultSnapshot {
   readonly ageMs: number;
 }
 
+/** The handlers of one lane that go on, and keep their slots, although their signal was aborted. */
+export interface HungHandlers {
+  readonly lane: string;
+  readonly count: number;
+  /** Names of their jobs. */
+  readonly handlers: readonly string[];
+  /** The job that was aborted first, and how long ago. */
+  readonly exampleId: string;
+  readonly sinceMs: number;
+}
+
 /** What a process knows of its engine, without asking anybody: see {@link RatchetMonitor.snapshot}. Plain values. */
 export interface RatchetSnapshot {
   readonly state: 'idle' | 'starting' | 'running' | 'draining' | 'drained' | 'closed';
@@ -128,6 +139,8 @@ export interface RatchetSnapshot {
   readonly buckets: readonly BucketSnapshot[];
   /** Lanes with due jobs in which no slot has come free for 5 minutes; absent while there is none. */
   readonly blocked?: readonly LaneBlockedEvent[];
+  /** Handlers that have ignored a timeout or cancel for 5 seconds or more; absent while there is none. */
+  readonly hung?: readonly HungHandlers[];
   /** Undefined until the node is registered, and with `worker: false`. */
   readonly heartbeat?: HeartbeatSnapshot;
   /** As {@link RatchetSnapshot.heartbeat}. */

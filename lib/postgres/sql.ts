@@ -2,6 +2,7 @@
 import { SchemaNameError } from '../errors/store-errors.js';
 import { JOB_PRIORITIES, type PriorityRank } from '../jobs/priority.js';
 import { type StoreTransaction } from '../store/job-store.js';
+import { type PoolLoad } from '../store/node-vitals.js';
 
 /** A statement by name (named ones are prepared once per connection, where the client can). */
 export interface Statement {
@@ -38,6 +39,8 @@ export interface SqlClient {
     work: (transaction: StoreTransaction) => Promise<T>,
     options?: TransactionOptions,
   ): Promise<T>;
+  /** How busy its pool is now, where that can be seen. */
+  load?(): PoolLoad | undefined;
   /** Closes what the client opened itself. Idempotent. */
   close(): Promise<void>;
 }

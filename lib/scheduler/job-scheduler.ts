@@ -25,7 +25,11 @@ import {
   type RescheduleWhen,
 } from '../jobs/job-filter.js';
 import { type EngineEvents } from '../observability/engine-events.js';
+import { diagnose, explain } from '../reasons/examiner.js';
+import { type Explanation, type Finding } from '../reasons/explanation.js';
 import { type ExecutionView, type JobStore, type NewJob } from '../store/job-store.js';
+import { MissingReasonStore } from '../store/missing-stores.js';
+import { type ReasonStore } from '../store/reason-store.js';
 import { handleTarget, isOne, readJobId, readWhen } from './job-arguments.js';
 import { JobControl, type JobControlParts } from './job-control.js';
 import { JobFinder, type JobFinderStore, type JobInfo, jobInfo, type JobPage } from './job-finder.js';
@@ -42,6 +46,7 @@ export interface JobSchedulerParts {
   /** Told of what was canceled. */
   readonly events?: EngineEvents | undefined;
   readonly results: Results;
+  readonly reasons?: ReasonStore;
 }
 
 /**
@@ -59,11 +64,13 @@ export class JobScheduler {
   readonly #parts: JobSchedulerParts;
   readonly #finder: JobFinder;
   readonly #control: JobControl;
+  readonly #reasons: ReasonStore;
 
   constructor(parts: JobSchedulerParts) {
     this.#parts = parts;
     this.#finder = new JobFinder(parts.store);
     this.#control = new JobControl(parts);
+    this.#reasons = parts.reasons ?? new MissingReasonStore();
   }
 
   /**
@@ -187,6 +194,31 @@ export class JobScheduler {
    */
   async executions(id: string): Promise<readonly ExecutionView[]> {
     return await this.#parts.store.executions(readJobId('executions', id));
+  }
+
+  /**
+   * Why a job is where it is, as one sentence and as data, with what to do about it. Any process gets the same answer. An unknown
+   * id, or a text that is none, has the reason `not_found`.
+   *
+   * @throws InvalidJobIdError when it is no string.
+   *
+   * @example
+   * const why = await scheduler.explain(id);
+   * if (why.reason === 'no_handler') console.log(why.sentence, why.lastNode);
+   */
+  async explain(id: string): Promise<Explanation> {
+    return await explain(this.#reasons, typeof id === 'string' ? id.trim() : readJobId('explain', id));
+  }
+
+  /**
+   * What is wrong with the database, the nodes and the waiting jobs, worst first; nothing when all is well. It only reads, and never
+   * rejects: a check that cannot run is a finding itself.
+   *
+   * @example
+   * for (const { severity, sentence, mend } of await scheduler.diagnose()) console.log(severity, sentence, mend);
+   */
+  diagnose(): Promise<readonly Finding[]> {
+    return diagnose(this.#reasons);
   }
 
   /**

@@ -30,6 +30,20 @@ export interface NodeRegistration {
   readonly cordoned?: boolean;
   /** By which it sends its heartbeats: who has a shorter one judges it by this. Default: by that of whoever judges. */
   readonly graceMs?: number;
+  /** For `explain`; a store may ignore it. */
+  readonly profile?: NodeProfile;
+}
+
+/** What a node can run, and how much of it at once. */
+export interface NodeProfile {
+  /** Of its handlers, in their order. */
+  readonly versions: readonly number[];
+  readonly slots: number;
+  readonly lanes: readonly {
+    readonly lane: string;
+    readonly concurrency: number;
+    readonly reserved: number;
+  }[];
 }
 
 /** `fallback`: made for due jobs that no other bucket serves; one for each lane in the cluster. */
@@ -65,6 +79,16 @@ export interface BeatRequest {
   readonly running: number;
   /** How late its event loop was at worst since the last beat. */
   readonly lagMs: number;
+  /** For `explain` and `diagnose`; a store may ignore them. */
+  readonly vitals?: BeatVitals | undefined;
+}
+
+/** What only the node knows of itself. */
+export interface BeatVitals {
+  /** JSON, in ASCII. */
+  readonly text: string;
+  /** When they were taken, by `performance.now()`. */
+  readonly takenMs: number;
 }
 
 export interface BeatAnswer {

@@ -4,6 +4,7 @@
  */
 import { InvalidOptionError } from '../errors/boot-errors.js';
 import { BucketStore } from './bucket-store.js';
+import { ReasonStore } from './reason-store.js';
 import { ScheduleStore } from './schedule-store.js';
 import { StatisticsStore } from './statistics-store.js';
 
@@ -14,6 +15,16 @@ function missing(option: string, whoNeeds: string): () => Promise<never> {
 
 const noBucketStore = missing('bucketStore', 'RatchetBuckets needs');
 const noScheduleStore = missing('scheduleStore', 'recurring schedules need');
+
+/** Of a `JobScheduler` that was made by hand. */
+export class MissingReasonStore extends ReasonStore {
+  override readonly examination = undefined;
+
+  override job(): Promise<never> {
+    const problem = 'is not given; explain needs the JobScheduler that RatchetModule provides';
+    return Promise.reject(new InvalidOptionError([{ option: 'reasons', problem }]));
+  }
+}
 
 export class MissingBucketStore extends BucketStore {
   override buckets = noBucketStore;

@@ -4,14 +4,17 @@ import { ClusterMessages } from '../cluster/cluster-messages.js';
 import { optionRefusal } from '../input/option-section.js';
 import { accept, readInput } from '../input/reader.js';
 import { Intake } from '../intake/intake.js';
-import { ChildIntake } from '../jobs/handler-registry.js';
+import { ChildIntake, HandlerRegistry } from '../jobs/handler-registry.js';
 import { RetryPolicy } from '../jobs/retry-policy.js';
 import { type RatchetDatabaseLink } from '../module/database.js';
 import { DATABASE, NODE_ID, OPEN_STORE, RESOLVED_OPTIONS, WORKER_PARTS } from '../module/ports.js';
 import { EngineEvents } from '../observability/engine-events.js';
 import { type ResolvedOptions } from '../options/resolve-options.js';
+import { loneNode, PortReasonStore } from '../reasons/port-reason-store.js';
 import { ResultWaiter } from '../scheduler/results/result-waiter.js';
+import { BucketStore } from '../store/bucket-store.js';
 import { type JobStore } from '../store/job-store.js';
+import { ReasonStore } from '../store/reason-store.js';
 import { ScheduleStore } from '../store/schedule-store.js';
 import { Clock } from '../timing/clock.js';
 import { HandlerTransactions } from '../worker/execution/handler-transactions.js';
@@ -83,6 +86,13 @@ export function manualRatchet<Builder extends OverridableBuilder>(
     RatchetRuntime,
     [WORKER_PARTS, Intake, NODE_ID, Clock, RetryPolicy, ChildIntake, HandlerTransactions, ScheduleStore],
     manualRuntime.bind(undefined, jobs === 'own'),
+  );
+  override(
+    builder,
+    ReasonStore,
+    [OPEN_STORE, BucketStore, NODE_ID, HandlerRegistry],
+    (store: JobStore, buckets: BucketStore, nodeId: string, handlers: HandlerRegistry) =>
+      new PortReasonStore({ store, buckets, now: () => store.now(), nodes: loneNode(nodeId, handlers) }),
   );
   return builder;
 }

@@ -30,6 +30,7 @@ import { RatchetMonitor } from '../observability/ratchet-monitor.js';
 import { Operator } from '../operator/operator.js';
 import { type RatchetSettings } from '../options/options.js';
 import { type ResolvedOptions, resolveOptions } from '../options/resolve-options.js';
+import { loneNode, PortReasonStore } from '../reasons/port-reason-store.js';
 import { SchedulerChildIntake } from '../scheduler/child-intake.js';
 import { JobMaker } from '../scheduler/job-maker.js';
 import { JobScheduler } from '../scheduler/job-scheduler.js';
@@ -40,6 +41,7 @@ import { RatchetStatistics } from '../statistics/ratchet-statistics.js';
 import { BucketStore } from '../store/bucket-store.js';
 import { JobStore } from '../store/job-store.js';
 import { LockStore } from '../store/lock-store.js';
+import { ReasonStore } from '../store/reason-store.js';
 import { ScheduleStore } from '../store/schedule-store.js';
 import { Clock } from '../timing/clock.js';
 import { RatchetRuntime } from '../worker/runtime.js';
@@ -207,15 +209,22 @@ function providers(options: RatchetTestingOptions): Provider[] {
       ) => testResults({ store, clock, messages, events, settings: engine }),
     },
     {
+      provide: ReasonStore,
+      inject: [JobList, HandlerRegistry],
+      useFactory: (store: JobList, handlers: HandlerRegistry) =>
+        new PortReasonStore({ store, now: () => store.now, nodes: loneNode(LIST_NODE, handlers) }),
+    },
+    {
       provide: JobScheduler,
-      inject: [JobList, JobMaker, ClusterMessages, EngineEvents, ResultWaiter],
+      inject: [JobList, JobMaker, ClusterMessages, EngineEvents, ResultWaiter, ReasonStore],
       useFactory: (
         list: JobList,
         maker: JobMaker,
         messages: ClusterMessages,
         events: EngineEvents,
         results: ResultWaiter,
-      ) => new JobScheduler({ intake: list, store: list, maker, messages, events, results }),
+        reasons: ReasonStore,
+      ) => new JobScheduler({ intake: list, store: list, maker, messages, events, results, reasons }),
     },
     {
       provide: RecurringScheduler,

@@ -13,6 +13,7 @@ import { type BucketStore } from '../store/bucket-store.js';
 import { type FaultLog } from '../store/fault-log.js';
 import { type HandlerFilter, type JobStore } from '../store/job-store.js';
 import { type LockStore } from '../store/lock-store.js';
+import { type NodeVitals, type PoolLoad } from '../store/node-vitals.js';
 import { type ScheduleStore } from '../store/schedule-store.js';
 import { type Clock } from '../timing/clock.js';
 import { type Executor } from './execution/execution.js';
@@ -53,6 +54,10 @@ export interface WorkerParts {
   readonly events: EngineEvents;
   readonly debug: DebugPoints;
   readonly tally?: ExecutionTally;
+  /** How the node reaches the database just now, for its vitals. */
+  readonly connections?: () => Pick<NodeVitals, 'pooled' | 'transactional'> & {
+    readonly pool?: PoolLoad | undefined;
+  };
   /** Claims wait for its end. Default: one that `start()` ends. */
   readonly boot?: AppBoot;
   /** Handlers run on a client that the app closes in a hook of its own, so the drain must end before any of those. */

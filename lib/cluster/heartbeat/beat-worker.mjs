@@ -27,6 +27,8 @@ const { statement, pinned, offsetMs, graceMs, stallMs, applicationName } = worke
 const shared = new BigInt64Array(workerData.shared);
 /** A name of the node (id and epoch) and its number in this process. */
 let { node, naming } = workerData;
+/** The last that the main thread took: while it is blocked they grow old, and each beat says how old. */
+let { vitals } = workerData;
 let client;
 let session;
 let connecting;
@@ -52,6 +54,8 @@ parentPort.on('message', (message) => {
   } else if (message.type === 'node') {
     ({ node, naming } = message);
     beatNow();
+  } else if (message.type === 'vitals') {
+    ({ vitals } = message);
   } else if (message.type === 'now') {
     beatNow();
   } else if (message.type === 'covered') {
@@ -111,10 +115,12 @@ async function beat() {
   again = false;
 }
 
-async function send(values) {
+async function send(beatValues) {
   const limitMs = Math.min(MOST_BEAT_MS, graceMs / 3);
   client ??= await connect(limitMs);
   const used = client;
+  // After the connect, whose time would look like a clock that is behind.
+  const values = [...beatValues, vitals?.text, vitals && nowMs() - vitals.takenMs];
   try {
     const { rows } = await within(limitMs, used, session.query({ ...statement, values }));
     return rows[0];

@@ -4,7 +4,7 @@ import { type LineLogger } from '../../logging/line-logger.js';
 import { Throttle } from '../../logging/throttle.js';
 import { type EngineEvents } from '../../observability/engine-events.js';
 import { type EventLoopSnapshot, type HeartbeatSnapshot } from '../../observability/ratchet-monitor.js';
-import { type BeatAnswer, type NodeRef, type Notice } from '../../store/membership.js';
+import { type BeatAnswer, type BeatVitals, type NodeRef, type Notice } from '../../store/membership.js';
 import { Alarm, type Clock } from '../../timing/clock.js';
 import { type Beater } from './beater.js';
 import { DynamicHeartbeatCalculator, type HeartbeatLimits } from './dynamic-heartbeat-calculator.js';
@@ -15,6 +15,9 @@ export interface NodeLoad {
   readonly running: number;
   /** These, and the due jobs that the node knows of. */
   readonly backlog: number;
+  readonly vitals?: BeatVitals;
+  /** They should not wait for the next regular beat. */
+  readonly urgent?: boolean;
 }
 
 /** What a heartbeat tells its node. */
@@ -161,14 +164,16 @@ export class Heartbeat {
 
   #update(): void {
     const { beater, listener, limits } = this.#parts;
-    const { running, backlog } = listener.load();
+    const { running, backlog, vitals, urgent } = listener.load();
     beater.update({
       node: this.#node,
       graceMs: limits.graceMs,
       running,
       lagMs: this.#worstLagMs,
       intervalMs: this.#calculator.intervalMs({ nodes: this.#nodes, backlog }),
+      vitals,
     });
+    if (urgent) beater.beatNow();
   }
 
   /** Whether a beat under the node's present name was acknowledged within the grace. */

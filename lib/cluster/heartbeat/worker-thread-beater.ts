@@ -142,6 +142,7 @@ export class WorkerThreadBeater implements Beater {
     this.#write(RUNNING, state.running);
     this.#write(LAG, state.lagMs);
     this.#write(INTERVAL, state.intervalMs);
+    this.#post({ type: 'vitals', vitals: vitalsOf(state) });
     const renamed = before !== undefined && before.node.epoch !== state.node.epoch;
     if (renamed) {
       this.#naming += 1;
@@ -187,6 +188,7 @@ export class WorkerThreadBeater implements Beater {
         applicationName: program.applicationName,
         graceMs: state.graceMs,
         node: state.node,
+        vitals: vitalsOf(state),
         naming: this.#naming,
         start: this.#starts,
         stallMs,
@@ -336,6 +338,11 @@ function scriptPath(): string {
 /** The same in all threads of the process. Not `process.hrtime`, which fake timers stop in this one. */
 function monotonicMs(): number {
   return Math.floor(performance.timeOrigin + performance.now());
+}
+
+/** With their time as the thread counts it. */
+function vitalsOf({ vitals }: BeatState): BeatState['vitals'] {
+  return vitals && { text: vitals.text, takenMs: performance.timeOrigin + vitals.takenMs };
 }
 
 const PRELOAD = /^(-r|--require|--import|--loader|--experimental-loader)$/;

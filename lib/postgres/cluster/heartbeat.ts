@@ -2,6 +2,7 @@
 import pg, { type ClientConfig } from 'pg';
 import { type Notice } from '../../store/job-store.js';
 import { type BeatAnswer, type BeatRequest } from '../../store/membership.js';
+import { realTime } from '../../timing/clock.js';
 import { type DriverError, toConnectError, toStoreError } from '../connections/classify-fault.js';
 import { PINNED, pinnedOptions } from '../connections/driver.js';
 import { nextDueInMs, promotableSchedules } from '../schedules/next-due.js';
@@ -31,7 +32,8 @@ export const bucketIsUnowned = (schema: string, id: string, epoch: string, now: 
        else not exists (select from ${schema}.node n where n.id = b.node_id and n.epoch = b.node_epoch) end`;
 
 /**
- * `$1` offset, node id, epoch, grace in ms, running, lag in ms: one statement that beats, takes the notices, and looks whether
+ * `$1` offset, node id, epoch, grace in ms, running, lag in ms, the vitals and their age in ms:
+ * one statement that beats, takes the notices, and looks whether
  * somebody else has stopped beating, and when the next schedule is due. The rows that it reads are those of the nodes and their
  * buckets, which are few, and the first of the schedules.
  */
@@ -40,7 +42,9 @@ export const beat: MakeStatement = (schema) => ({
   text: `
 with clock as materialized (select ${storeClock('$1')} as now),
 beaten as (
-  update ${schema}.node n set heartbeat_at = c.now, running = $5::int, lag_ms = $6::int from clock c
+  update ${schema}.node n set heartbeat_at = c.now, running = $5::int, lag_ms = $6::int,
+         vitals = $7::text, vitals_at = c.now - $8::float8 * interval '1 millisecond'
+    from clock c
    where n.id = $2::text and n.epoch = $3::bigint
   returning n.id, n.cordoned_at
 ),
@@ -67,8 +71,9 @@ export async function sendBeat(session: PostgresSession, request: BeatRequest): 
 }
 
 function beatParameters(request: BeatRequest, offsetMs: number): unknown[] {
-  const { node, graceMs, running, lagMs } = request;
-  return [offsetMs, node.id, node.epoch, graceMs, running, Math.round(lagMs)];
+  const { node, graceMs, running, lagMs, vitals } = request;
+  const ageMs = vitals && realTime.monotonicMs() - vitals.takenMs;
+  return [offsetMs, node.id, node.epoch, graceMs, running, Math.round(lagMs), vitals?.text, ageMs];
 }
 
 /** Every column is text, so that it is the same from a connection with any type parsers, and through a worker thread. */

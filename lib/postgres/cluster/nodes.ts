@@ -9,7 +9,7 @@ import { agreeOnPriorities } from './lanes.js';
 /**
  * `$1` offset, then id, host, pid, version, lanes, handlers, the jobs with a failure handler (names and lanes), the process, the
  * schedules, the grace in ms, the priorities switched off, whether it is drained by hand,
- * and whether it heeds `hungry`. A known id gets the next epoch; epochs never repeat.
+ * whether it heeds `hungry`, and its profile. A known id gets the next epoch; epochs never repeat.
  */
 const upsertNode: MakeStatement = (schema) => ({
   text: registerText(
@@ -17,7 +17,8 @@ const upsertNode: MakeStatement = (schema) => ({
     `on conflict (id) do update set epoch = excluded.epoch, host = excluded.host, pid = excluded.pid, version = excluded.version,
        lanes = excluded.lanes, handlers = excluded.handlers, state = 'running', started_at = excluded.started_at,
        heartbeat_at = excluded.heartbeat_at, process = excluded.process, schedules = excluded.schedules, grace_ms = excluded.grace_ms,
-       disabled = excluded.disabled, buffers = excluded.buffers, cordoned_at = excluded.cordoned_at`,
+       disabled = excluded.disabled, buffers = excluded.buffers, cordoned_at = excluded.cordoned_at,
+       profile = excluded.profile, vitals = null, vitals_at = null`,
   ),
 });
 
@@ -62,10 +63,10 @@ kept_schedules as (
    where id = any ($11::text[]) and orphaned_at is not null and removed_at is null
 )
 insert into ${schema}.node as n (id, epoch, host, pid, version, lanes, handlers, state, started_at, heartbeat_at, process,
-       schedules, grace_ms, disabled, cordoned_at, buffers)
+       schedules, grace_ms, disabled, cordoned_at, buffers, profile)
 values ($2, nextval('${schema.replaceAll("'", "''")}.node_epoch'), $3, $4, $5, $6::text[], $7::text[], 'running',
         ${storeClock('$1')}, ${storeClock('$1')}, $10::text, $11::text[], $12::float8, $13::jsonb,
-        case when $14::boolean then ${storeClock('$1')} end, $15::boolean)
+        case when $14::boolean then ${storeClock('$1')} end, $15::boolean, $16::jsonb)
 ${onConflict}
 returning epoch::text as epoch`;
 
@@ -89,6 +90,7 @@ function registerParameters(node: NodeRegistration, offsetMs: number): unknown[]
     jsonText(node.disabled ?? {}),
     node.cordoned ?? false,
     node.buffers ?? false,
+    node.profile ? jsonText({ ...node.profile, process: node.process }) : null,
   ];
 }
 

@@ -3,6 +3,7 @@ import { type DataSource, type QueryRunner } from '../../clients/typeorm.js';
 import { describeError } from '../../errors/describe-error.js';
 import { StoreClosedError } from '../../errors/store-errors.js';
 import { type StoreTransaction } from '../../store/job-store.js';
+import { type PoolLoad } from '../../store/node-vitals.js';
 import { StoreError } from '../../store/store-fault.js';
 import { realTime, within } from '../../timing/clock.js';
 import { type Row, type SqlClient, type Statement } from '../sql.js';
@@ -40,6 +41,11 @@ export class DataSourceSqlClient implements SqlClient {
     });
   }
 
+  load(): PoolLoad | undefined {
+    const { master } = this.dataSource.driver as { master?: Partial<Pool> };
+    return master?.options && { size: master.options.max, waiting: master.waitingCount ?? 0 };
+  }
+
   close(): Promise<void> {
     this.#closed = true;
     return Promise.resolve();
@@ -58,6 +64,8 @@ export class DataSourceSqlClient implements SqlClient {
 
 /** The part of pg's pool that is used of it, by shape. */
 interface Pool {
+  readonly options: { readonly max: number };
+  readonly waitingCount: number;
   on(event: 'connect', listener: (client: { on(event: 'error', listener: () => void): void }) => void): void;
 }
 

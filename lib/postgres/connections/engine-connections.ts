@@ -36,12 +36,15 @@ export class EngineConnections {
   /** Opened only where heartbeats are not sent by a worker thread. */
   readonly heartbeat: EngineConnection;
   readonly applicationName: string;
+  /** One of them has met a pooler. */
+  pooled = false;
 
   constructor(config: () => Promise<ClientConfig>, mostRecorders: number, nodeLabel: string) {
     this.applicationName = `ratchet/${nodeLabel}`;
     const logger = loggerOf('RatchetStore');
     const warning = new Throttle();
     const onPooler = (): void => {
+      this.pooled = true;
       if (warning.allows()) logger.warn(BEHIND_A_POOLER);
     };
     const options = { config, applicationName: this.applicationName, onPooler };

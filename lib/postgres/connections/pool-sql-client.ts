@@ -1,6 +1,7 @@
 import pg from 'pg';
 import { StoreClosedError } from '../../errors/store-errors.js';
 import { type StoreTransaction } from '../../store/job-store.js';
+import { type PoolLoad } from '../../store/node-vitals.js';
 import { realTime, within } from '../../timing/clock.js';
 import { type Row, type SqlClient, type Statement, type TransactionOptions } from '../sql.js';
 import { toConnectError } from './classify-fault.js';
@@ -18,6 +19,7 @@ export class PoolSqlClient implements SqlClient {
   #pool: Promise<pg.Pool> | undefined;
   readonly #open = new Set<pg.PoolClient>();
   readonly #sessions = new WeakMap<pg.PoolClient, ServerSession>();
+  #made: pg.Pool | undefined;
   #closed = false;
 
   constructor(
@@ -52,6 +54,10 @@ export class PoolSqlClient implements SqlClient {
         throw error;
       }
     });
+  }
+
+  load(): PoolLoad {
+    return { size: this.size, waiting: this.#made?.waitingCount ?? 0 };
   }
 
   async close(): Promise<void> {
@@ -111,6 +117,7 @@ export class PoolSqlClient implements SqlClient {
       client.on('error', () => undefined);
     });
     pool.on('remove', (client) => this.#open.delete(client));
+    this.#made = pool;
     return pool;
   }
 }

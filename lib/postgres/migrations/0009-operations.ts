@@ -2,6 +2,7 @@ import { type Migration } from './migration.js';
 
 /** What this step makes. Each has a primary key, which is its replica identity, and none has a sequence. */
 const NEW_TABLES = [
+  'departure', // reasons
   'operator_action', // who did what
   'tally', // statistics
 ];
@@ -12,6 +13,38 @@ export const operations: Migration = {
   name: 'operations',
   oldestNode: 3,
   sql: `
+-- What only a node knows: from its registration, and from its last heartbeat. Vitals are text, so that nothing in them can fail a beat.
+alter table $schema$.node add column profile jsonb, add column vitals text, add column vitals_at timestamptz;
+
+-- Nodes that are gone. One is kept for an hour, and for 30 days while no later one has had all its handlers.
+create table $schema$.departure (
+  node_epoch bigint primary key,
+  node_id text not null,
+  handlers text[] not null,
+  state text not null,
+  -- It left buckets behind.
+  crashed boolean not null,
+  seen_at timestamptz not null
+);
+
+-- A trigger, because a node goes in three ways (it leaves, is declared dead, or its id is taken over), also at the hands of older releases.
+create or replace function $schema$.note_departure() returns trigger language plpgsql set search_path = $schema$, pg_temp as $ratchet$
+declare
+  unclean constant boolean := exists (select from bucket b where b.node_id = old.id and b.node_epoch = old.epoch);
+begin
+  delete from departure where node_epoch in (
+    select d.node_epoch from departure d
+     where d.seen_at < old.heartbeat_at - case when d.handlers <@ old.handlers then interval '1 hour' else interval '30 days' end
+       for update skip locked);
+  insert into departure (node_epoch, node_id, handlers, state, crashed, seen_at)
+  values (old.epoch, old.id, old.handlers, old.state, unclean,
+          case when old.state = 'draining' and not unclean then clock_timestamp() else old.heartbeat_at end)
+  on conflict do nothing;
+  return null;
+end
+$ratchet$;
+create trigger departure after delete or update of epoch on $schema$.node for each row execute function $schema$.note_departure();
+
 -- What people did from the command line or the dashboard.
 create table $schema$.operator_action (
   at timestamptz not null,

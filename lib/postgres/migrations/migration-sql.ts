@@ -76,6 +76,7 @@ const FUNCTIONS = [
   'uuid_at(timestamptz)',
   'agree_on_disabled()',
   'unstorable_points(integer[])',
+  'note_departure()',
 ];
 
 /** The last migration up to which all {@link LANDMARKS} are among `columns`; 0 for none. */

@@ -82,6 +82,10 @@ export class Executor {
     this.#parts = { ...parts, stragglers: new Stragglers(parts.clock) };
   }
 
+  get stragglers(): Pick<Stragglers, 'report'> {
+    return this.#parts.stragglers;
+  }
+
   /** The owner takes note of it, and then calls {@link Execution.run}. */
   prepare(job: ClaimedJob, listener: ExecutionListener): Execution {
     this.#started.add(job.name);

@@ -1,6 +1,7 @@
 import { type AbortKind } from '../../errors/execution-errors.js';
 import { tally } from '../../errors/wording.js';
 import { loggerOf } from '../../logging/line-logger.js';
+import { type HungHandlers } from '../../observability/ratchet-monitor.js';
 import { Alarm, type Clock } from '../../timing/clock.js';
 
 /** How long an aborted body may take before it is reported, and the least gap between two lines. The wait doubles from report to report. */
@@ -12,7 +13,7 @@ const TOGETHER_MS = 300;
 
 /** An execution whose signal was aborted while its body ran. */
 export interface Aborted {
-  readonly job: { readonly id: string; readonly name: string };
+  readonly job: { readonly id: string; readonly name: string; readonly lane: string };
   readonly owner: string;
   readonly kind: AbortKind;
 }
@@ -43,6 +44,26 @@ export class Stragglers {
       this.#all.delete(straggler);
       if (this.#all.size === 0) this.#alarm.clear();
     };
+  }
+
+  /** By lane, those that were aborted at least so long ago. */
+  report(agoMs = FIRST_MS): HungHandlers[] {
+    const nowMs = this.clock.monotonicMs();
+    const lanes = new Map<string, HungHandlers>();
+    for (const { job, abortedMs } of this.#all) {
+      const sinceMs = Math.round(nowMs - abortedMs);
+      if (sinceMs < agoMs) break;
+      const known = lanes.get(job.lane) ?? {
+        lane: job.lane,
+        count: 0,
+        handlers: [],
+        exampleId: job.id,
+        sinceMs,
+      };
+      const handlers = [...new Set([...known.handlers, job.name])];
+      lanes.set(job.lane, { ...known, count: known.count + 1, handlers });
+    }
+    return [...lanes.values()];
   }
 
   #reportBy(atMs: number): void {

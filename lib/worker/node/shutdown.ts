@@ -69,6 +69,9 @@ function othersListen(on: NodeJS.Process, signal: Signal): boolean {
   return on.listeners(signal).filter((listener) => !ours.has(listener)).length > bystanders;
 }
 
+/** Whether the app handles the signal itself, as it does after `enableShutdownHooks()`. */
+export const appHears = (signal: Signal): boolean => othersListen(process, signal);
+
 /** What is to be done before a signal ends the process: one for each runtime that has not begun to drain. */
 const shutdowns = new Set<(signal: Signal) => Promise<void>>();
 

@@ -14,7 +14,7 @@ import { type WorkerParts } from '../parts.js';
 /** The parts of a snapshot that a node knows. */
 export type NodeReport = Pick<
   RatchetSnapshot,
-  'heartbeat' | 'eventLoop' | 'slots' | 'lanes' | 'buckets' | 'blocked' | 'faults' | 'partitions'
+  'heartbeat' | 'eventLoop' | 'slots' | 'lanes' | 'buckets' | 'blocked' | 'hung' | 'faults' | 'partitions'
 > & { readonly node: RatchetSnapshot['node'] | undefined };
 
 const NOTHING: NodeReport = { node: undefined, lanes: [], buckets: [], faults: { standing: [] } };
@@ -41,11 +41,15 @@ export function snapshotOf(
         () => 'unknown',
       ),
     },
-    coordinator: attempt(
-      () => coordinator.health(),
-      (message) => ({ state: 'down', detail: `health() threw: ${message}` }) as const,
-    ),
+    coordinator: coordinatorHealth(coordinator),
   };
+}
+
+export function coordinatorHealth(coordinator: WorkerParts['coordinator']): RatchetSnapshot['coordinator'] {
+  return attempt(
+    () => coordinator.health(),
+    (message) => ({ state: 'down', detail: `health() threw: ${message}` }) as const,
+  );
 }
 
 /** Of one bucket that the node has, or of one that was taken away and whose executions have not ended. */

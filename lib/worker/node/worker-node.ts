@@ -16,6 +16,7 @@ import { BackgroundTasks } from './background-tasks.js';
 import { NodeBuckets } from './node-buckets.js';
 import { Registration } from './registration.js';
 import { bucketSnapshot, laneSnapshot, type NodeReport } from './snapshot.js';
+import { Vitals } from './vitals.js';
 
 /** A bucket whose last claim came back full counts as so much backlog, which hastens the heartbeat. */
 const FULL_CLAIM_BACKLOG = 200;
@@ -70,6 +71,11 @@ export class WorkerNode {
         schedules: runs ? handlers.schedules().map(({ spec }) => spec.id) : [],
         disabled: disabledPriorities(lanes),
         graceMs: settings.heartbeat.graceMs,
+        profile: {
+          versions: own.map(({ definition }) => definition.version),
+          slots: settings.concurrency,
+          lanes: lanes.map(({ lane, concurrency, reserved }) => ({ lane, concurrency, reserved })),
+        },
       },
       isDrainedByHand: () => this.#buckets.isDrainedByHand,
       store,
@@ -114,15 +120,17 @@ export class WorkerNode {
 
   /** What it knows of itself; asks nobody. */
   report(): NodeReport {
-    const { settings, faults } = this.#parts;
+    const { settings, faults, executor } = this.#parts;
     const { ref } = this;
     const heartbeat = this.#heartbeat;
     const buckets = this.#buckets.all.map(bucketSnapshot);
+    const hung = executor.stragglers.report();
     return {
       node: ref && { id: ref.id, epoch: ref.epoch },
       slots: settings.concurrency,
       lanes: this.lanes.map((lane) => laneSnapshot(lane, buckets)),
       buckets,
+      ...(hung.length > 0 && { hung }),
       faults: faults.report(),
       ...(heartbeat && {
         heartbeat: heartbeat.report(),
@@ -275,6 +283,7 @@ export class WorkerNode {
     const { baseMs, graceMs } = settings.heartbeat;
     const { rescuer, recurring } = this.#tasks;
     const buckets = this.#buckets;
+    const vitals = new Vitals(this.#parts);
     this.#beater = await this.#parts.beater();
     this.#heartbeat = new Heartbeat(node, {
       beater: this.#beater,
@@ -286,8 +295,10 @@ export class WorkerNode {
       onWell: () => faults.worked('heartbeat'),
       listener: {
         load: () => {
-          const running = this.#sum((bucket) => bucket.running.size);
+          const holders = buckets.all.flatMap((bucket) => bucket.running.holders());
+          const running = holders.length;
           return {
+            ...vitals.take(this.report(), holders, this.#state === 'opening' || this.#state === 'ready'),
             running,
             backlog: running + (buckets.all.some(({ poll }) => poll.hasBacklog) ? FULL_CLAIM_BACKLOG : 0),
           };

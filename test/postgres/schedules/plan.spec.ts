@@ -37,7 +37,7 @@ beforeAll(async () => {
   await prepare(client, fire(SCHEMA), 'bigint, json');
   await prepare(client, promote(SCHEMA), 'bigint, int, text[]');
   await prepare(client, sweepSchedules(SCHEMA), 'bigint, float8');
-  await prepare(client, beat(SCHEMA), 'bigint, text, bigint, float8, int, int');
+  await prepare(client, beat(SCHEMA), 'bigint, text, bigint, float8, int, int, text, float8');
 });
 afterAll(async () => {
   await client.end();
@@ -45,7 +45,8 @@ afterAll(async () => {
 });
 
 const look = (): Promise<Explained> => explain(client, 'ratchet-schedules-due', [0, 'n', 1, 3000, DUE]);
-const heartbeat = (): Promise<Explained> => explain(client, 'ratchet-beat', [0, 'n', 1, 30000, 0, 0]);
+const heartbeat = (): Promise<Explained> =>
+  explain(client, 'ratchet-beat', [0, 'n', 1, 30000, 0, 0, '{}', 0]);
 const sweep = (): Promise<Explained> => explain(client, 'ratchet-schedules-sweep', [0, 300000]);
 const promotion = (): Promise<Explained> => explain(client, 'ratchet-schedules-promote', [0, DUE, null]);
 

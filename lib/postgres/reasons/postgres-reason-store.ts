@@ -1,0 +1,126 @@
+/** `ReasonStore` on PostgreSQL. It asks on the application's side, one connection at a time, and waits two seconds for a lock at most. */
+import { SchemaOlderError } from '../../errors/store-errors.js';
+import { type StoreTransaction } from '../../store/job-store.js';
+import {
+  type ClusterFacts,
+  type Examination,
+  type JobFacts,
+  type JobsFacts,
+  type NodesFacts,
+  ReasonStore,
+  type SchemaFacts,
+  type ServerFacts,
+} from '../../store/reason-store.js';
+import { type Clock } from '../../timing/clock.js';
+import { holderOf } from '../control/one-job.js';
+import { SCHEMA_VERSION } from '../migrations/index.js';
+import { Migrator } from '../migrations/migrator.js';
+import { findById } from '../query/by-id.js';
+import { ownTransaction, type PostgresSession } from '../session.js';
+import { type MakeStatement, type SqlClient } from '../sql.js';
+import {
+  selectClusterFacts,
+  selectJobFacts,
+  selectJobsFacts,
+  selectNodesFacts,
+  selectServerFacts,
+} from './facts-sql.js';
+
+const NO_CLUSTER: ClusterFacts = { nodes: [], pausedLanes: [], lastHandlers: [] };
+/** Names for which a diagnosis looks up who had their handler last. */
+const MOST_NAMES = 200;
+
+export class PostgresReasonStore extends ReasonStore implements Examination {
+  override readonly examination: Examination = this;
+
+  /** @param graceMs - for nodes that do not say theirs. */
+  constructor(
+    private readonly session: PostgresSession,
+    private readonly client: SqlClient,
+    private readonly clock: Clock,
+    private readonly graceMs: number,
+  ) {
+    super();
+  }
+
+  override async job(id: string): Promise<JobFacts | undefined> {
+    const facts = await ownTransaction(this.session, async (inside) => {
+      const found = await findById(
+        id,
+        this.session.offsetMs,
+        (bound) => this.#read<Omit<JobFacts, 'cluster'> | undefined>(selectJobFacts, [id, bound], inside),
+        Boolean,
+      );
+      if (!found) return undefined;
+      const { name, endedAt } = found.job;
+      return { ...found, cluster: endedAt ? NO_CLUSTER : await this.#cluster(inside, [name], isDue(found)) };
+    });
+    return facts && isDue(facts) ? { ...facts, holder: await holderOf(this.session, id) } : facts;
+  }
+
+  async schema(): Promise<SchemaFacts> {
+    const { schemaName: schema } = this.session;
+    const found = await new Migrator(this.client, schema, 'check').migrate().then(
+      () => SCHEMA_VERSION,
+      (error: unknown) => {
+        if (error instanceof SchemaOlderError) return error.found;
+        throw error;
+      },
+    );
+    return { schema, found, needed: SCHEMA_VERSION };
+  }
+
+  async server(): Promise<ServerFacts> {
+    const askedMs = this.clock.now().getTime();
+    const { now, ...facts } = await this.#read<Omit<ServerFacts, 'skewMs'> & { now: Date }>(
+      selectServerFacts,
+      [this.session.schema],
+    );
+    // The server read its clock between question and answer: a slow network is no skew.
+    const nearestMs = Math.min(Math.max(now.getTime(), askedMs), this.clock.now().getTime());
+    return { ...facts, skewMs: nearestMs - now.getTime() };
+  }
+
+  nodes(): Promise<NodesFacts> {
+    return ownTransaction(this.session, async (inside) => ({
+      cluster: await this.#cluster(inside, []),
+      ...(await this.#read<Omit<NodesFacts, 'cluster'>>(selectNodesFacts, [], inside)),
+    }));
+  }
+
+  jobs(): Promise<JobsFacts> {
+    return ownTransaction(this.session, async (inside) => {
+      const facts = await this.#read<Omit<JobsFacts, 'cluster'>>(
+        selectJobsFacts,
+        [this.session.schema],
+        inside,
+      );
+      const names = [...new Set(facts.waiting.map(({ name }) => name))].slice(0, MOST_NAMES);
+      return { ...facts, cluster: await this.#cluster(inside, names) };
+    });
+  }
+
+  #cluster(inside: StoreTransaction, names: readonly string[], countJobs = false): Promise<ClusterFacts> {
+    return this.#read(selectClusterFacts, [this.graceMs, names, countJobs], inside);
+  }
+
+  async #read<Facts>(
+    statement: MakeStatement,
+    parameters: readonly unknown[],
+    inside?: StoreTransaction,
+  ): Promise<Facts> {
+    const [row] = await this.session.app(statement, [this.session.offsetMs, ...parameters], inside);
+    return (row && JSON.parse(row['facts'] as string, revive)) as Facts;
+  }
+}
+
+function isDue({ job, now }: Pick<JobFacts, 'job' | 'now'>): boolean {
+  return job.status === 'pending' && job.scheduledAt <= now;
+}
+
+/** Vitals are kept as text, which the server never parses. Under keys that users choose there are no texts. */
+function revive(key: string, value: unknown): unknown {
+  if (typeof value !== 'string') return value;
+  if (key === 'vitals') return JSON.parse(value);
+  return key === 'now' || key.endsWith('At') ? new Date(value) : value;
+}

@@ -1,0 +1,102 @@
+/** What can be wrong with jobs, lanes and schedules. Waiting jobs are judged by the rules that explain a single one. */
+import { counted } from '../errors/wording.js';
+import { type JobsFacts, type WaitingJobs } from '../store/reason-store.js';
+import { type Finding } from './explanation.js';
+import { sum } from './nodes.js';
+import { type Obstacle, obstacleTo, pauseOf, START_A_WORKER } from './reasons.js';
+import { command, firstLine, jobsCounted, listed, msBetween, quoted, span } from './words.js';
+
+const OLD_BACKLOG_MS = 15 * 60_000;
+
+export function* jobFindings(facts: JobsFacts): Iterable<Finding> {
+  const { now, schema, cluster, failed, brokenSchedules, hasPartitions, cutAfterLane } = facts;
+  yield* cluster.nodes.every(({ silent }) => silent) ? [noNode(facts)] : waitingFindings(facts);
+  for (const pause of cluster.pausedLanes) yield findingOf(pauseOf(pause, now), 'info');
+  if (failed.length > 0) {
+    const count = sum(failed.map((group) => group.count));
+    const names = failed.map(({ name }) => name);
+    yield {
+      code: 'jobs_failed',
+      severity: 'warning',
+      sentence: `In the last hour, ${jobsCounted(count)} failed for good: ${listed(names)}.`,
+      mend: `Read the errors with ${command('jobs', '--errors')}, fix the cause, and redrive the jobs.`,
+      data: { count, names },
+    };
+  }
+  for (const { id, fault } of brokenSchedules) {
+    yield {
+      code: 'schedule_broken',
+      severity: 'critical',
+      sentence: `Schedule ${quoted(id)} does not fire (${firstLine(fault)}).`,
+      mend: `Correct its expression or time zone; ${command('schedules')} shows both.`,
+      data: { schedule: id, fault },
+    };
+  }
+  if (!hasPartitions) {
+    yield {
+      code: 'partitions_missing',
+      severity: 'warning',
+      sentence: 'The history lacks a partition for today or one of the next 3 days.',
+      mend: `Run \`select ${schema}.ensure_partitions(14)\`, and read in the nodes' logs why they did not.`,
+      data: {},
+    };
+  }
+  if (cutAfterLane !== undefined) {
+    yield {
+      code: 'check_failed',
+      severity: 'info',
+      sentence: `Too many lanes have waiting jobs: those after ${quoted(cutAfterLane)} were not checked.`,
+      mend: `Ask for one of their jobs with ${command('explain', 'ID')}.`,
+      data: { check: 'jobs', cutAfterLane },
+    };
+  }
+}
+
+function noNode({ waiting, now }: JobsFacts): Finding {
+  const due = waiting.find(({ dueAt }) => dueAt <= now);
+  return {
+    code: 'no_node',
+    severity: due ? 'critical' : 'warning',
+    sentence: `No node is alive${due ? `, and jobs have been due for ${span(msBetween(due.dueAt, now))}` : ', so no job or schedule runs'}.`,
+    mend: START_A_WORKER,
+    data: due ? { exampleId: due.exampleId, dueAt: due.dueAt } : {},
+  };
+}
+
+/** One finding for each obstacle, and for each lane that is far behind without one. The groups come in the order of their due times. */
+function* waitingFindings({ waiting, cluster, now }: JobsFacts): Iterable<Finding> {
+  const held = new Map<string, { obstacle: Obstacle; first: WaitingJobs; count: number }>();
+  const oldest = new Map<string, WaitingJobs>();
+  for (const jobs of waiting) {
+    const obstacle = obstacleTo(jobs, cluster, now);
+    if (!obstacle) oldest.set(jobs.lane, oldest.get(jobs.lane) ?? jobs);
+    else if (obstacle.reason !== 'lane_paused') {
+      const { first = jobs, count = 0 } = held.get(obstacle.sentence) ?? {};
+      held.set(obstacle.sentence, { obstacle, first, count: count + jobs.count });
+    }
+  }
+  for (const { obstacle, first, count } of held.values()) {
+    const { exampleId, dueAt } = first;
+    const finding = findingOf(obstacle, dueAt <= now ? 'critical' : 'warning');
+    yield {
+      ...finding,
+      sentence: `${finding.sentence} At least ${counted(count, 'job waits', 'jobs wait')}.`,
+      data: { ...finding.data, count, exampleId, dueAt },
+    };
+  }
+  for (const { lane, dueAt, exampleId } of oldest.values()) {
+    const waitedMs = msBetween(dueAt, now);
+    if (waitedMs < OLD_BACKLOG_MS) continue;
+    yield {
+      code: 'backlog_old',
+      severity: 'warning',
+      sentence: `The oldest job of lane ${quoted(lane)} has been due for ${span(waitedMs)}.`,
+      mend: `Run ${command('explain', exampleId)}. If the slots are full, raise \`concurrency\` or add a node.`,
+      data: { lane, waitedMs, exampleId },
+    };
+  }
+}
+
+function findingOf({ reason, sentence, mend, ...data }: Obstacle, severity: Finding['severity']): Finding {
+  return { code: reason, severity, sentence, mend, data };
+}

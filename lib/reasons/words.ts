@@ -1,0 +1,52 @@
+/** The pieces of sentences and mends. What users wrote stays on one line, and stays one word in a command that somebody pastes. */
+import { counted, escapeControls, showValue } from '../errors/wording.js';
+import { redactSecrets } from '../logging/redact-secrets.js';
+import { MOST_COUNTED } from '../store/reason-store.js';
+
+const MOST_LISTED = 5;
+const LINE_LENGTH = 200;
+const UNITS = [
+  ['day', 86_400_000],
+  ['hour', 3_600_000],
+  ['minute', 60_000],
+  ['second', 1_000],
+] as const;
+
+/** In the largest unit of which there are two. */
+export function span(ms: number): string {
+  const unit = UNITS.find(([, length]) => ms >= 2 * length);
+  return unit ? counted(Math.round(ms / unit[1]), unit[0]) : `${Math.max(0, Math.round(ms))} ms`;
+}
+
+export const msBetween = (from: Date, to: Date): number => to.getTime() - from.getTime();
+
+export const quoted = (name: string): string => showValue(name, LINE_LENGTH);
+
+export function listed(names: readonly string[]): string {
+  const more = names.length - MOST_LISTED;
+  return names.slice(0, MOST_LISTED).map(quoted).join(', ') + (more > 0 ? ` and ${more} more` : '');
+}
+
+export const nodesNamed = (ids: readonly string[]): string =>
+  `${ids.length === 1 ? 'node' : 'nodes'} ${listed(ids)}`;
+
+/** Of a count that stops at {@link MOST_COUNTED}. */
+export const jobsCounted = (count: number): string =>
+  `${count >= MOST_COUNTED ? 'at least ' : ''}${counted(count, 'job')}`;
+
+/** Without secrets, since sentences get logged. Cut between words only: the app's own `redact` would not know half a secret. */
+export function firstLine(text: string): string {
+  const [line = ''] = redactSecrets(text)
+    .trim()
+    .split(/[\r\n]/, 1);
+  return escapeControls(
+    line.length > LINE_LENGTH ? `${line.slice(0, LINE_LENGTH).replace(/\S*$/, '')}…` : line,
+  );
+}
+
+/** A call of the command line, for a POSIX shell. */
+export function command(...words: readonly string[]): string {
+  const safe = (word: string): string =>
+    /^[\w.:/@=-]+$/.test(word) ? word : `'${escapeControls(word).replaceAll("'", `'\\''`)}'`;
+  return `\`npx nestjs-ratchet ${words.map(safe).join(' ')}\``;
+}

@@ -1,0 +1,161 @@
+/**
+ * The port behind `explain` and `diagnose`: facts, without any judgement. Every read is bounded, changes nothing, and may reject.
+ * All times are the store's.
+ */
+import { type RowHolder } from '../errors/control-errors.js';
+import { type PriorityRank } from '../jobs/priority.js';
+import { type ExecutionView, type JobView } from './job-control.js';
+import { type BucketKind, type BucketStatus, type NodeProfile } from './membership.js';
+import { type NodeVitals } from './node-vitals.js';
+
+export abstract class ReasonStore {
+  /** Undefined: there is no such job. */
+  abstract job(id: string): Promise<JobFacts | undefined>;
+  /** Undefined: this store cannot be examined. */
+  abstract readonly examination: Examination | undefined;
+}
+
+/** One method for each subject of a diagnosis, so that one that fails leaves the others. */
+export interface Examination {
+  schema(): Promise<SchemaFacts>;
+  /** Needs no table of Ratchet's. */
+  server(): Promise<ServerFacts>;
+  nodes(): Promise<NodesFacts>;
+  jobs(): Promise<JobsFacts>;
+}
+
+/** What decides which nodes can run a job. */
+export type Work = Pick<JobView, 'name' | 'version' | 'lane' | 'priority'>;
+
+export interface JobFacts {
+  readonly now: Date;
+  readonly job: Work &
+    Pick<JobView, 'id' | 'status' | 'error' | 'node' | 'claimSeq' | 'pauseRequested'> &
+    Pick<JobView, 'scheduledAt' | 'begunAt' | 'endedAt' | 'executions' | 'failures' | 'crashes'>;
+  /** Of a pending job. */
+  readonly lastExecution?: Pick<ExecutionView, 'outcome' | 'node'> | undefined;
+  /** It is running, and the process that claimed it is no longer registered or has lost the bucket. */
+  readonly orphaned?: boolean;
+  /** Who keeps the row of a due job locked. */
+  readonly holder?: RowHolder | undefined;
+  /** Due jobs of its lane that are more urgent, or as urgent and older, up to {@link MOST_COUNTED}. */
+  readonly ahead?: number;
+  readonly cluster: ClusterFacts;
+}
+
+/** Where counts of jobs stop. */
+export const MOST_COUNTED = 1_000;
+
+export interface ClusterFacts {
+  readonly nodes: readonly NodeFacts[];
+  readonly pausedLanes: readonly { readonly lane: string; readonly pausedAt: Date }[];
+  /** For each name in question, the last node that had its handler and is gone. */
+  readonly lastHandlers: readonly (Departure & { readonly name: string })[];
+}
+
+export interface Departure {
+  readonly node: string;
+  readonly seenAt: Date;
+}
+
+export interface NodeFacts {
+  readonly id: string;
+  readonly state: 'running' | 'draining';
+  readonly drainedAt?: Date | undefined;
+  readonly heartbeatAt: Date;
+  /** Its last heartbeat is older than the grace. */
+  readonly silent: boolean;
+  readonly lanes: readonly string[];
+  readonly handlers: readonly string[];
+  readonly disabled?: Readonly<Record<string, readonly PriorityRank[]>>;
+  readonly buckets: readonly BucketFacts[];
+  /** This and the next two: absent for nodes of earlier releases. */
+  readonly profile?: NodeProfile;
+  readonly vitals?: NodeVitals | undefined;
+  /** When the node took them. */
+  readonly vitalsAt?: Date;
+}
+
+export interface BucketFacts {
+  readonly lane: string;
+  readonly priority?: PriorityRank;
+  readonly kind: BucketKind;
+  readonly status: BucketStatus;
+  /** Its jobs, counted up to the slots of its node, and only for the explanation of a due job. */
+  readonly claimed?: number;
+  /** Those of them that were running in two crashes or more. */
+  readonly suspects?: number;
+}
+
+export interface SchemaFacts {
+  readonly schema: string;
+  /** 0: none. */
+  readonly found: number;
+  readonly needed: number;
+}
+
+export interface ServerFacts {
+  /** Quoted. */
+  readonly schema: string;
+  /** How far the clock of this process is ahead of the store's, at least. */
+  readonly skewMs: number;
+  readonly readOnly: boolean;
+  readonly connections: { readonly used: number; readonly max: number };
+  /** The oldest that keep dead rows from being removed. */
+  readonly pins: readonly Pin[];
+  /** Of the live table, if there is one. */
+  readonly vacuum?: {
+    readonly enabled: boolean;
+    readonly running: boolean;
+    readonly liveRows: number;
+    readonly deadRows: number;
+    readonly lastAgoMs?: number;
+  };
+}
+
+export type Pin = {
+  /** Absent where the server does not know it, or does not show it to this role. */
+  readonly ageMs?: number;
+  /** How many have begun since. */
+  readonly transactions: number;
+} & (
+  | {
+      readonly kind: 'session';
+      readonly pid: number;
+      readonly application: string;
+      readonly state?: string;
+      readonly query?: string;
+    }
+  | { readonly kind: 'prepared' | 'slot'; readonly name: string }
+);
+
+export interface NodesFacts {
+  readonly now: Date;
+  readonly cluster: ClusterFacts;
+  /** Nodes that ended within the last hour without finishing a drain, the latest first. */
+  readonly crashed: readonly (Departure & { readonly draining: boolean })[];
+  readonly lostBuckets: readonly { readonly id: string; readonly lane: string; readonly node: string }[];
+}
+
+export interface JobsFacts {
+  readonly now: Date;
+  /** Quoted. */
+  readonly schema: string;
+  readonly cluster: ClusterFacts;
+  /** The first pending jobs of each lane and priority, in groups: what nobody can run gathers there. */
+  readonly waiting: readonly WaitingJobs[];
+  /** Lanes that sort after this one were left out. */
+  readonly cutAfterLane?: string;
+  /** Moved to the dead letter within the last hour, up to {@link MOST_COUNTED}. */
+  readonly failed: readonly { readonly name: string; readonly count: number }[];
+  readonly brokenSchedules: readonly { readonly id: string; readonly fault: string }[];
+  /** History has partitions for today and the next three days. */
+  readonly hasPartitions: boolean;
+}
+
+export interface WaitingJobs extends Work {
+  readonly count: number;
+  /** The one that is due first, and when. */
+  readonly exampleId: string;
+  readonly dueAt: Date;
+}

@@ -1,0 +1,85 @@
+/** Takes the vitals of a node for its next heartbeat, about once a second. It asks nobody, and adds nothing to the path of a job. */
+import { jsonText } from '../../jobs/json-writer.js';
+import { redactSecrets } from '../../logging/redact-secrets.js';
+import { type BeatVitals } from '../../store/membership.js';
+import { type NodeVitals, type PoolLoad } from '../../store/node-vitals.js';
+import { realTime } from '../../timing/clock.js';
+import { type NodeParts } from '../parts.js';
+import { type SlotHolder } from '../running.js';
+import { appHears } from './shutdown.js';
+import { coordinatorHealth, type NodeReport } from './snapshot.js';
+
+/** Of a shorter job nobody asks for how long it runs. */
+const LONG_MS = 1_000;
+const MOST_LONG_JOBS = 200;
+/** A shorter queue at the pool is a burst. */
+const EXHAUSTED_AFTER_MS = 3_000;
+const MOST_FAULT_LENGTH = 1_000;
+
+export class Vitals {
+  readonly #beganMs: number;
+  #poolFreeMs: number;
+  #news = new Set<string>();
+
+  constructor(private readonly node: NodeParts) {
+    this.#beganMs = this.#poolFreeMs = node.clock.monotonicMs();
+  }
+
+  /** `urgent`: something has begun that should not wait for the next regular beat. */
+  take(
+    report: NodeReport,
+    holders: readonly SlotHolder[],
+    booting: boolean,
+  ): { vitals: BeatVitals; urgent: boolean } {
+    const { clock, executor, settings, coordinator, connections } = this.node;
+    const { pool, ...link } = connections?.() ?? {};
+    const { state, detail = 'no reason given' } = coordinatorHealth(coordinator);
+    const long = holders.filter(({ job, ageMs }) => !job.begun && ageMs >= LONG_MS).slice(0, MOST_LONG_JOBS);
+    const vitals: NodeVitals = {
+      ...link,
+      clockMs: clock.now().getTime(),
+      runningMs: Object.fromEntries(
+        long.map(({ job, ageMs }) => [`${job.id}/${job.claimSeq}`, Math.round(ageMs)]),
+      ),
+      aborted: executor.stragglers.report(0),
+      hung: report.hung ?? [],
+      blocked: report.blocked ?? [],
+      lagMs: report.eventLoop?.worstMs ?? 0,
+      faults: report.faults.standing,
+      bootingMs: booting ? Math.round(clock.monotonicMs() - this.#beganMs) : undefined,
+      coordinatorFault: state === 'down' ? redactSecrets(detail).slice(0, MOST_FAULT_LENGTH) : undefined,
+      exhaustedPool: this.#exhausted(pool),
+      diesOnSignal: !settings.shutdownSignals && !appHears('SIGTERM'),
+    };
+    return {
+      vitals: { text: asciiJson(vitals), takenMs: realTime.monotonicMs() },
+      urgent: this.#hasNews(vitals),
+    };
+  }
+
+  #exhausted(pool: PoolLoad | undefined): PoolLoad | undefined {
+    const nowMs = this.node.clock.monotonicMs();
+    if (!pool?.waiting) this.#poolFreeMs = nowMs;
+    return nowMs - this.#poolFreeMs >= EXHAUSTED_AFTER_MS ? pool : undefined;
+  }
+
+  #hasNews({ runningMs, aborted, hung, blocked, exhaustedPool }: NodeVitals): boolean {
+    const known = this.#news;
+    this.#news = new Set([
+      ...Object.keys(runningMs),
+      ...aborted.map(({ lane, count }) => `aborted ${lane} ${count}`),
+      ...hung.map(({ lane, count }) => `hung ${lane} ${count}`),
+      ...blocked.map(({ lane }) => `blocked ${lane}`),
+      ...(exhaustedPool ? ['pool'] : []),
+    ]);
+    return [...this.#news].some((one) => !known.has(one));
+  }
+}
+
+/** A character that the database cannot store must never cost a heartbeat. */
+function asciiJson(vitals: NodeVitals): string {
+  return jsonText(vitals).replace(
+    /[^ -~]/g,
+    (unit) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, '0')}`,
+  );
+}
