@@ -122,8 +122,8 @@ export default ts.config(
   },
   {
     files: ['lib/**/*.ts'],
-    // A handler is given Nest's own logger, and the entries that use the public one only cannot reach lib/logging.
-    ignores: ['lib/{logging,class-validator,health}/**', 'lib/worker/execution/context.ts'],
+    // The entries that use the public one only cannot reach lib/logging.
+    ignores: ['lib/{logging,class-validator,health}/**'],
     rules: { 'no-restricted-syntax': ['error', instanceofError, bareLogger] },
   },
   {

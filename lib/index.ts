@@ -125,6 +125,12 @@ export { type RuleSource } from './recurring/time/recurrence-rule.js';
 
 export { type JobInfo, type JobPage } from './scheduler/job-finder.js';
 export { JobScheduler } from './scheduler/job-scheduler.js';
+export {
+  type JobState,
+  type JobUpdate,
+  type JobWatch,
+  type WatchOptions,
+} from './scheduler/results/job-watch.js';
 export { RecurringScheduler } from './scheduler/recurring/recurring-scheduler.js';
 export {
   type RecurringOccurrence,
@@ -185,6 +191,7 @@ export {
   type LaneBlockedEvent,
   type OccurrenceEvent,
   type OperatorActedEvent,
+  type RatchetEvent,
   type RatchetEventMap,
   type RatchetEventName,
   type ScheduleFiredEvent,

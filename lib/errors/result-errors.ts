@@ -86,7 +86,7 @@ export class ResultTimeoutError extends RatchetError {
   }
 }
 
-/** An option of `result()` that cannot be right. */
+/** An option of `result()` or `watch()` that cannot be right. */
 export class InvalidResultOptionError extends RatchetError {
   override readonly code = 'INVALID_RESULT_OPTION';
 
@@ -94,9 +94,12 @@ export class InvalidResultOptionError extends RatchetError {
     readonly option: string,
     readonly value: unknown,
     readonly allowed: string,
-    options?: { cause?: unknown },
+    options?: { cause?: unknown; call?: 'result' | 'watch' },
   ) {
-    super(`INVALID_RESULT_OPTION: result: ${option}: ${wrongValue(value, allowed)}`, options);
+    super(
+      `INVALID_RESULT_OPTION: ${options?.call ?? 'result'}: ${option}: ${wrongValue(value, allowed)}`,
+      options,
+    );
   }
 }
 

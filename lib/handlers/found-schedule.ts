@@ -47,11 +47,15 @@ export function foundSchedule(
   { owner, method, job }: DeclaredOn,
   defaults: ScheduleDefaults,
 ): FoundSchedule {
-  const { source, options, scope, payload } = declaration;
+  const { source, options, scope, payload, keepLogs } = declaration;
   const id = declaration.id ?? defaultId(owner);
   if (job && scope === 'node') {
     const allowed = `'cluster': scope 'node' makes no jobs, so it needs a method without @Job("${job.name}")`;
     throw new InvalidRecurringOptionError(owner, 'scope', scope, allowed);
+  }
+  if (job && keepLogs !== undefined) {
+    const allowed = `nothing beside @Job("${job.name}"): say it in that definition`;
+    throw new InvalidRecurringOptionError(owner, 'keepLogs', keepLogs, allowed);
   }
   const rule = parseRule(source, options.timeZone ?? defaults.timeZone, { hashSeed: id, owner });
   const definition = job ?? definitionOf(id, declaration);
@@ -79,7 +83,7 @@ export function foundSchedule(
 }
 
 /** Of a method without `@Job`. Its name is longer than others may be. */
-function definitionOf(id: string, { options }: RecurringDeclaration): JobDefinition {
+function definitionOf(id: string, { options, keepLogs }: RecurringDeclaration): JobDefinition {
   return Object.freeze({
     name: id + RECURRING_SUFFIX,
     version: 1,
@@ -89,6 +93,7 @@ function definitionOf(id: string, { options }: RecurringDeclaration): JobDefinit
     backoff: options.backoff,
     timeoutMs: options.timeoutMs,
     history: 'keep',
+    keepLogs,
     schema: undefined,
     upcast: undefined,
   });

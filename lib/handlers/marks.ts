@@ -38,6 +38,7 @@ export interface RecurringDeclaration {
   readonly id: string | undefined;
   readonly scope: RecurringScope;
   readonly options: ReadScheduleOptions;
+  readonly keepLogs?: boolean | undefined;
   /** Undefined: none was given, and the method takes the context alone. */
   readonly payload: { readonly value: unknown } | undefined;
 }

@@ -34,6 +34,8 @@ export interface RecurringOptions extends ScheduleOptions {
    * @defaultValue `'cluster'`
    */
   scope?: RecurringScope | undefined;
+  /** Keeps the lines of `ctx.logger` with the job, for `scheduler.logs(id)`. @defaultValue the module option `keepLogs`: `false` */
+  keepLogs?: boolean | undefined;
 }
 
 /** {@link RecurringOptions} of a method that takes a payload. */
@@ -125,10 +127,11 @@ const RECURRING_RULES = {
   id: readScheduleId,
   scope: accept.oneOf<RecurringScope>(['cluster', 'node']),
   payload: accept.anything,
+  keepLogs: accept.flag,
 } satisfies RulesFor<RecurringPayloadOptions<unknown>>;
 
 /** What only a job has, and a run in the memory of a node has not. */
-const OF_JOBS = ['priority', 'lane', 'maxRetries', 'backoff', 'retry', 'misfire'] as const;
+const OF_JOBS = ['priority', 'lane', 'maxRetries', 'backoff', 'retry', 'misfire', 'keepLogs'] as const;
 
 /**
  * Reads one `@Recurring`. The rule is judged here, by the zone that is said or by UTC: another zone of the module's options
@@ -139,8 +142,9 @@ const OF_JOBS = ['priority', 'lane', 'maxRetries', 'backoff', 'retry', 'misfire'
  */
 function readRecurring(owner: string, source: RuleSource, given: object | undefined): RecurringDeclaration {
   return readInput(given, 'options', scheduleRefusal(owner), (input) => {
-    const { id, scope = 'cluster', payload, ...options } = input.orEmpty().fields(RECURRING_RULES);
-    const ofJobs = OF_JOBS.find((key) => key in options);
+    const fields = input.orEmpty().fields(RECURRING_RULES);
+    const { id, scope = 'cluster', payload, keepLogs, ...options } = fields;
+    const ofJobs = OF_JOBS.find((key) => key in fields);
     if (scope === 'node' && ofJobs) {
       input.at(ofJobs).refuse("nothing with scope 'node': each node calls the method, and makes no job");
     }
@@ -151,6 +155,7 @@ function readRecurring(owner: string, source: RuleSource, given: object | undefi
       id,
       scope,
       options: scheduleOptionsOf(options),
+      keepLogs,
       payload: given && Object.hasOwn(given, 'payload') ? { value: payload } : undefined,
     };
   });

@@ -21,6 +21,7 @@ const POLICY_RULES = {
   retry: readRetry,
   timeout: accept.durationIn(1, Infinity, `${DURATION_WORDS}, above 0`),
   history: accept.nullOr(accept.oneOf(['keep', 'drop'], "'keep' or 'drop'")),
+  keepLogs: accept.flag,
   version: accept.nullOr(accept.integer(1, JOB_LIMITS.version)),
   upcast: accept.when(isUpcast, 'a function (stored, fromVersion) => payload'),
   schema: accept.when(isStandardSchema, 'a Standard Schema (zod, valibot, arktype, …)'),
@@ -77,6 +78,7 @@ export function makeDefinition(givenName: unknown, givenPolicy: unknown = {}): J
       backoff: backoff && Object.freeze(backoff),
       timeoutMs: policy.timeout,
       history: policy.history ?? 'keep',
+      keepLogs: policy.keepLogs,
       schema: policy.schema,
       upcast: policy.upcast,
     });
@@ -119,6 +121,7 @@ export function differingKey(one: JobDefinition, other: JobDefinition): keyof Jo
     'maxRetries',
     'timeoutMs',
     'history',
+    'keepLogs',
     'schema',
     'upcast',
   ] as const;

@@ -23,6 +23,8 @@ export interface JobPolicy extends WithRetry {
   timeout?: Duration | undefined;
   /** `'drop'` keeps nothing of a success. @defaultValue `'keep'` */
   history?: 'keep' | 'drop' | undefined;
+  /** Keeps the lines of `ctx.logger` with the job, for `scheduler.logs(id)`. @defaultValue the module option `keepLogs`: `false` */
+  keepLogs?: boolean | undefined;
   /** Raise it when the payload changes shape: nodes leave jobs of a newer version to nodes that know it. @defaultValue `1` */
   version?: number | undefined;
   /**
@@ -67,6 +69,8 @@ export interface JobDefinition<In = unknown, Out = In, Result = unknown> {
   readonly backoff: ResolvedBackoff | undefined;
   readonly timeoutMs: number | undefined;
   readonly history: 'keep' | 'drop';
+  /** Undefined: the module's option. */
+  readonly keepLogs?: boolean | undefined;
   readonly schema: StandardSchemaV1 | undefined;
   readonly upcast: ((stored: unknown, fromVersion: number) => unknown) | undefined;
   /** Never set: carries the types. */
@@ -134,7 +138,7 @@ export abstract class JobContext<out P = unknown> {
   abstract readonly deadline: Date | undefined;
   /** Aborted with a `RatchetAbort` (see its `reason`) on timeout, cancel, shutdown, or when the claim was lost. */
   abstract readonly signal: AbortSignal;
-  /** Nest-style logger whose lines carry the job. */
+  /** Nest-style logger whose lines carry job, execution, node and trace. With `keepLogs` they are kept with the job. Never throws. */
   abstract readonly logger: LoggerService;
   /** Keeps the last value; written at most once a second. JSON. Never throws for a lost claim. */
   abstract progress(value: unknown): void;

@@ -24,6 +24,8 @@ export interface JobFailurePolicy extends WithRetry {
   backoff?: Backoff | undefined;
   /** The longest that one execution may run. @defaultValue none */
   timeout?: Duration | undefined;
+  /** Keeps the lines of `ctx.logger` with the job, for `scheduler.logs(id)`. @defaultValue that of the definition */
+  keepLogs?: boolean | undefined;
 }
 
 /** What the dead letter knows of a job, when it came there. */
@@ -75,6 +77,7 @@ const POLICY_KEYS: readonly string[] = [
   'backoff',
   'retry',
   'timeout',
+  'keepLogs',
 ] satisfies (keyof JobFailurePolicy)[];
 
 /**
@@ -87,7 +90,11 @@ export function failureDefinition(definition: JobDefinition, policy: unknown = {
   const own = readInput(policy, 'policy', definitionRefusal(name), (input) => ({
     ...input.object(POLICY_KEYS, { refuseUndefined: 'unknown keys' }),
   }));
-  const made = makeDefinition(definition.name, { ...own, lane: own['lane'] ?? definition.lane });
+  const made = makeDefinition(definition.name, {
+    ...own,
+    lane: own['lane'] ?? definition.lane,
+    keepLogs: own['keepLogs'] ?? definition.keepLogs,
+  });
   return Object.freeze({ ...made, name, schema: FAILURE_SCHEMA });
 }
 

@@ -27,8 +27,7 @@ import { DefaultRetryPolicy, RetryPolicy } from '../jobs/retry-policy.js';
 import { loggerOf } from '../logging/line-logger.js';
 import { Throttle } from '../logging/throttle.js';
 import { DebugPoints, EngineEvents } from '../observability/engine-events.js';
-import { type RatchetEventName } from '../observability/ratchet-event-map.js';
-import { RatchetEvents } from '../observability/ratchet-events.js';
+import { publishOnChannels, RatchetEvents } from '../observability/ratchet-events.js';
 import { type NodeInfo, RatchetMonitor } from '../observability/ratchet-monitor.js';
 import { Operator } from '../operator/operator.js';
 import { type RatchetOptions } from '../options/options.js';
@@ -62,6 +61,7 @@ import { StatisticsStore } from '../store/statistics-store.js';
 import { Clock, realTime, SystemClock } from '../timing/clock.js';
 import { Executor } from '../worker/execution/execution.js';
 import { HandlerTransactions } from '../worker/execution/handler-transactions.js';
+import { LogKeeper } from '../worker/execution/log-keeper.js';
 import { AppBoot } from '../worker/node/app-boot.js';
 import { type WorkerParts } from '../worker/parts.js';
 import { RatchetRuntime } from '../worker/runtime.js';
@@ -79,6 +79,7 @@ import {
   RESOLVED_OPTIONS,
   WORKER_PARTS,
 } from './ports.js';
+import { StreamEnds } from './stream-ends.js';
 
 /** @param core - the module that they are for, of which an app must have only one. */
 export function engineProviders(ports: RatchetPorts, core: unknown): Provider[] {
@@ -208,6 +209,13 @@ function eventProviders(): Provider[] {
   return [
     made(EngineEvents, [], engineEvents),
     made(RatchetEvents, [EngineEvents], ratchetEvents),
+    StreamEnds,
+    made(
+      LogKeeper,
+      [OPEN_STORE, Clock, EngineEvents, NODE_ID, RESOLVED_OPTIONS],
+      (store: JobStore, clock, events, nodeId: string, { engine }: ResolvedOptions) =>
+        new LogKeeper({ store, clock, events, nodeId, limits: engine.limits }),
+    ),
     made(DebugPoints, [], () => new DebugPoints()),
     made(ClusterMessages, [ClusterCoordinator, NODE_ID, RESOLVED_OPTIONS, EngineEvents], clusterMessages),
   ];
@@ -241,8 +249,8 @@ const LINE_EVERY_MS = 1_000;
 /** The events of the application, whose listeners' errors are logged. */
 export function ratchetEvents(engine: EngineEvents, clock: Clock = realTime): RatchetEvents {
   const logger = loggerOf('RatchetEvents');
-  const lines = new Map<RatchetEventName, Throttle>();
-  return new RatchetEvents(engine, (event, error) => {
+  const lines = new Map<string, Throttle>();
+  const report = (event: string, error: unknown): void => {
     const throttle = lines.get(event) ?? new Throttle({ clock, gapMs: LINE_EVERY_MS });
     lines.set(event, throttle);
     if (!throttle.allows()) return;
@@ -250,7 +258,9 @@ export function ratchetEvents(engine: EngineEvents, clock: Clock = realTime): Ra
     const { message, stack } = describeError(error);
     const left = heldBack > 0 ? ` (and ${counted(heldBack, 'time')} since the line before)` : '';
     logger.error(`a listener of '${event}' failed, which changes nothing else${left}: ${message}`, stack);
-  });
+  };
+  publishOnChannels(engine);
+  return new RatchetEvents(engine, report, (error) => report('events$', error));
 }
 
 /** What {@link discoveredHandlers} is given. */
@@ -328,9 +338,9 @@ function enqueueProviders(): Provider[] {
     made(ReasonStore, [OPEN_STORE, BucketStore, DATABASE, Clock, RESOLVED_OPTIONS], reasonStore),
     made(
       JobScheduler,
-      [Intake, JobMaker, OPEN_STORE, ClusterMessages, EngineEvents, ResultWaiter, ReasonStore],
-      (intake, maker, store: JobStore, messages, events, results, reasons) =>
-        new JobScheduler({ intake, maker, store, messages, events, results, reasons }),
+      [Intake, JobMaker, OPEN_STORE, ClusterMessages, EngineEvents, ResultWaiter, ReasonStore, LogKeeper],
+      (intake, maker, store: JobStore, messages, events, results, reasons, logs) =>
+        new JobScheduler({ intake, maker, store, messages, events, results, reasons, logs }),
     ),
     made(
       RecurringScheduler,
@@ -526,6 +536,8 @@ function workerParts(ports: RatchetPorts): Provider {
       ScheduleStore,
       BucketStore,
       AppBoot,
+      LogKeeper,
+      NODE_ID,
     ],
     (
       { engine: settings, handlerTransactions }: ResolvedOptions,
@@ -548,7 +560,10 @@ function workerParts(ports: RatchetPorts): Provider {
       schedules,
       buckets,
       boot,
+      logs,
+      nodeId: string,
     ): WorkerParts => ({
+      logs,
       boot,
       drainsFirst: handlerTransactions !== undefined,
       settings,
@@ -572,8 +587,10 @@ function workerParts(ports: RatchetPorts): Provider {
         transactional: transactions.limit,
       }),
       beater: () => beaterOf(store, clock, settings.heartbeat.stallMs),
-      executor: () => new Executor({ settings, handlers, retryPolicy, clock, children, transactions }),
+      executor: () =>
+        new Executor({ settings, handlers, retryPolicy, clock, children, transactions, nodeId, logs }),
       resources: [
+        logs,
         results,
         transactions,
         intake,

@@ -184,6 +184,8 @@ export interface EngineEventMap {
   coordinator: { readonly state: 'up' | 'down'; readonly detail: string };
   /** One of the steps of the shutdown is done. */
   drain: { readonly step: DrainStep; readonly running: number; readonly tookMs: number };
+  /** The application closes, and its drain is over. */
+  closing: Record<string, never>;
   maintenance: { readonly task: string; readonly outcome: 'done' | 'elsewhere' | 'failed' };
 }
 
@@ -203,12 +205,19 @@ export type DrainStep = (typeof DRAIN_STEPS)[number];
 export type EngineEvent = keyof EngineEventMap;
 type Listener = (payload: never) => void;
 
+/** Whether a listener has anybody to tell right now. A diagnostics channel is one: it does not say when that changes. */
+interface Demand {
+  readonly hasSubscribers: boolean;
+}
+
+const ALWAYS: Demand = { hasSubscribers: true };
+
 /**
  * Tells whoever listens. A listener that throws stops nobody: neither the engine nor the other listeners. Tests await
  * {@link EngineEvents.next} instead of sleeping.
  */
 export class EngineEvents {
-  readonly #listeners = new Map<EngineEvent, Set<Listener>>();
+  readonly #listeners = new Map<EngineEvent, Map<Listener, Demand>>();
   readonly #onListenerError: (event: EngineEvent, error: unknown) => void;
 
   constructor(onListenerError: (event: EngineEvent, error: unknown) => void = () => {}) {
@@ -216,10 +225,14 @@ export class EngineEvents {
   }
 
   /** Returns the function that unregisters. */
-  on<E extends EngineEvent>(event: E, listener: (payload: EngineEventMap[E]) => void): () => void {
-    const listeners = this.#listeners.get(event) ?? new Set();
+  on<E extends EngineEvent>(
+    event: E,
+    listener: (payload: EngineEventMap[E]) => void,
+    demand = ALWAYS,
+  ): () => void {
+    const listeners = this.#listeners.get(event) ?? new Map<Listener, Demand>();
     this.#listeners.set(event, listeners);
-    listeners.add(listener);
+    listeners.set(listener, demand);
     return () => void listeners.delete(listener);
   }
 
@@ -239,13 +252,17 @@ export class EngineEvents {
 
   /** True when somebody listens: per-job events are not even made otherwise. */
   heard(event: EngineEvent): boolean {
-    return (this.#listeners.get(event)?.size ?? 0) > 0;
+    const listeners = this.#listeners.get(event);
+    if (listeners) for (const demand of listeners.values()) if (demand.hasSubscribers) return true;
+    return false;
   }
 
   emit<E extends EngineEvent>(event: E, payload: EngineEventMap[E]): void {
     const listeners = this.#listeners.get(event);
     if (!listeners) return;
-    for (const listener of [...listeners]) {
+    const wanted: Listener[] = [];
+    for (const [listener, demand] of listeners) if (demand.hasSubscribers) wanted.push(listener);
+    for (const listener of wanted) {
       try {
         (listener as (payload: EngineEventMap[E]) => void)(payload);
       } catch (error) {

@@ -42,6 +42,11 @@ export interface RatchetEventMap {
 /** The name of an event of {@link RatchetEvents}. */
 export type RatchetEventName = keyof RatchetEventMap;
 
+/** An event of `events$`: its name as `type`, beside what it carries. */
+export type RatchetEvent = {
+  [N in RatchetEventName]: { readonly type: N } & RatchetEventMap[N];
+}[RatchetEventName];
+
 /** Which occurrence. */
 export interface OccurrenceEvent {
   readonly scheduleId: string;

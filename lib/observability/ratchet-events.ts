@@ -1,14 +1,18 @@
 /** The events that an application can listen to, and how each is made from the engine's own. */
 
+import { channel } from 'node:diagnostics_channel';
+import { type Observable, type Subscriber } from 'rxjs';
 import { InvalidListenerError, UnknownEventError } from '../errors/control-errors.js';
 import { nearest } from '../errors/wording.js';
 import { neverThrowing } from '../logging/line-logger.js';
 import { inOwnContext } from '../timing/clock.js';
 import { type EngineEventMap, type EngineEvents, type SettledExecution } from './engine-events.js';
+import { callGuarded, GuardedObservable } from './guarded-observable.js';
 import {
   type ExecutionEvent,
   type FallbackEvent,
   type JobReleasedEvent,
+  type RatchetEvent,
   type RatchetEventMap,
   type RatchetEventName,
 } from './ratchet-event-map.js';
@@ -49,13 +53,31 @@ interface Audience {
  * ```
  */
 export class RatchetEvents {
+  /**
+   * All events, each with its name as `type`. Completes when the application closes, after the drain. What a subscriber throws is
+   * logged, also behind `pipe()`.
+   *
+   * @example
+   * events.events$.pipe(filter((event) => event.type === 'job.failed')).subscribe(({ jobId }) => alerts.send(jobId));
+   */
+  readonly events$: Observable<RatchetEvent>;
   readonly #engine: EngineEvents;
   readonly #onListenerError: (event: RatchetEventName, error: unknown) => void;
   readonly #audiences = new Map<RatchetEventName, Audience>();
+  #closing = false;
 
-  constructor(engine: EngineEvents, onListenerError: (event: RatchetEventName, error: unknown) => void) {
+  constructor(
+    engine: EngineEvents,
+    onListenerError: (event: RatchetEventName, error: unknown) => void,
+    onSubscriberError: (error: unknown) => void = () => {},
+  ) {
     this.#engine = engine;
     this.#onListenerError = onListenerError;
+    this.events$ = new GuardedObservable(
+      (subscriber) => this.#stream(subscriber),
+      neverThrowing(onSubscriberError),
+    );
+    engine.on('closing', () => (this.#closing = true));
   }
 
   /**
@@ -69,10 +91,9 @@ export class RatchetEvents {
    * const off = events.on('job.failed', ({ name, jobId, error }) => alerts.send(`${name} ${jobId}: ${error}`));
    */
   on<N extends RatchetEventName>(name: N, listener: RatchetEventListener<N>): () => void {
-    const known = Object.keys(BRIDGES) as RatchetEventName[];
-    if (!known.includes(name)) {
-      const near = typeof name === 'string' ? nearest(name, known) : undefined;
-      throw new UnknownEventError(name, near, known);
+    if (!EVENT_NAMES.includes(name)) {
+      const near = typeof name === 'string' ? nearest(name, EVENT_NAMES) : undefined;
+      throw new UnknownEventError(name, near, [...EVENT_NAMES]);
     }
     if (typeof listener !== 'function') throw new InvalidListenerError(name, listener);
     const registration: Registration = { listener, active: true };
@@ -116,20 +137,25 @@ export class RatchetEvents {
   ): void {
     const fail = neverThrowing((error: unknown) => this.#onListenerError(name, error));
     // In nobody's context: an enqueue of a request and the end of another job are told alike.
-    inOwnContext(() => {
-      try {
-        const result = listener(payload);
-        if (typeof result === 'object' && result !== null) Promise.resolve(result).then(undefined, fail);
-      } catch (error) {
-        fail(error);
-      }
-    });
+    inOwnContext(() => callGuarded(() => listener(payload), fail));
+  }
+
+  #stream(subscriber: Subscriber<RatchetEvent>): void {
+    if (this.#closing) return subscriber.complete();
+    subscriber.add(this.#engine.on('closing', () => subscriber.complete()));
+    for (const type of EVENT_NAMES) {
+      subscriber.add(
+        this.on(type, (event) => subscriber.next(Object.freeze({ type, ...event }) as RatchetEvent)),
+      );
+    }
   }
 }
 
+type Source = Pick<EngineEvents, 'on'>;
+
 /** Hears the engine for one event of the catalogue, and tells what it makes of it. Returns the function that unregisters. */
 type Bridge<N extends RatchetEventName> = (
-  engine: EngineEvents,
+  engine: Source,
   tell: (payload: RatchetEventMap[N]) => void,
 ) => () => void;
 
@@ -197,8 +223,21 @@ export const BRIDGES: { readonly [N in RatchetEventName]: Bridge<N> } = {
   'operator.acted': (engine, tell) => engine.on('operator_acted', tell),
 };
 
+const EVENT_NAMES = Object.keys(BRIDGES) as readonly RatchetEventName[];
+
+/** Held for good: Node refers to channels weakly. */
+const CHANNELS = new Map(EVENT_NAMES.map((name) => [name, channel(`nestjs-ratchet:${name}`)]));
+
+/** Tells each event on its diagnostics channel, while that has subscribers. What one of them throws, Node catches and raises itself. */
+export function publishOnChannels(engine: EngineEvents): void {
+  for (const [name, outlet] of CHANNELS) {
+    const source: Source = { on: (event, listener) => engine.on(event, listener, outlet) };
+    BRIDGES[name](source, (event) => inOwnContext(() => outlet.publish(Object.freeze(event))));
+  }
+}
+
 function onFallback(
-  engine: EngineEvents,
+  engine: Source,
   wanted: EngineEventMap['fallback']['change'],
   tell: (event: FallbackEvent) => void,
 ): () => void {
@@ -208,7 +247,7 @@ function onFallback(
 }
 
 function onOutcome(
-  engine: EngineEvents,
+  engine: Source,
   outcome: SettledExecution['outcome'],
   tell: (settled: EngineEventMap['settled']) => void,
 ): () => void {

@@ -27,7 +27,14 @@ export const DEFAULTS = Object.freeze({
   shutdownSignals: true,
   idempotencyExpiry: '24h',
   intake: Object.freeze({ bufferedJobs: 10_000, bufferedBytes: 16_000_000 }),
-  limits: Object.freeze({ payloadBytes: 1_000_000, resultBytes: 256_000, errorBytes: 16_000 }),
+  keepLogs: false,
+  limits: Object.freeze({
+    payloadBytes: 1_000_000,
+    resultBytes: 256_000,
+    errorBytes: 16_000,
+    logLines: 1_000,
+    logBytes: 256_000,
+  }),
   retention: Object.freeze({
     history: '7d',
     historyBytes: 20_000_000_000,

@@ -184,6 +184,8 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
         bufferedBytes?: number | undefined;
       }
     | undefined;
+  /** Keeps the lines of `ctx.logger` with each job whose definition does not say otherwise. @defaultValue `false` */
+  keepLogs?: boolean | undefined;
   /** Sizes, in bytes of JSON or of text. */
   limits?:
     | {
@@ -193,6 +195,10 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
         resultBytes?: number | undefined;
         /** A longer error text is cut. @defaultValue `16_000` */
         errorBytes?: number | undefined;
+        /** With `keepLogs`, a job keeps so many of its newest lines. @defaultValue `1_000` */
+        logLines?: number | undefined;
+        /** The same in bytes of their messages. @defaultValue `256_000` */
+        logBytes?: number | undefined;
       }
     | undefined;
   /** How long what has ended is kept. */

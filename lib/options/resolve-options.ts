@@ -157,6 +157,7 @@ function readEngine(
     maxCrashRedeliveries,
     drainTimeoutMs: reader.duration('drainTimeout', DEFAULTS.drainTimeout, 0, '1d'),
     shutdownSignals: reader.flag('shutdownSignals', DEFAULTS.shutdownSignals),
+    keepLogs: reader.flag('keepLogs', DEFAULTS.keepLogs),
     limits: reader.section('limits', readLimits),
     retention: reader.section('retention', readRetention),
   };
@@ -206,6 +207,8 @@ function readLimits(limits: OptionSection): WorkerSettings['limits'] {
     // One exchange carries at most 1 MB of results.
     resultBytes: limits.whole('resultBytes', DEFAULTS.limits.resultBytes, 100, 1_000_000),
     errorBytes: limits.whole('errorBytes', DEFAULTS.limits.errorBytes, 100, 1_000_000),
+    logLines: limits.whole('logLines', DEFAULTS.limits.logLines, 1, 10_000),
+    logBytes: limits.whole('logBytes', DEFAULTS.limits.logBytes, 100, 4_000_000),
   };
 }
 

@@ -38,10 +38,14 @@ export interface WorkerSettings {
     /** An annotated schedule that no live node has had for longer is removed. */
     readonly convergenceMs: number;
   };
+  /** Of jobs whose definition does not say. */
+  readonly keepLogs?: boolean;
   readonly limits: {
     readonly payloadBytes: number;
     readonly resultBytes: number;
     readonly errorBytes: number;
+    readonly logLines: number;
+    readonly logBytes: number;
   };
   readonly retention: {
     readonly historyMs: number;

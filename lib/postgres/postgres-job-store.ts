@@ -27,6 +27,7 @@ import {
   JobStore,
   type JobView,
   type LateOutcome,
+  type LogLimits,
   type NewJob,
   type NodeRef,
   type NodeRegistration,
@@ -42,8 +43,11 @@ import {
   type Settlement,
   type StarvingAnswer,
   type StarvingRequest,
+  type StoredLogLine,
   type StoreTransaction,
   type UnservedLane,
+  type WatchedAnswer,
+  type WatchMarks,
 } from '../store/job-store.js';
 import {
   type BeatAnswer,
@@ -66,12 +70,13 @@ import { forgetFailureHandlers } from './exchange/failure-jobs.js';
 import { foreign, probe } from './exchange/probe.js';
 import { reconcile, recordLate } from './exchange/reconcile.js';
 import { fateOf, settleWithin, stands } from './exchange/settle-within.js';
+import { appendLogs, deleteLogs, logsOf } from './history/job-logs.js';
 import { ensurePartitions } from './history/partitions.js';
 import { Retention } from './history/retention.js';
 import { requireStorable } from './insert/insert-jobs.js';
 import { JobInserter } from './insert/job-inserter.js';
 import { type MigrationMode, Migrator, StartUp, type StartUpOptions } from './migrations/migrator.js';
-import { endedJobs, executionsOf, getJob } from './query/by-id.js';
+import { endedJobs, executionsOf, getJob, watchedJobs } from './query/by-id.js';
 import { countJobs, findPage } from './query/find-jobs.js';
 import { PostgresSession, type PostgresSessionOptions } from './session.js';
 
@@ -273,6 +278,22 @@ export class PostgresJobStore extends JobStore {
 
   override ended(ids: readonly string[], everywhere = false): Promise<EndedAnswer> {
     return endedJobs(this.session, ids, everywhere);
+  }
+
+  override watched(ids: readonly string[], everywhere: boolean, marks: WatchMarks): Promise<WatchedAnswer> {
+    return watchedJobs(this.session, ids, everywhere, marks);
+  }
+
+  override appendLogs(lines: readonly StoredLogLine[], limits: LogLimits): Promise<void> {
+    return appendLogs(this.session, lines, limits);
+  }
+
+  override logs(id: string): Promise<readonly StoredLogLine[]> {
+    return logsOf(this.session, id);
+  }
+
+  override async deleteLogs(ids: readonly string[]): Promise<void> {
+    await this.session.service(deleteLogs, [ids]);
   }
 
   override stands(claim: ClaimRef, connection: StoreTransaction): Promise<boolean> {

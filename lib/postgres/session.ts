@@ -332,7 +332,7 @@ class DatabaseEncoding {
   #tell(character: string): void {
     if (!this.#once.allows()) return;
     DatabaseEncoding.#logger.warn(
-      `A result, an error or a progress report holds ${this.#describe(character)}. Such characters are written like ` +
+      `A result, an error, a log line or a progress report holds ${this.#describe(character)}. Such characters are written like ` +
         `\\u{${hexOf(character)}}; a database in UTF8 keeps them (said once)`,
     );
   }

@@ -18,6 +18,7 @@ live as (${erase('job', 'id')}),
 ended as (${erase('job_history', 'id')}),
 failed as (${erase('dead_letter', 'id')}),
 closed as (${erase('execution', 'job_id')}),
+logs as (${erase('job_log', 'job_id')}),
 payloads as (${erase('job_payload', 'job_id')})
 ${erase('idempotency_key', 'job_id')}`,
   };

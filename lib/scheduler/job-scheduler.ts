@@ -27,14 +27,16 @@ import {
 import { type EngineEvents } from '../observability/engine-events.js';
 import { diagnose, explain } from '../reasons/examiner.js';
 import { type Explanation, type Finding } from '../reasons/explanation.js';
-import { type ExecutionView, type JobStore, type NewJob } from '../store/job-store.js';
+import { type ExecutionView, type JobLogLine, type JobStore, type NewJob } from '../store/job-store.js';
 import { MissingReasonStore } from '../store/missing-stores.js';
 import { type ReasonStore } from '../store/reason-store.js';
+import { type LogKeeper } from '../worker/execution/log-keeper.js';
 import { handleTarget, isOne, readJobId, readWhen } from './job-arguments.js';
 import { JobControl, type JobControlParts } from './job-control.js';
 import { JobFinder, type JobFinderStore, type JobInfo, jobInfo, type JobPage } from './job-finder.js';
 import { bufferedHandles, handleOf, handlesOf, handleTo } from './job-handle.js';
 import { isBuffered, type JobMaker, optionOf, requireKeyless, transactionOf } from './job-maker.js';
+import { type JobWatch, type WatchOptions } from './results/job-watch.js';
 import { type Results } from './results/result-waiter.js';
 
 /** What a {@link JobScheduler} is made of. */
@@ -47,6 +49,8 @@ export interface JobSchedulerParts {
   readonly events?: EngineEvents | undefined;
   readonly results: Results;
   readonly reasons?: ReasonStore;
+  /** Without it no job has logs. */
+  readonly logs?: Pick<LogKeeper, 'read'>;
 }
 
 /**
@@ -169,6 +173,22 @@ export class JobScheduler {
   }
 
   /**
+   * Follows a job that runs on any node: its present state first, then each change of status or progress that is seen, until it ends.
+   * A failure is a state, not an error. It waits through outages, and completes early when this application closes.
+   *
+   * @returns an Observable that also works with `for await`. It fails with `JobNotFoundError`, as for any text that is no id, with
+   *   `ResultTimeoutError`, or with the signal's reason.
+   * @throws InvalidJobIdError when it is no string; InvalidResultOptionError.
+   *
+   * @example
+   * for await (const { data } of scheduler.watch(id)) console.log(data.status, data.progress);
+   */
+  watch<Result = unknown>(id: string, options?: WatchOptions): JobWatch<Result> {
+    const text = typeof id === 'string' ? id.toLowerCase() : readJobId('watch', id);
+    return this.#parts.results.watch(text, options) as JobWatch<Result>;
+  }
+
+  /**
    * What is known of a job, live or finished; `undefined` when there is none of that id (or retention has dropped it), as for any
    * text that is no id: it may come straight from a URL.
    *
@@ -219,6 +239,20 @@ export class JobScheduler {
    */
   diagnose(): Promise<readonly Finding[]> {
     return diagnose(this.#reasons);
+  }
+
+  /**
+   * What a job with `keepLogs` has said to `ctx.logger` so far, in all its executions, oldest first. Where lines were dropped, one
+   * with `dropped` says how many. None when nobody knows the job, as for any text that is no id.
+   *
+   * @throws InvalidJobIdError when it is no string.
+   *
+   * @example
+   * for (const { at, level, message } of await scheduler.logs(id)) console.log(at, level, message);
+   */
+  async logs(id: string): Promise<readonly JobLogLine[]> {
+    if (typeof id === 'string' && !isUuid(id)) return [];
+    return (await this.#parts.logs?.read(readJobId('logs', id))) ?? [];
   }
 
   /**

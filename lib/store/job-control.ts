@@ -161,6 +161,8 @@ export interface EndedJob {
   readonly id: string;
   readonly name: string;
   readonly status: TerminalJobStatus;
+  /** Of a job that is watched. */
+  readonly progress?: unknown;
   /** Parsed JSON; `succeeded` only. */
   readonly result: unknown;
   readonly error: string | undefined;

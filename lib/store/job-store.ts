@@ -1,3 +1,4 @@
+import { InvalidOptionError } from '../errors/boot-errors.js';
 import { type RowHolder } from '../errors/control-errors.js';
 import { type ResolvedBackoff } from '../jobs/backoff.js';
 import { type ExecutionOutcome } from '../jobs/job-status.js';
@@ -27,6 +28,7 @@ import {
   type PageRequest,
   type Redriven,
 } from './job-control.js';
+import { type LogLimits, type StoredLogLine } from './job-logs.js';
 import {
   type BeatAnswer,
   type BeatRequest,
@@ -49,11 +51,14 @@ import {
   type StarvingRequest,
   type UnservedLane,
 } from './upkeep.js';
+import { type WatchedAnswer, type WatchMarks, withFoundStates } from './watched-jobs.js';
 
 export * from './exchange.js';
 export * from './job-control.js';
+export * from './job-logs.js';
 export * from './membership.js';
 export * from './upkeep.js';
+export { type LiveJob, type WatchedAnswer, type WatchMarks } from './watched-jobs.js';
 
 /**
  * The port to the database. Its methods are meanings, not tables, so that another database can implement them and pass
@@ -193,6 +198,30 @@ export abstract class JobStore {
    * `absent` may still be there: ids are made by the clocks of nodes, which may be wrong.
    */
   abstract ended(ids: readonly string[], everywhere?: boolean): Promise<EndedAnswer>;
+  /** The same, with the state and progress of those of `ids` that are in `marks`. The default asks {@link JobStore.find} too. */
+  async watched(ids: readonly string[], everywhere: boolean, marks: WatchMarks): Promise<WatchedAnswer> {
+    return withFoundStates(this, await this.ended(ids, everywhere), marks);
+  }
+
+  /* eslint-disable @typescript-eslint/no-unused-vars */
+  /**
+   * Keeps lines for as long as their job, outside of any caller's transaction; one that is there already is passed over. Then drops
+   * the oldest lines of those jobs that are beyond `limits`, and counts them in the `gap` of the next. The default refuses.
+   */
+  appendLogs(lines: readonly StoredLogLine[], limits: LogLimits): Promise<void> {
+    const problem =
+      'the jobStore keeps no logs; give it appendLogs, logs and deleteLogs, or leave keepLogs out';
+    return Promise.reject(new InvalidOptionError([{ option: 'keepLogs', problem }]));
+  }
+  /** Oldest first; none when there is no such job. */
+  logs(id: string): Promise<readonly StoredLogLine[]> {
+    return Promise.resolve([]);
+  }
+  /** Of jobs that have succeeded with `history: 'drop'`. */
+  deleteLogs(ids: readonly string[]): Promise<void> {
+    return Promise.resolve();
+  }
+  /* eslint-enable @typescript-eslint/no-unused-vars */
 
   /** Whether a claim stands, by a plain read that locks nothing, on the caller's own connection. */
   abstract stands(

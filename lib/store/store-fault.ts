@@ -60,3 +60,8 @@ export function mayBeOneRow(error: unknown): boolean {
   if (kind !== 'fatal') return kind === 'bad_row';
   return (error as Partial<StoreError> | undefined)?.refused === 'row';
 }
+
+/** Nothing is wrong with what was sent: the database was out of reach, or busy. */
+export function isOutage(error: unknown): boolean {
+  return ['unavailable', 'unknown', 'rolled_back'].includes(faultKindOf(error));
+}

@@ -84,7 +84,17 @@ export function manualRatchet<Builder extends OverridableBuilder>(
   override(
     builder,
     RatchetRuntime,
-    [WORKER_PARTS, Intake, NODE_ID, Clock, RetryPolicy, ChildIntake, HandlerTransactions, ScheduleStore],
+    [
+      WORKER_PARTS,
+      Intake,
+      NODE_ID,
+      Clock,
+      RetryPolicy,
+      ChildIntake,
+      HandlerTransactions,
+      ScheduleStore,
+      ResultWaiter,
+    ],
     manualRuntime.bind(undefined, jobs === 'own'),
   );
   override(
@@ -117,6 +127,7 @@ function manualRuntime(
   children: ChildIntake,
   transactions: HandlerTransactions,
   schedules: ScheduleStore,
+  results: ResultWaiter,
 ): ManualRuntime {
   const { store, events, settings, version, handlers, messages } = parts;
   const source = new StoreJobSource({
@@ -138,6 +149,8 @@ function manualRuntime(
     retryPolicy,
     children,
     transactions,
+    logs: parts.logs,
+    results,
     messages,
     events,
     nodeId,

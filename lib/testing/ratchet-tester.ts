@@ -340,7 +340,13 @@ export class RatchetTester {
   }
 
   #turn<T>(work: () => Promise<T>): Promise<T> {
-    const turn = this.#tail.then(work, work);
+    // Watchers see each step, however quickly the test takes them.
+    const { results } = this.#parts;
+    const watched = async (): Promise<T> => {
+      await results?.catchUp();
+      return work().finally(() => results?.catchUp());
+    };
+    const turn = this.#tail.then(watched, watched);
     this.#tail = turn;
     return turn;
   }

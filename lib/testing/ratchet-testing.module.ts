@@ -24,6 +24,7 @@ import {
   ratchetMonitor,
   recurringScheduler,
 } from '../module/providers.js';
+import { StreamEnds } from '../module/stream-ends.js';
 import { EngineEvents } from '../observability/engine-events.js';
 import { RatchetEvents } from '../observability/ratchet-events.js';
 import { RatchetMonitor } from '../observability/ratchet-monitor.js';
@@ -44,6 +45,7 @@ import { LockStore } from '../store/lock-store.js';
 import { ReasonStore } from '../store/reason-store.js';
 import { ScheduleStore } from '../store/schedule-store.js';
 import { Clock } from '../timing/clock.js';
+import { LogKeeper } from '../worker/execution/log-keeper.js';
 import { RatchetRuntime } from '../worker/runtime.js';
 import { JobList } from './list/job-list.js';
 import { ListJobSource } from './list/list-job-source.js';
@@ -191,6 +193,13 @@ function providers(options: RatchetTestingOptions): Provider[] {
       inject: [Clock, EngineEvents],
       useFactory: (clock: Clock, events: EngineEvents) => new JobList(clock, events),
     },
+    StreamEnds,
+    {
+      provide: LogKeeper,
+      inject: [JobList, Clock, EngineEvents, RESOLVED_OPTIONS],
+      useFactory: (store: JobList, clock: Clock, events: EngineEvents, { engine }: ResolvedOptions) =>
+        new LogKeeper({ store, clock, events, nodeId: LIST_NODE, limits: engine.limits }),
+    },
     {
       provide: JobMaker,
       inject: [RESOLVED_OPTIONS, HandlerRegistry],
@@ -216,7 +225,7 @@ function providers(options: RatchetTestingOptions): Provider[] {
     },
     {
       provide: JobScheduler,
-      inject: [JobList, JobMaker, ClusterMessages, EngineEvents, ResultWaiter, ReasonStore],
+      inject: [JobList, JobMaker, ClusterMessages, EngineEvents, ResultWaiter, ReasonStore, LogKeeper],
       useFactory: (
         list: JobList,
         maker: JobMaker,
@@ -224,7 +233,8 @@ function providers(options: RatchetTestingOptions): Provider[] {
         events: EngineEvents,
         results: ResultWaiter,
         reasons: ReasonStore,
-      ) => new JobScheduler({ intake: list, store: list, maker, messages, events, results, reasons }),
+        logs: LogKeeper,
+      ) => new JobScheduler({ intake: list, store: list, maker, messages, events, results, reasons, logs }),
     },
     {
       provide: RecurringScheduler,
@@ -269,6 +279,8 @@ function providers(options: RatchetTestingOptions): Provider[] {
         ClusterMessages,
         EngineEvents,
         ScheduleStore,
+        LogKeeper,
+        ResultWaiter,
       ],
       useFactory: (
         { engine: settings }: ResolvedOptions,
@@ -280,10 +292,12 @@ function providers(options: RatchetTestingOptions): Provider[] {
         messages: ClusterMessages,
         events: EngineEvents,
         schedules: ScheduleStore,
+        logs: LogKeeper,
+        results: ResultWaiter,
       ) => {
         const source = new ListJobSource(list, settings.priorityBoostMs, handlers, schedules);
         const app = { clock, settings, handlers, retryPolicy, children, messages, events };
-        return new RatchetTester({ ...app, source, nodeId: LIST_NODE });
+        return new RatchetTester({ ...app, source, logs, results, nodeId: LIST_NODE });
       },
     },
     {

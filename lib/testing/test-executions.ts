@@ -8,10 +8,12 @@ import { type FailedExecution, RetryPolicy } from '../jobs/retry-policy.js';
 import { type EngineEvents } from '../observability/engine-events.js';
 import { type WorkerSettings } from '../options/worker-settings.js';
 import { type JobInfo } from '../scheduler/job-finder.js';
+import { type ResultWaiter } from '../scheduler/results/result-waiter.js';
 import { type ClaimedJob, type Settlement } from '../store/job-store.js';
 import { realTime, within } from '../timing/clock.js';
 import { Executor, type RunningExecution } from '../worker/execution/execution.js';
 import { type HandlerTransactions } from '../worker/execution/handler-transactions.js';
+import { type LogKeeper } from '../worker/execution/log-keeper.js';
 import { tellLost, tellSettled, tellStarted } from '../worker/running.js';
 import { type JobSource } from './job-source.js';
 import { TestingNeedsDatabaseError } from './testing-errors.js';
@@ -58,6 +60,8 @@ export interface RatchetTesterParts {
   readonly children: ChildIntake;
   /** Undefined: there is no database. */
   readonly transactions?: HandlerTransactions;
+  readonly logs?: LogKeeper;
+  readonly results?: Pick<ResultWaiter, 'catchUp'>;
   readonly messages: ClusterMessages;
   readonly events: EngineEvents;
   /** The node that events name. */
@@ -93,7 +97,8 @@ export class TestExecutions {
 
   /** Starts at once; resolves when the outcome is recorded. */
   start(job: ClaimedJob): Promise<RanJob> {
-    const { source, clock, settings, handlers, children, retryPolicy, transactions } = this.parts;
+    const { source, clock, settings, handlers, children, retryPolicy, transactions, nodeId, logs } =
+      this.parts;
     const failure = new RecordedFailure(retryPolicy);
     const reports: Promise<void>[] = [];
     const progressed = (report: Parameters<typeof source.report>[0]): void => {
@@ -106,6 +111,8 @@ export class TestExecutions {
       clock,
       children,
       retryPolicy: failure,
+      nodeId,
+      logs,
       transactions,
     });
     tellStarted(this.parts.events, job, job.waitedMs, this.#holder);

@@ -17,6 +17,7 @@ import { type NodeVitals, type PoolLoad } from '../store/node-vitals.js';
 import { type ScheduleStore } from '../store/schedule-store.js';
 import { type Clock } from '../timing/clock.js';
 import { type Executor } from './execution/execution.js';
+import { type LogKeeper } from './execution/log-keeper.js';
 import { type LateOutcomes } from './late-outcomes.js';
 import { type AppBoot } from './node/app-boot.js';
 import { type NodeSlots, type Suspects } from './slots.js';
@@ -47,6 +48,8 @@ export interface WorkerParts {
   readonly messages: ClusterMessages;
   /** Flushed first at a drain. */
   readonly intake?: Pick<Intake, 'flush' | 'abandon' | 'offerTo'>;
+  /** Flushed last at a drain. */
+  readonly logs?: LogKeeper;
   readonly coordinator: ClusterCoordinator;
   readonly clock: Clock;
   /** Of this package, for the node's row. */

@@ -284,7 +284,7 @@ export class RatchetRuntime
   }
 
   async #drainNode(node: WorkerNode, deadline: DrainDeadline, signals: DrainSignals): Promise<void> {
-    const { clock, debug } = this.#parts;
+    const { clock, debug, logs } = this.#parts;
     const beganMs = clock.monotonicMs();
     void signals.hurried.then(() => {
       if (deadline.leftMs > 0) deadline.moveTo(0);
@@ -312,6 +312,7 @@ export class RatchetRuntime
       // Handlers may have enqueued since.
       this.#saveOrAbandon(deadline, LIMITS.leave),
       deadline.wait(node.whenLateOutcomesNoted(), LIMITS.leave),
+      logs && deadline.wait(logs.flush(), LIMITS.leave),
     ]);
     this.#step('deregister', beganMs, left);
   }

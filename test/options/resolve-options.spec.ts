@@ -101,7 +101,14 @@ describe('resolveOptions', () => {
         recurring: { convergenceMs: 300_000 },
         drainTimeoutMs: 25_000,
         shutdownSignals: true,
-        limits: { payloadBytes: 1_000_000, resultBytes: 256_000, errorBytes: 16_000 },
+        keepLogs: false,
+        limits: {
+          payloadBytes: 1_000_000,
+          resultBytes: 256_000,
+          errorBytes: 16_000,
+          logLines: 1_000,
+          logBytes: 256_000,
+        },
         retention: {
           historyMs: 604_800_000,
           historyBytes: 20_000_000_000,

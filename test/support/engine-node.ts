@@ -92,7 +92,13 @@ export const testSettings: WorkerSettings = {
   recurring: { convergenceMs: 300_000 },
   drainTimeoutMs: 5_000,
   shutdownSignals: false,
-  limits: { payloadBytes: 1_000_000, resultBytes: 256_000, errorBytes: 16_000 },
+  limits: {
+    payloadBytes: 1_000_000,
+    resultBytes: 256_000,
+    errorBytes: 16_000,
+    logLines: 1_000,
+    logBytes: 256_000,
+  },
   retention: {
     historyMs: 604_800_000,
     historyBytes: 20_000_000_000,
@@ -156,6 +162,7 @@ export function createEngineNode(
     beater: () => Promise.resolve(new MainThreadBeater(store, clock)),
     executor: () =>
       new Executor({
+        nodeId: 'one',
         settings,
         handlers,
         retryPolicy: new DefaultRetryPolicy(),

@@ -5,21 +5,27 @@ import {
   ResultWaiter,
   type ResultWaiterParts,
 } from '../../lib/scheduler/results/result-waiter.js';
+import { type JobStore } from '../../lib/store/job-store.js';
 import { testSettings } from './engine-node.js';
 
-/** As the module would make it, on a clock that passes. */
+/** As the module would make it, on a clock that passes. Where nobody watches, the store needs `ended` only. */
 export function resultWaiter(
-  parts: Pick<ResultWaiterParts, 'store' | 'messages'> & Partial<ResultWaiterParts>,
+  parts: Pick<ResultWaiterParts, 'messages'> &
+    Partial<Omit<ResultWaiterParts, 'store'>> & { store: Pick<JobStore, 'ended'> },
 ): ResultWaiter {
   return new ResultWaiter({
     clock: new SystemClock(),
     events: new EngineEvents(),
     settings: testSettings,
     ...parts,
+    store: parts.store as JobStore,
   });
 }
 
 /** For tests in which nobody awaits a result. */
 export const noResults: Results = {
+  watch: () => {
+    throw new Error('no job is watched in this test');
+  },
   result: () => Promise.reject(new Error('no result is awaited in this test')),
 };

@@ -99,10 +99,17 @@ export class ExecutorFixture {
     }: { definition?: JobDefinition; transactional?: boolean } & Partial<ExecutorParts> = {},
   ) {
     this.executor = new Executor({
+      nodeId: 'one',
       settings: {
         maxRetries: 3,
         backoff: DEFAULT_BACKOFF,
-        limits: { payloadBytes: 1_000_000, resultBytes: 1_000, errorBytes: 2_000 },
+        limits: {
+          payloadBytes: 1_000_000,
+          resultBytes: 1_000,
+          errorBytes: 2_000,
+          logLines: 1_000,
+          logBytes: 256_000,
+        },
       },
       handlers: new OneHandler({
         definition,

@@ -34,7 +34,7 @@ interface Days {
 /** A node reads its notices every few seconds for as long as anything runs on it. */
 const NOTICE_AGE_MS = 86_400_000;
 
-/** Pages of payloads that one round looks through for those without a job. */
+/** Pages of payloads, and of logs, that one round looks through for those without a job. */
 const ORPHAN_PAGES = 5;
 
 /** Dead letters that one round finds to be undeletable before it leaves the rest to the next. */
@@ -70,7 +70,7 @@ class Round {
  * Forgets what is past its time: whole day partitions by detaching them without a lock that an insert would wait for,
  * plain tables in short batches. Needs the owner's role for partitions; without it the SQL is reported.
  *
- * Payloads that rest in their own table go before their day does: afterwards nothing would say whose they were. That holds for
+ * Logs, and payloads that rest in their own table, go before their day does: afterwards nothing would say whose they were. That holds for
  * days that only the owner can drop, too. What was left behind all the same (a day that somebody dropped by hand) is found by a slow sweep.
  */
 export class Retention {
@@ -78,8 +78,8 @@ export class Retention {
   readonly #patient: PatientClient;
   /** Days that could not be dropped yet, and have no payloads left: not to be read through every hour. */
   #emptied: ReadonlySet<string> = new Set();
-  /** How far the sweep has come. */
-  #sweptTo = FIRST_ID;
+  /** How far each sweep has come. */
+  readonly #sweptTo = new Map<MakeStatement, string>();
   /** How far the search for dead letters that can be deleted has come. */
   #siftedTo = FIRST_ID;
 
@@ -106,8 +106,11 @@ export class Retention {
     await round.step('dead letters', () => this.#deadLetters(request.deadLetterMs, round));
     await round.step('old days', () => this.#days(request, round));
     await round.step('payloads without a job', async () => {
-      report.payloadsDeleted += await this.#orphanedPayloads(request.historyMs, signal);
+      report.payloadsDeleted += await this.#orphans(deleteOrphanedPayloads, request.historyMs, signal);
     });
+    await round.step('logs without a job', () =>
+      this.#orphans(deleteOrphanedLogs, request.historyMs, signal),
+    );
     return failed.length > 0 ? { ...report, failed } : report;
   }
 
@@ -206,18 +209,18 @@ export class Retention {
   }
 
   /** From the oldest on, a few pages a round. Those that are younger than history is kept are left for a later time. */
-  async #orphanedPayloads(historyMs: number, signal?: AbortSignal): Promise<number> {
+  async #orphans(sweep: MakeStatement, historyMs: number, signal?: AbortSignal): Promise<number> {
     let deleted = 0;
     for (let pages = 0; pages < ORPHAN_PAGES; pages += 1) {
       signal?.throwIfAborted();
-      const [page] = await this.session.service(deleteOrphanedPayloads, [
-        this.#sweptTo,
+      const [page] = await this.session.service(sweep, [
+        this.#sweptTo.get(sweep) ?? FIRST_ID,
         this.session.offsetMs,
         historyMs,
       ]);
       deleted += page?.['deleted'] as number;
       const isLast = (page?.['read'] as number) < RETENTION_CHUNK;
-      this.#sweptTo = isLast ? FIRST_ID : (page?.['last'] as string);
+      this.#sweptTo.set(sweep, isLast ? FIRST_ID : (page?.['last'] as string));
       if (isLast) break;
     }
     return deleted;
@@ -331,6 +334,7 @@ const deleteOldDeadLetters =
     text: `
 with old as (select id from ${schema}.dead_letter where ${IS_OLD} ${which} for update skip locked),
 gone as (delete from ${schema}.dead_letter d using old where d.id = old.id returning d.id, d.payload is null as large),
+logs as (delete from ${schema}.job_log where job_id = any (array(select id from gone))),
 payloads as (delete from ${schema}.job_payload p using gone g where g.large and p.job_id = g.id returning 1)
 select (select count(*) from gone)::int as deleted, (select count(*) from payloads)::int as payloads`,
   });
@@ -362,24 +366,27 @@ const deleteOldNotices: MakeStatement = (schema) => ({
   text: `delete from ${schema}.notice where created_at < ${storeClock('$1')} - $2::float8 * interval '1 millisecond'`,
 });
 
-/** One page of a history partition (quoted, with schema), by id after `$1`: deletes the payloads that rest in their own table. */
+/** One page of a history partition (quoted, with schema), by id after `$1`: deletes the logs, and the payloads that rest in their own table. */
 export const deletePayloadPage = (schema: string, partition: string): { text: string } => ({
   text: `
 with page as (select id, payload is null as large from ${partition} where id > $1::uuid order by id limit ${String(RETENTION_CHUNK)}),
+logs as (delete from ${schema}.job_log where job_id = any (array(select id from page))),
 gone as (delete from ${schema}.job_payload p using page where page.large and p.job_id = page.id returning 1)
 select (select count(*) from page)::int as read, (select count(*) from gone)::int as deleted,
        (select id from page order by id desc limit 1) as last`,
 });
 
 /**
- * `$1` an id, `$2` offset, `$3` age in ms: one page of payloads after that id, of jobs older than that age; deletes those that no
+ * `$1` an id, `$2` offset, `$3` age in ms: one page of payloads or logs after that id, of jobs older than that age; deletes those that no
  * job has. All statements that move a job, or make or delete a payload, do both at once, so one snapshot says it. Each id is looked
  * up: a join would be planned as scans of all jobs.
  */
-const deleteOrphanedPayloads: MakeStatement = (schema) => ({
-  text: `
+const deleteOrphans =
+  (table: string): MakeStatement =>
+  (schema) => ({
+    text: `
 with page as materialized (
-  select job_id as id from ${schema}.job_payload
+  select distinct job_id as id from ${schema}.${table}
    where job_id > $1::uuid
      and job_id < (select ${schema}.uuid_at(${storeClock('$2')} - $3::float8 * interval '1 millisecond'))
    order by job_id limit ${String(RETENTION_CHUNK)}
@@ -390,7 +397,10 @@ orphaned as materialized (
                   (select true from ${schema}.dead_letter d where d.id = g.id),
                   (select true from ${schema}.job_history h where h.id = g.id limit 1)) is null
 ),
-gone as (delete from ${schema}.job_payload p where p.job_id = any (array(select id from orphaned)) returning 1)
+gone as (delete from ${schema}.${table} p where p.job_id = any (array(select id from orphaned)) returning 1)
 select (select count(*) from page)::int as read, (select count(*) from gone)::int as deleted,
        (select id from page order by id desc limit 1) as last`,
-});
+  });
+
+const deleteOrphanedPayloads = deleteOrphans('job_payload');
+const deleteOrphanedLogs = deleteOrphans('job_log');

@@ -3,6 +3,7 @@ import { type Migration } from './migration.js';
 /** What this step makes. Each has a primary key, which is its replica identity, and none has a sequence. */
 const NEW_TABLES = [
   'departure', // reasons
+  'job_log', // keepLogs
   'operator_action', // who did what
   'tally', // statistics
 ];
@@ -75,6 +76,22 @@ create table $schema$.tally (
   backlog bigint,
   primary key (lane, step_ms, slot)
 ) with (fillfactor = 70);
+
+-- Lines of ctx.logger. No foreign key: their job moves from table to table.
+create table $schema$.job_log (
+  job_id uuid not null,
+  claim_seq bigint not null,
+  number bigint not null,
+  -- How many lines were dropped right before this one.
+  gap bigint not null,
+  at timestamptz not null,
+  execution integer not null,
+  node text not null,
+  level text not null,
+  message text not null,
+  trace_id text,
+  primary key (job_id, claim_seq, number)
+);
 
 -- GRANT ON ALL TABLES covers only those that exist: each role gets on the new tables what it has on "job".
 create function $schema$.carry_grants(tables text[]) returns void language plpgsql set search_path = $schema$, pg_temp as $ratchet$

@@ -4,6 +4,12 @@ import { type ExecutionOutcome, type JobStatus, type TerminalJobStatus } from '.
 import { isoText } from '../../jobs/json-writer.js';
 import { type PriorityRank } from '../../jobs/priority.js';
 import { type EndedAnswer, type EndedJob, type ExecutionView, type JobView } from '../../store/job-store.js';
+import {
+  ERROR_HEAD_LENGTH,
+  type LiveJob,
+  type WatchedAnswer,
+  type WatchMarks,
+} from '../../store/watched-jobs.js';
 import { SHOWN } from '../job-columns.js';
 import { type PostgresSession } from '../session.js';
 import { type MakeStatement, type Row, storedWeight } from '../sql.js';
@@ -164,32 +170,47 @@ const ROOM_BYTES = 2_000_000;
  * application's connections, whose planner nobody has told otherwise. For who is live that is all. Rows of the others carry
  * their results as pointers to where large values lie; only those that have room in the answer are fetched.
  */
-export const selectEnded: MakeStatement = (schema) => ({
-  text: `
+const endedText = (schema: string, progress: 'progress' | 'null::jsonb'): string => `
 with gone as materialized (
   select a.id, a.place from unnest($1::uuid[]) with ordinality as a (id, place)
    where (select true from ${schema}.job j where j.id = a.id) is null
 ),
 found as materialized (
   select g.id, g.place, e.*, e.result is not null as kept from gone g left join lateral (
-    select h.name, h.outcome as status, h.result, h.error, h.executions, h.failures, h.crashes
+    select h.name, h.outcome as status, h.result, h.error, h.executions, h.failures, h.crashes, ${progress} as progress
       from ${schema}.job_history h
      where h.id = g.id and h.ended_at >= $2::timestamptz and h.ended_at < $3::timestamptz
     union all
-    select d.name, 'failed', null, d.error, d.executions, d.failures, d.crashes
+    select d.name, 'failed', null, d.error, d.executions, d.failures, d.crashes, ${progress}
       from ${schema}.dead_letter d where d.id = g.id
      limit 1
   ) e on true
 ),
 weighed as materialized (
-  select f.*, sum(${storedWeight('result')} + ${storedWeight('error')}) over (order by place rows unbounded preceding) as bytes,
+  select f.*, sum(${storedWeight('result')} + ${storedWeight('error')} + ${storedWeight('progress')})
+                over (order by place rows unbounded preceding) as bytes,
          count(name) over (order by place rows unbounded preceding) as number
     from found f
 )
 select w.id::text as id,
        case when w.name is null then 'absent' when w.bytes > ${ROOM_BYTES} and w.number > 1 then 'postponed' end as lack,
        case when w.name is not null and (w.bytes <= ${ROOM_BYTES} or w.number = 1) then to_json(w)::text end as row
-  from weighed w`,
+  from weighed w`;
+
+export const selectEnded: MakeStatement = (schema) => ({ text: endedText(schema, 'null::jsonb') });
+
+/**
+ * The same, and the live ones of the ids `$4` whose marks are no longer `$5`. A mark is the transaction that wrote the row: a job
+ * that stands still sends nothing. `offset 0` keeps the lookup id by id.
+ */
+const selectWatched: MakeStatement = (schema) => ({
+  text: `${endedText(schema, 'progress')}
+union all
+select a.id::text, 'live', to_json(l)::text from unnest($4::uuid[], $5::text[]) as a (id, mark), lateral (
+  select j.id, j.name, (array['pending', 'running', 'paused'])[j.status + 1] as status, j.progress, j.failures,
+         left(j.last_error, ${ERROR_HEAD_LENGTH}) as error, j.xmin::text as mark
+    from ${schema}.job j where j.id = a.id and j.xmin::text is distinct from a.mark offset 0
+) l`,
 });
 
 /** The store makes no partition that far ahead. */
@@ -204,8 +225,37 @@ export async function endedJobs(
   ids: readonly string[],
   everywhere: boolean,
 ): Promise<EndedAnswer> {
-  const bounds = everywhere ? { since: EVER, until: NEVER } : boundsOf(ids, session.offsetMs);
-  const rows = await session.read(selectEnded, [[...ids], bounds.since, bounds.until]);
+  return decodeEnded(await session.read(selectEnded, endedParameters(session, ids, everywhere)));
+}
+
+export async function watchedJobs(
+  session: PostgresSession,
+  ids: readonly string[],
+  everywhere: boolean,
+  marks: WatchMarks,
+): Promise<WatchedAnswer> {
+  const rows = await session.read(selectWatched, [
+    ...endedParameters(session, ids, everywhere),
+    [...marks.keys()],
+    [...marks.values()].map((mark) => mark ?? ''),
+  ]);
+  return {
+    ...decodeEnded(rows.filter(({ lack }) => lack !== 'live')),
+    live: rows.filter(({ lack }) => lack === 'live').map(decodeLiveJob),
+  };
+}
+
+function endedParameters(session: PostgresSession, ids: readonly string[], everywhere: boolean): unknown[] {
+  const { since, until } = everywhere ? { since: EVER, until: NEVER } : boundsOf(ids, session.offsetMs);
+  return [[...ids], since, until];
+}
+
+function decodeLiveJob({ row }: Row): LiveJob {
+  const job = JSON.parse(row as string) as LiveJob;
+  return { ...job, progress: optional(job.progress), error: optional(job.error) };
+}
+
+function decodeEnded(rows: readonly Row[]): EndedAnswer {
   const ended: EndedJob[] = [];
   const lacking = { absent: [] as string[], postponed: [] as string[] };
   for (const row of rows) {
@@ -222,6 +272,7 @@ function decodeEndedJob(v: Json): EndedJob {
     id: v['id'] as string,
     name: v['name'] as string,
     status,
+    ...(v['progress'] !== null && { progress: v['progress'] }),
     // A handler may have returned null, which is not nothing.
     result: v['kept'] === true ? v['result'] : undefined,
     error: (v['error'] as string | null) ?? undefined,

@@ -7,6 +7,7 @@ import { JobNotFoundError } from '../../errors/control-errors.js';
 import {
   JobCanceledError,
   JobFailedError,
+  ResultAbandonedError,
   ResultNotKeptError,
   ResultOfOtherJobError,
 } from '../../errors/result-errors.js';
@@ -15,21 +16,55 @@ import { whyNotKept } from '../../jobs/payload-codec.js';
 import { type EndedJob } from '../../store/job-store.js';
 import { Alarm, type Clock } from '../../timing/clock.js';
 
-/** One call of `result()` that has not been answered. */
-export interface Waiting {
-  /** Of the definition that the handle has its type from, if there is one. */
-  readonly name?: string;
-  /** What the job has to wait for before it is there: the caller's transaction, or its place in the buffer. */
-  readonly within: JobArrival | undefined;
-  /** Gives up its timer and its listener. */
-  readonly stop: () => void;
-  readonly resolve: (result: unknown) => void;
-  readonly reject: (reason: unknown) => void;
+/** A call of `result()`, or a subscription to `watch()`. It is told one of four ends. */
+export interface Awaiter {
+  /** A job that is not there may still come: a transaction is open, or it waits in the buffer. */
+  readonly expectsArrival: boolean;
+  /** @param shared - another has been given the same object. */
+  end(job: EndedJob, shared: boolean): void;
+  /** There is no such job. */
+  miss(id: string): void;
+  /** The application closes. */
+  abandon(id: string): void;
+  /** Its timeout or its signal. */
+  fail(reason: unknown): void;
 }
 
-/** Who waits for which job, and how they are told. Several may wait for one. */
+/** One call of `result()` that has not been answered. */
+export class ResultCall implements Awaiter {
+  constructor(
+    /** Of the definition that the handle has its type from, if there is one. */
+    private readonly name: string | undefined,
+    private readonly within: JobArrival | undefined,
+    private readonly resolve: (result: unknown) => void,
+    readonly fail: (reason: unknown) => void,
+  ) {}
+
+  get expectsArrival(): boolean {
+    return this.within?.isOver === false;
+  }
+
+  end(job: EndedJob, shared: boolean): void {
+    const { name } = this;
+    const reason = whyNotKept(job.result);
+    if (name !== undefined && name !== job.name) this.fail(new ResultOfOtherJobError(job.id, job.name, name));
+    else if (job.status !== 'succeeded') this.fail(errorOf(job));
+    else if (reason !== undefined) this.fail(new ResultNotKeptError(job.id, job.name, reason));
+    else this.resolve(shared ? structuredClone(job.result) : job.result);
+  }
+
+  miss(id: string): void {
+    this.fail(new JobNotFoundError(id));
+  }
+
+  abandon(id: string): void {
+    this.fail(new ResultAbandonedError(id));
+  }
+}
+
+/** Who waits for which job, each with the function that gives up its timers and listeners. Several may wait for one. */
 export class AwaitedJobs {
-  readonly #byId = new Map<string, Set<Waiting>>();
+  readonly #byId = new Map<string, Map<Awaiter, () => void>>();
 
   get size(): number {
     return this.#byId.size;
@@ -39,57 +74,28 @@ export class AwaitedJobs {
     return this.#byId.has(id);
   }
 
-  add(id: string, waiting: Waiting): void {
+  ids(): string[] {
+    return [...this.#byId.keys()];
+  }
+
+  of(id: string): Awaiter[] {
+    return [...(this.#byId.get(id)?.keys() ?? [])];
+  }
+
+  add(id: string, awaiter: Awaiter, stop: () => void): void {
     const all = this.#byId.get(id);
-    if (all) all.add(waiting);
-    else this.#byId.set(id, new Set([waiting]));
+    if (all) all.set(awaiter, stop);
+    else this.#byId.set(id, new Map([[awaiter, stop]]));
   }
 
   /** It waits no more. */
-  remove(id: string, waiting: Waiting): void {
+  remove(id: string, awaiter: Awaiter): void {
     const all = this.#byId.get(id);
+    const stop = all?.get(awaiter);
     // The database's answer and a timeout may both have come.
-    if (!all?.delete(waiting)) return;
+    if (!all?.delete(awaiter)) return;
     if (all.size === 0) this.#byId.delete(id);
-    waiting.stop();
-  }
-
-  /** Those for whom it settles the matter when the job is not there: no transaction is open that may still bring it. */
-  decided(id: string): readonly Waiting[] {
-    return [...(this.#byId.get(id) ?? [])].filter(({ within }) => within === undefined || within.isOver);
-  }
-
-  /** The job ended: tells all who wait for it. */
-  end(job: EndedJob): void {
-    const reason = whyNotKept(job.result);
-    for (const [index, waiting] of [...(this.#byId.get(job.id) ?? [])].entries()) {
-      this.remove(job.id, waiting);
-      const { name } = waiting;
-      if (name !== undefined && name !== job.name)
-        waiting.reject(new ResultOfOtherJobError(job.id, job.name, name));
-      else if (job.status !== 'succeeded') waiting.reject(errorOf(job));
-      else if (reason !== undefined) waiting.reject(new ResultNotKeptError(job.id, job.name, reason));
-      // Two who wait must not share an object.
-      else waiting.resolve(index === 0 ? job.result : structuredClone(job.result));
-    }
-  }
-
-  /** There is no such job, as far as these are concerned. */
-  miss(id: string, decided: readonly Waiting[]): void {
-    for (const waiting of decided) {
-      this.remove(id, waiting);
-      waiting.reject(new JobNotFoundError(id));
-    }
-  }
-
-  /** Nobody will be told any more. */
-  abandon(reasonOf: (id: string) => unknown): void {
-    for (const [id, all] of [...this.#byId]) {
-      for (const waiting of [...all]) {
-        this.remove(id, waiting);
-        waiting.reject(reasonOf(id));
-      }
-    }
+    stop?.();
   }
 }
 
@@ -105,6 +111,8 @@ const MOST_IDS = 5_000;
 const LEAST_GAP_MS = 50;
 const FIRST_INTERVAL_MS = 50;
 const LONGEST_INTERVAL_MS = 1_000;
+/** Well below the second between two reports of progress. */
+const WATCHED_INTERVAL_MS = 250;
 
 /** One statement. */
 export interface Question {
@@ -119,7 +127,7 @@ export interface Question {
  * What to ask the database for, and when, while ids are awaited; no I/O, no timers.
  *
  * - *Rounds*: every awaited id is asked for, in slices. The interval between rounds rises from 50 ms to a second while nothing
- *   ends, and begins anew when something did, or somebody begins to wait.
+ *   ends, and begins anew when something did, or somebody begins to wait. While a job is watched it rises to 250 ms only.
  * - *Hurried* ids go first, at once and without the rest: those that are new, or of which it was heard that they ended. Ends
  *   that were told do not make the rounds quicker: a node that runs a thousand awaited jobs a second asks for those.
  * - *Doubtful* ids were not found. A question of its own looks for them everywhere.
@@ -137,6 +145,8 @@ export class Questions {
   #restUntilMs = Number.NEGATIVE_INFINITY;
   #askedMs = Number.NEGATIVE_INFINITY;
   #lastEverywhere = false;
+
+  constructor(private readonly isWatching: () => boolean) {}
 
   has(id: string): boolean {
     return this.#awaited.has(id);
@@ -220,7 +230,10 @@ export class Questions {
   #beginRound(nowMs: number): void {
     this.#round = [...this.#awaited];
     this.#roundDueMs = nowMs + this.#intervalMs;
-    this.#intervalMs = Math.min(LONGEST_INTERVAL_MS, this.#intervalMs * 2);
+    this.#intervalMs = Math.min(
+      this.isWatching() ? WATCHED_INTERVAL_MS : LONGEST_INTERVAL_MS,
+      this.#intervalMs * 2,
+    );
   }
 }
 

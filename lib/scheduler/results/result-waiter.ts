@@ -1,6 +1,7 @@
-/** `handle.result()`: its options, and the one loop that asks the database how awaited jobs ended. */
+/** `handle.result()` and `scheduler.watch()`: their options, and the one loop that asks the database for both. */
 import { isEntityManager } from '../../clients/typeorm.js';
 import { type ClusterMessages } from '../../cluster/cluster-messages.js';
+import { describeError } from '../../errors/describe-error.js';
 import {
   InvalidResultOptionError,
   ResultAbandonedError,
@@ -9,23 +10,33 @@ import {
   ResultTimeoutError,
 } from '../../errors/result-errors.js';
 import { accept, type InputRefusal, readInput, type RulesFor } from '../../input/reader.js';
-import { abortReason, isAborted, isAbortSignal, MAX_DURATION_MS } from '../../input/values.js';
+import { abortReason, isAborted, isAbortSignal, isUuid, MAX_DURATION_MS } from '../../input/values.js';
 import { type JobArrival } from '../../intake/transaction-end.js';
 import { type ResultOptions } from '../../jobs/enqueue-options.js';
 import { type TransactionalJobContext } from '../../jobs/job-definition.js';
 import { loggerOf } from '../../logging/line-logger.js';
+import { Throttle } from '../../logging/throttle.js';
 import { type EngineEvents } from '../../observability/engine-events.js';
+import { callGuarded } from '../../observability/guarded-observable.js';
 import { type WorkerSettings } from '../../options/worker-settings.js';
 import { FaultLog } from '../../store/fault-log.js';
-import { type EndedAnswer, type JobStore } from '../../store/job-store.js';
-import { Alarm, type Clock, inOwnContext } from '../../timing/clock.js';
+import { type EndedAnswer, type JobStore, type WatchedAnswer } from '../../store/job-store.js';
+import { Alarm, type Clock, inOwnContext, within } from '../../timing/clock.js';
 import { faultDelayMs } from '../../timing/retry.js';
 import { currentJob } from '../../worker/execution/context.js';
-import { AwaitAnnouncer, AwaitedJobs, type Question, Questions, type Waiting } from './awaited-jobs.js';
+import {
+  AwaitAnnouncer,
+  AwaitedJobs,
+  type Awaiter,
+  type Question,
+  Questions,
+  ResultCall,
+} from './awaited-jobs.js';
+import { JobUpdates, type JobWatch, Watcher, type WatchOptions } from './job-watch.js';
 import { type AboutJob, LaneWaits } from './lane-waits.js';
 
 export interface ResultWaiterParts {
-  readonly store: Pick<JobStore, 'ended'>;
+  readonly store: Pick<JobStore, 'ended' | 'watched'>;
   /** Of timeouts. */
   readonly clock: Clock;
   /** Of the questions, when that is another one: where the clock stands still, ends have to be noticed all the same. */
@@ -44,16 +55,20 @@ export interface AwaitedJob {
   readonly within?: JobArrival | undefined;
 }
 
-/** What handles need. */
-export type Results = Pick<ResultWaiter, 'result'>;
+/** What handles and the scheduler need. */
+export type Results = Pick<ResultWaiter, 'result' | 'watch'>;
 
 /** How long a result is awaited of a job that cannot be there yet (inside its own open transaction) before that is worth a line. */
 const NOT_THERE_MS = 5_000;
+const APPEAR_WITHIN_MS = 2_000;
+/** How long a question out of turn is waited for: by the tester, and by a shutdown. */
+const CATCH_UP_MS = 5_000;
+const LAST_LOOK_MS = 250;
 const WHERE = 'the question for awaited results';
 
 /**
- * Learns how awaited jobs ended, for all handles of the process: one statement asks for all of them ({@link Questions} says
- * when), on the application's connections. While nobody waits it does nothing and has no timer.
+ * Learns how awaited jobs ended and where watched ones stand, for the whole process: one statement asks for all of them
+ * ({@link Questions} says when), on the application's connections. While nobody waits it does nothing and has no timer.
  *
  * What ends in this process, or is told by a signal, is asked for at once. That only hastens: what counts is the answer of the
  * database. While that is away they wait on. `close` leaves nobody waiting.
@@ -65,13 +80,17 @@ export class ResultWaiter {
   readonly #faults: FaultLog;
   readonly #laneWaits: LaneWaits;
   readonly #awaited = new AwaitedJobs();
-  readonly #questions = new Questions();
+  /** Those of them who watch, and which job. */
+  readonly #watchers = new Map<Watcher, string>();
+  readonly #questions = new Questions(() => this.#watchers.size > 0);
+  readonly #subscriberLines: Throttle;
   readonly #aborts = new AbortListeners();
   readonly #announcer: AwaitAnnouncer;
   /** Whose handles were waited for too long, and were said to be. */
   readonly #told = new WeakSet<JobArrival>();
   readonly #nextQuestion: Alarm;
-  #asking = false;
+  #asking: Promise<void> | undefined;
+  #watchesEnded: Promise<void> | undefined;
   #failures = 0;
   #unsubscribes: (() => void)[] = [];
   #stopHearingSignals: (() => void) | undefined;
@@ -84,6 +103,7 @@ export class ResultWaiter {
     this.#pacing = pacing;
     this.#nextQuestion = new Alarm(pacing);
     this.#faults = new FaultLog(pacing, this.#logger, events);
+    this.#subscriberLines = new Throttle({ clock: pacing, gapMs: 1_000 });
     this.#announcer = new AwaitAnnouncer(pacing, messages);
     this.#laneWaits = new LaneWaits(settings, pacing, this.#logger);
   }
@@ -103,46 +123,86 @@ export class ResultWaiter {
         return reject(reason);
       }
       const left = running && this.#laneWaits.enter(running, job.about);
-      inOwnContext(() => this.#wait(job, settings, { resolve, reject, left }));
+      const call = new ResultCall(job.about?.name, job.within, resolve, reject);
+      inOwnContext(() => this.#wait(job, settings, call, left));
     });
     // How a job ended is no news that should end a process: who does not look at the promise yet may look later.
     result.catch(() => undefined);
     return result;
   }
 
-  /** Everybody who still waits is told so. Idempotent. */
-  close(): Promise<void> {
-    this.#closed = true;
-    this.#awaited.abandon((id) => new ResultAbandonedError(id));
-    this.#rest();
-    this.#stopHearingSignals?.();
-    this.#stopHearingSignals = undefined;
-    return Promise.resolve();
+  /**
+   * The Observable of `JobScheduler.watch()`.
+   *
+   * @throws InvalidResultOptionError
+   */
+  watch(id: string, options: unknown): JobWatch {
+    const settings = watchSettings(options);
+    return new JobUpdates((subscriber) => {
+      const untilMs = this.#pacing.monotonicMs() + settings.appearWithinMs;
+      const watcher = new Watcher(subscriber, () => this.#pacing.monotonicMs() < untilMs);
+      if (!isUuid(id)) return watcher.miss(id);
+      if (this.#watchesEnded) return watcher.abandon();
+      if (settings.signal && isAborted(settings.signal)) return watcher.fail(abortReason(settings.signal));
+      this.#watchers.set(watcher, id);
+      subscriber.add(() => this.#leave(id, watcher));
+      inOwnContext(() => this.#wait({ id }, settings, watcher, () => this.#watchers.delete(watcher)));
+    }, this.#subscriberFailed);
   }
 
+  /** Asks for the watched jobs now, out of turn. Never rejects. */
+  async catchUp(patienceMs = CATCH_UP_MS): Promise<void> {
+    if (this.#watchers.size === 0) return;
+    const ask = async (): Promise<void> => {
+      // One at a time: an older answer must not overtake a newer one.
+      while (this.#asking) await this.#asking;
+      await this.#ask({ ids: [...new Set(this.#watchers.values())], hurried: 0, everywhere: true });
+    };
+    await within(this.#pacing, patienceMs, inOwnContext(ask));
+  }
+
+  /** Completes every watch, after a last look; later ones complete at once. Idempotent. */
+  endWatches(): Promise<void> {
+    return (this.#watchesEnded ??= this.catchUp(LAST_LOOK_MS).then(() => {
+      for (const [watcher, id] of this.#watchers) this.#dismiss(id, watcher, () => watcher.abandon());
+    }));
+  }
+
+  /** Everybody who still waits is told so. Idempotent. */
+  async close(): Promise<void> {
+    this.#closed = true;
+    await this.endWatches();
+    for (const id of this.#awaited.ids()) {
+      for (const awaiter of this.#awaited.of(id)) this.#dismiss(id, awaiter, () => awaiter.abandon(id));
+    }
+    this.#stopHearingSignals?.();
+    this.#stopHearingSignals = undefined;
+  }
+
+  readonly #subscriberFailed = (error: unknown): void => {
+    if (!this.#subscriberLines.allows()) return;
+    const { message, stack } = describeError(error);
+    this.#logger.error(`a subscriber of watch() threw, or has no error callback: ${message}`, stack);
+  };
+
+  /** @param left - called when it waits no more. */
   #wait(
-    { id, about, within }: AwaitedJob,
+    { id, within: arrival }: AwaitedJob,
     { timeoutMs, signal }: ResultSettings,
-    ends: Pick<Waiting, 'resolve' | 'reject'> & { readonly left: (() => void) | undefined },
+    awaiter: Awaiter,
+    left: (() => void) | undefined,
   ): void {
     if (!this.#wasAwaited) this.#parts.onFirstWait?.();
     this.#wasAwaited = true;
-    const undo: (() => void)[] = ends.left ? [ends.left] : [];
-    const waiting: Waiting = { ...ends, name: about?.name, within, stop: () => undo.forEach((one) => one()) };
-    const giveUp = (reason: () => unknown): void => {
-      this.#awaited.remove(id, waiting);
-      if (!this.#awaited.has(id)) this.#forget(id);
-      waiting.reject(reason());
-    };
+    const undo: (() => void)[] = left ? [left] : [];
+    const giveUp = (reason: unknown): void => this.#dismiss(id, awaiter, () => awaiter.fail(reason));
     // First: what cannot be listened to must leave nothing behind.
-    if (signal) undo.push(this.#listenTo(signal, ends.left, () => giveUp(() => abortReason(signal))));
+    if (signal) undo.push(this.#listenTo(signal, left, () => giveUp(abortReason(signal))));
     if (timeoutMs !== undefined) {
-      undo.push(
-        this.#parts.clock.timer(timeoutMs, () => giveUp(() => new ResultTimeoutError(id, timeoutMs))),
-      );
+      undo.push(this.#parts.clock.timer(timeoutMs, () => giveUp(new ResultTimeoutError(id, timeoutMs))));
     }
-    if (within && !within.isOver) undo.push(this.#watch(id, within));
-    this.#awaited.add(id, waiting);
+    if (arrival && !arrival.isOver) undo.push(this.#warnIfLate(id, arrival));
+    this.#awaited.add(id, awaiter, () => undo.forEach((one) => one()));
     this.#questions.add(id, this.#pacing.monotonicMs());
     this.#announcer.add(id);
     this.#listen();
@@ -161,12 +221,12 @@ export class ResultWaiter {
   }
 
   /** Says it, once, when a job is awaited where it cannot come to be before the waiting is over. */
-  #watch(id: string, within: JobArrival): () => void {
+  #warnIfLate(id: string, arrival: JobArrival): () => void {
     const say = (): void => {
-      if (within.isOver || this.#told.has(within)) return;
-      this.#told.add(within);
+      if (arrival.isOver || this.#told.has(arrival)) return;
+      this.#told.add(arrival);
       this.#logger.warn(
-        `the result of job ${id} has been awaited for ${String(NOT_THERE_MS / 1_000)} s while ${within.reason}`,
+        `the result of job ${id} has been awaited for ${String(NOT_THERE_MS / 1_000)} s while ${arrival.reason}`,
       );
     };
     return this.#pacing.timer(NOT_THERE_MS, say, true);
@@ -196,7 +256,15 @@ export class ResultWaiter {
     this.#arm();
   }
 
-  #forget(id: string): void {
+  /** Out of the books first: a subscriber is told synchronously, and may subscribe again, or throw in its teardown. */
+  #dismiss(id: string, awaiter: Awaiter, tell: () => void): void {
+    this.#leave(id, awaiter);
+    callGuarded(tell, this.#subscriberFailed);
+  }
+
+  #leave(id: string, awaiter: Awaiter): void {
+    this.#awaited.remove(id, awaiter);
+    if (this.#awaited.has(id)) return;
     this.#questions.remove(id);
     this.#announcer.remove(id);
     if (this.#awaited.size === 0) this.#rest();
@@ -217,24 +285,27 @@ export class ResultWaiter {
   }
 
   /** Never rejects. */
-  async #ask(): Promise<void> {
-    const question = this.#questions.next(this.#pacing.monotonicMs());
+  async #ask(question = this.#questions.next(this.#pacing.monotonicMs())): Promise<void> {
     if (question.ids.length > 0) {
-      this.#asking = true;
-      await this.#put(question);
-      this.#asking = false;
+      this.#nextQuestion.clear();
+      this.#asking = this.#put(question);
+      await this.#asking;
+      this.#asking = undefined;
     }
     this.#arm();
   }
 
   async #put(question: Question): Promise<void> {
-    // Before the question is sent: a transaction that ends while it is on its way may have brought the job.
-    const decided = new Map(question.ids.map((id) => [id, this.#awaited.decided(id)]));
+    const { ids, everywhere } = question;
+    const { store } = this.#parts;
+    const askers = this.#askersOf(ids);
     try {
-      const answer = await this.#parts.store.ended(question.ids, question.everywhere);
+      const answer = await (askers.marks.size > 0
+        ? store.watched(ids, everywhere, askers.marks)
+        : store.ended(ids, everywhere));
       this.#failures = 0;
       this.#faults.worked(WHERE);
-      this.#take(question, answer, decided);
+      this.#take(question, answer, askers);
     } catch (error) {
       if (this.#closed) return;
       this.#failures += 1;
@@ -244,30 +315,55 @@ export class ResultWaiter {
     }
   }
 
+  #askersOf(ids: readonly string[]): Askers {
+    const askers: Askers = { decided: new Map(), watchers: new Map(), marks: new Map() };
+    for (const id of ids) {
+      const all = this.#awaited.of(id);
+      askers.decided.set(
+        id,
+        all.filter(({ expectsArrival }) => !expectsArrival),
+      );
+      const watchers = all.filter((awaiter) => awaiter instanceof Watcher);
+      if (watchers.length === 0) continue;
+      askers.watchers.set(id, watchers);
+      // The newest knows nothing yet, or what all know.
+      askers.marks.set(id, watchers.at(-1)?.mark);
+    }
+    return askers;
+  }
+
   #take(
     question: Question,
-    { ended, absent, postponed }: EndedAnswer,
-    decided: ReadonlyMap<string, readonly Waiting[]>,
+    { ended, absent, postponed, live = [] }: EndedAnswer & Partial<WatchedAnswer>,
+    { decided, watchers }: Askers,
   ): void {
+    for (const job of live) for (const watcher of watchers.get(job.id) ?? []) watcher.see(job);
     for (const job of ended) {
-      this.#awaited.end(job);
-      this.#forget(job.id);
+      const calls = this.#awaited.of(job.id).filter((awaiter) => awaiter instanceof ResultCall);
+      for (const [index, awaiter] of [...calls, ...(watchers.get(job.id) ?? [])].entries())
+        this.#dismiss(job.id, awaiter, () => awaiter.end(job, index > 0));
     }
     for (const id of postponed) this.#questions.hurry(id);
     for (const id of absent) {
-      const them = decided.get(id) ?? [];
-      if (them.length === 0) continue;
-      if (question.everywhere) this.#miss(id, them);
-      else this.#questions.doubt(id);
+      for (const awaiter of decided.get(id) ?? []) {
+        if (question.everywhere) this.#dismiss(id, awaiter, () => awaiter.miss(id));
+        else this.#questions.doubt(id);
+      }
     }
     const ids = ended.map(({ id }) => id);
     this.#questions.answered(question, ids, this.#pacing.monotonicMs());
   }
+}
 
-  #miss(id: string, them: readonly Waiting[]): void {
-    this.#awaited.miss(id, them);
-    if (!this.#awaited.has(id)) this.#forget(id);
-  }
+/**
+ * Who waited when a question was sent. A transaction that ends while it is on its way may have brought the job, and for a watcher who
+ * comes meanwhile the answer is not the present state.
+ */
+interface Askers {
+  /** Those for whom it settles the matter when the job is not there. */
+  readonly decided: Map<string, readonly Awaiter[]>;
+  readonly watchers: Map<string, readonly Watcher[]>;
+  readonly marks: Map<string, string | undefined>;
 }
 
 /** Of the transaction that a job runs in. */
@@ -294,13 +390,25 @@ const RESULT_RULES = {
 } satisfies RulesFor<ResultOptions>;
 
 /** Options that threw when they were read are not shown. */
-const resultRefusal: InputRefusal = (path, value, allowed, thrown) =>
-  new InvalidResultOptionError(path, thrown ? undefined : value, allowed, thrown);
+function refusalOf(call: 'result' | 'watch'): InputRefusal {
+  return (path, value, allowed, thrown) =>
+    new InvalidResultOptionError(path, thrown ? undefined : value, allowed, { ...thrown, call });
+}
+
+const WATCH_RULES = { ...RESULT_RULES, appearWithin: accept.duration } satisfies RulesFor<WatchOptions>;
+
+/** @throws InvalidResultOptionError */
+function watchSettings(options: unknown): ResultSettings & { readonly appearWithinMs: number } {
+  const { timeout, signal, appearWithin } = readInput(options, 'options', refusalOf('watch'), (input) =>
+    input.orEmpty().fields(WATCH_RULES, { allowed: '{ timeout, signal, appearWithin }, or nothing' }),
+  );
+  return { timeoutMs: timeout, signal, appearWithinMs: appearWithin ?? APPEAR_WITHIN_MS };
+}
 
 /** @throws InvalidResultOptionError */
 function resultSettings(options: unknown): ResultSettings {
   if (options === undefined) return NONE;
-  const { timeout, signal } = readInput(options, 'options', resultRefusal, (input) =>
+  const { timeout, signal } = readInput(options, 'options', refusalOf('result'), (input) =>
     input.fields(RESULT_RULES, { allowed: '{ timeout, signal }, or nothing' }),
   );
   return { timeoutMs: timeout, signal };

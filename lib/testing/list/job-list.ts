@@ -17,11 +17,14 @@ import {
   type Inserted,
   type JobQuery,
   type JobView,
+  type LogLimits,
   type NewJob,
   type PageRequest,
   type Redriven,
+  type StoredLogLine,
   type TimeRange,
 } from '../../store/job-store.js';
+import { type WatchedAnswer, type WatchMarks, withFoundStates } from '../../store/watched-jobs.js';
 import { type Clock } from '../../timing/clock.js';
 import { ListedJob } from './listed-job.js';
 
@@ -109,8 +112,26 @@ export class JobList {
     });
   }
 
+  async watched(ids: readonly string[], _everywhere: boolean, marks: WatchMarks): Promise<WatchedAnswer> {
+    return withFoundStates(this, await this.ended(ids), marks);
+  }
+
   executions(id: string): Promise<readonly ExecutionView[]> {
     return Promise.resolve(this.#jobs.get(normal(id))?.allExecutions() ?? []);
+  }
+
+  appendLogs(lines: readonly StoredLogLine[], { logLines, logBytes }: LogLimits): Promise<void> {
+    for (const line of lines) this.#jobs.get(line.jobId)?.log.add(line, logLines, logBytes);
+    return Promise.resolve();
+  }
+
+  logs(id: string): Promise<readonly StoredLogLine[]> {
+    return Promise.resolve(this.#jobs.get(id)?.log.lines ?? []);
+  }
+
+  /** They went with their jobs. */
+  deleteLogs(): Promise<void> {
+    return Promise.resolve();
   }
 
   cancel(id: string): Promise<Canceled> {

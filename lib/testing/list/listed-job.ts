@@ -1,7 +1,14 @@
 import { type ResolvedBackoff } from '../../jobs/backoff.js';
 import { type JobStatus, type TerminalJobStatus } from '../../jobs/job-status.js';
+import { LogTail } from '../../jobs/log-tail.js';
 import { type PriorityRank } from '../../jobs/priority.js';
-import { type ClaimedJob, type ExecutionView, type JobView, type NewJob } from '../../store/job-store.js';
+import {
+  type ClaimedJob,
+  type ExecutionView,
+  type JobView,
+  type NewJob,
+  type StoredLogLine,
+} from '../../store/job-store.js';
 
 /** What executions of the list call their node. */
 export const LIST_NODE = 'testing';
@@ -11,6 +18,7 @@ export class ListedJob {
   readonly id: string;
   readonly createdAt: Date;
   readonly executions: ExecutionView[] = [];
+  readonly log = new LogTail<StoredLogLine>();
   status: JobStatus = 'pending';
   scheduledAt: Date;
   claimSeq = 0;

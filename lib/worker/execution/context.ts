@@ -2,7 +2,7 @@
 
 import { AsyncLocalStorage, AsyncResource } from 'node:async_hooks';
 import { setMaxListeners } from 'node:events';
-import { Logger, type LoggerService } from '@nestjs/common';
+import { type LoggerService } from '@nestjs/common';
 import { type EntityManager, isEntityManager } from '../../clients/typeorm.js';
 import { type AnyTransaction } from '../../clients/any-client.js';
 import { errorText } from '../../errors/describe-error.js';
@@ -23,6 +23,8 @@ import { type ClaimedJob } from '../../store/job-store.js';
 import { Alarm, type Clock, inOwnContext } from '../../timing/clock.js';
 import { guardListeners } from './guarded-signal.js';
 import { HandlerChildren } from './handler-children.js';
+import { JobLogger } from './job-logger.js';
+import { type KeptLog } from './log-keeper.js';
 import { type ExecutionLog } from './outcome.js';
 
 const storage = new AsyncLocalStorage<JobContext>();
@@ -57,20 +59,31 @@ export class ExecutionContext extends JobContext implements RecurringContext {
   readonly #intake: ChildIntake;
   readonly #progress: ExecutionProgress;
   readonly #log: ExecutionLog;
+  readonly #nodeId: string;
+  readonly #kept: KeptLog | undefined;
   /** Null: there is none. */
   #recurrence: Recurrence | null | undefined;
   #controller: AbortController | undefined;
   #abortReason: Error | undefined;
-  #logger: Logger | undefined;
+  #logger: JobLogger | undefined;
   #snoozeMs: number | undefined;
   #warned = false;
 
-  constructor(job: ClaimedJob, intake: ChildIntake, progress: ExecutionProgress, log: ExecutionLog) {
+  constructor(
+    job: ClaimedJob,
+    intake: ChildIntake,
+    progress: ExecutionProgress,
+    log: ExecutionLog,
+    nodeId: string,
+    kept: KeptLog | undefined,
+  ) {
     super();
     this.#job = job;
     this.#intake = intake;
     this.#progress = progress;
     this.#log = log;
+    this.#nodeId = nodeId;
+    this.#kept = kept;
     this.idempotencyKey = job.idempotencyKey;
   }
 
@@ -138,7 +151,7 @@ export class ExecutionContext extends JobContext implements RecurringContext {
   }
 
   override get logger(): LoggerService {
-    return (this.#logger ??= new Logger(`RatchetJob ${this.name} ${this.jobId}`));
+    return (this.#logger ??= new JobLogger(this, this.#nodeId, this.#kept));
   }
 
   /** The wish of the last `snooze`; undefined for none. */

@@ -21,7 +21,7 @@ import {
   type ProgressReport,
   type Settlement,
 } from '../../store/job-store.js';
-import { faultKindOf } from '../../store/store-fault.js';
+import { isOutage } from '../../store/store-fault.js';
 import { Alarm, type Clock, inOwnContext } from '../../timing/clock.js';
 import { NodeStopping } from '../store-retries.js';
 import {
@@ -33,6 +33,7 @@ import {
 } from './context.js';
 import { type HandlerTransaction, type SettlementWithin } from './handler-transaction.js';
 import { type HandlerTransactions } from './handler-transactions.js';
+import { type KeptLog, type LogKeeper } from './log-keeper.js';
 import { ExecutionLog, SettlementMaker, type ExecutionSettings } from './outcome.js';
 import { Stragglers } from './stragglers.js';
 
@@ -50,6 +51,9 @@ export interface ExecutorParts {
   readonly retryPolicy: RetryPolicy;
   readonly clock: Clock;
   readonly children: ChildIntake;
+  readonly nodeId: string;
+  /** Without it no lines are kept. */
+  readonly logs?: Pick<LogKeeper, 'open'>;
   /** For transactional handlers; without it they fail. */
   readonly transactions?: Pick<HandlerTransactions, 'begin'>;
 }
@@ -155,6 +159,7 @@ export class Execution {
   readonly #progress: ExecutionProgress;
   readonly #outcome: SettlementMaker;
   readonly #log: ExecutionLog;
+  readonly #kept: KeptLog | undefined;
   readonly #timeoutMs: number | undefined;
   #state: 'open' | 'settled' | 'cut' = 'open';
   /** `waiting`: for its transaction. */
@@ -185,7 +190,9 @@ export class Execution {
         ? NodeRunContext
         : ExecutionContext;
     this.beganMs = clock.monotonicMs();
-    this.#context = new Context(job, children, progress, log);
+    if ((definition.keepLogs ?? settings.keepLogs) && !handler.ofNode)
+      this.#kept = parts.logs?.open(job, definition);
+    this.#context = new Context(job, children, progress, log, parts.nodeId, this.#kept);
     this.#progress = progress;
     this.#outcome = new SettlementMaker(job, definition, settings, retryPolicy, log);
     this.#log = log;
@@ -372,6 +379,7 @@ export class Execution {
   /** There is no body any more, or will never be one. */
   #bodyDone(): void {
     this.#body = 'ended';
+    this.#kept?.end();
     this.#unwatch?.();
   }
 
@@ -450,9 +458,4 @@ function unlessAborted<T>(signal: AbortSignal, work: Promise<T>): Promise<T | un
     signal.addEventListener('abort', aborted, { once: true });
     work.then(resolve, reject).finally(() => signal.removeEventListener('abort', aborted));
   });
-}
-
-/** No fault of the handler's. */
-function isOutage(error: unknown): boolean {
-  return ['unavailable', 'unknown', 'rolled_back'].includes(faultKindOf(error));
 }

@@ -9,7 +9,10 @@ import { type LineLogger, loggerOf } from '../../logging/line-logger.js';
 import { type WorkerSettings } from '../../options/worker-settings.js';
 import { type ClaimedJob, type Settlement } from '../../store/job-store.js';
 
-export type ExecutionSettings = Pick<WorkerSettings, 'maxRetries' | 'backoff' | 'timeoutMs' | 'limits'>;
+export type ExecutionSettings = Pick<
+  WorkerSettings,
+  'maxRetries' | 'backoff' | 'timeoutMs' | 'limits' | 'keepLogs'
+>;
 
 const FALLBACK_POLICY = new DefaultRetryPolicy();
 

@@ -1,0 +1,71 @@
+/** `ctx.logger`: Nest's own logger, under a context that names the execution. It also hands its lines to whoever keeps them. */
+import { inspect, types } from 'node:util';
+import { Logger } from '@nestjs/common';
+import { errorText } from '../../errors/describe-error.js';
+import { neverThrowing } from '../../logging/line-logger.js';
+import { type JobLogLevel } from '../../store/job-store.js';
+import { type KeptLog } from './log-keeper.js';
+
+/** Whose lines they are. */
+interface Speaker {
+  readonly name: string;
+  readonly jobId: string;
+  readonly execution: number;
+  readonly traceId?: string | undefined;
+}
+
+type Said = [message: unknown, ...more: unknown[]];
+
+export class JobLogger extends Logger {
+  readonly #traceId: string | undefined;
+  readonly #kept: KeptLog | undefined;
+
+  constructor({ name, jobId, execution, traceId }: Speaker, node: string, kept: KeptLog | undefined) {
+    super(
+      `RatchetJob ${name} ${jobId} execution=${execution} node=${node}${traceId ? ` trace=${traceId}` : ''}`,
+    );
+    this.#traceId = traceId;
+    this.#kept = kept;
+  }
+
+  override verbose(...said: Said): void {
+    this.#say('verbose', said);
+  }
+  override debug(...said: Said): void {
+    this.#say('debug', said);
+  }
+  override log(...said: Said): void {
+    this.#say('log', said);
+  }
+  override warn(...said: Said): void {
+    this.#say('warn', said);
+  }
+  override error(...said: Said): void {
+    this.#say('error', said);
+  }
+  override fatal(...said: Said): void {
+    this.#say('fatal', said);
+  }
+
+  #say(level: JobLogLevel, said: Said): void {
+    this.#kept?.add(level, said.map(textOf).join(' '), this.#traceId);
+    try {
+      super[level](...said);
+    } catch {
+      // An application's logger that stumbles over a cycle or a BigInt must not fail the job.
+      neverThrowing(() => super[level](said.map(textOf).join(' ')))();
+    }
+  }
+}
+
+/** Of an error its stack and causes, and not its properties: those of an HTTP client hold the request, with its credentials. */
+function textOf(value: unknown): string {
+  if (typeof value === 'string') return value;
+  try {
+    return types.isNativeError(value)
+      ? errorText(value)
+      : inspect(value, { depth: 4, breakLength: Infinity, compact: true });
+  } catch {
+    return '[unreadable]';
+  }
+}

@@ -1,0 +1,224 @@
+/**
+ * Takes the lines of jobs with `keepLogs` to the store, and reads them back. No handler and no outcome ever waits for it: when the
+ * store does not keep up, lines are dropped and counted. Without lines it has no timer and sends nothing.
+ */
+import { defined } from '../../collections/defined.js';
+import { describeError } from '../../errors/describe-error.js';
+import { cleanText, counted } from '../../errors/wording.js';
+import { type JobDefinition } from '../../jobs/job-definition.js';
+import { LogTail } from '../../jobs/log-tail.js';
+import { loggerOf } from '../../logging/line-logger.js';
+import { Throttle } from '../../logging/throttle.js';
+import { type EngineEvents } from '../../observability/engine-events.js';
+import { FaultLog } from '../../store/fault-log.js';
+import {
+  type ClaimedJob,
+  type JobLogLevel,
+  type JobLogLine,
+  type JobStore,
+  type LogLimits,
+  type StoredLogLine,
+} from '../../store/job-store.js';
+import { isOutage } from '../../store/store-fault.js';
+import { Alarm, type Clock, inOwnContext, realTime, within } from '../../timing/clock.js';
+import { faultDelayMs, retry } from '../../timing/retry.js';
+
+export interface LogKeeperParts {
+  readonly store: Pick<JobStore, 'appendLogs' | 'deleteLogs' | 'logs'>;
+  /** Stamps the lines. Writes go by the real time: this one stands still in tests. */
+  readonly clock: Clock;
+  readonly events: EngineEvents;
+  readonly nodeId: string;
+  readonly limits: LogLimits;
+}
+
+/** The log of one execution. */
+export interface KeptLog {
+  add(level: JobLogLevel, message: string, traceId: string | undefined): void;
+  /** The handler has ended: its lines go now. What it has left running may still add some. */
+  end(): void;
+}
+
+const WRITE_AFTER_MS = 500;
+/** How long a reader, and the close, wait for what is still in memory. */
+const PATIENCE_MS = { read: 2_000, close: 250 };
+const LONGEST_LINE_BYTES = 16_000;
+/** What a line weighs beside its message, about. */
+const LINE_BYTES = 250;
+/** One statement. */
+const BATCH = { executions: 250, bytes: 1_000_000 };
+/** Beyond `tight` an execution keeps its last line only; beyond `full` none is taken. */
+const MEMORY_BYTES = { tight: 16_000_000, full: 32_000_000 };
+const WHERE = 'saving the logs of jobs';
+
+type Tail = LogTail<StoredLogLine>;
+
+export class LogKeeper {
+  readonly #logger = loggerOf('RatchetLogs');
+  readonly #warnings = new Throttle({ clock: realTime, gapMs: 60_000 });
+  readonly #nextRound = new Alarm(realTime, { background: true });
+  readonly #closed = new AbortController();
+  readonly #faults: FaultLog;
+  /** Names of the jobs with `history: 'drop'`. */
+  readonly #dropping = new Set<string>();
+  /** For the next round: lines by execution, and the jobs whose lines are to go. */
+  #waiting = new Map<KeptLog, Tail>();
+  #gone: string[] = [];
+  /** What waits, and what is being written. */
+  #heldBytes = 0;
+  #lastRound: Promise<void> = Promise.resolve();
+  #roundIsQueued = false;
+
+  constructor(private readonly parts: LogKeeperParts) {
+    this.#faults = new FaultLog(realTime, this.#logger, parts.events);
+  }
+
+  open(
+    { id: jobId, claimSeq, executions: execution }: Pick<ClaimedJob, 'id' | 'claimSeq' | 'executions'>,
+    definition: JobDefinition,
+  ): KeptLog {
+    const { clock, nodeId: node, limits } = this.parts;
+    if (definition.history === 'drop') this.#deleteAfterSuccess(definition.name);
+    let number = 0;
+    let gap = 0;
+    const log: KeptLog = {
+      add: (level, text, traceId) => {
+        number += 1;
+        const message = cleanText(text, Math.min(LONGEST_LINE_BYTES, limits.logBytes));
+        const line = {
+          jobId,
+          claimSeq,
+          number,
+          gap,
+          at: clock.now(),
+          execution,
+          node,
+          level,
+          message,
+          traceId,
+        };
+        gap = this.#hold(log, line) ? 0 : gap + 1;
+      },
+      end: () => {
+        if (this.#waiting.has(log)) void this.flush();
+      },
+    };
+    return log;
+  }
+
+  /** Oldest first, with a note wherever lines are missing. */
+  async read(id: string): Promise<JobLogLine[]> {
+    if (this.#heldBytes > 0) await within(realTime, PATIENCE_MS.read, this.flush());
+    const lines = await this.parts.store.logs(id);
+    return lines.flatMap(({ at, execution, node, level, message, traceId, gap }): JobLogLine[] => {
+      const line = defined({ at, execution, node, level, message, traceId });
+      if (gap === 0) return [line];
+      const note = `${counted(gap, 'line')} dropped here: over limits.logLines or limits.logBytes, or the database did not keep up`;
+      return [{ at, execution, node, level: 'warn', message: note, dropped: gap }, line];
+    });
+  }
+
+  /** Resolves when all that was said until now is written, or given up. One round runs at a time. Never rejects. */
+  flush(): Promise<void> {
+    this.#nextRound.clear();
+    if (!this.#roundIsQueued) {
+      this.#roundIsQueued = true;
+      this.#lastRound = inOwnContext(() => this.#lastRound.then(() => this.#round()));
+    }
+    return this.#lastRound;
+  }
+
+  async close(): Promise<void> {
+    await within(realTime, PATIENCE_MS.close, this.flush());
+    this.#closed.abort();
+    if (this.#heldBytes > 0) this.#warn('close', 'the application closed before the database took them');
+  }
+
+  /** False: there is no room for it. */
+  #hold(log: KeptLog, line: StoredLogLine): boolean {
+    if (this.#closed.signal.aborted) return false;
+    const isTight = this.#heldBytes > MEMORY_BYTES.tight;
+    if (isTight)
+      this.#warn(
+        'memory',
+        `over ${MEMORY_BYTES.tight / 1e6} MB wait for the database; if it is up, log less`,
+      );
+    if (this.#heldBytes > MEMORY_BYTES.full) return false;
+    const { logLines, logBytes } = this.parts.limits;
+    const tail = this.#waiting.get(log) ?? new LogTail<StoredLogLine>();
+    this.#waiting.set(log, tail);
+    this.#heldBytes -= weightOf(tail);
+    tail.add(line, isTight ? 1 : logLines, logBytes);
+    this.#heldBytes += weightOf(tail);
+    this.#flushSoon();
+    return true;
+  }
+
+  /** Not in the statement that records the success: jobs without logs would pay for it. */
+  #deleteAfterSuccess(jobName: string): void {
+    if (this.#dropping.size === 0) {
+      this.parts.events.on('settled', ({ jobId, name, outcome }) => {
+        if (outcome !== 'succeeded' || !this.#dropping.has(name)) return;
+        this.#gone.push(jobId);
+        this.#flushSoon();
+      });
+    }
+    this.#dropping.add(jobName);
+  }
+
+  #flushSoon(): void {
+    if (!this.#nextRound.isSet) this.#nextRound.set(WRITE_AFTER_MS, () => void this.flush());
+  }
+
+  async #round(): Promise<void> {
+    const { store, limits } = this.parts;
+    const tails = [...this.#waiting.values()];
+    const gone = this.#gone;
+    this.#waiting = new Map();
+    this.#gone = [];
+    this.#roundIsQueued = false;
+    while (tails.length > 0) {
+      const { lines, bytes } = takeBatch(tails);
+      await this.#send(() => store.appendLogs(lines, limits));
+      this.#heldBytes -= bytes;
+    }
+    if (gone.length > 0) await this.#send(() => store.deleteLogs(gone));
+  }
+
+  /** Waits out an outage. What the store refuses is given up. */
+  async #send(write: () => Promise<void>): Promise<void> {
+    const { signal } = this.#closed;
+    const delayMs = (error: unknown, failures: number): number | undefined => {
+      if (signal.aborted || !isOutage(error)) return undefined;
+      const ms = faultDelayMs(failures);
+      this.#faults.failed(WHERE, error, ms);
+      return ms;
+    };
+    try {
+      await retry(write, { clock: realTime, delayMs, signal });
+      this.#faults.worked(WHERE);
+    } catch (error) {
+      if (!signal.aborted) this.#warn('refused', describeError(error).message);
+    }
+  }
+
+  #warn(kind: 'close' | 'memory' | 'refused', why: string): void {
+    if (this.#warnings.allows(kind))
+      this.#logger.warn(`lines of ctx.logger are not kept with their jobs: ${why}`);
+  }
+}
+
+function weightOf({ lines, bytes }: Tail): number {
+  return bytes + lines.length * LINE_BYTES;
+}
+
+function takeBatch(tails: Tail[]): { lines: StoredLogLine[]; bytes: number } {
+  let count = 0;
+  let bytes = 0;
+  for (const tail of tails) {
+    if (count === BATCH.executions || bytes >= BATCH.bytes) break;
+    count += 1;
+    bytes += weightOf(tail);
+  }
+  return { lines: tails.splice(0, count).flatMap(({ lines }) => lines), bytes };
+}

@@ -1,0 +1,60 @@
+import { subscribe, unsubscribe } from 'node:diagnostics_channel';
+import { beforeEach, describe, expect, it } from '@jest/globals';
+import { map, share, take } from 'rxjs';
+import { EngineEvents } from '../../lib/observability/engine-events.js';
+import { publishOnChannels, RatchetEvents } from '../../lib/observability/ratchet-events.js';
+import { settled } from '../support/fake-clock.js';
+
+describe('events$ and the channels', () => {
+  let engine: EngineEvents;
+  let events: RatchetEvents;
+  let reported: unknown[];
+  const cancel = () => engine.emit('withdrawn', { jobId: 'a', running: false });
+
+  beforeEach(() => {
+    reported = [];
+    engine = new EngineEvents();
+    events = new RatchetEvents(
+      engine,
+      () => {},
+      (error) => reported.push(error),
+    );
+    publishOnChannels(engine);
+  });
+
+  it('have the engine make events only while somebody subscribes', () => {
+    const heard = () => [engine.heard('settled'), engine.heard('claimed')];
+    const hear = () => {};
+    expect(heard()).toEqual([false, false]);
+    subscribe('nestjs-ratchet:job.failed', hear);
+    expect(heard()).toEqual([true, false]);
+    unsubscribe('nestjs-ratchet:job.failed', hear);
+    events.events$.pipe(take(1)).subscribe();
+    expect(heard()).toEqual([true, true]);
+    cancel();
+    expect(heard()).toEqual([false, false]);
+  });
+
+  it('report what subscribers throw, and go on telling them', async () => {
+    const fail = (reason: string) => () => {
+      throw reason;
+    };
+    const rejecting: () => unknown = async () => fail('async')();
+    events.events$.subscribe(fail('plain'));
+    events.events$
+      .pipe(share())
+      .pipe(take(1))
+      .subscribe({ next: fail('piped'), complete: fail('complete') });
+    events.events$.pipe(map(fail('operator'))).subscribe();
+    events.events$.pipe(take(1)).subscribe(rejecting);
+    cancel();
+    cancel();
+    await settled();
+    expect(reported).toEqual(['plain', 'piped', 'complete', 'operator', 'plain', 'async']);
+  });
+
+  it('complete for those who come after the close', () => {
+    engine.emit('closing', {});
+    expect(events.events$.subscribe().closed).toBe(true);
+  });
+});
