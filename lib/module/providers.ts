@@ -625,10 +625,18 @@ function nodeInfo({ state, ...node }: NodeView, graceMs: number): NodeInfo {
 export function operatorProvider(): Provider {
   return made(
     Operator,
-    [JobScheduler, RecurringScheduler, RatchetBuckets, EngineEvents, JobStore, RESOLVED_OPTIONS],
-    (scheduler, recurring, buckets, events, store, { redact }: ResolvedOptions) => {
+    [
+      JobScheduler,
+      RecurringScheduler,
+      RatchetBuckets,
+      RatchetStatistics,
+      EngineEvents,
+      JobStore,
+      RESOLVED_OPTIONS,
+    ],
+    (scheduler, recurring, buckets, statistics, events, store, { redact }: ResolvedOptions) => {
       const log = store instanceof PostgresJobStore ? new PostgresActionLog(store.session) : undefined;
-      return new Operator({ scheduler, recurring, buckets, events, redact, log });
+      return new Operator({ scheduler, recurring, buckets, statistics, events, redact, log });
     },
   );
 }

@@ -39,6 +39,8 @@ export interface ActionOutcome {
   readonly sentence: string;
   /** Of a filter: the jobs that it means. */
   readonly matched?: number;
+  /** Of a preview: there were too many to count. */
+  readonly estimated?: boolean;
   /** How many jobs, lanes, buckets or schedules are different now. Absent in a preview. */
   readonly changed?: number;
 }

@@ -11,12 +11,14 @@ import {
 import { type JobScheduler } from '../scheduler/job-scheduler.js';
 import { type RatchetBuckets } from '../scheduler/ratchet-buckets.js';
 import { type RecurringScheduler } from '../scheduler/recurring/recurring-scheduler.js';
+import { type RatchetStatistics } from '../statistics/ratchet-statistics.js';
 import { type Action, type ActionOutcome, type BulkAction, type JobActionKind } from './action.js';
 
 export interface Services {
   readonly scheduler: JobScheduler;
   readonly recurring: RecurringScheduler;
   readonly buckets: RatchetBuckets;
+  readonly statistics: RatchetStatistics;
 }
 
 interface Wording {
@@ -73,11 +75,17 @@ const NOW = { delay: 0 } as const;
 /** Of a list in a filter, a sentence names so many. */
 const MOST_NAMED = 5;
 
-export async function previewOf(services: Services, action: Action): Promise<ActionOutcome> {
+export async function previewOf(services: Services, action: Action, exact: boolean): Promise<ActionOutcome> {
   const would = `Would ${WORDING[action.kind].verb}`;
   if (!('filter' in action)) return { sentence: sentenceOf(would, action) };
-  const { matched } = await onMany(services, action, { preview: true });
-  return { sentence: sentenceOf(would, action, matched), matched };
+  const { count, estimated } = exact
+    ? { count: (await onMany(services, action, { preview: true })).matched, estimated: false }
+    : await services.statistics.count(action.filter, action.kind === 'run_now' ? 'reschedule' : action.kind);
+  return {
+    sentence: sentenceOf(estimated ? `${would} about` : would, action, count),
+    matched: count,
+    estimated,
+  };
 }
 
 /** @param signal - ends an action on many jobs between two of its steps. */

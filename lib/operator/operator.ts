@@ -5,13 +5,24 @@
 import { BulkInterruptedError } from '../errors/control-errors.js';
 import { describeError } from '../errors/describe-error.js';
 import { cleanText, showValue } from '../errors/wording.js';
+import { type FindOptions, type JobFilter } from '../jobs/job-filter.js';
 import { loggerOf } from '../logging/line-logger.js';
 import { type Redact } from '../logging/redact-secrets.js';
 import { type EngineEvents } from '../observability/engine-events.js';
+import { type Explanation, type Finding } from '../reasons/explanation.js';
 import { readPage } from '../scheduler/job-arguments.js';
-import { type RecurringSchedulePage } from '../scheduler/recurring/schedule-info.js';
-import { type ListSchedulesOptions } from '../scheduler/recurring/schedule-types.js';
+import { type JobInfo } from '../scheduler/job-finder.js';
+import {
+  type RecurringOccurrence,
+  type RecurringScheduleInfo,
+  type RecurringSchedulePage,
+} from '../scheduler/recurring/schedule-info.js';
+import { type ListSchedulesOptions, type OccurrencesOptions } from '../scheduler/recurring/schedule-types.js';
+import { type SearchPage } from '../statistics/ratchet-statistics.js';
 import { type ActionLog, type LoggedAction } from '../store/action-log.js';
+import { type JobLogLine } from '../store/job-logs.js';
+import { type ExecutionView } from '../store/job-store.js';
+import { type DeadLetterSummary } from '../store/statistics-store.js';
 import { type Action, type ActionOutcome, type Actor } from './action.js';
 import { interrupted, perform, previewOf, type Services } from './deeds.js';
 import { Redaction } from './redaction.js';
@@ -21,6 +32,20 @@ export interface OperatorParts extends Services {
   readonly redact: Redact;
   /** None without PostgreSQL: acts are then only logged and told as events. */
   readonly log: ActionLog | undefined;
+}
+
+/** All that is known of a job. Of an unknown id there is only the explanation. */
+export interface JobDetails {
+  readonly job: JobInfo | undefined;
+  readonly executions: readonly ExecutionView[];
+  readonly logs: readonly JobLogLine[];
+  readonly explanation: Explanation;
+}
+
+export interface ScheduleDetails {
+  /** Undefined if it was deleted just now. */
+  readonly schedule: RecurringScheduleInfo | undefined;
+  readonly occurrences: readonly RecurringOccurrence[];
 }
 
 const ACTOR_BYTES = 200;
@@ -35,9 +60,9 @@ export class Operator {
     this.#redaction = new Redaction(parts.redact);
   }
 
-  /** Changes nothing. */
-  preview(action: Action): Promise<ActionOutcome> {
-    return previewOf(this.#parts, action);
+  /** Changes nothing. Very many jobs are estimated, unless `exact` asks to read them all. */
+  preview(action: Action, { exact = false } = {}): Promise<ActionOutcome> {
+    return previewOf(this.#parts, action, exact);
   }
 
   /**
@@ -62,6 +87,47 @@ export class Operator {
     return this.#redaction.of((await this.#parts.log?.latest(limit)) ?? []);
   }
 
+  async job(id: string): Promise<JobDetails> {
+    const { scheduler } = this.#parts;
+    const [job, explanation] = await Promise.all([scheduler.get(id), scheduler.explain(id)]);
+    const [executions, logs] = job
+      ? await Promise.all([scheduler.executions(id), scheduler.logs(id)])
+      : [[], []];
+    return this.#redaction.of({ job, executions, logs, explanation }, job?.name);
+  }
+
+  async jobs(filter?: JobFilter, options?: FindOptions): Promise<SearchPage> {
+    return this.#redaction.of(await this.#parts.statistics.search(filter, options));
+  }
+
+  /** The jobs of a page with what a list leaves out: payloads, results, whole errors. */
+  async inFull(listed: readonly JobInfo[]): Promise<readonly JobInfo[]> {
+    if (listed.length === 0) return [];
+    const jobs: JobInfo[] = [];
+    for await (const job of this.#parts.scheduler.findAll({ id: listed.map(({ id }) => id) })) {
+      jobs.push(this.#redaction.of(job));
+    }
+    return jobs;
+  }
+
+  async deadLetter(): Promise<DeadLetterSummary> {
+    return this.#redaction.of(await this.#parts.statistics.deadLetter());
+  }
+
+  async findings(): Promise<readonly Finding[]> {
+    return this.#redaction.of(await this.#parts.scheduler.diagnose());
+  }
+
+  /** @throws RecurringScheduleNotFoundError */
+  async schedule(id: string, options?: OccurrencesOptions): Promise<ScheduleDetails> {
+    const { recurring } = this.#parts;
+    const [schedule, occurrences] = await Promise.all([
+      recurring.get(id),
+      recurring.occurrences(id, options),
+    ]);
+    return { schedule: this.#redaction.of(schedule), occurrences };
+  }
+
   async schedules(options?: ListSchedulesOptions): Promise<RecurringSchedulePage> {
     return this.#redaction.of(await this.#parts.recurring.list(options));
   }
@@ -70,6 +136,7 @@ export class Operator {
   async #record({ kind }: Action, { actor, via }: Actor, sentence: string): Promise<void> {
     const act = { actor: cleanText(actor, ACTOR_BYTES), via, kind, sentence: cleanText(sentence) };
     this.#logger.log(`${showValue(act.actor, ACTOR_BYTES)} (${via}): ${sentence}`);
+    this.#parts.statistics.refresh();
     this.#parts.events.emit('operator_acted', act);
     await this.#parts.log?.record(act).catch((error: unknown) => {
       this.#logger.warn(

@@ -1,0 +1,63 @@
+import { describe, expect, it } from '@jest/globals';
+import { readAction } from '../../lib/operator/action.js';
+import { readFilterText } from '../../lib/operator/filter-text.js';
+
+const id = '0193b2f0-0000-7000-8000-00000000000a';
+
+describe('a filter as text', () => {
+  it('takes ordinary spellings', () => {
+    expect(
+      readFilterText({
+        status: [' Cancelled, FAILED\r\n', 'pending paused'],
+        tag: 'a b, c\\,d',
+        businessKey: 'x,y',
+      }),
+    ).toEqual({
+      status: ['canceled', 'failed', 'pending', 'paused'],
+      tag: ['a b', 'c,d'],
+      businessKey: ['x,y'],
+    });
+  });
+
+  it.each([
+    '2026-11-30',
+    '2026-11-30T00:00',
+    '2026-11-30t00:00:00.000z',
+    '2026-11-30 01:00:00.000000+01',
+    '2026-11-29T18:30-05:30',
+  ])('reads the time %s', (endedFrom) => {
+    expect(readFilterText({ endedFrom })).toEqual({ ended: { from: new Date('2026-11-30T00:00Z') } });
+  });
+
+  it('reads a duration as so long ago', () => {
+    const { created } = readFilterText({ createdUntil: '2 H ago' });
+    expect((Date.now() - created!.until!.getTime()) / 3_600_000).toBeCloseTo(2, 1);
+  });
+
+  it.each([
+    { lane: '' },
+    { lane: [] },
+    { lane: undefined },
+    { tag: 'a,' },
+    { lanes: 'a' },
+    { endedFrom: '2026-02-30' },
+    { endedFrom: '7' },
+    { endedFrom: ['1h', '2h'] },
+    { endedFrom: '1h', endedUntil: '2h' },
+  ])('refuses %j', (filter) => {
+    expect(() => readFilterText(filter)).toThrow('INVALID_JOB_FILTER');
+  });
+});
+
+describe('an action as JSON', () => {
+  it.each([
+    null,
+    { kind: 'delete', id },
+    { kind: 'cancel' },
+    { kind: 'cancel', id, filter: { lane: 'a' } },
+    { kind: 'cancel', lane: 'a' },
+    { kind: 'pause_lane', id },
+  ])('refuses %j', (action) => {
+    expect(() => readAction(action)).toThrow(/^INVALID_/);
+  });
+});

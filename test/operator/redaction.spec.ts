@@ -1,0 +1,143 @@
+import { describe, expect, it } from '@jest/globals';
+import { Logger } from '@nestjs/common';
+import { type Redact, redactSecrets } from 'nestjs-ratchet';
+import { Redaction } from '../../lib/operator/redaction.js';
+
+describe('redactSecrets', () => {
+  it.each([
+    'password',
+    'DB_PASSWORD',
+    'password2',
+    'Pass Word',
+    'pwd',
+    'smtpPass',
+    'api-key',
+    'APIKey',
+    'X-Auth-Token',
+    'accesstoken',
+    'client_secret',
+    'Authorization',
+    'set-cookie',
+    'privateKeyPem',
+    'credentials',
+    'card_number',
+  ])('hides %s at any depth, in a copy', (key) => {
+    const value = { list: [{ [key]: { any: 'hunter2' }, order: 7 }] };
+    expect(redactSecrets(value)).toEqual({ list: [{ [key]: '[redacted]', order: 7 }] });
+    expect(JSON.stringify(value)).toContain('hunter2');
+  });
+
+  it.each([
+    'postgres://app:§@db:5432/shop',
+    'redis://:§@cache',
+    'GET https://example.com/a?page=2&access_token=§&sort=name failed',
+    'https://example.com/?X-Amz-Signature=§',
+    'https://example.com/?key=§',
+    '401 for bearer § at noon',
+    'Authorization: §\nAccept: */*',
+    'host=db password=§ user=app',
+    "alter role app password '§' valid until",
+    "update users set api_key = '§' where id = 7",
+    'body {"user":"ann","password": "§"} refused',
+    'body {\\"token\\":\\"§\\",\\"n\\":1}',
+    'cut off {"secret":"§',
+    "{ password: '§' }",
+    'pg_dump --password § shop',
+    '<wsse:Password>§</wsse:Password>',
+  ])('hides just the secret of %j, however often it is applied', (text) => {
+    const expected = text.replace('§', '[redacted]');
+    expect(redactSecrets(text.replace('§', 'hunter2'))).toBe(expected);
+    expect(redactSecrets(expected)).toBe(expected);
+  });
+
+  it.each<{ value: unknown }>(
+    [
+      'amqp://app:p@ss:hunter2@broker/',
+      'postgres://app:a/hunter2@db/shop',
+      'jwt was eyJhbGciOiJub25lIn0.hunter2.c2ln.',
+      '-----BEGIN RSA PRIVATE KEY-----\nhunter2\n-----END RSA PRIVATE KEY-----',
+      'Cookie: a=1; sid=hunter2',
+      'sent {"password":"a \\" hunter2"}',
+      'sent {"credentials":{"a":"}","b":["hunter2"]}}',
+      JSON.stringify({ body: JSON.stringify({ env: [{ name: 'DB_PASSWORD', value: 'hunter2' }] }) }),
+      [['X-Api-Key', 'hunter2']],
+      ['dump', '--password', 'hunter2'],
+      { 'postgres://app:hunter2@db': 'down' },
+      JSON.parse(`${'['.repeat(100)}"hunter2"${']'.repeat(100)}`),
+    ].map((value: unknown) => ({ value })),
+  )('leaves nothing of the secret in $value', ({ value }) => {
+    expect(JSON.stringify(redactSecrets(value))).not.toContain('hunter2');
+  });
+
+  it('keeps what only resembles a secret', () => {
+    const harmless = {
+      author: 'Ann',
+      compass: 'north',
+      secretary: 'ann@example.com',
+      businessKey: 'invoice:7',
+      maxTokens: 100,
+      password: null,
+      url: 'https://example.com:8080/users/@ann?page=2',
+      json: '{ "id": 12345678901234567890 }',
+      error:
+        'WrongPasswordError: Basic authentication failed, no bearer token\n    at check (/app/password.ts:12:3)',
+    };
+    expect(redactSecrets(harmless)).toEqual(harmless);
+  });
+
+  it.each([
+    'a',
+    ' ',
+    '\\',
+    '[',
+    'a:',
+    '://a:',
+    'eyJ',
+    'eyJa.',
+    'token="\\',
+    'token={',
+    'bearer ',
+    '--',
+    '<a',
+    "password '",
+    '-----BEGIN PRIVATE KEY',
+  ])('reads 300 kB of %j in linear time', (piece) => {
+    const text = piece.repeat(300_000 / piece.length);
+    const before = process.cpuUsage();
+    redactSecrets({ [text]: 1 });
+    // Quadratic would take a minute.
+    expect(process.cpuUsage(before).user).toBeLessThan(3_000_000);
+  });
+});
+
+describe("an app's redact", () => {
+  const job = {
+    name: 'send',
+    payload: { to: 'ann' },
+    executions: [{ error: 'token=hunter2' }],
+    at: new Date(0),
+  };
+
+  it('is told field and job', () => {
+    const shown = new Redaction((_, { field, name }) => `${field} of ${name!}`).of(job);
+    expect(shown).toEqual({ ...job, payload: 'payload of send', executions: [{ error: 'error of send' }] });
+  });
+
+  it('leaves texts to the default if it knows only objects', () => {
+    const shown = new Redaction((value) => ({ ...(value as object), to: '*' })).of(job);
+    expect(shown).toMatchObject({ payload: { to: '*' }, executions: [{ error: 'token=[redacted]' }] });
+  });
+
+  it.each<[string, Redact]>([
+    ['throws', () => JSON.parse('hunter2') as unknown],
+    ['rejects', () => Promise.reject(new Error('hunter2'))],
+  ])('hides everything when it %s, which is said once', (_, hook) => {
+    const lines: string[] = [];
+    Logger.overrideLogger({ log() {}, error() {}, warn: (line: string) => lines.push(line) });
+    expect(new Redaction(hook).of(job)).toMatchObject({
+      payload: '[redacted]',
+      executions: [{ error: '[redacted]' }],
+    });
+    expect(lines).toEqual([expect.not.stringContaining('hunter2')]);
+  });
+});
