@@ -287,11 +287,14 @@ export function announce(
   inserted: readonly Inserted[],
   nowMs = Date.now(),
 ): void {
-  if (!events || !isHeard(events)) return;
+  const heard = isHeard(events);
+  if (!events || !(heard || events.meter)) return;
   // A store may answer for each job as if it had come alone.
   allOrNothing(inserted).forEach((answer, index) => {
     const job = jobs[index];
     if (!job || answer.outcome !== 'created') return;
+    events.meter?.enqueued(job);
+    if (!heard) return;
     if (answer.replaced !== undefined) {
       events.emit('withdrawn', { jobId: answer.replaced, running: false });
     }

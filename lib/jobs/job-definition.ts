@@ -130,6 +130,8 @@ export abstract class JobContext<out P = unknown> {
   /** The one that it was enqueued with, also after its expiry: pass it on to systems that take one. */
   // Not abstract: subclasses that apps wrote before it was added must go on compiling.
   declare readonly idempotencyKey?: string | undefined;
+  /** Of the OpenTelemetry trace that this execution is a part of, with `nestjs-ratchet/metrics`. */
+  declare readonly traceId?: string | undefined;
   /** When it was to run; of an occurrence of a recurring schedule the planned time, however often it was tried since. */
   abstract readonly scheduledFor: Date;
   /** Which occurrence of a recurring schedule it stands for; `undefined` for a job that nobody scheduled. */

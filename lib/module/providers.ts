@@ -363,8 +363,8 @@ function enqueueProviders(): Provider[] {
     ),
     made(
       ChildIntake,
-      [Intake, JobMaker, ResultWaiter],
-      (intake, maker, results) => new SchedulerChildIntake(intake, maker, results),
+      [Intake, JobMaker, ResultWaiter, EngineEvents],
+      (intake, maker, results, events) => new SchedulerChildIntake(intake, maker, results, events),
     ),
   ];
 }
@@ -588,7 +588,17 @@ function workerParts(ports: RatchetPorts): Provider {
       }),
       beater: () => beaterOf(store, clock, settings.heartbeat.stallMs),
       executor: () =>
-        new Executor({ settings, handlers, retryPolicy, clock, children, transactions, nodeId, logs }),
+        new Executor({
+          settings,
+          handlers,
+          retryPolicy,
+          clock,
+          children,
+          transactions,
+          nodeId,
+          logs,
+          events,
+        }),
       resources: [
         logs,
         results,

@@ -1,6 +1,7 @@
 /** The internal events of the engine, their emitter, and the debug points at which tests can hold it. */
 
 import { neverThrowing } from '../logging/line-logger.js';
+import { type JobMeter, type JobTracer } from './instrumentation.js';
 import {
   type ExecutionEvent,
   type JobCanceledEvent,
@@ -218,6 +219,8 @@ const ALWAYS: Demand = { hasSubscribers: true };
  */
 export class EngineEvents {
   readonly #listeners = new Map<EngineEvent, Map<Listener, Demand>>();
+  meter: JobMeter | undefined;
+  tracer: JobTracer | undefined;
   readonly #onListenerError: (event: EngineEvent, error: unknown) => void;
 
   constructor(onListenerError: (event: EngineEvent, error: unknown) => void = () => {}) {

@@ -15,7 +15,7 @@ const FIELDS = {
 };
 
 /** Stored as they were enqueued, but only needed to run the job: history does not keep them. */
-const RUN_FIELDS = { backoff: 'jsonb', timeout_ms: 'bigint' };
+const RUN_FIELDS = { backoff: 'jsonb', timeout_ms: 'bigint', trace: 'text' };
 
 const ALL_FIELDS = Object.entries({ ...FIELDS, ...RUN_FIELDS });
 

@@ -86,8 +86,8 @@ export class PostgresSession {
     const statement = typeof make === 'function' ? this.statement(make) : make;
     try {
       return transaction
-        ? withPlainNames(await transaction.query(statement.text, parameters))
-        : await this.#client.query(statement, parameters);
+        ? withPlainNames(await this.engine.watched('app', transaction.query(statement.text, parameters)))
+        : await this.engine.watched('app', this.#client.query(statement, parameters));
     } catch (error) {
       throw error instanceof TransactionNotActiveError ? error : toStoreError(error);
     }

@@ -4,9 +4,10 @@ import { type Intake } from '../intake/intake.js';
 import { type ChildEnqueueOptions, type JobHandle } from '../jobs/enqueue-options.js';
 import { ChildIntake, type ParentClaim } from '../jobs/handler-registry.js';
 import { type JobDefinition } from '../jobs/job-definition.js';
+import { type EngineEvents } from '../observability/engine-events.js';
 import { type NewJob } from '../store/job-store.js';
 import { handleOf } from './job-handle.js';
-import { type JobMaker, requireSaved, transactionOf } from './job-maker.js';
+import { type JobMaker, requireSaved, submitTraced, transactionOf } from './job-maker.js';
 import { type Results } from './results/result-waiter.js';
 
 /**
@@ -18,6 +19,7 @@ export class SchedulerChildIntake extends ChildIntake {
     private readonly intake: Pick<Intake, 'submit'>,
     private readonly maker: JobMaker,
     private readonly results: Results,
+    private readonly events?: EngineEvents,
   ) {
     super();
   }
@@ -35,7 +37,7 @@ export class SchedulerChildIntake extends ChildIntake {
     const making = this.maker
       .make(id, definition, payload, options, ['transaction', 'durability'])
       .then((job): NewJob => ({ ...job, parent: { id: parentId, claimSeq } }));
-    const inserted = await this.intake.submit(making, transaction);
+    const inserted = await submitTraced(this.events, making, (job) => this.intake.submit(job, transaction));
     return handleOf(this.results, await making, inserted);
   }
 }

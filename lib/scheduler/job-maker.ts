@@ -25,6 +25,7 @@ import { encodeMetadata, encodePayload, payloadText } from '../jobs/payload-code
 import { rankOf } from '../jobs/priority.js';
 import { RECURRING_SUFFIX } from '../jobs/recurrence.js';
 import { readRetry } from '../jobs/retry-option.js';
+import { type EngineEvents } from '../observability/engine-events.js';
 import { type NewJob } from '../store/job-store.js';
 
 export interface JobMakerOptions {
@@ -345,6 +346,15 @@ export function transactionOf(definition: JobDefinition, options: unknown): unkn
     null,
     'the EntityManager or QueryRunner of a transaction, or the transaction of another client; to enqueue outside of one leave it out, or undefined',
   );
+}
+
+/** Submits the jobs of one call, with the caller's trace where there is tracing. */
+export function submitTraced<Made extends NewJob | readonly NewJob[], Answer>(
+  events: EngineEvents | undefined,
+  making: Promise<Made>,
+  submit: (making: Promise<Made>) => Promise<Answer>,
+): Promise<Answer> {
+  return events?.tracer ? events.tracer.enqueue(making, submit) : submit(making);
 }
 
 /** It may be no definition at all: `JobMaker` refuses that a moment later. */

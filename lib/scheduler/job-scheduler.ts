@@ -35,7 +35,14 @@ import { handleTarget, isOne, readJobId, readWhen } from './job-arguments.js';
 import { JobControl, type JobControlParts } from './job-control.js';
 import { JobFinder, type JobFinderStore, type JobInfo, jobInfo, type JobPage } from './job-finder.js';
 import { bufferedHandles, handleOf, handlesOf, handleTo } from './job-handle.js';
-import { isBuffered, type JobMaker, optionOf, requireKeyless, transactionOf } from './job-maker.js';
+import {
+  isBuffered,
+  type JobMaker,
+  optionOf,
+  requireKeyless,
+  submitTraced,
+  transactionOf,
+} from './job-maker.js';
 import { type JobWatch, type WatchOptions } from './results/job-watch.js';
 import { type Results } from './results/result-waiter.js';
 
@@ -144,12 +151,12 @@ export class JobScheduler {
     items: readonly EnqueueManyItem<NoInfer<In>>[],
     options?: EnqueueManyOptions<AnyTransaction> | BufferedEnqueueManyOptions,
   ): Promise<JobHandle<Result>[]> {
-    const { maker, intake } = this.#parts;
+    const { maker, intake, events } = this.#parts;
     const transaction = transactionOf(definition, options);
     const buffered = isBuffered(definition, options, () => intake.inTransaction());
     const making = maker.makeMany(definition, items, options);
     if (buffered) return await this.#buffer(making);
-    const inserted = await intake.submitMany(making, transaction);
+    const inserted = await submitTraced(events, making, (jobs) => intake.submitMany(jobs, transaction));
     return handlesOf(this.#parts.results, await making, inserted);
   }
 
@@ -457,20 +464,21 @@ export class JobScheduler {
     // Before the first await: ids are in call order.
     const id = uuidv7();
     const transaction = transactionOf(definition, options);
-    const { maker, intake, results } = this.#parts;
+    const { maker, intake, results, events } = this.#parts;
     const buffered = isBuffered(definition, options, () => intake.inTransaction());
     const making = maker.make(id, definition, payload, options, allow);
     if (buffered) {
       const [handle] = await this.#buffer(making.then((job) => [job]));
       return handle as JobHandle<never>;
     }
-    const inserted = await intake.submit(making, transaction);
+    const inserted = await submitTraced(events, making, (job) => intake.submit(job, transaction));
     return handleOf(results, await making, inserted);
   }
 
   async #buffer(making: Promise<readonly NewJob[]>): Promise<JobHandle<never>[]> {
     const keyless = making.then(requireKeyless);
-    const buffered = await this.#parts.intake.submitBuffered(keyless);
+    const { intake, events } = this.#parts;
+    const buffered = await submitTraced(events, keyless, (jobs) => intake.submitBuffered(jobs));
     return bufferedHandles(this.#parts.results, await keyless, buffered);
   }
 }

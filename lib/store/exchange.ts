@@ -147,6 +147,8 @@ export interface ClaimedJob {
   readonly idempotencyKey?: string | undefined;
   readonly tags: readonly string[];
   readonly metadata: unknown;
+  /** As it was enqueued. The job of a failure handler has that of the failed job. */
+  readonly trace?: string | undefined;
   readonly parentId: string | undefined;
   readonly lastError: string | undefined;
 }

@@ -291,6 +291,8 @@ export interface NewJob {
   readonly tags: readonly string[];
   /** JSON text. */
   readonly metadata?: string;
+  /** The trace context of the enqueue, in ASCII, to be given back with each claim. A store that drops it cuts traces in two. */
+  readonly trace?: string;
   /** With it the insert is fenced: it happens only while that claim stands, and records the parent. */
   readonly parent?: { readonly id: string; readonly claimSeq: string };
 }

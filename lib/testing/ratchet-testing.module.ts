@@ -263,9 +263,9 @@ function providers(options: RatchetTestingOptions): Provider[] {
     },
     {
       provide: ChildIntake,
-      inject: [JobList, JobMaker, ResultWaiter],
-      useFactory: (list: JobList, maker: JobMaker, results: ResultWaiter) =>
-        new SchedulerChildIntake(list, maker, results),
+      inject: [JobList, JobMaker, ResultWaiter, EngineEvents],
+      useFactory: (list: JobList, maker: JobMaker, results: ResultWaiter, events: EngineEvents) =>
+        new SchedulerChildIntake(list, maker, results, events),
     },
     {
       provide: RatchetTester,

@@ -113,6 +113,7 @@ export class TestExecutions {
       retryPolicy: failure,
       nodeId,
       logs,
+      events: this.parts.events,
       transactions,
     });
     tellStarted(this.parts.events, job, job.waitedMs, this.#holder);

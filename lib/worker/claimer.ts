@@ -42,7 +42,10 @@ export class Claimer extends Loop {
   listen(): void {
     const { messages, events } = this.#node;
     this.#unregister = [
-      messages.onWakeup((wakeup) => this.wake(wakeup, wakeup.lane)),
+      messages.onWakeup((wakeup) => {
+        events.meter?.woken();
+        this.wake(wakeup, wakeup.lane);
+      }),
       messages.onCatchUp(() => this.wake({ behind: true })),
       messages.onSignal((signal) => {
         if (signal.kind === 'cancel') this.cancel(signal.jobId, signal.claimSeq);

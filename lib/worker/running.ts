@@ -173,7 +173,8 @@ export function releaseOf({ id, claimSeq }: ClaimRef, { node }: BucketRef): Sett
 type Holder = Pick<BucketRef, 'id' | 'node'>;
 
 /** The events of an execution are made only when somebody listens. */
-export function tellStarted(events: EngineEvents, job: JobFacts, waitedMs: number, bucket: Holder): void {
+export function tellStarted(events: EngineEvents, job: ClaimedJob, waitedMs: number, bucket: Holder): void {
+  events.meter?.started(job, waitedMs);
   if (events.heard('claimed')) events.emit('claimed', Object.assign(eventOf(job, bucket), { waitedMs }));
 }
 
@@ -195,10 +196,11 @@ export function tellSettled(
 ): void {
   const { outcome, error, delayMs } = settlement;
   const failed = outcome === 'failed' || outcome === 'retried';
+  const begun = job.begun || beganMs !== undefined;
   if (failed) logFailure(job, settlement);
+  if (begun) events.meter?.settled(job, outcome, tookMs);
   if (events.heard('settled')) {
     const failures = job.failures + (failed ? 1 : 0);
-    const begun = job.begun || beganMs !== undefined;
     events.emit(
       'settled',
       Object.assign(eventOf(job, bucket), {

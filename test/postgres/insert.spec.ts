@@ -63,6 +63,7 @@ describe('insert', () => {
       timeoutMs: [undefined, 1, 2],
       tags: [[], ['a'], ['{b,"c"}']],
       metadata: [undefined, 'null', '{"a":[1]}'],
+      trace: [undefined, 'a', 'b'],
       parent: [undefined, ...parents.map(({ id }) => ({ id, claimSeq: '1' }))],
     };
     // Neighbours differ in one field at most, so that each field by itself has to end a run.

@@ -26,6 +26,9 @@ const BEHIND_A_POOLER =
   'coordinator names Redis, NATS or AMQP. ' +
   'For full speed give Ratchet a direct URL (the option connection, or a second DataSource).';
 
+/** What a request to the database is for. `app`: enqueues and queries, on the application's side. */
+export type RequestUse = 'claim' | 'record' | 'service' | 'heartbeat' | 'app';
+
 /**
  * The connections of a worker node: those of its two loops, and one for everything that may wait (probe, reconcile, rescue,
  * maintenance), so that nothing of the second kind can delay the first.
@@ -38,6 +41,8 @@ export class EngineConnections {
   readonly applicationName: string;
   /** One of them has met a pooler. */
   pooled = false;
+  /** Sees each request of the store as it is made, for metrics. Must not throw. */
+  watcher: ((use: RequestUse, reply: Promise<unknown>) => void) | undefined;
 
   constructor(config: () => Promise<ClientConfig>, mostRecorders: number, nodeLabel: string) {
     this.applicationName = `ratchet/${nodeLabel}`;
@@ -48,13 +53,25 @@ export class EngineConnections {
       if (warning.allows()) logger.warn(BEHIND_A_POOLER);
     };
     const options = { config, applicationName: this.applicationName, onPooler };
-    this.service = new EngineConnection(options);
-    this.heartbeat = new EngineConnection(options);
+    this.service = new EngineConnection({
+      ...options,
+      onRequest: (reply) => this.watcher?.('service', reply),
+    });
+    this.heartbeat = new EngineConnection({
+      ...options,
+      onRequest: (reply) => this.watcher?.('heartbeat', reply),
+    });
     this.loops = new LoopConnections(
       () => new EngineConnection({ ...options, pipeline: true }),
       mostRecorders,
       logger,
+      (use, reply) => this.watched(use, reply),
     );
+  }
+
+  watched<T>(use: RequestUse, reply: Promise<T>): Promise<T> {
+    this.watcher?.(use, reply);
+    return reply;
   }
 
   async close(): Promise<void> {
@@ -78,6 +95,8 @@ export interface EngineConnectionOptions {
   readonly pipeline?: boolean;
   /** Told at each connect that finds a pooler between us and the server. Must not throw. */
   readonly onPooler?: () => void;
+  /** Must not throw. */
+  readonly onRequest?: (reply: Promise<unknown>) => void;
 }
 
 export interface Call {
@@ -150,9 +169,11 @@ export class EngineConnection {
 
   /** As {@link EngineConnection.query}; the rows are those of the last call. */
   send(calls: Calls, guardMs = this.#options.guardMs ?? STATEMENT_GUARD_MS): Promise<Row[]> {
-    return new Promise((resolve, reject) => {
+    const reply = new Promise<Row[]>((resolve, reject) => {
       if (this.#requests.push({ calls, guardMs, resolve, reject }) === 1) void this.#work();
     });
+    this.#options.onRequest?.(reply);
+    return reply;
   }
 
   /** Refuses new statements, waits a moment for the running one, then closes. Idempotent and bounded. */
@@ -329,6 +350,7 @@ class LoopConnections {
     private readonly connection: () => EngineConnection,
     private readonly mostRecorders: number,
     private readonly logger: LineLogger,
+    private readonly watched: EngineConnections['watched'],
   ) {
     this.#claimer = connection();
   }
@@ -340,7 +362,7 @@ class LoopConnections {
     }
     this.#claims += 1;
     try {
-      return await this.#claimer.send(calls, guardMs);
+      return await this.watched('claim', this.#claimer.send(calls, guardMs));
     } finally {
       this.#claims -= 1;
       if (this.#claims === 0) this.#waiting.tell();
@@ -360,8 +382,8 @@ class LoopConnections {
     if (!this.#idlestRecorder() && this.#claims > 0) await this.#wait();
     const own = this.#idlestRecorder();
     if (own && own.load > 0) this.#clashed();
-    if (own) return own.send(calls);
-    return this.#claimer.send(calls).finally(() => {
+    if (own) return this.watched('record', own.send(calls));
+    return this.watched('record', this.#claimer.send(calls)).finally(() => {
       if (this.#claims === 0) this.#waiting.tell();
     });
   }

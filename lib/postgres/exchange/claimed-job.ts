@@ -19,7 +19,9 @@ type Usual = [
   executions: number,
   begun: 0 | 1,
   payload: unknown,
-  rare?: Rare,
+  // Either may be left out. The trace stands apart, since where there is tracing every job has one.
+  rareOrTrace?: Rare | string,
+  trace?: string,
 ];
 
 type Rare = [
@@ -51,7 +53,7 @@ export function claimedJob(payloadTable?: string): string {
               ${micros('j.scheduled_at')}, ${micros('j.created_at')},
               j.executions, (j.begun_at is not null)::int, coalesce(j.payload, ${apart}'null'),
               case when j.failures + j.crashes + num_nonnulls(${RARE}) > 0
-                   then json_build_array(j.failures, j.crashes, ${RARE}) end)`;
+                   then json_build_array(j.failures, j.crashes, ${RARE}) end, to_json(j.trace))`;
 }
 
 /** Aggregates those, after the time of the claim. Null when there is none. */
@@ -83,7 +85,8 @@ function decodeClaimedJob(row: Usual, lane: string, nowUs: number): ClaimedJob {
     executions,
     begun,
     payload,
-    rare,
+    rareOrTrace,
+    trace,
   ] = row;
   const [
     failures,
@@ -97,7 +100,7 @@ function decodeClaimedJob(row: Usual, lane: string, nowUs: number): ClaimedJob {
     metadata,
     parentId,
     lastError,
-  ] = rare ?? NOTHING_RARE;
+  ] = typeof rareOrTrace === 'object' ? rareOrTrace : NOTHING_RARE;
   return {
     id,
     name,
@@ -122,6 +125,7 @@ function decodeClaimedJob(row: Usual, lane: string, nowUs: number): ClaimedJob {
     idempotencyKey: idempotencyKey ?? undefined,
     tags: tags ?? [],
     metadata: metadata ?? undefined,
+    trace: typeof rareOrTrace === 'string' ? rareOrTrace : trace,
     parentId: parentId ?? undefined,
     lastError: lastError ?? undefined,
   };

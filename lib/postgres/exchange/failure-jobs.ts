@@ -13,7 +13,7 @@ const METADATA = `case when d.metadata ->> '${RECURRENCE_KEYS.schedule}' is null
 /**
  * CTEs that insert the job `<name>#failed` for each row that the statement moves to the dead letter, when some node has an
  * `@OnJobFailure` handler for it. In the same statement, so that a crash between the two loses nothing, and whoever moves the row
- * needs no handler. It keeps the metadata (a tenant, a trace) and records the failed job as its parent.
+ * needs no handler. It keeps the metadata and the trace, and records the failed job as its parent.
  *
  * `source` is a CTE with the columns of `dead_letter`; `now` an expression. Makes the CTE
  * `failure_jobs` with the columns `id`, `lane`, `name` and `priority`.
@@ -21,7 +21,7 @@ const METADATA = `case when d.metadata ->> '${RECURRENCE_KEYS.schedule}' is null
 export function failureJobs(schema: string, source: string, now: string): string {
   return `
 failing as materialized (
-  select ${schema}.uuid_at(${now}) as id, f.lane as handler_lane, d.id as failed_id, d.name, d.priority, ${METADATA} as metadata,
+  select ${schema}.uuid_at(${now}) as id, f.lane as handler_lane, d.id as failed_id, d.name, d.priority, d.trace, ${METADATA} as metadata,
          jsonb_build_object(
            'payload', coalesce(d.payload, (select p.payload from ${schema}.job_payload p where p.job_id = d.id)),
            'error', d.error,
@@ -32,9 +32,9 @@ failing as materialized (
     from ${source} d join ${schema}.failure_handler f on f.job_name = d.name
 ),
 failure_jobs as (
-  insert into ${schema}.job (id, name, version, lane, priority, scheduled_at, created_at, payload, metadata, parent_id)
+  insert into ${schema}.job (id, name, version, lane, priority, scheduled_at, created_at, payload, metadata, trace, parent_id)
   select i.id, i.name || '#failed', 1, i.handler_lane, i.priority, ${now}, ${now},
-         case when octet_length(i.payload::text) <= ${INLINE_PAYLOAD_BYTES} then i.payload end, i.metadata, i.failed_id
+         case when octet_length(i.payload::text) <= ${INLINE_PAYLOAD_BYTES} then i.payload end, i.metadata, i.trace, i.failed_id
     from failing i
   returning id, lane, name, priority
 ),

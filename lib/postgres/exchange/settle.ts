@@ -143,7 +143,7 @@ function buriedJobs(schema: string, now: string): string {
     from ended e where e.kind = ${KIND.failed}
 ),
 buried as (
-  select ${columnsOf('e', KEPT)}, @node::text as node, e.executions, e.failures + 1 as failures, e.crashes, e.error
+  select ${columnsOf('e', KEPT)}, e.trace, @node::text as node, e.executions, e.failures + 1 as failures, e.crashes, e.error
     from ended e where e.kind = ${KIND.failed}
 ),${failureJobs(schema, 'buried', now)},
 `;

@@ -190,6 +190,7 @@ function areAlike(a: NewJob, b: NewJob): boolean {
     a.backoff === b.backoff &&
     a.timeoutMs === b.timeoutMs &&
     a.metadata === b.metadata &&
+    a.trace === b.trace &&
     a.parent?.id === b.parent?.id &&
     (a.tags === b.tags || a.tags.length + b.tags.length === 0)
   );
@@ -214,6 +215,7 @@ function fieldsOf(job: NewJob, payload = job.payload): string {
   if (job.businessKey !== undefined) row += `,"business_key":${text(job.businessKey)}`;
   if (job.tags.length > 0) row += `,"tags":${jsonText(job.tags)}`;
   if (job.metadata !== undefined) row += `,"metadata":${job.metadata}`;
+  if (job.trace !== undefined) row += `,"trace":${text(job.trace)}`;
   if (job.parent) row += `,"parent_id":"${job.parent.id}"`;
   if (job.idempotencyKey) {
     row += `,"key":${text(job.idempotencyKey.key)},"key_ms":${String(job.idempotencyKey.expiresInMs)}`;

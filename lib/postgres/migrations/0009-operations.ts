@@ -93,6 +93,10 @@ create table $schema$.job_log (
   primary key (job_id, claim_seq, number)
 );
 
+-- The trace context of the enqueue.
+alter table $schema$.job add column trace text;
+alter table $schema$.dead_letter add column trace text;
+
 -- GRANT ON ALL TABLES covers only those that exist: each role gets on the new tables what it has on "job".
 create function $schema$.carry_grants(tables text[]) returns void language plpgsql set search_path = $schema$, pg_temp as $ratchet$
 declare

@@ -204,6 +204,7 @@ function failureJob(failed: ListedJob, definition: { name: string; lane: string 
     delayMs: 0,
     tags: [],
     metadata: own,
+    trace: job.trace,
     parent: { id, claimSeq: String(failed.claimSeq) },
   };
 }

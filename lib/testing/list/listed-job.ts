@@ -81,6 +81,7 @@ export class ListedJob {
       idempotencyKey: job.idempotencyKey?.key,
       tags: job.tags,
       metadata: parsed(job.metadata),
+      trace: job.trace,
       parentId: job.parent?.id,
       lastError: this.error,
     };

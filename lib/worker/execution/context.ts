@@ -54,6 +54,8 @@ export class ExecutionContext extends JobContext implements RecurringContext {
   override payload: unknown = undefined;
   /** Set once the timeout runs. */
   override deadline: Date | undefined = undefined;
+  /** Set before the handler's first line. */
+  override traceId: string | undefined = undefined;
   override readonly idempotencyKey: string | undefined;
   readonly #job: ClaimedJob;
   readonly #intake: ChildIntake;

@@ -15,6 +15,8 @@ import {
 } from '../../jobs/handler-registry.js';
 import { decodePayload } from '../../jobs/payload-codec.js';
 import { type RetryPolicy } from '../../jobs/retry-policy.js';
+import { type EngineEvents } from '../../observability/engine-events.js';
+import { type ExecutionTrace } from '../../observability/instrumentation.js';
 import {
   type ClaimedJob,
   type LateOutcome,
@@ -54,6 +56,7 @@ export interface ExecutorParts {
   readonly nodeId: string;
   /** Without it no lines are kept. */
   readonly logs?: Pick<LogKeeper, 'open'>;
+  readonly events?: EngineEvents;
   /** For transactional handlers; without it they fail. */
   readonly transactions?: Pick<HandlerTransactions, 'begin'>;
 }
@@ -166,6 +169,7 @@ export class Execution {
   #body: 'waiting' | 'running' | 'ended' = 'waiting';
   #commit: Execution['commit'];
   #abortReason: Error | undefined;
+  #trace: ExecutionTrace | undefined;
   #transaction: HandlerTransaction | undefined;
   /** Ends what watches the body: its timeout, or once it was aborted the look whether it goes on all the same. */
   #unwatch: (() => void) | undefined;
@@ -211,8 +215,10 @@ export class Execution {
   /** Its end is told later, never within this call, and in the async context of this call. */
   run(): void {
     const context = this.#context;
+    this.#trace = this.parts.events?.tracer?.execute(this.job);
+    context.traceId = this.#trace?.traceId;
     if (context instanceof TransactionalExecutionContext) {
-      void runInJob(context, () => this.#runWithin(context)).then((late) => this.listener.ended(this, late));
+      void this.#inJob(() => this.#runWithin(context)).then((late) => this.listener.ended(this, late));
       return;
     }
     this.#bodyBegins();
@@ -220,7 +226,7 @@ export class Execution {
       this.#bodyDone();
       this.listener.ended(this, this.#ended(how));
     };
-    runInJob(context, () => this.#invoke()).then(
+    this.#inJob(() => this.#invoke()).then(
       (result) => end({ result }),
       (error: unknown) => end({ error }),
     );
@@ -236,6 +242,11 @@ export class Execution {
   /** The claim is being given back; the body may go on until it is aborted, but a transaction is not committed. */
   handedBack(): void {
     if (this.#body !== 'ended') this.#cut();
+  }
+
+  #inJob<T>(work: () => T): T {
+    const trace = this.#trace;
+    return runInJob(this.#context, trace ? () => trace.run(work) : work);
   }
 
   /** With nothing to decode, the handler's first line runs within this call. */
@@ -322,6 +333,7 @@ export class Execution {
       this.#commit = completed === 'recorded' ? 'done' : 'none';
       if (completed === 'recorded') {
         this.#state = 'settled';
+        this.#trace?.end(settlement.outcome);
         // Listeners of events are no part of the job.
         inOwnContext(() => this.listener.decided(this, settlement));
         return undefined;
@@ -386,6 +398,7 @@ export class Execution {
   #cut(): void {
     if (this.#state !== 'open') return;
     this.#state = 'cut';
+    this.#trace?.end('aborted');
     this.#progress.stop();
   }
 
@@ -393,6 +406,7 @@ export class Execution {
   #record(settlement: Settlement): void {
     this.#state = 'settled';
     this.#progress.stop();
+    this.#trace?.end(settlement.outcome, settlement.error);
     this.listener.decided(this, this.#withProgress(settlement));
   }
 
@@ -410,7 +424,7 @@ export class Execution {
 
   #settlementOf(end: BodyEnd): Settlement {
     // The application's RetryPolicy is a part of the job.
-    if ('error' in end) return runInJob(this.#context, () => this.#outcome.failed(end.error));
+    if ('error' in end) return this.#inJob(() => this.#outcome.failed(end.error));
     const { snoozeMs } = this.#context;
     return snoozeMs === undefined ? this.#outcome.succeeded(end.result) : this.#outcome.snoozed(snoozeMs);
   }
@@ -445,7 +459,7 @@ export class Execution {
     // Listeners on the signal are part of the job, whoever canceled it.
     const reason = new RatchetAbort(kind, this.job.name, this.job.id);
     this.#abortReason ??= reason;
-    runInJob(this.#context, () => this.#context.abort(reason));
+    this.#inJob(() => this.#context.abort(reason));
     void this.#transaction?.rollBack(reason);
   }
 }
