@@ -16,7 +16,7 @@ const layers = [
   ['scheduler'],
   ['statistics'],
   ['operator'],
-  ['module'],
+  ['module', 'dashboard'],
   ['testing', 'health', 'class-validator'],
 ];
 
@@ -65,6 +65,7 @@ export default ts.config(
   {
     ignores: [
       'dist',
+      'lib/dashboard/built-page.js',
       'sample/dist',
       'sample/output',
       'node_modules',
@@ -75,7 +76,7 @@ export default ts.config(
   },
   js.configs.recommended,
   {
-    files: ['**/*.ts'],
+    files: ['**/*.{ts,tsx}'],
     extends: [ts.configs.strictTypeChecked],
     languageOptions: { parserOptions: { projectService: true, tsconfigRootDir: import.meta.dirname } },
     rules: {

@@ -33,6 +33,7 @@ export default {
     '^nestjs-ratchet$': '<rootDir>/lib/index.ts',
     '^nestjs-ratchet/(redis|nats|amqp)$': '<rootDir>/lib/brokers/$1.ts',
     '^nestjs-ratchet/class-validator$': '<rootDir>/lib/class-validator/index.ts',
+    '^nestjs-ratchet/dashboard$': '<rootDir>/lib/dashboard/index.ts',
     '^nestjs-ratchet/embedded$': '<rootDir>/lib/embedded/index.ts',
     '^nestjs-ratchet/health$': '<rootDir>/lib/health/index.ts',
     '^nestjs-ratchet/testing$': '<rootDir>/lib/testing/index.ts',

@@ -30,7 +30,15 @@ const checks = new Checks();
 /** As `npm install git+https://…` gets it: from sources without `dist`. */
 async function packSources() {
   const checkout = join(home, 'checkout');
-  for (const name of ['lib', 'tools', '.gitignore', 'package.json', 'tsconfig.json', 'tsconfig.build.json']) {
+  for (const name of [
+    'lib',
+    'page',
+    'tools',
+    '.gitignore',
+    'package.json',
+    'tsconfig.json',
+    'tsconfig.build.json',
+  ]) {
     await cp(join(ROOT, name), join(checkout, name), { recursive: true });
   }
   await symlink(join(ROOT, 'node_modules'), join(checkout, 'node_modules'));

@@ -17,8 +17,9 @@ export class InvalidOptionError extends RatchetError {
   constructor(
     readonly problems: readonly OptionProblem[],
     options?: { cause?: unknown },
+    owner = 'RatchetModule',
   ) {
-    const lines = problems.map(({ option, problem }) => `RatchetModule: ${option}: ${problem}`);
+    const lines = problems.map(({ option, problem }) => `${owner}: ${option}: ${problem}`);
     super(`INVALID_OPTION: ${lines.join('\n  and ')}`, options);
   }
 }

@@ -54,6 +54,41 @@ export class EmbeddedStartError extends RatchetError {
   }
 }
 
+/** The dashboard shows payloads and cancels jobs: in production somebody has to say who may. */
+export class DashboardUnguardedError extends RatchetError {
+  override readonly code = 'DASHBOARD_UNGUARDED';
+
+  constructor(environment: string) {
+    super(
+      `DASHBOARD_UNGUARDED: RatchetDashboardModule: NODE_ENV is ${showValue(environment)} and there is no guard; ` +
+        'give one, such as `guard: basicAuthGuard({ ops: { password } })`',
+    );
+  }
+}
+
+/** The app has a dashboard and nothing for it to show. */
+export class DashboardWithoutEngineError extends RatchetError {
+  override readonly code = 'DASHBOARD_WITHOUT_ENGINE';
+
+  constructor(cause: unknown) {
+    super(
+      'DASHBOARD_WITHOUT_ENGINE: the dashboard finds no engine in this app; import RatchetModule.forRoot(…)',
+      { cause },
+    );
+  }
+}
+
+/** The dashboard's own server cannot listen. */
+export class DashboardListenError extends RatchetError {
+  override readonly code = 'DASHBOARD_LISTEN_FAILED';
+
+  constructor(port: number, problem: string, cause: unknown) {
+    super(`DASHBOARD_LISTEN_FAILED: port ${port}: ${problem}; choose another port, or 0 for a free one`, {
+      cause,
+    });
+  }
+}
+
 /** `classSchema` needs packages that are not installed, or that would not load. */
 export class ClassSchemaPackageMissingError extends RatchetError {
   override readonly code = 'CLASS_SCHEMA_PACKAGE_MISSING';

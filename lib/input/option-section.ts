@@ -28,6 +28,18 @@ export class OptionSection {
     return result;
   }
 
+  /** The whole options of another module or function, under its name. Keys that `read` does not ask for are unknown. */
+  static of<T>(owner: string, given: unknown, read: (options: OptionSection) => T): T {
+    const problems: OptionProblem[] = isPlainObject(given)
+      ? []
+      : [{ option: 'options', problem: 'give an object' }];
+    const options = new OptionSection(isPlainObject(given) ? given : {}, problems, '');
+    const result = read(options);
+    options.refuseUnasked();
+    if (problems.length > 0) throw new InvalidOptionError(problems, undefined, owner);
+    return result;
+  }
+
   get<T>(key: string, rule: InputRule<T>): T | undefined {
     const value = this.peek(key);
     if (value === undefined) return undefined;

@@ -1,0 +1,127 @@
+/**
+ * What the JSON API answers, route by route; the page takes its types from here. Whatever holds users' data is read through the
+ * `Operator`, which redacts it.
+ */
+import { type INestApplicationContext } from '@nestjs/common';
+import { DashboardWithoutEngineError } from '../errors/subpath-errors.js';
+import { unknownKey } from '../errors/wording.js';
+import { type Duration } from '../input/values.js';
+import { RatchetMonitor } from '../observability/ratchet-monitor.js';
+import { type ActionOutcome, readAction } from '../operator/action.js';
+import { readFilterText } from '../operator/filter-text.js';
+import { Operator } from '../operator/operator.js';
+import { RatchetBuckets } from '../scheduler/ratchet-buckets.js';
+import { RecurringScheduler } from '../scheduler/recurring/recurring-scheduler.js';
+import { RatchetStatistics } from '../statistics/ratchet-statistics.js';
+import { SharedAnswers } from '../statistics/shared-answers.js';
+import { realTime } from '../timing/clock.js';
+import { Refusal } from './http.js';
+
+/** An app, or a `ModuleRef`. */
+export type Providers = Pick<INestApplicationContext, 'get'>;
+
+/** What each GET route answers, before it becomes JSON. */
+export type Answers = {
+  readonly [Route in keyof Reads]: Awaited<ReturnType<Reads[Route]>>;
+} & { readonly session: { readonly actor: string; readonly mayAct: boolean } };
+
+export interface Api {
+  readonly reads: ReadonlyMap<string, (query: URLSearchParams) => Promise<unknown>>;
+  preview(body: unknown): Promise<ActionOutcome>;
+  act(body: unknown, actor: string): Promise<ActionOutcome>;
+}
+
+type Reads = ReturnType<typeof readsOf>;
+
+const MAX_LIMIT = 200;
+
+/** @throws DashboardWithoutEngineError */
+export function apiOf(providers: Providers): Api {
+  const services = servicesOf(providers);
+  const { operator, shared } = services;
+  return {
+    reads: new Map(Object.entries(readsOf(services))),
+    preview: (body) => operator.preview(readAction(body)),
+    act: (body, actor) =>
+      operator.act(readAction(body), { actor, via: 'dashboard' }).finally(() => shared.clear()),
+  };
+}
+
+function servicesOf(providers: Providers) {
+  const anywhere = { strict: false };
+  try {
+    return {
+      operator: providers.get(Operator, anywhere),
+      statistics: providers.get(RatchetStatistics, anywhere),
+      buckets: providers.get(RatchetBuckets, anywhere),
+      monitor: providers.get(RatchetMonitor, anywhere),
+      recurring: providers.get(RecurringScheduler, anywhere),
+      // For what every viewer asks alike. The statistics share their own.
+      shared: new SharedAnswers(realTime),
+    };
+  } catch (cause) {
+    throw new DashboardWithoutEngineError(cause);
+  }
+}
+
+function readsOf({
+  operator,
+  statistics,
+  buckets,
+  monitor,
+  recurring,
+  shared,
+}: ReturnType<typeof servicesOf>) {
+  return {
+    series: taking(['window', 'lane'], ({ window, lane }) =>
+      statistics.series({ window: window?.trim().toLowerCase() as Duration | undefined, lane }),
+    ),
+    findings: taking([], () => shared.get('findings', () => operator.findings())),
+    lanes: taking([], async () => ({
+      lanes: await shared.get('lanes', () => buckets.lanes()),
+      backlog: await statistics.backlog(),
+    })),
+    nodes: taking([], () =>
+      shared.get('nodes', async () => ({ nodes: await monitor.nodes(), buckets: await buckets.list() })),
+    ),
+    'dead-letter': taking([], () => operator.deadLetter()),
+    jobs: (query: URLSearchParams) => {
+      const { limit, cursor, ...filter } = listsOf(query);
+      return operator.jobs(readFilterText(filter), { limit: limitOf(limit?.join()), cursor: cursor?.join() });
+    },
+    count: (query: URLSearchParams) => statistics.count(readFilterText(listsOf(query))),
+    job: taking(['id'], ({ id = '' }) => operator.job(id.trim())),
+    schedules: taking(['after', 'limit'], ({ after, limit }) =>
+      operator.schedules({ after, limit: limitOf(limit) }),
+    ),
+    occurrences: taking(['id', 'limit'], ({ id = '', limit }) =>
+      recurring.occurrences(id, { limit: limitOf(limit) }),
+    ),
+    actions: taking(['limit'], ({ limit }) => operator.actions({ limit: limitOf(limit) })),
+  };
+}
+
+/** A route with these parameters and no others. */
+function taking<Key extends string, T>(
+  keys: readonly Key[],
+  read: (given: Partial<Record<Key, string>>) => T,
+) {
+  return (query: URLSearchParams): T => {
+    const unknown = [...query.keys()].find((key) => !keys.includes(key as Key));
+    if (unknown === undefined) return read(Object.fromEntries(query) as Partial<Record<Key, string>>);
+    throw new Refusal(
+      400,
+      `${unknown}: ${keys.length > 0 ? unknownKey(unknown, keys) : 'this route takes no parameters'}`,
+    );
+  };
+}
+
+function listsOf(query: URLSearchParams): Record<string, string[]> {
+  return Object.fromEntries([...new Set(query.keys())].map((key) => [key, query.getAll(key)]));
+}
+
+function limitOf(text = '50'): number {
+  const limit = Number(text);
+  if (Number.isInteger(limit) && limit >= 1 && limit <= MAX_LIMIT) return limit;
+  throw new Refusal(400, `limit: "${text}" is wrong; allowed: an integer from 1 to ${MAX_LIMIT}`);
+}

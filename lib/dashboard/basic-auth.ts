@@ -1,0 +1,56 @@
+/** A ready guard, for apps that have no login of their own. */
+import { createHash, timingSafeEqual } from 'node:crypto';
+import { OptionSection } from '../input/option-section.js';
+import { isPlainObject } from '../input/reader.js';
+import { type DashboardGuardFunction } from './guard.js';
+
+/** One person of {@link basicAuthGuard}. */
+export interface BasicAuthUser {
+  /** `undefined` is refused at once, so an environment variable can be passed as it is. */
+  readonly password: string | undefined;
+  /** @defaultValue `false` */
+  readonly readOnly?: boolean | undefined;
+}
+
+/**
+ * A guard that makes the browser ask for a name and a password. Use it over HTTPS, with long random passwords: it does not limit tries.
+ *
+ * @throws InvalidOptionError when there is no user, or one has no password.
+ *
+ * @example
+ * basicAuthGuard({ ops: { password: process.env['OPS_PASSWORD'] } });
+ */
+export function basicAuthGuard(users: Readonly<Record<string, BasicAuthUser>>): DashboardGuardFunction {
+  const known = OptionSection.of('basicAuthGuard', users, (all) => {
+    if (all.keys().length === 0) all.refuse('users', 'name at least one: { ops: { password } }');
+    return new Map(all.keys().map((name) => [name, readUser(all, name)]));
+  });
+  return ({ basic, access }) => {
+    const user = basic && known.get(basic.name);
+    // Also for an unknown name, which must take as long as a known one.
+    const fits = isSameSecret(basic?.password.trim() ?? '', user?.password ?? '');
+    if (!user || !fits) return { challenge: 'basic' };
+    return (access === 'read' || !user.readOnly) && basic.name;
+  };
+}
+
+/** No refusal shows the value. */
+function readUser(all: OptionSection, name: string): BasicAuthUser | undefined {
+  if (!isPlainObject(all.peek(name)) || !/^[^:]+$/.test(name)) {
+    all.refuse(name, 'give a name without a colon, and for it { password, readOnly }');
+    return undefined;
+  }
+  return all.section(name, (user) => {
+    const given = user.peek('password');
+    // A secret that was read from a file ends with a line break.
+    const password = typeof given === 'string' ? given.trim() : '';
+    if (password === '') user.refuse('password', 'it is missing or empty; is its environment variable set?');
+    return { password, readOnly: user.flag('readOnly', false) };
+  });
+}
+
+/** Takes the same time wherever the two differ. */
+export function isSameSecret(given: string, known: string): boolean {
+  const digest = (text: string): Buffer => createHash('sha256').update(text).digest();
+  return timingSafeEqual(digest(given), digest(known));
+}

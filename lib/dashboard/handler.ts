@@ -1,0 +1,129 @@
+/** The one way of every request, on any server: its origin, the guard, the limits, the route. What goes wrong becomes a reply. */
+import { describeError, errorText } from '../errors/describe-error.js';
+import { RatchetError } from '../errors/ratchet-error.js';
+import { loggerOf } from '../logging/line-logger.js';
+import { redactSecrets } from '../logging/redact-secrets.js';
+import { Throttle } from '../logging/throttle.js';
+import { inTime, realTime } from '../timing/clock.js';
+import { type Answers, type Api, apiOf, type Providers } from './api.js';
+import { type Gate } from './guard.js';
+import { type Call, readJson, Refusal, refuseOtherOrigins, type Reply, reply } from './http.js';
+import { pageReply } from './page.js';
+
+const MAX_URL_LENGTH = 8_192;
+const MOST_READS = 64;
+const PATIENCE_MS = 20_000;
+
+/** By the code of one of Ratchet's errors. With any other, the database is what cannot serve. */
+const STATUSES = [
+  [/^INVALID_/, 400],
+  [/_NOT_FOUND$/, 404],
+  [/^(JOB|BUSINESS_KEY|RECURRING|PRIORITY)_/, 409],
+] as const;
+
+export class DashboardHandler {
+  readonly #throttle = new Throttle({ clock: realTime, gapMs: 60_000 });
+  readonly #api: Api;
+  readonly #gate: Gate;
+  #reads = 0;
+
+  constructor(providers: Providers, gate: Gate) {
+    this.#api = apiOf(providers);
+    this.#gate = gate;
+  }
+
+  /** Never rejects. */
+  async answer(call: Call): Promise<Reply> {
+    const [, route, search = ''] = /^\/+api\/([^?]*?)\/?(\?.*)?$/.exec(call.url) ?? [];
+    try {
+      if (call.url.length > MAX_URL_LENGTH)
+        throw new Refusal(414, `The address is over ${MAX_URL_LENGTH} characters: use a shorter filter.`);
+      if (route === undefined) return await this.#page(call);
+      refuseOtherOrigins(call.raw.headers);
+      const answer = await (isRead(call) ? this.#read(call, route, search) : this.#act(call, route));
+      return reply(200, 'application/json', JSON.stringify(answer));
+    } catch (error) {
+      const { status, message, headers } = this.#refusalOf(error);
+      if (route === undefined) return reply(status, 'text/plain', message, headers);
+      const code = error instanceof RatchetError ? error.code : undefined;
+      return reply(status, 'application/json', JSON.stringify({ error: message, code }), headers);
+    }
+  }
+
+  /** A link on any site may lead here: the page holds no data, and no address makes it act. */
+  async #page(call: Call): Promise<Reply> {
+    await this.#gate(call, 'read');
+    if (!isRead(call) || !/^\/*(\?|$)/.test(call.url))
+      throw new Refusal(404, 'The dashboard has no such page.');
+    return pageReply(call.raw.headers);
+  }
+
+  async #read(call: Call, route: string, search: string): Promise<unknown> {
+    const actor = await this.#gate(call, 'read');
+    if (route === 'session') return this.#session(call, actor);
+    const read = this.#api.reads.get(route);
+    if (!read)
+      throw new Refusal(
+        404,
+        `No such route. GET one of: session, ${[...this.#api.reads.keys()].join(', ')}.`,
+      );
+    return this.#bounded(() => read(new URLSearchParams(search)));
+  }
+
+  async #session(call: Call, actor: string): Promise<Answers['session']> {
+    try {
+      await this.#gate(call, 'act');
+      return { actor, mayAct: true };
+    } catch {
+      return { actor, mayAct: false };
+    }
+  }
+
+  /** An action has no limit of time, and goes on when its sender leaves: half a redrive helps nobody. */
+  async #act(call: Call, route: string): Promise<unknown> {
+    const actor = await this.#gate(call, 'act');
+    const takesPost = route === 'actions' || route === 'preview';
+    if (!takesPost || call.raw.method !== 'POST') {
+      throw new Refusal(405, 'Read with GET, or POST to preview or actions.', {
+        allow: takesPost ? 'POST' : 'GET, HEAD',
+      });
+    }
+    const body = await readJson(call);
+    return route === 'preview' ? this.#bounded(() => this.#api.preview(body)) : this.#api.act(body, actor);
+  }
+
+  /** While the database hangs, polling pages must not pile up queries. One that was given up still counts until it ends. */
+  #bounded(read: () => Promise<unknown>): Promise<unknown> {
+    if (this.#reads >= MOST_READS) {
+      throw new Refusal(503, `${MOST_READS} requests are waiting for the database. Try again.`, {
+        'retry-after': '3',
+      });
+    }
+    const answer = read().finally(() => (this.#reads -= 1));
+    this.#reads += 1;
+    return inTime(
+      realTime,
+      PATIENCE_MS,
+      answer,
+      () => new Refusal(504, `The database has not answered for ${PATIENCE_MS / 1_000} s.`),
+    );
+  }
+
+  #refusalOf(error: unknown): Refusal {
+    if (error instanceof Refusal) return error;
+    if (error instanceof RatchetError) {
+      return new Refusal(
+        STATUSES.find(([codes]) => codes.test(error.code))?.[1] ?? 503,
+        redactSecrets(error.message),
+      );
+    }
+    if (this.#throttle.allows(describeError(error).name)) {
+      loggerOf('RatchetDashboard').error(`a request failed: ${redactSecrets(errorText(error))}`);
+    }
+    return new Refusal(500, "The request failed. The app's log says why.");
+  }
+}
+
+function isRead({ raw: { method } }: Call): boolean {
+  return method === 'GET' || method === 'HEAD';
+}

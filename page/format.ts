@@ -1,0 +1,39 @@
+/** Numbers, spans of time and errors, as short as a table needs them. */
+
+const WHOLE = new Intl.NumberFormat('en', { maximumFractionDigits: 0 });
+const SHORT = new Intl.NumberFormat('en', { notation: 'compact', maximumSignificantDigits: 3 });
+const UNITS = [
+  ['d', 86_400_000],
+  ['h', 3_600_000],
+  ['min', 60_000],
+  ['s', 1_000],
+] as const;
+
+export const NONE = '–';
+
+export const short = (value: number): string => SHORT.format(value);
+
+export function count(value: number, estimated = false): string {
+  return estimated && value >= 1_000 ? `≈${short(value)}` : WHOLE.format(value);
+}
+
+export function counted(value: number, thing: string, estimated = false): string {
+  return `${count(value, estimated)} ${thing}${value === 1 ? '' : 's'}`;
+}
+
+export function span(ms: number | undefined, decimals = 1): string {
+  if (ms === undefined) return NONE;
+  const [unit, size] = UNITS.find(([, unitMs]) => ms >= unitMs) ?? ['ms', 1];
+  const value = Math.max(0, ms) / size;
+  return `${Number(value.toFixed(value < 10 ? decimals : 0))}\u00a0${unit}`;
+}
+
+export function between(from: string | undefined, until: string | undefined): string {
+  return from && until ? span(Date.parse(until) - Date.parse(from)) : NONE;
+}
+
+export const firstLine = (text: string): string => text.split('\n', 1)[0]?.slice(0, 300) ?? '';
+
+export function sum<T>(items: readonly T[], of: (item: T) => number): number {
+  return items.reduce((total, item) => total + of(item), 0);
+}

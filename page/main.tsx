@@ -1,0 +1,147 @@
+/** The frame of the page, and the list of its views: a new one is a file in `views` and a line here. */
+import { type FunctionComponent, render } from 'preact';
+import { useErrorBoundary, useLayoutEffect, useRef } from 'preact/hooks';
+import { isConnected, isLive, refresh, useAnswer } from './api.js';
+import { Confirmations, MayAct } from './parts/actions.js';
+import { Icon, type IconName } from './parts/icon.js';
+import { Empty } from './parts/layout.js';
+import { Name } from './parts/values.js';
+import { linkTo, route, type ViewProps } from './route.js';
+import { useShared } from './shared.js';
+import { switchTheme, theme } from './theme.js';
+import { Activity } from './views/activity.js';
+import { DeadLetter } from './views/dead-letter.js';
+import { Job } from './views/job.js';
+import { Jobs } from './views/jobs.js';
+import { Lanes } from './views/lanes.js';
+import { Nodes } from './views/nodes.js';
+import { Overview } from './views/overview.js';
+import { Schedule, Schedules } from './views/schedules.js';
+
+interface Place {
+  readonly path: string;
+  readonly title: string;
+  readonly View: FunctionComponent<ViewProps>;
+  /** With one, it is in the navigation. */
+  readonly icon?: IconName;
+  readonly below?: string;
+}
+
+const PLACES: readonly Place[] = [
+  { path: '', title: 'Overview', View: Overview, icon: 'pulse' },
+  { path: 'jobs', title: 'Jobs', View: Jobs, icon: 'list' },
+  { path: 'job', title: 'Job', View: Job, below: 'jobs' },
+  { path: 'dead-letter', title: 'Dead letter', View: DeadLetter, icon: 'tray' },
+  { path: 'schedules', title: 'Schedules', View: Schedules, icon: 'clock' },
+  { path: 'schedule', title: 'Schedule', View: Schedule, below: 'schedules' },
+  { path: 'lanes', title: 'Lanes', View: Lanes, icon: 'lanes' },
+  { path: 'nodes', title: 'Nodes', View: Nodes, icon: 'server' },
+  { path: 'activity', title: 'Activity', View: Activity, icon: 'person' },
+];
+
+function App() {
+  const { view, query } = useShared(route);
+  const session = useAnswer('session', {}, false).data;
+  const place = PLACES.find(({ path }) => path === view);
+  const main = useRef<HTMLElement>(null);
+  const shown = useRef(view);
+  useLayoutEffect(() => {
+    document.title = `${place?.title ?? 'Not found'} · Ratchet`;
+    // As after a link to another document: keyboards and screen readers go on from the new content.
+    if (shown.current !== view) main.current?.focus();
+    shown.current = view;
+    scrollTo(0, 0);
+    // On a phone the navigation scrolls sideways.
+    const link = document.querySelector<HTMLElement>('[aria-current=page]');
+    link?.parentElement?.scrollTo({ left: link.offsetLeft - innerWidth / 3 });
+  }, [view]);
+
+  return (
+    <MayAct.Provider value={session?.mayAct ?? false}>
+      <button class="skip" onClick={() => main.current?.focus()}>
+        Skip to content
+      </button>
+      <aside>
+        <span class="brand">Ratchet</span>
+        <nav aria-label="Views">
+          {PLACES.map(
+            ({ path, title, icon }) =>
+              icon && (
+                <a href={linkTo(path)} aria-current={path === (place?.below ?? view) && 'page'}>
+                  <Icon name={icon} />
+                  {title}
+                </a>
+              ),
+          )}
+        </nav>
+        <Switches />
+        {session && (
+          <p class="who">
+            <Name text={session.actor} />
+            {!session.mayAct && <span class="chip">read only</span>}
+          </p>
+        )}
+      </aside>
+      <main ref={main} tabIndex={-1}>
+        <ConnectionLost />
+        <Content key={view} place={place} query={query} />
+      </main>
+      <Confirmations />
+    </MayAct.Provider>
+  );
+}
+
+function Content({ place, query }: ViewProps & { place: Place | undefined }) {
+  const error: unknown = useErrorBoundary(reportError)[0];
+  if (error)
+    return (
+      <Empty icon="critical" title="This view cannot be shown">
+        Reload the page: the server may have been upgraded.
+      </Empty>
+    );
+  return place ? <place.View query={query} /> : <Empty icon="info" title="There is no such view" />;
+}
+
+function Switches() {
+  const live = useShared(isLive);
+  const connected = useShared(isConnected);
+  const [tone, word] = !live ? ['gray', 'Frozen'] : connected ? ['green', 'Live'] : ['amber', 'Offline'];
+  const toggle = (): void => {
+    isLive.set(!live);
+    if (!live) refresh();
+  };
+  return (
+    <div class="switches">
+      <button
+        class="plain"
+        title={live ? 'Stop updating this page' : 'Update this page again'}
+        onClick={toggle}
+      >
+        <span class={`legend ${tone}`}>{word}</span>
+      </button>
+      <button
+        class="plain"
+        aria-label="Dark mode"
+        aria-pressed={useShared(theme) === 'dark'}
+        onClick={switchTheme}
+      >
+        <Icon name="moon" />
+      </button>
+    </div>
+  );
+}
+
+function ConnectionLost() {
+  if (useShared(isConnected)) return null;
+  return (
+    <div class="notice amber offline" role="alert">
+      <Icon name="warning" />
+      <p>
+        <strong>Connection lost.</strong> What you see may be out of date.
+      </p>
+      <button onClick={refresh}>Try now</button>
+    </div>
+  );
+}
+
+render(<App />, document.getElementById('app') ?? document.body);

@@ -1,0 +1,174 @@
+/** What every view is built of: its heading, cards, tables, and the states before and instead of an answer. */
+import type { ComponentChildren } from 'preact';
+import { type Asked, refresh } from '../api.js';
+import { Icon, type IconName } from './icon.js';
+
+interface Parent {
+  children?: ComponentChildren;
+}
+
+export function Heading({
+  title,
+  note,
+  children,
+}: Parent & { title: ComponentChildren; note: ComponentChildren }) {
+  return (
+    <header class="heading">
+      <div>
+        <h1>{title}</h1>
+        <p>{note}</p>
+      </div>
+      <div class="row">{children}</div>
+    </header>
+  );
+}
+
+export function Card({ title, aside, children }: Parent & { title?: string; aside?: ComponentChildren }) {
+  return (
+    <section class="card" aria-label={title}>
+      {title && (
+        <header>
+          <h2>{title}</h2>
+          <div class="row">{aside}</div>
+        </header>
+      )}
+      {children}
+    </section>
+  );
+}
+
+export function Empty({ icon, title, children }: Parent & { icon: IconName; title: string }) {
+  return (
+    <div class="empty">
+      <Icon name={icon} />
+      <strong>{title}</strong>
+      <p>{children}</p>
+    </div>
+  );
+}
+
+/** A lost connection is told once for the whole page; every other fault in the place of its answer. */
+export function Loaded<T>({
+  from: { data, fault },
+  children,
+}: {
+  from: Asked<T>;
+  children: (data: T) => ComponentChildren;
+}) {
+  const isTold = fault !== undefined && fault.status !== 0;
+  return (
+    <>
+      {isTold && (
+        <div class="notice red" role="alert">
+          <Icon name="critical" />
+          <p>{fault.message}</p>
+          <button onClick={refresh}>Try again</button>
+        </div>
+      )}
+      {data === undefined
+        ? !isTold && <div class="skeleton" role="progressbar" aria-label="Loading" />
+        : children(data)}
+    </>
+  );
+}
+
+export interface Column<Row> {
+  readonly title: string;
+  /** `main` takes the room that is left. The titles of `pick` and `buttons` are for screen readers only. */
+  readonly kind?: 'main' | 'number' | 'buttons' | 'pick';
+  readonly cell: (row: Row) => ComponentChildren;
+}
+
+interface TableProps<Row> extends Parent {
+  rows: readonly Row[];
+  keyOf: (row: Row, index: number) => string | number;
+  columns: readonly (Column<Row> | false)[];
+}
+
+/** Without rows it shows its children. On a phone each row becomes a block. */
+export function Table<Row>({ rows, keyOf, columns, children }: TableProps<Row>) {
+  if (rows.length === 0) return <>{children}</>;
+  const shown = columns.filter((column) => column !== false);
+  return (
+    <div class="table">
+      <table>
+        <thead>
+          <tr>
+            {shown.map(({ title, kind }) => (
+              <th scope="col" class={kind}>
+                <span>{title}</span>
+              </th>
+            ))}
+          </tr>
+        </thead>
+        <tbody>
+          {rows.map((row, index) => (
+            <tr key={keyOf(row, index)}>
+              {shown.map(({ title, kind, cell }) => (
+                <td class={kind} data-title={title}>
+                  {cell(row)}
+                </td>
+              ))}
+            </tr>
+          ))}
+        </tbody>
+      </table>
+    </div>
+  );
+}
+
+/** Names and values. What is `undefined` is left out. */
+export function Facts({ of }: { of: Record<string, ComponentChildren> }) {
+  const known = Object.entries(of).filter(([, value]) => value !== undefined);
+  return (
+    <dl class="facts">
+      {known.map(([name, value]) => (
+        <div key={name}>
+          <dt>{name}</dt>
+          <dd>{value}</dd>
+        </div>
+      ))}
+    </dl>
+  );
+}
+
+/** Links, of which one is where the person is. */
+export function Choice({
+  label,
+  values,
+  chosen,
+  link,
+}: {
+  label: string;
+  values: readonly string[];
+  chosen: string;
+  link: (value: string) => string;
+}) {
+  return (
+    <nav class="choice" aria-label={label}>
+      {values.map((value) => (
+        <a href={link(value)} aria-current={value === chosen}>
+          {value}
+        </a>
+      ))}
+    </nav>
+  );
+}
+
+export function Pager({ first, next }: { first: string | undefined; next: string | undefined }) {
+  if (!first && !next) return null;
+  return (
+    <footer class="row" onClick={() => scrollTo(0, 0)}>
+      {first && (
+        <a class="button" href={first}>
+          First page
+        </a>
+      )}
+      {next && (
+        <a class="button" href={next}>
+          Next page
+        </a>
+      )}
+    </footer>
+  );
+}

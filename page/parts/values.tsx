@@ -1,0 +1,99 @@
+/** Single values: statuses, times, names and JSON. Users' text only ever becomes a text node. */
+import { useState } from 'preact/hooks';
+import { now } from '../api.js';
+import { count, NONE, span } from '../format.js';
+import { linkTo } from '../route.js';
+
+const TONES = {
+  green: ['succeeded', 'alive', 'active', 'enqueued'],
+  blue: ['running'],
+  red: [
+    'failed',
+    'crashed',
+    'stale',
+    'lost',
+    'broken',
+    'no node',
+    'no handler',
+    'error',
+    'fatal',
+    'critical',
+  ],
+  amber: ['retried', 'draining', 'completing', 'ready_to_drain', 'missed', 'skipped', 'warn', 'warning'],
+  violet: ['paused', 'drained', 'snoozed'],
+};
+
+/** The class that gives a status its colour. */
+export function toneOf(status: string): string {
+  return Object.entries(TONES).find(([, all]) => all.includes(status))?.[0] ?? 'gray';
+}
+
+export function Badge({ status }: { status: string }) {
+  return <span class={`badge ${toneOf(status)}`}>{status.replaceAll('_', ' ')}</span>;
+}
+
+const EXACT = new Intl.DateTimeFormat(undefined, {
+  dateStyle: 'medium',
+  timeStyle: 'medium',
+  hourCycle: 'h23',
+});
+
+export function Time({ at, exact = false }: { at: string | undefined; exact?: boolean }) {
+  if (!at) return <>{NONE}</>;
+  const agoMs = now() - Date.parse(at);
+  const distance = span(Math.abs(agoMs), 0);
+  const relative = Math.abs(agoMs) < 1_000 ? 'now' : agoMs > 0 ? `${distance} ago` : `in ${distance}`;
+  return (
+    <time dateTime={at} title={at}>
+      {exact ? EXACT.format(new Date(at)) : relative}
+    </time>
+  );
+}
+
+/** Cut to the room that there is, and unable to turn its neighbours' direction of writing. */
+export function Name({ text = NONE }: { text: string | undefined }) {
+  return (
+    <bdi class="name" title={text}>
+      {text}
+    </bdi>
+  );
+}
+
+export function JobLink({ id }: { id: string }) {
+  return (
+    <a class="mono link" href={linkTo('job', { id })}>
+      {id}
+    </a>
+  );
+}
+
+/** One of Ratchet's sentences, with `code` set apart. */
+export function Sentence({ text }: { text: string }) {
+  return <>{text.split(/`([^`]+)`/).map((part, index) => (index % 2 ? <code>{part}</code> : part))}</>;
+}
+
+const FIRST_CHARACTERS = 10_000;
+
+/** A long value is cut until the person asks, and only its start is coloured. */
+export function JsonText({ value }: { value: unknown }) {
+  const [isWhole, setWhole] = useState(false);
+  const text = JSON.stringify(value, null, 2);
+  const parts = text.slice(0, FIRST_CHARACTERS).split(/("(?:[^"\\]|\\.)*"?:?)/);
+  return (
+    <>
+      <pre tabIndex={0}>
+        {parts.map((part, index) =>
+          index % 2 ? <span class={part.endsWith('":') ? 'key' : 'text'}>{part}</span> : part,
+        )}
+        {isWhole && text.slice(FIRST_CHARACTERS)}
+      </pre>
+      {text.length > FIRST_CHARACTERS && (
+        <footer class="row">
+          <button onClick={() => setWhole(!isWhole)}>
+            {isWhole ? 'Show less' : `Show all ${count(text.length)} characters`}
+          </button>
+        </footer>
+      )}
+    </>
+  );
+}

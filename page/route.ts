@@ -1,0 +1,37 @@
+/** Where the person is. The view and its filters are in the URL's fragment, so each can be bookmarked, shared and gone back to. */
+import { Shared } from './shared.js';
+
+export type Query = Readonly<Record<string, string | undefined>>;
+
+export interface ViewProps {
+  readonly query: Query;
+}
+
+export const route = new Shared(readRoute());
+addEventListener('hashchange', () => route.set(readRoute()));
+
+function readRoute(): { view: string; query: Query } {
+  const [, view = '', search] = /^#\/?([^?]*)(.*)/.exec(location.hash) ?? [];
+  return { view, query: filled(Object.fromEntries(new URLSearchParams(search))) };
+}
+
+/** Without the keys that say nothing. */
+function filled(query: Query): Record<string, string> {
+  return Object.fromEntries(
+    Object.entries(query).filter((entry): entry is [string, string] => !!entry[1]?.trim()),
+  );
+}
+
+export function queryText(query: Query): string {
+  const text = new URLSearchParams(filled(query)).toString();
+  return text && `?${text}`;
+}
+
+export function linkTo(view: string, query: Query = {}): string {
+  return `#/${view}${queryText(query)}`;
+}
+
+/** A name as one value of a filter, in which commas separate alternatives. */
+export function literal(name: string): string {
+  return name.replaceAll(',', '\\,');
+}

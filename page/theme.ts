@@ -1,0 +1,32 @@
+/** Light or dark: as the system says, until the person chooses the other. */
+import { Shared } from './shared.js';
+
+const KEY = 'ratchet-theme';
+const prefersDark = matchMedia('(prefers-color-scheme: dark)');
+const ofSystem = (): string => (prefersDark.matches ? 'dark' : 'light');
+
+export const theme = new Shared('');
+
+export function switchTheme(): void {
+  const other = theme.value === 'dark' ? 'light' : 'dark';
+  if (other === ofSystem()) storage()?.removeItem(KEY);
+  else storage()?.setItem(KEY, other);
+  apply(other);
+}
+
+function apply(name = storage()?.getItem(KEY) ?? ofSystem()): void {
+  document.documentElement.dataset['theme'] = name;
+  theme.set(name);
+}
+
+/** Throws where the browser blocks site data. */
+function storage(): Storage | undefined {
+  try {
+    return localStorage;
+  } catch {
+    return undefined;
+  }
+}
+
+prefersDark.addEventListener('change', () => apply());
+apply();

@@ -1,0 +1,86 @@
+/** The filter of the list of jobs. It lives in the URL: the form only shows it, and leads to the next one. */
+import { useLayoutEffect, useState } from 'preact/hooks';
+import { isUuid } from '../../lib/input/values.js';
+import { JOB_PRIORITIES } from '../../lib/jobs/priority.js';
+import type { FilterKey } from '../../lib/operator/filter-text.js';
+import { refresh } from '../api.js';
+import { Icon } from '../parts/icon.js';
+import { Name } from '../parts/values.js';
+import { linkTo, type Query, queryText } from '../route.js';
+
+const FIELDS: readonly { key: FilterKey; label: string; hint?: string }[] = [
+  { key: 'name', label: 'Name or id', hint: 'Whole name, or paste an id' },
+  { key: 'lane', label: 'Lane' },
+  { key: 'priority', label: 'Priority' },
+  { key: 'tag', label: 'Tag' },
+  { key: 'businessKey', label: 'Business key' },
+  { key: 'createdFrom', label: 'Created since', hint: '2h, or a date' },
+];
+
+/** Conditions that the overview's links set. */
+const WORDS: Query = { 'scheduledUntil: 0s': 'due', 'scheduledFrom: 0s': 'delayed' };
+
+type Suggestions = Partial<Record<FilterKey, readonly string[]>>;
+
+export function JobFilters({ filter, seen }: { filter: Query; seen: Suggestions }) {
+  const [typed, setTyped] = useState(filter);
+  useLayoutEffect(() => setTyped(filter), [queryText(filter)]);
+  const suggested: Suggestions = {
+    ...seen,
+    priority: JOB_PRIORITIES,
+    createdFrom: ['15m', '1h', '24h', '7d'],
+  };
+  const others = Object.entries(filter).filter(
+    ([key]) => key !== 'status' && !FIELDS.some((field) => field.key === key),
+  );
+  const submit = (event: Event): void => {
+    event.preventDefault();
+    const id = typed['name']?.trim();
+    const link = isUuid(id) ? linkTo('job', { id }) : linkTo('jobs', typed);
+    if (link === location.hash) refresh();
+    else location.assign(link);
+  };
+  return (
+    <>
+      <form class="filters" role="search" onSubmit={submit}>
+        {FIELDS.map(({ key, label, hint }) => (
+          <label>
+            {label}
+            <input
+              list={`${key}-values`}
+              placeholder={hint}
+              autocomplete="off"
+              autocapitalize="off"
+              spellcheck={false}
+              value={typed[key] ?? ''}
+              onInput={({ currentTarget }) => setTyped({ ...typed, [key]: currentTarget.value })}
+            />
+            <datalist id={`${key}-values`}>
+              {[...new Set(suggested[key])].sort().map((value) => (
+                <option value={value} />
+              ))}
+            </datalist>
+          </label>
+        ))}
+        <button class="solid">Search</button>
+        {queryText(filter) && (
+          <a class="button" href={linkTo('jobs')}>
+            Clear
+          </a>
+        )}
+      </form>
+      <div class="row">
+        {others.map(([key, value = '']) => (
+          <a
+            class="chip"
+            href={linkTo('jobs', { ...filter, [key]: undefined })}
+            aria-label={`Remove the filter ${key}`}
+          >
+            <Name text={WORDS[`${key}: ${value}`] ?? `${key}: ${value}`} />
+            <Icon name="close" />
+          </a>
+        ))}
+      </div>
+    </>
+  );
+}

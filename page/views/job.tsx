@@ -1,0 +1,205 @@
+/** One job: first why it is where it is, then everything that is known of it. */
+import { type Answer, useAnswer } from '../api.js';
+import { between, firstLine } from '../format.js';
+import { Act, kindsFor } from '../parts/actions.js';
+import { Icon } from '../parts/icon.js';
+import { Card, Empty, Facts, Heading, Loaded, Table } from '../parts/layout.js';
+import { Badge, JobLink, JsonText, Name, Sentence, Time, toneOf } from '../parts/values.js';
+import { linkTo, literal, type Query, type ViewProps } from '../route.js';
+
+type Story = Answer<'job'>;
+type Found = Story & { job: NonNullable<Story['job']> };
+
+export function Job({ query: { id } }: ViewProps) {
+  return (
+    <Loaded from={useAnswer('job', { id }, 3_000)}>
+      {({ job, ...story }) =>
+        job ? (
+          <Whole job={job} {...story} />
+        ) : (
+          <Card>
+            <Empty icon="list" title="No such job">
+              {story.explanation.sentence}
+            </Empty>
+          </Card>
+        )
+      }
+    </Loaded>
+  );
+}
+
+function Whole(story: Found) {
+  const { job, explanation, executions, logs } = story;
+  return (
+    <>
+      <Heading
+        title={
+          <span class="row">
+            <Name text={job.name} />
+            <Badge status={job.status} />
+          </span>
+        }
+        note={<span class="mono">{job.id}</span>}
+      >
+        {kindsFor([job]).map((kind) => (
+          <Act key={kind} action={{ kind, id: job.id }} />
+        ))}
+      </Heading>
+      <section class={`notice ${toneOf(job.status)}`} aria-label="Explanation">
+        <Icon name="info" />
+        <div>
+          <p>
+            <Sentence text={explanation.sentence} />
+          </p>
+          {explanation.mend && (
+            <p class="muted">
+              <Sentence text={explanation.mend} />
+            </p>
+          )}
+        </div>
+      </section>
+      <div class="split">
+        <div class="stack">
+          <Progress value={job.progress} />
+          <Data title="Payload" value={job.payload} />
+          <Data title="Result" value={job.result} />
+          {job.error && job.status !== 'succeeded' && (
+            <Card title="Last error">
+              <pre tabIndex={0}>{job.error}</pre>
+            </Card>
+          )}
+          {executions.length > 0 && <Executions {...story} />}
+          {logs.length > 0 && <Logs {...story} />}
+        </div>
+        <div class="stack">
+          <Details {...story} />
+          <Data title="Metadata" value={job.metadata} />
+        </div>
+      </div>
+    </>
+  );
+}
+
+function Data({ title, value }: { title: string; value: unknown }) {
+  if (value === undefined || value === null) return null;
+  return (
+    <Card title={title}>
+      <JsonText value={value} />
+    </Card>
+  );
+}
+
+/** Progress is any JSON. A number up to 100, and `{ done, total }`, make a bar. */
+function Progress({ value }: { value: unknown }) {
+  const { done, total, ...more } = (
+    typeof value === 'number' ? { done: value, total: 100 } : Object(value)
+  ) as Record<string, unknown>;
+  if (typeof done !== 'number' || typeof total !== 'number' || done > total)
+    return <Data title="Progress" value={value} />;
+  return (
+    <Card title="Progress">
+      <label class="row progress">
+        <progress value={done} max={total} />
+        {done}
+        {value !== done && ` of ${total}`}
+      </label>
+      {Object.keys(more).length > 0 && <JsonText value={more} />}
+    </Card>
+  );
+}
+
+function Details({ job }: Found) {
+  const time = (at: string | undefined) => at && <Time at={at} exact />;
+  const jobs = (text: string, filter: Query) => (
+    <a class="link" href={linkTo('jobs', filter)}>
+      <Name text={text} />
+    </a>
+  );
+  return (
+    <Card title="Details">
+      <Facts
+        of={{
+          Name: jobs(job.name, { name: literal(job.name) }),
+          Version: job.version,
+          Lane: jobs(job.lane, { lane: literal(job.lane) }),
+          Priority: job.priority,
+          Created: time(job.createdAt),
+          Due: time(job.scheduledAt),
+          Began: time(job.begunAt),
+          Ended: time(job.endedAt),
+          Node: job.node,
+          Failures: job.failures,
+          'Max retries': job.maxRetries,
+          Crashes: job.crashes || undefined,
+          'Business key': job.businessKey && jobs(job.businessKey, { businessKey: job.businessKey }),
+          Tags: job.tags[0] && (
+            <span class="row">{job.tags.map((tag) => jobs(tag, { tag: literal(tag) }))}</span>
+          ),
+          Parent: job.parentId && <JobLink id={job.parentId} />,
+          Children: jobs('Search', { parentId: job.id }),
+        }}
+      />
+    </Card>
+  );
+}
+
+function Executions({ executions }: Story) {
+  const folded = (error: string | undefined) =>
+    error && (
+      <details>
+        <summary class="muted">{firstLine(error)}</summary>
+        <pre tabIndex={0}>{error}</pre>
+      </details>
+    );
+  return (
+    <Card title="Executions">
+      <Table
+        rows={[...executions].reverse()}
+        keyOf={(_, index) => executions.length - index}
+        columns={[
+          {
+            title: 'Run',
+            kind: 'main',
+            cell: ({ number, node, error, lateOutcome, lateError }) => (
+              <>
+                <b>#{number}</b>{' '}
+                {node && (
+                  <>
+                    on <bdi>{node}</bdi>
+                  </>
+                )}
+                {folded(error)}
+                {lateOutcome && <small>Its outcome came too late: {lateOutcome}</small>}
+                {folded(lateError)}
+              </>
+            ),
+          },
+          { title: 'Outcome', cell: ({ outcome }) => <Badge status={outcome} /> },
+          { title: 'Began', kind: 'number', cell: ({ beganAt }) => <Time at={beganAt} /> },
+          { title: 'Took', kind: 'number', cell: ({ beganAt, endedAt }) => between(beganAt, endedAt) },
+        ]}
+      />
+    </Card>
+  );
+}
+
+function Logs({ logs }: Story) {
+  return (
+    <Card title="Logs">
+      <pre tabIndex={0}>
+        {logs.map(({ at, execution, level, message, traceId }) => (
+          <span class="line">
+            <span class="muted" title={at}>
+              {new Date(at).toTimeString().slice(0, 8)} #{execution}
+            </span>
+            <span class={`toned ${toneOf(level)}`}>{level}</span>
+            <span>
+              <bdi>{message}</bdi>
+              {traceId && <span class="muted"> trace {traceId}</span>}
+            </span>
+          </span>
+        ))}
+      </pre>
+    </Card>
+  );
+}

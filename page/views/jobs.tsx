@@ -1,0 +1,164 @@
+/** Jobs by filter, newest first, with actions on those that are picked or on all that match. */
+import { useContext, useState } from 'preact/hooks';
+import { LIVE_STATUSES, TERMINAL_STATUSES } from '../../lib/jobs/job-status.js';
+import { type Answer, useAnswer } from '../api.js';
+import { between, counted, firstLine } from '../format.js';
+import { Act, kindsFor, MayAct, verbOf } from '../parts/actions.js';
+import { Card, Choice, type Column, Empty, Heading, Loaded, Pager, Table } from '../parts/layout.js';
+import { Badge, Name, Time } from '../parts/values.js';
+import { linkTo, literal, type Query, queryText, type ViewProps } from '../route.js';
+import { JobFilters } from './job-filters.js';
+
+type Page = Answer<'jobs'>;
+type Row = Page['jobs'][number];
+
+const COLUMNS: readonly Column<Row>[] = [
+  {
+    title: 'Job',
+    kind: 'main',
+    cell: ({ id, name, error, status }) => (
+      <>
+        <a href={linkTo('job', { id })}>
+          <Name text={name} />
+        </a>
+        <small>
+          {error && status !== 'succeeded' ? (
+            <bdi class="red toned">{firstLine(error)}</bdi>
+          ) : (
+            <span class="mono">{id}</span>
+          )}
+        </small>
+      </>
+    ),
+  },
+  { title: 'Status', cell: ({ status }) => <Badge status={status} /> },
+  {
+    title: 'Lane',
+    cell: ({ lane, priority }) => (
+      <>
+        <Name text={lane} />
+        {priority !== 'normal' && <small>{priority} priority</small>}
+      </>
+    ),
+  },
+  { title: 'Runs', kind: 'number', cell: ({ executions }) => executions },
+  { title: 'Took', kind: 'number', cell: ({ begunAt, endedAt }) => between(begunAt, endedAt) },
+  {
+    title: 'When',
+    kind: 'number',
+    cell: ({ status, scheduledAt, begunAt, endedAt }) => {
+      const [word, at] = endedAt
+        ? ['ended', endedAt]
+        : status === 'running' && begunAt
+          ? ['began', begunAt]
+          : ['due', scheduledAt];
+      return (
+        <>
+          <span class="muted">{word}</span> <Time at={at} />
+        </>
+      );
+    },
+  },
+];
+
+export function Jobs({ query }: ViewProps) {
+  const { cursor, ...filter } = query;
+  const page = useAnswer('jobs', query);
+  const seen = (key: 'name' | 'lane'): string[] => page.data?.jobs.map((job) => literal(job[key])) ?? [];
+  return (
+    <>
+      <Heading title="Jobs" note="Live and finished, newest first.">
+        <Choice
+          label="Status"
+          values={['all', ...LIVE_STATUSES, ...TERMINAL_STATUSES]}
+          chosen={filter['status'] ?? 'all'}
+          link={(status) => linkTo('jobs', { ...filter, status: status === 'all' ? undefined : status })}
+        />
+      </Heading>
+      <JobFilters filter={filter} seen={{ name: seen('name'), lane: seen('lane') }} />
+      <Card>
+        <Loaded from={page}>
+          {(data) => <List key={queryText(query)} fresh={data} filter={filter} cursor={cursor} />}
+        </Loaded>
+      </Card>
+    </>
+  );
+}
+
+function List({ fresh, filter, cursor }: { fresh: Page; filter: Query; cursor: string | undefined }) {
+  // While jobs are picked the list stands still, so that nobody acts on a job that has left the page.
+  const [held, hold] = useState<{ page: Page; picked: readonly Row[] }>();
+  const { page, picked } = held ?? { page: fresh, picked: [] };
+  const pick = (rows: readonly Row[]): void => hold(rows.length > 0 ? { page, picked: rows } : undefined);
+  const isFiltered = queryText(filter) !== '';
+  const target = held ? { id: picked.map(({ id }) => id).join() } : filter;
+  const checkboxes: Column<Row> = {
+    title: 'Select',
+    kind: 'pick',
+    cell: (job) => (
+      <input
+        type="checkbox"
+        aria-label={`Select job ${job.id}`}
+        checked={picked.includes(job)}
+        onChange={({ currentTarget }) =>
+          pick(currentTarget.checked ? [...picked, job] : picked.filter((one) => one !== job))
+        }
+      />
+    ),
+  };
+  return (
+    <>
+      <header class="toolbar">
+        <h2>
+          {held ? (
+            `${picked.length} selected`
+          ) : page.cursor || cursor ? (
+            <Total filter={filter} atLeast={page.jobs.length} />
+          ) : (
+            counted(page.jobs.length, 'job')
+          )}
+        </h2>
+        <div class="row">
+          {held && (
+            <button class="plain" onClick={() => pick([])}>
+              Deselect
+            </button>
+          )}
+          {kindsFor(held || !isFiltered ? picked : page.jobs).map((kind) => (
+            <Act
+              key={kind}
+              action={{ kind, filter: target }}
+              label={verbOf(kind, held ? 'selected' : 'all')}
+              onDone={() => pick([])}
+            />
+          ))}
+        </div>
+      </header>
+      <Table rows={page.jobs} keyOf={({ id }) => id} columns={[useContext(MayAct) && checkboxes, ...COLUMNS]}>
+        <Empty
+          icon="list"
+          title={page.partial ? 'No match so far' : isFiltered ? 'No job matches' : 'No jobs yet'}
+        >
+          {isFiltered
+            ? 'Names, lanes, tags and keys must match in full.'
+            : 'A job appears here as soon as it is enqueued.'}
+        </Empty>
+      </Table>
+      {page.partial && (
+        <footer class="muted">
+          The search stopped early to spare the database. The next page goes on with older jobs.
+        </footer>
+      )}
+      <Pager
+        first={cursor && linkTo('jobs', filter)}
+        next={page.cursor && linkTo('jobs', { ...filter, cursor: page.cursor })}
+      />
+    </>
+  );
+}
+
+/** Counting is the dearest read, so it is not repeated until the person searches or acts. */
+function Total({ filter, atLeast }: { filter: Query; atLeast: number }) {
+  const { data } = useAnswer('count', filter, false);
+  return <>{data ? counted(Math.max(data.count, atLeast), 'job', data.estimated) : 'Jobs'}</>;
+}

@@ -1,0 +1,86 @@
+/** Lanes with their backlog, to pause, resume and drain. */
+import { type Answer, useAnswer } from '../api.js';
+import { count, counted, span, sum } from '../format.js';
+import { Act } from '../parts/actions.js';
+import { Card, Empty, Heading, Loaded, Table } from '../parts/layout.js';
+import { Badge, Name } from '../parts/values.js';
+import { linkTo, literal } from '../route.js';
+
+/** Over the priorities of one lane, or of all. */
+export function totalOf(backlog: Answer<'lanes'>['backlog'], lane: string | undefined) {
+  const parts = backlog.filter((part) => lane === undefined || part.lane === lane);
+  const ages = parts.flatMap(({ oldestDueMs }) => oldestDueMs ?? []);
+  return {
+    parts,
+    due: sum(parts, ({ due }) => due),
+    running: sum(parts, ({ running }) => running),
+    delayed: sum(parts, ({ delayed }) => delayed),
+    paused: sum(parts, ({ paused }) => paused),
+    oldestDueMs: ages.length > 0 ? Math.max(...ages) : undefined,
+    estimated: parts.some(({ estimated }) => estimated),
+  };
+}
+
+export function Lanes() {
+  return (
+    <>
+      <Heading title="Lanes" note="Separate queues. A paused lane takes new jobs and starts none." />
+      <Card>
+        <Loaded from={useAnswer('lanes')}>{(data) => <LaneTable {...data} />}</Loaded>
+      </Card>
+    </>
+  );
+}
+
+function LaneTable({ lanes, backlog }: Answer<'lanes'>) {
+  return (
+    <Table
+      rows={lanes.map((lane) => ({ ...lane, ...totalOf(backlog, lane.name) }))}
+      keyOf={({ name }) => name}
+      columns={[
+        {
+          title: 'Lane',
+          kind: 'main',
+          cell: ({ name, nodes, parts }) => (
+            <>
+              <a href={linkTo('jobs', { lane: literal(name) })}>
+                <Name text={name} />
+              </a>
+              <small>
+                {counted(nodes.length, 'node')}
+                {parts.map(
+                  ({ priority, due, estimated }) => due > 0 && ` · ${count(due, estimated)} ${priority}`,
+                )}
+              </small>
+            </>
+          ),
+        },
+        {
+          title: 'Status',
+          cell: ({ pausedAt, nodes, buckets }) => (
+            <Badge status={pausedAt ? 'paused' : nodes.length + buckets > 0 ? 'active' : 'no node'} />
+          ),
+        },
+        { title: 'Due', kind: 'number', cell: ({ due, estimated }) => count(due, estimated) },
+        { title: 'Oldest', kind: 'number', cell: ({ oldestDueMs }) => span(oldestDueMs) },
+        { title: 'Running', kind: 'number', cell: ({ running }) => count(running) },
+        { title: 'Delayed', kind: 'number', cell: ({ delayed, estimated }) => count(delayed, estimated) },
+        { title: 'Paused', kind: 'number', cell: ({ paused, estimated }) => count(paused, estimated) },
+        {
+          title: 'Actions',
+          kind: 'buttons',
+          cell: ({ name: lane, pausedAt }) => (
+            <>
+              <Act action={{ kind: pausedAt ? 'resume_lane' : 'pause_lane', lane }} />
+              <Act action={{ kind: 'drain_lane', lane }} />
+            </>
+          ),
+        },
+      ]}
+    >
+      <Empty icon="lanes" title="No lanes yet">
+        A lane appears when a node serves it or a job waits in it.
+      </Empty>
+    </Table>
+  );
+}

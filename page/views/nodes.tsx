@@ -1,0 +1,124 @@
+/** Nodes and their buckets as they live, drain and die. A node that leaves while the person looks stays in the list, as gone. */
+import { useRef } from 'preact/hooks';
+import { type Answer, useAnswer } from '../api.js';
+import { count, counted, span } from '../format.js';
+import { Act } from '../parts/actions.js';
+import { Card, Empty, Heading, Loaded, Table } from '../parts/layout.js';
+import { Badge, Name, Time } from '../parts/values.js';
+
+type Cluster = Answer<'nodes'>;
+
+const MOST_GONE = 10;
+
+export function Nodes() {
+  return (
+    <>
+      <Heading title="Nodes" note="The processes that run jobs, and the buckets in which they hold them." />
+      <Loaded from={useAnswer('nodes', {}, 3_000)}>
+        {(cluster) => (
+          <>
+            <Card title={counted(cluster.nodes.length, 'node')}>
+              <NodeTable {...cluster} />
+            </Card>
+            <Card title={counted(cluster.buckets.length, 'bucket')}>
+              <BucketTable {...cluster} />
+            </Card>
+          </>
+        )}
+      </Loaded>
+    </>
+  );
+}
+
+function NodeTable({ nodes }: Cluster) {
+  const seen = useRef(nodes);
+  const gone = seen.current.filter(({ id }) => !nodes.some((node) => node.id === id)).slice(0, MOST_GONE);
+  seen.current = [...nodes, ...gone];
+  return (
+    <Table
+      rows={[...nodes, ...gone.map((node) => ({ ...node, status: 'gone', running: 0 }))]}
+      keyOf={({ id }) => id}
+      columns={[
+        {
+          title: 'Node',
+          kind: 'main',
+          cell: ({ id, host, pid, version, handlers }) => (
+            <>
+              <b>
+                <Name text={id} />
+              </b>
+              <small title={handlers.join('\n')}>
+                <bdi>{host}</bdi> · pid {pid} · v{version} · {counted(handlers.length, 'handler')}
+              </small>
+            </>
+          ),
+        },
+        {
+          title: 'Status',
+          cell: ({ status, drainedAt }) => (
+            <Badge status={status === 'alive' && drainedAt ? 'drained' : status} />
+          ),
+        },
+        { title: 'Running', kind: 'number', cell: ({ running }) => count(running) },
+        { title: 'Loop lag', kind: 'number', cell: ({ lagMs }) => span(lagMs) },
+        { title: 'Heartbeat', kind: 'number', cell: ({ heartbeatAt }) => <Time at={heartbeatAt} /> },
+        { title: 'Started', kind: 'number', cell: ({ startedAt }) => <Time at={startedAt} /> },
+        {
+          title: 'Actions',
+          kind: 'buttons',
+          cell: ({ id, status, drainedAt }) =>
+            status === 'alive' && <Act action={{ kind: drainedAt ? 'undrain_node' : 'drain_node', id }} />,
+        },
+      ]}
+    >
+      <Empty icon="server" title="No node is running">
+        Jobs wait until a process with their handlers starts.
+      </Empty>
+    </Table>
+  );
+}
+
+function BucketTable({ buckets }: Cluster) {
+  return (
+    <Table
+      rows={buckets}
+      keyOf={({ id }) => id}
+      columns={[
+        {
+          title: 'Lane',
+          kind: 'main',
+          cell: ({ id, lane, kind, priority, drainer }) => (
+            <>
+              <b>
+                <Name text={lane} />
+              </b>
+              <small>
+                {kind} bucket {id} · {priority ?? 'any'} priority
+                {drainer && ` · being rescued by ${drainer.id}`}
+              </small>
+            </>
+          ),
+        },
+        { title: 'Node', cell: ({ node }) => <Name text={node.id} /> },
+        {
+          title: 'Status',
+          cell: ({ status, lanePaused }) => (
+            <Badge status={status === 'active' && lanePaused ? 'paused' : status} />
+          ),
+        },
+        { title: 'Begun', kind: 'number', cell: ({ begun }) => count(begun) },
+        { title: 'Claimed ahead', kind: 'number', cell: ({ buffered }) => count(buffered) },
+        { title: 'Longest run', kind: 'number', cell: ({ oldestBegunMs }) => span(oldestBegunMs) },
+        {
+          title: 'Actions',
+          kind: 'buttons',
+          cell: ({ id, status }) => status === 'active' && <Act action={{ kind: 'drain_bucket', id }} />,
+        },
+      ]}
+    >
+      <Empty icon="tray" title="No buckets">
+        Each node opens one for each lane that it serves, unless it is drained.
+      </Empty>
+    </Table>
+  );
+}

@@ -1,0 +1,204 @@
+/** The first view: what needs attention, the figures of now, and how they came about. */
+import { type Answer, useAnswer } from '../api.js';
+import { count, counted, NONE, short, span, sum } from '../format.js';
+import { Chart } from '../parts/chart.js';
+import { Icon } from '../parts/icon.js';
+import { Card, Choice, Heading, Loaded } from '../parts/layout.js';
+import { Sentence, toneOf } from '../parts/values.js';
+import { linkTo, literal, type ViewProps } from '../route.js';
+import { totalOf } from './lanes.js';
+
+const WINDOWS = ['5m', '1h', '6h', '24h'];
+const FIRST_FINDINGS = 3;
+/** Round in milliseconds, seconds, minutes, hours and days. */
+const TIME_STEPS = [1, 1_000, 60_000, 3_600_000, 86_400_000].flatMap((unit, index, units) =>
+  [1, 2, 5, 10, 20, 50, 100, 200, 500, 20_000]
+    .map((times) => times * unit)
+    .filter((step) => step * 2 <= (units[index + 1] ?? Infinity)),
+);
+
+export function Overview({ query }: ViewProps) {
+  const { window = '5m', lane } = query;
+  const findings = useAnswer('findings', {}, 30_000);
+  const series = useAnswer('series', { window, lane });
+  const lanes = useAnswer('lanes');
+  const dead = useAnswer('dead-letter').data;
+  const names = new Set([...(lanes.data?.lanes.map(({ name }) => name) ?? []), ...(lane ? [lane] : [])]);
+  const jobs = (filter: ViewProps['query']): string =>
+    linkTo('jobs', { lane: lane && literal(lane), ...filter });
+  const succeeded = series.data && sum(series.data.points, (point) => point.succeeded);
+
+  return (
+    <>
+      <Heading title="Overview" note="The whole cluster, as it works now.">
+        <select
+          aria-label="Lane"
+          value={lane ?? ''}
+          onChange={({ currentTarget }) =>
+            location.assign(linkTo('', { ...query, lane: currentTarget.value }))
+          }
+        >
+          <option value="">All lanes</option>
+          {[...names].map((name) => (
+            <option value={name}>{name}</option>
+          ))}
+        </select>
+        <Choice
+          label="Time shown"
+          values={WINDOWS}
+          chosen={window}
+          link={(chosen) => linkTo('', { ...query, window: chosen })}
+        />
+      </Heading>
+      <Loaded from={findings}>{(all) => <Attention findings={all} />}</Loaded>
+      <Loaded from={lanes}>
+        {({ backlog }) => {
+          const { due, running, delayed, paused, oldestDueMs, estimated } = totalOf(backlog, lane);
+          return (
+            <div class="tiles">
+              <Tile
+                title="Due"
+                tone="amber"
+                figure={count(due, estimated)}
+                note={due ? `the oldest for ${span(oldestDueMs)}` : 'nothing is waiting'}
+                href={jobs({ status: 'pending', scheduledUntil: '0s' })}
+              />
+              <Tile
+                title="Running"
+                tone="blue"
+                figure={count(running)}
+                note="or claimed ahead"
+                href={jobs({ status: 'running' })}
+              />
+              <Tile
+                title="Delayed"
+                tone="gray"
+                figure={count(delayed, estimated)}
+                note={paused ? `and ${count(paused, estimated)} paused` : 'retries included'}
+                href={jobs({ status: 'pending', scheduledFrom: '0s' })}
+              />
+              <Tile
+                title="Succeeded"
+                tone="green"
+                figure={succeeded === undefined ? NONE : count(succeeded)}
+                note={`in the last ${window}`}
+                href={jobs({ status: 'succeeded' })}
+              />
+              <Tile
+                title="Dead letter"
+                tone="red"
+                figure={dead ? count(dead.total, dead.estimated) : NONE}
+                note={dead ? `${counted(dead.groups.length, 'error')}, in all lanes` : NONE}
+                href={linkTo('dead-letter')}
+              />
+            </div>
+          );
+        }}
+      </Loaded>
+      <Loaded from={series}>{(data) => <Charts {...data} />}</Loaded>
+    </>
+  );
+}
+
+function Attention({ findings }: { findings: Answer<'findings'> }) {
+  if (findings.length === 0) {
+    return (
+      <div class="notice green">
+        <Icon name="check" />
+        <p>
+          <strong>Nothing needs attention.</strong> The checks of nodes, lanes and the database found no
+          fault.
+        </p>
+      </div>
+    );
+  }
+  const rows = findings.map(({ code, severity, sentence, mend }) => (
+    <div class={`finding ${toneOf(severity)}`} role="group" aria-label={severity}>
+      <Icon name={severity} />
+      <div>
+        <p>
+          <Sentence text={sentence} />
+        </p>
+        <p class="muted">
+          <Sentence text={mend} />
+        </p>
+      </div>
+      <small class="mono">{code}</small>
+    </div>
+  ));
+  return (
+    <Card title={findings[0]?.severity === 'info' ? 'Good to know' : 'Needs attention'}>
+      {rows.slice(0, FIRST_FINDINGS)}
+      {rows.length > FIRST_FINDINGS && (
+        <details>
+          <summary class="more">{rows.length - FIRST_FINDINGS} more</summary>
+          {rows.slice(FIRST_FINDINGS)}
+        </details>
+      )}
+    </Card>
+  );
+}
+
+function Tile({
+  title,
+  tone,
+  figure,
+  note,
+  href,
+}: Record<'title' | 'tone' | 'figure' | 'note' | 'href', string>) {
+  return (
+    <a class="card tile" href={href}>
+      <span class={`legend ${tone}`}>{title}</span>
+      <b>{figure}</b>
+      <small>{note}</small>
+    </a>
+  );
+}
+
+function Charts({ stepMs, points: all }: Answer<'series'>) {
+  // The last step is not over: as a rate it would always look like a slump.
+  const points = all.slice(0, -1);
+  const times = points.map(({ at }) => Date.parse(at) + stepMs);
+  const line = (
+    label: string,
+    tone: string,
+    key: Exclude<keyof (typeof points)[number], 'at'>,
+    factor = 1,
+  ) => ({
+    label,
+    tone,
+    values: points.map(({ [key]: value }) => value && value * factor),
+  });
+  const perMinute = 60_000 / stepMs;
+  return (
+    <div class="charts">
+      <Chart
+        title="Throughput"
+        times={times}
+        format={short}
+        lines={[line('succeeded / min', 'green', 'succeeded', perMinute)]}
+      />
+      <Chart title="Backlog" times={times} format={short} lines={[line('due', 'amber', 'backlog')]} />
+      <Chart
+        title="Waits"
+        times={times}
+        format={(ms) => span(ms)}
+        steps={TIME_STEPS}
+        lines={[
+          line('longest', 'gray', 'maxWaitMs'),
+          line('mean', 'violet', 'waitMs'),
+          line('run time', 'blue', 'durationMs'),
+        ]}
+      />
+      <Chart
+        title="Failures"
+        times={times}
+        format={short}
+        lines={[
+          line('retried / min', 'amber', 'retried', perMinute),
+          line('failed / min', 'red', 'failed', perMinute),
+        ]}
+      />
+    </div>
+  );
+}

@@ -1,0 +1,144 @@
+/** Recurring schedules, and what became of the occurrences of one. */
+import { type Answer, useAnswer } from '../api.js';
+import { counted, firstLine } from '../format.js';
+import { Act } from '../parts/actions.js';
+import { Card, Empty, Heading, Loaded, Pager, Table } from '../parts/layout.js';
+import { Badge, JobLink, Name, Time } from '../parts/values.js';
+import { linkTo, type ViewProps } from '../route.js';
+
+export function Schedules({ query: { after } }: ViewProps) {
+  return (
+    <>
+      <Heading title="Schedules" note="Recurring jobs, with their last and next occurrences." />
+      <Card>
+        <Loaded from={useAnswer('schedules', { after })}>
+          {(page) => (
+            <>
+              <ScheduleTable {...page} />
+              <Pager
+                first={after && linkTo('schedules')}
+                next={page.after && linkTo('schedules', { after: page.after })}
+              />
+            </>
+          )}
+        </Loaded>
+      </Card>
+    </>
+  );
+}
+
+function ScheduleTable({ schedules }: Answer<'schedules'>) {
+  return (
+    <Table
+      rows={schedules}
+      keyOf={({ id }) => id}
+      columns={[
+        {
+          title: 'Schedule',
+          kind: 'main',
+          cell: ({ id, owner, job, liveJobs, fault }) => (
+            <>
+              <a href={linkTo('schedule', { id })}>
+                <Name text={id} />
+              </a>
+              <small>
+                <bdi>{owner ?? job.name}</bdi>
+                {liveJobs > 0 && ` · ${counted(liveJobs, 'live job')}`}
+              </small>
+              {fault && <p class="red toned">{firstLine(fault)}</p>}
+            </>
+          ),
+        },
+        { title: 'Status', cell: (schedule) => <Badge status={statusOf(schedule)} /> },
+        {
+          title: 'When',
+          cell: ({ expression, timeZone, scope }) => (
+            <>
+              <span class="mono">
+                <Name text={expression} />
+              </span>
+              <small>
+                {timeZone}
+                {scope === 'node' && ' · on each node'}
+              </small>
+            </>
+          ),
+        },
+        { title: 'Last', kind: 'number', cell: ({ lastOccurrence }) => <Time at={lastOccurrence} /> },
+        {
+          title: 'Next',
+          kind: 'number',
+          cell: ({ nextOccurrence, paused }) => <Time at={paused ? undefined : nextOccurrence} />,
+        },
+        {
+          title: 'Actions',
+          kind: 'buttons',
+          cell: ({ id, paused, scope }) => (
+            <>
+              {scope !== 'node' && <Act action={{ kind: 'run_schedule', id }} />}
+              <Act action={{ kind: paused ? 'resume_schedule' : 'pause_schedule', id }} />
+            </>
+          ),
+        },
+      ]}
+    >
+      <Empty icon="clock" title="No schedules">
+        Mark a method with <code>@Recurring</code>, and it appears here.
+      </Empty>
+    </Table>
+  );
+}
+
+function statusOf({
+  fault,
+  paused,
+  enabled,
+  handlerMissing,
+}: Answer<'schedules'>['schedules'][number]): string {
+  if (fault) return 'broken';
+  if (!enabled) return 'disabled';
+  if (paused) return 'paused';
+  return handlerMissing ? 'no handler' : 'active';
+}
+
+export function Schedule({ query: { id } }: ViewProps) {
+  return (
+    <>
+      <Heading title={<Name text={id} />} note="The last 50 occurrences of this schedule." />
+      <Card>
+        <Loaded from={useAnswer('occurrences', { id })}>
+          {(occurrences) => (
+            <Table
+              rows={occurrences}
+              keyOf={({ scheduledFor }) => scheduledFor}
+              columns={[
+                { title: 'Planned for', cell: ({ scheduledFor }) => <Time at={scheduledFor} exact /> },
+                {
+                  title: 'Outcome',
+                  cell: ({ outcome, jobStatus }) => <Badge status={jobStatus ?? outcome} />,
+                },
+                {
+                  title: 'Job',
+                  kind: 'main',
+                  cell: ({ jobId, heldBy, count }) => (
+                    <>
+                      {jobId ? <JobLink id={jobId} /> : `${counted(count, 'occurrence')} without a job`}
+                      {heldBy && (
+                        <small>
+                          The business key was held by <JobLink id={heldBy} />
+                        </small>
+                      )}
+                    </>
+                  ),
+                },
+                { title: 'Started by', cell: ({ triggered }) => (triggered ? 'a trigger' : 'the plan') },
+              ]}
+            >
+              <Empty icon="clock" title="No occurrence is on record" />
+            </Table>
+          )}
+        </Loaded>
+      </Card>
+    </>
+  );
+}
