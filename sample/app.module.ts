@@ -15,6 +15,7 @@ import { Summary } from './report/summary.js';
 import { Terminal } from './report/terminal.js';
 import { SampleOptions } from './sample-options.js';
 import { ENGINE_SCHEMA } from './schemas.js';
+import { Trade } from './trade/trade.js';
 
 @Module({})
 export class AppModule {
@@ -49,6 +50,7 @@ export class AppModule {
         Progress,
         Summary,
         Terminal,
+        ...(options.stay ? [Trade] : []),
       ],
     };
   }

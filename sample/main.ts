@@ -1,13 +1,15 @@
 import 'reflect-metadata';
+import { once } from 'node:events';
 import { rm } from 'node:fs/promises';
-import { Logger } from '@nestjs/common';
+import { type INestApplicationContext, Logger } from '@nestjs/common';
 import { NestFactory } from '@nestjs/core';
 import { RatchetMonitor, RatchetRuntime } from 'nestjs-ratchet';
+import { serveDashboard } from 'nestjs-ratchet/dashboard';
 import { AppModule } from './app.module.js';
 import { openDatabase } from './database.js';
 import { OrderDay } from './orders/order-day.js';
 import { Summary } from './report/summary.js';
-import { readOptions, USAGE, type SampleOptions } from './sample-options.js';
+import { readOptions, SampleOptions, USAGE } from './sample-options.js';
 
 /** One start of the sample, from the first line to the table. Returns the exit code. */
 async function main(options: SampleOptions): Promise<number> {
@@ -25,22 +27,42 @@ async function main(options: SampleOptions): Promise<number> {
       abortOnError: false,
     });
     try {
-      await app.get(OrderDay).run(stop.signal);
-      const { broker, state, detail } = app.get(RatchetMonitor).snapshot().coordinator;
-      if (broker) console.log(`\nCoordinator ${state}: ${detail ?? broker}`);
-      if (stop.signal.aborted) console.log('\nStopping: invoices under way are finished first.');
-      // Drained before the app closes: handlers still have everything that they use.
-      await app.get(RatchetRuntime).drain();
-      console.log(stop.signal.aborted ? '\nSo far:\n' : '\nWhat happened:\n');
-      const complete = await app.get(Summary).print();
-      if (stop.signal.aborted) console.log('\nnpm start goes on from here.');
-      return complete ? 0 : stop.signal.aborted ? 130 : 1;
+      // This app has no HTTP server. One that has imports RatchetDashboardModule instead.
+      const dashboard = await serveDashboard(app);
+      return await openShop(app, dashboard.url, stop.signal).finally(() => dashboard.close());
     } finally {
       await app.close();
     }
   } finally {
     await database.close();
   }
+}
+
+async function openShop(app: INestApplicationContext, dashboard: string, stop: AbortSignal): Promise<number> {
+  const { stay } = app.get(SampleOptions);
+  const stopped = once(stop, 'abort');
+  console.log(`Dashboard: ${dashboard}`);
+  console.log(
+    stay
+      ? 'It stays open until Ctrl+C.\n'
+      : 'It closes with the sample. To keep it open: npm start -- --stay\n',
+  );
+  await app.get(OrderDay).run(stop);
+  const { broker, state, detail } = app.get(RatchetMonitor).snapshot().coordinator;
+  if (broker) console.log(`\nCoordinator ${state}: ${detail ?? broker}`);
+  const isCutShort = stop.aborted;
+  if (isCutShort) console.log('\nStopping: invoices under way are finished first.');
+  // Drained before the table is read, so that it counts those too.
+  if (isCutShort || !stay) await app.get(RatchetRuntime).drain();
+  console.log(isCutShort ? '\nSo far:\n' : '\nWhat happened:\n');
+  const complete = await app.get(Summary).print();
+  if (isCutShort) {
+    console.log('\nnpm start goes on from here.');
+  } else if (stay) {
+    console.log(`\nThe shop keeps working until Ctrl+C. Watch it at ${dashboard}`);
+    await stopped;
+  }
+  return complete ? 0 : isCutShort ? 130 : 1;
 }
 
 try {

@@ -1,3 +1,4 @@
+import { isatty } from 'node:tty';
 import { parseArgs } from 'node:util';
 
 /** What the command line says. `npm start -- --help` prints it. */
@@ -13,12 +14,16 @@ export class SampleOptions {
     readonly ordersFile: string,
     /** Where the invoices go. */
     readonly outputDir: string,
+    /** Keep the shop and its dashboard open until Ctrl+C. */
+    readonly stay = false,
   ) {}
 }
 
 export const USAGE = `
 npm start                  import the orders, build an invoice for each, show what happened
 npm start -- --reset       the same, from the beginning
+npm start -- --stay        keep working for the dashboard until Ctrl+C (the default in a terminal)
+npm start -- --once        end when the invoices are built (the default elsewhere)
 npm start -- --fast        without the pauses that make it slow enough to watch
 npm start -- --orders FILE which orders to import (sample/data/orders.csv)
 npm start -- --data DIR    where the embedded PostgreSQL keeps its data (.ratchet/sample)
@@ -36,6 +41,8 @@ export function readOptions(argv: readonly string[]): SampleOptions | undefined 
     args: [...argv],
     options: {
       reset: { type: 'boolean', default: false },
+      stay: { type: 'boolean', default: false },
+      once: { type: 'boolean', default: false },
       fast: { type: 'boolean', default: false },
       orders: { type: 'string', default: 'sample/data/orders.csv' },
       data: { type: 'string', default: '.ratchet/sample' },
@@ -44,5 +51,14 @@ export function readOptions(argv: readonly string[]): SampleOptions | undefined 
     },
   });
   if (values.help) return undefined;
-  return new SampleOptions(values.reset, values.fast ? 60 : 450, values.data, values.orders, values.output);
+  const isWatched = isatty(0) && isatty(1) && !process.env['CI'];
+  const stay = !values.once && (values.stay || isWatched);
+  return new SampleOptions(
+    values.reset,
+    values.fast ? 60 : 450,
+    values.data,
+    values.orders,
+    values.output,
+    stay,
+  );
 }

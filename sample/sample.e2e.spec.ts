@@ -14,6 +14,7 @@ import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
 import { compileFolder } from '../test/support/compile.mjs';
+import { until } from '../test/support/until.js';
 
 const ROOT = join(import.meta.dirname, '..');
 /** A copy of library and sample as users run them: compiled, the library found as a package. `dist` is left to the build. */
@@ -170,7 +171,12 @@ describe('the sample, as users run it', () => {
     expect(second.figure('succeeded')).toBe(60);
     expect(second.lines.join('\n')).not.toContain('cut off by a kill');
 
-    const third = new Start(folder, '--reset');
+    const third = new Start(folder, '--reset', '--stay');
+    const dashboard = (await third.line(/^Dashboard: /)).split(' ')[1]!;
+    await third.line(/keeps working until Ctrl\+C/);
+    const receipts = `${dashboard}api/jobs?name=receipt.mail&status=succeeded&endedFrom=${new Date().toISOString()}`;
+    await until(async () => (await (await fetch(receipts)).text()).includes('receipt.mail'));
+    third.kill('SIGINT');
     expect(await third.ended).toEqual({ code: 0, signal: null });
     expect(await third.line(/orders in the file/)).toContain('60 of them new');
   }, 120_000);
