@@ -8,7 +8,7 @@ export default {
     '/node_modules/',
     '/dist/',
     '/fixtures/',
-    '<rootDir>/test/pgbouncer/',
+    '<rootDir>/test/(pgbouncer|browser)/',
     '<rootDir>/test/brokers/servers/',
   ],
   modulePathIgnorePatterns: ['<rootDir>/dist/', '<rootDir>/sample/dist/'],

@@ -32,6 +32,8 @@ export class AppModule {
           // A fixed id: what this process was doing when it was killed comes back as soon as it starts again.
           nodeId: 'sample',
           concurrency: 5,
+          // For the dashboard.
+          keepLogs: true,
           // You are invited to kill it. A job that is running each time would count as the culprit after the third.
           maxCrashRedeliveries: 100,
           // The table at the end is read from the history.

@@ -140,6 +140,12 @@ import { OrderService } from './order.service';`;
 }
 
 async function toolsOfNest11(folder, env) {
+  checks.equal(
+    'nest11: the dashboard',
+    await node(folder, ['out/dashboard.js'], env),
+    'express true 200\nfastify true 200',
+  );
+
   const page = await readFile(join(ROOT, 'docs', 'testing.md'), 'utf8');
   await writeQuickStart(join(folder, 'src'), page);
   const tsc = ['node_modules/typescript/bin/tsc', '-p', 'tsconfig.commonjs.json'];

@@ -65,6 +65,7 @@ async function dropTemplate() {
 
 export default async function setup() {
   packPeers();
+  await import('../../tools/build-page.mjs');
   process.env.RATCHET_TEST_TEMPLATE = `t_template_${randomBytes(6).toString('hex')}`;
   if (process.env.RATCHET_TEST_DATABASE_URL) {
     globalThis.__RATCHET_STOP__ = dropTemplate;

@@ -1,0 +1,10 @@
+import config from '../../jest.config.mjs';
+
+/** `npm run test:browser`: journeys through the dashboard, which need the program `chromium`. */
+export default {
+  ...config,
+  rootDir: '../..',
+  roots: ['<rootDir>/test/browser'],
+  testPathIgnorePatterns: [],
+  testTimeout: 90_000,
+};

@@ -1,0 +1,247 @@
+/** With RATCHET_SHOTS=folder, each view is also photographed: light and dark, wide and narrow. */
+import { join } from 'node:path';
+import { type Browser, type Locator, type Page } from 'playwright-core';
+import { until } from '../support/until.js';
+import { launchChromium } from './chromium.mjs';
+import { HOSTILE, openShop, PASSWORD } from './shop.js';
+
+const WIDE = { width: 1360, height: 900 };
+const NARROW = { width: 375, height: 900 };
+
+let shop: Awaited<ReturnType<typeof openShop>>;
+let browser: Browser;
+let page: Page;
+/** Errors of the script, violations of the CSP, alerts, and requests to anywhere else. */
+let mishaps: string[];
+
+beforeAll(async () => {
+  browser = await launchChromium();
+  shop = await openShop();
+});
+afterAll(async () => {
+  await browser.close();
+  await shop.close();
+});
+afterEach(async () => {
+  await page.close();
+  expect(mishaps).toEqual([]);
+});
+
+async function signIn(username = 'ops'): Promise<void> {
+  page = await browser.newPage({
+    httpCredentials: { username, password: PASSWORD },
+    viewport: WIDE,
+    reducedMotion: 'reduce',
+  });
+  mishaps = [];
+  page.on('pageerror', (error) => mishaps.push(error.message));
+  page.on('dialog', (dialog) => mishaps.push(dialog.type()));
+  page.on('request', (request) => request.url().startsWith(shop.url) || mishaps.push(request.url()));
+  page.on('console', (line) => line.text().startsWith('Failed to load') || mishaps.push(line.text()));
+}
+
+const go = (place: string) => page.goto(`${shop.url}#/${place}`);
+const sees = (text: string | RegExp, within: Page | Locator = page) =>
+  within.getByText(text).filter({ visible: true }).first().waitFor();
+const button = (name: string, within: Page | Locator = page) =>
+  within.getByRole('button', { name, exact: true });
+const link = (name: string) => page.getByRole('link', { name, exact: true });
+const row = (hasText: string) => page.locator('tbody tr', { hasText }).first();
+const focused = () => page.locator(':focus').textContent();
+
+async function confirm(opener: Locator, preview: string): Promise<void> {
+  await opener.click();
+  await sees(preview, page.getByRole('dialog'));
+  await page.getByRole('dialog').getByRole('button').last().click();
+  await page.getByRole('dialog').waitFor({ state: 'detached' });
+}
+
+async function shoot(name: string): Promise<void> {
+  const folder = process.env['RATCHET_SHOTS'];
+  if (!folder) return;
+  for (const colorScheme of ['dark', 'light'] as const) {
+    await page.emulateMedia({ colorScheme });
+    await page.locator(`[data-theme=${colorScheme}]`).waitFor();
+    await page.screenshot({ path: join(folder, `${name}-${page.viewportSize()!.width}-${colorScheme}.png`) });
+  }
+}
+
+/** Name, address, and a text that is there when it has loaded. */
+const views = () =>
+  [
+    ['jobs', 'jobs', 'report.export'],
+    ['job', `job?id=${shop.jobs.running.id}`, '640 of 1000'],
+    ['hostile', `job?id=${shop.jobs.hostile.id}`, 'Show all'],
+    ['dead-letter', 'dead-letter', '226 failed jobs'],
+    ['schedules', 'schedules', 'Europe/Lisbon'],
+    ['lanes', 'lanes', '1 node'],
+    ['nodes', 'nodes', 'standard bucket'],
+    ['overview', '', 'Throughput'],
+  ] as const;
+
+describe('the dashboard in a browser', () => {
+  it.each([WIDE, NARROW])(
+    'fits every view into $width pixels, with texts as text and no secret',
+    async (viewport) => {
+      await signIn();
+      await page.setViewportSize(viewport);
+      for (const [name, place, text] of views()) {
+        await go(place);
+        await sees(text);
+        await page.locator('.skeleton').first().waitFor({ state: 'detached' });
+        await shoot(name);
+        const shown = await page.locator('main').textContent();
+        if (name !== 'job') expect(shown).toContain(HOSTILE);
+        expect(shown).not.toContain(PASSWORD);
+        expect(await page.locator('img, [role=alert]').count()).toBe(0);
+        expect([name, await page.evaluate('document.documentElement.scrollWidth')]).toEqual([
+          name,
+          viewport.width,
+        ]);
+      }
+      expect(await page.locator('canvas').count()).toBe(4);
+    },
+  );
+
+  it('shows no buttons to somebody who may only read', async () => {
+    await signIn('support');
+    for (const [, place, text] of views()) {
+      await go(place);
+      await sees('read only');
+      await sees(text);
+      expect(await page.locator('[aria-haspopup], [type=checkbox]').count()).toBe(0);
+    }
+  });
+
+  it('keeps filters and pages in the address, and says what is wrong with one', async () => {
+    await signIn();
+    await page.goto(`${shop.url}/#/lanes`);
+    await row('onerror').getByRole('link').click();
+    await sees(/^1 job$/);
+    await page.getByLabel('Lane').fill(' mail ');
+    await page.keyboard.press('Enter');
+    const newest = await row('newsletter').locator('.mono').innerText();
+    await link('Next page').click();
+    await page.reload();
+    expect((await row('newsletter').locator('.mono').innerText()) < newest).toBe(true);
+    await page.goBack();
+    await sees(newest);
+    await link('canceled').click();
+    await sees(/No (job )?match/);
+    await shoot('empty');
+    await page.getByLabel('Priority').fill('hihg');
+    await button('Search').click();
+    await sees('hihg', page.getByRole('alert'));
+    await shoot('error');
+    await page.getByLabel('Name or id').fill(newest.toUpperCase());
+    await button('Search').click();
+    await sees(/paused/, page.getByLabel('Explanation'));
+    await go(`job?id=${shop.jobs.hostile.id}`);
+    await sees('onerror', page.getByLabel('Logs'));
+    await go('job?id=nonsense');
+    await sees('No such job');
+  });
+
+  it('redrives one error by keyboard alone, and logs who did', async () => {
+    const tabTo = async (text: string) => {
+      await until(async () => {
+        await page.keyboard.press('Tab');
+        return (await focused()) === text;
+      });
+      await page.keyboard.press('Enter');
+    };
+    shop.handlers.isBankDown = false;
+    await signIn();
+    await go('');
+    await tabTo('Dead letter');
+    await button('Redrive all').waitFor();
+    await tabTo('Redrive');
+    await sees('Would redrive 200 jobs');
+    expect(await focused()).toBe('Go back');
+    await shoot('dialog');
+    await page.keyboard.press('Escape');
+    await page.locator('dialog').waitFor({ state: 'detached' });
+    expect(await focused()).toBe('Redrive');
+    expect(await shop.scheduler.count({ status: 'failed' })).toBe(226);
+    await page.keyboard.press('Enter');
+    await sees('Would redrive 200 jobs');
+    await tabTo('Redrive jobs');
+    await sees(/^26 failed jobs/);
+    await go('activity');
+    await sees('ops', row('Redrove 200 jobs'));
+  });
+
+  it('acts on a job, on those that are picked, and on no others', async () => {
+    await signIn();
+    await go(`job?id=${shop.jobs.delayed.id}`);
+    await confirm(button('Pause'), 'Would pause');
+    await confirm(button('Resume'), 'Would resume');
+    await confirm(button('Run now'), 'due now');
+    await sees('succeeded', page.locator('h1'));
+    await go('jobs?lane=mail&status=pending');
+    for (const index of [0, 2]) await page.getByRole('checkbox').nth(index).check();
+    await shoot('selection');
+    await confirm(button('Cancel selected'), 'Would cancel 2 jobs');
+    expect(await shop.scheduler.count({ status: 'canceled' })).toBe(2);
+  });
+
+  it('acts on schedules, lanes and nodes, and sees a node leave', async () => {
+    await signIn();
+    await go('schedules');
+    await confirm(button('Pause', row('onerror')), 'Would pause schedule');
+    await sees('paused', row('onerror'));
+    await confirm(button('Run now', row('yearly')), 'Would trigger');
+    await link('yearly-statement').click();
+    await sees('succeeded', row('a trigger'));
+    await go('lanes');
+    await confirm(button('Pause', row('reports')), 'Would pause lane');
+    await sees('paused', row('reports'));
+    const second = await (await shop.node('worker-2')).init();
+    try {
+      await go('nodes');
+      await confirm(button('Drain', row('worker-2')), 'Would drain node');
+      await sees('drained', row('worker-2'));
+    } finally {
+      await second.close();
+    }
+    await sees('gone', row('worker-2'));
+    await go('activity');
+    await sees('Draining node', page.locator('table'));
+    await shoot('activity');
+  });
+
+  it('asks nothing while hidden or frozen, and gets over a lost connection', async () => {
+    const hide = (value: boolean) =>
+      page.evaluate(`Object.defineProperty(document, 'hidden', { value: ${value}, configurable: true });
+        document.dispatchEvent(new Event('visibilitychange'))`);
+    const askedInAMinute = async () => {
+      await page.evaluate('window.asked = 0');
+      await page.clock.fastForward(60_000);
+      return page.evaluate('asked');
+    };
+    await signIn();
+    await page.clock.install();
+    await page.addInitScript('const real = fetch; fetch = (...given) => (window.asked++, real(...given))');
+    await go('lanes');
+    await sees('reports');
+    await hide(true);
+    expect(await askedInAMinute()).toBe(0);
+    await page.context().setOffline(true);
+    await hide(false);
+    await sees('Connection lost');
+    await sees('reports');
+    expect(await page.evaluate('asked')).toBeGreaterThan(0);
+    await shoot('offline');
+    await page.context().setOffline(false);
+    await button('Live').click();
+    expect(await askedInAMinute()).toBe(0);
+  });
+
+  it('remembers dark mode', async () => {
+    await signIn();
+    await go('activity');
+    await button('Dark mode').click();
+    await page.reload();
+    expect(await page.evaluate('getComputedStyle(document.body).colorScheme')).toBe('dark');
+  });
+});

@@ -1,0 +1,94 @@
+import { gunzipSync } from 'node:zlib';
+import { jest } from '@jest/globals';
+import { type INestApplication } from '@nestjs/common';
+import { defineJob, JobScheduler } from 'nestjs-ratchet';
+import { type ServedDashboard, serveDashboard } from 'nestjs-ratchet/dashboard';
+import { Operator } from '../../lib/operator/operator.js';
+import { ask, PAUSE, WebApps } from './support.js';
+
+const apps = new WebApps();
+const Send = defineJob<object>('send', { lane: 'mail' });
+
+describe('a dashboard on its own server', () => {
+  let app: INestApplication;
+  let served: ServedDashboard;
+  const api = (route: string, body?: object) => ask(`${served.url}api/${route}`, {}, body);
+
+  beforeEach(async () => {
+    ({ app } = await apps.listen());
+    served = await serveDashboard(app, { actor: 'ops' });
+  });
+  afterEach(() => served.close());
+
+  it('needs its token and a local Host, and names a port that is taken', async () => {
+    const { origin, port } = new URL(served.url);
+    expect(served.url).toMatch(/^http:\/\/127\.0\.0\.1:\d+\/[0-9a-f]{32}\/$/);
+    for (const path of ['/', '/api/jobs', `/${'0'.repeat(32)}/api/jobs`])
+      expect((await ask(origin + path)).status).toBe(403);
+    expect((await ask(served.url, { host: `localhost.test:${port}` })).status).toBe(403);
+    expect((await ask(served.url.slice(0, -1), { host: 'localhost:9000' })).status).toBe(200);
+    await expect(serveDashboard(app, { port: Number(port) })).rejects.toMatchObject({
+      code: 'DASHBOARD_LISTEN_FAILED',
+    });
+  });
+
+  it('sends a page of at most 150 kB, once, with the licences of what is in it', async () => {
+    const { bytes, headers } = await ask(served.url, { 'accept-encoding': 'gzip, br' });
+    expect(bytes.length).toBeLessThanOrEqual(150_000);
+    expect(gunzipSync(bytes).toString()).toMatch(/preact\s+The MIT License.*uplot\s+The MIT License/s);
+    expect((await ask(served.url, { 'if-none-match': headers.etag })).status).toBe(304);
+  });
+
+  it('hides secrets, previews without a change, and shows an action at once', async () => {
+    const { id } = await app.get(JobScheduler).enqueue(Send, { to: 'shop', password: 'hunter2' });
+    const cancel = { kind: 'cancel', filter: { lane: 'mail' } };
+    expect((await api('preview', cancel)).json).toMatchObject({ matched: 1 });
+    expect((await api(`job?id=${id}`)).json).toMatchObject({
+      job: { status: 'pending', payload: { to: 'shop', password: '[redacted]' } },
+    });
+    expect((await api('lanes')).json).toMatchObject({ lanes: [{ name: 'mail' }], backlog: [{ due: 1 }] });
+    await api('actions', cancel);
+    expect((await api('lanes')).json).toEqual({ lanes: [], backlog: [] });
+    expect((await api('jobs?status=Failed&status=Cancelled')).json).toMatchObject({ jobs: [{ id }] });
+    expect(await api('actions', { kind: 'redrive', id })).toMatchObject({
+      status: 409,
+      json: { code: 'JOB_NOT_FAILED' },
+    });
+  });
+
+  it('says what is wrong with a request', async () => {
+    const cases: [string, number, RegExp, object?][] = [
+      ['jobs?limit=100000', 400, /1 to 200/],
+      ['jobs?statu=failed', 400, /did you mean status/],
+      ['jobs?name=%00', 400, /NUL/],
+      ['jobs?cursor=x', 400, /cursor/],
+      ['jobs?__proto__=x', 400, /__proto__/],
+      [`jobs?name=${'x'.repeat(9_000)}`, 414, /shorter/],
+      ['series?window=30d', 400, /24h/],
+      ['series?windo=5m', 400, /did you mean window/],
+      ['schedules?after=%00', 400, /after/],
+      ['constructor', 404, /No such route/],
+      ['jobs', 405, /GET/, PAUSE],
+      ['actions', 400, /filter/, { kind: 'cancel', filter: {} }],
+      ['actions', 404, /NODE_NOT_FOUND/, { kind: 'drain_node', id: 'nobody' }],
+    ];
+    for (const [route, status, message, body] of cases) {
+      expect([route, await api(route, body)]).toMatchObject([
+        route,
+        { status, text: expect.stringMatching(message) },
+      ]);
+    }
+  });
+
+  it('lets viewers share one diagnosis, and refuses more of them while the database hangs', async () => {
+    let answer = (): void => {};
+    const hanging = new Promise<[]>((resolve) => (answer = () => resolve([])));
+    const findings = jest.spyOn(app.get(Operator), 'findings').mockReturnValue(hanging);
+    const viewers = Array.from({ length: 65 }, () => api('findings'));
+    expect((await Promise.race(viewers)).status).toBe(503);
+    answer();
+    expect((await Promise.all(viewers)).filter(({ status }) => status === 200)).toHaveLength(64);
+    expect(findings).toHaveBeenCalledTimes(1);
+    expect((await api('nodes')).status).toBe(200);
+  });
+});

@@ -1,0 +1,120 @@
+import { jest } from '@jest/globals';
+import { Injectable, Module, UnauthorizedException } from '@nestjs/common';
+import {
+  basicAuthGuard,
+  type DashboardGuard,
+  type DashboardGuardFunction,
+  RatchetDashboardModule,
+} from 'nestjs-ratchet/dashboard';
+import { ask, PAUSE, WebApps } from './support.js';
+
+const apps = new WebApps();
+
+async function guardedBy(guard?: DashboardGuardFunction): Promise<string> {
+  return `${(await apps.listen({ imports: [RatchetDashboardModule.forRoot({ guard })] })).url}/ratchet`;
+}
+
+afterEach(() => {
+  jest.restoreAllMocks();
+});
+
+describe('the guard of the dashboard', () => {
+  it('asks for Basic auth, tells readers from those who act, and logs who acted', async () => {
+    const url = await guardedBy(
+      basicAuthGuard({ ops: { password: 'ä:b\n' }, support: { password: 'c', readOnly: true } }),
+    );
+    const as = (login: string) => ({ authorization: `Basic ${Buffer.from(login).toString('base64')}` });
+    for (const headers of [{}, as('ops:c'), as('ops:'), as('constructor:'), as('ops')]) {
+      expect(await ask(url, headers)).toMatchObject({
+        status: 401,
+        headers: { 'www-authenticate': expect.stringMatching(/^Basic /) },
+      });
+    }
+    expect((await ask(`${url}/api/session`, as('support:c'))).json).toEqual({
+      actor: 'support',
+      mayAct: false,
+    });
+    expect((await ask(`${url}/api/actions`, as('support:c'), PAUSE)).status).toBe(403);
+    expect((await ask(`${url}/api/actions`, as('ops:ä:b'), PAUSE)).json).toMatchObject({ changed: 1 });
+    expect((await ask(`${url}/api/actions`, as('support:c'))).json).toMatchObject([
+      { actor: 'ops', via: 'dashboard' },
+    ]);
+  });
+
+  it('takes no user without a password, and shows no password', () => {
+    expect(() => basicAuthGuard({ ops: { password: undefined } })).toThrow(/ops.password: it is missing/);
+    expect(() => basicAuthGuard({})).toThrow(/at least one/);
+    expect(() => basicAuthGuard({ ops: 'hunter2' } as never)).toThrow(/^(?!.*hunter2).*\{ password/);
+  });
+
+  it('refuses on everything but a name, and says once what is wrong with it', async () => {
+    let verdict: () => unknown;
+    const url = await guardedBy(() => verdict() as string);
+    for (verdict of [
+      ...[false, undefined, null, '', true, {}].map((value) => () => value),
+      () => Promise.reject(new UnauthorizedException()),
+      () => {
+        throw new TypeError('hunter2');
+      },
+    ]) {
+      const answers = [
+        await ask(url),
+        await ask(`${url}/api/jobs`),
+        await ask(`${url}/api/actions`, {}, PAUSE),
+      ];
+      expect(answers.map(({ status }) => status)).toEqual([403, 403, 403]);
+    }
+    expect(apps.logs.flatMap(({ line }) => /the guard (.*?),/.exec(line)?.[1] ?? [])).toEqual([
+      'returned true',
+      'returned a nameless object',
+      'threw TypeError',
+    ]);
+    expect(JSON.stringify(apps.logs)).not.toContain('hunter2');
+  });
+
+  it('injects providers, as a class or through a factory', async () => {
+    class Staff {
+      readonly onCall = 'night shift';
+    }
+    @Module({ providers: [Staff], exports: [Staff] })
+    class StaffModule {}
+    @Injectable()
+    class StaffGuard implements DashboardGuard {
+      constructor(private readonly staff: Staff) {}
+      authorize(): string {
+        return this.staff.onCall;
+      }
+    }
+    const { url } = await apps.listen({
+      imports: [
+        RatchetDashboardModule.forRoot({ path: 'a', guard: StaffGuard, imports: [StaffModule] }),
+        RatchetDashboardModule.forRootAsync({
+          imports: [StaffModule],
+          inject: [Staff],
+          useFactory: async (staff: Staff) => ({
+            path: 'b',
+            guard: ({ access }) => access === 'read' && staff.onCall,
+          }),
+        }),
+      ],
+    });
+    expect((await ask(`${url}/a/api/session`)).json).toEqual({ actor: 'night shift', mayAct: true });
+    expect((await ask(`${url}/b/api/session`)).json).toEqual({ actor: 'night shift', mayAct: false });
+  });
+
+  it.each(['production', ' Production\r', 'PROD', '"prd"'])(
+    'is required under NODE_ENV=%j',
+    async (NODE_ENV) => {
+      jest.replaceProperty(process, 'env', { ...process.env, NODE_ENV });
+      await expect(guardedBy()).rejects.toMatchObject({ code: 'DASHBOARD_UNGUARDED' });
+      expect((await ask(await guardedBy(() => 'ops'))).status).toBe(200);
+    },
+  );
+
+  it('may be left out elsewhere, for this machine only', async () => {
+    const url = await guardedBy();
+    expect((await ask(url)).status).toBe(200);
+    expect((await ask(url, { host: 'shop.test' })).status).toBe(403);
+    expect((await ask(url, { 'x-forwarded-for': '192.0.2.1' })).status).toBe(403);
+  });
+});

@@ -1,0 +1,36 @@
+/** Makes docs/dashboard.png: lets the sample work until its charts of five minutes are full, and photographs the overview. */
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { join } from 'node:path';
+import { createInterface } from 'node:readline';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { launchChromium } from '../test/browser/chromium.mjs';
+import { ROOT } from './packed.mjs';
+
+const sample = spawn(process.execPath, ['sample/dist/main.js', '--reset', '--stay'], {
+  cwd: ROOT,
+  stdio: ['ignore', 'pipe', 'inherit'],
+});
+const ended = once(sample, 'exit');
+
+async function address() {
+  for await (const line of createInterface({ input: sample.stdout })) {
+    if (line.startsWith('Dashboard: ')) return line.split(' ')[1];
+  }
+  throw new Error('the sample ended without a dashboard: try npm start');
+}
+
+const browser = await launchChromium().catch((error) => {
+  sample.kill('SIGINT');
+  throw error;
+});
+try {
+  const page = await browser.newPage({ viewport: { width: 1200, height: 752 }, deviceScaleFactor: 1.25 });
+  await page.goto(await address());
+  console.log(`watching ${page.url()} for five and a half minutes`);
+  await sleep(330_000);
+  await page.screenshot({ path: join(ROOT, 'docs', 'dashboard.png') });
+} finally {
+  sample.kill('SIGINT');
+  await Promise.all([ended, browser.close()]);
+}
