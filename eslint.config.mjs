@@ -18,6 +18,7 @@ const layers = [
   ['operator'],
   ['module', 'dashboard'],
   ['testing', 'health', 'class-validator'],
+  ['cli'],
 ];
 
 /** By the depth of a file in its room, since a folder inside a room may have the name of another room. */

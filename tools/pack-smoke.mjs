@@ -4,7 +4,7 @@
  */
 import { fork } from 'node:child_process';
 import { existsSync } from 'node:fs';
-import { chmod, cp, mkdir, mkdtemp, readdir, readFile, rm, writeFile } from 'node:fs/promises';
+import { chmod, cp, mkdir, mkdtemp, readdir, readFile, rm, symlink, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { transform } from '@swc/core';
@@ -125,6 +125,19 @@ async function loads() {
   );
 }
 
+async function commandLine() {
+  // As npm installs it.
+  const bin = join(home, manifest.name);
+  await symlink(join(installed, manifest.bin[manifest.name]), bin);
+  await chmod(bin, 0o755);
+  checks.equal('bin: knows its version', await node(bin, '--version'), manifest.version);
+  checks.equal(
+    'bin: status exits 1 until migrate has run',
+    await node('command-line.mjs', bin, join(data, 'bin')),
+    '1 0 0',
+  );
+}
+
 const bySwc = (decoratorMetadata) => async (source) => {
   const { code } = await transform(source, {
     filename: 'source.ts',
@@ -237,6 +250,7 @@ try {
   await contents();
   await manual();
   await loads();
+  await commandLine();
   await classes();
   await withoutTerminus();
   await brokers();

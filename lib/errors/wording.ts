@@ -1,12 +1,19 @@
 /** The pieces that errors and log lines are made of: values shown safely, counts, and "did you mean". */
 import { inspect } from 'node:util';
 
+/** What moves the cursor, begins an escape sequence, or changes the order in which a line is read. */
+const STEERING = /[\p{Cc}\p{Cs}\p{Bidi_Control}\u2028\u2029]/gu;
+
 /** For text that others wrote and that stands in a line of ours: what would break the line, or steer a terminal, is shown as its code. */
 export function escapeControls(text: string): string {
-  return text.replace(
-    /[\p{Cc}\u2028\u2029]/gu,
-    (character) => `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`,
-  );
+  return text.replace(STEERING, (character) => `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`);
+}
+
+/** One word for a shell, safe to print. */
+export function shellWord(word: string): string {
+  if (/^[\w./:@,=-]+$/.test(word)) return word;
+  const inBytes = (one: string): string => `'$'${Buffer.from(one).toString('hex').replace(/../g, '\\x$&')}''`;
+  return `'${word.replaceAll("'", "'\\''").replace(STEERING, inBytes)}'`;
 }
 
 /** How an error message shows a value that was given: short, on one line, and never throwing. */

@@ -613,7 +613,7 @@ function workerParts(ports: RatchetPorts): Provider {
   );
 }
 
-/** The monitor of an application: its own engine, and the list of nodes by this process's grace. */
+/** The monitor of an application: its own engine, and the list of nodes. */
 export function ratchetMonitor(
   runtime: RatchetRuntime,
   store: JobStore,
@@ -626,8 +626,8 @@ export function ratchetMonitor(
   });
 }
 
-function nodeInfo({ state, ...node }: NodeView, graceMs: number): NodeInfo {
-  if (node.heartbeatAgeMs > graceMs) return { ...node, status: 'stale' };
+function nodeInfo({ state, graceMs: ownMs = 0, ...node }: NodeView, graceMs: number): NodeInfo {
+  if (node.heartbeatAgeMs > Math.max(graceMs, ownMs)) return { ...node, status: 'stale' };
   return { ...node, status: state === 'draining' ? 'draining' : 'alive' };
 }
 

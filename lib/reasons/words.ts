@@ -1,5 +1,5 @@
 /** The pieces of sentences and mends. What users wrote stays on one line, and stays one word in a command that somebody pastes. */
-import { counted, escapeControls, showValue } from '../errors/wording.js';
+import { counted, escapeControls, shellWord, showValue } from '../errors/wording.js';
 import { redactSecrets } from '../logging/redact-secrets.js';
 import { MOST_COUNTED } from '../store/reason-store.js';
 
@@ -46,7 +46,5 @@ export function firstLine(text: string): string {
 
 /** A call of the command line, for a POSIX shell. */
 export function command(...words: readonly string[]): string {
-  const safe = (word: string): string =>
-    /^[\w.:/@=-]+$/.test(word) ? word : `'${escapeControls(word).replaceAll("'", `'\\''`)}'`;
-  return `\`npx nestjs-ratchet ${words.map(safe).join(' ')}\``;
+  return `\`npx nestjs-ratchet ${words.map(shellWord).join(' ')}\``;
 }

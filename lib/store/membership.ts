@@ -128,6 +128,8 @@ export interface NodeView {
   readonly heartbeatAt: Date;
   /** By the database's clock. */
   readonly heartbeatAgeMs: number;
+  /** As it registered. Of its own and that of whoever looks, the longer one counts. */
+  readonly graceMs?: number;
   /** Running executions, as of its last heartbeat. */
   readonly running: number;
   /** How late its event loop was at worst before its last heartbeat. */

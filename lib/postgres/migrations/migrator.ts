@@ -70,9 +70,7 @@ export class Migrator {
   async migrate(): Promise<void> {
     if (this.mode === 'off') return;
     // The usual start finds everything in place and takes no lock.
-    const { found, recorded } = await this.#naming('use', () =>
-      this.#versionOf((text, parameters) => this.client.query({ text }, parameters)),
-    );
+    const { found, recorded } = await this.#look();
     if (found >= SCHEMA_VERSION && (found === recorded || this.mode === 'check')) return;
     if (this.mode === 'check') throw new SchemaOlderError(this.schema, found, SCHEMA_VERSION);
     for (let tries = 1; ; tries += 1) {
@@ -86,6 +84,17 @@ export class Migrator {
       }
       await sleep(realTime, PAUSE_FACTOR * lockWaitMs);
     }
+  }
+
+  /** The last migration that the schema has; 0 for none. Changes nothing, and throws as {@link migrate}. */
+  async version(): Promise<number> {
+    return (await this.#look()).found;
+  }
+
+  #look(): Promise<Versions> {
+    return this.#naming('use', () =>
+      this.#versionOf((text, parameters) => this.client.query({ text }, parameters)),
+    );
   }
 
   /** False: somebody uses the tables, and nothing was changed. */

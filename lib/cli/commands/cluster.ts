@@ -1,0 +1,131 @@
+/** The cluster as a whole: `status` at a glance, `diagnose` for what is wrong, `dashboard` for a browser. */
+import { once } from 'node:events';
+import { serveDashboard } from '../../dashboard/standalone.js';
+import { accept } from '../../input/reader.js';
+import { type NodeInfo, RatchetMonitor } from '../../observability/ratchet-monitor.js';
+import { Operator } from '../../operator/operator.js';
+import { SCHEMA_VERSION } from '../../postgres/migrations/index.js';
+import { span } from '../../reasons/words.js';
+import { type BucketInfo, type LaneInfo, RatchetBuckets } from '../../scheduler/ratchet-buckets.js';
+import { type BacklogInfo, RatchetStatistics } from '../../statistics/ratchet-statistics.js';
+import { type Command } from '../command.js';
+import { paragraphs, section, table } from '../text.js';
+import { deadLetterLine } from './jobs.js';
+
+const LATEST_ACTIONS = 5;
+
+export const status: Command = {
+  summary: 'Show the schema, lanes, nodes, buckets and latest actions',
+  forms: [['', 'exits 1 when the schema is behind or absent, and for nothing else']],
+  async run({ session }) {
+    const database = await session.database();
+    const { version } = database;
+    const schema = {
+      name: session.schema,
+      version,
+      needed: SCHEMA_VERSION,
+      behind: version < SCHEMA_VERSION,
+    };
+    if (schema.behind) return { json: { schema }, lines: session.describe(database), exit: 'behind' };
+
+    const app = await session.app();
+    const lanes = await app.get(RatchetBuckets).lanes();
+    const buckets = await app.get(RatchetBuckets).list();
+    const nodes = await app.get(RatchetMonitor).nodes();
+    const backlog = await app.get(RatchetStatistics).backlog();
+    const { total, estimated } = await app.get(RatchetStatistics).deadLetter();
+    const actions = await app.get(Operator).actions({ limit: LATEST_ACTIONS });
+    return {
+      json: { schema, lanes, backlog, deadLetter: { total, estimated }, nodes, buckets, actions },
+      lines: paragraphs(
+        [...session.describe(database), deadLetterLine({ total, estimated })],
+        laneTable(lanes, backlog),
+        nodes.length > 0 ? nodeTable(nodes) : ['No node is running.'],
+        bucketTable(buckets),
+        table(actions, {
+          acted: (act) => act.at,
+          by: (act) => act.actor,
+          via: (act) => act.via,
+          what: (act) => act.sentence,
+        }),
+      ),
+    };
+  },
+};
+
+function laneTable(lanes: readonly LaneInfo[], backlog: readonly BacklogInfo[]): string[] {
+  const rows = lanes.map((lane) => ({ ...lane, parts: backlog.filter((part) => part.lane === lane.name) }));
+  const sum =
+    (key: 'due' | 'delayed' | 'running' | 'paused') =>
+    ({ parts }: (typeof rows)[number]): string =>
+      `${parts.some((part) => part.estimated) ? '~' : ''}${parts.reduce((jobs, part) => jobs + part[key], 0)}`;
+  return table(rows, {
+    lane: (lane) => lane.name,
+    state: (lane) => (lane.pausedAt ? 'paused' : lane.nodes.length > 0 ? 'served' : 'no node'),
+    due: sum('due'),
+    delayed: sum('delayed'),
+    running: sum('running'),
+    paused: sum('paused'),
+    'oldest due': ({ parts }) => age(Math.max(0, ...parts.map((part) => part.oldestDueMs ?? 0)) || undefined),
+  });
+}
+
+function nodeTable(nodes: readonly NodeInfo[]): string[] {
+  return table(nodes, {
+    node: (node) => node.id,
+    state: (node) => node.status + (node.drainedAt ? ', drained' : ''),
+    'last heartbeat': (node) => age(node.heartbeatAgeMs),
+    version: (node) => node.version,
+    lanes: (node) => node.lanes.join(', '),
+  });
+}
+
+function bucketTable(buckets: readonly BucketInfo[]): string[] {
+  return table(buckets, {
+    bucket: (bucket) => bucket.id,
+    state: (bucket) => bucket.status,
+    lane: (bucket) => bucket.lane,
+    priority: (bucket) => bucket.priority,
+    node: (bucket) => bucket.node.id,
+    begun: (bucket) => bucket.begun,
+    buffered: (bucket) => bucket.buffered,
+    'longest run': (bucket) => age(bucket.oldestBegunMs),
+  });
+}
+
+function age(ms: number | undefined): string | undefined {
+  return ms === undefined ? undefined : span(ms);
+}
+
+export const diagnose: Command = {
+  summary: 'Look for everything that can be wrong',
+  forms: [['', 'each finding with its mend, worst first; exits 6 if one is critical']],
+  async run({ session }) {
+    const findings = await (await session.app({ anySchema: true })).get(Operator).findings();
+    const told = findings.map(({ severity, code, sentence, mend }) =>
+      section(`${severity.toUpperCase()} ${code}`, [sentence, `Mend: ${session.aimed(mend)}`]),
+    );
+    return {
+      json: { findings },
+      lines: told.length > 0 ? paragraphs(...told) : ['Found nothing wrong.'],
+      exit: findings.some(({ severity }) => severity === 'critical') ? 'critical' : 'done',
+    };
+  },
+};
+
+export const dashboard: Command = {
+  summary: 'Serve the dashboard on 127.0.0.1',
+  forms: [['', 'print its address, which holds a token, and serve it until Ctrl-C']],
+  flags: ['port'],
+  async run({ flags, session, interruption }) {
+    const port = flags.read('port', accept.integer(0, 65_535));
+    const served = await serveDashboard(await session.app(), { port, actor: await session.actor() });
+    const interrupted = once(interruption(), 'abort');
+    return {
+      json: { url: served.url },
+      lines: [served.url],
+      hints: ['Whoever opens this address on this machine acts in your name. Ctrl-C stops it.'],
+      afterwards: () => interrupted.then(() => served.close()),
+    };
+  },
+};

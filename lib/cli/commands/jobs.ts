@@ -1,0 +1,147 @@
+/** `jobs` and `explain`: many jobs in a table, and all that is known of one. */
+import { type INestApplicationContext } from '@nestjs/common';
+import { counted, nearest, showValue } from '../../errors/wording.js';
+import { isUuid } from '../../input/values.js';
+import { type JobFilter } from '../../jobs/job-filter.js';
+import { Operator } from '../../operator/operator.js';
+import { type JobInfo } from '../../scheduler/job-finder.js';
+import { RatchetBuckets } from '../../scheduler/ratchet-buckets.js';
+import { type Answer, type Call, type Command } from '../command.js';
+import { FILTER_FLAGS } from '../flags.js';
+import { facts, headline, jsonCell, nextPage, paragraphs, section, table } from '../text.js';
+
+export const jobs: Command = {
+  summary: 'List jobs, or the errors of the dead letter',
+  forms: [
+    ['[FILTER]', 'jobs, newest first'],
+    ['--errors', 'failed jobs, grouped by error'],
+  ],
+  flags: [...FILTER_FLAGS, 'errors', 'limit', 'cursor'],
+  run: (call) => (call.flags.has('errors') ? listErrors(call) : listJobs(call)),
+};
+
+async function listJobs({ flags, session }: Call): Promise<Answer> {
+  const filter = flags.filter([]);
+  const options = { limit: flags.limit, cursor: flags.text('cursor') };
+  const app = await session.app();
+  const operator = app.get(Operator);
+  let page = await operator.jobs(filter, options);
+  // Each search is bounded. A person who asks for a rare job wants it found, not an empty page.
+  while (page.jobs.length === 0 && page.cursor)
+    page = await operator.jobs(filter, { ...options, cursor: page.cursor });
+  const found = flags.has('config') ? await operator.inFull(page.jobs) : page.jobs;
+  return {
+    json: { jobs: found, cursor: page.cursor },
+    lines: found.length > 0 ? jobTable(found) : ['No jobs.'],
+    hints: [...(await laneHints(app, filter)), ...nextPage(page.cursor)],
+  };
+}
+
+async function listErrors({ flags, session, misused }: Call): Promise<Answer> {
+  if (flags.hasFilter || flags.has('cursor') || flags.has('limit'))
+    misused('--errors takes no filter, and has no pages.');
+  const dead = await (await session.app()).get(Operator).deadLetter();
+  const [largest] = dead.groups;
+  return {
+    json: dead,
+    lines: paragraphs(
+      table(dead.groups, {
+        group: (group) => group.errorGroup,
+        jobs: (group) => group.count,
+        name: (group) => group.name,
+        last: (group) => group.lastAt,
+        example: (group) => group.exampleId,
+        error: (group) => headline(group.error),
+      }),
+      [deadLetterLine(dead)],
+    ),
+    hints: largest && [
+      `To run a group again: ${session.suggest('redrive', '--error-group', largest.errorGroup)}`,
+    ],
+  };
+}
+
+export const explain: Command = {
+  summary: 'Say why a job is where it is',
+  forms: [['ID', 'the reason and its mend, then the job, its executions and its log']],
+  maxWords: 1,
+  async run({ words: [id], session, misused }) {
+    if (!isUuid(id))
+      return misused(id === undefined ? 'Name a job by its id.' : `${showValue(id)} is no id of a job.`);
+    const { explanation, job, executions, logs } = await (await session.app()).get(Operator).job(id);
+    const attempts = table(executions, {
+      '#': (one) => one.number,
+      outcome: (one) => one.outcome,
+      node: (one) => one.node,
+      began: (one) => one.beganAt,
+      ended: (one) => one.endedAt,
+      error: (one) => headline(one.error),
+    });
+    const log = table(logs, {
+      '#': (line) => line.execution,
+      at: (line) => line.at,
+      level: (line) => line.level,
+      message: (line) => line.message,
+    });
+    return {
+      json: { ...explanation, job, executions, logs },
+      lines: paragraphs(
+        [explanation.sentence, ...(explanation.mend ? [session.aimed(explanation.mend)] : [])],
+        section('Job', job && jobFacts(job)),
+        section('Error', job?.error?.split(/\r?\n/)),
+        section('Executions', attempts),
+        section('Log', log),
+      ),
+      exit: job ? 'done' : 'refused',
+    };
+  },
+};
+
+function jobFacts(job: JobInfo): string[] {
+  return facts({
+    name: job.name,
+    status: job.status,
+    lane: job.lane,
+    priority: job.priority,
+    created: job.createdAt,
+    due: job.scheduledAt,
+    ended: job.endedAt,
+    'business key': job.businessKey,
+    tags: job.tags.join(', ') || undefined,
+    parent: job.parentId,
+    payload: jsonCell(job.payload),
+    metadata: jsonCell(job.metadata),
+    progress: jsonCell(job.progress),
+    result: jsonCell(job.result),
+  });
+}
+
+export function jobTable(listed: readonly JobInfo[]): string[] {
+  return table(listed, {
+    id: (job) => job.id,
+    name: (job) => job.name,
+    status: (job) => job.status,
+    lane: (job) => job.lane,
+    priority: (job) => job.priority,
+    runs: (job) => job.executions,
+    due: (job) => job.scheduledAt,
+    payload: (job) => headline(jsonCell(job.payload)),
+    error: (job) => headline(job.error),
+  });
+}
+
+export function deadLetterLine({ total, estimated }: { total: number; estimated: boolean }): string {
+  return `The dead letter holds ${estimated ? 'about ' : ''}${counted(total, 'job')}.`;
+}
+
+/** Only hints: a lane that is gone may still have finished jobs. */
+export async function laneHints(app: INestApplicationContext, { lane }: JobFilter): Promise<string[]> {
+  if (lane === undefined) return [];
+  const known = (await app.get(RatchetBuckets).lanes()).map(({ name }) => name);
+  return [lane].flat().flatMap((name) => {
+    const near = known.includes(name) ? undefined : nearest(name, known);
+    return near
+      ? `Lane ${showValue(name)} has no node and no live job. Did you mean ${showValue(near)}?`
+      : [];
+  });
+}

@@ -1,0 +1,62 @@
+/** The exit codes, and what a person and a script are told of whatever was thrown. */
+import { InvalidActionError, InvalidJobFilterError } from '../errors/control-errors.js';
+import { describeError, errorText } from '../errors/describe-error.js';
+import { RatchetError } from '../errors/ratchet-error.js';
+import { wrongValue } from '../errors/wording.js';
+import { redactSecrets } from '../logging/redact-secrets.js';
+import { StoreError } from '../store/store-fault.js';
+import { kebab } from './text.js';
+
+export const EXIT = {
+  done: 0,
+  /** Of `status` alone. */
+  behind: 1,
+  usage: 2,
+  database: 3,
+  refused: 4,
+  unconfirmed: 5,
+  critical: 6,
+  crash: 70,
+  interrupted: 130,
+} as const;
+
+export type Exit = keyof typeof EXIT;
+
+/** Ends a command with words of the command line's own. It never reaches an app. */
+export class Failure extends Error {
+  readonly lines: readonly string[];
+
+  constructor(
+    readonly exit: Exit,
+    ...lines: readonly string[]
+  ) {
+    const shown = lines.map((line) => redactSecrets(line));
+    super(shown.join('\n'));
+    this.lines = shown;
+  }
+}
+
+/** What to add to the server's own words, by SQLSTATE. */
+const REFUSALS = new Map([
+  [
+    '42501',
+    'This database role may not do that. To read, it needs USAGE on the schema and SELECT on its tables; to act, also INSERT, UPDATE and DELETE.',
+  ],
+  ['25006', 'This connection is read-only. To act, connect to the primary with a role that may write.'],
+]);
+
+export function failureOf(error: unknown): Failure {
+  if (error instanceof Failure) return error;
+  if (error instanceof InvalidJobFilterError || error instanceof InvalidActionError) {
+    const name = kebab(error.path.replace(/^options\.|\[\d+\]/g, ''));
+    return new Failure('usage', `${name}: ${wrongValue(error.value, error.allowed)}`);
+  }
+  if (!(error instanceof RatchetError)) return new Failure('crash', ...errorText(error).split('\n'));
+  const refusal = error instanceof StoreError && REFUSALS.get(error.sourceCode ?? '');
+  if (refusal)
+    return new Failure('database', refusal, `PostgreSQL said: ${describeError(error.cause).message}`);
+  if (error.code === 'BULK_INTERRUPTED')
+    return new Failure('database', error.message, ...failureOf(error.cause).lines);
+  if (/^(STORE|SCHEMA|DATABASE)_/.test(error.code)) return new Failure('database', error.message);
+  return new Failure(error.code.startsWith('INVALID_') ? 'usage' : 'refused', error.message);
+}

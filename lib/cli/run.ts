@@ -1,0 +1,150 @@
+/** From the words of a command line to its output and exit code: the list of commands, their help, and the one place that prints. */
+import { Logger } from '@nestjs/common';
+import { describeError } from '../errors/describe-error.js';
+import { showValue } from '../errors/wording.js';
+import { redactSecrets } from '../logging/redact-secrets.js';
+import { PACKAGE_VERSION } from '../module/boot-checks.js';
+import { type Answer, type Command } from './command.js';
+import { cancel, drain, pause, redrive, resume } from './commands/actions.js';
+import { dashboard, diagnose, status } from './commands/cluster.js';
+import { explain, jobs } from './commands/jobs.js';
+import { migrate, sql } from './commands/migrations.js';
+import { schedules } from './commands/schedules.js';
+import { EXIT, Failure, failureOf } from './failure.js';
+import { Arguments, COMMON_FLAGS, FILTER_FLAGS, type FlagName, FLAGS, spelled } from './flags.js';
+import { PROGRAM, Session } from './session.js';
+import { aligned, noSuch, paragraphs, safeJson, safeLines, section } from './text.js';
+
+/** What is needed of the process. */
+export interface Terminal {
+  readonly env: NodeJS.ProcessEnv;
+  readonly out: (text: string) => void;
+  readonly err: (text: string) => void;
+  readonly interruption: () => AbortSignal;
+}
+
+export const COMMANDS: ReadonlyMap<string, Command> = new Map(
+  Object.entries({
+    status,
+    diagnose,
+    jobs,
+    explain,
+    schedules,
+    dashboard,
+    cancel,
+    redrive,
+    pause,
+    resume,
+    drain,
+    migrate,
+    sql,
+  }),
+);
+
+/** @returns the exit code. */
+export async function run(argv: readonly string[], terminal: Terminal): Promise<number> {
+  const { env, out, err } = terminal;
+  const flags = new Arguments(argv);
+  const session = new Session(flags, env);
+  const warn = (line: unknown): void =>
+    err(safeLines([`Warning: ${redactSecrets(describeError(line).message)}`]));
+  Logger.overrideLogger({ log: () => undefined, warn, error: warn });
+  try {
+    const { json, lines, hints = [], exit = 'done', afterwards } = await answer(flags, session, terminal);
+    out(flags.has('json') ? safeJson(json) : safeLines(lines));
+    err(safeLines(hints));
+    await afterwards?.();
+    return EXIT[exit];
+  } catch (error) {
+    const { exit, message, lines } = failureOf(error);
+    if (flags.has('json')) out(safeJson({ error: { kind: exit, message } }));
+    err(safeLines(lines));
+    return EXIT[exit];
+  } finally {
+    await session.close();
+  }
+}
+
+function answer(flags: Arguments, session: Session, { interruption }: Terminal): Answer | Promise<Answer> {
+  if (flags.hasStrayUrl())
+    throw new Failure('usage', 'Give the URL of the database after --url, or in DATABASE_URL.');
+  const isHelp = flags.words[0]?.toLowerCase() === 'help';
+  const [typed, ...words] = flags.words.slice(isHelp ? 1 : 0);
+  const wantsHelp = isHelp || flags.has('help');
+  if (typed === undefined) {
+    if (wantsHelp) return helpAnswer(overview());
+    if (flags.has('version')) return { json: { version: PACKAGE_VERSION }, lines: [PACKAGE_VERSION] };
+    throw new Failure(
+      'usage',
+      flags.mistake([...COMMON_FLAGS, 'version']) ?? 'Name a command.',
+      '',
+      ...overview(),
+    );
+  }
+  const name = typed.toLowerCase();
+  const command = COMMANDS.get(name);
+  if (!command)
+    throw new Failure('usage', noSuch('command', typed, [...COMMANDS.keys()]), `See: ${PROGRAM} --help`);
+  if (wantsHelp) return helpAnswer(helpOf(name, command));
+  const misused = (mistake: string): never => {
+    throw new Failure(
+      'usage',
+      ...paragraphs([mistake], usageOf(name, command), [`See: ${PROGRAM} ${name} --help`]),
+    );
+  };
+  const mistake = flags.mistake([...(command.flags ?? []), ...COMMON_FLAGS]);
+  if (mistake) misused(mistake);
+  const surplus = words[command.maxWords ?? 0];
+  if (surplus !== undefined) misused(`${showValue(surplus)} is one word too many.`);
+  return command.run({ words, flags, session, misused, interruption });
+}
+
+function helpAnswer(lines: readonly string[]): Answer {
+  return { json: { help: lines.join('\n') }, lines };
+}
+
+function overview(): string[] {
+  return paragraphs(
+    [`Usage: ${PROGRAM} COMMAND [FLAGS]`],
+    section('Commands', aligned([...COMMANDS].map(([name, { summary }]) => [name, summary]))),
+    flagsHelp('Flags', [...COMMON_FLAGS, 'version']),
+    section(
+      'Exit codes',
+      aligned([
+        [EXIT.done, 'done'],
+        [EXIT.behind, 'status: the schema is behind, or absent'],
+        [EXIT.usage, 'wrong usage'],
+        [EXIT.database, 'the database cannot be reached, refuses, or lacks migrations'],
+        [EXIT.refused, 'no such job, lane, node or schedule, or its state forbids the action'],
+        [EXIT.unconfirmed, 'only a preview: --yes is missing'],
+        [EXIT.critical, 'diagnose: a finding is critical'],
+        [EXIT.crash, 'a crash'],
+        [EXIT.interrupted, 'interrupted'],
+      ]),
+    ),
+    [`More: ${PROGRAM} COMMAND --help`],
+  );
+}
+
+function helpOf(name: string, command: Command): string[] {
+  const { summary, flags = [] } = command;
+  const isFilter = (flag: FlagName): boolean => FILTER_FLAGS.includes(flag);
+  return paragraphs(
+    [summary],
+    usageOf(name, command),
+    flagsHelp('FILTER (all must hold; a LIST is separated by commas)', flags.filter(isFilter)),
+    flagsHelp('Flags', [...flags.filter((flag) => !isFilter(flag)), ...COMMON_FLAGS]),
+  );
+}
+
+function usageOf(name: string, { forms }: Command): string[] {
+  return section('Usage', aligned(forms.map(([words, meaning]) => [`${PROGRAM} ${name} ${words}`, meaning])));
+}
+
+function flagsHelp(title: string, names: readonly FlagName[]): string[] {
+  const rows = names.map((name) => {
+    const { short, value = '', help } = FLAGS[name];
+    return [`${spelled(name)}${short ? `, -${short}` : ''} ${value}`, help];
+  });
+  return section(title, aligned(rows));
+}

@@ -1,0 +1,26 @@
+/** The first question of the command line, which needs no schema and no grant: who is connected to what? */
+import { toStoreError } from './connections/classify-fault.js';
+import { type SqlClient } from './sql.js';
+
+export interface Login {
+  readonly role: string;
+  readonly database: string;
+  /** Some of those that hold Ratchet's tables, for whoever has named the wrong one. */
+  readonly schemas: readonly string[];
+}
+
+const SELECT_LOGIN = `
+  select json_build_object('role', session_user, 'database', current_database(), 'schemas', array(
+           select n.nspname from pg_class c
+             join pg_namespace n on n.oid = c.relnamespace
+             join pg_attribute a on a.attrelid = c.oid and a.attname = 'claim_seq'
+            where c.relname = 'job' order by 1 limit 5))::text as login`;
+
+export async function loginOf(client: SqlClient): Promise<Login> {
+  try {
+    const [row] = await client.query({ text: SELECT_LOGIN });
+    return JSON.parse(row?.['login'] as string) as Login;
+  } catch (error) {
+    throw toStoreError(error);
+  }
+}
