@@ -37,6 +37,7 @@ export interface OperatorParts extends Services {
 /** All that is known of a job. Of an unknown id there is only the explanation. */
 export interface JobDetails {
   readonly job: JobInfo | undefined;
+  /** The last 100. */
   readonly executions: readonly ExecutionView[];
   readonly logs: readonly JobLogLine[];
   readonly explanation: Explanation;
@@ -49,6 +50,7 @@ export interface ScheduleDetails {
 }
 
 const ACTOR_BYTES = 200;
+const MOST_EXECUTIONS = 100;
 
 export class Operator {
   readonly #logger = loggerOf('RatchetOperator');
@@ -91,7 +93,7 @@ export class Operator {
     const { scheduler } = this.#parts;
     const [job, explanation] = await Promise.all([scheduler.get(id), scheduler.explain(id)]);
     const [executions, logs] = job
-      ? await Promise.all([scheduler.executions(id), scheduler.logs(id)])
+      ? await Promise.all([scheduler.executions(id, { last: MOST_EXECUTIONS }), scheduler.logs(id)])
       : [[], []];
     return this.#redaction.of({ job, executions, logs, explanation }, job?.name);
   }

@@ -244,8 +244,8 @@ export class PostgresJobStore extends JobStore {
     return getJob(this.session, id);
   }
 
-  override executions(id: string): Promise<readonly ExecutionView[]> {
-    return executionsOf(this.session, id);
+  override executions(id: string, last?: number): Promise<readonly ExecutionView[]> {
+    return executionsOf(this.session, id, last);
   }
 
   override cancel(id: string): Promise<Canceled> {

@@ -145,6 +145,12 @@ export function readPage(call: string, options: unknown): PageRequest {
   });
 }
 
+/** @throws InvalidJobFilterError */
+export function readLast(call: string, options: unknown): number | undefined {
+  const rules = { last: accept.integer(1, MAX_LIMIT) };
+  return readArgument(call, 'options', options, (input) => input.orEmpty().fields(rules).last);
+}
+
 interface BulkSettings {
   readonly preview: boolean;
   readonly signal: AbortSignal | undefined;

@@ -31,7 +31,7 @@ import { type ExecutionView, type JobLogLine, type JobStore, type NewJob } from 
 import { MissingReasonStore } from '../store/missing-stores.js';
 import { type ReasonStore } from '../store/reason-store.js';
 import { type LogKeeper } from '../worker/execution/log-keeper.js';
-import { handleTarget, isOne, readJobId, readWhen } from './job-arguments.js';
+import { handleTarget, isOne, readJobId, readLast, readWhen } from './job-arguments.js';
 import { JobControl, type JobControlParts } from './job-control.js';
 import { JobFinder, type JobFinderStore, type JobInfo, jobInfo, type JobPage } from './job-finder.js';
 import { bufferedHandles, handleOf, handlesOf, handleTo } from './job-handle.js';
@@ -214,13 +214,19 @@ export class JobScheduler {
   /**
    * The job's executions, oldest first; none when nobody knows the job.
    *
+   * @param options - `last`: only so many of the newest, 1 to 1000.
    * @throws InvalidJobIdError when it is no UUID.
    *
    * @example
    * for (const { number, outcome, error } of await scheduler.executions(id)) console.log(number, outcome, error);
    */
-  async executions(id: string): Promise<readonly ExecutionView[]> {
-    return await this.#parts.store.executions(readJobId('executions', id));
+  async executions(
+    id: string,
+    options?: { readonly last?: number | undefined },
+  ): Promise<readonly ExecutionView[]> {
+    const last = readLast('executions', options);
+    const executions = await this.#parts.store.executions(readJobId('executions', id), last);
+    return last === undefined ? executions : executions.slice(-last);
   }
 
   /**

@@ -175,7 +175,8 @@ export abstract class JobStore {
    */
   abstract recordLate(late: LateOutcome): Promise<boolean>;
   abstract get(id: string): Promise<JobView | undefined>;
-  abstract executions(id: string): Promise<readonly ExecutionView[]>;
+  /** Oldest first. With `last`, those before the last so many may be left out. */
+  abstract executions(id: string, last?: number): Promise<readonly ExecutionView[]>;
   abstract cancel(id: string): Promise<Canceled>;
   abstract redrive(id: string): Promise<Redriven>;
   /** Which session keeps the row of a job locked now, for people. `undefined`: none, or it cannot be told. */

@@ -100,6 +100,14 @@ describe.each([new ListKit(), new DatabaseKit()])('RatchetStatistics with $name'
     });
   });
 
+  it('gives the last executions of a job', async () => {
+    const { scheduler, tester } = await boot();
+    const { id } = await scheduler.enqueue(Charge, { error: 'no' }, { maxRetries: 6 });
+    await tester.drain({ within: '1d' });
+    expect(await scheduler.executions(id, { last: 2 })).toMatchObject([{ number: 6 }, { number: 7 }]);
+    expect(await scheduler.executions(id, { last: 50 })).toHaveLength(7);
+  });
+
   it('refuses bad arguments', async () => {
     const { statistics, scheduler } = await boot();
     await expect(statistics.series({ window: '25h' })).rejects.toThrow(/options.window.*'5m' to '24h'/);

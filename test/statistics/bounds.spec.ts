@@ -1,3 +1,4 @@
+import { randomUUID } from 'node:crypto';
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import { type JobFilter } from '../../lib/jobs/job-filter.js';
 import { type PostgresJobStore } from '../../lib/postgres/postgres-job-store.js';
@@ -117,6 +118,20 @@ describe('statistics of 60 000 live, 60 000 finished and 20 000 failed jobs', ()
         estimated: true,
       });
     });
+  });
+
+  it('reads only the last of 10 000 executions', async () => {
+    const id = randomUUID();
+    await database.query(
+      `insert into ratchet.execution (job_id, claim_seq, number, outcome, ended_at)
+       select $1, n, n, 'snoozed', now() from generate_series(1, 10000) n`,
+      [id],
+    );
+    await database.query('analyze ratchet.execution');
+    const { session } = store;
+    session.read = (make, parameters) =>
+      session.transaction((inside) => session.app(make, parameters, inside));
+    expect((await reading(500, () => store.executions(id, 100))).at(-100)?.number).toBe(9_901);
   });
 
   it.each([3, 50])('loses and repeats no job over partial pages of %d', async (limit) => {

@@ -71,24 +71,32 @@ export async function getJob(session: PostgresSession, id: string): Promise<JobV
   return row && decodeJob(row);
 }
 
+/** `$3` how many of the last are needed, or null for all: a job that snoozes can have any number. */
 const selectExecutions: MakeStatement = (schema) => ({
   text: `
 select to_json(v)::text as row from (
   select job_id, claim_seq::text as claim_seq, number, node, outcome, error, began_at, ended_at, late_outcome, late_error,
          late_at
     from ${schema}.executions where job_id = $1::uuid and (ended_at is null or ended_at >= $2::timestamptz)
+     and claim_seq >= coalesce((select e.claim_seq from ${schema}.execution e
+                                 where $3::int is not null and e.job_id = $1::uuid and e.ended_at >= $2::timestamptz
+                                 order by e.claim_seq desc offset $3::int limit 1), 0)
    order by executions.claim_seq, ended_at nulls last
 ) v`,
 });
 
-export async function executionsOf(session: PostgresSession, id: string): Promise<readonly ExecutionView[]> {
+export async function executionsOf(
+  session: PostgresSession,
+  id: string,
+  last?: number,
+): Promise<readonly ExecutionView[]> {
   if (!isUuid(id)) return [];
   return findById(
     id,
     session.offsetMs,
-    async (bound) => (await session.read(selectExecutions, [id, bound])).map(decodeExecution),
+    async (bound) => (await session.read(selectExecutions, [id, bound, last ?? null])).map(decodeExecution),
     // What the bound hides are the oldest ones.
-    ([first]) => first?.number === 1,
+    (found) => found[0]?.number === 1 || found.length >= (last ?? Infinity),
   );
 }
 
