@@ -1,0 +1,180 @@
+/**
+ * `npm run bench:dashboard -- [--live N] [--finished N] [--dead N] [--watch SECONDS] [--viewers N]`: how long each read of the dashboard
+ * takes over HTTP on a full database, and what an open overview costs the database. CPU time is read from /proc, so the server has
+ * to run on this machine, under Linux.
+ *
+ * first: the very first request. cold: the median with no shared answer at hand. warm: the median of repeated requests.
+ */
+import { readFileSync } from 'node:fs';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { parseArgs } from 'node:util';
+import pg from 'pg';
+import { serveDashboard } from '../dist/dashboard/index.js';
+import { RatchetStatistics, RecurringScheduler } from '../dist/index.js';
+import { Noop, startApp } from './app.mjs';
+import { fillDatabase } from './full-database.mjs';
+import { median } from './measures.mjs';
+import { freshDatabase, startServer } from './server.mjs';
+
+const DEFAULTS = { live: 1_000_000, finished: 10_000_000, dead: 1_000_000, watch: 60, viewers: 3 };
+const ROUNDS = 5;
+const MOST_MS = 100;
+const MOST_PERCENT = 1;
+const SCHEDULES = 50;
+/** What the overview polls, and every how many seconds. */
+const OVERVIEW = { 'series?window=15m': 5, lanes: 5, 'dead-letter': 5, findings: 30 };
+
+function readFlags() {
+  const options = Object.fromEntries(Object.keys(DEFAULTS).map((name) => [name, { type: 'string' }]));
+  const flags = { ...DEFAULTS };
+  for (const [name, text] of Object.entries(parseArgs({ options }).values)) {
+    flags[name] = Number(text);
+    if (!Number.isInteger(flags[name]) || flags[name] < 1)
+      throw new Error(`--${name} ${text}: give a whole number above 0`);
+  }
+  return flags;
+}
+
+/** Calls `work` with a client of a dashboard that has no shared answers yet. */
+async function withDashboard(app, work) {
+  app.get(RatchetStatistics).refresh();
+  const { url, close } = await serveDashboard(app);
+  const ask = async (route, body) => {
+    const post = {
+      method: 'POST',
+      headers: { 'content-type': 'application/json' },
+      body: JSON.stringify(body),
+    };
+    const response = await fetch(`${url}api/${route}`, body && post);
+    if (!response.ok) throw new Error(`${route}: ${response.status} ${await response.text()}`);
+    return response.json();
+  };
+  try {
+    await ask('session');
+    return await work(ask);
+  } finally {
+    await close();
+  }
+}
+
+/** A function that tells the milliseconds of CPU that the database's other sessions have used. One that ended keeps its last reading. */
+function cpuMeter(client) {
+  const used = new Map();
+  return async () => {
+    const { rows } = await client.query(`select pid from pg_stat_activity
+      where datname = current_database() and backend_type = 'client backend' and pid <> pg_backend_pid()`);
+    for (const { pid } of rows) {
+      try {
+        if (!readFileSync(`/proc/${pid}/comm`, 'utf8').startsWith('postgres')) continue;
+        used.set(pid, Number.parseInt(readFileSync(`/proc/${pid}/schedstat`, 'utf8')) / 1e6);
+      } catch {
+        // It has just ended, or runs on another machine.
+      }
+    }
+    return used.size === 0 ? NaN : [...used.values()].reduce((sum, ms) => sum + ms);
+  };
+}
+
+/** Routes, some with a body. Lazy, so that what it looks up for later ones does not warm up the earlier. */
+async function* reads(app) {
+  yield* [
+    ...Object.keys(OVERVIEW),
+    'series?window=24h&lane=mail',
+    'nodes',
+    'schedules',
+    'occurrences?id=bench-0',
+    'actions',
+  ].map((route) => [route]);
+  const statistics = app.get(RatchetStatistics);
+  const [{ errorGroup }] = (await statistics.deadLetter()).groups;
+  const filters = [
+    '',
+    ...['pending', 'running', 'paused', 'succeeded', 'canceled', 'failed'].map(
+      (status) => `status=${status}`,
+    ),
+    'status=pending&lane=reports',
+    'lane=mail',
+    'tag=nobody',
+    'businessKey=nobody',
+    `createdUntil=${new Date(Date.now() - 3 * 86_400_000).toISOString()}`,
+    `errorGroup=${errorGroup}`,
+  ];
+  for (const filter of filters) yield* [[`jobs?${filter}`], [`count?${filter}`]];
+  for (const status of ['pending', 'succeeded', 'failed'])
+    yield [`job?id=${(await statistics.search({ status })).jobs.at(-1).id}`];
+  yield ['preview', { kind: 'cancel', filter: { lane: 'mail' } }];
+  yield ['preview', { kind: 'redrive', filter: { errorGroup } }];
+  yield ['preview', { kind: 'pause_lane', lane: 'mail' }];
+}
+
+async function timeRead(app, cpuMs, route, body) {
+  const timed = async (ask) => {
+    const cpuBefore = await cpuMs();
+    const began = performance.now();
+    await ask(route, body);
+    return { ms: performance.now() - began, cpu: (await cpuMs()) - cpuBefore };
+  };
+  const rounds = [];
+  while (rounds.length < ROUNDS)
+    rounds.push(
+      await withDashboard(app, async (ask) => ({ cold: await timed(ask), warm: await timed(ask) })),
+    );
+  const middle = (of) => Math.round(median(rounds.map(of)));
+  return {
+    'first ms': Math.round(rounds[0].cold.ms),
+    'cold ms': middle(({ cold }) => cold.ms),
+    'warm ms': middle(({ warm }) => warm.ms),
+    'database CPU ms, cold': middle(({ cold }) => cold.cpu),
+  };
+}
+
+/** The percentage of a core, from the opening of the page on. Viewers poll a second apart. */
+async function watchOverview(ask, cpuMs, { watch, viewers }) {
+  const cpuBefore = await cpuMs();
+  const began = performance.now();
+  for (let second = 0; second < watch; second += 1) {
+    for (let viewer = 0; viewer < viewers; viewer += 1) {
+      const due = Object.keys(OVERVIEW).filter((route) => (second - viewer) % OVERVIEW[route] === 0);
+      await Promise.all(due.map((route) => ask(route)));
+    }
+    await cpuMs();
+    await sleep(Math.max(0, began + (second + 1) * 1_000 - performance.now()));
+  }
+  return (100 * ((await cpuMs()) - cpuBefore)) / (performance.now() - began);
+}
+
+const flags = readFlags();
+const server = await startServer();
+let node, client;
+try {
+  const { url, version } = await freshDatabase(server.url, 'bench_dashboard');
+  node = await startApp(url, { worker: false });
+  const began = performance.now();
+  await fillDatabase(url, flags);
+  for (let n = 0; n < SCHEDULES; n += 1)
+    await node.app
+      .get(RecurringScheduler)
+      .create({ id: `bench-${n}`, expression: '@daily', job: Noop, payload: {} });
+  console.log(
+    `PostgreSQL ${version}, filled in ${Math.round((performance.now() - began) / 1_000)} s:`,
+    flags,
+  );
+  client = new pg.Client({ connectionString: url });
+  await client.connect();
+  const cpuMs = cpuMeter(client);
+  const table = {};
+  for await (const [route, body] of reads(node.app))
+    table[body ? `${route} ${body.kind}` : route] = await timeRead(node.app, cpuMs, route, body);
+  console.table(table);
+  const slowest = Math.max(...Object.values(table).map((row) => row['cold ms']));
+  const percent = await withDashboard(node.app, (ask) => watchOverview(ask, cpuMs, flags));
+  console.log(`The slowest cold read took ${slowest} ms (target: ${MOST_MS}).`);
+  console.log(
+    `Watching cost the database ${percent.toFixed(2)} % of a core (target: under ${MOST_PERCENT}).`,
+  );
+  if (slowest > MOST_MS || percent >= MOST_PERCENT) process.exitCode = 1;
+} finally {
+  await client?.end();
+  await node?.close();
+  await server.stop();
+}
