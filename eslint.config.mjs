@@ -17,7 +17,7 @@ const layers = [
   ['statistics'],
   ['operator'],
   ['module', 'dashboard'],
-  ['testing', 'health', 'class-validator'],
+  ['testing', 'health', 'metrics', 'class-validator'],
   ['cli'],
 ];
 

@@ -6,8 +6,8 @@ import { defineJob, Job, JobScheduler, RatchetModule } from '../dist/index.js';
 
 export const Noop = defineJob('bench.noop');
 
-/** Starts an app; `onRun(payload, context)` is called by each execution, which ends with what it returns. */
-export async function startApp(url, options, onRun = () => {}) {
+/** Starts an app, with the modules `beside`; `onRun(payload, context)` is called by each execution, which ends with what it returns. */
+export async function startApp(url, { beside = [], ...options } = {}, onRun = () => {}) {
   class Handlers {
     async run(payload, context) {
       await onRun(payload, context);
@@ -15,7 +15,10 @@ export async function startApp(url, options, onRun = () => {}) {
   }
   Job(Noop)(Handlers.prototype, 'run', Object.getOwnPropertyDescriptor(Handlers.prototype, 'run'));
   class App {}
-  Module({ imports: [RatchetModule.forRoot({ connection: url, ...options })], providers: [Handlers] })(App);
+  Module({
+    imports: [RatchetModule.forRoot({ connection: url, ...options }), ...beside],
+    providers: [Handlers],
+  })(App);
   const app = await NestFactory.createApplicationContext(App, { logger: ['error', 'warn'] });
   return { app, scheduler: app.get(JobScheduler), close: () => app.close() };
 }

@@ -206,6 +206,15 @@ async function brokers() {
   );
 }
 
+async function metrics() {
+  for (const [absent, expected] of [
+    ['prom-client', 'METRICS_PACKAGE_MISSING prom-client, boots'],
+    ['@opentelemetry/api', 'boots, METRICS_PACKAGE_MISSING @opentelemetry/api'],
+  ]) {
+    checks.equal(`metrics: without ${absent}`, await node('metrics-without.mjs', absent), expected);
+  }
+}
+
 /** Starts the worker, waits until its job has begun, and ends it. Says how it ended and which job that was. */
 async function killed(dataDir, slowMs, kill) {
   const child = fork(join(home, 'run.mjs'), [dataDir, String(slowMs)], { cwd: home, detached: true });
@@ -254,6 +263,7 @@ try {
   await classes();
   await withoutTerminus();
   await brokers();
+  await metrics();
   await signals();
 } finally {
   await rm(data, { recursive: true, force: true });

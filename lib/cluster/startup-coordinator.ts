@@ -55,9 +55,14 @@ const PREFIX = 'startup:';
 const EPOCHS = 2 ** 47;
 
 /**
- * The one over leases. Its owner is the process, not the node: at boot the node has no epoch yet, and with `worker: false` it
+ * The process as the owner of a lease, not the node: at boot the node has no epoch yet, and with `worker: false` it
  * never has one. Epochs of nodes are positive, so a negative one is nobody's, and another one in each process.
  */
+export function processRef(nodeId: string): NodeRef {
+  return { id: nodeId, epoch: String(-randomInt(1, EPOCHS)) };
+}
+
+/** The one over leases. */
 export class LeaseStartupCoordinator extends StartupCoordinator {
   readonly #locks: LockStore;
   readonly #process: NodeRef;
@@ -65,7 +70,7 @@ export class LeaseStartupCoordinator extends StartupCoordinator {
   constructor(locks: LockStore, nodeId: string) {
     super();
     this.#locks = locks;
-    this.#process = { id: nodeId, epoch: String(-randomInt(1, EPOCHS)) };
+    this.#process = processRef(nodeId);
   }
 
   override async tryAcquire(action: string, ttl: Duration): Promise<boolean> {

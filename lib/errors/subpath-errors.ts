@@ -124,6 +124,22 @@ export class InvalidClassSchemaError extends RatchetError {
   }
 }
 
+/** An option of `RatchetMetricsModule` needs a package that is not installed, or would not load. */
+export class MetricsPackageMissingError extends RatchetError {
+  override readonly code = 'METRICS_PACKAGE_MISSING';
+
+  constructor(
+    option: string,
+    readonly packageName: string,
+    cause: unknown,
+  ) {
+    super(
+      `METRICS_PACKAGE_MISSING: RatchetMetricsModule: ${option}: the package ${packageName} is not installed, or would not load; npm install ${packageName}`,
+      { cause },
+    );
+  }
+}
+
 /** `RatchetHealthModule` needs `@nestjs/terminus`, which is not installed, or would not load. */
 export class HealthPackageMissingError extends RatchetError {
   override readonly code = 'HEALTH_PACKAGE_MISSING';

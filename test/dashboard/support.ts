@@ -34,7 +34,7 @@ export async function ask(url: string, headers: OutgoingHttpHeaders = {}, body?:
 }
 
 /** By Node's own loader: its packages `require` ES modules, which jest's cannot before Node 24. */
-function fastifyAdapter(): Fastify.FastifyAdapter {
+export function fastifyAdapter(): Fastify.FastifyAdapter {
   const load = (runInThisContext('process') as NodeJS.Process)
     .getBuiltinModule('module')
     .createRequire(import.meta.url);

@@ -3,6 +3,7 @@ const ratchet = require('nestjs-ratchet');
 const classes = require('nestjs-ratchet/class-validator');
 const embedded = require('nestjs-ratchet/embedded');
 const health = require('nestjs-ratchet/health');
+const metrics = require('nestjs-ratchet/metrics');
 const testing = require('nestjs-ratchet/testing');
 const { version } = require('nestjs-ratchet/package.json');
 
@@ -13,6 +14,7 @@ import('nestjs-ratchet').then((imported) => {
     classes.classSchema,
     embedded.startEmbeddedPostgres,
     health.RatchetHealthModule,
+    metrics.RatchetMetricsModule,
     testing.RatchetTestingModule,
   ].every((entry) => typeof entry === 'function');
   console.log(`${one} ${loaded} ${version}`);

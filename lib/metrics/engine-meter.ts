@@ -1,0 +1,221 @@
+/** Turns what the engine does into the numbers of the instruments, and keeps their labels bounded. */
+import { performance } from 'node:perf_hooks';
+import { showValue } from '../errors/wording.js';
+import { JOB_PRIORITIES, priorityOf, type PriorityRank } from '../jobs/priority.js';
+import { type LineLogger } from '../logging/line-logger.js';
+import { Throttle } from '../logging/throttle.js';
+import { type EngineEvent, type EngineEventMap, type EngineEvents } from '../observability/engine-events.js';
+import { type JobMeter, type MeasuredJob } from '../observability/instrumentation.js';
+import { type RatchetSnapshot } from '../observability/ratchet-monitor.js';
+import { toStoreError } from '../postgres/connections/classify-fault.js';
+import { PostgresJobStore } from '../postgres/postgres-job-store.js';
+import { type JobStore } from '../store/job-store.js';
+import { faultKindOf, type StoreFaultKind } from '../store/store-fault.js';
+import { type Backlog } from './backlog-reporter.js';
+import { makeInstruments } from './instruments.js';
+import { type MetricsSettings } from './metrics-options.js';
+import { type Distribution, type Value } from './series.js';
+
+/** The label of all lanes, or names, beyond the limit. */
+const OTHER = '_other';
+const OUTCOMES = ['succeeded', 'retried', 'failed', 'snoozed', 'released', 'lost'];
+const FAULT_KINDS: StoreFaultKind[] = [
+  'rolled_back',
+  'unknown',
+  'unavailable',
+  'missing_partition',
+  'bad_row',
+  'fatal',
+];
+const STATES = ['due', 'delayed', 'running', 'paused'] as const;
+
+interface LaneSeries {
+  readonly label: string;
+  readonly jobs: Map<string, JobSeries>;
+  /** By rank. */
+  readonly waits: (Distribution | undefined)[];
+}
+
+interface JobSeries {
+  readonly enqueued: Value;
+  readonly started: Value;
+  readonly dead: Value;
+  readonly ended: ReadonlyMap<string, Value>;
+  readonly duration: Distribution;
+}
+
+type Limits = Pick<MetricsSettings, 'maxLanes' | 'maxNames'>;
+
+/** Counters are made at 0 as early as their labels are known: `increase()` does not see the step from nothing to 1. */
+export class EngineMeter implements JobMeter {
+  readonly instruments = makeInstruments();
+  readonly #wakeups = this.instruments.wakeups.of();
+  readonly #lanes = new Map<string, LaneSeries>();
+  readonly #admitted = { maxLanes: 0, maxNames: 0 };
+  readonly #once = new Throttle();
+
+  constructor(
+    private readonly limits: Limits,
+    private readonly logger: LineLogger,
+  ) {}
+
+  /** For as long as the engine lives. */
+  plugInto(events: EngineEvents, store: JobStore): void {
+    events.meter = this;
+    this.#hear(events);
+    this.#watchDatabase(events, store);
+  }
+
+  /** Gives these their series before strangers can use the limits up. */
+  expect(jobs: readonly MeasuredJob[]): void {
+    for (const job of jobs) this.#job(job);
+  }
+
+  enqueued(job: MeasuredJob): void {
+    this.#job(job).enqueued.value += 1;
+  }
+
+  started(job: MeasuredJob & { readonly priority: PriorityRank }, waitedMs: number): void {
+    const lane = this.#lane(job.lane);
+    this.#named(lane, job.name).started.value += 1;
+    (lane.waits[job.priority] ??= this.instruments.wait.of(lane.label, priorityOf(job.priority))).add(
+      waitedMs,
+    );
+  }
+
+  settled(job: MeasuredJob, outcome: string, tookMs?: number): void {
+    const { ended, dead, duration } = this.#job(job);
+    const count = ended.get(outcome);
+    if (count) count.value += 1;
+    if (outcome === 'failed') dead.value += 1;
+    if (tookMs !== undefined) duration.add(tookMs, outcome === 'failed' || outcome === 'retried');
+  }
+
+  woken(): void {
+    this.#wakeups.value += 1;
+  }
+
+  showNode(node: RatchetSnapshot): void {
+    const { running, hung, blocked, slots, heartbeat, grace, lag, coordinator } = this.instruments;
+    for (const gauge of [running, hung, blocked]) {
+      gauge.reset();
+      for (const { lane } of node.lanes) gauge.of(this.#lane(lane).label);
+    }
+    for (const { lane, count } of node.hung ?? []) hung.of(this.#lane(lane).label).value += count;
+    for (const bucket of node.buckets) running.of(this.#lane(bucket.lane).label).value += bucket.running;
+    for (const { lane } of node.blocked ?? []) blocked.of(this.#lane(lane).label).value = 1;
+    slots.set(node.slots);
+    heartbeat.set(seconds(node.heartbeat?.acknowledgedAgeMs));
+    grace.set(seconds(node.heartbeat?.graceMs));
+    lag.set(seconds(node.eventLoop?.worstMs));
+    const { state } = node.coordinator;
+    coordinator.set(node.worker && state !== 'none' ? Number(state === 'connected') : undefined);
+  }
+
+  /** @param streams - undefined where another process reports them. */
+  showBacklog(streams: Backlog | undefined): void {
+    const { backlog, oldest, reporter } = this.instruments;
+    const reports = streams !== undefined;
+    reporter.set(Number(reports));
+    backlog.reset(reports);
+    oldest.reset(reports);
+    if (!reports) return;
+    for (const stream of streams) {
+      const { label } = this.#lane(stream.lane);
+      for (const state of STATES) backlog.of(label, stream.priority, state).value += stream[state];
+      const age = oldest.of(label, stream.priority);
+      age.value = Math.max(age.value, seconds(stream.oldestDueMs) ?? 0);
+    }
+    // An empty lane has no row, and must read 0 also on a process that has just taken over.
+    for (const { label } of this.#lanes.values()) {
+      for (const priority of JOB_PRIORITIES) {
+        oldest.of(label, priority);
+        for (const state of STATES) backlog.of(label, priority, state);
+      }
+    }
+  }
+
+  #hear(events: EngineEvents): void {
+    const { unsaved, crashes, rescued, deadNodes, occurrences } = this.instruments;
+    const count = <E extends EngineEvent>(
+      event: E,
+      series: Value,
+      by: (told: EngineEventMap[E]) => number = () => 1,
+    ) => events.on(event, (told) => (series.value += by(told)));
+    count('unsaved', unsaved.of());
+    count('node_dead', deadNodes.of());
+    count('rescued', crashes.of(), ({ recovered, failed }) => recovered + failed);
+    count('rescued', rescued.of(), ({ recovered, unbegun = 0 }) => recovered + unbegun);
+    count('schedule_fired', occurrences.of('fired'));
+    count('schedule_skipped', occurrences.of('skipped'));
+    count('schedule_missed', occurrences.of('missed'), (missed) => missed.count);
+    events.on('lost', (job) => this.settled(job, 'lost'));
+    events.on('buried', (job) => (this.#job(job).dead.value += 1));
+  }
+
+  #watchDatabase(events: EngineEvents, store: JobStore): void {
+    const { databaseTime, databaseErrors } = this.instruments;
+    for (const kind of FAULT_KINDS) databaseErrors.of(kind);
+    if (!(store instanceof PostgresJobStore)) {
+      // Of another store only what the worker sees is known.
+      events.on('turn', ({ tookMs }) => databaseTime.of('exchange').add(tookMs));
+      events.on('fault', ({ kind }) => (databaseErrors.of(kind).value += 1));
+      return;
+    }
+    store.session.engine.watcher = (use, reply) => {
+      const beganMs = performance.now();
+      const answered = (): void => databaseTime.of(use).add(performance.now() - beganMs);
+      reply.then(answered, (error: unknown) => {
+        answered();
+        databaseErrors.of(faultKindOf(toStoreError(error))).value += 1;
+      });
+    };
+  }
+
+  #job({ name, lane }: MeasuredJob): JobSeries {
+    return this.#named(this.#lane(lane), name);
+  }
+
+  #lane(label: string): LaneSeries {
+    const known = this.#lanes.get(label);
+    if (known) return known;
+    if (!this.#admits('maxLanes', label)) return this.#lane(OTHER);
+    const lane: LaneSeries = { label, jobs: new Map(), waits: [] };
+    this.#lanes.set(label, lane);
+    return lane;
+  }
+
+  #named(lane: LaneSeries, name: string): JobSeries {
+    return (
+      lane.jobs.get(name) ??
+      (this.#admits('maxNames', name) ? this.#add(lane, name) : this.#named(lane, OTHER))
+    );
+  }
+
+  #add({ label, jobs }: LaneSeries, name: string): JobSeries {
+    const { enqueued, started, dead, ended, duration } = this.instruments;
+    const series = {
+      enqueued: enqueued.of(name, label),
+      started: started.of(name, label),
+      dead: dead.of(name, label),
+      ended: new Map(OUTCOMES.map((outcome) => [outcome, ended.of(name, label, outcome)])),
+      duration: duration.of(name, label),
+    };
+    jobs.set(name, series);
+    return series;
+  }
+
+  #admits(limit: keyof Limits, label: string): boolean {
+    if (label === OTHER || this.#admitted[limit]++ < this.limits[limit]) return true;
+    if (this.#once.allows(limit)) {
+      this.logger.warn(
+        `${showValue(label)} and further ones are counted as "${OTHER}": ${limit} is ${this.limits[limit]}; raise it, or keep ids out of names and lanes (said once)`,
+      );
+    }
+    return false;
+  }
+}
+
+function seconds(ms: number | undefined): number | undefined {
+  return ms === undefined ? undefined : ms / 1_000;
+}

@@ -1,0 +1,138 @@
+/** The one table of what is measured. Prometheus and OpenTelemetry both take names, labels and buckets from here. */
+import { Counter, Gauge, Histogram } from './series.js';
+
+const JOB_SECONDS = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60, 300, 900, 3_600];
+const DATABASE_SECONDS = [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 10];
+/** Not `job`, which is Prometheus's own label. */
+const OF_JOB = ['name', 'lane'];
+const OF_STREAM = ['lane', 'priority'];
+
+export type Instruments = ReturnType<typeof makeInstruments>;
+
+export function makeInstruments() {
+  return {
+    enqueued: new Counter({
+      name: 'ratchet.jobs.enqueued',
+      help: 'Jobs that this process enqueued and committed.',
+      labels: OF_JOB,
+      messaging: { name: 'messaging.client.sent.messages', operation: 'send' },
+    }),
+    unsaved: new Counter({ name: 'ratchet.jobs.unsaved', help: 'Buffered jobs that could not be saved.' }),
+    started: new Counter({
+      name: 'ratchet.executions.started',
+      help: 'Executions that began.',
+      labels: OF_JOB,
+      messaging: { name: 'messaging.client.consumed.messages', operation: 'process' },
+    }),
+    ended: new Counter({
+      name: 'ratchet.executions.ended',
+      help: 'Executions by their recorded outcome.',
+      labels: [...OF_JOB, 'outcome'],
+    }),
+    dead: new Counter({
+      name: 'ratchet.jobs.dead',
+      help: 'Jobs moved to the dead letter, after failures or crashes.',
+      labels: OF_JOB,
+    }),
+    wait: new Histogram(
+      { name: 'ratchet.execution.wait', help: 'Time from due to started.', labels: OF_STREAM },
+      JOB_SECONDS,
+    ),
+    duration: new Histogram(
+      {
+        name: 'ratchet.execution.duration',
+        help: 'Time until a handler ended or timed out.',
+        labels: OF_JOB,
+        messaging: { name: 'messaging.process.duration', operation: 'process' },
+      },
+      JOB_SECONDS,
+    ),
+    occurrences: new Counter({
+      name: 'ratchet.schedule.occurrences',
+      help: 'Occurrences of recurring schedules.',
+      labels: ['outcome'],
+    }),
+
+    backlog: new Gauge({
+      name: 'ratchet.backlog.jobs',
+      help: 'Live jobs in the whole cluster.',
+      labels: [...OF_STREAM, 'state'],
+    }),
+    oldest: new Gauge({
+      name: 'ratchet.backlog.oldest_age',
+      help: 'How long the oldest due job in the cluster has waited.',
+      labels: OF_STREAM,
+      unit: 's',
+    }),
+    reporter: new Gauge({
+      name: 'ratchet.backlog.reporter',
+      help: '1 on the process that reports the backlog.',
+    }),
+
+    running: new Gauge({
+      name: 'ratchet.executions.running',
+      help: 'Handlers that have not returned.',
+      labels: ['lane'],
+    }),
+    hung: new Gauge({
+      name: 'ratchet.executions.hung',
+      help: 'Handlers that go on after a timeout or a cancel.',
+      labels: ['lane'],
+    }),
+    slots: new Gauge({ name: 'ratchet.slots', help: 'How many handlers may run at once.' }),
+    blocked: new Gauge({
+      name: 'ratchet.lane.blocked',
+      help: '1 while hung handlers hold all slots of a lane with due jobs.',
+      labels: ['lane'],
+    }),
+    crashes: new Counter({
+      name: 'ratchet.crashes',
+      help: 'Executions whose node died, counted by the rescuer.',
+    }),
+    rescued: new Counter({
+      name: 'ratchet.jobs.rescued',
+      help: 'Jobs of dead nodes that this node put back to work.',
+    }),
+    deadNodes: new Counter({
+      name: 'ratchet.nodes.declared_dead',
+      help: 'Nodes that this node declared dead.',
+    }),
+    wakeups: new Counter({
+      name: 'ratchet.wakeups',
+      help: 'Wakeups heard, from this process and from others.',
+    }),
+    coordinator: new Gauge({
+      name: 'ratchet.coordinator.connected',
+      help: '1 while wakeups of other nodes arrive.',
+    }),
+    heartbeat: new Gauge({
+      name: 'ratchet.heartbeat.age',
+      help: 'Age of the last acknowledged heartbeat.',
+      unit: 's',
+    }),
+    grace: new Gauge({
+      name: 'ratchet.heartbeat.grace',
+      help: 'The age at which the node counts as dead.',
+      unit: 's',
+    }),
+    lag: new Gauge({
+      name: 'ratchet.event_loop.lag',
+      help: 'The longest stall of the event loop in the last minute.',
+      unit: 's',
+    }),
+
+    databaseTime: new Histogram(
+      {
+        name: 'ratchet.database.duration',
+        help: 'Time until the database answered a request.',
+        labels: ['operation'],
+      },
+      DATABASE_SECONDS,
+    ),
+    databaseErrors: new Counter({
+      name: 'ratchet.database.errors',
+      help: 'Requests to the database that failed.',
+      labels: ['kind'],
+    }),
+  };
+}

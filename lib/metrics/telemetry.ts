@@ -1,0 +1,201 @@
+/** Loads the peers that the options ask for, and joins the engine to them for the life of the app. */
+import {
+  type OnApplicationBootstrap,
+  type OnApplicationShutdown,
+  type OnModuleDestroy,
+  type OnModuleInit,
+} from '@nestjs/common';
+import { HttpAdapterHost, type ModuleRef } from '@nestjs/core';
+import type * as Api from '@opentelemetry/api';
+import { MetricsPackageMissingError } from '../errors/subpath-errors.js';
+import { HandlerRegistry } from '../jobs/handler-registry.js';
+import { loggerOf } from '../logging/line-logger.js';
+import { PACKAGE_VERSION } from '../module/boot-checks.js';
+import { RESOLVED_OPTIONS } from '../module/ports.js';
+import { EngineEvents } from '../observability/engine-events.js';
+import { RatchetMonitor } from '../observability/ratchet-monitor.js';
+import { Redaction } from '../operator/redaction.js';
+import { type ResolvedOptions } from '../options/resolve-options.js';
+import { RatchetStatistics } from '../statistics/ratchet-statistics.js';
+import { JobStore } from '../store/job-store.js';
+import { LockStore } from '../store/lock-store.js';
+import { BacklogReporter } from './backlog-reporter.js';
+import { EngineMeter } from './engine-meter.js';
+import {
+  type MetricsSettings,
+  optionError,
+  type PrometheusRegistry,
+  type PrometheusSettings,
+} from './metrics-options.js';
+import { observe } from './open-telemetry.js';
+import { type MetricsPage, PageRoute, RatchetMetrics } from './page.js';
+import { register } from './prometheus.js';
+import { SpanTracer } from './tracer.js';
+
+const SCOPE = 'nestjs-ratchet';
+const START_THE_SDK = 'start the OpenTelemetry SDK before the app';
+
+interface Peers {
+  readonly registry?: PrometheusRegistry;
+  readonly api?: typeof Api;
+}
+
+/** @throws MetricsPackageMissingError */
+export async function loadPeers({ prometheus, openTelemetry }: MetricsSettings): Promise<Peers> {
+  // Each import stands in its own `try`, where bundlers let a package be absent.
+  let registry = prometheus?.registry;
+  try {
+    if (prometheus) registry ??= new (await import('prom-client')).Registry();
+  } catch (error) {
+    throw new MetricsPackageMissingError('prometheus', 'prom-client', error);
+  }
+  try {
+    return { registry, api: openTelemetry && (await import('@opentelemetry/api')) };
+  } catch (error) {
+    throw new MetricsPackageMissingError('openTelemetry', '@opentelemetry/api', error);
+  }
+}
+
+export class Telemetry
+  extends RatchetMetrics
+  implements OnModuleInit, OnApplicationBootstrap, OnModuleDestroy, OnApplicationShutdown
+{
+  override url: string | undefined = undefined;
+  readonly #logger = loggerOf('RatchetMetrics');
+  readonly #closers: (() => void)[] = [];
+  #meter: EngineMeter | undefined;
+  #reporter: BacklogReporter | undefined;
+  #refreshing: Promise<void> | undefined;
+
+  constructor(
+    private readonly settings: MetricsSettings,
+    private readonly peers: Peers,
+    private readonly modules: ModuleRef,
+  ) {
+    super();
+  }
+
+  override async page(): Promise<MetricsPage> {
+    const { registry } = this.peers;
+    if (!registry)
+      throw optionError(
+        'prometheus',
+        'is not set, so there is no page; give { prometheus: { path: false } }',
+      );
+    return { contentType: registry.contentType, text: await registry.metrics() };
+  }
+
+  /** Not at bootstrap: by then Nest takes no more routes, and hooks of the app may have enqueued. */
+  async onModuleInit(): Promise<void> {
+    const { prometheus, openTelemetry } = this.settings;
+    const { api } = this.peers;
+    const events = this.#part(EngineEvents);
+    if (events.meter ?? events.tracer)
+      throw optionError('forRoot', 'was called twice for this app; give all options to one call');
+    if (api && openTelemetry?.traces) events.tracer = this.#tracer(api, openTelemetry.traces === 'link');
+    if (prometheus ?? openTelemetry?.metrics) this.#measure(events);
+    try {
+      if (prometheus) await this.#serve(prometheus);
+    } catch (error) {
+      // Nest calls no shutdown hook of an app that did not come up.
+      this.onApplicationShutdown();
+      throw error;
+    }
+  }
+
+  onApplicationBootstrap(): void {
+    this.#meter?.expect(
+      this.#part(HandlerRegistry)
+        .all()
+        .map(({ definition }) => definition),
+    );
+  }
+
+  /** While the store is open. */
+  async onModuleDestroy(): Promise<void> {
+    await this.#reporter?.stop();
+  }
+
+  onApplicationShutdown(): void {
+    for (const close of this.#closers.splice(0)) close();
+  }
+
+  #tracer(api: typeof Api, links: boolean): SpanTracer {
+    const probe = api.ROOT_CONTEXT.setValue(Symbol(), true);
+    if (api.context.with(probe, () => api.context.active()) !== probe)
+      this.#logger.warn(
+        `no context manager is registered, so jobs join no trace; ${START_THE_SDK}, or set openTelemetry.traces to false`,
+      );
+    const tracer = api.trace.getTracer(SCOPE, PACKAGE_VERSION);
+    const redaction = new Redaction(this.#part<ResolvedOptions>(RESOLVED_OPTIONS).redact);
+    return new SpanTracer({ api, tracer, links, redaction, logger: this.#logger });
+  }
+
+  #measure(events: EngineEvents): void {
+    const { backlogLeaseMs: leaseMs, openTelemetry } = this.settings;
+    const { registry, api } = this.peers;
+    const logger = this.#logger;
+    const monitor = this.#part(RatchetMonitor);
+    const meter = (this.#meter = new EngineMeter(this.settings, logger));
+    if (leaseMs !== undefined) {
+      const [statistics, locks] = [this.#part(RatchetStatistics), this.#part(LockStore)];
+      this.#reporter = new BacklogReporter({
+        statistics,
+        locks,
+        nodeId: monitor.snapshot().node.id,
+        leaseMs,
+        logger,
+      });
+    }
+    const collection = {
+      instruments: Object.values(meter.instruments),
+      // Each instrument of a collection asks.
+      refresh: () => (this.#refreshing ??= this.#refresh(meter, monitor)),
+    };
+    if (registry) this.#closers.push(register(registry, collection));
+    if (api && openTelemetry?.metrics) {
+      const target = api.metrics.getMeter(SCOPE, PACKAGE_VERSION);
+      if (target !== api.createNoopMeter()) observe(target, collection);
+      else
+        logger.warn(
+          `no MeterProvider is registered, so it gets no metrics; ${START_THE_SDK}, or set openTelemetry.metrics to false`,
+        );
+    }
+    meter.plugInto(events, this.#part(JobStore));
+  }
+
+  async #refresh(meter: EngineMeter, monitor: RatchetMonitor): Promise<void> {
+    const backlog = await this.#reporter?.read();
+    this.#refreshing = undefined;
+    meter.showNode(monitor.snapshot());
+    meter.showBacklog(backlog);
+  }
+
+  async #serve({ path, port, host }: PrometheusSettings): Promise<void> {
+    if (path === false) return;
+    const route = new PageRoute(path, this, this.#logger);
+    if (port !== undefined) {
+      const server = await route.listen(port, host);
+      this.#closers.push(() => server.close());
+      this.url = server.url;
+      this.#logger.log(`metrics are at ${server.url}`);
+      return;
+    }
+    const { httpAdapter }: Partial<HttpAdapterHost> = this.#part(HttpAdapterHost);
+    if (httpAdapter) route.mount(httpAdapter);
+    else this.#logger.warn(`this app has no HTTP server, so ${path} is not served; set prometheus.port`);
+  }
+
+  /** Wherever it is: the engine does not export these, and its module need not be global. */
+  #part<T>(token: symbol | (abstract new (...parameters: never[]) => T)): T {
+    try {
+      return this.modules.get(token, { strict: false });
+    } catch (error) {
+      throw optionError(
+        'forRoot',
+        'there is no engine to measure; import RatchetModule.forRoot() too',
+        error,
+      );
+    }
+  }
+}

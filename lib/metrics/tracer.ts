@@ -1,0 +1,199 @@
+/**
+ * Spans for enqueues and executions, and the context that a job carries from one to the other. A context comes from the caller's
+ * own async context or from the job's own row, never from what is active in a loop. Of a trace that is not sampled only the ids
+ * are passed on, so that what the handler calls stays unsampled: the SDK is not asked for a span.
+ */
+import type * as Api from '@opentelemetry/api';
+import { describeError, errorText } from '../errors/describe-error.js';
+import { type LineLogger } from '../logging/line-logger.js';
+import { Throttle } from '../logging/throttle.js';
+import { type ExecutionTrace, type JobTracer, type TracedJob } from '../observability/instrumentation.js';
+import { type Redaction } from '../operator/redaction.js';
+import { messagingAttributes } from './open-telemetry.js';
+
+/** What a job carries: a W3C `traceparent`; with baggage or trace state also a space, and the propagator's fields as a query. */
+const TRACEPARENT = /^00-[\da-f]{32}-[\da-f]{16}-[\da-f]{2}/;
+const TRACEPARENT_LENGTH = 55;
+/** Baggage comes from whoever sends a request, and is stored with each job of a call. */
+const MOST_FIELD_BYTES = 2_048;
+/** The start of an error as it is stored: `[code] Name: message`. */
+const HEADLINE = /^(?:\[.*?\] )?(?:([\w$]+)(?: \[\w+\])?(?:: |$))?(.*)/m;
+/** Answers of the store that reach the caller as errors. */
+const REFUSALS = new Map<string | undefined, string>([
+  ['held', 'BusinessKeyHeldError: a live job holds the business key'],
+  ['fenced', "ClaimLostError: the parent's claim no longer stands"],
+]);
+
+export interface SpanTracerParts {
+  readonly api: Pick<
+    typeof Api,
+    'context' | 'propagation' | 'trace' | 'ROOT_CONTEXT' | 'SpanKind' | 'SpanStatusCode' | 'INVALID_TRACEID'
+  >;
+  readonly tracer: Api.Tracer;
+  /** Each execution begins a trace of its own. */
+  readonly links: boolean;
+  readonly redaction: Redaction;
+  readonly logger: LineLogger;
+}
+
+export class SpanTracer implements JobTracer {
+  readonly #once = new Throttle();
+
+  constructor(private readonly parts: SpanTracerParts) {}
+
+  enqueue<Made extends TracedJob | readonly TracedJob[], Answer>(
+    making: Promise<Made>,
+    submit: (making: Promise<Made>) => Promise<Answer>,
+  ): Promise<Answer> {
+    const caller = this.parts.api.context.active();
+    const answer: Promise<Answer> = submit(
+      making.then((made) => {
+        const jobs: TracedJob | readonly TracedJob[] = made;
+        this.#guarded(() => this.#send('id' in jobs ? [jobs] : jobs, caller, answer));
+        return made;
+      }),
+    );
+    return answer;
+  }
+
+  execute(job: TracedJob & { readonly executions: number }): ExecutionTrace | undefined {
+    return this.#guarded(() => {
+      const { api, tracer, links } = this.parts;
+      const carried = this.#extract(job.trace);
+      const sender = api.trace.getSpanContext(carried);
+      if (sender && !isSampled(sender) && !links) return this.#traceOf(job, carried, sender.traceId);
+      const attributes = attributesOf('process', job);
+      attributes['messaging.message.id'] = job.id;
+      attributes['ratchet.execution'] = job.executions;
+      const options = {
+        kind: api.SpanKind.CONSUMER,
+        attributes,
+        root: links,
+        links: sender && [{ context: sender }],
+      };
+      const span = tracer.startSpan(`process ${job.name}`, options, carried);
+      const { traceId } = span.spanContext();
+      if (traceId === api.INVALID_TRACEID) return undefined;
+      return this.#traceOf(job, api.trace.setSpan(carried, span), traceId, span);
+    });
+  }
+
+  /** One span for the call, however many jobs it has. It is not made active: their insert may be shared with other callers. */
+  #send(jobs: readonly TracedJob[], caller: Api.Context, answer: Promise<unknown>): void {
+    const { api, tracer } = this.parts;
+    const [first] = jobs;
+    if (!first) return;
+    let span = api.trace.getSpan(caller);
+    if (!span || isSampled(span.spanContext())) {
+      const attributes = attributesOf('send', first);
+      if (jobs.length === 1) attributes['messaging.message.id'] = first.id;
+      else attributes['messaging.batch.message_count'] = jobs.length;
+      if (jobs.some(({ lane }) => lane !== first.lane)) attributes['ratchet.lane'] = undefined;
+      span = tracer.startSpan(`send ${first.name}`, { kind: api.SpanKind.PRODUCER, attributes }, caller);
+      if (span.isRecording()) this.#endWith(answer, first, span);
+    }
+    const trace = this.#inject(caller, span);
+    for (const job of jobs) job.trace = trace;
+  }
+
+  #endWith(answer: Promise<unknown>, job: TracedJob, span: Api.Span): void {
+    answer.then(
+      (answered) => {
+        // The store's answers, which a buffered call does not wait for. That to a key may name a job that was there.
+        const all = [answered].flat() as { readonly id?: string; readonly outcome?: string }[];
+        const { id, outcome } =
+          (all.length === 1 ? all[0] : all.find((one) => REFUSALS.has(one.outcome))) ?? {};
+        this.#end(
+          job,
+          span,
+          { 'messaging.message.id': id, 'ratchet.outcome': outcome },
+          REFUSALS.get(outcome),
+        );
+      },
+      (error: unknown) => this.#end(job, span, {}, errorText(error)),
+    );
+  }
+
+  #traceOf(job: TracedJob, context: Api.Context, traceId: string, span?: Api.Span): ExecutionTrace {
+    return {
+      traceId,
+      run: (work) => this.parts.api.context.with(context, work),
+      end: (outcome, error) => {
+        if (span?.isRecording()) this.#end(job, span, { 'ratchet.outcome': outcome }, error);
+      },
+    };
+  }
+
+  #end(job: TracedJob, span: Api.Span, attributes: Api.Attributes, error?: string): void {
+    const { api, redaction } = this.parts;
+    this.#guarded(() => {
+      span.setAttributes(attributes);
+      if (error !== undefined) {
+        const stack = redaction.of({ error }, job.name).error;
+        const [, name = '_OTHER', message] = HEADLINE.exec(stack) ?? [];
+        span.setAttribute('error.type', name).setStatus({ code: api.SpanStatusCode.ERROR, message });
+        span.recordException({ name, message, stack });
+      }
+      span.end();
+    });
+  }
+
+  #inject(caller: Api.Context, span: Api.Span): string | undefined {
+    const { api, logger } = this.parts;
+    const { traceId, spanId, traceFlags, traceState } = span.spanContext();
+    if (traceId === api.INVALID_TRACEID) return undefined;
+    const traceparent = `00-${traceId}-${spanId}-${traceFlags.toString(16).padStart(2, '0')}`;
+    if (!traceState && !api.propagation.getBaggage(caller)) return traceparent;
+    const fields: Record<string, string> = {};
+    api.propagation.inject(api.trace.setSpan(caller, span), fields);
+    const query = new URLSearchParams(fields).toString();
+    if (query.length <= MOST_FIELD_BYTES) return `${traceparent} ${query}`;
+    if (this.#once.allows('baggage')) {
+      logger.warn(
+        `baggage and trace state of ${query.length} bytes are not carried to the job, only its trace; keep them within ${MOST_FIELD_BYTES} (said once)`,
+      );
+    }
+    return traceparent;
+  }
+
+  #extract(text: string | undefined): Api.Context {
+    const { ROOT_CONTEXT, propagation, trace } = this.parts.api;
+    if (text === undefined || !TRACEPARENT.test(text)) return ROOT_CONTEXT;
+    const query = text.slice(TRACEPARENT_LENGTH + 1);
+    const context = query
+      ? propagation.extract(ROOT_CONTEXT, Object.fromEntries(new URLSearchParams(query)))
+      : ROOT_CONTEXT;
+    return trace.setSpanContext(context, {
+      traceId: text.slice(3, 35),
+      spanId: text.slice(36, 52),
+      traceFlags: Number.parseInt(text.slice(53, 55), 16),
+      traceState: trace.getSpanContext(context)?.traceState,
+      isRemote: true,
+    });
+  }
+
+  /** Samplers, processors and propagators are the app's code. One that throws costs a span, never a job. */
+  #guarded<T>(work: () => T): T | undefined {
+    try {
+      return work();
+    } catch (error) {
+      const { message, stack } = describeError(error);
+      if (this.#once.allows())
+        this.parts.logger.error(
+          `the OpenTelemetry SDK threw, so spans are missing; jobs go on (said once): ${message}`,
+          stack,
+        );
+      return undefined;
+    }
+  }
+}
+
+function isSampled({ traceFlags }: Api.SpanContext): boolean {
+  return (traceFlags & 1) === 1;
+}
+
+function attributesOf(operation: 'send' | 'process', { name, lane }: TracedJob): Api.Attributes {
+  const attributes = messagingAttributes(operation, name, lane);
+  attributes['messaging.operation.type'] = operation;
+  return attributes;
+}

@@ -1,0 +1,111 @@
+# Alert rules for Prometheus. They take all series for those of one cluster: with several, copy the group and select each by a label.
+groups:
+  - name: ratchet
+    rules:
+      - alert: RatchetJobsWaiting
+        expr: max by (lane) (ratchet_backlog_oldest_age_seconds) > 300
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: 'The oldest due job of lane {{ $labels.lane }} has waited {{ $value | humanizeDuration }}.'
+          description: 'Run `npx nestjs-ratchet diagnose`. If it finds nothing, add slots or nodes.'
+
+      - alert: RatchetNoWorker
+        expr: absent(ratchet_slots > 0)
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: 'No worker node is scraped.'
+          description: 'Start a worker, or mend its scrape.'
+
+      - alert: RatchetLaneBlocked
+        expr: ratchet_lane_blocked > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: 'Hung handlers hold all slots of lane {{ $labels.lane }} on {{ $labels.instance }}.'
+          description: 'The log of the node names them. Restart it, and give them a `timeout` that they heed.'
+
+      - alert: RatchetHeartbeatLate
+        expr: ratchet_heartbeat_age_seconds > ratchet_heartbeat_grace_seconds
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: '{{ $labels.instance }} claims nothing: its heartbeats are not acknowledged.'
+          description: 'Check the way from that node to the database.'
+
+      - alert: RatchetJobsUnsaved
+        expr: increase(ratchet_jobs_unsaved_total[15m]) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: '{{ $labels.instance }} lost buffered jobs.'
+          description: 'The log of the process says why. Enqueue the jobs again.'
+
+      - alert: RatchetDeadLetterGrows
+        expr: sum by (name) (increase(ratchet_jobs_dead_total[15m])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: 'Jobs {{ $labels.name }} failed for good.'
+          description: 'Run `npx nestjs-ratchet jobs --errors`, mend the cause, then `redrive`.'
+
+      - alert: RatchetManyFailures
+        expr: sum by (name) (rate(ratchet_executions_ended_total{outcome=~"retried|failed"}[5m])) / sum by (name) (rate(ratchet_executions_ended_total[5m])) > 0.1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $value | humanizePercentage }} of the executions of {{ $labels.name }} fail.'
+          description: 'Run `npx nestjs-ratchet jobs --name NAME`, then `explain` one.'
+
+      - alert: RatchetCrashes
+        expr: sum(increase(ratchet_crashes_total[15m])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: 'A node died while it ran jobs.'
+          description: 'Look for kills for memory, and for a grace period shorter than `drainTimeout`.'
+
+      - alert: RatchetSchedulesMissed
+        expr: sum(increase(ratchet_schedule_occurrences_total{outcome="missed"}[15m])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: 'Occurrences of schedules were missed.'
+          description: 'Run `npx nestjs-ratchet schedules`.'
+
+      - alert: RatchetEventLoopStalls
+        expr: ratchet_event_loop_lag_seconds > 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: 'The event loop of {{ $labels.instance }} stalls.'
+          description: 'Move work that keeps the CPU busy to a worker thread.'
+
+      - alert: RatchetDatabaseErrors
+        expr: sum by (kind) (rate(ratchet_database_errors_total{kind=~"unavailable|unknown|fatal"}[5m])) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: 'Requests to the database keep failing as {{ $labels.kind }}.'
+          description: 'The logs of the nodes name the error and its mend.'
+
+      - alert: RatchetDatabaseSlow
+        expr: histogram_quantile(0.95, sum by (le, operation) (rate(ratchet_database_duration_seconds_bucket{operation=~"claim|record|exchange"}[5m]))) > 0.25
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: 'The database is slow to {{ $labels.operation }} jobs.'
+          description: 'Run `npx nestjs-ratchet diagnose`, which looks for long transactions and a lagging autovacuum.'
+
+      - alert: RatchetWakeupsDown
+        expr: ratchet_coordinator_connected == 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $labels.instance }} finds work only by polling.'
+          description: 'Give Ratchet a direct connection, or another coordinator.'
+
+      - alert: RatchetBacklogUnreported
+        expr: absent(ratchet_backlog_reporter == 1)
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: 'Nobody reports the backlog, so RatchetJobsWaiting cannot fire.'
+          description: 'Check that the database answers, and that some scraped process has a `backlogLease`.'

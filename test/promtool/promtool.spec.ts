@@ -1,0 +1,77 @@
+/** Prometheus's own parser and query engine, on a real scrape. */
+import { spawnSync } from 'node:child_process';
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { ALERTS, dashboardQueries, scrape, valuesOf, workedApp } from '../metrics/scrape.js';
+import { HandlerApps } from '../support/handler-app.js';
+
+const apps = new HandlerApps();
+const folder = mkdtempSync(join(tmpdir(), 'ratchet-promtool-'));
+afterAll(() => rmSync(folder, { recursive: true }));
+
+function complaints(parameters: string[], input?: string): string {
+  const { status, error, stdout, stderr } = spawnSync('promtool', parameters, { input, encoding: 'utf8' });
+  if (error) throw error;
+  return status === 0 ? '' : `${String(status)}: ${stdout}${stderr}`;
+}
+
+/** Plays the series of a page for 20 minutes, each from a start by a step, and expects a number of each query. */
+function play(
+  page: string,
+  course: (series: string, value: number) => [number, number],
+  expected: [string, number][],
+): string {
+  const file = join(folder, 'test.yml');
+  const test = {
+    interval: '1m',
+    input_series: Object.entries(valuesOf(page)).map(([series, value]) => ({
+      series: `ratchet_${series}`,
+      values: `${course(series, value!).join('+')}x20`,
+    })),
+    promql_expr_test: expected.map(([expr, value]) => ({
+      expr,
+      eval_time: '20m',
+      exp_samples: [{ labels: '{}', value }],
+    })),
+  };
+  writeFileSync(file, JSON.stringify({ rule_files: [ALERTS], tests: [test] }));
+  return complaints(['test', 'rules', file]);
+}
+
+describe('promtool', () => {
+  it('has nothing against a scrape and the rules', async () => {
+    const page = await scrape(await workedApp(apps));
+    expect(complaints(['check', 'metrics'], page)).toBe('');
+    expect(complaints(['check', 'metrics'], `${page}broken{ 1\n`)).not.toBe('');
+    expect(complaints(['check', 'rules', '--lint-fatal', ALERTS])).toBe('');
+  });
+
+  it('finds data for each query of the dashboard', async () => {
+    const page = await scrape(await workedApp(apps));
+    const answer = (queries: string[]) =>
+      play(
+        page,
+        () => [1, 1],
+        queries.map((query) => [`group(${query})`, 1]),
+      );
+    expect(answer(dashboardQueries())).toBe('');
+    expect(answer(['ratchet_backlog_jobs{state="waiting"}'])).not.toBe('');
+  });
+
+  it('fires no alert for a healthy node, and each for a sick one', async () => {
+    const page = await scrape(await workedApp(apps));
+    const healthy = (series: string, value: number): [number, number] => [/lag/.test(series) ? 0 : value, 0];
+    expect(play(page, healthy, [['count(ALERTS) or vector(0)', 0]])).toBe('');
+    const sick = (series: string): [number, number] =>
+      /^slots|reporter|connected|grace|le="\d/.test(series) ? [0, 0] : [1_000, 1];
+    const names = readFileSync(ALERTS, 'utf8').match(/(?<=alert: )\w+/g)!;
+    expect(
+      play(
+        page,
+        sick,
+        names.map((name) => [`group(ALERTS{alertname="${name}",alertstate="firing"})`, 1]),
+      ),
+    ).toBe('');
+  });
+});
