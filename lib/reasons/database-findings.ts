@@ -1,5 +1,7 @@
 /** What can be wrong with the schema and the server. */
+import { defined } from '../collections/defined.js';
 import { escapeControls } from '../errors/wording.js';
+import { redactSecrets } from '../logging/redact-secrets.js';
 import { quoteLiteral } from '../postgres/sql.js';
 import { type Pin, type SchemaFacts, type ServerFacts } from '../store/reason-store.js';
 import { type Finding } from './explanation.js';
@@ -44,8 +46,8 @@ export function* serverFindings(facts: ServerFacts): Iterable<Finding> {
     yield {
       code: 'connections_low',
       severity: 'warning',
-      sentence: `${connections.used} of the server's ${connections.max} connections are in use, so new nodes may not start.`,
-      mend: 'Shrink the pools of your apps, or raise `max_connections`.',
+      sentence: `${connections.used} of the ${connections.of}'s ${connections.max} connections are in use, so new nodes may not start.`,
+      mend: `Shrink the pools of your apps, or raise ${connections.of === 'server' ? '`max_connections`' : 'its `connection limit`'}.`,
       data: connections,
     };
   }
@@ -78,7 +80,8 @@ function longTransaction(pin: Pin): Finding {
         ? 'a role with pg_read_all_stats can see its query'
         : `last query: ${firstLine(pin.query.replace(/\s+/g, ' '))}`;
     const sentence = `A transaction of session ${pin.pid} (${quoted(pin.application)}) ${pins} (${query}).`;
-    return { ...finding, sentence, mend: endSession(pin.pid) };
+    const data = defined({ ...pin, query: pin.query && redactSecrets(pin.query) });
+    return { ...finding, sentence, mend: endSession(pin.pid), data };
   }
   const name = escapeControls(quoteLiteral(pin.name));
   const [what, end] =

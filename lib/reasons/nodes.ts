@@ -4,7 +4,6 @@ import { msBetween, span } from './words.js';
 
 /** An event loop that stands still for this long is stalled. */
 export const STALLED_MS = 5_000;
-const SLOW_BOOT_MS = 10_000;
 
 /** Each is a part of the one before. */
 export interface Candidates {
@@ -52,8 +51,8 @@ export function stallOf({ vitals, vitalsAt, heartbeatAt }: NodeFacts): string | 
   if (!vitals || !vitalsAt) return undefined;
   const blockedMs = msBetween(vitalsAt, heartbeatAt);
   if (blockedMs >= STALLED_MS) return `its event loop has been blocked for ${span(blockedMs)}`;
-  const { bootingMs = 0 } = vitals;
-  return bootingMs >= SLOW_BOOT_MS ? `its app has been booting for ${span(bootingMs)}` : undefined;
+  const { bootingMs } = vitals;
+  return bootingMs === undefined ? undefined : `its app has been booting for ${span(bootingMs)}`;
 }
 
 /** Slots of handlers that were aborted and go on. */

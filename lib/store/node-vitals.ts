@@ -16,7 +16,7 @@ export interface NodeVitals {
   readonly lagMs: number;
   /** What fails and is tried again. */
   readonly faults: readonly string[];
-  /** For how long it has waited for its app to boot. */
+  /** For how long it has waited for its app to boot, if that is long. */
   readonly bootingMs?: number | undefined;
   /** Why its coordinator is down. */
   readonly coordinatorFault?: string | undefined;

@@ -100,7 +100,12 @@ export interface ServerFacts {
   /** How far the clock of this process is ahead of the store's, at least. */
   readonly skewMs: number;
   readonly readOnly: boolean;
-  readonly connections: { readonly used: number; readonly max: number };
+  /** The limit that is nearest to being reached. */
+  readonly connections: {
+    readonly of: 'server' | 'database' | 'role';
+    readonly used: number;
+    readonly max: number;
+  };
   /** The oldest that keep dead rows from being removed. */
   readonly pins: readonly Pin[];
   /** Of the live table, if there is one. */

@@ -30,18 +30,48 @@ export class HastyClock extends SystemClock {
   }
 }
 
+/** Asks until the answer is the expected one: nodes tell the database with their heartbeats. */
+export class Asker {
+  scheduler!: JobScheduler;
+
+  async enqueue(
+    name: string,
+    options?: Parameters<JobScheduler['enqueueNamed']>[2],
+    payload = {},
+  ): Promise<string> {
+    return (await this.scheduler.enqueueNamed(name, payload, options)).id;
+  }
+
+  /** Without what other tests on the same server may cause. */
+  async findings(): Promise<Finding[]> {
+    return (await this.scheduler.diagnose()).filter(({ code }) => code !== 'connections_low');
+  }
+
+  explained(id: string, reason: Reason, data: Record<string, unknown> = {}): Promise<Explanation> {
+    return eventually(() => this.scheduler.explain(id), { id, reason, ...data });
+  }
+
+  found(code: FindingCode, fields: Record<string, unknown> = {}): Promise<Finding> {
+    const look = async (): Promise<Finding> => {
+      const all = await this.scheduler.diagnose();
+      return all.find((one) => one.code === code) ?? ({ code: JSON.stringify(all) } as Finding);
+    };
+    return eventually(look, { code, ...fields });
+  }
+}
+
 type Boot = Parameters<HandlerApps['boot']>;
 
 /** Workers, and an app without worker or handlers that asks about them: it shares nothing with them but the database. */
-export class Scene {
+export class Scene extends Asker {
   readonly apps: HandlerApps;
-  scheduler!: JobScheduler;
   buckets!: RatchetBuckets;
   store!: JobStore;
   readonly #hanging: (() => void)[] = [];
   #over = false;
 
   constructor() {
+    super();
     afterEach(() => this.release());
     this.apps = new HandlerApps();
   }
@@ -73,29 +103,8 @@ export class Scene {
     return { clock, ...(await this.apps.boot(handlers, all, more)) };
   }
 
-  async enqueue(name: string, options?: Parameters<JobScheduler['enqueueNamed']>[2]): Promise<string> {
-    return (await this.scheduler.enqueueNamed(name, {}, options)).id;
-  }
-
   sql(text: string, parameters?: unknown[]): Promise<Record<string, unknown>[]> {
     return this.apps.database.query(text, parameters);
-  }
-
-  /** Without what other tests on the same server may cause. */
-  async findings(): Promise<Finding[]> {
-    return (await this.scheduler.diagnose()).filter(({ code }) => code !== 'connections_low');
-  }
-
-  explained(id: string, reason: Reason, data: Record<string, unknown> = {}): Promise<Explanation> {
-    return eventually(() => this.scheduler.explain(id), { id, reason, ...data });
-  }
-
-  found(code: FindingCode, fields: Record<string, unknown> = {}): Promise<Finding> {
-    const look = async (): Promise<Finding> => {
-      const all = await this.scheduler.diagnose();
-      return all.find((one) => one.code === code) ?? ({ code: JSON.stringify(all) } as Finding);
-    };
-    return eventually(look, { code, ...fields });
   }
 }
 

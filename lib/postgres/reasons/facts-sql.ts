@@ -129,10 +129,16 @@ select ${NOW} as now, $2::text as schema,
 export const selectServerFacts: MakeStatement = () => ({
   text: `with ${CLOCK} ${facts(`
 select ${NOW} as now, $2::text as schema, current_setting('transaction_read_only')::boolean as "readOnly",
-       ${one(`select count(*) as used,
-                     current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int as max
-                from pg_stat_activity
-               where coalesce(backend_type = 'client backend', datid is not null and usesysid is not null)`)} as connections,
+       ${one(`
+         select l.* from (
+           select count(*) as total, count(*) filter (where datname = current_database()) as here,
+                  count(*) filter (where usename = session_user) as own
+             from pg_stat_activity where coalesce(backend_type = 'client backend', datid is not null and usesysid is not null)
+         ) a cross join lateral (values
+           ('server', a.total, current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int),
+           ('database', a.here, (select datconnlimit from pg_database where datname = current_database())),
+           ('role', a.own, (select rolconnlimit from pg_roles where rolname = session_user))
+         ) as l ("of", used, max) where l.max > 0 order by l.used::float8 / l.max desc limit 1`)} as connections,
        ${all(`
          select 'session' as kind, null as name, pid, application_name as application, state,
                 case when state is not null then query end as query, ${msSince('xact_start')} as "ageMs",

@@ -14,18 +14,19 @@ const LONG_MS = 1_000;
 const MOST_LONG_JOBS = 200;
 /** A shorter queue at the pool is a burst. */
 const EXHAUSTED_AFTER_MS = 3_000;
+const SLOW_BOOT_MS = 10_000;
 const MOST_FAULT_LENGTH = 1_000;
 
 export class Vitals {
   readonly #beganMs: number;
   #poolFreeMs: number;
-  #news = new Set<string>();
+  #news: string | undefined;
 
   constructor(private readonly node: NodeParts) {
     this.#beganMs = this.#poolFreeMs = node.clock.monotonicMs();
   }
 
-  /** `urgent`: something has begun that should not wait for the next regular beat. */
+  /** `urgent`: a trouble has begun or ended, which should not wait for the next regular beat. */
   take(
     report: NodeReport,
     holders: readonly SlotHolder[],
@@ -35,6 +36,7 @@ export class Vitals {
     const { pool, ...link } = connections?.() ?? {};
     const { state, detail = 'no reason given' } = coordinatorHealth(coordinator);
     const long = holders.filter(({ job, ageMs }) => !job.begun && ageMs >= LONG_MS).slice(0, MOST_LONG_JOBS);
+    const upMs = Math.round(clock.monotonicMs() - this.#beganMs);
     const vitals: NodeVitals = {
       ...link,
       clockMs: clock.now().getTime(),
@@ -46,7 +48,7 @@ export class Vitals {
       blocked: report.blocked ?? [],
       lagMs: report.eventLoop?.worstMs ?? 0,
       faults: report.faults.standing,
-      bootingMs: booting ? Math.round(clock.monotonicMs() - this.#beganMs) : undefined,
+      bootingMs: booting && upMs >= SLOW_BOOT_MS ? upMs : undefined,
       coordinatorFault: state === 'down' ? redactSecrets(detail).slice(0, MOST_FAULT_LENGTH) : undefined,
       exhaustedPool: this.#exhausted(pool),
       diesOnSignal: !settings.shutdownSignals && !appHears('SIGTERM'),
@@ -63,16 +65,26 @@ export class Vitals {
     return nowMs - this.#poolFreeMs >= EXHAUSTED_AFTER_MS ? pool : undefined;
   }
 
-  #hasNews({ runningMs, aborted, hung, blocked, exhaustedPool }: NodeVitals): boolean {
+  #hasNews({
+    runningMs,
+    aborted,
+    hung,
+    blocked,
+    exhaustedPool,
+    bootingMs,
+    diesOnSignal,
+  }: NodeVitals): boolean {
     const known = this.#news;
-    this.#news = new Set([
+    this.#news = [
       ...Object.keys(runningMs),
       ...aborted.map(({ lane, count }) => `aborted ${lane} ${count}`),
       ...hung.map(({ lane, count }) => `hung ${lane} ${count}`),
       ...blocked.map(({ lane }) => `blocked ${lane}`),
       ...(exhaustedPool ? ['pool'] : []),
-    ]);
-    return [...this.#news].some((one) => !known.has(one));
+      ...(bootingMs ? ['booting'] : []),
+      ...(diesOnSignal ? ['signal'] : []),
+    ].join();
+    return known !== undefined && known !== this.#news;
   }
 }
 

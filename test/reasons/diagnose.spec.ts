@@ -1,0 +1,192 @@
+import { beforeEach, describe, expect, it } from '@jest/globals';
+import { Job, RatchetModule, RecurringScheduler, defineJob } from 'nestjs-ratchet';
+import { DataSource } from 'typeorm';
+import { MIGRATIONS, SCHEMA_VERSION } from '../../lib/postgres/migrations/index.js';
+import { migrationTableSql, stepSql } from '../../lib/postgres/migrations/migration-sql.js';
+import { Apps, typeOrm } from '../module/app.js';
+import { createFakePooler } from '../support/fake-pooler.js';
+import { until } from '../support/until.js';
+import { HastyClock, saying, Scene } from './scene.js';
+
+describe('diagnose', () => {
+  const scene = new Scene();
+  const work = (): void => {};
+  const OFTEN = { heartbeat: { grace: '3s' } } as const;
+  const codes = async (): Promise<string[]> => (await scene.findings()).map(({ code }) => code);
+  const withSetting = (setting: string): string =>
+    `${scene.apps.database.url}?options=${encodeURIComponent(`-c ${setting}`)}`;
+  beforeEach(() => scene.observe());
+
+  it('finds a schema that is missing, behind or ahead', async () => {
+    await scene.sql(`insert into ratchet.migration values (99, 'future', 99)`);
+    expect(await codes()).toEqual(['schema_ahead']);
+    await scene.observe({ schema: 'My jobs' });
+    expect(await scene.findings()).toMatchObject([
+      { code: 'schema_missing', mend: expect.stringContaining(`migrate '--schema=My jobs'`) },
+    ]);
+    await scene.sql(
+      `create schema "My jobs"; ${migrationTableSql('My jobs')}; ${stepSql('My jobs', MIGRATIONS[0]!)}`,
+    );
+    expect(await scene.findings()).toMatchObject([
+      { code: 'schema_behind', data: { found: 1, needed: SCHEMA_VERSION } },
+    ]);
+  });
+
+  it('says which checks could not run, and runs the others', async () => {
+    await (await scene.apps.database.connect()).query('begin; lock table ratchet.dead_letter');
+    await scene.sql('alter table ratchet.job set (autovacuum_enabled = off)');
+    expect(await scene.findings()).toMatchObject([
+      { code: 'autovacuum_off' },
+      { code: 'check_failed', data: { check: 'jobs' } },
+    ]);
+  });
+
+  it('needs no more than the right to read', async () => {
+    await scene.observe({
+      connection: withSetting('role=pg_read_all_data -c default_transaction_read_only=on'),
+    });
+    expect(await codes()).toEqual(['database_read_only', 'no_node']);
+  });
+
+  it('finds that connections run out', async () => {
+    await scene.sql(`alter database ${scene.apps.database.name} connection limit 2`);
+    await scene.found('connections_low', { data: { of: 'database', max: 2 } });
+  });
+
+  it('finds a pooler in the way of a node, and a database that is gone', async () => {
+    const pooler = await createFakePooler(scene.apps.database.url, { ownPid: true, deaf: true });
+    const { app } = await scene.worker({ work }, { ...OFTEN, connection: pooler.url });
+    try {
+      await scene.found('pooler', { severity: 'warning', data: { node: 'w1' } });
+      await scene.found('coordinator_down', saying(/direct URL/));
+      await scene.observe({ connection: pooler.url });
+    } finally {
+      await app.close();
+      await pooler.close();
+    }
+    expect(await codes()).toEqual(['database_unreachable']);
+  });
+
+  it('finds a node without shutdown hooks, until it has them', async () => {
+    const { app } = await scene.worker({ work }, { ...OFTEN, shutdownSignals: false });
+    await scene.found('shutdown_unsafe', { data: { node: 'w1' } });
+    app.enableShutdownHooks();
+    await until(async () => (await codes()).length === 0);
+  });
+
+  it('finds the wrong clock of a node, and its own', async () => {
+    const clock = Object.assign(new HastyClock(), { skewMs: -600_000 });
+    await scene.worker({ work }, { clock: { useValue: clock } });
+    await scene.found('clock_skew', saying(/^Node "w1" .* 10 minutes behind/));
+    await scene.observe({ clock: { useValue: Object.assign(new HastyClock(), { skewMs: 7_300_000 }) } });
+    await scene.found('clock_skew', saying(/^This process .* 2 hours ahead/));
+  });
+
+  it("finds an app's pool that is too small for its handlers, or exhausted", async () => {
+    class Jobs {
+      @Job('book', { transactional: true })
+      book(): void {}
+    }
+    const apps = new Apps();
+    const clock = new HastyClock();
+    const options = { concurrency: 40, clock: { useValue: clock }, heartbeat: { grace: '1h' } } as const;
+    const app = await apps.boot({
+      imports: [typeOrm(scene.apps.database), RatchetModule.forRoot(options)],
+      providers: [Jobs],
+    });
+    try {
+      await scene.found('pool_too_small', { severity: 'info', data: { size: 10, atOnce: 8, slots: 40 } });
+      const all = Array.from({ length: 12 }, () => app.get(DataSource).transaction(scene.hang));
+      await scene.hanging(10);
+      clock.leapMs = 3_000;
+      await scene.found('pool_too_small', { severity: 'warning', data: { size: 10 } });
+      scene.release();
+      await Promise.all(all);
+    } finally {
+      scene.release();
+      await apps.closeAll();
+    }
+  });
+
+  it("finds Ratchet's own pool exhausted", async () => {
+    const { scheduler, clock } = await scene.worker({ work }, { pool: { client: 1 } });
+    const client = await scene.apps.database.connect();
+    await client.query('begin; lock table ratchet.job_payload');
+    const calls = Promise.allSettled([scheduler.find(), scheduler.find()]);
+    await scene.apps.database.somebodyWaits();
+    clock.leapMs = 3_000;
+    await scene.found('pool_too_small', { data: { size: 1 } }).finally(() => client.query('rollback'));
+    await calls;
+  });
+
+  it('finds a node whose claims the database refuses', async () => {
+    await scene.sql('alter table ratchet.job add check (status <> 1)');
+    const id = await scene.enqueue('work');
+    await scene.worker({ work }, OFTEN);
+    await scene.found('node_failing', { severity: 'critical' });
+    await scene.explained(id, 'node_stalled', saying(/refuses its claims/));
+  });
+
+  it('finds a node whose app does not finish booting', async () => {
+    const clock = new HastyClock();
+    const providers = [{ provide: 'slow', useValue: { onApplicationBootstrap: scene.hang } }];
+    const booting = scene.worker({ work }, { clock: { useValue: clock } }, { providers });
+    await scene.hanging(1);
+    clock.leapMs = 10_000;
+    await scene.found('node_stalled', saying(/booting/));
+    scene.release();
+    await booting;
+  });
+
+  it('finds a lane that lives on a fallback bucket', async () => {
+    await scene.enqueue('hang', { lane: 'nobody' });
+    await scene.worker({ hang: scene.hang }, { fallbackAfter: '1s' });
+    await scene.found('lane_fallback', { data: { lane: 'nobody', node: 'w1' } });
+  });
+
+  it('finds a transaction that has pinned dead rows for a minute, and the rows', async () => {
+    const client = await scene.apps.database.connect();
+    await client.query('begin isolation level repeatable read');
+    const query = `select pg_backend_pid() as pid,\n 'postgres://a:hunter2@db'`;
+    const { pid } = (await client.query(query)).rows[0];
+    expect(await codes()).toEqual(['no_node']);
+    scene.store.travel(600_000);
+    const finding = await scene.found('long_transaction', {
+      ...saying(/10 minutes \(last query: select pg_backend_pid/),
+      mend: expect.stringContaining(`pg_terminate_backend(${String(pid)})`),
+      data: { pid, state: 'idle in transaction', ageMs: expect.any(Number), query: expect.any(String) },
+    });
+    expect(JSON.stringify(finding)).not.toContain('hunter2');
+
+    await scene.sql(`
+      insert into ratchet.job (id, name, version, lane, priority, status, scheduled_at, created_at)
+      select gen_random_uuid(), 'work', 1, 'default', 2, 2, now(), now() from generate_series(1, 50000);
+      delete from ratchet.job; select pg_stat_force_next_flush()`);
+    await scene.found('autovacuum_lagging', { data: { liveRows: 0 } });
+    await client.query('rollback');
+    scene.store.travel(0);
+    await scene.sql('vacuum ratchet.job');
+    expect(await codes()).toEqual(['no_node']);
+  });
+
+  it('finds a schedule that cannot be read, and partitions that run out', async () => {
+    const { app } = await scene.apps.boot({}, { worker: false });
+    await app.get(RecurringScheduler).upsert(defineJob('work'), { id: 'nightly', cron: '0 3 * * *' });
+    await scene.sql(`update ratchet.schedule set time_zone = 'Mars/Olympus', next_at = now()`);
+    await scene.worker({ work });
+    await scene.found('schedule_broken', { data: { schedule: 'nightly' }, ...saying(/Mars/) });
+    scene.store.travel(13 * 86_400_000);
+    await scene.found('partitions_missing');
+  });
+
+  it('says what it leaves out', async () => {
+    await scene.worker({ work });
+    await scene.sql(`
+      insert into ratchet.job (id, name, version, lane, priority, scheduled_at, created_at)
+      select gen_random_uuid(), 'work', 1, 'l' || n, 2, now(), now() from generate_series(101, 601) n`);
+    expect((await scene.findings()).slice(9)).toMatchObject([
+      { code: 'lane_unserved', data: { more: 490 } },
+      { code: 'check_failed', data: { cutAfterLane: 'l600' } },
+    ]);
+  });
+});
