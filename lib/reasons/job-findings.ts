@@ -28,7 +28,7 @@ export function* jobFindings(facts: JobsFacts): Iterable<Finding> {
       code: 'schedule_broken',
       severity: 'critical',
       sentence: `Schedule ${quoted(id)} does not fire (${firstLine(fault)}).`,
-      mend: `Correct its expression or time zone; ${command('schedules')} shows both.`,
+      mend: `Correct it with a deploy or \`update\`, or try again with ${command('resume', 'schedule', id)}.`,
       data: { schedule: id, fault },
     };
   }

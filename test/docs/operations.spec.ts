@@ -1,16 +1,15 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import { migrationSql } from '../../lib/postgres/migrations/migration-sql.js';
+import { FINDING_CODES } from '../../lib/reasons/explanation.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
-import { snippetsOf } from './markdown.js';
+import { readPage, snippetsOf } from './markdown.js';
 
 /** Roles belong to the server, not to the test's database. */
 const ROLE = `app_worker_${process.pid}_${Date.now()}`;
-const BUCKET = '01890000-0000-7000-8000-00000000000b';
-const RUNNING = '01890000-0000-7000-8000-000000000001';
+const JOB = '01890000-0000-7000-8000-000000000001';
 
 /** What a reader of the page would fill in. */
 const VARIABLES: Record<string, () => string> = {
-  ":'id'": () => `'${RUNNING}'`,
   app_worker: () => ROLE,
   ':"partition"': () => `"job_history_${new Date().toISOString().slice(0, 10).replaceAll('-', '')}"`,
 };
@@ -27,17 +26,6 @@ describe('SQL of docs/troubleshooting.md and docs/operations.md', () => {
   beforeAll(async () => {
     database = await createTestDatabase();
     await database.query(migrationSql('ratchet'));
-    await database.query(`
-      insert into ratchet.node (id, epoch, host, pid, version, lanes, handlers, state)
-        values ('web-1', nextval('ratchet.node_epoch'), 'web', 1, '0.1.0', '{default}', '{invoice.send}', 'running');
-      insert into ratchet.bucket (id, node_id, node_epoch, lane, status) values ('${BUCKET}', 'web-1', 1, 'default', 'active');
-      insert into ratchet.job (id, name, version, lane, priority, status, scheduled_at, created_at, payload, claim_seq, bucket, begun_at, executions)
-        values ('${RUNNING}', 'invoice.send', 1, 'default', 2, 1, now(), now(), '{}', 1, '${BUCKET}', now(), 1);
-      insert into ratchet.job (id, name, version, lane, priority, scheduled_at, created_at, payload)
-        values ('01890000-0000-7000-8000-000000000003', 'invoice.send', 1, 'mial', 2, now(), now(), '{}');
-      insert into ratchet.dead_letter (id, name, version, lane, priority, scheduled_at, created_at, payload, claim_seq, ended_at, executions, failures, crashes, error)
-        values ('01890000-0000-7000-8000-000000000002', 'invoice.send', 1, 'default', 2, now(), now(), '{}', 1, now(), 1, 1, 0, 'boom');
-    `);
   });
 
   afterAll(async () => {
@@ -46,7 +34,10 @@ describe('SQL of docs/troubleshooting.md and docs/operations.md', () => {
     await database.drop();
   });
 
-  it('is there', () => expect(snippets.length).toBeGreaterThanOrEqual(12));
+  it('asks nothing that the command line answers', () => {
+    expect(snippets).not.toEqual([]);
+    expect(snippets.filter(({ code }) => /\bselect\b[^;]*\bfrom\b/.test(code))).toEqual([]);
+  });
 
   it.each(snippets.map((snippet) => [`${snippet.page}:${snippet.line}`, snippet] as const))(
     '%s runs',
@@ -56,9 +47,7 @@ describe('SQL of docs/troubleshooting.md and docs/operations.md', () => {
         .filter((statement) => statement.trim() !== '');
       for (const statement of statements) {
         const rows = await database.query(statement);
-        // Nobody pins a snapshot here; every other question has an answer in the rows above.
-        if (/^\s*select/.test(statement) && !statement.includes('backend_xmin'))
-          expect(rows.length).toBeGreaterThan(0);
+        if (/^\s*select/.test(statement)) expect(rows.length).toBeGreaterThan(0);
       }
     },
   );
@@ -69,8 +58,27 @@ describe('SQL of docs/troubleshooting.md and docs/operations.md', () => {
     const { rows } = await client.query<{ ahead: number }>('select ratchet.ensure_partitions(15) as ahead');
     expect(rows[0]?.ahead).toBe(15);
     await client.query(
-      `insert into ratchet.execution (job_id, claim_seq, number, outcome, ended_at) values ('${RUNNING}', 1, 1, 'retried', now())`,
+      `insert into ratchet.execution (job_id, claim_seq, number, outcome, ended_at) values ('${JOB}', 1, 1, 'retried', now())`,
     );
     await expect(client.query('drop table ratchet.execution')).rejects.toMatchObject({ code: '42501' });
+  });
+});
+
+describe('what explain and diagnose can say', () => {
+  it('has a runbook for each finding', () => {
+    const runbooks = readPage('docs/operations.md')
+      .split(/^## /m)
+      .find((part) => part.startsWith('Runbooks'));
+    expect(runbooks?.match(/(?<=^### ).*/gm)).toEqual(FINDING_CODES);
+  });
+
+  it('has a row for each reason', () => {
+    const types = readPage('lib/reasons/explanation.ts').match(/^export interface \w+Data\b[^]*?^}/gm)!;
+    const reasons = types.join('\n').match(/(?<=^ {2})\w+(?=:)/gm)!;
+    expect(
+      readPage('docs/troubleshooting.md')
+        .match(/(?<=^\| `)\w+(?=`)/gm)
+        ?.sort(),
+    ).toEqual(reasons.sort());
   });
 });

@@ -89,7 +89,12 @@ describe('diagnose', () => {
     }
     const apps = new Apps();
     const clock = new HastyClock();
-    const options = { concurrency: 40, clock: { useValue: clock }, heartbeat: { grace: '1h' } } as const;
+    const options = {
+      dataSource: 'default',
+      concurrency: 40,
+      clock: { useValue: clock },
+      heartbeat: { grace: '1h' },
+    } as const;
     const app = await apps.boot({
       imports: [typeOrm(scene.apps.database), RatchetModule.forRoot(options)],
       providers: [Jobs],
@@ -171,7 +176,9 @@ describe('diagnose', () => {
 
   it('finds a schedule that cannot be read, and partitions that run out', async () => {
     const { app } = await scene.apps.boot({}, { worker: false });
-    await app.get(RecurringScheduler).upsert(defineJob('work'), { id: 'nightly', cron: '0 3 * * *' });
+    await app
+      .get(RecurringScheduler)
+      .create({ job: defineJob('work'), id: 'nightly', expression: '0 3 * * *' });
     await scene.sql(`update ratchet.schedule set time_zone = 'Mars/Olympus', next_at = now()`);
     await scene.worker({ work });
     await scene.found('schedule_broken', { data: { schedule: 'nightly' }, ...saying(/Mars/) });

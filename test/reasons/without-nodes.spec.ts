@@ -38,7 +38,7 @@ describe('explain by the public ports', () => {
     const tester = RatchetTester.of(app);
     const { id } = await scheduler.enqueueNamed('boom', {}, { delay: '1h', backoff: { delay: '10m' } });
     expect(await scheduler.explain(id)).toMatchObject({ reason: 'not_due' });
-    await tester.travel('1h');
+    await tester.advance('1h');
     expect(await scheduler.explain(id)).toMatchObject({ reason: 'queued' });
     await tester.runNext();
     expect(await scheduler.explain(id)).toMatchObject({
