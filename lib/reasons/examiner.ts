@@ -68,11 +68,11 @@ function failureOf(check: keyof Examination, error: unknown): Finding {
       data,
     };
   }
-  if (faultKindOf(error) === 'unavailable' && !isLockTimeout(error)) {
+  if (['unavailable', 'unknown'].includes(faultKindOf(error)) && !isLockTimeout(error)) {
     return {
       code: 'database_unreachable',
       severity: 'critical',
-      sentence: `This process gets no connection to the database (${firstLine(message)}).`,
+      sentence: `This process gets no answer from the database (${firstLine(message)}).`,
       mend: 'Check the address, the server, and whether the pool of this process is exhausted.',
       data,
     };

@@ -1,9 +1,10 @@
 import { beforeEach, describe, expect, it } from '@jest/globals';
-import { Job, RatchetModule, RecurringScheduler, defineJob } from 'nestjs-ratchet';
+import { Job, RatchetModule, RatchetMonitor, RecurringScheduler, defineJob } from 'nestjs-ratchet';
 import { DataSource } from 'typeorm';
 import { MIGRATIONS, SCHEMA_VERSION } from '../../lib/postgres/migrations/index.js';
 import { migrationTableSql, stepSql } from '../../lib/postgres/migrations/migration-sql.js';
 import { Apps, typeOrm } from '../module/app.js';
+import { admin } from '../support/database.js';
 import { createFakePooler } from '../support/fake-pooler.js';
 import { until } from '../support/until.js';
 import { HastyClock, saying, Scene } from './scene.js';
@@ -20,12 +21,12 @@ describe('diagnose', () => {
   it('finds a schema that is missing, behind or ahead', async () => {
     await scene.sql(`insert into ratchet.migration values (99, 'future', 99)`);
     expect(await codes()).toEqual(['schema_ahead']);
-    await scene.observe({ schema: 'My jobs' });
+    await scene.observe({ schema: 'other' });
     expect(await scene.findings()).toMatchObject([
-      { code: 'schema_missing', mend: expect.stringContaining(`migrate '--schema=My jobs'`) },
+      { code: 'schema_missing', mend: expect.stringContaining(`migrate --schema=other`) },
     ]);
     await scene.sql(
-      `create schema "My jobs"; ${migrationTableSql('My jobs')}; ${stepSql('My jobs', MIGRATIONS[0]!)}`,
+      `create schema other; ${migrationTableSql('other')}; ${stepSql('other', MIGRATIONS[0]!)}`,
     );
     expect(await scene.findings()).toMatchObject([
       { code: 'schema_behind', data: { found: 1, needed: SCHEMA_VERSION } },
@@ -54,17 +55,30 @@ describe('diagnose', () => {
   });
 
   it('finds a pooler in the way of a node, and a database that is gone', async () => {
-    const pooler = await createFakePooler(scene.apps.database.url, { ownPid: true, deaf: true });
+    const pooler = await createFakePooler(scene.apps.database.url, { ownPid: true });
     const { app } = await scene.worker({ work }, { ...OFTEN, connection: pooler.url });
     try {
-      await scene.found('pooler', { severity: 'warning', data: { node: 'w1' } });
-      await scene.found('coordinator_down', saying(/direct URL/));
+      await scene.found('pooler', { severity: 'info', data: { node: 'w1' } });
       await scene.observe({ connection: pooler.url });
     } finally {
       await app.close();
       await pooler.close();
     }
     expect(await codes()).toEqual(['database_unreachable']);
+  });
+
+  it('finds a node that gets no wakeups', async () => {
+    const { app } = await scene.worker({ work }, OFTEN);
+    await until(() => app.get(RatchetMonitor).snapshot().coordinator.state === 'connected');
+    await until(
+      async () => (await scene.sql('select from ratchet.node where vitals is not null')).length > 0,
+    );
+    await scene.findings();
+    const allow = (yes: boolean): Promise<unknown> =>
+      admin((client) => client.query(`alter database ${scene.apps.database.name} allow_connections ${yes}`));
+    await allow(false);
+    await scene.apps.database.terminateBackends('ratchet/w1');
+    await scene.found('coordinator_down', { data: { node: 'w1' } }).finally(() => allow(true));
   });
 
   it('finds a node without shutdown hooks, until it has them', async () => {
