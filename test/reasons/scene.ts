@@ -26,7 +26,7 @@ export class HastyClock extends SystemClock {
   }
 
   override timer(ms: number, callback: () => void, background?: boolean): () => void {
-    return super.timer(ms === 1_000 || ms === 10_000 ? 30 : ms, callback, background);
+    return super.timer(!background && (ms === 1_000 || ms === 10_000) ? 30 : ms, callback, background);
   }
 }
 
