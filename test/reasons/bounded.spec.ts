@@ -31,7 +31,7 @@ it('explain and diagnose read a bounded part of the jobs, with and without stati
     };
     await database.query(`
       insert into ratchet.job (id, name, version, lane, priority, scheduled_at, created_at)
-      select md5(n::text)::uuid, 'work', 1, 'l' || n % 2, n % 5, now() - n * interval '1 ms', now() from generate_series(1, 25000) n`);
+      select md5(n::text)::uuid, 'work', 1, 'l' || n % 2, n % 5, now() - n * interval '1 ms', now() from generate_series(1, 15000) n`);
     const [last] = await database.query<{ id: string }>(`select md5('5')::uuid as id`);
     for (const before of ['begin', 'analyze ratchet.job']) {
       await inside.query(before, []);
@@ -40,7 +40,7 @@ it('explain and diagnose read a bounded part of the jobs, with and without stati
       const explained = await readSoFar();
       expect(explained - start).toBeLessThan(1_100);
       expect((await diagnose(store))[0]).toMatchObject({ code: 'no_node', severity: 'critical' });
-      expect((await readSoFar()) - explained).toBeLessThan(10_100);
+      expect((await readSoFar()) - explained).toBeLessThan(5_100);
     }
   } finally {
     await database.drop();

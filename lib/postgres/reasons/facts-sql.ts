@@ -7,7 +7,7 @@ import { pendingLanes } from '../cluster/lanes.js';
 import { type MakeStatement, storeClock } from '../sql.js';
 
 /** Pending jobs that a diagnosis reads, shared evenly by the lanes and priorities that have any. */
-const MOST_SAMPLED = 10_000;
+const MOST_SAMPLED = 5_000;
 const MOST_LANES = 500;
 const MOST_SCHEDULES = 50_000;
 const MOST_LISTED = 20;
