@@ -37,6 +37,7 @@ export default {
     '^nestjs-ratchet/dashboard$': '<rootDir>/lib/dashboard/index.ts',
     '^nestjs-ratchet/embedded$': '<rootDir>/lib/embedded/index.ts',
     '^nestjs-ratchet/health$': '<rootDir>/lib/health/index.ts',
+    '^nestjs-ratchet/metric-producer$': '<rootDir>/lib/metrics/metric-producer.ts',
     '^nestjs-ratchet/metrics$': '<rootDir>/lib/metrics/index.ts',
     '^nestjs-ratchet/testing$': '<rootDir>/lib/testing/index.ts',
   },

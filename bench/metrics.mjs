@@ -14,16 +14,19 @@ import * as sdk from '@opentelemetry/sdk-trace-node';
 import pg from 'pg';
 import { RatchetBuckets } from '../dist/index.js';
 import { RatchetMetrics, RatchetMetricsModule } from '../dist/metrics/index.js';
+import { RatchetMetricProducer } from '../dist/metrics/metric-producer.js';
 import { Noop, startApp } from './app.mjs';
 import { median } from './measures.mjs';
 import { freshDatabase, startServer } from './server.mjs';
 
+const producer = new RatchetMetricProducer();
 const traces = { openTelemetry: { metrics: false } };
 const VARIANTS = {
   'without the module': {},
   off: { options: { prometheus: false } },
   Prometheus: { options: { prometheus: { path: false } } },
   'OTel metrics': { options: { openTelemetry: { traces: false } } },
+  'OTel metrics, producer': { options: { openTelemetry: { traces: false, producer } } },
   'tracing SDK alone': { sampled: 0.01 },
   'traces, 1 %': { options: traces, sampled: 0.01 },
   'traces, 100 %': { options: traces, sampled: 1 },
@@ -51,7 +54,7 @@ async function timed(jobs, work) {
 /** Fills and drains its lane each time that it is sent a number of jobs. */
 async function serve(variant, url, schema) {
   const { options, sampled } = VARIANTS[variant];
-  const reader = new MetricReader();
+  const reader = new MetricReader({ metricProducers: [producer] });
   metrics.setGlobalMeterProvider(new MeterProvider({ readers: [reader] }));
   if (sampled) startTracing(sampled);
   let left, finish;
@@ -85,7 +88,7 @@ async function serve(variant, url, schema) {
   process.send('ready');
 }
 
-async function compare(rounds = 12, jobs = 30_000) {
+async function compare(rounds = 9, jobs = 20_000) {
   const server = await startServer();
   const { url, version } = await freshDatabase(server.url, 'bench_metrics');
   const all = Object.keys(VARIANTS).map((name, index) => {

@@ -3,6 +3,7 @@ import { InvalidOptionError } from '../errors/boot-errors.js';
 import { OptionSection } from '../input/option-section.js';
 import { accept, isPlainObject } from '../input/reader.js';
 import { type Duration } from '../input/values.js';
+import { RatchetMetricProducer } from './metric-producer.js';
 
 /** Set `prometheus`, `openTelemetry` or both. With `false` for both, nothing is measured. */
 export interface RatchetMetricsOptions {
@@ -48,6 +49,8 @@ export interface PrometheusRegistry {
 export interface OpenTelemetryOptions {
   /** @defaultValue `true` */
   metrics?: boolean | undefined;
+  /** Takes the histograms, which spares each job two calls of the SDK. Your `MetricReader` must have it too. @defaultValue none */
+  producer?: RatchetMetricProducer | undefined;
   /** `true`: an execution continues the trace of its enqueue. `'link'`: it begins its own, linked to that. @defaultValue `true` */
   traces?: boolean | 'link' | undefined;
 }
@@ -61,7 +64,7 @@ export interface PrometheusSettings {
 
 export interface MetricsSettings {
   readonly prometheus: PrometheusSettings | undefined;
-  readonly openTelemetry: { readonly metrics: boolean; readonly traces: boolean | 'link' } | undefined;
+  readonly openTelemetry: Readonly<OpenTelemetryOptions> | undefined;
   readonly backlogLeaseMs: number | undefined;
   readonly maxLanes: number;
   readonly maxNames: number;
@@ -84,6 +87,10 @@ function read(options: OptionSection): MetricsSettings {
     prometheus: switched(options, 'prometheus', readPrometheus),
     openTelemetry: switched(options, 'openTelemetry', (section) => ({
       metrics: section.flag('metrics', true),
+      producer: section.get(
+        'producer',
+        accept.when((value) => value instanceof RatchetMetricProducer, 'a RatchetMetricProducer'),
+      ),
       traces: section.get('traces', accept.oneOf([true, 'link', false], "true, 'link' or false")) ?? true,
     })),
     backlogLeaseMs:

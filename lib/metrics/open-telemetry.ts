@@ -1,7 +1,13 @@
 /** The instruments as those of an OpenTelemetry meter, and the attributes of the conventions for messaging. */
-import type { Attributes, Meter, MetricOptions } from '@opentelemetry/api';
+import type { Meter } from '@opentelemetry/api';
 import { neverThrowing } from '../logging/line-logger.js';
+import { type ProducedHistograms } from './metric-producer.js';
 import { type Collection, type Histogram, type InstrumentSpec, type Labels } from './series.js';
+
+type Attributes = Record<string, string | undefined>;
+
+/** Of the SDK's enums `ValueType`, `AggregationTemporality` and `DataPointType`. */
+const [DOUBLE, CUMULATIVE, HISTOGRAM] = [1, 1, 0];
 
 /** The destination of a job is its name: that is what selects the handler. */
 export function messagingAttributes(
@@ -23,10 +29,7 @@ export function messagingAttributes(
  */
 export function observe(meter: Meter, { instruments, refresh }: Collection): void {
   for (const instrument of instruments) {
-    if (instrument.kind === 'histogram') {
-      forward(meter, instrument);
-      continue;
-    }
+    if (instrument.kind === 'histogram') continue;
     const { spec, kind } = instrument;
     const create = kind === 'counter' ? 'createObservableCounter' : 'createObservableGauge';
     meter[create](nameOf(spec), optionsOf(spec)).addCallback(async (result) => {
@@ -37,7 +40,7 @@ export function observe(meter: Meter, { instruments, refresh }: Collection): voi
 }
 
 /** The API has no histogram that is observed, so the SDK gets each measurement by itself. */
-function forward(meter: Meter, histogram: Histogram): void {
+export function forward(meter: Meter, histogram: Histogram): void {
   const { spec, bounds } = histogram;
   const advice = { explicitBucketBoundaries: [...bounds] };
   const target = meter.createHistogram(nameOf(spec), { ...optionsOf(spec), advice });
@@ -49,12 +52,48 @@ function forward(meter: Meter, histogram: Histogram): void {
   };
 }
 
+/** For a producer, in place of {@link forward}. */
+export function counted(
+  scope: ProducedHistograms['scope'],
+  histograms: readonly Histogram[],
+): () => ProducedHistograms {
+  const startTime = timeNow();
+  const metricOf = (histogram: Histogram) => {
+    const { spec, bounds } = histogram;
+    const endTime = timeNow();
+    return {
+      descriptor: { name: nameOf(spec), ...optionsOf(spec), valueType: DOUBLE },
+      aggregationTemporality: CUMULATIVE,
+      dataPointType: HISTOGRAM,
+      dataPoints: histogram.all().map(({ labels, counts, sum }) => ({
+        startTime,
+        endTime,
+        attributes: attributesOf(spec, labels),
+        value: {
+          buckets: { boundaries: [...bounds], counts: [...counts] },
+          sum,
+          count: counts.reduce((a, b) => a + b),
+        },
+      })),
+    };
+  };
+  return () => ({
+    scope,
+    metrics: histograms.map(metricOf).filter(({ dataPoints }) => dataPoints.length > 0),
+  });
+}
+
+function timeNow(): [seconds: number, nanoseconds: number] {
+  const ms = Date.now();
+  return [Math.floor(ms / 1_000), (ms % 1_000) * 1_000_000];
+}
+
 function nameOf({ name, messaging }: InstrumentSpec): string {
   return messaging?.name ?? name;
 }
 
-function optionsOf({ help, unit, messaging }: InstrumentSpec): MetricOptions {
-  return { description: help, unit: unit ?? (messaging && '{message}') };
+function optionsOf({ help, unit, messaging }: InstrumentSpec): { description: string; unit: string } {
+  return { description: help, unit: unit ?? (messaging ? '{message}' : '') };
 }
 
 function attributesOf({ messaging }: InstrumentSpec, labels: Labels): Attributes {

@@ -1,5 +1,5 @@
 /** `RatchetMetricsModule`, which apps import beside `RatchetModule`. */
-import { ConfigurableModuleBuilder, Module } from '@nestjs/common';
+import { ConfigurableModuleBuilder, type DynamicModule, Module } from '@nestjs/common';
 import { ModuleRef } from '@nestjs/core';
 import { type RatchetMetricsOptions, readMetricsOptions } from './metrics-options.js';
 import { RatchetMetrics } from './page.js';
@@ -35,4 +35,10 @@ const { ConfigurableModuleClass, MODULE_OPTIONS_TOKEN } =
   ],
   exports: [RatchetMetrics],
 })
-export class RatchetMetricsModule extends ConfigurableModuleClass {}
+export class RatchetMetricsModule extends ConfigurableModuleClass {
+  /** @throws InvalidOptionError at once, before any connection is opened. */
+  static override forRoot(options: RatchetMetricsOptions): DynamicModule {
+    readMetricsOptions(options);
+    return super.forRoot(options);
+  }
+}

@@ -27,9 +27,10 @@ import {
   type PrometheusRegistry,
   type PrometheusSettings,
 } from './metrics-options.js';
-import { observe } from './open-telemetry.js';
+import { counted, forward, observe } from './open-telemetry.js';
 import { type MetricsPage, PageRoute, RatchetMetrics } from './page.js';
 import { register } from './prometheus.js';
+import { type Collection } from './series.js';
 import { SpanTracer } from './tracer.js';
 
 const SCOPE = 'nestjs-ratchet';
@@ -153,15 +154,23 @@ export class Telemetry
       refresh: () => (this.#refreshing ??= this.#refresh(meter, monitor)),
     };
     if (registry) this.#closers.push(register(registry, collection));
-    if (api && openTelemetry?.metrics) {
-      const target = api.metrics.getMeter(SCOPE, PACKAGE_VERSION);
-      if (target !== api.createNoopMeter()) observe(target, collection);
-      else
-        logger.warn(
-          `no MeterProvider is registered, so it gets no metrics; ${START_THE_SDK}, or set openTelemetry.metrics to false`,
-        );
-    }
+    if (api && openTelemetry?.metrics) this.#observe(api, collection);
     meter.plugInto(events, this.#part(JobStore));
+  }
+
+  #observe(api: typeof Api, collection: Collection): void {
+    const meter = api.metrics.getMeter(SCOPE, PACKAGE_VERSION);
+    if (meter === api.createNoopMeter()) {
+      this.#logger.warn(
+        `no MeterProvider is registered, so it gets no metrics; ${START_THE_SDK}, or set openTelemetry.metrics to false`,
+      );
+      return;
+    }
+    observe(meter, collection);
+    const histograms = collection.instruments.filter((instrument) => instrument.kind === 'histogram');
+    const producer = this.settings.openTelemetry?.producer;
+    if (producer) producer.attach(counted({ name: SCOPE, version: PACKAGE_VERSION }, histograms));
+    else for (const histogram of histograms) forward(meter, histogram);
   }
 
   async #refresh(meter: EngineMeter, monitor: RatchetMonitor): Promise<void> {

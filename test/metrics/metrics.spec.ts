@@ -2,9 +2,17 @@ import { readFileSync } from 'node:fs';
 import { NestFactory } from '@nestjs/core';
 import { ExpressAdapter } from '@nestjs/platform-express';
 import { Test } from '@nestjs/testing';
-import { metrics } from '@opentelemetry/api';
-import { type DataPoint, MeterProvider, MetricReader } from '@opentelemetry/sdk-metrics';
+import { metrics, ValueType } from '@opentelemetry/api';
+import {
+  AggregationTemporality,
+  type DataPoint,
+  DataPointType,
+  type Histogram,
+  MeterProvider,
+  MetricReader,
+} from '@opentelemetry/sdk-metrics';
 import { JobScheduler, RatchetStatistics } from 'nestjs-ratchet';
+import { RatchetMetricProducer } from 'nestjs-ratchet/metric-producer';
 import { RatchetMetrics, RatchetMetricsModule, type RatchetMetricsOptions } from 'nestjs-ratchet/metrics';
 import { RatchetTestingModule } from 'nestjs-ratchet/testing';
 import { Gauge, type OpenMetricsContentType, Registry } from 'prom-client';
@@ -225,13 +233,37 @@ describe('the page', () => {
 });
 
 describe('OpenTelemetry metrics', () => {
+  class Reader extends MetricReader {
+    protected async onShutdown() {}
+    protected async onForceFlush() {}
+  }
   afterEach(() => metrics.disable());
 
+  it('hand histograms to a producer, in the shape that the SDK makes, and only there', async () => {
+    const producer = new RatchetMetricProducer();
+    const reader = new Reader({ metricProducers: [producer] });
+    metrics.setGlobalMeterProvider(new MeterProvider({ readers: [reader] }));
+    expect((await reader.collect()).resourceMetrics.scopeMetrics).toEqual([]);
+    await workedApp(apps, { openTelemetry: { traces: false, producer } });
+    const all = (await reader.collect()).resourceMetrics.scopeMetrics.flatMap((scope) => scope.metrics);
+    const waits = all.filter(({ descriptor }) => descriptor.name === 'ratchet.execution.wait');
+    expect(waits).toMatchObject([
+      {
+        descriptor: { unit: 's', valueType: ValueType.DOUBLE },
+        aggregationTemporality: AggregationTemporality.CUMULATIVE,
+        dataPointType: DataPointType.HISTOGRAM,
+        dataPoints: [
+          { attributes: { priority: 'normal' }, value: { count: 3 } },
+          { value: { count: 1, sum: expect.closeTo(100, -2) } },
+        ],
+      },
+    ]);
+    const { boundaries, counts } = (waits[0]!.dataPoints[1]!.value as Histogram).buckets;
+    expect(counts).toEqual([...boundaries.map((bound) => Number(bound === 300)), 0]);
+  });
+
   it('are the same, by the conventions for messaging, and leave no stale backlog', async () => {
-    const reader = new (class extends MetricReader {
-      protected async onShutdown() {}
-      protected async onForceFlush() {}
-    })();
+    const reader = new Reader();
     metrics.setGlobalMeterProvider(new MeterProvider({ readers: [reader] }));
     const collect = async () => (await reader.collect()).resourceMetrics.scopeMetrics[0]!.metrics;
     const points = async (name: string): Promise<DataPoint<unknown>[]> =>
@@ -279,7 +311,7 @@ describe('the options', () => {
       [{ prometheus: { registry: {}, port: -1, path: '/:id' } }, /\.registry.*\.port.*\.path/s],
       [{ prometheus: { host: '::' } }, /only together with port/],
     ] as const)
-      await expect(withoutDatabase(RatchetMetricsModule.forRoot(options as never))).rejects.toThrow(message);
+      expect(() => RatchetMetricsModule.forRoot(options as never)).toThrow(message);
     const twice = [{ prometheus: true }, { openTelemetry: true }].map((options) =>
       RatchetMetricsModule.forRoot(options),
     );

@@ -4,6 +4,7 @@ const classes = require('nestjs-ratchet/class-validator');
 const embedded = require('nestjs-ratchet/embedded');
 const health = require('nestjs-ratchet/health');
 const metrics = require('nestjs-ratchet/metrics');
+const producer = require('nestjs-ratchet/metric-producer');
 const testing = require('nestjs-ratchet/testing');
 const { version } = require('nestjs-ratchet/package.json');
 
@@ -15,6 +16,7 @@ import('nestjs-ratchet').then((imported) => {
     embedded.startEmbeddedPostgres,
     health.RatchetHealthModule,
     metrics.RatchetMetricsModule,
+    producer.RatchetMetricProducer,
     testing.RatchetTestingModule,
   ].every((entry) => typeof entry === 'function');
   console.log(`${one} ${loaded} ${version}`);
