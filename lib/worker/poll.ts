@@ -78,17 +78,18 @@ export class PollPace {
   }
 
   /** What it does now. Also notices that slots are taken, and free again. */
-  now({ claiming, freeSlots, wakeupsExpected }: PollSituation): Pace {
-    if (freeSlots === 0) {
-      this.#saturated = true;
-      return { state: 'saturated', waitMs: undefined };
-    }
-    if (this.#saturated) {
-      this.#saturated = false;
-      this.sign();
-    }
+  now(situation: PollSituation): Pace {
+    const saturated = situation.freeSlots === 0;
+    if (this.#saturated && !saturated) this.sign();
+    this.#saturated = saturated;
+    return this.peek(situation);
+  }
+
+  /** Notices nothing: an onlooker may come while a claim has reserved all slots, which is no sign of work. */
+  peek({ claiming, freeSlots, wakeupsExpected }: PollSituation): Pace {
+    if (freeSlots === 0) return { state: 'saturated', waitMs: undefined };
     if (!claiming) return { state: 'held', waitMs: undefined };
-    return paceOf(this.#settings, this.#quietMs(), wakeupsExpected);
+    return paceOf(this.#settings, this.#saturated ? 0 : this.#quietMs(), wakeupsExpected);
   }
 
   /** Milliseconds until the next look; undefined while it does not look by itself. */
@@ -184,13 +185,14 @@ export class Poll {
     if (!more) this.#dueAtMs = Math.min(nowMs + Math.max(0, nextDueInMs) + 1, this.#toldAtMs);
   }
 
+  /** For snapshots: changes nothing. */
   pace(situation: PollSituation): Pace {
-    return this.#pace.now(situation);
+    return this.#pace.peek(situation);
   }
 
   /** The pace, unless it is what this returned last. */
   newPace(situation: PollSituation): Pace | undefined {
-    const pace = this.pace(situation);
+    const pace = this.#pace.now(situation);
     if (this.#lastPace?.state === pace.state && this.#lastPace.waitMs === pace.waitMs) return undefined;
     return (this.#lastPace = pace);
   }
