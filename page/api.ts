@@ -41,6 +41,10 @@ export function refresh(): void {
   round.set(round.value + 1);
 }
 
+export function get<Route extends keyof Answers>(route: Route, query: Query): Promise<Answer<Route>> {
+  return call(route + queryText(query), { signal: AbortSignal.timeout(PATIENCE_MS) });
+}
+
 export function post<T>(route: 'preview' | 'actions', body: unknown): Promise<T> {
   return call(route, {
     method: 'POST',
@@ -89,9 +93,7 @@ export function useAnswer<Route extends keyof Answers>(
     const ask = async (): Promise<void> => {
       isDue = false;
       const beganMs = performance.now();
-      const answer: Asked<Answer<Route>> = await call<Answer<Route>>(path, {
-        signal: AbortSignal.timeout(PATIENCE_MS),
-      }).then(
+      const answer: Asked<Answer<Route>> = await get(route, query).then(
         (data) => ({ data }),
         (fault: unknown) => ({ fault: fault as Fault }),
       );

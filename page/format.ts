@@ -32,7 +32,10 @@ export function between(from: string | undefined, until: string | undefined): st
   return from && until ? span(Date.parse(until) - Date.parse(from)) : NONE;
 }
 
-export const firstLine = (text: string): string => text.split('\n', 1)[0]?.slice(0, 300) ?? '';
+/** The first line of an error, without a class name that says nothing about the cause. */
+export function headline(error: string): string {
+  return error.slice(0, 300).replace(/^(\[UNRECOVERABLE\] Unrecoverable)?Error: |\n.*/gs, '');
+}
 
 export function sum<T>(items: readonly T[], of: (item: T) => number): number {
   return items.reduce((total, item) => total + of(item), 0);

@@ -25,7 +25,7 @@ const browser = await launchChromium().catch((error) => {
   throw error;
 });
 try {
-  const page = await browser.newPage({ viewport: { width: 1200, height: 752 }, deviceScaleFactor: 1.25 });
+  const page = await browser.newPage({ viewport: { width: 1200, height: 800 } });
   await page.goto(await address());
   console.log(`watching ${page.url()} for five and a half minutes`);
   await sleep(330_000);

@@ -13,6 +13,8 @@ type Wish = Exclude<Action, BulkAction> | { readonly kind: JobActionKind; readon
 
 interface Question {
   readonly action: Wish;
+  /** Quoted in the dialog, where the action itself has only an id for it. */
+  readonly about?: string;
   readonly onDone?: (() => void) | undefined;
 }
 
@@ -91,7 +93,7 @@ export function Confirmations() {
 }
 
 /** The browser's modal dialog holds the focus, begins at the harmless button, closes on Escape, and gives the focus back. */
-function Confirmation({ action, onDone }: Question) {
+function Confirmation({ action, about, onDone }: Question) {
   const dialog = useRef<HTMLDialogElement>(null);
   const [preview, setPreview] = useState<ActionOutcome>();
   const [isBusy, setBusy] = useState(false);
@@ -127,6 +129,7 @@ function Confirmation({ action, onDone }: Question) {
       onClose={() => question.set(undefined)}
     >
       <h2 id="question">{title}?</h2>
+      {about && <blockquote>{about}</blockquote>}
       <p id="preview" aria-live="polite">
         {preview?.sentence ?? 'Checking what this would do…'}
       </p>

@@ -44,7 +44,7 @@ export function Chart(props: ChartProps) {
   }, [times, lines, colours]);
 
   const legend = lines.map(({ label, tone, values }) => {
-    const value = pointed === undefined ? values.findLast((one) => one !== undefined) : values[pointed];
+    const value = values.at(pointed ?? -1);
     return (
       <span class={`legend ${tone}`}>
         {label} <b>{value === undefined ? NONE : format(value)}</b>

@@ -74,8 +74,8 @@ export function Loaded<T>({
 
 export interface Column<Row> {
   readonly title: string;
-  /** `main` takes the room that is left. The titles of `pick` and `buttons` are for screen readers only. */
-  readonly kind?: 'main' | 'number' | 'buttons' | 'pick';
+  /** `main` takes the room that is left, and phones leave `minor` out. The titles of `pick` and `buttons` are for screen readers only. */
+  readonly kind?: 'main' | 'number' | 'number minor' | 'buttons' | 'pick';
   readonly cell: (row: Row) => ComponentChildren;
 }
 

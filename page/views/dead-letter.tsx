@@ -1,10 +1,10 @@
 /** Failed jobs by their error, so that one cause is mended and redriven at a time. */
 import { type Answer, useAnswer } from '../api.js';
-import { count, counted } from '../format.js';
+import { count, counted, headline } from '../format.js';
 import { Act } from '../parts/actions.js';
 import { Card, Empty, Heading, Loaded, Table } from '../parts/layout.js';
 import { Name, Time } from '../parts/values.js';
-import { linkTo } from '../route.js';
+import { linkTo, literal } from '../route.js';
 
 export function DeadLetter() {
   return (
@@ -36,7 +36,7 @@ function Groups({ total, estimated, groups }: Answer<'dead-letter'>) {
             cell: ({ name, error, errorGroup, exampleId }) => (
               <>
                 <a href={linkTo('jobs', { status: 'failed', errorGroup })}>
-                  <Name text={error || 'No message'} />
+                  <Name text={headline(error) || 'No message'} />
                 </a>
                 <small>
                   <bdi>{name}</bdi> ·{' '}
@@ -57,7 +57,12 @@ function Groups({ total, estimated, groups }: Answer<'dead-letter'>) {
           {
             title: 'Actions',
             kind: 'buttons',
-            cell: ({ errorGroup }) => <Act action={{ kind: 'redrive', filter: { errorGroup } }} />,
+            cell: ({ name, error, errorGroup }) => (
+              <Act
+                about={headline(error)}
+                action={{ kind: 'redrive', filter: { name: literal(name), errorGroup } }}
+              />
+            ),
           },
         ]}
       >

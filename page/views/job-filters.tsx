@@ -9,12 +9,12 @@ import { Name } from '../parts/values.js';
 import { linkTo, type Query, queryText } from '../route.js';
 
 const FIELDS: readonly { key: FilterKey; label: string; hint?: string }[] = [
-  { key: 'name', label: 'Name or id', hint: 'Whole name, or paste an id' },
+  { key: 'name', label: 'Name or id' },
   { key: 'lane', label: 'Lane' },
   { key: 'priority', label: 'Priority' },
   { key: 'tag', label: 'Tag' },
   { key: 'businessKey', label: 'Business key' },
-  { key: 'createdFrom', label: 'Created since', hint: '2h, or a date' },
+  { key: 'createdFrom', label: 'Created since', hint: '2h or date' },
 ];
 
 /** Conditions that the overview's links set. */
@@ -24,6 +24,8 @@ type Suggestions = Partial<Record<FilterKey, readonly string[]>>;
 
 export function JobFilters({ filter, seen }: { filter: Query; seen: Suggestions }) {
   const [typed, setTyped] = useState(filter);
+  // Only phones fold the fields that are not in use.
+  const [isUnfolded, unfold] = useState(false);
   useLayoutEffect(() => setTyped(filter), [queryText(filter)]);
   const suggested: Suggestions = {
     ...seen,
@@ -42,9 +44,9 @@ export function JobFilters({ filter, seen }: { filter: Query; seen: Suggestions 
   };
   return (
     <>
-      <form class="filters" role="search" onSubmit={submit}>
+      <form class={isUnfolded ? 'filters unfolded' : 'filters'} role="search" onSubmit={submit}>
         {FIELDS.map(({ key, label, hint }) => (
-          <label>
+          <label class={key === 'name' || filter[key] ? undefined : 'unused'}>
             {label}
             <input
               list={`${key}-values`}
@@ -62,6 +64,9 @@ export function JobFilters({ filter, seen }: { filter: Query; seen: Suggestions 
             </datalist>
           </label>
         ))}
+        <button type="button" aria-expanded={isUnfolded} onClick={() => unfold(!isUnfolded)}>
+          Filters
+        </button>
         <button class="solid">Search</button>
         {queryText(filter) && (
           <a class="button" href={linkTo('jobs')}>

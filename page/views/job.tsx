@@ -1,6 +1,6 @@
 /** One job: first why it is where it is, then everything that is known of it. */
 import { type Answer, useAnswer } from '../api.js';
-import { between, firstLine } from '../format.js';
+import { between, headline } from '../format.js';
 import { Act, kindsFor } from '../parts/actions.js';
 import { Icon } from '../parts/icon.js';
 import { Card, Empty, Facts, Heading, Loaded, Table } from '../parts/layout.js';
@@ -57,15 +57,18 @@ function Whole(story: Found) {
             </p>
           )}
         </div>
+        {explanation.reason === 'lane_paused' && (
+          <Act label="Resume lane" action={{ kind: 'resume_lane', lane: job.lane }} />
+        )}
       </section>
       <div class="split">
         <div class="stack">
           <Progress value={job.progress} />
           <Data title="Payload" value={job.payload} />
           <Data title="Result" value={job.result} />
-          {job.error && job.status !== 'succeeded' && (
-            <Card title="Last error">
-              <pre tabIndex={0}>{job.error}</pre>
+          {job.error && job.status === 'failed' && (
+            <Card title="Error">
+              <Stack error={job.error} />
             </Card>
           )}
           {executions.length > 0 && <Executions {...story} />}
@@ -86,6 +89,16 @@ function Data({ title, value }: { title: string; value: unknown }) {
     <Card title={title}>
       <JsonText value={value} />
     </Card>
+  );
+}
+
+function Stack({ error }: { error: string }) {
+  return (
+    <pre class="frames" tabIndex={0}>
+      {error
+        .split(/((?:\n +at .*)+)/)
+        .map((part, index) => (index % 2 ? <span class="muted">{part}</span> : part))}
+    </pre>
   );
 }
 
@@ -147,8 +160,8 @@ function Executions({ executions }: Story) {
   const folded = (error: string | undefined) =>
     error && (
       <details>
-        <summary class="muted">{firstLine(error)}</summary>
-        <pre tabIndex={0}>{error}</pre>
+        <summary class="muted">{headline(error)}</summary>
+        <Stack error={error} />
       </details>
     );
   return (

@@ -2,12 +2,13 @@
 import { useContext, useState } from 'preact/hooks';
 import { LIVE_STATUSES, TERMINAL_STATUSES } from '../../lib/jobs/job-status.js';
 import { type Answer, useAnswer } from '../api.js';
-import { between, counted, firstLine } from '../format.js';
+import { between, counted, headline } from '../format.js';
 import { Act, kindsFor, MayAct, verbOf } from '../parts/actions.js';
 import { Card, Choice, type Column, Empty, Heading, Loaded, Pager, Table } from '../parts/layout.js';
 import { Badge, Name, Time } from '../parts/values.js';
 import { linkTo, literal, type Query, queryText, type ViewProps } from '../route.js';
 import { JobFilters } from './job-filters.js';
+import { SearchOn } from './search-on.js';
 
 type Page = Answer<'jobs'>;
 type Row = Page['jobs'][number];
@@ -23,7 +24,7 @@ const COLUMNS: readonly Column<Row>[] = [
         </a>
         <small>
           {error && status !== 'succeeded' ? (
-            <bdi class="red toned">{firstLine(error)}</bdi>
+            <bdi class="red toned">{headline(error)}</bdi>
           ) : (
             <span class="mono">{id}</span>
           )}
@@ -41,8 +42,8 @@ const COLUMNS: readonly Column<Row>[] = [
       </>
     ),
   },
-  { title: 'Runs', kind: 'number', cell: ({ executions }) => executions },
-  { title: 'Took', kind: 'number', cell: ({ begunAt, endedAt }) => between(begunAt, endedAt) },
+  { title: 'Runs', kind: 'number minor', cell: ({ executions }) => executions },
+  { title: 'Took', kind: 'number minor', cell: ({ begunAt, endedAt }) => between(begunAt, endedAt) },
   {
     title: 'When',
     kind: 'number',
@@ -106,6 +107,15 @@ function List({ fresh, filter, cursor }: { fresh: Page; filter: Query; cursor: s
       />
     ),
   };
+  if (page.jobs.length === 0) {
+    return isFiltered ? (
+      <SearchOn filter={filter} from={page.cursor} />
+    ) : (
+      <Empty icon="list" title="No jobs yet">
+        A job appears here as soon as it is enqueued.
+      </Empty>
+    );
+  }
   return (
     <>
       <header class="toolbar">
@@ -134,16 +144,11 @@ function List({ fresh, filter, cursor }: { fresh: Page; filter: Query; cursor: s
           ))}
         </div>
       </header>
-      <Table rows={page.jobs} keyOf={({ id }) => id} columns={[useContext(MayAct) && checkboxes, ...COLUMNS]}>
-        <Empty
-          icon="list"
-          title={page.partial ? 'No match so far' : isFiltered ? 'No job matches' : 'No jobs yet'}
-        >
-          {isFiltered
-            ? 'Names, lanes, tags and keys must match in full.'
-            : 'A job appears here as soon as it is enqueued.'}
-        </Empty>
-      </Table>
+      <Table
+        rows={page.jobs}
+        keyOf={({ id }) => id}
+        columns={[useContext(MayAct) && checkboxes, ...COLUMNS]}
+      />
       {page.partial && (
         <footer class="muted">
           The search stopped early to spare the database. The next page goes on with older jobs.

@@ -61,7 +61,12 @@ function NodeTable({ nodes }: Cluster) {
         },
         { title: 'Running', kind: 'number', cell: ({ running }) => count(running) },
         { title: 'Loop lag', kind: 'number', cell: ({ lagMs }) => span(lagMs) },
-        { title: 'Heartbeat', kind: 'number', cell: ({ heartbeatAt }) => <Time at={heartbeatAt} /> },
+        {
+          title: 'Heartbeat',
+          kind: 'number',
+          cell: ({ status, heartbeatAt, heartbeatAgeMs }) =>
+            status === 'gone' ? <Time at={heartbeatAt} /> : `${span(heartbeatAgeMs, 0)} ago`,
+        },
         { title: 'Started', kind: 'number', cell: ({ startedAt }) => <Time at={startedAt} /> },
         {
           title: 'Actions',

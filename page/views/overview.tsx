@@ -12,10 +12,27 @@ const WINDOWS = ['5m', '1h', '6h', '24h'];
 const FIRST_FINDINGS = 3;
 /** Round in milliseconds, seconds, minutes, hours and days. */
 const TIME_STEPS = [1, 1_000, 60_000, 3_600_000, 86_400_000].flatMap((unit, index, units) =>
-  [1, 2, 5, 10, 20, 50, 100, 200, 500, 20_000]
+  [1, 2, 5, 10, 20, 50, 100, 200, 500]
     .map((times) => times * unit)
     .filter((step) => step * 2 <= (units[index + 1] ?? Infinity)),
 );
+
+/** Where to look at a finding, and to act on it. The others are mended in the database or in the app. */
+const PLACES: Record<string, readonly Answer<'findings'>[number]['code'][]> = {
+  [linkTo('nodes')]: [
+    'no_node',
+    'node_silent',
+    'node_stalled',
+    'node_failing',
+    'node_drained',
+    'bucket_stuck',
+  ],
+  [linkTo('lanes')]: ['lane_paused', 'lane_unserved', 'lane_fallback', 'priority_disabled', 'backlog_old'],
+  [linkTo('jobs', { status: 'running' })]: ['hung_jobs', 'lane_blocked'],
+  [linkTo('jobs', { status: 'pending' })]: ['no_handler', 'version_too_new'],
+  [linkTo('schedules')]: ['schedule_broken'],
+  [linkTo('dead-letter')]: ['jobs_failed'],
+};
 
 export function Overview({ query }: ViewProps) {
   const { window = '5m', lane } = query;
@@ -124,6 +141,14 @@ function Attention({ findings }: { findings: Answer<'findings'> }) {
         </p>
       </div>
       <small class="mono">{code}</small>
+      {Object.entries(PLACES).map(
+        ([link, codes]) =>
+          codes.includes(code) && (
+            <a class="button" href={link}>
+              Show
+            </a>
+          ),
+      )}
     </div>
   ));
   return (

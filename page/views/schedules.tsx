@@ -1,6 +1,6 @@
 /** Recurring schedules, and what became of the occurrences of one. */
 import { type Answer, useAnswer } from '../api.js';
-import { counted, firstLine } from '../format.js';
+import { counted, headline } from '../format.js';
 import { Act } from '../parts/actions.js';
 import { Card, Empty, Heading, Loaded, Pager, Table } from '../parts/layout.js';
 import { Badge, JobLink, Name, Time } from '../parts/values.js';
@@ -45,7 +45,7 @@ function ScheduleTable({ schedules }: Answer<'schedules'>) {
                 <bdi>{owner ?? job.name}</bdi>
                 {liveJobs > 0 && ` · ${counted(liveJobs, 'live job')}`}
               </small>
-              {fault && <p class="red toned">{firstLine(fault)}</p>}
+              {fault && <p class="red toned">{headline(fault)}</p>}
             </>
           ),
         },

@@ -24,12 +24,12 @@ export class OrderDay {
 
   /** Each step finds out from the database what is left to do, so a start after a kill just goes on. */
   async run(stop: AbortSignal): Promise<void> {
+    const done = (await this.reader.jobs()).filter((job) => job.status === 'succeeded').length;
     const { orders, created } = await this.orderImport.run();
     this.terminal.line(
       `${orders} orders in the file, ${created} of them new. One job each builds its invoice.`,
     );
     const jobs = await this.reader.jobs();
-    const done = jobs.filter((job) => job.status === 'succeeded').length;
     if (done === jobs.length) {
       this.terminal.line('Everything is already done. To start over: npm start -- --reset');
       return;

@@ -13,7 +13,6 @@ import {
 
 const ChargeCard = defineJob<{ sale: number; cents: number; cardToken: string }>('card.charge', {
   lane: 'payments',
-  priority: 'high',
   maxRetries: 3,
   backoff: { type: 'exponential', delay: '5s' },
 });

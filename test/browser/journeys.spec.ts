@@ -33,6 +33,8 @@ async function signIn(username = 'ops'): Promise<void> {
     viewport: WIDE,
     reducedMotion: 'reduce',
   });
+  // On a loaded machine a shared answer is kept for up to 30 s, and so is the pause between two polls.
+  page.setDefaultTimeout(70_000);
   mishaps = [];
   page.on('pageerror', (error) => mishaps.push(error.message));
   page.on('dialog', (dialog) => mishaps.push(dialog.type()));
@@ -127,7 +129,7 @@ describe('the dashboard in a browser', () => {
     await page.goBack();
     await sees(newest);
     await link('canceled').click();
-    await sees(/No (job )?match/);
+    await sees('No job matches');
     await shoot('empty');
     await page.getByLabel('Priority').fill('hihg');
     await button('Search').click();
@@ -138,6 +140,8 @@ describe('the dashboard in a browser', () => {
     await sees(/paused/, page.getByLabel('Explanation'));
     await go(`job?id=${shop.jobs.hostile.id}`);
     await sees('onerror', page.getByLabel('Logs'));
+    await go('jobs?tag=oldest');
+    await row('newsletter').waitFor();
     await go('job?id=nonsense');
     await sees('No such job');
   });
@@ -210,7 +214,7 @@ describe('the dashboard in a browser', () => {
     await shoot('activity');
   });
 
-  it('asks nothing while hidden or frozen, and gets over a lost connection', async () => {
+  it('asks nothing while hidden or frozen, gets over a lost connection, and remembers dark mode', async () => {
     const hide = (value: boolean) =>
       page.evaluate(`Object.defineProperty(document, 'hidden', { value: ${value}, configurable: true });
         document.dispatchEvent(new Event('visibilitychange'))`);
@@ -235,11 +239,6 @@ describe('the dashboard in a browser', () => {
     await page.context().setOffline(false);
     await button('Live').click();
     expect(await askedInAMinute()).toBe(0);
-  });
-
-  it('remembers dark mode', async () => {
-    await signIn();
-    await go('activity');
     await button('Dark mode').click();
     await page.reload();
     expect(await page.evaluate('getComputedStyle(document.body).colorScheme')).toBe('dark');

@@ -60,7 +60,7 @@ class ShopJobs {
   hostile(_: object, ctx: JobContext): void {
     ctx.logger.error(HOSTILE);
     ctx.progress(HOSTILE);
-    throw new UnrecoverableError(HOSTILE + 'W'.repeat(2_000));
+    throw new UnrecoverableError(`${HOSTILE} ${'W'.repeat(2_000)}`);
   }
 
   @Recurring('0 6 1 1 *', { id: 'yearly-statement', timeZone: 'Europe/Lisbon' })
@@ -88,6 +88,7 @@ export async function openShop() {
   const scheduler = app.get(JobScheduler);
   const orders = (length: number) => Array.from({ length }, (_, order) => ({ payload: { order } }));
   await app.get(RatchetBuckets).pauseLane('mail');
+  await scheduler.enqueue(Newsletter, { order: 0 }, { tags: ['oldest'] });
   for (let batch = 0; batch < 95; batch++) await scheduler.enqueueMany(Newsletter, orders(1_000));
   for (let batch = 0; batch < 5; batch++) await scheduler.enqueueMany(Invoice, orders(1_000));
   const jobs = {
