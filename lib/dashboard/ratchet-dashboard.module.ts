@@ -148,11 +148,20 @@ export class RatchetDashboardModule implements NestModule {
   async #gate(): Promise<Gate> {
     const { guard } = this.settings;
     if (!guard) return thisMachineOnly;
-    const made = isClass(guard) ? await this.providers.create(guard) : guard;
+    const made = isClass(guard) ? await this.#instanceOf(guard) : guard;
     if (typeof made === 'function') return gateOf(made);
     // `authorize` may be a field, which only the instance has.
     readSettings({ guard: made });
     return gateOf((context) => made.authorize(context));
+  }
+
+  /** The app's own, if one of its modules provides the class. */
+  async #instanceOf(guard: Type<DashboardGuard>): Promise<DashboardGuard> {
+    try {
+      return this.providers.get<DashboardGuard>(guard, { strict: false });
+    } catch {
+      return this.providers.create(guard);
+    }
   }
 }
 

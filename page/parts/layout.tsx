@@ -62,7 +62,7 @@ export function Loaded<T>({
         <div class="notice red" role="alert">
           <Icon name="critical" />
           <p>{fault.message}</p>
-          <button onClick={refresh}>Try again</button>
+          {fault.status !== 400 && <button onClick={refresh}>Try again</button>}
         </div>
       )}
       {data === undefined

@@ -67,8 +67,8 @@ export function JobLink({ id }: { id: string }) {
   );
 }
 
-/** One of Ratchet's sentences, with `code` set apart. */
-export function Sentence({ text }: { text: string }) {
+/** What to do, with its `commands` set apart. Not for sentences that quote an error, which could pose as a command. */
+export function Mend({ text }: { text: string }) {
   return <>{text.split(/`([^`]+)`/).map((part, index) => (index % 2 ? <code>{part}</code> : part))}</>;
 }
 
@@ -77,7 +77,11 @@ const FIRST_CHARACTERS = 10_000;
 /** A long value is cut until the person asks, and only its start is coloured. */
 export function JsonText({ value }: { value: unknown }) {
   const [isWhole, setWhole] = useState(false);
-  const text = JSON.stringify(value, null, 2);
+  // A mark that turns the direction of writing could make a value read as another.
+  const text = JSON.stringify(value, null, 2).replace(
+    /[\u202a-\u202e\u2066-\u2069]/g,
+    (mark) => `\\u${mark.charCodeAt(0).toString(16)}`,
+  );
   const parts = text.slice(0, FIRST_CHARACTERS).split(/("(?:[^"\\]|\\.)*"?:?)/);
   return (
     <>

@@ -4,7 +4,7 @@ import { between, headline } from '../format.js';
 import { Act, kindsFor } from '../parts/actions.js';
 import { Icon } from '../parts/icon.js';
 import { Card, Empty, Facts, Heading, Loaded, Table } from '../parts/layout.js';
-import { Badge, JobLink, JsonText, Name, Sentence, Time, toneOf } from '../parts/values.js';
+import { Badge, JobLink, JsonText, Mend, Name, Time, toneOf } from '../parts/values.js';
 import { linkTo, literal, type Query, type ViewProps } from '../route.js';
 
 type Story = Answer<'job'>;
@@ -48,12 +48,10 @@ function Whole(story: Found) {
       <section class={`notice ${toneOf(job.status)}`} aria-label="Explanation">
         <Icon name="info" />
         <div>
-          <p>
-            <Sentence text={explanation.sentence} />
-          </p>
+          <p>{explanation.sentence}</p>
           {explanation.mend && (
             <p class="muted">
-              <Sentence text={explanation.mend} />
+              <Mend text={explanation.mend} />
             </p>
           )}
         </div>
@@ -63,14 +61,14 @@ function Whole(story: Found) {
       </section>
       <div class="split">
         <div class="stack">
-          <Progress value={job.progress} />
-          <Data title="Payload" value={job.payload} />
-          <Data title="Result" value={job.result} />
           {job.error && job.status === 'failed' && (
             <Card title="Error">
               <Stack error={job.error} />
             </Card>
           )}
+          <Progress value={job.progress} />
+          <Data title="Payload" value={job.payload} />
+          <Data title="Result" value={job.result} />
           {executions.length > 0 && <Executions {...story} />}
           {logs.length > 0 && <Logs {...story} />}
         </div>

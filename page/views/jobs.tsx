@@ -109,7 +109,7 @@ function List({ fresh, filter, cursor }: { fresh: Page; filter: Query; cursor: s
   };
   if (page.jobs.length === 0) {
     return isFiltered ? (
-      <SearchOn filter={filter} from={page.cursor} />
+      <SearchOn filter={{ ...filter, cursor }} from={page.cursor} />
     ) : (
       <Empty icon="list" title="No jobs yet">
         A job appears here as soon as it is enqueued.

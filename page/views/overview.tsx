@@ -4,7 +4,7 @@ import { count, counted, NONE, short, span, sum } from '../format.js';
 import { Chart } from '../parts/chart.js';
 import { Icon } from '../parts/icon.js';
 import { Card, Choice, Heading, Loaded } from '../parts/layout.js';
-import { Sentence, toneOf } from '../parts/values.js';
+import { Mend, toneOf } from '../parts/values.js';
 import { linkTo, literal, type ViewProps } from '../route.js';
 import { totalOf } from './lanes.js';
 
@@ -133,11 +133,9 @@ function Attention({ findings }: { findings: Answer<'findings'> }) {
     <div class={`finding ${toneOf(severity)}`} role="group" aria-label={severity}>
       <Icon name={severity} />
       <div>
-        <p>
-          <Sentence text={sentence} />
-        </p>
+        <p>{sentence}</p>
         <p class="muted">
-          <Sentence text={mend} />
+          <Mend text={mend} />
         </p>
       </div>
       <small class="mono">{code}</small>

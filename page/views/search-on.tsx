@@ -31,7 +31,7 @@ export function SearchOn({ filter, from }: { filter: Query; from: string | undef
 
   if (!cursor.current)
     return (
-      <Empty icon="list" title="No job matches">
+      <Empty icon="list" title={filter['cursor'] ? 'No older job matches' : 'No job matches'}>
         Names, lanes, tags and keys must match in full.
       </Empty>
     );

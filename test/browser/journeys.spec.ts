@@ -102,6 +102,8 @@ describe('the dashboard in a browser', () => {
         ]);
       }
       expect(await page.locator('canvas').count()).toBe(4);
+      await page.locator('.u-over').first().hover();
+      await page.locator('.chart[data-time*=":"]').nth(3).waitFor();
     },
   );
 

@@ -100,6 +100,11 @@ describe('the guard of the dashboard', () => {
     });
     expect((await ask(`${url}/a/api/session`)).json).toEqual({ actor: 'night shift', mayAct: true });
     expect((await ask(`${url}/b/api/session`)).json).toEqual({ actor: 'night shift', mayAct: false });
+    const providing = await apps.listen({
+      imports: [RatchetDashboardModule.forRoot({ guard: StaffGuard })],
+      providers: [Staff, StaffGuard],
+    });
+    expect((await ask(`${providing.url}/ratchet/api/session`)).text).toContain('night shift');
   });
 
   it.each(['production', ' Production\r', 'PROD', '"prd"'])(

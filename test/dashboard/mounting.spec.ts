@@ -11,6 +11,7 @@ import { NestFactory } from '@nestjs/core';
 import helmet from 'helmet';
 import { RatchetBuckets } from 'nestjs-ratchet';
 import { RatchetDashboardModule } from 'nestjs-ratchet/dashboard';
+import { RatchetTestingModule } from 'nestjs-ratchet/testing';
 import { map } from 'rxjs';
 import { ask, PAUSE, WebApps } from './support.js';
 
@@ -138,6 +139,19 @@ describe('the module', () => {
       await NestFactory.createApplicationContext(RatchetDashboardModule.forRoot(), { abortOnError: false })
     ).close();
     expect(apps.logs.filter(({ line }) => line.includes('dashboard is at'))).toEqual([]);
+  });
+
+  it('boots with the test kit, and says what that cannot show', async () => {
+    @Module({ imports: [RatchetTestingModule.forRoot(), RatchetDashboardModule.forRoot()] })
+    class App {}
+    const app = await NestFactory.create(App, { abortOnError: false });
+    await app.listen(0, '127.0.0.1');
+    const api = `${await app.getUrl()}/ratchet/api`;
+    const answers = await Promise.all([ask(`${api}/jobs`), ask(`${api}/lanes`)]).finally(() => app.close());
+    expect(answers).toMatchObject([
+      { status: 200 },
+      { status: 503, text: expect.stringContaining('BucketStore') },
+    ]);
   });
 
   it('names the engine that is missing', async () => {
