@@ -147,7 +147,7 @@ function valueAt(text: string, start: number, key: string): [from: number, until
   }
   if (text[start] === '{' || text[start] === '[') return [start, endOfBrackets(text, start)];
   // The value of these headers has several words.
-  const end = /(?:authorization|cookie)$/i.test(key) ? /[\r\n]/g : /[\s&"]|[,;](?:\s|")/g;
+  const end = /(?:authorization|cookie)$/i.test(key) ? /[\r\n]/g : /[\s"]|&[\w.%;[\]-]{1,64}=|[,;](?:\s|")/g;
   end.lastIndex = start;
   return [start, end.exec(text)?.index ?? text.length];
 }

@@ -1,10 +1,13 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
+import { defineJob, JobScheduler, RatchetModule, RatchetStatistics } from 'nestjs-ratchet';
 import { MIGRATIONS, SCHEMA_VERSION } from '../../lib/postgres/migrations/index.js';
 import { migrationTableSql, stepSql } from '../../lib/postgres/migrations/migration-sql.js';
+import { Apps } from '../module/app.js';
 import { admin, createTestDatabase, type TestDatabase } from '../support/database.js';
 import { createTcpProxy } from '../support/tcp-proxy.js';
 import { cli } from './terminal.js';
 
+const apps = new Apps();
 let database: TestDatabase;
 const ratchet = (line: string) => cli(database.url, line);
 const saying = (words: string) => expect.stringContaining(words);
@@ -14,6 +17,7 @@ beforeAll(async () => {
 });
 
 afterAll(async () => {
+  await apps.closeAll();
   await database.drop();
   await admin((client) => client.query(`drop role if exists ${database.name}`));
 });
@@ -57,6 +61,26 @@ describe('the command line on an empty database', () => {
     );
     await database.query((await cli(undefined, 'sql --schema old --from 3')).out);
     expect(await ratchet('status --schema old')).toMatchObject({ code: 0 });
+  });
+});
+
+describe('the command line on a full database', () => {
+  it('fills a page with rare jobs that one search does not reach', async () => {
+    await ratchet('migrate --schema many');
+    const module = RatchetModule.forRoot({ connection: database.url, schema: 'many', worker: false });
+    const app = await apps.boot({ imports: [module] });
+    const scheduler = app.get(JobScheduler);
+    await scheduler.enqueueNamed('rare');
+    await scheduler.enqueueMany(
+      defineJob<number>('common'),
+      Array.from({ length: 25_000 }, (_, payload) => ({ payload })),
+    );
+    await scheduler.enqueueNamed('rare');
+    expect(await app.get(RatchetStatistics).search({ name: 'rare' })).toMatchObject({ partial: true });
+    expect(JSON.parse((await ratchet('jobs --name rare --schema many --json')).out)).toMatchObject({
+      jobs: [{ name: 'rare' }, { name: 'rare' }],
+      partial: false,
+    });
   });
 });
 

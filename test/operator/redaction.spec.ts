@@ -57,6 +57,7 @@ describe('redactSecrets', () => {
       'jwt was eyJhbGciOiJub25lIn0.hunter2.c2ln.',
       '-----BEGIN RSA PRIVATE KEY-----\nhunter2\n-----END RSA PRIVATE KEY-----',
       'Cookie: a=1; sid=hunter2',
+      'DB_PASSWORD=a&hunter2',
       'sent {"password":"a \\" hunter2"}',
       'sent {"credentials":{"a":"}","b":["hunter2"]}}',
       JSON.stringify({ body: JSON.stringify({ env: [{ name: 'DB_PASSWORD', value: 'hunter2' }] }) }),

@@ -2,13 +2,18 @@
 import { type INestApplicationContext } from '@nestjs/common';
 import { counted, nearest, showValue } from '../../errors/wording.js';
 import { isUuid } from '../../input/values.js';
-import { type JobFilter } from '../../jobs/job-filter.js';
+import { type FindOptions, type JobFilter } from '../../jobs/job-filter.js';
 import { Operator } from '../../operator/operator.js';
+import { readPage } from '../../scheduler/job-arguments.js';
 import { type JobInfo } from '../../scheduler/job-finder.js';
 import { RatchetBuckets } from '../../scheduler/ratchet-buckets.js';
+import { type SearchPage } from '../../statistics/ratchet-statistics.js';
+import { realTime } from '../../timing/clock.js';
 import { type Answer, type Call, type Command } from '../command.js';
 import { FILTER_FLAGS } from '../flags.js';
 import { facts, headline, jsonCell, nextPage, paragraphs, section, table } from '../text.js';
+
+const SEARCH_MS = 10_000;
 
 export const jobs: Command = {
   summary: 'List jobs, or the errors of the dead letter',
@@ -25,16 +30,29 @@ async function listJobs({ flags, session }: Call): Promise<Answer> {
   const options = { limit: flags.limit, cursor: flags.text('cursor') };
   const app = await session.app();
   const operator = app.get(Operator);
-  let page = await operator.jobs(filter, options);
-  // Each search is bounded. A person who asks for a rare job wants it found, not an empty page.
-  while (page.jobs.length === 0 && page.cursor)
-    page = await operator.jobs(filter, { ...options, cursor: page.cursor });
+  const page = await search(operator, filter, options);
   const found = flags.has('config') ? await operator.inFull(page.jobs) : page.jobs;
   return {
-    json: { jobs: found, cursor: page.cursor },
+    json: { ...page, jobs: found },
     lines: found.length > 0 ? jobTable(found) : ['No jobs.'],
-    hints: [...(await laneHints(app, filter)), ...nextPage(page.cursor)],
+    hints: [
+      ...(await laneHints(app, filter)),
+      ...(page.partial ? [`The search stopped after ${SEARCH_MS / 1_000} s: older jobs may match.`] : []),
+      ...nextPage(page.cursor),
+    ],
   };
+}
+
+/** One search reads some thousand jobs. Whoever asks for rare ones would rather wait than turn empty pages. */
+async function search(operator: Operator, filter: JobFilter, options: FindOptions): Promise<SearchPage> {
+  const { limit } = readPage('jobs', options);
+  const endMs = realTime.monotonicMs() + SEARCH_MS;
+  let page = await operator.jobs(filter, options);
+  while (page.partial && page.jobs.length < limit && realTime.monotonicMs() < endMs) {
+    const older = await operator.jobs(filter, { limit: limit - page.jobs.length, cursor: page.cursor });
+    page = { ...older, jobs: [...page.jobs, ...older.jobs] };
+  }
+  return page;
 }
 
 async function listErrors({ flags, session, misused }: Call): Promise<Answer> {
@@ -66,8 +84,8 @@ export const explain: Command = {
   forms: [['ID', 'the reason and its mend, then the job, its executions and its log']],
   maxWords: 1,
   async run({ words: [id], session, misused }) {
-    if (!isUuid(id))
-      return misused(id === undefined ? 'Name a job by its id.' : `${showValue(id)} is no id of a job.`);
+    if (id === undefined) return misused('Name a job by its id.');
+    if (!isUuid(id)) return misused(`${showValue(id)} is no id of a job.`);
     const { explanation, job, executions, logs } = await (await session.app()).get(Operator).job(id);
     const attempts = table(executions, {
       '#': (one) => one.number,
