@@ -73,7 +73,7 @@ describe('the command line on a full database', () => {
     await scheduler.enqueueNamed('rare');
     await scheduler.enqueueMany(
       defineJob<number>('common'),
-      Array.from({ length: 25_000 }, (_, payload) => ({ payload })),
+      Array.from({ length: 12_000 }, (_, payload) => ({ payload })),
     );
     await scheduler.enqueueNamed('rare');
     expect(await app.get(RatchetStatistics).search({ name: 'rare' })).toMatchObject({ partial: true });

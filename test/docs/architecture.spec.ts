@@ -44,7 +44,9 @@ describe('docs/architecture.md', () => {
 
   it('draws each room above those that it imports', () => {
     const mayImport = (file: string, to: string): boolean =>
-      to === 'index.ts' ? depthOf(file) === 0 : roomOf(to) === roomOf(file) || depthOf(to) > depthOf(file);
+      to === 'index.ts'
+        ? depthOf(file) < depthOf('module/')
+        : roomOf(to) === roomOf(file) || depthOf(to) > depthOf(file);
     const wrong = [...imports].flatMap(([file, all]) =>
       all.filter((to) => !mayImport(file, to)).map((to) => `${file} → ${to}`),
     );

@@ -6,6 +6,7 @@ import {
   type RatchetModuleAsyncOptions,
   type RatchetModuleOptions,
 } from '../../lib/module/ratchet.module.js';
+import { redactSecrets } from '../../lib/logging/redact-secrets.js';
 import { type RatchetOptions } from '../../lib/options/options.js';
 import { type ResolvedOptions, resolveOptions } from '../../lib/options/resolve-options.js';
 
@@ -126,6 +127,7 @@ describe('resolveOptions', () => {
       startup: { onDatabaseDown: 'wait', timeoutMs: 60_000 },
       enhancers: { interceptors: false, guards: false },
       recurringTimeZone: 'UTC',
+      redact: redactSecrets,
       adoptCron: false,
       transaction: undefined,
     });
