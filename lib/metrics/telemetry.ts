@@ -190,7 +190,7 @@ export class Telemetry
       this.#logger.log(`metrics are at ${server.url}`);
       return;
     }
-    const { httpAdapter }: Partial<HttpAdapterHost> = this.#part(HttpAdapterHost);
+    const { httpAdapter } = this.#part<Partial<HttpAdapterHost>>(HttpAdapterHost);
     if (httpAdapter) route.mount(httpAdapter);
     else this.#logger.warn(`this app has no HTTP server, so ${path} is not served; set prometheus.port`);
   }
