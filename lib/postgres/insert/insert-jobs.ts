@@ -23,6 +23,8 @@ export interface InsertVariant {
   readonly fenced: boolean;
   /** Plain jobs as {@link insertRuns} writes them. Of those that enter, one id comes back. */
   readonly runs: boolean;
+  /** The jobs of a run each have a trace of their own. */
+  readonly traces?: boolean;
   /** Some payloads go to their own table. */
   readonly large: boolean;
   /** Outside a caller's transaction: wait at most two seconds for a key that an open transaction holds. */
@@ -47,7 +49,9 @@ const made = new Map<string, MakeStatement>();
 export function insertJobs(variant: InsertVariant): MakeStatement {
   const flags = [
     variant.kind,
-    ...(['runs', 'fenced', 'large', 'guarded', 'checked', 'marked'] as const).filter((flag) => variant[flag]),
+    ...(['runs', 'traces', 'fenced', 'large', 'guarded', 'checked', 'marked'] as const).filter(
+      (flag) => variant[flag],
+    ),
   ].join('-');
   const known = made.get(flags);
   if (known) return known;
@@ -60,13 +64,14 @@ export function insertJobs(variant: InsertVariant): MakeStatement {
 }
 
 function insertText(schema: string, variant: InsertVariant): string {
-  const { kind, runs, fenced, large, guarded, checked, marked } = variant;
+  const { kind, runs, traces, fenced, large, guarded, checked, marked } = variant;
   const byKey = kind === 'keep' || kind === 'replace';
   // Rows enter in the order of their keys, so that two groups cannot wait for each other.
   const order = byKey ? 'order by i.business_key' : '';
   const payload = runs
     ? `nullif(jsonb_array_elements(i.payload), 'null')`
     : 'case when i.large is null then i.payload end';
+  const given = columnsOf('i', GIVEN).replace(/\bi\.trace\b/, traces ? 'unnest(i.traces)' : 'i.trace');
   const inside = marked ? isInside(fenced ? '$5' : '$3') : undefined;
   const parts = [
     `clock as materialized (
@@ -75,7 +80,7 @@ function insertText(schema: string, variant: InsertVariant): string {
     `${checked ? 'input' : 'given'} as materialized (
   select i.*, clock.now
     from clock cross join json_to_recordset($2::json) as i (${GIVEN_TYPED}, id uuid, lane text, delay_ms float8,
-         run_at timestamptz, payload jsonb, large boolean, business_key text, key text, key_ms float8${runs ? ', ids uuid[]' : ''})
+         run_at timestamptz, payload jsonb, large boolean, business_key text, key text, key_ms float8${runs ? ', ids uuid[], traces text[]' : ''})
    ${fenced ? `where ${parentsStand(schema, '$3', '$4')}` : ''}
 )`,
     ...(checked
@@ -88,7 +93,7 @@ function insertText(schema: string, variant: InsertVariant): string {
     ...(kind === 'replace' ? [supersede(schema)] : []),
     `created as (
   insert into ${schema}.job (${GIVEN}, id, lane, scheduled_at, created_at, payload, business_key, idempotency_key)
-  select ${columnsOf('i', GIVEN)}, ${runs ? 'unnest(i.ids)' : 'i.id'}, i.lane,
+  select ${given}, ${runs ? 'unnest(i.ids)' : 'i.id'}, i.lane,
          coalesce(i.run_at, i.now + coalesce(i.delay_ms, 0) * interval '1 millisecond'), i.now,
          ${payload}, i.business_key, i.key
     from input i
@@ -162,22 +167,26 @@ export function insertRows(jobs: readonly NewJob[], inlinePayloadBytes: number):
 /**
  * The same for jobs without keys or large payloads: a run of jobs that differ in nothing but id and payload is one row, with an array of
  * each. Reading a row costs the server more than inserting its job.
+ *
+ * @param traces - they differ in their traces too, as the jobs of concurrent requests do. Otherwise all have the same.
  */
-export function insertRuns(jobs: readonly NewJob[]): string {
-  const runs: { first: NewJob; ids: string[]; payloads: string[] }[] = [];
+export function insertRuns(jobs: readonly NewJob[], traces: boolean): string {
+  const runs: { first: NewJob; ids: string[]; payloads: string[]; traces?: unknown[] }[] = [];
   for (const job of jobs) {
     let run = runs.at(-1);
     if (!run || !areAlike(run.first, job)) runs.push((run = { first: job, ids: [], payloads: [] }));
     run.ids.push(job.id);
     run.payloads.push(job.payload);
+    if (traces) (run.traces ??= []).push(job.trace ?? null);
   }
   const rows = runs.map(
-    ({ first, ids, payloads }) => `{${fieldsOf(first, `[${payloads.join()}]`)},"ids":"{${ids.join()}}"}`,
+    ({ first, ids, payloads, traces: each }) =>
+      `{${fieldsOf(first, `[${payloads.join()}]`)},"ids":"{${ids.join()}}"${each ? `,"traces":${jsonText(each)}` : ''}}`,
   );
   return `[${rows.join()}]`;
 }
 
-/** Objects by identity: the jobs of one call share them. A field that {@link fieldsOf} writes must be compared here. */
+/** Objects by identity: the jobs of one call share them. A field that {@link fieldsOf} writes must be compared here, but for the trace. */
 function areAlike(a: NewJob, b: NewJob): boolean {
   return (
     a.name === b.name &&
@@ -190,7 +199,6 @@ function areAlike(a: NewJob, b: NewJob): boolean {
     a.backoff === b.backoff &&
     a.timeoutMs === b.timeoutMs &&
     a.metadata === b.metadata &&
-    a.trace === b.trace &&
     a.parent?.id === b.parent?.id &&
     (a.tags === b.tags || a.tags.length + b.tags.length === 0)
   );

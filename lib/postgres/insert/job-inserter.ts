@@ -72,14 +72,15 @@ export class JobInserter {
   ): Promise<Row[]> {
     const large = jobs.some((job) => isLarge(job, this.inlinePayloadBytes));
     const runs = kind === 'plain' && jobs.length > 1 && !large && !jobs.some(isKeyed);
-    const variant = { runs, kind, fenced, large, guarded: !transaction && kind !== 'plain', checked };
+    const traces = runs && jobs.some(({ trace }) => trace !== jobs[0]?.trace);
+    const variant = { runs, traces, kind, fenced, large, guarded: !transaction && kind !== 'plain', checked };
     const statement = {
       plain: insertJobs({ ...variant, marked: false }),
       marked: insertJobs({ ...variant, marked: true }),
     };
     const parameters = [
       this.session.offsetMs,
-      runs ? insertRuns(jobs) : insertRows(jobs, this.inlinePayloadBytes),
+      runs ? insertRuns(jobs, traces) : insertRows(jobs, this.inlinePayloadBytes),
     ];
     return this.session.write(
       statement,
