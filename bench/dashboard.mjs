@@ -22,7 +22,7 @@ const MOST_MS = 100;
 const MOST_PERCENT = 1;
 const SCHEDULES = 50;
 /** What the overview polls, and every how many seconds. */
-const OVERVIEW = { 'series?window=15m': 5, lanes: 5, 'dead-letter': 5, findings: 30 };
+const OVERVIEW = { 'series?window=5m': 5, lanes: 5, 'dead-letter': 5, findings: 30 };
 
 function readFlags() {
   const options = Object.fromEntries(Object.keys(DEFAULTS).map((name) => [name, { type: 'string' }]));
