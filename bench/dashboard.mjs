@@ -45,7 +45,7 @@ async function withDashboard(app, work) {
       headers: { 'content-type': 'application/json' },
       body: JSON.stringify(body),
     };
-    const response = await fetch(`${url}api/${route}`, body && post);
+    const response = await globalThis.fetch(`${url}api/${route}`, body && post);
     if (!response.ok) throw new Error(`${route}: ${response.status} ${await response.text()}`);
     return response.json();
   };

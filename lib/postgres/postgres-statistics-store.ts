@@ -53,10 +53,7 @@ export class PostgresStatisticsStore extends StatisticsStore implements TallySto
   override async backlog(): Promise<readonly BacklogView[]> {
     const backlog = decoded<BacklogView>(await this.#read(selectBacklog, [this.session.offsetMs]));
     // The answer is good without it, and the chart shows the gap.
-    await this.#bounded(async (ask) => {
-      const allowed = await ask(this.session.statement(selectMayWrite), []);
-      if (allowed.length > 0) await this.#keep(ask, backlog);
-    }).catch(() => undefined);
+    await this.#keepIfAllowed(backlog).catch(() => undefined);
     return backlog;
   }
 
@@ -102,6 +99,12 @@ export class PostgresStatisticsStore extends StatisticsStore implements TallySto
 
   async forget(): Promise<void> {
     await this.session.service(forgetTallies, [this.session.offsetMs]);
+  }
+
+  /** Not in a transaction: a viewer that stalled before its commit would hold rows that every node writes. */
+  async #keepIfAllowed(backlog: readonly BacklogView[]): Promise<void> {
+    const allowed = await this.session.app(selectMayWrite);
+    if (allowed.length > 0) await this.#keep(this.session.byApp(), backlog);
   }
 
   async #keep(ask: Ask, backlog: readonly BacklogView[]): Promise<void> {

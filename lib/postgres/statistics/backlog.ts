@@ -6,9 +6,10 @@ import { PAUSED, PENDING, SUSPECT, waitingLanes } from '../cluster/lanes.js';
 import { ALL_RANKS, type MakeStatement, storeClock } from '../sql.js';
 import { sampledRows, strideOf } from './sample.js';
 
-/** Shared among the streams that have jobs, each of which gets the least at any rate. */
+/** Shared among the streams that have jobs, each of which gets enough for a small lane, unless that would be more than the most. */
 const COUNTED_JOBS = 20_000;
-const LEAST_COUNTED_JOBS = 500;
+const SMALL_LANE_JOBS = 500;
+const MOST_COUNTED_JOBS = 50_000;
 const SAMPLED_PAGES = 500;
 
 const NOW = '(select now from clock)';
@@ -34,7 +35,8 @@ export const selectBacklog: MakeStatement = (schema) => {
         select r.priority, count(*) as jobs, min(r.scheduled_at) as oldest
           from (select j.priority, j.scheduled_at from ${schema}.job j
                  where ${jobs} and j.lane = w.lane order by j.lane, ${order} limit ${MOST}) r
-         group by 1) g using (priority)) c`;
+         group by 1) g using (priority)) c
+   where (select true from ${schema}.job j where ${jobs} and j.lane = w.lane order by j.lane, ${order} limit 1)`;
   return {
     text: `
 with recursive clock as materialized (select ${storeClock('$1')} as now),
@@ -43,7 +45,10 @@ streams as materialized (
   select w.lane, p.priority, f.oldest
     from waiting w, ${RANKS}, lateral (select j.scheduled_at as oldest ${stream('w.lane', 'p.priority')} limit 1) f
 ),
-most as materialized (select greatest(${LEAST_COUNTED_JOBS}, ${COUNTED_JOBS} / greatest(1, count(*))) as jobs from streams),
+most as materialized (
+  select greatest(${COUNTED_JOBS} / n, least(${SMALL_LANE_JOBS}, ${MOST_COUNTED_JOBS} / n), 1) as jobs
+    from greatest((select count(*) from streams), (select count(lane) from waiting), 1) as n
+),
 counted (lane, priority, kind, jobs, cut, oldest) as materialized (
   ${ofStreams('due', DUE)}
   union all ${ofStreams('delayed', DELAYED)}
