@@ -10,7 +10,6 @@ export default {
     '/fixtures/',
     '<rootDir>/test/(pgbouncer|browser|promtool)/',
     '<rootDir>/test/brokers/servers/',
-    ,
   ],
   modulePathIgnorePatterns: ['<rootDir>/dist/', '<rootDir>/sample/dist/'],
   extensionsToTreatAsEsm: ['.ts'],
