@@ -120,7 +120,7 @@ export class Arguments {
   read<T>(name: FlagName, rule: InputRule<T>): T | undefined {
     const text = this.text(name);
     if (text === undefined) return undefined;
-    const value = /^\d+$/.test(text) ? Number(text) : text.toLowerCase().replaceAll(' ', '');
+    const value = /^\d+$/.test(text) ? Number(text) : text;
     return readInput(value, spelled(name), (...fault) => new InvalidActionError(...fault), rule);
   }
 

@@ -74,7 +74,7 @@ function readsOf({
 }: ReturnType<typeof servicesOf>) {
   return {
     series: taking(['window', 'lane'], ({ window, lane }) =>
-      statistics.series({ window: window?.trim().toLowerCase() as Duration | undefined, lane }),
+      statistics.series({ window: window as Duration | undefined, lane }),
     ),
     findings: taking([], () => shared.get('findings', () => operator.findings())),
     lanes: taking([], async () => ({

@@ -94,7 +94,7 @@ const TIME =
 /** ISO 8601 or as psql prints it, in UTC unless it says otherwise; or how long ago. */
 function readTime(input: Input): Date {
   const text = readTyped(input);
-  const agoMs = durationMs(text.toLowerCase().replace(/\s|ago$/g, ''));
+  const agoMs = durationMs(text.replace(/ago$/i, ''));
   if (agoMs !== undefined) return new Date(Math.max(0, Date.now() - agoMs));
   const [, day = '', time = '00:00', hours = '+00', minutes = '00'] = TIME.exec(text) ?? [];
   const date = new Date(`${day}T${time}${hours}:${minutes}`);

@@ -42,6 +42,8 @@ describe('a filter as text', () => {
     { lanes: 'a' },
     { endedFrom: '2026-02-30' },
     { endedFrom: '7' },
+    { createdUntil: '1M' },
+    { createdUntil: '1 M ago' },
     { endedFrom: ['1h', '2h'] },
     { endedFrom: '1h', endedUntil: '2h' },
   ])('refuses %j', (filter) => {
