@@ -2,6 +2,7 @@
  * What the command line and the dashboard share. Whatever they show of users' data is read here, and has passed `redact`; whatever
  * they change is done here, and is on record with who did it.
  */
+import { InvalidOptionError } from '../errors/boot-errors.js';
 import { BulkInterruptedError } from '../errors/control-errors.js';
 import { describeError } from '../errors/describe-error.js';
 import { cleanText, showValue } from '../errors/wording.js';
@@ -83,10 +84,18 @@ export class Operator {
     }
   }
 
-  /** Who did what, newest first. */
+  /**
+   * Who did what, newest first.
+   *
+   * @throws InvalidOptionError where none are kept: an empty list would say that nobody has acted.
+   */
   async actions(options?: { readonly limit?: number | undefined }): Promise<readonly LoggedAction[]> {
     const { limit } = readPage('actions', options);
-    return this.#redaction.of((await this.#parts.log?.latest(limit)) ?? []);
+    const { log } = this.#parts;
+    if (log) return this.#redaction.of(await log.latest(limit));
+    const problem =
+      "is not the one for PostgreSQL, which keeps the list of actions; read them in the app's log, or listen to the event operator.acted";
+    throw new InvalidOptionError([{ option: 'jobStore', problem }]);
   }
 
   async job(id: string): Promise<JobDetails> {
