@@ -18,6 +18,7 @@ import { ApplicationConfig, HttpAdapterHost, ModuleRef, ModulesContainer } from 
 import { DashboardUnguardedError } from '../errors/subpath-errors.js';
 import { OptionSection } from '../input/option-section.js';
 import { accept, isPlainObject } from '../input/reader.js';
+import { plainPath } from '../input/values.js';
 import { loggerOf } from '../logging/line-logger.js';
 import {
   type DashboardGuard,
@@ -135,7 +136,7 @@ export class RatchetDashboardModule implements NestModule {
     const isExcluded = this.config
       .getGlobalPrefixOptions()
       .exclude?.some(({ pathRegex }) => pathRegex.test(path));
-    const fullPath = cleanPath((isExcluded ? '' : this.config.getGlobalPrefix()) + path);
+    const fullPath = plainPath((isExcluded ? '' : this.config.getGlobalPrefix()) + path);
     const { httpAdapter } = this.host;
     if (httpAdapter.getType() === 'fastify')
       mountOnFastify(httpAdapter.getInstance<Fastify>(), fullPath, handler);
@@ -187,7 +188,7 @@ function mountOnFastify(fastify: Fastify, path: string, handler: DashboardHandle
 
 function readSettings(options: unknown): Settings {
   const settings = OptionSection.of(OWNER, options, (given) => {
-    const isPath = (text: string): boolean => /^(\/(?!\.)[\w.~-]+)+$/.test(cleanPath(text));
+    const isPath = (text: string): boolean => /^(\/(?!\.)[\w.~-]+)+$/.test(plainPath(text));
     const path = given.text('path', isPath, "a path of letters, digits and - _ . ~ such as '/admin/jobs'");
     const guard = given.peek('guard');
     if (guard !== undefined && typeof (isPlainObject(guard) ? guard['authorize'] : guard) !== 'function') {
@@ -196,15 +197,11 @@ function readSettings(options: unknown): Settings {
         "give a function, or a class with a method authorize(), that returns the person's name; Nest's canActivate() names nobody",
       );
     }
-    return { path: cleanPath(path ?? 'ratchet'), guard: guard as Settings['guard'] };
+    return { path: plainPath(path ?? 'ratchet'), guard: guard as Settings['guard'] };
   });
   const environment = process.env['NODE_ENV'] ?? '';
   if (!settings.guard && /prod|prd|live/i.test(environment)) throw new DashboardUnguardedError(environment);
   return settings;
-}
-
-function cleanPath(path: string): string {
-  return `/${path.trim().split('/').filter(Boolean).join('/')}`;
 }
 
 function isClass(guard: unknown): guard is Type<DashboardGuard> {

@@ -1,14 +1,19 @@
-/** Small kinds of values that callers give, and how each is recognised: durations, ids, abort signals. */
+/** Small kinds of values that callers give, and how each is recognised: durations, ids, paths, abort signals. */
 
 /** Milliseconds, or a number with a unit: `500`, `'30s'`, `'15m'`, `'24h'`, `'7d'`, `'1w'`. */
 export type Duration = number | `${number}${'ms' | 's' | 'm' | 'h' | 'd' | 'w'}`;
 
+/** Those in which durations are written for people, the largest first. */
+export const TIME_UNITS = [
+  ['d', 86_400_000, 'day'],
+  ['h', 3_600_000, 'hour'],
+  ['m', 60_000, 'minute'],
+  ['s', 1_000, 'second'],
+] as const;
+
 const UNITS: Record<string, number> = {
+  ...Object.fromEntries(TIME_UNITS.map(([letter, ms]) => [letter, ms])),
   ms: 1,
-  s: 1_000,
-  m: 60_000,
-  h: 3_600_000,
-  d: 86_400_000,
   w: 604_800_000,
 };
 
@@ -47,6 +52,11 @@ export function isUuid(id: unknown): id is string {
 
 /** Longest id that the node table takes. */
 export const NODE_ID_LENGTH = 64;
+
+/** The path of a URL with one slash before each part, and none at the end. */
+export function plainPath(path: string): string {
+  return `/${path.trim().split('/').filter(Boolean).join('/')}`;
+}
 
 /** By shape: a signal of another realm is as good. */
 export function isAbortSignal(value: unknown): value is AbortSignal {

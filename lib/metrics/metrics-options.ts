@@ -2,7 +2,7 @@
 import { InvalidOptionError } from '../errors/boot-errors.js';
 import { OptionSection } from '../input/option-section.js';
 import { accept, isPlainObject } from '../input/reader.js';
-import { type Duration } from '../input/values.js';
+import { type Duration, plainPath } from '../input/values.js';
 import { RatchetMetricProducer } from './metric-producer.js';
 
 /** Set `prometheus`, `openTelemetry` or both. With `false` for both, nothing is measured. */
@@ -140,11 +140,6 @@ function readPath(options: OptionSection): string | false | undefined {
     "a path such as '/metrics', or false",
   );
   return path && plainPath(path);
-}
-
-/** With one slash before each part, and none at the end. */
-export function plainPath(path: string): string {
-  return `/${path.trim().split('/').filter(Boolean).join('/')}`;
 }
 
 function isRegistry(value: unknown): value is PrometheusRegistry {

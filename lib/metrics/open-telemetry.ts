@@ -53,7 +53,7 @@ export function forward(meter: Meter, histogram: Histogram): void {
 }
 
 /** For a producer, in place of {@link forward}. */
-export function counted(
+export function bucketReader(
   scope: ProducedHistograms['scope'],
   histograms: readonly Histogram[],
 ): () => ProducedHistograms {

@@ -4,9 +4,10 @@ import { createServer } from 'node:http';
 import { type AddressInfo } from 'node:net';
 import { type HttpServer } from '@nestjs/common';
 import { describeError } from '../errors/describe-error.js';
+import { plainPath } from '../input/values.js';
 import { type LineLogger } from '../logging/line-logger.js';
 import { Throttle } from '../logging/throttle.js';
-import { optionError, plainPath } from './metrics-options.js';
+import { optionError } from './metrics-options.js';
 
 export interface MetricsPage {
   readonly contentType: string;

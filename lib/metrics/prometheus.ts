@@ -8,7 +8,7 @@ import { type Collection, type Histogram, type Instrument, type Value } from './
 type Sample = Value & { readonly metricName?: string };
 
 /** By OpenTelemetry's rules, so that a metric has the same name whichever way it came. */
-export function prometheusName({ spec, kind }: Instrument): string {
+function prometheusName({ spec, kind }: Instrument): string {
   return (
     spec.name.replaceAll('.', '_') + (spec.unit ? '_seconds' : '') + (kind === 'counter' ? '_total' : '')
   );

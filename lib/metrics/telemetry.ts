@@ -27,7 +27,7 @@ import {
   type PrometheusRegistry,
   type PrometheusSettings,
 } from './metrics-options.js';
-import { counted, forward, observe } from './open-telemetry.js';
+import { bucketReader, forward, observe } from './open-telemetry.js';
 import { type MetricsPage, PageRoute, RatchetMetrics } from './page.js';
 import { register } from './prometheus.js';
 import { type Collection } from './series.js';
@@ -169,7 +169,7 @@ export class Telemetry
     observe(meter, collection);
     const histograms = collection.instruments.filter((instrument) => instrument.kind === 'histogram');
     const producer = this.settings.openTelemetry?.producer;
-    if (producer) producer.attach(counted({ name: SCOPE, version: PACKAGE_VERSION }, histograms));
+    if (producer) producer.attach(bucketReader({ name: SCOPE, version: PACKAGE_VERSION }, histograms));
     else for (const histogram of histograms) forward(meter, histogram);
   }
 

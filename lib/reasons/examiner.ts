@@ -3,7 +3,7 @@ import { defined } from '../collections/defined.js';
 import { describeError } from '../errors/describe-error.js';
 import { isUuid } from '../input/values.js';
 import { type Examination, type ReasonStore } from '../store/reason-store.js';
-import { faultKindOf, isLockTimeout } from '../store/store-fault.js';
+import { isLockTimeout, isUnanswered } from '../store/store-fault.js';
 import { schemaFindings, serverFindings } from './database-findings.js';
 import { type Explanation, type Finding, FINDING_CODES } from './explanation.js';
 import { jobFindings } from './job-findings.js';
@@ -68,7 +68,7 @@ function failureOf(check: keyof Examination, error: unknown): Finding {
       data,
     };
   }
-  if (['unavailable', 'unknown'].includes(faultKindOf(error)) && !isLockTimeout(error)) {
+  if (isUnanswered(error) && !isLockTimeout(error)) {
     return {
       code: 'database_unreachable',
       severity: 'critical',

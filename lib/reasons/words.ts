@@ -1,21 +1,16 @@
 /** The pieces of sentences and mends. What users wrote stays on one line, and stays one word in a command that somebody pastes. */
 import { counted, escapeControls, shellWord, showValue } from '../errors/wording.js';
+import { TIME_UNITS } from '../input/values.js';
 import { redactSecrets } from '../logging/redact-secrets.js';
 import { MOST_COUNTED } from '../store/reason-store.js';
 
 const MOST_LISTED = 5;
 const LINE_LENGTH = 200;
-const UNITS = [
-  ['day', 86_400_000],
-  ['hour', 3_600_000],
-  ['minute', 60_000],
-  ['second', 1_000],
-] as const;
 
 /** In the largest unit of which there are two. */
 export function span(ms: number): string {
-  const unit = UNITS.find(([, length]) => ms >= 2 * length);
-  return unit ? counted(Math.round(ms / unit[1]), unit[0]) : `${Math.max(0, Math.round(ms))} ms`;
+  const unit = TIME_UNITS.find(([, length]) => ms >= 2 * length);
+  return unit ? counted(Math.round(ms / unit[1]), unit[2]) : `${Math.max(0, Math.round(ms))} ms`;
 }
 
 export const msBetween = (from: Date, to: Date): number => to.getTime() - from.getTime();

@@ -61,7 +61,12 @@ export function mayBeOneRow(error: unknown): boolean {
   return (error as Partial<StoreError> | undefined)?.refused === 'row';
 }
 
+/** The database did not take the statement, or its reply was lost. */
+export function isUnanswered(error: unknown): boolean {
+  return ['unavailable', 'unknown'].includes(faultKindOf(error));
+}
+
 /** Nothing is wrong with what was sent: the database was out of reach, or busy. */
 export function isOutage(error: unknown): boolean {
-  return ['unavailable', 'unknown', 'rolled_back'].includes(faultKindOf(error));
+  return isUnanswered(error) || faultKindOf(error) === 'rolled_back';
 }

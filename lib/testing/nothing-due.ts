@@ -1,5 +1,6 @@
 /** Explains why the tester found no job to run. */
 
+import { TIME_UNITS } from '../input/values.js';
 import { type HandlerRegistry } from '../jobs/handler-registry.js';
 import { type JobView } from '../store/job-store.js';
 import { type Others } from './job-source.js';
@@ -70,20 +71,13 @@ function hint(jobs: readonly JobView[], live: readonly JobView[], { handlers }: 
   return `this application has enqueued none${none ? ', and has no provider with a @Job method' : ''}`;
 }
 
-const UNITS = [
-  ['d', 86_400_000],
-  ['h', 3_600_000],
-  ['m', 60_000],
-  ['s', 1_000],
-] as const;
-
 /** `1h 30m`: the two largest units; milliseconds below a second. */
 function spell(ms: number): string {
-  const first = UNITS.findIndex(([, unit]) => ms >= unit);
+  const first = TIME_UNITS.findIndex(([, unit]) => ms >= unit);
   if (first < 0) return `${Math.ceil(ms)}ms`;
   let left = ms;
   const parts: string[] = [];
-  for (const [name, unit] of UNITS.slice(first, first + 2)) {
+  for (const [name, unit] of TIME_UNITS.slice(first, first + 2)) {
     const count = Math.floor(left / unit);
     left -= count * unit;
     if (count > 0) parts.push(`${count}${name}`);

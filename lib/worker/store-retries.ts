@@ -1,6 +1,6 @@
 import { setMaxListeners } from 'node:events';
 import { type FaultLog } from '../store/fault-log.js';
-import { faultKindOf, type StoreFaultKind } from '../store/store-fault.js';
+import { isOutage } from '../store/store-fault.js';
 import { type Clock, sleep, Waiters } from '../timing/clock.js';
 import { faultDelayMs, retry } from '../timing/retry.js';
 
@@ -8,9 +8,6 @@ import { faultDelayMs, retry } from '../timing/retry.js';
 export class NodeStopping extends Error {
   override readonly name = 'NodeStopping';
 }
-
-/** These pass by themselves. */
-const PASSING: readonly StoreFaultKind[] = ['unavailable', 'unknown', 'rolled_back'];
 
 /**
  * Repeats the steps that a node cannot do without, until the database lets them through. While the boot of the application still waits
@@ -54,7 +51,7 @@ export class StoreRetries {
   readonly until = async <T>(what: string, step: () => Promise<T>, who = ''): Promise<T> => {
     const delayMs = (error: unknown, failures: number): number | undefined => {
       this.throwIfStopped();
-      if (!this.#inBackground && !PASSING.includes(faultKindOf(error))) return undefined;
+      if (!this.#inBackground && !isOutage(error)) return undefined;
       const ms = faultDelayMs(failures);
       this.faults.failed(what, error, ms, who);
       this.moveToBackground();

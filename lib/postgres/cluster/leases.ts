@@ -1,5 +1,5 @@
 /** The statements about leases, and how they are retried. */
-import { faultKindOf, type StoreFaultKind } from '../../store/store-fault.js';
+import { isOutage } from '../../store/store-fault.js';
 import { realTime } from '../../timing/clock.js';
 import { listedDelayMs, retry } from '../../timing/retry.js';
 import { type MakeStatement, storeClock } from '../sql.js';
@@ -36,9 +36,6 @@ const RETRY_DELAYS_MS = [20, 200];
 /** What waited this long already (a lock timeout, a connect timeout) is not tried again: the caller has other things to do. */
 const PATIENCE_MS = 1_500;
 
-/** Also after a lost reply: whoever took, renewed or released a lease may do so again. */
-const PASSING: ReadonlySet<StoreFaultKind> = new Set(['rolled_back', 'unavailable', 'unknown']);
-
 /** Runs one statement about a lease, through faults that pass. Rejects with the last one. */
 export function retriedLease<T>(work: () => Promise<T>, random: () => number = Math.random): Promise<T> {
   const startedMs = realTime.monotonicMs();
@@ -46,7 +43,8 @@ export function retriedLease<T>(work: () => Promise<T>, random: () => number = M
     clock: realTime,
     delayMs: (error, failures) => {
       const spent = realTime.monotonicMs() - startedMs > PATIENCE_MS;
-      if (spent || !PASSING.has(faultKindOf(error))) return undefined;
+      // Also after a lost reply: whoever took, renewed or released a lease may do so again.
+      if (spent || !isOutage(error)) return undefined;
       return listedDelayMs(RETRY_DELAYS_MS, failures, random);
     },
   });

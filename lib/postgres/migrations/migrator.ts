@@ -10,7 +10,7 @@ import {
 } from '../../errors/store-errors.js';
 import { loggerOf } from '../../logging/line-logger.js';
 import { type StoreTransaction } from '../../store/job-store.js';
-import { faultKindOf, isLockTimeout } from '../../store/store-fault.js';
+import { faultKindOf, isLockTimeout, isOutage } from '../../store/store-fault.js';
 import { realTime, sleep } from '../../timing/clock.js';
 import { retry, retryDelayMs, type RetryPace } from '../../timing/retry.js';
 import { toStoreError } from '../connections/classify-fault.js';
@@ -227,7 +227,7 @@ export class StartUp {
       clock: realTime,
       signal: this.#stopped.signal,
       delayMs: (error, failures) => {
-        if (!['unavailable', 'unknown', 'rolled_back'].includes(faultKindOf(error))) return undefined;
+        if (!isOutage(error)) return undefined;
         const waited = realTime.monotonicMs() - startedAt;
         const { message } = describeError(error);
         if (this.options.onDatabaseDown === 'fail' || waited >= this.options.timeoutMs) {

@@ -1,7 +1,7 @@
 /** When a schedule is due: the two kinds of rule (cron text and interval), how they are read, and a cache of them. */
 
 import { InvalidRecurrenceError } from '../../errors/recurring-errors.js';
-import { type Duration, durationMs } from '../../input/values.js';
+import { type Duration, durationMs, TIME_UNITS } from '../../input/values.js';
 import { zoneName } from '../../input/zone-name.js';
 import { jsonText } from '../../jobs/json-writer.js';
 import { type ScheduleSpec } from '../../jobs/recurrence.js';
@@ -165,12 +165,6 @@ const MIN_EVERY_MS = 1_000;
 const MAX_EVERY_MS = 10 * 365 * 86_400_000;
 
 const ALLOWED = 'an interval is a duration from 1s to 3650d: "15s", "90m", or milliseconds';
-const UNITS = [
-  ['d', 86_400_000],
-  ['h', 3_600_000],
-  ['m', 60_000],
-  ['s', 1_000],
-] as const;
 
 /**
  * The milliseconds of `{ every: … }` or of `'@every …'`; undefined when the source is another text.
@@ -212,7 +206,7 @@ function checked(every: unknown, source: unknown, owner: string): number {
 
 /** The text that is stored: `@every 90m`, in the largest unit that needs no fraction, so that `'60s'` and `'1m'` are one. */
 export function everyText(ms: number): string {
-  const [unit, size] = UNITS.find((each) => ms % each[1] === 0) ?? ['ms', 1];
+  const [unit, size] = TIME_UNITS.find((each) => ms % each[1] === 0) ?? ['ms', 1];
   return `@every ${ms / size}${unit}`;
 }
 
