@@ -4,6 +4,7 @@ import { describeError } from '../errors/describe-error.js';
 import { showValue } from '../errors/wording.js';
 import { redactSecrets } from '../logging/redact-secrets.js';
 import { PACKAGE_VERSION } from '../module/boot-checks.js';
+import { PROGRAM } from '../reasons/mends.js';
 import { type Answer, type Command } from './command.js';
 import { cancel, drain, pause, redrive, resume } from './commands/actions.js';
 import { dashboard, diagnose, status } from './commands/cluster.js';
@@ -12,7 +13,7 @@ import { migrate, sql } from './commands/migrations.js';
 import { schedules } from './commands/schedules.js';
 import { EXIT, Failure, failureOf } from './failure.js';
 import { Arguments, COMMON_FLAGS, FILTER_FLAGS, type FlagName, FLAGS, spelled } from './flags.js';
-import { PROGRAM, Session } from './session.js';
+import { Session } from './session.js';
 import { aligned, noSuch, paragraphs, safeJson, safeLines, section } from './text.js';
 
 /** What is needed of the process. */

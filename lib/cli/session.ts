@@ -17,12 +17,11 @@ import { PoolSqlClient } from '../postgres/connections/pool-sql-client.js';
 import { type Login, loginOf } from '../postgres/login.js';
 import { SCHEMA_VERSION } from '../postgres/migrations/index.js';
 import { Migrator } from '../postgres/migrations/migrator.js';
+import { PROGRAM } from '../reasons/mends.js';
 import { inTime, realTime } from '../timing/clock.js';
 import { loadConfig } from './config-file.js';
 import { Failure } from './failure.js';
 import { type Arguments } from './flags.js';
-
-export const PROGRAM = 'npx nestjs-ratchet';
 
 const TIMEOUT_MS = 5_000;
 const TIMEOUT = accept.durationIn(100, 600_000, 'a duration from 100ms to 10m, such as 30s');

@@ -5,8 +5,8 @@ import { redactSecrets } from '../logging/redact-secrets.js';
 import { quoteLiteral } from '../postgres/sql.js';
 import { type Pin, type SchemaFacts, type ServerFacts } from '../store/reason-store.js';
 import { type Finding } from './explanation.js';
-import { endSession } from './reasons.js';
-import { command, firstLine, quoted, span } from './words.js';
+import { command, endSession } from './mends.js';
+import { firstLine, quoted, span } from './words.js';
 
 /** The longest that a heartbeat may travel: less could be the network. */
 const SKEW_MS = 5_000;

@@ -2,9 +2,10 @@
 import { counted } from '../errors/wording.js';
 import { type JobsFacts, type WaitingJobs } from '../store/reason-store.js';
 import { type Finding } from './explanation.js';
+import { command, START_A_WORKER } from './mends.js';
 import { sum } from './nodes.js';
-import { type Obstacle, obstacleTo, pauseOf, START_A_WORKER } from './reasons.js';
-import { command, firstLine, jobsCounted, listed, msBetween, quoted, span } from './words.js';
+import { type Obstacle, obstacleTo, pauseOf } from './reasons.js';
+import { firstLine, jobsCounted, listed, msBetween, quoted, span } from './words.js';
 
 const OLD_BACKLOG_MS = 15 * 60_000;
 

@@ -4,9 +4,9 @@ import { type NodeVitals } from '../store/node-vitals.js';
 import { type NodeFacts, type NodesFacts } from '../store/reason-store.js';
 import { clockSkew } from './database-findings.js';
 import { type Finding } from './explanation.js';
+import { AWAIT_RESCUE, command, STOP_AT_SIGNAL, undrain, UNSTALL } from './mends.js';
 import { slotsOf, STALLED_MS, stallOf, sum } from './nodes.js';
-import { AWAIT_RESCUE, STOP_AT_SIGNAL, undrain, UNSTALL } from './reasons.js';
-import { command, firstLine, listed, msBetween, nodesNamed, quoted, span } from './words.js';
+import { firstLine, listed, msBetween, nodesNamed, quoted, span } from './words.js';
 
 /** `who` begins a sentence. */
 type Check = (who: string, vitals: NodeVitals, node: NodeFacts) => Iterable<Finding>;

@@ -8,6 +8,15 @@ import { priorityOf } from '../jobs/priority.js';
 import { type ClusterFacts, type JobFacts, type Work } from '../store/reason-store.js';
 import { type Because, type ObstacleData, type ReasonData } from './explanation.js';
 import {
+  AWAIT_RESCUE,
+  command,
+  endSession,
+  START_A_WORKER,
+  STOP_AT_SIGNAL,
+  undrain,
+  UNSTALL,
+} from './mends.js';
+import {
   abortedOn,
   type Candidates,
   candidatesFor,
@@ -20,7 +29,7 @@ import {
   sum,
   versionOn,
 } from './nodes.js';
-import { command, firstLine, jobsCounted, msBetween, nodesNamed, quoted, span } from './words.js';
+import { firstLine, jobsCounted, msBetween, nodesNamed, quoted, span } from './words.js';
 
 type WorkCase = Candidates & { readonly job: Work; readonly cluster: ClusterFacts; readonly now: Date };
 type JobCase = Candidates & JobFacts;
@@ -67,13 +76,6 @@ export const NOT_FOUND: Because = {
     'There is no such job: its transaction is still open or was rolled back, or it has ended and is no longer kept.',
   mend: 'Check the id, the database and the schema.',
 };
-
-export const START_A_WORKER = 'Start a process of your app with `worker: true`, on this database and schema.';
-export const STOP_AT_SIGNAL =
-  'Restart the process to free the slots, and pass `ctx.signal` to everything that the handler awaits.';
-export const AWAIT_RESCUE = 'Any live node takes its jobs back; start one if there is none.';
-export const UNSTALL =
-  'Move CPU work to a worker thread, and keep bootstrap hooks short. Restart the process if it does not recover.';
 
 function ended({ job, now }: JobCase): Because | undefined {
   const { id, status, endedAt, node, executions, error, failures, crashes } = job;
@@ -302,8 +304,6 @@ function noBucket({ job, live, withVersion, claiming }: WorkCase): Obstacle | un
   };
 }
 
-export const undrain = (node: string): string => `Run ${command('resume', 'node', node)}.`;
-
 /** A claim locks the row too, for a moment. */
 const LOCKED_MS = 1_000;
 
@@ -318,9 +318,6 @@ function rowLocked({ holder }: JobCase): Because | undefined {
     holder,
   };
 }
-
-export const endSession = (pid: number): string =>
-  `Commit or roll back that transaction, or end it with \`select pg_terminate_backend(${pid})\`.`;
 
 function nodesStalled({ claiming }: JobCase): Because | undefined {
   const stalls = claiming.map(

@@ -1,5 +1,5 @@
-/** The pieces of sentences and mends. What users wrote stays on one line, and stays one word in a command that somebody pastes. */
-import { counted, escapeControls, shellWord, showValue } from '../errors/wording.js';
+/** The pieces of sentences. What users wrote stays on one line. */
+import { counted, escapeControls, showValue } from '../errors/wording.js';
 import { TIME_UNITS } from '../input/values.js';
 import { redactSecrets } from '../logging/redact-secrets.js';
 import { MOST_COUNTED } from '../store/reason-store.js';
@@ -37,9 +37,4 @@ export function firstLine(text: string): string {
   return escapeControls(
     line.length > LINE_LENGTH ? `${line.slice(0, LINE_LENGTH).replace(/\S*$/, '')}…` : line,
   );
-}
-
-/** A call of the command line, for a POSIX shell. */
-export function command(...words: readonly string[]): string {
-  return `\`npx nestjs-ratchet ${words.map(shellWord).join(' ')}\``;
 }

@@ -1,0 +1,24 @@
+/** The advice that reasons and findings share. What users wrote stays one word in a command that somebody pastes. */
+import { shellWord } from '../errors/wording.js';
+
+export const PROGRAM = 'npx nestjs-ratchet';
+
+/** A call of the command line, for a POSIX shell. */
+export function command(...words: readonly string[]): string {
+  return `\`${PROGRAM} ${words.map(shellWord).join(' ')}\``;
+}
+
+export const START_A_WORKER = 'Start a process of your app with `worker: true`, on this database and schema.';
+
+export const STOP_AT_SIGNAL =
+  'Restart the process to free the slots, and pass `ctx.signal` to everything that the handler awaits.';
+
+export const AWAIT_RESCUE = 'Any live node takes its jobs back; start one if there is none.';
+
+export const UNSTALL =
+  'Move CPU work to a worker thread, and keep bootstrap hooks short. Restart the process if it does not recover.';
+
+export const undrain = (node: string): string => `Run ${command('resume', 'node', node)}.`;
+
+export const endSession = (pid: number): string =>
+  `Commit or roll back that transaction, or end it with \`select pg_terminate_backend(${pid})\`.`;
