@@ -32,6 +32,16 @@ function store(
 const applied = (schema = 'ratchet') =>
   database.query<{ version: number }>(`select version from "${schema}".migration order by version`);
 
+async function migrateTo(version: number): Promise<void> {
+  const steps = MIGRATIONS.slice(0, version).map((step) => stepSql('ratchet', step));
+  await database.query(['create schema ratchet', migrationTableSql('ratchet'), ...steps].join(';'));
+}
+
+async function somebodyWaits(): Promise<void> {
+  const waiting = `select from pg_stat_activity where datname = current_database() and wait_event = 'relation'`;
+  await until(async () => (await database.query(waiting))[0]);
+}
+
 describe('migrations', () => {
   it('let 20 nodes start at once on an empty database', async () => {
     const nodes = Array.from({ length: 20 }, () => store());
@@ -39,14 +49,22 @@ describe('migrations', () => {
     expect(await applied()).toEqual(MIGRATIONS.map(({ version }) => ({ version })));
   });
 
+  it('hold up no heartbeat while they wait for a transaction that has enqueued', async () => {
+    await migrateTo(8);
+    const [application, owner] = [await database.connect(), await database.connect()];
+    await application.query('begin; lock ratchet.job in row exclusive mode');
+    const migrated = owner.query(stepSql('ratchet', MIGRATIONS[8]!));
+    await somebodyWaits();
+    await application.query('lock ratchet.node in row exclusive mode nowait; commit');
+    await migrated;
+  });
+
   it('keep no running node waiting while they wait for a long reader', async () => {
-    const steps = MIGRATIONS.slice(0, 6).map((step) => stepSql('ratchet', step));
-    await database.query(['create schema ratchet', migrationTableSql('ratchet'), ...steps].join(';'));
+    await migrateTo(6);
     const [reader, node] = [await database.connect(), await database.connect()];
     await reader.query('begin; select from ratchet.job_history');
     const opened = store().open();
-    const waiting = `select from pg_stat_activity where datname = current_database() and wait_event = 'relation'`;
-    await until(async () => (await database.query(waiting))[0]);
+    await somebodyWaits();
     await node.query(`set lock_timeout = '5s'; select from ratchet.job`);
     expect(await applied()).toHaveLength(6);
     await reader.query('commit');

@@ -14,9 +14,6 @@ export const operations: Migration = {
   name: 'operations',
   oldestNode: 3,
   sql: `
--- What only a node knows: from its registration, and from its last heartbeat. Vitals are text, so that nothing in them can fail a beat.
-alter table $schema$.node add column profile jsonb, add column vitals text, add column vitals_at timestamptz;
-
 -- Nodes that are gone. One is kept for an hour, and for 30 days while no later one has had all its handlers.
 create table $schema$.departure (
   node_epoch bigint primary key,
@@ -44,7 +41,6 @@ begin
   return null;
 end
 $ratchet$;
-create trigger departure after delete or update of epoch on $schema$.node for each row execute function $schema$.note_departure();
 
 -- What people did from the command line or the dashboard.
 create table $schema$.operator_action (
@@ -93,10 +89,6 @@ create table $schema$.job_log (
   primary key (job_id, claim_seq, number)
 );
 
--- The trace context of the enqueue.
-alter table $schema$.job add column trace text;
-alter table $schema$.dead_letter add column trace text;
-
 -- GRANT ON ALL TABLES covers only those that exist: each role gets on the new tables what it has on "job".
 create function $schema$.carry_grants(tables text[]) returns void language plpgsql set search_path = $schema$, pg_temp as $ratchet$
 declare
@@ -113,5 +105,16 @@ end
 $ratchet$;
 select $schema$.carry_grants('{${NEW_TABLES.join(',')}}');
 drop function $schema$.carry_grants(text[]);
+
+-- Tables in use come last, since they stay locked until the commit. And "node" after "job", which a transaction of the application may
+-- hold for long: heartbeats must not wait for that.
+
+-- The trace context of the enqueue.
+alter table $schema$.job add column trace text;
+alter table $schema$.dead_letter add column trace text;
+
+-- What only a node knows: from its registration, and from its last heartbeat. Vitals are text, so that nothing in them can fail a beat.
+alter table $schema$.node add column profile jsonb, add column vitals text, add column vitals_at timestamptz;
+create trigger departure after delete or update of epoch on $schema$.node for each row execute function $schema$.note_departure();
 `,
 };
