@@ -292,8 +292,8 @@ export class PostgresJobStore extends JobStore {
     return logsOf(this.session, id);
   }
 
-  override async deleteLogs(ids: readonly string[]): Promise<void> {
-    await this.session.service(deleteLogs, [ids]);
+  override deleteLogs(ids: readonly string[]): Promise<void> {
+    return deleteLogs(this.session, ids);
   }
 
   override stands(claim: ClaimRef, connection: StoreTransaction): Promise<boolean> {

@@ -12,6 +12,7 @@ import {
   TransactionalJobContext,
 } from 'nestjs-ratchet';
 import { EngineEvents } from '../../lib/observability/engine-events.js';
+import { MOST_DELETED_LINES } from '../../lib/postgres/history/job-logs.js';
 import { realTime } from '../../lib/timing/clock.js';
 import { JobLogger } from '../../lib/worker/execution/job-logger.js';
 import { LogKeeper } from '../../lib/worker/execution/log-keeper.js';
@@ -131,6 +132,39 @@ describe('kept logs on a running node', () => {
       await store.close();
     }
   });
+
+  it.each(['succeeded', 'failed'])(
+    'go in short statements, however many the jobs have that %s',
+    async (text) => {
+      const { app, scheduler } = await apps.boot({ say }, { keepLogs: true, maxRetries: 0 });
+      await Promise.allSettled(
+        [1, 2, 3].map(async () => (await scheduler.enqueueNamed('say', text)).result()),
+      );
+      await app.close();
+      await apps.database.query(`
+      insert into ratchet.job_log
+      select job_id, claim_seq, generate_series(2, ${MOST_DELETED_LINES - 1}), gap, at, execution, node, level, message from ratchet.job_log;
+      create function short() returns trigger language plpgsql as
+        'begin assert (select count(*) from gone) <= ${MOST_DELETED_LINES}; return null; end';
+      create trigger short after delete on ratchet.job_log referencing old table as gone execute function short()`);
+      const store = createStore(apps.database.url);
+      try {
+        store.travel(2 * DAY_MS);
+        // By size, so that the sweep leaves them alone.
+        const ages = {
+          historyMs: 7 * DAY_MS,
+          historyBytes: 1,
+          executionMs: 7 * DAY_MS,
+          deadLetterMs: DAY_MS,
+        };
+        expect((await store.retain(ages)).failed).toBeUndefined();
+        expect((await stored()).length).toBe(0);
+      } finally {
+        await store.close();
+        await apps.database.query('drop function short cascade');
+      }
+    },
+  );
 
   it('escape what the encoding of the database lacks', async () => {
     const latin = await createTestDatabase('LATIN1');

@@ -6,6 +6,7 @@ import { faultKindOf, mayBeOneRow, type StoreError } from '../../store/store-fau
 import { PatientClient } from '../connections/patient-client.js';
 import { type PostgresSession } from '../session.js';
 import { FIRST_ID, type MakeStatement, type Row, storeClock } from '../sql.js';
+import { deleteLogs, loggedJobs } from './job-logs.js';
 import { selectPartitions } from './partitions.js';
 
 /** Rows of one deleting statement: short enough to be in nobody's way. */
@@ -202,10 +203,15 @@ export class Retention {
     for (;;) {
       signal?.throwIfAborted();
       const [page] = await this.session.engine.service.query(statement, [after]);
+      await this.#logsOf(page, signal);
       deleted += page?.['deleted'] as number;
       if ((page?.['read'] as number) < RETENTION_CHUNK) return deleted;
       after = page?.['last'] as string;
     }
+  }
+
+  #logsOf(page: Row | undefined, signal?: AbortSignal): Promise<void> {
+    return deleteLogs(this.session, JSON.parse(page?.['logged'] as string) as string[], signal);
   }
 
   /** From the oldest on, a few pages a round. Those that are younger than history is kept are left for a later time. */
@@ -228,27 +234,28 @@ export class Retention {
 
   async #deadLetters(ageMs: number, round: Round): Promise<void> {
     const age = [this.session.offsetMs, ageMs];
-    const count = (row: Row): void => {
+    const finish = async (row: Row): Promise<void> => {
       round.report.deadLettersDeleted += row['deleted'] as number;
       round.report.payloadsDeleted += row['payloads'] as number;
+      await round.step('logs of dead letters', () => this.#logsOf(row, round.signal));
     };
     try {
-      await this.#inBatches(deleteDeadLetters, age, round.signal, count);
+      await this.#inBatches(deleteDeadLetters, age, round.signal, finish);
     } catch (error) {
       if (!mayBeOneRow(error)) throw error;
-      await this.#sift(age, round, count);
+      await this.#sift(age, round, finish);
     }
   }
 
   /** A dead letter that a foreign key or a trigger keeps would be in the oldest batch for ever: pages are halved until it is alone. */
-  async #sift(age: readonly number[], round: Round, count: (row: Row) => void): Promise<void> {
+  async #sift(age: readonly number[], round: Round, finish: (row: Row) => Promise<void>): Promise<void> {
     const kept: { id: string; error: unknown }[] = [];
     const remove = async (ids: readonly string[]): Promise<void> => {
       const last = ids.at(-1);
       if (last === undefined || kept.length >= MOST_KEPT) return;
       round.signal?.throwIfAborted();
       try {
-        (await this.session.service(deleteDeadLettersById, [...age, ids])).forEach(count);
+        for (const row of await this.session.service(deleteDeadLettersById, [...age, ids])) await finish(row);
       } catch (error) {
         if (!mayBeOneRow(error)) throw error;
         if (ids.length > 1) {
@@ -277,13 +284,13 @@ export class Retention {
     statement: MakeStatement,
     parameters: readonly unknown[],
     signal: AbortSignal | undefined,
-    each: (row: Row) => void,
+    each: (row: Row) => Promise<void> | void,
   ): Promise<void> {
     for (;;) {
       signal?.throwIfAborted();
       const [row] = await this.session.service(statement, parameters);
       if (!row) return;
-      each(row);
+      await each(row);
       if ((row['deleted'] as number) < RETENTION_CHUNK) return;
     }
   }
@@ -334,9 +341,9 @@ const deleteOldDeadLetters =
     text: `
 with old as (select id from ${schema}.dead_letter where ${IS_OLD} ${which} for update skip locked),
 gone as (delete from ${schema}.dead_letter d using old where d.id = old.id returning d.id, d.payload is null as large),
-logs as (delete from ${schema}.job_log where job_id = any (array(select id from gone))),
 payloads as (delete from ${schema}.job_payload p using gone g where g.large and p.job_id = g.id returning 1)
-select (select count(*) from gone)::int as deleted, (select count(*) from payloads)::int as payloads`,
+select (select count(*) from gone)::int as deleted, (select count(*) from payloads)::int as payloads,
+       ${loggedJobs(schema, 'gone')} as logged`,
   });
 
 /** `$1` offset, `$2` age in ms: the oldest. */
@@ -366,14 +373,13 @@ const deleteOldNotices: MakeStatement = (schema) => ({
   text: `delete from ${schema}.notice where created_at < ${storeClock('$1')} - $2::float8 * interval '1 millisecond'`,
 });
 
-/** One page of a history partition (quoted, with schema), by id after `$1`: deletes the logs, and the payloads that rest in their own table. */
+/** One page of a history partition (quoted, with schema), by id after `$1`: deletes the payloads that rest in their own table. */
 export const deletePayloadPage = (schema: string, partition: string): { text: string } => ({
   text: `
 with page as (select id, payload is null as large from ${partition} where id > $1::uuid order by id limit ${String(RETENTION_CHUNK)}),
-logs as (delete from ${schema}.job_log where job_id = any (array(select id from page))),
 gone as (delete from ${schema}.job_payload p using page where page.large and p.job_id = page.id returning 1)
 select (select count(*) from page)::int as read, (select count(*) from gone)::int as deleted,
-       (select id from page order by id desc limit 1) as last`,
+       (select id from page order by id desc limit 1) as last, ${loggedJobs(schema, 'page')} as logged`,
 });
 
 /**
@@ -386,7 +392,7 @@ const deleteOrphans =
   (schema) => ({
     text: `
 with page as materialized (
-  select distinct job_id as id from ${schema}.${table}
+  select job_id as id from ${schema}.${table}
    where job_id > $1::uuid
      and job_id < (select ${schema}.uuid_at(${storeClock('$2')} - $3::float8 * interval '1 millisecond'))
    order by job_id limit ${String(RETENTION_CHUNK)}
