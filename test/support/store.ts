@@ -35,6 +35,8 @@ export function createPlainStore(url: string): PostgresJobStore {
   const exchange = store.exchange.bind(store);
   Reflect.deleteProperty(store, 'features');
   store.insertClaimed = JobStore.prototype.insertClaimed.bind(store);
+  store.watched = JobStore.prototype.watched.bind(store);
+  store.appendLogs = JobStore.prototype.appendLogs.bind(store);
   store.exchange = (request) =>
     request.wantAhead || request.check || 'ahead' in request
       ? Promise.reject(new Error('this store claims nothing ahead'))

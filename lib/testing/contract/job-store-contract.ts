@@ -8,6 +8,7 @@ import { describeOwnership } from './job-store/ownership.js';
 import { describeRescue } from './job-store/rescue.js';
 import { ContractBench, type JobStoreSubject } from './job-store/subject.js';
 import { describeUpkeep } from './job-store/upkeep.js';
+import { describeLogs, describeWatched } from './job-store/watching.js';
 
 /**
  * What every {@link JobStore} must do, as tests of the runner whose globals are present (jest, or vitest with
@@ -43,6 +44,8 @@ export function describeJobStoreContract(name: string, create: () => Promise<Job
     runner.describe('insertClaimed', () => describeInsertClaimed(bench));
     runner.describe('control', () => describeControl(bench));
     runner.describe('ends', () => describeEnded(bench));
+    runner.describe('watched jobs', () => describeWatched(bench));
+    runner.describe('with appendLogs', () => describeLogs(bench));
     runner.describe('fallback', () => describeFallback(bench));
     runner.describe('upkeep', () => describeUpkeep(bench));
   });

@@ -1,0 +1,101 @@
+/** What a store shows of a job while it runs: its state to those who watch, and its lines. */
+import { uuidv7 } from 'uuidv7';
+import { InvalidOptionError } from '../../../errors/boot-errors.js';
+import { type StoredLogLine, type WatchedAnswer } from '../../../store/job-store.js';
+import { type ContractBench, keyOf } from './subject.js';
+
+export function describeWatched(bench: ContractBench): void {
+  const { it } = bench.runner;
+
+  it('tells each change of a job since its mark, and its end with the last progress', async () => {
+    const node = await bench.node();
+    const job = await node.claimOne();
+    const { id } = job;
+    let mark: string | undefined;
+    const look = async (): Promise<WatchedAnswer> => {
+      const answer = await bench.store.watched([id], false, new Map([[id, mark]]));
+      mark = answer.live[0]?.mark;
+      return answer;
+    };
+    bench
+      .expect(await look())
+      .toMatchObject({ live: [{ id, name: job.name, status: 'running' }], ended: [] });
+    await node.exchange({ progress: [{ ...keyOf(job), value: '{"page":1}' }] });
+    bench.expect((await look()).live).toMatchObject([{ progress: { page: 1 } }]);
+    await node.settle(job, { outcome: 'retried', error: 'no', delayMs: 0 });
+    bench.expect((await look()).live).toMatchObject([{ status: 'pending', failures: 1, error: 'no' }]);
+    const [again = job] = await node.claim(1);
+    await node.settle(again, { outcome: 'succeeded', result: '7', progress: '2' });
+    const ended = [{ id, status: 'succeeded', result: 7, progress: 2 }];
+    bench.expect(await look()).toMatchObject({ live: [], ended, absent: [] });
+  });
+
+  it('answers for ids that are not watched as `ended` does', async () => {
+    const node = await bench.node();
+    const [pending, canceled, missing] = [await node.inserted(), await node.inserted(), uuidv7()];
+    await bench.store.cancel(canceled.id);
+    const answer = await bench.store.watched(
+      [pending.id, canceled.id, missing],
+      true,
+      new Map([[missing, undefined]]),
+    );
+    bench.expect(answer).toMatchObject({ live: [], ended: [{ id: canceled.id }], absent: [missing] });
+  });
+}
+
+const ROOMY = { logLines: 100, logBytes: 10_000 };
+
+function lineOf(jobId: string, number: number, rest: Partial<StoredLogLine> = {}): StoredLogLine {
+  const at = new Date(1_700_000_000_123);
+  return {
+    jobId,
+    claimSeq: '9',
+    number,
+    gap: 0,
+    at,
+    execution: 1,
+    node: 'one',
+    level: 'log',
+    message: 'x'.repeat(100),
+    ...rest,
+  };
+}
+
+export function describeLogs(bench: ContractBench): void {
+  /** With the id of a live job. A store that refuses lines, as the port does by default, passes. */
+  const it = (name: string, body: (id: string) => Promise<void>): void =>
+    bench.runner.it(name, async () => {
+      const { id } = await (await bench.node()).inserted();
+      await body(id).catch((error: unknown) => {
+        if (!(error instanceof InvalidOptionError)) throw error;
+      });
+    });
+
+  it('keeps each line once, in the order of claims and numbers, beyond the end of the job', async (id) => {
+    const early = [lineOf(id, 2), lineOf(id, 10, { level: 'warn', traceId: 'abc', message: `'"\\\n` })];
+    const late = lineOf(id, 1, { claimSeq: '10', execution: 2 });
+    await bench.store.appendLogs([late], ROOMY);
+    await bench.store.appendLogs([...early, late], ROOMY);
+    await bench.store.cancel(id);
+    bench.expect(await bench.store.logs(id)).toEqual([...early, late]);
+  });
+
+  it('drops the oldest lines beyond either limit, and counts them in the gap of the next', async (id) => {
+    await bench.store.appendLogs([lineOf(id, 3, { gap: 2 }), lineOf(id, 4), lineOf(id, 5)], {
+      ...ROOMY,
+      logLines: 2,
+    });
+    bench.expect(await bench.store.logs(id)).toEqual([lineOf(id, 4, { gap: 3 }), lineOf(id, 5)]);
+    await bench.store.appendLogs([lineOf(id, 6)], { ...ROOMY, logBytes: 199 });
+    bench.expect(await bench.store.logs(id)).toEqual([lineOf(id, 6, { gap: 5 })]);
+  });
+
+  it('deletes the lines of the given jobs only, and shows none without a job', async (id) => {
+    const [other, missing] = [await (await bench.node()).inserted(), uuidv7()];
+    await bench.store.appendLogs([lineOf(id, 1), lineOf(other.id, 1), lineOf(missing, 1)], ROOMY);
+    await bench.store.deleteLogs([id]);
+    bench.expect(await bench.store.logs(id)).toEqual([]);
+    bench.expect(await bench.store.logs(missing)).toEqual([]);
+    bench.expect(await bench.store.logs(other.id)).toEqual([lineOf(other.id, 1)]);
+  });
+}
