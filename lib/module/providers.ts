@@ -330,10 +330,18 @@ function enqueueProviders(): Provider[] {
     ),
     made(
       ResultWaiter,
-      [OPEN_STORE, Clock, EngineEvents, ClusterMessages, RESOLVED_OPTIONS, AppBoot],
-      (store: JobStore, clock, events, messages, { engine }: ResolvedOptions, boot) =>
+      [OPEN_STORE, Clock, EngineEvents, ClusterMessages, RESOLVED_OPTIONS, HandlerRegistry, AppBoot],
+      (store: JobStore, clock, events, messages, { engine }: ResolvedOptions, handlers, boot) =>
         // A hook that awaits a result must not wait for claims that wait for the hook.
-        new ResultWaiter({ store, clock, events, messages, settings: engine, onFirstWait: () => boot.end() }),
+        new ResultWaiter({
+          store,
+          clock,
+          events,
+          messages,
+          settings: engine,
+          handlers,
+          onFirstWait: () => boot.end(),
+        }),
     ),
     made(ReasonStore, [OPEN_STORE, BucketStore, DATABASE, Clock, RESOLVED_OPTIONS], reasonStore),
     made(

@@ -72,14 +72,15 @@ export function manualRatchet<Builder extends OverridableBuilder>(
   override(
     builder,
     ResultWaiter,
-    [OPEN_STORE, Clock, EngineEvents, ClusterMessages, RESOLVED_OPTIONS],
+    [OPEN_STORE, Clock, EngineEvents, ClusterMessages, RESOLVED_OPTIONS, HandlerRegistry],
     (
       store: JobStore,
       clock: Clock,
       events: EngineEvents,
       messages: ClusterMessages,
       { engine }: ResolvedOptions,
-    ) => testResults({ store, clock, events, messages, settings: engine }),
+      handlers: HandlerRegistry,
+    ) => testResults({ store, clock, events, messages, settings: engine, handlers }),
   );
   override(
     builder,

@@ -208,14 +208,15 @@ function providers(options: RatchetTestingOptions): Provider[] {
     },
     {
       provide: ResultWaiter,
-      inject: [JobList, Clock, ClusterMessages, EngineEvents, RESOLVED_OPTIONS],
+      inject: [JobList, Clock, ClusterMessages, EngineEvents, RESOLVED_OPTIONS, HandlerRegistry],
       useFactory: (
         store: JobList,
         clock: Clock,
         messages: ClusterMessages,
         events: EngineEvents,
         { engine }: ResolvedOptions,
-      ) => testResults({ store, clock, messages, events, settings: engine }),
+        handlers: HandlerRegistry,
+      ) => testResults({ store, clock, messages, events, settings: engine, handlers }),
     },
     {
       provide: ReasonStore,

@@ -3,6 +3,7 @@ import { type Observable, type Observer } from 'rxjs';
 import { JobNotFoundError } from '../../errors/control-errors.js';
 import { type Duration } from '../../input/values.js';
 import { type ResultOptions } from '../../jobs/enqueue-options.js';
+import { type HandlerRegistry } from '../../jobs/handler-registry.js';
 import { type JobStatus } from '../../jobs/job-status.js';
 import { whyNotKept } from '../../jobs/payload-codec.js';
 import { GuardedObservable } from '../../observability/guarded-observable.js';
@@ -48,6 +49,7 @@ export class Watcher implements Awaiter {
   constructor(
     private readonly observer: Observer<JobUpdate>,
     private readonly mayStillAppear: () => boolean,
+    private readonly handlers: Pick<HandlerRegistry, 'find'> | undefined,
   ) {}
 
   /** Of the state that it knows. */
@@ -69,9 +71,10 @@ export class Watcher implements Awaiter {
     this.observer.complete();
   }
 
-  /** A live job leaves no trace in one way only: by a success with `history: 'drop'`. */
+  /** To vanish is how a job with `history: 'drop'` succeeds. Any other was deleted, and nobody knows how it ended. */
   miss(id: string): void {
-    if (this.#last) this.end({ ...this.#last, status: 'succeeded', error: undefined, result: undefined });
+    if (this.#last && this.handlers?.find(this.#last.name)?.definition.history === 'drop')
+      this.end({ ...this.#last, status: 'succeeded', error: undefined, result: undefined });
     else this.fail(new JobNotFoundError(id));
   }
 

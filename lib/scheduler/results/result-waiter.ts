@@ -13,6 +13,7 @@ import { accept, type InputRefusal, readInput, type RulesFor } from '../../input
 import { abortReason, isAborted, isAbortSignal, isUuid, MAX_DURATION_MS } from '../../input/values.js';
 import { type JobArrival } from '../../intake/transaction-end.js';
 import { type ResultOptions } from '../../jobs/enqueue-options.js';
+import { type HandlerRegistry } from '../../jobs/handler-registry.js';
 import { type TransactionalJobContext } from '../../jobs/job-definition.js';
 import { loggerOf } from '../../logging/line-logger.js';
 import { Throttle } from '../../logging/throttle.js';
@@ -44,6 +45,8 @@ export interface ResultWaiterParts {
   readonly events: EngineEvents;
   readonly messages: Pick<ClusterMessages, 'onSignal' | 'signal'>;
   readonly settings: Pick<WorkerSettings, 'lanes' | 'concurrency'>;
+  /** Says which jobs leave nothing behind when they succeed. */
+  readonly handlers?: Pick<HandlerRegistry, 'find'>;
   /** Somebody begins to await a result, for the first time. */
   readonly onFirstWait?: () => void;
 }
@@ -140,7 +143,11 @@ export class ResultWaiter {
     const settings = watchSettings(options);
     return new JobUpdates((subscriber) => {
       const untilMs = this.#pacing.monotonicMs() + settings.appearWithinMs;
-      const watcher = new Watcher(subscriber, () => this.#pacing.monotonicMs() < untilMs);
+      const watcher = new Watcher(
+        subscriber,
+        () => this.#pacing.monotonicMs() < untilMs,
+        this.#parts.handlers,
+      );
       if (!isUuid(id)) return watcher.miss(id);
       if (this.#watchesEnded) return watcher.abandon();
       if (settings.signal && isAborted(settings.signal)) return watcher.fail(abortReason(settings.signal));

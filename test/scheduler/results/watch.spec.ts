@@ -173,6 +173,18 @@ describe('scheduler.watch', () => {
     expect(apps.lines(/no error callback: JOB_NOT_FOUND/)).toHaveLength(1);
   });
 
+  it.each<Parameters<HandlerApps['boot']>[0]>([{}, { report() {} }])(
+    'takes no deleted job for a success, with the handlers %p',
+    async (handlers) => {
+      const { scheduler } = await apps.boot(handlers, { worker: false });
+      const { id } = await scheduler.enqueue(Report);
+      const states = scheduler.watch(id)[Symbol.asyncIterator]();
+      await states.next();
+      await apps.database.query('delete from ratchet.job');
+      await expect(states.next()).rejects.toMatchObject({ code: 'JOB_NOT_FOUND' });
+    },
+  );
+
   it('works on a store that has no question of its own for it', async () => {
     const { app, scheduler } = await web();
     const store = app.get(JobStore);
