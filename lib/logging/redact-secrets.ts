@@ -43,11 +43,12 @@ function redactValue(value: unknown, above: Set<object>): unknown {
   return copy;
 }
 
-/** Headers come as pairs, and the arguments of a program as `['--password', '…']`. */
+/** Headers come as pairs or as names and values in turn, and the arguments of a program as `['--password', '…']`. */
 function redactList(list: readonly unknown[], above: Set<object>): unknown[] {
   return list.map((item, index) => {
     const before = list[index - 1];
-    const isNamed = isSecretName(before) && (list.length === 2 || before.startsWith('-'));
+    const isNamed =
+      isSecretName(before) && ((list.length % 2 === 0 && index % 2 === 1) || before.startsWith('-'));
     return isNamed ? REDACTED : redactValue(item, above);
   });
 }
@@ -79,9 +80,9 @@ function redactJson(text: string, above: Set<object>): string | undefined {
 }
 
 const SECRET_ANYWHERE =
-  /passw(?:or)?[dt]|passphrase|passcode|secret(?!ar)|credential|authori[sz]ation|cookie|(?:api|private|access|account|signing|encryption|master|license|auth|session|ssh)key|connectionstring|cardnumber|creditcard/;
+  /passw(?:or)?[dt]|passphrase|passcode|secret(?!ar)|credential|authori[sz]ation|cookie|(?:api|private|access|account|signing|encryption|master|license|auth|session|ssh|subscription)key|connectionstring|cardnumber|creditcard/;
 const SECRET_AT_END =
-  /(?:token(?:s|value|hash)?|signature|sess(?:ion)?id|authheader|(?:otp|auth|recovery)codes?)$/;
+  /(?:token(?:s|value|hash|string)?|signature|sess(?:ion)?id|authheader|(?:otp|auth|recovery)codes?)$/;
 /** Too short to look for inside other words: `compass`, `author`. */
 const SECRET_LAST_WORD = /(?:^| )(?:pass|pwd?|auth|bearer|jwt|t?otp|pin|cv[vc]|ssn|sig|hmac|dsn)$/;
 
@@ -103,8 +104,10 @@ function isSecretName(value: unknown): value is string {
 const SECRET_FORMS = [
   /()-----BEGIN [A-Z ]{0,20}PRIVATE KEY[^]*?(?:-----END [A-Z ]{1,40}-----|$)/g,
   // The password of a URL, also with a bare `@` or `/` in it; then a token in place of its user.
-  /(:\/\/[^\s:/?#"[]*:)(?:[^\s/"]+|(?!\d+[/?#])[^\s@"]{1,200})(?=@)/g,
+  /(:\\?\/\\?\/[^\s:/?#"[]*:)(?:[^\s/"]+|(?!\d+[/?#])[^\s@"]{1,200})(?=@)/g,
   /(:\/\/)[\w-]{20}[\w-]*(?=@)/g,
+  // A URL within a query string.
+  /(%3A%2F%2F[\w.~-]*%3A)(?!\d+%2F)[\w.~%!*-]{1,200}(?=%40)/gi,
   /([?&](?:key|code)=)[^\s&#"'\\]+/gi,
   /(hooks\.slack\.com\/services\/|discord\.com\/api\/webhooks\/|api\.telegram\.org\/bot)[\w/:-]+/g,
   /(\bbearer +)(?!tokens?(?:\s|$))[\w.~+/=-]+/gi,
@@ -115,6 +118,19 @@ const SECRET_FORMS = [
   /(\bpassword +E?')[^']*(?:''[^']*){0,20}/gi,
   /(<[\w:]{0,30}(?:password|secret|token|apikey)>)[^<]+/gi,
   /(--[a-z-]{0,30}(?:password|secret|token|api-key) +)\S+/gi,
+  /(\bcurl [^\n]{0,200}?(?<= )(?:-u|--user) ["']?[^\s:]{0,64}:)[^\s"']+/g,
+  // Keys of two words, in the errors of services.
+  /(\b(?:api|access|secret|private) key(?: provided)?: *)\S+/gi,
+];
+
+/** What stands before a value. The first group is its key. */
+const KEY_FORMS = [
+  /(?<![\w.-])([\w.-]+)(?:\\{0,7}["'])?\]?[ \t]{0,40}(?:=>|[:=])(?:\s*(?=["'])|[ \t]*)/g,
+  // As a logger prints a pair, and `{ name, value }`.
+  /\[ ?["']([\w.-]+)["'], ?(?=["'])/g,
+  /\b(?:name|key)"?: ?["']([\w.-]+)["'],\s*"?value"?: ?/gi,
+  // The detail of a violated constraint.
+  /\bKey \(([\w ,"]+)\)=\(/g,
 ];
 
 /** In a stack, a colon also follows the class of the error and the names of files. */
@@ -122,7 +138,11 @@ const NO_KEY = /(?:Error|Exception|\.[cm]?[jt]sx?)$/;
 
 function redactText(given: string): string {
   const text = SECRET_FORMS.reduce((rest, form) => rest.replace(form, `$1${REDACTED}`), given);
-  const keys = /(?<![\w.-])([\w.-]+)(?:\\{0,7}["'])?\]? {0,8}(?:=>|[:=])[ \t]*/g;
+  return KEY_FORMS.reduce(redactAfterKeys, text);
+}
+
+function redactAfterKeys(text: string, form: RegExp): string {
+  const keys = new RegExp(form);
   let redacted = '';
   let copied = 0;
   for (let match = keys.exec(text); match; match = keys.exec(text)) {
@@ -147,7 +167,10 @@ function valueAt(text: string, start: number, key: string): [from: number, until
   }
   if (text[start] === '{' || text[start] === '[') return [start, endOfBrackets(text, start)];
   // The value of these headers has several words.
-  const end = /(?:authorization|cookie)$/i.test(key) ? /[\r\n]/g : /[\s"]|&[\w.%;[\]-]{1,64}=|[,;](?:\s|")/g;
+  const usual = /(?:authorization|cookie)$/i.test(key)
+    ? /[\r\n]/g
+    : /[\s"]|&[\w.%;[\]-]{1,64}=|[,;](?:\s|")/g;
+  const end = text[start - 1] === '(' ? /\)(?!\S)/g : usual;
   end.lastIndex = start;
   return [start, end.exec(text)?.index ?? text.length];
 }

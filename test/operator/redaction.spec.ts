@@ -21,6 +21,7 @@ describe('redactSecrets', () => {
     'privateKeyPem',
     'credentials',
     'card_number',
+    'Ocp-Apim-Subscription-Key',
   ])('hides %s at any depth, in a copy', (key) => {
     const value = { list: [{ [key]: { any: 'hunter2' }, order: 7 }] };
     expect(redactSecrets(value)).toEqual({ list: [{ [key]: '[redacted]', order: 7 }] });
@@ -42,6 +43,15 @@ describe('redactSecrets', () => {
     'body {\\"token\\":\\"§\\",\\"n\\":1}',
     'cut off {"secret":"§',
     "{ password: '§' }",
+    'sent postgres:\\/\\/app:§@db',
+    '/login?next=https%3A%2F%2Fapp%3A§%40host',
+    'Command failed: curl -s -u ann:§ localhost',
+    'Incorrect API key provided: §',
+    'password\t= §',
+    'body {"password":\n  "§"}',
+    "headers [ [ 'X-Api-Key', '§' ] ]",
+    "env { name: 'DB_PASSWORD', value: '§' }",
+    'Key (user_id, token)=(§) already exists.',
     'pg_dump --password § shop',
     '<wsse:Password>§</wsse:Password>',
   ])('hides just the secret of %j, however often it is applied', (text) => {
@@ -62,6 +72,7 @@ describe('redactSecrets', () => {
       'sent {"credentials":{"a":"}","b":["hunter2"]}}',
       JSON.stringify({ body: JSON.stringify({ env: [{ name: 'DB_PASSWORD', value: 'hunter2' }] }) }),
       [['X-Api-Key', 'hunter2']],
+      ['Host', 'shop', 'X-Api-Key', 'hunter2'],
       ['dump', '--password', 'hunter2'],
       { 'postgres://app:hunter2@db': 'down' },
       JSON.parse(`${'['.repeat(100)}"hunter2"${']'.repeat(100)}`),
@@ -100,6 +111,9 @@ describe('redactSecrets', () => {
     'bearer ',
     '--',
     '<a',
+    'curl -u ',
+    '%3A%2F%2Fa%3A',
+    'Key (token)=(',
     "password '",
     '-----BEGIN PRIVATE KEY',
   ])('reads 300 kB of %j in linear time', (piece) => {
