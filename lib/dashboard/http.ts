@@ -105,12 +105,14 @@ export async function readJson({ raw, request }: Call): Promise<unknown> {
   }
   requireSmall(Number(raw.headers['content-length'] ?? 0));
   const body = request.body ?? (await readBytes(raw));
-  const text = typeof body === 'string' || Buffer.isBuffer(body) ? body.toString() : JSON.stringify(body);
-  requireSmall(Buffer.byteLength(text));
   try {
+    const text = typeof body === 'string' || Buffer.isBuffer(body) ? body.toString() : JSON.stringify(body);
+    requireSmall(Buffer.byteLength(text));
     return JSON.parse(text);
-  } catch {
-    throw new Refusal(400, 'The body is not JSON.');
+  } catch (error) {
+    throw error instanceof Refusal
+      ? error
+      : new Refusal(400, 'The body is not JSON, or is nested too deeply.');
   }
 }
 

@@ -119,6 +119,7 @@ describe.each(['express', 'fastify'])('the dashboard on %s', (platform) => {
       expect((await ask(preview, {}, PAUSE)).text).toContain('Would pause');
       expect((await ask(preview, {}, '{"kind":')).status).toBe(400);
       expect((await ask(preview, {}, '')).status).toBe(400);
+      expect((await ask(preview, {}, '['.repeat(30_000) + ']'.repeat(30_000))).status).toBe(400);
       expect((await ask(preview, {}, large)).status).toBe(413);
       expect((await ask(preview, { 'transfer-encoding': 'chunked' }, large)).status).toBe(413);
     },
