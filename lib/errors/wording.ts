@@ -9,11 +9,11 @@ export function escapeControls(text: string): string {
   return text.replace(STEERING, (character) => `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`);
 }
 
-/** One word for a shell, safe to print. */
+/** One word for a shell, safe to print. It has no backtick, which would end the command that a mend quotes. */
 export function shellWord(word: string): string {
   if (/^[\w./:@,=-]+$/.test(word)) return word;
   const inBytes = (one: string): string => `'$'${Buffer.from(one).toString('hex').replace(/../g, '\\x$&')}''`;
-  return `'${word.replaceAll("'", "'\\''").replace(STEERING, inBytes)}'`;
+  return `'${word.replaceAll("'", "'\\''").replace(STEERING, inBytes).replaceAll('`', inBytes)}'`;
 }
 
 /** How an error message shows a value that was given: short, on one line, and never throwing. */

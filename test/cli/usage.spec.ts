@@ -67,6 +67,7 @@ describe('the command line without a database', () => {
     (word) => {
       const line = safeLines([`printf %s ${shellWord(word)}`]);
       expect(execFileSync('bash', ['-c', line], { encoding: 'utf8' })).toBe(word);
+      expect(line).not.toContain('`');
     },
   );
 });
