@@ -83,3 +83,6 @@ export const ACTS_ON: Readonly<Record<JobAction, readonly JobStatus[]>> = {
   /** Whatever still waits: no status changes, only the due time. */
   reschedule: [...TRANSITIONS.claim.from, ...TRANSITIONS.resume.from],
 };
+
+/** So many live jobs of a schedule are counted at most: with `overlap: 'allow'` and no worker there is no end to them. */
+export const MOST_LIVE_COUNTED = 1_000;

@@ -109,7 +109,7 @@ export interface ScheduleRow extends ScheduleSpec {
   readonly fault: string | undefined;
   readonly createdAt: Date;
   readonly updatedAt: Date;
-  /** Live jobs of it. Filled by {@link ScheduleStore.list} and {@link ScheduleStore.byIds}. */
+  /** Live jobs of it, up to 1 000. Filled by {@link ScheduleStore.list} and {@link ScheduleStore.byIds}. */
   readonly liveJobs: number;
   /** Occurrences that wait for one of them to end. */
   readonly waiting: number;

@@ -1,4 +1,5 @@
 /** Recurring schedules, and what became of the occurrences of one. */
+import { MOST_LIVE_COUNTED } from '../../lib/jobs/job-status.js';
 import { type Answer, useAnswer } from '../api.js';
 import { counted, headline } from '../format.js';
 import { Act } from '../parts/actions.js';
@@ -43,7 +44,8 @@ function ScheduleTable({ schedules }: Answer<'schedules'>) {
               </a>
               <small>
                 <bdi>{owner ?? job.name}</bdi>
-                {liveJobs > 0 && ` · ${counted(liveJobs, 'live job')}`}
+                {liveJobs > 0 &&
+                  ` · ${liveJobs >= MOST_LIVE_COUNTED ? 'at least ' : ''}${counted(liveJobs, 'live job')}`}
               </small>
               {fault && <p class="red toned">{headline(fault)}</p>}
             </>

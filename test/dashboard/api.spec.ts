@@ -1,7 +1,7 @@
 import { gunzipSync } from 'node:zlib';
 import { jest } from '@jest/globals';
 import { type INestApplication } from '@nestjs/common';
-import { defineJob, JobScheduler } from 'nestjs-ratchet';
+import { defineJob, JobScheduler, RecurringScheduler } from 'nestjs-ratchet';
 import { type ServedDashboard, serveDashboard } from 'nestjs-ratchet/dashboard';
 import { Operator } from '../../lib/operator/operator.js';
 import { ask, PAUSE, WebApps } from './support.js';
@@ -54,6 +54,14 @@ describe('a dashboard on its own server', () => {
       status: 409,
       json: { code: 'JOB_NOT_FAILED' },
     });
+  });
+
+  it('stops counting the live jobs of a schedule', async () => {
+    await app.get(RecurringScheduler).create({ id: 'piled', every: '1h', job: Send, payload: {} });
+    await apps.database.query(`
+      insert into ratchet.job (id, name, version, lane, priority, scheduled_at, created_at, metadata)
+      select gen_random_uuid(), 'send', 1, 'pile', 2, now(), now(), '{"ratchet:schedule":"piled"}' from generate_series(1, 1001)`);
+    expect((await api('schedules')).json).toMatchObject({ schedules: [{ liveJobs: 1_000 }] });
   });
 
   it('says what is wrong with a request', async () => {

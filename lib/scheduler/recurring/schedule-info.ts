@@ -37,7 +37,7 @@ export interface RecurringScheduleInfo {
   readonly nextOccurrence: Date | undefined;
   /** The newest that became a job. */
   readonly lastOccurrence: Date | undefined;
-  /** Jobs of it that have not ended: with `overlap: 'skip'` the next occurrence waits for none of them, and does not run. */
+  /** Jobs of it that have not ended, counted up to 1 000: with `overlap: 'skip'` the next occurrence waits for none of them, and does not run. */
   readonly liveJobs: number;
   /** Occurrences that wait for one of them to end. */
   readonly waiting: number;

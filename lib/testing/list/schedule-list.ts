@@ -1,4 +1,5 @@
 import { type HandlerRegistry } from '../../jobs/handler-registry.js';
+import { MOST_LIVE_COUNTED } from '../../jobs/job-status.js';
 import { recurrenceMetadata } from '../../jobs/recurrence.js';
 import { RuleCache } from '../../recurring/time/recurrence-rule.js';
 import {
@@ -325,7 +326,7 @@ export class ScheduleList extends ScheduleStore {
       fault,
       createdAt,
       updatedAt,
-      liveJobs: this.#live(schedule).length,
+      liveJobs: Math.min(this.#live(schedule).length, MOST_LIVE_COUNTED),
       waiting: schedule.waiting.length,
       served,
     };
