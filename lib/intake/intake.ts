@@ -247,8 +247,9 @@ export class Intake {
     joined.afterCommit(() => committed());
     const inserted = await this.#store.insert(jobs, joined.transaction);
     committed = () => this.#committed(jobs, inserted, performance.now() - startedAt);
-    // A wakeup too many costs one look at an empty queue; an event too many would be untrue.
-    const [created] = joined.follow && isHeard(this.#events) ? pending(jobs, inserted) : [];
+    // A wakeup too many costs one look at an empty queue; an event or a count too many would be untrue.
+    const [created] =
+      joined.follow && (this.#events?.meter || isHeard(this.#events)) ? pending(jobs, inserted) : [];
     if (created) await joined.follow?.(created.id);
     return inserted;
   }

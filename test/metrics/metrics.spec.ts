@@ -40,6 +40,18 @@ const withoutDatabase = async (...imports: ReturnType<typeof measured>['imports'
   ).init();
 
 describe('what is measured', () => {
+  it('leaves out a job whose savepoint was rolled back, also with a client that does not tell', async () => {
+    const { app, scheduler } = await web();
+    const transaction = await apps.database.connect();
+    await transaction.query('begin; savepoint s');
+    await scheduler.enqueueNamed('undone', null, { transaction });
+    await transaction.query('rollback to s');
+    await scheduler.enqueueNamed('kept', null, { transaction });
+    await transaction.query('commit');
+    await reaches(app, 'jobs_enqueued_total{name="kept",lane="default"}', 1);
+    expect(await scrape(app)).not.toContain('undone');
+  });
+
   it('counts jobs, under the names that the dashboard, the alerts and the manual use', async () => {
     const page = await scrape(await workedApp(apps));
     const values = valuesOf(page);
