@@ -14,7 +14,7 @@ import {
   type TallyStore,
 } from '../store/statistics-store.js';
 import { type Ask, isStalePlan, type PostgresSession } from './session.js';
-import { KEY_LOCK_TIMEOUT, type MakeStatement, quoteLiteral, type Row } from './sql.js';
+import { KEY_LOCK_TIMEOUT, type MakeStatement, quoteLiteral, requireUnlocked, type Row } from './sql.js';
 import { selectBacklog } from './statistics/backlog.js';
 import { decodeDeadLetter, selectDeadLetter } from './statistics/dead-letter.js';
 import { estimateCount, searchJobs } from './statistics/search.js';
@@ -44,6 +44,8 @@ const selectMayWrite: MakeStatement = (schema) => ({
   text: `select 1 from unnest('{insert,update}'::text[]) as needed
           having bool_and(has_table_privilege(${quoteLiteral(`${schema}.tally`)}, needed)) and current_setting('transaction_read_only') = 'off'`,
 });
+
+const requireTalliesUnlocked = requireUnlocked('tally');
 
 export class PostgresStatisticsStore extends StatisticsStore implements TallyStore {
   constructor(private readonly session: PostgresSession) {
@@ -87,7 +89,7 @@ export class PostgresStatisticsStore extends StatisticsStore implements TallySto
   }
 
   async add(tallies: readonly LaneTally[]): Promise<{ readonly sampled: boolean }> {
-    const [row] = await this.session.service(addTallies, [this.session.offsetMs, jsonText(tallies), false]);
+    const [row] = await this.#add(this.session.byService, tallies, false);
     return { sampled: row?.['sampled'] === 'true' };
   }
 
@@ -109,7 +111,12 @@ export class PostgresStatisticsStore extends StatisticsStore implements TallySto
 
   async #keep(ask: Ask, backlog: readonly BacklogView[]): Promise<void> {
     const waiting = backlog.filter(({ due }) => due > 0);
-    await ask(this.session.statement(addTallies), [this.session.offsetMs, jsonText(waiting), true]);
+    await this.#add(ask, waiting, true);
+  }
+
+  async #add(ask: Ask, rows: readonly (LaneTally | BacklogView)[], isSample: boolean): Promise<Row[]> {
+    await ask(this.session.statement(requireTalliesUnlocked), []);
+    return ask(this.session.statement(addTallies), [this.session.offsetMs, jsonText(rows), isSample]);
   }
 
   #read(make: MakeStatement, parameters: readonly unknown[]): Promise<Row[]> {

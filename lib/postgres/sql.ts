@@ -92,6 +92,16 @@ export const storedWeight = (column: string): string =>
 /** How long a call of our own waits for somebody's open transaction. */
 export const KEY_LOCK_TIMEOUT = '2s';
 
+/**
+ * Fails soon while somebody has the table locked. Sent ahead of a write that is not worth holding up its connection: a statement
+ * takes the locks of its tables before it can set a timeout of its own.
+ */
+export const requireUnlocked =
+  (table: string): MakeStatement =>
+  (schema) => ({
+    text: `do ${quoteLiteral(`begin set local lock_timeout = '100ms'; lock table ${schema}.${table} in row exclusive mode; end`)}`,
+  });
+
 /** Sorts before every id. */
 export const FIRST_ID = '00000000-0000-0000-0000-000000000000';
 

@@ -7,7 +7,7 @@ import { loggerOf } from '../logging/line-logger.js';
 import { Throttle } from '../logging/throttle.js';
 import { type EngineEvents } from '../observability/engine-events.js';
 import { type LaneTally, TALLY_STEPS_MS, type TallyStore } from '../store/statistics-store.js';
-import { isUnanswered } from '../store/store-fault.js';
+import { isLockTimeout, isUnanswered } from '../store/store-fault.js';
 import { Alarm, type Clock, within } from '../timing/clock.js';
 import { type ExecutionTally } from '../worker/parts.js';
 
@@ -104,10 +104,14 @@ export class NodeTally implements ExecutionTally {
 
   /** The worker's loops already tell of a database that is away. */
   #tell(error: unknown): void {
-    if (this.#leaving || isUnanswered(error) || !this.#hourly.allows('warn')) return;
+    const isLocked = isLockTimeout(error);
+    const isAway = !isLocked && isUnanswered(error);
+    if (this.#leaving || isAway || !this.#hourly.allows('warn')) return;
+    const mend = isLocked
+      ? 'End the transaction that locks the table "tally" or "job"'
+      : 'Apply the migrations, and give the role the same rights on the table "tally" as on "job"';
     this.#logger.warn(
-      `Jobs run, but charts lack this node's counts: ${describeError(error).message}. ` +
-        'Apply the migrations, and give the role the same rights on the table "tally" as on "job"',
+      `Jobs run, but charts lack this node's counts: ${describeError(error).message}. ${mend}`,
     );
   }
 }

@@ -184,6 +184,21 @@ describe('series, under a role that got its rights before there were tallies', (
     expect((await statistics.series()).points.at(-1)?.backlog).toBe(1);
   });
 
+  it.each(['lock table ratchet.tally', 'delete from ratchet.tally'])(
+    'answers and warns while a transaction is open after "%s"',
+    async (trouble) => {
+      const warn = jest.spyOn(Logger.prototype, 'warn').mockImplementation(() => {});
+      const { tally, run } = node();
+      travel(0);
+      await tallies.sample();
+      const client = await database.connect();
+      await client.query(`begin; ${trouble}`);
+      run();
+      await Promise.all([tallies.backlog(), tally.flush()]).finally(() => client.query('rollback'));
+      expect(warn.mock.calls).toEqual([[expect.stringContaining('locks the table "tally"')]]);
+    },
+  );
+
   it('says once that it may not write, and still reads', async () => {
     const warn = jest.spyOn(Logger.prototype, 'warn').mockImplementation(() => {});
     await database.query(`revoke insert on ratchet.tally from ${role}`);

@@ -70,6 +70,21 @@ describe('kept logs on a running node', () => {
     expect(await stored()).toEqual(['last words']);
   });
 
+  it('wait for a locked table in memory, and not on the connection that wakeups and rescues need', async () => {
+    const { app, scheduler } = await apps.boot({ say }, { keepLogs: true });
+    const append = jest.spyOn(app.get(JobStore), 'appendLogs');
+    const client = await apps.database.connect();
+    await client.query('begin; lock table ratchet.job_log');
+    const beganMs = performance.now();
+    await scheduler.enqueueNamed('say', 'late');
+    await until(() => append.mock.results.length > 0);
+    await expect(append.mock.results[0]!.value).rejects.toThrow('lock timeout');
+    // The connection's own lock_timeout.
+    expect(performance.now() - beganMs).toBeLessThan(5_000);
+    await client.query('rollback');
+    await until(async () => (await stored()).length === 1);
+  });
+
   it('are there once after a lost reply', async () => {
     const { app, scheduler } = await apps.boot({ say }, { keepLogs: true });
     const store = app.get(JobStore);

@@ -4,7 +4,9 @@
  */
 import { type LogLimits, type StoredLogLine } from '../../store/job-store.js';
 import { type PostgresSession } from '../session.js';
-import { type MakeStatement } from '../sql.js';
+import { type MakeStatement, requireUnlocked } from '../sql.js';
+
+const requireLogsUnlocked = requireUnlocked('job_log');
 
 /** `$1` lines as JSON. After a lost reply they come again. */
 const insertLines: MakeStatement = (schema) => ({
@@ -43,6 +45,7 @@ export async function appendLogs(
   { logLines, logBytes }: LogLimits,
 ): Promise<void> {
   const [storable] = await session.encoding.clean([{ value: JSON.stringify(lines) }], session.byService);
+  await session.service(requireLogsUnlocked);
   await session.service(insertLines, [storable?.value]);
   await session.service(trimLines, [[...new Set(lines.map(({ jobId }) => jobId))], logLines, logBytes]);
 }
@@ -68,6 +71,7 @@ export async function deleteLogs(
   let left = ids;
   while (left.length > 0) {
     signal?.throwIfAborted();
+    await session.service(requireLogsUnlocked);
     const [page] = await session.service(deleteLines, [left]);
     if ((page?.['deleted'] as number) < MOST_DELETED_LINES) return;
     left = left.filter((id) => id >= (page?.['last'] as string));

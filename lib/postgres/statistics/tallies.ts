@@ -17,11 +17,12 @@ const merged = (column: string, both: string): string =>
 
 /**
  * `$1` offset, `$2` JSON of `LaneTally` or `{ lane, due }`, `$3` whether it is a sample of the backlog. Rows are locked in one order,
- * so nodes cannot deadlock.
+ * so nodes cannot deadlock, and each holds them for one commit: who holds them for a second is no node, and is not waited for.
  */
 export const addTallies: MakeStatement = (schema) => ({
   text: `
 with ${CLOCK},
+patience as materialized (select set_config('lock_timeout', '1s', true)),
 given (lane, ${SUMS.join(', ')}, max_wait_ms, due) as (
   select * from json_to_recordset($2::json) as g (lane text, succeeded bigint, failed bigint, retried bigint, started bigint,
     "waitMs" float8, timed bigint, "durationMs" float8, "maxWaitMs" float8, due bigint)
@@ -29,7 +30,7 @@ given (lane, ${SUMS.join(', ')}, max_wait_ms, due) as (
 added as (
   insert into ${schema}.tally as t (step_ms, slot, at, lane, ${[...SUMS, ...PEAKS].join(', ')})
   select step, c.ms / step % ${TALLY_SLOTS}, ${timeOf('c.ms / step * step')}, g.*
-    from clock c, unnest('{${TALLY_STEPS_MS.join(',')}}'::int[]) as step,
+    from patience, clock c, unnest('{${TALLY_STEPS_MS.join(',')}}'::int[]) as step,
          (select coalesce(lane, ${TOTAL}) as name, ${SUMS.map((column) => `coalesce(sum(${column}), 0) as ${column}`).join(', ')},
                  coalesce(max(max_wait_ms), 0) as max_wait_ms, case when $3::boolean then coalesce(sum(due), 0) end as backlog
             from given group by rollup (lane)) g
