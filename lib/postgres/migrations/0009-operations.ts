@@ -26,7 +26,8 @@ create table $schema$.departure (
 );
 
 -- A trigger, because a node goes in three ways (it leaves, is declared dead, or its id is taken over), also at the hands of older releases.
-create or replace function $schema$.note_departure() returns trigger language plpgsql set search_path = $schema$, pg_temp as $ratchet$
+create or replace function $schema$.note_departure() returns trigger language plpgsql
+  set search_path = $schema$, pg_temp set lock_timeout = '100ms' as $ratchet$
 declare
   unclean constant boolean := exists (select from bucket b where b.node_id = old.id and b.node_epoch = old.epoch);
 begin
@@ -38,6 +39,10 @@ begin
   values (old.epoch, old.id, old.handlers, old.state, unclean,
           case when old.state = 'draining' and not unclean then clock_timestamp() else old.heartbeat_at end)
   on conflict do nothing;
+  return null;
+exception when insufficient_privilege or undefined_table or lock_not_available then
+  -- The note only serves explanations. Were it to fail the statement, no node could leave, and no dead node's jobs be rescued.
+  raise warning 'the departure of node % is not noted: %', old.id, sqlerrm;
   return null;
 end
 $ratchet$;
