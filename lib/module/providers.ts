@@ -591,7 +591,7 @@ function workerParts(ports: RatchetPorts): Provider {
       version: PACKAGE_VERSION,
       connections: () => ({
         pooled: store instanceof PostgresJobStore && store.session.engine.pooled,
-        pool: database.client.load?.(),
+        pool: transactions.exhaustedPool ?? database.client.load?.(),
         transactional: transactions.limit,
       }),
       beater: () => beaterOf(store, clock, settings.heartbeat.stallMs),

@@ -155,11 +155,11 @@ function* pool(
   }
 }
 
-function* wakeups(who: string, { pooled, coordinatorFault: fault }: NodeVitals): Iterable<Finding> {
+function* wakeups(who: string, { pooled, broker, coordinatorFault: fault }: NodeVitals): Iterable<Finding> {
   if (pooled) {
     yield {
       code: 'pooler',
-      severity: fault === undefined ? 'info' : 'warning',
+      severity: fault === undefined || broker ? 'info' : 'warning',
       sentence: `${who} reaches the database through a pooler, so its statements are planned each time.`,
       mend: 'Give Ratchet a direct URL with the option `connection`.',
       data: {},
@@ -170,7 +170,9 @@ function* wakeups(who: string, { pooled, coordinatorFault: fault }: NodeVitals):
       code: 'coordinator_down',
       severity: 'warning',
       sentence: `${who} gets no wakeups and finds new jobs by polling (${firstLine(fault)}).`,
-      mend: "Restore the coordinator's connection. LISTEN needs a direct URL, or a pooler in session mode.",
+      mend: broker
+        ? `Restore its connection to ${firstLine(broker)}.`
+        : "Restore the coordinator's connection. LISTEN needs a direct URL, or a pooler in session mode.",
       data: { fault },
     };
   }

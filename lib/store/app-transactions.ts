@@ -20,6 +20,8 @@ export interface AppTransactions {
   readonly option: 'dataSource' | 'handlerTransactions';
   /** Connections of the application's pool. */
   readonly poolSize: number;
+  /** How many wait for a connection of a pool that the store does not use, and so cannot see. */
+  readonly waiting?: number;
   /** Undefined: it was not wanted. Rejects with a {@link StoreError}. */
   begin(request: AppTransactionRequest): Promise<AppTransaction | undefined>;
 }

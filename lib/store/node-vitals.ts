@@ -20,6 +20,8 @@ export interface NodeVitals {
   readonly bootingMs?: number | undefined;
   /** Why its coordinator is down. */
   readonly coordinatorFault?: string | undefined;
+  /** What carries its wakeups, where that is not the database. */
+  readonly broker?: string | undefined;
   readonly pooled?: boolean | undefined;
   /** Its pool, while callers have had to wait for it without a break. */
   readonly exhaustedPool?: PoolLoad | undefined;

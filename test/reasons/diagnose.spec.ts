@@ -1,5 +1,15 @@
 import { beforeEach, describe, expect, it } from '@jest/globals';
-import { Job, RatchetModule, RatchetMonitor, RecurringScheduler, defineJob } from 'nestjs-ratchet';
+import {
+  type CoordinatorHealth,
+  fromPg,
+  Job,
+  NoCoordinator,
+  RatchetModule,
+  RatchetMonitor,
+  RecurringScheduler,
+  defineJob,
+} from 'nestjs-ratchet';
+import pg from 'pg';
 import { DataSource } from 'typeorm';
 import { MIGRATIONS, SCHEMA_VERSION } from '../../lib/postgres/migrations/index.js';
 import { migrationTableSql, stepSql } from '../../lib/postgres/migrations/migration-sql.js';
@@ -8,6 +18,15 @@ import { admin } from '../support/database.js';
 import { createFakePooler } from '../support/fake-pooler.js';
 import { until } from '../support/until.js';
 import { HastyClock, saying, Scene } from './scene.js';
+
+class Jobs {
+  @Job('book', { transactional: true })
+  book(): void {}
+}
+
+const coordinatorSaying = (health: object) => ({
+  useValue: Object.assign(new NoCoordinator(), { health: () => health as CoordinatorHealth }),
+});
 
 describe('diagnose', () => {
   const scene = new Scene();
@@ -81,6 +100,25 @@ describe('diagnose', () => {
     await scene.found('coordinator_down', { data: { node: 'w1' } }).finally(() => allow(true));
   });
 
+  it('does not blame the pooler for a broker that is away', async () => {
+    const pooler = await createFakePooler(scene.apps.database.url, { ownPid: true });
+    const coordinator = coordinatorSaying({ state: 'down', broker: 'Redis at cache:6379' });
+    const { app } = await scene.worker({ work }, { connection: pooler.url, coordinator });
+    try {
+      await scene.found('coordinator_down', { mend: expect.stringContaining('Redis at cache:6379') });
+      await scene.found('pooler', { severity: 'info' });
+    } finally {
+      await app.close();
+      await pooler.close();
+    }
+  });
+
+  it('gets heartbeats from a node whose coordinator gives an error for a reason', async () => {
+    const coordinator = coordinatorSaying({ state: 'down', detail: new Error('gone \0\ud800😀') });
+    await scene.worker({ work }, { coordinator });
+    await scene.found('coordinator_down', saying(/gone/));
+  });
+
   it('finds a node without shutdown hooks, until it has them', async () => {
     const { app } = await scene.worker({ work }, { ...OFTEN, shutdownSignals: false });
     await scene.found('shutdown_unsafe', { data: { node: 'w1' } });
@@ -97,10 +135,6 @@ describe('diagnose', () => {
   });
 
   it("finds an app's pool that is too small for its handlers, or exhausted", async () => {
-    class Jobs {
-      @Job('book', { transactional: true })
-      book(): void {}
-    }
     const apps = new Apps();
     const clock = new HastyClock();
     const options = {
@@ -124,6 +158,20 @@ describe('diagnose', () => {
     } finally {
       scene.release();
       await apps.closeAll();
+    }
+  });
+
+  it('finds handlers that wait for the pool of handlerTransactions', async () => {
+    const pool = new pg.Pool({ connectionString: scene.apps.database.url, max: 3 }).on('error', work);
+    const held = await Promise.all([pool.connect(), pool.connect(), pool.connect()]);
+    const { app } = await scene.worker({}, { handlerTransactions: fromPg(pool) }, { providers: [Jobs] });
+    try {
+      await scene.enqueue('book');
+      await scene.found('pool_too_small', { severity: 'warning', data: { size: 3, waiting: 1 } });
+    } finally {
+      for (const client of held) client.release();
+      await app.close();
+      await pool.end();
     }
   });
 
@@ -187,6 +235,30 @@ describe('diagnose', () => {
     await scene.sql('vacuum ratchet.job');
     expect(await codes()).toEqual(['no_node']);
   });
+
+  it("names another role's old transaction, and not the young ones that began after it", async () => {
+    const [old, young] = [await scene.apps.database.connect(), await scene.apps.database.connect()];
+    await old.query('begin');
+    const { pid } = (await old.query('select pg_backend_pid() as pid, pg_current_xact_id()')).rows[0];
+    await scene.sql(
+      'do $$ begin for n in 1..50000 loop perform pg_current_xact_id(); commit; end loop; end $$',
+    );
+    await young.query('begin isolation level repeatable read; select');
+    await scene.observe({ connection: withSetting('role=pg_read_all_data') });
+    expect((await scene.findings()).filter(({ code }) => code === 'long_transaction')).toMatchObject([
+      { data: { pid }, ...saying(/pg_read_all_stats/) },
+    ]);
+  });
+
+  it.each(['begin; lock table ratchet.departure', 'drop table ratchet.departure'])(
+    'lets a node leave after "%s"',
+    async (trouble) => {
+      const { app } = await scene.worker({ work });
+      await (await scene.apps.database.connect()).query(trouble);
+      await app.close();
+      await until(async () => (await scene.sql('select from ratchet.node')).length === 0);
+    },
+  );
 
   it('finds a schedule that cannot be read, and partitions that run out', async () => {
     const { app } = await scene.apps.boot({}, { worker: false });

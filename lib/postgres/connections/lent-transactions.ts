@@ -30,6 +30,8 @@ import { ANSWER_MS, ROLLBACK_MS } from './data-source-transactions.js';
 import { STATEMENT_GUARD_MS } from './driver.js';
 
 const CONNECT_MS = 10_000;
+/** Most clients hide the queue of their pool. A transaction that takes longer to begin is taken to be in it. */
+const QUEUED_AFTER_MS = 250;
 
 /** Names the transaction in pg_stat_activity, without giving it an id that would hold up vacuum. */
 const SELECT_BACKEND = 'select pg_backend_pid()::text as pid, extract(epoch from now())::text as began';
@@ -47,6 +49,7 @@ export interface LentTransactionsParts {
 
 export class LentTransactions implements AppTransactions {
   readonly option = 'handlerTransactions';
+  readonly #borrowers = new Set<{ readonly sinceMs: number }>();
   #reaches = false;
 
   constructor(private readonly parts: LentTransactionsParts) {}
@@ -55,12 +58,19 @@ export class LentTransactions implements AppTransactions {
     return this.parts.source.poolSize;
   }
 
+  get waiting(): number {
+    const nowMs = realTime.monotonicMs();
+    return [...this.#borrowers].filter(({ sinceMs }) => nowMs - sinceMs >= QUEUED_AFTER_MS).length;
+  }
+
   async begin({ owner, isolation, wanted }: AppTransactionRequest): Promise<AppTransaction | undefined> {
     const { beside, store } = this.parts;
     const stands = (): Promise<boolean> =>
       wanted({ query: (text, parameters) => beside.query({ text }, parameters) });
     if (!(await stands())) return undefined;
-    const loan = await borrow(this.parts.source, isolation);
+    const borrower = { sinceMs: realTime.monotonicMs() };
+    this.#borrowers.add(borrower);
+    const loan = await borrow(this.parts.source, isolation).finally(() => this.#borrowers.delete(borrower));
     try {
       const transaction = new LentTransaction(this.parts, loan, owner, stands);
       await transaction.findBackend();

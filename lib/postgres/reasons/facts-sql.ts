@@ -124,7 +124,8 @@ select ${NOW} as now, $2::text as schema,
 
 /**
  * `$2` the quoted schema, which need not exist. Of another role's session the server shows little more than its pid and how many
- * transactions old it is. A vacuum has a snapshot too, but pins nothing.
+ * transactions old it is. Every new snapshot is as old as the oldest open writer, ours too: only the age beyond that is the session's
+ * own doing. A vacuum has a snapshot too, but pins nothing.
  */
 export const selectServerFacts: MakeStatement = () => ({
   text: `with ${CLOCK} ${facts(`
@@ -141,17 +142,18 @@ select ${NOW} as now, $2::text as schema, current_setting('transaction_read_only
          ) as l ("of", used, max) where l.max > 0 order by l.used::float8 / l.max desc limit 1`)} as connections,
        ${all(`
          select 'session' as kind, null as name, pid, application_name as application, state,
-                case when state is not null then query end as query, ${msSince('xact_start')} as "ageMs",
-                greatest(age(backend_xmin), age(backend_xid)) as transactions
-           from pg_stat_activity
+                case when state is not null then query end as query, ${msSince('xact_start')} as "ageMs", transactions
+           from pg_stat_activity, greatest(age(backend_xid), age(backend_xmin) -
+                  case when state is null then age(pg_snapshot_xmin(pg_current_snapshot())::xid) else 0 end) as transactions
           where (datname = current_database() or datname is null) and usesysid is not null and pid <> pg_backend_pid()
-            and coalesce(backend_xmin, backend_xid) is not null and pid not in (select pid from pg_stat_progress_vacuum)
+            and transactions is not null and (state is not null or transactions > 0)
+            and pid not in (select pid from pg_stat_progress_vacuum)
          union all
          select 'prepared', gid, null, null, null, null, ${msSince('prepared')}, age(transaction)
            from pg_prepared_xacts where database = current_database()
          union all
          select 'slot', slot_name::text, null, null, null, null, null, age(xmin) from pg_replication_slots where xmin is not null
-          order by transactions desc, "ageMs" desc nulls last limit ${MOST_PINS}`)} as pins,
+          order by transactions desc, "ageMs" desc nulls first limit ${MOST_PINS}`)} as pins,
        ${one(`
          select current_setting('autovacuum')::boolean and coalesce((
                   select option_value::boolean from pg_options_to_table(c.reloptions) where option_name = 'autovacuum_enabled'), true) as enabled,

@@ -9,6 +9,7 @@ import { type DebugPoints, type EngineEvents } from '../../observability/engine-
 import { type AppTransactions } from '../../store/app-transactions.js';
 import { FaultLog } from '../../store/fault-log.js';
 import { type ClaimedJob, type JobStore } from '../../store/job-store.js';
+import { type PoolLoad } from '../../store/node-vitals.js';
 import { type Clock } from '../../timing/clock.js';
 import { NodeStopping, StoreRetries } from '../store-retries.js';
 import { HandlerTransaction, UnchargedTries } from './handler-transaction.js';
@@ -54,6 +55,12 @@ export class HandlerTransactions implements OnModuleInit {
     const { source, handlers, worker } = this.#parts;
     if (!worker || !source || transactionalOf(handlers).length === 0) return undefined;
     return { atOnce: atOnceOf(source), poolSize: source.poolSize, option: source.option };
+  }
+
+  /** Their pool, while some wait for it though their turn has come. */
+  get exhaustedPool(): PoolLoad | undefined {
+    const { source } = this.#parts;
+    return source?.waiting ? { size: source.poolSize, waiting: source.waiting } : undefined;
   }
 
   /** @throws TransactionalNeedsDataSourceError, TransactionalPoolTooSmallError */

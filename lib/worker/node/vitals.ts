@@ -1,4 +1,5 @@
 /** Takes the vitals of a node for its next heartbeat, about once a second. It asks nobody, and adds nothing to the path of a job. */
+import { describeError } from '../../errors/describe-error.js';
 import { jsonText } from '../../jobs/json-writer.js';
 import { redactSecrets } from '../../logging/redact-secrets.js';
 import { type BeatVitals } from '../../store/membership.js';
@@ -34,7 +35,7 @@ export class Vitals {
   ): { vitals: BeatVitals; urgent: boolean } {
     const { clock, executor, settings, coordinator, connections } = this.node;
     const { pool, ...link } = connections?.() ?? {};
-    const { state, detail = 'no reason given' } = coordinatorHealth(coordinator);
+    const { state, broker, detail = 'no reason given' } = coordinatorHealth(coordinator);
     const long = holders.filter(({ job, ageMs }) => !job.begun && ageMs >= LONG_MS).slice(0, MOST_LONG_JOBS);
     const upMs = Math.round(clock.monotonicMs() - this.#beganMs);
     const vitals: NodeVitals = {
@@ -49,7 +50,8 @@ export class Vitals {
       lagMs: report.eventLoop?.worstMs ?? 0,
       faults: report.faults.standing,
       bootingMs: booting && upMs >= SLOW_BOOT_MS ? upMs : undefined,
-      coordinatorFault: state === 'down' ? redactSecrets(detail).slice(0, MOST_FAULT_LENGTH) : undefined,
+      coordinatorFault: state === 'down' ? textOf(detail) : undefined,
+      broker: broker && textOf(broker),
       exhaustedPool: this.#exhausted(pool),
       diesOnSignal: !settings.shutdownSignals && !appHears('SIGTERM'),
     };
@@ -86,6 +88,11 @@ export class Vitals {
     ].join();
     return known !== undefined && known !== this.#news;
   }
+}
+
+/** What a coordinator says is the app's, and may be the very error that it caught. */
+function textOf(said: unknown): string {
+  return redactSecrets(describeError(said).message).slice(0, MOST_FAULT_LENGTH);
 }
 
 /** A character that the database cannot store must never cost a heartbeat. */
