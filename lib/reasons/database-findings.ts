@@ -26,7 +26,7 @@ export function* schemaFindings({ schema, found, needed }: SchemaFacts): Iterabl
     code: found === 0 ? 'schema_missing' : 'schema_behind',
     severity: 'critical',
     sentence: `Schema ${quoted(schema)} ${state}, so nodes and jobs were not checked.`,
-    mend: `Run ${command('migrate', ...flag)}, or give the output of ${command('sql', ...flag)} to the database's owner.`,
+    mend: `Run ${command('migrate', ...flag)}, or give the output of ${command('sql', `--from=${found}`, ...flag)} to the database's owner.`,
     data: { schema, found, needed },
   };
 }

@@ -2,7 +2,7 @@
 import { counted } from '../errors/wording.js';
 import { type JobsFacts, type WaitingJobs } from '../store/reason-store.js';
 import { type Finding } from './explanation.js';
-import { command, START_A_WORKER } from './mends.js';
+import { asWord, command, START_A_WORKER } from './mends.js';
 import { sum } from './nodes.js';
 import { type Obstacle, obstacleTo, pauseOf } from './reasons.js';
 import { firstLine, jobsCounted, listed, msBetween, quoted, span } from './words.js';
@@ -29,7 +29,7 @@ export function* jobFindings(facts: JobsFacts): Iterable<Finding> {
       code: 'schedule_broken',
       severity: 'critical',
       sentence: `Schedule ${quoted(id)} does not fire (${firstLine(fault)}).`,
-      mend: `Correct it with a deploy or \`update\`, or try again with ${command('resume', 'schedule', id)}.`,
+      mend: `Correct it with a deploy or \`update\`, or try again with ${command('resume', 'schedule', ...asWord(id))}.`,
       data: { schedule: id, fault },
     };
   }

@@ -8,6 +8,11 @@ export function command(...words: readonly string[]): string {
   return `\`${PROGRAM} ${words.map(shellWord).join(' ')}\``;
 }
 
+/** A name that must not be read as a flag. */
+export function asWord(name: string): string[] {
+  return name.startsWith('-') ? ['--', name] : [name];
+}
+
 export const START_A_WORKER = 'Start a process of your app with `worker: true`, on this database and schema.';
 
 export const STOP_AT_SIGNAL =
@@ -18,7 +23,7 @@ export const AWAIT_RESCUE = 'Any live node takes its jobs back; start one if the
 export const UNSTALL =
   'Move CPU work to a worker thread, and keep bootstrap hooks short. Restart the process if it does not recover.';
 
-export const undrain = (node: string): string => `Run ${command('resume', 'node', node)}.`;
+export const undrain = (node: string): string => `Run ${command('resume', 'node', ...asWord(node))}.`;
 
 export const endSession = (pid: number): string =>
   `Commit or roll back that transaction, or end it with \`select pg_terminate_backend(${pid})\`.`;

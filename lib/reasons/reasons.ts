@@ -8,6 +8,7 @@ import { priorityOf } from '../jobs/priority.js';
 import { type ClusterFacts, type JobFacts, type Work } from '../store/reason-store.js';
 import { type Because, type ObstacleData, type ReasonData } from './explanation.js';
 import {
+  asWord,
   AWAIT_RESCUE,
   command,
   endSession,
@@ -192,7 +193,7 @@ export function pauseOf({ lane, pausedAt }: ReasonData['lane_paused'], now: Date
   return {
     reason: 'lane_paused',
     sentence: `Lane ${quoted(lane)} has been paused for ${span(msBetween(pausedAt, now))}.`,
-    mend: `Run ${command('resume', 'lane', lane)}.`,
+    mend: `Run ${command('resume', 'lane', ...asWord(lane))}.`,
     lane,
     pausedAt,
   };
@@ -218,7 +219,7 @@ function noHandler(one: WorkCase): Obstacle | undefined {
   return {
     reason: 'no_handler',
     sentence: `No live node has a handler for ${quoted(name)}${hint}.`,
-    mend: `Deploy a worker with that @Job handler, or run ${command('cancel', `--name=${name}`)}.`,
+    mend: `Deploy a worker with that @Job handler, or run ${command('cancel', `--name=${name.replaceAll(',', '\\,')}`)}.`,
     name,
     ...last,
   };

@@ -152,6 +152,18 @@ describe('the command line beside a node', () => {
     },
   );
 
+  it('suggests commands that mean the name, whatever it holds', async () => {
+    const { id } = await scheduler.enqueueNamed('send,fax', {}, { lane: '-x' });
+    const follow = async (): Promise<string> => {
+      const [, line] = /`npx nestjs-ratchet (.*)`/.exec((await ratchet(['explain', id])).out)!;
+      return (await ratchet(line!.replaceAll("'", ''))).out;
+    };
+    await ratchet('pause lane -- -x');
+    expect(await follow()).toContain('Resumed lane "-x"');
+    expect(await follow()).toContain('Would cancel 1 job (name "send,fax")');
+    await scheduler.cancel(id);
+  });
+
   it('judges a heartbeat by the grace of its node', async () => {
     await database.query(`update ratchet.node set heartbeat_at = now() - interval '5 minutes'`);
     expect((await ratchet('status')).out).toMatch(/web-1 +alive/);

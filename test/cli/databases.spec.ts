@@ -59,7 +59,8 @@ describe('the command line on an empty database', () => {
     expect((await ratchet('diagnose --schema old')).out).toContain(
       '`npx nestjs-ratchet --schema old migrate`',
     );
-    await database.query((await cli(undefined, 'sql --schema old --from 3')).out);
+    const [suggested] = /--schema old sql[^`]*/.exec((await ratchet('diagnose --schema old --json')).out)!;
+    await database.query((await cli(undefined, suggested)).out);
     expect(await ratchet('status --schema old')).toMatchObject({ code: 0 });
   });
 });

@@ -6,6 +6,7 @@ import { ACTS_ON } from '../../jobs/job-status.js';
 import { RatchetMonitor } from '../../observability/ratchet-monitor.js';
 import { type Action, type BulkAction, readAction } from '../../operator/action.js';
 import { Operator } from '../../operator/operator.js';
+import { asWord } from '../../reasons/mends.js';
 import { readActionFilter } from '../../scheduler/job-arguments.js';
 import { RatchetBuckets } from '../../scheduler/ratchet-buckets.js';
 import { type Answer, type Call, type Command } from '../command.js';
@@ -166,9 +167,4 @@ async function act(
   const signal = 'filter' in action ? interruption() : undefined;
   const outcome = await app.get(Operator).act(action, { actor: await session.actor(), via: 'cli' }, signal);
   return { json: outcome, lines: [outcome.sentence], exit: signal?.aborted ? 'interrupted' : 'done' };
-}
-
-/** A name that must not be read as a flag. */
-function asWord(name: string): string[] {
-  return name.startsWith('-') ? ['--', name] : [name];
 }

@@ -101,9 +101,10 @@ export const diagnose: Command = {
   summary: 'Look for everything that can be wrong',
   forms: [['', 'each finding with its mend, worst first; exits 6 if one is critical']],
   async run({ session }) {
-    const findings = await (await session.app({ anySchema: true })).get(Operator).findings();
+    const found = await (await session.app({ anySchema: true })).get(Operator).findings();
+    const findings = found.map((finding) => ({ ...finding, mend: session.aimed(finding.mend) }));
     const told = findings.map(({ severity, code, sentence, mend }) =>
-      section(`${severity.toUpperCase()} ${code}`, [sentence, `Mend: ${session.aimed(mend)}`]),
+      section(`${severity.toUpperCase()} ${code}`, [sentence, `Mend: ${mend}`]),
     );
     return {
       json: { findings },

@@ -87,6 +87,7 @@ export const explain: Command = {
     if (id === undefined) return misused('Name a job by its id.');
     if (!isUuid(id)) return misused(`${showValue(id)} is no id of a job.`);
     const { explanation, job, executions, logs } = await (await session.app()).get(Operator).job(id);
+    const mend = explanation.mend && session.aimed(explanation.mend);
     const attempts = table(executions, {
       '#': (one) => one.number,
       outcome: (one) => one.outcome,
@@ -102,9 +103,9 @@ export const explain: Command = {
       message: (line) => line.message,
     });
     return {
-      json: { ...explanation, job, executions, logs },
+      json: { ...explanation, mend, job, executions, logs },
       lines: paragraphs(
-        [explanation.sentence, ...(explanation.mend ? [session.aimed(explanation.mend)] : [])],
+        [explanation.sentence, ...(mend ? [mend] : [])],
         section('Job', job && jobFacts(job)),
         section('Error', job?.error?.split(/\r?\n/)),
         section('Executions', attempts),
