@@ -110,6 +110,11 @@ export async function perform(
   return { sentence: `Nothing to ${verb}: ${targetOf(action)} ${answer}.`, changed: 0 };
 }
 
+/** What is on record while an action on many jobs runs, and stays there if its process dies. */
+export function begun({ kind, filter }: BulkAction): string {
+  return `Began to ${WORDING[kind].verb} jobs (${conditionsOf(filter)}). It still runs, or was cut off.`;
+}
+
 /** The sentence of an action on many jobs that did not come to its end. */
 export function interrupted(action: Action, changed: number): string {
   return `${done(action, changed)} It was interrupted; the same action goes on with the rest.`;

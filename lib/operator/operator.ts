@@ -2,6 +2,7 @@
  * What the command line and the dashboard share. Whatever they show of users' data is read here, and has passed `redact`; whatever
  * they change is done here, and is on record with who did it.
  */
+import { uuidv7 } from 'uuidv7';
 import { InvalidOptionError } from '../errors/boot-errors.js';
 import { BulkInterruptedError } from '../errors/control-errors.js';
 import { describeError } from '../errors/describe-error.js';
@@ -10,6 +11,7 @@ import { type FindOptions, type JobFilter } from '../jobs/job-filter.js';
 import { loggerOf } from '../logging/line-logger.js';
 import { type Redact } from '../logging/redact-secrets.js';
 import { type EngineEvents } from '../observability/engine-events.js';
+import { type OperatorActedEvent } from '../observability/ratchet-event-map.js';
 import { type Explanation, type Finding } from '../reasons/explanation.js';
 import { readPage } from '../scheduler/job-arguments.js';
 import { type JobInfo } from '../scheduler/job-finder.js';
@@ -25,7 +27,7 @@ import { type JobLogLine } from '../store/job-logs.js';
 import { type ExecutionView } from '../store/job-store.js';
 import { type DeadLetterSummary } from '../store/statistics-store.js';
 import { type Action, type ActionOutcome, type Actor } from './action.js';
-import { interrupted, perform, previewOf, type Services } from './deeds.js';
+import { begun, interrupted, perform, previewOf, type Services } from './deeds.js';
 import { Redaction } from './redaction.js';
 
 export interface OperatorParts extends Services {
@@ -73,13 +75,22 @@ export class Operator {
    * @throws JobNotFoundError, and what the service behind the action throws.
    */
   async act(action: Action, by: Actor, signal?: AbortSignal): Promise<ActionOutcome> {
+    const id = uuidv7();
+    const told = (sentence: string): OperatorActedEvent => ({
+      actor: cleanText(by.actor, ACTOR_BYTES),
+      via: by.via,
+      kind: action.kind,
+      sentence: cleanText(sentence),
+    });
+    // What fails here fails again below, and is said there.
+    if ('filter' in action) await this.#parts.log?.record(id, told(begun(action))).catch(() => undefined);
     try {
       const outcome = await perform(this.#parts, action, signal);
-      await this.#record(action, by, outcome.sentence);
+      await this.#record(id, told(outcome.sentence));
       return outcome;
     } catch (error) {
       if (error instanceof BulkInterruptedError)
-        await this.#record(action, by, interrupted(action, error.changed));
+        await this.#record(id, told(interrupted(action, error.changed)));
       throw error;
     }
   }
@@ -92,7 +103,8 @@ export class Operator {
   async actions(options?: { readonly limit?: number | undefined }): Promise<readonly LoggedAction[]> {
     const { limit } = readPage('actions', options);
     const { log } = this.#parts;
-    if (log) return this.#redaction.of(await log.latest(limit));
+    // They quote only names, lanes, tags and keys, and `redact` would take `auth:login` for a secret.
+    if (log) return await log.latest(limit);
     const problem =
       "is not the one for PostgreSQL, which keeps the list of actions; read them in the app's log, or listen to the event operator.acted";
     throw new InvalidOptionError([{ option: 'jobStore', problem }]);
@@ -144,12 +156,11 @@ export class Operator {
   }
 
   /** Never rejects: the act is done, and whoever heard of a failure would do it again. */
-  async #record({ kind }: Action, { actor, via }: Actor, sentence: string): Promise<void> {
-    const act = { actor: cleanText(actor, ACTOR_BYTES), via, kind, sentence: cleanText(sentence) };
-    this.#logger.log(`${showValue(act.actor, ACTOR_BYTES)} (${via}): ${sentence}`);
+  async #record(id: string, act: OperatorActedEvent): Promise<void> {
+    this.#logger.log(`${showValue(act.actor, ACTOR_BYTES)} (${act.via}): ${act.sentence}`);
     this.#parts.statistics.refresh();
     this.#parts.events.emit('operator_acted', act);
-    await this.#parts.log?.record(act).catch((error: unknown) => {
+    await this.#parts.log?.record(id, act).catch((error: unknown) => {
       this.#logger.warn(
         `the action is done, but the table operator_action has no record of it: ${describeError(error).message}`,
       );

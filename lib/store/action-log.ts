@@ -7,7 +7,8 @@ export interface LoggedAction extends OperatorActedEvent {
 }
 
 export interface ActionLog {
-  record(act: OperatorActedEvent): Promise<void>;
+  /** @param id - a UUID. A second record under it, within a day, replaces the first. */
+  record(id: string, act: OperatorActedEvent): Promise<void>;
   /** Newest first. */
   latest(limit: number): Promise<readonly LoggedAction[]>;
 }

@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { userInfo } from 'node:os';
 import { join } from 'node:path';
-import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
+import { afterAll, beforeAll, describe, expect, it, jest } from '@jest/globals';
 import { type TestingModule } from '@nestjs/testing';
 import {
   defineJob,
@@ -233,6 +233,23 @@ describe('the record of actions', () => {
     expect(heard).toMatchObject([{ actor: 'ann', kind: 'run_now' }]);
     expect(await database.query(`select actor from ratchet.operator_action where kind = 'old'`)).toEqual([
       { actor: '89' },
+    ]);
+  });
+
+  it('names who began a change of many jobs that never ends, and keeps one row of one that does', async () => {
+    await delayed(1, 'auth:login');
+    const operator = app.get(Operator);
+    const kept = async () => (await operator.actions()).filter(({ actor }) => actor === 'bob');
+    const act = () =>
+      operator.act({ kind: 'cancel', filter: { tag: 'auth:login' } }, { actor: 'bob', via: 'cli' });
+    const cancel = jest.spyOn(scheduler, 'cancel').mockReturnValue(new Promise<never>(() => {}));
+    void act();
+    await until(() => cancel.mock.calls.length > 0);
+    cancel.mockRestore();
+    await act();
+    expect(await kept()).toMatchObject([
+      { sentence: 'Canceled 1 job (tag "auth:login").' },
+      { sentence: saying('Began to cancel jobs') },
     ]);
   });
 
