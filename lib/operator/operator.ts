@@ -13,6 +13,7 @@ import { type Redact } from '../logging/redact-secrets.js';
 import { type EngineEvents } from '../observability/engine-events.js';
 import { type OperatorActedEvent } from '../observability/ratchet-event-map.js';
 import { type Explanation, type Finding } from '../reasons/explanation.js';
+import { firstLine } from '../reasons/words.js';
 import { readPage } from '../scheduler/job-arguments.js';
 import { type JobInfo } from '../scheduler/job-finder.js';
 import {
@@ -116,7 +117,19 @@ export class Operator {
     const [executions, logs] = job
       ? await Promise.all([scheduler.executions(id, { last: MOST_EXECUTIONS }), scheduler.logs(id)])
       : [[], []];
-    return this.#redaction.of({ job, executions, logs, explanation }, job?.name);
+    const sentence = this.#requoted(explanation, job?.name);
+    return this.#redaction.of(
+      { job, executions, logs, explanation: { ...explanation, sentence } },
+      job?.name,
+    );
+  }
+
+  /** A hook that hides the field `error` must not find it again in the sentence. */
+  #requoted(explanation: Explanation, name: string | undefined): string {
+    if (!('error' in explanation) || !explanation.error) return explanation.sentence;
+    const { error, sentence } = explanation;
+    const shown = this.#redaction.of({ error }, name);
+    return sentence.replace(`(${firstLine(error)})`, () => `(${firstLine(shown.error)})`);
   }
 
   async jobs(filter?: JobFilter, options?: FindOptions): Promise<SearchPage> {

@@ -212,6 +212,18 @@ describe('the command line beside a node', () => {
     expect(JSON.parse((await ratchet(`explain ${id} --json`)).out).job.tags).toEqual([odd]);
   });
 
+  it('quotes no error in a sentence that the hook hides as an error', async () => {
+    const id = await failed({ error: 'no account for ann@example.com' });
+    const module = RatchetModule.forRoot({
+      connection: database.url,
+      worker: false,
+      redact: (value, { field }) => (field === 'sentence' ? value : '[private]'),
+    });
+    const details = await (await apps.boot({ imports: [module] })).get(Operator).job(id);
+    expect(details.explanation.sentence).toContain('([private])');
+    expect(JSON.stringify(details)).not.toContain('ann@');
+  });
+
   it('shows no part of a password, wherever a list or a sentence cuts its error', async () => {
     const id = await failed({ error: `postgres://app:${'hunter2'.repeat(100)}@db/shop` });
     for (const line of [`explain ${id}`, `jobs --id ${id}`, 'jobs --errors']) {
