@@ -41,7 +41,8 @@ export function apiOf(providers: Providers): Api {
   const { operator, shared } = services;
   return {
     reads: new Map(Object.entries(readsOf(services))),
-    preview: (body) => operator.preview(readAction(body)),
+    // The next millisecond, since the end of a window is not in it.
+    preview: (body) => operator.preview(readAction(body, new Date(Date.now() + 1))),
     act: (body, actor) =>
       operator.act(readAction(body), { actor, via: 'dashboard' }).finally(() => shared.clear()),
   };

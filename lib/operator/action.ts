@@ -3,10 +3,11 @@ import { InvalidActionError } from '../errors/control-errors.js';
 import { accept, type Input, readInput } from '../input/reader.js';
 import { type JobFilter } from '../jobs/job-filter.js';
 import { JOB_RULES } from '../jobs/job-rules.js';
+import { type JobAction } from '../jobs/job-status.js';
 import { type OperatorActedEvent } from '../observability/ratchet-event-map.js';
 import { SCHEDULE_LIMITS } from '../recurring/schedule-options.js';
-import { readJobId } from '../scheduler/job-arguments.js';
-import { readFilterText } from './filter-text.js';
+import { readActionFilter, readJobId } from '../scheduler/job-arguments.js';
+import { readFilterText, timeAt } from './filter-text.js';
 
 const JOB_KINDS = ['cancel', 'redrive', 'pause', 'resume', 'run_now'] as const;
 const LANE_KINDS = ['pause_lane', 'resume_lane', 'drain_lane'] as const;
@@ -24,6 +25,8 @@ export type JobActionKind = (typeof JOB_KINDS)[number];
 export interface BulkAction {
   readonly kind: JobActionKind;
   readonly filter: JobFilter;
+  /** The time at which the filter was fixed. */
+  readonly asOf?: Date;
 }
 
 export type Action =
@@ -41,20 +44,28 @@ export interface ActionOutcome {
   readonly matched?: number;
   /** Of a preview: there were too many to count. */
   readonly estimated?: boolean;
+  /** Of the dashboard's preview. Sent with the action, it spares the jobs that have come since. */
+  readonly asOf?: string;
   /** How many jobs, lanes, buckets or schedules are different now. Absent in a preview. */
   readonly changed?: number;
 }
 
 /**
  * @param given - its `filter` as {@link readFilterText} takes it.
+ * @param asOf - for a filter that comes without one.
  * @throws InvalidActionError, InvalidJobFilterError, InvalidJobIdError
  */
-export function readAction(given: unknown): Action {
-  return readInput(given, 'action', (...fault) => new InvalidActionError(...fault), actionOf);
+export function readAction(given: unknown, asOf?: Date): Action {
+  return readInput(
+    given,
+    'action',
+    (...fault) => new InvalidActionError(...fault),
+    (input) => actionOf(input, asOf),
+  );
 }
 
-function actionOf(input: Input): Action {
-  const given = input.object(['kind', 'id', 'filter', 'lane']);
+function actionOf(input: Input, usualAsOf: Date | undefined): Action {
+  const given = input.object(['kind', 'id', 'filter', 'lane', 'asOf']);
   const kind = accept.oneOf([...JOB_KINDS, ...LANE_KINDS, ...ID_KINDS])(input.at('kind'));
   const only = (key: string): Input => {
     input.object(['kind', key]);
@@ -62,9 +73,25 @@ function actionOf(input: Input): Action {
   };
   if (isAmong(LANE_KINDS, kind)) return { kind, lane: JOB_RULES.lane(only('lane')) };
   if (isAmong(ID_KINDS, kind)) return { kind, id: accept.text(SCHEDULE_LIMITS.idLength)(only('id')) };
-  return given['filter'] === undefined
-    ? { kind, id: readJobId(kind, only('id').value) }
-    : { kind, filter: readFilterText(only('filter').value) };
+  if (given['filter'] === undefined) return { kind, id: readJobId(kind, only('id').value) };
+  input.object(['kind', 'filter', 'asOf']);
+  const asOf = given['asOf'] === undefined ? usualAsOf : timeAt(Date.now())(input.at('asOf'));
+  const filter = readFilterText(given['filter'], asOf?.getTime());
+  // Before a condition is added, which would let an empty filter pass.
+  readActionFilter(kind, jobActionOf(kind), filter);
+  return asOf ? { kind, filter: withoutLater(kind, filter, asOf), asOf } : { kind, filter };
+}
+
+export function jobActionOf(kind: JobActionKind): JobAction {
+  return kind === 'run_now' ? 'reschedule' : kind;
+}
+
+/** Without the jobs that were enqueued since, or for a redrive have failed since. */
+function withoutLater(kind: JobActionKind, filter: JobFilter, asOf: Date): JobFilter {
+  const key = kind === 'redrive' ? 'ended' : 'created';
+  const until = filter[key]?.until;
+  if (filter.id || (until && until <= asOf)) return filter;
+  return { ...filter, [key]: { ...filter[key], until: asOf } };
 }
 
 function isAmong<T extends string>(kinds: readonly T[], kind: string): kind is T {

@@ -12,7 +12,13 @@ import { type JobScheduler } from '../scheduler/job-scheduler.js';
 import { type RatchetBuckets } from '../scheduler/ratchet-buckets.js';
 import { type RecurringScheduler } from '../scheduler/recurring/recurring-scheduler.js';
 import { type RatchetStatistics } from '../statistics/ratchet-statistics.js';
-import { type Action, type ActionOutcome, type BulkAction, type JobActionKind } from './action.js';
+import {
+  type Action,
+  type ActionOutcome,
+  type BulkAction,
+  type JobActionKind,
+  jobActionOf,
+} from './action.js';
 
 export interface Services {
   readonly scheduler: JobScheduler;
@@ -74,17 +80,21 @@ const WORDING: Readonly<Record<Action['kind'], Wording>> = {
 const NOW = { delay: 0 } as const;
 /** Of a list in a filter, a sentence names so many. */
 const MOST_NAMED = 5;
+/** A sample can miss so many, and "about 0" is no ground for what cannot be undone: they are counted. */
+const FEW_JOBS = 10_000;
 
 export async function previewOf(services: Services, action: Action, exact: boolean): Promise<ActionOutcome> {
   const would = `Would ${WORDING[action.kind].verb}`;
   if (!('filter' in action)) return { sentence: sentenceOf(would, action) };
   const { count, estimated } = exact
     ? { count: (await onMany(services, action, { preview: true })).matched, estimated: false }
-    : await services.statistics.count(action.filter, action.kind === 'run_now' ? 'reschedule' : action.kind);
+    : await services.statistics.count(action.filter, jobActionOf(action.kind));
+  if (estimated && count < FEW_JOBS && action.kind === 'cancel') return previewOf(services, action, true);
   return {
     sentence: sentenceOf(estimated ? `${would} about` : would, action, count),
     matched: count,
     estimated,
+    ...(action.asOf && { asOf: action.asOf.toISOString() }),
   };
 }
 

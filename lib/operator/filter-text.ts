@@ -15,7 +15,7 @@ const SYNONYMS = new Map([
   ['waiting', 'pending'],
 ]);
 
-const RULES = {
+const rulesAt = (nowMs: number) => ({
   id: listOf(readTyped, /[\s,]+/),
   status: listOf(wordOf([...LIVE_STATUSES, ...TERMINAL_STATUSES]), /[\s,]+/),
   name: listOf(readTyped),
@@ -25,27 +25,28 @@ const RULES = {
   businessKey: accept.oneOrMore(readTyped),
   parentId: single(readTyped),
   errorGroup: single((input) => readTyped(input).toLowerCase()),
-  createdFrom: single(readTime),
-  createdUntil: single(readTime),
-  scheduledFrom: single(readTime),
-  scheduledUntil: single(readTime),
-  endedFrom: single(readTime),
-  endedUntil: single(readTime),
-};
+  createdFrom: single(timeAt(nowMs)),
+  createdUntil: single(timeAt(nowMs)),
+  scheduledFrom: single(timeAt(nowMs)),
+  scheduledUntil: single(timeAt(nowMs)),
+  endedFrom: single(timeAt(nowMs)),
+  endedUntil: single(timeAt(nowMs)),
+});
 
-export type FilterKey = keyof typeof RULES;
+export type FilterKey = keyof ReturnType<typeof rulesAt>;
 
 /**
  * @param given - a text, or a list of texts, for some of the {@link FilterKey}s.
+ * @param nowMs - from when `2h` counts back.
  * @throws InvalidJobFilterError
  */
-export function readFilterText(given: unknown): JobFilter {
+export function readFilterText(given: unknown, nowMs = Date.now()): JobFilter {
   const { createdFrom, createdUntil, scheduledFrom, scheduledUntil, endedFrom, endedUntil, ...same } =
     readInput(
       given,
       'filter',
       (...fault) => new InvalidJobFilterError('filter', ...fault),
-      (input) => input.fields(RULES, { refuseUndefined: 'all keys' }),
+      (input) => input.fields(rulesAt(nowMs), { refuseUndefined: 'all keys' }),
     );
   const filter = defined({
     ...same,
@@ -88,19 +89,25 @@ function single<T>(rule: InputRule<T>): InputRule<T> {
   };
 }
 
+const UNIT_WORD = /(?<![a-z])(?:sec(?:ond)?|min(?:ute)?|h(?:ou)?r|day|week)s?\b/i;
+/** In a query string, the `+` of an offset arrives as a space. */
 const TIME =
-  /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d(?::\d\d(?:\.\d+)?)?) ?(?:Z|UTC|([+-]\d\d)(?::?(\d\d))?)?)?$/i;
+  /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d(?::\d\d(?:\.\d+)?)?) ?(?:Z|UTC|([ +-]\d\d)(?::?(\d\d))?)?)?$/i;
 
 /** ISO 8601 or as psql prints it, in UTC unless it says otherwise; or how long ago. */
-function readTime(input: Input): Date {
-  const text = readTyped(input);
-  const agoMs = durationMs(text.replace(/ago$/i, ''));
-  if (agoMs !== undefined) return new Date(Math.max(0, Date.now() - agoMs));
-  const [, day = '', time = '00:00', hours = '+00', minutes = '00'] = TIME.exec(text) ?? [];
-  const date = new Date(`${day}T${time}${hours}:${minutes}`);
-  // JavaScript takes 30 February for a day in March.
-  const isReal = day !== '' && date.getTime() >= 0 && new Date(day).toISOString().startsWith(day);
-  return isReal
-    ? date
-    : input.refuse('a time like 2026-11-30 or 2026-11-30T14:00+01:00, or how long ago: 30m, 2h, 7d');
+export function timeAt(nowMs: number): InputRule<Date> {
+  return (input) => {
+    const text = readTyped(input);
+    const agoMs = durationMs(
+      text.replace(/ago$/i, '').replace(UNIT_WORD, (word) => word.charAt(0).toLowerCase()),
+    );
+    if (agoMs !== undefined) return new Date(Math.max(0, nowMs - agoMs));
+    const [, day = '', time = '00:00', hours = '+00', minutes = '00'] = TIME.exec(text) ?? [];
+    const date = new Date(`${day}T${time}${hours.replace(' ', '+')}:${minutes}`);
+    // JavaScript takes 30 February for a day in March.
+    const isReal = day !== '' && date.getTime() >= 0 && new Date(day).toISOString().startsWith(day);
+    return isReal
+      ? date
+      : input.refuse('a time like 2026-11-30 or 2026-11-30T14:00+01:00, or how long ago: 30m, 2h, 7d');
+  };
 }

@@ -107,7 +107,7 @@ function Confirmation({ action, about, onDone }: Question) {
   const confirm = async (): Promise<void> => {
     setBusy(true);
     try {
-      outcome.set(await post<ActionOutcome>('actions', action));
+      outcome.set(await post<ActionOutcome>('actions', { ...action, asOf: preview?.asOf }));
       onDone?.();
     } catch (fault) {
       const { status, message } = fault as Fault;

@@ -1,9 +1,10 @@
 import { gunzipSync } from 'node:zlib';
 import { jest } from '@jest/globals';
 import { type INestApplication } from '@nestjs/common';
-import { defineJob, JobScheduler, RecurringScheduler } from 'nestjs-ratchet';
+import { defineJob, JobScheduler, RatchetStatistics, RecurringScheduler } from 'nestjs-ratchet';
 import { type ServedDashboard, serveDashboard } from 'nestjs-ratchet/dashboard';
 import { Operator } from '../../lib/operator/operator.js';
+import { until } from '../support/until.js';
 import { ask, PAUSE, WebApps } from './support.js';
 
 const apps = new WebApps();
@@ -54,6 +55,18 @@ describe('a dashboard on its own server', () => {
       status: 409,
       json: { code: 'JOB_NOT_FAILED' },
     });
+  });
+
+  it('cancels what its preview said, though a sample misses the job and another comes', async () => {
+    const enqueue = () => app.get(JobScheduler).enqueue(Send, {}, { lane: 'busy' });
+    const cancel = { kind: 'cancel', filter: { lane: 'busy' } };
+    await enqueue();
+    jest.spyOn(app.get(RatchetStatistics), 'count').mockResolvedValue({ count: 0, estimated: true });
+    const { asOf, ...preview } = (await api('preview', cancel)).json as { asOf: string };
+    expect(preview).toMatchObject({ matched: 1, estimated: false });
+    await until(() => Date.now() > Date.parse(asOf));
+    await enqueue();
+    expect((await api('actions', { ...cancel, asOf })).json).toMatchObject({ changed: 1 });
   });
 
   it('stops counting the live jobs of a schedule', async () => {

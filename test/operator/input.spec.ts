@@ -24,13 +24,14 @@ describe('a filter as text', () => {
     '2026-11-30T00:00',
     '2026-11-30t00:00:00.000z',
     '2026-11-30 01:00:00.000000+01',
+    '2026-11-30T01:00 01:00',
     '2026-11-29T18:30-05:30',
   ])('reads the time %s', (endedFrom) => {
     expect(readFilterText({ endedFrom })).toEqual({ ended: { from: new Date('2026-11-30T00:00Z') } });
   });
 
-  it('reads a duration as so long ago', () => {
-    const { created } = readFilterText({ createdUntil: '2 H ago' });
+  it.each(['2 H ago', '2 hours ago', '120MIN'])('reads %s as so long ago', (createdUntil) => {
+    const { created } = readFilterText({ createdUntil });
     expect((Date.now() - created!.until!.getTime()) / 3_600_000).toBeCloseTo(2, 1);
   });
 
@@ -52,6 +53,12 @@ describe('a filter as text', () => {
 });
 
 describe('an action as JSON', () => {
+  it('counts back from its preview', () => {
+    expect(readAction({ kind: 'redrive', filter: { endedFrom: '1d' }, asOf: '2026-11-30' })).toMatchObject({
+      filter: { ended: { from: new Date('2026-11-29'), until: new Date('2026-11-30') } },
+    });
+  });
+
   it.each([
     null,
     { kind: 'delete', id },
@@ -59,6 +66,7 @@ describe('an action as JSON', () => {
     { kind: 'cancel', id, filter: { lane: 'a' } },
     { kind: 'cancel', lane: 'a' },
     { kind: 'pause_lane', id },
+    { kind: 'cancel', filter: {}, asOf: '2026-11-30' },
   ])('refuses %j', (action) => {
     expect(() => readAction(action)).toThrow(/^INVALID_/);
   });
