@@ -283,7 +283,7 @@ describe('the command line as a process', () => {
     folder = mkdtempSync(join(ROOT, '.ratchet', 'cli-'));
     compileFolder(join(ROOT, 'lib'), folder);
     id = (await delayed(1_000, 'many'))[0]!;
-  });
+  }, 120_000);
 
   afterAll(() => rmSync(folder, { recursive: true }));
 
