@@ -23,8 +23,8 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: 'Hung handlers hold all slots of lane {{ $labels.lane }} on {{ $labels.instance }}.'
-          description: 'The log of the node names them. Restart it, and give them a `timeout` that they heed.'
+          summary: 'Jobs of lane {{ $labels.lane }} are due, and no slot has come free on {{ $labels.instance }} for 5 minutes.'
+          description: 'Run `npx nestjs-ratchet diagnose`. Cancel jobs that hang; for slow ones, raise `concurrency`.'
 
       - alert: RatchetHeartbeatLate
         expr: ratchet_heartbeat_age_seconds > ratchet_heartbeat_grace_seconds
@@ -40,6 +40,14 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} lost buffered jobs.'
           description: 'The log of the process says why. Enqueue the jobs again.'
+
+      - alert: RatchetHandlersHung
+        expr: ratchet_executions_hung > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: 'Handlers of lane {{ $labels.lane }} on {{ $labels.instance }} keep their slots after a timeout or cancel.'
+          description: '`npx nestjs-ratchet diagnose` names them. Restart the node, and make them heed `ctx.signal`.'
 
       - alert: RatchetDeadLetterGrows
         expr: sum by (name) (increase(ratchet_jobs_dead_total[15m])) > 0

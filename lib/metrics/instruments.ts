@@ -82,7 +82,7 @@ export function makeInstruments() {
     slots: new Gauge({ name: 'ratchet.slots', help: 'How many handlers may run at once.' }),
     blocked: new Gauge({
       name: 'ratchet.lane.blocked',
-      help: '1 while hung handlers hold all slots of a lane with due jobs.',
+      help: '1 while jobs are due and no slot has come free for 5 minutes.',
       labels: ['lane'],
     }),
     crashes: new Counter({
