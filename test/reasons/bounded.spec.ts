@@ -38,6 +38,7 @@ it('explain and diagnose read a bounded part of the jobs, with and without stati
       const start = await readSoFar();
       expect(await explain(store, last!.id)).toMatchObject({ reason: 'no_node' });
       const explained = await readSoFar();
+      expect(explained).toBeGreaterThan(start);
       expect(explained - start).toBeLessThan(1_100);
       expect((await diagnose(store))[0]).toMatchObject({ code: 'no_node', severity: 'critical' });
       expect((await readSoFar()) - explained).toBeLessThan(5_100);

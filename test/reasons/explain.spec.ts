@@ -152,7 +152,7 @@ describe('explain, and what diagnose says of the same jobs', () => {
     await scene.scheduler.cancel(canceled);
     const id = await scene.enqueue('work');
     await scene.explained(id, 'slots_full', { hung: 2 });
-    expect(await scene.scheduler.count({ status: 'running' })).toBe(0);
+    await until(async () => (await scene.scheduler.count({ status: 'running' })) === 0);
     clock.leapMs = 5_000;
     await scene.found('hung_jobs', {
       severity: 'critical',

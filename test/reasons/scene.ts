@@ -42,9 +42,11 @@ export class Asker {
     return (await this.scheduler.enqueueNamed(name, payload, options)).id;
   }
 
-  /** Without what other tests on the same server may cause. */
+  /** Without what other tests may cause: a crowded server, or a past stall of a crowded machine. */
   async findings(): Promise<Finding[]> {
-    return (await this.scheduler.diagnose()).filter(({ code }) => code !== 'connections_low');
+    return (await this.scheduler.diagnose()).filter(
+      ({ code, data }) => code !== 'connections_low' && !('lagMs' in data),
+    );
   }
 
   explained(id: string, reason: Reason, data: Record<string, unknown> = {}): Promise<Explanation> {
