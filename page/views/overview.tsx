@@ -8,6 +8,8 @@ import { Mend, toneOf } from '../parts/values.js';
 import { linkTo, literal, type ViewProps } from '../route.js';
 import { totalOf } from './lanes.js';
 
+type Finding = Answer<'findings'>[number];
+
 const WINDOWS = ['5m', '1h', '6h', '24h'];
 const FIRST_FINDINGS = 3;
 /** Round in milliseconds, seconds, minutes, hours and days. */
@@ -18,7 +20,7 @@ const TIME_STEPS = [1, 1_000, 60_000, 3_600_000, 86_400_000].flatMap((unit, inde
 );
 
 /** Where to look at a finding, and to act on it. The others are mended in the database or in the app. */
-const PLACES: Record<string, readonly Answer<'findings'>[number]['code'][]> = {
+const PLACES: Record<string, readonly Finding['code'][]> = {
   [linkTo('nodes')]: [
     'no_node',
     'node_silent',
@@ -26,10 +28,11 @@ const PLACES: Record<string, readonly Answer<'findings'>[number]['code'][]> = {
     'node_failing',
     'node_drained',
     'bucket_stuck',
+    // Their jobs do not show as running any more.
+    'hung_jobs',
   ],
   [linkTo('lanes')]: ['lane_paused', 'lane_unserved', 'lane_fallback', 'priority_disabled', 'backlog_old'],
-  [linkTo('jobs', { status: 'running' })]: ['hung_jobs', 'lane_blocked'],
-  [linkTo('jobs', { status: 'pending' })]: ['no_handler', 'version_too_new'],
+  [linkTo('jobs', { status: 'running' })]: ['lane_blocked'],
   [linkTo('schedules')]: ['schedule_broken'],
   [linkTo('dead-letter')]: ['jobs_failed'],
 };
@@ -129,7 +132,7 @@ function Attention({ findings }: { findings: Answer<'findings'> }) {
       </div>
     );
   }
-  const rows = findings.map(({ code, severity, sentence, mend }) => (
+  const rows = findings.map(({ code, severity, sentence, mend, data }) => (
     <div class={`finding ${toneOf(severity)}`} role="group" aria-label={severity}>
       <Icon name={severity} />
       <div>
@@ -139,14 +142,7 @@ function Attention({ findings }: { findings: Answer<'findings'> }) {
         </p>
       </div>
       <small class="mono">{code}</small>
-      {Object.entries(PLACES).map(
-        ([link, codes]) =>
-          codes.includes(code) && (
-            <a class="button" href={link}>
-              Show
-            </a>
-          ),
-      )}
+      <Show code={code} data={data} />
     </div>
   ));
   return (
@@ -160,6 +156,19 @@ function Attention({ findings }: { findings: Answer<'findings'> }) {
       )}
     </Card>
   );
+}
+
+function Show({ code, data: { name } }: Pick<Finding, 'code' | 'data'>) {
+  // That list offers to cancel all of its jobs, so it holds only those of this name.
+  const link =
+    code === 'no_handler' || code === 'version_too_new'
+      ? linkTo('jobs', { status: 'pending', name: literal(name as string) })
+      : Object.entries(PLACES).find(([, codes]) => codes.includes(code))?.[0];
+  return link ? (
+    <a class="button" href={link}>
+      Show
+    </a>
+  ) : null;
 }
 
 function Tile({

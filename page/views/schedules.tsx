@@ -75,10 +75,10 @@ function ScheduleTable({ schedules }: Answer<'schedules'>) {
         {
           title: 'Actions',
           kind: 'buttons',
-          cell: ({ id, paused, scope }) => (
+          cell: ({ id, paused, fault, scope }) => (
             <>
               {scope !== 'node' && <Act action={{ kind: 'run_schedule', id }} />}
-              <Act action={{ kind: paused ? 'resume_schedule' : 'pause_schedule', id }} />
+              <Act action={{ kind: paused || fault ? 'resume_schedule' : 'pause_schedule', id }} />
             </>
           ),
         },

@@ -216,6 +216,23 @@ describe('the dashboard in a browser', () => {
     await shoot('activity');
   });
 
+  it('leads from a finding to what mends it', async () => {
+    const show = (code: string) =>
+      page.locator('.finding', { hasText: code }).getByText('Show', { exact: true }).click();
+    await shop.scheduler.enqueueNamed('retired');
+    await shop.database.query(
+      `update ratchet.schedule set fault = 'no such zone', next_at = null where id = 'yearly-statement'`,
+    );
+    await signIn();
+    await go('');
+    await show('no_handler');
+    await confirm(button('Cancel all'), 'name "retired"');
+    await go('');
+    await show('schedule_broken');
+    await confirm(button('Resume', row('yearly')), 'Would resume schedule');
+    await sees('active', row('yearly'));
+  });
+
   it('asks nothing while hidden or frozen, gets over a lost connection, and remembers dark mode', async () => {
     const hide = (value: boolean) =>
       page.evaluate(`Object.defineProperty(document, 'hidden', { value: ${value}, configurable: true });

@@ -109,6 +109,7 @@ export async function openShop() {
 
   return {
     url: `http://127.0.0.1:${(proxy.address() as AddressInfo).port}/outer/api/jobs`,
+    database,
     scheduler,
     jobs,
     node,
