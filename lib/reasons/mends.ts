@@ -20,6 +20,7 @@ export const STOP_AT_SIGNAL =
 
 export const AWAIT_RESCUE = 'Any live node takes its jobs back; start one if there is none.';
 
+export const ENLARGE_POOL = "Raise the size of your app's pool, or lower `concurrency`.";
 export const UNSTALL =
   'Move CPU work to a worker thread, and keep bootstrap hooks short. Restart the process if it does not recover.';
 

@@ -4,7 +4,7 @@ import { type NodeVitals } from '../store/node-vitals.js';
 import { type NodeFacts, type NodesFacts } from '../store/reason-store.js';
 import { clockSkew } from './database-findings.js';
 import { type Finding } from './explanation.js';
-import { AWAIT_RESCUE, command, STOP_AT_SIGNAL, undrain, UNSTALL } from './mends.js';
+import { AWAIT_RESCUE, ENLARGE_POOL, command, STOP_AT_SIGNAL, undrain, UNSTALL } from './mends.js';
 import { slotsOf, STALLED_MS, stallOf, sum } from './nodes.js';
 import { firstLine, listed, msBetween, nodesNamed, quoted, span } from './words.js';
 
@@ -133,14 +133,12 @@ function* pool(
   node: NodeFacts,
 ): Iterable<Finding> {
   const slots = slotsOf(node);
-  const mend =
-    "Raise the size of your app's pool (or `pool.client`, if Ratchet has its own), or lower `concurrency`.";
   if (exhaustedPool) {
     yield {
       code: 'pool_too_small',
       severity: 'warning',
       sentence: `${who} has ${counted(exhaustedPool.waiting, 'caller')} waiting for its pool of ${counted(exhaustedPool.size, 'connection')}.`,
-      mend,
+      mend: `${ENLARGE_POOL} If it is Ratchet's own pool, raise \`pool.client\`.`,
       data: { ...exhaustedPool, slots },
     };
   } else if (transactional && transactional.atOnce <= slots / 2) {
@@ -149,7 +147,7 @@ function* pool(
       code: 'pool_too_small',
       severity: 'info',
       sentence: `${who} has ${slots} slots, but its pool of ${size} connections lets only ${counted(atOnce, 'transactional handler')} run at once.`,
-      mend,
+      mend: ENLARGE_POOL,
       data: { size, atOnce, slots },
     };
   }

@@ -10,6 +10,7 @@ import { type Because, type ObstacleData, type ReasonData } from './explanation.
 import {
   asWord,
   AWAIT_RESCUE,
+  ENLARGE_POOL,
   command,
   endSession,
   START_A_WORKER,
@@ -126,8 +127,10 @@ function claimed({ job, orphaned, cluster, now }: JobCase): Because | undefined 
     const sentence = `It was running on ${where}, which has sent no heartbeat for ${span(silentMs)}.`;
     return { reason: 'node_silent', sentence, mend: AWAIT_RESCUE, node: owner.id, silentMs };
   }
+  const claim = `${job.id}/${job.claimSeq}`;
+  const awaitsTransaction = owner.vitals?.awaitingTransaction?.includes(claim);
   // The row of a job that was claimed ahead has neither its start nor its present execution.
-  const toldMs = owner.vitals?.runningMs[`${job.id}/${job.claimSeq}`];
+  const toldMs = owner.vitals?.runningMs[claim];
   const runningMs = begunAt
     ? msBetween(begunAt, now)
     : toldMs && toldMs + msBetween(owner.vitalsAt ?? now, now);
@@ -135,7 +138,7 @@ function claimed({ job, orphaned, cluster, now }: JobCase): Because | undefined 
   const clauses = [
     runningMs === undefined
       ? `It is running or about to start on ${where}, which claimed it ahead and has not reported its start`
-      : `It has been running on ${where} for ${span(runningMs)}`,
+      : `It has been ${awaitsTransaction ? 'waiting for a connection for its transaction' : 'running'} on ${where} for ${span(runningMs)}`,
     stall && `the node is stalled: ${stall}`,
     owner.state === 'draining' && 'the node is shutting down',
     pauseRequested && 'it will be paused if this execution does not end it',
@@ -143,7 +146,7 @@ function claimed({ job, orphaned, cluster, now }: JobCase): Because | undefined 
   return {
     reason: 'running',
     sentence: `${clauses.filter(Boolean).join('; ')}.`,
-    mend: stall && UNSTALL,
+    mend: stall ? UNSTALL : awaitsTransaction ? ENLARGE_POOL : undefined,
     node: owner.id,
     runningMs,
     execution: executions + (begunAt ? 0 : 1),

@@ -8,6 +8,8 @@ export interface NodeVitals {
   readonly clockMs: number;
   /** For how long jobs that were claimed ahead have run, by `id/claimSeq`: their rows do not say. */
   readonly runningMs: Readonly<Record<string, number>>;
+  /** Jobs that have a slot, and whose handlers wait for a transaction, by the same key. */
+  readonly awaitingTransaction?: readonly string[] | undefined;
   /** Handlers that go on after their signal was aborted, however briefly. No row shows the slots that they hold. */
   readonly aborted: readonly HungHandlers[];
   readonly hung: readonly HungHandlers[];

@@ -25,6 +25,7 @@ export interface SlotHolder {
   readonly ageMs: number;
   /** It was canceled, timed out or lost, and goes on. */
   readonly aborted: boolean;
+  readonly awaitsTransaction: boolean;
 }
 
 export interface RunningListener {
@@ -67,6 +68,7 @@ export class RunningJobs implements ExecutionListener {
       job: execution.job,
       ageMs: nowMs - execution.beganMs,
       aborted: !this.#stands(execution),
+      awaitsTransaction: execution.awaitsTransaction,
     }));
   }
 

@@ -166,7 +166,7 @@ describe('diagnose', () => {
     const held = await Promise.all([pool.connect(), pool.connect(), pool.connect()]);
     const { app } = await scene.worker({}, { handlerTransactions: fromPg(pool) }, { providers: [Jobs] });
     try {
-      await scene.enqueue('book');
+      await scene.explained(await scene.enqueue('book'), 'running', saying(/waiting for a connection/));
       await scene.found('pool_too_small', { severity: 'warning', data: { size: 3, waiting: 1 } });
     } finally {
       for (const client of held) client.release();

@@ -212,6 +212,10 @@ export class Execution {
     return this.#commit;
   }
 
+  get awaitsTransaction(): boolean {
+    return this.#body === 'waiting';
+  }
+
   /** Its end is told later, never within this call, and in the async context of this call. */
   run(): void {
     const context = this.#context;

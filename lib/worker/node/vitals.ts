@@ -36,14 +36,16 @@ export class Vitals {
     const { clock, executor, settings, coordinator, connections } = this.node;
     const { pool, ...link } = connections?.() ?? {};
     const { state, broker, detail = 'no reason given' } = coordinatorHealth(coordinator);
-    const long = holders.filter(({ job, ageMs }) => !job.begun && ageMs >= LONG_MS).slice(0, MOST_LONG_JOBS);
+    const long = (counts: (holder: SlotHolder) => boolean): SlotHolder[] =>
+      holders.filter((one) => one.ageMs >= LONG_MS && counts(one)).slice(0, MOST_LONG_JOBS);
     const upMs = Math.round(clock.monotonicMs() - this.#beganMs);
     const vitals: NodeVitals = {
       ...link,
       clockMs: clock.now().getTime(),
       runningMs: Object.fromEntries(
-        long.map(({ job, ageMs }) => [`${job.id}/${job.claimSeq}`, Math.round(ageMs)]),
+        long(({ job }) => !job.begun).map((one) => [keyOf(one), Math.round(one.ageMs)]),
       ),
+      awaitingTransaction: long((one) => one.awaitsTransaction).map(keyOf),
       aborted: executor.stragglers.report(0),
       hung: report.hung ?? [],
       blocked: report.blocked ?? [],
@@ -69,6 +71,7 @@ export class Vitals {
 
   #hasNews({
     runningMs,
+    awaitingTransaction = [],
     aborted,
     hung,
     blocked,
@@ -79,6 +82,7 @@ export class Vitals {
     const known = this.#news;
     this.#news = [
       ...Object.keys(runningMs),
+      ...awaitingTransaction,
       ...aborted.map(({ lane, count }) => `aborted ${lane} ${count}`),
       ...hung.map(({ lane, count }) => `hung ${lane} ${count}`),
       ...blocked.map(({ lane }) => `blocked ${lane}`),
@@ -89,6 +93,8 @@ export class Vitals {
     return known !== undefined && known !== this.#news;
   }
 }
+
+const keyOf = ({ job }: SlotHolder): string => `${job.id}/${job.claimSeq}`;
 
 /** What a coordinator says is the app's, and may be the very error that it caught. */
 function textOf(said: unknown): string {
