@@ -1,5 +1,6 @@
 /** Text for a terminal. Every byte that the command line prints passes `safeLines` or `safeJson`. */
 import { escapeControls, nearest, shellWord, showValue } from '../errors/wording.js';
+import { meantBy } from './guesses.js';
 
 /** A line stays one line, whatever it holds. */
 export function safeLines(lines: readonly string[]): string {
@@ -18,7 +19,7 @@ export function kebab(name: string): string {
 
 /** That there is no such thing, and what may have been meant. */
 export function noSuch(thing: string, word: string, known: readonly string[]): string {
-  const near = nearest(word, known);
+  const near = meantBy(word, known) ?? nearest(word, known);
   return `There is no ${thing} ${showValue(word)}.${near ? ` Did you mean ${showValue(near)}?` : ''}`;
 }
 

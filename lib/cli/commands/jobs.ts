@@ -18,7 +18,7 @@ const SEARCH_MS = 10_000;
 export const jobs: Command = {
   summary: 'List jobs, or the errors of the dead letter',
   forms: [
-    ['[FILTER]', 'jobs, newest first'],
+    ['[FILTER]', 'jobs, newest first; for example --status failed --lane mail'],
     ['--errors', 'failed jobs, grouped by error'],
   ],
   flags: [...FILTER_FLAGS, 'errors', 'limit', 'cursor'],
