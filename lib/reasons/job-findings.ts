@@ -3,11 +3,13 @@ import { counted } from '../errors/wording.js';
 import { type JobsFacts, type WaitingJobs } from '../store/reason-store.js';
 import { type Finding } from './explanation.js';
 import { asWord, command, START_A_WORKER } from './mends.js';
-import { sum } from './nodes.js';
+import { candidatesFor, isFull, sum } from './nodes.js';
 import { type Obstacle, obstacleTo, pauseOf } from './reasons.js';
 import { firstLine, jobsCounted, listed, msBetween, quoted, span } from './words.js';
 
 const OLD_BACKLOG_MS = 15 * 60_000;
+/** Busy and hung look alike at first, but whoever asks why nothing starts must not hear that all is well. */
+const NO_SLOT_MS = 10_000;
 
 export function* jobFindings(facts: JobsFacts): Iterable<Finding> {
   const { now, schema, cluster, failed, brokenSchedules, hasPartitions, cutAfterLane } = facts;
@@ -85,14 +87,18 @@ function* waitingFindings({ waiting, cluster, now }: JobsFacts): Iterable<Findin
       data: { ...finding.data, count, exampleId, dueAt },
     };
   }
-  for (const { lane, dueAt, exampleId } of oldest.values()) {
+  for (const jobs of oldest.values()) {
+    const { lane, dueAt, exampleId } = jobs;
     const waitedMs = msBetween(dueAt, now);
-    if (waitedMs < OLD_BACKLOG_MS) continue;
+    const hasNoSlot = candidatesFor(jobs, cluster).claiming.every((node) => isFull(node, lane));
+    if (waitedMs < (hasNoSlot ? NO_SLOT_MS : OLD_BACKLOG_MS)) continue;
     yield {
       code: 'backlog_old',
-      severity: 'warning',
-      sentence: `The oldest job of lane ${quoted(lane)} has been due for ${span(waitedMs)}.`,
-      mend: `Run ${command('explain', exampleId)}. If the slots are full, raise \`concurrency\` or add a node.`,
+      severity: waitedMs < OLD_BACKLOG_MS ? 'info' : 'warning',
+      sentence: `The oldest job of lane ${quoted(lane)} has been due for ${span(waitedMs)}${hasNoSlot ? ', and all slots for it are taken' : ''}.`,
+      mend: hasNoSlot
+        ? `See what holds them with ${command('jobs', '--status=running')}. If those hang, restart their process; if not, wait, raise \`concurrency\` or add a node.`
+        : `Run ${command('explain', exampleId)}.`,
       data: { lane, waitedMs, exampleId },
     };
   }

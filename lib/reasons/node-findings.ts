@@ -97,7 +97,10 @@ function* heldSlots(who: string, { hung, blocked }: NodeVitals, node: NodeFacts)
       code: 'lane_blocked',
       severity: 'critical',
       sentence: `${who} has had no free slot for the due jobs of lane ${quoted(one.lane)} for ${span(one.sinceMs)}: all are held by ${listed(one.handlers)}.`,
-      mend: `Find them with ${command('jobs', '--status=running')}. If they hang, cancel them and set a \`timeout\`; if they are slow, raise \`concurrency\`.`,
+      // Not a cancel: it gives the work up, and frees no slot of a handler that hangs.
+      mend:
+        `Find them with ${command('jobs', '--status=running')}. If they hang, restart the process, which runs them again, ` +
+        'and give them a `timeout`; if they are slow, raise `concurrency`.',
       data: { ...one },
     };
   }

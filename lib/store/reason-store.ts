@@ -81,7 +81,7 @@ export interface BucketFacts {
   readonly priority?: PriorityRank;
   readonly kind: BucketKind;
   readonly status: BucketStatus;
-  /** Its jobs, counted up to the slots of its node, and only for the explanation of a due job. */
+  /** Its jobs, counted up to the slots of its node, and only where a job in question is due. */
   readonly claimed?: number;
   /** Those of them that were running in two crashes or more. */
   readonly suspects?: number;

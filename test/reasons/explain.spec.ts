@@ -136,11 +136,14 @@ describe('explain, and what diagnose says of the same jobs', () => {
     await scene.enqueue('work', { priority: 'high' });
     await scene.enqueue('work');
     await scene.explained(id, 'slots_full', { nodes: ['w1'], hung: 0, ahead: 2 });
-    expect(await scene.findings()).toEqual([]);
+    await scene.sql(`update ratchet.job set scheduled_at = scheduled_at - interval '10s' where id = '${id}'`);
+    expect(await scene.findings()).toMatchObject([
+      { code: 'backlog_old', severity: 'info', ...saying(/all slots/) },
+    ]);
     clock.leapMs = 300_000;
     await scene.found('lane_blocked', { severity: 'critical', data: { node: 'w1', handlers: ['hang'] } });
     scene.store.travel(1_000_000);
-    await scene.found('backlog_old', { data: { lane: 'default' } });
+    await scene.found('backlog_old', { severity: 'warning', data: { lane: 'default' } });
   });
 
   it('sees slots held by handlers that ignore a timeout or cancel, and so does health', async () => {

@@ -96,7 +96,8 @@ export class PostgresReasonStore extends ReasonStore implements Examination {
         inside,
       );
       const names = [...new Set(facts.waiting.map(({ name }) => name))].slice(0, MOST_NAMES);
-      return { ...facts, cluster: await this.#cluster(inside, names) };
+      const someAreDue = facts.waiting.some(({ dueAt }) => dueAt <= facts.now);
+      return { ...facts, cluster: await this.#cluster(inside, names, someAreDue) };
     });
   }
 
