@@ -24,7 +24,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: 'Jobs of lane {{ $labels.lane }} are due, and no slot has come free on {{ $labels.instance }} for 5 minutes.'
-          description: 'Run `npx nestjs-ratchet diagnose`. Cancel jobs that hang; for slow ones, raise `concurrency`.'
+          description: 'Run `npx nestjs-ratchet diagnose`. If jobs hang, restart the node; if slow, raise `concurrency`.'
 
       - alert: RatchetHeartbeatLate
         expr: ratchet_heartbeat_age_seconds > ratchet_heartbeat_grace_seconds
