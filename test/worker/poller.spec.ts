@@ -22,24 +22,27 @@ describe('the poller of a node', () => {
     const transport = new Transport();
     const one = await fixture.node({
       handlers: { work: () => {} },
-      settings: { poll },
+      // Each state lasts longer than a look takes on a busy machine.
+      settings: { poll: { ...poll, burstMs: 200, minMs: 200, maxMs: 200, deepIdleAfterMs: 1_500 } },
       parts: { coordinator: transport, messages: new ClusterMessages(transport, 'one') },
     });
     const states: string[] = [];
     one.events.on('pace', ({ state }) => states.at(-1) === state || states.push(state));
-    // Its next poll is far enough away not to come before what follows.
     const deep = one.events.next('pace', ({ waitMs = 0 }) => waitMs > 300);
     await one.runtime.start();
     await expect(deep).resolves.toMatchObject({ lane: 'default', state: 'deep_idle' });
     expect(states).toEqual(['burst', 'idle', 'deep_idle']);
 
-    // Inserted without a word: only a poll finds it, and the next one would be far away.
-    const settled = one.count('settled', 1);
-    await one.real.insert([newJob({ name: 'work' })]);
+    const left = one.events.next('pace', ({ state }) => state !== 'deep_idle');
     transport.state = 'down';
     one.events.emit('coordinator', { state: 'down', detail: 'by a test' });
-    await settled;
+    await left;
     expect(states[3]).toBe('idle');
+
+    // Inserted without a word: only a poll finds it.
+    const settled = one.count('settled', 1);
+    await one.real.insert([newJob({ name: 'work' })]);
+    await settled;
   });
 
   it('is not in deep idle without a coordinator: a job that nobody told of is found', async () => {
