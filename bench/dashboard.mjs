@@ -167,6 +167,9 @@ try {
     table[body ? `${route} ${body.kind}` : route] = await timeRead(node.app, cpuMs, route, body);
   console.table(table);
   const slowest = Math.max(...Object.values(table).map((row) => row['cold ms']));
+  // No page: a sample can miss rare jobs, so before they are canceled all live ones are read.
+  const exact = await timeRead(node.app, cpuMs, 'preview', { kind: 'cancel', filter: { tag: 'nobody' } });
+  console.log(`The exact preview of a cancel took ${exact['cold ms']} ms.`);
   const percent = await withDashboard(node.app, (ask) => watchOverview(ask, cpuMs, flags));
   console.log(`The slowest cold read took ${slowest} ms (target: ${MOST_MS}).`);
   console.log(

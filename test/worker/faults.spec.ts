@@ -3,6 +3,7 @@ import { deferred, laneOf } from '../support/engine-node.js';
 import { createFlakyNetwork, type FlakyNetwork } from '../support/flaky-network.js';
 import { engineFixture } from './engine-fixture.js';
 import { pollEvery } from '../support/poll.js';
+import { until } from '../support/until.js';
 
 describe('a database that fails', () => {
   const fixture = engineFixture();
@@ -82,7 +83,8 @@ describe('a database that fails', () => {
     expect(performance.now() - backMs).toBeLessThan(5_000);
     for (const id of ids)
       expect(await one.store.get(id)).toMatchObject({ status: 'succeeded', executions: 1 });
-    expect(fixture.logs.some(({ line }) => line.includes('works again'))).toBe(true);
+    // The claimer may come back later than the recorder.
+    await until(() => fixture.logs.some(({ line }) => line.includes('works again')));
   });
 
   it('read-only for a while: claims and outcomes wait, then go on', async () => {

@@ -13,6 +13,7 @@ import {
 } from 'nestjs-ratchet';
 import { EngineEvents } from '../../lib/observability/engine-events.js';
 import { MOST_DELETED_LINES } from '../../lib/postgres/history/job-logs.js';
+import { PostgresJobStore } from '../../lib/postgres/postgres-job-store.js';
 import { realTime } from '../../lib/timing/clock.js';
 import { JobLogger } from '../../lib/worker/execution/job-logger.js';
 import { LogKeeper } from '../../lib/worker/execution/log-keeper.js';
@@ -71,7 +72,12 @@ describe('kept logs on a running node', () => {
   });
 
   it('wait for a locked table in memory, and not on the connection that wakeups and rescues need', async () => {
+    const retain = jest.spyOn(PostgresJobStore.prototype, 'retain');
     const { app, scheduler } = await apps.boot({ say }, { keepLogs: true });
+    // Retention does wait for a locked table, once a round.
+    await until(() => retain.mock.results.length > 0);
+    await retain.mock.results[0]!.value;
+    retain.mockRestore();
     const append = jest.spyOn(app.get(JobStore), 'appendLogs');
     const client = await apps.database.connect();
     await client.query('begin; lock table ratchet.job_log');
