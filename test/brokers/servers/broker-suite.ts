@@ -125,6 +125,11 @@ function describeClients(subject: Subject): void {
     // The app's own connections have lost bytes, which TCP would not let happen without an end.
     proxy.cut();
     await all[0]!.is('down');
+    // Another may not have noticed the cut yet, and a wakeup that it misses then is not sent again.
+    await until(() => {
+      all[0]!.wake('back');
+      return all.slice(1).every(({ lanes }) => lanes.includes('back'));
+    });
     await hearEachOther(all);
     expect(all.filter(({ catchUps }) => catchUps < 2)).toEqual([]);
   });
