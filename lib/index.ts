@@ -46,6 +46,17 @@ export {
 export { type Backoff, type ResolvedBackoff } from './jobs/backoff.js';
 export { type RetryOptions } from './jobs/retry-option.js';
 export { defineJob } from './jobs/define-job.js';
+export {
+  type ConcurrencyLimit,
+  defineLimit,
+  type JobLimit,
+  type LimitDefinition,
+  type LimitKey,
+  type LimitOrder,
+  type LimitPolicy,
+  type RateLimit,
+} from './jobs/limits.js';
+export { type JobTurns, type Turn } from './jobs/turns.js';
 export { type Duration } from './input/values.js';
 export {
   type BufferedDurability,
@@ -158,6 +169,8 @@ export {
   type MoveLaneOptions,
   RatchetBuckets,
 } from './scheduler/ratchet-buckets.js';
+export { type LimitName, type LimitOverride, RatchetLimits } from './scheduler/ratchet-limits.js';
+export type { LimitInfo, LimitKeyInfo, LimitNumbers, LimitUse } from './store/limit-store.js';
 export { currentJob } from './worker/execution/context.js';
 export { type DrainOptions, RatchetRuntime, type RuntimeState } from './worker/runtime.js';
 

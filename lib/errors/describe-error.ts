@@ -25,9 +25,9 @@ export function describeError(error: unknown): ErrorDescription {
     return { name, message, code: undefined, stack: undefined };
   }
   const stack = readText(error, 'stack');
-  const code = read(error, 'code');
+  const code = propertyOf(error, 'code');
   return {
-    name: readText(error, 'name') ?? readText(read(error, 'constructor'), 'name') ?? 'Error',
+    name: readText(error, 'name') ?? readText(propertyOf(error, 'constructor'), 'name') ?? 'Error',
     message:
       readText(error, 'message') ??
       (stack === undefined ? showValue(error, 200) : 'an error without a message'),
@@ -44,13 +44,13 @@ export function errorText(error: unknown): string {
   const head = stack === undefined ? headline : stack.includes(message) ? stack : `${headline}\n${stack}`;
   const lines = [code === undefined || head.includes(code) ? head : `[${code}] ${head}`];
   const seen = new Set<unknown>([error]);
-  let cause = read(error, 'cause');
+  let cause = propertyOf(error, 'cause');
   for (let depth = 0; depth < 5 && cause !== undefined && !seen.has(cause); depth++) {
     seen.add(cause);
     lines.push(`caused by ${briefly(cause)}`);
-    cause = read(cause, 'cause');
+    cause = propertyOf(cause, 'cause');
   }
-  const errors = read(error, 'errors');
+  const errors = propertyOf(error, 'errors');
   if (Array.isArray(errors)) {
     for (const inner of errors.slice(0, 5) as unknown[]) lines.push(`  holds ${briefly(inner)}`);
     if (errors.length > 5) lines.push(`  and ${errors.length - 5} more`);
@@ -63,7 +63,8 @@ function briefly(error: unknown): string {
   return `${name}: ${message.slice(0, 500)}${code === undefined || message.includes(code) ? '' : ` [${code}]`}`;
 }
 
-function read(from: unknown, key: string): unknown {
+/** One property of what was thrown. Never throws. */
+export function propertyOf(from: unknown, key: string): unknown {
   if ((typeof from !== 'object' && typeof from !== 'function') || from === null) return undefined;
   try {
     return (from as Record<string, unknown>)[key];
@@ -73,7 +74,7 @@ function read(from: unknown, key: string): unknown {
 }
 
 function readText(from: unknown, key: string): string | undefined {
-  const value = read(from, key);
+  const value = propertyOf(from, key);
   return typeof value === 'string' && value !== '' ? shorten(value) : undefined;
 }
 

@@ -2,6 +2,7 @@ export * from './ratchet-error.js';
 export * from './boot-errors.js';
 export * from './control-errors.js';
 export * from './handler-errors.js';
+export * from './limit-errors.js';
 export * from './lock-errors.js';
 export * from './subpath-errors.js';
 export * from './enqueue-errors.js';

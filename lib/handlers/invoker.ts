@@ -5,6 +5,7 @@ import { HandlerRegistry, type RegisteredHandler } from '../jobs/handler-registr
 import { type JobContext, type JobDefinition } from '../jobs/job-definition.js';
 import { type JobFailure, readFailure } from '../jobs/job-failure.js';
 import { type AnnotatedSchedule } from '../jobs/recurrence.js';
+import { declaredLimits } from '../store/limit-store.js';
 
 /** What the methods of an app are marked as. */
 export interface Discovered {
@@ -37,6 +38,8 @@ export class DiscoveredHandlers extends HandlerRegistry implements OnModuleInit 
   async onModuleInit(): Promise<void> {
     this.check();
     this.#discovered = this.explorer.explore();
+    // Throws when two limits of one name differ.
+    declaredLimits(this.all());
     await this.#discovered.verify();
   }
 

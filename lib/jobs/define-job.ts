@@ -6,9 +6,18 @@ import { DURATION_WORDS } from '../input/values.js';
 import { isResultType, type JobDefinition, type JobPolicyWithSchema } from './job-definition.js';
 import { JOB_LIMITS, JOB_RULES } from './job-rules.js';
 import { type IfJson } from './json-payload.js';
+import {
+  areSameLimit,
+  LIMIT_POLICY_RULES,
+  LIMIT_RULES,
+  type LimitDefinition,
+  limitOf,
+  readLimits,
+} from './limits.js';
 import { JOB_PRIORITIES } from './priority.js';
 import { RECURRING_SUFFIX } from './recurrence.js';
 import { readRetry } from './retry-option.js';
+import { inTurnOrder } from './turns.js';
 
 /** Jobs of this name suffix belong to failure handlers. */
 export const FAILURE_SUFFIX = '#failed';
@@ -22,6 +31,8 @@ const POLICY_RULES = {
   timeout: accept.durationIn(1, Infinity, `${DURATION_WORDS}, above 0`),
   history: accept.nullOr(accept.oneOf(['keep', 'drop'], "'keep' or 'drop'")),
   keepLogs: accept.flag,
+  ...LIMIT_POLICY_RULES,
+  limits: readLimits,
   version: accept.nullOr(accept.integer(1, JOB_LIMITS.version)),
   upcast: accept.when(isUpcast, 'a function (stored, fromVersion) => payload'),
   schema: accept.when(isStandardSchema, 'a Standard Schema (zod, valibot, arktype, …)'),
@@ -69,6 +80,7 @@ export function makeDefinition(givenName: unknown, givenPolicy: unknown = {}): J
         .at('upcast')
         .refuse('only with a version above 1: no version is older, so it would never be called');
     }
+    const limits = limitsOf(input, limitOf(name, policy), policy.limits ?? []);
     return Object.freeze({
       name,
       version,
@@ -79,10 +91,27 @@ export function makeDefinition(givenName: unknown, givenPolicy: unknown = {}): J
       timeoutMs: policy.timeout,
       history: policy.history ?? 'keep',
       keepLogs: policy.keepLogs,
+      ...(limits.length > 0 && { limits: Object.freeze(limits) }),
       schema: policy.schema,
       upcast: policy.upcast,
     });
   });
+}
+
+function limitsOf(
+  policy: Input,
+  own: LimitDefinition | undefined,
+  shared: readonly LimitDefinition[],
+): LimitDefinition[] {
+  if (own) LIMIT_RULES.name(policy.at('name', own.name));
+  const limits = own ? [own, ...shared] : shared;
+  const names = limits.map(({ name }) => name);
+  const twice = names.find((name, index) => names.indexOf(name) < index);
+  if (twice !== undefined)
+    policy
+      .at('limits', twice)
+      .refuse("each name once; the job's own concurrency and rateLimit have the name of the job");
+  return inTurnOrder(limits);
 }
 
 export function definitionRefusal(jobName: string): InputRefusal {
@@ -127,6 +156,10 @@ export function differingKey(one: JobDefinition, other: JobDefinition): keyof Jo
   ] as const;
   const key = keys.find((candidate) => one[candidate] !== other[candidate]);
   if (key) return key;
+  const [limits, others] = [one.limits ?? [], other.limits ?? []];
+  const hasTwin = (limit: LimitDefinition): boolean =>
+    others.some((twin) => twin.name === limit.name && areSameLimit(twin, limit));
+  if (limits.length !== others.length || !limits.every(hasTwin)) return 'limits';
   const same =
     one.backoff === other.backoff ||
     (one.backoff !== undefined &&

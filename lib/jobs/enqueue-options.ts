@@ -36,6 +36,11 @@ export interface EnqueueOverrides extends WithRetry {
   timeout?: Duration | undefined;
   /** JSON that travels with the job and that the handler finds in `ctx.metadata`. At most 16 kB. */
   metadata?: unknown;
+  /**
+   * The job's key under its limits, instead of what their `key` functions return. Where none has one, it divides the definition's own
+   * `concurrency` and `rateLimit`. A text of 1 to 200 characters, or a number.
+   */
+  limitKey?: string | number | undefined;
 }
 
 /** Keys that tell jobs apart. Both are global, not per definition. */

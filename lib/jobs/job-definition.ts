@@ -3,15 +3,24 @@ import { type LoggerService } from '@nestjs/common';
 import { type StandardSchemaV1 } from '@standard-schema/spec';
 import { type EntityManager } from '../clients/typeorm.js';
 import { type AnyTransaction } from '../clients/any-client.js';
+import { LimitNotFoundError } from '../errors/limit-errors.js';
 import { type Duration } from '../input/values.js';
 import { type Backoff, type ResolvedBackoff } from './backoff.js';
 import { type ChildEnqueueOptions, type EnqueueArgs, type JobHandle } from './enqueue-options.js';
+import { type JobLimit, type LimitDefinition, type LimitPolicy } from './limits.js';
 import { type JobPriority } from './priority.js';
 import { type Recurrence } from './recurrence.js';
 import { type WithRetry } from './retry-option.js';
 
-/** What is said once about a kind of job, because the process that enqueues need not have the handler. */
-export interface JobPolicy extends WithRetry {
+/**
+ * What is said once about a kind of job, because the process that enqueues need not have the handler. Its `concurrency` and `rateLimit`
+ * are a limit for the whole cluster that has the name of the job.
+ *
+ * @typeParam Payload - what the `key` functions of its limits get.
+ */
+export interface JobPolicy<Payload = unknown> extends WithRetry, LimitPolicy<Payload> {
+  /** Limits for the whole cluster that it shares with other jobs, made by `defineLimit`. Sizes in bytes are `forRoot({ limits })`. */
+  limits?: readonly LimitDefinition<NoInfer<Payload>>[] | undefined;
   /** @defaultValue `'default'` */
   lane?: string | undefined;
   /** @defaultValue `'normal'` */
@@ -43,7 +52,9 @@ export interface ResultType<out Result> {
 }
 
 /** A policy with the schema of its payload: any Standard Schema (zod, valibot, arktype, …). */
-export interface JobPolicyWithSchema<Schema extends StandardSchemaV1, Result = unknown> extends JobPolicy {
+export interface JobPolicyWithSchema<Schema extends StandardSchemaV1, Result = unknown> extends JobPolicy<
+  NoInfer<StandardSchemaV1.InferOutput<Schema>>
+> {
   /** Checks the payload at `enqueue` (the input is stored) and again at the run (the handler gets the output). */
   schema?: Schema | undefined;
   /** The type of what the handler returns, {@link resultType}. For the compiler only. @defaultValue that of the type parameter */
@@ -71,6 +82,8 @@ export interface JobDefinition<In = unknown, Out = In, Result = unknown> {
   readonly history: 'keep' | 'drop';
   /** Undefined: the module's option. */
   readonly keepLogs?: boolean | undefined;
+  /** Its own and those that it shares. Undefined: none. */
+  readonly limits?: readonly LimitDefinition[] | undefined;
   readonly schema: StandardSchemaV1 | undefined;
   readonly upcast: ((stored: unknown, fromVersion: number) => unknown) | undefined;
   /** Never set: carries the types. */
@@ -146,6 +159,17 @@ export abstract class JobContext<out P = unknown> {
   abstract progress(value: unknown): void;
   /** Ends this execution, uncharged, and runs the job again after `delay`. The last call wins; a throw after it is a failure. */
   abstract snooze(delay: Duration): void;
+  /**
+   * One of the limits of this job; its own has the name of the job.
+   *
+   * @throws LimitNotFoundError when the job has no such limit.
+   *
+   * @example
+   * if (response.status === 429) await ctx.limit('stripe').hold('30s');
+   */
+  limit(limit: string | LimitDefinition): JobLimit {
+    throw new LimitNotFoundError(typeof limit === 'string' ? limit : limit.name, [], this.name);
+  }
   /**
    * Enqueues a child of this job: it happens only while this execution holds its claim, and the child records its parent.
    * (`JobScheduler.enqueue` inside a handler is an independent enqueue.)

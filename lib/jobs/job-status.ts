@@ -1,7 +1,7 @@
 /** The statuses of a job, and the one table of how it moves between them. */
 
 /** What a live job is doing. Index = the `status` column of the live table. */
-export const LIVE_STATUSES = ['pending', 'running', 'paused'] as const;
+export const LIVE_STATUSES = ['pending', 'running', 'paused', 'waiting'] as const;
 /** How a job ended. */
 export const TERMINAL_STATUSES = ['succeeded', 'failed', 'canceled'] as const;
 
@@ -15,6 +15,7 @@ export type ExecutionOutcome =
 
 /** Everything that moves a job. */
 export type JobTransition =
+  | 'wait'
   | 'claim'
   | 'succeed'
   | 'fail'
@@ -42,7 +43,9 @@ interface TransitionRule {
 
 /** The one table of how jobs move. Every status change is one of these; there are no others. */
 export const TRANSITIONS: Readonly<Record<JobTransition, TransitionRule>> = {
-  claim: { from: ['pending'], to: 'running', charge: 'none', fences: true },
+  /** A job with limits, as soon as it is due. */
+  wait: { from: ['pending'], to: 'waiting', charge: 'none', fences: false },
+  claim: { from: ['pending', 'waiting'], to: 'running', charge: 'none', fences: true },
   succeed: { from: ['running'], to: 'succeeded', charge: 'none', fences: false },
   fail: { from: ['running'], to: 'failed', charge: 'failure', fences: false },
   retry: { from: ['running'], to: 'pending', toIfPaused: 'paused', charge: 'failure', fences: false },
@@ -52,9 +55,9 @@ export const TRANSITIONS: Readonly<Record<JobTransition, TransitionRule>> = {
   rescue: { from: ['running'], to: 'pending', toIfPaused: 'paused', charge: 'crash', fences: true },
   /** Its node stopped once too often. */
   exhaust: { from: ['running'], to: 'failed', charge: 'crash', fences: true },
-  cancel: { from: ['pending', 'running', 'paused'], to: 'canceled', charge: 'none', fences: true },
+  cancel: { from: ['pending', 'running', 'paused', 'waiting'], to: 'canceled', charge: 'none', fences: true },
   /** A running job is only marked: its status changes when its execution gives it back. */
-  pause: { from: ['pending'], to: 'paused', charge: 'none', fences: false },
+  pause: { from: ['pending', 'waiting'], to: 'paused', charge: 'none', fences: false },
   resume: { from: ['paused'], to: 'pending', charge: 'none', fences: false },
   redrive: { from: ['failed'], to: 'pending', charge: 'none', fences: true },
 };

@@ -30,7 +30,7 @@ export class DefaultRetryPolicy extends RetryPolicy {
 }
 
 /** By code or name, so that a second copy of the package, or another library's error of that name, counts too. */
-function isUnrecoverable(error: unknown): boolean {
+export function isUnrecoverable(error: unknown): boolean {
   const { code, name } = describeError(error);
   return code === 'UNRECOVERABLE' || name === 'UnrecoverableError';
 }

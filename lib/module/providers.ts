@@ -37,6 +37,7 @@ import { LentTransactions } from '../postgres/connections/lent-transactions.js';
 import { PostgresActionLog } from '../postgres/postgres-action-log.js';
 import { PostgresBucketStore } from '../postgres/postgres-bucket-store.js';
 import { PostgresJobStore } from '../postgres/postgres-job-store.js';
+import { PostgresLimitStore } from '../postgres/postgres-limit-store.js';
 import { PostgresLockStore } from '../postgres/postgres-lock-store.js';
 import { PostgresScheduleStore } from '../postgres/postgres-schedule-store.js';
 import { PostgresStatisticsStore } from '../postgres/postgres-statistics-store.js';
@@ -47,14 +48,21 @@ import { SchedulerChildIntake } from '../scheduler/child-intake.js';
 import { JobMaker } from '../scheduler/job-maker.js';
 import { JobScheduler } from '../scheduler/job-scheduler.js';
 import { RatchetBuckets } from '../scheduler/ratchet-buckets.js';
+import { RatchetLimits } from '../scheduler/ratchet-limits.js';
 import { RecurringScheduler } from '../scheduler/recurring/recurring-scheduler.js';
 import { ResultWaiter } from '../scheduler/results/result-waiter.js';
 import { NodeTally } from '../statistics/node-tally.js';
 import { RatchetStatistics } from '../statistics/ratchet-statistics.js';
 import { BucketStore } from '../store/bucket-store.js';
 import { JobStore, type NodeView } from '../store/job-store.js';
+import { LimitStore } from '../store/limit-store.js';
 import { LockStore } from '../store/lock-store.js';
-import { MissingBucketStore, MissingScheduleStore, MissingStatisticsStore } from '../store/missing-stores.js';
+import {
+  MissingBucketStore,
+  MissingLimitStore,
+  MissingScheduleStore,
+  MissingStatisticsStore,
+} from '../store/missing-stores.js';
 import { ReasonStore } from '../store/reason-store.js';
 import { ScheduleStore } from '../store/schedule-store.js';
 import { StatisticsStore } from '../store/statistics-store.js';
@@ -324,9 +332,14 @@ function enqueueProviders(): Provider[] {
     ),
     made(
       JobMaker,
-      [RESOLVED_OPTIONS, HandlerRegistry],
-      ({ engine, idempotencyExpiryMs }: ResolvedOptions, handlers) =>
-        new JobMaker({ payloadBytes: engine.limits.payloadBytes, idempotencyExpiryMs, handlers }),
+      [RESOLVED_OPTIONS, HandlerRegistry, JobStore],
+      ({ engine, idempotencyExpiryMs }: ResolvedOptions, handlers, { features }) =>
+        new JobMaker({
+          payloadBytes: engine.limits.payloadBytes,
+          idempotencyExpiryMs,
+          handlers,
+          refusesLimits: !features?.limits,
+        }),
     ),
     made(
       ResultWaiter,
@@ -368,6 +381,14 @@ function enqueueProviders(): Provider[] {
       RatchetBuckets,
       [BucketStore, ClusterMessages, EngineEvents],
       (store, messages, events) => new RatchetBuckets({ store, messages, events }),
+    ),
+    made(LimitStore, [OPEN_STORE], (store: JobStore) =>
+      store instanceof PostgresJobStore ? new PostgresLimitStore(store.session) : new MissingLimitStore(),
+    ),
+    made(
+      RatchetLimits,
+      [LimitStore, ClusterMessages, HandlerRegistry],
+      (store, messages, handlers) => new RatchetLimits({ store, messages, handlers }),
     ),
     made(
       ChildIntake,
@@ -546,6 +567,7 @@ function workerParts(ports: RatchetPorts): Provider {
       AppBoot,
       LogKeeper,
       NODE_ID,
+      LimitStore,
     ],
     (
       { engine: settings, handlerTransactions }: ResolvedOptions,
@@ -570,7 +592,9 @@ function workerParts(ports: RatchetPorts): Provider {
       boot,
       logs,
       nodeId: string,
+      limits,
     ): WorkerParts => ({
+      limitStore: limits instanceof MissingLimitStore ? undefined : limits,
       logs,
       boot,
       drainsFirst: handlerTransactions !== undefined,
@@ -595,8 +619,10 @@ function workerParts(ports: RatchetPorts): Provider {
         transactional: transactions.limit,
       }),
       beater: () => beaterOf(store, clock, settings.heartbeat.stallMs),
-      executor: () =>
+      executor: (holdLimit) =>
         new Executor({
+          holdLimit,
+          outages: store.features?.outages,
           settings,
           handlers,
           retryPolicy,

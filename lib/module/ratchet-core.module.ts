@@ -14,6 +14,7 @@ import { RatchetMonitor } from '../observability/ratchet-monitor.js';
 import { Operator } from '../operator/operator.js';
 import { JobScheduler } from '../scheduler/job-scheduler.js';
 import { RatchetBuckets } from '../scheduler/ratchet-buckets.js';
+import { RatchetLimits } from '../scheduler/ratchet-limits.js';
 import { RecurringScheduler } from '../scheduler/recurring/recurring-scheduler.js';
 import { RatchetStatistics } from '../statistics/ratchet-statistics.js';
 import { AppBoot } from '../worker/node/app-boot.js';
@@ -69,6 +70,7 @@ export class RatchetCoreModule {
         JobScheduler,
         RecurringScheduler,
         RatchetBuckets,
+        RatchetLimits,
         Operator,
         RatchetEvents,
         RatchetMonitor,

@@ -31,5 +31,8 @@ export const SHOWN = `id, lane, created_at, business_key, ${Object.keys(FIELDS).
 /** What moves to history unchanged. */
 export const KEPT = `${SHOWN}, payload`;
 
+/** Of a job with limits: see limits/stored-turns.ts. */
+export const LIMIT_COLUMNS = 'line, line_order, turns, rate_turns, limit_key';
+
 /** What moves to the dead letter unchanged, and back. */
-export const KEPT_FOR_REDRIVE = `${KEPT}, idempotency_key, ${Object.keys(RUN_FIELDS).join(', ')}`;
+export const KEPT_FOR_REDRIVE = `${KEPT}, idempotency_key, ${LIMIT_COLUMNS}, ${Object.keys(RUN_FIELDS).join(', ')}`;

@@ -93,7 +93,13 @@ export interface PostgresJobStoreOptions extends PostgresSessionOptions {
  * its own connections.
  */
 export class PostgresJobStore extends JobStore {
-  override readonly features = { concurrentExchanges: true, claimAhead: true, errorGroups: true };
+  override readonly features = {
+    concurrentExchanges: true,
+    claimAhead: true,
+    errorGroups: true,
+    outages: true,
+    limits: true,
+  };
   /** Shared with the lock, bucket and schedule stores. */
   readonly session: PostgresSession;
   readonly #inserter: JobInserter;

@@ -10,6 +10,8 @@ import {
 import { BusinessKeyHeldError } from '../errors/enqueue-errors.js';
 import { isAborted } from '../input/values.js';
 import { type BulkOutcome, type BulkPreview } from '../jobs/job-filter.js';
+import { ACTS_ON } from '../jobs/job-status.js';
+import { rankOf } from '../jobs/priority.js';
 import { type EngineEvents } from '../observability/engine-events.js';
 import {
   type ControlAction,
@@ -20,6 +22,7 @@ import {
   type JobStore,
   type JobView,
 } from '../store/job-store.js';
+import { LIMITS_LANE } from '../store/limit-store.js';
 import { isLockTimeout } from '../store/store-fault.js';
 import { knownTo, readActionFilter, readBulkOptions } from './job-arguments.js';
 
@@ -56,6 +59,7 @@ export class JobControl {
     if (canceled.outcome !== 'canceled' && canceled.outcome !== 'canceled_running') return false;
     const claimSeq = canceled.outcome === 'canceled_running' ? canceled.claimSeq : undefined;
     this.#tellCanceled({ id, name: canceled.name, lane: canceled.lane, claimSeq });
+    this.#wakeLimits([canceled]);
     return true;
   }
 
@@ -77,7 +81,7 @@ export class JobControl {
   /** Whether the job is, or will be, paused. */
   async pause(id: string): Promise<boolean> {
     const isPaused = (job: JobView): boolean => job.status === 'paused' || job.pauseRequested;
-    const canBe = (job: JobView): boolean => job.status === 'pending' || job.status === 'running';
+    const canBe = (job: JobView): boolean => ACTS_ON.pause.includes(job.status);
     const left = await this.#changeOne({ kind: 'pause' }, id, (job) => !isPaused(job) && canBe(job));
     return left === 'changed' || (left !== undefined && isPaused(left));
   }
@@ -90,7 +94,7 @@ export class JobControl {
 
   /** Whether its due time was moved. */
   async reschedule(id: string, when: { readonly delayMs: number; readonly runAt?: Date }): Promise<boolean> {
-    const waits = (job: JobView): boolean => job.status === 'pending' || job.status === 'paused';
+    const waits = (job: JobView): boolean => ACTS_ON.reschedule.includes(job.status);
     return (await this.#changeOne({ kind: 'reschedule', ...when }, id, waits)) === 'changed';
   }
 
@@ -172,6 +176,7 @@ export class JobControl {
   }
 
   #tell(action: ControlAction, changed: readonly ControlledJob[]): void {
+    this.#wakeLimits(changed);
     switch (action.kind) {
       case 'cancel':
         for (const job of changed) this.#tellCanceled(job);
@@ -188,6 +193,11 @@ export class JobControl {
           hintOf(action),
         );
     }
+  }
+
+  /** Whatever is done to a job with limits may let another one start, in any lane. */
+  #wakeLimits(changed: readonly Pick<ControlledJob, 'limited'>[]): void {
+    if (changed.some(({ limited }) => limited)) this.#parts.messages.newWork(LIMITS_LANE, rankOf('normal'));
   }
 
   /** Once for each lane and priority. */

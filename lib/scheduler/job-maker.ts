@@ -7,6 +7,7 @@ import { uuidv7 } from 'uuidv7';
 import { defined } from '../collections/defined.js';
 import { InvalidEnqueueOptionError } from '../errors/enqueue-errors.js';
 import { InvalidJobDefinitionError } from '../errors/handler-errors.js';
+import { LimitsUnsupportedError } from '../errors/limit-errors.js';
 import {
   accept,
   type Input,
@@ -21,10 +22,11 @@ import { type EnqueueItemOptions, type EnqueueManyItem } from '../jobs/enqueue-o
 import { type HandlerRegistry } from '../jobs/handler-registry.js';
 import { type JobDefinition } from '../jobs/job-definition.js';
 import { JOB_RULES } from '../jobs/job-rules.js';
-import { encodeMetadata, encodePayload, payloadText } from '../jobs/payload-codec.js';
+import { decodePayload, encodeMetadata, encodePayload, payloadText } from '../jobs/payload-codec.js';
 import { rankOf } from '../jobs/priority.js';
 import { RECURRING_SUFFIX } from '../jobs/recurrence.js';
 import { readRetry } from '../jobs/retry-option.js';
+import { hasKeyFunction, readLimitKey, takesLimitKey, turnsOf } from '../jobs/turns.js';
 import { type EngineEvents } from '../observability/engine-events.js';
 import { type NewJob } from '../store/job-store.js';
 
@@ -33,6 +35,8 @@ export interface JobMakerOptions {
   readonly idempotencyExpiryMs: number;
   /** The definitions that this process has handlers of, for `enqueueNamed`. */
   readonly handlers?: Pick<HandlerRegistry, 'find'>;
+  /** The store cannot keep limits. */
+  readonly refusesLimits?: boolean;
 }
 
 /** What options and definition make of a job, before it has an id and a payload. */
@@ -52,6 +56,7 @@ const ENQUEUE_RULES = {
   businessKey: JOB_RULES.key,
   onConflict: accept.oneOf(['reject', 'return', 'replace']),
   idempotencyKey: readIdempotencyKey,
+  limitKey: readLimitKey,
   delay: accept.duration,
   runAt: JOB_RULES.runAt,
 } satisfies RulesFor<EnqueueItemOptions>;
@@ -66,6 +71,9 @@ const AT_A_TIME = 1_000;
 export class JobMaker {
   /** What each definition gives a job whose call says nothing. */
   readonly #usual = new WeakMap<JobDefinition, EnqueueSettings>();
+
+  /** Those that {@link JobMaker.named} made up: only the node that runs such a job knows its limits. */
+  readonly #bare = new WeakSet<JobDefinition>();
 
   constructor(private readonly options: JobMakerOptions) {}
 
@@ -83,7 +91,8 @@ export class JobMaker {
     const text = definition.schema
       ? await encodePayload(definition, payload, payloadBytes)
       : payloadText(definition, payload, payloadBytes);
-    return { id, name: definition.name, version: definition.version, payload: text, ...settings };
+    const job = { id, name: definition.name, version: definition.version, payload: text, ...settings };
+    return isLimited(definition, job) ? await this.#withTurns(definition, job) : job;
   }
 
   /** The payload alone, for jobs that are made later: as JSON text, checked as that of an enqueue. */
@@ -117,7 +126,8 @@ export class JobMaker {
       const payload = definition.schema
         ? await encodePayload(definition, item.payload, payloadBytes, root)
         : payloadText(definition, item.payload, payloadBytes, root);
-      jobs.push({ id, name, version, payload, ...settings });
+      const job = { id, name, version, payload, ...settings };
+      jobs.push(isLimited(definition, job) ? await this.#withTurns(definition, job) : job);
       if (index % AT_A_TIME === AT_A_TIME - 1) await new Promise(setImmediate);
     }
     return jobs;
@@ -131,13 +141,32 @@ export class JobMaker {
     const known = isReserved ? undefined : handler?.definition;
     if (known && (version === undefined || version === known.version)) return known;
     try {
-      return makeDefinition(name, { version });
+      const bare = makeDefinition(name, { version });
+      this.#bare.add(bare);
+      return bare;
     } catch (error) {
       if (!(error instanceof InvalidJobDefinitionError)) throw error;
       // Nobody called defineJob: name and version are what this call was given.
       const label = error.key === 'name' ? 'enqueueNamed' : name;
       throw new InvalidEnqueueOptionError(label, error.key, error.value, error.allowed);
     }
+  }
+
+  /** Key functions get the payload as the handler will. */
+  async #withTurns(definition: JobDefinition, job: NewJob): Promise<NewJob> {
+    const { name, version, limitKey } = job;
+    if (this.options.refusesLimits) throw new LimitsUnsupportedError(name);
+    if (this.#bare.has(definition)) return job;
+    if (limitKey !== undefined && !takesLimitKey(definition)) {
+      const allowed =
+        'only for a job with a concurrency or rateLimit of its own, or a limit that has a key function';
+      throw new InvalidEnqueueOptionError(name, 'limitKey', limitKey, allowed);
+    }
+    const needsPayload = limitKey === undefined && hasKeyFunction(definition);
+    const payload = needsPayload
+      ? await decodePayload(definition, JSON.parse(job.payload), version)
+      : undefined;
+    return { ...job, limits: turnsOf(definition, payload, limitKey) };
   }
 
   #requireDefinition(definition: unknown): asserts definition is JobDefinition {
@@ -201,6 +230,10 @@ export class JobMaker {
     }
     return settings;
   }
+}
+
+function isLimited({ limits }: JobDefinition, { limitKey }: NewJob): boolean {
+  return limits !== undefined || limitKey !== undefined;
 }
 
 function enqueueRefusal(jobName: string): InputRefusal {

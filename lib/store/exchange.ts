@@ -3,6 +3,7 @@
 import { type ResolvedBackoff } from '../jobs/backoff.js';
 import { type ExecutionOutcome } from '../jobs/job-status.js';
 import { type PriorityRank } from '../jobs/priority.js';
+import { type JobTurns, type Turn } from '../jobs/turns.js';
 import { type BucketRef } from './membership.js';
 
 /** A handler that a node has: it runs jobs of `name` up to `version`. */
@@ -34,6 +35,10 @@ export interface Settlement {
   readonly progress?: string;
   /** Of a job that was claimed ahead: how long ago its handler began. Absent: it never did, and is only `released`. */
   readonly ranMs?: number;
+  /** Its error said that a service is down. The next claim tells for how long outcomes have said so in a row; a release breaks no row. */
+  readonly outage?: boolean;
+  /** `released` before its handler was called, to wait for these limits: the claim counts as no execution. */
+  readonly limits?: JobTurns & Pick<ClaimedJob, 'name' | 'version' | 'lane' | 'priority'>;
 }
 
 export interface ProgressReport {
@@ -151,6 +156,11 @@ export interface ClaimedJob {
   readonly trace?: string | undefined;
   readonly parentId: string | undefined;
   readonly lastError: string | undefined;
+  /** Since the first of the outcomes in a row that had `outage`. */
+  readonly outageMs?: number | undefined;
+  /** What it holds while this claim stands. */
+  readonly turns?: readonly Turn[] | undefined;
+  readonly limitKey?: string | undefined;
 }
 
 export interface ProbeRequest {

@@ -32,6 +32,29 @@ export interface JobView {
   readonly parentId: string | undefined;
   /** It runs, and is paused when this execution ends without ending the job. */
   readonly pauseRequested: boolean;
+  /** Of a job that is `waiting`. */
+  readonly waitingFor?: WaitingFor | undefined;
+}
+
+/** What a job waits for, and behind whom. Look at `reason` first: there may be others in later releases. */
+export interface WaitingFor {
+  readonly reason: 'limit';
+  /** The one that holds it back; of several, the one that will for longest, as far as that is known. */
+  readonly limit: string;
+  /** The job's key there. Undefined: the limit is the same for all jobs. */
+  readonly key: string | undefined;
+  /**
+   * - `paused`, `hold`: somebody has stopped the limit, for good or `until` a time.
+   * - `blocked`: a failed or paused job holds its line, by `onFailure: 'hold'`.
+   * - `rate`: the starts of the window are used up `until` a time.
+   * - `order`: earlier jobs of its key have not ended.
+   * - `concurrency`: all turns are taken.
+   * - `claim`: its limits have room, and no node has taken it yet.
+   */
+  readonly cause: 'paused' | 'hold' | 'blocked' | 'rate' | 'order' | 'concurrency' | 'claim';
+  /** Ids of up to five jobs that are in its way: those that hold the turn, or stand first in its line. */
+  readonly behind: readonly string[];
+  readonly until: Date | undefined;
 }
 
 /** One attempt, from the uniting view. */
@@ -51,7 +74,8 @@ export interface ExecutionView {
 }
 
 export type Canceled =
-  | { readonly outcome: 'canceled'; readonly lane: string; readonly name: string }
+  /** `limited`: it had limits, so that another job may start now. */
+  | { readonly outcome: 'canceled'; readonly lane: string; readonly name: string; readonly limited?: true }
   /** It was running: its owner must hear of it (a notice row was left too). `claimSeq` is the claim that was cut off. */
   | {
       readonly outcome: 'canceled_running';
@@ -59,6 +83,7 @@ export type Canceled =
       readonly name: string;
       readonly claimSeq: string;
       readonly node: string | undefined;
+      readonly limited?: true;
     }
   | { readonly outcome: 'ended'; readonly status: JobStatus }
   | { readonly outcome: 'not_found' };
@@ -136,6 +161,8 @@ export interface ControlledJob {
   readonly priority: PriorityRank;
   /** The claim that was cut off (`cancel`) or marked (`pause`, `resume`): the job was running. */
   readonly claimSeq?: string;
+  /** It has limits, so that other jobs may depend on what was done to it. */
+  readonly limited?: true;
 }
 
 /** What one step of {@link JobStore.control} did. */

@@ -3,6 +3,7 @@ import { type RowHolder } from '../errors/control-errors.js';
 import { type ResolvedBackoff } from '../jobs/backoff.js';
 import { type ExecutionOutcome } from '../jobs/job-status.js';
 import { type PriorityRank } from '../jobs/priority.js';
+import { type JobTurns } from '../jobs/turns.js';
 import {
   type ClaimedJob,
   type ExchangeAnswer,
@@ -294,6 +295,10 @@ export interface NewJob {
   readonly metadata?: string;
   /** The trace context of the enqueue, in ASCII, to be given back with each claim. A store that drops it cuts traces in two. */
   readonly trace?: string;
+  /** It enters as `waiting`, and starts by an admission. For stores with the feature `limits`, as is the next. */
+  readonly limits?: JobTurns;
+  /** As the caller gave it: kept for the node that has to find the job's turns. */
+  readonly limitKey?: string;
   /** With it the insert is fenced: it happens only while that claim stands, and records the parent. */
   readonly parent?: { readonly id: string; readonly claimSeq: string };
 }
@@ -361,4 +366,8 @@ export interface JobStoreFeatures {
   readonly claimAhead?: boolean;
   /** It knows `errorGroups` of a query. Otherwise such a filter is refused. */
   readonly errorGroups?: boolean;
+  /** It keeps `outage` of a settlement, and tells `outageMs` of a claim. Otherwise an error with `retryAfter` is a failure like any. */
+  readonly outages?: boolean;
+  /** Jobs may have limits for the whole cluster. Only the store for PostgreSQL can say so. */
+  readonly limits?: boolean;
 }

@@ -3,7 +3,9 @@
  * them needs none; one that does is told at its first call.
  */
 import { InvalidOptionError } from '../errors/boot-errors.js';
+import { LimitsUnsupportedError } from '../errors/limit-errors.js';
 import { BucketStore } from './bucket-store.js';
+import { LimitStore } from './limit-store.js';
 import { ReasonStore } from './reason-store.js';
 import { ScheduleStore } from './schedule-store.js';
 import { StatisticsStore } from './statistics-store.js';
@@ -69,4 +71,18 @@ export class MissingStatisticsStore extends StatisticsStore {
   override deadLetter = noStatistics;
   override search = noStatistics;
   override count = noStatistics;
+}
+
+const noLimits = (): Promise<never> => Promise.reject(new LimitsUnsupportedError('RatchetLimits'));
+
+/** There are no limits, and none can be changed. */
+export class MissingLimitStore extends LimitStore {
+  override admit = noLimits;
+  override declare = noLimits;
+  override waitingNames = noLimits;
+  override hold = noLimits;
+  override names = noLimits;
+  override list = noLimits;
+  override keys = noLimits;
+  override change = noLimits;
 }

@@ -18,6 +18,8 @@
 import { setImmediate } from 'node:timers';
 import { type Bucket } from '../buckets/owned-bucket.js';
 import { type WakeupHint } from '../cluster/cluster-coordinator.js';
+import { errorText } from '../errors/describe-error.js';
+import { cleanText } from '../errors/wording.js';
 import { rankOf } from '../jobs/priority.js';
 import { FailureStreak } from '../store/fault-log.js';
 import {
@@ -70,7 +72,13 @@ export class WorkerBucket {
   unsure: 'unknown_commit' | 'interval' | undefined;
   /** Its lane, as of the last answer. */
   paused = false;
+  /** Its last admission has counted starts, and the next one must say that they have happened. */
+  countedStarts = false;
+  /** Its last admission left slots to jobs without limits that could not be had. */
+  yieldedInVain = false;
   readonly #node: NodeParts;
+  /** Claims whose turns are being found. */
+  readonly #lackingTurns = new Set<ClaimedJob>();
   readonly #options: BucketOptions;
   readonly #idleWaiters = new Waiters();
   readonly #recordedWaiters = new Waiters();
@@ -78,7 +86,7 @@ export class WorkerBucket {
   #sliceEndsMs: number | undefined;
   #toldIdle = false;
   /** The claimer's request that is on its way, with the cancels that have overtaken its answer. */
-  #request: { readonly slots: number; readonly canceled: Map<string, string | undefined> } | undefined;
+  #request: { slots: number; readonly canceled: Map<string, string | undefined> } | undefined;
 
   constructor(node: NodeParts, options: BucketOptions) {
     const { row, bufferSize, recorder } = options;
@@ -130,7 +138,7 @@ export class WorkerBucket {
   }
 
   get isIdle(): boolean {
-    return this.running.size === 0 && this.buffer.size === 0 && this.isRecorded;
+    return this.running.size + this.buffer.size + this.#lackingTurns.size === 0 && this.isRecorded;
   }
 
   /** Slots that a claim may fill. What waits in the buffer is more urgent, and what could not be recorded must not begin. */
@@ -157,8 +165,21 @@ export class WorkerBucket {
 
   /** Every claim that it has an account of. */
   known(): ClaimRef[] {
-    const all = [...this.buffer.jobs(), ...this.running.standing(), ...this.outbox.claims()];
+    const all = [
+      ...this.buffer.jobs(),
+      ...this.#lackingTurns,
+      ...this.running.standing(),
+      ...this.outbox.claims(),
+    ];
     return all.map(({ id, claimSeq }) => ({ id, claimSeq }));
+  }
+
+  /** Some of the slots that the request has kept are in use now. */
+  filled(slots: number): void {
+    if (!this.#request) return;
+    const count = Math.min(slots, this.#request.slots);
+    this.#request.slots -= count;
+    this.slots.unreserve(count);
   }
 
   /** A request for nothing, for either loop to fill in. */
@@ -219,10 +240,12 @@ export class WorkerBucket {
   /** New claims: what has begun by its claim starts now, the rest waits. */
   accept(jobs: readonly ClaimedJob[]): void {
     const nowMs = this.#node.clock.monotonicMs();
+    const { limits } = this.#node;
     const canceled = this.#request?.canceled;
     for (const job of jobs) {
       if (canceled?.has(job.id) && (canceled.get(job.id) ?? job.claimSeq) === job.claimSeq) continue;
       if (this.hasEnded) this.giveBack([job]);
+      else if (limits.isActive && limits.lacksTurns(job)) void this.#sendToWait(job);
       else if (job.begun) this.running.start(job, 0);
       else this.buffer.add(job, nowMs);
     }
@@ -330,6 +353,28 @@ export class WorkerBucket {
       events.emit('idle', { bucket: id, lane });
     }
     return this.poll.mayHaveWork ? Infinity : this.poll.nextInMs(nowMs, situation);
+  }
+
+  /** Gives a claim back, to wait for its limits. A job for which no key can be found fails. Never rejects. */
+  async #sendToWait(job: ClaimedJob): Promise<void> {
+    const { limits, settings } = this.#node;
+    const { id, claimSeq, name, version, lane, priority } = job;
+    this.#lackingTurns.add(job);
+    try {
+      const turns = await limits.turnsFor(job);
+      // Not begun: should its claim be lost, there was no execution to lose.
+      const waits = turns && { ...turns, name, version, lane, priority };
+      this.outbox.add({ ...job, begun: false }, { id, claimSeq, outcome: 'released', limits: waits });
+    } catch (error) {
+      this.outbox.add(job, {
+        id,
+        claimSeq,
+        outcome: 'failed',
+        error: cleanText(errorText(error), settings.limits.errorBytes),
+      });
+    }
+    this.#lackingTurns.delete(job);
+    this.#options.recorder.poke();
   }
 
   #slotFree(tookMs: number, nowMs: number): void {

@@ -1,6 +1,6 @@
 /** The first of the two loops: it claims jobs. */
 import { setImmediate } from 'node:timers';
-import { type WakeupHint } from '../cluster/cluster-coordinator.js';
+import { type Wakeup, type WakeupHint } from '../cluster/cluster-coordinator.js';
 import { describeError } from '../errors/describe-error.js';
 import { Throttle } from '../logging/throttle.js';
 import {
@@ -9,11 +9,13 @@ import {
   type ExchangeRequest,
   type NewJob,
 } from '../store/job-store.js';
+import { type AdmissionAnswer, LIMITS_LANE } from '../store/limit-store.js';
 import { faultKindOf, mayBeOneRow } from '../store/store-fault.js';
 import { inOwnContext } from '../timing/clock.js';
 import { Loop } from '../timing/loop.js';
 import { type WorkerBucket } from './bucket.js';
 import { type NodeParts } from './parts.js';
+import { Suspects } from './slots.js';
 import { adoptStrays } from './strays.js';
 
 /** One claim takes no more, however many slots are free: its reply must arrive in time, and the next one leaves at once. */
@@ -31,6 +33,8 @@ export class Claimer extends Loop {
   #unregister: (() => void)[] = [];
   #rounds = 0;
   readonly #insertFault = new Throttle();
+  readonly #exchange = (request: ExchangeRequest): Promise<ExchangeAnswer> =>
+    this.#node.exchanger.exchange(request);
 
   constructor(node: NodeParts, buckets: ReadonlySet<WorkerBucket>) {
     super(node.clock, (error) => void node.faults.failed('turn', error));
@@ -45,6 +49,7 @@ export class Claimer extends Loop {
       messages.onWakeup((wakeup) => {
         events.meter?.woken();
         this.wake(wakeup, wakeup.lane);
+        if (this.#node.limits.isActive) this.#wakeForLimits(wakeup);
       }),
       messages.onCatchUp(() => this.wake({ behind: true })),
       messages.onSignal((signal) => {
@@ -80,6 +85,17 @@ export class Claimer extends Loop {
   insertClaimed(jobs: readonly NewJob[]): Promise<boolean> | undefined {
     const bucket = this.#bucketFor(jobs);
     return bucket && inOwnContext(() => this.#insertClaimed(bucket, jobs));
+  }
+
+  /** A turn may be free for any lane: also after a rescue or a release, which say `behind`. */
+  #wakeForLimits({ lane, behind }: Wakeup): void {
+    if (lane !== LIMITS_LANE && !behind) return;
+    for (const bucket of this.#buckets) {
+      // A limit was paused, held or lowered, perhaps: what was admitted and has not begun gives its turns back.
+      if (lane === LIMITS_LANE && behind)
+        bucket.giveBack(bucket.buffer.takeAll(({ turns }) => turns !== undefined));
+      bucket.wake();
+    }
   }
 
   protected override round(): Promise<unknown> | number {
@@ -119,64 +135,106 @@ export class Claimer extends Loop {
       const fits = buffer.size + want + wantAhead <= outbox.room;
       if (fits && want + wantAhead > 0) return this.#claim(bucket, want, wantAhead);
     }
+    if (bucket.countedStarts) return this.#confirmStarts(bucket);
     // With all slots taken it would not learn that a fault is over.
     return claimFailures.count > 0 ? this.#check(bucket) : bucket.rest(nowMs);
   }
 
+  /** On a node with limits an admission goes first. It leaves the slots free that belong to jobs without limits, by claim order. */
   async #claim(bucket: WorkerBucket, want: number, wantAhead: number): Promise<void> {
-    const { suspects } = this.#node;
+    const { suspects, limits, clock } = this.#node;
     const { poll, places, buffer } = bucket;
     const { generation, ...from } = places.inUse();
     bucket.beginRequest(want, wantAhead > 0);
     const suspect = ![...this.#buckets].some(({ outbox }) => outbox.hasSuspect) && suspects.ask();
+    const asked = { want, wantAhead, suspect, ...from };
+    const learn = (count: number, isCutOff: boolean, nextDueInMs: number | undefined): void => {
+      const how = count === want + wantAhead ? 'full' : isCutOff ? 'cut_off' : 'short';
+      buffer.claimed(how, count);
+      poll.looked(clock.monotonicMs(), {
+        found: count > 0,
+        more: how !== 'short' || nextDueInMs === 0,
+        nextDueInMs,
+      });
+    };
 
     poll.looking();
 
-    await this.#ask(bucket, { want, wantAhead, suspect, ...from }, (answer, answeredMs) => {
-      const { claimed, nextDueInMs, owned, paused } = answer;
-      const how = claimed.length === want + wantAhead ? 'full' : nextDueInMs === 0 ? 'cut_off' : 'short';
-      buffer.claimed(how, claimed.length);
-      poll.looked(answeredMs, { found: claimed.length > 0, more: how !== 'short', nextDueInMs });
-      bucket.accept(claimed);
-      if (owned && !paused) places.claimed({ floors: from.floors, generation }, claimed, how === 'short');
-    });
+    const admits = limits.isActive && limits.mayAdmit;
+    const admission = admits ? await this.#admit(bucket, asked) : undefined;
+    const rest = admits ? admission && leftBy(admission, asked) : asked;
+    const admitted = admission?.claimed.length ?? 0;
+    if (rest && bucket.state === 'serving') {
+      await this.#ask(bucket, rest, this.#exchange, ({ claimed, nextDueInMs, owned, paused }) => {
+        const isShort = claimed.length < rest.want + rest.wantAhead && nextDueInMs !== 0;
+        const isCutOff = nextDueInMs === 0 || admission?.cutOff === true;
+        learn(admitted + claimed.length, isCutOff, sooner(nextDueInMs, admission?.nextDueInMs));
+        bucket.yieldedInVain = isShort;
+        bucket.accept(claimed);
+        if (owned && !paused) places.claimed({ floors: from.floors, generation }, claimed, isShort);
+      });
+    } else if (admission) {
+      bucket.yieldedInVain = false;
+      const { cutOff, nextDueInMs, pendingInMs } = admission;
+      learn(admitted, cutOff, sooner(nextDueInMs, pendingInMs && Math.max(0, pendingInMs)));
+    }
     if (suspect) suspects.asked();
+    bucket.endRequest();
+  }
+
+  /** Undefined: it failed. */
+  #admit(bucket: WorkerBucket, asked: Partial<ExchangeRequest>): Promise<AdmissionAnswer | undefined> {
+    const admit = (request: ExchangeRequest) => this.#node.limits.admit(request, bucket.yieldedInVain);
+    return this.#ask(bucket, asked, admit, ({ claimed, counted }) => {
+      bucket.countedStarts = counted;
+      bucket.accept(claimed);
+      bucket.filled(claimed.filter(({ begun }) => begun).length);
+    });
+  }
+
+  /** An admission of nothing. */
+  async #confirmStarts(bucket: WorkerBucket): Promise<void> {
+    bucket.beginRequest(0, false);
+    await this.#admit(bucket, {});
     bucket.endRequest();
   }
 
   async #check(bucket: WorkerBucket): Promise<void> {
     const { buffer } = bucket;
     bucket.beginRequest(0, false);
-    await this.#ask(bucket, { check: buffer.beginCheck() }, ({ gone, owned }, nowMs) => {
+    await this.#ask(bucket, { check: buffer.beginCheck() }, this.#exchange, ({ gone, owned }, nowMs) => {
       // One that is to pause does so when it is given back; the fence drops the others.
       if (owned) bucket.giveBack(buffer.checked(gone, nowMs));
     });
     bucket.endRequest();
   }
 
-  /** Never rejects. */
-  async #ask(
+  /** Never rejects. Undefined: it failed. */
+  async #ask<Answer extends ExchangeAnswer>(
     bucket: WorkerBucket,
     asked: Partial<ExchangeRequest>,
-    workIn: (answer: ExchangeAnswer, nowMs: number) => void,
-  ): Promise<void> {
-    const { exchanger, clock, debug } = this.#node;
+    send: (request: ExchangeRequest) => Promise<Answer>,
+    workIn: (answer: Answer, nowMs: number) => void,
+  ): Promise<Answer | undefined> {
+    const { clock, debug } = this.#node;
     const request = bucket.request(asked);
-    let answer: ExchangeAnswer | undefined;
+    let answer: Answer | undefined;
 
     try {
       const sentMs = clock.monotonicMs();
       await debug.reach('claim.sending', bucket.ref.id);
-      answer = await exchanger.exchange(request);
+      answer = await send(request);
       await debug.reach('claim.answered', bucket.ref.id);
       const nowMs = clock.monotonicMs();
       workIn(answer, nowMs);
       bucket.answered(request, answer, nowMs - sentMs);
       bucket.claimFailures.worked('exchange');
+      return answer;
     } catch (error) {
       // An answer that was not worked in to its end is as good as a lost one.
       if (answer || faultKindOf(error) === 'unknown') bucket.unsure = 'unknown_commit';
       bucket.claimFailures.failed('exchange', error, clock.monotonicMs());
+      return undefined;
     }
   }
 
@@ -194,13 +252,15 @@ export class Claimer extends Loop {
       )
     )
       return undefined;
-    const runsNow = ({ name, version, delayMs, runAt }: NewJob): boolean => {
+    const runsNow = ({ name, version, delayMs, runAt, limits }: NewJob): boolean => {
       const handler = handlers.find(name);
       return (
         delayMs === 0 &&
         !runAt &&
         handler !== undefined &&
         !handler.ofNode &&
+        !limits &&
+        !handler.definition.limits &&
         version <= handler.definition.version
       );
     };
@@ -243,4 +303,21 @@ export class Claimer extends Loop {
       });
     }
   }
+}
+
+type Wanted = Pick<ExchangeRequest, 'want' | 'suspect'> & { readonly wantAhead: number };
+
+/** What to ask for among the jobs without limits. Undefined: nothing, or none of them is due. */
+function leftBy<Asked extends Wanted>(admission: AdmissionAnswer, asked: Asked): Asked | undefined {
+  const { claimed, cutOff, pendingInMs = Infinity } = admission;
+  const begun = claimed.filter((job) => job.begun).length;
+  const want = asked.want - begun;
+  // Nothing is claimed ahead past a job that waits for a slot.
+  const wantAhead = cutOff ? 0 : asked.wantAhead - (claimed.length - begun);
+  if (pendingInMs > 0 || want + wantAhead === 0) return undefined;
+  return { ...asked, want, wantAhead, suspect: asked.suspect && !claimed.some((job) => Suspects.is(job)) };
+}
+
+function sooner(oneMs: number | undefined, otherMs: number | undefined): number | undefined {
+  return oneMs === undefined ? otherMs : Math.min(oneMs, otherMs ?? Infinity);
 }

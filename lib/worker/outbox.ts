@@ -44,7 +44,7 @@ const UNRECORDABLE = 'the outcome could not be recorded';
 /** What is kept of a job after its handler: not its payload, which may be large. */
 export type JobFacts = Pick<
   ClaimedJob,
-  'id' | 'name' | 'lane' | 'claimSeq' | 'executions' | 'failures' | 'crashes' | 'begun' | 'metadata'
+  'id' | 'name' | 'lane' | 'claimSeq' | 'executions' | 'failures' | 'crashes' | 'begun' | 'metadata' | 'turns'
 >;
 
 export interface Outcome {
@@ -143,12 +143,12 @@ export class Outbox {
   }
 
   add(
-    { id, name, lane, claimSeq, executions, failures, crashes, begun, metadata }: JobFacts,
+    { id, name, lane, claimSeq, executions, failures, crashes, begun, metadata, turns }: JobFacts,
     settlement: Settlement,
     beganMs?: number,
     tookMs?: number,
   ): Outcome {
-    const job = { id, name, lane, claimSeq, executions, failures, crashes, begun, metadata };
+    const job = { id, name, lane, claimSeq, executions, failures, crashes, begun, metadata, turns };
     const { result = '', error = '', progress = '' } = settlement;
     const bytes = result.length + error.length + progress.length;
     const outcome: Outcome = {

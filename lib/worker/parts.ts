@@ -12,13 +12,16 @@ import { type WorkerSettings } from '../options/worker-settings.js';
 import { type BucketStore } from '../store/bucket-store.js';
 import { type FaultLog } from '../store/fault-log.js';
 import { type HandlerFilter, type JobStore } from '../store/job-store.js';
+import { type LimitStore } from '../store/limit-store.js';
 import { type LockStore } from '../store/lock-store.js';
 import { type NodeVitals, type PoolLoad } from '../store/node-vitals.js';
 import { type ScheduleStore } from '../store/schedule-store.js';
 import { type Clock } from '../timing/clock.js';
+import { type HoldLimit } from './execution/context.js';
 import { type Executor } from './execution/execution.js';
 import { type LogKeeper } from './execution/log-keeper.js';
 import { type LateOutcomes } from './late-outcomes.js';
+import { type NodeLimits } from './node-limits.js';
 import { type AppBoot } from './node/app-boot.js';
 import { type NodeSlots, type Suspects } from './slots.js';
 
@@ -38,10 +41,12 @@ export interface WorkerParts {
   readonly schedules?: ScheduleStore;
   /** Without it nobody puts right what lanes say of switched-off priorities. */
   readonly buckets?: Pick<BucketStore, 'agreeOnPriorities' | 'lanes'>;
+  /** Without it a handler with limits is refused. */
+  readonly limitStore?: LimitStore;
   /** Read at start, when discovery has filled it. */
   readonly handlers: HandlerRegistry;
   /** Made at start: what runs the handlers. */
-  readonly executor: () => Executor;
+  readonly executor: (holdLimit?: HoldLimit) => Executor;
   /** Made at start: what sends the heartbeats. */
   readonly beater: () => Promise<Beater>;
   readonly identity: NodeIdentityProvider;
@@ -80,6 +85,7 @@ export interface NodeParts extends Omit<WorkerParts, 'executor'> {
   readonly runnable: readonly HandlerFilter[];
   readonly slots: NodeSlots;
   readonly suspects: Suspects;
+  readonly limits: NodeLimits;
   readonly lateOutcomes: LateOutcomes;
   /** Each name for which it has no handler is told once. */
   readonly passedOver: Throttle;

@@ -158,6 +158,9 @@ export class Recorder extends Loop {
     const { events, lateOutcomes } = this.#node;
     const { settlement, late } = outcome;
     bucket.outbox.remove(outcome);
+    if (outcome.job.turns) this.#node.limits.freed(outcome.job.turns);
+    // It was only sent to wait: nothing has happened to it that anybody would want to hear of.
+    if (settlement.limits) return;
     this.#node.tally?.settled(outcome.job.lane, settlement.outcome, outcome.tookMs);
     tellSettled(events, outcome, settlement, bucket.ref);
     if (late) lateOutcomes.record(late);

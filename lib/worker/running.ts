@@ -126,6 +126,7 @@ export class RunningJobs implements ExecutionListener {
       this.#claims.set(execution, 'committed');
       this.node.tally?.settled(job.lane, settlement.outcome, tookMs);
       tellSettled(this.node.events, { job, beganMs, tookMs }, settlement, this.bucket);
+      if (job.turns) this.node.limits.freed(job.turns);
       if (settlement.delayMs !== undefined) this.listener.onDueIn(settlement.delayMs);
     } else if (this.#stands(execution)) {
       this.#claims.set(execution, this.outbox.add(job, settlement, beganMs, tookMs));

@@ -49,7 +49,10 @@ describe('insert', () => {
     // A new field of a job does not compile until it is here.
     const values: {
       [
-        F in Exclude<keyof NewJob, 'id' | 'payload' | 'businessKey' | 'onConflict' | 'idempotencyKey'>
+        F in Exclude<
+          keyof NewJob,
+          'id' | 'payload' | 'businessKey' | 'onConflict' | 'idempotencyKey' | 'limits' | 'limitKey'
+        >
       ]: NewJob[F][];
     } = {
       name: ['a', 'b"'],

@@ -1,12 +1,21 @@
 import { afterEach, beforeEach } from '@jest/globals';
 import { type INestApplicationContext, Module, type ModuleMetadata, type Type } from '@nestjs/common';
 import { NestFactory } from '@nestjs/core';
-import { Job, type JobContext, JobScheduler, RatchetModule, type RatchetModuleOptions } from 'nestjs-ratchet';
+import {
+  Job,
+  type JobContext,
+  type JobDefinition,
+  JobScheduler,
+  RatchetModule,
+  type RatchetModuleOptions,
+} from 'nestjs-ratchet';
 import { type TestDatabase } from './database.js';
 import { createMigratedDatabase } from './migrated-database.js';
 import { captureLogs } from './engine-node.js';
 
-type Handlers = Record<string, (payload: never, context: JobContext) => unknown>;
+type Handler = (payload: never, context: JobContext) => unknown;
+/** By the name of the job, which is defined in place unless a definition is given. */
+type Handlers = Record<string, Handler | readonly [definition: JobDefinition, handler: Handler]>;
 type Options = Partial<Omit<RatchetModuleOptions, 'dataSource' | 'database'>>;
 
 /** Real apps with the given handlers, on a new database for each test, by the public interface alone. Registers its own hooks. */
@@ -36,11 +45,12 @@ export class HandlerApps {
   /** The root module of such an app. */
   module(handlers: Handlers, options: Options = {}, more: ModuleMetadata = {}): Type {
     class Jobs {}
-    for (const [name, handler] of Object.entries(handlers)) {
+    for (const [name, given] of Object.entries(handlers)) {
+      const [definition, handler] = typeof given === 'function' ? [undefined, given] : given;
       // A function of its own: the decorator marks it.
       const value = handler.bind(undefined);
       Object.defineProperty(Jobs.prototype, name, { value });
-      (Job(name) as MethodDecorator)(Jobs.prototype, name, { value });
+      ((definition ? Job(definition) : Job(name)) as MethodDecorator)(Jobs.prototype, name, { value });
     }
     const connection = options.connection ?? this.database.url;
     @Module({

@@ -4,11 +4,19 @@ import { isUuid } from '../../input/values.js';
 import { type PriorityRank } from '../../jobs/priority.js';
 import { type Canceled, type Redriven } from '../../store/job-store.js';
 import { begunAt } from '../exchange/start-marks.js';
+import { notedLines } from '../insert/insert-jobs.js';
 import { selectHolders } from '../insert/keys.js';
 import { KEPT, KEPT_FOR_REDRIVE } from '../job-columns.js';
 import { statusOf } from '../query/by-id.js';
 import { type PostgresSession } from '../session.js';
-import { columnsOf, KEY_LOCK_TIMEOUT, type MakeStatement, quoteLiteral, storeClock } from '../sql.js';
+import {
+  columnsOf,
+  KEY_LOCK_TIMEOUT,
+  type MakeStatement,
+  quoteLiteral,
+  type Row,
+  storeClock,
+} from '../sql.js';
 
 /**
  * CTEs that move live rows to history as canceled. A running one loses its claim: the execution is closed under that claim,
@@ -44,7 +52,7 @@ noticed as (
   on conflict do nothing
 ),
 changed as (
-  select o.id, o.name, o.lane, o.priority, case when o.status = 1 then o.claim_seq end as claim_seq, o.node_id as node
+  select o.id, o.name, o.lane, o.priority, case when o.status = 1 then o.claim_seq end as claim_seq, o.node_id as node, o.line
     from owned o
 )`;
 }
@@ -56,7 +64,8 @@ with clock as materialized (
   select ${storeClock('$1')} as now, set_config('lock_timeout', '${KEY_LOCK_TIMEOUT}', true)
 ),
 taken as materialized (select j.id from ${schema}.job j cross join clock where j.id = $2::uuid for update of j),${canceling(schema)}
-select c.lane, c.name, (c.claim_seq is not null)::text as running, c.claim_seq::text as claim_seq, c.node from changed c`,
+select c.lane, c.name, (c.claim_seq is not null)::text as running, c.claim_seq::text as claim_seq, c.node, c.line::text as line
+  from changed c`,
 });
 
 /**
@@ -71,13 +80,15 @@ export function redriving(schema: string): string {
   const partition = `to_regclass(${quoteLiteral(`${schema}.execution_`)} || to_char(d.ended_at at time zone 'UTC', 'YYYYMMDD'))`;
   return `
 revived as (
-  insert into ${schema}.job (${KEPT_FOR_REDRIVE}, scheduled_at, claim_seq, executions, progress, last_error)
-  select ${columnsOf('d', KEPT_FOR_REDRIVE)}, c.now, d.claim_seq + 1, d.executions, d.progress, d.error
+  insert into ${schema}.job (${KEPT_FOR_REDRIVE}, scheduled_at, claim_seq, executions, progress, last_error, status)
+  select ${columnsOf('d', KEPT_FOR_REDRIVE)}, c.now, d.claim_seq + 1, d.executions, d.progress, d.error,
+         case when d.line is null then 0 else 3 end
     from taken d cross join clock c
    order by d.business_key, d.id
   on conflict (business_key) where business_key is not null do nothing
-  returning id, name, lane, priority
+  returning id, name, lane, priority, line
 ),
+${notedLines(schema, 'revived')},
 closed as (
   insert into ${schema}.execution (job_id, claim_seq, number, node, outcome, error, began_at, ended_at, late_outcome,
          late_error, late_at)
@@ -125,10 +136,15 @@ export async function cancel(session: PostgresSession, id: string): Promise<Canc
     const status = await statusOf(session, id);
     return status ? { outcome: 'ended', status } : { outcome: 'not_found' };
   }
-  const job = { lane: row['lane'] as string, name: row['name'] as string };
+  const job = { lane: row['lane'] as string, name: row['name'] as string, ...limitedMark(row) };
   if (row['running'] !== 'true') return { outcome: 'canceled', ...job };
   const node = (row['node'] as string | null) ?? undefined;
   return { outcome: 'canceled_running', ...job, claimSeq: row['claim_seq'] as string, node };
+}
+
+/** Of a row with the column `line`. */
+export function limitedMark({ line }: Row): { readonly limited?: true } {
+  return line === null ? {} : { limited: true };
 }
 
 /** Brings a job back from the dead letter. */

@@ -1,7 +1,7 @@
 /** The parts of an exchange that claim jobs, and that check those which were claimed ahead. */
 import { MAX_BOOSTS } from '../../jobs/priority.js';
 import { runnable } from '../sql.js';
-import { claimedJob, claimedJobs } from './claimed-job.js';
+import { claimedJob, claimedJobs, largePayload } from './claimed-job.js';
 
 /** Index entries that a slice reads beyond what it wants: rows of other nodes' handlers, rows locked by others. */
 export const READ_AHEAD = 300;
@@ -87,7 +87,7 @@ claimed as (
      set status = 1, claim_seq = j.claim_seq + 1, bucket = @bucket::uuid,
          begun_at = case when ${begins} then ${now} end, executions = j.executions + ${begins}::int
    where j.ctid = any ((select places from taken)::tid[])
-  returning ${claimedJob(`${schema}.job_payload`)} as job
+  returning ${claimedJob(largePayload(schema))} as job
 ),
 answer as materialized (select count(*) as claimed, ${claimedJobs('job', now)} as jobs from claimed)`;
 }

@@ -6,6 +6,7 @@
 import { type ResolvedBackoff } from '../../jobs/backoff.js';
 import { claimOrder, type PriorityRank } from '../../jobs/priority.js';
 import { type ClaimedJob } from '../../store/job-store.js';
+import { decodeTurns } from '../limits/stored-turns.js';
 
 type Usual = [
   id: string,
@@ -36,19 +37,43 @@ type Rare = [
   metadata: unknown,
   parentId: string | null,
   lastError: string | null,
+  outageSinceUs: number | null,
+  limitKey: string | null,
+  turns: string[] | null,
+  rateTurns: string[] | null,
 ];
-
-/** The columns of {@link Rare} after its two counters. These lists agree by position: add to the end of each. */
-const RARE =
-  'j.max_retries, j.backoff, j.timeout_ms, j.business_key, j.idempotency_key, j.tags, j.metadata, j.parent_id, j.last_error';
-const NOTHING_RARE: Rare = [0, 0, null, null, null, null, null, null, null, null, null];
 
 /** `date_part`, since `extract` reckons in `numeric`. */
 const micros = (time: string): string => `(date_part('epoch', ${time}) * 1000000)::bigint`;
 
-/** The live row `j` as the inside of an array. Without `payloadTable` its payload is inline. */
-export function claimedJob(payloadTable?: string): string {
-  const apart = payloadTable ? `(select p.payload from ${payloadTable} p where p.job_id = j.id), ` : '';
+/** The columns of {@link Rare} after its two counters. These lists agree by position: add to the end of each. */
+const RARE = `j.max_retries, j.backoff, j.timeout_ms, j.business_key, j.idempotency_key, j.tags, j.metadata, j.parent_id, j.last_error,
+                   ${micros('j.outage_since')}, j.limit_key, j.turns, j.rate_turns`;
+const NOTHING_RARE: Rare = [
+  0,
+  0,
+  null,
+  null,
+  null,
+  null,
+  null,
+  null,
+  null,
+  null,
+  null,
+  null,
+  null,
+  null,
+  null,
+];
+
+/** The payload of the live row `j`, where it is not inline. */
+export const largePayload = (schema: string): string =>
+  `(select p.payload from ${schema}.job_payload p where p.job_id = j.id)`;
+
+/** The live row `j` as the inside of an array. Without an expression for a `large` payload it is inline. */
+export function claimedJob(large?: string): string {
+  const apart = large ? `${large}, ` : '';
   return `concat_ws(',', format('"%s","%s","%s"', j.id, j.claim_seq, j.scheduled_at), to_json(j.name), j.version, j.priority,
               ${micros('j.scheduled_at')}, ${micros('j.created_at')},
               j.executions, (j.begun_at is not null)::int, coalesce(j.payload, ${apart}'null'),
@@ -100,6 +125,10 @@ function decodeClaimedJob(row: Usual, lane: string, nowUs: number): ClaimedJob {
     metadata,
     parentId,
     lastError,
+    outageSinceUs,
+    limitKey,
+    turns,
+    rateTurns,
   ] = typeof rareOrTrace === 'object' ? rareOrTrace : NOTHING_RARE;
   return {
     id,
@@ -128,5 +157,8 @@ function decodeClaimedJob(row: Usual, lane: string, nowUs: number): ClaimedJob {
     trace: typeof rareOrTrace === 'string' ? rareOrTrace : trace,
     parentId: parentId ?? undefined,
     lastError: lastError ?? undefined,
+    outageMs: outageSinceUs === null ? undefined : (nowUs - outageSinceUs) / 1000,
+    limitKey: limitKey ?? undefined,
+    turns: turns ? decodeTurns(turns, rateTurns) : undefined,
   };
 }

@@ -15,11 +15,12 @@ import {
 import { type Call } from '../connections/engine-connections.js';
 import { insertClaimed, insertClaimedChildren } from '../insert/insert-claimed.js';
 import { insertRows, isLarge, parentParameters } from '../insert/insert-jobs.js';
+import { turnFields } from '../limits/stored-turns.js';
 import { type PostgresSession } from '../session.js';
 import { ALL_RANKS, type MakeStatement, type Row, type Statement } from '../sql.js';
 import { checkPart, claimPart, markPart, nextDue, READ_AHEAD } from './claim.js';
 import { decodeClaimedJobs } from './claimed-job.js';
-import { KIND, PROGRESS, settlePart, succeedPart } from './settle.js';
+import { KIND, PROGRESS, settlePart, succeedPart, TO_WAIT } from './settle.js';
 
 /** Sends what the two loops of a worker ask for, each on its connection. */
 export class HotPath {
@@ -95,6 +96,8 @@ export interface ExchangeShape {
   readonly settle: boolean;
   /** Some of them have failed for good. */
   readonly failing: boolean;
+  /** Some of them go back to wait for limits. */
+  readonly limits?: boolean;
   /** It waits for their rows instead of skipping those that are locked. */
   readonly wait: boolean;
   readonly check: boolean;
@@ -132,6 +135,7 @@ export function shapeOf({
     succeed,
     settle: records && !succeed,
     failing: !succeed && settle.some(({ outcome }) => outcome === 'failed'),
+    limits: !succeed && settle.some(({ limits }) => limits),
     wait,
     check: mark || check !== undefined,
     mark,
@@ -224,7 +228,8 @@ export function exchangeParameters(
     lane: () => bucket.lane,
     ids: () => plainArray(sent, ({ id }) => id),
     seqs: () => plainArray(sent, ({ claimSeq }) => claimSeq),
-    kinds: () => plainArray(sent, ({ outcome }) => (outcome ? KIND[outcome] : PROGRESS)),
+    kinds: () =>
+      plainArray(sent, ({ outcome, limits }) => (limits ? TO_WAIT : outcome ? KIND[outcome] : PROGRESS)),
     ran: () => plainArray(sent, ({ ranMs }) => (ranMs === undefined ? 'null' : Math.round(ranMs * 1_000))),
     took: () => plainArray(sent, ({ ranMs = 0 }) => Math.round(ranMs * 1_000)),
     resultOf: () => jsonByPlace(sent, ({ result }) => result),
@@ -234,6 +239,9 @@ export function exchangeParameters(
     delays: () => sparseArray(sent, ({ delayMs }) => delayMs),
     drops: () => (sent.some(({ drop }) => drop) ? plainArray(sent, ({ drop }) => (drop ? 't' : 'f')) : []),
     progress: () => sparseArray(sent, ({ progress }) => progress),
+    outages: () => sparseArray(sent, ({ outage }) => outage),
+    turns: () =>
+      `{${sent.flatMap(({ id, limits }) => (limits ? `"${id}":{${turnFields(limits, limits)}}` : [])).join()}}`,
     only: () => request.only,
     want: () => want + wantAhead,
     free: () => ahead?.beginNow ?? want,

@@ -3,7 +3,7 @@ import { type LateOutcome, type ReconcileAnswer, type ReconcileRequest } from '.
 import { findById } from '../query/by-id.js';
 import { type PostgresSession } from '../session.js';
 import { type MakeStatement, storeClock } from '../sql.js';
-import { claimedJob, claimedJobs, decodeClaimedJobs } from './claimed-job.js';
+import { claimedJob, claimedJobs, decodeClaimedJobs, largePayload } from './claimed-job.js';
 
 /**
  * The buckets that are still ours, locked for a moment: a claim whose reply was lost may still run on the server, and
@@ -18,7 +18,7 @@ select b.id from ${schema}.bucket b join unnest($1::uuid[], $2::int[]) as o (id,
 /** Claims in our buckets that the node does not know. `not in` is hashed, where an anti-join would be a nested loop. */
 const selectStrays: MakeStatement = (schema) => ({
   text: `
-select j.bucket, j.lane, ${claimedJobs(claimedJob(`${schema}.job_payload`), 'now()')} as jobs
+select j.bucket, j.lane, ${claimedJobs(claimedJob(largePayload(schema)), 'now()')} as jobs
   from ${schema}.job j
  where j.status = 1 and j.bucket = any ($1::uuid[])
    and (j.id, j.claim_seq) not in (select * from unnest($2::uuid[], $3::bigint[]))

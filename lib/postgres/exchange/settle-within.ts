@@ -54,7 +54,7 @@ dropped_payload as (
 given_back as (
   update ${schema}.job j
      set status = case when j.pause_requested then 2 else 0 end, pause_requested = false, bucket = null, begun_at = null,
-         scheduled_at = l.now + coalesce($6::float8, 0) * interval '1 millisecond',
+         scheduled_at = l.now + coalesce($6::float8, 0) * interval '1 millisecond', outage_since = null,
          progress = coalesce($8::text::jsonb, j.progress), executions = j.executions + l.counts
     from locked l where j.id = any (array[l.id]) and not $4::boolean
   returning j.id, j.claim_seq, j.executions, l.node, l.begun_at, l.now

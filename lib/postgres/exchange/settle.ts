@@ -11,6 +11,7 @@
 
 import { type Settlement } from '../../store/job-store.js';
 import { KEPT, KEPT_FOR_REDRIVE } from '../job-columns.js';
+import { TURN_COLUMNS_TYPED } from '../limits/stored-turns.js';
 import { columnsOf } from '../sql.js';
 import { failureJobs } from './failure-jobs.js';
 
@@ -23,6 +24,8 @@ export const KIND: Record<Settlement['outcome'], number> = {
   released: 4,
 };
 export const PROGRESS = 5;
+/** A release with `limits`. */
+export const TO_WAIT = 6;
 
 /**
  * Bucket and status are compared in a form from which the planner can prove no index: otherwise a plan made on a quiet night drives
@@ -62,13 +65,13 @@ ${unrecorded(schema, 'ended')}`;
 /** Outcomes of every kind, and progress. `given_back` pauses a job for which a pause was asked while it ran. */
 export function settlePart(
   schema: string,
-  { wait, failing }: { wait: boolean; failing: boolean },
+  { wait, failing, limits }: { wait: boolean; failing: boolean; limits?: boolean },
   now: string,
 ): string {
   return `sent as materialized (
   select s.* from unnest(@ids::uuid[], @seqs::bigint[], @kinds::smallint[], @results::text[], @errors::text[], @delays::bigint[],
-                         @drops::boolean[], @progress::text[], @ran::bigint[])
-    as s (id, seq, kind, result, error, delay_ms, dropped, progress, ran_us)
+                         @drops::boolean[], @progress::text[], @ran::bigint[], @outages::boolean[])
+    as s (id, seq, kind, result, error, delay_ms, dropped, progress, ran_us, outage)
 ),
 locked as materialized (
   select s.*, coalesce(j.begun_at, ${now} - s.ran_us * interval '1 microsecond') as begun_at,
@@ -85,14 +88,15 @@ ended as (
 ),
 succeeded as not materialized (select * from ended where kind = ${KIND.succeeded}),
 ${toHistory(schema, now)},
-${failing ? buriedJobs(schema, now) : ''}given_back as (
+${failing ? buriedJobs(schema, now) : ''}${limits ? sentToWait(schema) : ''}given_back as (
   update ${schema}.job j
      set status = case when j.pause_requested then 2 else 0 end, pause_requested = false, bucket = null, begun_at = null,
          scheduled_at = case when l.delay_ms is null then j.scheduled_at
                              else ${now} + l.delay_ms * interval '1 millisecond' end,
          failures = j.failures + case l.kind when ${KIND.retried} then 1 else 0 end,
          claim_seq = j.claim_seq + case l.kind when ${KIND.released} then 1 else 0 end,
-         last_error = case l.kind when ${KIND.retried} then l.error else j.last_error end,
+         last_error = case when l.kind = ${KIND.retried} or l.outage then l.error else j.last_error end,
+         outage_since = case when l.outage then coalesce(j.outage_since, ${now}) when l.kind = ${KIND.released} then j.outage_since end,
          progress = coalesce(l.progress::jsonb, j.progress), executions = j.executions + l.counts
     from locked l
    where j.id = any (array[l.id]) and l.kind in (${KIND.retried}, ${KIND.snoozed}, ${KIND.released})
@@ -109,6 +113,19 @@ progressed as (
   update ${schema}.job j set progress = l.progress::jsonb from locked l where j.id = any (array[l.id]) and l.kind = ${PROGRESS}
 ),
 ${unrecorded(schema, 'locked')}`;
+}
+
+/** Claims that are given back with the turns that they lacked. No handler was called, so the execution that a claim counted is taken back. */
+function sentToWait(schema: string): string {
+  return `sent_to_wait as (
+  update ${schema}.job j
+     set status = case when j.pause_requested then 2 else 3 end, pause_requested = false, bucket = null, begun_at = null,
+         claim_seq = j.claim_seq + 1, executions = j.executions - (j.begun_at is not null)::int,
+         line = t.line, line_order = t.line_order, turns = t.turns, rate_turns = t.rate_turns
+    from locked l cross join lateral jsonb_to_record(@turns::jsonb -> l.id::text) as t (${TURN_COLUMNS_TYPED})
+   where j.id = any (array[l.id]) and l.kind = ${TO_WAIT}
+),
+`;
 }
 
 function toHistory(schema: string, now: string): string {

@@ -2,7 +2,8 @@
 import { isoText, jsonText } from '../../jobs/json-writer.js';
 import { type NewJob, type StoreTransaction } from '../../store/job-store.js';
 import { isInside } from '../callers-transaction.js';
-import { GIVEN, GIVEN_TYPED, KEPT } from '../job-columns.js';
+import { GIVEN, GIVEN_TYPED, KEPT, LIMIT_COLUMNS } from '../job-columns.js';
+import { TURN_COLUMNS_TYPED, turnFields } from '../limits/stored-turns.js';
 import { type PostgresSession } from '../session.js';
 import { columnsOf, KEY_LOCK_TIMEOUT, type MakeStatement, storeClock } from '../sql.js';
 
@@ -14,7 +15,7 @@ export type InsertKind =
   | 'idempotent'
   /** Jobs whose business key is held are left out. */
   | 'keep'
-  /** A pending or paused holder is canceled as superseded; the insert reads from that delete. */
+  /** A holder that does not run is canceled as superseded; the insert reads from that delete. */
   | 'replace';
 
 export interface InsertVariant {
@@ -25,6 +26,8 @@ export interface InsertVariant {
   readonly runs: boolean;
   /** The jobs of a run each have a trace of their own. */
   readonly traces?: boolean;
+  /** Some have limits, and enter as waiting, or a `limitKey`. */
+  readonly limited?: boolean;
   /** Some payloads go to their own table. */
   readonly large: boolean;
   /** Outside a caller's transaction: wait at most two seconds for a key that an open transaction holds. */
@@ -49,7 +52,7 @@ const made = new Map<string, MakeStatement>();
 export function insertJobs(variant: InsertVariant): MakeStatement {
   const flags = [
     variant.kind,
-    ...(['runs', 'traces', 'fenced', 'large', 'guarded', 'checked', 'marked'] as const).filter(
+    ...(['runs', 'traces', 'limited', 'fenced', 'large', 'guarded', 'checked', 'marked'] as const).filter(
       (flag) => variant[flag],
     ),
   ].join('-');
@@ -64,7 +67,7 @@ export function insertJobs(variant: InsertVariant): MakeStatement {
 }
 
 function insertText(schema: string, variant: InsertVariant): string {
-  const { kind, runs, traces, fenced, large, guarded, checked, marked } = variant;
+  const { kind, runs, traces, limited, fenced, large, guarded, checked, marked } = variant;
   const byKey = kind === 'keep' || kind === 'replace';
   // Rows enter in the order of their keys, so that two groups cannot wait for each other.
   const order = byKey ? 'order by i.business_key' : '';
@@ -80,7 +83,7 @@ function insertText(schema: string, variant: InsertVariant): string {
     `${checked ? 'input' : 'given'} as materialized (
   select i.*, clock.now
     from clock cross join json_to_recordset($2::json) as i (${GIVEN_TYPED}, id uuid, lane text, delay_ms float8,
-         run_at timestamptz, payload jsonb, large boolean, business_key text, key text, key_ms float8${runs ? ', ids uuid[], traces text[]' : ''})
+         run_at timestamptz, payload jsonb, large boolean, business_key text, key text, key_ms float8${runs ? ', ids uuid[], traces text[]' : ''}${limited ? `, ${TURN_COLUMNS_TYPED}, limit_key text` : ''})
    ${fenced ? `where ${parentsStand(schema, '$3', '$4')}` : ''}
 )`,
     ...(checked
@@ -92,17 +95,18 @@ function insertText(schema: string, variant: InsertVariant): string {
     ...(kind === 'idempotent' ? [claimKeys(schema)] : []),
     ...(kind === 'replace' ? [supersede(schema)] : []),
     `created as (
-  insert into ${schema}.job (${GIVEN}, id, lane, scheduled_at, created_at, payload, business_key, idempotency_key)
+  insert into ${schema}.job (${GIVEN}, id, lane, scheduled_at, created_at, payload, business_key, idempotency_key${limited ? `, ${LIMIT_COLUMNS}, status` : ''})
   select ${given}, ${runs ? 'unnest(i.ids)' : 'i.id'}, i.lane,
          coalesce(i.run_at, i.now + coalesce(i.delay_ms, 0) * interval '1 millisecond'), i.now,
-         ${payload}, i.business_key, i.key
+         ${payload}, i.business_key, i.key${limited ? `, ${columnsOf('i', LIMIT_COLUMNS)}, case when i.line is null then 0 else 3 end` : ''}
     from input i
     ${kind === 'idempotent' ? 'join claimed_keys k on k.job_id = i.id' : ''}
     ${kind === 'replace' ? 'left join holders h on h.successor = i.id' : ''}
    ${order}
   ${byKey ? 'on conflict (business_key) where business_key is not null do nothing' : ''}
-  returning id
+  returning id${limited ? ', line, name' : ''}
 )`,
+    ...(limited ? [notedLines(schema, 'created')] : []),
     ...(large ? [largePayloads(schema)] : []),
   ];
   return `
@@ -137,7 +141,7 @@ export function claimKeys(schema: string): string {
 function supersede(schema: string): string {
   return `holders as (
   delete from ${schema}.job j using input i
-   where j.business_key = i.business_key and j.status in (0, 2)
+   where j.business_key = i.business_key and j.status <> 1
   returning j.*, i.id as successor, i.now
 ),
 superseded as (
@@ -146,6 +150,13 @@ superseded as (
   select ${columnsOf('h', KEPT)}, 'canceled', h.scheduled_at, h.claim_seq, h.now, h.executions, h.failures, h.crashes,
          h.progress, 'superseded by ' || h.successor
     from holders h
+)`;
+}
+
+/** A CTE that tells admissions of the lines in which the rows of another one, `(line, name)`, have just been inserted. */
+export function notedLines(schema: string, inserted: string): string {
+  return `noted_lines as (
+  insert into ${schema}.line_change (line, name) select distinct line, name from ${inserted} where line is not null
 )`;
 }
 
@@ -165,7 +176,7 @@ export function insertRows(jobs: readonly NewJob[], inlinePayloadBytes: number):
 }
 
 /**
- * The same for jobs without keys or large payloads: a run of jobs that differ in nothing but id and payload is one row, with an array of
+ * The same for jobs without keys, limits or large payloads: a run of jobs that differ in nothing but id and payload is one row, with an array of
  * each. Reading a row costs the server more than inserting its job.
  *
  * @param traces - they differ in their traces too, as the jobs of concurrent requests do. Otherwise all have the same.
@@ -224,6 +235,8 @@ function fieldsOf(job: NewJob, payload = job.payload): string {
   if (job.tags.length > 0) row += `,"tags":${jsonText(job.tags)}`;
   if (job.metadata !== undefined) row += `,"metadata":${job.metadata}`;
   if (job.trace !== undefined) row += `,"trace":${text(job.trace)}`;
+  if (job.limits) row += `,${turnFields(job, job.limits)}`;
+  if (job.limitKey !== undefined) row += `,"limit_key":${text(job.limitKey)}`;
   if (job.parent) row += `,"parent_id":"${job.parent.id}"`;
   if (job.idempotencyKey) {
     row += `,"key":${text(job.idempotencyKey.key)},"key_ms":${String(job.idempotencyKey.expiresInMs)}`;
@@ -239,7 +252,7 @@ export function requireStorable(
 ): Promise<void> {
   return session.encoding.require(
     jobs,
-    ({ name, lane, payload, metadata, tags, businessKey, idempotencyKey }) => [
+    ({ name, lane, payload, metadata, tags, businessKey, idempotencyKey, limits, limitKey }) => [
       name,
       {
         name,
@@ -249,6 +262,8 @@ export function requireStorable(
         tags: tags.join(),
         businessKey,
         idempotencyKey: idempotencyKey?.key,
+        limitKey:
+          limits?.turns.flatMap(({ limit, key, rateKey }) => [limit, key, rateKey]).join() ?? limitKey,
       },
     ],
     session.byApp(transaction),

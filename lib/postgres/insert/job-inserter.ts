@@ -17,6 +17,7 @@ import {
   selectRefused,
 } from './insert-jobs.js';
 import {
+  alignCreation,
   claimIdempotencyKeys,
   lockHolders,
   pointKeys,
@@ -71,9 +72,19 @@ export class JobInserter {
     checked = false,
   ): Promise<Row[]> {
     const large = jobs.some((job) => isLarge(job, this.inlinePayloadBytes));
-    const runs = kind === 'plain' && jobs.length > 1 && !large && !jobs.some(isKeyed);
+    const limited = jobs.some(({ limits, limitKey }) => limits !== undefined || limitKey !== undefined);
+    const runs = kind === 'plain' && jobs.length > 1 && !large && !limited && !jobs.some(isKeyed);
     const traces = runs && jobs.some(({ trace }) => trace !== jobs[0]?.trace);
-    const variant = { runs, traces, kind, fenced, large, guarded: !transaction && kind !== 'plain', checked };
+    const variant = {
+      runs,
+      traces,
+      limited,
+      kind,
+      fenced,
+      large,
+      guarded: !transaction && kind !== 'plain',
+      checked,
+    };
     const statement = {
       plain: insertJobs({ ...variant, marked: false }),
       marked: insertJobs({ ...variant, marked: true }),
@@ -443,7 +454,14 @@ class KeyedGroup {
     const rest = this.jobs.filter((job) => job.businessKey === undefined && !this.#results.has(job.id));
     if (rest.length > 0) await this.inserter.sendPlain(rest, this.transaction);
     await this.#pointKeys();
+    await this.#restoreOrder();
     this.#answerRepeats();
+  }
+
+  /** Jobs stand in line by the time of their insert, then by id; those of this call took several statements. */
+  async #restoreOrder(): Promise<void> {
+    const ids = this.jobs.filter(({ limits }) => (limits?.order ?? 'none') !== 'none').map(({ id }) => id);
+    if (ids.length > 1) await this.session.app(alignCreation, [ids], this.transaction);
   }
 
   /** A key whose job turned out to exist under its business key: a repeat must get that one's id. */

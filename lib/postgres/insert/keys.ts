@@ -67,3 +67,11 @@ with jobs as (delete from ${schema}.job where id = any ($1::uuid[])),
 payloads as (delete from ${schema}.job_payload where job_id = any ($1::uuid[]))
 delete from ${schema}.idempotency_key where key = any ($2::text[]) and job_id = any ($3::uuid[])`,
 });
+
+/** `$1` ids: gives jobs that this transaction has inserted one time of creation, the latest of theirs. */
+export const alignCreation: MakeStatement = (schema) => ({
+  text: `
+update ${schema}.job j set created_at = l.at
+  from (select max(created_at) as at from ${schema}.job where id = any ($1::uuid[])) l
+ where j.id = any ($1::uuid[]) and j.created_at < l.at`,
+});

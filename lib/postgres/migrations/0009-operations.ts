@@ -1,4 +1,4 @@
-import { type Migration } from './migration.js';
+import { carryGrants, type Migration } from './migration.js';
 
 /** What this step makes. Each has a primary key, which is its replica identity, and none has a sequence. */
 const NEW_TABLES = [
@@ -94,22 +94,7 @@ create table $schema$.job_log (
   primary key (job_id, claim_seq, number)
 );
 
--- GRANT ON ALL TABLES covers only those that exist: each role gets on the new tables what it has on "job".
-create function $schema$.carry_grants(tables text[]) returns void language plpgsql set search_path = $schema$, pg_temp as $ratchet$
-declare
-  command text;
-begin
-  for command in
-    select format('grant %s on %I to %s', a.privilege_type, t, case a.grantee when 0 then 'public' else a.grantee::regrole::text end)
-      from pg_class c, aclexplode(coalesce(c.relacl, acldefault('r', c.relowner))) a, unnest(tables) t
-     where c.oid = 'job'::regclass and a.grantee <> (select relowner from pg_class where oid = t::regclass)
-  loop
-    execute command;
-  end loop;
-end
-$ratchet$;
-select $schema$.carry_grants('{${NEW_TABLES.join(',')}}');
-drop function $schema$.carry_grants(text[]);
+${carryGrants(NEW_TABLES)}
 
 -- Tables in use come last, since they stay locked until the commit. And "node" after "job", which a transaction of the application may
 -- hold for long: heartbeats must not wait for that.

@@ -7,6 +7,7 @@ import { buckets } from './0006-buckets.js';
 import { identities } from './0007-identities.js';
 import { heldOccurrences } from './0008-held-occurrences.js';
 import { operations } from './0009-operations.js';
+import { limits } from './0010-limits.js';
 import { type Migration } from './migration.js';
 
 /** Every step, in order. A new one also needs its entry in `LANDMARKS` of migration-sql.ts. */
@@ -20,6 +21,7 @@ export const MIGRATIONS: readonly Migration[] = [
   identities,
   heldOccurrences,
   operations,
+  limits,
 ];
 
 /** The schema version that this code is written for. */

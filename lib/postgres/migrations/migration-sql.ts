@@ -67,6 +67,7 @@ export const LANDMARKS: Readonly<Record<string, number>> = {
   'dead_letter.idempotency_key': 7,
   'occurrence.held_by': 8,
   'tally.max_wait_ms': 9,
+  'limit_start.last_no': 10,
 };
 
 /** What the migrations make that does not go with the tables. */
@@ -77,6 +78,10 @@ const FUNCTIONS = [
   'agree_on_disabled()',
   'unstorable_points(integer[])',
   'note_departure()',
+  'note_line_change()',
+  'rate_room(text, integer, float8, timestamptz)',
+  'look_at_lines(uuid[], timestamptz[], text[])',
+  'lock_admissions()',
 ];
 
 /** The last migration up to which all {@link LANDMARKS} are among `columns`; 0 for none. */

@@ -5,8 +5,10 @@ import { setMaxListeners } from 'node:events';
 import { type LoggerService } from '@nestjs/common';
 import { type EntityManager, isEntityManager } from '../../clients/typeorm.js';
 import { type AnyTransaction } from '../../clients/any-client.js';
-import { errorText } from '../../errors/describe-error.js';
+import { describeError, errorText } from '../../errors/describe-error.js';
 import { InvalidSnoozeError, NodeRunError, NoEntityManagerError } from '../../errors/execution-errors.js';
+import { InvalidLimitError, LimitNotFoundError } from '../../errors/limit-errors.js';
+import { readInput } from '../../input/reader.js';
 import { type Duration, DURATION_WORDS, durationMs } from '../../input/values.js';
 import { type ChildEnqueueOptions, type EnqueueArgs, type JobHandle } from '../../jobs/enqueue-options.js';
 import { type ChildIntake, type ParentClaim } from '../../jobs/handler-registry.js';
@@ -16,6 +18,7 @@ import {
   type RecurringContext,
   type TransactionalJobContext,
 } from '../../jobs/job-definition.js';
+import { type JobLimit, LIMIT_RULES, type LimitDefinition } from '../../jobs/limits.js';
 import { type CleanJson, encodeProgress } from '../../jobs/payload-codec.js';
 import { type JobPriority, priorityOf } from '../../jobs/priority.js';
 import { type Recurrence, recurrenceOf } from '../../jobs/recurrence.js';
@@ -26,6 +29,16 @@ import { HandlerChildren } from './handler-children.js';
 import { JobLogger } from './job-logger.js';
 import { type KeptLog } from './log-keeper.js';
 import { type ExecutionLog } from './outcome.js';
+
+/** No job of that rate key starts under the limit for so long. */
+export type HoldLimit = (name: string, key: string, forMs: number) => Promise<void>;
+
+/** What all contexts of a node share. */
+interface ContextParts {
+  readonly children: ChildIntake;
+  readonly nodeId: string;
+  readonly holdLimit?: HoldLimit;
+}
 
 const storage = new AsyncLocalStorage<JobContext>();
 
@@ -58,10 +71,9 @@ export class ExecutionContext extends JobContext implements RecurringContext {
   override traceId: string | undefined = undefined;
   override readonly idempotencyKey: string | undefined;
   readonly #job: ClaimedJob;
-  readonly #intake: ChildIntake;
+  readonly #parts: ContextParts;
   readonly #progress: ExecutionProgress;
   readonly #log: ExecutionLog;
-  readonly #nodeId: string;
   readonly #kept: KeptLog | undefined;
   /** Null: there is none. */
   #recurrence: Recurrence | null | undefined;
@@ -73,18 +85,16 @@ export class ExecutionContext extends JobContext implements RecurringContext {
 
   constructor(
     job: ClaimedJob,
-    intake: ChildIntake,
+    parts: ContextParts,
     progress: ExecutionProgress,
     log: ExecutionLog,
-    nodeId: string,
     kept: KeptLog | undefined,
   ) {
     super();
     this.#job = job;
-    this.#intake = intake;
+    this.#parts = parts;
     this.#progress = progress;
     this.#log = log;
-    this.#nodeId = nodeId;
     this.#kept = kept;
     this.idempotencyKey = job.idempotencyKey;
   }
@@ -153,7 +163,7 @@ export class ExecutionContext extends JobContext implements RecurringContext {
   }
 
   override get logger(): LoggerService {
-    return (this.#logger ??= new JobLogger(this, this.#nodeId, this.#kept));
+    return (this.#logger ??= new JobLogger(this, this.#parts.nodeId, this.#kept));
   }
 
   /** The wish of the last `snooze`; undefined for none. */
@@ -172,11 +182,40 @@ export class ExecutionContext extends JobContext implements RecurringContext {
     if (this.#progress.stopped) this.#warnOfLateSnooze();
   }
 
+  override limit(limit: string | LimitDefinition): JobLimit {
+    const { turns = [] } = this.#job;
+    const name = String((limit as Partial<LimitDefinition> | undefined)?.name ?? (limit as string));
+    const turn = turns.find((one) => one.limit === name);
+    if (!turn)
+      throw new LimitNotFoundError(
+        name,
+        turns.map((one) => one.limit),
+        this.name,
+      );
+    return {
+      hold: (duration) => {
+        const call = `ctx.limit(${JSON.stringify(name)}).hold`;
+        const forMs = readInput(
+          duration,
+          'duration',
+          (...fault) => new InvalidLimitError(call, ...fault),
+          LIMIT_RULES.hold,
+        );
+        const holding = inOwnContext(() => this.#parts.holdLimit?.(name, turn.rateKey, forMs));
+        return Promise.resolve(holding).catch((error: unknown) =>
+          this.#log.warn(
+            `${call} was not written, so other jobs go on starting: ${describeError(error).message}`,
+          ),
+        );
+      },
+    };
+  }
+
   override async enqueue<In, Out, Result>(
     definition: JobDefinition<In, Out, Result>,
     ...[payload, options = {}]: EnqueueArgs<NoInfer<In>, ChildEnqueueOptions<AnyTransaction>>
   ): Promise<JobHandle<Result>> {
-    return (await this.#intake.enqueueChild(
+    return (await this.#parts.children.enqueueChild(
       this.parent(),
       definition,
       payload,

@@ -29,6 +29,7 @@ import { NodeStopping } from '../store-retries.js';
 import {
   ExecutionContext,
   ExecutionProgress,
+  type HoldLimit,
   NodeRunContext,
   runInJob,
   TransactionalExecutionContext,
@@ -57,6 +58,10 @@ export interface ExecutorParts {
   /** Without it no lines are kept. */
   readonly logs?: Pick<LogKeeper, 'open'>;
   readonly events?: EngineEvents;
+  /** The store keeps count of outages, so that errors with `retryAfter` may snooze. */
+  readonly outages?: boolean;
+  /** For `ctx.limit()`. */
+  readonly holdLimit?: HoldLimit;
   /** For transactional handlers; without it they fail. */
   readonly transactions?: Pick<HandlerTransactions, 'begin'>;
 }
@@ -180,7 +185,7 @@ export class Execution {
     private readonly handler: RegisteredHandler,
     private readonly listener: ExecutionListener,
   ) {
-    const { clock, children, settings, retryPolicy } = parts;
+    const { clock, settings, retryPolicy } = parts;
     const { definition } = handler;
     const log = new ExecutionLog(job);
     const progress = new ExecutionProgress(
@@ -196,7 +201,7 @@ export class Execution {
     this.beganMs = clock.monotonicMs();
     if ((definition.keepLogs ?? settings.keepLogs) && !handler.ofNode)
       this.#kept = parts.logs?.open(job, definition);
-    this.#context = new Context(job, children, progress, log, parts.nodeId, this.#kept);
+    this.#context = new Context(job, parts, progress, log, this.#kept);
     this.#progress = progress;
     this.#outcome = new SettlementMaker(job, definition, settings, retryPolicy, log);
     this.#log = log;
@@ -428,9 +433,16 @@ export class Execution {
 
   #settlementOf(end: BodyEnd): Settlement {
     // The application's RetryPolicy is a part of the job.
-    if ('error' in end) return this.#inJob(() => this.#outcome.failed(end.error));
+    if ('error' in end) return this.#inJob(() => this.#threw(end.error));
     const { snoozeMs } = this.#context;
     return snoozeMs === undefined ? this.#outcome.succeeded(end.result) : this.#outcome.snoozed(snoozeMs);
+  }
+
+  #threw(error: unknown): Settlement {
+    const { outages, clock } = this.parts;
+    return outages && !this.handler.ofNode
+      ? this.#outcome.threw(error, clock.now().getTime())
+      : this.#outcome.failed(error);
   }
 
   /** For the closed execution row; the job is past it, so nobody is asked for a retry. */

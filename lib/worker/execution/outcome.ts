@@ -3,8 +3,14 @@ import { errorText } from '../../errors/describe-error.js';
 import { cleanText, showValue } from '../../errors/wording.js';
 import { MAX_DURATION_MS } from '../../input/values.js';
 import { type JobDefinition } from '../../jobs/job-definition.js';
+import { outageDelayMs, outageOf } from '../../jobs/outage.js';
 import { encodeResult } from '../../jobs/payload-codec.js';
-import { DefaultRetryPolicy, type FailedExecution, type RetryPolicy } from '../../jobs/retry-policy.js';
+import {
+  DefaultRetryPolicy,
+  type FailedExecution,
+  isUnrecoverable,
+  type RetryPolicy,
+} from '../../jobs/retry-policy.js';
 import { type LineLogger, loggerOf } from '../../logging/line-logger.js';
 import { type WorkerSettings } from '../../options/worker-settings.js';
 import { type ClaimedJob, type Settlement } from '../../store/job-store.js';
@@ -46,6 +52,20 @@ export class SettlementMaker {
   /** Given back as it was, due when it was. */
   released(cause: unknown): Settlement {
     return { ...this.#claim(), outcome: 'released', error: this.errorOf(cause) };
+  }
+
+  /** As {@link SettlementMaker.failed}; but an error that says that a service is down snoozes the job, for a day in a row at most. */
+  threw(error: unknown, nowMs: number): Settlement {
+    const { job, definition, settings } = this;
+    const outage = isUnrecoverable(error) ? undefined : outageOf(error, nowMs);
+    if (!outage) return this.failed(error);
+    const delayMs = outageDelayMs(
+      outage,
+      job.outageMs ?? 0,
+      job.backoff ?? definition.backoff ?? settings.backoff,
+    );
+    if (delayMs === undefined) return { ...this.failed(error), outage: true };
+    return { ...this.snoozed(delayMs), error: this.errorOf(error), outage: true };
   }
 
   failed(error: unknown): Settlement {

@@ -52,6 +52,7 @@ export class BackgroundTasks {
     this.#fallback?.attend(ref);
     this.awaitedEnds.start();
     this.#blocked.task.start();
+    this.#node.limits.task.startNow();
   }
 
   /** Nothing acts by itself any more. Ends that others await are still told. */
@@ -61,6 +62,7 @@ export class BackgroundTasks {
       this.recurring?.stop(),
       this.#fallback?.stop(),
       this.#blocked.task.stop(),
+      this.#node.limits.task.stop(),
       this.rescuer.stop(),
     ]);
   }

@@ -9,6 +9,7 @@ import { FaultLog } from '../../store/fault-log.js';
 import { type NodeRef } from '../../store/job-store.js';
 import { type WorkerBucket } from '../bucket.js';
 import { LateOutcomes } from '../late-outcomes.js';
+import { NodeLimits } from '../node-limits.js';
 import { exchangerOf, type NodeParts, type WorkerParts } from '../parts.js';
 import { NodeSlots, Suspects } from '../slots.js';
 import { NodeStopping, StoreRetries } from '../store-retries.js';
@@ -47,11 +48,21 @@ export class WorkerNode {
     const lanes = lanesOfNode(settings, runs ? handlers.lanes() : []);
     const faults = new FaultLog(clock, logger, events);
     const retries = new StoreRetries(clock, faults);
+    const limits = new NodeLimits({
+      store: given.limitStore,
+      handlers: own,
+      messages: given.messages,
+      clock,
+      logger,
+      faults,
+      wake: () => this.#buckets.claimer.wake(),
+    });
     this.lanes = lanes;
     this.#retries = retries;
     this.#parts = {
       ...given,
-      executor: given.executor(),
+      executor: given.executor((name, key, forMs) => limits.hold(name, key, forMs)),
+      limits,
       logger,
       faults,
       exchanger: exchangerOf(store),
@@ -271,6 +282,7 @@ export class WorkerNode {
         `an earlier process of node ${node.id} stopped without a drain: ${rescuedLine(rescued)}; ${NO_DRAIN_CAUSES}`,
       );
     }
+    await retries.until('declaration of limits', () => this.#parts.limits.declare());
     await this.#tasks.recurring?.register(retries.until, node);
     await this.#buckets.openAll();
     retries.throwIfStopped();

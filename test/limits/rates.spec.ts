@@ -1,0 +1,111 @@
+import { describe, expect, it } from '@jest/globals';
+import { defineJob, defineLimit, RatchetLimits } from 'nestjs-ratchet';
+import { HandlerApps } from '../support/handler-app.js';
+import { allEnded, byKey, Witness, type Work, work } from './support.js';
+
+const apps = new HandlerApps();
+
+describe('rates', () => {
+  it('start no more than max in any window as the handlers see it, on three nodes', async () => {
+    const Api = defineLimit('api', { rateLimit: { max: 5, duration: 200 } });
+    const Call = defineJob<Work>('call', { limits: [Api], backoff: { type: 'none' } });
+    const seen = new Witness();
+    const handler = seen.handler(({ no }, { failures }) => {
+      if (no % 5 === 0 && failures === 0) throw new Error('a retry is a start, too');
+    });
+    const { scheduler } = await apps.boot({ call: [Call, handler] });
+    await Promise.all([1, 2].map(() => apps.boot({ call: [Call, handler] })));
+    await allEnded(await scheduler.enqueueMany(Call, work('a', 30)));
+    expect(seen.started).toHaveLength(36);
+    expect(seen.mostWithin(200)).toBe(5);
+  });
+
+  it('let max start at once, and each key has its own', async () => {
+    const Call = defineJob<Work>('call', { rateLimit: { max: 3, duration: '1h', key: byKey } });
+    const seen = new Witness();
+    seen.hold('a0', 'a1', 'a2');
+    const { scheduler } = await apps.boot({ call: [Call, seen.handler()] });
+    await scheduler.enqueueMany(Call, work('a', 10));
+    await seen.starts('a0', 'a1', 'a2');
+    seen.letGo();
+    await allEnded(await scheduler.enqueueMany(Call, work('b', 3)));
+    expect(seen.of('a')).toHaveLength(3);
+  });
+
+  it('are not used up, nor saved up, while all slots are full', async () => {
+    const Call = defineJob<Work>('call', { rateLimit: { max: 2, duration: 100 } });
+    const Plain = defineJob<Work>('plain');
+    const [seen, plain] = [new Witness(), new Witness()];
+    plain.hold('p0', 'p1', 'p2', 'p3');
+    const { scheduler } = await apps.boot(
+      { call: [Call, seen.handler()], plain: [Plain, plain.handler()] },
+      { concurrency: 4 },
+    );
+    await scheduler.enqueueMany(Plain, work('p', 4));
+    await plain.starts('p0', 'p1', 'p2', 'p3');
+    const calls = await scheduler.enqueueMany(Call, work('a', 8));
+    await apps.database.query('select pg_sleep(0.3)');
+    expect(await apps.database.query('select from ratchet.limit_start')).toEqual([]);
+    plain.letGo();
+    await allEnded(calls);
+    expect(seen.mostWithin(100)).toBe(2);
+  });
+
+  it('hold beside a concurrency by another key', async () => {
+    const Charge = defineJob<Work>('charge', {
+      concurrency: { limit: 1, key: byKey },
+      rateLimit: { max: 4, duration: 150 },
+    });
+    const seen = new Witness();
+    const { scheduler } = await apps.boot({ charge: [Charge, seen.handler()] });
+    await allEnded(
+      await scheduler.enqueueMany(
+        Charge,
+        ['a', 'b', 'c'].flatMap((key) => work(key, 4)),
+      ),
+    );
+    expect(seen.mostWithin(150)).toBeLessThanOrEqual(4);
+    expect(seen.of('b')).toEqual(['b0', 'b1', 'b2', 'b3']);
+  });
+});
+
+describe('ctx.limit().hold()', () => {
+  it('makes the whole cluster wait, also when nobody awaits it', async () => {
+    const Api = defineLimit('api', { concurrency: 1 });
+    const Call = defineJob<Work>('call', { limits: [Api] });
+    const seen = new Witness();
+    const handler = seen.handler(({ no }, ctx) => {
+      if (no === 0) void ctx.limit('api').hold(400);
+    });
+    const { scheduler } = await apps.boot({ call: [Call, handler] });
+    await allEnded(await scheduler.enqueueMany(Call, work('a', 2)));
+    expect(seen.startedMs[1]! - seen.startedMs[0]!).toBeGreaterThanOrEqual(400);
+  });
+
+  it('holds only its own key of a limit by key, until a resume', async () => {
+    const Call = defineJob<Work>('call', { concurrency: { limit: 1, key: byKey } });
+    const seen = new Witness();
+    const handler = seen.handler(
+      ({ key, no }, ctx) => key === 'a' && no === 0 && ctx.limit('call').hold('1h'),
+    );
+    const { app, scheduler } = await apps.boot({ call: [Call, handler] });
+    const [first, second] = await scheduler.enqueueMany(Call, work('a', 2));
+    await first!.result();
+    await allEnded(await scheduler.enqueueMany(Call, work('b', 3)));
+    expect(seen.of('a')).toEqual(['a0']);
+    expect(await app.get(RatchetLimits).resume('call')).toBe(true);
+    await second!.result();
+  });
+
+  it.each([
+    ['stripe', '30s', /LIMIT_NOT_FOUND: the job "call" has no limit "stripe"; there is: "call"/],
+    ['call', 'soon', /INVALID_LIMIT: ctx.limit\("call"\).hold: duration: "soon"/],
+  ])('refuses the limit %s for %s', async (name, duration, error) => {
+    const Call = defineJob<Work>('call', { concurrency: 1, maxRetries: 0 });
+    const handler = new Witness().handler((_, ctx) => ctx.limit(name).hold(duration as '1s'));
+    const { scheduler } = await apps.boot({ call: [Call, handler] });
+    const handle = await scheduler.enqueue(Call, { key: 'a', no: 0 });
+    await expect(handle.result()).rejects.toThrow('JOB_FAILED');
+    expect((await scheduler.get(handle.id))?.error).toMatch(error);
+  });
+});
