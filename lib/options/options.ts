@@ -108,7 +108,12 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
   /** Bring the schema up to date at boot, only check that it is, or do neither. @defaultValue `'auto'` */
   migrations?: 'auto' | 'check' | 'off' | undefined;
 
-  /** How many jobs run at once on this node, in all its lanes, which share these slots by need: 1 to 10 000. @defaultValue `10` */
+  /**
+   * How many jobs run at once on this node, in all its lanes, which share these slots by need: 1 to 10 000. For the whole cluster see
+   * `concurrency` of `defineJob`.
+   *
+   * @defaultValue `10`
+   */
   concurrency?: number | undefined;
   /** Short for `lanes.default.buckets`. @defaultValue `1` */
   buckets?: LaneOptions['buckets'];
@@ -186,7 +191,7 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
     | undefined;
   /** Keeps the lines of `ctx.logger` with each job whose definition does not say otherwise. @defaultValue `false` */
   keepLogs?: boolean | undefined;
-  /** Sizes, in bytes of JSON or of text. */
+  /** Sizes, in bytes of JSON or of text. Limits on how many jobs run or start are `limits` of `defineJob`. */
   limits?:
     | {
         /** A larger payload is refused at enqueue. @defaultValue `1_000_000` */

@@ -5,8 +5,8 @@ import { type INestApplication, Injectable } from '@nestjs/common';
 import { ScheduleModule } from '@nestjs/schedule';
 import { Test } from '@nestjs/testing';
 import {
-  defineJob, Job, JobContext, JobFailedError, type JobFailure, JobScheduler, OnJobFailure, type PayloadOf,
-  RatchetBuckets, RatchetEvents, RatchetModule, RatchetRuntime, RatchetStatistics, Recurring, RecurringContext, RecurringScheduler,
+  defineJob, defineLimit, Job, JobContext, JobFailedError, type JobFailure, JobScheduler, OnJobFailure, type PayloadOf,
+  RatchetBuckets, RatchetEvents, RatchetLimits, RatchetModule, RatchetRuntime, RatchetStatistics, Recurring, RecurringContext, RecurringScheduler,
   TransactionalJobContext, UnrecoverableError,
 } from 'nestjs-ratchet';
 import { manualRatchet, RatchetTester, RatchetTestingModule } from 'nestjs-ratchet/testing';
@@ -15,7 +15,7 @@ import type { DataSource, EntityManager } from 'typeorm';
 const SendInvoice = defineJob<{ orderId: string }>('invoice.send');
 declare const app: INestApplication, dataSource: DataSource, transaction: EntityManager, ctx: JobContext;
 declare const scheduler: JobScheduler, recurring: RecurringScheduler, buckets: RatchetBuckets, events: RatchetEvents;
-declare const statistics: RatchetStatistics;
+declare const statistics: RatchetStatistics, limits: RatchetLimits;
 declare const id: string, key: string, lane: string, orderId: string, payload: { orderId: string };
 `;
 

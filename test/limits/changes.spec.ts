@@ -135,7 +135,12 @@ describe('a job that was made without its limits', () => {
     await scheduler.enqueue(Charge, { key: 'a', no: 0 });
     await seen.starts('a0');
     const recurring = app.get(RecurringScheduler);
-    await recurring.create({ id: 'yearly', cron: '0 0 1 1 *', job: Charge, payload: { key: 'a', no: 1 } });
+    await recurring.create({
+      id: 'yearly',
+      expression: '0 0 1 1 *',
+      job: Charge,
+      payload: { key: 'a', no: 1 },
+    });
     await recurring.trigger('yearly');
     await until(async () => (await scheduler.count({ status: 'waiting' })) === 1);
     seen.letGo();

@@ -6,6 +6,7 @@ import {
   BroadcastCoordinator,
   ClusterCoordinator,
   defineJob,
+  defineLimit,
   type EnqueueManyItem,
   type EnqueueOptions,
   Job,
@@ -509,5 +510,19 @@ RatchetModule.forRoot({ dataSource: 'default', enhancers: { filters: true } });
 RatchetModule.forRoot({ dataSource: 'default', connection: 'postgres://localhost/app' });
 // @ts-expect-error no way to the database
 RatchetModule.forRoot({ concurrency: 5 });
+
+// @ts-expect-error a key that the payload does not have
+defineJob<{ userId: string }>('charge', { concurrency: { limit: 1, key: ({ tenant }) => String(tenant) } });
+// @ts-expect-error a key that may be missing
+defineJob<{ userId?: string }>('charge', { concurrency: { limit: 1, key: ({ userId }) => userId } });
+// @ts-expect-error a rate without its duration
+defineLimit('api', { rateLimit: { max: 5 } });
+const PerTenant = defineLimit<{ tenant: string }>('tenant', {
+  concurrency: { limit: 1, key: ({ tenant }) => tenant },
+});
+// @ts-expect-error a shared limit whose key is not in the payload
+defineJob<{ userId: string }>('charge', { limits: [PerTenant] });
+// @ts-expect-error a limit by its name
+defineJob('charge', { limits: ['tenant'] });
 
 export { item, options };
