@@ -6,18 +6,24 @@ import { defineJob, Job, JobScheduler, RatchetModule } from '../dist/index.js';
 
 export const Noop = defineJob('bench.noop');
 
-/** Starts an app, with the modules `beside`; `onRun(payload, context)` is called by each execution, which ends with what it returns. */
-export async function startApp(url, { beside = [], ...options } = {}, onRun = () => {}) {
-  class Handlers {
-    async run(payload, context) {
-      await onRun(payload, context);
+/**
+ * Starts an app, with the modules `beside` and a handler for each of `jobs`; `onRun(payload, context)` is called by each execution, which
+ * ends with what it returns.
+ */
+export async function startApp(url, { beside = [], jobs = [Noop], ...options } = {}, onRun = () => {}) {
+  const providers = jobs.map((definition) => {
+    class Handlers {
+      async run(payload, context) {
+        await onRun(payload, context);
+      }
     }
-  }
-  Job(Noop)(Handlers.prototype, 'run', Object.getOwnPropertyDescriptor(Handlers.prototype, 'run'));
+    Job(definition)(Handlers.prototype, 'run', Object.getOwnPropertyDescriptor(Handlers.prototype, 'run'));
+    return Handlers;
+  });
   class App {}
   Module({
     imports: [RatchetModule.forRoot({ connection: url, ...options }), ...beside],
-    providers: [Handlers],
+    providers,
   })(App);
   const app = await NestFactory.createApplicationContext(App, { logger: ['error', 'warn'] });
   return { app, scheduler: app.get(JobScheduler), close: () => app.close() };

@@ -8,7 +8,7 @@ const AHEAD_JOBS = 100_000;
 const now = () => performance.now();
 export const median = (values) => [...values].sort((a, b) => a - b)[Math.floor(values.length / 2)];
 
-async function withClient(url, work) {
+export async function withClient(url, work) {
   const client = new pg.Client({ connectionString: url });
   await client.connect();
   try {

@@ -1,6 +1,7 @@
 /**
  * graphile-worker, which deletes a job that has succeeded. The mode `batched` has the settings behind the figures of
- * its page "Performance"; `large` goes beyond them, with a local queue of 2 000 jobs.
+ * its page "Performance"; `large` goes beyond them, with a local queue of 2 000 jobs; `pooled` is `batched`
+ * without a local queue.
  */
 import { Logger, makeWorkerUtils, run } from 'graphile-worker';
 import { sqlStorage } from '../sql-storage.mjs';
@@ -11,7 +12,12 @@ const batched = {
   completeJobBatchDelay: 0,
   failJobBatchDelay: 0,
 };
-const MODES = { default: {}, batched, large: { ...batched, localQueue: { size: 2000 } } };
+const MODES = {
+  default: {},
+  batched,
+  large: { ...batched, localQueue: { size: 2000 } },
+  pooled: { ...batched, localQueue: { size: -1 } },
+};
 const logger = new Logger(() => (level, message) => level === 'error' && console.error(message));
 
 export async function open({ url, mode, slots, handler }) {
@@ -22,7 +28,10 @@ export async function open({ url, mode, slots, handler }) {
     : await makeWorkerUtils(options);
   return {
     enqueue: (payload) => queue.addJob('noop', payload),
-    enqueueMany: (payloads) => queue.addJobs(payloads.map((payload) => ({ identifier: 'noop', payload }))),
+    enqueueMany: (payloads, queueOf) =>
+      queue.addJobs(
+        payloads.map((payload) => ({ identifier: 'noop', payload, queueName: queueOf?.(payload) })),
+      ),
     close: () => (handler ? queue.stop() : queue.release()),
   };
 }

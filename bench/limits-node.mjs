@@ -1,0 +1,36 @@
+/**
+ * The jobs of bench/limits.mjs and, when forked, one node that runs some of them. A process for each measurement, so that none inherits
+ * the heap or the compiled code of another.
+ */
+import { setTimeout as sleep } from 'node:timers/promises';
+import { defineJob, defineLimit } from '../dist/index.js';
+import { Noop, startApp } from './app.mjs';
+import { now } from './peers/numbers.mjs';
+import { meter } from './peers/meter.mjs';
+
+const OneAtATime = defineLimit('bench.turn', { concurrency: 1 });
+export const JOBS = {
+  plain: Noop,
+  keyed: defineJob('bench.keyed', { concurrency: { limit: 1, key: ({ key }) => key } }),
+  ping: defineJob('bench.ping', { limits: [OneAtATime] }),
+  pong: defineJob('bench.pong', { limits: [OneAtATime] }),
+};
+/** A job of this key never ends. */
+export const BUSY_KEY = 'busy';
+/** Long enough for the nodes to have come to rest when the turn comes free. */
+const TURN_MS = 20;
+
+if (process.argv[1] === import.meta.filename) {
+  const { url, handlers, slots, jobs, seconds } = JSON.parse(process.argv[2]);
+  const count = jobs && meter(jobs, seconds);
+  const drain = ({ key }) => (key === BUSY_KEY ? new Promise(() => {}) : count());
+  const takeTurn = async ({ no }) => {
+    const began = now();
+    await sleep(TURN_MS);
+    process.send({ no, began, ended: now() });
+  };
+  const options = { concurrency: slots, jobs: handlers.map((name) => JOBS[name]) };
+  process.on('disconnect', () => process.exit());
+  await startApp(url, options, count ? drain : takeTurn);
+  if (!count) process.send('ready');
+}

@@ -1,0 +1,188 @@
+/**
+ * `npm run bench:limits -- [--only keys,graphile,busy,turn,beside] [--jobs N] [--keys N] [--waiting N] [--turns N] [--runs N] [--seconds N]`:
+ * what limits cost. A drain has 24 slots and no-op handlers, and is timed from its first handler to its last, for `--seconds` at most.
+ * `graphile` needs `npm ci --prefix bench/peers` first.
+ */
+import { fork } from 'node:child_process';
+import { once } from 'node:events';
+import { existsSync } from 'node:fs';
+import { join } from 'node:path';
+import { parseArgs } from 'node:util';
+import { RatchetLimits } from '../dist/index.js';
+import { startApp } from './app.mjs';
+import { BUSY_KEY, JOBS } from './limits-node.mjs';
+import { withClient } from './measures.mjs';
+import { median, quantile } from './peers/numbers.mjs';
+import { freshDatabase, startServer } from './server.mjs';
+
+const SLOTS = 24;
+const SIZES = { jobs: 100_000, keys: 10_000, waiting: 1_000_000, turns: 500, runs: 3, seconds: 30 };
+/** Turns that are not counted, while the code is cold. */
+const WARM_UP = 20;
+const PEERS_NODE = join(import.meta.dirname, 'peers/node_modules/node/bin/node');
+
+const SCENARIOS = {
+  async keys() {
+    const without = await drain(PLAIN);
+    compare('with keys / without limits', await drain(KEYED), without, 'at least 0.5');
+  },
+  async graphile() {
+    if (!existsSync(PEERS_NODE)) return console.log('  NOT RUN: it needs `npm ci --prefix bench/peers`');
+    const theirs = [];
+    for (const mode of ['default', 'pooled', 'batched']) {
+      const peer = (settings) => start('peers/named-queues.mjs', { mode, ...settings }, PEERS_NODE);
+      const rate = await measure(`graphile-worker, named queues, ${mode}`, (url) =>
+        rateOf(peer({ url, ...size })),
+      );
+      const probe = peer({ url: await freshUrl(), jobs: 10, keys: 1, probe: true });
+      const most = await probe.next();
+      await probe.stop();
+      if (most === 1) theirs.push(rate);
+      else line('', `not compared: in this mode ${most} of 10 jobs of one queue ran at once`);
+    }
+    compare('with keys / the fastest of these', await drain(KEYED), Math.max(...theirs), 'at least 5');
+  },
+  async busy() {
+    const beside = (waiting) =>
+      drain({ ...KEYED, title: `beside a busy key with ${waiting} waiting`, busy: 1 + waiting });
+    const without = await beside(0);
+    compare('with them / without', await beside(size.waiting), without, 'about 1');
+  },
+  async turn() {
+    await handOver('on the same node', ['ping']);
+    await handOver('to another process', ['ping', 'pong']);
+  },
+  async beside() {
+    const without = await drain(PLAIN);
+    const title = 'without limits, beside a handler with';
+    const beside = await drain({ ...PLAIN, title, handlers: ['plain', 'keyed'] });
+    compare('beside it / alone', beside, without, 'about 1');
+  },
+};
+
+const { values: args } = parseArgs({
+  options: Object.fromEntries(['only', ...Object.keys(SIZES)].map((name) => [name, { type: 'string' }])),
+});
+const size = Object.fromEntries(
+  Object.entries(SIZES).map(([name, usual]) => {
+    const value = Number(args[name] ?? usual);
+    if (!Number.isInteger(value) || value < 1) refuse(`--${name} ${args[name]}: a whole number above 0`);
+    return [name, value];
+  }),
+);
+const chosen = args.only?.split(',') ?? Object.keys(SCENARIOS);
+if (!chosen.every((name) => Object.hasOwn(SCENARIOS, name)))
+  refuse(`--only ${args.only}: some of ${Object.keys(SCENARIOS).join()}`);
+
+const PLAIN = { title: 'without limits', handlers: ['plain'] };
+const KEYED = { title: `limit 1 over ${size.keys} keys`, handlers: ['keyed'] };
+/** By title: scenarios share what they compare with. */
+const measured = new Map();
+
+function refuse(text) {
+  console.error(text);
+  process.exit(2);
+}
+
+const freshUrl = async () => (await freshDatabase(server.url, 'bench_limits')).url;
+const line = (title, text) => console.log(`  ${title.padEnd(44)} ${text}`);
+const compare = (title, one, other, goal) =>
+  line(title, `${(one / other).toFixed(2).padStart(7)} x       goal: ${goal}`);
+
+/** A worker. `failed` rejects when it ends by itself. */
+function start(script, settings, execPath = process.execPath) {
+  const given = JSON.stringify({ slots: SLOTS, ...settings });
+  const child = fork(join(import.meta.dirname, script), [given], { execPath });
+  const exited = once(child, 'exit');
+  const failed = exited.then(([code]) => Promise.reject(new Error(`${script} ended with ${code}`)));
+  failed.catch(() => {});
+  return {
+    child,
+    failed,
+    next: async () => (await Promise.race([once(child, 'message'), failed]))[0],
+    stop: () => (child.kill('SIGKILL'), exited),
+  };
+}
+
+async function rateOf(worker) {
+  const { done, ms } = await worker.next();
+  await worker.stop();
+  return { rate: done / (ms / 1000), done };
+}
+
+/** The median of the runs in jobs a second, each on a fresh database. */
+async function measure(title, run) {
+  if (!measured.has(title)) {
+    const runs = [];
+    for (let n = 0; n < size.runs; n++) runs.push(await run(await freshUrl()));
+    measured.set(title, runs);
+  }
+  const runs = measured.get(title);
+  const rate = median(runs.map((one) => one.rate));
+  const each = runs.map(
+    (one) => one.rate.toFixed(0) + (one.done < size.jobs ? ` (cut at ${one.done} jobs)` : ''),
+  );
+  line(title, `${rate.toFixed(0).padStart(7)} jobs/s  [${each.join(', ')}]`);
+  return rate;
+}
+
+/** Of jobs for the first of the `handlers`, behind `busy` jobs of one key whose head never ends. */
+function drain({ title, handlers, busy = 0 }) {
+  return measure(title, async (url) => {
+    const { scheduler, close } = await startApp(url, { worker: false });
+    const fill = async (count, keyOf) => {
+      for (let from = 0; from < count; from += 10_000) {
+        const length = Math.min(10_000, count - from);
+        const jobs = Array.from({ length }, (_, n) => ({ payload: { key: keyOf(from + n) } }));
+        await scheduler.enqueueMany(JOBS[handlers[0]], jobs);
+      }
+    };
+    await fill(busy, () => BUSY_KEY);
+    await fill(size.jobs, (n) => `key-${n % size.keys}`);
+    await close();
+    await withClient(url, async (client) => {
+      await client.query('vacuum analyze ratchet.job');
+      // Or the drain would pay for the writing of the fill.
+      await client.query('checkpoint');
+    });
+    return rateOf(start('limits-node.mjs', { url, handlers, jobs: size.jobs, seconds: size.seconds }));
+  });
+}
+
+/** From the end of a handler to the start of the next in its line, whose jobs go round the `names`; each name has a process. */
+async function handOver(title, names) {
+  const url = await freshUrl();
+  const { app, scheduler, close } = await startApp(url, { worker: false });
+  const count = WARM_UP + size.turns + 1;
+  const workers = names.map((name) => start('limits-node.mjs', { url, handlers: [name] }));
+  await Promise.all(workers.map((worker) => worker.next()));
+  const turns = [];
+  const all = new Promise((resolve) => {
+    for (const { child } of workers) child.on('message', (turn) => turns.push(turn) === count && resolve());
+  });
+  const limits = app.get(RatchetLimits);
+  // So that the enqueues wake nobody while turns are measured.
+  await limits.pause('bench.turn');
+  for (let no = 0; no < count; no++) await scheduler.enqueue(JOBS[names[no % names.length]], { no });
+  await limits.resume('bench.turn');
+  await close();
+  await Promise.race([all, ...workers.map(({ failed }) => failed)]);
+  await Promise.all(workers.map((worker) => worker.stop()));
+  turns.sort((a, b) => a.no - b.no);
+  const gaps = turns.slice(1).map(({ began }, before) => began - turns[before].ended);
+  if (gaps.some((gap) => gap < 0)) throw new Error('jobs of one line overlapped, or ran out of order');
+  const [p50, p99] = [0.5, 0.99].map((share) => quantile(gaps.slice(WARM_UP), share).toFixed(1));
+  line(`a free turn, ${title}`, `${p50.padStart(7)} ms p50, ${p99} ms p99  goal: p50 at most 10 ms`);
+}
+
+const server = await startServer();
+try {
+  const { version } = await freshDatabase(server.url, 'bench_limits');
+  console.log(`PostgreSQL ${version}, Node ${process.version}, ${SLOTS} slots, ${JSON.stringify(size)}`);
+  for (const name of chosen) {
+    console.log(name);
+    await SCENARIOS[name]();
+  }
+} finally {
+  await server.stop();
+}
