@@ -48,7 +48,7 @@ export interface RatchetBucketsParts {
 
 /**
  * Inject it to look at buckets, lanes and nodes, and to act on them by hand: to pause a lane, to drain a bucket, a lane or a node, to move
- * the waiting jobs of a lane to another. From any process, also one with `worker: false`: what is wanted is written to the database, and
+ * the jobs of a lane to another. From any process, also one with `worker: false`: what is wanted is written to the database, and
  * the nodes that it concerns are woken and act on it.
  *
  * A drain never stops a running job: the bucket claims nothing more, gives back what it has claimed ahead, finishes what runs, and is
@@ -220,7 +220,7 @@ export class RatchetBuckets {
   }
 
   /**
-   * Moves the jobs of a lane that wait, pending or paused, to another lane. They keep all else: due time, priority, keys. What runs
+   * Moves the jobs of a lane that are pending, waiting or paused to another lane. They keep all else: due time, priority, keys. What runs
    * stays, and is retried where it is; so is what is enqueued into the old lane afterwards. A thousand at a time, each a transaction
    * of its own: jobs that are just being claimed are passed over.
    *

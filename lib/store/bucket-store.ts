@@ -32,7 +32,7 @@ export abstract class BucketStore {
 
   /** Whether jobs may be moved so: what stands in the way, if anything does. */
   abstract moveObstacles(move: LaneMove): Promise<readonly SwitchedOff[]>;
-  /** Up to a thousand pending or paused jobs change their lane, at once, and nothing else of them. Those that somebody holds are left. */
+  /** Up to a thousand pending, waiting or paused jobs change their lane, at once, and nothing else of them. Those that somebody holds are left. */
   abstract move(move: LaneMove): Promise<MoveStep>;
 
   /**

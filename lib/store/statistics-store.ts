@@ -53,7 +53,9 @@ export interface BacklogView {
   readonly priority: PriorityRank;
   /** Pending, and their time has come. Also in a paused lane. */
   readonly due: number;
-  /** Pending until a later time, retries included. */
+  /** Their time has come, and they wait for a limit. They are not among `due`, and have no part in `oldestDueMs`. */
+  readonly waiting: number;
+  /** Pending until a later time, retries and jobs with limits included. */
   readonly delayed: number;
   /** Claimed by a node, also ahead. */
   readonly running: number;

@@ -11,7 +11,7 @@ import {
 } from '../../store/job-store.js';
 import { type PostgresSession } from '../session.js';
 import { type MakeStatement, runnable, storeClock } from '../sql.js';
-import { pendingLanes } from './lanes.js';
+import { pendingLanes, PENDING, SUSPECT, WAITING } from './lanes.js';
 
 /** Streams that are reported: nobody reads more. */
 const MOST_STREAMS = 100;
@@ -25,31 +25,43 @@ const serving = (schema: string, where = ''): string => `
   select b.lane, b.priority from ${schema}.bucket b join ${schema}.node n on n.id = b.node_id and n.epoch = b.node_epoch
    where b.status = 'active' and b.kind = 'standard' and n.state = 'running' ${where}`;
 
+/** For FROM: a stream in an index that has the priority, `lane` and `priority` being expressions. */
+const inOrder = (schema: string, jobs: string, lane: string, priority: string, due = ''): string => `
+  ${schema}.job j where ${jobs} and j.lane = ${lane} and j.priority = ${priority} ${due}
+    order by j.lane, j.priority, j.scheduled_at, j.id`;
+
 /**
- * The first rows of a stream, `lane` and `priority` being expressions, that pass `due`: those of the index of jobs to claim, and
- * those of the index of jobs that may have killed nodes, which are few.
+ * The first rows of a stream that pass `due`: those of the index of jobs to claim, of that of jobs with limits, and of that of jobs that
+ * may have killed nodes, which are few. Whether a limit has room is not asked: without a bucket no job gets its turn.
  */
-const stream = (schema: string, lane: string, priority: string, due: string): string => `
-  (select j.name, j.version, j.scheduled_at from ${schema}.job j
-    where j.status = 0 and j.crashes < 2 and j.lane = ${lane} and j.priority = ${priority} ${due}
-    order by j.lane, j.priority, j.scheduled_at, j.id limit ${String(MOST_READ)})
+const stream = (schema: string, lane: string, priority: string, due: string): string => {
+  const first = (jobs: string): string =>
+    `(select j.name, j.version, j.scheduled_at from ${inOrder(schema, jobs, lane, priority, due)} limit ${String(MOST_READ)})`;
+  return `
+  ${first(PENDING)}
+  union all
+  ${first(WAITING)}
   union all
   (select k.name, k.version, k.scheduled_at from (
      select j.name, j.version, j.scheduled_at, j.priority from ${schema}.job j
-      where j.status = 0 and j.crashes >= 2 and j.lane = ${lane} ${due}
+      where ${SUSPECT} and j.lane = ${lane} ${due}
       order by j.lane, j.scheduled_at, j.id limit ${String(MOST_READ)}) k
     where k.priority = ${priority})`;
+};
 
 /** Whether {@link stream} may have left rows out, so that what it has not found may be there. */
-const cutShort = (schema: string, lane: string, priority: string): string => `(
-  exists (select from ${schema}.job j where j.status = 0 and j.crashes < 2 and j.lane = ${lane} and j.priority = ${priority}
-           order by j.lane, j.priority, j.scheduled_at, j.id offset ${String(MOST_READ - 1)} limit 1)
-  or exists (select from ${schema}.job j where j.status = 0 and j.crashes >= 2 and j.lane = ${lane}
-              order by j.lane, j.scheduled_at, j.id offset ${String(MOST_READ - 1)} limit 1))`;
+const cutShort = (schema: string, lane: string, priority: string): string => {
+  const isLong = (rows: string): string =>
+    `exists (select from ${rows} offset ${String(MOST_READ - 1)} limit 1)`;
+  return `(
+  ${isLong(inOrder(schema, PENDING, lane, priority))}
+  or ${isLong(inOrder(schema, WAITING, lane, priority))}
+  or ${isLong(`${schema}.job j where ${SUSPECT} and j.lane = ${lane} order by j.lane, j.scheduled_at, j.id`)})`;
+};
 
 /**
  * `$1` offset, names and versions of the handlers, `$4` ms, node id, node epoch, `$7` fallback buckets that the node knows. It hops
- * from lane to lane in the two indexes of pending jobs, as the look for unserved lanes does: only jobs of streams that nobody serves
+ * from lane to lane in the indexes of pending and waiting jobs, as the look for unserved lanes does: only jobs of streams that nobody serves
  * are read. A paused lane starves by somebody's wish.
  */
 export const starvingStreams: MakeStatement = (schema) => {

@@ -7,10 +7,13 @@ import { type MakeStatement, type Row, storeClock } from '../sql.js';
 /** Lanes of live jobs that are looked at: nobody reads more. */
 const MOST_LANES = 10_000;
 
-/** Conditions on `j`, one for each index that holds jobs which wait. Each has the lane first. */
+/** Conditions on `j`, one for each index that holds jobs which do not run. Each has the lane first. */
 export const PENDING = 'j.status = 0 and j.crashes < 2';
 export const SUSPECT = 'j.status = 0 and j.crashes >= 2';
 export const PAUSED = 'j.status = 2';
+/** Those with limits, due or not. Their index has the shape of that of {@link PENDING}. */
+export const WAITING = 'j.status = 3';
+const NOT_RUNNING = [PENDING, SUSPECT, PAUSED, WAITING];
 
 /** `$1` offset, `$2` lane. A row comes back when it was not paused. */
 export const pauseLane: MakeStatement = (schema) => ({
@@ -41,28 +44,29 @@ export const selectNodesThatDisable: MakeStatement = (schema) => ({
 });
 
 /**
- * The recursive CTE `waiting (lane)`: those with pending or paused jobs, and a null at the end. It hops in their indexes, so that the
- * cost goes by the lanes, not by the jobs.
+ * The recursive CTE `lanes (lane)`: those with such jobs, by default any that do not run, and a null at the end. It hops in their
+ * indexes, so that the cost goes by the lanes, not by the jobs.
  */
-export function waitingLanes(schema: string): string {
+export function lanesWithJobs(schema: string, kinds: readonly string[] = NOT_RUNNING): string {
+  // Not min(lane): on a table without statistics PostgreSQL 15 plans that as an aggregate over the whole index.
   const next = (after: string): string => {
     const first = (jobs: string): string =>
       `(select j.lane from ${schema}.job j where ${jobs} ${after} order by j.lane limit 1)`;
-    return `least(${[PENDING, SUSPECT, PAUSED].map(first).join(', ')})`;
+    return `least(${kinds.map(first).join(', ')})`;
   };
-  return `waiting as (
+  return `lanes as (
   select ${next('')} as lane, 1 as hops
   union all
-  select ${next('and j.lane > w.lane')}, w.hops + 1 from waiting w where w.lane is not null and w.hops < ${String(MOST_LANES)}
+  select ${next('and j.lane > w.lane')}, w.hops + 1 from lanes w where w.lane is not null and w.hops < ${String(MOST_LANES)}
 )`;
 }
 
 /** All lanes, each as JSON text. What runs is in the lane of its bucket. */
 export const selectLanes: MakeStatement = (schema) => ({
   text: `
-with recursive ${waitingLanes(schema)},
+with recursive ${lanesWithJobs(schema)},
 names as (
-  select lane as name from waiting where lane is not null
+  select lane as name from lanes where lane is not null
   union select unnest(lanes) from ${schema}.node
   union select lane from ${schema}.bucket
   union select name from ${schema}.lane where paused_at is not null or disabled <> '{}'
@@ -93,19 +97,21 @@ export const MOVE_CHUNK = 1_000;
 
 /**
  * `$1` from, `$2` to, `$3` priorities. Jobs that somebody holds are being claimed or changed: they are passed over. Due times, claims and all
- * else of a job stay as they are, so that nothing of it has to be fenced: nobody has a claim on what waits.
+ * else of a job stay as they are, so that nothing of it has to be fenced: nobody has a claim on what waits. A trigger tells the admissions of
+ * those with limits.
  */
 export const moveLane: MakeStatement = (schema) => {
   const left = (...parts: string[]): string =>
     `greatest(0, ${String(MOVE_CHUNK)} - ${parts.map((part) => `(select count(*) from ${part})`).join(' - ')})`;
-  return {
-    text: `
-with pending as materialized (
+  const ofStreams = (jobs: string, most: string): string => `
   select s.id from unnest($3::smallint[]) as p
    cross join lateral (
-     select j.id from ${schema}.job j where ${PENDING} and j.lane = $1::text and j.priority = p
+     select j.id from ${schema}.job j where ${jobs} and j.lane = $1::text and j.priority = p
       order by j.lane, j.priority, j.scheduled_at, j.id limit ${String(MOVE_CHUNK)} for update of j skip locked
-   ) s limit ${String(MOVE_CHUNK)}
+   ) s limit ${most}`;
+  return {
+    text: `
+with pending as materialized (${ofStreams(PENDING, String(MOVE_CHUNK))}
 ),
 suspects as materialized (
   select j.id from ${schema}.job j where ${SUSPECT} and j.lane = $1::text and j.priority = any ($3::smallint[])
@@ -115,9 +121,11 @@ paused as materialized (
   select j.id from ${schema}.job j where ${PAUSED} and j.lane = $1::text and j.priority = any ($3::smallint[])
    order by j.lane, j.id limit ${left('pending', 'suspects')} for update of j skip locked
 ),
+waiting as materialized (${ofStreams(WAITING, left('pending', 'suspects', 'paused'))}
+),
 moved as (
   update ${schema}.job j set lane = $2::text
-    from (select id from pending union all select id from suspects union all select id from paused) t
+    from (select id from pending union all select id from suspects union all select id from paused union all select id from waiting) t
    where j.id = any (array[t.id])
   returning j.id
 )
@@ -127,12 +135,10 @@ select count(*)::text as moved from moved`,
 
 /** `$1` from, `$2` to, `$3` priority or null: those of `to` that are switched off, if they were asked for or have jobs to move. */
 export const selectMoveObstacles: MakeStatement = (schema) => {
-  const any = [PENDING, SUSPECT, PAUSED]
-    .map(
-      (jobs) =>
-        `exists (select from ${schema}.job j where ${jobs} and j.lane = $1::text and j.priority = p limit 1)`,
-    )
-    .join(' or ');
+  const any = NOT_RUNNING.map(
+    (jobs) =>
+      `exists (select from ${schema}.job j where ${jobs} and j.lane = $1::text and j.priority = p limit 1)`,
+  ).join(' or ');
   return {
     text: `
 select json_build_object('priority', p, 'nodes', ${nodesThatDisable(schema, '$2::text', 'p')})::text as row
@@ -142,18 +148,8 @@ select json_build_object('priority', p, 'nodes', ${nodesThatDisable(schema, '$2:
   };
 };
 
-/** The recursive CTE `lanes (lane)`: those with pending jobs, and a null at the end. */
-export function pendingLanes(schema: string): string {
-  // Not min(lane): on a table without statistics PostgreSQL 15 plans that as an aggregate over the whole index.
-  const nextLane = (after: string): string => `least(
-    (select j.lane from ${schema}.job j where j.status = 0 and j.crashes < 2 ${after} order by j.lane limit 1),
-    (select j.lane from ${schema}.job j where j.status = 0 and j.crashes >= 2 ${after} order by j.lane limit 1))`;
-  return `lanes as (
-  select ${nextLane('')} as lane, 1 as hops
-  union all
-  select ${nextLane('and j.lane > l.lane')}, l.hops + 1 from lanes l where l.lane is not null and l.hops < ${String(MOST_LANES)}
-)`;
-}
+/** {@link lanesWithJobs} that need a bucket, now or later. */
+export const pendingLanes = (schema: string): string => lanesWithJobs(schema, [PENDING, SUSPECT, WAITING]);
 
 const MOST_UNSERVED = 20;
 /** Due jobs that are counted of each stream. */
@@ -161,10 +157,17 @@ const MOST_COUNTED = 1_000;
 const MOST_NAMES = 10;
 
 /**
- * `$1` offset: lanes with due jobs that no running node has in its row. It hops from lane to lane in the two indexes of
- * pending jobs, so that its cost goes by the number of lanes, not of jobs; only the jobs of unserved lanes are read.
+ * `$1` offset: lanes with due jobs that no running node has in its row. It hops from lane to lane in the indexes of
+ * pending and waiting jobs, so that its cost goes by the number of lanes, not of jobs; only the jobs of unserved lanes are read.
  */
 export const unservedLanes: MakeStatement = (schema) => {
+  const dueOfStreams = (jobs: string): string => `
+       select s.name, s.scheduled_at from unnest('{0,1,2,3,4}'::smallint[]) as p
+        cross join lateral (
+          select j.name, j.scheduled_at from ${schema}.job j
+           where ${jobs} and j.lane = u.lane and j.priority = p and j.scheduled_at <= c.now
+           order by j.lane, j.priority, j.scheduled_at, j.id limit ${String(MOST_COUNTED)}
+        ) s`;
   return {
     name: 'ratchet-unserved-lanes',
     text: `
@@ -181,16 +184,11 @@ select u.lane, w.due, w.oldest_ms, w.names
  cross join lateral (
    select count(*)::int as due, (extract(epoch from c.now - min(d.scheduled_at)) * 1000)::float8 as oldest_ms,
           (array_agg(distinct d.name))[1:${String(MOST_NAMES)}] as names
-     from (
-       select s.name, s.scheduled_at from unnest('{0,1,2,3,4}'::smallint[]) as p
-        cross join lateral (
-          select j.name, j.scheduled_at from ${schema}.job j
-           where j.status = 0 and j.crashes < 2 and j.lane = u.lane and j.priority = p and j.scheduled_at <= c.now
-           order by j.lane, j.priority, j.scheduled_at, j.id limit ${String(MOST_COUNTED)}
-        ) s
+     from (${dueOfStreams(PENDING)}
+       union all ${dueOfStreams(WAITING)}
        union all
        (select j.name, j.scheduled_at from ${schema}.job j
-         where j.status = 0 and j.crashes >= 2 and j.lane = u.lane and j.scheduled_at <= c.now
+         where ${SUSPECT} and j.lane = u.lane and j.scheduled_at <= c.now
          order by j.lane, j.scheduled_at, j.id limit ${String(MOST_COUNTED)})
      ) d
  ) w

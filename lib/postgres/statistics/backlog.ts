@@ -2,7 +2,7 @@
  * The live jobs by lane and priority. Each range of an index is counted up to a limit, and only those that reach it are estimated
  * from a sample: a small lane beside a huge one stays exact.
  */
-import { PAUSED, PENDING, SUSPECT, waitingLanes } from '../cluster/lanes.js';
+import { lanesWithJobs, PAUSED, PENDING, SUSPECT, WAITING } from '../cluster/lanes.js';
 import { ALL_RANKS, type MakeStatement, storeClock } from '../sql.js';
 import { sampledRows, strideOf } from './sample.js';
 
@@ -15,21 +15,27 @@ const SAMPLED_PAGES = 500;
 const NOW = '(select now from clock)';
 const MOST = '(select jobs from most)';
 const RANKS = `unnest('{${ALL_RANKS.join(',')}}'::smallint[]) as p (priority)`;
-const KINDS = ['due', 'delayed', 'running', 'paused'];
+const KINDS = ['due', 'waiting', 'delayed', 'running', 'paused'];
+/** The CTEs that list the streams of an index, and its jobs. */
+const STREAMS = { pending: PENDING, waiting: WAITING };
 const DUE = `j.scheduled_at <= ${NOW}`;
 const DELAYED = `j.scheduled_at > ${NOW}`;
 
 /** `$1` offset. Rows of `BacklogView`. */
 export const selectBacklog: MakeStatement = (schema) => {
-  const stream = (lane: string, priority: string, when = 'true'): string =>
-    `from ${schema}.job j where ${PENDING} and j.lane = ${lane} and j.priority = ${priority} and ${when}
+  const stream = (jobs: string, lane: string, priority: string, when = 'true'): string =>
+    `from ${schema}.job j where ${jobs} and j.lane = ${lane} and j.priority = ${priority} and ${when}
       order by j.lane, j.priority, j.scheduled_at, j.id`;
-  const ofStreams = (kind: string, when: string): string => `
+  const streamsOf = (jobs: string): string => `
+  select w.lane, p.priority, f.oldest
+    from lanes w, ${RANKS}, lateral (select j.scheduled_at as oldest ${stream(jobs, 'w.lane', 'p.priority')} limit 1) f`;
+  const ofStreams = (kind: string, streams: keyof typeof STREAMS, when: string): string => `
   select s.lane, s.priority, '${kind}', c.jobs, c.jobs = ${MOST}, s.oldest
-    from streams s, lateral (select count(*) as jobs from (select ${stream('s.lane', 's.priority', when)} limit ${MOST}) r) c`;
+    from ${streams} s,
+         lateral (select count(*) as jobs from (select ${stream(STREAMS[streams], 's.lane', 's.priority', when)} limit ${MOST}) r) c`;
   // These indexes have no priority: at the limit, every priority of the lane may have more.
   const ofLanes = (kind: string, jobs: string, order: string): string => `
-  select w.lane, c.* from waiting w, lateral (
+  select w.lane, c.* from lanes w, lateral (
     select priority, '${kind}', coalesce(g.jobs, 0), sum(g.jobs) over () = ${MOST}, g.oldest
       from ${RANKS} left join (
         select r.priority, count(*) as jobs, min(r.scheduled_at) as oldest
@@ -40,18 +46,20 @@ export const selectBacklog: MakeStatement = (schema) => {
   return {
     text: `
 with recursive clock as materialized (select ${storeClock('$1')} as now),
-${waitingLanes(schema)},
-streams as materialized (
-  select w.lane, p.priority, f.oldest
-    from waiting w, ${RANKS}, lateral (select j.scheduled_at as oldest ${stream('w.lane', 'p.priority')} limit 1) f
+${lanesWithJobs(schema)},
+pending as materialized (${streamsOf(STREAMS.pending)}
+),
+waiting as materialized (${streamsOf(STREAMS.waiting)}
 ),
 most as materialized (
   select greatest(${COUNTED_JOBS} / n, least(${SMALL_LANE_JOBS}, ${MOST_COUNTED_JOBS} / n), 1) as jobs
-    from greatest((select count(*) from streams), (select count(lane) from waiting), 1) as n
+    from greatest((select count(*) from pending) + (select count(*) from waiting), (select count(lane) from lanes), 1) as n
 ),
 counted (lane, priority, kind, jobs, cut, oldest) as materialized (
-  ${ofStreams('due', DUE)}
-  union all ${ofStreams('delayed', DELAYED)}
+  ${ofStreams('due', 'pending', DUE)}
+  union all ${ofStreams('delayed', 'pending', DELAYED)}
+  union all ${ofStreams('waiting', 'waiting', DUE)}
+  union all ${ofStreams('delayed', 'waiting', DELAYED)}
   union all ${ofLanes('due', `${SUSPECT} and ${DUE}`, 'j.scheduled_at, j.id')}
   union all ${ofLanes('delayed', `${SUSPECT} and ${DELAYED}`, 'j.scheduled_at, j.id')}
   union all ${ofLanes('paused', PAUSED, 'j.id')}
@@ -59,7 +67,8 @@ counted (lane, priority, kind, jobs, cut, oldest) as materialized (
 ),
 size as materialized (${strideOf(schema, 'live', SAMPLED_PAGES)}),
 sampled as (
-  select j.lane, j.priority, case when j.status = 2 then 'paused' when ${DUE} then 'due' else 'delayed' end as kind,
+  select j.lane, j.priority,
+         case when ${PAUSED} then 'paused' when ${DELAYED} then 'delayed' when ${WAITING} then 'waiting' else 'due' end as kind,
          count(*) * (select stride from size) as jobs
     from size s, ${sampledRows(schema, 'live')}
    where j.status <> 1 and exists (select from counted where cut) group by 1, 2, 3
