@@ -5,6 +5,7 @@ import { type Input, textFault } from '../input/reader.js';
 import { type JobDefinition } from './job-definition.js';
 import { JOB_LIMITS } from './job-rules.js';
 import { type LimitDefinition, type LimitKey, type LimitOrder } from './limits.js';
+import { decodePayload } from './payload-codec.js';
 
 /** Room at one limit. A key is empty where the limit is the same for all jobs. */
 export interface Turn {
@@ -53,6 +54,19 @@ export function turnsOf(
     return { limit: limit.name, key, rateKey: rateBy === by ? key : keyBy(rateBy) };
   });
   return { turns, order: limits[0]?.concurrency?.order ?? 'none' };
+}
+
+/** {@link turnsOf} for a job as it is stored. Rejects as its payload or a key function does. */
+export async function turnsOfStored(
+  definition: JobDefinition,
+  { payload, version, limitKey }: { payload: unknown; version: number; limitKey?: string | undefined },
+): Promise<JobTurns | undefined> {
+  const needsPayload = limitKey === undefined && hasKeyFunction(definition);
+  return turnsOf(
+    definition,
+    needsPayload ? await decodePayload(definition, payload, version) : undefined,
+    limitKey,
+  );
 }
 
 /** Whether the turns that a job was given are still those that its definition asks for. More of them do no harm. */

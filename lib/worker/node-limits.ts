@@ -6,11 +6,11 @@ import { LimitsUnsupportedError } from '../errors/limit-errors.js';
 import { showValue } from '../errors/wording.js';
 import { type RegisteredHandler } from '../jobs/handler-registry.js';
 import { type JobDefinition } from '../jobs/job-definition.js';
-import { decodePayload } from '../jobs/payload-codec.js';
 import { rankOf } from '../jobs/priority.js';
-import { coversLimits, hasKeyFunction, type JobTurns, type Turn, turnsOf } from '../jobs/turns.js';
+import { coversLimits, type JobTurns, type Turn, turnsOfStored } from '../jobs/turns.js';
 import { type LineLogger } from '../logging/line-logger.js';
 import { Throttle } from '../logging/throttle.js';
+import { type EngineEvents } from '../observability/engine-events.js';
 import { type FaultLog } from '../store/fault-log.js';
 import { type ClaimedJob, type ExchangeAnswer, type ExchangeRequest } from '../store/job-store.js';
 import {
@@ -42,6 +42,7 @@ export interface NodeLimitsParts {
   readonly clock: Clock;
   readonly logger: LineLogger;
   readonly faults: FaultLog;
+  readonly events: Pick<EngineEvents, 'emit'>;
   /** All buckets are to claim. */
   readonly wake: () => void;
 }
@@ -133,24 +134,19 @@ export class NodeLimits {
   }
 
   /** Of a job that lacks them. Rejects as its payload or a key function does. */
-  async turnsFor({ name, payload, version, limitKey }: ClaimedJob): Promise<JobTurns | undefined> {
-    const definition = this.#limited.get(name);
-    if (!definition) return undefined;
-    const needsPayload = limitKey === undefined && hasKeyFunction(definition);
-    return turnsOf(
-      definition,
-      needsPayload ? await decodePayload(definition, payload, version) : undefined,
-      limitKey,
-    );
+  async turnsFor(job: ClaimedJob): Promise<JobTurns | undefined> {
+    const definition = this.#limited.get(job.name);
+    return definition && (await turnsOfStored(definition, job));
   }
 
   /** For `ctx.limit().hold()`. */
   async hold(name: string, key: string, forMs: number): Promise<void> {
-    const { store, messages, wake } = this.#parts;
+    const { store, messages, events, wake } = this.#parts;
     this.#holdsInFlight += 1;
     try {
       await store?.hold(name, key, forMs);
       messages.newWork(LIMITS_LANE, rankOf('normal'), { behind: true });
+      events.emit('limit_held', { limit: name, ...(key && { key }), forMs });
     } finally {
       this.#holdsInFlight -= 1;
       wake();
