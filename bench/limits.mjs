@@ -28,7 +28,7 @@ const SCENARIOS = {
   },
   async graphile() {
     if (!existsSync(PEERS_NODE)) return console.log('  NOT RUN: it needs `npm ci --prefix bench/peers`');
-    const theirs = [];
+    const ours = await drain(KEYED);
     for (const mode of ['default', 'pooled', 'batched']) {
       const peer = (settings) => start('peers/named-queues.mjs', { mode, ...settings }, PEERS_NODE);
       const rate = await measure(`graphile-worker, named queues, ${mode}`, (url) =>
@@ -37,10 +37,9 @@ const SCENARIOS = {
       const probe = peer({ url: await freshUrl(), jobs: 10, keys: 1, probe: true });
       const most = await probe.next();
       await probe.stop();
-      if (most === 1) theirs.push(rate);
+      if (most === 1) compare(`with keys / ${mode}`, ours, rate, 'at least 5');
       else line('', `not compared: in this mode ${most} of 10 jobs of one queue ran at once`);
     }
-    compare('with keys / the fastest of these', await drain(KEYED), Math.max(...theirs), 'at least 5');
   },
   async busy() {
     const beside = (waiting) =>
