@@ -66,8 +66,7 @@ export async function declareLimits(
 const selectWaitingNames: MakeStatement = (schema) => ({
   text: `
 select n.name from unnest($1::text[]) as n (name)
- where (select true from ${schema}.line l where l.name = n.name order by l.name limit 1)
-    or n.name in (select c.name from ${schema}.line_change c)`,
+ where n.name = any (array(select l.name from ${schema}.line l union select c.name collate "C" from ${schema}.line_change c))`,
 });
 
 export async function waitingNames(session: PostgresSession, names: readonly string[]): Promise<string[]> {

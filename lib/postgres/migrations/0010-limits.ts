@@ -22,7 +22,7 @@ const NEW_TABLES = ['limit_rule', 'limit_hold', 'limit_start', 'line', 'line_cha
 /** So long a start counts beyond its window when its node never said that the handler was called. */
 const UNCONFIRMED = `interval '5 seconds'`;
 /** Changes of lines that one admission works in. */
-const MOST_CHANGES = 20_000;
+const MOST_CHANGES = 50_000;
 /** Pending jobs of other nodes' handlers that are read past. */
 const READ_AHEAD = 300;
 const MOST_PAYLOAD_BYTES = 8_000_000;
@@ -33,6 +33,13 @@ const levelOf = (priority: string, dueAt: string): string =>
 
 /** Which of the node's limits a turn is of; null for one that it does not have. */
 const limitOf = (turn: string): string => `array_position(limit_names, split_part(${turn}, E'\\t', 1))`;
+
+const streamOf = (name: string, lane: string, priority: string): string =>
+  `hashtextextended(${name} || E'\\t' || ${lane} collate "C", ${priority})`;
+
+/** The line `l` is of that name, of the bucket's lane, and of the priority `p`. */
+const isOfStream = (name: string): string =>
+  `l.stream = ${streamOf(name, 'lane_name', 'p')} and l.name = ${name} and l.lane = lane_name and l.priority = p`;
 
 const heldByFailure = (j: string): string =>
   `(${j}.line_order = 2 and exists (select from dead_letter d where d.line = ${j}.line and ${holdsLine('d')}))`;
@@ -85,6 +92,8 @@ create index limit_start_unconfirmed on $schema$.limit_start (bucket) where buck
 -- The first job of each line, as an admission last saw it. Only admissions write it.
 create table $schema$.line (
   id uuid primary key,
+  -- A hash of name, lane and priority: an index on those three costs each job a tenth more.
+  stream bigint not null,
   head uuid not null,
   name text collate "C" not null,
   version integer not null,
@@ -97,7 +106,7 @@ create table $schema$.line (
   since timestamptz not null,
   due_at timestamptz not null
 ) with (autovacuum_vacuum_scale_factor = 0.02, autovacuum_vacuum_threshold = 1000, autovacuum_vacuum_cost_delay = 0);
-create index line_due on $schema$.line (name, lane, priority, due_at, head);
+create index line_due on $schema$.line (stream, due_at, head);
 
 -- Lines whose first job may be another one now. Without a line: a limit has changed. Others only insert here, so they wait for nobody.
 create table $schema$.line_change (
@@ -206,14 +215,16 @@ $ratchet$;
 
 -- Writes down the first job of these lines; one that has none, or is held, loses its row. "strict_limits": those of one job at a time.
 -- Where an ordered line is under another number by now, jobs may pass a head that is not due.
-create or replace function $schema$.look_at_lines(ids uuid[], not_before timestamptz[], strict_limits text[]) returns void
+-- "line_rows": where their rows are, if the caller knows.
+create or replace function $schema$.look_at_lines(ids uuid[], line_rows tid[], not_before timestamptz[], strict_limits text[]) returns void
 language plpgsql as $ratchet$
 begin
   with heads as materialized (
-    select l.id as line, h.id, h.name, h.version, h.lane, h.priority, h.turns, h.rate_turns, h.line_order > 0 as ordered, h.scheduled_at,
+    select l.id as line, coalesce(l.line_row, (select o.ctid from line o where o.id = l.id)) as line_row,
+           ${streamOf('h.name', 'h.lane', 'h.priority')} as stream, h.id, h.name, h.version, h.lane, h.priority, h.turns, h.rate_turns, h.line_order > 0 as ordered, h.scheduled_at,
            greatest(l.not_before, case when h.line_order = 0 or split_part(h.turns[1], E'\\t', 1) = any (strict_limits)
                                        then h.scheduled_at else least(h.scheduled_at, h.place) end) as due_at
-      from unnest(ids, not_before) as l (id, not_before)
+      from unnest(ids, line_rows, not_before) as l (id, line_row, not_before)
       left join lateral (
         select * from (
           select j.id, j.name, j.version, j.lane, j.priority, j.turns, j.rate_turns, j.line, j.line_order, j.scheduled_at, j.status,
@@ -222,13 +233,18 @@ begin
         ) j where j.status = 3 and not ${heldByFailure('j')}
       ) h on true
   ),
-  gone as (delete from line l where l.id = any (array(select h.line from heads h where h.id is null)))
-  insert into line (id, head, name, version, lane, priority, turns, rate_turns, ordered, since, due_at)
-  select h.line, h.id, h.name, h.version, h.lane, h.priority, h.turns, h.rate_turns, h.ordered, h.scheduled_at, h.due_at
-    from heads h where h.id is not null
-  on conflict (id) do update
-     set (head, name, version, lane, priority, turns, rate_turns, since, due_at) = (excluded.head, excluded.name, excluded.version,
-          excluded.lane, excluded.priority, excluded.turns, excluded.rate_turns, excluded.since, excluded.due_at);
+  gone as (delete from line l where l.ctid = any (array(select h.line_row from heads h where h.id is null and h.line_row is not null))),
+  moved as (
+    update line l
+       set (stream, head, name, version, lane, priority, turns, rate_turns, since, due_at)
+         = (h.stream, h.id, h.name, h.version, h.lane, h.priority, h.turns, h.rate_turns, h.scheduled_at, h.due_at)
+      from heads h
+     where l.ctid = h.line_row and h.id is not null
+       and (l.head, l.stream, l.since, l.due_at, l.turns, l.rate_turns) is distinct from (h.id, h.stream, h.scheduled_at, h.due_at, h.turns, h.rate_turns)
+  )
+  insert into line (id, stream, head, name, version, lane, priority, turns, rate_turns, ordered, since, due_at)
+  select h.line, h.stream, h.id, h.name, h.version, h.lane, h.priority, h.turns, h.rate_turns, h.ordered, h.scheduled_at, h.due_at
+    from heads h where h.id is not null and h.line_row is null;
 end
 $ratchet$;
 
@@ -249,8 +265,8 @@ const firstLines = (when: string): string => `
       from unnest(handlers, versions) as h (name, version) cross join unnest(priorities) as p
      cross join lateral (
        select l.due_at from line l
-        where l.name = h.name and l.lane = lane_name and l.priority = p and l.version <= h.version and ${when}
-        order by l.name, l.lane, l.priority, l.due_at limit 1
+        where ${isOfStream('h.name')} and l.version <= h.version and ${when}
+        order by l.stream, l.due_at limit 1
      ) l
      group by h.name, h.version`;
 
@@ -283,15 +299,19 @@ const CHOOSE = `
       select f.*, row_number() over () as rank from (
         select l.* from unnest(open_names, open_versions, open_most) as n (name, version, most) cross join unnest(priorities) as p
          cross join lateral (
-           select l.id, l.head, l.turns, l.rate_turns, l.since, ${levelOf('l.priority', 'l.since')} as level,
+           select l.id, l.ctid as line_row, l.head, l.turns, l.rate_turns, l.since, ${levelOf('l.priority', 'l.since')} as level,
                   l.ordered and split_part(l.turns[1], E'\\t', 1) = any (strict_limits) as is_strict, n.most
              from line l
-            where l.name = n.name and l.lane = lane_name and l.priority = p and l.due_at <= clock and l.version <= n.version
+            where ${isOfStream('n.name')} and l.due_at <= clock and l.version <= n.version
               and not full_turns ?| l.turns
-            order by l.name, l.lane, l.priority, l.due_at, l.head limit case when among is null then n.most end
+            order by l.stream, l.due_at, l.head limit case when among is null then n.most end
          ) l
          order by l.level desc, l.since, l.head limit case when among is null then want end
       ) f
+    ),
+    kind as materialized (
+      -- The usual case, in which nothing has to be reckoned: each is one job of a key at a time, and under no other limit.
+      select not has_rates and true <> all (paused) and bool_and(f.is_strict and cardinality(f.turns) = 1) as is_simple from fronts f
     ),
     rated as materialized (
       select jsonb_object_agg(t.turn, r.room) as room, jsonb_object_agg(t.turn, r.free_at) as free_at
@@ -305,7 +325,8 @@ const CHOOSE = `
              case when paused[t.no] then 0 else numbers[t.no] - coalesce((running ->> t.turn)::int, 0) end as room,
              rates[t.no] is not null or (numbers[t.no] is not null and right(t.turn, 1) = E'\\t') as needs_slot
         from (select t.*, ${limitOf('t.turn')} as no
-                from (select f.rank, unnest(f.turns) as turn, unnest(coalesce(f.rate_turns, f.turns)) as rate_turn from fronts f) t offset 0) t
+                from (select f.rank, unnest(f.turns) as turn, unnest(coalesce(f.rate_turns, f.turns)) as rate_turn from fronts f
+                       where not (select is_simple from kind)) t offset 0) t
     ),
     rooms as materialized (
       select array_agg(room order by rank) as room, array_agg(free_at order by rank) as free_at, array_agg(needs_slot order by rank) as needs_slot
@@ -314,7 +335,8 @@ const CHOOSE = `
     ),
     candidates as materialized (
       select c.*, row_number() over (order by c.level desc, c.scheduled_at, c.id) as no from (
-        select c.*, f.id as line, f.turns, coalesce(f.rate_turns, f.turns) as rate_turns, c.ran or r.needs_slot[f.rank] as needs_slot,
+        select c.*, f.id as line, f.turns, f.rate_turns,
+               c.ran or coalesce(r.needs_slot[f.rank], right(f.turns[1], 1) = E'\\t') as needs_slot,
                ${levelOf('c.priority', 'c.scheduled_at')} as level
           from rooms r cross join fronts f cross join lateral (
             -- Of a line in order only the head, whoever has locked it.
@@ -335,18 +357,18 @@ const CHOOSE = `
                order by j.line, ${placeOf('j')}, j.id limit least(greatest(r.room[f.rank], 0), f.most, 3 * want / f.rank + 1)
                  for update of j skip locked) several
           ) c
-         where r.room[f.rank] > 0
+         where coalesce(r.room[f.rank], 1) > 0
       ) c
     ),
     refused as materialized (
       -- Those that come too late at one of their turns. The first candidate never does, so that each admission gets on.
       select no from (
-        select no, room, row_number() over (partition by kind, turn collate "C" order by no) as nth from (
-          select t.no, 0 as kind, t.turn, numbers[${limitOf('t.turn')}] - coalesce((running ->> t.turn)::int, 0) as room
-            from (select c.no, unnest(c.turns) as turn from candidates c) t
+        select no, room, row_number() over (partition by sort, turn collate "C" order by no) as nth from (
+          select t.no, 0 as sort, t.turn, numbers[${limitOf('t.turn')}] - coalesce((running ->> t.turn)::int, 0) as room
+            from (select c.no, unnest(c.turns) as turn from candidates c where not (select is_simple from kind)) t
           union all
           select t.no, 1, t.turn, ((select room from rated) ->> t.turn)::int
-            from (select c.no, unnest(c.rate_turns) as turn from candidates c where has_rates) t
+            from (select c.no, unnest(coalesce(c.rate_turns, c.turns)) as turn from candidates c where has_rates) t
           union all
           select c.no, 2, '', suspect::int from candidates c where c.is_suspect
         ) t where room is not null
@@ -398,20 +420,18 @@ const CHOOSE = `
     ),
     looks as materialized (
       -- Lines that have a new head, and those that yielded nothing: these rest until their rate is free, or for a second.
-      select distinct c.line, null::timestamptz as not_before from claimed c
-      union all
-      select f.id, case when r.free_at[f.rank] > clock then r.free_at[f.rank] else clock + interval '1 second' end
-        from rooms r cross join fronts f
-       where among is null and f.id not in (select c.line from candidates c where suspect or not c.is_suspect)
-         and f.id not in (select c.line from claimed c)
+      select f.id as line, f.line_row,
+             case when f.has_yielded then null when r.free_at[f.rank] > clock then r.free_at[f.rank] else clock + interval '1 second' end as not_before
+        from rooms r cross join (select f.id, f.line_row, f.rank, f.id in (select c.line from claimed c) as has_yielded from fronts f offset 0) f
+       where f.has_yielded or (among is null and f.id not in (select c.line from candidates c where suspect or not c.is_suspect))
     )
     select (select array_agg(c.job) from claimed c),
            (select jsonb_object_agg(c.id, (select p.payload from job_payload p where p.job_id = c.id)) from claimed c where c.is_large),
            exists (select from started), (select slot from cut) is not null,
-           (select array_agg(line) from looks), (select array_agg(not_before) from looks),
-           exists (select from slots) or exists (select from looks),
+           l.ids, l.places, l.not_before, exists (select from slots) or l.ids is not null,
            least(next_at, (select min(free_at) from needs))
-      into jobs, large_payloads, counted, cut_off, lines, rests, more, next_at;`;
+      into jobs, large_payloads, counted, cut_off, lines, line_rows, rests, more, next_at
+      from (select array_agg(k.line) as ids, array_agg(k.line_row) as places, array_agg(k.not_before) as not_before from looks k) l;`;
 
 const ADMIT = `
 -- A claim among waiting jobs. A function, because it must count with a snapshot that is later than its lock, and must not keep that lock
@@ -439,6 +459,7 @@ declare
   open_versions integer[];
   open_most integer[];
   lines uuid[];
+  line_rows tid[];
   rests timestamptz[];
   limit_changed boolean;
   more_changes boolean := false;
@@ -506,7 +527,7 @@ begin
   if limit_changed then
     lines := array(select unnest(lines) union select l.id from line l where l.due_at > l.since or (l.ordered and l.since > clock));
   end if;
-  if cardinality(lines) > 0 then perform look_at_lines(lines, null, strict_limits); end if;
+  if cardinality(lines) > 0 then perform look_at_lines(lines, null, null, strict_limits); end if;
 
   -- Before the heads are read: a job that is given back meanwhile is then seen as running, as the head of its line, or as both.
   select coalesce(jsonb_object_agg(t.turn, t.jobs), '{}'),
@@ -518,7 +539,7 @@ ${OPEN_NAMES}
 
   if open_names is not null then
 ${CHOOSE}
-    if lines is not null then perform look_at_lines(lines, rests, strict_limits); end if;
+    if lines is not null then perform look_at_lines(lines, line_rows, rests, strict_limits); end if;
   end if;
   if counted then
     delete from limit_start s where s.ctid = any (array(
