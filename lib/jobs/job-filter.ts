@@ -24,7 +24,7 @@ export interface TimeWindow {
  */
 export interface JobFilter {
   readonly id?: OneOrMore<string> | undefined;
-  /** `pending`, `running`, `paused`, `succeeded`, `failed` (in the dead letter), `canceled`. */
+  /** `pending`, `waiting` (due, and under a limit), `running`, `paused`, `succeeded`, `failed` (in the dead letter), `canceled`. */
   readonly status?: OneOrMore<JobStatus> | undefined;
   /** Definitions, or their names. Failure handlers' jobs are named `<name>#failed`. */
   readonly name?: OneOrMore<string | JobDefinition> | undefined;
@@ -37,6 +37,10 @@ export interface JobFilter {
   readonly parentId?: string | undefined;
   /** The failed jobs of a group of `RatchetStatistics.deadLetter()`. */
   readonly errorGroup?: OneOrMore<string> | undefined;
+  /** Live and failed jobs under a limit, by its name. Jobs that succeeded or were canceled never match: history keeps no limits. */
+  readonly limit?: string | undefined;
+  /** Only with `limit`: the jobs that have this key there. */
+  readonly limitKey?: string | number | undefined;
   /** When it was enqueued. */
   readonly created?: TimeWindow | undefined;
   /** When it is, or was, due. */

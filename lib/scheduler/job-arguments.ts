@@ -20,8 +20,10 @@ import { type JobDefinition } from '../jobs/job-definition.js';
 import { type JobFilter } from '../jobs/job-filter.js';
 import { JOB_LIMITS, JOB_RULES } from '../jobs/job-rules.js';
 import { ACTS_ON, type JobAction, LIVE_STATUSES, TERMINAL_STATUSES } from '../jobs/job-status.js';
+import { LIMIT_RULES } from '../jobs/limits.js';
 import { rankOf } from '../jobs/priority.js';
 import { RECURRING_SUFFIX } from '../jobs/recurrence.js';
+import { readLimitKey } from '../jobs/turns.js';
 import { type JobQuery, type JobStore, type PageRequest, type TimeRange } from '../store/job-store.js';
 import { type AboutJob } from './results/lane-waits.js';
 
@@ -70,13 +72,17 @@ export function readActionFilter(call: string, action: JobAction, filter: unknow
  * @throws InvalidJobFilterError
  */
 export function knownTo(store: Pick<JobStore, 'features'>, call: string, query: JobQuery): JobQuery {
-  if (!query.errorGroups || store.features?.errorGroups) return query;
-  throw new InvalidJobFilterError(
-    call,
-    'errorGroup',
-    query.errorGroups,
-    'none: this jobStore does not group errors',
-  );
+  const { errorGroups, limit } = query;
+  if (errorGroups && !store.features?.errorGroups)
+    throw new InvalidJobFilterError(
+      call,
+      'errorGroup',
+      errorGroups,
+      'none: this jobStore does not group errors',
+    );
+  if (limit !== undefined && !store.features?.limits)
+    throw new InvalidJobFilterError(call, 'limit', limit, 'none: this jobStore knows no limits');
+  return query;
 }
 
 /** @param forAction - refuses `undefined` too: without that condition an action would hit more jobs than were meant. */
@@ -92,6 +98,8 @@ function queryOf(input: Input, forAction: boolean): JobQuery {
     businessKey: accept.oneOrMore(JOB_RULES.key),
     parentId: readId,
     errorGroup: accept.oneOrMore(accept.when(isErrorGroup, 'the errorGroup of a group of the dead letter')),
+    limit: LIMIT_RULES.name,
+    limitKey: readLimitKey,
     created: timeRange,
     scheduled: timeRange,
     ended: timeRange,
@@ -99,6 +107,12 @@ function queryOf(input: Input, forAction: boolean): JobQuery {
   const { id, status, name, lane, priority, tag, businessKey, errorGroup, ...sameName } = input
     .orEmpty()
     .fields(rules, forAction ? ALL_SET : {});
+  const { limit, limitKey } = sameName;
+  if (limitKey !== undefined && limit === undefined)
+    input.at('limitKey').refuse('a key only beside limit, the name of the limit whose key it is');
+  const inHistory = status?.find((one) => one === 'succeeded' || one === 'canceled');
+  if (limit !== undefined && inHistory)
+    input.at('status', inHistory).refuse('a live status or failed beside limit: history keeps no limits');
   return defined({
     ids: id,
     statuses: status,

@@ -32,7 +32,7 @@ export interface JobView {
   readonly parentId: string | undefined;
   /** It runs, and is paused when this execution ends without ending the job. */
   readonly pauseRequested: boolean;
-  /** Of a job that is `waiting`. */
+  /** Of a job that is `waiting`, unless it has ended while it was being read. */
   readonly waitingFor?: WaitingFor | undefined;
 }
 
@@ -47,7 +47,7 @@ export interface WaitingFor {
    * - `paused`, `hold`: somebody has stopped the limit, for good or `until` a time.
    * - `blocked`: a failed or paused job holds its line, by `onFailure: 'hold'`.
    * - `rate`: the starts of the window are used up `until` a time.
-   * - `order`: earlier jobs of its key have not ended.
+   * - `order`: earlier jobs of its key wait too; `until` the first of them is due, if it is not.
    * - `concurrency`: all turns are taken.
    * - `claim`: its limits have room, and no node has taken it yet.
    */
@@ -106,6 +106,10 @@ export interface JobQuery {
   readonly parentId?: string;
   /** Only failed jobs have one. For stores with the feature of that name. */
   readonly errorGroups?: readonly string[];
+  /** Live and failed jobs with a turn at this limit; history keeps no turns. For stores with the feature `limits`. */
+  readonly limit?: string;
+  /** Only with `limit`: their key there, that of its concurrency or of its rate. */
+  readonly limitKey?: string;
   /** Half-open: from ≤ time < until. A live job has not ended. */
   readonly created?: TimeRange;
   readonly scheduled?: TimeRange;

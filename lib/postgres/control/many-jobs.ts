@@ -80,7 +80,7 @@ export async function countControllable(
   query: JobQuery,
 ): Promise<number> {
   if (!isControllable({ kind }, query)) return 0;
-  const parameters = new Parameters();
+  const parameters = new Parameters(session.offsetMs);
   const place = controlPlaceOf({ kind });
   const text = `select count(*)::text as count from ${tableOf(session.schema, place)}
             where ${actedOn(kind)} and ${conditionOn(place, query, parameters)}`;
@@ -102,7 +102,7 @@ export function controlStatement(schema: string, request: ControlStatementReques
   const place = controlPlaceOf(action);
   const alias = ALIASES[place];
   const table = tableOf(schema, place);
-  const parameters = new Parameters();
+  const parameters = new Parameters(request.offsetMs);
   const now = storeClock(parameters.add(request.offsetMs, 'float8'));
   const asOf = request.asOf === undefined ? 'null' : parameters.add(request.asOf, 'timestamptz');
   const born = place === 'live' ? 'j.created_at' : 'd.ended_at';

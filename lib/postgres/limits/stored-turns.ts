@@ -21,6 +21,10 @@ export function splitTurn(text: string): { readonly limit: string; readonly key:
 /** The line of all ordered jobs that have this turn as their first. */
 export const orderedLine = (limit: string, key: string): string => idOf(turnText(limit, key));
 
+/** The same in SQL, of a turn. */
+export const orderedLineOf = (turn: string): string =>
+  `left(encode(sha256(convert_to(${turn}, 'UTF8')), 'hex'), 32)::uuid`;
+
 /**
  * The inside of a JSON object with the columns of a waiting job. Jobs without an order share a line only when nothing but their due
  * times tells them apart for an admission: so the first of a line speaks for all of it.

@@ -13,6 +13,8 @@ import {
 import { SHOWN } from '../job-columns.js';
 import { type PostgresSession } from '../session.js';
 import { type MakeStatement, type Row, storedWeight } from '../sql.js';
+import { askedAt, liveStatus, viewStatus } from './live-status.js';
+import { withWaitingFor } from './waiting-jobs.js';
 
 const DAY_MS = 86_400_000;
 /** As a bound, it rules nothing out. */
@@ -49,13 +51,13 @@ function notEndedBefore(id: string, offsetMs: number): string {
 
 /**
  * Questions of the application, on its own connections: each row comes as JSON text, which no type parser of the
- * application changes. `$2` is a time bound that spares old partitions.
+ * application changes. `$2` is a time bound that spares old partitions, `$3` the clock's offset.
  */
 const selectJob: MakeStatement = (schema) => ({
   text: `
 select to_json(v)::text as row from (
-  select ${SHOWN}, status, payload, result, error, progress, scheduled_at, begun_at, ended_at, node,
-         executions, failures, crashes, claim_seq::text as claim_seq, pause_requested
+  select ${SHOWN}, ${viewStatus(schema, 'jobs', askedAt('$3'))} as status,
+         payload, result, error, progress, scheduled_at, begun_at, ended_at, node, executions, failures, crashes, claim_seq::text as claim_seq, pause_requested
     from ${schema}.jobs where id = $1::uuid and (ended_at is null or ended_at >= $2::timestamptz)
 ) v`,
 });
@@ -65,10 +67,10 @@ export async function getJob(session: PostgresSession, id: string): Promise<JobV
   const [row] = await findById(
     id,
     session.offsetMs,
-    (bound) => session.read(selectJob, [id, bound]),
+    (bound) => session.read(selectJob, [id, bound, session.offsetMs]),
     ({ length }) => length > 0,
   );
-  return row && decodeJob(row);
+  return row && (await withWaitingFor(session, [decodeJob(row)]))[0];
 }
 
 /** `$3` how many of the last are needed, or null for all: a job that snoozes can have any number. */
@@ -101,14 +103,16 @@ export async function executionsOf(
 }
 
 const selectStatus: MakeStatement = (schema) => ({
-  text: `select status from ${schema}.jobs where id = $1::uuid and (ended_at is null or ended_at >= $2::timestamptz)`,
+  text: `
+select ${viewStatus(schema, 'jobs', askedAt('$3'))} as status
+  from ${schema}.jobs where id = $1::uuid and (ended_at is null or ended_at >= $2::timestamptz)`,
 });
 
 export async function statusOf(session: PostgresSession, id: string): Promise<JobStatus | undefined> {
   const [row] = await findById(
     id,
     session.offsetMs,
-    (bound) => session.read(selectStatus, [id, bound]),
+    (bound) => session.read(selectStatus, [id, bound, session.offsetMs]),
     ({ length }) => length > 0,
   );
   return row?.['status'] as JobStatus | undefined;
@@ -208,16 +212,17 @@ select w.id::text as id,
 export const selectEnded: MakeStatement = (schema) => ({ text: endedText(schema, 'null::jsonb') });
 
 /**
- * The same, and the live ones of the ids `$4` whose marks are no longer `$5`. A mark is the transaction that wrote the row: a job
- * that stands still sends nothing. `offset 0` keeps the lookup id by id.
+ * The same, and the live ones of the ids `$4` whose marks are no longer `$5`; `$6` is the clock's offset. A mark is the transaction
+ * that wrote the row, and its status, which time alone can change: a job that stands still sends nothing. `offset 0` keeps the lookup id by id.
  */
 const selectWatched: MakeStatement = (schema) => ({
   text: `${endedText(schema, 'progress')}
 union all
 select a.id::text, 'live', to_json(l)::text from unnest($4::uuid[], $5::text[]) as a (id, mark), lateral (
-  select j.id, j.name, (array['pending', 'running', 'paused'])[j.status + 1] as status, j.progress, j.failures,
-         left(j.last_error, ${ERROR_HEAD_LENGTH}) as error, j.xmin::text as mark
-    from ${schema}.job j where j.id = a.id and j.xmin::text is distinct from a.mark offset 0
+  select j.id, j.name, s.status, j.progress, j.failures,
+         left(j.last_error, ${ERROR_HEAD_LENGTH}) as error, j.xmin::text || s.status as mark
+    from ${schema}.job j, lateral (select ${liveStatus('j', askedAt('$6'))} as status) s
+   where j.id = a.id and j.xmin::text || s.status is distinct from a.mark offset 0
 ) l`,
 });
 
@@ -246,6 +251,7 @@ export async function watchedJobs(
     ...endedParameters(session, ids, everywhere),
     [...marks.keys()],
     [...marks.values()].map((mark) => mark ?? ''),
+    session.offsetMs,
   ]);
   return {
     ...decodeEnded(rows.filter(({ lack }) => lack !== 'live')),

@@ -7,10 +7,13 @@ import { LIVE_STATUSES, type LiveJobStatus } from '../../jobs/job-status.js';
 import { isoText } from '../../jobs/json-writer.js';
 import { type FoundJobs, type JobQuery, type PageRequest, type TimeRange } from '../../store/job-store.js';
 import { SHOWN } from '../job-columns.js';
+import { turnText } from '../limits/stored-turns.js';
 import { type PostgresSession } from '../session.js';
 import { columnsOf, storedWeight } from '../sql.js';
 import { decodeJob } from './by-id.js';
 import { errorGroup, groupedLine, headline } from './error-text.js';
+import { askedAt, awaitsItsTime, liveStatus } from './live-status.js';
+import { withWaitingFor } from './waiting-jobs.js';
 
 /** Where a job can be: each is a table with indexes of its own, so each is asked for itself. */
 export type JobPlace = 'live' | 'history' | 'dead';
@@ -38,6 +41,14 @@ export class Parameters {
   readonly values: unknown[] = [];
   readonly #known = new Map<unknown, string>();
 
+  /** @param offsetMs - of the store's clock: it decides whether a job with limits is pending or waiting. */
+  constructor(private readonly offsetMs = 0) {}
+
+  /** The store's time. */
+  now(): string {
+    return askedAt(this.add(this.offsetMs, 'float8'));
+  }
+
   /** The placeholder for a value, with its cast. */
   add(value: string | number | readonly unknown[], type: string): string {
     const key = typeof value === 'object' ? value : `${type} ${String(value)}`;
@@ -48,13 +59,13 @@ export class Parameters {
 }
 
 /** The tables in which the query can find something at all. */
-export function placesOf({ statuses, ended, errorGroups }: JobQuery): JobPlace[] {
+export function placesOf({ statuses, ended, errorGroups, limit }: JobQuery): JobPlace[] {
   const asked = (some: readonly string[]): boolean =>
     statuses === undefined || statuses.some((status) => some.includes(status));
   if (errorGroups) return asked(['failed']) ? ['dead'] : [];
   const places: JobPlace[] = [];
   if (!bounded(ended) && asked(LIVE_STATUSES)) places.push('live');
-  if (asked(IN_HISTORY)) places.push('history');
+  if (limit === undefined && asked(IN_HISTORY)) places.push('history');
   if (asked(['failed'])) places.push('dead');
   return places;
 }
@@ -103,6 +114,15 @@ export function conditionOn(place: JobPlace, query: JobQuery, parameters: Parame
       `${errorGroup('d.name', groupedLine('d.error'))} = any (${parameters.add(query.errorGroups, 'text[]')})`,
     );
   }
+  if (query.limit !== undefined) {
+    const turn = parameters.add(turnText(query.limit, query.limitKey ?? ''), 'text');
+    conditions.push(
+      `${column('line')} is not null`,
+      query.limitKey === undefined
+        ? `exists (select from unnest(${column('turns')}) as turn where starts_with(turn, ${turn}))`
+        : `${turn} = any (${column('turns')} || ${column('rate_turns')})`,
+    );
+  }
   return conditions.length === 0 ? 'true' : conditions.join(' and ');
 }
 
@@ -123,9 +143,14 @@ function statusCondition(
   const live = statuses.filter((status): status is LiveJobStatus =>
     (LIVE_STATUSES as readonly string[]).includes(status),
   );
-  if (new Set(live).size < LIVE_STATUSES.length) {
-    const numbers = live.map((status) => LIVE_STATUSES.indexOf(status));
+  const isPending = live.includes('pending');
+  const stored = new Set<LiveJobStatus>(isPending ? [...live, 'waiting'] : live);
+  if (stored.size < LIVE_STATUSES.length) {
+    const numbers = [...stored].map((status) => LIVE_STATUSES.indexOf(status));
     conditions.push(`j.status = any (${parameters.add(numbers, 'smallint[]')})`);
+  }
+  if (isPending !== live.includes('waiting')) {
+    conditions.push(`(j.status <> 3 or ${isPending ? '' : 'not '}${awaitsItsTime('j', parameters.now())})`);
   }
 }
 
@@ -150,11 +175,13 @@ const SHARED = `${AS_STORED}, payload, claim_seq`;
 
 /** What they have under names, or from sources, of their own. */
 const OTHERS = 'status, result, error, ended_at, node, pause_requested, bucket';
-const OTHERS_OF: Readonly<Record<JobPlace, string>> = {
-  live: `(array['pending', 'running', 'paused'])[j.status + 1], null::jsonb, j.last_error, null::timestamptz, null::text,
+const OTHERS_OF: Readonly<Record<JobPlace, (parameters: Parameters) => string>> = {
+  live: (
+    parameters,
+  ) => `${liveStatus('j', parameters.now())}, null::jsonb, j.last_error, null::timestamptz, null::text,
           j.pause_requested, j.bucket`,
-  history: `h.outcome, h.result, h.error, h.ended_at, h.node, false, null::uuid`,
-  dead: `'failed', null::jsonb, d.error, d.ended_at, d.node, false, null::uuid`,
+  history: () => `h.outcome, h.result, h.error, h.ended_at, h.node, false, null::uuid`,
+  dead: () => `'failed', null::jsonb, d.error, d.ended_at, d.node, false, null::uuid`,
 };
 
 /** What one page carries of large values, about, as stored; one job's always fit. */
@@ -175,15 +202,16 @@ export function findJobs(
   query: JobQuery,
   page: PageRequest,
   form: 'whole' | 'brief' = 'whole',
+  offsetMs = 0,
 ): ComposedQuery | undefined {
   const places = placesOf(query);
   if (places.length === 0) return undefined;
-  const parameters = new Parameters();
+  const parameters = new Parameters(offsetMs);
   const limit = parameters.add(page.limit + 1, 'bigint');
   const before = page.before === undefined ? undefined : parameters.add(page.before, 'uuid');
   const branches = places.map((place) => {
     const alias = ALIASES[place];
-    return `(select ${columnsOf(alias, SHARED)}, ${OTHERS_OF[place]}
+    return `(select ${columnsOf(alias, SHARED)}, ${OTHERS_OF[place](parameters)}
      from ${tableOf(schema, place)}
     where ${conditionOn(place, query, parameters)}${before ? ` and ${alias}.id < ${before}` : ''}
     order by ${alias}.id desc limit ${limit})`;
@@ -226,17 +254,18 @@ export async function findPage(
   query: JobQuery,
   page: PageRequest,
 ): Promise<FoundJobs> {
-  const composed = findJobs(session.schema, query, page);
+  const composed = findJobs(session.schema, query, page, 'whole', session.offsetMs);
   if (!composed) return { jobs: [], more: false };
   const rows = await session.read({ text: composed.text }, composed.parameters);
-  return { jobs: rows.map(decodeJob), more: Number(rows[0]?.['found'] ?? 0) > rows.length };
+  const jobs = await withWaitingFor(session, rows.map(decodeJob));
+  return { jobs, more: Number(rows[0]?.['found'] ?? 0) > rows.length };
 }
 
 /** How many jobs the query means. Reads no payload. */
 export async function countJobs(session: PostgresSession, query: JobQuery): Promise<number> {
   const places = placesOf(query);
   if (places.length === 0) return 0;
-  const parameters = new Parameters();
+  const parameters = new Parameters(session.offsetMs);
   const counts = places.map(
     (place) =>
       `(select count(*) from ${tableOf(session.schema, place)} where ${conditionOn(place, query, parameters)})`,

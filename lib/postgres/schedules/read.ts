@@ -12,6 +12,7 @@ import {
   type OccurrencesRequest,
   type ScheduleRow,
 } from '../../store/schedule-store.js';
+import { askedAt, viewStatus } from '../query/live-status.js';
 import { type PostgresSession } from '../session.js';
 import { type MakeStatement, type Row, storeClock } from '../sql.js';
 import { isSwitchedOff } from './next-due.js';
@@ -98,14 +99,14 @@ function decodeSchedule(row: Row): ScheduleRow {
 }
 
 /**
- * `$1` schedule, `$2` limit, `$3` planned before, or null, `$4` planned at or after, or null: newest first. A job ends after it was
- * made, which spares the days before that.
+ * `$1` schedule, `$2` limit, `$3` planned before, or null, `$4` planned at or after, or null, `$5` offset: newest first. A job ends
+ * after it was made, which spares the days before that.
  */
 const selectOccurrences: MakeStatement = (schema) => ({
   text: `
 select json_build_object('scheduledFor', ${epochMs('o.due_at')}, 'through', ${epochMs('o.through_at')}, 'count', o.count,
          'outcome', o.outcome, 'triggered', o.triggered, 'decidedAt', ${epochMs('o.decided_at')}, 'jobId', o.job_id, 'heldBy', o.held_by,
-         'jobStatus', (select v.status from ${schema}.jobs v
+         'jobStatus', (select ${viewStatus(schema, 'v', askedAt('$5'))} from ${schema}.jobs v
                         where v.id = o.job_id and (v.ended_at is null or v.ended_at >= o.decided_at - interval '1 day') limit 1))::text as row
   from (
     select due_at, through_at, count, outcome, triggered, decided_at, held_by, case outcome when 'enqueued' then job_id end as job_id
@@ -120,7 +121,7 @@ export async function listOccurrences(
   { scheduleId, limit, before, since }: OccurrencesRequest,
 ): Promise<OccurrenceRow[]> {
   const parameters = [scheduleId, limit, before ? isoText(before) : null, since ? isoText(since) : null];
-  return (await session.read(selectOccurrences, parameters)).map(decodeOccurrence);
+  return (await session.read(selectOccurrences, [...parameters, session.offsetMs])).map(decodeOccurrence);
 }
 
 type Stored = Omit<
