@@ -14,6 +14,7 @@ import { DeadLetter } from './views/dead-letter.js';
 import { Job } from './views/job.js';
 import { Jobs } from './views/jobs.js';
 import { Lanes } from './views/lanes.js';
+import { Limit, Limits } from './views/limits.js';
 import { Nodes } from './views/nodes.js';
 import { Overview } from './views/overview.js';
 import { Schedule, Schedules } from './views/schedules.js';
@@ -35,6 +36,8 @@ const PLACES: readonly Place[] = [
   { path: 'schedules', title: 'Schedules', View: Schedules, icon: 'clock' },
   { path: 'schedule', title: 'Schedule', View: Schedule, below: 'schedules' },
   { path: 'lanes', title: 'Lanes', View: Lanes, icon: 'lanes' },
+  { path: 'limits', title: 'Limits', View: Limits, icon: 'gauge' },
+  { path: 'limit', title: 'Limit', View: Limit, below: 'limits' },
   { path: 'nodes', title: 'Nodes', View: Nodes, icon: 'server' },
   { path: 'activity', title: 'Activity', View: Activity, icon: 'person' },
 ];

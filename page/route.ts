@@ -16,7 +16,7 @@ function readRoute(): { view: string; query: Query } {
 }
 
 /** Without the keys that say nothing. */
-function filled(query: Query): Record<string, string> {
+export function filled(query: Query): Record<string, string> {
   return Object.fromEntries(
     Object.entries(query).filter((entry): entry is [string, string] => !!entry[1]?.trim()),
   );

@@ -14,13 +14,15 @@ export interface Flag {
 }
 
 const FILTERS = {
-  status: { value: 'LIST', help: 'pending, running, paused, succeeded, failed, canceled' },
+  status: { value: 'LIST', help: 'pending, waiting, running, paused, succeeded, failed, canceled' },
   name: { value: 'LIST', help: 'names of job definitions' },
   lane: { value: 'LIST', help: 'lanes' },
   priority: { value: 'LIST', help: 'lowest, low, normal, high, critical' },
   tag: { value: 'LIST', help: 'tags, of which a job must have all' },
   id: { value: 'LIST', help: 'ids of jobs' },
   businessKey: { value: 'KEY', help: 'a business key' },
+  under: { value: 'NAME', help: 'a limit that they are under; only live and failed jobs' },
+  limitKey: { value: 'KEY', help: 'their key at that limit' },
   parentId: { value: 'ID', help: 'the job that enqueued them' },
   errorGroup: { value: 'GROUP', help: 'a group that "jobs --errors" shows' },
   createdFrom: { value: 'TIME', help: 'enqueued since: 2026-11-30T14:00 (UTC), or 2h (ago)' },
@@ -36,6 +38,9 @@ const OTHERS = {
   errors: { help: 'group the dead letter by error' },
   limit: { value: 'N', help: 'rows on a page, 1 to 1000 (default: 50)' },
   cursor: { value: 'TEXT', help: 'go on where the page before ended' },
+  key: { value: 'KEY', help: 'one key of the limit' },
+  concurrency: { value: 'N', help: 'jobs at once; of a limit by key, for each key' },
+  rate: { value: 'RATE', help: 'starts within a time, likewise: 100/1m, 25/s' },
   from: { value: 'N', help: 'the migration that the schema is at (default: 0, none)' },
   port: { value: 'N', help: 'on 127.0.0.1 (default: a free one)' },
   url: { value: 'URL', help: 'the database (default: DATABASE_URL)' },

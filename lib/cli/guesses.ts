@@ -10,6 +10,7 @@ const INSTEAD: Readonly<Record<string, readonly string[]>> = {
   'jobs --errors': ['errors', 'failed', 'dead', 'dead-letter', 'dlq'],
   'explain ID': ['job', 'show', 'get', 'inspect', 'why', 'log', 'logs'],
   schedules: ['cron', 'recurring'],
+  limits: ['keys', 'rates', 'throttle', 'concurrency'],
   dashboard: ['ui', 'web', 'serve'],
   '--lane': ['--queue'],
   '--name': ['--job', '--type', '--handler'],
@@ -17,6 +18,7 @@ const INSTEAD: Readonly<Record<string, readonly string[]>> = {
   '--status failed': ['--failed', '--dead'],
   '--created-from': ['--since', '--after'],
   '--created-until': ['--until', '--before', '--older-than'],
+  '--rate': ['--rate-limit'],
   '--yes': ['--force', '-f'],
   '--url': ['--db', '--database', '--database-url', '--connection'],
 };

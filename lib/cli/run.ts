@@ -9,6 +9,7 @@ import { type Answer, type Command } from './command.js';
 import { cancel, drain, pause, redrive, resume } from './commands/actions.js';
 import { dashboard, diagnose, status } from './commands/cluster.js';
 import { explain, jobs } from './commands/jobs.js';
+import { LIMIT_ACTIONS, limits } from './commands/limits.js';
 import { migrate, sql } from './commands/migrations.js';
 import { schedules } from './commands/schedules.js';
 import { EXIT, Failure, failureOf } from './failure.js';
@@ -31,12 +32,14 @@ export const COMMANDS: ReadonlyMap<string, Command> = new Map(
     jobs,
     explain,
     schedules,
+    limits,
     dashboard,
     cancel,
     redrive,
     pause,
     resume,
     drain,
+    ...LIMIT_ACTIONS,
     migrate,
     sql,
   }),
@@ -116,7 +119,7 @@ function overview(): string[] {
         [EXIT.behind, 'status: the schema is behind, or absent'],
         [EXIT.usage, 'wrong usage'],
         [EXIT.database, 'the database cannot be reached, refuses, or lacks migrations'],
-        [EXIT.refused, 'no such job, lane, node or schedule, or its state forbids the action'],
+        [EXIT.refused, 'no such job, lane, node, schedule or limit, or its state forbids the action'],
         [EXIT.unconfirmed, 'only a preview: --yes is missing'],
         [EXIT.critical, 'diagnose: a finding is critical'],
         [EXIT.crash, 'a crash'],

@@ -85,6 +85,10 @@ function readsOf({
     nodes: taking([], () =>
       shared.get('nodes', async () => ({ nodes: await monitor.nodes(), buckets: await buckets.list() })),
     ),
+    limits: taking([], () => shared.get('limits', () => operator.limits())),
+    limit: taking(['name', 'key', 'limit'], ({ name = '', key, limit }) =>
+      operator.limit(name, { key, limit: limitOf(limit) }),
+    ),
     'dead-letter': taking([], () => operator.deadLetter()),
     jobs: (query: URLSearchParams) => {
       const { limit, cursor, ...filter } = listsOf(query);

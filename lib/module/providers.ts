@@ -387,8 +387,8 @@ function enqueueProviders(): Provider[] {
     ),
     made(
       RatchetLimits,
-      [LimitStore, ClusterMessages, HandlerRegistry],
-      (store, messages, handlers) => new RatchetLimits({ store, messages, handlers }),
+      [LimitStore, ClusterMessages, HandlerRegistry, EngineEvents],
+      (store, messages, handlers, events) => new RatchetLimits({ store, messages, handlers, events }),
     ),
     made(
       ChildIntake,
@@ -673,14 +673,15 @@ export function operatorProvider(): Provider {
       JobScheduler,
       RecurringScheduler,
       RatchetBuckets,
+      RatchetLimits,
       RatchetStatistics,
       EngineEvents,
       JobStore,
       RESOLVED_OPTIONS,
     ],
-    (scheduler, recurring, buckets, statistics, events, store, { redact }: ResolvedOptions) => {
+    (scheduler, recurring, buckets, limits, statistics, events, store, { redact }: ResolvedOptions) => {
       const log = store instanceof PostgresJobStore ? new PostgresActionLog(store.session) : undefined;
-      return new Operator({ scheduler, recurring, buckets, statistics, events, redact, log });
+      return new Operator({ scheduler, recurring, buckets, limits, statistics, events, redact, log });
     },
   );
 }

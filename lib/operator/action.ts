@@ -8,6 +8,7 @@ import { type OperatorActedEvent } from '../observability/ratchet-event-map.js';
 import { SCHEDULE_LIMITS } from '../recurring/schedule-options.js';
 import { readActionFilter, readJobId } from '../scheduler/job-arguments.js';
 import { readFilterText, timeAt } from './filter-text.js';
+import { LIMIT_FIELDS, LIMIT_KINDS, type LimitAction, limitActionOf } from './limit-action.js';
 
 const JOB_KINDS = ['cancel', 'redrive', 'pause', 'resume', 'run_now'] as const;
 const LANE_KINDS = ['pause_lane', 'resume_lane', 'drain_lane'] as const;
@@ -31,6 +32,7 @@ export interface BulkAction {
 
 export type Action =
   | BulkAction
+  | LimitAction
   | { readonly kind: JobActionKind | (typeof ID_KINDS)[number]; readonly id: string }
   | { readonly kind: (typeof LANE_KINDS)[number]; readonly lane: string };
 
@@ -46,7 +48,7 @@ export interface ActionOutcome {
   readonly estimated?: boolean;
   /** Of the dashboard's preview. Sent with the action, it spares the jobs that have come since. */
   readonly asOf?: string;
-  /** How many jobs, lanes, buckets or schedules are different now. Absent in a preview. */
+  /** How many jobs, lanes, buckets, schedules or limits are different now. Absent in a preview. */
   readonly changed?: number;
 }
 
@@ -65,8 +67,9 @@ export function readAction(given: unknown, asOf?: Date): Action {
 }
 
 function actionOf(input: Input, usualAsOf: Date | undefined): Action {
-  const given = input.object(['kind', 'id', 'filter', 'lane', 'asOf']);
-  const kind = accept.oneOf([...JOB_KINDS, ...LANE_KINDS, ...ID_KINDS])(input.at('kind'));
+  const given = input.object(['kind', 'id', 'filter', 'lane', 'asOf', ...LIMIT_FIELDS]);
+  const kind = accept.oneOf([...JOB_KINDS, ...LANE_KINDS, ...ID_KINDS, ...LIMIT_KINDS])(input.at('kind'));
+  if (isAmong(LIMIT_KINDS, kind)) return limitActionOf(kind, input);
   const only = (key: string): Input => {
     input.object(['kind', key]);
     return input.at(key);

@@ -1,5 +1,5 @@
 /** Each action as a call of the public services, with the sentences that say what it would do and what it did. */
-import { JobNotFoundError } from '../errors/control-errors.js';
+import { InvalidActionError, JobNotFoundError } from '../errors/control-errors.js';
 import { counted, showValue } from '../errors/wording.js';
 import {
   type BulkOutcome,
@@ -10,6 +10,7 @@ import {
 } from '../jobs/job-filter.js';
 import { type JobScheduler } from '../scheduler/job-scheduler.js';
 import { type RatchetBuckets } from '../scheduler/ratchet-buckets.js';
+import { type RatchetLimits } from '../scheduler/ratchet-limits.js';
 import { type RecurringScheduler } from '../scheduler/recurring/recurring-scheduler.js';
 import { type RatchetStatistics } from '../statistics/ratchet-statistics.js';
 import {
@@ -19,11 +20,14 @@ import {
   type JobActionKind,
   jobActionOf,
 } from './action.js';
+import { type LimitAction } from './limit-action.js';
+import { durationText, numbersText } from './limit-words.js';
 
 export interface Services {
   readonly scheduler: JobScheduler;
   readonly recurring: RecurringScheduler;
   readonly buckets: RatchetBuckets;
+  readonly limits: RatchetLimits;
   readonly statistics: RatchetStatistics;
 }
 
@@ -75,6 +79,32 @@ const WORDING: Readonly<Record<Action['kind'], Wording>> = {
   },
   resume_schedule: { verb: 'resume', past: 'Resumed', thing: 'schedule' },
   run_schedule: { verb: 'trigger', past: 'Triggered', thing: 'schedule' },
+  pause_limit: {
+    verb: 'pause',
+    past: 'Paused',
+    thing: 'limit',
+    effect: 'no job under it starts until it is resumed',
+  },
+  resume_limit: {
+    verb: 'resume',
+    past: 'Resumed',
+    thing: 'limit',
+    effect: 'its pause and all its holds end',
+  },
+  hold_limit: { verb: 'hold', past: 'Held', thing: 'limit', effect: 'none of its jobs starts meanwhile' },
+  set_limit: { verb: 'set', past: 'Set', thing: 'limit', effect: 'this beats the code until it is cleared' },
+  clear_limit: {
+    verb: 'clear',
+    past: 'Cleared',
+    thing: 'limit',
+    effect: 'the numbers of the code count again',
+  },
+  unblock_limit: {
+    verb: 'unblock',
+    past: 'Unblocked',
+    thing: 'limit',
+    effect: 'its line goes on, and the failed job stays in the dead letter',
+  },
 };
 
 const NOW = { delay: 0 } as const;
@@ -140,9 +170,10 @@ function onMany(
 
 /** @returns true, or why nothing was changed. */
 async function onOne(
-  { scheduler, buckets, recurring }: Services,
+  { scheduler, buckets, recurring, limits }: Services,
   action: Exclude<Action, BulkAction>,
 ): Promise<true | string> {
+  if ('limit' in action) return onLimit(limits, action);
   switch (action.kind) {
     case 'pause_lane':
       return (await buckets.pauseLane(action.lane)) || 'is paused already';
@@ -172,6 +203,39 @@ async function onOne(
   }
 }
 
+async function onLimit(limits: RatchetLimits, action: LimitAction): Promise<true | string> {
+  const { limit } = action;
+  switch (action.kind) {
+    case 'pause_limit':
+      return (await limits.pause(limit)) || 'is paused already';
+    case 'resume_limit':
+      return (await limits.resume(limit)) || 'is neither paused nor held';
+    case 'hold_limit':
+      if (action.key !== undefined) await checkHasKeys(limits, limit, action.key);
+      await limits.hold(limit, action.durationMs, { key: action.key });
+      return true;
+    case 'set_limit': {
+      const { concurrency, rateLimit: rate } = action.numbers;
+      const rateLimit = rate && { max: rate.max, duration: rate.durationMs };
+      return (await limits.set(limit, { concurrency, rateLimit })) || 'is set so already';
+    }
+    case 'clear_limit':
+      return (await limits.clear(limit)) || 'has the numbers of the code';
+    case 'unblock_limit':
+      return (
+        (await limits.unblock(limit, action.key)) ||
+        `has no line${action.key === undefined ? ' without a key' : ''} that a failed job holds`
+      );
+  }
+}
+
+/** To hold a key where there are none would succeed, and stop nothing. A job's own limit can have them by `limitKey`. */
+async function checkHasKeys(limits: RatchetLimits, name: string, key: string): Promise<void> {
+  const { keyed, jobs } = await limits.get(name);
+  if (keyed.rateLimit || jobs.includes(name)) return;
+  throw new InvalidActionError('key', key, `none: the limit ${showValue(name)} has no keys; hold all of it`);
+}
+
 async function onJob(scheduler: JobScheduler, kind: JobActionKind, id: string): Promise<true | string> {
   const answer: unknown = await (kind === 'run_now' ? scheduler.reschedule(id, NOW) : scheduler[kind](id));
   if (answer !== false) return true;
@@ -186,12 +250,21 @@ function done(action: Action, jobs?: number): string {
 
 function sentenceOf(verb: string, action: Action, jobs?: number): string {
   const { effect } = WORDING[action.kind];
-  return `${verb} ${targetOf(action, jobs)}${effect ? `: ${effect}` : ''}.`;
+  return `${verb} ${targetOf(action, jobs)}${amountOf(action)}${effect ? `: ${effect}` : ''}.`;
+}
+
+function amountOf(action: Action): string {
+  if (action.kind === 'hold_limit') return ` for ${durationText(action.durationMs)}`;
+  return action.kind === 'set_limit' ? ` to ${numbersText(action.numbers)}` : '';
 }
 
 function targetOf(action: Action, jobs = 0): string {
   if ('filter' in action) return `${counted(jobs, 'job')} (${conditionsOf(action.filter)})`;
   const { thing } = WORDING[action.kind];
+  if ('limit' in action) {
+    const key = 'key' in action && action.key !== undefined ? `key ${showValue(action.key)} of ` : '';
+    return `${key}${thing} ${showValue(action.limit)}`;
+  }
   const name = 'lane' in action ? action.lane : action.id;
   return `${thing} ${thing === 'job' ? name : showValue(name)}`;
 }

@@ -12,7 +12,6 @@ const SYNONYMS = new Map([
   ['cancelled', 'canceled'],
   ['dead', 'failed'],
   ['completed', 'succeeded'],
-  ['waiting', 'pending'],
 ]);
 
 const rulesAt = (nowMs: number) => ({
@@ -23,6 +22,12 @@ const rulesAt = (nowMs: number) => ({
   priority: listOf(wordOf(JOB_PRIORITIES), /[\s,]+/),
   tag: listOf(readTyped),
   businessKey: accept.oneOrMore(readTyped),
+  // `limit` is the size of a page, in flags and in a query string.
+  under: single(readTyped),
+  limitKey: (input: Input) =>
+    input.beside('under') === undefined
+      ? input.refuse('a key only beside "under", the name of its limit')
+      : single(readTyped)(input),
   parentId: single(readTyped),
   errorGroup: single((input) => readTyped(input).toLowerCase()),
   createdFrom: single(timeAt(nowMs)),
@@ -41,7 +46,7 @@ export type FilterKey = keyof ReturnType<typeof rulesAt>;
  * @throws InvalidJobFilterError
  */
 export function readFilterText(given: unknown, nowMs = Date.now()): JobFilter {
-  const { createdFrom, createdUntil, scheduledFrom, scheduledUntil, endedFrom, endedUntil, ...same } =
+  const { under, createdFrom, createdUntil, scheduledFrom, scheduledUntil, endedFrom, endedUntil, ...same } =
     readInput(
       given,
       'filter',
@@ -49,6 +54,7 @@ export function readFilterText(given: unknown, nowMs = Date.now()): JobFilter {
       (input) => input.fields(rulesAt(nowMs), { refuseUndefined: 'all keys' }),
     );
   const filter = defined({
+    limit: under,
     ...same,
     created: windowOf(createdFrom, createdUntil),
     scheduled: windowOf(scheduledFrom, scheduledUntil),
@@ -94,13 +100,16 @@ const UNIT_WORD = /(?<![a-z])(?:sec(?:ond)?|min(?:ute)?|h(?:ou)?r|day|week)s?\b/
 const TIME =
   /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d(?::\d\d(?:\.\d+)?)?) ?(?:Z|UTC|([ +-]\d\d)(?::?(\d\d))?)?)?$/i;
 
+/** A duration whose unit may be a word: `2 hours`. Undefined: it is none. */
+export function typedDurationMs(text: string): number | undefined {
+  return durationMs(text.replace(UNIT_WORD, (word) => word.charAt(0).toLowerCase()));
+}
+
 /** ISO 8601 or as psql prints it, in UTC unless it says otherwise; or how long ago. */
 export function timeAt(nowMs: number): InputRule<Date> {
   return (input) => {
     const text = readTyped(input);
-    const agoMs = durationMs(
-      text.replace(/ago$/i, '').replace(UNIT_WORD, (word) => word.charAt(0).toLowerCase()),
-    );
+    const agoMs = typedDurationMs(text.replace(/ago$/i, ''));
     if (agoMs !== undefined) return new Date(Math.max(0, nowMs - agoMs));
     const [, day = '', time = '00:00', hours = '+00', minutes = '00'] = TIME.exec(text) ?? [];
     const date = new Date(`${day}T${time}${hours.replace(' ', '+')}:${minutes}`);

@@ -26,6 +26,7 @@ import { type SearchPage } from '../statistics/ratchet-statistics.js';
 import { type ActionLog, type LoggedAction } from '../store/action-log.js';
 import { type JobLogLine } from '../store/job-logs.js';
 import { type ExecutionView } from '../store/job-store.js';
+import { type LimitInfo, type LimitKeyInfo } from '../store/limit-store.js';
 import { type DeadLetterSummary } from '../store/statistics-store.js';
 import { type Action, type ActionOutcome, type Actor } from './action.js';
 import { begun, interrupted, perform, previewOf, type Services } from './deeds.js';
@@ -51,6 +52,12 @@ export interface ScheduleDetails {
   /** Undefined if it was deleted just now. */
   readonly schedule: RecurringScheduleInfo | undefined;
   readonly occurrences: readonly RecurringOccurrence[];
+}
+
+export interface LimitDetails {
+  readonly limit: LimitInfo;
+  /** The busiest, or the one that was asked for. */
+  readonly keys: readonly LimitKeyInfo[];
 }
 
 const ACTOR_BYTES = 200;
@@ -166,6 +173,23 @@ export class Operator {
 
   async schedules(options?: ListSchedulesOptions): Promise<RecurringSchedulePage> {
     return this.#redaction.of(await this.#parts.recurring.list(options));
+  }
+
+  limits(): Promise<readonly LimitInfo[]> {
+    return this.#parts.limits.list();
+  }
+
+  /**
+   * Its keys do not pass `redact`, as business keys do not: people filter and act by them.
+   *
+   * @throws LimitNotFoundError
+   */
+  async limit(
+    name: string,
+    options?: { readonly key?: string | undefined; readonly limit?: number | undefined },
+  ): Promise<LimitDetails> {
+    const { limits } = this.#parts;
+    return { limit: await limits.get(name), keys: await limits.keys(name, options) };
   }
 
   /** Never rejects: the act is done, and whoever heard of a failure would do it again. */

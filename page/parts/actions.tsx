@@ -3,18 +3,24 @@ import { createContext } from 'preact';
 import { useContext, useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { ACTS_ON } from '../../lib/jobs/job-status.js';
 import type { Action, ActionOutcome, BulkAction, JobActionKind } from '../../lib/operator/action.js';
+import type { LimitAction, LimitActionText } from '../../lib/operator/limit-action.js';
 import { type Fault, post, refresh } from '../api.js';
-import { type Query, route } from '../route.js';
+import { filled, type Query, queryText, route } from '../route.js';
 import { Shared, useShared } from '../shared.js';
 import { Icon } from './icon.js';
 
-/** An action as it is sent: its filter is text. */
-type Wish = Exclude<Action, BulkAction> | { readonly kind: JobActionKind; readonly filter: Query };
+/** An action as it is sent: its filter and its numbers are text. */
+type Wish =
+  | Exclude<Action, BulkAction | LimitAction>
+  | LimitActionText
+  | { readonly kind: JobActionKind; readonly filter: Query };
 
 interface Question {
   readonly action: Wish;
   /** Quoted in the dialog, where the action itself has only an id for it. */
   readonly about?: string;
+  /** Parts of the action that are typed in the dialog; at least one of them. */
+  readonly fields?: readonly { name: keyof LimitActionText; label: string; hint: string }[];
   readonly onDone?: (() => void) | undefined;
 }
 
@@ -33,7 +39,14 @@ const WORDS: Record<Action['kind'], readonly [verb: string, thing: string]> = {
   pause_schedule: ['Pause', 'schedule'],
   resume_schedule: ['Resume', 'schedule'],
   run_schedule: ['Run now', 'schedule'],
+  pause_limit: ['Pause', 'limit'],
+  resume_limit: ['Resume', 'limit'],
+  hold_limit: ['Hold', 'limit'],
+  set_limit: ['Set', 'limit'],
+  clear_limit: ['Clear', 'limit'],
+  unblock_limit: ['Unblock', 'line'],
 };
+const TYPING_MS = 250;
 const TOAST_MS = 8_000;
 
 export const MayAct = createContext(false);
@@ -92,17 +105,33 @@ export function Confirmations() {
   );
 }
 
-/** The browser's modal dialog holds the focus, begins at the harmless button, closes on Escape, and gives the focus back. */
-function Confirmation({ action, about, onDone }: Question) {
+/** The browser's modal dialog holds the focus, begins at a field or the harmless button, closes on Escape, and gives the focus back. */
+function Confirmation({ action: wish, about, fields = [], onDone }: Question) {
   const dialog = useRef<HTMLDialogElement>(null);
-  const [preview, setPreview] = useState<ActionOutcome>();
+  const [typed, setTyped] = useState<Query>({});
+  const [previewed, setPreviewed] = useState<{ of: Query; answer: ActionOutcome }>();
   const [isBusy, setBusy] = useState(false);
+  const action = { ...wish, ...filled(typed) };
+  const isBlank = fields.length > 0 && queryText(typed) === '';
+  // Only what the person reads can be confirmed: never the preview of what was typed before.
+  const preview = previewed?.of === typed ? previewed.answer : undefined;
+  useLayoutEffect(() => dialog.current?.showModal(), []);
   useLayoutEffect(() => {
-    dialog.current?.showModal();
-    post<ActionOutcome>('preview', action).then(setPreview, (fault: unknown) =>
-      setPreview({ sentence: (fault as Fault).message, matched: 0 }),
-    );
-  }, [action]);
+    if (isBlank) return undefined;
+    let isOutdated = false;
+    const ask = async (): Promise<void> => {
+      const answer = await post<ActionOutcome>('preview', action).catch((fault: unknown) => ({
+        sentence: (fault as Fault).message,
+        matched: 0,
+      }));
+      if (!isOutdated) setPreviewed({ of: typed, answer });
+    };
+    const timer = fields.length > 0 ? setTimeout(() => void ask(), TYPING_MS) : void ask();
+    return () => {
+      isOutdated = true;
+      clearTimeout(timer);
+    };
+  }, [typed]);
 
   const confirm = async (): Promise<void> => {
     setBusy(true);
@@ -130,8 +159,25 @@ function Confirmation({ action, about, onDone }: Question) {
     >
       <h2 id="question">{title}?</h2>
       {about && <blockquote>{about}</blockquote>}
+      {fields.length > 0 && (
+        <div class="filters">
+          {fields.map(({ name, label, hint }) => (
+            <label key={name}>
+              {label}
+              <input
+                placeholder={hint}
+                autocomplete="off"
+                autocapitalize="off"
+                value={typed[name] ?? ''}
+                onInput={({ currentTarget }) => setTyped({ ...typed, [name]: currentTarget.value })}
+              />
+            </label>
+          ))}
+        </div>
+      )}
       <p id="preview" aria-live="polite">
-        {preview?.sentence ?? 'Checking what this would do…'}
+        {preview?.sentence ??
+          (isBlank ? 'Type a value to see what it would do.' : 'Checking what this would do…')}
       </p>
       {isFinal && <p>A canceled job cannot be brought back.</p>}
       <div class="row">

@@ -8,6 +8,7 @@ const PATHS = {
   tray: 'M2.5 11 5 4h10l2.5 7v5h-15zM2.5 11H7l1 2h4l1-2h4.5',
   clock: `${CIRCLE}M10 6v4l2.5 2`,
   lanes: 'M3 6h14m-3-3 3 3-3 3M3 14h9m-3-3 3 3-3 3',
+  gauge: 'M4.2 16a7.5 7.5 0 1 1 11.6 0M10 11.5l3-4',
   server: 'M3 3.5h14v5H3zM3 11.5h14v5H3zM6 6h.1M6 14h.1',
   person: 'M10 3a3 3 0 1 0 0 6 3 3 0 0 0 0-6M4 17c0-6.5 12-6.5 12 0',
   check: `${CIRCLE}M7 10.2l2 2 4-4.4`,

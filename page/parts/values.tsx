@@ -18,9 +18,21 @@ const TONES = {
     'error',
     'fatal',
     'critical',
+    'blocked',
   ],
-  amber: ['retried', 'draining', 'completing', 'ready_to_drain', 'missed', 'skipped', 'warn', 'warning'],
-  violet: ['paused', 'drained', 'snoozed'],
+  amber: [
+    'waiting',
+    'changed',
+    'retried',
+    'draining',
+    'completing',
+    'ready_to_drain',
+    'missed',
+    'skipped',
+    'warn',
+    'warning',
+  ],
+  violet: ['paused', 'drained', 'snoozed', 'held'],
 };
 
 /** The class that gives a status its colour. */

@@ -14,6 +14,8 @@ const FIELDS: readonly { key: FilterKey; label: string; hint?: string }[] = [
   { key: 'priority', label: 'Priority' },
   { key: 'tag', label: 'Tag' },
   { key: 'businessKey', label: 'Business key' },
+  { key: 'under', label: 'Limit' },
+  { key: 'limitKey', label: 'Limit key' },
   { key: 'createdFrom', label: 'Created since', hint: '2h or date' },
 ];
 

@@ -5,6 +5,7 @@ import { Act, kindsFor } from '../parts/actions.js';
 import { Icon } from '../parts/icon.js';
 import { Card, Empty, Facts, Heading, Loaded, Table } from '../parts/layout.js';
 import { Badge, JobLink, JsonText, Mend, Name, Time, toneOf } from '../parts/values.js';
+import { WaitsFor } from '../parts/waiting.js';
 import { linkTo, literal, type Query, type ViewProps } from '../route.js';
 
 type Story = Answer<'job'>;
@@ -57,6 +58,9 @@ function Whole(story: Found) {
         </div>
         {explanation.reason === 'lane_paused' && (
           <Act label="Resume lane" action={{ kind: 'resume_lane', lane: job.lane }} />
+        )}
+        {(job.waitingFor?.cause === 'paused' || job.waitingFor?.cause === 'hold') && (
+          <Act label="Resume limit" action={{ kind: 'resume_limit', limit: job.waitingFor.limit }} />
         )}
       </section>
       <div class="split">
@@ -130,6 +134,14 @@ function Details({ job }: Found) {
     <Card title="Details">
       <Facts
         of={{
+          'Waits for': job.waitingFor && <WaitsFor reason={job.waitingFor} />,
+          Behind: job.waitingFor?.behind[0] && (
+            <span class="row">
+              {job.waitingFor.behind.map((id) => (
+                <JobLink key={id} id={id} />
+              ))}
+            </span>
+          ),
           Name: jobs(job.name, { name: literal(job.name) }),
           Version: job.version,
           Lane: jobs(job.lane, { lane: literal(job.lane) }),

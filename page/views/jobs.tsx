@@ -5,7 +5,8 @@ import { type Answer, useAnswer } from '../api.js';
 import { between, counted, headline } from '../format.js';
 import { Act, kindsFor, MayAct, verbOf } from '../parts/actions.js';
 import { Card, Choice, type Column, Empty, Heading, Loaded, Pager, Table } from '../parts/layout.js';
-import { Badge, Name, Time } from '../parts/values.js';
+import { Badge, JobLink, Name, Time } from '../parts/values.js';
+import { WaitsFor } from '../parts/waiting.js';
 import { linkTo, literal, type Query, queryText, type ViewProps } from '../route.js';
 import { JobFilters } from './job-filters.js';
 import { SearchOn } from './search-on.js';
@@ -17,7 +18,7 @@ const COLUMNS: readonly Column<Row>[] = [
   {
     title: 'Job',
     kind: 'main',
-    cell: ({ id, name, error, status }) => (
+    cell: ({ id, name, error, status, waitingFor }) => (
       <>
         <a href={linkTo('job', { id })}>
           <Name text={name} />
@@ -29,6 +30,16 @@ const COLUMNS: readonly Column<Row>[] = [
             <span class="mono">{id}</span>
           )}
         </small>
+        {waitingFor && (
+          <small>
+            Waits for <WaitsFor reason={waitingFor} />
+            {waitingFor.behind[0] && (
+              <>
+                , behind <JobLink id={waitingFor.behind[0]} />
+              </>
+            )}
+          </small>
+        )}
       </>
     ),
   },

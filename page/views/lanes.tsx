@@ -13,6 +13,7 @@ export function totalOf(backlog: Answer<'lanes'>['backlog'], lane: string | unde
   return {
     parts,
     due: sum(parts, ({ due }) => due),
+    waiting: sum(parts, ({ waiting }) => waiting),
     running: sum(parts, ({ running }) => running),
     delayed: sum(parts, ({ delayed }) => delayed),
     paused: sum(parts, ({ paused }) => paused),
@@ -63,6 +64,7 @@ function LaneTable({ lanes, backlog }: Answer<'lanes'>) {
         },
         { title: 'Due', kind: 'number', cell: ({ due, estimated }) => count(due, estimated) },
         { title: 'Oldest', kind: 'number', cell: ({ oldestDueMs }) => span(oldestDueMs) },
+        { title: 'Waiting', kind: 'number', cell: ({ waiting, estimated }) => count(waiting, estimated) },
         { title: 'Running', kind: 'number', cell: ({ running }) => count(running) },
         { title: 'Delayed', kind: 'number', cell: ({ delayed, estimated }) => count(delayed, estimated) },
         { title: 'Paused', kind: 'number', cell: ({ paused, estimated }) => count(paused, estimated) },

@@ -73,15 +73,22 @@ export function Overview({ query }: ViewProps) {
       <Loaded from={findings}>{(all) => <Attention findings={all} />}</Loaded>
       <Loaded from={lanes}>
         {({ backlog }) => {
-          const { due, running, delayed, paused, oldestDueMs, estimated } = totalOf(backlog, lane);
+          const { due, waiting, running, delayed, paused, oldestDueMs, estimated } = totalOf(backlog, lane);
           return (
             <div class="tiles">
               <Tile
                 title="Due"
                 tone="amber"
                 figure={count(due, estimated)}
-                note={due ? `the oldest for ${span(oldestDueMs)}` : 'nothing is waiting'}
+                note={due ? `the oldest for ${span(oldestDueMs)}` : 'nothing is due'}
                 href={jobs({ status: 'pending', scheduledUntil: '0s' })}
+              />
+              <Tile
+                title="Waiting"
+                tone="amber"
+                figure={count(waiting, estimated)}
+                note="for a limit"
+                href={jobs({ status: 'waiting' })}
               />
               <Tile
                 title="Running"
@@ -162,7 +169,7 @@ function Show({ code, data: { name } }: Pick<Finding, 'code' | 'data'>) {
   // That list offers to cancel all of its jobs, so it holds only those of this name.
   const link =
     code === 'no_handler' || code === 'version_too_new'
-      ? linkTo('jobs', { status: 'pending', name: literal(name as string) })
+      ? linkTo('jobs', { status: 'pending,waiting', name: literal(name as string) })
       : Object.entries(PLACES).find(([, codes]) => codes.includes(code))?.[0];
   return link ? (
     <a class="button" href={link}>

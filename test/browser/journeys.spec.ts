@@ -77,6 +77,9 @@ const views = () =>
     ['dead-letter', 'dead-letter', '226 failed jobs'],
     ['schedules', 'schedules', 'Europe/Lisbon'],
     ['lanes', 'lanes', '1 node'],
+    ['limits', 'limits', 'stripe'],
+    ['limit', 'limit?name=card.charge', 'onerror'],
+    ['waiting', `job?id=${shop.jobs.waiting.id}`, 'Waits for'],
     ['nodes', 'nodes', 'standard bucket'],
     ['overview', '', 'Throughput'],
   ] as const;
@@ -93,7 +96,7 @@ describe('the dashboard in a browser', () => {
         await page.locator('.skeleton').first().waitFor({ state: 'detached' });
         await shoot(name);
         const shown = await page.locator('main').textContent();
-        if (name !== 'job') expect(shown).toContain(HOSTILE);
+        if (name !== 'job' && name !== 'limits') expect(shown).toContain(HOSTILE);
         expect(shown).not.toContain(PASSWORD);
         expect(await page.locator('img, [role=alert]').count()).toBe(0);
         expect([name, await page.evaluate('document.documentElement.scrollWidth')]).toEqual([
@@ -214,6 +217,48 @@ describe('the dashboard in a browser', () => {
     await go('activity');
     await sees('Draining node', page.locator('table'));
     await shoot('activity');
+  });
+
+  it('leads from a waiting job to its limit, and steers that', async () => {
+    const { charging, waiting } = shop.jobs;
+    const dialog = () => page.getByRole('dialog');
+    await signIn();
+    await go('');
+    await page.locator('.tile', { hasText: 'Waiting' }).click();
+    await sees(`behind ${charging.id}`, row(waiting.id));
+    await shoot('waiting-list');
+    await link('card.charge').click();
+    await link(charging.id).waitFor();
+    for (const name of ['Run now', 'Pause', 'Cancel']) await button(name).waitFor();
+    await page.getByLabel('Details').getByRole('link', { name: 'onerror' }).click();
+    await button('Hold', row('onerror')).click();
+    await page.getByLabel('For how long').fill('2 hours');
+    await sees('for 2h', dialog());
+    await button('Hold limit').click();
+    await sees(/^held$/, row('onerror'));
+    await confirm(button('End all holds'), 'Would resume limit');
+    await row('onerror').locator('[data-title=Waiting] a').click();
+    await sees(/^1 job$/);
+    await sees(waiting.id);
+
+    await link('Limits').click();
+    await button('Set', row('stripe')).click();
+    await page.getByLabel('Rate').fill('100');
+    await sees('like 100/1m', dialog());
+    expect(await button('Set limit').isDisabled()).toBe(true);
+    await page.getByLabel('Rate').fill('100 / min');
+    await sees('Would set limit "stripe" to rate 100/1m', dialog());
+    await shoot('set-limit');
+    await button('Set limit').click();
+    await sees('The code says concurrency 20 and rate 25/1s', row('stripe'));
+    await confirm(button('Pause', row('stripe')), 'Would pause limit');
+    await sees('paused', row('stripe'));
+    await shoot('limits-changed');
+    await confirm(button('Clear', row('stripe')), 'Would clear limit');
+    await confirm(button('Resume', row('stripe')), 'Would resume limit');
+    await sees('active', row('stripe'));
+    await go('activity');
+    await sees('ops', row('Set limit "stripe"'));
   });
 
   it('leads from a finding to what mends it', async () => {

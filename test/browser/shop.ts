@@ -7,6 +7,7 @@ import { NestFactory } from '@nestjs/core';
 import helmet from 'helmet';
 import {
   defineJob,
+  defineLimit,
   Job,
   JobContext,
   JobScheduler,
@@ -31,6 +32,12 @@ const Invoice = defineJob<Order>('invoice.send');
 const Newsletter = defineJob<Order>('newsletter.send', { lane: 'mail' });
 const Export = defineJob<object>('report.export', { lane: 'reports', backoff: { type: 'fixed', delay: 1 } });
 const Hostile = defineJob<object>('import.row', { lane: HOSTILE });
+
+const Stripe = defineLimit('stripe', { concurrency: 20, rateLimit: { max: 25, duration: '1s' } });
+const Charge = defineJob<{ user: string }>('card.charge', {
+  concurrency: { limit: 1, key: ({ user }) => user },
+  limits: [Stripe],
+});
 
 @Injectable()
 class ShopJobs {
@@ -63,6 +70,11 @@ class ShopJobs {
     throw new UnrecoverableError(`${HOSTILE} ${'W'.repeat(2_000)}`);
   }
 
+  @Job(Charge)
+  async charge(_: object, ctx: JobContext): Promise<void> {
+    await once(ctx.signal, 'abort');
+  }
+
   @Recurring('0 6 1 1 *', { id: 'yearly-statement', timeZone: 'Europe/Lisbon' })
   statement(): void {}
 }
@@ -92,6 +104,8 @@ export async function openShop() {
   for (let batch = 0; batch < 95; batch++) await scheduler.enqueueMany(Newsletter, orders(1_000));
   for (let batch = 0; batch < 5; batch++) await scheduler.enqueueMany(Invoice, orders(1_000));
   const jobs = {
+    charging: await scheduler.enqueue(Charge, { user: HOSTILE }),
+    waiting: await scheduler.enqueue(Charge, { user: HOSTILE }),
     delayed: await scheduler.enqueue(Invoice, { order: 7 }, { delay: '3h', priority: 'high' }),
     running: await scheduler.enqueue(
       Export,
@@ -117,6 +131,7 @@ export async function openShop() {
     async close() {
       proxy.close().closeAllConnections();
       await scheduler.cancel(jobs.running.id);
+      await scheduler.cancel({ name: Charge });
       await app.close();
       await database.drop();
     },

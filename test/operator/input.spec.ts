@@ -42,6 +42,8 @@ describe('a filter as text', () => {
     { tag: 'a,' },
     { lanes: 'a' },
     { endedFrom: '2026-02-30' },
+    { limitKey: 'ann' },
+    { under: ['a', 'b'] },
     { endedFrom: '7' },
     { createdUntil: '1M' },
     { createdUntil: '1 M ago' },
@@ -60,6 +62,34 @@ describe('an action as JSON', () => {
   });
 
   it.each([
+    '100/1m',
+    '100/m',
+    ' 100 / 1m ',
+    '100/min',
+    '100/MIN',
+    '100 Per Minute',
+    '100/60S',
+    '100/60 seconds',
+  ])('reads the rate %j', (rate) => {
+    expect(readAction({ kind: 'set_limit', limit: 'a', rate })).toMatchObject({
+      numbers: { rateLimit: { max: 100, durationMs: 60_000 } },
+    });
+  });
+
+  it.each([
+    ...['100', '100/60', '100/M', '100/month', '0/s', '1/0s', '1/2000d', '1.5/s', 100].map((rate) => ({
+      kind: 'set_limit',
+      limit: 'a',
+      rate,
+    })),
+    { kind: 'set_limit', limit: 'a' },
+    { kind: 'hold_limit', limit: 'a' },
+    { kind: 'hold_limit', limit: 'a', duration: '30' },
+    // Each of these would stop more than was meant.
+    { kind: 'hold_limit', limit: 'a', duration: '30s', key: '' },
+    { kind: 'pause_limit', limit: 'a', key: 'ann' },
+    { kind: 'pause_lane', lane: 'a', limit: 'a' },
+    { kind: 'cancel', filter: { lane: 'a' }, limit: 'a' },
     null,
     { kind: 'delete', id },
     { kind: 'cancel' },

@@ -23,7 +23,7 @@ type Things = Partial<Record<Thing, readonly [kind: Action['kind'], meaning: str
 /** Jobs that a preview shows. */
 const EXAMPLES = 5;
 /** With one connection, the wakeup of the nodes is sent before the command can end: it need not wait for a second one to open. */
-const ACTING = { connections: 1 };
+export const ACTING = { connections: 1 };
 
 export const cancel = actionCommand('Cancel jobs; running handlers are aborted', 'cancel');
 
@@ -82,6 +82,8 @@ async function onJobs(call: Call, kind: Verb): Promise<Answer> {
   if (first === undefined && !flags.hasFilter) {
     misused(`Say which jobs to ${kind}. For all of them: --status ${ACTS_ON[kind].join(',')}`);
   }
+  if (first?.toLowerCase() === 'limit' && (kind === 'pause' || kind === 'resume'))
+    misused(`For a limit, the command is "${kind}-limit NAME".`);
   if (first !== undefined && !isUuid(first.split(/[\s,]/, 1)[0]))
     misused(`${showValue(first)} is no id of a job.`);
   if (words.length === 1 && isUuid(first) && !flags.hasFilter) {
@@ -159,7 +161,7 @@ async function knownName(
   );
 }
 
-async function act(
+export async function act(
   { session, interruption }: Call,
   app: INestApplicationContext,
   action: Action,

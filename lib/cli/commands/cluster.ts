@@ -3,6 +3,7 @@ import { once } from 'node:events';
 import { serveDashboard } from '../../dashboard/standalone.js';
 import { accept } from '../../input/reader.js';
 import { type NodeInfo, RatchetMonitor } from '../../observability/ratchet-monitor.js';
+import { statesOf } from '../../operator/limit-words.js';
 import { Operator } from '../../operator/operator.js';
 import { SCHEMA_VERSION } from '../../postgres/migrations/index.js';
 import { span } from '../../reasons/words.js';
@@ -11,11 +12,12 @@ import { type BacklogInfo, RatchetStatistics } from '../../statistics/ratchet-st
 import { type Command } from '../command.js';
 import { paragraphs, section, table } from '../text.js';
 import { deadLetterLine } from './jobs.js';
+import { limitTable } from './limits.js';
 
 const LATEST_ACTIONS = 5;
 
 export const status: Command = {
-  summary: 'Show the schema, lanes, nodes, buckets and latest actions',
+  summary: 'Show the schema, lanes, stopped or changed limits, nodes, buckets and latest actions',
   forms: [['', 'exits 1 when the schema is behind or absent, and for nothing else']],
   async run({ session }) {
     const database = await session.database();
@@ -34,12 +36,14 @@ export const status: Command = {
     const nodes = await app.get(RatchetMonitor).nodes();
     const backlog = await app.get(RatchetStatistics).backlog();
     const { total, estimated } = await app.get(RatchetStatistics).deadLetter();
+    const limits = (await app.get(Operator).limits()).filter((limit) => !statesOf(limit).includes('active'));
     const actions = await app.get(Operator).actions({ limit: LATEST_ACTIONS });
     return {
-      json: { schema, lanes, backlog, deadLetter: { total, estimated }, nodes, buckets, actions },
+      json: { schema, lanes, backlog, limits, deadLetter: { total, estimated }, nodes, buckets, actions },
       lines: paragraphs(
         [...session.describe(database), deadLetterLine({ total, estimated })],
         laneTable(lanes, backlog),
+        limitTable(limits),
         nodes.length > 0 ? nodeTable(nodes) : ['No node is running.'],
         bucketTable(buckets),
         table(actions, {
@@ -56,13 +60,14 @@ export const status: Command = {
 function laneTable(lanes: readonly LaneInfo[], backlog: readonly BacklogInfo[]): string[] {
   const rows = lanes.map((lane) => ({ ...lane, parts: backlog.filter((part) => part.lane === lane.name) }));
   const sum =
-    (key: 'due' | 'delayed' | 'running' | 'paused') =>
+    (key: 'due' | 'waiting' | 'delayed' | 'running' | 'paused') =>
     ({ parts }: (typeof rows)[number]): string =>
       `${parts.some((part) => part.estimated) ? '~' : ''}${parts.reduce((jobs, part) => jobs + part[key], 0)}`;
   return table(rows, {
     lane: (lane) => lane.name,
     state: (lane) => (lane.pausedAt ? 'paused' : lane.nodes.length > 0 ? 'served' : 'no node'),
     due: sum('due'),
+    waiting: backlog.some((part) => part.waiting > 0) ? sum('waiting') : () => undefined,
     delayed: sum('delayed'),
     running: sum('running'),
     paused: sum('paused'),

@@ -3,6 +3,7 @@ import { type INestApplicationContext } from '@nestjs/common';
 import { counted, nearest, showValue } from '../../errors/wording.js';
 import { isUuid } from '../../input/values.js';
 import { type FindOptions, type JobFilter } from '../../jobs/job-filter.js';
+import { CAUSE_WORDS } from '../../operator/limit-words.js';
 import { Operator } from '../../operator/operator.js';
 import { readPage } from '../../scheduler/job-arguments.js';
 import { type JobInfo } from '../../scheduler/job-finder.js';
@@ -25,7 +26,9 @@ export const jobs: Command = {
   run: (call) => (call.flags.has('errors') ? listErrors(call) : listJobs(call)),
 };
 
-async function listJobs({ flags, session }: Call): Promise<Answer> {
+async function listJobs({ flags, session, misused }: Call): Promise<Answer> {
+  if (/^\p{L}/u.test(flags.text('limit') ?? ''))
+    misused('--limit is the number of rows on a page. For the jobs under a limit: --under NAME');
   const filter = flags.filter([]);
   const options = { limit: flags.limit, cursor: flags.text('cursor') };
   const app = await session.app();
@@ -120,6 +123,9 @@ function jobFacts(job: JobInfo): string[] {
   return facts({
     name: job.name,
     status: job.status,
+    'waits for': waitsFor(job),
+    'next free': job.waitingFor?.until,
+    behind: job.waitingFor?.behind.join(', ') || undefined,
     lane: job.lane,
     priority: job.priority,
     created: job.createdAt,
@@ -144,9 +150,21 @@ export function jobTable(listed: readonly JobInfo[]): string[] {
     priority: (job) => job.priority,
     runs: (job) => job.executions,
     due: (job) => job.scheduledAt,
+    'waits for': (job) => waitsFor(job),
+    behind: (job) => firstOf(job.waitingFor?.behind),
     payload: (job) => headline(jsonCell(job.payload)),
     error: (job) => headline(job.error),
   });
+}
+
+function waitsFor({ waitingFor }: JobInfo): string | undefined {
+  if (!waitingFor) return undefined;
+  const { limit, key, cause } = waitingFor;
+  return `limit ${showValue(limit)}${key === undefined ? '' : `, key ${showValue(key)}`}: ${CAUSE_WORDS[cause]}`;
+}
+
+function firstOf([first, ...more]: readonly string[] = []): string | undefined {
+  return more.length > 0 ? `${first}, …` : first;
 }
 
 export function deadLetterLine({ total, estimated }: { total: number; estimated: boolean }): string {

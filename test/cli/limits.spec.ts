@@ -1,0 +1,145 @@
+import { once } from 'node:events';
+import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
+import { type TestingModule } from '@nestjs/testing';
+import { defineJob, defineLimit, Job, type JobContext, JobScheduler, RatchetModule } from 'nestjs-ratchet';
+import { Apps, ended } from '../module/app.js';
+import { type TestDatabase } from '../support/database.js';
+import { createMigratedDatabase } from '../support/migrated-database.js';
+import { until } from '../support/until.js';
+import { cli } from './terminal.js';
+
+interface Order {
+  user: string;
+  does?: 'hang' | 'fail';
+}
+
+const Stripe = defineLimit('stripe', { concurrency: 20, rateLimit: { max: 25, duration: '1s' } });
+const Charge = defineJob<Order>('charge', {
+  concurrency: { limit: 1, key: ({ user }) => user, onFailure: 'hold' },
+  limits: [Stripe],
+  maxRetries: 0,
+});
+const hanging = new Set<string>();
+
+class Till {
+  @Job(Charge)
+  async charge({ does }: Order, { jobId, signal }: JobContext): Promise<void> {
+    if (does === 'fail') throw new Error('declined');
+    if (does !== 'hang') return;
+    hanging.add(jobId);
+    await once(signal, 'abort');
+  }
+}
+
+const apps = new Apps();
+let database: TestDatabase;
+let app: TestingModule;
+const ratchet = (line: string | string[]) => cli(database.url, line);
+const out = async (line: string | string[]) => (await ratchet(line)).out;
+const json = async (line: string): Promise<unknown> => JSON.parse(await out(`${line} --json`));
+const saying = (words: string) => expect.stringContaining(words);
+
+async function charge(user: string, does?: Order['does']): Promise<string> {
+  const { id } = await app.get(JobScheduler).enqueue(Charge, { user, does });
+  if (does === 'hang') await until(() => hanging.has(id));
+  return id;
+}
+
+beforeAll(async () => {
+  database = await createMigratedDatabase();
+  const module = RatchetModule.forRoot({
+    connection: database.url,
+    // It learns of nothing unless it is woken.
+    poll: { burst: '1h', min: '1h', max: '1h', deepIdle: '1h' },
+  });
+  app = await apps.boot({ imports: [module], providers: [Till] });
+});
+
+afterEach(() => app.get(JobScheduler).cancel({ name: Charge }));
+
+afterAll(async () => {
+  await apps.closeAll();
+  await database.drop();
+});
+
+describe('the command line and limits', () => {
+  it('says who waits for what, and behind whom', async () => {
+    const first = await charge('ann', 'hang');
+    const second = await charge('ann');
+    await charge('bob', 'hang');
+
+    const listed = await out('limits');
+    expect(listed).toMatch(/^charge +active +1 per key +- +2 +1$/m);
+    expect(listed).toMatch(/^stripe +active +20 +25\/1s +2 +1$/m);
+    expect(await out('limits Charge')).toMatch(/Busiest keys:\n.*\n +ann +1 +1\n +bob +1 +0/);
+    expect(await json('limits charge --key bob')).toMatchObject({ keys: [{ key: 'bob', running: 1 }] });
+    expect(await out('jobs --status waiting')).toMatch(
+      new RegExp(`${second} .* limit "charge", key "ann": .* ${first}`),
+    );
+    expect(await out(`explain ${second}`)).toMatch(new RegExp(`behind +${first}`));
+    expect(await json('status')).toMatchObject({ backlog: [{ waiting: 1 }], limits: [] });
+    expect(await out('status')).toMatch(/DUE +WAITING/);
+    expect(await out('cancel --under charge --limit-key ann')).toContain(
+      'Would cancel 2 jobs (limit "charge", limitKey "ann")',
+    );
+  });
+
+  it('pauses and resumes a limit, wakes the node, and keeps who did', async () => {
+    expect(await ratchet('pause-limit STRIPE')).toMatchObject({
+      code: 0,
+      out: saying('Paused limit "stripe"'),
+      err: saying('resume-limit stripe'),
+    });
+    const id = await charge('cy');
+    expect(await json('pause-limit stripe')).toMatchObject({ changed: 0 });
+    expect(await out('status')).toMatch(/^stripe +paused /m);
+    expect(await out('jobs --under stripe --status waiting')).toContain('limit "stripe": paused');
+    await ratchet('resume-limit stripe');
+    await ended(app, id);
+    expect(await json('status')).toMatchObject({
+      actions: [{ kind: 'resume_limit', via: 'cli' }, { kind: 'pause_limit' }, { kind: 'pause_limit' }],
+    });
+  });
+
+  it('sets numbers, and clears them', async () => {
+    expect(await out('set-limit stripe --concurrency 5 --rate 100 / min')).toContain(
+      'Set limit "stripe" to concurrency 5 and rate 100/1m',
+    );
+    expect(await out('limits stripe')).toMatch(
+      /changed +5 +100\/1m.*the code says +concurrency 20 and rate 25\/1s/s,
+    );
+    await ratchet('clear-limit stripe');
+    expect(await json('limits stripe')).toMatchObject({ limit: { concurrency: 20 } });
+    expect(await out('clear-limit stripe')).toContain('Nothing to clear');
+  });
+
+  it('holds one key, whatever its text, and no other', async () => {
+    const key = "-d'an\u001b[2J";
+    expect((await ratchet(['hold-limit', 'charge', '1', 'hour', `--key=${key}`])).out).toContain('for 1h');
+    const held = await charge(key);
+    await ended(app, await charge('eve'));
+    const shown = (await out('jobs --status waiting')) + (await out('limits charge'));
+    expect(shown).toMatch(new RegExp(`${held} .*: held.*HELD UNTIL`, 's'));
+    expect(shown).not.toContain('\u001b');
+    await ratchet('resume-limit charge');
+    await ended(app, held);
+  });
+
+  it('unblocks a line that a failed job holds', async () => {
+    const failed = await charge('fay', 'fail');
+    await ended(app, failed);
+    const next = await charge('fay');
+    expect(await out('limits charge')).toMatch(new RegExp(`BLOCKED BY\n +fay .* ${failed}`));
+    expect(await out('unblock-limit charge')).toContain('has no line without a key');
+    expect(await out('unblock-limit charge --key fay')).toContain('Unblocked key "fay" of limit "charge"');
+    await ended(app, next);
+  });
+
+  it('refuses what would stop nothing', async () => {
+    expect(await ratchet('pause-limit strpie')).toMatchObject({ code: 4, err: saying('mean "stripe"') });
+    expect(await ratchet('hold-limit stripe 1m --key ann')).toMatchObject({
+      code: 2,
+      err: saying('has no keys'),
+    });
+  });
+});
