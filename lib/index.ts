@@ -202,6 +202,8 @@ export {
   type JobSucceededEvent,
   type JobUnsavedEvent,
   type LaneBlockedEvent,
+  type LimitChangedEvent,
+  type LimitHeldEvent,
   type OccurrenceEvent,
   type OperatorActedEvent,
   type RatchetEvent,

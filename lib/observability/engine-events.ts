@@ -8,6 +8,8 @@ import {
   type JobEnqueuedEvent,
   type JobUnsavedEvent,
   type LaneBlockedEvent,
+  type LimitChangedEvent,
+  type LimitHeldEvent,
   type OperatorActedEvent,
   type ScheduleFiredEvent,
   type ScheduleMissedEvent,
@@ -149,6 +151,8 @@ export interface EngineEventMap {
   };
   /** Handlers that do not end hold every slot that a lane with due jobs may use. */
   lane_blocked: LaneBlockedEvent;
+  limit_changed: LimitChangedEvent;
+  limit_held: LimitHeldEvent;
   operator_acted: OperatorActedEvent;
   /** Claims pass over due jobs that this node has no handler for. */
   passed_over: { readonly lane: string; readonly names: readonly string[]; readonly jobs: number };

@@ -12,8 +12,12 @@ export interface MeasuredJob {
 export interface JobMeter {
   enqueued(job: MeasuredJob): void;
   started(job: MeasuredJob & { readonly priority: number }, waitedMs: number): void;
-  /** The outcome of an execution that had begun is durable. Without `tookMs` it was given back unfinished. */
-  settled(job: MeasuredJob, outcome: string, tookMs: number | undefined): void;
+  /**
+   * The outcome of an execution that had begun is durable. Without `tookMs` it was given back unfinished.
+   *
+   * @param outage - its error said that a service is down.
+   */
+  settled(job: MeasuredJob, outcome: string, tookMs: number | undefined, outage?: boolean): void;
   woken(): void;
 }
 

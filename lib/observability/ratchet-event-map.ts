@@ -15,7 +15,7 @@ export interface RatchetEventMap {
   'job.retrying': JobRetryingEvent;
   /** The failure is recorded; the job is in the dead letter. Also told by the node that buries a job of a node that stopped. */
   'job.failed': JobFailedEvent;
-  /** The job was given back until later, by `ctx.snooze()`, uncharged. */
+  /** The job was given back until later, uncharged: by `ctx.snooze()`, or for an error that says that a service is down. */
   'job.snoozed': JobSnoozedEvent;
   /** The job was given back unfinished, uncharged; `reason` says why. */
   'job.released': JobReleasedEvent;
@@ -25,6 +25,10 @@ export interface RatchetEventMap {
   'job.canceled': JobCanceledEvent;
   /** Due jobs of a lane cannot start on this node: no slot has come free for 5 minutes. */
   'lane.blocked': LaneBlockedEvent;
+  /** This process changed a limit, with `RatchetLimits`. A call that changed nothing tells nothing. */
+  'limit.changed': LimitChangedEvent;
+  /** This process put a hold on a limit, with `RatchetLimits.hold` or `ctx.limit().hold()`. */
+  'limit.held': LimitHeldEvent;
   /** This node made a job of an occurrence of a recurring schedule, or, with scope `node`, runs one. */
   'schedule.fired': ScheduleFiredEvent;
   /** This node found occurrences that nobody had seen to in time, and that have no run of their own. */
@@ -82,6 +86,24 @@ export interface FallbackEvent {
   /** Its id. */
   readonly bucket: string;
   readonly lane: string;
+}
+
+export interface LimitChangedEvent {
+  /** Its name. */
+  readonly limit: string;
+  /** The method of `RatchetLimits` that was called. */
+  readonly change: 'pause' | 'resume' | 'set' | 'clear' | 'unblock';
+  /** With `unblock`: whose line goes on; absent for a limit without keys. */
+  readonly key?: string;
+}
+
+export interface LimitHeldEvent {
+  /** Its name. */
+  readonly limit: string;
+  /** Absent: all of its jobs are held. */
+  readonly key?: string;
+  /** For how many milliseconds. A longer hold may stand already. */
+  readonly forMs: number;
 }
 
 /** Who did what by hand. */
@@ -159,6 +181,8 @@ export interface JobFailedEvent extends ExecutionEvent {
 }
 
 export interface JobSnoozedEvent extends ExecutionEvent {
+  /** The error that said that a service is down, as it is stored; absent after `ctx.snooze()`. */
+  readonly error?: string;
   /** Milliseconds until it is due again. */
   readonly delayMs: number;
   /** How long the execution took, in milliseconds. */

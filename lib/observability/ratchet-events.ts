@@ -200,6 +200,7 @@ export const BRIDGES: { readonly [N in RatchetEventName]: Bridge<N> } = {
     onOutcome(engine, 'snoozed', (settled) =>
       tell({
         ...executionOf(settled),
+        ...(settled.error !== undefined && { error: settled.error }),
         delayMs: settled.delayMs ?? 0,
         durationMs: durationOf(settled),
       }),
@@ -215,6 +216,8 @@ export const BRIDGES: { readonly [N in RatchetEventName]: Bridge<N> } = {
     engine.on('lost', (lost) => tell({ ...executionOf(lost), reason: lost.reason })),
   'job.canceled': (engine, tell) => engine.on('withdrawn', tell),
   'lane.blocked': (engine, tell) => engine.on('lane_blocked', tell),
+  'limit.changed': (engine, tell) => engine.on('limit_changed', tell),
+  'limit.held': (engine, tell) => engine.on('limit_held', tell),
   'schedule.fired': (engine, tell) => engine.on('schedule_fired', tell),
   'schedule.missed': (engine, tell) => engine.on('schedule_missed', tell),
   'schedule.skipped': (engine, tell) => engine.on('schedule_skipped', tell),

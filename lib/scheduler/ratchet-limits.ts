@@ -14,6 +14,7 @@ import { type HandlerRegistry } from '../jobs/handler-registry.js';
 import { LIMIT_RULES } from '../jobs/limits.js';
 import { rankOf } from '../jobs/priority.js';
 import { readLimitKey } from '../jobs/turns.js';
+import { type EngineEvents } from '../observability/engine-events.js';
 import {
   declaredLimits,
   type LimitChange,
@@ -36,6 +37,7 @@ export interface LimitOverride {
 export interface RatchetLimitsParts {
   readonly store: LimitStore;
   readonly messages: Pick<ClusterMessages, 'newWork'>;
+  readonly events?: Pick<EngineEvents, 'emit'>;
   /** Their limits are known here before a worker has declared them. */
   readonly handlers?: Pick<HandlerRegistry, 'all'>;
 }
@@ -107,8 +109,10 @@ export class RatchetLimits {
     const { key = '' } = read('hold', 'options', options, (input) =>
       input.orEmpty().fields({ key: readLimitKey }),
     );
-    await this.#parts.store.hold(await this.#known('hold', limit), key, forMs);
+    const name = await this.#known('hold', limit);
+    await this.#parts.store.hold(name, key, forMs);
     this.#tell();
+    this.#parts.events?.emit('limit_held', { limit: name, ...(key && { key }), forMs });
   }
 
   /**
@@ -140,9 +144,12 @@ export class RatchetLimits {
   }
 
   async #change(call: string, limit: LimitName, change: LimitChange): Promise<boolean> {
-    const changed = await this.#parts.store.change(await this.#known(call, limit), change);
-    if (changed) this.#tell();
-    return changed;
+    const name = await this.#known(call, limit);
+    if (!(await this.#parts.store.change(name, change))) return false;
+    this.#tell();
+    const key = change.kind === 'unblock' ? change.key : '';
+    this.#parts.events?.emit('limit_changed', { limit: name, change: change.kind, ...(key && { key }) });
+    return true;
   }
 
   #tell(): void {

@@ -23,6 +23,7 @@ interface Told {
     readonly scheduleId?: string;
     readonly actor?: string;
     readonly lane?: string;
+    readonly limit?: string;
   };
 }
 

@@ -55,6 +55,7 @@ export class WorkerNode {
       clock,
       logger,
       faults,
+      events,
       wake: () => this.#buckets.claimer.wake(),
     });
     this.lanes = lanes;
