@@ -64,6 +64,22 @@ groups:
           summary: '{{ $value | humanizePercentage }} of the executions of {{ $labels.name }} fail.'
           description: 'Run `npx nestjs-ratchet jobs --name NAME`, then `explain` one.'
 
+      - alert: RatchetServiceDown
+        expr: sum by (name) (increase(ratchet_executions_outages_total[15m])) > 0 unless sum by (name) (increase(ratchet_executions_ended_total{outcome="succeeded"}[15m])) > 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: 'Jobs {{ $labels.name }} snooze because a service is down, and none succeeds.'
+          description: 'Run `npx nestjs-ratchet jobs --name NAME`, then `explain` one. After 24 hours they use up their retries.'
+
+      - alert: RatchetLimitPaused
+        expr: max by (limit) (ratchet_limit_jobs{state="waiting"}) > 0 and max by (limit) (ratchet_limit_paused) > 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: 'Limit {{ $labels.limit }} is still paused, and {{ $value | humanize }} jobs wait for it.'
+          description: 'Resume the limit, or silence this for a planned pause.'
+
       - alert: RatchetCrashes
         expr: sum(increase(ratchet_crashes_total[15m])) > 0
         labels: { severity: warning }

@@ -1,5 +1,5 @@
 /**
- * The backlog is the cluster's, so one process reports it. The lease is asked for when metrics are collected, not by a timer: a
+ * Backlog and limits are the cluster's, so one process reports them. The lease is asked for when metrics are collected, not by a timer: a
  * process that nobody collects sends nothing, and never keeps the lease from one that is heard. Any process may hold it, since
  * the backlog matters most when no worker is left.
  */
@@ -8,7 +8,9 @@ import { describeError } from '../errors/describe-error.js';
 import { type LineLogger } from '../logging/line-logger.js';
 import { Throttle } from '../logging/throttle.js';
 import { type RatchetStatistics } from '../statistics/ratchet-statistics.js';
+import { SharedAnswers } from '../statistics/shared-answers.js';
 import { type NodeRef } from '../store/job-store.js';
+import { type LimitInfo, type LimitStore } from '../store/limit-store.js';
 import { type LockStore } from '../store/lock-store.js';
 import { inOwnContext, realTime, within } from '../timing/clock.js';
 
@@ -20,8 +22,16 @@ const LEAST_GAP_MS = 500;
 
 export type Backlog = Awaited<ReturnType<RatchetStatistics['backlog']>>;
 
+/** Each is missing when it could not be read. */
+export interface ClusterFigures {
+  backlog?: Backlog | undefined;
+  limits?: readonly LimitInfo[] | undefined;
+}
+
 export interface BacklogReporterParts {
   readonly statistics: Pick<RatchetStatistics, 'backlog'>;
+  /** Undefined: the job store knows no limits. */
+  readonly limits: Pick<LimitStore, 'names' | 'list'> | undefined;
   readonly locks: LockStore;
   readonly nodeId: string;
   readonly leaseMs: number;
@@ -33,7 +43,8 @@ export class BacklogReporter {
   readonly #looks = new Throttle({ clock: realTime, gapMs: LEAST_GAP_MS });
   readonly #once = new Throttle();
   #looking: Promise<void> | undefined;
-  #backlog: Backlog | undefined;
+  readonly #shared = new SharedAnswers(realTime);
+  #figures: ClusterFigures = {};
   /** On the monotonic clock; no later than in the store. */
   #heldUntilMs = 0;
   #stopped = false;
@@ -42,13 +53,13 @@ export class BacklogReporter {
     this.#owner = processRef(parts.nodeId);
   }
 
-  /** Undefined without the lease. While the database is slow it is the answer before, until the lease is over. Never rejects. */
-  async read(): Promise<Backlog | undefined> {
-    if (this.#stopped) return undefined;
+  /** Empty without the lease. While the database is slow it is the answer before, until the lease is over. Never rejects. */
+  async read(): Promise<Readonly<ClusterFigures>> {
+    if (this.#stopped) return {};
     if (!this.#looking && this.#looks.allows())
       this.#looking = inOwnContext(() => this.#look()).finally(() => (this.#looking = undefined));
     if (this.#looking) await within(realTime, PATIENCE_MS, this.#looking);
-    return this.#holds() ? this.#backlog : undefined;
+    return this.#holds() ? this.#figures : {};
   }
 
   /** Lets another process take over at its next collection. Never rejects: a lease that is not given up expires. */
@@ -67,20 +78,36 @@ export class BacklogReporter {
   }
 
   async #look(): Promise<void> {
-    const { locks, leaseMs, statistics, logger } = this.parts;
+    const { locks, leaseMs, statistics, limits } = this.parts;
     const askedMs = realTime.monotonicMs();
-    if (!this.#holds()) this.#backlog = undefined;
-    try {
+    if (!this.#holds()) this.#figures = {};
+    this.#figures.backlog = await this.#attempt('the backlog is', async () => {
       const held = await locks.tryLock(LEASE, leaseMs, this.#owner);
       this.#heldUntilMs = held ? askedMs + leaseMs : 0;
-      if (held) this.#backlog = await statistics.backlog();
-      this.#once.forget();
+      return held ? statistics.backlog() : undefined;
+    });
+    // Without a backlog the lease is another's, or the database is away and that has been said.
+    this.#figures.limits =
+      limits && this.#figures.backlog && (await this.#attempt('the limits are', () => this.#list(limits)));
+  }
+
+  /** An app without limits pays one look into an empty table. */
+  #list(limits: Pick<LimitStore, 'names' | 'list'>): Promise<readonly LimitInfo[]> {
+    return this.#shared.get('limits', async () => ((await limits.names()).length > 0 ? limits.list() : []));
+  }
+
+  async #attempt<T>(subject: string, ask: () => Promise<T>): Promise<T | undefined> {
+    try {
+      const answer = await ask();
+      this.#once.forget(subject);
+      return answer;
     } catch (error) {
-      this.#backlog = undefined;
-      if (this.#stopped || !this.#once.allows()) return;
-      logger.warn(
-        `the backlog is left out of the metrics: ${describeError(error).message}; each collection tries again, unless backlogLease is false`,
-      );
+      if (!this.#stopped && this.#once.allows(subject)) {
+        this.parts.logger.warn(
+          `${subject} left out of the metrics: ${describeError(error).message}; each collection tries again, unless backlogLease is false`,
+        );
+      }
+      return undefined;
     }
   }
 }

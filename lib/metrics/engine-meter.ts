@@ -10,13 +10,14 @@ import { type RatchetSnapshot } from '../observability/ratchet-monitor.js';
 import { toStoreError } from '../postgres/connections/classify-fault.js';
 import { PostgresJobStore } from '../postgres/postgres-job-store.js';
 import { type JobStore } from '../store/job-store.js';
+import { type LimitInfo } from '../store/limit-store.js';
 import { faultKindOf, type StoreFaultKind } from '../store/store-fault.js';
 import { type Backlog } from './backlog-reporter.js';
 import { makeInstruments } from './instruments.js';
 import { type MetricsSettings } from './metrics-options.js';
 import { type Distribution, type Value } from './series.js';
 
-/** The label of all lanes, or names, beyond the limit. */
+/** The label of all lanes, names or limits beyond the most. */
 const OTHER = '_other';
 const OUTCOMES = ['succeeded', 'retried', 'failed', 'snoozed', 'released', 'lost'];
 const FAULT_KINDS: StoreFaultKind[] = [
@@ -27,7 +28,7 @@ const FAULT_KINDS: StoreFaultKind[] = [
   'bad_row',
   'fatal',
 ];
-const STATES = ['due', 'delayed', 'running', 'paused'] as const;
+const STATES = ['due', 'waiting', 'delayed', 'running', 'paused'] as const;
 
 interface LaneSeries {
   readonly label: string;
@@ -40,22 +41,27 @@ interface JobSeries {
   readonly enqueued: Value;
   readonly started: Value;
   readonly dead: Value;
+  readonly outages: Value;
   readonly ended: ReadonlyMap<string, Value>;
   readonly duration: Distribution;
 }
 
-type Limits = Pick<MetricsSettings, 'maxLanes' | 'maxNames'>;
+/** The option that bounds each kind of label. */
+const BOUND_BY = { lanes: 'maxLanes', names: 'maxNames', limits: 'maxNames' } as const;
+
+type Bounds = Pick<MetricsSettings, 'maxLanes' | 'maxNames'>;
 
 /** Counters are made at 0 as early as their labels are known: `increase()` does not see the step from nothing to 1. */
 export class EngineMeter implements JobMeter {
   readonly instruments = makeInstruments();
   readonly #wakeups = this.instruments.wakeups.of();
   readonly #lanes = new Map<string, LaneSeries>();
-  readonly #admitted = { maxLanes: 0, maxNames: 0 };
+  readonly #limits = new Set<string>();
+  readonly #admitted = { lanes: 0, names: 0, limits: 0 };
   readonly #once = new Throttle();
 
   constructor(
-    private readonly limits: Limits,
+    private readonly bounds: Bounds,
     private readonly logger: LineLogger,
   ) {}
 
@@ -66,7 +72,7 @@ export class EngineMeter implements JobMeter {
     this.#watchDatabase(events, store);
   }
 
-  /** Gives these their series before strangers can use the limits up. */
+  /** Gives these their series before strangers can use the bounds up. */
   expect(jobs: readonly MeasuredJob[]): void {
     for (const job of jobs) this.#job(job);
   }
@@ -83,11 +89,12 @@ export class EngineMeter implements JobMeter {
     );
   }
 
-  settled(job: MeasuredJob, outcome: string, tookMs?: number): void {
-    const { ended, dead, duration } = this.#job(job);
+  settled(job: MeasuredJob, outcome: string, tookMs?: number, outage?: boolean): void {
+    const { ended, dead, outages, duration } = this.#job(job);
     const count = ended.get(outcome);
     if (count) count.value += 1;
     if (outcome === 'failed') dead.value += 1;
+    if (outage && outcome === 'snoozed') outages.value += 1;
     if (tookMs !== undefined) duration.add(tookMs, outcome === 'failed' || outcome === 'retried');
   }
 
@@ -135,6 +142,25 @@ export class EngineMeter implements JobMeter {
     }
   }
 
+  /** @param limits - undefined where another process reports them. */
+  showLimits(limits: readonly LimitInfo[] | undefined): void {
+    const { limitJobs, limitConcurrency, limitStarts, limitWindow, limitPaused, limitHeld } =
+      this.instruments;
+    for (const gauge of [limitJobs, limitConcurrency, limitStarts, limitWindow, limitPaused, limitHeld])
+      gauge.reset(limits !== undefined);
+    for (const limit of limits ?? []) {
+      const label = this.#limit(limit.name);
+      for (const state of ['running', 'waiting'] as const) limitJobs.of(label, state).value += limit[state];
+      // The rest does not add up.
+      if (label === OTHER) continue;
+      limitConcurrency.of(label).value = limit.concurrency ?? 0;
+      limitStarts.of(label).value = limit.rateLimit?.max ?? 0;
+      limitWindow.of(label).value = seconds(limit.rateLimit?.durationMs) ?? 0;
+      limitPaused.of(label).value = Number(limit.pausedAt !== undefined);
+      limitHeld.of(label).value = Number(limit.heldUntil !== undefined);
+    }
+  }
+
   #hear(events: EngineEvents): void {
     const { unsaved, crashes, rescued, deadNodes, occurrences } = this.instruments;
     const count = <E extends EngineEvent>(
@@ -179,25 +205,32 @@ export class EngineMeter implements JobMeter {
   #lane(label: string): LaneSeries {
     const known = this.#lanes.get(label);
     if (known) return known;
-    if (!this.#admits('maxLanes', label)) return this.#lane(OTHER);
+    if (!this.#admits('lanes', label)) return this.#lane(OTHER);
     const lane: LaneSeries = { label, jobs: new Map(), waits: [] };
     this.#lanes.set(label, lane);
     return lane;
   }
 
+  #limit(name: string): string {
+    if (this.#limits.has(name)) return name;
+    if (!this.#admits('limits', name)) return OTHER;
+    this.#limits.add(name);
+    return name;
+  }
+
   #named(lane: LaneSeries, name: string): JobSeries {
     return (
-      lane.jobs.get(name) ??
-      (this.#admits('maxNames', name) ? this.#add(lane, name) : this.#named(lane, OTHER))
+      lane.jobs.get(name) ?? (this.#admits('names', name) ? this.#add(lane, name) : this.#named(lane, OTHER))
     );
   }
 
   #add({ label, jobs }: LaneSeries, name: string): JobSeries {
-    const { enqueued, started, dead, ended, duration } = this.instruments;
+    const { enqueued, started, dead, outages, ended, duration } = this.instruments;
     const series = {
       enqueued: enqueued.of(name, label),
       started: started.of(name, label),
       dead: dead.of(name, label),
+      outages: outages.of(name, label),
       ended: new Map(OUTCOMES.map((outcome) => [outcome, ended.of(name, label, outcome)])),
       duration: duration.of(name, label),
     };
@@ -205,11 +238,12 @@ export class EngineMeter implements JobMeter {
     return series;
   }
 
-  #admits(limit: keyof Limits, label: string): boolean {
-    if (label === OTHER || this.#admitted[limit]++ < this.limits[limit]) return true;
-    if (this.#once.allows(limit)) {
+  #admits(kind: keyof typeof BOUND_BY, label: string): boolean {
+    const option = BOUND_BY[kind];
+    if (label === OTHER || this.#admitted[kind]++ < this.bounds[option]) return true;
+    if (this.#once.allows(kind)) {
       this.logger.warn(
-        `${showValue(label)} and further ones are counted as "${OTHER}": ${limit} is ${this.limits[limit]}; raise it, or keep ids out of names and lanes (said once)`,
+        `${showValue(label)} and further ones are counted as "${OTHER}": ${option} is ${this.bounds[option]}; raise it, or keep ids out of names and lanes (said once)`,
       );
     }
     return false;

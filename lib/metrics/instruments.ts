@@ -6,6 +6,8 @@ const DATABASE_SECONDS = [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 
 /** Not `job`, which is Prometheus's own label. */
 const OF_JOB = ['name', 'lane'];
 const OF_STREAM = ['lane', 'priority'];
+/** Never its keys, which have no bound. */
+const OF_LIMIT = ['limit'];
 
 export type Instruments = ReturnType<typeof makeInstruments>;
 
@@ -28,6 +30,11 @@ export function makeInstruments() {
       name: 'ratchet.executions.ended',
       help: 'Executions by their recorded outcome.',
       labels: [...OF_JOB, 'outcome'],
+    }),
+    outages: new Counter({
+      name: 'ratchet.executions.outages',
+      help: 'Executions that snoozed because a service is down.',
+      labels: OF_JOB,
     }),
     dead: new Counter({
       name: 'ratchet.jobs.dead',
@@ -67,6 +74,38 @@ export function makeInstruments() {
     reporter: new Gauge({
       name: 'ratchet.backlog.reporter',
       help: '1 on the process that reports the backlog.',
+    }),
+
+    limitJobs: new Gauge({
+      name: 'ratchet.limit.jobs',
+      help: 'Jobs that hold a turn of a limit, or wait for one.',
+      labels: [...OF_LIMIT, 'state'],
+    }),
+    limitConcurrency: new Gauge({
+      name: 'ratchet.limit.concurrency',
+      help: 'How many jobs a limit allows at once; 0 for any number.',
+      labels: OF_LIMIT,
+    }),
+    limitStarts: new Gauge({
+      name: 'ratchet.limit.rate_max',
+      help: 'How many starts a limit allows per window; 0 for any number.',
+      labels: OF_LIMIT,
+    }),
+    limitWindow: new Gauge({
+      name: 'ratchet.limit.rate_window',
+      help: 'The length of that window.',
+      labels: OF_LIMIT,
+      unit: 's',
+    }),
+    limitPaused: new Gauge({
+      name: 'ratchet.limit.paused',
+      help: '1 while a limit is paused.',
+      labels: OF_LIMIT,
+    }),
+    limitHeld: new Gauge({
+      name: 'ratchet.limit.held',
+      help: '1 while a hold is on a whole limit.',
+      labels: OF_LIMIT,
     }),
 
     running: new Gauge({

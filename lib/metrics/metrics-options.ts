@@ -18,7 +18,7 @@ export interface RatchetMetricsOptions {
   backlogLease?: Duration | false | undefined;
   /** How many lanes get series of their own; further ones count as `_other`. @defaultValue `50` */
   maxLanes?: number | undefined;
-  /** The same for names of jobs. A name counts once for each lane that it is seen in. @defaultValue `200` */
+  /** The same for names of jobs. A name counts once for each lane that it is seen in. As many limits get series. @defaultValue `200` */
   maxNames?: number | undefined;
 }
 

@@ -18,7 +18,9 @@ import { Redaction } from '../operator/redaction.js';
 import { type ResolvedOptions } from '../options/resolve-options.js';
 import { RatchetStatistics } from '../statistics/ratchet-statistics.js';
 import { JobStore } from '../store/job-store.js';
+import { LimitStore } from '../store/limit-store.js';
 import { LockStore } from '../store/lock-store.js';
+import { MissingLimitStore } from '../store/missing-stores.js';
 import { BacklogReporter } from './backlog-reporter.js';
 import { EngineMeter } from './engine-meter.js';
 import {
@@ -140,8 +142,10 @@ export class Telemetry
     const meter = (this.#meter = new EngineMeter(this.settings, logger));
     if (leaseMs !== undefined) {
       const [statistics, locks] = [this.#part(RatchetStatistics), this.#part(LockStore)];
+      const limits = this.#part(LimitStore);
       this.#reporter = new BacklogReporter({
         statistics,
+        limits: limits instanceof MissingLimitStore ? undefined : limits,
         locks,
         nodeId: monitor.snapshot().node.id,
         leaseMs,
@@ -174,10 +178,11 @@ export class Telemetry
   }
 
   async #refresh(meter: EngineMeter, monitor: RatchetMonitor): Promise<void> {
-    const backlog = await this.#reporter?.read();
+    const { backlog, limits } = (await this.#reporter?.read()) ?? {};
     this.#refreshing = undefined;
     meter.showNode(monitor.snapshot());
     meter.showBacklog(backlog);
+    meter.showLimits(limits);
   }
 
   async #serve({ path, port, host }: PrometheusSettings): Promise<void> {

@@ -201,7 +201,7 @@ export function tellSettled(
   const failed = outcome === 'failed' || outcome === 'retried';
   const begun = job.begun || beganMs !== undefined;
   if (failed) logFailure(job, settlement);
-  if (begun) events.meter?.settled(job, outcome, tookMs);
+  if (begun) events.meter?.settled(job, outcome, tookMs, settlement.outage);
   if (events.heard('settled')) {
     const failures = job.failures + (failed ? 1 : 0);
     events.emit(

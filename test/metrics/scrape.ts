@@ -2,7 +2,7 @@
 import { readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import { type INestApplicationContext } from '@nestjs/common';
-import { UnrecoverableError } from 'nestjs-ratchet';
+import { defineJob, UnrecoverableError } from 'nestjs-ratchet';
 import { RatchetMetrics, RatchetMetricsModule, type RatchetMetricsOptions } from 'nestjs-ratchet/metrics';
 import { type HandlerApps } from '../support/handler-app.js';
 import { until } from '../support/until.js';
@@ -31,7 +31,7 @@ export async function reaches(app: INestApplicationContext, series: string, valu
   return values;
 }
 
-/** A node on which one job snoozed, was retried and succeeded, one failed, and one waits in a lane with an odd name. */
+/** A node on which one job snoozed, was retried and succeeded, one failed, and one waits in a lane with an odd name. It has a limit. */
 export async function workedApp(apps: HandlerApps, options?: RatchetMetricsOptions) {
   const { app, scheduler } = await apps.boot(
     {
@@ -39,6 +39,7 @@ export async function workedApp(apps: HandlerApps, options?: RatchetMetricsOptio
         if (ctx.execution === 1) ctx.snooze(1);
         if (ctx.execution === 2) throw new Error('not yet');
       },
+      limited: [defineJob('limited', { concurrency: 2 }), () => undefined],
       never: () => Promise.reject(new UnrecoverableError('no')),
     },
     {},
@@ -49,6 +50,7 @@ export async function workedApp(apps: HandlerApps, options?: RatchetMetricsOptio
   await scheduler.enqueueNamed('never', null, { priority: 'high', runAt: new Date(Date.now() - 100_000) });
   await reaches(app, 'jobs_dead_total{name="never",lane="default"}', 1);
   await reaches(app, 'backlog_reporter', 1);
+  await reaches(app, 'limit_concurrency{limit="limited"}', 2);
   await reaches(app, 'coordinator_connected', 1);
   await until(async () => 'heartbeat_age_seconds' in valuesOf(await scrape(app)));
   return app;
