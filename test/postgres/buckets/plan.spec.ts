@@ -33,6 +33,8 @@ describe('what people ask of buckets', () => {
           from generate_series(1, ${String(RUNNING)}) n;
       insert into ratchet.job (id, name, version, lane, priority, scheduled_at, created_at)
         select gen_random_uuid(), 'job', 1, 'lane-' || n % 10, n % 5, now(), now() from generate_series(1, ${String(PENDING)}) n;
+      insert into ratchet.job (id, name, version, lane, priority, scheduled_at, created_at, status, line)
+        select gen_random_uuid(), 'job', 1, 'limited', n % 5, now(), now(), 3, gen_random_uuid() from generate_series(1, 30000) n;
       insert into ratchet.start_mark (bucket, no, ids, seqs, begun_at)
         select b.id, 1, array(select j.id from ratchet.job j where j.bucket = b.id and j.begun_at is null order by j.id limit 10),
                array_fill(1::bigint, array[10]), now()
@@ -82,8 +84,8 @@ describe('what people ask of buckets', () => {
     expect(found.blocks).toBeLessThan(1_000);
   });
 
-  it('a step of a move reads what it moves', async () => {
-    const found = await plan(`move('lane-1', 'lane-x', '{0,1,2,3,4}')`);
+  it.each(['lane-1', 'limited'])('a step of a move from %s reads what it moves', async (lane) => {
+    const found = await plan(`move('${lane}', 'lane-x', '{0,1,2,3,4}')`);
     expect(byIndex(found)).toBe(true);
     expect(found.rows).toBeLessThan(3_000);
     expect(found.blocks).toBeLessThan(60_000);

@@ -42,6 +42,9 @@ describe('the looks of the fallback watch', () => {
         select gen_random_uuid(), 'job', 1, 'lost', 2, now() - interval '1 minute', now() from generate_series(1, 50000);
       insert into ratchet.job (id, name, version, lane, priority, scheduled_at, created_at, crashes)
         values (gen_random_uuid(), 'bad', 1, 'only suspects', 2, now() - interval '1 hour', now(), 2);
+      insert into ratchet.job (id, name, version, lane, priority, scheduled_at, created_at, status, line)
+        select gen_random_uuid(), 'job', 1, case when n <= 3 then 'only waiting' else 'lane-1' end, 2, now() - interval '1 minute', now(),
+               3, gen_random_uuid() from generate_series(1, 30000) n;
       insert into ratchet.lane (name, paused_at) values ('paused', now());
       insert into ratchet.job (id, name, version, lane, priority, scheduled_at, created_at)
         values (gen_random_uuid(), 'job', 1, 'paused', 2, now() - interval '1 hour', now())`);
@@ -78,11 +81,13 @@ describe('the looks of the fallback watch', () => {
       { lane: 'lane-9', priority: 0, due: 5, names: ['job'] },
       { lane: 'lost', priority: 2, due: 1_000, names: ['job'] },
       { lane: 'only suspects', priority: 2, due: 1, names: ['bad'] },
+      { lane: 'only waiting', priority: 2, due: 3, names: ['job'] },
     ]);
     for (const [lane, need] of [
       ['lane-1', 'served'],
       ['lane-9', 'starving'],
       ['lost', 'starving'],
+      ['only waiting', 'starving'],
       ['nowhere', 'idle'],
     ]) {
       const asked = await explain(`needed ('${lane!}', '{job,bad}', '{1,1}')`);

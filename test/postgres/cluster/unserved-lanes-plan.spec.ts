@@ -32,6 +32,9 @@ describe('the look for unserved lanes', () => {
           from generate_series(1, 200000) n;
       insert into ratchet.job (id, name, version, lane, priority, scheduled_at, created_at)
         select gen_random_uuid(), 'job', 1, 'lost', 2, now() - interval '1 minute', now() from generate_series(1, 50000);
+      insert into ratchet.job (id, name, version, lane, priority, scheduled_at, created_at, status, line)
+        select gen_random_uuid(), 'job', 1, 'only waiting', 2, now() + case when n <= 3 then interval '-1 minute' else interval '1 hour' end,
+               now(), 3, gen_random_uuid() from generate_series(1, 30000) n;
       insert into ratchet.job (id, name, version, lane, priority, scheduled_at, created_at, crashes)
         values (gen_random_uuid(), 'bad', 1, 'only suspects', 2, now() - interval '1 hour', now(), 2)`);
   });
@@ -65,6 +68,7 @@ describe('the look for unserved lanes', () => {
     expect(rows).toMatchObject([
       { lane: 'lost', due: 1_000, names: ['job'] },
       { lane: 'only suspects', due: 1, names: ['bad'] },
+      { lane: 'only waiting', due: 3, names: ['job'] },
     ]);
   });
 });
