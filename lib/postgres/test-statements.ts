@@ -24,6 +24,14 @@ ${erase('idempotency_key', 'job_id')}`,
   };
 };
 
+/** `$1` turns, or null for all: forgets their starts and holds, and has the lines looked at again that rest until those are over. */
+export const eraseRates: MakeStatement = (schema) => ({
+  text: `
+with starts as (delete from ${schema}.limit_start where $1::text[] is null or turn = any ($1::text[]) returning 1),
+holds as (delete from ${schema}.limit_hold where $1::text[] is null or turn = any ($1::text[]) returning 1)
+insert into ${schema}.line_change (line) select null where exists (select from starts) or exists (select from holds)`,
+});
+
 /** `$1` grace in ms. A tester sends no regular heartbeats, and so has no grace of its own. */
 const liveNodes = (schema: string): string => `
   select id, schedules, grace_ms = 0 as is_tester from ${schema}.node

@@ -20,7 +20,7 @@ export interface ClaimRequest {
 
 export interface ClaimAnswer {
   readonly job: ClaimedJob | undefined;
-  /** Without a job: how long until a pending one of these lanes is due. */
+  /** Without a job: how long until a pending one of these lanes is due, or a rate or a hold lets a waiting one go. */
   readonly nextDueInMs: number | undefined;
 }
 
@@ -34,16 +34,21 @@ export interface Others {
 
 /** Where the tester takes jobs from, one at a time: a list, or a database. */
 export abstract class JobSource {
+  /** It keeps count of outages, so that errors with `retryAfter` may snooze. */
+  abstract readonly outages: boolean;
+  /** One with limits has a turn at all of them, unless it has entered without its turns. */
   abstract claim(request: ClaimRequest): Promise<ClaimAnswer>;
   /** False: the claim no longer stands, and the outcome was discarded. */
   abstract settle(settlement: Settlement): Promise<boolean>;
+  /** For `ctx.limit().hold()`. */
+  abstract holdLimit(name: string, key: string, forMs: number): Promise<void>;
   abstract report(progress: ProgressReport): Promise<void>;
   /** What the body of a claim that was cut off had to say in the end. */
   abstract late(outcome: LateOutcome): Promise<void>;
   /** The jobs that this application enqueued, in the order of the calls. */
   abstract jobs(): Promise<readonly JobView[]>;
   abstract others(jobs: readonly JobView[]): Promise<Others>;
-  /** Leaves nothing of this application's jobs and their keys; with `all`, of anybody's. */
+  /** Leaves nothing of this application's jobs, their keys, and the rates and holds that it has used; with `all`, of anybody's. */
   abstract clear(all: boolean): Promise<void>;
   /** From when on the occurrences of a schedule are this application's to fire; undefined: it is another's. */
   abstract firesFrom(scheduleId: string): Date | undefined;

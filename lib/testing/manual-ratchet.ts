@@ -10,10 +10,13 @@ import { type RatchetDatabaseLink } from '../module/database.js';
 import { DATABASE, NODE_ID, OPEN_STORE, RESOLVED_OPTIONS, WORKER_PARTS } from '../module/ports.js';
 import { EngineEvents } from '../observability/engine-events.js';
 import { type ResolvedOptions } from '../options/resolve-options.js';
+import { PostgresJobStore } from '../postgres/postgres-job-store.js';
 import { loneNode, PortReasonStore } from '../reasons/port-reason-store.js';
 import { ResultWaiter } from '../scheduler/results/result-waiter.js';
 import { BucketStore } from '../store/bucket-store.js';
 import { type JobStore } from '../store/job-store.js';
+import { LimitStore } from '../store/limit-store.js';
+import { MissingLimitStore } from '../store/missing-stores.js';
 import { ReasonStore } from '../store/reason-store.js';
 import { ScheduleStore } from '../store/schedule-store.js';
 import { Clock } from '../timing/clock.js';
@@ -23,6 +26,7 @@ import { RatchetRuntime } from '../worker/runtime.js';
 import { ManualRuntime, testResults } from './manual-runtime.js';
 import { RatchetTester } from './ratchet-tester.js';
 import { RecordingIntake, StoreJobSource } from './store-job-source.js';
+import { RecordingLimitStore } from './store-limits.js';
 import { VirtualClock } from './virtual-clock.js';
 
 /** What is asked of a `TestingModuleBuilder` of @nestjs/testing. */
@@ -68,6 +72,9 @@ export function manualRatchet<Builder extends OverridableBuilder>(
     Intake,
     [OPEN_STORE, ClusterMessages, EngineEvents, DATABASE, RESOLVED_OPTIONS],
     recordingIntake,
+  );
+  override(builder, LimitStore, [OPEN_STORE], (store: JobStore) =>
+    store instanceof PostgresJobStore ? new RecordingLimitStore(store.session) : new MissingLimitStore(),
   );
   override(
     builder,
@@ -130,7 +137,7 @@ function manualRuntime(
   schedules: ScheduleStore,
   results: ResultWaiter,
 ): ManualRuntime {
-  const { store, events, settings, version, handlers, messages } = parts;
+  const { store, events, settings, version, handlers, messages, limitStore } = parts;
   const source = new StoreJobSource({
     store,
     intake,
@@ -140,6 +147,7 @@ function manualRuntime(
     version,
     handlers,
     schedules,
+    limitStore: limitStore instanceof RecordingLimitStore ? limitStore : undefined,
     ownOnly,
   });
   const tester = new RatchetTester({

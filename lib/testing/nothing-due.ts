@@ -1,8 +1,10 @@
 /** Explains why the tester found no job to run. */
 
+import { showValue } from '../errors/wording.js';
 import { TIME_UNITS } from '../input/values.js';
 import { type HandlerRegistry } from '../jobs/handler-registry.js';
-import { type JobView } from '../store/job-store.js';
+import { LIVE_STATUSES } from '../jobs/job-status.js';
+import { type JobView, type WaitingFor } from '../store/job-store.js';
 import { type Others } from './job-source.js';
 import { NothingDueError } from './testing-errors.js';
 
@@ -13,9 +15,14 @@ export interface RunnerFacts {
   readonly handlers: HandlerRegistry;
 }
 
+/** Whether a job is still to be run, without anybody's doing. */
+export function isToRun({ status }: Pick<JobView, 'status'>): boolean {
+  return status === 'pending' || status === 'waiting';
+}
+
 /** Why a live job cannot be run now; `undefined` when it can. */
 export function obstacleOf(job: JobView, { now, lanes, handlers }: RunnerFacts): string | undefined {
-  if (job.status !== 'pending') return `is ${job.status}`;
+  if (!isToRun(job)) return `is ${job.status}`;
   const handler = handlers.find(job.name);
   if (!handler) return 'has no @Job handler in this application';
   if (job.version > handler.definition.version) {
@@ -24,8 +31,23 @@ export function obstacleOf(job: JobView, { now, lanes, handlers }: RunnerFacts):
   if (!lanes.includes(job.lane)) {
     return `is in lane "${job.lane}", which no handler's definition and no lanes option names, or which serveLanes leaves out`;
   }
-  const inMs = job.scheduledAt.getTime() - now.getTime();
-  return inMs > 0 ? `is due in ${spell(inMs)} (${job.scheduledAt.toISOString()})` : undefined;
+  if (job.waitingFor) return limitObstacle(job.waitingFor, now);
+  return job.scheduledAt > now ? `is due in ${spellUntil(job.scheduledAt, now)}` : undefined;
+}
+
+function limitObstacle({ limit, key, cause, behind, until }: WaitingFor, now: Date): string | undefined {
+  if (cause === 'claim') return undefined;
+  const time = until ? ` for ${spellUntil(until, now)}` : '';
+  const jobs = behind.join(', ') || 'other jobs';
+  const why = {
+    paused: 'it is paused until RatchetLimits.resume()',
+    hold: `it is on hold${time}`,
+    rate: `its rate is used up${time}`,
+    blocked: `its line is held by ${jobs}, failed or paused: redrive or resume that, or call RatchetLimits.unblock()`,
+    order: `it stands behind ${jobs}`,
+    concurrency: `all turns are taken, by ${jobs}`,
+  }[cause];
+  return `waits for limit ${showValue(limit)}${key === undefined ? '' : `, key ${showValue(key)}`}: ${why}`;
 }
 
 /** The error of a `runNext` that found nothing. Says of each live job what it waits for, and which other nodes took jobs. */
@@ -35,9 +57,7 @@ export function nothingDue(
   name: string | undefined,
   { takers, found }: Others,
 ): NothingDueError {
-  const live = jobs.filter(
-    ({ status }) => status === 'pending' || status === 'running' || status === 'paused',
-  );
+  const live = jobs.filter(({ status }) => LIVE_STATUSES.some((one) => one === status));
   const lines = live.map(
     (job) =>
       `${job.name} (${job.id}) ${obstacleOf(job, facts) ?? 'is due, but was not asked for, or is locked'}`,
@@ -65,10 +85,18 @@ export function nothingDue(
 }
 
 function hint(jobs: readonly JobView[], live: readonly JobView[], { handlers }: RunnerFacts): string {
+  const known = new Set(jobs.map(({ id }) => id));
+  if (live.some(({ waitingFor }) => waitingFor?.behind.some((id) => !known.has(id)))) {
+    return 'a job of another test or an earlier run is in the way at a limit: use a new key each time, or call tester.clear() before the app closes:';
+  }
   if (live.length > 0) return 'advance() and travelTo() move the clock:';
   if (jobs.length > 0) return `all ${jobs.length} that this application enqueued have ended`;
   const none = handlers.all().length === 0;
   return `this application has enqueued none${none ? ', and has no provider with a @Job method' : ''}`;
+}
+
+function spellUntil(time: Date, now: Date): string {
+  return `${spell(Math.max(0, time.getTime() - now.getTime()))} (${time.toISOString()})`;
 }
 
 /** `1h 30m`: the two largest units; milliseconds below a second. */

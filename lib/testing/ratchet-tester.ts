@@ -7,7 +7,7 @@ import { jobInfo } from '../scheduler/job-finder.js';
 import { type HandlerFilter } from '../store/job-store.js';
 import { RatchetRuntime } from '../worker/runtime.js';
 import { type ClaimRequest } from './job-source.js';
-import { nothingDue, obstacleOf, type RunnerFacts } from './nothing-due.js';
+import { isToRun, nothingDue, obstacleOf, type RunnerFacts } from './nothing-due.js';
 import {
   type EnqueuedJob,
   eventLoopTurns,
@@ -45,7 +45,7 @@ export interface ClearOptions {
 export interface DrainJobsOptions {
   /** More executions than this are taken for an endless loop. @defaultValue `1000` */
   readonly limit?: number;
-  /** Moves the clock from due time to due time for so long: retries and delayed jobs run too. @defaultValue none: the clock stands */
+  /** Moves the clock from due time to due time for so long: retries, delayed jobs and those behind a rate or a hold run too. @defaultValue none: the clock stands */
   readonly within?: Duration;
 }
 
@@ -113,7 +113,8 @@ export class RatchetTester {
   }
 
   /**
-   * The jobs of a definition that wait to be run, due or not, in the order in which this application enqueued them.
+   * The jobs of a definition that wait to be run, due or not, in the order in which this application enqueued them. One with limits that
+   * is due is `waiting`, and its `waitingFor` says whether they hold it back.
    *
    * @param definition - all jobs when left out.
    */
@@ -122,12 +123,12 @@ export class RatchetTester {
   ): Promise<EnqueuedJob<In>[]> {
     const jobs = await this.#parts.source.jobs();
     return jobs
-      .filter(({ status, name }) => status === 'pending' && (!definition || name === definition.name))
+      .filter((job) => isToRun(job) && (!definition || job.name === definition.name))
       .map((job) => jobInfo(job) as EnqueuedJob<In>);
   }
 
   /**
-   * Runs the job that is due and first in order, and waits for its end. A handler that throws does not make it reject:
+   * Runs the job that is due, allowed by its limits and first in order, and waits for its end. A handler that throws does not make it reject:
    * that is an outcome.
    *
    * @param definition - the next one of this definition.
@@ -235,8 +236,9 @@ export class RatchetTester {
   }
 
   /**
-   * Deletes the jobs of this application, live or ended, with their children, and frees their keys. Handlers that run are aborted.
-   * Schedules and the clock stay as they are. With a `JobStore` of your own, the application's live jobs are canceled instead.
+   * Deletes the jobs of this application, live or ended, with their children, and frees their keys and the rates and holds that
+   * it has used. Handlers that run are aborted. Schedules, the clock, and limits that were paused or set stay as they are.
+   * With a `JobStore` of your own, the application's live jobs are canceled instead.
    *
    * @example
    * afterEach(() => tester.clear());
@@ -269,10 +271,15 @@ export class RatchetTester {
   #start(name?: string): Promise<{ ran?: Promise<RanJob>; nextDueInMs: number | undefined }> {
     return this.#turn(async () => {
       await this.#schedules.promote();
-      const { job, nextDueInMs } = await this.#parts.source.claim(this.#served(name));
-      if (!job) return { nextDueInMs };
-      await this.#executions.requireRunnable(job);
-      return { ran: this.#executions.start(job), nextDueInMs };
+      for (;;) {
+        const { job, nextDueInMs } = await this.#parts.source.claim(this.#served(name));
+        if (!job) return { nextDueInMs };
+        const verdict = await this.#executions.sendToWait(job);
+        if (verdict === 'waits') continue;
+        if (verdict !== 'run') return { ran: Promise.resolve(verdict), nextDueInMs };
+        await this.#executions.requireRunnable(job);
+        return { ran: this.#executions.start(job), nextDueInMs };
+      }
     });
   }
 

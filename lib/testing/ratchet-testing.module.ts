@@ -36,11 +36,13 @@ import { SchedulerChildIntake } from '../scheduler/child-intake.js';
 import { JobMaker } from '../scheduler/job-maker.js';
 import { JobScheduler } from '../scheduler/job-scheduler.js';
 import { RatchetBuckets } from '../scheduler/ratchet-buckets.js';
+import { RatchetLimits } from '../scheduler/ratchet-limits.js';
 import { RecurringScheduler } from '../scheduler/recurring/recurring-scheduler.js';
 import { ResultWaiter } from '../scheduler/results/result-waiter.js';
 import { RatchetStatistics } from '../statistics/ratchet-statistics.js';
 import { BucketStore } from '../store/bucket-store.js';
 import { JobStore } from '../store/job-store.js';
+import { LimitStore } from '../store/limit-store.js';
 import { LockStore } from '../store/lock-store.js';
 import { ReasonStore } from '../store/reason-store.js';
 import { ScheduleStore } from '../store/schedule-store.js';
@@ -71,7 +73,7 @@ export type RatchetTestingOptions = Omit<RatchetSettings, 'transaction'> &
  * `RatchetModule` for unit tests: no database, nothing runs by itself, time stands still. Jobs are kept in a list, run by the
  * engine's own executor when {@link RatchetTester} says so, and known to `JobScheduler` as usual: due times, priorities
  * and their ageing, retries, snoozes, timeouts, the dead letter and `redrive`, `cancel`, business and idempotency keys,
- * children, progress, recurring schedules (those of `@Recurring` and of `RecurringScheduler`).
+ * children, progress, limits and `RatchetLimits`, recurring schedules (those of `@Recurring` and of `RecurringScheduler`).
  *
  * A job that is enqueued with `{ transaction }` is recorded at once, and a rollback is not seen.
  * What needs a database (a transactional handler) fails with `TESTING_NEEDS_DATABASE`: see {@link manualRatchet}.
@@ -101,6 +103,7 @@ export class RatchetTestingModule {
         JobScheduler,
         RecurringScheduler,
         RatchetBuckets,
+        RatchetLimits,
         Operator,
         RatchetEvents,
         RatchetMonitor,
@@ -190,8 +193,15 @@ function providers(options: RatchetTestingOptions): Provider[] {
     { provide: RatchetEvents, inject: [EngineEvents], useFactory: ratchetEvents },
     {
       provide: JobList,
-      inject: [Clock, EngineEvents],
-      useFactory: (clock: Clock, events: EngineEvents) => new JobList(clock, events),
+      inject: [Clock, EngineEvents, HandlerRegistry],
+      useFactory: (clock: Clock, events: EngineEvents, handlers: HandlerRegistry) =>
+        new JobList(clock, events, handlers),
+    },
+    { provide: LimitStore, inject: [JobList], useFactory: (list: JobList) => list.limits },
+    {
+      provide: RatchetLimits,
+      inject: [LimitStore, ClusterMessages],
+      useFactory: (store: LimitStore, messages: ClusterMessages) => new RatchetLimits({ store, messages }),
     },
     StreamEnds,
     {

@@ -18,6 +18,7 @@ import { eraseJobs, holdSchedules, rewindSchedules } from '../postgres/test-stat
 import { ScheduleRegistration } from '../recurring/schedule-registration.js';
 import { RuleCache } from '../recurring/time/recurrence-rule.js';
 import {
+  type ClaimedJob,
   type ExchangeAnswer,
   type ExchangeRequest,
   type HandlerFilter,
@@ -32,6 +33,7 @@ import {
 import { MissingScheduleStore } from '../store/missing-stores.js';
 import { type ScheduleStore } from '../store/schedule-store.js';
 import { type ClaimAnswer, type ClaimRequest, EVER, JobSource, type Others } from './job-source.js';
+import { type RecordingLimitStore, StoreLimits } from './store-limits.js';
 
 export interface StoreJobSourceParts {
   readonly store: JobStore;
@@ -42,6 +44,8 @@ export interface StoreJobSourceParts {
   readonly version: string;
   readonly handlers: HandlerRegistry;
   readonly schedules: ScheduleStore;
+  /** Undefined: the store knows no limits. */
+  readonly limitStore: RecordingLimitStore | undefined;
   /** False: also the jobs and schedules that others have left in the database. */
   readonly ownOnly: boolean;
 }
@@ -65,6 +69,7 @@ export class StoreJobSource extends JobSource {
   /** Those that the application has created, changed or triggered. */
   readonly #usedSchedules = new Set<string>();
   readonly #unsubscribes: readonly (() => void)[];
+  readonly #limits: StoreLimits;
   #startedAt = EVER;
   #node: NodeRef | undefined;
   #shared: SharedSchedules | undefined;
@@ -73,12 +78,17 @@ export class StoreJobSource extends JobSource {
   constructor(parts: StoreJobSourceParts) {
     super();
     this.#parts = parts;
+    this.#limits = new StoreLimits(parts);
     this.#unsubscribes = [
       parts.events.on('schedule_used', ({ scheduleId }) => void this.#usedSchedules.add(scheduleId)),
       parts.events.on('schedule_fired', ({ scheduleId, jobId }) => {
         if (jobId !== undefined && this.firesFrom(scheduleId)) parts.intake.note(jobId);
       }),
     ];
+  }
+
+  override get outages(): boolean {
+    return this.#parts.store.features?.outages === true;
   }
 
   override get schedules(): ScheduleStore | undefined {
@@ -96,6 +106,7 @@ export class StoreJobSource extends JobSource {
 
   override async register(): Promise<void> {
     this.#startedAt = await this.now();
+    await this.#limits.declare();
     const { schedules: store, handlers, events } = this.#parts;
     const rules = new RuleCache();
     const until = <T>(_: string, step: () => Promise<T>): Promise<T> => step();
@@ -116,26 +127,17 @@ export class StoreJobSource extends JobSource {
     await this.#parts.intake.submit(Promise.resolve(job));
   }
 
-  override async claim({ lanes, handlers }: ClaimRequest): Promise<ClaimAnswer> {
-    const { intake, ownOnly } = this.#parts;
-    let nextDueInMs: number | undefined;
-    for (const lane of lanes) {
-      const bucket = await this.#bucketOf(lane, lanes, handlers);
-      const answer = await this.#exchange(bucket, {
-        want: 1,
-        handlers,
-        ...(ownOnly ? { only: intake.ids } : {}),
-      });
-      const [job] = answer.claimed;
-      if (job) {
-        // That of a failure handler was made by the database.
-        intake.note(job.id);
-        this.#claims.set(job.id, bucket);
-        return { job, nextDueInMs: undefined };
-      }
-      nextDueInMs = Math.min(nextDueInMs ?? Infinity, answer.nextDueInMs ?? Infinity);
-    }
-    return { job: undefined, nextDueInMs };
+  override async claim(request: ClaimRequest): Promise<ClaimAnswer> {
+    const first = await this.#claim(request);
+    if (first.job) return first;
+    const { nextInMs, mayStart } = await this.#limits.outlook(request, this.#only);
+    // Time passes here: one may have come free since the admission.
+    const { job, nextDueInMs = Infinity } = mayStart ? await this.#claim(request) : first;
+    return { job, nextDueInMs: job ? undefined : Math.min(nextDueInMs, nextInMs) };
+  }
+
+  override async holdLimit(name: string, key: string, forMs: number): Promise<void> {
+    await this.#parts.limitStore?.hold(name, key, forMs);
   }
 
   override async settle(settlement: Settlement): Promise<boolean> {
@@ -185,6 +187,7 @@ export class StoreJobSource extends JobSource {
     // The port cannot delete.
     else for (const id of ids) await store.cancel(id);
     intake.forget(ids);
+    await this.#parts.limitStore?.forget(all);
   }
 
   override now(): Promise<Date> {
@@ -207,9 +210,41 @@ export class StoreJobSource extends JobSource {
   override async close(): Promise<void> {
     for (const off of this.#unsubscribes) off();
     if (this.#node) await this.#shared?.end(this.#node, this.#parts.intake.ids);
+    await this.#parts.limitStore?.forget(false);
     let clean = true;
     for (const bucket of this.#buckets.values()) clean = (await bucket.remove()) && clean;
     if (clean && this.#node) await this.#parts.store.removeNode(this.#node);
+  }
+
+  get #only(): readonly string[] | undefined {
+    return this.#parts.ownOnly ? this.#parts.intake.ids : undefined;
+  }
+
+  /** As on a node, an admission goes first. It takes nothing when a job without limits comes before, in claim order. */
+  async #claim({ lanes, handlers }: ClaimRequest): Promise<ClaimAnswer> {
+    const only = this.#only;
+    const asked = { want: 1, handlers, ...(only && { only }) };
+    let nextDueInMs: number | undefined;
+    for (const lane of lanes) {
+      const bucket = await this.#bucketOf(lane, lanes, handlers);
+      for (let alone = false; ; alone = true) {
+        const admission = await this.#limits.admit(this.#request(bucket, asked), alone);
+        const answer = admission?.claimed.length ? admission : await this.#exchange(bucket, asked);
+        const [job] = answer.claimed;
+        if (job) return { job: this.#own(job, bucket), nextDueInMs: undefined };
+        nextDueInMs = Math.min(nextDueInMs ?? Infinity, answer.nextDueInMs ?? Infinity);
+        // 0: it has given way in vain, or only put lines to rest that had nothing for it.
+        if (admission?.nextDueInMs !== 0) break;
+      }
+    }
+    return { job: undefined, nextDueInMs };
+  }
+
+  #own(job: ClaimedJob, bucket: Bucket): ClaimedJob {
+    // That of a failure handler was made by the database.
+    this.#parts.intake.note(job.id);
+    this.#claims.set(job.id, bucket);
+    return job;
   }
 
   async #bucketOf(
@@ -246,7 +281,11 @@ export class StoreJobSource extends JobSource {
   }
 
   #exchange(bucket: Bucket, request: Partial<ExchangeRequest>): Promise<ExchangeAnswer> {
-    return this.#parts.store.exchange({
+    return this.#parts.store.exchange(this.#request(bucket, request));
+  }
+
+  #request(bucket: Bucket, request: Partial<ExchangeRequest>): ExchangeRequest {
+    return {
       bucket: bucket.ref,
       settle: [],
       progress: [],
@@ -257,7 +296,7 @@ export class StoreJobSource extends JobSource {
       suspect: true,
       priorityBoostMs: this.#parts.settings.priorityBoostMs,
       ...request,
-    });
+    };
   }
 }
 

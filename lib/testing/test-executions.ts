@@ -2,9 +2,12 @@
 
 import { setImmediate } from 'node:timers';
 import { type ClusterMessages } from '../cluster/cluster-messages.js';
+import { errorText } from '../errors/describe-error.js';
+import { cleanText } from '../errors/wording.js';
 import { type ChildIntake, type HandlerRegistry } from '../jobs/handler-registry.js';
 import { type ExecutionOutcome } from '../jobs/job-status.js';
 import { type FailedExecution, RetryPolicy } from '../jobs/retry-policy.js';
+import { coversLimits, turnsOfStored } from '../jobs/turns.js';
 import { type EngineEvents } from '../observability/engine-events.js';
 import { type WorkerSettings } from '../options/worker-settings.js';
 import { type JobInfo } from '../scheduler/job-finder.js';
@@ -35,7 +38,7 @@ export interface RanJob<Payload = unknown, Result = unknown> {
   readonly outcome: Exclude<ExecutionOutcome, 'crashed'> | 'lost';
   /** As it is stored (JSON); `undefined` unless the job succeeded and keeps its history. */
   readonly result: Result | undefined;
-  /** The very thing that was thrown; a `JobTimeoutError` after a timeout. */
+  /** Of `failed` and `retried`: the very thing that was thrown; a `JobTimeoutError` after a timeout. */
   readonly error: unknown;
   /** Milliseconds from the end until it is due again: `retried` and `snoozed`. */
   readonly againInMs: number | undefined;
@@ -95,6 +98,36 @@ export class TestExecutions {
     throw new TestingNeedsDatabaseError(`${handler.owner} is transactional`);
   }
 
+  /**
+   * A job of a schedule, or one that was enqueued by a name alone, has entered without its turns. As on a node, it goes back to wait
+   * for them, uncharged.
+   *
+   * @returns `'run'` when it lacks none; its failure when no key can be found for it.
+   */
+  async sendToWait(job: ClaimedJob): Promise<'run' | 'waits' | RanJob> {
+    const { handlers, source, settings, messages } = this.parts;
+    const { id, claimSeq, name, version, lane, priority } = job;
+    const definition = handlers.find(name)?.definition;
+    if (!definition || coversLimits(definition, job.turns)) return 'run';
+    const found = await turnsOfStored(definition, job).catch((error: unknown) => ({ error }));
+    if (!found) return 'run';
+    if (!('error' in found)) {
+      await source.settle({
+        id,
+        claimSeq,
+        outcome: 'released',
+        limits: { ...found, name, version, lane, priority },
+      });
+      return 'waits';
+    }
+    const error = cleanText(errorText(found.error), settings.limits.errorBytes);
+    const settlement: Settlement = { id, claimSeq, outcome: 'failed', error };
+    if (!(await source.settle(settlement))) return ranJob(job, 'lost', undefined, undefined);
+    this.#tellEnd(job, settlement, undefined);
+    messages.signal({ kind: 'ended', jobId: id });
+    return ranJob(job, 'failed', settlement, found.error);
+  }
+
   /** Starts at once; resolves when the outcome is recorded. */
   start(job: ClaimedJob): Promise<RanJob> {
     const { source, clock, settings, handlers, children, retryPolicy, transactions, nodeId, logs } =
@@ -115,6 +148,8 @@ export class TestExecutions {
       logs,
       events: this.parts.events,
       transactions,
+      outages: source.outages,
+      holdLimit: (name, key, forMs) => this.turn(() => source.holdLimit(name, key, forMs)),
     });
     tellStarted(this.parts.events, job, job.waitedMs, this.#holder);
     const execution = executor.start(job, progressed);

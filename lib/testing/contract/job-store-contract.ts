@@ -3,7 +3,7 @@ import { describeControl } from './job-store/control.js';
 import { describeFallback } from './job-store/fallback.js';
 import { describeAhead, describeConcurrentExchanges, describeInsertClaimed } from './job-store/hot-path.js';
 import { describeKeys } from './job-store/keys.js';
-import { describeEnded, describeLife } from './job-store/life.js';
+import { describeEnded, describeLife, describeOutages } from './job-store/life.js';
 import { describeOwnership } from './job-store/ownership.js';
 import { describeRescue } from './job-store/rescue.js';
 import { ContractBench, type JobStoreSubject } from './job-store/subject.js';
@@ -41,6 +41,7 @@ export function describeJobStoreContract(name: string, create: () => Promise<Job
     runner.describe('rescue', () => describeRescue(bench));
     runner.describe('with the feature claimAhead', () => describeAhead(bench));
     runner.describe('with the feature concurrentExchanges', () => describeConcurrentExchanges(bench));
+    runner.describe('with the feature outages', () => describeOutages(bench));
     runner.describe('insertClaimed', () => describeInsertClaimed(bench));
     runner.describe('control', () => describeControl(bench));
     runner.describe('ends', () => describeEnded(bench));

@@ -3,6 +3,7 @@ import { type Accepted, accepted } from '../../intake/gathering.js';
 import { announce } from '../../intake/intake.js';
 import { type Buffered } from '../../intake/save-buffer.js';
 import { ERROR_GROUP } from '../../jobs/error-group.js';
+import { type HandlerRegistry } from '../../jobs/handler-registry.js';
 import { ACTS_ON } from '../../jobs/job-status.js';
 import { type EngineEvents } from '../../observability/engine-events.js';
 import {
@@ -26,6 +27,8 @@ import {
 } from '../../store/job-store.js';
 import { type WatchedAnswer, type WatchMarks, withFoundStates } from '../../store/watched-jobs.js';
 import { type Clock } from '../../timing/clock.js';
+import { LimitList } from './limit-list.js';
+import { type LimitStanding } from './limit-standing.js';
 import { ListedJob } from './listed-job.js';
 
 /**
@@ -36,14 +39,18 @@ import { ListedJob } from './listed-job.js';
  * It implements no port: nothing else of the engine runs on it.
  */
 export class JobList {
-  readonly features = { errorGroups: true };
+  readonly features = { errorGroups: true, limits: true };
+  readonly limits: LimitList;
   readonly #jobs = new Map<string, ListedJob>();
   readonly #keys = new Map<string, { readonly id: string; readonly expiresAtMs: number }>();
 
   constructor(
     private readonly clock: Clock,
     private readonly events: EngineEvents,
-  ) {}
+    handlers: HandlerRegistry,
+  ) {
+    this.limits = new LimitList(this, handlers);
+  }
 
   get now(): Date {
     return this.clock.now();
@@ -58,6 +65,18 @@ export class JobList {
     return this.#jobs.get(id);
   }
 
+  /** Each with what it waits for. */
+  views(jobs: readonly ListedJob[]): JobView[] {
+    const { now } = this;
+    let standing: LimitStanding | undefined;
+    return jobs.map((job) =>
+      job.view(
+        now,
+        job.statusAt(now) === 'waiting' ? (standing ??= this.limits.standing()).waitingFor(job) : undefined,
+      ),
+    );
+  }
+
   /** `history: 'drop'`: as if it had never been. */
   remove(id: string): void {
     this.#jobs.delete(id);
@@ -66,6 +85,7 @@ export class JobList {
   clear(): void {
     this.#jobs.clear();
     this.#keys.clear();
+    this.limits.forget();
   }
 
   /** A job that nobody enqueued. */
@@ -100,13 +120,14 @@ export class JobList {
   }
 
   get(id: string): Promise<JobView | undefined> {
-    return Promise.resolve(this.#jobs.get(normal(id))?.view());
+    const job = this.#jobs.get(normal(id));
+    return Promise.resolve(job && this.views([job])[0]);
   }
 
   ended(ids: readonly string[]): Promise<EndedAnswer> {
     const jobs = ids.map((id) => this.#jobs.get(id));
     return Promise.resolve({
-      ended: jobs.flatMap((job) => (job && !job.isLive ? [endedJob(job.view())] : [])),
+      ended: jobs.flatMap((job) => (job && !job.isLive ? [endedJob(job.view(this.now))] : [])),
       absent: ids.filter((id) => !this.#jobs.has(id)),
       postponed: [],
     });
@@ -153,7 +174,8 @@ export class JobList {
   redrive(id: string): Promise<Redriven> {
     const job = this.#jobs.get(normal(id));
     if (!job) return Promise.resolve({ outcome: 'not_found' });
-    if (job.status !== 'failed') return Promise.resolve({ outcome: 'not_failed', status: job.status });
+    if (job.status !== 'failed')
+      return Promise.resolve({ outcome: 'not_failed', status: job.statusAt(this.now) });
     const { businessKey, lane, priority } = job.job;
     const holder = businessKey === undefined ? undefined : this.keyHolder(businessKey);
     if (businessKey !== undefined && holder) {
@@ -177,7 +199,7 @@ export class JobList {
     const found = this.#matching(query)
       .filter(({ id }) => before === undefined || id < before)
       .reverse();
-    const jobs = found.slice(0, limit).map((job) => job.view());
+    const jobs = this.views(found.slice(0, limit));
     return Promise.resolve({ jobs, more: found.length > jobs.length });
   }
 
@@ -203,7 +225,7 @@ export class JobList {
   }
 
   #matching(query: JobQuery): ListedJob[] {
-    return this.all().filter((job) => matches(job.view(), query));
+    return this.all().filter((job) => matches(job.view(this.now), query) && isUnder(job, query));
   }
 
   async #change(job: ListedJob, action: ControlAction): Promise<boolean> {
@@ -350,6 +372,12 @@ function matches(job: JobView, query: JobQuery): boolean {
     isWithin(job.scheduledAt, query.scheduled) &&
     isWithin(job.endedAt, query.ended)
   );
+}
+
+function isUnder({ limits }: ListedJob, { limit, limitKey }: JobQuery): boolean {
+  if (limit === undefined) return true;
+  const turn = limits?.turns.find((one) => one.limit === limit);
+  return turn !== undefined && (limitKey === undefined || [turn.key, turn.rateKey].includes(limitKey));
 }
 
 export function firstLine(error = ''): string {

@@ -19,6 +19,8 @@ import { LIST_NODE, type ListedJob } from './listed-job.js';
 
 /** Jobs out of a list, on a clock that stands still until it is moved. */
 export class ListJobSource extends JobSource {
+  override readonly outages = true;
+
   constructor(
     private readonly list: JobList,
     private readonly priorityBoostMs: number,
@@ -34,13 +36,19 @@ export class ListJobSource extends JobSource {
     const runnable = this.list
       .all()
       .filter(({ status, job }) => status === 'pending' && job.version <= (versions.get(job.name) ?? 0));
+    const { limits } = this.list;
+    const standing = limits.standing();
     for (const lane of lanes) {
-      const [first] = this.#inOrder(runnable.filter(({ job }) => job.lane === lane));
-      if (first) return Promise.resolve({ job: first.begin(now), nextDueInMs: undefined });
+      const due = this.#inOrder(runnable.filter(({ job }) => job.lane === lane));
+      const first = due.find((job) => standing.admits(job));
+      if (!first) continue;
+      limits.countStart(first);
+      return Promise.resolve({ job: first.begin(now), nextDueInMs: undefined });
     }
     const waits = runnable
       .filter(({ job }) => lanes.includes(job.lane))
-      .map(({ scheduledAt }) => scheduledAt.getTime() - now.getTime());
+      .flatMap((job) => (job.scheduledAt > now ? job.scheduledAt : (standing.freeAt(job) ?? [])))
+      .map((time) => time.getTime() - now.getTime());
     return Promise.resolve({
       job: undefined,
       nextDueInMs: waits.length > 0 ? Math.min(...waits) : undefined,
@@ -53,6 +61,10 @@ export class ListJobSource extends JobSource {
     if (settlement.progress !== undefined) job.progress = settlement.progress;
     this.#apply(job, settlement);
     return Promise.resolve(true);
+  }
+
+  override holdLimit(name: string, key: string, forMs: number): Promise<void> {
+    return this.list.limits.hold(name, key, forMs);
   }
 
   override report({ id, claimSeq, value }: ProgressReport): Promise<void> {
@@ -72,7 +84,7 @@ export class ListJobSource extends JobSource {
   }
 
   override jobs(): Promise<readonly JobView[]> {
-    return Promise.resolve(this.list.all().map((job) => job.view()));
+    return Promise.resolve(this.list.views(this.list.all()));
   }
 
   override others(): Promise<Others> {
@@ -130,9 +142,17 @@ export class ListJobSource extends JobSource {
       );
   }
 
-  #apply(job: ListedJob, { outcome, result, error, delayMs, drop }: Settlement): void {
+  #apply(job: ListedJob, { outcome, result, error, delayMs, drop, outage, limits }: Settlement): void {
     const { now } = this.list;
-    job.close(outcome, error, now);
+    if (limits) {
+      // No handler was called, so the claim counts as no execution.
+      job.limits = limits;
+      job.begun -= 1;
+    } else job.close(outcome, error, now);
+    if (outage) {
+      job.outageSince ??= now;
+      job.error = error;
+    } else if (outcome !== 'released') job.outageSince = undefined;
     switch (outcome) {
       case 'succeeded':
         if (drop) return this.list.remove(job.id);

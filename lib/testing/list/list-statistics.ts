@@ -1,5 +1,5 @@
 /** The statistics of the test kit's list. All of them are exact. */
-import { type JobAction } from '../../jobs/job-status.js';
+import { type JobAction, LIVE_STATUSES } from '../../jobs/job-status.js';
 import { type JobQuery, type JobView, type PageRequest } from '../../store/job-store.js';
 import {
   type BacklogView,
@@ -27,10 +27,7 @@ export class ListStatistics extends StatisticsStore {
 
   override async backlog(): Promise<readonly BacklogView[]> {
     const nowMs = this.clock.now().getTime();
-    const streams = await this.#groups(
-      { statuses: ['pending', 'running', 'paused'] },
-      (job) => `${job.priority}${job.lane}`,
-    );
+    const streams = await this.#groups({ statuses: LIVE_STATUSES }, (job) => `${job.priority}${job.lane}`);
     return streams
       .map((jobs) => {
         const [{ lane, priority }] = jobs;
@@ -42,6 +39,7 @@ export class ListStatistics extends StatisticsStore {
           lane,
           priority,
           due: dueMs.length,
+          waiting: having('waiting').length,
           delayed: having('pending').length - dueMs.length,
           running: having('running').length,
           paused: having('paused').length,

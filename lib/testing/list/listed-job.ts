@@ -2,12 +2,14 @@ import { type ResolvedBackoff } from '../../jobs/backoff.js';
 import { type JobStatus, type TerminalJobStatus } from '../../jobs/job-status.js';
 import { LogTail } from '../../jobs/log-tail.js';
 import { type PriorityRank } from '../../jobs/priority.js';
+import { type JobTurns } from '../../jobs/turns.js';
 import {
   type ClaimedJob,
   type ExecutionView,
   type JobView,
   type NewJob,
   type StoredLogLine,
+  type WaitingFor,
 } from '../../store/job-store.js';
 
 /** What executions of the list call their node. */
@@ -19,6 +21,7 @@ export class ListedJob {
   readonly createdAt: Date;
   readonly executions: ExecutionView[] = [];
   readonly log = new LogTail<StoredLogLine>();
+  /** Never `waiting`, which a job becomes by time alone: see {@link ListedJob.statusAt}. */
   status: JobStatus = 'pending';
   scheduledAt: Date;
   claimSeq = 0;
@@ -30,6 +33,11 @@ export class ListedJob {
   result: string | undefined;
   error: string | undefined;
   progress: string | undefined;
+  limits: JobTurns | undefined;
+  /** The first of the outcomes in a row that said that a service is down. */
+  outageSince: Date | undefined;
+  /** It has failed, and holds its line no more. */
+  unblocked = false;
 
   constructor(
     readonly job: NewJob,
@@ -37,6 +45,7 @@ export class ListedJob {
   ) {
     this.id = job.id;
     this.createdAt = now;
+    this.limits = job.limits;
     this.scheduledAt = job.runAt ?? new Date(now.getTime() + job.delayMs);
   }
 
@@ -46,6 +55,10 @@ export class ListedJob {
 
   get priority(): PriorityRank {
     return this.job.priority;
+  }
+
+  statusAt(now: Date): JobStatus {
+    return this.status === 'pending' && this.limits && this.scheduledAt <= now ? 'waiting' : this.status;
   }
 
   isHeldBy(claimSeq: string): boolean {
@@ -84,6 +97,9 @@ export class ListedJob {
       trace: job.trace,
       parentId: job.parent?.id,
       lastError: this.error,
+      outageMs: this.outageSince && now.getTime() - this.outageSince.getTime(),
+      turns: this.limits?.turns,
+      limitKey: job.limitKey,
     };
   }
 
@@ -98,6 +114,10 @@ export class ListedJob {
   end(status: TerminalJobStatus, now: Date): void {
     this.status = status;
     this.endedAt = now;
+    this.outageSince = undefined;
+    this.unblocked = false;
+    // Only the dead letter keeps turns, for a redrive.
+    if (status !== 'failed') this.limits = undefined;
     this.pauseRequested = false;
   }
 
@@ -113,13 +133,13 @@ export class ListedJob {
       : [...this.executions];
   }
 
-  view(): JobView {
+  view(now: Date, waitingFor?: WaitingFor): JobView {
     const { job } = this;
     return {
       id: job.id,
       name: job.name,
       version: job.version,
-      status: this.status,
+      status: this.statusAt(now),
       lane: job.lane,
       priority: job.priority,
       payload: JSON.parse(job.payload) as unknown,
@@ -141,6 +161,7 @@ export class ListedJob {
       metadata: parsed(job.metadata),
       parentId: job.parent?.id,
       pauseRequested: this.pauseRequested,
+      ...(waitingFor && { waitingFor }),
     };
   }
 

@@ -173,7 +173,7 @@ export class ScheduleList extends ScheduleStore {
     return Promise.resolve(
       found.slice(0, limit).map((one) => {
         const job = one.jobId === undefined ? undefined : this.jobs.job(one.jobId);
-        return { ...one, jobStatus: job?.status };
+        return { ...one, jobStatus: job?.statusAt(this.jobs.now) };
       }),
     );
   }

@@ -1,6 +1,6 @@
 import { uuidv7 } from 'uuidv7';
-import { type EndedJob } from '../../../store/job-store.js';
-import { type ContractBench } from './subject.js';
+import { type ClaimedJob, type EndedJob } from '../../../store/job-store.js';
+import { type ContractBench, type ContractNode } from './subject.js';
 
 const DAY_MS = 86_400_000;
 
@@ -183,6 +183,47 @@ export function describeLife(bench: ContractBench): void {
     const ids = claims.flat().map(({ id }) => id);
     bench.expect(new Set(ids).size).toBe(ids.length);
     bench.expect(ids.length).toBe(40);
+  });
+}
+
+/** A claim tells for how long the outcomes of its job have said that a service is down: by that the engine ends their snoozes. */
+export function describeOutages(bench: ContractBench): void {
+  const it = bench.itWith('outages');
+  const HOUR_MS = 3_600_000;
+  const down = { outcome: 'snoozed', delayMs: 0, error: 'down', outage: true } as const;
+
+  /** Settles one job in turn, an hour apart. Returns the hours of outage that each following claim tells. */
+  const hoursAfter = async (
+    outcomes: readonly Parameters<ContractNode['settle']>[1][],
+  ): Promise<unknown[]> => {
+    const node = await bench.node();
+    let job: ClaimedJob | undefined = await node.claimOne();
+    bench.expect(job.outageMs).toBe(undefined);
+    const hours: unknown[] = [];
+    for (const [index, outcome] of outcomes.entries()) {
+      const claim = job;
+      if (claim) await bench.later(index * HOUR_MS, () => node.settle(claim, outcome));
+      [job] = await bench.later((index + 1) * HOUR_MS, () => node.claim(1));
+      hours.push(job ? job.outageMs && Math.round(job.outageMs / HOUR_MS) : 'not claimed');
+    }
+    return hours;
+  };
+
+  it('keeps the error of such a snooze, and charges no failure', async () => {
+    const node = await bench.node();
+    await node.settle(await node.claimOne(), down);
+    bench.expect(await node.claim(1)).toMatchObject([{ failures: 0, lastError: 'down' }]);
+  });
+
+  it('counts from the first of a row, through releases and through retries that say so too', async () => {
+    const hours = await hoursAfter([down, down, { outcome: 'released' }, { ...down, outcome: 'retried' }]);
+    bench.expect(hours).toEqual([1, 2, 3, 4]);
+  });
+
+  it('begins anew after any other snooze or retry', async () => {
+    const other = { outcome: 'retried', delayMs: 0, error: 'other' } as const;
+    const hours = await hoursAfter([down, { outcome: 'snoozed', delayMs: 0 }, down, other, down]);
+    bench.expect(hours).toEqual([1, undefined, 1, undefined, 1]);
   });
 }
 

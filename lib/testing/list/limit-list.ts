@@ -1,0 +1,164 @@
+import { isDeepStrictEqual } from 'node:util';
+import { type HandlerRegistry } from '../../jobs/handler-registry.js';
+import {
+  type DeclaredLimit,
+  declaredLimits,
+  type LimitChange,
+  type LimitInfo,
+  type LimitKeyInfo,
+  type LimitNumbers,
+  LimitStore,
+  type LimitUse,
+} from '../../store/limit-store.js';
+import { TestingNeedsDatabaseError } from '../testing-errors.js';
+import { LimitStanding, ListedLimit } from './limit-standing.js';
+import { type ListedJob } from './listed-job.js';
+
+/** The limits of an application under test without a database: those of its handlers, and what the test has done to them. */
+export class LimitList extends LimitStore {
+  #limits: ReadonlyMap<string, ListedLimit> | undefined;
+
+  constructor(
+    private readonly jobs: { readonly now: Date; all(): ListedJob[] },
+    private readonly handlers: HandlerRegistry,
+  ) {
+    super();
+  }
+
+  /** Good until a job or a limit changes, or the clock moves. */
+  standing(): LimitStanding {
+    return new LimitStanding(this.jobs.all(), this.#all, this.jobs.now);
+  }
+
+  countStart({ limits }: ListedJob): void {
+    for (const { limit, rateKey } of limits?.turns ?? [])
+      this.#all.get(limit)?.countStart(rateKey, this.jobs.now);
+  }
+
+  /** Starts and holds. */
+  forget(): void {
+    for (const limit of this.#all.values()) limit.forget();
+  }
+
+  /** The list has no buckets: its source asks {@link LimitStanding.admits}. */
+  override admit(): Promise<never> {
+    return Promise.reject(new TestingNeedsDatabaseError('LimitStore.admit'));
+  }
+
+  /** It has those of the handlers by itself. */
+  override declare(): Promise<void> {
+    return Promise.resolve();
+  }
+
+  override waitingNames(names: readonly string[]): Promise<readonly string[]> {
+    const waiting = this.jobs.all().filter(({ status, limits }) => status === 'pending' && limits);
+    return Promise.resolve(names.filter((name) => waiting.some(({ job }) => job.name === name)));
+  }
+
+  override hold(name: string, key: string, forMs: number): Promise<void> {
+    this.#all.get(name)?.hold(key, new Date(this.jobs.now.getTime() + forMs));
+    return Promise.resolve();
+  }
+
+  override names(): Promise<readonly string[]> {
+    return Promise.resolve([...this.#all.keys()].sort());
+  }
+
+  override async list(name?: string): Promise<readonly LimitInfo[]> {
+    const names = (await this.names()).filter((one) => name === undefined || one === name);
+    return names
+      .flatMap((one) => this.#all.get(one) ?? [])
+      .map((limit) => ({
+        name: limit.declared.name,
+        jobs: limit.declared.jobs.map((job) => job.name).sort(),
+        keyed: limit.declared.keyed,
+        ...limit.numbers,
+        declared: numbersOf(limit.declared),
+        changed: limit.changed,
+        pausedAt: limit.pausedAt,
+        ...this.#use(limit, this.#under(limit), ''),
+      }));
+  }
+
+  override keys(
+    name: string,
+    { most, key: asked }: { readonly most: number; readonly key?: string },
+  ): Promise<readonly LimitKeyInfo[]> {
+    const limit = this.#all.get(name);
+    if (!limit) return Promise.resolve([]);
+    const byKey = new Map<string, ListedJob[]>(asked === undefined ? [] : [[asked, []]]);
+    const standing = this.standing();
+    for (const job of this.#under(limit)) {
+      const turn = job.limits?.turns.find((one) => one.limit === name);
+      const keys = asked === undefined ? [turn?.key || turn?.rateKey] : [turn?.key, turn?.rateKey];
+      const key = keys.find((one) => one && (asked ?? one) === one);
+      if (key) byKey.set(key, [...(byKey.get(key) ?? []), job]);
+    }
+    const infos = [...byKey].map(([key, jobs]) => ({
+      key,
+      heldBy: standing.blockerOf(name, key),
+      ...this.#use(limit, jobs, key),
+    }));
+    const busy = ({ running, waiting }: LimitUse): number => running + waiting;
+    return Promise.resolve(
+      infos.sort((a, b) => busy(b) - busy(a) || (a.key < b.key ? -1 : 1)).slice(0, most),
+    );
+  }
+
+  override change(name: string, change: LimitChange): Promise<boolean> {
+    const limit = this.#all.get(name);
+    return Promise.resolve(limit !== undefined && this.#change(limit, change));
+  }
+
+  /** Not in the constructor: by then the handlers have not been found. */
+  get #all(): ReadonlyMap<string, ListedLimit> {
+    return (this.#limits ??= new Map(
+      declaredLimits(this.handlers.all()).map((limit) => [limit.name, new ListedLimit(limit)]),
+    ));
+  }
+
+  #change(limit: ListedLimit, change: LimitChange): boolean {
+    const { pausedAt, changed } = limit;
+    switch (change.kind) {
+      case 'pause':
+        limit.pausedAt ??= this.jobs.now;
+        return !pausedAt;
+      case 'resume':
+        limit.pausedAt = undefined;
+        return limit.endHolds(this.jobs.now) || pausedAt !== undefined;
+      case 'set': {
+        const { concurrency = changed?.concurrency, rateLimit = changed?.rateLimit } = change.numbers;
+        limit.changed = { concurrency, rateLimit };
+        return !isDeepStrictEqual(limit.changed, changed);
+      }
+      case 'clear':
+        limit.changed = undefined;
+        return changed !== undefined;
+      case 'unblock': {
+        const failed = this.standing().failedIn(limit.declared.name, change.key);
+        for (const job of failed) job.unblocked = true;
+        return failed.length > 0;
+      }
+    }
+  }
+
+  /** Those that run or wait. */
+  #under({ declared }: ListedLimit): ListedJob[] {
+    return this.jobs
+      .all()
+      .filter(({ limits }) => limits?.turns.some(({ limit }) => limit === declared.name))
+      .filter((job) => ['running', 'waiting'].includes(job.statusAt(this.jobs.now)));
+  }
+
+  #use(limit: ListedLimit, jobs: readonly ListedJob[], key: string): LimitUse {
+    const running = jobs.filter(({ status }) => status === 'running').length;
+    // A rate that all keys share has its starts under the empty one.
+    const isShared = limit.declared.jobs.every(({ shared }) => shared.rateKey);
+    const times = limit.timesOf(key, this.jobs.now, isShared ? '' : key);
+    return { running, waiting: jobs.length - running, approximate: false, ...times };
+  }
+}
+
+function numbersOf({ concurrency, rateLimit }: DeclaredLimit): LimitNumbers {
+  return { concurrency, rateLimit };
+}
