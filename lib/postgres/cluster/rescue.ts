@@ -131,7 +131,7 @@ export class Rescue {
     return drained;
   }
 
-  /** Undefined: another node has it, or it is gone. */
+  /** Undefined: another node has it, it is gone, or this node is no member any more. */
   async #bucket(
     id: string,
     node: NodeRef,
@@ -299,13 +299,16 @@ returning old.status as was`,
 
 /**
  * `$1` offset, `$2` bucket, then who takes it: node id and epoch. From `lost` to `draining`, by exactly one node; one that another
- * node has just now is skipped, and so is one that another node has just tried in vain.
+ * node has just now is skipped, and so is one that another node has just tried in vain. A node that was declared dead or replaced takes
+ * none: its bucket would count as unowned at once. Its row is held meanwhile, and locked before the bucket's, as everywhere.
  */
 const adoptBucket: MakeStatement = (schema) => ({
   text: `
-with free as materialized (
+with adopter as materialized (select from ${schema}.node n where n.id = $3::text and n.epoch = $4::bigint for share),
+free as materialized (
   select b.id from ${schema}.bucket b
-   where b.id = $2::uuid and b.status = 'lost' and not ${bucketPauses(storeClock('$1'))} for update skip locked
+   where exists (select from adopter) and b.id = $2::uuid and b.status = 'lost' and not ${bucketPauses(storeClock('$1'))}
+     for update skip locked
 )
 update ${schema}.bucket b
    set status = 'draining', epoch = b.epoch + 1, drainer_id = $3::text, drainer_epoch = $4::bigint, status_at = ${storeClock('$1')}

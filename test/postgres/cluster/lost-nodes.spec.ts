@@ -208,6 +208,29 @@ describe('rescueLost', () => {
     expect((await rescue(second)).drained).toMatchObject([{ id: bucket.id, recovered: 4 }]);
   });
 
+  it.each([
+    ['was declared dead', () => database.query(`delete from ratchet.node where id = 'late'`)],
+    ['was replaced', () => registerTestNode(store, 'late')],
+  ])('gives no bucket to a node that %s: it is left for the living', async (_, oust) => {
+    const { bucket } = await nodeAtWork('dead', 2, GRACE_MS + 1_000);
+    const late = await registerTestNode(store, 'late');
+    await oust();
+    expect((await rescue(late)).drained).toEqual([]);
+    const living = await registerTestNode(store, 'living');
+    expect((await rescue(living)).drained).toMatchObject([{ id: bucket.id, recovered: 2 }]);
+  });
+
+  it('gives no bucket to a node that is being declared dead at that moment', async () => {
+    await nodeAtWork('dead', 2, GRACE_MS + 1_000);
+    const late = await registerTestNode(store, 'late');
+    const judge = await database.connect();
+    await judge.query(`begin; delete from ratchet.node where id = 'late'`);
+    const rescuing = rescue(late);
+    await Promise.race([rescuing, database.somebodyWaits()]);
+    await judge.query('commit');
+    expect((await rescuing).drained).toEqual([]);
+  });
+
   it('takes back what belongs to no node at all', async () => {
     const watcher = await registerTestNode(store, 'watcher');
     await nodeAtWork('gone', 2, 0);
