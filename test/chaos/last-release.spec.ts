@@ -1,6 +1,7 @@
 import { beforeAll, describe, expect, it } from '@jest/globals';
+import { defineJob } from 'nestjs-ratchet';
 import { compileLastRelease, hasLastRelease, LAST_RELEASE } from '../support/last-release.mjs';
-import { begun, ChaosFixture, FULL_BUFFER, said, SOON } from './chaos-fixture.js';
+import { begun, ChaosFixture, FULL_BUFFER, said, SOON, until } from './chaos-fixture.js';
 import { compileLibrary, type WorkerProcess } from './worker-process.js';
 
 const isHere = hasLastRelease();
@@ -82,6 +83,108 @@ const title = isHere
         { crashes: 0, ran: 2, jobs: 1 },
       ]);
       expect(await chaos.judge(all, { slots: 1, rescuedByLastRelease: [dying.pid] })).toEqual([]);
+    }, 60_000);
+  });
+
+  describe('and jobs with limits', () => {
+    const Hold = defineJob<{ key: string }>('chaos.hold', {
+      concurrency: { limit: 1, key: ({ key }) => key },
+    });
+    const startLimited = (): WorkerProcess => chaos.start({ ...SOON, limited: true }, 'new');
+    const starts = (node: WorkerProcess): unknown[] => node.events.filter(begun()).map(({ job }) => job);
+    const statuses = (ids: readonly string[]): Promise<unknown[]> =>
+      Promise.all(ids.map(async (id) => (await chaos.scheduler.get(id))?.status));
+
+    async function line(length: number): Promise<string[]> {
+      const ids: string[] = [];
+      while (ids.length < length) ids.push((await chaos.scheduler.enqueue(Hold, { key: 'a' })).id);
+      return ids;
+    }
+
+    async function oldClient(method: string, ...parameters: unknown[]): Promise<string | undefined> {
+      const how = { library: release.library, script: './client.mjs' };
+      const client = chaos.start({ method, parameters }, 'client', how);
+      const { answer } = await client.ready();
+      await client.exited;
+      return answer;
+    }
+
+    /** It has claimed a job that is younger than all the others, and so has looked at these. */
+    async function passesBy(old: WorkerProcess): Promise<string> {
+      const { id } = await chaos.scheduler.enqueueNamed('chaos.work', {});
+      await old.until(begun(id));
+      await chaos.ended([id]);
+      return id;
+    }
+
+    async function runInOrder(node: WorkerProcess, ids: readonly string[]): Promise<void> {
+      for (const [place, id] of ids.entries()) {
+        await node.until(begun(id));
+        expect(await statuses(ids.slice(place))).toEqual([
+          'running',
+          ...ids.slice(place + 1).map(() => 'waiting'),
+        ]);
+        await chaos.go(id);
+      }
+      await chaos.ended(ids);
+      expect(starts(node)).toEqual(ids);
+    }
+
+    it('the old one claims none that waits, although it has the handler', async () => {
+      const ids = await line(3);
+      const old = start('old');
+      const plain = await passesBy(old);
+      await runInOrder(startLimited(), ids);
+      expect(starts(old)).toEqual([plain]);
+    }, 60_000);
+
+    it('one that the old one rescues waits again, at the head of its line, and leaks no turn', async () => {
+      const ids = await line(3);
+      const [dying, old] = [startLimited(), start('old')];
+      await Promise.all([dying.until(begun(ids[0])), old.ready()]);
+      dying.kill();
+      await old.until(said('rescued', { recovered: 1 }));
+      const plain = await passesBy(old);
+      expect(await statuses(ids)).toEqual(['waiting', 'waiting', 'waiting']);
+      await runInOrder(startLimited(), ids);
+      expect(starts(old)).toEqual([plain]);
+      expect(await chaos.judge(ids)).toEqual([]);
+    }, 60_000);
+
+    it('its cancel of a running head frees the line', async () => {
+      const [head, ...behind] = await line(3);
+      const node = startLimited();
+      await node.until(begun(head));
+      expect(await oldClient('cancel', head)).toBe('true');
+      await node.until(said('abort', { job: head! }));
+      await chaos.go(head!);
+      await node.until(begun(behind[0]));
+      for (const id of behind) await chaos.go(id);
+      await chaos.ended(behind);
+      expect(starts(node)).toEqual([head, ...behind]);
+    }, 60_000);
+
+    it('its cancel of a head that waits for its retry frees the line', async () => {
+      const [head, ...behind] = await line(3);
+      await chaos.database.query(
+        `update ratchet.job set executions = 1, failures = 1, scheduled_at = now() + interval '1 hour' where id = $1`,
+        [head],
+      );
+      const node = startLimited();
+      await chaos.sees('select from ratchet.line');
+      expect(await statuses(behind)).toEqual(['waiting', 'waiting']);
+      expect(await oldClient('cancel', head)).toBe('true');
+      await runInOrder(node, behind);
+    }, 60_000);
+
+    it('those that it enqueued come under the limit once it has gone', async () => {
+      for (let n = 0; n < 3; n += 1) await oldClient('enqueueNamed', 'chaos.hold', { key: 'a' });
+      const ids = (await chaos.database.query('select id from ratchet.job order by created_at')).map(
+        ({ id }) => id as string,
+      );
+      const node = startLimited();
+      await until(async () => (await statuses(ids)).join() === 'running,waiting,waiting');
+      await runInOrder(node, ids);
     }, 60_000);
   });
 });

@@ -5,7 +5,8 @@
  *
  * argv: database URL, node id, JSON of module options, URL of the compiled library, URL for the side tables. Prints a line per
  * event for the parent. With `nodes` among the options the process is so many nodes, which die together. With `holdAt` the loop
- * that reaches this debug point stays there. With `brokerUrl` that broker carries the wakeups.
+ * that reaches this debug point stays there. With `brokerUrl` that broker carries the wakeups. With `limited` the jobs `chaos.hold`
+ * of one `key` run one at a time.
  */
 import { existsSync } from 'node:fs';
 import 'reflect-metadata';
@@ -14,6 +15,7 @@ import { ModuleRef, NestFactory } from '@nestjs/core';
 import pg from 'pg';
 
 const [url, nodeId, options, library, sideUrl = url] = process.argv.slice(2);
+const { nodes = 1, holdAt, brokerUrl, limited, ...settings } = JSON.parse(options);
 const { defineJob, Job, NoCoordinator, OnJobFailure, RatchetModule, UnrecoverableError } = await import(
   library
 );
@@ -94,7 +96,7 @@ const definitions = {
   poison: defineJob('chaos.poison'),
   abort: defineJob('chaos.abort'),
   sudden: defineJob('chaos.sudden'),
-  hold: defineJob('chaos.hold'),
+  hold: defineJob('chaos.hold', limited ? { concurrency: { limit: 1, key: ({ key }) => key } } : {}),
   spin: defineJob('chaos.spin'),
   nap: defineJob('chaos.nap'),
   late: defineJob('chaos.late', { maxRetries: 50, backoff: quick, timeout: '200ms' }),
@@ -224,7 +226,6 @@ OnJobFailure(definitions.doomed)(
   'doomedFailed',
   Object.getOwnPropertyDescriptor(Handlers.prototype, 'doomedFailed'),
 );
-const { nodes = 1, holdAt, brokerUrl, ...settings } = JSON.parse(options);
 if (settings.coordinator === 'none') settings.coordinator = NoCoordinator;
 if (brokerUrl) {
   const [Coordinator] = Object.values(await inner(`brokers/${brokerUrl.split(':')[0]}.js`));

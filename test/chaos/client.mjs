@@ -1,0 +1,19 @@
+/**
+ * An app without a worker, of any release, that makes one call of `JobScheduler`, says `ready` with the answer, and ends.
+ *
+ * argv: as of worker.mjs; the options are `method` and its `parameters`.
+ */
+import 'reflect-metadata';
+import { Module } from '@nestjs/common';
+import { NestFactory } from '@nestjs/core';
+
+const [url, , options, library] = process.argv.slice(2);
+const { method, parameters } = JSON.parse(options);
+const { JobScheduler, RatchetModule } = await import(library);
+
+class App {}
+Module({ imports: [RatchetModule.forRoot({ connection: url, worker: false })] })(App);
+const app = await NestFactory.createApplicationContext(App, { logger: ['error', 'warn'] });
+const answer = await app.get(JobScheduler)[method](...parameters);
+process.stdout.write(`${JSON.stringify({ event: 'ready', pid: process.pid, answer: String(answer) })}\n`);
+await app.close();
