@@ -81,11 +81,11 @@ export class PostgresStatisticsStore extends StatisticsStore implements TallySto
   }
 
   override search(query: JobQuery, page: PageRequest): Promise<SearchedJobs> {
-    return this.#bounded((ask) => searchJobs(ask, this.session.schema, query, page));
+    return this.#bounded((ask) => searchJobs(ask, this.session, query, page));
   }
 
   override count(query: JobQuery, action?: JobAction): Promise<JobCount> {
-    return this.#bounded((ask) => estimateCount(ask, this.session.schema, query, action));
+    return this.#bounded((ask) => estimateCount(ask, this.session, query, action));
   }
 
   async add(tallies: readonly LaneTally[]): Promise<{ readonly sampled: boolean }> {

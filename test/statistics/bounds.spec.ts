@@ -120,6 +120,37 @@ describe('statistics of 60 000 live, 60 000 finished and 20 000 failed jobs', ()
     });
   });
 
+  describe('with 60 000 more that have a limit', () => {
+    beforeAll(async () => {
+      await database.query(`
+        insert into ratchet.job (${COLUMNS}, status, line, line_order, turns)
+        select gen_random_uuid(), 'limited', 1, case when n <= 7 then 'few' else 'many' end, 2,
+               now() + case when n between 6 and 10 then interval '1 hour' else interval '-1 hour' end, now(), to_jsonb(repeat('x', 400)),
+               0, 0, 0, 0, 3, md5('line')::uuid, 0, array[E'api\\t'] from generate_series(1, 60000) n`);
+      statistics.refresh();
+    });
+    afterAll(() => database.query(`delete from ratchet.job where name = 'limited'`));
+
+    it('keeps them apart from due jobs, also in an estimate', async () => {
+      const backlog = await reading(30_000, () => statistics.backlog());
+      expect(backlog).toMatchObject([
+        { lane: 'few', due: 0, waiting: 5, delayed: 2, estimated: false },
+        { lane: 'huge', due: expect.closeTo(60_000, -3.5), waiting: 0 },
+        { lane: 'many', due: 0, waiting: expect.closeTo(60_000, -3.5), delayed: 3, estimated: true },
+        { lane: 'small', due: 26 },
+      ]);
+      expect(backlog.map(({ oldestDueMs }) => oldestDueMs !== undefined)).toEqual([false, true, false, true]);
+    });
+
+    it.each<[JobFilter, number]>([
+      [{ status: 'waiting', lane: 'few' }, 5],
+      [{ status: 'pending', lane: 'many' }, 3],
+      [{ status: ['pending', 'waiting'], lane: 'few', limit: 'api' }, 7],
+    ])('counts %j exactly', async (filter, count) => {
+      expect(await reading(200, () => statistics.count(filter))).toEqual({ count, estimated: false });
+    });
+  });
+
   it('reads only the last of 10 000 executions', async () => {
     const id = randomUUID();
     await database.query(

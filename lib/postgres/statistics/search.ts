@@ -6,7 +6,7 @@ import { defined } from '../../collections/defined.js';
 import { ACTS_ON, type JobAction, type JobStatus } from '../../jobs/job-status.js';
 import { type JobQuery, type PageRequest } from '../../store/job-control.js';
 import { type JobCount, type SearchedJobs } from '../../store/statistics-store.js';
-import { PAUSED, PENDING, SUSPECT } from '../cluster/lanes.js';
+import { PAUSED, PENDING, SUSPECT, WAITING } from '../cluster/lanes.js';
 import { actedOn } from '../control/many-jobs.js';
 import { decodeJob } from '../query/by-id.js';
 import {
@@ -18,7 +18,9 @@ import {
   placesOf,
   tableOf,
 } from '../query/find-jobs.js';
-import { type Ask } from '../session.js';
+import { withWaitingFor } from '../query/waiting-jobs.js';
+import { type Ask, type PostgresSession } from '../session.js';
+import { ALL_RANKS } from '../sql.js';
 import { ERROR_REACH, IS_ESTIMATED, type Reach, survey, USUAL_REACH } from './sample.js';
 
 const DAY_MS = 86_400_000;
@@ -31,28 +33,29 @@ const CLOCK_SKEW_MS = 60_000;
 /** Ids begin with the time of the enqueue. So a search for earlier jobs that finds none among the newest leaps to that time. */
 export async function searchJobs(
   ask: Ask,
-  schema: string,
+  session: PostgresSession,
   query: JobQuery,
   page: PageRequest,
 ): Promise<SearchedJobs> {
-  const found = await searchWindow(ask, schema, query, page);
+  const found = await searchWindow(ask, session, query, page);
   const until = query.created?.until ?? query.ended?.until;
   if (!until || found.before === undefined || found.jobs.length > 0) return found;
   const time = (until.getTime() + CLOCK_SKEW_MS).toString(16).padStart(12, '0');
   const before = `${time.slice(0, 8)}-${time.slice(8)}-0000-0000-000000000000`;
-  return before < found.before ? searchWindow(ask, schema, query, { ...page, before }) : found;
+  return before < found.before ? searchWindow(ask, session, query, { ...page, before }) : found;
 }
 
 async function searchWindow(
   ask: Ask,
-  schema: string,
+  session: PostgresSession,
   query: JobQuery,
   page: PageRequest,
 ): Promise<SearchedJobs> {
-  const parameters = new Parameters();
+  const { schema, offsetMs } = session;
+  const parameters = new Parameters(offsetMs);
   const windows: string[] = [];
   for (const place of placesOf(query)) {
-    const few = await fewRows(ask, schema, place, query, parameters);
+    const few = await fewRows(ask, session, place, query, parameters);
     windows.push(windowOf(few ?? tableOf(schema, place), place, query, page, parameters));
   }
   if (windows.length === 0) return { jobs: [], before: undefined, partial: false };
@@ -66,9 +69,10 @@ async function searchWindow(
     .map((row) => row['id'] as string)
     .filter((id) => id >= (edge ?? ''));
   const ids = hits.slice(0, page.limit);
-  const shown = ids.length > 0 ? findJobs(schema, { ids }, page, 'brief') : undefined;
+  const shown = ids.length > 0 ? findJobs(schema, { ids }, page, 'brief', offsetMs) : undefined;
   const found = shown ? await ask({ text: shown.text }, shown.parameters) : [];
-  const jobs = found.map((row) => ({ ...decodeJob(row), payload: undefined }));
+  const brief = found.map((row) => ({ ...decodeJob(row), payload: undefined }));
+  const jobs = await withWaitingFor(session, brief, ask);
   if (Number(found[0]?.['found']) > jobs.length) return { jobs, before: jobs.at(-1)?.id, partial: false };
   if (hits.length > ids.length) return { jobs, before: ids.at(-1), partial: false };
   return { jobs, before: edge, partial: edge !== undefined && ids.length < page.limit };
@@ -107,7 +111,7 @@ function daysOf({ ended, created }: JobQuery): JobQuery {
 
 export async function estimateCount(
   ask: Ask,
-  schema: string,
+  session: PostgresSession,
   asked: JobQuery,
   action: JobAction | undefined,
 ): Promise<JobCount> {
@@ -117,12 +121,12 @@ export async function estimateCount(
   const { rows, pages } = reachOf(query);
   const reach = { rows: Math.ceil(rows / places.length), pages: Math.ceil(pages / places.length) };
   for (const place of places) {
-    const parameters = new Parameters();
+    const parameters = new Parameters(session.offsetMs);
     const hit = `${conditionOn(place, query, parameters)} and ${action ? actedOn(action) : 'true'}`;
-    const few = await fewRows(ask, schema, place, query, parameters);
+    const few = await fewRows(ask, session, place, query, parameters);
     const text = few
       ? `select count(*)::text as count from ${few} where ${hit}`
-      : `with ${survey(schema, place, `(${hit}) as hit`, reach)}
+      : `with ${survey(session.schema, place, `(${hit}) as hit`, reach)}
          select coalesce(sum(weight), 0)::text as count, ${IS_ESTIMATED}::text as estimated from surveyed where hit`;
     const [row] = await ask({ text }, parameters.values);
     total.count += Number(row?.['count']);
@@ -138,7 +142,7 @@ function reachOf({ errorGroups }: JobQuery): Reach {
 /** For FROM, under the table's alias: rows among which all matches are, if indexes narrow them down to few. */
 async function fewRows(
   ask: Ask,
-  schema: string,
+  { schema, offsetMs }: PostgresSession,
   place: JobPlace,
   query: JobQuery,
   parameters: Parameters,
@@ -148,7 +152,7 @@ async function fewRows(
       .map((range) => `select ${columns} from ${tableOf(schema, place)} where ${range}`)
       .join(' union all ');
   if (!query.ids) {
-    const probed = new Parameters();
+    const probed = new Parameters(offsetMs);
     const ranges = select('1', probed);
     if (ranges === '') return undefined;
     const beyond = await ask({ text: `${ranges} offset ${FEW_ROWS} limit 1` }, probed.values);
@@ -165,14 +169,28 @@ function indexRanges(place: JobPlace, query: JobQuery, parameters: Parameters): 
   if (businessKeys) return [on({ businessKeys })];
   if (place === 'dead' && ended) return [on({ ended })];
   const wants = (status: JobStatus): boolean => statuses?.includes(status) ?? true;
-  if (place !== 'live' || (wants('pending') && !lanes)) return [];
+  // What has a turn at a limit is never stored as pending.
+  const wantsPlain = wants('pending') && query.limit === undefined;
+  if (place !== 'live' || (wantsPlain && !lanes)) return [];
   const inLanes = on(defined({ lanes }));
   return [
-    ...(wants('pending')
+    ...(wantsPlain
       ? [`${PENDING} and ${on(defined({ lanes, priorities }))}`, `${SUSPECT} and ${inLanes}`]
       : []),
+    ...(wants('pending') || wants('waiting') ? [rangeOfWaiting(query, parameters)] : []),
     ...(wants('paused') ? [`${PAUSED} and ${inLanes}`] : []),
     // No more than the nodes have room for.
     ...(wants('running') ? [`j.status = 1 and ${inLanes}`] : []),
   ];
+}
+
+/** Jobs with limits, which show as pending until they are due. Their index has the time only behind lane and priority. */
+function rangeOfWaiting(
+  { statuses, lanes, priorities = ALL_RANKS }: JobQuery,
+  parameters: Parameters,
+): string {
+  if (!lanes) return WAITING;
+  const streams = `${WAITING} and ${conditionOn('live', { lanes, priorities }, parameters)}`;
+  if (statuses?.includes('pending') === statuses?.includes('waiting')) return streams;
+  return `${streams} and j.scheduled_at ${statuses?.includes('pending') ? '>' : '<='} ${parameters.now()}`;
 }
