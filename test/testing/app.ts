@@ -88,7 +88,8 @@ export class DatabaseKit extends TestKit {
   override async clear(): Promise<void> {
     await super.clear();
     await this.#database?.query(
-      'truncate ratchet.job, ratchet.job_history, ratchet.dead_letter, ratchet.idempotency_key, ratchet.schedule, ratchet.occurrence',
+      'truncate ratchet.job, ratchet.job_history, ratchet.dead_letter, ratchet.idempotency_key, ratchet.schedule, ratchet.occurrence, ' +
+        'ratchet.limit_rule, ratchet.line, ratchet.line_change',
     );
   }
 

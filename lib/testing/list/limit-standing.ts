@@ -1,4 +1,5 @@
 /** The rules of an admission, for the list. `test/testing/limits.property.spec.ts` compares them with those of the database. */
+import { isDeepStrictEqual } from 'node:util';
 import { type WaitingFor } from '../../store/job-store.js';
 import { type DeclaredLimit, type LimitNumbers, type LimitUse } from '../../store/limit-store.js';
 import { MOST_BEHIND, waitingForOf } from '../../store/waiting-for.js';
@@ -83,8 +84,10 @@ export class LimitStanding {
   /** Whether a job that is due may start now. */
   admits(job: ListedJob): boolean {
     if (!job.limits) return true;
-    // Where a line is under a number above 1 by now, jobs pass only those that are not due.
-    const first = this.#lineWith(job).find((one) => one.statusAt(this.now) === 'waiting') ?? job;
+    // Where a line is under a number above 1 by now, jobs may pass a head that is not due: those with its lane and turns.
+    const line = this.#lineWith(job);
+    const [head] = line;
+    const first = head ? line.find((one) => one.statusAt(this.now) === 'waiting' && isLike(one, head)) : job;
     return first === job && this.waitingFor(job)?.cause === 'claim';
   }
 
@@ -143,6 +146,10 @@ function turnOf(limit: string, key: string): string {
 function lineOf({ limits }: ListedJob): string | undefined {
   const first = limits?.order === 'none' ? undefined : limits?.turns[0];
   return first && turnOf(first.limit, first.key);
+}
+
+function isLike(one: ListedJob, other: ListedJob): boolean {
+  return one.job.lane === other.job.lane && isDeepStrictEqual(one.limits?.turns, other.limits?.turns);
 }
 
 /** One that has run keeps the place of its enqueue; a delayed one joins when it is due. */
