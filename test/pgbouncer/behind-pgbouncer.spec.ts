@@ -1,9 +1,12 @@
 import { afterEach, beforeEach, describe, expect, it } from '@jest/globals';
-import { Injectable } from '@nestjs/common';
+import { setTimeout } from 'node:timers/promises';
+import { Injectable, type Type } from '@nestjs/common';
 import { type TestingModule } from '@nestjs/testing';
 import {
   defineJob,
+  defineLimit,
   Job,
+  type JobContext,
   JobScheduler,
   RatchetModule,
   RatchetMonitor,
@@ -13,6 +16,7 @@ import pg from 'pg';
 import { EngineEvents } from '../../lib/observability/engine-events.js';
 import { openDatabase } from '../../sample/database.js';
 import { readOptions } from '../../sample/sample-options.js';
+import { allEnded, byKey, Witness, type Work, work } from '../limits/support.js';
 import { Apps, ended, typeOrm } from '../module/app.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { pollOption } from '../support/poll.js';
@@ -73,13 +77,13 @@ async function pooler(settings: Partial<Record<string, string | number>>): Promi
   return closedAfter(await startPgBouncer(network.url, settings)).url;
 }
 
-function boot(connection: string, options: object = {}): Promise<TestingModule> {
+function boot(connection: string, options: object = {}, providers: Type[] = [Mails]): Promise<TestingModule> {
   const warn = (line: unknown): void => {
     warnings.push(String(line));
     onWarning();
   };
   const imports = [RatchetModule.forRoot({ connection, ...options })];
-  return apps.boot({ imports, providers: [Mails] }, (builder) =>
+  return apps.boot({ imports, providers }, (builder) =>
     builder.setLogger({ log: () => {}, warn, error: warn }),
   );
 }
@@ -134,6 +138,43 @@ describe('behind PgBouncer in transaction mode', () => {
     expect(await leftIn(url, settings.default_pool_size)).toEqual([]);
     expect(coordinator).toBe('down');
     expect(warnings).toEqual([expect.stringMatching(/pooler.*direct URL/)]);
+  });
+
+  it('holds limits and their order across nodes, and leaves no lock in the sessions', async () => {
+    const Limited = defineJob<Work>('limited', {
+      concurrency: { limit: 1, key: byKey },
+      limits: [defineLimit('api', { concurrency: 2, rateLimit: { max: 10, duration: 200 } })],
+    });
+    const witness = new Witness();
+    const run = witness.handler(() => setTimeout(5));
+    @Injectable()
+    class Limits {
+      @Job(Limited)
+      run(payload: Work, context: JobContext): Promise<void> {
+        return run(payload, context);
+      }
+    }
+    const connection = await pooler({
+      pool_mode: 'transaction',
+      default_pool_size: 3,
+      server_round_robin: 1,
+    });
+    const nodes = ['a', 'b', 'c'].map((nodeId) =>
+      boot(connection, { nodeId, poll: pollOption(20) }, [Limits]),
+    );
+    const [node] = await Promise.all(nodes);
+    const keys = ['a', 'b', 'c', 'd'];
+    await allEnded(
+      await node!.get(JobScheduler).enqueueMany(
+        Limited,
+        keys.flatMap((key) => work(key, 10)),
+      ),
+    );
+    expect(witness.most).toEqual({ '*': 2, a: 1, b: 1, c: 1, d: 1 });
+    for (const key of keys) expect(witness.of(key)).toEqual(work(key, 10).map((_, no) => `${key}${no}`));
+    expect(witness.mostWithin(200)).toBeLessThanOrEqual(10);
+    await apps.closeAll();
+    expect(await leftIn(connection, 3)).toEqual([]);
   });
 
   it('keeps a second start of the sample out, and leaves no lock of the first', async () => {
