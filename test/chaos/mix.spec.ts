@@ -3,23 +3,17 @@ import { ChaosFixture } from './chaos-fixture.js';
 import { tell } from './history-checker.js';
 import { Mix } from './mix.js';
 import { OwnServer } from './own-server.js';
+import { runLength } from './run-length.js';
 
 /**
  * A short mix with the same seed each time; `npm run test:chaos` makes longer ones, on a server of their own that is restarted
  * too (run.mjs).
  */
-const { RATCHET_CHAOS_SECONDS, RATCHET_CHAOS_SEED, RATCHET_CHAOS_NODES } = process.env;
-const long = RATCHET_CHAOS_SECONDS !== undefined;
-const seconds = Number(RATCHET_CHAOS_SECONDS ?? 10);
-const seed = Number(RATCHET_CHAOS_SEED ?? 1);
-const nodes = Number(RATCHET_CHAOS_NODES ?? 3);
+const { long, seconds, seed, nodes, say } = runLength(10);
 
 // A database that somebody else gave us is not stopped.
 const server = long && process.env['RATCHET_CHAOS_OWN_SERVER'] === '1' ? new OwnServer() : undefined;
 const chaos = new ChaosFixture('mix', [], server);
-const say = (line: string): void => {
-  if (long) process.stdout.write(`${line}\n`);
-};
 
 it(
   'a mix of everything, under load: the checker finds nothing',

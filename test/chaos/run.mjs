@@ -1,13 +1,19 @@
 /**
- * `npm run test:chaos -- --minutes N [--seed S] [--nodes K]`: the mix of mix.spec.ts for longer, on an embedded server of its own, or on
- * RATCHET_TEST_DATABASE_URL, which is not restarted then. Prints the seed and the verdict; exit code 1 on a bad one.
+ * `npm run test:chaos -- --minutes N [--seed S] [--nodes K] [--limits]`: the mix of mix.spec.ts for longer, on an embedded server of its
+ * own, or on RATCHET_TEST_DATABASE_URL, which is not restarted then; with `--limits` that of limits.spec.ts, which restarts no server.
+ * Prints the seed and the verdict; exit code 1 on a bad one.
  */
 import { spawn } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
 import { parseArgs } from 'node:util';
 
 const { values } = parseArgs({
-  options: { minutes: { type: 'string' }, seed: { type: 'string' }, nodes: { type: 'string' } },
+  options: {
+    minutes: { type: 'string' },
+    seed: { type: 'string' },
+    nodes: { type: 'string' },
+    limits: { type: 'boolean' },
+  },
 });
 const number = (name, fallback) => {
   const value = Number(values[name] ?? fallback);
@@ -28,7 +34,7 @@ const jest = spawn(
       '--disable-warning=ExperimentalWarning',
       'node_modules/jest/bin/jest.js',
     ],
-    ...['--runInBand', 'test/chaos/mix.spec.ts'],
+    ...['--runInBand', `test/chaos/${values.limits ? 'limits' : 'mix'}.spec.ts`],
   ],
   {
     cwd: root,

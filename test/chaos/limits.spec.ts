@@ -1,0 +1,69 @@
+import { expect, it } from '@jest/globals';
+import { ChaosFixture } from './chaos-fixture.js';
+import { tell } from './history-checker.js';
+import { RULES } from './limits-checker.js';
+import { LimitsMix } from './limits-mix.js';
+import { runLength } from './run-length.js';
+
+const { long, seconds, seed, nodes, say } = runLength(8);
+const chaos = new ChaosFixture('limits');
+
+it(
+  'limits hold while nodes are killed and frozen, and jobs retried, snoozed, canceled and rolled back',
+  async () => {
+    say(`limits: seed ${String(seed)}, ${String(nodes)} nodes, ${String(seconds)} s`);
+    const { findings, summary } = await new LimitsMix(chaos, { seed, nodes }).run(seconds * 1_000);
+    say(`seed ${String(seed)}: ${JSON.stringify(summary)}`);
+    say(tell(findings));
+    expect({ seed, verdict: tell(findings) }).toEqual({ seed, verdict: 'verdict: good' });
+    // A limit that nobody reaches proves nothing.
+    expect(summary).toMatchObject({ peaks: { customer: { most: 1 }, api: { most: 4 }, sms: { most: 3 } } });
+  },
+  seconds * 1_000 + 300_000,
+);
+
+/** Breaks a function in the test's database, which the nodes find migrated. A patch that changes nothing throws. */
+async function patch(name: string, from: RegExp, to: string): Promise<void> {
+  const [row] = await chaos.database.query('select pg_get_functiondef($1::regproc) as text', [
+    `ratchet.${name}`,
+  ]);
+  const text = row!['text'] as string;
+  if (!from.test(text)) throw new Error(`nothing in ${name} matches ${String(from)}`);
+  await chaos.database.query(text.replace(from, to));
+}
+
+/** Between their count and their commit, so that two of them meet without luck. Harmless under the lock. */
+async function slowAdmissions(): Promise<void> {
+  await chaos.database.query(`
+    create function side_linger() returns trigger language plpgsql as 'begin perform pg_sleep(0.02); return null; end';
+    create trigger side_linger after update of status on ratchet.job
+      for each row when (old.status = 3 and new.status = 1) execute function side_linger()`);
+}
+
+(long ? it.skip : it).each([
+  {
+    flaw: 'counts no running job',
+    rules: [RULES.concurrency, RULES.order],
+    harm: () => patch('admit', /j\.status = 1 and j\.line is not null/, 'false'),
+  },
+  {
+    flaw: 'counts starts in half of the window',
+    rules: [RULES.rate],
+    harm: () => patch('rate_room', /:= span_ms \*/, ':= span_ms / 2 *'),
+  },
+  {
+    flaw: 'takes no lock',
+    rules: [RULES.concurrency],
+    harm: async () => {
+      await patch('lock_admissions', /perform pg_advisory_xact_lock.*;/, '');
+      await slowAdmissions();
+    },
+  },
+])(
+  'negative control: the checker notices an admission that $flaw',
+  async ({ rules, harm }) => {
+    await harm();
+    expect(await new LimitsMix(chaos, { seed, nodes }).runUntilBroken(rules, 60_000)).toEqual(rules);
+  },
+  120_000,
+);
