@@ -10,13 +10,14 @@ export function WaitsFor({ reason: { limit, key, cause, until } }: { reason: Jso
     <>
       <a class="link" href={linkTo('limit', { name: limit, key })}>
         <Name text={key === undefined ? limit : `${limit} · ${key}`} />
-      </a>
-      : {CAUSE_WORDS[cause]}
+      </a>{' '}
+      ({CAUSE_WORDS[cause]}
       {until && (
         <>
           , free <Time at={until} />
         </>
       )}
+      )
     </>
   );
 }

@@ -31,7 +31,7 @@ const COLUMNS: readonly Column<Row>[] = [
           )}
         </small>
         {waitingFor && (
-          <small>
+          <small class="waits">
             Waits for <WaitsFor reason={waitingFor} />
             {waitingFor.behind[0] && (
               <>

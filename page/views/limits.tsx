@@ -72,7 +72,7 @@ function LimitTable({ limits }: { limits: readonly Row[] }) {
                 <Name text={name} />
               </a>
               <small>
-                <Name text={jobs.join(', ')} />
+                <Name text={`for ${jobs.join(', ')}`} />
               </small>
               {changed && <p class="muted">The code says {numbersText(declared)}.</p>}
             </>

@@ -165,12 +165,15 @@ function Attention({ findings }: { findings: Answer<'findings'> }) {
   );
 }
 
-function Show({ code, data: { name } }: Pick<Finding, 'code' | 'data'>) {
+function Show({ code, data: { name, limit, key } }: Pick<Finding, 'code' | 'data'>) {
+  const ofLimit = code === 'limit_paused' || code === 'line_blocked';
   // That list offers to cancel all of its jobs, so it holds only those of this name.
   const link =
     code === 'no_handler' || code === 'version_too_new'
       ? linkTo('jobs', { status: 'pending,waiting', name: literal(name as string) })
-      : Object.entries(PLACES).find(([, codes]) => codes.includes(code))?.[0];
+      : ofLimit
+        ? linkTo('limit', { name: limit as string, key: key as string | undefined })
+        : Object.entries(PLACES).find(([, codes]) => codes.includes(code))?.[0];
   return link ? (
     <a class="button" href={link}>
       Show

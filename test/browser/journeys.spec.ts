@@ -254,6 +254,9 @@ describe('the dashboard in a browser', () => {
     await confirm(button('Pause', row('stripe')), 'Would pause limit');
     await sees('paused', row('stripe'));
     await shoot('limits-changed');
+    await go('');
+    await page.locator('.finding', { hasText: 'limit_paused' }).getByText('Show', { exact: true }).click();
+    await sees('Busiest keys');
     await confirm(button('Clear', row('stripe')), 'Would clear limit');
     await confirm(button('Resume', row('stripe')), 'Would resume limit');
     await sees('active', row('stripe'));

@@ -131,7 +131,8 @@ describe('the command line and limits', () => {
     const next = await charge('fay');
     expect(await out('limits charge')).toMatch(new RegExp(`BLOCKED BY\n +fay .* ${failed}`));
     expect(await out('unblock-limit charge')).toContain('has no line without a key');
-    expect(await out('unblock-limit charge --key fay')).toContain('Unblocked key "fay" of limit "charge"');
+    const [, mend] = /nestjs-ratchet (unblock-limit [^`]+)`/.exec(await out(`explain ${next}`))!;
+    expect(await out(mend!)).toContain('Unblocked key "fay" of limit "charge"');
     await ended(app, next);
   });
 
