@@ -222,11 +222,11 @@ export class StoreJobSource extends JobSource {
 
   /** As on a node, an admission goes first. It takes nothing when a job without limits comes before, in claim order. */
   async #claim({ lanes, handlers }: ClaimRequest): Promise<ClaimAnswer> {
-    const only = this.#only;
-    const asked = { want: 1, handlers, ...(only && { only }) };
     let nextDueInMs: number | undefined;
     for (const lane of lanes) {
       const bucket = await this.#bucketOf(lane, lanes, handlers);
+      // After the first bucket: with it come the jobs that an earlier start has left.
+      const asked = { want: 1, handlers, only: this.#only };
       for (let alone = false; ; alone = true) {
         const admission = await this.#limits.admit(this.#request(bucket, asked), alone);
         const answer = admission?.claimed.length ? admission : await this.#exchange(bucket, asked);

@@ -160,6 +160,15 @@ async function play(kit: Kit, { shared, jobs, priorityBoost, steps }: Of<typeof 
     if (kit instanceof ListKit) await tester.advance(1);
   };
   for (const one of steps) await note(`${one.kind} ${String(await take(one))}`);
+  for (const name of names) {
+    for (const use of [
+      { key: 'all', heldBy: '', ...(await limits.get(name)) },
+      ...(await limits.keys(name)),
+    ]) {
+      const stops = [ids.indexOf(use.heldBy ?? ''), !!use.heldUntil, !!use.nextFreeAt];
+      lines.push(`${name} ${use.key}: ${use.running} run, ${use.waiting} wait; ${stops.join()}`);
+    }
+  }
   for (const one of running) await one.end();
   // Nothing may be stuck that the list can run.
   await tester.advance(10 * MINUTE_MS);

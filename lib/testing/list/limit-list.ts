@@ -86,18 +86,23 @@ export class LimitList extends LimitStore {
   ): Promise<readonly LimitKeyInfo[]> {
     const limit = this.#all.get(name);
     if (!limit) return Promise.resolve([]);
-    const byKey = new Map<string, ListedJob[]>(asked === undefined ? [] : [[asked, []]]);
     const standing = this.standing();
-    for (const job of this.#under(limit)) {
-      const turn = job.limits?.turns.find((one) => one.limit === name);
-      const keys = asked === undefined ? [turn?.key || turn?.rateKey] : [turn?.key, turn?.rateKey];
-      const key = keys.find((one) => one && (asked ?? one) === one);
-      if (key) byKey.set(key, [...(byKey.get(key) ?? []), job]);
-    }
-    const infos = [...byKey].map(([key, jobs]) => ({
+    const jobs = this.#under(limit);
+    // Of its concurrency, and of its rate unless all share that.
+    const keysOf = ({ limits }: ListedJob): string[] =>
+      (limits?.turns ?? []).flatMap((turn) =>
+        turn.limit === name ? [turn.key, turn.rateKey || turn.key] : [],
+      );
+    // Those that are stopped are there without a job too.
+    const known = [...jobs.flatMap(keysOf), ...limit.heldKeys(this.jobs.now), ...standing.failedKeys(name)];
+    const infos = [...new Set(asked === undefined ? known : [asked])].map((key) => ({
       key,
       heldBy: standing.blockerOf(name, key),
-      ...this.#use(limit, jobs, key),
+      ...this.#use(
+        limit,
+        jobs.filter((job) => keysOf(job).includes(key)),
+        key,
+      ),
     }));
     const busy = ({ running, waiting }: LimitUse): number => running + waiting;
     return Promise.resolve(
@@ -152,9 +157,9 @@ export class LimitList extends LimitStore {
 
   #use(limit: ListedLimit, jobs: readonly ListedJob[], key: string): LimitUse {
     const running = jobs.filter(({ status }) => status === 'running').length;
-    // A rate that all keys share has its starts under the empty one.
-    const isShared = limit.declared.jobs.every(({ shared }) => shared.rateKey);
-    const times = limit.timesOf(key, this.jobs.now, isShared ? '' : key);
+    const { keyed } = limit.declared;
+    const isRateShared = keyed.concurrency && !keyed.rateLimit;
+    const times = limit.timesOf(isRateShared ? '' : key, this.jobs.now);
     return { running, waiting: jobs.length - running, approximate: false, ...times };
   }
 }

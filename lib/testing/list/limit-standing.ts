@@ -32,6 +32,10 @@ export class ListedLimit {
     this.#holdsMs.set(key, Math.max(until.getTime(), this.#holdsMs.get(key) ?? -Infinity));
   }
 
+  heldKeys(now: Date): string[] {
+    return [...this.#holdsMs].flatMap(([key, untilMs]) => (key && untilMs > now.getTime() ? [key] : []));
+  }
+
   /** False: none stood. */
   endHolds(now: Date): boolean {
     const stood = [...this.#holdsMs.values()].some((untilMs) => untilMs > now.getTime());
@@ -44,9 +48,9 @@ export class ListedLimit {
     this.#holdsMs.clear();
   }
 
-  timesOf(key: string, now: Date, rateKey = key): Pick<LimitUse, 'heldUntil' | 'nextFreeAt'> {
+  timesOf(rateKey: string, now: Date): Pick<LimitUse, 'heldUntil' | 'nextFreeAt'> {
     const { rateLimit } = this.numbers;
-    const heldMs = Math.max(...[key, ''].map((one) => this.#holdsMs.get(one) ?? -Infinity));
+    const heldMs = Math.max(...[rateKey, ''].map((one) => this.#holdsMs.get(one) ?? -Infinity));
     const rateMs = rateLimit
       ? (this.#startsMs.get(rateKey)?.at(-rateLimit.max) ?? -Infinity) + rateLimit.durationMs
       : -Infinity;
@@ -131,6 +135,14 @@ export class LimitStanding {
   /** The jobs in the dead letter that hold a line. */
   failedIn(limit: string, key: string): readonly ListedJob[] {
     return this.#failed.get(turnOf(limit, key)) ?? [];
+  }
+
+  /** Those whose lines they hold. */
+  failedKeys(limit: string): string[] {
+    const start = turnOf(limit, '');
+    return [...this.#failed.keys()]
+      .filter((turn) => turn.startsWith(start))
+      .map((turn) => turn.slice(start.length));
   }
 
   #lineWith(job: ListedJob): readonly ListedJob[] {
