@@ -2,6 +2,7 @@
 import { type RowHolder } from '../errors/control-errors.js';
 import { type JobStatus } from '../jobs/job-status.js';
 import { type JobPriority } from '../jobs/priority.js';
+import { type WaitingFor } from '../store/job-control.js';
 
 /** Absent when no node has had the handler in the last 30 days. */
 interface LastHandler {
@@ -47,7 +48,11 @@ export interface ReasonData extends ObstacleData {
   backoff: Delay & { error?: string | undefined; failures: number };
   crashed: Delay & { node?: string | undefined; crashes: number };
   snoozed: Delay;
+  /** Snoozed by an error that says so. `since`: the first of these snoozes in a row, where the store knows it. */
+  service_down: Delay & { error?: string | undefined; since?: Date | undefined };
   not_due: Delay;
+  /** As `waitingFor` of the job. A job whose limits have room has one of the reasons below. */
+  limit: Omit<WaitingFor, 'reason'>;
   row_locked: { holder: RowHolder };
   node_stalled: { nodes: readonly string[] };
   /** `hung`: slots held by handlers that were canceled or timed out. `ahead` stops at 1000. */
@@ -90,6 +95,8 @@ export const FINDING_CODES = [
   'priority_disabled',
   'node_drained',
   'lane_paused',
+  'limit_paused',
+  'line_blocked',
   'lane_fallback',
   'bucket_stuck',
   'node_crashed',

@@ -1,7 +1,8 @@
 /** What can be wrong with jobs, lanes and schedules. Waiting jobs are judged by the rules that explain a single one. */
 import { counted } from '../errors/wording.js';
-import { type JobsFacts, type WaitingJobs } from '../store/reason-store.js';
+import { type ClusterFacts, type JobsFacts, type WaitingJobs } from '../store/reason-store.js';
 import { type Finding } from './explanation.js';
+import { limitFindings } from './limit-reasons.js';
 import { asWord, command, START_A_WORKER } from './mends.js';
 import { candidatesFor, isFull, sum } from './nodes.js';
 import { type Obstacle, obstacleTo, pauseOf } from './reasons.js';
@@ -15,6 +16,7 @@ export function* jobFindings(facts: JobsFacts): Iterable<Finding> {
   const { now, schema, cluster, failed, brokenSchedules, hasPartitions, cutAfterLane } = facts;
   yield* cluster.nodes.every(({ silent }) => silent) ? [noNode(facts)] : waitingFindings(facts);
   for (const pause of cluster.pausedLanes) yield findingOf(pauseOf(pause, now), 'info');
+  yield* limitFindings(facts);
   if (failed.length > 0) {
     const count = sum(failed.map((group) => group.count));
     const names = failed.map(({ name }) => name);
@@ -72,8 +74,11 @@ function* waitingFindings({ waiting, cluster, now }: JobsFacts): Iterable<Findin
   const oldest = new Map<string, WaitingJobs>();
   for (const jobs of waiting) {
     const obstacle = obstacleTo(jobs, cluster, now);
-    if (!obstacle) oldest.set(jobs.lane, oldest.get(jobs.lane) ?? jobs);
-    else if (obstacle.reason !== 'lane_paused') {
+    if (!obstacle) {
+      // Behind a limit a backlog is as it should be, unless the limit has room and the nodes have none.
+      const isBacklog = !jobs.limited || (jobs.cause === 'claim' && lacksSlot(jobs, cluster));
+      if (isBacklog && !oldest.has(jobs.lane)) oldest.set(jobs.lane, jobs);
+    } else if (obstacle.reason !== 'lane_paused') {
       const { first = jobs, count = 0 } = held.get(obstacle.sentence) ?? {};
       held.set(obstacle.sentence, { obstacle, first, count: count + jobs.count });
     }
@@ -90,7 +95,7 @@ function* waitingFindings({ waiting, cluster, now }: JobsFacts): Iterable<Findin
   for (const jobs of oldest.values()) {
     const { lane, dueAt, exampleId } = jobs;
     const waitedMs = msBetween(dueAt, now);
-    const hasNoSlot = candidatesFor(jobs, cluster).claiming.every((node) => isFull(node, lane));
+    const hasNoSlot = lacksSlot(jobs, cluster);
     if (waitedMs < (hasNoSlot ? NO_SLOT_MS : OLD_BACKLOG_MS)) continue;
     yield {
       code: 'backlog_old',
@@ -102,6 +107,10 @@ function* waitingFindings({ waiting, cluster, now }: JobsFacts): Iterable<Findin
       data: { lane, waitedMs, exampleId },
     };
   }
+}
+
+function lacksSlot(jobs: WaitingJobs, cluster: ClusterFacts): boolean {
+  return candidatesFor(jobs, cluster).claiming.every((node) => isFull(node, jobs.lane));
 }
 
 function findingOf({ reason, sentence, mend, ...data }: Obstacle, severity: Finding['severity']): Finding {

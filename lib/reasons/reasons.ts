@@ -4,9 +4,11 @@
  */
 import { counted, nearest } from '../errors/wording.js';
 import { isoText } from '../jobs/json-writer.js';
+import { LONGEST_OUTAGE_MS } from '../jobs/outage.js';
 import { priorityOf } from '../jobs/priority.js';
 import { type ClusterFacts, type JobFacts, type Work } from '../store/reason-store.js';
 import { type Because, type ObstacleData, type ReasonData } from './explanation.js';
+import { heldByLimit } from './limit-reasons.js';
 import {
   asWord,
   AWAIT_RESCUE,
@@ -46,6 +48,7 @@ const REASONS: readonly ((one: JobCase) => Because | undefined)[] = [
   claimed,
   delayed,
   ...OBSTACLES,
+  heldByLimit,
   rowLocked,
   nodesStalled,
   slotsFull,
@@ -155,10 +158,10 @@ function claimed({ job, orphaned, cluster, now }: JobCase): Because | undefined 
 }
 
 function delayed(one: JobCase): Because | undefined {
-  const { job, now, lastExecution } = one;
+  const { job, now, lastExecution, outageAt } = one;
   const { scheduledAt: dueAt, error, failures, crashes } = job;
   const dueInMs = msBetween(now, dueAt);
-  if (dueInMs <= 0) return undefined;
+  if (dueInMs <= 0 || job.status === 'waiting') return undefined;
   const obstacle = firstOf(OBSTACLES, one);
   const but = obstacle ? `, but ${obstacle.sentence.replace(/^./, (first) => first.toLowerCase())}` : '.';
   const due = `is due in ${span(dueInMs)}, at ${isoText(dueAt)}${but}`;
@@ -181,7 +184,15 @@ function delayed(one: JobCase): Because | undefined {
         crashes,
       };
     case 'snoozed':
-      return { reason: 'snoozed', sentence: `It was snoozed and ${due}`, ...delay };
+      if (!outageAt && lastExecution.error === undefined)
+        return { reason: 'snoozed', sentence: `It was snoozed and ${due}`, ...delay };
+      return {
+        reason: 'service_down',
+        sentence: `A service has put it off${outageAt ? ` for ${span(msBetween(outageAt, now))}` : ''}${errorOf(job)}, which costs no retry for up to ${span(LONGEST_OUTAGE_MS)} in a row. It ${due}`,
+        ...delay,
+        error,
+        since: outageAt,
+      };
     default:
       return { reason: 'not_due', sentence: `It ${due}`, ...delay };
   }

@@ -4,7 +4,7 @@
  */
 import { type RowHolder } from '../errors/control-errors.js';
 import { type PriorityRank } from '../jobs/priority.js';
-import { type ExecutionView, type JobView } from './job-control.js';
+import { type ExecutionView, type JobView, type WaitingFor } from './job-control.js';
 import { type BucketKind, type BucketStatus, type NodeProfile } from './membership.js';
 import { type NodeVitals } from './node-vitals.js';
 
@@ -31,14 +31,18 @@ export interface JobFacts {
   readonly now: Date;
   readonly job: Work &
     Pick<JobView, 'id' | 'status' | 'error' | 'node' | 'claimSeq' | 'pauseRequested'> &
-    Pick<JobView, 'scheduledAt' | 'begunAt' | 'endedAt' | 'executions' | 'failures' | 'crashes'>;
-  /** Of a pending job. */
-  readonly lastExecution?: Pick<ExecutionView, 'outcome' | 'node'> | undefined;
+    Pick<JobView, 'scheduledAt' | 'begunAt' | 'endedAt' | 'executions' | 'failures' | 'crashes'> &
+    Pick<JobView, 'waitingFor'>;
+  /** Of a pending job. A snooze has an error only when a service was down. */
+  readonly lastExecution?:
+    (Pick<ExecutionView, 'outcome' | 'node'> & { readonly error?: string | undefined }) | undefined;
+  /** The first of the snoozes in a row for a service that is down. */
+  readonly outageAt?: Date;
   /** It is running, and the process that claimed it is no longer registered or has lost the bucket. */
   readonly orphaned?: boolean;
   /** Who keeps the row of a due job locked. */
   readonly holder?: RowHolder | undefined;
-  /** Due jobs of its lane that are more urgent, or as urgent and older, up to {@link MOST_COUNTED}. */
+  /** Due jobs without limits of its lane that are more urgent, or as urgent and older, up to {@link MOST_COUNTED}. */
   readonly ahead?: number;
   readonly cluster: ClusterFacts;
 }
@@ -147,8 +151,20 @@ export interface JobsFacts {
   /** Quoted. */
   readonly schema: string;
   readonly cluster: ClusterFacts;
-  /** The first pending jobs of each lane and priority, in groups: what nobody can run gathers there. */
+  /** The first pending and waiting jobs of each lane and priority, in groups: what nobody can run gathers there. */
   readonly waiting: readonly WaitingJobs[];
+  /** Those for which `count` jobs wait. */
+  readonly pausedLimits?: readonly {
+    readonly limit: string;
+    readonly pausedAt: Date;
+    readonly count: number;
+    readonly approximate: boolean;
+  }[];
+  /** Lines in which jobs stand behind a failed one. */
+  readonly blockedLines?: readonly (Pick<WaitingFor, 'limit' | 'key'> & {
+    readonly jobId: string;
+    readonly failedAt: Date;
+  })[];
   /** Lanes that sort after this one were left out. */
   readonly cutAfterLane?: string;
   /** Moved to the dead letter within the last hour, up to {@link MOST_COUNTED}. */
@@ -163,4 +179,7 @@ export interface WaitingJobs extends Work {
   /** The one that is due first, and when. */
   readonly exampleId: string;
   readonly dueAt: Date;
+  /** They have limits, and what the first of them waits for, if it is due. */
+  readonly limited?: boolean;
+  readonly cause?: WaitingFor['cause'] | undefined;
 }

@@ -3,10 +3,13 @@
  * as `$1`. Their cost goes by the number of nodes and lanes: jobs are read by id, or from the head of an index up to a limit.
  */
 import { MOST_COUNTED } from '../../store/reason-store.js';
-import { pendingLanes } from '../cluster/lanes.js';
+import { PENDING, pendingLanes, WAITING } from '../cluster/lanes.js';
+import { frontOf, limitOfTurn } from '../limits/limit-facts.js';
+import { holdsLine } from '../migrations/0010-limits.js';
+import { viewStatus } from '../query/live-status.js';
 import { type MakeStatement, storeClock } from '../sql.js';
 
-/** Pending jobs that a diagnosis reads, shared evenly by the lanes and priorities that have any. */
+/** Pending and waiting jobs that a diagnosis reads, shared evenly by the lanes and priorities that have any. */
 const MOST_SAMPLED = 5_000;
 const MOST_LANES = 500;
 const MOST_SCHEDULES = 50_000;
@@ -27,10 +30,11 @@ const facts = (query: string): string =>
 export const selectJobFacts: MakeStatement = (schema) => ({
   text: `with ${CLOCK} ${facts(`
 select ${NOW} as now,
-       ${one(`select v.id, v.name, v.version, v.lane, v.priority, v.status, v.error, v.node,
+       ${one(`select v.id, v.name, v.version, v.lane, v.priority, shown.status, v.error, v.node,
                      v.claim_seq::text as "claimSeq", v.pause_requested as "pauseRequested", v.scheduled_at as "scheduledAt",
                      v.begun_at as "begunAt", v.ended_at as "endedAt", v.executions, v.failures, v.crashes`)} as job,
-       case when v.status = 'pending' and v.executions > 0 then ${one(`
+       (select j.outage_since from ${schema}.job j where j.id = v.id) as "outageAt",
+       case when shown.status = 'pending' and v.executions > 0 then ${one(`
          select e.outcome, e.node from ${schema}.execution e
           where e.job_id = v.id and e.ended_at >= $3::timestamptz and e.claim_seq >= v.claim_seq - 1 and e.number = v.executions
           order by e.claim_seq desc limit 1`)} end as "lastExecution",
@@ -38,14 +42,15 @@ select ${NOW} as now,
          select from ${schema}.job j join ${schema}.bucket b on b.id = j.bucket
            join ${schema}.node n on n.id = b.node_id and n.epoch = b.node_epoch
           where j.id = $2::uuid and b.status <> 'lost' and b.drainer_id is null) as orphaned,
-       case when v.status = 'pending' and v.scheduled_at <= ${NOW} then (select count(*) from (
+       case when v.status in ('pending', 'waiting') and v.scheduled_at <= ${NOW} then (select count(*) from (
          select from generate_series(v.priority::int, 4) as p cross join lateral (
            select from ${schema}.job j
             where j.status = 0 and j.crashes < 2 and j.lane = v.lane and j.priority = p::smallint
               and (j.scheduled_at, j.id) < (case when p = v.priority then v.scheduled_at else ${NOW} end, v.id)
             order by j.lane, j.priority, j.scheduled_at, j.id limit ${MOST_COUNTED}) s
           limit ${MOST_COUNTED}) a) end as ahead
-  from ${schema}.jobs v where v.id = $2::uuid and (v.ended_at is null or v.ended_at >= $3::timestamptz)`)}`,
+  from ${schema}.jobs v, lateral (select ${viewStatus(schema, 'v', NOW)} as status) shown
+ where v.id = $2::uuid and (v.ended_at is null or v.ended_at >= $3::timestamptz)`)}`,
 });
 
 /**
@@ -85,31 +90,59 @@ select ${NOW} as now,
                order by id limit ${MOST_LISTED}`)} as "lostBuckets"`)}`,
 });
 
-/** `$2` the quoted schema. */
+/**
+ * `$2` the quoted schema. A healthy backlog behind a limit stays at the head of its index and hides what comes later, so a head of a line
+ * is read too, for each name, lane and priority that has lines.
+ */
 export const selectJobsFacts: MakeStatement = (schema) => {
-  const columns = 'j.id, j.name, j.version, j.lane, j.priority, j.scheduled_at';
-  const head = (limit: string): string => `
-    select ${columns} from ${schema}.job j where j.status = 0 and j.crashes < 2 and j.lane = s.lane and j.priority = s.priority
-     order by j.lane, j.priority, j.scheduled_at, j.id limit ${limit}`;
+  const columns =
+    'j.id, j.name, j.version, j.lane, j.priority, j.scheduled_at, j.line is not null as limited';
+  const head = (limit: string): string =>
+    [`not s.limited and ${PENDING}`, `s.limited and ${WAITING}`]
+      .map(
+        (jobs) => `
+    (select ${columns} from ${schema}.job j where ${jobs} and j.lane = s.lane and j.priority = s.priority
+      order by j.lane, j.priority, j.scheduled_at, j.id limit ${limit})`,
+      )
+      .join(' union all');
+  const nextKind = (after: string): string => `
+    select l.name, l.lane, l.priority, l.head from ${schema}.line l where ${after} order by l.name, l.lane, l.priority, l.due_at limit 1`;
   return {
     text: `
 with recursive ${CLOCK},
 ${pendingLanes(schema)},
 first_lanes as materialized (select lane, hops from lanes where lane is not null limit ${MOST_LANES + 1}),
 streams as materialized (
-  select s.* from (select lane, unnest('{0,1,2,3,4}'::smallint[]) as priority from first_lanes where hops <= ${MOST_LANES}) s
+  select s.* from (
+    select lane, priority, limited from first_lanes, unnest('{0,1,2,3,4}'::smallint[]) as priority, unnest('{f,t}'::boolean[]) as limited
+     where hops <= ${MOST_LANES}) s
    cross join lateral (${head('1')}) j
+),
+kinds as (
+  select f.*, 1 as hops from (${nextKind('true')}) f
+  union all
+  select n.*, k.hops + 1 from kinds k
+   cross join lateral (${nextKind('(l.name, l.lane, l.priority) > (k.name, k.lane, k.priority)')}) n where k.hops < ${MOST_LANES}
 ),
 sampled as (
   select j.* from streams s cross join lateral (${head(`(select ${MOST_SAMPLED} / count(*) from streams)`)}) j
+  union
+  select ${columns} from ${schema}.job j where j.id = any (array(select head from kinds)) and (${WAITING}) is true
   union all
   (select ${columns} from ${schema}.job j where j.status = 0 and j.crashes >= 2 order by j.lane, j.scheduled_at, j.id limit ${MOST_COUNTED})
 )
 ${facts(`
 select ${NOW} as now, $2::text as schema,
-       ${all(`select name, version, lane, priority, count(*), min(scheduled_at) as "dueAt",
+       ${all(`select name, version, lane, priority, limited, count(*), min(scheduled_at) as "dueAt",
                      (array_agg(id order by scheduled_at, id))[1] as "exampleId"
-                from sampled group by name, version, lane, priority order by "dueAt"`)} as waiting,
+                from sampled group by name, version, lane, priority, limited order by "dueAt"`)} as waiting,
+       exists (select from ${schema}.limit_rule where paused_at is not null) as "hasPausedLimit",
+       ${all(`select ${limitOfTurn('d.turn')} as limit, nullif(substr(d.turn, strpos(d.turn, E'\\t') + 1), '') as key,
+                     d.id as "jobId", d.ended_at as "failedAt"
+                from (select distinct on (d.line) d.* from (
+                        select d.id, d.line, d.turns[1] as turn, d.ended_at from ${schema}.dead_letter d
+                         where ${holdsLine('d')} order by d.line limit ${MOST_COUNTED}) d order by d.line, d.ended_at) d
+               cross join lateral (${frontOf(schema, 'd.line', 1)}) q order by d.ended_at`)} as "blockedLines",
        (select lane from first_lanes where hops = ${MOST_LANES} and (select count(*) from first_lanes) > hops) as "cutAfterLane",
        ${all(`select name, count(*) from (
                 select name from ${schema}.dead_letter where ended_at > ${RECENTLY} order by ended_at desc limit ${MOST_COUNTED}) d

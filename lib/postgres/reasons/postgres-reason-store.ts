@@ -13,9 +13,11 @@ import {
 } from '../../store/reason-store.js';
 import { type Clock } from '../../timing/clock.js';
 import { holderOf } from '../control/one-job.js';
+import { listLimits } from '../limits/read-limits.js';
 import { SCHEMA_VERSION } from '../migrations/index.js';
 import { Migrator } from '../migrations/migrator.js';
 import { findById } from '../query/by-id.js';
+import { whatJobsWaitFor, withWaitingFor } from '../query/waiting-jobs.js';
 import { ownTransaction, type PostgresSession } from '../session.js';
 import { type MakeStatement, type SqlClient } from '../sql.js';
 import {
@@ -29,6 +31,8 @@ import {
 const NO_CLUSTER: ClusterFacts = { nodes: [], pausedLanes: [], lastHandlers: [] };
 /** Names for which a diagnosis looks up who had their handler last. */
 const MOST_NAMES = 200;
+/** Groups of jobs with limits of which it asks what they wait for. */
+const MOST_GROUPS = 200;
 
 export class PostgresReasonStore extends ReasonStore implements Examination {
   override readonly examination: Examination = this;
@@ -53,7 +57,12 @@ export class PostgresReasonStore extends ReasonStore implements Examination {
       );
       if (!found) return undefined;
       const { name, endedAt } = found.job;
-      return { ...found, cluster: endedAt ? NO_CLUSTER : await this.#cluster(inside, [name], isDue(found)) };
+      const [job = found.job] = await withWaitingFor(this.session, [found.job], this.session.byApp(inside));
+      return {
+        ...found,
+        job,
+        cluster: endedAt ? NO_CLUSTER : await this.#cluster(inside, [name], isDue(found)),
+      };
     });
     return facts && isDue(facts) ? { ...facts, holder: await holderOf(this.session, id) } : facts;
   }
@@ -88,17 +97,29 @@ export class PostgresReasonStore extends ReasonStore implements Examination {
     }));
   }
 
-  jobs(): Promise<JobsFacts> {
-    return ownTransaction(this.session, async (inside) => {
-      const facts = await this.#read<Omit<JobsFacts, 'cluster'>>(
+  async jobs(): Promise<JobsFacts> {
+    const { hasPausedLimit, ...found } = await ownTransaction(this.session, async (inside) => {
+      const facts = await this.#read<Omit<JobsFacts, 'cluster'> & { hasPausedLimit: boolean }>(
         selectJobsFacts,
         [this.session.schema],
         inside,
       );
       const names = [...new Set(facts.waiting.map(({ name }) => name))].slice(0, MOST_NAMES);
       const someAreDue = facts.waiting.some(({ dueAt }) => dueAt <= facts.now);
-      return { ...facts, cluster: await this.#cluster(inside, names, someAreDue) };
+      const limited = facts.waiting.filter((jobs) => jobs.limited && jobs.dueAt <= facts.now);
+      const ids = limited.slice(0, MOST_GROUPS).map(({ exampleId }) => exampleId);
+      const waits = await whatJobsWaitFor(this.session.byApp(inside), this.session, ids);
+      return {
+        ...facts,
+        waiting: facts.waiting.map((jobs) => ({ ...jobs, cause: waits.get(jobs.exampleId)?.cause })),
+        cluster: await this.#cluster(inside, names, someAreDue),
+      };
     });
+    const limits = hasPausedLimit ? await listLimits(this.session) : [];
+    const pausedLimits = limits.flatMap(({ name, pausedAt, waiting, approximate }) =>
+      pausedAt && waiting > 0 ? [{ limit: name, pausedAt, count: waiting, approximate }] : [],
+    );
+    return { ...found, pausedLimits };
   }
 
   #cluster(inside: StoreTransaction, names: readonly string[], countJobs = false): Promise<ClusterFacts> {
@@ -116,7 +137,7 @@ export class PostgresReasonStore extends ReasonStore implements Examination {
 }
 
 function isDue({ job, now }: Pick<JobFacts, 'job' | 'now'>): boolean {
-  return job.status === 'pending' && job.scheduledAt <= now;
+  return job.status === 'waiting' || (job.status === 'pending' && job.scheduledAt <= now);
 }
 
 /** Vitals are kept as text, which the server never parses. Under keys that users choose there are no texts. */

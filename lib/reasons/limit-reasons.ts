@@ -1,0 +1,93 @@
+/** What limits do to jobs, in words: why one job waits, and what is wrong with a limit. A backlog behind a limit is what it is for, and no fault. */
+import { counted } from '../errors/wording.js';
+import { isoText } from '../jobs/json-writer.js';
+import { type WaitingFor } from '../store/job-control.js';
+import { type JobFacts, type JobsFacts } from '../store/reason-store.js';
+import { type Because, type Finding } from './explanation.js';
+import { asWord, command } from './mends.js';
+import { msBetween, quoted, span } from './words.js';
+
+type LimitAndKey = Pick<WaitingFor, 'limit' | 'key'>;
+
+/** A job whose limits have room is left to the reasons of any due job. */
+export function heldByLimit({ job: { waitingFor }, now }: JobFacts): Because | undefined {
+  const words = waitingFor && wordsFor(waitingFor, now);
+  return words && { ...waitingFor, ...words };
+}
+
+function wordsFor(waitingFor: WaitingFor, now: Date): Pick<Because, 'sentence' | 'mend'> | undefined {
+  const { limit, cause, behind, until } = waitingFor;
+  const [first = 'ID'] = behind;
+  const where = limitNamed(waitingFor);
+  const time = until && `${span(msBetween(now, until))}, at ${isoText(until)}`;
+  const others =
+    behind.length > 0 ? `, behind ${behind.length === 1 ? 'job' : 'jobs'} ${behind.join(', ')}` : '';
+  switch (cause) {
+    case 'paused':
+      return { sentence: `It waits for limit ${quoted(limit)}, which is paused.`, mend: resume(limit) };
+    case 'hold':
+      return {
+        sentence: `It waits for ${where}, which is on hold${time ? `; that ends in ${time}` : ''}.`,
+        mend: `Wait, or end all holds of the limit with ${onLimit('resume-limit', limit)}.`,
+      };
+    case 'blocked':
+      return {
+        sentence: `Its line at ${where} is blocked by job ${first}, which has failed or is paused.`,
+        mend: `If that job is paused, run ${command('resume', first)}. If it has failed: ${unblock(waitingFor, first)}`,
+      };
+    case 'rate':
+      return {
+        sentence: `It waits for ${where}${others}: the rate is used up${time ? `, and allows the next start in ${time}` : ''}.`,
+        mend: `Wait, or raise the rate with ${onLimit('set-limit', limit, '--rate', 'MAX/DURATION')}.`,
+      };
+    case 'order':
+      return {
+        sentence: `It waits for its turn at ${where}${others}${time ? `; the first that waits is due in ${time}` : ''}.`,
+        mend: `Wait, or ask about the first of them with ${command('explain', first)}.`,
+      };
+    case 'concurrency':
+      return {
+        sentence: `It waits for ${where}${others}: all turns are taken.`,
+        mend: `Wait, or allow more at once with ${onLimit('set-limit', limit, '--concurrency', 'N')}; ${onLimit('limits', limit, ...keyFlag(waitingFor))} shows how it stands.`,
+      };
+    case 'claim':
+      return undefined;
+  }
+}
+
+export function* limitFindings({ now, pausedLimits = [], blockedLines = [] }: JobsFacts): Iterable<Finding> {
+  for (const { limit, pausedAt, count, approximate } of pausedLimits) {
+    yield {
+      code: 'limit_paused',
+      severity: 'info',
+      sentence: `Limit ${quoted(limit)} has been paused for ${span(msBetween(pausedAt, now))}, and ${approximate ? 'about ' : ''}${counted(count, 'job waits', 'jobs wait')} for it.`,
+      mend: resume(limit),
+      data: { limit, pausedAt, count },
+    };
+  }
+  for (const line of blockedLines) {
+    yield {
+      code: 'line_blocked',
+      severity: 'warning',
+      sentence: `Jobs wait at ${limitNamed(line)} behind job ${line.jobId}, which failed ${span(msBetween(line.failedAt, now))} ago.`,
+      mend: unblock(line, line.jobId),
+      data: { ...line },
+    };
+  }
+}
+
+const limitNamed = ({ limit, key }: LimitAndKey): string =>
+  `${key === undefined ? '' : `key ${quoted(key)} of `}limit ${quoted(limit)}`;
+
+const keyFlag = ({ key }: LimitAndKey): string[] => (key === undefined ? [] : [`--key=${key}`]);
+
+/** Flags cannot follow the `--` before a name that looks like one. */
+function onLimit(verb: string, limit: string, ...flags: string[]): string {
+  const name = asWord(limit);
+  return name.length > 1 ? command(verb, ...flags, ...name) : command(verb, ...name, ...flags);
+}
+
+const resume = (limit: string): string => `Run ${onLimit('resume-limit', limit)}.`;
+
+const unblock = (line: LimitAndKey, failedId: string): string =>
+  `Fix the cause and run ${command('redrive', failedId)}, or let the line go on without it: ${onLimit('unblock-limit', line.limit, ...keyFlag(line))}.`;
