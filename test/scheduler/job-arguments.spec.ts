@@ -85,7 +85,7 @@ describe('a filter', () => {
       'a wrong status',
       { status: 'faild' },
       'status',
-      '"faild" is wrong; allowed: pending, running, paused, succeeded, failed, canceled; did you mean failed?',
+      '"faild" is wrong; allowed: pending, running, paused, waiting, succeeded, failed, canceled; did you mean failed?',
     ],
     ['a wrong status in a list', { status: ['failed', 'done'] }, 'status[1]', '"done" is wrong'],
     ['null for a status', { status: null }, 'status', 'null is wrong'],
@@ -184,11 +184,11 @@ describe.each(ACTIONS)('%s by a filter', (action) => {
       : scheduler[action](filter as JobFilter, options as never);
   };
   const acted: Readonly<Record<JobAction, string>> = {
-    cancel: "'pending', 'running', 'paused'",
-    pause: "'pending', 'running'",
+    cancel: "'pending', 'running', 'paused', 'waiting'",
+    pause: "'pending', 'waiting', 'running'",
     resume: "'paused', 'running'",
     redrive: "'failed'",
-    reschedule: "'pending', 'paused'",
+    reschedule: "'pending', 'waiting', 'paused'",
   };
 
   it('is not every job by accident', async () => {
