@@ -24,8 +24,8 @@ import { Alarm, type Clock } from '../timing/clock.js';
 import { PeriodicTask } from '../timing/periodic-task.js';
 import { type ClusterMessages } from '../cluster/cluster-messages.js';
 
-/** A turn that this node has not taken again after so long is offered to the others. */
-const OFFER_AFTER_MS = 2;
+/** A turn that this node has not taken again by its next admission, or after so long, is offered to the others. */
+const OFFER_AFTER_MS = 3;
 /** So often it says which limits it has, and looks for waiting jobs that it has none for. */
 const ATTEND_EVERY_MS = 30_000;
 /** So many admissions in a row that did not get their lock are worth a line. */
@@ -96,6 +96,7 @@ export class NodeLimits {
   async admit(request: ExchangeRequest, alone: boolean): Promise<AdmissionAnswer & ExchangeAnswer> {
     const { store, logger } = this.#parts;
     if (!store) throw new LimitsUnsupportedError('admission');
+    const mayRetake = this.#freed.size > 0;
     const answer = await store.admit({
       ...request,
       wantAhead: request.wantAhead ?? 0,
@@ -103,6 +104,7 @@ export class NodeLimits {
       alone,
     });
     if (this.#freed.size > 0) for (const { turns } of answer.claimed) this.#count(turns, -1);
+    if (mayRetake) this.#offerFreed();
     this.#busy = answer.busy ? this.#busy + 1 : 0;
     if (this.#busy === BUSY_IN_A_ROW) {
       logger.warn(
@@ -117,11 +119,7 @@ export class NodeLimits {
   freed(turns: readonly Turn[]): void {
     this.#count(turns, 1);
     this.#parts.wake();
-    if (this.#offer.isSet) return;
-    this.#offer.set(OFFER_AFTER_MS, () => {
-      if (this.#freed.size > 0) this.#parts.messages.newWorkElsewhere(LIMITS_LANE, rankOf('normal'));
-      this.#freed.clear();
-    });
+    if (!this.#offer.isSet) this.#offer.set(OFFER_AFTER_MS, () => this.#offerFreed());
   }
 
   /**
@@ -167,6 +165,12 @@ export class NodeLimits {
           'unless the limits were removed on purpose, give the handler the definition that is enqueued (said once)',
       );
     }
+  }
+
+  #offerFreed(): void {
+    this.#offer.clear();
+    if (this.#freed.size > 0) this.#parts.messages.newWorkElsewhere(LIMITS_LANE, rankOf('normal'));
+    this.#freed.clear();
   }
 
   #count(turns: readonly Turn[] = [], by: number): void {

@@ -20,9 +20,8 @@ type Usual = [
   executions: number,
   begun: 0 | 1,
   payload: unknown,
-  // Either may be left out. The trace stands apart, since where there is tracing every job has one.
-  rareOrTrace?: Rare | string,
-  trace?: string,
+  // Each may be left out, and is known by its type. Turns and the trace stand apart, since where one job has them most do.
+  ...more: (Rare | { turns: string[] } | string)[],
 ];
 
 type Rare = [
@@ -39,7 +38,6 @@ type Rare = [
   lastError: string | null,
   outageSinceUs: number | null,
   limitKey: string | null,
-  turns: string[] | null,
   rateTurns: string[] | null,
 ];
 
@@ -48,24 +46,8 @@ const micros = (time: string): string => `(date_part('epoch', ${time}) * 1000000
 
 /** The columns of {@link Rare} after its two counters. These lists agree by position: add to the end of each. */
 const RARE = `j.max_retries, j.backoff, j.timeout_ms, j.business_key, j.idempotency_key, j.tags, j.metadata, j.parent_id, j.last_error,
-                   ${micros('j.outage_since')}, j.limit_key, j.turns, j.rate_turns`;
-const NOTHING_RARE: Rare = [
-  0,
-  0,
-  null,
-  null,
-  null,
-  null,
-  null,
-  null,
-  null,
-  null,
-  null,
-  null,
-  null,
-  null,
-  null,
-];
+                   ${micros('j.outage_since')}, j.limit_key, j.rate_turns`;
+const NOTHING_RARE: Rare = [0, 0, null, null, null, null, null, null, null, null, null, null, null, null];
 
 /** The payload of the live row `j`, where it is not inline. */
 export const largePayload = (schema: string): string =>
@@ -78,7 +60,8 @@ export function claimedJob(large?: string): string {
               ${micros('j.scheduled_at')}, ${micros('j.created_at')},
               j.executions, (j.begun_at is not null)::int, coalesce(j.payload, ${apart}'null'),
               case when j.failures + j.crashes + num_nonnulls(${RARE}) > 0
-                   then json_build_array(j.failures, j.crashes, ${RARE}) end, to_json(j.trace))`;
+                   then json_build_array(j.failures, j.crashes, ${RARE}) end,
+              '{"turns":' || array_to_json(j.turns) || '}', to_json(j.trace))`;
 }
 
 /** Aggregates those, after the time of the claim. Null when there is none. */
@@ -110,9 +93,16 @@ function decodeClaimedJob(row: Usual, lane: string, nowUs: number): ClaimedJob {
     executions,
     begun,
     payload,
-    rareOrTrace,
-    trace,
+    ...more
   ] = row;
+  let rare = NOTHING_RARE;
+  let trace: string | undefined;
+  let turns: string[] | undefined;
+  for (const part of more) {
+    if (typeof part === 'string') trace = part;
+    else if (Array.isArray(part)) rare = part;
+    else ({ turns } = part);
+  }
   const [
     failures,
     crashes,
@@ -127,9 +117,8 @@ function decodeClaimedJob(row: Usual, lane: string, nowUs: number): ClaimedJob {
     lastError,
     outageSinceUs,
     limitKey,
-    turns,
     rateTurns,
-  ] = typeof rareOrTrace === 'object' ? rareOrTrace : NOTHING_RARE;
+  ] = rare;
   return {
     id,
     name,
@@ -154,7 +143,7 @@ function decodeClaimedJob(row: Usual, lane: string, nowUs: number): ClaimedJob {
     idempotencyKey: idempotencyKey ?? undefined,
     tags: tags ?? [],
     metadata: metadata ?? undefined,
-    trace: typeof rareOrTrace === 'string' ? rareOrTrace : trace,
+    trace,
     parentId: parentId ?? undefined,
     lastError: lastError ?? undefined,
     outageMs: outageSinceUs === null ? undefined : (nowUs - outageSinceUs) / 1000,

@@ -36,7 +36,7 @@ over as (
 ),
 outrun as (
   delete from ${schema}.limit_start where ctid = any (array(
-    select s.ctid from ${schema}.limit_start s where s.keep_until < (select now from clock)
+    select s.ctid from ${schema}.limit_start s where s.keep_until < (select least(now, clock_timestamp()) from clock)
      order by s.keep_until limit 10000 for update skip locked))
 )
 insert into ${schema}.limit_rule as r (name, declared, seen_at)

@@ -54,7 +54,7 @@ const FITS_FRONT = `j.status = 3 and j.scheduled_at <= clock and j.lane = lane_n
              and j.turns = f.turns and j.rate_turns is not distinct from f.rate_turns`;
 
 const CANDIDATE = `j.ctid as place, j.id, j.priority, j.scheduled_at, j.executions > 0 as ran, j.crashes >= 2 as is_suspect,
-                j.payload is null as is_large`;
+                j.payload is null as is_large, j.turns, j.rate_turns`;
 
 const TABLES = `
 -- A limit as the node that said it last has it, and what people have made of it.
@@ -95,6 +95,7 @@ create table $schema$.line (
   -- A hash of name, lane and priority: an index on those three costs each job a tenth more.
   stream bigint not null,
   head uuid not null,
+  head_row tid not null,
   name text collate "C" not null,
   version integer not null,
   lane text collate "C" not null,
@@ -221,13 +222,13 @@ language plpgsql as $ratchet$
 begin
   with heads as materialized (
     select l.id as line, coalesce(l.line_row, (select o.ctid from line o where o.id = l.id)) as line_row,
-           ${streamOf('h.name', 'h.lane', 'h.priority')} as stream, h.id, h.name, h.version, h.lane, h.priority, h.turns, h.rate_turns, h.line_order > 0 as ordered, h.scheduled_at,
+           ${streamOf('h.name', 'h.lane', 'h.priority')} as stream, h.id, h.head_row, h.name, h.version, h.lane, h.priority, h.turns, h.rate_turns, h.line_order > 0 as ordered, h.scheduled_at,
            greatest(l.not_before, case when h.line_order = 0 or split_part(h.turns[1], E'\\t', 1) = any (strict_limits)
                                        then h.scheduled_at else least(h.scheduled_at, h.place) end) as due_at
       from unnest(ids, line_rows, not_before) as l (id, line_row, not_before)
       left join lateral (
         select * from (
-          select j.id, j.name, j.version, j.lane, j.priority, j.turns, j.rate_turns, j.line, j.line_order, j.scheduled_at, j.status,
+          select j.id, j.ctid as head_row, j.name, j.version, j.lane, j.priority, j.turns, j.rate_turns, j.line, j.line_order, j.scheduled_at, j.status,
                  ${placeOf('j')} as place
             from job j where j.line = l.id and ${standsInLine('j')} order by j.line, ${placeOf('j')}, j.id limit 1
         ) j where j.status = 3 and not ${heldByFailure('j')}
@@ -236,14 +237,14 @@ begin
   gone as (delete from line l where l.ctid = any (array(select h.line_row from heads h where h.id is null and h.line_row is not null))),
   moved as (
     update line l
-       set (stream, head, name, version, lane, priority, turns, rate_turns, since, due_at)
-         = (h.stream, h.id, h.name, h.version, h.lane, h.priority, h.turns, h.rate_turns, h.scheduled_at, h.due_at)
+       set (stream, head, head_row, name, version, lane, priority, turns, rate_turns, since, due_at)
+         = (h.stream, h.id, h.head_row, h.name, h.version, h.lane, h.priority, h.turns, h.rate_turns, h.scheduled_at, h.due_at)
       from heads h
      where l.ctid = h.line_row and h.id is not null
-       and (l.head, l.stream, l.since, l.due_at, l.turns, l.rate_turns) is distinct from (h.id, h.stream, h.scheduled_at, h.due_at, h.turns, h.rate_turns)
+       and (l.head, l.head_row, l.stream, l.due_at, l.turns, l.rate_turns) is distinct from (h.id, h.head_row, h.stream, h.due_at, h.turns, h.rate_turns)
   )
-  insert into line (id, stream, head, name, version, lane, priority, turns, rate_turns, ordered, since, due_at)
-  select h.line, h.stream, h.id, h.name, h.version, h.lane, h.priority, h.turns, h.rate_turns, h.ordered, h.scheduled_at, h.due_at
+  insert into line (id, stream, head, head_row, name, version, lane, priority, turns, rate_turns, ordered, since, due_at)
+  select h.line, h.stream, h.id, h.head_row, h.name, h.version, h.lane, h.priority, h.turns, h.rate_turns, h.ordered, h.scheduled_at, h.due_at
     from heads h where h.id is not null and h.line_row is null;
 end
 $ratchet$;
@@ -276,7 +277,8 @@ const OPEN_NAMES = `
     ),
     uses as materialized (
       select u.job, paused[u.no] as is_paused, rates[u.no] is not null or u.shared as needs_slot, r.free_at,
-             least(r.room, case when u.shared then numbers[u.no] - coalesce((running ->> (limit_names[u.no] || E'\\t'))::int, 0) end) as room
+             least(r.room, case when u.shared and full_turns ? (limit_names[u.no] || E'\\t') then 0
+                                when u.shared then numbers[u.no] - coalesce((running ->> (limit_names[u.no] || E'\\t'))::int, 0) end) as room
         from jsonb_to_recordset(limits -> 'uses') as u (job text, no int, shared boolean, shared_rate boolean)
        cross join lateral rate_room(limit_names[u.no] || E'\\t', case when u.shared_rate then rates[u.no] end, spans[u.no], clock) r
        where u.job in (select name from due)
@@ -299,7 +301,7 @@ const CHOOSE = `
       select f.*, row_number() over () as rank from (
         select l.* from unnest(open_names, open_versions, open_most) as n (name, version, most) cross join unnest(priorities) as p
          cross join lateral (
-           select l.id, l.ctid as line_row, l.head, l.turns, l.rate_turns, l.since, ${levelOf('l.priority', 'l.since')} as level,
+           select l.id, l.ctid as line_row, l.head, l.head_row, l.turns, l.rate_turns, l.since, ${levelOf('l.priority', 'l.since')} as level,
                   l.ordered and split_part(l.turns[1], E'\\t', 1) = any (strict_limits) as is_strict, n.most
              from line l
             where ${isOfStream('n.name')} and l.due_at <= clock and l.version <= n.version
@@ -334,18 +336,18 @@ const CHOOSE = `
                      bool_or(needs_slot) as needs_slot from needs group by rank) n
     ),
     candidates as materialized (
-      select c.*, row_number() over (order by c.level desc, c.scheduled_at, c.id) as no from (
-        select c.*, f.id as line, f.turns, f.rate_turns,
-               c.ran or coalesce(r.needs_slot[f.rank], right(f.turns[1], 1) = E'\\t') as needs_slot,
+        select c.*, f.rank, c.ran or coalesce(r.needs_slot[f.rank], right(f.turns[1], 1) = E'\\t') as needs_slot,
                ${levelOf('c.priority', 'c.scheduled_at')} as level
           from rooms r cross join fronts f cross join lateral (
-            -- Of a line in order only the head, whoever has locked it.
+            -- Of a line in order only the head, whoever has locked it. The line's row knows it, unless this snapshot shows a change.
             select * from (
               select ${CANDIDATE}
                 from job j
-               where f.is_strict and ${FITS_FRONT} and not ${heldByFailure('j')} and j.ctid = (
-                 select h.ctid from job h where h.line = f.id and ${standsInLine('h')} and ${isAmong('h')}
-                  order by h.line, ${placeOf('h')}, h.id limit 1)
+               where f.is_strict and ${FITS_FRONT} and not ${heldByFailure('j')} and (j.id = f.head or among is not null) and j.ctid = case
+                       when among is null and not more_changes and f.id <> all (array(select c.line from line_change c where c.line is not null order by c.at))
+                       then f.head_row
+                       else (select h.ctid from job h where h.line = f.id and ${standsInLine('h')} and ${isAmong('h')}
+                              order by h.line, ${placeOf('h')}, h.id limit 1) end
                  for update of j skip locked) head
             union all
             -- Of any other as many as there is room for, and the fewer the later its turn.
@@ -358,20 +360,19 @@ const CHOOSE = `
                  for update of j skip locked) several
           ) c
          where coalesce(r.room[f.rank], 1) > 0
-      ) c
     ),
     refused as materialized (
       -- Those that come too late at one of their turns. The first candidate never does, so that each admission gets on.
-      select no from (
-        select no, room, row_number() over (partition by sort, turn collate "C" order by no) as nth from (
-          select t.no, 0 as sort, t.turn, numbers[${limitOf('t.turn')}] - coalesce((running ->> t.turn)::int, 0) as room
-            from (select c.no, unnest(c.turns) as turn from candidates c where not (select is_simple from kind)) t
-          union all
-          select t.no, 1, t.turn, ((select room from rated) ->> t.turn)::int
-            from (select c.no, unnest(coalesce(c.rate_turns, c.turns)) as turn from candidates c where has_rates) t
-          union all
-          select c.no, 2, '', suspect::int from candidates c where c.is_suspect
-        ) t where room is not null
+      select id from (
+        select c.id, t.room, row_number() over (partition by t.sort, t.turn collate "C" order by c.level desc, c.scheduled_at, c.id) as nth
+          from candidates c cross join lateral (
+            select 0 as sort, t as turn, numbers[${limitOf('t')}] - coalesce((running ->> t)::int, 0) as room from unnest(c.turns) t
+            union all
+            select 1, t, ((select room from rated) ->> t)::int from unnest(coalesce(c.rate_turns, c.turns)) t where has_rates
+            union all
+            select 2, '', suspect::int where c.is_suspect
+          ) t
+         where t.room is not null and (c.is_suspect or not (select is_simple from kind))
       ) t where nth > room
     ),
     slots as materialized (
@@ -381,7 +382,7 @@ const CHOOSE = `
                case when c.is_large then coalesce((
                  select pg_column_size(p.payload) * case when pg_column_compression(p.payload) is null then 1 else 20 end
                    from job_payload p where p.job_id = c.id), 0) else 0 end as bytes
-          from candidates c where c.no not in (select no from refused)
+          from candidates c where c.id not in (select id from refused)
         union all
         select null, j.id, ${levelOf('j.priority', 'j.scheduled_at')}, j.scheduled_at, j.executions > 0, 0
           from unnest(priorities, floors) as t (p, floor) cross join lateral (
@@ -423,7 +424,7 @@ const CHOOSE = `
       select f.id as line, f.line_row,
              case when f.has_yielded then null when r.free_at[f.rank] > clock then r.free_at[f.rank] else clock + interval '1 second' end as not_before
         from rooms r cross join (select f.id, f.line_row, f.rank, f.id in (select c.line from claimed c) as has_yielded from fronts f offset 0) f
-       where f.has_yielded or (among is null and f.id not in (select c.line from candidates c where suspect or not c.is_suspect))
+       where f.has_yielded or (among is null and f.rank not in (select c.rank from candidates c where suspect or not c.is_suspect))
     )
     select (select array_agg(c.job) from claimed c),
            (select jsonb_object_agg(c.id, (select p.payload from job_payload p where p.job_id = c.id)) from claimed c where c.is_large),
@@ -452,7 +453,7 @@ declare
   paused boolean[];
   strict_limits text[];
   has_rates boolean;
-  -- By turn: how many jobs hold it, and those without room.
+  -- By turn: how many jobs hold one that has room, and those without.
   running jsonb;
   full_turns jsonb;
   open_names text[];
@@ -530,11 +531,11 @@ begin
   if cardinality(lines) > 0 then perform look_at_lines(lines, null, null, strict_limits); end if;
 
   -- Before the heads are read: a job that is given back meanwhile is then seen as running, as the head of its line, or as both.
-  select coalesce(jsonb_object_agg(t.turn, t.jobs), '{}'),
-         coalesce(jsonb_object_agg(t.turn, true) filter (where t.jobs >= numbers[${limitOf('t.turn')}]), '{}')
+  select coalesce(jsonb_object_agg(t.turn, t.jobs) filter (where t.jobs < t.most), '{}'),
+         coalesce(jsonb_object_agg(t.turn, true) filter (where t.jobs >= t.most), '{}')
     into running, full_turns
-    from (select turn collate "C" as turn, count(*) as jobs
-            from (select unnest(j.turns) as turn from job j where j.status = 1 and j.line is not null order by j.bucket) j group by 1) t;
+    from (select turn, count(*) as jobs, numbers[${limitOf('turn')}] as most
+            from (select unnest(j.turns) collate "C" as turn from job j where j.status = 1 and j.line is not null order by j.bucket) j group by 1) t;
 ${OPEN_NAMES}
 
   if open_names is not null then
@@ -543,7 +544,7 @@ ${CHOOSE}
   end if;
   if counted then
     delete from limit_start s where s.ctid = any (array(
-      select o.ctid from limit_start o where o.keep_until < clock order by o.keep_until limit 2 * want + 100 for update skip locked));
+      select o.ctid from limit_start o where o.keep_until < least(clock, clock_timestamp()) order by o.keep_until limit 2 * want + 100 for update skip locked));
   end if;
 
   if more or more_changes then
