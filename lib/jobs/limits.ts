@@ -196,6 +196,8 @@ export interface JobLimit {
    * is not shortened. Resolves when the cluster knows. Never rejects: a hold that could not be written is logged.
    *
    * @throws InvalidLimitError at once, for what is no duration.
+   *
+   * @param duration - a text may also be the header `Retry-After`: seconds, or a date.
    */
-  hold(duration: Duration): Promise<void>;
+  hold(duration: number | string): Promise<void>;
 }

@@ -50,7 +50,7 @@ export function outageDelayMs(
 }
 
 /** A number is milliseconds. A text is the header `Retry-After`, seconds or a date, or else a duration. */
-function waitMsOf(value: unknown, nowMs: number): number | undefined {
+export function waitMsOf(value: unknown, nowMs: number): number | undefined {
   if (typeof value === 'number') return value >= 0 ? value : undefined;
   if (typeof value !== 'string') return undefined;
   const text = value.trim();

@@ -1,5 +1,5 @@
 /** Each action as a call of the public services, with the sentences that say what it would do and what it did. */
-import { InvalidActionError, JobNotFoundError } from '../errors/control-errors.js';
+import { JobNotFoundError } from '../errors/control-errors.js';
 import { counted, showValue } from '../errors/wording.js';
 import {
   type BulkOutcome,
@@ -211,7 +211,6 @@ async function onLimit(limits: RatchetLimits, action: LimitAction): Promise<true
     case 'resume_limit':
       return (await limits.resume(limit)) || 'is neither paused nor held';
     case 'hold_limit':
-      if (action.key !== undefined) await checkHasKeys(limits, limit, action.key);
       await limits.hold(limit, action.durationMs, { key: action.key });
       return true;
     case 'set_limit': {
@@ -227,13 +226,6 @@ async function onLimit(limits: RatchetLimits, action: LimitAction): Promise<true
         `has no line${action.key === undefined ? ' without a key' : ''} that a failed job holds`
       );
   }
-}
-
-/** To hold a key where there are none would succeed, and stop nothing. A job's own limit can have them by `limitKey`. */
-async function checkHasKeys(limits: RatchetLimits, name: string, key: string): Promise<void> {
-  const { keyed, jobs } = await limits.get(name);
-  if (keyed.rateLimit || jobs.includes(name)) return;
-  throw new InvalidActionError('key', key, `none: the limit ${showValue(name)} has no keys; hold all of it`);
 }
 
 async function onJob(scheduler: JobScheduler, kind: JobActionKind, id: string): Promise<true | string> {

@@ -188,7 +188,7 @@ function delayed(one: JobCase): Because | undefined {
         return { reason: 'snoozed', sentence: `It was snoozed and ${due}`, ...delay };
       return {
         reason: 'service_down',
-        sentence: `A service has put it off${outageAt ? ` for ${span(msBetween(outageAt, now))}` : ''}${errorOf(job)}, which costs no retry for up to ${span(LONGEST_OUTAGE_MS)} in a row. It ${due}`,
+        sentence: `A service has put it off${outageAt ? ` since ${span(msBetween(outageAt, now))} ago` : ''}${errorOf(job)}, which costs no retry for up to ${span(LONGEST_OUTAGE_MS)} in a row. It ${due}`,
         ...delay,
         error,
         since: outageAt,

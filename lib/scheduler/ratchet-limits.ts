@@ -1,6 +1,7 @@
 /** `RatchetLimits`: what apps inject to see and steer the limits of the cluster. */
 import { type ClusterMessages } from '../cluster/cluster-messages.js';
 import { InvalidLimitError, LimitNotFoundError } from '../errors/limit-errors.js';
+import { showValue } from '../errors/wording.js';
 import {
   accept,
   type Input,
@@ -110,6 +111,10 @@ export class RatchetLimits {
       input.orEmpty().fields({ key: readLimitKey }),
     );
     const name = await this.#known('hold', limit);
+    if (key && !holdsByKey(await this.get(name))) {
+      const why = `none: holds go by the key of the rate, and the limit ${showValue(name)} has no such keys; hold all of it`;
+      throw new InvalidLimitError('RatchetLimits.hold', 'options.key', key, why);
+    }
     await this.#parts.store.hold(name, key, forMs);
     this.#tell();
     this.#parts.events?.emit('limit_held', { limit: name, ...(key && { key }), forMs });
@@ -172,6 +177,11 @@ export class RatchetLimits {
     if (undeclared.length > 0) await store.declare(undeclared);
     return [...names, ...undeclared.map(({ name }) => name)];
   }
+}
+
+/** A job's own limit without key functions can have keys by `limitKey`. */
+function holdsByKey({ keyed, jobs, name }: LimitInfo): boolean {
+  return keyed.rateLimit || (!keyed.concurrency && jobs.includes(name));
 }
 
 function read<T>(call: string, path: string, value: unknown, rule: InputRule<T>): T {

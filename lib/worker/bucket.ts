@@ -109,6 +109,7 @@ export class WorkerBucket {
     });
     this.running = new RunningJobs(node, ref, this.slots, this.outbox, {
       onReport: recorder.poke,
+      onLateStart: () => this.countedStarts && this.wake(),
       onSlotFree: (tookMs, nowMs) => this.#slotFree(tookMs, nowMs),
       onDueIn: (delayMs) => this.dueAgain(delayMs),
     });
@@ -235,6 +236,11 @@ export class WorkerBucket {
       claimed: answer.claimed.length,
       tookMs,
     });
+  }
+
+  /** Not before the starts that the last admission has counted have happened: the next one says that they have. */
+  get mayAdmit(): boolean {
+    return !(this.countedStarts && this.running.awaitsStart);
   }
 
   /** New claims: what has begun by its claim starts now, the rest waits. */

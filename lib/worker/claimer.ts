@@ -21,6 +21,9 @@ import { adoptStrays } from './strays.js';
 /** One claim takes no more, however many slots are free: its reply must arrive in time, and the next one leaves at once. */
 export const MOST_CLAIMS = 1_000;
 
+/** The database counts a start for a rate 5 s beyond its window. A node that hears of it later, as after a freeze, must not make it. */
+const COUNTED_FOR_MS = 4_500;
+
 /**
  * The loop that keeps a node supplied. In each round every bucket that may have work, and has room for it, sends one claim; they
  * travel together. A saturated bucket does not poll; an idle one waits for a wakeup, its next due job or its poll.
@@ -32,6 +35,8 @@ export class Claimer extends Loop {
   readonly #buckets: ReadonlySet<WorkerBucket>;
   #unregister: (() => void)[] = [];
   #rounds = 0;
+  /** Rises when a limit may have been paused, held or lowered. */
+  #limitChanges = 0;
   readonly #insertFault = new Throttle();
   readonly #exchange = (request: ExchangeRequest): Promise<ExchangeAnswer> =>
     this.#node.exchanger.exchange(request);
@@ -90,10 +95,11 @@ export class Claimer extends Loop {
   /** A turn may be free for any lane: also after a rescue or a release, which say `behind`. */
   #wakeForLimits({ lane, behind }: Wakeup): void {
     if (lane !== LIMITS_LANE && !behind) return;
+    const hasChanged = lane === LIMITS_LANE && behind;
+    if (hasChanged) this.#limitChanges += 1;
     for (const bucket of this.#buckets) {
-      // A limit was paused, held or lowered, perhaps: what was admitted and has not begun gives its turns back.
-      if (lane === LIMITS_LANE && behind)
-        bucket.giveBack(bucket.buffer.takeAll(({ turns }) => turns !== undefined));
+      // What was admitted and has not begun gives its turns back.
+      if (hasChanged) bucket.giveBack(bucket.buffer.takeAll(({ turns }) => turns !== undefined));
       bucket.wake();
     }
   }
@@ -135,7 +141,7 @@ export class Claimer extends Loop {
       const fits = buffer.size + want + wantAhead <= outbox.room;
       if (fits && want + wantAhead > 0) return this.#claim(bucket, want, wantAhead);
     }
-    if (bucket.countedStarts) return this.#confirmStarts(bucket);
+    if (bucket.countedStarts && bucket.mayAdmit) return this.#confirmStarts(bucket);
     // With all slots taken it would not learn that a fault is over.
     return claimFailures.count > 0 ? this.#check(bucket) : bucket.rest(nowMs);
   }
@@ -160,7 +166,7 @@ export class Claimer extends Loop {
 
     poll.looking();
 
-    const admits = limits.isActive && limits.mayAdmit;
+    const admits = limits.mayAdmit && bucket.mayAdmit;
     const admission = admits ? await this.#admit(bucket, asked) : undefined;
     const rest = admits ? admission && leftBy(admission, asked) : asked;
     const admitted = admission?.claimed.length ?? 0;
@@ -169,7 +175,7 @@ export class Claimer extends Loop {
         const isShort = claimed.length < rest.want + rest.wantAhead && nextDueInMs !== 0;
         const isCutOff = nextDueInMs === 0 || admission?.cutOff === true;
         learn(admitted + claimed.length, isCutOff, sooner(nextDueInMs, admission?.nextDueInMs));
-        bucket.yieldedInVain = isShort;
+        bucket.yieldedInVain = isShort && admission?.nextDueInMs === 0;
         bucket.accept(claimed);
         if (owned && !paused) places.claimed({ floors: from.floors, generation }, claimed, isShort);
       });
@@ -185,10 +191,16 @@ export class Claimer extends Loop {
   /** Undefined: it failed. */
   #admit(bucket: WorkerBucket, asked: Partial<ExchangeRequest>): Promise<AdmissionAnswer | undefined> {
     const admit = (request: ExchangeRequest) => this.#node.limits.admit(request, bucket.yieldedInVain);
-    return this.#ask(bucket, asked, admit, ({ claimed, counted }) => {
+    const sentMs = this.#node.clock.monotonicMs();
+    const changes = this.#limitChanges;
+    return this.#ask(bucket, asked, admit, ({ claimed, counted }, nowMs) => {
+      const isStale = ({ begun }: ClaimedJob): boolean =>
+        begun ? counted && nowMs - sentMs > COUNTED_FOR_MS : changes !== this.#limitChanges;
+      const fresh = claimed.filter((job) => !isStale(job));
       bucket.countedStarts = counted;
-      bucket.accept(claimed);
-      bucket.filled(claimed.filter(({ begun }) => begun).length);
+      if (fresh.length < claimed.length) bucket.giveBack(claimed.filter(isStale));
+      bucket.accept(fresh);
+      bucket.filled(fresh.filter(({ begun }) => begun).length);
     });
   }
 

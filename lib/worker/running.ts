@@ -31,6 +31,8 @@ export interface SlotHolder {
 export interface RunningListener {
   /** There is something new in the outbox. */
   readonly onReport: () => void;
+  /** A job with limits no longer waits for its transaction. */
+  readonly onLateStart: () => void;
   readonly onSlotFree: (tookMs: number, nowMs: number) => void;
   /** A job was given back by a transaction of its own, and is due again after that. */
   readonly onDueIn: (delayMs: number) => void;
@@ -59,6 +61,13 @@ export class RunningJobs implements ExecutionListener {
   /** A handler's own transaction may be committing its outcome now. */
   get committing(): boolean {
     for (const { commit } of this.#claims.keys()) if (commit === 'pending') return true;
+    return false;
+  }
+
+  /** A job with limits still waits for its transaction, so its handler has not been called. */
+  get awaitsStart(): boolean {
+    for (const { job, awaitsTransaction } of this.#claims.keys())
+      if (job.turns && awaitsTransaction) return true;
     return false;
   }
 
@@ -112,6 +121,10 @@ export class RunningJobs implements ExecutionListener {
       this.#claims.set(execution, this.outbox.add(job, releaseOf(job, this.bucket), beganMs));
     }
     return standing.length;
+  }
+
+  began({ job }: Execution): void {
+    if (job.turns) this.listener.onLateStart();
   }
 
   progressed(report: ProgressReport): void {

@@ -18,7 +18,9 @@ export async function adoptStrays(node: NodeParts, bucket: WorkerBucket): Promis
     bucket.unsure = undefined;
 
     const jobs = strays.map(({ job }) => job);
-    bucket.accept(jobs);
+    bucket.accept(jobs.filter(({ turns }) => !turns));
+    // Their admission is old: its starts may no longer count for a rate, and a limit may have been paused since.
+    bucket.giveBack(jobs.filter(({ turns }) => turns));
     // They may have been paused while nobody knew of them.
     bucket.buffer.requireCheck();
     events.emit('reconciled', { cause, buckets: 1, strays: jobs.length, recorded: 0, lost: 0 });

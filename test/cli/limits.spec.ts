@@ -101,6 +101,11 @@ describe('the command line and limits', () => {
     });
   });
 
+  it('asks before it ends the order of a limit of 1', async () => {
+    expect((await ratchet('set-limit charge --concurrency 2')).err).toContain('no longer run in order');
+    expect(await out('limits charge')).toContain('1 per key');
+  });
+
   it('sets numbers, and clears them', async () => {
     expect(await out('set-limit stripe --concurrency 5 --rate 100 / min')).toContain(
       'Set limit "stripe" to concurrency 5 and rate 100/1m',
@@ -140,7 +145,7 @@ describe('the command line and limits', () => {
     expect(await ratchet('pause-limit strpie')).toMatchObject({ code: 4, err: saying('mean "stripe"') });
     expect(await ratchet('hold-limit stripe 1m --key ann')).toMatchObject({
       code: 2,
-      err: saying('has no keys'),
+      err: saying('has no such keys'),
     });
   });
 });

@@ -176,6 +176,17 @@ describe('a job that was made without its limits', () => {
 });
 
 describe('a job whose limits a deploy has removed while it waited', () => {
+  it('does not wait for their rate', async () => {
+    const Charge = defineJob<Work>('charge', { rateLimit: { max: 1, duration: '1h', key: byKey } });
+    const old = await apps.boot({ charge: [Charge, () => undefined] });
+    const [first, second] = await old.scheduler.enqueueMany(Charge, work('a', 2));
+    await first!.result();
+    await allEnded(await old.scheduler.enqueueMany(Charge, work('b', 1)));
+    await old.app.close();
+    const { scheduler } = await apps.boot({ charge: () => 'ran' });
+    expect(await scheduler.handle(second!.id).result()).toBe('ran');
+  });
+
   it('runs without them, which is said once', async () => {
     const seen = new Witness();
     const { scheduler } = await apps.boot({}, { worker: false });

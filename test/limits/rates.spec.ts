@@ -1,5 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
-import { defineJob, defineLimit, RatchetLimits } from 'nestjs-ratchet';
+import { defineJob, defineLimit, fromPg, Job, type JobContext, RatchetLimits } from 'nestjs-ratchet';
+import pg from 'pg';
 import { HandlerApps } from '../support/handler-app.js';
 import { allEnded, byKey, Witness, type Work, work } from './support.js';
 
@@ -18,6 +19,34 @@ describe('rates', () => {
     await allEnded(await scheduler.enqueueMany(Call, work('a', 30)));
     expect(seen.started).toHaveLength(36);
     expect(seen.mostWithin(200)).toBe(5);
+  });
+
+  it('count the starts of transactional handlers from when they have a connection', async () => {
+    const Call = defineJob<Work>('call', { rateLimit: { max: 1, duration: 50 } });
+    const Clock = defineJob<Work>('clock', { rateLimit: { max: 1, duration: 50 } });
+    const seen = new Witness();
+    const handler = seen.handler();
+    class Calls {
+      @Job(Call, { transactional: true })
+      call(payload: Work, context: JobContext) {
+        return handler(payload, context);
+      }
+    }
+    const pool = new pg.Pool({ connectionString: apps.database.url, max: 4 });
+    const { app, scheduler } = await apps.boot(
+      {},
+      { handlerTransactions: fromPg(pool) },
+      { providers: [Calls] },
+    );
+    await apps.boot({ clock: [Clock, () => undefined] });
+    const taken = await Promise.all([1, 2, 3, 4].map(() => pool.connect()));
+    const calls = await scheduler.enqueueMany(Call, work('a', 4));
+    await allEnded(await scheduler.enqueueMany(Clock, work('t', 6)));
+    for (const client of taken) client.release();
+    await allEnded(calls);
+    expect(seen.mostWithin(50)).toBe(1);
+    await app.close();
+    await pool.end();
   });
 
   it('let max start at once, and each key has its own', async () => {
@@ -70,12 +99,12 @@ describe('rates', () => {
 });
 
 describe('ctx.limit().hold()', () => {
-  it('makes the whole cluster wait, also when nobody awaits it', async () => {
+  it.each([400, '0.4'])('makes the whole cluster wait, also when nobody awaits it: %p', async (time) => {
     const Api = defineLimit('api', { concurrency: 1 });
     const Call = defineJob<Work>('call', { limits: [Api] });
     const seen = new Witness();
     const handler = seen.handler(({ no }, ctx) => {
-      if (no === 0) void ctx.limit('api').hold(400);
+      if (no === 0) void ctx.limit('api').hold(time);
     });
     const { scheduler } = await apps.boot({ call: [Call, handler] });
     await allEnded(await scheduler.enqueueMany(Call, work('a', 2)));
@@ -102,7 +131,7 @@ describe('ctx.limit().hold()', () => {
     ['call', 'soon', /INVALID_LIMIT: ctx.limit\("call"\).hold: duration: "soon"/],
   ])('refuses the limit %s for %s', async (name, duration, error) => {
     const Call = defineJob<Work>('call', { concurrency: 1, maxRetries: 0 });
-    const handler = new Witness().handler((_, ctx) => ctx.limit(name).hold(duration as '1s'));
+    const handler = new Witness().handler((_, ctx) => ctx.limit(name).hold(duration));
     const { scheduler } = await apps.boot({ call: [Call, handler] });
     const handle = await scheduler.enqueue(Call, { key: 'a', no: 0 });
     await expect(handle.result()).rejects.toThrow('JOB_FAILED');

@@ -104,7 +104,7 @@ describe.each([new ListKit(), new DatabaseKit()])('limits with $name', (kit) => 
     await enqueue(InOrder, 'x0 x1');
     const [failed = '', , , , paused = ''] = await enqueue(Holding, 'a0 a1 b0 b1 c1 c2');
     await scheduler.pause(paused);
-    expect(await drain('1d')).toBe('x0 x1 a0 b0');
+    expect(await drain('1d')).toBe('x0 a0 b0 x1');
     await expect(tester.runNext()).rejects.toThrow(`key "a": its line is held by ${failed}`);
     expect(await limits.keys(Holding, { key: 'a' })).toMatchObject([{ waiting: 1, heldBy: failed }]);
     await scheduler.redrive(failed);

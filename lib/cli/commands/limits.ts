@@ -156,10 +156,19 @@ async function onLimit(call: Call, wish: LimitActionText, undo?: string): Promis
   // A mistake is told before the database is asked.
   readAction({ ...wish, limit: typed });
   const app = await session.app(ACTING);
-  return inAnyCase(typed, async (limit) => ({
-    ...(await act(call, app, readAction({ ...wish, limit }))),
-    hints: undo ? [`To undo it: ${session.suggest(undo, ...asWord(limit))}`] : [],
-  }));
+  return inAnyCase(typed, async (limit) => {
+    const action = readAction({ ...wish, limit });
+    const hints = undo ? [`To undo it: ${session.suggest(undo, ...asWord(limit))}`] : [];
+    if (action.kind === 'set_limit') {
+      const { concurrency, keyed } = (await app.get(Operator).limit(limit, { limit: 1 })).limit;
+      const { numbers } = action;
+      if (concurrency === 1 && (numbers.concurrency ?? 1) > 1 && !call.flags.has('yes'))
+        misused('Above 1 the jobs of this limit no longer run in order. Add --yes if that is meant.');
+      if ((numbers.concurrency && keyed.concurrency) ?? (numbers.rateLimit && keyed.rateLimit))
+        hints.unshift(`The limit counts per key: ${session.suggest('limits', ...asWord(limit))}`);
+    }
+    return { ...(await act(call, app, action)), hints };
+  });
 }
 
 /** With the name as it was typed or, as with lanes, with the only one that differs from it in case alone. */

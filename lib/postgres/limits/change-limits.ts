@@ -62,11 +62,15 @@ export async function declareLimits(
   await session.app(upsertLimits, [session.offsetMs, jsonText(stored)]);
 }
 
-/** `$1` names. */
+/** `$1` names. Their lines may rest for a limit that is gone. */
 const selectWaitingNames: MakeStatement = (schema) => ({
   text: `
-select n.name from unnest($1::text[]) as n (name)
- where n.name = any (array(select l.name from ${schema}.line l union select c.name collate "C" from ${schema}.line_change c))`,
+with waiting as materialized (
+  select n.name from unnest($1::text[]) as n (name)
+   where n.name = any (array(select l.name from ${schema}.line l union select c.name collate "C" from ${schema}.line_change c))
+),
+${noteChange(schema, 'waiting')}
+select name from waiting`,
 });
 
 export async function waitingNames(session: PostgresSession, names: readonly string[]): Promise<string[]> {

@@ -25,6 +25,9 @@ const UNCONFIRMED = `interval '5 seconds'`;
 const MOST_CHANGES = 50_000;
 /** Pending jobs of other nodes' handlers that are read past. */
 const READ_AHEAD = 300;
+/** An admission looks so often, among so many lines of a stream, for rates that are used up. */
+const SPENT_ROUNDS = 5;
+const SPENT_SAMPLE = 2_000;
 const MOST_PAYLOAD_BYTES = 8_000_000;
 
 /** The level at which a job is claimed, as `claimOrder` has it. */
@@ -103,7 +106,9 @@ create table $schema$.line (
   turns text[] not null,
   rate_turns text[],
   ordered boolean not null,
-  -- When its head is due, and when it is worth a look.
+  -- Of a line with a key: when it last started a job. It went to the back then, so that no backlog holds up other keys.
+  served_at timestamptz not null default '-infinity',
+  -- From when its head waits, and when it is worth a look.
   since timestamptz not null,
   due_at timestamptz not null
 ) with (autovacuum_vacuum_scale_factor = 0.02, autovacuum_vacuum_threshold = 1000, autovacuum_vacuum_cost_delay = 0);
@@ -216,13 +221,14 @@ $ratchet$;
 
 -- Writes down the first job of these lines; one that has none, or is held, loses its row. "strict_limits": those of one job at a time.
 -- Where an ordered line is under another number by now, jobs may pass a head that is not due.
--- "line_rows": where their rows are, if the caller knows.
-create or replace function $schema$.look_at_lines(ids uuid[], line_rows tid[], not_before timestamptz[], strict_limits text[]) returns void
-language plpgsql as $ratchet$
+-- "line_rows": where their rows are, if the caller knows. "not_before": the end of a rest, or "clock" for one that goes to the back.
+create or replace function $schema$.look_at_lines(ids uuid[], line_rows tid[], not_before timestamptz[], strict_limits text[], clock timestamptz)
+returns void language plpgsql as $ratchet$
 begin
   with heads as materialized (
     select l.id as line, coalesce(l.line_row, (select o.ctid from line o where o.id = l.id)) as line_row,
            ${streamOf('h.name', 'h.lane', 'h.priority')} as stream, h.id, h.head_row, h.name, h.version, h.lane, h.priority, h.turns, h.rate_turns, h.line_order > 0 as ordered, h.scheduled_at,
+           case when l.not_before = clock then clock end as served_at,
            greatest(l.not_before, case when h.line_order = 0 or split_part(h.turns[1], E'\\t', 1) = any (strict_limits)
                                        then h.scheduled_at else least(h.scheduled_at, h.place) end) as due_at
       from unnest(ids, line_rows, not_before) as l (id, line_row, not_before)
@@ -237,11 +243,13 @@ begin
   gone as (delete from line l where l.ctid = any (array(select h.line_row from heads h where h.id is null and h.line_row is not null))),
   moved as (
     update line l
-       set (stream, head, head_row, name, version, lane, priority, turns, rate_turns, since, due_at)
-         = (h.stream, h.id, h.head_row, h.name, h.version, h.lane, h.priority, h.turns, h.rate_turns, h.scheduled_at, h.due_at)
+       set (stream, head, head_row, name, version, lane, priority, turns, rate_turns, served_at, since, due_at)
+         = (h.stream, h.id, h.head_row, h.name, h.version, h.lane, h.priority, h.turns, h.rate_turns, coalesce(h.served_at, least(l.served_at, clock)),
+            greatest(h.scheduled_at, h.served_at, least(l.served_at, clock)), greatest(h.due_at, least(l.served_at, clock)))
       from heads h
      where l.ctid = h.line_row and h.id is not null
-       and (l.head, l.head_row, l.stream, l.due_at, l.turns, l.rate_turns) is distinct from (h.id, h.head_row, h.stream, h.due_at, h.turns, h.rate_turns)
+       and (l.head, l.head_row, l.stream, l.due_at, l.turns, l.rate_turns)
+           is distinct from (h.id, h.head_row, h.stream, greatest(h.due_at, least(l.served_at, clock)), h.turns, h.rate_turns)
   )
   insert into line (id, stream, head, head_row, name, version, lane, priority, turns, rate_turns, ordered, since, due_at)
   select h.line, h.stream, h.id, h.head_row, h.name, h.version, h.lane, h.priority, h.turns, h.rate_turns, h.ordered, h.scheduled_at, h.due_at
@@ -294,6 +302,15 @@ const OPEN_NAMES = `
            min(coalesce(free_at, clock + interval '1 second'))
       into open_names, open_versions, open_most, next_at from names;`;
 
+/** The line `l` is due, is of the open name `n`, and needs no turn that is known to have no room. */
+const IS_OPEN = `${isOfStream('n.name')} and l.due_at <= clock and l.version <= n.version
+              and not full_turns ?| l.turns and not (has_rates and spent_rates ?| coalesce(l.rate_turns, l.turns))`;
+
+/** Among candidates `c`: claim order, but a job waits only since its line was last served. */
+const FAIR_ORDER = 'c.fair_level desc, c.since, c.scheduled_at, c.id';
+
+const CLAIM_ORDER = 'c.level desc, c.scheduled_at, c.id';
+
 /** The step of {@link ADMIT} that chooses jobs and claims them. */
 const CHOOSE = `
     with fronts as materialized (
@@ -301,11 +318,10 @@ const CHOOSE = `
       select f.*, row_number() over () as rank from (
         select l.* from unnest(open_names, open_versions, open_most) as n (name, version, most) cross join unnest(priorities) as p
          cross join lateral (
-           select l.id, l.ctid as line_row, l.head, l.head_row, l.turns, l.rate_turns, l.since, ${levelOf('l.priority', 'l.since')} as level,
+           select l.id, l.ctid as line_row, l.head, l.head_row, l.turns, l.rate_turns, l.served_at, l.since, ${levelOf('l.priority', 'l.since')} as level,
                   l.ordered and split_part(l.turns[1], E'\\t', 1) = any (strict_limits) as is_strict, n.most
              from line l
-            where ${isOfStream('n.name')} and l.due_at <= clock and l.version <= n.version
-              and not full_turns ?| l.turns
+            where ${IS_OPEN}
             order by l.stream, l.due_at, l.head limit case when among is null then n.most end
          ) l
          order by l.level desc, l.since, l.head limit case when among is null then want end
@@ -337,7 +353,7 @@ const CHOOSE = `
     ),
     candidates as materialized (
         select c.*, f.rank, c.ran or coalesce(r.needs_slot[f.rank], right(f.turns[1], 1) = E'\\t') as needs_slot,
-               ${levelOf('c.priority', 'c.scheduled_at')} as level
+               greatest(c.scheduled_at, f.served_at) as since, ${levelOf('c.priority', 'greatest(c.scheduled_at, f.served_at)')} as fair_level
           from rooms r cross join fronts f cross join lateral (
             -- Of a line in order only the head, whoever has locked it. The line's row knows it, unless this snapshot shows a change.
             select * from (
@@ -364,7 +380,7 @@ const CHOOSE = `
     refused as materialized (
       -- Those that come too late at one of their turns. The first candidate never does, so that each admission gets on.
       select id from (
-        select c.id, t.room, row_number() over (partition by t.sort, t.turn collate "C" order by c.level desc, c.scheduled_at, c.id) as nth
+        select c.id, t.room, row_number() over (partition by t.sort, t.turn collate "C" order by ${FAIR_ORDER}) as nth
           from candidates c cross join lateral (
             select 0 as sort, t as turn, numbers[${limitOf('t')}] - coalesce((running ->> t)::int, 0) as room from unnest(c.turns) t
             union all
@@ -375,16 +391,25 @@ const CHOOSE = `
          where t.room is not null and (c.is_suspect or not (select is_simple from kind))
       ) t where nth > room
     ),
+    standing as materialized (
+      -- Against jobs without limits the candidates stand in claim order, and share these places in fair order. Null: no such job is due.
+      select array_agg(c.level order by ${CLAIM_ORDER}) as levels, array_agg(c.scheduled_at order by ${CLAIM_ORDER}) as times,
+             array_agg(c.id order by ${CLAIM_ORDER}) as ids
+        from (select c.id, c.scheduled_at, ${levelOf('c.priority', 'c.scheduled_at')} as level from candidates c
+               where pending_at <= clock and c.id not in (select id from refused)) c
+    ),
     slots as materialized (
-      -- In claim order with the jobs that have no limits, whose slots stay free for the claim that follows.
+      -- The slots of jobs without limits stay free for the claim that follows.
       select s.*, row_number() over first as slot, sum(s.bytes) over first - s.bytes as bytes_before from (
-        select c.place, c.id, c.level, c.scheduled_at, c.needs_slot,
+        select c.place, c.nth, o.ids[c.nth] as id, o.levels[c.nth] as level, o.times[c.nth] as scheduled_at, c.needs_slot,
                case when c.is_large then coalesce((
                  select pg_column_size(p.payload) * case when pg_column_compression(p.payload) is null then 1 else 20 end
                    from job_payload p where p.job_id = c.id), 0) else 0 end as bytes
-          from candidates c where c.id not in (select id from refused)
+          from standing o cross join (
+            select c.id, c.place, c.needs_slot, c.is_large, row_number() over (order by ${FAIR_ORDER}) as nth
+              from candidates c where c.id not in (select id from refused)) c
         union all
-        select null, j.id, ${levelOf('j.priority', 'j.scheduled_at')}, j.scheduled_at, j.executions > 0, 0
+        select null, null, j.id, ${levelOf('j.priority', 'j.scheduled_at')}, j.scheduled_at, j.executions > 0, 0
           from unnest(priorities, floors) as t (p, floor) cross join lateral (
             select * from (
               select j.id, j.parent_id, j.name, j.version, j.priority, j.scheduled_at, j.executions from job j
@@ -394,7 +419,7 @@ const CHOOSE = `
             ) j where ${canRun('j')} and ${isAmong('j')} limit want
           ) j
          where not alone and pending_at <= clock and exists (select from candidates)
-      ) s window first as (order by s.level desc, s.scheduled_at, s.id rows unbounded preceding)
+      ) s window first as (order by s.level desc, s.scheduled_at, s.id, s.nth rows unbounded preceding)
     ),
     cut as materialized (
       select min(slot) as slot from slots where slot <= want and ((needs_slot and slot > free) or bytes_before >= ${MOST_PAYLOAD_BYTES})
@@ -414,7 +439,7 @@ const CHOOSE = `
     started as (
       insert into limit_start (turn, last_no, starts, at, keep_until, bucket)
       select t.turn, t.starts + coalesce((select s.last_no from limit_start s where s.turn = t.turn order by s.turn desc, s.last_no desc limit 1), 0),
-             t.starts, clock, clock + spans[${limitOf('t.turn')}] * interval '1 millisecond' + ${UNCONFIRMED}, bucket_id
+             t.starts, clock, clock + kept_spans[${limitOf('t.turn')}] * interval '1 millisecond' + ${UNCONFIRMED}, bucket_id
         from (select turn, count(*) as starts from (select unnest(c.rate_turns) as turn from claimed c where has_rates) c group by turn) t
        where rates[${limitOf('t.turn')}] is not null
       returning 1
@@ -422,8 +447,10 @@ const CHOOSE = `
     looks as materialized (
       -- Lines that have a new head, and those that yielded nothing: these rest until their rate is free, or for a second.
       select f.id as line, f.line_row,
-             case when f.has_yielded then null when r.free_at[f.rank] > clock then r.free_at[f.rank] else clock + interval '1 second' end as not_before
-        from rooms r cross join (select f.id, f.line_row, f.rank, f.id in (select c.line from claimed c) as has_yielded from fronts f offset 0) f
+             case when not f.has_yielded then case when r.free_at[f.rank] > clock then r.free_at[f.rank] else clock + interval '1 second' end
+                  when right(f.turns[1], 1) <> E'\\t' or exists (select from unnest(f.turns || f.rate_turns) t where right(t, 1) <> E'\\t')
+                  then clock end as not_before
+        from rooms r cross join (select f.id, f.line_row, f.rank, f.turns, f.rate_turns, f.id in (select c.line from claimed c) as has_yielded from fronts f offset 0) f
        where f.has_yielded or (among is null and f.rank not in (select c.rank from candidates c where suspect or not c.is_suspect))
     )
     select (select array_agg(c.job) from claimed c),
@@ -433,6 +460,20 @@ const CHOOSE = `
            least(next_at, (select min(free_at) from needs))
       into jobs, large_payloads, counted, cut_off, lines, line_rows, rests, more, next_at
       from (select array_agg(k.line) as ids, array_agg(k.line_row) as places, array_agg(k.not_before) as not_before from looks k) l;`;
+
+/**
+ * The step of {@link ADMIT} after lines had to rest. Where many need one rate that is used up, as the users of a tenant do, they would be
+ * back before the last of them rests, and nobody behind them would be seen.
+ */
+const SPENT_RATES = `
+    select jsonb_object_agg(t.turn, true), least(next_at, min(r.free_at)) into also_spent, next_at from (
+      select turn from unnest(open_names, open_versions) as n (name, version) cross join unnest(priorities) as p
+       cross join lateral (
+         select l.turns, l.rate_turns from line l where ${IS_OPEN} order by l.stream, l.due_at limit ${SPENT_SAMPLE}
+       ) l cross join unnest(coalesce(l.rate_turns, l.turns)) as turn
+       group by turn having count(*) > 1
+    ) t cross join lateral rate_room(t.turn, rates[${limitOf('t.turn')}], spans[${limitOf('t.turn')}], clock) r
+     where r.room = 0;`;
 
 const ADMIT = `
 -- A claim among waiting jobs. A function, because it must count with a snapshot that is later than its lock, and must not keep that lock
@@ -450,12 +491,16 @@ declare
   numbers integer[];
   rates integer[];
   spans float8[];
+  -- Starts are also kept for the rate of the code, which may count again.
+  kept_spans float8[];
   paused boolean[];
   strict_limits text[];
   has_rates boolean;
   -- By turn: how many jobs hold one that has room, and those without.
   running jsonb;
   full_turns jsonb;
+  spent_rates jsonb := '{}';
+  also_spent jsonb;
   open_names text[];
   open_versions integer[];
   open_most integer[];
@@ -514,12 +559,13 @@ begin
   clock := clock_timestamp() + offset_ms * interval '1 millisecond';
 
   select array_agg(n.name order by n.no), array_agg(n.concurrency order by n.no), array_agg(n.rate order by n.no),
-         array_agg(n.span order by n.no), array_agg(n.is_paused order by n.no), array_agg(n.name) filter (where n.concurrency = 1),
+         array_agg(n.span order by n.no), array_agg(greatest(n.span, n.ms) order by n.no),
+         array_agg(n.is_paused order by n.no), array_agg(n.name) filter (where n.concurrency = 1),
          count(n.rate) > 0 or exists (select from limit_hold h where h.until > clock)
-    into limit_names, numbers, rates, spans, paused, strict_limits, has_rates
+    into limit_names, numbers, rates, spans, kept_spans, paused, strict_limits, has_rates
     from (
       select d.no, d.name, coalesce(r.concurrency, d.concurrency) as concurrency, coalesce(r.rate_max, d.max) as rate,
-             coalesce(r.rate_ms, d.ms) as span, r.paused_at is not null as is_paused
+             coalesce(r.rate_ms, d.ms) as span, d.ms, r.paused_at is not null as is_paused
         from rows from (jsonb_to_recordset(limits -> 'rules') as (name text, concurrency int, max int, ms float8))
              with ordinality as d (name, concurrency, max, ms, no)
         left join limit_rule r on r.name = d.name
@@ -528,7 +574,7 @@ begin
   if limit_changed then
     lines := array(select unnest(lines) union select l.id from line l where l.due_at > l.since or (l.ordered and l.since > clock));
   end if;
-  if cardinality(lines) > 0 then perform look_at_lines(lines, null, null, strict_limits); end if;
+  if cardinality(lines) > 0 then perform look_at_lines(lines, null, null, strict_limits, clock); end if;
 
   -- Before the heads are read: a job that is given back meanwhile is then seen as running, as the head of its line, or as both.
   select coalesce(jsonb_object_agg(t.turn, t.jobs) filter (where t.jobs < t.most), '{}'),
@@ -538,10 +584,15 @@ begin
             from (select unnest(j.turns) collate "C" as turn from job j where j.status = 1 and j.line is not null order by j.bucket) j group by 1) t;
 ${OPEN_NAMES}
 
-  if open_names is not null then
+  for round in 1 .. case when open_names is null then 0 else ${SPENT_ROUNDS} end loop
 ${CHOOSE}
-    if lines is not null then perform look_at_lines(lines, line_rows, rests, strict_limits); end if;
-  end if;
+    exit when lines is null;
+    perform look_at_lines(lines, line_rows, rests, strict_limits, clock);
+    exit when jobs is not null or not has_rates;
+${SPENT_RATES}
+    exit when also_spent is null;
+    spent_rates := spent_rates || also_spent;
+  end loop;
   if counted then
     delete from limit_start s where s.ctid = any (array(
       select o.ctid from limit_start o where o.keep_until < least(clock, clock_timestamp()) order by o.keep_until limit 2 * want + 100 for update skip locked));

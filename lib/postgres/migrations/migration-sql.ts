@@ -80,7 +80,7 @@ const FUNCTIONS = [
   'note_departure()',
   'note_line_change()',
   'rate_room(text, integer, float8, timestamptz)',
-  'look_at_lines(uuid[], tid[], timestamptz[], text[])',
+  'look_at_lines(uuid[], tid[], timestamptz[], text[], timestamptz)',
   'lock_admissions()',
 ];
 

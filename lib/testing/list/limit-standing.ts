@@ -155,7 +155,8 @@ function turnOf(limit: string, key: string): string {
   return `${limit}\t${key}`;
 }
 
-function lineOf({ limits }: ListedJob): string | undefined {
+/** Of an ordered job. */
+export function lineOf({ limits }: ListedJob): string | undefined {
   const first = limits?.order === 'none' ? undefined : limits?.turns[0];
   return first && turnOf(first.limit, first.key);
 }

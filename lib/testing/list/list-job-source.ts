@@ -16,10 +16,12 @@ import { type ScheduleStore } from '../../store/schedule-store.js';
 import { type ClaimAnswer, type ClaimRequest, EVER, JobSource, type Others } from '../job-source.js';
 import { type JobList } from './job-list.js';
 import { LIST_NODE, type ListedJob } from './listed-job.js';
+import { ServedLines } from './served-lines.js';
 
 /** Jobs out of a list, on a clock that stands still until it is moved. */
 export class ListJobSource extends JobSource {
   override readonly outages = true;
+  readonly #served: ServedLines;
 
   constructor(
     private readonly list: JobList,
@@ -28,6 +30,7 @@ export class ListJobSource extends JobSource {
     override readonly schedules: ScheduleStore,
   ) {
     super();
+    this.#served = new ServedLines(priorityBoostMs);
   }
 
   override claim({ lanes, handlers }: ClaimRequest): Promise<ClaimAnswer> {
@@ -38,10 +41,18 @@ export class ListJobSource extends JobSource {
       .filter(({ status, job }) => status === 'pending' && job.version <= (versions.get(job.name) ?? 0));
     const { limits } = this.list;
     const standing = limits.standing();
+    this.#served.keep(runnable);
     for (const lane of lanes) {
       const due = this.#inOrder(runnable.filter(({ job }) => job.lane === lane));
-      const first = due.find((job) => standing.admits(job));
+      const limited = this.#served
+        .inOrder(
+          due.filter((job) => job.limits),
+          now,
+        )
+        .find((job) => standing.admits(job));
+      const first = due.find((job) => !job.limits || job === limited);
       if (!first) continue;
+      this.#served.started(first, now);
       limits.countStart(first);
       return Promise.resolve({ job: first.begin(now), nextDueInMs: undefined });
     }

@@ -20,6 +20,7 @@ import {
 } from '../../jobs/job-definition.js';
 import { type JobLimit, LIMIT_RULES, type LimitDefinition } from '../../jobs/limits.js';
 import { type CleanJson, encodeProgress } from '../../jobs/payload-codec.js';
+import { waitMsOf } from '../../jobs/outage.js';
 import { type JobPriority, priorityOf } from '../../jobs/priority.js';
 import { type Recurrence, recurrenceOf } from '../../jobs/recurrence.js';
 import { type ClaimedJob } from '../../store/job-store.js';
@@ -199,7 +200,7 @@ export class ExecutionContext extends JobContext implements RecurringContext {
           duration,
           'duration',
           (...fault) => new InvalidLimitError(call, ...fault),
-          LIMIT_RULES.hold,
+          (input) => LIMIT_RULES.hold(input.with(waitMsOf(duration, Date.now()) ?? duration)),
         );
         const holding = inOwnContext(() => this.#parts.holdLimit?.(name, turn.rateKey, forMs));
         return Promise.resolve(holding).catch((error: unknown) =>

@@ -70,6 +70,8 @@ export interface ExecutorParts {
 export interface ExecutionListener {
   /** At most once a second; the last value rides on the settlement too. */
   progressed(report: ProgressReport): void;
+  /** A transactional handler has its transaction, and was called. */
+  began?(execution: Execution): void;
   /** What to record, as soon as that is known: the handler's end, or its timeout. Never called for one that was aborted before. */
   decided(execution: Execution, settlement: Settlement): void;
   /** The handler has ended, perhaps long after a timeout. `late` is what it said, when the settlement did not carry that. */
@@ -293,7 +295,9 @@ export class Execution {
     context.enter(transaction.handle);
     if (transaction.isStrict) this.#progress.keep();
     this.#bodyBegins();
-    const end: BodyEnd = await this.#invoke().then(
+    const invoked = this.#invoke();
+    this.listener.began?.(this);
+    const end: BodyEnd = await invoked.then(
       (result) => ({ result }),
       (error: unknown) => ({ error }),
     );
