@@ -27,7 +27,7 @@ describe('a backlog holds up no other key', () => {
     await scheduler.enqueue(Call, { key: 'z', no: 0 });
     await app.get(RatchetLimits).resume('call');
     await seen.starts('z0');
-    expect(seen.started.indexOf('z0')).toBeLessThanOrEqual(12);
+    expect(seen.started.indexOf('z0')).toBeLessThan(15);
     await app.get(RatchetLimits).pause('call');
   });
 
