@@ -185,7 +185,7 @@ export class ExecutionContext extends JobContext implements RecurringContext {
 
   override limit(limit: string | LimitDefinition): JobLimit {
     const { turns = [] } = this.#job;
-    const name = String((limit as Partial<LimitDefinition> | undefined)?.name ?? (limit as string));
+    const name = (limit as Partial<LimitDefinition> | undefined)?.name ?? (limit as string);
     const turn = turns.find((one) => one.limit === name);
     if (!turn)
       throw new LimitNotFoundError(
