@@ -57,6 +57,38 @@ export {
   type RateLimit,
 } from './jobs/limits.js';
 export { type JobTurns, type Turn } from './jobs/turns.js';
+export {
+  defineSignal,
+  type Recorded,
+  type SignalDefinition,
+  type SignalOptions,
+  type SignalWait,
+  type SignalWaitOptions,
+  type SleepTime,
+  type StepContext,
+  type StepInfo,
+  type StepKind,
+  type StepOptions,
+  type StepState,
+  type TimerWait,
+  type TransactionalStepContext,
+  type TransactionalStepOptions,
+  type Wait,
+  type WaitAnswer,
+  type WaitForSignalOptions,
+} from './jobs/steps.js';
+export type {
+  BatchCounts,
+  BatchHandle,
+  BatchItem,
+  BatchItems,
+  BatchOptions,
+  BatchPage,
+  BatchPayloads,
+  BatchProgress,
+  BatchResult,
+  EnqueueBatchOptions,
+} from './jobs/batches.js';
 export { type Duration } from './input/values.js';
 export {
   type BufferedDurability,

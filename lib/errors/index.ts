@@ -9,4 +9,5 @@ export * from './enqueue-errors.js';
 export * from './execution-errors.js';
 export * from './recurring-errors.js';
 export * from './result-errors.js';
+export * from './step-errors.js';
 export * from './store-errors.js';

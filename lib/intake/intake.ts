@@ -7,7 +7,13 @@ import { priorityOf } from '../jobs/priority.js';
 import { type LineLogger } from '../logging/line-logger.js';
 import { type EngineEvents } from '../observability/engine-events.js';
 import { type JobEnqueuedEvent } from '../observability/ratchet-event-map.js';
-import { allOrNothing, type Inserted, type JobStore, type NewJob } from '../store/job-store.js';
+import {
+  allOrNothing,
+  type Inserted,
+  type JobStore,
+  type NewJob,
+  type StoreTransaction,
+} from '../store/job-store.js';
 import { realTime, within } from '../timing/clock.js';
 import { CallersTransactions } from './callers-transactions.js';
 import { accepted, type Accepted, Backlog, type BacklogLimits, Gathering, KeyedTurns } from './gathering.js';
@@ -131,6 +137,30 @@ export class Intake {
    */
   async submitBuffered(making: Promise<readonly NewJob[]>): Promise<Buffered> {
     return await this.#buffer.add(this.#noted(await making));
+  }
+
+  /**
+   * For what is written beside jobs: in the caller's transaction or the ambient one, else by itself.
+   *
+   * @param afterCommit - must not throw. After the commit of a transaction it is not called for certain.
+   */
+  async within<T>(
+    transaction: unknown,
+    work: (inside: StoreTransaction | undefined) => Promise<T>,
+    afterCommit?: () => void,
+  ): Promise<T> {
+    const joined = this.#find(transaction, Promise.resolve());
+    if (!joined) return await this.#outstanding.add(work(undefined)).finally(afterCommit);
+    return await joined.inTurn(async () => {
+      try {
+        await joined.requireOpen();
+        if (afterCommit) joined.afterCommit(afterCommit);
+        return await this.#outstanding.add(work(joined.transaction));
+      } catch (error) {
+        joined.doubt?.();
+        throw error;
+      }
+    });
   }
 
   offerTo(taker: JobTaker): void {

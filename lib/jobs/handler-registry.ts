@@ -1,5 +1,6 @@
 /** What the worker needs of other rooms to run a job: its handler, and a way to enqueue its children. */
 import { type AnyTransaction } from '../clients/any-client.js';
+import { type BatchCounts, type BatchResult } from './batches.js';
 import { type ChildEnqueueOptions, type JobHandle } from './enqueue-options.js';
 import { type JobContext, type JobDefinition } from './job-definition.js';
 import { type AnnotatedSchedule } from './recurrence.js';
@@ -56,4 +57,23 @@ export abstract class ChildIntake {
     payload: unknown,
     options: ChildEnqueueOptions<AnyTransaction>,
   ): Promise<JobHandle>;
+}
+
+/** What `ctx.all` calls. */
+export interface ChildBatches {
+  /**
+   * Reads the arguments, and returns what sends the jobs that the batch of that id does not have yet. That answers false when the parent's
+   * claim is lost, or `isOver`.
+   */
+  prepare(
+    call: string,
+    definition: JobDefinition,
+    payloads: unknown,
+    options: unknown,
+  ): (id: string, parent: ParentClaim, isOver: () => boolean) => Promise<boolean>;
+  /** Has its live jobs canceled. False: it was never begun. */
+  stop(id: string): Promise<boolean>;
+  /** Undefined: it has not ended. */
+  endOf(id: string): Promise<{ readonly isGood: boolean; readonly counts: BatchCounts } | undefined>;
+  result(id: string, counts: BatchCounts): BatchResult;
 }

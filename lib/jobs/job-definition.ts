@@ -4,13 +4,29 @@ import { type StandardSchemaV1 } from '@standard-schema/spec';
 import { type EntityManager } from '../clients/typeorm.js';
 import { type AnyTransaction } from '../clients/any-client.js';
 import { LimitNotFoundError } from '../errors/limit-errors.js';
+import { StepsUnsupportedError } from '../errors/step-errors.js';
 import { type Duration } from '../input/values.js';
 import { type Backoff, type ResolvedBackoff } from './backoff.js';
+import { type BatchOptions, type BatchPayloads, type BatchResult } from './batches.js';
 import { type ChildEnqueueOptions, type EnqueueArgs, type JobHandle } from './enqueue-options.js';
 import { type JobLimit, type LimitDefinition, type LimitPolicy } from './limits.js';
 import { type JobPriority } from './priority.js';
 import { type Recurrence } from './recurrence.js';
 import { type WithRetry } from './retry-option.js';
+import {
+  type Recorded,
+  type SignalDefinition,
+  type SignalWait,
+  type SleepTime,
+  type StepContext,
+  type StepOptions,
+  type TimerWait,
+  type TransactionalStepContext,
+  type TransactionalStepOptions,
+  type Wait,
+  type WaitAnswer,
+  type WaitForSignalOptions,
+} from './steps.js';
 
 /**
  * What is said once about a kind of job, because the process that enqueues need not have the handler. Its `concurrency` and `rateLimit`
@@ -180,6 +196,101 @@ export abstract class JobContext<out P = unknown> {
     definition: JobDefinition<In, Out, Result>,
     ...args: EnqueueArgs<NoInfer<In>, ChildEnqueueOptions<AnyTransaction>>
   ): Promise<JobHandle<Result>>;
+
+  /* eslint-disable @typescript-eslint/no-unused-vars -- the defaults are for contexts that apps have written */
+  /**
+   * Runs `run` once, and records what it returns. When the job goes on after a crash, a retry or a wait, the handler begins at its top, and
+   * this call answers from the record. A step that was cut off before its record runs again, with the same `idempotencyKey`.
+   *
+   * @param name - once in a job; 1 to 200 characters.
+   * @returns the result as JSON brings it back, also the first time.
+   * @throws StepFailedError once it has no retries left; InvalidStepError.
+   *
+   * @example
+   * const charge = await ctx.step('charge', ({ idempotencyKey }) => payments.charge(order, idempotencyKey), {
+   *   compensate: ({ id }) => payments.refund(id),
+   * });
+   */
+  step<Result, Transaction = EntityManager>(
+    name: string,
+    run: (step: TransactionalStepContext<Transaction>) => Result | PromiseLike<Result>,
+    options: TransactionalStepOptions<NoInfer<Result>, Transaction>,
+  ): Promise<Recorded<Result>>;
+  step<Result>(
+    name: string,
+    run: (step: StepContext) => Result | PromiseLike<Result>,
+    options?: StepOptions<NoInfer<Result>>,
+  ): Promise<Recorded<Result>>;
+  step(name: string, run: unknown, options?: unknown): Promise<unknown> {
+    return noSteps('step');
+  }
+  /**
+   * Waits without a slot. Like every wait it leaves the handler at this line: `catch` and `finally` do not run, and plain async work beside
+   * it is cut off. The time counts from when the job first comes here.
+   */
+  sleep(name: string, time: SleepTime): Promise<void> {
+    return noSteps('sleep');
+  }
+  /**
+   * Waits for the next signal of a key that this job has not taken yet, and answers its payload; null after `timeout`. Signals count from the
+   * job's enqueue on, however early they come.
+   */
+  waitForSignal<Payload>(
+    name: string,
+    signal: SignalDefinition<Payload> | SignalWait<Payload>,
+    options?: WaitForSignalOptions & { timeout?: undefined },
+  ): Promise<Payload>;
+  waitForSignal<Payload>(
+    name: string,
+    signal: SignalDefinition<Payload> | SignalWait<Payload>,
+    options: WaitForSignalOptions,
+  ): Promise<Payload | null>;
+  waitForSignal(name: string, signal: unknown, options?: unknown): Promise<unknown> {
+    return noSteps('waitForSignal');
+  }
+  /**
+   * Waits for the first of several things, and answers its name with its value.
+   *
+   * @example
+   * const end = await ctx.waitForAny('delivery', { delivered: Delivered.for(order.id), late: ctx.timer('3d') });
+   */
+  waitForAny<Waits extends Record<string, Wait>>(name: string, waits: Waits): Promise<WaitAnswer<Waits>> {
+    return noSteps('waitForAny');
+  }
+  /** A time for {@link JobContext.waitForAny}. */
+  timer(time: SleepTime): TimerWait {
+    throw new StepsUnsupportedError('ctx.timer', OWN_CONTEXT);
+  }
+  /** The point of no return: the steps before it are never undone. */
+  commit(name: string): Promise<void> {
+    return noSteps('commit');
+  }
+  /** For new code in the middle of a handler: true for jobs that had not passed this line when it came. The answer is recorded. */
+  changed(name: string): Promise<boolean> {
+    return noSteps('changed');
+  }
+  /**
+   * Enqueues a job for each payload, and waits without a slot until all have ended. After a crash the payloads that were sent are passed
+   * over, so they must come in the same order each time.
+   *
+   * @throws BatchFailedError when more of them have failed than the options allow.
+   */
+  all<In, Out, Result>(
+    name: string,
+    definition: JobDefinition<In, Out, Result>,
+    payloads: BatchPayloads<NoInfer<In>>,
+    options?: BatchOptions,
+  ): Promise<BatchResult<Result>> {
+    return noSteps('all');
+  }
+  /* eslint-enable @typescript-eslint/no-unused-vars */
+}
+
+const OWN_CONTEXT =
+  'needs the context that Ratchet gives a handler; in a test, run the job with RatchetTestingModule';
+
+function noSteps(method: string): Promise<never> {
+  return Promise.reject(new StepsUnsupportedError(`ctx.${method}`, OWN_CONTEXT));
 }
 
 /**

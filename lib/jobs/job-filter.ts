@@ -41,6 +41,8 @@ export interface JobFilter {
   readonly limit?: string | undefined;
   /** Only with `limit`: the jobs that have this key there. */
   readonly limitKey?: string | number | undefined;
+  /** The jobs of a batch: `id` of what `enqueueBatch` or `ctx.all` returned. */
+  readonly batchId?: string | undefined;
   /** When it was enqueued. */
   readonly created?: TimeWindow | undefined;
   /** When it is, or was, due. */

@@ -11,7 +11,16 @@ export type JobStatus = LiveJobStatus | TerminalJobStatus;
 
 /** How one execution ended. Only the first, `failed` and `canceled` end the job. */
 export type ExecutionOutcome =
-  'succeeded' | 'failed' | 'retried' | 'snoozed' | 'released' | 'crashed' | 'canceled';
+  | 'succeeded'
+  | 'failed'
+  | 'retried'
+  | 'snoozed'
+  | 'released'
+  | 'crashed'
+  | 'canceled'
+  /** Of jobs with steps: it has left at a wait; it has undone a job that was canceled. */
+  | 'waited'
+  | 'undone';
 
 /** Everything that moves a job. */
 export type JobTransition =

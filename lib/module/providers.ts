@@ -41,6 +41,7 @@ import { PostgresLimitStore } from '../postgres/postgres-limit-store.js';
 import { PostgresLockStore } from '../postgres/postgres-lock-store.js';
 import { PostgresScheduleStore } from '../postgres/postgres-schedule-store.js';
 import { PostgresStatisticsStore } from '../postgres/postgres-statistics-store.js';
+import { PostgresStepStore } from '../postgres/postgres-step-store.js';
 import { PostgresReasonStore } from '../postgres/reasons/postgres-reason-store.js';
 import { INLINE_PAYLOAD_BYTES, maxConnections } from '../postgres/sql.js';
 import { listedNodes, PortReasonStore } from '../reasons/port-reason-store.js';
@@ -51,6 +52,7 @@ import { RatchetBuckets } from '../scheduler/ratchet-buckets.js';
 import { RatchetLimits } from '../scheduler/ratchet-limits.js';
 import { RecurringScheduler } from '../scheduler/recurring/recurring-scheduler.js';
 import { ResultWaiter } from '../scheduler/results/result-waiter.js';
+import { StepParts } from '../scheduler/step-parts.js';
 import { NodeTally } from '../statistics/node-tally.js';
 import { RatchetStatistics } from '../statistics/ratchet-statistics.js';
 import { BucketStore } from '../store/bucket-store.js';
@@ -73,6 +75,7 @@ import { LogKeeper } from '../worker/execution/log-keeper.js';
 import { AppBoot } from '../worker/node/app-boot.js';
 import { type WorkerParts } from '../worker/parts.js';
 import { RatchetRuntime } from '../worker/runtime.js';
+import { nodeSteps } from '../worker/steps/job-steps.js';
 import { guardModuleGraph, PACKAGE_VERSION } from './boot-checks.js';
 import { BootReport } from './boot-report.js';
 import { openDatabase, type RatchetDatabaseLink } from './database.js';
@@ -358,10 +361,35 @@ function enqueueProviders(): Provider[] {
     ),
     made(ReasonStore, [OPEN_STORE, BucketStore, DATABASE, Clock, RESOLVED_OPTIONS], reasonStore),
     made(
+      StepParts,
+      [OPEN_STORE, Intake, JobMaker, ClusterMessages, EngineEvents],
+      (store: JobStore, intake, maker, messages, events) =>
+        store instanceof PostgresJobStore
+          ? new StepParts({
+              store,
+              steps: new PostgresStepStore(store.session),
+              intake,
+              maker,
+              messages,
+              events,
+            })
+          : null,
+    ),
+    made(
       JobScheduler,
-      [Intake, JobMaker, OPEN_STORE, ClusterMessages, EngineEvents, ResultWaiter, ReasonStore, LogKeeper],
-      (intake, maker, store: JobStore, messages, events, results, reasons, logs) =>
-        new JobScheduler({ intake, maker, store, messages, events, results, reasons, logs }),
+      [
+        Intake,
+        JobMaker,
+        OPEN_STORE,
+        ClusterMessages,
+        EngineEvents,
+        ResultWaiter,
+        ReasonStore,
+        LogKeeper,
+        StepParts,
+      ],
+      (intake, maker, store: JobStore, messages, events, results, reasons, logs, steps: StepParts | null) =>
+        new JobScheduler({ intake, maker, store, messages, events, results, reasons, logs, steps }),
     ),
     made(
       RecurringScheduler,
@@ -568,6 +596,7 @@ function workerParts(ports: RatchetPorts): Provider {
       LogKeeper,
       NODE_ID,
       LimitStore,
+      StepParts,
     ],
     (
       { engine: settings, handlerTransactions }: ResolvedOptions,
@@ -593,7 +622,9 @@ function workerParts(ports: RatchetPorts): Provider {
       logs,
       nodeId: string,
       limits,
+      steps: StepParts | null,
     ): WorkerParts => ({
+      waker: steps?.waker,
       limitStore: limits instanceof MissingLimitStore ? undefined : limits,
       logs,
       boot,
@@ -622,6 +653,7 @@ function workerParts(ports: RatchetPorts): Provider {
       executor: (holdLimit) =>
         new Executor({
           holdLimit,
+          steps: steps ? nodeSteps(steps) : undefined,
           outages: store.features?.outages,
           settings,
           handlers,
@@ -638,6 +670,7 @@ function workerParts(ports: RatchetPorts): Provider {
         results,
         transactions,
         intake,
+        ...(steps ? [steps.waker] : []),
         ...(tally ? [tally] : []),
         ...(isMadeHere(ports.coordinator) ? [coordinator] : []),
         store,

@@ -106,6 +106,16 @@ export interface EngineEventMap {
   claimed: ExecutionEvent & { readonly bucket: string; readonly waitedMs: number };
   /** The outcome of an execution is durable. */
   settled: SettledExecution;
+  /** A step, a compensation (`@undo <step>`) or a batch has ended, and that is recorded. */
+  step: {
+    readonly jobId: string;
+    readonly name: string;
+    readonly lane: string;
+    readonly step: string;
+    readonly failed: boolean;
+    readonly error: string | undefined;
+    readonly tookMs: number;
+  };
   /** The claim no longer stood: the outcome was discarded, or the execution was told to stop. Once for each claim. */
   lost: ExecutionEvent & { readonly bucket: string; readonly reason: 'canceled' | 'claim' };
   /** An execution was told to stop because its job was canceled. */

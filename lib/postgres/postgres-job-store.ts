@@ -99,6 +99,7 @@ export class PostgresJobStore extends JobStore {
     errorGroups: true,
     outages: true,
     limits: true,
+    steps: true,
   };
   /** Shared with the lock, bucket and schedule stores. */
   readonly session: PostgresSession;

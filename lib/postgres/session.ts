@@ -93,6 +93,19 @@ export class PostgresSession {
     }
   }
 
+  /** For a statement that needs pinned plans, in any process: a worker has connections with those, and others must open none. */
+  async pinned(
+    on: 'service' | 'record',
+    make: MakeStatement,
+    parameters: readonly unknown[],
+  ): Promise<Row[]> {
+    const { service, loops } = this.engine;
+    if (!service.isOpen) return ownTransaction(this, (inside) => this.app(make, parameters, inside));
+    return on === 'service'
+      ? this.service(make, parameters)
+      : loops.record(() => [{ statement: this.statement(make), parameters }]);
+  }
+
   /** The way of {@link service}, for the questions of {@link encoding}. */
   readonly byService: Ask = (statement, parameters) => this.engine.service.query(statement, parameters);
 

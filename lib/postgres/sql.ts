@@ -1,6 +1,7 @@
 /** What all statements share: their types, the client that sends them, quoting, and small pieces of SQL. */
 import { SchemaNameError } from '../errors/store-errors.js';
 import { JOB_PRIORITIES, type PriorityRank } from '../jobs/priority.js';
+import { STEPS_MARK } from '../jobs/steps.js';
 import { type StoreTransaction } from '../store/job-store.js';
 import { type PoolLoad } from '../store/node-vitals.js';
 
@@ -80,7 +81,7 @@ export const columnsOf = (row: string, columns: string): string => columns.repla
 
 /** True for rows whose name and version a node can run; a null (no such handler) is no truth. */
 export const runnable = (row: string, names: string, versions: string): string =>
-  `${row}.version <= (${versions}::int[])[array_position(${names}::text[], ${row}.name)]`;
+  `${row}.version % ${STEPS_MARK} <= (${versions}::int[])[array_position(${names}::text[], ${row}.name)]`;
 
 /** What the server compressed is taken for so many times its stored size: to see its true one it would have to unpack it. */
 const COMPRESSION = 10;

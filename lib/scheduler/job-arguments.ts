@@ -17,6 +17,7 @@ import { isAbortSignal, isUuid } from '../input/values.js';
 import { FAILURE_SUFFIX } from '../jobs/define-job.js';
 import { isErrorGroup } from '../jobs/error-group.js';
 import { type JobDefinition } from '../jobs/job-definition.js';
+import { batchIdOf } from '../jobs/batches.js';
 import { type JobFilter } from '../jobs/job-filter.js';
 import { JOB_LIMITS, JOB_RULES } from '../jobs/job-rules.js';
 import { ACTS_ON, type JobAction, LIVE_STATUSES, TERMINAL_STATUSES } from '../jobs/job-status.js';
@@ -97,6 +98,7 @@ function queryOf(input: Input, forAction: boolean): JobQuery {
     tag: accept.oneOrMore(JOB_RULES.tag),
     businessKey: accept.oneOrMore(JOB_RULES.key),
     parentId: readId,
+    batchId: readBatchId,
     errorGroup: accept.oneOrMore(accept.when(isErrorGroup, 'the errorGroup of a group of the dead letter')),
     limit: LIMIT_RULES.name,
     limitKey: readLimitKey,
@@ -128,6 +130,11 @@ function queryOf(input: Input, forAction: boolean): JobQuery {
 
 function readId(input: Input): string {
   return isUuid(input.value) ? input.value.toLowerCase() : input.refuse('the id of a job, a UUID');
+}
+
+export function readBatchId(input: Input): string {
+  const id = isUuid(input.value) ? input.value.toLowerCase() : undefined;
+  return id !== undefined && batchIdOf(id) === id ? id : input.refuse('the id of a batch');
 }
 
 /** A name, or a definition that has one. */

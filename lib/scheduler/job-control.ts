@@ -34,10 +34,12 @@ export interface JobControlParts {
   readonly messages: Pick<ClusterMessages, 'newWork' | 'signal'>;
   /** Told of what was canceled. */
   readonly events?: EngineEvents;
+  /** Likewise: a batch may have ended with it. */
+  readonly onCanceled?: (jobId: string) => void;
 }
 
 /** `claimSeq`: it was running under that claim. */
-type CanceledJob = Pick<ControlledJob, 'id' | 'name' | 'lane'> & { readonly claimSeq?: string };
+type CanceledJob = Pick<ControlledJob, 'id' | 'name' | 'lane' | 'undoing'> & { readonly claimSeq?: string };
 
 /** A row that stays locked for so many tries, each of which waits a moment, is held by somebody who means it. */
 const TRIES = 5;
@@ -58,7 +60,7 @@ export class JobControl {
     const canceled = await this.#named('cancel', id, (store) => store.cancel(id));
     if (canceled.outcome !== 'canceled' && canceled.outcome !== 'canceled_running') return false;
     const claimSeq = canceled.outcome === 'canceled_running' ? canceled.claimSeq : undefined;
-    this.#tellCanceled({ id, name: canceled.name, lane: canceled.lane, claimSeq });
+    this.#tellCanceled({ id, name: canceled.name, lane: canceled.lane, claimSeq, undoing: canceled.undoing });
     this.#wakeLimits([canceled]);
     return true;
   }
@@ -206,10 +208,13 @@ export class JobControl {
     for (const { lane, priority } of streams.values()) this.#parts.messages.newWork(lane, priority, hint);
   }
 
-  #tellCanceled({ id: jobId, name, lane, claimSeq }: CanceledJob): void {
+  #tellCanceled({ id: jobId, name, lane, claimSeq, undoing }: CanceledJob): void {
     const { messages, events } = this.#parts;
     // Its own process hears of it now, other nodes by their coordinator, or by the notice that the store left.
     if (claimSeq !== undefined) messages.signal({ kind: 'cancel', jobId, claimSeq });
+    // Whoever ends its undo tells of its end.
+    if (undoing) return messages.newWork(lane, rankOf('normal'), { behind: true });
+    this.#parts.onCanceled?.(jobId);
     if (events?.heard('withdrawn')) {
       events.emit('withdrawn', { jobId, name, lane, running: claimSeq !== undefined });
     }

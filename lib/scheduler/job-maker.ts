@@ -101,10 +101,12 @@ export class JobMaker {
     return await encodePayload(definition, payload, this.options.payloadBytes);
   }
 
+  /** @param batch - they are jobs of one, from an index on. */
   async makeMany(
     definition: JobDefinition,
     items: readonly EnqueueManyItem<unknown>[],
     shared: object | undefined,
+    batch?: { readonly first: number; idOf(index: number): string },
   ): Promise<NewJob[]> {
     this.#requireDefinition(definition);
     const { name, version } = definition;
@@ -115,14 +117,14 @@ export class JobMaker {
     const { maxRetries, backoff } = common;
     const inherited = { ...this.#usualSettings(definition), ...defined({ maxRetries, backoff }) };
     const jobs: NewJob[] = [];
-    const ids = given.map(() => uuidv7());
+    const ids = given.map((_, index) => batch?.idOf(batch.first + index) ?? uuidv7());
     for (const [index, id] of ids.entries()) {
       const place = `items[${index}]`;
       const item = itemOf(name, given[index], place, shared);
       const settings = item.options
         ? this.#settings(definition, item.options, [], `${place}.options`, inherited)
         : common;
-      const root = `${place}.payload`;
+      const root = batch ? `payloads[${batch.first + index}]` : `${place}.payload`;
       const payload = definition.schema
         ? await encodePayload(definition, item.payload, payloadBytes, root)
         : payloadText(definition, item.payload, payloadBytes, root);

@@ -13,6 +13,9 @@ import {
   type EnqueueNamedOptions,
   type JobHandle,
 } from '../jobs/enqueue-options.js';
+import { StepsUnsupportedError } from '../errors/step-errors.js';
+import { type BatchHandle, type BatchPayloads, type EnqueueBatchOptions } from '../jobs/batches.js';
+import { readStepInput, type SignalDefinition, type SignalOptions, type StepInfo } from '../jobs/steps.js';
 import { type JobDefinition } from '../jobs/job-definition.js';
 import {
   type BulkOptions,
@@ -31,9 +34,11 @@ import { type ExecutionView, type JobLogLine, type JobStore, type NewJob } from 
 import { MissingReasonStore } from '../store/missing-stores.js';
 import { type ReasonStore } from '../store/reason-store.js';
 import { type LogKeeper } from '../worker/execution/log-keeper.js';
-import { handleTarget, isOne, readJobId, readLast, readWhen } from './job-arguments.js';
+import { handleTarget, isOne, readJobId, readLast, readWhen, readBatchId } from './job-arguments.js';
 import { JobControl, type JobControlParts } from './job-control.js';
 import { JobFinder, type JobFinderStore, type JobInfo, jobInfo, type JobPage } from './job-finder.js';
+import { sendSignal } from './signals.js';
+import { type StepParts } from './step-parts.js';
 import { bufferedHandles, handleOf, handlesOf, handleTo } from './job-handle.js';
 import {
   isBuffered,
@@ -58,6 +63,8 @@ export interface JobSchedulerParts {
   readonly reasons?: ReasonStore;
   /** Without it no job has logs. */
   readonly logs?: Pick<LogKeeper, 'read'>;
+  /** Without it there are no steps, signals or batches. */
+  readonly steps?: StepParts | null;
 }
 
 /**
@@ -80,7 +87,7 @@ export class JobScheduler {
   constructor(parts: JobSchedulerParts) {
     this.#parts = parts;
     this.#finder = new JobFinder(parts.store);
-    this.#control = new JobControl(parts);
+    this.#control = new JobControl({ ...parts, onCanceled: (id) => parts.steps?.waker.childEnded(id) });
     this.#reasons = parts.reasons ?? new MissingReasonStore();
   }
 
@@ -158,6 +165,56 @@ export class JobScheduler {
     if (buffered) return await this.#buffer(making);
     const inserted = await submitTraced(events, making, (jobs) => intake.submitMany(jobs, transaction));
     return handlesOf(this.#parts.results, await making, inserted);
+  }
+
+  /**
+   * Enqueues a job for each payload, as one batch that has progress and an end. Memory stays flat, however many the iterable gives. When it
+   * throws, or a payload is refused, the jobs that were sent are canceled.
+   *
+   * @throws InvalidStepError, and as {@link JobScheduler.enqueueMany}.
+   *
+   * @example
+   * const batch = await scheduler.enqueueBatch(SendInvoice, orders.map(({ id }) => ({ orderId: id })), { maxFailures: 10 });
+   * const { succeeded, failed } = await batch.result();
+   */
+  async enqueueBatch<In, Out, Result>(
+    definition: JobDefinition<In, Out, Result>,
+    payloads: BatchPayloads<NoInfer<In>>,
+    options?: EnqueueBatchOptions<AnyTransaction>,
+  ): Promise<BatchHandle<Result>> {
+    return (await this.#steps('enqueueBatch').batches.enqueue(
+      definition,
+      payloads,
+      options,
+    )) as BatchHandle<Result>;
+  }
+
+  /** A handle to a batch that was enqueued elsewhere, or by `ctx.all`. Asks nothing. @throws InvalidStepError */
+  batch<Result = unknown>(id: string): BatchHandle<Result> {
+    return this.#steps('batch').batches.handle(
+      readStepInput('batch', 'id', id, readBatchId),
+    ) as BatchHandle<Result>;
+  }
+
+  /**
+   * Sends a signal. Every job that waits for it under that key gets it once, also one that comes to its wait later. Resolves when it is
+   * committed; with `transaction`, when it is written into that transaction, which holds up nobody.
+   *
+   * @throws InvalidStepError, and for its payload and its transaction as {@link JobScheduler.enqueue}.
+   *
+   * @example
+   * await scheduler.signal(Delivered, event, { key: event.orderId, id: event.id });
+   */
+  async signal<Payload>(
+    signal: SignalDefinition<Payload>,
+    ...[payload, options]: EnqueueArgs<NoInfer<Payload>, SignalOptions<AnyTransaction>>
+  ): Promise<void> {
+    await sendSignal(this.#steps('signal'), signal, payload, options);
+  }
+
+  /** What a job has recorded, in the order in which it began; kept as long as the job. None for a job without steps, or an unknown id. */
+  async steps(id: string): Promise<readonly StepInfo[]> {
+    return (await this.#parts.steps?.store.steps(id)) ?? [];
   }
 
   /**
@@ -479,6 +536,11 @@ export class JobScheduler {
     }
     const inserted = await submitTraced(events, making, (job) => intake.submit(job, transaction));
     return handleOf(results, await making, inserted);
+  }
+
+  #steps(call: string): StepParts {
+    if (!this.#parts.steps) throw new StepsUnsupportedError(call);
+    return this.#parts.steps;
   }
 
   async #buffer(making: Promise<readonly NewJob[]>): Promise<JobHandle<never>[]> {

@@ -41,8 +41,10 @@ export interface AppTransaction extends StoreTransaction {
   /**
    * Commits. `last` is called right before, when nobody else sends anything any more. Rejects when it is rolled back for certain,
    * with what `last` rejected with, too.
+   *
+   * @param isThere - asked afterwards, of clients that call a rollback a success. The default: the claim that `wanted` asks for has ended.
    */
-  commit(last: () => Promise<boolean>): Promise<CommitEnd>;
+  commit(last: () => Promise<boolean>, isThere?: () => Promise<boolean>): Promise<CommitEnd>;
   /**
    * Rolls back what is not committed, and gives the connection back, or up. A statement that does not end soon is canceled. What the
    * manager sends from now on is refused with `reason`. Never rejects; bounded in time; idempotent.

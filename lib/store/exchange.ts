@@ -22,7 +22,7 @@ export interface ClaimRef {
 export interface Settlement {
   readonly id: string;
   readonly claimSeq: string;
-  readonly outcome: Exclude<ExecutionOutcome, 'crashed' | 'canceled'>;
+  readonly outcome: Exclude<ExecutionOutcome, 'crashed' | 'canceled' | 'waited' | 'undone'>;
   /** JSON text, `succeeded` only. */
   readonly result?: string;
   /** Cleaned text; `failed` and `retried`, also kept as the job's last error. */
@@ -37,6 +37,11 @@ export interface Settlement {
   readonly ranMs?: number;
   /** Its error said that a service is down. The next claim tells for how long outcomes have said so in a row; a release breaks no row. */
   readonly outage?: boolean;
+  /**
+   * Of a job with steps. `waits`, with `snoozed`: until one of its waits may be over. `canceled`, with `failed`: its undo is complete, and it
+   * ends as canceled. `final`, with `failed`: no undo follows. Any other `failed` job that is owed an undo stays live for it.
+   */
+  readonly steps?: 'waits' | 'canceled' | 'final';
   /** `released` before its handler was called, to wait for these limits: the claim counts as no execution. */
   readonly limits?: JobTurns & Pick<ClaimedJob, 'name' | 'version' | 'lane' | 'priority'>;
 }
@@ -112,6 +117,8 @@ export interface ExchangeAnswer {
   readonly skipped: readonly string[];
   /** The claim no longer stands: the outcome was discarded. Also names progress reports of lost claims. */
   readonly lost: readonly string[];
+  /** Of those that were recorded as `failed`: they are due again, to be undone first. */
+  readonly undoing?: readonly string[];
   /** In claim order. */
   readonly claimed: readonly ClaimedJob[];
   /** Where jobs became due that this statement inserted: those of failure handlers. */
@@ -127,6 +134,7 @@ export interface ExchangeAnswer {
 export interface ClaimedJob {
   readonly id: string;
   readonly name: string;
+  /** As in its row: above that of its handler when it has recorded steps (`STEPS_MARK`). */
   readonly version: number;
   readonly lane: string;
   readonly priority: PriorityRank;

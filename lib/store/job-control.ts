@@ -75,7 +75,14 @@ export interface ExecutionView {
 
 export type Canceled =
   /** `limited`: it had limits, so that another job may start now. */
-  | { readonly outcome: 'canceled'; readonly lane: string; readonly name: string; readonly limited?: true }
+  | {
+      readonly outcome: 'canceled';
+      readonly lane: string;
+      readonly name: string;
+      readonly limited?: true;
+      /** It stays live, and ends as canceled once its steps are undone. */
+      readonly undoing?: true;
+    }
   /** It was running: its owner must hear of it (a notice row was left too). `claimSeq` is the claim that was cut off. */
   | {
       readonly outcome: 'canceled_running';
@@ -84,6 +91,8 @@ export type Canceled =
       readonly claimSeq: string;
       readonly node: string | undefined;
       readonly limited?: true;
+      /** It stays live, and ends as canceled once its steps are undone. */
+      readonly undoing?: true;
     }
   | { readonly outcome: 'ended'; readonly status: JobStatus }
   | { readonly outcome: 'not_found' };
@@ -104,6 +113,8 @@ export interface JobQuery {
   readonly tags?: readonly string[];
   readonly businessKeys?: readonly string[];
   readonly parentId?: string;
+  /** For stores with the feature `steps`. */
+  readonly batchId?: string;
   /** Only failed jobs have one. For stores with the feature of that name. */
   readonly errorGroups?: readonly string[];
   /** Live and failed jobs with a turn at this limit; history keeps no turns. For stores with the feature `limits`. */
@@ -167,6 +178,8 @@ export interface ControlledJob {
   readonly claimSeq?: string;
   /** It has limits, so that other jobs may depend on what was done to it. */
   readonly limited?: true;
+  /** It stays live, and ends as canceled once its steps are undone. */
+  readonly undoing?: true;
 }
 
 /** What one step of {@link JobStore.control} did. */

@@ -299,6 +299,11 @@ export interface NewJob {
   readonly limits?: JobTurns;
   /** As the caller gave it: kept for the node that has to find the job's turns. */
   readonly limitKey?: string;
+  /**
+   * Its place in a batch. The jobs of one call are the next ones of one batch, and are `fenced` if it has others in these places or
+   * takes no more. For stores with the feature `steps`.
+   */
+  readonly batch?: { readonly id: string; readonly index: number };
   /** With it the insert is fenced: it happens only while that claim stands, and records the parent. */
   readonly parent?: { readonly id: string; readonly claimSeq: string };
 }
@@ -370,4 +375,6 @@ export interface JobStoreFeatures {
   readonly outages?: boolean;
   /** Jobs may have limits for the whole cluster. Only the store for PostgreSQL can say so. */
   readonly limits?: boolean;
+  /** Likewise steps, signals and batches. */
+  readonly steps?: boolean;
 }

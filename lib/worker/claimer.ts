@@ -264,7 +264,7 @@ export class Claimer extends Loop {
       )
     )
       return undefined;
-    const runsNow = ({ name, version, delayMs, runAt, limits }: NewJob): boolean => {
+    const runsNow = ({ name, version, delayMs, runAt, limits, batch }: NewJob): boolean => {
       const handler = handlers.find(name);
       return (
         delayMs === 0 &&
@@ -272,6 +272,7 @@ export class Claimer extends Loop {
         handler !== undefined &&
         !handler.ofNode &&
         !limits &&
+        !batch &&
         !handler.definition.limits &&
         version <= handler.definition.version
       );

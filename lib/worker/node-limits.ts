@@ -8,6 +8,7 @@ import { type RegisteredHandler } from '../jobs/handler-registry.js';
 import { type JobDefinition } from '../jobs/job-definition.js';
 import { rankOf } from '../jobs/priority.js';
 import { coversLimits, type JobTurns, type Turn, turnsOfStored } from '../jobs/turns.js';
+import { ownVersion } from '../jobs/steps.js';
 import { type LineLogger } from '../logging/line-logger.js';
 import { Throttle } from '../logging/throttle.js';
 import { type EngineEvents } from '../observability/engine-events.js';
@@ -134,7 +135,10 @@ export class NodeLimits {
   /** Of a job that lacks them. Rejects as its payload or a key function does. */
   async turnsFor(job: ClaimedJob): Promise<JobTurns | undefined> {
     const definition = this.#limited.get(job.name);
-    return definition && (await turnsOfStored(definition, job));
+    return (
+      definition &&
+      (await turnsOfStored(definition, { ...job, version: ownVersion(job.version, definition.version) }))
+    );
   }
 
   /** For `ctx.limit().hold()`. */

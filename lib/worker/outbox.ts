@@ -44,7 +44,17 @@ const UNRECORDABLE = 'the outcome could not be recorded';
 /** What is kept of a job after its handler: not its payload, which may be large. */
 export type JobFacts = Pick<
   ClaimedJob,
-  'id' | 'name' | 'lane' | 'claimSeq' | 'executions' | 'failures' | 'crashes' | 'begun' | 'metadata' | 'turns'
+  | 'id'
+  | 'name'
+  | 'lane'
+  | 'claimSeq'
+  | 'executions'
+  | 'failures'
+  | 'crashes'
+  | 'begun'
+  | 'metadata'
+  | 'turns'
+  | 'parentId'
 >;
 
 export interface Outcome {
@@ -143,12 +153,12 @@ export class Outbox {
   }
 
   add(
-    { id, name, lane, claimSeq, executions, failures, crashes, begun, metadata, turns }: JobFacts,
+    { id, name, lane, claimSeq, executions, failures, crashes, begun, metadata, turns, parentId }: JobFacts,
     settlement: Settlement,
     beganMs?: number,
     tookMs?: number,
   ): Outcome {
-    const job = { id, name, lane, claimSeq, executions, failures, crashes, begun, metadata, turns };
+    const job = { id, name, lane, claimSeq, executions, failures, crashes, begun, metadata, turns, parentId };
     const { result = '', error = '', progress = '' } = settlement;
     const bytes = result.length + error.length + progress.length;
     const outcome: Outcome = {

@@ -17,6 +17,7 @@ import { type LockStore } from '../store/lock-store.js';
 import { type NodeVitals, type PoolLoad } from '../store/node-vitals.js';
 import { type ScheduleStore } from '../store/schedule-store.js';
 import { type Clock } from '../timing/clock.js';
+import { type PeriodicTask } from '../timing/periodic-task.js';
 import { type HoldLimit } from './execution/context.js';
 import { type Executor } from './execution/execution.js';
 import { type LogKeeper } from './execution/log-keeper.js';
@@ -43,6 +44,8 @@ export interface WorkerParts {
   readonly buckets?: Pick<BucketStore, 'agreeOnPriorities' | 'lanes'>;
   /** Without it a handler with limits is refused. */
   readonly limitStore?: LimitStore;
+  /** Of signals and batches. */
+  readonly waker?: { childEnded(jobId: string): void; readonly sweep: PeriodicTask };
   /** Read at start, when discovery has filled it. */
   readonly handlers: HandlerRegistry;
   /** Made at start: what runs the handlers. */

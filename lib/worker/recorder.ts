@@ -102,6 +102,12 @@ export class Recorder extends Loop {
     const skipped = new Set(answer.skipped);
     const again: Outcome[] = [];
     outbox.passed(outcomes);
+    for (const outcome of answer.undoing ? outcomes : []) {
+      // It has not ended: its undo is another execution, due in its old place.
+      if (!answer.undoing?.includes(outcome.job.id)) continue;
+      outcome.settlement = { ...outcome.settlement, outcome: 'retried', delayMs: 0 };
+      bucket.dueAgain(undefined);
+    }
     for (const outcome of outcomes) {
       const { id } = outcome.job;
       if (skipped.has(id)) again.push(outcome);
@@ -161,7 +167,9 @@ export class Recorder extends Loop {
     if (outcome.job.turns) this.#node.limits.freed(outcome.job.turns);
     // It was only sent to wait: nothing has happened to it that anybody would want to hear of.
     if (settlement.limits) return;
-    this.#node.tally?.settled(outcome.job.lane, settlement.outcome, outcome.tookMs);
+    if (outcome.job.parentId) this.#node.waker?.childEnded(outcome.job.id);
+    if (settlement.steps !== 'canceled')
+      this.#node.tally?.settled(outcome.job.lane, settlement.outcome, outcome.tookMs);
     tellSettled(events, outcome, settlement, bucket.ref);
     if (late) lateOutcomes.record(late);
     // No claim in flight can have seen it.

@@ -139,6 +139,7 @@ export class RunningJobs implements ExecutionListener {
       this.#claims.set(execution, 'committed');
       this.node.tally?.settled(job.lane, settlement.outcome, tookMs);
       tellSettled(this.node.events, { job, beganMs, tookMs }, settlement, this.bucket);
+      if (job.parentId) this.node.waker?.childEnded(job.id);
       if (job.turns) this.node.limits.freed(job.turns);
       if (settlement.delayMs !== undefined) this.listener.onDueIn(settlement.delayMs);
     } else if (this.#stands(execution)) {
@@ -211,6 +212,8 @@ export function tellSettled(
   bucket: Holder,
 ): void {
   const { outcome, error, delayMs } = settlement;
+  if (settlement.steps === 'canceled')
+    return events.emit('withdrawn', { jobId: job.id, name: job.name, lane: job.lane, running: false });
   const failed = outcome === 'failed' || outcome === 'retried';
   const begun = job.begun || beganMs !== undefined;
   if (failed) logFailure(job, settlement);

@@ -51,7 +51,7 @@ describe('insert', () => {
       [
         F in Exclude<
           keyof NewJob,
-          'id' | 'payload' | 'businessKey' | 'onConflict' | 'idempotencyKey' | 'limits' | 'limitKey'
+          'id' | 'payload' | 'businessKey' | 'onConflict' | 'idempotencyKey' | 'limits' | 'limitKey' | 'batch'
         >
       ]: NewJob[F][];
     } = {

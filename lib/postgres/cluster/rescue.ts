@@ -16,6 +16,7 @@ import { ensurePartitions } from '../history/partitions.js';
 import { KEPT_FOR_REDRIVE } from '../job-columns.js';
 import { type PostgresSession } from '../session.js';
 import { columnsOf, type MakeStatement, storeClock } from '../sql.js';
+import { notedUndo } from '../steps/records.js';
 import { bucketIsUnowned, bucketPauses } from './heartbeat.js';
 import { agreeOnPriorities } from './lanes.js';
 
@@ -375,13 +376,15 @@ select j.id::text as id from ${schema}.job j
  * ahead may have begun: it goes back uncharged with one execution more, so that it is never claimed ahead again and its next crash is
  * charged. What had begun, by its claim or by the start mark of an older node, pays one
  * crash; the first redelivery is at once, later ones wait 1 s doubling up to a minute; a row over the budget goes to the
- * dead letter. All leave a closed execution under the claim that was lost, where its late worker may still leave its word.
+ * dead letter, or first to its undo. All leave a closed execution under the claim that was lost, where its late worker may still leave its word.
  * `claim_seq` rises, so that nothing else of that worker counts.
  */
 const rescueSkipping: MakeStatement = (schema) => ({ text: rescueText(schema, 'skip locked') });
 const rescueWaiting: MakeStatement = (schema) => ({ text: rescueText(schema, '') });
 
 function rescueText(schema: string, locking: string): string {
+  const overBudget = (row: string): string =>
+    `c.error || '; crash ' || (${row}.crashes + 1) || ', the budget is ' || $3::int || ' redeliveries'`;
   return `
 with clock as materialized (
   select ${storeClock('$1')} as now, coalesce('node ' || $4::text || ' stopped', 'its bucket was deleted') || '; outcome unknown' as error,
@@ -397,14 +400,14 @@ taken as materialized (
     from held h left join marks m on h.begun_at is null and m.id = h.id and m.seq = h.claim_seq
 ),
 dead as (
-  delete from ${schema}.job j using taken t where j.id = t.id and t.begun_at is not null and j.crashes >= $3::int
+  delete from ${schema}.job j using taken t where j.id = t.id and t.begun_at is not null and j.crashes >= $3::int and j.undo is distinct from 1
   returning ${columnsOf('j', KEPT_FOR_REDRIVE)}, j.scheduled_at, j.claim_seq, t.begun_at,
-            j.executions + t.counts as executions, j.failures, j.crashes, j.progress
+            j.executions + t.counts as executions, j.failures, j.crashes, j.progress, j.undo
 ),
 fallen as (
   select ${columnsOf('d', KEPT_FOR_REDRIVE)}, d.scheduled_at, d.claim_seq, d.begun_at, c.now,
          $4::text as node, d.executions, d.failures, d.crashes + 1 as crashes, d.progress,
-         c.error || '; crash ' || (d.crashes + 1) || ', the budget is ' || $3::int || ' redeliveries' as error
+         case when d.undo = 2 then 'undo failed: ' else '' end || ${overBudget('d')} as error
     from dead d cross join clock c
 ),
 buried as (
@@ -418,6 +421,7 @@ back as (
   update ${schema}.job j
      set status = case when j.pause_requested then 2 else 0 end, pause_requested = false,
          bucket = null, begun_at = null, claim_seq = j.claim_seq + 1, crashes = j.crashes + 1, last_error = c.error,
+         waits = case when j.waits then false else j.waits end,
          scheduled_at = case when j.crashes = 0 then j.scheduled_at
                              else c.now + least(60, 2 ^ least(j.crashes - 1, 10)) * interval '1 second' end,
          executions = j.executions + t.counts
@@ -425,6 +429,15 @@ back as (
    where j.id = t.id and t.begun_at is not null and j.crashes < $3::int
   returning j.id, j.claim_seq - 1 as claim_seq, j.executions, t.begun_at
 ),
+undoing as (
+  update ${schema}.job j
+     set status = case when j.pause_requested then 2 else 0 end, pause_requested = false, bucket = null, begun_at = null,
+         claim_seq = j.claim_seq + 1, undo = 2, failures = 0, crashes = 0, last_error = ${overBudget('j')}, executions = j.executions + t.counts
+    from taken t cross join clock c
+   where j.id = t.id and t.begun_at is not null and j.crashes >= $3::int and j.undo = 1
+  returning j.id, j.claim_seq - 1 as claim_seq, j.executions, t.begun_at, j.last_error
+),
+${notedUndo(schema, 'undoing', `json_build_object('error', u.last_error)`, '(select now from clock)')},
 unbegun as (
   update ${schema}.job j
      set status = case when j.pause_requested then 2 else 0 end, pause_requested = false, bucket = null, claim_seq = j.claim_seq + 1,
@@ -436,12 +449,13 @@ closed as (
   insert into ${schema}.execution (job_id, claim_seq, number, node, outcome, error, began_at, ended_at)
   select e.id, e.claim_seq, e.executions, $4::text, 'crashed', c.error, e.begun_at, c.now
     from (select id, claim_seq, executions, begun_at from back
+          union all select id, claim_seq, executions, begun_at from undoing
           union all select id, claim_seq, executions, begun_at from dead) e cross join clock c
   union all
   select u.id, u.claim_seq, u.executions, $4::text, 'released', c.error || '; it was claimed ahead and may have begun', null, c.now
     from unbegun u cross join clock c
 )
-select (select count(*) from back)::int as recovered, (select count(*) from dead)::int as failed,
+select ((select count(*) from back) + (select count(*) from undoing))::int as recovered, (select count(*) from dead)::int as failed,
        (select count(*) from unbegun)::int as unbegun,
        (select json_agg(json_build_object('id', f.id, 'name', f.name, 'lane', f.lane, 'claimSeq', f.claim_seq::text, 'node', f.node,
                  'error', f.error, 'executions', f.executions, 'failures', f.failures, 'crashes', f.crashes))

@@ -183,7 +183,10 @@ class LentTransaction implements AppTransaction {
     if (this.#ending) throw this.#reason ?? new TransactionCutOffError(this.owner);
   }
 
-  async commit(last: () => Promise<boolean>): Promise<CommitEnd> {
+  async commit(
+    last: () => Promise<boolean>,
+    isThere = async () => !(await this.stands()),
+  ): Promise<CommitEnd> {
     if (!(await last())) return 'refused';
     this.loan.decide(true);
     try {
@@ -195,7 +198,7 @@ class LentTransaction implements AppTransaction {
     }
     // A statement that the handler left behind may have failed after ours. COMMIT then rolls back, and clients call that a success.
     try {
-      if (!(await this.stands())) return 'committed';
+      if (await isThere()) return 'committed';
     } catch (error) {
       return { inDoubt: error };
     }

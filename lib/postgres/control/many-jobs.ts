@@ -23,7 +23,7 @@ import {
 } from '../query/find-jobs.js';
 import { type PostgresSession, setForStep } from '../session.js';
 import { FIRST_ID, type Row, storeClock } from '../sql.js';
-import { canceling, limitedMark, redriving } from './one-job.js';
+import { canceling, marksOf, redriving } from './one-job.js';
 
 /** Jobs that one step acts on at most: locked for some ten milliseconds. */
 export const CONTROL_CHUNK = 500;
@@ -128,11 +128,12 @@ taken as materialized (
   ${taken}
 ),${locks === 'look' ? nothing() : effects(schema, action, parameters)}
 select case when c.id is not null then 'changed' when t.id is null then 'skipped' else 'held' end as tag, m.id::text as id,
-       c.name, c.lane, c.priority::text as priority, c.claim_seq::text as claim_seq, c.line::text as line
+       c.name, c.lane, c.priority::text as priority, c.claim_seq::text as claim_seq, c.line::text as line,
+       c.is_undoing::text as undoing
   from matched m left join changed c on c.id = m.id left join taken t on t.id = m.id
 union all
 select 'end', (${last})::text, to_char((select as_of from clock) at time zone 'UTC', 'YYYY-MM-DD"T"HH24:MI:SS.US"Z"'),
-       null, null, null, null`,
+       null, null, null, null, null`,
   };
 }
 
@@ -174,7 +175,7 @@ function matching(
   };
 }
 
-/** CTEs that end in `changed (id, name, lane, priority, claim_seq, line)`. */
+/** CTEs that end in `changed (id, name, lane, priority, claim_seq, line, is_undoing)`. */
 function effects(schema: string, action: ControlAction, parameters: Parameters): string {
   switch (action.kind) {
     case 'cancel':
@@ -208,14 +209,14 @@ function changing(schema: string, assignments: string): string {
 changed as (
   update ${schema}.job j set ${assignments}
     from taken t where j.id = any (array[t.id])
-  returning j.id, j.name, j.lane, j.priority, case when j.status = 1 then j.claim_seq end as claim_seq, j.line
+  returning j.id, j.name, j.lane, j.priority, case when j.status = 1 then j.claim_seq end as claim_seq, j.line, false as is_undoing
 )`;
 }
 
 function nothing(): string {
   return `
 changed as (
-  select t.id, t.name, t.lane, t.priority, t.claim_seq, t.line from taken t
+  select t.id, t.name, t.lane, t.priority, t.claim_seq, t.line, false as is_undoing from taken t
 )`;
 }
 
@@ -277,7 +278,7 @@ export class BulkStep {
 
   /** Named jobs are looked up by their ids, a chunk of them at a time. */
   #source(): { readonly source: ControlSource; readonly next?: string } {
-    const after = this.place?.after ?? FIRST_ID;
+    const after = this.place?.after ?? this.#request.query.batchId ?? FIRST_ID;
     const { ids } = this.#request.query;
     if (!ids) return { source: { after } };
     const left = [...new Set(ids.filter(isUuid).map((id) => id.toLowerCase()))]
@@ -404,6 +405,6 @@ function decodeControlled(row: Row): ControlledJob {
     lane: row['lane'] as string,
     priority: Number(row['priority']) as PriorityRank,
     ...(claimSeq === null ? {} : { claimSeq }),
-    ...limitedMark(row),
+    ...marksOf(row),
   };
 }

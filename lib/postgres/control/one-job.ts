@@ -9,6 +9,8 @@ import { selectHolders } from '../insert/keys.js';
 import { KEPT, KEPT_FOR_REDRIVE } from '../job-columns.js';
 import { statusOf } from '../query/by-id.js';
 import { type PostgresSession } from '../session.js';
+import { notedCancels } from '../steps/batches.js';
+import { notedUndo } from '../steps/records.js';
 import {
   columnsOf,
   KEY_LOCK_TIMEOUT,
@@ -22,24 +24,35 @@ import {
  * CTEs that move live rows to history as canceled. A running one loses its claim: the execution is closed under that claim,
  * the row moves on under the next, and its owner finds a notice.
  *
- * They read `clock (now)` and `taken (id)`, rows that are locked; and make `changed`, with the claim of those that were running.
+ * One that is owed an undo stays live for that, due now; one whose undo has begun is left alone.
+ *
+ * They read `clock (now)` and `taken`, whole rows that are locked; and make `changed`, with the claim of those that were running.
  */
 export function canceling(schema: string): string {
   return `
-gone as (
-  delete from ${schema}.job j using taken t cross join clock c where j.id = any (array[t.id])
-  returning j.*, c.now
-),
+gone as (delete from ${schema}.job j using taken t where j.id = any (array[t.id]) and t.undo is null),
 owned as materialized (
-  select g.*, b.node_id, b.node_epoch, w.began, g.executions + (g.begun_at is null and w.began is not null)::int as counted
-    from gone g cross join lateral (select case when g.status = 1 then ${begunAt(schema, 'g')} end as began) w left join ${schema}.bucket b on b.id = g.bucket
+  select g.*, c.now, b.node_id, b.node_epoch, w.began, g.executions + (g.begun_at is null and w.began is not null)::int as counted
+    from taken g cross join clock c cross join lateral (select case when g.status = 1 then ${begunAt(schema, 'g')} end as began) w
+    left join ${schema}.bucket b on b.id = g.bucket
+   where g.undo is distinct from 2
 ),
+undoing as (
+  update ${schema}.job j
+     set status = 0, pause_requested = false, bucket = null, begun_at = null, claim_seq = j.claim_seq + (o.status = 1)::int,
+         scheduled_at = least(j.scheduled_at, o.now), undo = 2, failures = 0, crashes = 0, executions = o.counted,
+         waits = case when j.waits then false else j.waits end
+    from owned o where j.id = any (array[o.id]) and o.undo = 1
+  returning j.id
+),
+${notedUndo(schema, 'undoing', `'{"canceled":true}'::json`, '(select now from clock)')},
+${notedCancels(schema, '(select id, parent_id from owned where undo is null)')},
 history as (
   insert into ${schema}.job_history (${KEPT}, outcome, scheduled_at, claim_seq, node, begun_at, ended_at,
          executions, failures, crashes, progress, error)
   select ${columnsOf('o', KEPT)}, 'canceled', o.scheduled_at, o.claim_seq + (o.status = 1)::int, o.node_id, o.began, o.now,
          o.counted, o.failures, o.crashes, o.progress, o.last_error
-    from owned o
+    from owned o where o.undo is null
 ),
 closed as (
   insert into ${schema}.execution (job_id, claim_seq, number, node, outcome, began_at, ended_at)
@@ -52,7 +65,8 @@ noticed as (
   on conflict do nothing
 ),
 changed as (
-  select o.id, o.name, o.lane, o.priority, case when o.status = 1 then o.claim_seq end as claim_seq, o.node_id as node, o.line
+  select o.id, o.name, o.lane, o.priority, case when o.status = 1 then o.claim_seq end as claim_seq, o.node_id as node, o.line,
+         o.undo = 1 as is_undoing
     from owned o
 )`;
 }
@@ -63,8 +77,9 @@ const cancelOne: MakeStatement = (schema) => ({
 with clock as materialized (
   select ${storeClock('$1')} as now, set_config('lock_timeout', '${KEY_LOCK_TIMEOUT}', true)
 ),
-taken as materialized (select j.id from ${schema}.job j cross join clock where j.id = $2::uuid for update of j),${canceling(schema)}
-select c.lane, c.name, (c.claim_seq is not null)::text as running, c.claim_seq::text as claim_seq, c.node, c.line::text as line
+taken as materialized (select j.* from ${schema}.job j cross join clock where j.id = $2::uuid for update of j),${canceling(schema)}
+select c.lane, c.name, (c.claim_seq is not null)::text as running, c.claim_seq::text as claim_seq, c.node, c.line::text as line,
+       c.is_undoing::text as undoing
   from changed c`,
 });
 
@@ -99,7 +114,7 @@ closed as (
      and exists (select from pg_inherits i where i.inhrelid = ${partition} and not i.inhdetachpending)
 ),
 gone as (delete from ${schema}.dead_letter d using revived r where d.id = any (array[r.id])),
-changed as (select r.*, null::bigint as claim_seq from revived r)`;
+changed as (select r.*, null::bigint as claim_seq, false as is_undoing from revived r)`;
 }
 
 /** `$1` offset, `$2` id. Waits a moment for whoever holds the row or the key. */
@@ -136,15 +151,15 @@ export async function cancel(session: PostgresSession, id: string): Promise<Canc
     const status = await statusOf(session, id);
     return status ? { outcome: 'ended', status } : { outcome: 'not_found' };
   }
-  const job = { lane: row['lane'] as string, name: row['name'] as string, ...limitedMark(row) };
+  const job = { lane: row['lane'] as string, name: row['name'] as string, ...marksOf(row) };
   if (row['running'] !== 'true') return { outcome: 'canceled', ...job };
   const node = (row['node'] as string | null) ?? undefined;
   return { outcome: 'canceled_running', ...job, claimSeq: row['claim_seq'] as string, node };
 }
 
-/** Of a row with the column `line`. */
-export function limitedMark({ line }: Row): { readonly limited?: true } {
-  return line === null ? {} : { limited: true };
+/** Of a row with the columns `line` and `undoing`. */
+export function marksOf({ line, undoing }: Row): { readonly limited?: true; readonly undoing?: true } {
+  return { ...(line !== null && { limited: true }), ...(undoing === 'true' && { undoing: true }) };
 }
 
 /** Brings a job back from the dead letter. */

@@ -20,7 +20,7 @@ import { type PostgresSession } from '../session.js';
 import { ALL_RANKS, type MakeStatement, type Row, type Statement } from '../sql.js';
 import { checkPart, claimPart, markPart, nextDue, READ_AHEAD } from './claim.js';
 import { decodeClaimedJobs } from './claimed-job.js';
-import { KIND, PROGRESS, settlePart, succeedPart, TO_WAIT } from './settle.js';
+import { KIND, PROGRESS, settlePart, STEPS_KIND, succeedPart, TO_WAIT } from './settle.js';
 
 /** Sends what the two loops of a worker ask for, each on its connection. */
 export class HotPath {
@@ -98,6 +98,8 @@ export interface ExchangeShape {
   readonly failing: boolean;
   /** Some of them go back to wait for limits. */
   readonly limits?: boolean;
+  /** Some of them leave at a wait, or have been undone. */
+  readonly steps?: boolean;
   /** It waits for their rows instead of skipping those that are locked. */
   readonly wait: boolean;
   readonly check: boolean;
@@ -136,6 +138,7 @@ export function shapeOf({
     settle: records && !succeed,
     failing: !succeed && settle.some(({ outcome }) => outcome === 'failed'),
     limits: !succeed && settle.some(({ limits }) => limits),
+    steps: !succeed && settle.some(({ steps }) => steps),
     wait,
     check: mark || check !== undefined,
     mark,
@@ -193,18 +196,19 @@ function answer(schema: string, { claim, succeed, settle, failing, check, only }
     `(select case when paused and status = 'active' then 'paused' else status end from bucket_row) as status`,
     claim && `(select jobs from answer) as jobs, ${nextDue(schema, NOW, only)} as due`,
     (succeed || settle) && `(select json_agg(u) from unrecorded u) as unrecorded`,
-    failing && `(select json_agg(f) from (select lane, priority from failure_jobs) f) as spawned`,
+    failing &&
+      `(select json_agg(f) from (select lane, priority from failure_jobs) f) as spawned, (select json_agg(id) from undoing) as undoing`,
     check &&
       `(select json_agg(c.id) from unnest(@checkIds::uuid[]) as c (id) where c.id not in (select id from may_begin)) as gone`,
   ];
   return `select ${columns.filter(Boolean).join(',\n       ')}`;
 }
 
-/** Numbers the parameters of a text that calls them `@name`, in the order of their first appearance. */
+/** Numbers the parameters of a text that calls them `@name`, in the order of their first appearance. `'@name'` is a text. */
 function numbered(text: string): Omit<ExchangeStatement, 'name'> {
   const names: string[] = [];
   const positional = text.replaceAll(
-    /@([a-zA-Z]+)/g,
+    /(?<!')@([a-zA-Z]+)/g,
     (_, name: string) => `$${names.indexOf(name) + 1 || names.push(name)}`,
   );
   return { text: positional, names };
@@ -228,8 +232,7 @@ export function exchangeParameters(
     lane: () => bucket.lane,
     ids: () => plainArray(sent, ({ id }) => id),
     seqs: () => plainArray(sent, ({ claimSeq }) => claimSeq),
-    kinds: () =>
-      plainArray(sent, ({ outcome, limits }) => (limits ? TO_WAIT : outcome ? KIND[outcome] : PROGRESS)),
+    kinds: () => plainArray(sent, kindOf),
     ran: () => plainArray(sent, ({ ranMs }) => (ranMs === undefined ? 'null' : Math.round(ranMs * 1_000))),
     took: () => plainArray(sent, ({ ranMs = 0 }) => Math.round(ranMs * 1_000)),
     resultOf: () => jsonByPlace(sent, ({ result }) => result),
@@ -272,6 +275,12 @@ function rowsOf({ settle, progress }: ExchangeRequest): readonly (ClaimRef & Par
   return [...settle, ...reports.map(({ id, claimSeq, value }) => ({ id, claimSeq, progress: value }))];
 }
 
+function kindOf({ outcome, limits, steps }: Partial<Settlement>): number {
+  if (limits) return TO_WAIT;
+  if (steps) return STEPS_KIND[steps];
+  return outcome ? KIND[outcome] : PROGRESS;
+}
+
 /** Of ids and numbers, which need none of the quoting that `pg` would give each of them. */
 function plainArray<T>(rows: readonly T[], valueOf: (row: T) => string | number): string {
   return `{${rows.map(valueOf).join()}}`;
@@ -295,13 +304,14 @@ interface AnswerRow {
   readonly unrecorded?: readonly { readonly id: string; readonly stands: boolean }[] | null;
   readonly spawned?: ExchangeAnswer['spawned'] | null;
   readonly gone?: readonly string[] | null;
+  readonly undoing?: readonly string[] | null;
 }
 
 export function decodeExchange(
   { bucket, settle, priorityBoostMs }: ExchangeRequest,
   [row]: readonly object[],
 ): ExchangeAnswer {
-  const { status, jobs, due, unrecorded, spawned, gone } = row as AnswerRow;
+  const { status, jobs, due, unrecorded, spawned, gone, undoing } = row as AnswerRow;
   const left = new Map(unrecorded?.map(({ id, stands }) => [id, stands]));
   const sent = settle.map(({ id }) => id);
   return {
@@ -312,6 +322,7 @@ export function decodeExchange(
     skipped: [...left.keys()].filter((id) => left.get(id)),
     lost: [...left.keys()].filter((id) => !left.get(id)),
     gone: gone ?? [],
+    ...(undoing && { undoing }),
     claimed: decodeClaimedJobs(jobs, bucket.lane, priorityBoostMs),
     spawned: spawned ?? [],
     nextDueInMs: due ?? undefined,

@@ -36,7 +36,7 @@ const selectUnsettled: MakeStatement = (schema) => {
 select u.id, case
          when exists (select from ${schema}.job j where j.id = u.id and j.claim_seq = u.seq and j.status = 1) then 'live'
          when exists (select from ${schema}.execution e where e.job_id = u.id and e.claim_seq = u.seq and ${recent}
-                        and e.outcome in ('retried', 'snoozed', 'released') and e.began_at is not null)
+                        and e.outcome in ('retried', 'snoozed', 'released', 'waited', 'failed', 'undone') and e.began_at is not null)
            or exists (select from ${schema}.job_history h where h.id = u.id and h.claim_seq = u.seq and ${recent}
                         and h.outcome <> 'canceled')
            or exists (select from ${schema}.dead_letter d where d.id = u.id and d.claim_seq = u.seq and d.outcome <> 'crashed')

@@ -11,7 +11,7 @@ import { begunAt } from './start-marks.js';
  * A transaction that has taken its job's row commits next. When it stands still instead (a frozen process, a connection that
  * was cut in silence), the server ends it after this long, so that the row is free again.
  */
-const STANDSTILL_MS = 5_000;
+export const STANDSTILL_MS = 5_000;
 
 /**
  * The outcome of a claim, written inside a transaction of the application: the same rows as the exchange writes. `$1` offset, `$2` id,

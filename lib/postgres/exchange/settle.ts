@@ -13,6 +13,8 @@ import { type Settlement } from '../../store/job-store.js';
 import { KEPT, KEPT_FOR_REDRIVE } from '../job-columns.js';
 import { TURN_COLUMNS_TYPED } from '../limits/stored-turns.js';
 import { columnsOf } from '../sql.js';
+import { notedCancels } from '../steps/batches.js';
+import { notedUndo } from '../steps/records.js';
 import { failureJobs } from './failure-jobs.js';
 
 /** How an outcome travels. */
@@ -26,6 +28,17 @@ export const KIND: Record<Settlement['outcome'], number> = {
 export const PROGRESS = 5;
 /** A release with `limits`. */
 export const TO_WAIT = 6;
+/** By `steps` of a settlement. */
+export const STEPS_KIND: Record<NonNullable<Settlement['steps']>, number> = {
+  waits: 7,
+  canceled: 8,
+  final: 9,
+};
+/** What a failure becomes when the job is owed an undo. */
+const TO_UNDO = 10;
+
+/** When a job is due that waits without a timer. Not infinity, which no Date can say. */
+const NEVER_DUE = `'9999-01-01Z'`;
 
 /**
  * Bucket and status are compared in a form from which the planner can prove no index: otherwise a plan made on a quiet night drives
@@ -65,7 +78,7 @@ ${unrecorded(schema, 'ended')}`;
 /** Outcomes of every kind, and progress. `given_back` pauses a job for which a pause was asked while it ran. */
 export function settlePart(
   schema: string,
-  { wait, failing, limits }: { wait: boolean; failing: boolean; limits?: boolean },
+  { wait, failing, limits, steps }: { wait: boolean; failing: boolean; limits?: boolean; steps?: boolean },
   now: string,
 ): string {
   return `sent as materialized (
@@ -74,7 +87,10 @@ export function settlePart(
     as s (id, seq, kind, result, error, delay_ms, dropped, progress, ran_us, outage)
 ),
 locked as materialized (
-  select s.*, coalesce(j.begun_at, ${now} - s.ran_us * interval '1 microsecond') as begun_at,
+  select s.id, s.seq, s.result, s.delay_ms, s.dropped, s.progress, s.outage,
+         case when s.kind = ${KIND.failed} and j.undo = 1 then ${TO_UNDO} when s.kind = ${STEPS_KIND.final} then ${KIND.failed} else s.kind end as kind,
+         case when s.kind = ${KIND.failed} and j.undo = 2 then 'undo failed: ' || s.error else s.error end as error,
+         coalesce(j.begun_at, ${now} - s.ran_us * interval '1 microsecond') as begun_at,
          (j.begun_at is null and s.ran_us is not null)::int as counts
     from sent s join ${schema}.job j on j.id = any (array[s.id])
    where ${fence('s.seq')}
@@ -82,15 +98,16 @@ locked as materialized (
 ),
 ended as (
   delete from ${schema}.job j using locked l
-   where j.id = any (array[l.id]) and l.kind in (${KIND.succeeded}, ${KIND.failed})
+   where j.id = any (array[l.id]) and l.kind in (${KIND.succeeded}, ${KIND.failed}, ${STEPS_KIND.canceled})
   returning ${columnsOf('j', KEPT_FOR_REDRIVE)}, ${STATE}, l.begun_at, j.executions + l.counts as executions,
             coalesce(l.progress::jsonb, j.progress) as progress, l.kind, l.result, l.error, l.dropped
 ),
 succeeded as not materialized (select * from ended where kind = ${KIND.succeeded}),
 ${toHistory(schema, now)},
-${failing ? buriedJobs(schema, now) : ''}${limits ? sentToWait(schema) : ''}given_back as (
+${failing ? buriedJobs(schema, now) : ''}${limits ? sentToWait(schema) : ''}${steps ? leftJobs(schema, now) : ''}given_back as (
   update ${schema}.job j
      set status = case when j.pause_requested then 2 else 0 end, pause_requested = false, bucket = null, begun_at = null,
+         waits = case when j.waits then false else j.waits end,
          scheduled_at = case when l.delay_ms is null then j.scheduled_at
                              else ${now} + l.delay_ms * interval '1 millisecond' end,
          failures = j.failures + case l.kind when ${KIND.retried} then 1 else 0 end,
@@ -128,6 +145,33 @@ function sentToWait(schema: string): string {
 `;
 }
 
+/** Jobs that leave at a wait, and those that end as canceled after their undo. A wake that came while one ran has marked it. */
+function leftJobs(schema: string, now: string): string {
+  return `waiting as (
+  update ${schema}.job j
+     set status = case when j.pause_requested then 2 else 0 end, pause_requested = false, bucket = null, begun_at = null,
+         waits = true, woken = null, outage_since = null,
+         scheduled_at = case when j.woken then ${now}
+                             else coalesce((select min(w.until) from ${schema}.step_wait w where w.job_id = j.id), ${NEVER_DUE}) end,
+         progress = coalesce(l.progress::jsonb, j.progress), executions = j.executions + l.counts
+    from locked l where j.id = any (array[l.id]) and l.kind = ${STEPS_KIND.waits}
+  returning j.id, l.seq, j.executions, l.begun_at
+),
+undone as not materialized (select * from ended where kind = ${STEPS_KIND.canceled}),
+undone_to_history as (
+  insert into ${schema}.job_history (${KEPT}, outcome, scheduled_at, claim_seq, node, begun_at, ended_at, executions, failures, crashes, progress)
+  select ${columnsOf('e', KEPT)}, 'canceled', e.scheduled_at, e.claim_seq, @node::text, e.begun_at, ${now}, e.executions, e.failures, e.crashes, e.progress
+    from undone e
+),
+${notedCancels(schema, 'undone')},
+left_closed as (
+  insert into ${schema}.execution (job_id, claim_seq, number, node, outcome, began_at, ended_at)
+  select id, seq, executions, @node::text, 'waited', begun_at, ${now} from waiting
+  union all select id, claim_seq, executions, @node::text, 'undone', begun_at, ${now} from undone
+),
+`;
+}
+
 function toHistory(schema: string, now: string): string {
   return `to_history as (
   insert into ${schema}.job_history (${KEPT}, outcome, scheduled_at, claim_seq, node, begun_at, ended_at,
@@ -150,7 +194,7 @@ function unrecorded(schema: string, recorded: string): string {
 )`;
 }
 
-/** From the live table to the dead letter, and into the queues of failure handlers. */
+/** From the live table to the dead letter, and into the queues of failure handlers; or, first, to their undo. */
 function buriedJobs(schema: string, now: string): string {
   return `to_dead_letter as (
   insert into ${schema}.dead_letter (${KEPT_FOR_REDRIVE}, scheduled_at, claim_seq, node, begun_at, ended_at,
@@ -163,5 +207,18 @@ buried as (
   select ${columnsOf('e', KEPT)}, e.trace, @node::text as node, e.executions, e.failures + 1 as failures, e.crashes, e.error
     from ended e where e.kind = ${KIND.failed}
 ),${failureJobs(schema, 'buried', now)},
+undoing as (
+  update ${schema}.job j
+     set status = case when j.pause_requested then 2 else 0 end, pause_requested = false, bucket = null, begun_at = null,
+         undo = 2, failures = 0, crashes = 0, last_error = l.error, waits = case when j.waits then false else j.waits end,
+         progress = coalesce(l.progress::jsonb, j.progress), executions = j.executions + l.counts
+    from locked l where j.id = any (array[l.id]) and l.kind = ${TO_UNDO}
+  returning j.id, l.seq, j.executions, l.error, l.begun_at
+),
+${notedUndo(schema, 'undoing', `json_build_object('error', u.error)`, now)},
+undoing_closed as (
+  insert into ${schema}.execution (job_id, claim_seq, number, node, outcome, error, began_at, ended_at)
+  select id, seq, executions, @node::text, 'failed', error, begun_at, ${now} from undoing
+),
 `;
 }

@@ -141,7 +141,7 @@ export function claimKeys(schema: string): string {
 function supersede(schema: string): string {
   return `holders as (
   delete from ${schema}.job j using input i
-   where j.business_key = i.business_key and j.status <> 1
+   where j.business_key = i.business_key and j.status <> 1 and j.undo is null
   returning j.*, i.id as successor, i.now
 ),
 superseded as (
@@ -211,6 +211,7 @@ function areAlike(a: NewJob, b: NewJob): boolean {
     a.timeoutMs === b.timeoutMs &&
     a.metadata === b.metadata &&
     a.parent?.id === b.parent?.id &&
+    a.batch?.id === b.batch?.id &&
     (a.tags === b.tags || a.tags.length + b.tags.length === 0)
   );
 }
@@ -237,7 +238,9 @@ function fieldsOf(job: NewJob, payload = job.payload): string {
   if (job.trace !== undefined) row += `,"trace":${text(job.trace)}`;
   if (job.limits) row += `,${turnFields(job, job.limits)}`;
   if (job.limitKey !== undefined) row += `,"limit_key":${text(job.limitKey)}`;
-  if (job.parent) row += `,"parent_id":"${job.parent.id}"`;
+  // By its parent a node knows that the end of a job may be that of a batch.
+  const parent = job.parent ?? job.batch;
+  if (parent) row += `,"parent_id":"${parent.id}"`;
   if (job.idempotencyKey) {
     row += `,"key":${text(job.idempotencyKey.key)},"key_ms":${String(job.idempotencyKey.expiresInMs)}`;
   }

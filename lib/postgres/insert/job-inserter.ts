@@ -6,6 +6,7 @@ import { asWhole } from '../callers-transaction.js';
 import { selectNodesThatDisable } from '../cluster/lanes.js';
 import { type PostgresSession } from '../session.js';
 import { type Row } from '../sql.js';
+import { takePlaces } from '../steps/batches.js';
 import {
   insertJobs,
   type InsertKind,
@@ -128,7 +129,8 @@ export class JobInserter {
 
   async #plain(jobs: readonly NewJob[], transaction?: StoreTransaction): Promise<readonly Inserted[]> {
     const fenced = jobs.some((job) => job.parent);
-    const single = chunks(jobs).length === 1;
+    const batch = jobs[0]?.batch;
+    const single = !batch && chunks(jobs).length === 1;
     if (single) {
       const rows = await this.send('plain', jobs, transaction, fenced);
       const refusal = await this.#refusalOf(jobs, rows.filter(isRefused), transaction);
@@ -141,6 +143,8 @@ export class JobInserter {
       if (!(await this.parentsStand(jobs, inside))) return jobs.map(() => ({ outcome: 'fenced' }) as const);
       const refusal = await this.refusal(jobs, inside);
       if (refusal) return refusal;
+      if (batch && !(await takePlaces(this.session, jobs, inside)))
+        return jobs.map(() => ({ outcome: 'fenced' }) as const);
       await this.sendPlain(jobs, inside);
       return jobs.map(({ id }) => ({ outcome: 'created', id }) as const);
     });

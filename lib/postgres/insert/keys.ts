@@ -49,9 +49,9 @@ function pointKeysText(schema: string, inside: string): string {
            from unnest($1::text[], $2::uuid[]) as p (key, id) where k.key = p.key and ${inside}`;
 }
 
-/** Who holds these business keys now? */
+/** Who holds these business keys now? One that is owed an undo can no more be replaced than one that runs. */
 export const selectHolders: MakeStatement = (schema) => ({
-  text: `select business_key, id::text as id, (status = 1)::text as running
+  text: `select business_key, id::text as id, (status = 1 or undo is not null)::text as running
            from ${schema}.job where business_key = any ($1::text[])`,
 });
 

@@ -1,4 +1,5 @@
 import { MAX_BOOSTS } from '../../jobs/priority.js';
+import { STEPS_MARK } from '../../jobs/steps.js';
 import { carryGrants, type Migration } from './migration.js';
 
 /*
@@ -47,7 +48,8 @@ const isOfStream = (name: string): string =>
 const heldByFailure = (j: string): string =>
   `(${j}.line_order = 2 and exists (select from dead_letter d where d.line = ${j}.line and ${holdsLine('d')}))`;
 
-const canRun = (j: string): string => `${j}.version <= versions[array_position(handlers, ${j}.name)]`;
+const canRun = (j: string): string =>
+  `${j}.version % ${STEPS_MARK} <= versions[array_position(handlers, ${j}.name)]`;
 
 const isAmong = (j: string): string =>
   `(among is null or ${j}.id = any (among) or ${j}.parent_id = any (among))`;
@@ -234,7 +236,7 @@ begin
       from unnest(ids, line_rows, not_before) as l (id, line_row, not_before)
       left join lateral (
         select * from (
-          select j.id, j.ctid as head_row, j.name, j.version, j.lane, j.priority, j.turns, j.rate_turns, j.line, j.line_order, j.scheduled_at, j.status,
+          select j.id, j.ctid as head_row, j.name, j.version % ${STEPS_MARK} as version, j.lane, j.priority, j.turns, j.rate_turns, j.line, j.line_order, j.scheduled_at, j.status,
                  ${placeOf('j')} as place
             from job j where j.line = l.id and ${standsInLine('j')} order by j.line, ${placeOf('j')}, j.id limit 1
         ) j where j.status = 3 and not ${heldByFailure('j')}

@@ -8,6 +8,7 @@ import { identities } from './0007-identities.js';
 import { heldOccurrences } from './0008-held-occurrences.js';
 import { operations } from './0009-operations.js';
 import { limits } from './0010-limits.js';
+import { steps } from './0011-steps.js';
 import { type Migration } from './migration.js';
 
 /** Every step, in order. A new one also needs its entry in `LANDMARKS` of migration-sql.ts. */
@@ -22,6 +23,7 @@ export const MIGRATIONS: readonly Migration[] = [
   heldOccurrences,
   operations,
   limits,
+  steps,
 ];
 
 /** The schema version that this code is written for. */

@@ -68,6 +68,7 @@ export const LANDMARKS: Readonly<Record<string, number>> = {
   'occurrence.held_by': 8,
   'tally.max_wait_ms': 9,
   'limit_start.last_no': 10,
+  'step_wait.branch': 11,
 };
 
 /** What the migrations make that does not go with the tables. */
@@ -82,6 +83,8 @@ const FUNCTIONS = [
   'rate_room(text, integer, float8, timestamptz)',
   'look_at_lines(uuid[], tid[], timestamptz[], text[], timestamptz)',
   'lock_admissions()',
+  'forget_waits()',
+  'note_redrive()',
 ];
 
 /** The last migration up to which all {@link LANDMARKS} are among `columns`; 0 for none. */

@@ -4,6 +4,7 @@
  */
 import { isUuid } from '../../input/values.js';
 import { LIVE_STATUSES, type LiveJobStatus } from '../../jobs/job-status.js';
+import { childId, MOST_BATCH_JOBS } from '../../jobs/batches.js';
 import { isoText } from '../../jobs/json-writer.js';
 import { type FoundJobs, type JobQuery, type PageRequest, type TimeRange } from '../../store/job-store.js';
 import { SHOWN } from '../job-columns.js';
@@ -101,6 +102,12 @@ export function conditionOn(place: JobPlace, query: JobQuery, parameters: Parame
   if (query.parentId !== undefined) {
     conditions.push(
       isUuid(query.parentId) ? `${column('parent_id')} = ${parameters.add(query.parentId, 'uuid')}` : 'false',
+    );
+  }
+  if (query.batchId !== undefined) {
+    const last = childId(query.batchId, MOST_BATCH_JOBS - 1);
+    conditions.push(
+      `${column('id')} > ${parameters.add(query.batchId, 'uuid')} and ${column('id')} <= ${parameters.add(last, 'uuid')}`,
     );
   }
   within('created_at', query.created);

@@ -10,6 +10,7 @@ import { InvalidSnoozeError, NodeRunError, NoEntityManagerError } from '../../er
 import { InvalidLimitError, LimitNotFoundError } from '../../errors/limit-errors.js';
 import { readInput } from '../../input/reader.js';
 import { type Duration, DURATION_WORDS, durationMs } from '../../input/values.js';
+import { type BatchResult } from '../../jobs/batches.js';
 import { type ChildEnqueueOptions, type EnqueueArgs, type JobHandle } from '../../jobs/enqueue-options.js';
 import { type ChildIntake, type ParentClaim } from '../../jobs/handler-registry.js';
 import {
@@ -23,8 +24,12 @@ import { type CleanJson, encodeProgress } from '../../jobs/payload-codec.js';
 import { waitMsOf } from '../../jobs/outage.js';
 import { type JobPriority, priorityOf } from '../../jobs/priority.js';
 import { type Recurrence, recurrenceOf } from '../../jobs/recurrence.js';
+import { type TimerWait } from '../../jobs/steps.js';
 import { type ClaimedJob } from '../../store/job-store.js';
 import { Alarm, type Clock, inOwnContext } from '../../timing/clock.js';
+import { insideStep } from '../steps/attempts.js';
+import { type JobSteps } from '../steps/job-steps.js';
+import { readBranches, readSignalBranches, readTimer } from '../steps/step-arguments.js';
 import { guardListeners } from './guarded-signal.js';
 import { HandlerChildren } from './handler-children.js';
 import { JobLogger } from './job-logger.js';
@@ -39,6 +44,12 @@ interface ContextParts {
   readonly children: ChildIntake;
   readonly nodeId: string;
   readonly holdLimit?: HoldLimit;
+}
+
+/** The execution that a context belongs to. */
+interface StepsOwner {
+  /** @throws StepsUnsupportedError */
+  stepsFor(method: string): JobSteps;
 }
 
 const storage = new AsyncLocalStorage<JobContext>();
@@ -76,6 +87,7 @@ export class ExecutionContext extends JobContext implements RecurringContext {
   readonly #progress: ExecutionProgress;
   readonly #log: ExecutionLog;
   readonly #kept: KeptLog | undefined;
+  readonly #owner: StepsOwner;
   /** Null: there is none. */
   #recurrence: Recurrence | null | undefined;
   #controller: AbortController | undefined;
@@ -90,6 +102,7 @@ export class ExecutionContext extends JobContext implements RecurringContext {
     progress: ExecutionProgress,
     log: ExecutionLog,
     kept: KeptLog | undefined,
+    owner: StepsOwner,
   ) {
     super();
     this.#job = job;
@@ -97,6 +110,7 @@ export class ExecutionContext extends JobContext implements RecurringContext {
     this.#progress = progress;
     this.#log = log;
     this.#kept = kept;
+    this.#owner = owner;
     this.idempotencyKey = job.idempotencyKey;
   }
 
@@ -224,9 +238,61 @@ export class ExecutionContext extends JobContext implements RecurringContext {
     )) as JobHandle<Result>;
   }
 
-  /** On whose behalf children are enqueued. */
+  override async step(name: string, run: unknown, options?: unknown): Promise<never> {
+    return (await this.#owner.stepsFor('step').step(name, run, options)) as never;
+  }
+
+  override async sleep(name: string, time: unknown): Promise<void> {
+    await this.#owner
+      .stepsFor('sleep')
+      .wait('sleep', name, (call) => [{ branch: 'time', ...readTimer(call, time) }]);
+  }
+
+  override async waitForSignal(name: string, signal: unknown, options?: unknown): Promise<never> {
+    const steps = this.#owner.stepsFor('waitForSignal');
+    const { key, value } = await steps.wait('waitForSignal', name, (call) =>
+      readSignalBranches(call, signal, options),
+    );
+    // JSON has made null of a signal without a payload, and null is the timeout.
+    return (key === 'signal' ? (value ?? undefined) : null) as never;
+  }
+
+  override async waitForAny(name: string, waits: unknown): Promise<never> {
+    return (await this.#owner
+      .stepsFor('waitForAny')
+      .wait('waitForAny', name, (call) => readBranches(call, waits))) as never;
+  }
+
+  override timer(time: unknown): TimerWait {
+    return readTimer('ctx.timer', time);
+  }
+
+  override async commit(name: string): Promise<void> {
+    await this.#owner.stepsFor('commit').commit(name);
+  }
+
+  override async changed(name: string): Promise<boolean> {
+    return await this.#owner.stepsFor('changed').changed(name);
+  }
+
+  override async all<Result>(
+    name: string,
+    definition: JobDefinition,
+    payloads: unknown,
+    options?: unknown,
+  ): Promise<BatchResult<Result>> {
+    return (await this.#owner
+      .stepsFor('all')
+      .all(name, definition, payloads, options)) as BatchResult<Result>;
+  }
+
+  /** On whose behalf children are enqueued; inside a transactional step, in its transaction. */
   protected parent(): ParentClaim {
-    return { id: this.jobId, claimSeq: this.claimSeq };
+    const step = insideStep.getStore();
+    const claim = { id: this.jobId, claimSeq: this.claimSeq };
+    return step?.jobId === this.jobId && step.transaction
+      ? { ...claim, transaction: step.transaction }
+      : claim;
   }
 
   /** Not thrown: the body may be cleaning up after its signal was aborted. */

@@ -7,6 +7,7 @@ import {
   RatchetAbort,
   TransactionalNeedsDataSourceError,
 } from '../../errors/execution-errors.js';
+import { StepsUnsupportedError } from '../../errors/step-errors.js';
 import { makeDefinition } from '../../jobs/define-job.js';
 import {
   type ChildIntake,
@@ -15,6 +16,7 @@ import {
 } from '../../jobs/handler-registry.js';
 import { decodePayload } from '../../jobs/payload-codec.js';
 import { type RetryPolicy } from '../../jobs/retry-policy.js';
+import { MOST_STEPS_VERSION, ownVersion, STEPS_MARK } from '../../jobs/steps.js';
 import { type EngineEvents } from '../../observability/engine-events.js';
 import { type ExecutionTrace } from '../../observability/instrumentation.js';
 import {
@@ -25,6 +27,8 @@ import {
 } from '../../store/job-store.js';
 import { isOutage } from '../../store/store-fault.js';
 import { Alarm, type Clock, inOwnContext } from '../../timing/clock.js';
+import { JobSteps, type NodeSteps } from '../steps/job-steps.js';
+import { type ReplayEnd } from '../steps/replay.js';
 import { NodeStopping } from '../store-retries.js';
 import {
   ExecutionContext,
@@ -43,6 +47,9 @@ import { Stragglers } from './stragglers.js';
 /** A job whose transaction could not begin, because the database or its pool was out of reach, comes back after this long. */
 const NOT_BEGUN_DELAY_MS = 5_000;
 
+const NOT_IN_TRANSACTION =
+  'cannot run in a transactional handler, whose rollback would undo what is recorded as done; leave transactional out of @Job, and give it to the steps';
+
 /** The part of a timeout after which the handler's owner is warned. */
 const SOFT_LIMIT = 0.8;
 /** A job that came to a node without its handler tries again after this long, on whatever node claims it then. */
@@ -60,6 +67,8 @@ export interface ExecutorParts {
   readonly events?: EngineEvents;
   /** The store keeps count of outages, so that errors with `retryAfter` may snooze. */
   readonly outages?: boolean;
+  /** Without it handlers have no steps. */
+  readonly steps?: NodeSteps | undefined;
   /** For `ctx.limit()`. */
   readonly holdLimit?: HoldLimit;
   /** For transactional handlers; without it they fail. */
@@ -178,6 +187,8 @@ export class Execution {
   #abortReason: Error | undefined;
   #trace: ExecutionTrace | undefined;
   #transaction: HandlerTransaction | undefined;
+  /** From the first step on, or from the start of a job that has records. */
+  #steps: JobSteps | undefined;
   /** Ends what watches the body: its timeout, or once it was aborted the look whether it goes on all the same. */
   #unwatch: (() => void) | undefined;
 
@@ -203,7 +214,7 @@ export class Execution {
     this.beganMs = clock.monotonicMs();
     if ((definition.keepLogs ?? settings.keepLogs) && !handler.ofNode)
       this.#kept = parts.logs?.open(job, definition);
-    this.#context = new Context(job, parts, progress, log, this.#kept);
+    this.#context = new Context(job, parts, progress, log, this.#kept, this);
     this.#progress = progress;
     this.#outcome = new SettlementMaker(job, definition, settings, retryPolicy, log);
     this.#log = log;
@@ -233,14 +244,47 @@ export class Execution {
       return;
     }
     this.#bodyBegins();
-    const end = (how: BodyEnd): void => {
-      this.#bodyDone();
-      this.listener.ended(this, this.#ended(how));
+    if (this.#hasRecords() && this.parts.steps)
+      this.#inJob(() => this.stepsFor('step').resume(() => this.#runBody()));
+    else this.#runBody();
+  }
+
+  /** For its context. @throws StepsUnsupportedError */
+  stepsFor(method: string): JobSteps {
+    if (this.#steps) return this.#steps;
+    const { job, handler } = this;
+    const { steps: node, transactions, settings, events } = this.parts;
+    const refuse = (why?: string): never => {
+      throw new StepsUnsupportedError(`ctx.${method}`, why);
     };
-    this.#inJob(() => this.#invoke()).then(
-      (result) => end({ result }),
-      (error: unknown) => end({ error }),
-    );
+    if (handler.transactional) refuse(NOT_IN_TRANSACTION);
+    if (handler.ofNode) refuse("needs a job, and a schedule of scope 'node' makes none");
+    if (ownVersion(job.version, handler.definition.version) > MOST_STEPS_VERSION)
+      refuse(`needs a version of at most ${MOST_STEPS_VERSION}`);
+    this.#steps = new JobSteps({
+      node: node ?? refuse(),
+      job,
+      owner: handler.owner,
+      transactions,
+      outcome: this.#outcome,
+      log: this.#log,
+      signal: () => this.#context.signal,
+      resultBytes: settings.limits.resultBytes,
+      onAdvance: () => (this.#outcome.hasAdvanced = true),
+      onEnded: ({ name: step, state, error }, tookMs) =>
+        events?.emit('step', {
+          jobId: job.id,
+          name: job.name,
+          lane: job.lane,
+          step,
+          failed: state === 'failed',
+          error,
+          tookMs,
+        }),
+      onEnd: (end) => this.#end(end),
+    });
+    if (this.#state !== 'open') this.#steps.abort();
+    return this.#steps;
   }
 
   /** Aborts the handler's signal. It settles nothing: the claim is no longer ours to settle. */
@@ -255,6 +299,30 @@ export class Execution {
     if (this.#body !== 'ended') this.#cut();
   }
 
+  /** Only the mark of steps makes a claimed job newer than its handler. */
+  #hasRecords(): boolean {
+    return this.job.version > this.handler.definition.version && this.job.version > STEPS_MARK;
+  }
+
+  #runBody(): void {
+    const over = (how: BodyEnd): void => {
+      if (this.#steps) this.#steps.handlerEnded(how, this.#context.snoozeMs !== undefined);
+      else this.#end(how);
+    };
+    this.#inJob(() => this.#invoke()).then(
+      (result) => over({ result }),
+      (error: unknown) => over({ error }),
+    );
+  }
+
+  #end(how: ReplayEnd): void {
+    if (this.#body === 'ended') return;
+    this.#bodyDone();
+    if (!('left' in how)) return this.listener.ended(this, this.#ended(how));
+    if (this.#state === 'open') this.#record(this.#outcome.left(how));
+    this.listener.ended(this, undefined);
+  }
+
   #inJob<T>(work: () => T): T {
     const trace = this.#trace;
     return runInJob(this.#context, trace ? () => trace.run(work) : work);
@@ -263,7 +331,8 @@ export class Execution {
   /** With nothing to decode, the handler's first line runs within this call. */
   #invoke(): Promise<unknown> {
     const { definition } = this.handler;
-    const { payload, version } = this.job;
+    const { payload } = this.job;
+    const version = this.#hasRecords() ? this.job.version - STEPS_MARK : this.job.version;
     if (!definition.schema && version >= definition.version) return this.#call(payload);
     return decodePayload(definition, payload, version).then((decoded) => this.#call(decoded));
   }
@@ -274,6 +343,8 @@ export class Execution {
     try {
       // A schema or an upcast may end after the timeout, or after a cancel: too late to begin.
       if (this.#abortReason) throw this.#abortReason;
+      if (this.handler.transactional && this.#hasRecords())
+        throw new StepsUnsupportedError('a job with recorded steps', NOT_IN_TRANSACTION);
       context.payload = payload;
       return Promise.resolve(this.handler.invoke(payload, context));
     } catch (error) {
@@ -481,6 +552,7 @@ export class Execution {
     this.#abortReason ??= reason;
     this.#inJob(() => this.#context.abort(reason));
     void this.#transaction?.rollBack(reason);
+    this.#steps?.abort();
   }
 }
 

@@ -6,7 +6,12 @@ import {
 } from '../../errors/execution-errors.js';
 import { type DebugPoints } from '../../observability/engine-events.js';
 import { type AppTransaction, type CommitEnd } from '../../store/app-transactions.js';
-import { type ClaimedJob, type JobStore, type Settlement } from '../../store/job-store.js';
+import {
+  type ClaimedJob,
+  type JobStore,
+  type Settlement,
+  type StoreTransaction,
+} from '../../store/job-store.js';
 import { faultKindOf, type StoreError, type StoreFaultKind } from '../../store/store-fault.js';
 import { type StoreRetries } from '../store-retries.js';
 
@@ -102,6 +107,29 @@ export class HandlerTransaction {
     } catch (error) {
       if (fault?.error === error && (await this.#excuses(error, EXCUSED))) return { excused: error };
       uncharged.forget(job.id);
+      throw this.#named(error);
+    }
+  }
+
+  /**
+   * Commits with another last statement than an outcome: the record of a step. False: `last` said no, or nobody knows whether it is committed.
+   *
+   * @throws what kept it from being committed, once it is certain that it is rolled back.
+   */
+  async commitWith(
+    last: (transaction: StoreTransaction) => Promise<boolean>,
+    isThere: () => Promise<boolean>,
+  ): Promise<boolean> {
+    const { transaction, debug, job } = this.#parts;
+    try {
+      await transaction.close();
+      const end = await transaction.commit(async () => {
+        if (!(await last(transaction))) return false;
+        await debug.reach('transaction.committing', job.id);
+        return true;
+      }, isThere);
+      return end === 'committed';
+    } catch (error) {
       throw this.#named(error);
     }
   }

@@ -1,7 +1,8 @@
 /** From what a handler returned or threw to the settlement that is recorded, and the log lines about it. */
-import { errorText } from '../../errors/describe-error.js';
+import { describeError, errorText } from '../../errors/describe-error.js';
 import { cleanText, showValue } from '../../errors/wording.js';
 import { MAX_DURATION_MS } from '../../input/values.js';
+import { type ResolvedBackoff } from '../../jobs/backoff.js';
 import { type JobDefinition } from '../../jobs/job-definition.js';
 import { outageDelayMs, outageOf } from '../../jobs/outage.js';
 import { encodeResult } from '../../jobs/payload-codec.js';
@@ -14,11 +15,21 @@ import {
 import { type LineLogger, loggerOf } from '../../logging/line-logger.js';
 import { type WorkerSettings } from '../../options/worker-settings.js';
 import { type ClaimedJob, type Settlement } from '../../store/job-store.js';
+import { type ReplayEnd } from '../steps/replay.js';
 
 export type ExecutionSettings = Pick<
   WorkerSettings,
   'maxRetries' | 'backoff' | 'timeoutMs' | 'limits' | 'keepLogs'
 >;
+
+/** They come from a record or from the code, so each replay would throw them again. */
+const ALWAYS_AGAIN = new Set(['STEP_FAILED', 'BATCH_FAILED', 'INVALID_STEP', 'STEPS_UNSUPPORTED']);
+
+/** Of a step, where it says something else than its job. */
+interface RetrySettings {
+  readonly maxRetries?: number | undefined;
+  readonly backoff?: ResolvedBackoff | undefined;
+}
 
 const FALLBACK_POLICY = new DefaultRetryPolicy();
 
@@ -27,6 +38,9 @@ const FALLBACK_POLICY = new DefaultRetryPolicy();
  * first, then that of the handler's definition, then the module's.
  */
 export class SettlementMaker {
+  /** A step was recorded: the failures before it count no more. */
+  hasAdvanced = false;
+
   constructor(
     private readonly job: ClaimedJob,
     private readonly definition: JobDefinition,
@@ -56,24 +70,57 @@ export class SettlementMaker {
 
   /** As {@link SettlementMaker.failed}; but an error that says that a service is down snoozes the job, for a day in a row at most. */
   threw(error: unknown, nowMs: number): Settlement {
-    const { job, definition, settings } = this;
     const outage = isUnrecoverable(error) ? undefined : outageOf(error, nowMs);
     if (!outage) return this.failed(error);
-    const delayMs = outageDelayMs(
-      outage,
-      job.outageMs ?? 0,
-      job.backoff ?? definition.backoff ?? settings.backoff,
-    );
+    const delayMs = outageDelayMs(outage, this.job.outageMs ?? 0, this.#backoff());
     if (delayMs === undefined) return { ...this.failed(error), outage: true };
     return { ...this.snoozed(delayMs), error: this.errorOf(error), outage: true };
   }
 
   failed(error: unknown): Settlement {
     const text = this.errorOf(error);
-    const delayMs = this.#nextDelayMs(error);
+    const delayMs = this.#nextDelayMs(error, this.hasAdvanced ? 0 : this.job.failures);
     return delayMs === undefined
       ? { ...this.#claim(), outcome: 'failed', error: text }
       : { ...this.#claim(), outcome: 'retried', error: text, delayMs };
+  }
+
+  /** What follows an attempt of a step that threw, by the same rules. Without a delay: nothing. */
+  stepDelay(
+    error: unknown,
+    step: RetrySettings & { readonly failures: number; readonly outageMs: number },
+  ): { readonly delayMs: number | undefined; readonly isCharged: boolean; readonly isOutage: boolean } {
+    const outage = isUnrecoverable(error) ? undefined : outageOf(error, Date.now());
+    const delayMs = outage && outageDelayMs(outage, step.outageMs, this.#backoff(step));
+    if (delayMs !== undefined) return { delayMs, isCharged: false, isOutage: true };
+    return {
+      delayMs: this.#nextDelayMs(error, step.failures, step),
+      isCharged: true,
+      isOutage: outage !== undefined,
+    };
+  }
+
+  /** Of an execution whose handler was left. */
+  left(end: Extract<ReplayEnd, { left: string }>): Settlement {
+    switch (end.left) {
+      case 'waiting':
+        return { ...this.snoozed(0), steps: 'waits' };
+      case 'lost':
+        return {
+          ...this.#claim(),
+          outcome: 'released',
+          error: 'a record of its steps may not have been written; job released',
+        };
+      case 'canceled':
+        return { ...this.#claim(), outcome: 'failed', steps: 'canceled' };
+      case 'failed':
+        return {
+          ...this.#claim(),
+          outcome: 'failed',
+          error: cleanText(end.text, this.settings.limits.errorBytes),
+          steps: 'final',
+        };
+    }
   }
 
   /** The text to store for an error. */
@@ -81,14 +128,19 @@ export class SettlementMaker {
     return cleanText(errorText(error), this.settings.limits.errorBytes);
   }
 
-  #nextDelayMs(error: unknown): number | undefined {
+  #backoff(step?: RetrySettings): ResolvedBackoff {
+    return step?.backoff ?? this.job.backoff ?? this.definition.backoff ?? this.settings.backoff;
+  }
+
+  #nextDelayMs(error: unknown, failuresBefore: number, step?: RetrySettings): number | undefined {
+    if (ALWAYS_AGAIN.has(describeError(error).code ?? '')) return undefined;
     const { job, definition, settings } = this;
     const failure: FailedExecution = {
       name: job.name,
       error,
-      failures: job.failures + 1,
-      maxRetries: job.maxRetries ?? definition.maxRetries ?? settings.maxRetries,
-      backoff: job.backoff ?? definition.backoff ?? settings.backoff,
+      failures: failuresBefore + 1,
+      maxRetries: step?.maxRetries ?? job.maxRetries ?? definition.maxRetries ?? settings.maxRetries,
+      backoff: this.#backoff(step),
     };
     try {
       const delayMs: unknown = this.policy.nextDelayMs(failure);

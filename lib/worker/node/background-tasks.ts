@@ -53,6 +53,7 @@ export class BackgroundTasks {
     this.awaitedEnds.start();
     this.#blocked.task.start();
     this.#node.limits.task.startNow();
+    this.#node.waker?.sweep.startNow();
   }
 
   /** Nothing acts by itself any more. Ends that others await are still told. */
@@ -63,6 +64,7 @@ export class BackgroundTasks {
       this.#fallback?.stop(),
       this.#blocked.task.stop(),
       this.#node.limits.task.stop(),
+      this.#node.waker?.sweep.stop(),
       this.rescuer.stop(),
     ]);
   }

@@ -1,0 +1,76 @@
+/** `StepStore` on PostgreSQL: the table of contents of `steps/`. */
+import { type BatchProgress } from '../jobs/batches.js';
+import { type StepInfo } from '../jobs/steps.js';
+import { type ClaimRef, type StoreTransaction } from '../store/job-store.js';
+import {
+  type BatchState,
+  type CheckedBatches,
+  type NewBatch,
+  type NewSignal,
+  StepStore,
+  type StepWrite,
+  type Unserved,
+  type Woken,
+} from '../store/step-store.js';
+import { type PostgresSession } from './session.js';
+import { batchProgress, batchState, checkBatches, closeBatch, openBatch } from './steps/batches.js';
+import { loadRecords, lookAtWaits, stepsOf, writeRecords, writeWithin } from './steps/records.js';
+import { isInUse, sendSignal, wake } from './steps/signals.js';
+
+export class PostgresStepStore extends StepStore {
+  constructor(private readonly session: PostgresSession) {
+    super();
+  }
+
+  override load(claims: readonly ClaimRef[]): ReturnType<StepStore['load']> {
+    return loadRecords(this.session, claims);
+  }
+
+  override write(writes: readonly StepWrite[]): Promise<Unserved> {
+    return writeRecords(this.session, writes);
+  }
+
+  override writeWithin(transaction: StoreTransaction, write: StepWrite): Promise<boolean> {
+    return writeWithin(this.session, transaction, write);
+  }
+
+  override look(claims: readonly ClaimRef[]): ReturnType<StepStore['look']> {
+    return lookAtWaits(this.session, claims);
+  }
+
+  override steps(jobId: string): Promise<readonly StepInfo[]> {
+    return stepsOf(this.session, jobId);
+  }
+
+  override signal(signal: NewSignal, transaction?: StoreTransaction): Promise<void> {
+    return sendSignal(this.session, signal, transaction);
+  }
+
+  override wake(): Promise<Woken> {
+    return wake(this.session);
+  }
+
+  override isInUse(): Promise<boolean> {
+    return isInUse(this.session);
+  }
+
+  override openBatch(batch: NewBatch, transaction?: StoreTransaction): Promise<BatchState> {
+    return openBatch(this.session, batch, transaction);
+  }
+
+  override closeBatch(id: string, how: 'sent' | 'stopped', transaction?: StoreTransaction): Promise<void> {
+    return closeBatch(this.session, id, how, transaction);
+  }
+
+  override checkBatches(which: Parameters<StepStore['checkBatches']>[0]): Promise<CheckedBatches> {
+    return checkBatches(this.session, which);
+  }
+
+  override batch(id: string): Promise<BatchState | undefined> {
+    return batchState(this.session, id);
+  }
+
+  override batchProgress(id: string): Promise<BatchProgress | undefined> {
+    return batchProgress(this.session, id);
+  }
+}

@@ -1,0 +1,227 @@
+/** Runs the function of one step, or of one compensation, until its result or its last failure is recorded. */
+import { AsyncLocalStorage } from 'node:async_hooks';
+import { describeError } from '../../errors/describe-error.js';
+import { InvalidStepError, StepFailedError } from '../../errors/step-errors.js';
+import { cleanText } from '../../errors/wording.js';
+import { TransactionalNeedsDataSourceError } from '../../errors/execution-errors.js';
+import { type ResolvedBackoff } from '../../jobs/backoff.js';
+import { encodeResult } from '../../jobs/payload-codec.js';
+import { type StepContext } from '../../jobs/steps.js';
+import { type TransactionSettings } from '../../jobs/transactional.js';
+import { type ClaimedJob, type ClaimRef } from '../../store/job-store.js';
+import { type StepRecord, type StepStore, type StepWrite } from '../../store/step-store.js';
+import { realTime, sleep } from '../../timing/clock.js';
+import { type HandlerTransactions } from '../execution/handler-transactions.js';
+import { type ExecutionLog, type SettlementMaker } from '../execution/outcome.js';
+import { retryOf } from './records.js';
+import { Halt, type Replay } from './replay.js';
+
+/** A step as the handler has given it. */
+export interface Step {
+  readonly name: string;
+  readonly run: (step: StepContext) => unknown;
+  readonly compensates: boolean;
+  readonly transactional: TransactionSettings | undefined;
+  readonly maxRetries: number | undefined;
+  readonly backoff: ResolvedBackoff | undefined;
+}
+
+export interface AttemptParts {
+  readonly job: ClaimedJob;
+  readonly owner: string;
+  readonly replay: Replay;
+  readonly store: Pick<StepStore, 'writeWithin' | 'load'>;
+  readonly transactions: Pick<HandlerTransactions, 'begin'> | undefined;
+  readonly outcome: Pick<SettlementMaker, 'errorOf' | 'stepDelay'>;
+  readonly log: ExecutionLog;
+  readonly signal: () => AbortSignal;
+  readonly resultBytes: number;
+  /** A retry after so long at most keeps the slot; for a later one the job leaves. */
+  readonly inPlaceMs: number;
+  /** Told of each record that ends a step. */
+  readonly onEnded: (record: StepRecord, tookMs: number) => void;
+}
+
+/** The step that the calling code is a part of. */
+export const insideStep = new AsyncLocalStorage<{
+  readonly jobId: string;
+  readonly name: string;
+  transaction?: unknown;
+  isOver: boolean;
+}>();
+
+/** What a record that is to be tried again keeps in its value. */
+interface Retrying {
+  /** For how long its service has been down, by the waits so far. */
+  readonly outageMs?: number;
+}
+
+const MOST_MESSAGE_BYTES = 2_000;
+
+type Write = Omit<StepWrite, keyof ClaimRef>;
+
+export class Attempts {
+  constructor(private readonly parts: AttemptParts) {}
+
+  /**
+   * Resolves with the record that ends it.
+   *
+   * @param isNew - it waits for the replay to be complete; what an undo runs does not.
+   * @throws Halt
+   */
+  async run(step: Step, isNew: boolean): Promise<StepRecord> {
+    const { replay } = this.parts;
+    for (;;) {
+      const record = replay.records.get(step.name);
+      if (record && record.state !== 'open') return record;
+      const wait = record && replay.records.get(retryOf(step.name, record.tries));
+      if (wait?.state === 'open') await replay.answered(wait.name);
+      await replay.busy(() => this.#attempt(step), { isNew });
+    }
+  }
+
+  async #attempt(step: Step): Promise<void> {
+    const { replay, job, signal, onEnded } = this.parts;
+    const { name, compensates, transactional } = step;
+    const { records } = replay;
+    if (replay.isOver()) throw new Halt();
+    const known = records.get(name);
+    const record = known ?? records.begin(name, 'step', compensates);
+    const undo = compensates ? 'owed' : undefined;
+    // Should the process die after the effect, the undo must know that there may have been one. A transaction leaves none.
+    if (compensates && !transactional && !known) await replay.write({ records: [record], undo });
+    const waited = retryOf(name, record.tries);
+    const forget = record.tries > 0 && records.get(waited) ? [waited] : [];
+    const beganMs = realTime.monotonicMs();
+    const { restarts } = records;
+    const context: StepContext = {
+      idempotencyKey: restarts === 0 ? `${job.id}:${name}` : `${job.id}:${name}:${restarts}`,
+      attempt: record.failures + 1,
+      get signal() {
+        return signal();
+      },
+    };
+    const success = (result: unknown): Write => ({
+      records: [{ ...record, state: 'succeeded', value: this.#encode(name, result) }],
+      forget,
+      undo,
+      advances: true,
+      tookMs: realTime.monotonicMs() - beganMs,
+    });
+    let write: Write | undefined;
+    try {
+      if (transactional) replay.written(await this.#within(step, transactional, context, success));
+      else write = success(await this.#call(step, context));
+    } catch (error) {
+      if (error instanceof Halt || replay.isOver()) throw new Halt();
+      await this.#failed(step, record, error, {
+        records: [],
+        forget,
+        tookMs: realTime.monotonicMs() - beganMs,
+      });
+    }
+    if (write) await replay.write(write);
+    const ended = records.get(name);
+    if (ended && ended.state !== 'open') onEnded(ended, realTime.monotonicMs() - beganMs);
+  }
+
+  async #call({ name, run }: Step, context: StepContext, transaction?: unknown): Promise<unknown> {
+    const inside = { jobId: this.parts.job.id, name, transaction, isOver: false };
+    try {
+      return await insideStep.run(inside, run, context);
+    } finally {
+      inside.isOver = true;
+    }
+  }
+
+  /** Rejects when the transaction is rolled back for certain. */
+  async #within(
+    step: Step,
+    transactional: TransactionSettings,
+    context: StepContext,
+    success: (result: unknown) => Write,
+  ): Promise<Write> {
+    const { transactions, job, replay, store, signal } = this.parts;
+    const owner = `${this.parts.owner}, step "${step.name}"`;
+    if (!transactions) throw new TransactionalNeedsDataSourceError([owner]);
+    const transaction = (await transactions.begin(job, { owner, transactional }, signal())) ?? replay.lose();
+    // Its locks must not be kept from the next execution, however long the function goes on.
+    const rollBack = (): void => void transaction.rollBack(signal().reason as Error);
+    signal().addEventListener('abort', rollBack);
+    try {
+      const write = success(
+        await this.#call(
+          step,
+          Object.assign(context, { transaction: transaction.handle }),
+          transaction.handle,
+        ),
+      );
+      const isCommitted = await transaction.commitWith(
+        (inside) => store.writeWithin(inside, { id: job.id, claimSeq: job.claimSeq, ...write }),
+        async () => {
+          const stored = (await store.load([job])).get(job.id) ?? replay.lose();
+          return stored.some(({ name, state }) => name === step.name && state === 'succeeded');
+        },
+      );
+      return isCommitted ? write : replay.lose();
+    } finally {
+      signal().removeEventListener('abort', rollBack);
+      await transaction.rollBack();
+    }
+  }
+
+  /** A last failure is recorded like a result: else a replay might succeed, and take another way than the handler has. */
+  async #failed(step: Step, record: StepRecord, error: unknown, write: Write): Promise<void> {
+    const { replay, outcome, log, inPlaceMs, signal } = this.parts;
+    const { outageMs = 0 } = (replay.records.valueOf(step.name) ?? {}) as Retrying;
+    const next = outcome.stepDelay(error, { ...step, failures: record.failures, outageMs });
+    const failed = {
+      ...record,
+      error: outcome.errorOf(error),
+      tries: record.tries + 1,
+      failures: record.failures + (next.isCharged ? 1 : 0),
+    };
+    const { name, message, code } = describeError(error);
+    if (next.delayMs === undefined) {
+      const value = JSON.stringify({
+        name: cleanText(name, 200),
+        message: cleanText(message, MOST_MESSAGE_BYTES),
+        code: code && cleanText(code, 200),
+      });
+      await replay.write({ ...write, records: [{ ...failed, state: 'failed', value }] });
+      log.warn(
+        `step "${step.name}" failed for good (attempt ${failed.failures}, ${name}: ${message.slice(0, 500)})`,
+      );
+      return;
+    }
+    const { delayMs } = next;
+    const value = next.isOutage
+      ? JSON.stringify({ outageMs: outageMs + delayMs } satisfies Retrying)
+      : undefined;
+    const wait =
+      delayMs > inPlaceMs
+        ? replay.opening(retryOf(step.name, failed.tries), [{ branch: 'time', delayMs }])
+        : undefined;
+    await replay.write({ ...write, ...wait, records: [{ ...failed, value }, ...(wait?.records ?? [])] });
+    log.debug(`step "${step.name}" is tried again in ${delayMs} ms (${name}: ${message.slice(0, 500)})`);
+    if (!wait && !replay.isEnding) await sleep(realTime, delayMs, signal());
+  }
+
+  /** Never replaced by a note, as the result of a job may be: the handler goes on with it. */
+  #encode(name: string, result: unknown): string | undefined {
+    const encoded = encodeResult(result, this.parts.resultBytes);
+    if (encoded?.replaced === undefined) return encoded?.text;
+    const allowed = `JSON within limits.resultBytes, but it is ${encoded.replaced}; store it elsewhere and return its id`;
+    throw new InvalidStepError(`ctx.step(${JSON.stringify(name)})`, 'result', typeof result, allowed);
+  }
+}
+
+/** What a handler gets of a record that has ended. @throws StepFailedError */
+export function resultOf({ name, state, value, error = '', failures }: StepRecord): unknown {
+  const parsed: unknown = value === undefined ? undefined : JSON.parse(value);
+  if (state !== 'failed') return parsed;
+  throw new StepFailedError(name, failures, {
+    ...(parsed as { name: string; message: string }),
+    text: error,
+  });
+}

@@ -1,0 +1,107 @@
+/** Reads what a handler gives to `ctx.step` and to its waits. */
+import { accept, type Input, isDate, isPlainObject, type RulesFor } from '../../input/reader.js';
+import { JOB_LIMITS, JOB_RULES } from '../../jobs/job-rules.js';
+import { readRetry } from '../../jobs/retry-option.js';
+import {
+  readStepInput,
+  SIGNAL_RULES,
+  type SignalDefinition,
+  type SignalWait,
+  type StepContext,
+  type TimerWait,
+  type TransactionalStepOptions,
+  type WaitForSignalOptions,
+} from '../../jobs/steps.js';
+import { readTransactional } from '../../jobs/transactional.js';
+import { type WaitBranch } from '../../store/step-store.js';
+import { type Step } from './attempts.js';
+
+export type Branch = Omit<WaitBranch, 'step'>;
+export type Compensate = (result: unknown, step: StepContext) => unknown;
+
+const MOST_BRANCHES = 100;
+
+const readFunction = accept.when(
+  (value): value is (...given: unknown[]) => unknown => typeof value === 'function',
+  'a function',
+);
+
+const STEP_RULES = {
+  compensate: readFunction,
+  transactional: (input) => (input.value === false ? undefined : readTransactional(input)),
+  maxRetries: JOB_RULES.maxRetries,
+  backoff: JOB_RULES.backoff,
+  retry: readRetry,
+} satisfies RulesFor<TransactionalStepOptions>;
+
+export function readStep(
+  call: string,
+  name: string,
+  run: unknown,
+  options: unknown,
+): Step & { readonly compensate: Compensate | undefined } {
+  const given =
+    options === undefined ? {} : readStepInput(call, 'options', options, (input) => input.fields(STEP_RULES));
+  const { compensate, transactional, maxRetries, backoff } = { ...given, ...given.retry };
+  return {
+    name,
+    run: readStepInput(call, 'run', run, readFunction),
+    compensate,
+    compensates: compensate !== undefined,
+    transactional,
+    maxRetries,
+    backoff,
+  };
+}
+
+export function readTimer(call: string, time: unknown): TimerWait {
+  return readStepInput(call, 'time', time, (input) => {
+    if (isDate(time)) return { until: JOB_RULES.runAt(input) };
+    return isPlainObject(time)
+      ? input.fields({ until: JOB_RULES.runAt }, { required: ['until'] })
+      : { delayMs: accept.duration(input) };
+  });
+}
+
+export function readBranches(call: string, waits: unknown): Branch[] {
+  return readStepInput(call, 'waits', waits, (input) => {
+    const names = isPlainObject(waits) ? Object.keys(waits) : [];
+    if (names.length === 0 || names.length > MOST_BRANCHES)
+      input.refuse(`an object of 1 to ${MOST_BRANCHES} waits by name`);
+    return names.map((name) => ({
+      branch: accept.text(JOB_LIMITS.nameLength)(input.at(name, name)),
+      ...readWait(input.at(name)),
+    }));
+  });
+}
+
+/** `signal`, and `timeout` if it has one. */
+export function readSignalBranches(call: string, signal: unknown, options: unknown): Branch[] {
+  const rules = { ...SIGNAL_RULES, timeout: accept.duration } satisfies RulesFor<WaitForSignalOptions>;
+  const { key, since, timeout } = readStepInput(call, 'options', options, (input) => {
+    if (isPlainObject(options) && 'key' in options) SIGNAL_RULES.key(input.at('key'));
+    return input.orEmpty().fields(rules);
+  });
+  const wait = readStepInput(call, 'signal', signal, (input) => {
+    const read = readWait(input);
+    return read.signal === undefined ? input.refuse('what defineSignal() returned, or its for(key)') : read;
+  });
+  return [
+    { branch: 'signal', ...wait, key: key ?? wait.key, sinceMs: since ?? wait.sinceMs },
+    ...(timeout === undefined ? [] : [{ branch: 'timeout', delayMs: timeout }]),
+  ];
+}
+
+function readWait(input: Input): Omit<Branch, 'branch'> {
+  const given = (isPlainObject(input.value) ? input.value : {}) as Partial<
+    SignalDefinition & SignalWait & TimerWait
+  >;
+  const { signal, key, sinceMs, delayMs, until } =
+    typeof given.for === 'function' ? { ...given, ...given.for() } : given;
+  if (typeof signal === 'string' && typeof key === 'string' && typeof sinceMs === 'number')
+    return { signal, key, sinceMs };
+  if (isDate(until)) return { until };
+  return typeof delayMs === 'number'
+    ? { delayMs }
+    : input.refuse('what Signal.for(key) or ctx.timer() returned');
+}

@@ -1,0 +1,180 @@
+import { describe, expect, it } from '@jest/globals';
+import { type BatchItems, defineJob, type JobContext, UnrecoverableError } from 'nestjs-ratchet';
+import { HandlerApps } from '../support/handler-app.js';
+import { until } from '../support/until.js';
+import { Answered, bootFlow, failureOf, hasLeft } from './support.js';
+
+const apps = new HandlerApps();
+const Square = defineJob<number, number>('square');
+
+async function* numbers(count: number): AsyncGenerator<number> {
+  for (let number = 0; number < count; number += 1) yield number;
+}
+
+async function resultsOf(batch: BatchItems<number>): Promise<unknown[]> {
+  const results = [];
+  for await (const { result, status } of batch) results.push(result ?? status);
+  return results;
+}
+
+/** Negative numbers fail while `broken`; 100 and more wait for a signal, and have something to undo. */
+function squares(undone: number[] = []) {
+  const state = { broken: true };
+  const square = async (number: number, ctx: JobContext): Promise<number> => {
+    if (number < 0 && state.broken) throw new UnrecoverableError('negative');
+    if (number >= 10_000) {
+      await ctx.step('hold', () => number, { compensate: (held) => undone.push(held) });
+      await ctx.waitForSignal('answer', Answered);
+    }
+    return number * number;
+  };
+  return { state, more: { square: [Square, square] } as const };
+}
+
+describe('ctx.all', () => {
+  it('runs children on all nodes, wakes the parent once, and gives results in order', async () => {
+    const { more } = squares();
+    await apps.boot(more);
+    const { start, scheduler } = await bootFlow(apps, async (ctx) => {
+      const batch = await ctx.all('squares', Square, numbers(2_500));
+      return { total: batch.total, succeeded: batch.succeeded, results: await resultsOf(batch) };
+    });
+    const job = await start();
+    expect(await job.result()).toEqual({
+      total: 2_500,
+      succeeded: 2_500,
+      results: Array.from({ length: 2_500 }, (_, number) => number * number),
+    });
+    expect((await scheduler.executions(job.id)).length).toBeLessThanOrEqual(2);
+    expect(await scheduler.count({ parentId: job.id })).toBe(2_500);
+  });
+
+  it('takes no payloads at all', async () => {
+    const { start } = await bootFlow(apps, async (ctx) => (await ctx.all('none', Square, [])).total);
+    expect(await (await start()).result()).toBe(0);
+  });
+
+  it('goes on sending where an execution was cut off', async () => {
+    const { more } = squares();
+    const { start, scheduler } = await bootFlow(
+      apps,
+      async (ctx) => {
+        async function* brokenOnce(): AsyncGenerator<number> {
+          for await (const number of numbers(1_500))
+            yield number === 1_200 && ctx.execution === 1 ? Promise.reject(new Error('cursor lost')) : number;
+        }
+        return (await ctx.all('squares', Square, brokenOnce())).succeeded;
+      },
+      { more },
+    );
+    expect(await (await start()).result()).toBe(1_500);
+    expect(await scheduler.count({ name: 'square' })).toBe(1_500);
+  });
+
+  it('fails with a child, and ends well after a redrive of both', async () => {
+    const { more, state } = squares();
+    const { start, scheduler } = await bootFlow(
+      apps,
+      async (ctx) => resultsOf(await ctx.all('squares', Square, [1, -2, 3])),
+      { more },
+    );
+    const job = await start();
+    expect(await failureOf(scheduler, job)).toMatch(
+      /BATCH_FAILED: step "squares": of the 3 jobs of batch \S+, 1 failed/,
+    );
+    state.broken = false;
+    await scheduler.redrive({ parentId: job.id });
+    await scheduler.redrive(job.id);
+    expect(await scheduler.handle(job.id).result()).toEqual([1, 4, 9]);
+  });
+
+  it('has its running children canceled and undone before the parent undoes', async () => {
+    const undone: number[] = [];
+    const { more } = squares(undone);
+    const { start, scheduler } = await bootFlow(
+      apps,
+      async (ctx) => {
+        await ctx.step('own', () => 0, { compensate: (own) => undone.push(own) });
+        await ctx.all('squares', Square, [10_000, 2]);
+      },
+      { more },
+    );
+    const job = await start();
+    await hasLeft(scheduler, job);
+    await until(async () => (await apps.database.query(`select from ratchet.job where waits`)).length === 2);
+    await scheduler.cancel(job.id);
+    await expect(job.result()).rejects.toThrow('JOB_CANCELED');
+    expect(undone).toEqual([10_000, 0]);
+  });
+});
+
+describe('enqueueBatch', () => {
+  async function boot() {
+    const { more, state } = squares();
+    await apps.boot(more);
+    return { state, ...(await apps.boot({}, { worker: false })) };
+  }
+
+  it('gives progress, counts and pages, and goes on past failures when told to', async () => {
+    const { scheduler } = await boot();
+    const batch = await scheduler.enqueueBatch(Square, [2, -1, 10_000], { onFailure: 'continue' });
+    await until(async () => (await batch.progress()).live === 1);
+    expect(await batch.progress()).toMatchObject({
+      status: 'running',
+      total: 3,
+      succeeded: 1,
+      failed: 1,
+      canceled: 0,
+    });
+    await scheduler.signal(Answered, { by: 'me' });
+    expect(await scheduler.batch(batch.id).result()).toMatchObject({ total: 3, succeeded: 2, failed: 1 });
+    expect(await batch.page({ from: 1, limit: 1 })).toMatchObject({
+      items: [{ index: 1, status: 'failed', error: expect.stringContaining('negative') }],
+      next: 2,
+    });
+  });
+
+  it.each([
+    [{ onFailure: 'failFast' }, [-1]],
+    [{ maxFailures: 1 }, [-1, -2]],
+  ] as const)('cancels the rest with %j', async (options, bad) => {
+    const { scheduler } = await boot();
+    const batch = await scheduler.enqueueBatch(Square, [10_000, 10_001, ...bad], options);
+    await expect(batch.result()).rejects.toMatchObject({
+      code: 'BATCH_FAILED',
+      counts: { failed: bad.length, canceled: 2 },
+    });
+  });
+
+  it('ends well after a redrive of its failed jobs', async () => {
+    const { scheduler, state } = await boot();
+    const batch = await scheduler.enqueueBatch(Square, [-3, 4]);
+    await expect(batch.result()).rejects.toThrow('BATCH_FAILED');
+    state.broken = false;
+    await scheduler.redrive({ batchId: batch.id });
+    expect(await resultsOf(await batch.result())).toEqual([9, 16]);
+  });
+
+  it('is committed with a transaction, or not at all', async () => {
+    const { scheduler } = await boot();
+    const transaction = await apps.database.connect();
+    await transaction.query('begin');
+    const undone = await scheduler.enqueueBatch(Square, numbers(1_100), { transaction });
+    await transaction.query('rollback');
+    await expect(undone.progress()).rejects.toThrow('BATCH_NOT_FOUND');
+    await transaction.query('begin');
+    const kept = await scheduler.enqueueBatch(Square, numbers(3), { transaction });
+    await transaction.query('commit');
+    expect(await resultsOf(await kept.result())).toEqual([0, 1, 4]);
+    expect(await scheduler.count()).toBe(3);
+  });
+
+  it('names a payload that is refused, and leaves no job behind it running', async () => {
+    const { scheduler } = await boot();
+    const payloads = [...Array<number>(1_000).fill(1), Number.NaN];
+    await expect(scheduler.enqueueBatch(Square, payloads, { lane: 'unserved' })).rejects.toThrow(
+      'payloads[1000]',
+    );
+    await until(async () => (await scheduler.count({ status: 'canceled' })) === 1_000);
+  });
+});

@@ -1,0 +1,245 @@
+import { describe, expect, it } from '@jest/globals';
+import { fromPg, type JobContext, type StepFailedError, UnrecoverableError } from 'nestjs-ratchet';
+import pg from 'pg';
+import { deferred } from '../support/engine-node.js';
+import { HandlerApps } from '../support/handler-app.js';
+import { Answered, bootFlow, failureOf, hasLeft } from './support.js';
+
+const apps = new HandlerApps();
+
+describe('a step', () => {
+  it('runs once, and answers each replay with the same JSON', async () => {
+    const seen: unknown[] = [];
+    const { start, done, scheduler } = await bootFlow(apps, async (ctx, did) => {
+      seen.push(
+        await ctx.step('a', () => ({ z: did('a'), at: new Date(0) })),
+        await ctx.step('b', () => void did('b')),
+      );
+      if (ctx.execution < 3) throw new Error('after the steps');
+    });
+    const job = await start();
+    await job.result();
+    expect(done).toEqual(['a', 'b']);
+    expect(JSON.stringify(seen)).toBe(
+      JSON.stringify(
+        Array(3)
+          .fill([{ z: 'a', at: '1970-01-01T00:00:00.000Z' }, undefined])
+          .flat(),
+      ),
+    );
+    expect(await scheduler.steps(job.id)).toMatchObject([
+      { name: 'a', state: 'succeeded' },
+      { name: 'b', value: undefined },
+    ]);
+    expect(await scheduler.get(job.id)).toMatchObject({ version: 1 });
+  });
+
+  it('is retried in place under one key, and the job is charged nothing', async () => {
+    const keys = new Set<string>();
+    const { start, scheduler } = await bootFlow(apps, (ctx) =>
+      ctx.step(
+        'flaky',
+        ({ attempt, idempotencyKey }) => (
+          keys.add(idempotencyKey),
+          attempt < 3 ? Promise.reject(new Error('no')) : attempt
+        ),
+      ),
+    );
+    const job = await start();
+    expect(await job.result()).toBe(3);
+    expect([...keys]).toEqual([`${job.id}:flaky`]);
+    expect(await scheduler.get(job.id)).toMatchObject({ executions: 1, failures: 0 });
+  });
+
+  it('leaves its slot for a long retry, and for a service that is down', async () => {
+    let calls = 0;
+    const run = () =>
+      ++calls === 1 ? Promise.reject(Object.assign(new Error('429'), { retryAfter: 1_100 })) : calls;
+    const { start, scheduler } = await bootFlow(apps, (ctx) => ctx.step('call', run, { maxRetries: 0 }));
+    const job = await start();
+    expect(await job.result()).toBe(2);
+    expect((await scheduler.executions(job.id)).map(({ outcome }) => outcome)).toEqual([
+      'waited',
+      'succeeded',
+    ]);
+  });
+
+  it('records its last failure, which a handler may catch in each replay alike', async () => {
+    const { start, done } = await bootFlow(apps, async (ctx, did) => {
+      const run = () => Promise.reject(Object.assign(new RangeError(did('declined')), { code: 'CARD' }));
+      const failure = await ctx
+        .step('charge', run, { retry: 2 })
+        .catch((error: unknown) => (error as StepFailedError).failure);
+      await ctx.sleep('pause', 1);
+      if (ctx.execution === 1) throw new Error('once more');
+      return failure;
+    });
+    expect(await (await start()).result()).toMatchObject({
+      name: 'RangeError',
+      message: 'declined',
+      code: 'CARD',
+    });
+    expect(done).toEqual(['declined', 'declined']);
+  });
+
+  it('fails the job when nobody catches that; a redrive goes on after the last finished step', async () => {
+    let isMended = false;
+    const { start, done, scheduler } = await bootFlow(apps, async (ctx, did) => {
+      await ctx.step('a', () => did('a'));
+      try {
+        await ctx.step('b', () => (isMended ? did('b') : Promise.reject(new UnrecoverableError('broken'))));
+      } catch (cause) {
+        await ctx.step('tell', () => did('tell'));
+        throw cause;
+      }
+      await ctx.step('c', () => did('c'));
+    });
+    const job = await start();
+    expect(await failureOf(scheduler, job)).toContain(
+      'STEP_FAILED: step "b" failed after 1 attempt: UnrecoverableError: broken',
+    );
+    isMended = true;
+    await scheduler.redrive(job.id);
+    await scheduler.handle(job.id).result();
+    expect(done).toEqual(['a', 'tell', 'b', 'c']);
+  });
+
+  it('makes failures count anew', async () => {
+    const { start } = await bootFlow(
+      apps,
+      async (ctx) => {
+        for (const no of [1, 2, 3]) {
+          await ctx.step(`step ${no}`, () => no);
+          if (ctx.execution === no) throw new Error('one failure after each step');
+        }
+      },
+      { policy: { maxRetries: 1 } },
+    );
+    await (await start()).result();
+    expect(apps.lines(/failed for good/)).toEqual([]);
+  });
+
+  it('runs beside others, and the job leaves only when all have ended', async () => {
+    const slow = deferred();
+    const { start, done, scheduler } = await bootFlow(apps, (ctx, did) =>
+      Promise.all([
+        ctx.waitForSignal('answer', Answered.for('k')),
+        ctx.step('quick', () => slow.resolve()),
+        ctx.step('slow', () => slow.promise.then(() => did('slow'))),
+      ]),
+    );
+    const job = await start();
+    await hasLeft(scheduler, job);
+    expect(done).toEqual(['slow']);
+    await scheduler.signal(Answered, { by: 'me' }, { key: 'k' });
+    expect(await job.result()).toEqual([{ by: 'me' }, null, 'slow']);
+    expect(done).toEqual(['slow']);
+  });
+
+  it.each([
+    [
+      'a name twice',
+      (ctx: JobContext) => ctx.step('a', () => 1).then(() => ctx.step('a', () => 2)),
+      'each name once',
+    ],
+    [
+      'a wait inside a step',
+      (ctx: JobContext) => ctx.step('a', () => ctx.sleep('b', 1)),
+      'not inside the step "a"',
+    ],
+    [
+      'a result that is too large',
+      (ctx: JobContext) => ctx.step('a', () => 'x'.repeat(300_000)),
+      'store it elsewhere',
+    ],
+    ['no function', (ctx: JobContext) => ctx.step('a', Promise.resolve(1) as never), 'allowed: a function'],
+    ['no duration', (ctx: JobContext) => ctx.sleep('a', 'soon' as never), 'time: "soon"'],
+    [
+      'a key that is missing',
+      (ctx: JobContext) => ctx.waitForSignal('a', Answered.for(undefined)),
+      'key: undefined',
+    ],
+  ])('%s fails the job at once, with the mend', async (_, handler, words) => {
+    const { start, scheduler } = await bootFlow(apps, handler);
+    const job = await start();
+    expect(await failureOf(scheduler, job)).toContain(words);
+    expect(await scheduler.get(job.id)).toMatchObject({ executions: 1 });
+  });
+});
+
+describe('a transactional step', () => {
+  it('commits its rows with its record, and rolls them back with a failed attempt', async () => {
+    await apps.database.query('create table stock (attempt int)');
+    const pool = new pg.Pool({ connectionString: apps.database.url });
+    pool.on('error', () => undefined);
+    const { start, app } = await bootFlow(
+      apps,
+      async (ctx) => {
+        await ctx.step<number, pg.PoolClient>(
+          'reserve',
+          async ({ transaction, attempt }) => {
+            await transaction.query('insert into stock values ($1)', [attempt]);
+            if (attempt === 1) throw new Error('after the insert');
+            return attempt;
+          },
+          {
+            transactional: true,
+            compensate: (_, { transaction }) => transaction.query('insert into stock values (-1)'),
+          },
+        );
+        throw ctx.execution === 1 ? new Error('once more') : new UnrecoverableError('no');
+      },
+      { options: { handlerTransactions: fromPg(pool) } },
+    );
+    await expect((await start()).result()).rejects.toThrow('JOB_FAILED');
+    expect(await apps.database.query('select attempt from stock')).toEqual([{ attempt: 2 }, { attempt: -1 }]);
+    await app.close();
+    await pool.end();
+  });
+});
+
+describe('a deploy', () => {
+  const old = async (ctx: JobContext): Promise<void> => {
+    await ctx.step('a', () => 1);
+    await ctx.step('b', () => 2);
+    await ctx.waitForSignal('answer', Answered);
+  };
+
+  async function deployed(handler: Parameters<typeof bootFlow>[1]) {
+    const before = await bootFlow(apps, old);
+    const { id } = await before.start();
+    await hasLeft(before.scheduler, before.scheduler.handle(id));
+    await before.app.close();
+    const after = await bootFlow(apps, handler);
+    await after.scheduler.signal(Answered, { by: 'me' });
+    return { ...after, job: after.scheduler.handle(id) };
+  }
+
+  it('that drops a recorded step fails the job before anything new is done', async () => {
+    const { job, scheduler, done } = await deployed(async (ctx, did) => {
+      await ctx.step('a', () => 1);
+      await ctx.step('new', () => did('new'));
+    });
+    expect(await failureOf(scheduler, job)).toMatch(
+      /STEPS_CHANGED: Jobs.flow no longer comes to the recorded step "b".*ctx.changed/,
+    );
+    expect(done).toEqual([]);
+  });
+
+  it('lets new code into the middle for jobs that have not passed that line', async () => {
+    const { job, start, scheduler, done } = await deployed(async (ctx, did) => {
+      await ctx.step('a', () => 1);
+      const isNew = await ctx.changed('mail');
+      if (isNew) await ctx.step('send mail', () => did('mail'));
+      await ctx.step('b', () => 2);
+      await ctx.waitForSignal('answer', Answered);
+      return isNew;
+    });
+    expect(await job.result()).toBe(false);
+    const fresh = await start();
+    await hasLeft(scheduler, fresh);
+    await scheduler.signal(Answered, { by: 'me' });
+    expect(await fresh.result()).toBe(true);
+    expect(done).toEqual(['mail']);
+  });
+});

@@ -1,0 +1,136 @@
+import { describe, expect, it } from '@jest/globals';
+import { type JobContext, UnrecoverableError } from 'nestjs-ratchet';
+import { deferred } from '../support/engine-node.js';
+import { HandlerApps } from '../support/handler-app.js';
+import { Answered, bootFlow, failureOf, hasLeft } from './support.js';
+
+const apps = new HandlerApps();
+
+const undoable = (ctx: JobContext, did: (what: string) => string, name: string) =>
+  ctx.step(name, () => did(name), { compensate: (result) => did(`undo ${result}`) });
+
+describe('the undo', () => {
+  it('runs the compensations since the last commit in reverse, then the job fails with its own error', async () => {
+    const { start, done, scheduler } = await bootFlow(apps, async (ctx, did) => {
+      await undoable(ctx, did, 'a');
+      void ctx.commit('kept');
+      await undoable(ctx, did, 'b');
+      await ctx.step('plain', () => did('plain'));
+      await undoable(ctx, did, 'c');
+      throw new UnrecoverableError('out of stock');
+    });
+    expect(await failureOf(scheduler, await start())).toMatch(/^\S*\s?UnrecoverableError: out of stock/);
+    expect(done).toEqual(['a', 'b', 'plain', 'c', 'undo c', 'undo b']);
+  });
+
+  it('follows a cancel of a waiting job, which is canceled only then', async () => {
+    const { start, done, scheduler } = await bootFlow(apps, async (ctx, did) => {
+      await undoable(ctx, did, 'a');
+      await ctx.waitForSignal('answer', Answered);
+      await ctx.step('never', () => did('never'));
+    });
+    const job = await start();
+    await hasLeft(scheduler, job);
+    expect(await scheduler.cancel(job.id)).toBe(true);
+    await expect(job.result()).rejects.toThrow('JOB_CANCELED');
+    expect(done).toEqual(['a', 'undo a']);
+  });
+
+  it('is not needed where nothing is owed: such a job is canceled at once', async () => {
+    const { start, scheduler } = await bootFlow(apps, async (ctx, did) => {
+      await undoable(ctx, did, 'a');
+      await ctx.commit('kept');
+      await ctx.sleep('long', '1d');
+    });
+    const job = await start();
+    await hasLeft(scheduler, job);
+    await scheduler.cancel(job.id);
+    expect(await scheduler.get(job.id)).toMatchObject({ status: 'canceled' });
+    expect(await apps.database.query('select from ratchet.step_wait')).toEqual([]);
+  });
+
+  it('first runs a step again that had begun, under its key, so that its compensation gets a result', async () => {
+    const begun = deferred();
+    const keys: string[] = [];
+    const { start, done, scheduler } = await bootFlow(apps, async (ctx, did) => {
+      const charge = async ({ idempotencyKey, signal }: { idempotencyKey: string; signal: AbortSignal }) => {
+        if (keys.push(idempotencyKey) > 1) return { id: 'ch_1' };
+        begun.resolve();
+        return new Promise<never>((_, reject) =>
+          signal.addEventListener('abort', () => reject(signal.reason as Error)),
+        );
+      };
+      await ctx.step('charge', charge, { compensate: ({ id }) => did(`refund ${id}`) });
+    });
+    const job = await start();
+    await begun.promise;
+    await scheduler.cancel(job.id);
+    await expect(job.result()).rejects.toThrow('JOB_CANCELED');
+    expect(done).toEqual(['refund ch_1']);
+    expect(keys).toEqual([`${job.id}:charge`, `${job.id}:charge`]);
+  });
+
+  it('waits for a step that runs beside the one that failed', async () => {
+    const failed = deferred();
+    const { start, done, scheduler } = await bootFlow(apps, async (ctx, did) => {
+      const slow = ctx.step('slow', () => failed.promise.then(() => did('slow')), {
+        compensate: () => did('undo slow'),
+      });
+      await Promise.all([slow, ctx.step('bad', () => Promise.reject(new UnrecoverableError('no')))]).finally(
+        failed.resolve,
+      );
+    });
+    expect(await failureOf(scheduler, await start())).toContain('STEP_FAILED');
+    expect(done).toEqual(['slow', 'undo slow']);
+  });
+
+  it('follows a timeout, too', async () => {
+    const { start, done, scheduler } = await bootFlow(
+      apps,
+      async (ctx, did) => {
+        await undoable(ctx, did, 'a');
+        await new Promise((resolve) => ctx.signal.addEventListener('abort', resolve));
+      },
+      { policy: { timeout: 500, maxRetries: 0 } },
+    );
+    expect(await failureOf(scheduler, await start())).toContain('JOB_TIMEOUT');
+    expect(done).toEqual(['a', 'undo a']);
+  });
+
+  it('that fails for good says so in the dead letter, and a redrive goes on with it', async () => {
+    let isMended = false;
+    const { start, done, scheduler } = await bootFlow(apps, async (ctx, did) => {
+      await ctx.step('a', () => did('a'), {
+        retry: 2,
+        compensate: () => (isMended ? did('undo a') : Promise.reject(new Error(did('bank is down')))),
+      });
+      await undoable(ctx, did, 'b');
+      throw new UnrecoverableError('out of stock');
+    });
+    const job = await start();
+    expect(await failureOf(scheduler, job)).toMatch(
+      /undo failed: the compensation of step "a" threw Error: bank is down.*out of stock/,
+    );
+    isMended = true;
+    await scheduler.redrive(job.id);
+    expect(await failureOf(scheduler, scheduler.handle(job.id))).not.toContain('undo failed');
+    expect(done).toEqual(['a', 'b', 'undo b', 'bank is down', 'bank is down', 'undo a']);
+  });
+
+  it('that is complete makes a redrive begin at the first undone step, under new keys', async () => {
+    const keys: string[] = [];
+    const { start, done, scheduler } = await bootFlow(apps, async (ctx, did) => {
+      await ctx.step('first', () => did('first'));
+      await ctx.step('a', ({ idempotencyKey }) => keys.push(idempotencyKey), {
+        compensate: () => did('undo a'),
+      });
+      if (keys.length === 1) throw new UnrecoverableError('out of stock');
+    });
+    const job = await start();
+    await failureOf(scheduler, job);
+    await scheduler.redrive(job.id);
+    await scheduler.handle(job.id).result();
+    expect(done).toEqual(['first', 'undo a']);
+    expect(keys).toEqual([`${job.id}:a`, `${job.id}:a:1`]);
+  });
+});

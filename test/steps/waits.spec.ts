@@ -1,0 +1,135 @@
+import { describe, expect, it } from '@jest/globals';
+import { defineSignal } from 'nestjs-ratchet';
+import { HandlerApps } from '../support/handler-app.js';
+import { Answered, bootFlow, hasLeft } from './support.js';
+
+const apps = new HandlerApps();
+
+describe('a wait', () => {
+  it('holds no slot, and leaves the handler without its catch or finally', async () => {
+    const { start, scheduler, done } = await bootFlow(
+      apps,
+      async (ctx, did) => {
+        try {
+          await ctx.sleep('long', ctx.jobId === first ? '1h' : 100);
+        } finally {
+          did('finally');
+        }
+      },
+      { options: { concurrency: 1 } },
+    );
+    let first = '';
+    first = (await scheduler.enqueueNamed('flow', undefined, { delay: 50 })).id;
+    await hasLeft(scheduler, scheduler.handle(first));
+    const beganMs = performance.now();
+    await (await start()).result();
+    expect(performance.now() - beganMs).toBeGreaterThanOrEqual(100);
+    expect(done).toEqual(['finally']);
+  });
+
+  it('answers with what came first, however late the job looks', async () => {
+    const { start, scheduler } = await bootFlow(apps, (ctx) =>
+      ctx.waitForAny('end', { answered: Answered.for(ctx.jobId), late: ctx.timer(600) }),
+    );
+    const [early, late] = [await start(), await start()];
+    await Promise.all([hasLeft(scheduler, early), hasLeft(scheduler, late)]);
+    await scheduler.pause({ id: [early.id, late.id] });
+    await scheduler.signal(Answered, { by: 'early' }, { key: early.id });
+    await apps.database.query(
+      'select pg_sleep(extract(epoch from max(until) - clock_timestamp())) from ratchet.step_wait',
+    );
+    await scheduler.signal(Answered, { by: 'late' }, { key: late.id });
+    await scheduler.resume({ id: [early.id, late.id] });
+    expect(await early.result()).toEqual({ key: 'answered', value: { by: 'early' } });
+    expect(await late.result()).toEqual({ key: 'late', value: null });
+  });
+
+  it('tells a timeout from a signal without a payload', async () => {
+    const Ping = defineSignal('ping');
+    const { start, scheduler } = await bootFlow(apps, async (ctx) => [
+      (await ctx.waitForSignal('first', Ping, { timeout: '1h' })) === null,
+      (await ctx.waitForSignal('second', Ping, { timeout: 10 })) === null,
+    ]);
+    const job = await start();
+    await scheduler.signal(Ping);
+    expect(await job.result()).toEqual([false, true]);
+  });
+});
+
+describe('a signal', () => {
+  const three = async (ctx: Parameters<Parameters<typeof bootFlow>[1]>[0]) => {
+    const got = [];
+    for (const no of [1, 2, 3]) got.push((await ctx.waitForSignal(`answer ${no}`, Answered.for('k'))).by);
+    return got;
+  };
+
+  it('reaches every job of its key once and in order, on another node; repeats by id count once', async () => {
+    const { start } = await bootFlow(apps, three);
+    const { scheduler } = await apps.boot({}, { worker: false });
+    await scheduler.signal(Answered, { by: 'before the enqueue' }, { key: 'k' });
+    const jobs = [await start(), await start()];
+    for (const by of ['a', 'a', 'b', 'a', 'c'])
+      await scheduler.signal(Answered, { by }, { key: 'k', id: by });
+    await scheduler.signal(Answered, { by: 'for another' }, { key: 'other' });
+    expect(await Promise.all(jobs.map((job) => job.result()))).toEqual(Array(2).fill(['a', 'b', 'c']));
+  });
+
+  it('counts from before the enqueue with since', async () => {
+    const { start, scheduler } = await bootFlow(apps, (ctx) =>
+      ctx.waitForSignal('answer', Answered, { key: 7, since: '1h' }),
+    );
+    await scheduler.signal(Answered, { by: 'a webhook' }, { key: '7' });
+    expect(await (await start()).result()).toEqual({ by: 'a webhook' });
+  });
+
+  it('is sent with its transaction or not at all, and holds up no other sender', async () => {
+    const { start, scheduler } = await bootFlow(apps, three);
+    const job = await start();
+    const [kept, undone] = [await apps.database.connect(), await apps.database.connect()];
+    await Promise.all([kept.query('begin'), undone.query('begin')]);
+    await scheduler.signal(Answered, { by: 'late' }, { key: 'k', transaction: kept });
+    await scheduler.signal(Answered, { by: 'never' }, { key: 'k', id: 'same', transaction: undone });
+    await scheduler.signal(Answered, { by: 'a' }, { key: 'k', id: 'same' });
+    await scheduler.signal(Answered, { by: 'b' }, { key: 'k' });
+    await hasLeft(scheduler, job);
+    await undone.query('rollback');
+    await kept.query('commit');
+    expect(((await job.result()) as string[]).toSorted()).toEqual(['a', 'b', 'late']);
+  });
+
+  it('whose sender died before it could wake anybody is found by the sweep', async () => {
+    const { start, scheduler } = await bootFlow(apps, (ctx) => ctx.waitForSignal('answer', Answered));
+    const job = await start();
+    await hasLeft(scheduler, job);
+    await apps.database.query(`
+      insert into ratchet.signal (name, key, id, payload, at) values ('answered', '', 'x', '{"by":"sql"}', now());
+      insert into ratchet.signal_news (signal, key) values ('answered', '')`);
+    expect(await job.result()).toEqual({ by: 'sql' });
+  });
+
+  it('wakes more jobs than one statement takes', async () => {
+    const { scheduler, start } = await bootFlow(apps, (ctx) => ctx.waitForSignal('answer', Answered), {
+      options: { concurrency: 100 },
+    });
+    const jobs = await Promise.all(Array.from({ length: 700 }, start));
+    await hasLeft(scheduler, jobs.at(-1)!);
+    await scheduler.signal(Answered, { by: 'all' });
+    expect(await Promise.all(jobs.map((job) => job.result()))).toEqual(Array(700).fill({ by: 'all' }));
+  });
+
+  it('is lost by no job, when it comes just as that leaves', async () => {
+    const { start, scheduler } = await bootFlow(apps, async (ctx) => {
+      for (let no = 0; no < 10; no += 1) {
+        await ctx.step(
+          `ask ${no}`,
+          () =>
+            void setTimeout(() => void scheduler.signal(Answered, { by: 'x' }, { key: ctx.jobId }), no % 5),
+        );
+        await ctx.waitForSignal(`answer ${no}`, Answered.for(ctx.jobId));
+      }
+    });
+    const jobs = await Promise.all(Array.from({ length: 30 }, start));
+    await Promise.all(jobs.map((job) => job.result()));
+    expect(await apps.database.query('select from ratchet.step_wait')).toEqual([]);
+  });
+});
