@@ -151,3 +151,14 @@ export const NODE_ID = Symbol('ratchet: node id');
 
 /** What the runtime is made of: the test kit makes another one of it. */
 export const WORKER_PARTS = Symbol('ratchet: engine parts');
+
+type Token<T> = symbol | (abstract new (...parameters: never[]) => T);
+
+/** A factory provider whose parameters are checked against what it injects. */
+export function made<T, Parts extends unknown[]>(
+  provide: Token<T>,
+  inject: { [Index in keyof Parts]: Token<Parts[Index]> },
+  useFactory: (...parts: Parts) => T | Promise<T>,
+): FactoryProvider<T> {
+  return { provide, inject: [...inject], useFactory };
+}

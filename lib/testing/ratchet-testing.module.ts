@@ -21,9 +21,9 @@ import {
   HANDLERS_INJECT,
   operatorProvider,
   ratchetEvents,
-  ratchetMonitor,
   recurringScheduler,
 } from '../module/providers.js';
+import { ratchetMonitor } from '../module/worker-providers.js';
 import { StreamEnds } from '../module/stream-ends.js';
 import { EngineEvents } from '../observability/engine-events.js';
 import { RatchetEvents } from '../observability/ratchet-events.js';
