@@ -2,7 +2,7 @@
 import { type RowHolder } from '../errors/control-errors.js';
 import { type JobStatus } from '../jobs/job-status.js';
 import { type JobPriority } from '../jobs/priority.js';
-import { type WaitingFor } from '../store/job-control.js';
+import { type WaitingForLimit } from '../store/job-control.js';
 
 /** Absent when no node has had the handler in the last 30 days. */
 interface LastHandler {
@@ -52,7 +52,7 @@ export interface ReasonData extends ObstacleData {
   service_down: Delay & { error?: string | undefined; since?: Date | undefined };
   not_due: Delay;
   /** As `waitingFor` of the job. A job whose limits have room has one of the reasons below. */
-  limit: Omit<WaitingFor, 'reason'>;
+  limit: Omit<WaitingForLimit, 'reason'>;
   row_locked: { holder: RowHolder };
   node_stalled: { nodes: readonly string[] };
   /** `hung`: slots held by handlers that were canceled or timed out. `ahead` stops at 1000. */

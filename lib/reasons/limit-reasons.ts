@@ -1,21 +1,22 @@
 /** What limits do to jobs, in words: why one job waits, and what is wrong with a limit. A backlog behind a limit is what it is for, and no fault. */
 import { counted } from '../errors/wording.js';
 import { isoText } from '../jobs/json-writer.js';
-import { type WaitingFor } from '../store/job-control.js';
+import { type WaitingForLimit } from '../store/job-control.js';
 import { type JobFacts, type JobsFacts } from '../store/reason-store.js';
 import { type Because, type Finding } from './explanation.js';
 import { asWord, command } from './mends.js';
 import { msBetween, quoted, span } from './words.js';
 
-type LimitAndKey = Pick<WaitingFor, 'limit' | 'key'>;
+type LimitAndKey = Pick<WaitingForLimit, 'limit' | 'key'>;
 
 /** A job whose limits have room is left to the reasons of any due job. */
 export function heldByLimit({ job: { waitingFor }, now }: JobFacts): Because | undefined {
-  const words = waitingFor && wordsFor(waitingFor, now);
+  if (waitingFor?.reason !== 'limit') return undefined;
+  const words = wordsFor(waitingFor, now);
   return words && { ...waitingFor, ...words };
 }
 
-function wordsFor(waitingFor: WaitingFor, now: Date): Pick<Because, 'sentence' | 'mend'> | undefined {
+function wordsFor(waitingFor: WaitingForLimit, now: Date): Pick<Because, 'sentence' | 'mend'> | undefined {
   const { limit, cause, behind, until } = waitingFor;
   const [first = 'ID'] = behind;
   const where = limitNamed(waitingFor);

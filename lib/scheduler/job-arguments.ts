@@ -73,7 +73,7 @@ export function readActionFilter(call: string, action: JobAction, filter: unknow
  * @throws InvalidJobFilterError
  */
 export function knownTo(store: Pick<JobStore, 'features'>, call: string, query: JobQuery): JobQuery {
-  const { errorGroups, limit } = query;
+  const { errorGroups, limit, batchId } = query;
   if (errorGroups && !store.features?.errorGroups)
     throw new InvalidJobFilterError(
       call,
@@ -83,6 +83,8 @@ export function knownTo(store: Pick<JobStore, 'features'>, call: string, query: 
     );
   if (limit !== undefined && !store.features?.limits)
     throw new InvalidJobFilterError(call, 'limit', limit, 'none: this jobStore knows no limits');
+  if (batchId !== undefined && !store.features?.steps)
+    throw new InvalidJobFilterError(call, 'batchId', batchId, 'none: this jobStore knows no batches');
   return query;
 }
 

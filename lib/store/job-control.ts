@@ -34,10 +34,35 @@ export interface JobView {
   readonly pauseRequested: boolean;
   /** Of a job that is `waiting`, unless it has ended while it was being read. */
   readonly waitingFor?: WaitingFor | undefined;
+  /** It was canceled or has failed for good, and stays live until its steps are undone. */
+  readonly undoing?: true;
 }
 
-/** What a job waits for, and behind whom. Look at `reason` first: there may be others in later releases. */
-export interface WaitingFor {
+/** What a job waits for. Look at `reason` first: there may be others in later releases. */
+export type WaitingFor = WaitingForLimit | WaitingAtStep;
+
+/** Its handler has left at a wait, and goes on with the first of `waits` that ends. It has none of the fields of a limit. */
+export interface WaitingAtStep extends Partial<Record<Exclude<keyof WaitingForLimit, 'reason'>, undefined>> {
+  readonly reason: 'step';
+  /** In the order in which they began, up to 100. A wait for several things, or with a timeout, has an entry for each. */
+  readonly waits: readonly StepWait[];
+}
+
+/** A signal, a time, or the end of a batch. */
+export interface StepWait {
+  /** The name that the handler gave to the wait, step or batch; `@undo <step>` for the retry of a compensation. */
+  readonly step: string;
+  readonly signal?: string;
+  /** Of the signal, if it has one. */
+  readonly key?: string;
+  readonly until?: Date;
+  readonly batchId?: string;
+  /** The step has failed, and `until` is its next attempt. */
+  readonly retry?: true;
+}
+
+/** Which limit holds a job back, and behind whom. */
+export interface WaitingForLimit {
   readonly reason: 'limit';
   /** The one that holds it back; of several, the one that will for longest, as far as that is known. */
   readonly limit: string;

@@ -4,7 +4,7 @@
  */
 import { type RowHolder } from '../errors/control-errors.js';
 import { type PriorityRank } from '../jobs/priority.js';
-import { type ExecutionView, type JobView, type WaitingFor } from './job-control.js';
+import { type ExecutionView, type JobView, type WaitingForLimit } from './job-control.js';
 import { type BucketKind, type BucketStatus, type NodeProfile } from './membership.js';
 import { type NodeVitals } from './node-vitals.js';
 
@@ -161,7 +161,7 @@ export interface JobsFacts {
     readonly approximate: boolean;
   }[];
   /** Lines in which jobs stand behind a failed one. */
-  readonly blockedLines?: readonly (Pick<WaitingFor, 'limit' | 'key'> & {
+  readonly blockedLines?: readonly (Pick<WaitingForLimit, 'limit' | 'key'> & {
     readonly jobId: string;
     readonly failedAt: Date;
   })[];
@@ -181,5 +181,5 @@ export interface WaitingJobs extends Work {
   readonly dueAt: Date;
   /** They have limits, and what the first of them waits for, if it is due. */
   readonly limited?: boolean;
-  readonly cause?: WaitingFor['cause'] | undefined;
+  readonly cause?: WaitingForLimit['cause'] | undefined;
 }

@@ -1,7 +1,8 @@
-/** What a waiting job waits for: the rules of an admission as seen from outside. Stores gather the facts, and judge them here. No I/O. */
+/** What a waiting job waits for: the rules of an admission as seen from outside, or its open waits. Stores gather the facts, and judge them here. No I/O. */
 import { type LimitOrder } from '../jobs/limits.js';
 import { type Turn } from '../jobs/turns.js';
-import { type WaitingFor } from './job-control.js';
+import { type StepWait, type WaitingAtStep, type WaitingForLimit } from './job-control.js';
+import { BATCH_END, type WaitBranch } from './step-store.js';
 
 /** Jobs that `behind` names at most. */
 export const MOST_BEHIND = 5;
@@ -33,7 +34,7 @@ export interface WaitingFacts {
 }
 
 /** What has no end comes first, then what has the latest, then what ends with other jobs. Undefined: the job has no turns. */
-export function waitingForOf(facts: WaitingFacts): WaitingFor | undefined {
+export function waitingForOf(facts: WaitingFacts): WaitingForLimit | undefined {
   const { turns, order, ahead, headDueAt, blockedBy } = facts;
   const [first] = turns;
   if (!first) return undefined;
@@ -61,12 +62,12 @@ export function waitingForOf(facts: WaitingFacts): WaitingFor | undefined {
 }
 
 function because(
-  cause: WaitingFor['cause'],
+  cause: WaitingForLimit['cause'],
   limit: string,
   key: string,
   behind: readonly string[] = [],
   until?: Date,
-): WaitingFor {
+): WaitingForLimit {
   return {
     reason: 'limit',
     limit,
@@ -75,4 +76,23 @@ function because(
     behind: behind.slice(0, MOST_BEHIND),
     until,
   };
+}
+
+/** Entries that `waits` has at most. */
+export const MOST_WAITS = 100;
+
+/** Ratchet's own waits are named after the step that they belong to. */
+const OWN_WAIT = /^@(?:(retry) \d+|end) /;
+
+/** @param branches - of the open waits of a job that has left at one, in the order in which they began; timers with their `until`. */
+export function waitingAtStep(
+  branches: readonly Pick<WaitBranch, 'step' | 'signal' | 'key' | 'until'>[],
+): WaitingAtStep {
+  const waits = branches.slice(0, MOST_WAITS).map(({ step: name, signal, key, until }): StepWait => {
+    const step = name.replace(OWN_WAIT, '');
+    if (signal === BATCH_END) return { step, batchId: key };
+    if (signal !== undefined) return { step, signal, ...(key && { key }) };
+    return { step, until, ...(OWN_WAIT.exec(name)?.[1] && { retry: true }) };
+  });
+  return { reason: 'step', waits };
 }
