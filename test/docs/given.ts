@@ -5,7 +5,7 @@ import { type INestApplication, Injectable } from '@nestjs/common';
 import { ScheduleModule } from '@nestjs/schedule';
 import { Test } from '@nestjs/testing';
 import {
-  defineJob, defineLimit, Job, JobContext, JobFailedError, type JobFailure, JobScheduler, OnJobFailure, type PayloadOf,
+  defineJob, defineLimit, defineSignal, Job, JobContext, JobFailedError, type JobFailure, JobScheduler, OnJobFailure, type PayloadOf,
   RatchetBuckets, RatchetEvents, RatchetLimits, RatchetModule, RatchetRuntime, RatchetStatistics, Recurring, RecurringContext, RecurringScheduler,
   TransactionalJobContext, UnrecoverableError,
 } from 'nestjs-ratchet';

@@ -7,6 +7,7 @@ import {
   ClusterCoordinator,
   defineJob,
   defineLimit,
+  defineSignal,
   type EnqueueManyItem,
   type EnqueueOptions,
   Job,
@@ -524,5 +525,24 @@ const PerTenant = defineLimit<{ tenant: string }>('tenant', {
 defineJob<{ userId: string }>('charge', { limits: [PerTenant] });
 // @ts-expect-error a limit by its name
 defineJob('charge', { limits: ['tenant'] });
+
+export async function steps(ctx: JobContext, scheduler: JobScheduler): Promise<unknown[]> {
+  const Paid = defineSignal<{ cents: number }>('paid');
+  const Label = defineJob<{ sku: string }>('label');
+  // @ts-expect-error a signal with another payload
+  await scheduler.signal(Paid, { cents: '5' });
+  // @ts-expect-error a child with another payload
+  await ctx.all('labels', Label, [{ sku: 5 }]);
+  // @ts-expect-error a transaction in a step that has none
+  await ctx.step('reserve', (step) => String(step.transaction));
+  // @ts-expect-error a Date comes back as a string
+  const at: Date = await ctx.step('now', () => new Date());
+  // @ts-expect-error after a timeout there is no payload
+  const paid: { cents: number } = await ctx.waitForSignal('paid', Paid.for(1), { timeout: '1d' });
+  const end = await ctx.waitForAny('end', { paid: Paid.for(1), late: ctx.timer('1d') });
+  // @ts-expect-error a name that is not among the waits
+  const isLost = end.key === 'lost';
+  return [at, paid, isLost, end.key === 'paid' && end.value.cents];
+}
 
 export { item, options };
