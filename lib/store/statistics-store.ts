@@ -53,7 +53,7 @@ export interface BacklogView {
   readonly priority: PriorityRank;
   /** Pending, and their time has come. Also in a paused lane. */
   readonly due: number;
-  /** Their time has come, and they wait for a limit. They are not among `due`, and have no part in `oldestDueMs`. */
+  /** Their time has come and they wait for a limit, or they have left at a wait of their handler. They are not among `due`, and have no part in `oldestDueMs`. */
   readonly waiting: number;
   /** Pending until a later time, retries and jobs with limits included. */
   readonly delayed: number;

@@ -38,7 +38,7 @@ export const STEPS_KIND: Record<NonNullable<Settlement['steps']>, number> = {
 const TO_UNDO = 10;
 
 /** When a job is due that waits without a timer. Not infinity, which no Date can say. */
-const NEVER_DUE = `'9999-01-01Z'`;
+export const NEVER_DUE = `'9999-01-01Z'`;
 
 /**
  * Bucket and status are compared in a form from which the planner can prove no index: otherwise a plan made on a quiet night drives

@@ -12,6 +12,10 @@ export const withTail = (id: string, tail: string): string => `(left(${id}::text
 /** The id that the batch of a job has, if it is in one. */
 export const batchOf = (jobId: string): string => withTail(jobId, `'00000000'`);
 
+/** `ownVersion` of a row. */
+export const withoutMark = (row: string): string =>
+  `case when ${row}.version > ${STEPS_MARK} then ${row}.version - ${STEPS_MARK} else ${row}.version end`;
+
 /** Steps, waits, signals and batches. docs/architecture.md ("Steps") has the rules. It reads and rewrites no job. */
 export const steps: Migration = {
   version: 11,
@@ -127,5 +131,35 @@ create trigger waits_over after delete on $schema$.job
   for each row when (old.waits is not null) execute function $schema$.forget_waits();
 create trigger redriven after delete on $schema$.dead_letter
   for each row when (old.version > ${STEPS_MARK} or old.parent_id is not null) execute function $schema$.note_redrive();
+
+create or replace view $schema$.jobs as
+  select j.id, j.name, ${withoutMark('j')} as version,
+         case when j.status = 0 and j.waits and j.scheduled_at > statement_timestamp() then 'waiting'
+              else (array['pending', 'running', 'paused', 'waiting'])[j.status + 1] end as status, j.lane, j.priority,
+         coalesce(j.payload, p.payload) as payload, null::jsonb as result, j.last_error as error, j.progress,
+         j.scheduled_at, j.created_at,
+         case when j.status = 1 then coalesce(j.begun_at, (
+           select m.begun_at from $schema$.start_mark m where m.bucket = j.bucket
+              and exists (select from unnest(m.ids, m.seqs) as s (id, seq) where s.id = j.id and s.seq = j.claim_seq)
+            order by m.no desc limit 1)) end as begun_at, null::timestamptz as ended_at, b.node_id as node,
+         j.executions, j.failures, j.crashes, j.claim_seq, j.max_retries, j.business_key, j.tags, j.metadata, j.parent_id,
+         j.pause_requested, j.undo is not distinct from 2 as undoing
+    from $schema$.job j
+    left join $schema$.job_payload p on j.payload is null and p.job_id = j.id
+    left join $schema$.bucket b on b.id = j.bucket
+  union all
+  select h.id, h.name, ${withoutMark('h')},
+         h.outcome, h.lane, h.priority, coalesce(h.payload, p.payload), h.result, h.error, h.progress,
+         h.scheduled_at, h.created_at, h.begun_at, h.ended_at, h.node,
+         h.executions, h.failures, h.crashes, h.claim_seq, h.max_retries, h.business_key, h.tags, h.metadata, h.parent_id, false, false
+    from $schema$.job_history h
+    left join $schema$.job_payload p on h.payload is null and p.job_id = h.id
+  union all
+  select d.id, d.name, ${withoutMark('d')},
+         'failed', d.lane, d.priority, coalesce(d.payload, p.payload), null::jsonb, d.error, d.progress,
+         d.scheduled_at, d.created_at, d.begun_at, d.ended_at, d.node,
+         d.executions, d.failures, d.crashes, d.claim_seq, d.max_retries, d.business_key, d.tags, d.metadata, d.parent_id, false, false
+    from $schema$.dead_letter d
+    left join $schema$.job_payload p on d.payload is null and p.job_id = d.id;
 `,
 };

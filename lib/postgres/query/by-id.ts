@@ -58,7 +58,8 @@ const selectJob: MakeStatement = (schema) => ({
   text: `
 select to_json(v)::text as row from (
   select ${SHOWN}, ${viewStatus(schema, 'jobs', askedAt('$3'))} as status,
-         payload, result, error, progress, scheduled_at, begun_at, ended_at, node, executions, failures, crashes, claim_seq::text as claim_seq, pause_requested
+         payload, result, error, progress, scheduled_at, begun_at, ended_at, node, executions, failures, crashes, claim_seq::text as claim_seq,
+         pause_requested, undoing
     from ${schema}.jobs where id = $1::uuid and (ended_at is null or ended_at >= $2::timestamptz)
 ) v`,
 });
@@ -152,6 +153,7 @@ export function decodeJob(row: Row): JobView {
     metadata: optional(v['metadata']),
     parentId: optional(v['parent_id']),
     pauseRequested: v['pause_requested'] as boolean,
+    ...(v['undoing'] === true && { undoing: true }),
   };
 }
 

@@ -7,13 +7,14 @@ import { LIVE_STATUSES, type LiveJobStatus } from '../../jobs/job-status.js';
 import { childId, MOST_BATCH_JOBS } from '../../jobs/batches.js';
 import { isoText } from '../../jobs/json-writer.js';
 import { type FoundJobs, type JobQuery, type PageRequest, type TimeRange } from '../../store/job-store.js';
+import { PENDING, SUSPECT, WAITING } from '../cluster/lanes.js';
 import { SHOWN } from '../job-columns.js';
 import { turnText } from '../limits/stored-turns.js';
 import { type PostgresSession } from '../session.js';
 import { columnsOf, storedWeight } from '../sql.js';
 import { decodeJob } from './by-id.js';
 import { errorGroup, groupedLine, headline } from './error-text.js';
-import { askedAt, awaitsItsTime, liveStatus } from './live-status.js';
+import { askedAt, isAtWait, isWaiting, liveStatus } from './live-status.js';
 import { withWaitingFor } from './waiting-jobs.js';
 
 /** Where a job can be: each is a table with indexes of its own, so each is asked for itself. */
@@ -42,7 +43,7 @@ export class Parameters {
   readonly values: unknown[] = [];
   readonly #known = new Map<unknown, string>();
 
-  /** @param offsetMs - of the store's clock: it decides whether a job with limits is pending or waiting. */
+  /** @param offsetMs - of the store's clock: it decides whether a job with limits or waits is pending or waiting. */
   constructor(private readonly offsetMs = 0) {}
 
   /** The store's time. */
@@ -151,13 +152,27 @@ function statusCondition(
     (LIVE_STATUSES as readonly string[]).includes(status),
   );
   const isPending = live.includes('pending');
-  const stored = new Set<LiveJobStatus>(isPending ? [...live, 'waiting'] : live);
-  if (stored.size < LIVE_STATUSES.length) {
-    const numbers = [...stored].map((status) => LIVE_STATUSES.indexOf(status));
-    conditions.push(`j.status = any (${parameters.add(numbers, 'smallint[]')})`);
+  const storedAs = (some: readonly LiveJobStatus[]): string =>
+    `j.status = any (${parameters.add(
+      some.map((status) => LIVE_STATUSES.indexOf(status)),
+      'smallint[]',
+    )})`;
+  if (!isPending && live.includes('waiting')) {
+    const now = parameters.now();
+    const others = live.filter((status) => status !== 'waiting');
+    // An arm for each partial index, so that a backlog of due jobs need not be read.
+    const arms = [
+      `${WAITING} and (${isWaiting('j', now)} or j.waits is true)`,
+      ...[PENDING, SUSPECT].map((jobs) => `${jobs} and j.scheduled_at > ${now} and j.waits is true`),
+      ...(others.length > 0 ? [storedAs(others)] : []),
+    ];
+    conditions.push(`(${arms.join(' or ')})`);
+    return;
   }
-  if (isPending !== live.includes('waiting')) {
-    conditions.push(`(j.status <> 3 or ${isPending ? '' : 'not '}${awaitsItsTime('j', parameters.now())})`);
+  const stored = new Set<LiveJobStatus>(isPending ? [...live, 'waiting'] : live);
+  if (stored.size < LIVE_STATUSES.length) conditions.push(storedAs([...stored]));
+  if (isPending && !live.includes('waiting')) {
+    conditions.push(`not ${isWaiting('j', parameters.now())}`, `not ${isAtWait('j', parameters.now())}`);
   }
 }
 
@@ -181,14 +196,14 @@ const IN_BRIEF = AS_STORED.replaceAll(/, (metadata|progress)\b/g, '');
 const SHARED = `${AS_STORED}, payload, claim_seq`;
 
 /** What they have under names, or from sources, of their own. */
-const OTHERS = 'status, result, error, ended_at, node, pause_requested, bucket';
+const OTHERS = 'status, result, error, ended_at, node, pause_requested, bucket, undoing';
 const OTHERS_OF: Readonly<Record<JobPlace, (parameters: Parameters) => string>> = {
   live: (
     parameters,
   ) => `${liveStatus('j', parameters.now())}, null::jsonb, j.last_error, null::timestamptz, null::text,
-          j.pause_requested, j.bucket`,
-  history: () => `h.outcome, h.result, h.error, h.ended_at, h.node, false, null::uuid`,
-  dead: () => `'failed', null::jsonb, d.error, d.ended_at, d.node, false, null::uuid`,
+          j.pause_requested, j.bucket, j.undo = 2`,
+  history: () => `h.outcome, h.result, h.error, h.ended_at, h.node, false, null::uuid, false`,
+  dead: () => `'failed', null::jsonb, d.error, d.ended_at, d.node, false, null::uuid, false`,
 };
 
 /** What one page carries of large values, about, as stored; one job's always fit. */
@@ -239,7 +254,7 @@ with page as materialized (
   order by id desc limit ${limit}
 ),
 whole as materialized (
-  select ${columnsOf('g', IN_BRIEF)}, g.status, g.ended_at, g.pause_requested, g.claim_seq::text as claim_seq,
+  select ${columnsOf('g', IN_BRIEF)}, g.status, g.ended_at, g.pause_requested, g.undoing, g.claim_seq::text as claim_seq,
          ${large},
          coalesce(g.node, (select b.node_id from ${schema}.bucket b where b.id = g.bucket)) as node
     from page g

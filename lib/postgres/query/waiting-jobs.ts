@@ -1,6 +1,15 @@
 /** Says of jobs that are `waiting` what they wait for. Its cost goes by the jobs that are asked about and those that run, not by those that wait. */
 import { type JobView, type WaitingFor } from '../../store/job-control.js';
-import { MOST_BEHIND, type TurnFacts, type WaitingFacts, waitingForOf } from '../../store/waiting-for.js';
+import { type WaitBranch } from '../../store/step-store.js';
+import {
+  MOST_BEHIND,
+  MOST_WAITS,
+  type TurnFacts,
+  waitingAtStep,
+  type WaitingFacts,
+  waitingForOf,
+} from '../../store/waiting-for.js';
+import { NEVER_DUE } from '../exchange/settle.js';
 import {
   blockerOf,
   concurrencyOf,
@@ -13,7 +22,7 @@ import {
 import { decodeTurns, LINE_ORDERS } from '../limits/stored-turns.js';
 import { placeOf } from '../migrations/0010-limits.js';
 import { type Ask, ownTransaction, type PostgresSession } from '../session.js';
-import { askedAt } from './live-status.js';
+import { askedAt, isAtWait } from './live-status.js';
 
 const NOW = askedAt('$1');
 
@@ -21,7 +30,7 @@ const NOW = askedAt('$1');
 const waitingText = (schema: string): string => `
 with asked as materialized (
   select j.id, j.line, j.line_order, j.turns, j.rate_turns, ${placeOf('j')} as place
-    from ${schema}.job j where j.id = any ($2::uuid[]) and j.line is not null
+    from ${schema}.job j where j.id = any ($2::uuid[]) and j.line is not null and not ${isAtWait('j', NOW)}
 ),
 held as materialized (
   select jsonb_object_agg(turn, holding) as turns from (
@@ -38,10 +47,22 @@ select json_strip_nulls(to_json(f))::text as facts from (
             from unnest(a.turns, coalesce(a.rate_turns, a.turns)) with ordinality as t (turn, rate_turn, no)) as limits
     from asked a cross join lateral (
       select coalesce(array_agg(q.id order by q.place, q.id), '{}') as ahead,
-             (array_agg(case when q.scheduled_at > ${NOW} then q.scheduled_at end order by q.place, q.id))[1] as "headDueAt"
+             (array_agg(case when q.scheduled_at > ${NOW} and q.scheduled_at <> ${NEVER_DUE} then q.scheduled_at end
+                        order by q.place, q.id))[1] as "headDueAt"
         from (${frontOf(schema, 'a.line', MOST_BEHIND)}) q where (q.place, q.id) < (a.place, a.id)
     ) front
-) f`;
+) f
+union all
+select json_strip_nulls(json_build_object('id', j.id, 'branches', (select coalesce(json_agg(b), '[]') from (
+         select w.step, w.signal, w.key, w.until
+           from ${schema}.step_wait w left join ${schema}.step s on s.job_id = j.id and s.name = w.step
+          where w.job_id = j.id order by s.no, w.step, w.until nulls first, w.branch limit ${MOST_WAITS}) b)))::text
+  from ${schema}.job j where j.id = any ($2::uuid[]) and j.waits and (j.line is null or ${isAtWait('j', NOW)})`;
+
+interface StoredWaits {
+  readonly id: string;
+  readonly branches: readonly (Pick<WaitBranch, 'step' | 'signal' | 'key'> & { readonly until?: string })[];
+}
 
 interface StoredFacts extends Omit<WaitingFacts, 'turns' | 'order'> {
   readonly id: string;
@@ -64,8 +85,15 @@ export async function whatJobsWaitFor(
 ): Promise<Map<string, WaitingFor | undefined>> {
   const rows = ids.length > 0 ? await ask({ text: waitingText(schema) }, [offsetMs, ids]) : [];
   return new Map(
-    rows.map(({ facts }) => {
-      const stored = JSON.parse(facts as string, reviveTimes) as StoredFacts;
+    rows.map(({ facts }): [string, WaitingFor | undefined] => {
+      const stored = JSON.parse(facts as string, reviveTimes) as StoredFacts | StoredWaits;
+      if ('branches' in stored) {
+        const branches = stored.branches.map(({ until, ...branch }) => ({
+          ...branch,
+          until: until === undefined ? undefined : new Date(until),
+        }));
+        return [stored.id, waitingAtStep(branches)];
+      }
       const turns = decodeTurns(stored.turns, stored.rate_turns ?? null).map((turn, index) => ({
         ...turn,
         ...stored.limits[index],

@@ -15,11 +15,21 @@ const SAMPLED_PAGES = 500;
 const NOW = '(select now from clock)';
 const MOST = '(select jobs from most)';
 const RANKS = `unnest('{${ALL_RANKS.join(',')}}'::smallint[]) as p (priority)`;
-const KINDS = ['due', 'waiting', 'delayed', 'running', 'paused'];
+/** What a row shows, and the kinds that are counted for it. Jobs at a wait are found among the delayed, and estimated when those are. */
+const KINDS = {
+  due: 'due',
+  waiting: 'waiting,at_wait',
+  delayed: 'delayed',
+  running: 'running',
+  paused: 'paused',
+};
 /** The CTEs that list the streams of an index, and its jobs. */
 const STREAMS = { pending: PENDING, waiting: WAITING };
 const DUE = `j.scheduled_at <= ${NOW}`;
 const DELAYED = `j.scheduled_at > ${NOW}`;
+/** Only where it can be true, since the indexes lack that column. */
+const atWait = (kind: string): string => `${kind === 'delayed' ? 'j.waits' : 'false'} as waits`;
+const COUNTS = 'count(*) as jobs, count(*) filter (where r.waits) as at_wait';
 
 /** `$1` offset. Rows of `BacklogView`. */
 export const selectBacklog: MakeStatement = (schema) => {
@@ -30,16 +40,16 @@ export const selectBacklog: MakeStatement = (schema) => {
   select w.lane, p.priority, f.oldest
     from lanes w, ${RANKS}, lateral (select j.scheduled_at as oldest ${stream(jobs, 'w.lane', 'p.priority')} limit 1) f`;
   const ofStreams = (kind: string, streams: keyof typeof STREAMS, when: string): string => `
-  select s.lane, s.priority, '${kind}', c.jobs, c.jobs = ${MOST}, s.oldest
+  select s.lane, s.priority, '${kind}', c.jobs, c.at_wait, c.jobs = ${MOST}, s.oldest
     from ${streams} s,
-         lateral (select count(*) as jobs from (select ${stream(STREAMS[streams], 's.lane', 's.priority', when)} limit ${MOST}) r) c`;
+         lateral (select ${COUNTS} from (select ${atWait(kind)} ${stream(STREAMS[streams], 's.lane', 's.priority', when)} limit ${MOST}) r) c`;
   // These indexes have no priority: at the limit, every priority of the lane may have more.
   const ofLanes = (kind: string, jobs: string, order: string): string => `
   select w.lane, c.* from lanes w, lateral (
-    select priority, '${kind}', coalesce(g.jobs, 0), sum(g.jobs) over () = ${MOST}, g.oldest
+    select priority, '${kind}', coalesce(g.jobs, 0), coalesce(g.at_wait, 0), sum(g.jobs) over () = ${MOST}, g.oldest
       from ${RANKS} left join (
-        select r.priority, count(*) as jobs, min(r.scheduled_at) as oldest
-          from (select j.priority, j.scheduled_at from ${schema}.job j
+        select r.priority, ${COUNTS}, min(r.scheduled_at) as oldest
+          from (select j.priority, j.scheduled_at, ${atWait(kind)} from ${schema}.job j
                  where ${jobs} and j.lane = w.lane order by j.lane, ${order} limit ${MOST}) r
          group by 1) g using (priority)) c
    where (select true from ${schema}.job j where ${jobs} and j.lane = w.lane order by j.lane, ${order} limit 1)`;
@@ -55,7 +65,7 @@ most as materialized (
   select greatest(${COUNTED_JOBS} / n, least(${SMALL_LANE_JOBS}, ${MOST_COUNTED_JOBS} / n), 1) as jobs
     from greatest((select count(*) from pending) + (select count(*) from waiting), (select count(lane) from lanes), 1) as n
 ),
-counted (lane, priority, kind, jobs, cut, oldest) as materialized (
+counted (lane, priority, kind, jobs, at_wait, cut, oldest) as materialized (
   ${ofStreams('due', 'pending', DUE)}
   union all ${ofStreams('delayed', 'pending', DELAYED)}
   union all ${ofStreams('waiting', 'waiting', DUE)}
@@ -63,12 +73,13 @@ counted (lane, priority, kind, jobs, cut, oldest) as materialized (
   union all ${ofLanes('due', `${SUSPECT} and ${DUE}`, 'j.scheduled_at, j.id')}
   union all ${ofLanes('delayed', `${SUSPECT} and ${DELAYED}`, 'j.scheduled_at, j.id')}
   union all ${ofLanes('paused', PAUSED, 'j.id')}
-  union all select j.lane, j.priority, 'running', count(*), false, null from ${schema}.job j where j.status = 1 group by 1, 2
+  union all select j.lane, j.priority, 'running', count(*), 0, false, null from ${schema}.job j where j.status = 1 group by 1, 2
 ),
 size as materialized (${strideOf(schema, 'live', SAMPLED_PAGES)}),
 sampled as (
   select j.lane, j.priority,
-         case when ${PAUSED} then 'paused' when ${DELAYED} then 'delayed' when ${WAITING} then 'waiting' else 'due' end as kind,
+         case when ${PAUSED} then 'paused' when ${DELAYED} and j.waits then 'at_wait' when ${DELAYED} then 'delayed'
+              when ${WAITING} then 'waiting' else 'due' end as kind,
          count(*) * (select stride from size) as jobs
     from size s, ${sampledRows(schema, 'live')}
    where j.status <> 1 and exists (select from counted where cut) group by 1, 2, 3
@@ -76,11 +87,18 @@ sampled as (
 kinds as (
   select lane, priority, kind, bool_or(cut) as cut, min(oldest) as oldest,
          greatest(sum(jobs), case when bool_or(cut) then sum(guess) end) as jobs
-    from (select *, 0 as guess from counted union all select lane, priority, kind, 0, false, null, jobs from sampled) u
+    from (select lane, priority, kind, jobs - at_wait as jobs, cut, oldest, 0 as guess from counted
+          union all select lane, priority, 'at_wait', at_wait, cut, null, 0 from counted where kind = 'delayed'
+          union all select lane, priority, kind, 0, false, null, jobs from sampled) u
    group by 1, 2, 3
 )
 select json_strip_nulls(json_build_object('lane', lane, 'priority', priority,
-         ${KINDS.map((kind) => `'${kind}', coalesce(sum(jobs) filter (where kind = '${kind}'), 0)`).join(', ')},
+         ${Object.entries(KINDS)
+           .map(
+             ([shown, kinds]) =>
+               `'${shown}', coalesce(sum(jobs) filter (where kind = any ('{${kinds}}')), 0)`,
+           )
+           .join(', ')},
          'oldestDueMs', round(extract(epoch from ${NOW} - min(oldest) filter (where kind = 'due' and oldest <= ${NOW})) * 1000),
          'estimated', bool_or(cut) is true and (select stride > 1 from size)))::text as row
   from kinds group by lane, priority having sum(jobs) > 0 order by lane, priority desc`,

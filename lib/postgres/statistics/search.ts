@@ -18,6 +18,7 @@ import {
   placesOf,
   tableOf,
 } from '../query/find-jobs.js';
+import { isAtWait } from '../query/live-status.js';
 import { withWaitingFor } from '../query/waiting-jobs.js';
 import { type Ask, type PostgresSession } from '../session.js';
 import { ALL_RANKS } from '../sql.js';
@@ -147,21 +148,35 @@ async function fewRows(
   query: JobQuery,
   parameters: Parameters,
 ): Promise<string | undefined> {
-  const select = (columns: string, values: Parameters): string =>
-    indexRanges(place, query, values)
+  const select = (columns: string, ranges: readonly string[]): string =>
+    ranges
       .map((range) => `select ${columns} from ${tableOf(schema, place)} where ${range}`)
       .join(' union all ');
-  if (!query.ids) {
+  // Jobs at a wait lie among those that are due later. What they wait for has a table, which serves as their index.
+  const { ids, businessKeys, statuses = [] } = query;
+  const byWaits =
+    place === 'live' &&
+    !ids &&
+    !businessKeys &&
+    statuses.includes('waiting') &&
+    !statuses.includes('pending');
+  if (!ids) {
     const probed = new Parameters(offsetMs);
-    const ranges = select('1', probed);
+    const ranges = select('1', indexRanges(place, query, probed));
     if (ranges === '') return undefined;
-    const beyond = await ask({ text: `${ranges} offset ${FEW_ROWS} limit 1` }, probed.values);
+    const waits = byWaits ? ` union all select 1 from ${schema}.step_wait` : '';
+    const beyond = await ask({ text: `${ranges}${waits} offset ${FEW_ROWS} limit 1` }, probed.values);
     if (beyond.length > 0) return undefined;
   }
-  return `(${select('*', parameters)} offset 0) ${ALIASES[place]}`;
+  const ranges = indexRanges(place, query, parameters);
+  if (byWaits) {
+    ranges.push(`j.id = any (array(select w.job_id from ${schema}.step_wait w))
+      and (${isAtWait('j', parameters.now())} and not (${ranges.join(' or ')})) is true`);
+  }
+  return `(${select('*', ranges)} offset 0) ${ALIASES[place]}`;
 }
 
-/** Conditions that an index serves, and that together cover the query without overlap. */
+/** Conditions that an index serves, and that together cover the query without overlap, but for jobs at a wait. */
 function indexRanges(place: JobPlace, query: JobQuery, parameters: Parameters): string[] {
   const { ids, businessKeys, ended, statuses, lanes, priorities } = query;
   const on = (part: JobQuery): string => conditionOn(place, part, parameters);
