@@ -2,7 +2,7 @@
 import { type RowHolder } from '../errors/control-errors.js';
 import { type JobStatus } from '../jobs/job-status.js';
 import { type JobPriority } from '../jobs/priority.js';
-import { type WaitingForLimit } from '../store/job-control.js';
+import { type StepWait, type WaitingForLimit } from '../store/job-control.js';
 
 /** Absent when no node has had the handler in the last 30 days. */
 interface LastHandler {
@@ -17,6 +17,14 @@ interface Delay {
   readonly obstacle?: keyof ObstacleData | undefined;
 }
 
+interface AtStep extends Pick<Delay, 'obstacle'> {
+  /** The wait that the sentence tells of, and since when, where the store knows it. */
+  readonly step: string;
+  readonly since?: Date | undefined;
+  /** All, as in `waitingFor` of the job. */
+  readonly waits: readonly StepWait[];
+}
+
 interface End {
   readonly endedAt: Date;
   readonly node?: string | undefined;
@@ -28,7 +36,8 @@ export interface ObstacleData {
   lane_paused: { lane: string; pausedAt: Date };
   no_node: LastHandler;
   no_handler: LastHandler & { name: string };
-  version_too_new: { name: string; version: number; newestVersion: number };
+  /** `lacksSteps`: the version would do, but the job has recorded steps and the nodes' release knows none. */
+  version_too_new: { name: string; version: number; newestVersion: number; lacksSteps?: true };
   node_drained: { lane: string; nodes: readonly string[] };
   priority_disabled: { lane: string; priority: JobPriority; nodes: readonly string[] };
   lane_unserved: { lane: string };
@@ -38,13 +47,34 @@ export interface ObstacleData {
 export interface ReasonData extends ObstacleData {
   not_found: object;
   succeeded: End;
-  failed: End & { error?: string | undefined; failures: number; crashes: number };
+  failed: End & { error?: string | undefined; failures: number; crashes: number; undoFailed?: true };
   canceled: End;
   paused: { dueAt: Date };
   node_lost: { node?: string | undefined };
   node_silent: { node: string; silentMs: number };
   /** No `runningMs`: it was claimed ahead, and its node has not told yet when it began. */
   running: { node: string; runningMs?: number | undefined; execution: number; pauseRequested: boolean };
+  /** `until`: its timeout. `removedBefore`: signals that were sent before then would count, and are no longer kept. */
+  signal: AtStep & {
+    signal: string;
+    key?: string | undefined;
+    until?: Date | undefined;
+    removedBefore?: Date | undefined;
+  };
+  sleeping: AtStep & { until: Date };
+  step_retry: AtStep & { until: Date; error?: string | undefined; failures?: number | undefined };
+  /** All counts but `total` stop at 1000. */
+  batch: AtStep & {
+    batchId: string;
+    counts?: { total: number; live: number; failed: number; canceled: number } | undefined;
+  };
+  /** `meanwhile`: the reason that it would have otherwise, such as `running` or `step_retry`. `error`: what failed the job. */
+  undoing: {
+    after?: 'cancel' | 'failure' | undefined;
+    error?: string | undefined;
+    since?: Date | undefined;
+    meanwhile: Reason;
+  };
   backoff: Delay & { error?: string | undefined; failures: number };
   crashed: Delay & { node?: string | undefined; crashes: number };
   snoozed: Delay;

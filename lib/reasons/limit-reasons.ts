@@ -4,7 +4,7 @@ import { isoText } from '../jobs/json-writer.js';
 import { type WaitingForLimit } from '../store/job-control.js';
 import { type JobFacts, type JobsFacts } from '../store/reason-store.js';
 import { type Because, type Finding } from './explanation.js';
-import { asWord, command } from './mends.js';
+import { command, commandOn } from './mends.js';
 import { msBetween, quoted, span } from './words.js';
 
 type LimitAndKey = Pick<WaitingForLimit, 'limit' | 'key'>;
@@ -29,7 +29,7 @@ function wordsFor(waitingFor: WaitingForLimit, now: Date): Pick<Because, 'senten
     case 'hold':
       return {
         sentence: `It waits for ${where}, which is on hold${time ? `; that ends in ${time}` : ''}.`,
-        mend: `Wait, or end all holds of the limit with ${onLimit('resume-limit', limit)}.`,
+        mend: `Wait, or end all holds of the limit with ${commandOn('resume-limit', limit)}.`,
       };
     case 'blocked':
       return {
@@ -39,7 +39,7 @@ function wordsFor(waitingFor: WaitingForLimit, now: Date): Pick<Because, 'senten
     case 'rate':
       return {
         sentence: `It waits for ${where}${others}: the rate is used up${time ? `, and allows the next start in ${time}` : ''}.`,
-        mend: `Wait, or raise the rate with ${onLimit('set-limit', limit, '--rate', 'MAX/DURATION')}.`,
+        mend: `Wait, or raise the rate with ${commandOn('set-limit', limit, '--rate', 'MAX/DURATION')}.`,
       };
     case 'order':
       return {
@@ -49,7 +49,7 @@ function wordsFor(waitingFor: WaitingForLimit, now: Date): Pick<Because, 'senten
     case 'concurrency':
       return {
         sentence: `It waits for ${where}${others}: all turns are taken.`,
-        mend: `Wait, or allow more at once with ${onLimit('set-limit', limit, '--concurrency', 'N')}; ${onLimit('limits', limit, ...keyFlag(waitingFor))} shows how it stands.`,
+        mend: `Wait, or allow more at once with ${commandOn('set-limit', limit, '--concurrency', 'N')}; ${commandOn('limits', limit, ...keyFlag(waitingFor))} shows how it stands.`,
       };
     case 'claim':
       return undefined;
@@ -82,13 +82,7 @@ const limitNamed = ({ limit, key }: LimitAndKey): string =>
 
 const keyFlag = ({ key }: LimitAndKey): string[] => (key === undefined ? [] : [`--key=${key}`]);
 
-/** Flags cannot follow the `--` before a name that looks like one. */
-function onLimit(verb: string, limit: string, ...flags: string[]): string {
-  const name = asWord(limit);
-  return name.length > 1 ? command(verb, ...flags, ...name) : command(verb, ...name, ...flags);
-}
-
-const resume = (limit: string): string => `Run ${onLimit('resume-limit', limit)}.`;
+const resume = (limit: string): string => `Run ${commandOn('resume-limit', limit)}.`;
 
 const unblock = (line: LimitAndKey, failedId: string): string =>
-  `Fix the cause and run ${command('redrive', failedId)}, or let the line go on without it: ${onLimit('unblock-limit', line.limit, ...keyFlag(line))}.`;
+  `Fix the cause and run ${command('redrive', failedId)}, or let the line go on without it: ${commandOn('unblock-limit', line.limit, ...keyFlag(line))}.`;

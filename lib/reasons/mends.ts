@@ -13,6 +13,12 @@ export function asWord(name: string): string[] {
   return name.startsWith('-') ? ['--', name] : [name];
 }
 
+/** A call with a name and flags, which cannot follow the `--` before a name that looks like one. */
+export function commandOn(verb: string, name: string, ...flags: string[]): string {
+  const words = asWord(name);
+  return words.length > 1 ? command(verb, ...flags, ...words) : command(verb, ...words, ...flags);
+}
+
 export const START_A_WORKER = 'Start a process of your app with `worker: true`, on this database and schema.';
 
 export const STOP_AT_SIGNAL =

@@ -16,7 +16,9 @@ export interface Candidates {
 export function candidatesFor(work: Work, { nodes }: ClusterFacts): Candidates {
   const live = nodes.filter(({ silent }) => !silent);
   const withHandler = live.filter(({ handlers }) => handlers.includes(work.name));
-  const withVersion = withHandler.filter((node) => versionOn(node, work.name) >= work.version);
+  const withVersion = withHandler.filter(
+    (node) => versionOn(node, work.name) >= work.version && (!work.hasSteps || node.profile?.steps),
+  );
   return { live, withHandler, withVersion, claiming: withVersion.filter((node) => serves(node, work)) };
 }
 

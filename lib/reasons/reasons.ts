@@ -33,7 +33,8 @@ import {
   sum,
   versionOn,
 } from './nodes.js';
-import { firstLine, jobsCounted, msBetween, nodesNamed, quoted, span } from './words.js';
+import { beingUndone, hasFailedUndo, heldAtStep } from './step-reasons.js';
+import { errorOf, jobsCounted, msBetween, nodesNamed, quoted, span } from './words.js';
 
 type WorkCase = Candidates & { readonly job: Work; readonly cluster: ClusterFacts; readonly now: Date };
 type JobCase = Candidates & JobFacts;
@@ -46,6 +47,7 @@ const REASONS: readonly ((one: JobCase) => Because | undefined)[] = [
   ended,
   paused,
   claimed,
+  atStep,
   delayed,
   ...OBSTACLES,
   heldByLimit,
@@ -57,7 +59,8 @@ const REASONS: readonly ((one: JobCase) => Because | undefined)[] = [
 
 export function reasonFor(facts: JobFacts): Because {
   const one = { ...facts, ...candidatesFor(facts.job, facts.cluster) };
-  return firstOf(REASONS, one) ?? queued(one);
+  const because = firstOf(REASONS, one) ?? queued(one);
+  return facts.job.undoing ? beingUndone(facts, because) : because;
 }
 
 export function obstacleTo(job: Work, cluster: ClusterFacts, now: Date): Obstacle | undefined {
@@ -89,18 +92,23 @@ function ended({ job, now }: JobCase): Because | undefined {
   const when = `${span(msBetween(endedAt, now))} ago${node === undefined ? '' : ` on node ${quoted(node)}`}`;
   if (status === 'succeeded') return { reason: status, sentence: `It succeeded ${when}.`, ...end };
   if (status === 'canceled') return { reason: status, sentence: `It was canceled ${when}.`, ...end };
+  const failure = { ...end, error, failures, crashes };
+  if (hasFailedUndo(job)) {
+    return {
+      reason: 'failed',
+      sentence: `Its undo failed ${when}, so some of its steps are not undone${errorOf(job)}.`,
+      mend: `Fix the cause, then run ${command('redrive', id)}: it goes on with the undo.`,
+      ...failure,
+      undoFailed: true,
+    };
+  }
   return {
     reason: 'failed',
     sentence: `It failed ${when}, after ${counted(executions, 'execution')}${errorOf(job)}.`,
     mend: `Fix the cause, then run ${command('redrive', id)}.`,
-    ...end,
-    error,
-    failures,
-    crashes,
+    ...failure,
   };
 }
-
-const errorOf = ({ error }: JobFacts['job']): string => (error ? ` (${firstLine(error)})` : '');
 
 function paused({ job }: JobCase): Because | undefined {
   if (job.status !== 'paused') return undefined;
@@ -154,6 +162,18 @@ function claimed({ job, orphaned, cluster, now }: JobCase): Because | undefined 
     runningMs,
     execution: executions + (begunAt ? 0 : 1),
     pauseRequested,
+  };
+}
+
+function atStep(one: JobCase): Because | undefined {
+  const held = heldAtStep(one);
+  const obstacle = held && firstOf(OBSTACLES, one);
+  if (!obstacle) return held;
+  return {
+    ...held,
+    sentence: `${held.sentence} ${obstacle.sentence}`,
+    mend: obstacle.mend,
+    obstacle: obstacle.reason,
   };
 }
 
@@ -260,6 +280,18 @@ function didYouMean(word: string, known: readonly string[]): string {
 function versionTooNew({ job: { name, version }, withHandler, withVersion }: WorkCase): Obstacle | undefined {
   if (withVersion.length > 0) return undefined;
   const newestVersion = Math.max(...withHandler.map((node) => versionOn(node, name)));
+  if (newestVersion >= version) {
+    const nodes = idsOf(withHandler.filter((node) => versionOn(node, name) >= version));
+    return {
+      reason: 'version_too_new',
+      sentence: `No live node can go on with the recorded steps of ${quoted(name)}: the release of nestjs-ratchet on ${nodesNamed(nodes)} knows no steps.`,
+      mend: 'Deploy a worker with this release of nestjs-ratchet, or a later one.',
+      name,
+      version,
+      newestVersion: Number.isFinite(newestVersion) ? newestVersion : version,
+      lacksSteps: true,
+    };
+  }
   return {
     reason: 'version_too_new',
     sentence: `No live node can run version ${version} of ${quoted(name)}: the newest handler has version ${newestVersion}.`,

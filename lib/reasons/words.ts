@@ -15,6 +15,9 @@ export function span(ms: number): string {
 
 export const msBetween = (from: Date, to: Date): number => to.getTime() - from.getTime();
 
+export const errorOf = ({ error }: { readonly error?: string | undefined }): string =>
+  error ? ` (${firstLine(error)})` : '';
+
 export const quoted = (name: string): string => showValue(name, LINE_LENGTH);
 
 export function listed(names: readonly string[]): string {

@@ -38,6 +38,8 @@ export interface NodeRegistration {
 export interface NodeProfile {
   /** Of its handlers, in their order. */
   readonly versions: readonly number[];
+  /** Its release knows steps. */
+  readonly steps?: true;
   readonly slots: number;
   readonly lanes: readonly {
     readonly lane: string;
@@ -164,6 +166,8 @@ export interface BuriedJob {
   readonly executions: number;
   readonly failures: number;
   readonly crashes: number;
+  /** It is not in the dead letter yet, and counts as recovered: its steps are undone first. */
+  readonly undoing?: true;
 }
 
 export interface RescueReport {

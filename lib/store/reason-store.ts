@@ -3,6 +3,7 @@
  * All times are the store's.
  */
 import { type RowHolder } from '../errors/control-errors.js';
+import { type BatchProgress } from '../jobs/batches.js';
 import { type PriorityRank } from '../jobs/priority.js';
 import { type ExecutionView, type JobView, type WaitingForLimit } from './job-control.js';
 import { type BucketKind, type BucketStatus, type NodeProfile } from './membership.js';
@@ -25,14 +26,19 @@ export interface Examination {
 }
 
 /** What decides which nodes can run a job. */
-export type Work = Pick<JobView, 'name' | 'version' | 'lane' | 'priority'>;
+export type Work = Pick<JobView, 'name' | 'version' | 'lane' | 'priority'> & {
+  /** It has recorded some, so that nodes of releases without steps leave it. */
+  readonly hasSteps?: boolean;
+};
 
 export interface JobFacts {
   readonly now: Date;
   readonly job: Work &
     Pick<JobView, 'id' | 'status' | 'error' | 'node' | 'claimSeq' | 'pauseRequested'> &
     Pick<JobView, 'scheduledAt' | 'begunAt' | 'endedAt' | 'executions' | 'failures' | 'crashes'> &
-    Pick<JobView, 'waitingFor'>;
+    Pick<JobView, 'waitingFor' | 'undoing'>;
+  /** Of a job that is at a wait, or being undone. */
+  readonly steps?: StepFacts | undefined;
   /** Of a pending job. A snooze has an error only when a service was down. */
   readonly lastExecution?:
     (Pick<ExecutionView, 'outcome' | 'node'> & { readonly error?: string | undefined }) | undefined;
@@ -45,6 +51,25 @@ export interface JobFacts {
   /** Due jobs without limits of its lane that are more urgent, or as urgent and older, up to {@link MOST_COUNTED}. */
   readonly ahead?: number;
   readonly cluster: ClusterFacts;
+}
+
+export interface StepFacts {
+  /** Those that its `waitingFor` names. */
+  readonly records: readonly {
+    readonly name: string;
+    readonly beganAt: Date;
+    readonly error?: string | undefined;
+    readonly failures: number;
+    /** Of a wait for signals: those count that were sent since then. */
+    readonly countsFromAt?: Date;
+  }[];
+  /** No `error`: a cancel began it. */
+  readonly undo?: { readonly beganAt: Date; readonly error?: string };
+  /** The first that it waits for. All but `total` stop at {@link MOST_COUNTED}. */
+  readonly batch?: Pick<BatchProgress, 'id' | 'name' | 'total' | 'live' | 'failed' | 'canceled'> & {
+    /** Its first live job. */
+    readonly exampleId?: string;
+  };
 }
 
 /** Where counts of jobs stop. */

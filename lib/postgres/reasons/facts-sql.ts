@@ -2,12 +2,16 @@
  * The statements behind `explain` and `diagnose`. Each answers with one JSON text in the shape of its facts, and takes the clock's offset
  * as `$1`. Their cost goes by the number of nodes and lanes: jobs are read by id, or from the head of an index up to a limit.
  */
+import { STEPS_MARK } from '../../jobs/steps.js';
 import { MOST_COUNTED } from '../../store/reason-store.js';
+import { NOTES } from '../../store/step-store.js';
 import { PENDING, pendingLanes, WAITING } from '../cluster/lanes.js';
 import { frontOf, limitOfTurn } from '../limits/limit-facts.js';
 import { holdsLine } from '../migrations/0010-limits.js';
-import { viewStatus } from '../query/live-status.js';
+import { withoutMark } from '../migrations/0011-steps.js';
+import { isAtWait, viewStatus } from '../query/live-status.js';
 import { type MakeStatement, storeClock } from '../sql.js';
+import { isOf } from '../steps/batches.js';
 
 /** Pending and waiting jobs that a diagnosis reads, shared evenly by the lanes and priorities that have any. */
 const MOST_SAMPLED = 5_000;
@@ -32,7 +36,9 @@ export const selectJobFacts: MakeStatement = (schema) => ({
 select ${NOW} as now,
        ${one(`select v.id, v.name, v.version, v.lane, v.priority, shown.status, v.error, v.node,
                      v.claim_seq::text as "claimSeq", v.pause_requested as "pauseRequested", v.scheduled_at as "scheduledAt",
-                     v.begun_at as "begunAt", v.ended_at as "endedAt", v.executions, v.failures, v.crashes`)} as job,
+                     v.begun_at as "begunAt", v.ended_at as "endedAt", v.executions, v.failures, v.crashes,
+                     nullif(v.undoing, false) as undoing,
+                     (select true from ${schema}.job j where j.id = v.id and j.version > ${STEPS_MARK}) as "hasSteps"`)} as job,
        (select j.outage_since from ${schema}.job j where j.id = v.id) as "outageAt",
        case when shown.status = 'pending' and v.executions > 0 then ${one(`
          select e.outcome, e.node from ${schema}.execution e
@@ -52,6 +58,25 @@ select ${NOW} as now,
   from ${schema}.jobs v, lateral (select ${viewStatus(schema, 'v', NOW)} as status) shown
  where v.id = $2::uuid and (v.ended_at is null or v.ended_at >= $3::timestamptz)`)}`,
 });
+
+/** `$2` the id of a job, `$3` names of its records, `$4` the id of a batch, or null. */
+export const selectStepFacts: MakeStatement = (schema) => {
+  const inBatch = (table: string, id: string): string =>
+    `(select count(*) from (select from ${schema}.${table} x where ${isOf(`x.${id}`)} order by x.${id} limit ${MOST_COUNTED}) c)`;
+  return {
+    text: `with ${CLOCK} ${facts(`
+select ${all(`
+         select s.name, s.began_at as "beganAt", s.error, s.failures,
+                (select min(w.since) from ${schema}.step_wait w where w.job_id = s.job_id and w.step = s.name and w.signal is not null) as "countsFromAt"
+           from ${schema}.step s where s.job_id = $2::uuid and s.name = any ($3::text[])`)} as records,
+       ${one(`select s.began_at as "beganAt", s.value ->> 'error' as error
+                from ${schema}.step s where s.job_id = $2::uuid and s.name = '${NOTES.undo}'`)} as undo,
+       ${one(`select b.id, b.name, b.sent as total, ${inBatch('job', 'id')} as live, ${inBatch('dead_letter', 'id')} as failed,
+                     ${inBatch('batch_canceled', 'job_id')} as canceled,
+                     (select x.id from ${schema}.job x where ${isOf('x.id')} order by x.id limit 1) as "exampleId"
+                from ${schema}.batch b where b.id = $4::uuid`)} as batch`)}`,
+  };
+};
 
 /**
  * `$2` the grace in ms of nodes that do not say theirs, `$3` names of jobs, `$4` whether to count the jobs of the nodes that have them.
@@ -92,11 +117,11 @@ select ${NOW} as now,
 
 /**
  * `$2` the quoted schema. A healthy backlog behind a limit stays at the head of its index and hides what comes later, so a head of a line
- * is read too, for each name, lane and priority that has lines.
+ * is read too, for each name, lane and priority that has lines. Jobs at a wait are where they should be, and are left out.
  */
 export const selectJobsFacts: MakeStatement = (schema) => {
-  const columns =
-    'j.id, j.name, j.version, j.lane, j.priority, j.scheduled_at, j.line is not null as limited';
+  const columns = `j.id, j.name, ${withoutMark('j')} as version, j.version > ${STEPS_MARK} as "hasSteps", j.lane, j.priority, j.scheduled_at,
+            j.line is not null as limited, ${isAtWait('j', NOW)} as at_wait`;
   const head = (limit: string): string =>
     [`not s.limited and ${PENDING}`, `s.limited and ${WAITING}`]
       .map(
@@ -133,9 +158,9 @@ sampled as (
 )
 ${facts(`
 select ${NOW} as now, $2::text as schema,
-       ${all(`select name, version, lane, priority, limited, count(*), min(scheduled_at) as "dueAt",
+       ${all(`select name, version, "hasSteps", lane, priority, limited, count(*), min(scheduled_at) as "dueAt",
                      (array_agg(id order by scheduled_at, id))[1] as "exampleId"
-                from sampled group by name, version, lane, priority, limited order by "dueAt"`)} as waiting,
+                from sampled where not at_wait group by name, version, "hasSteps", lane, priority, limited order by "dueAt"`)} as waiting,
        exists (select from ${schema}.limit_rule where paused_at is not null) as "hasPausedLimit",
        ${all(`select ${limitOfTurn('d.turn')} as limit, nullif(substr(d.turn, strpos(d.turn, E'\\t') + 1), '') as key,
                      d.id as "jobId", d.ended_at as "failedAt"

@@ -10,6 +10,7 @@ import {
   ReasonStore,
   type SchemaFacts,
   type ServerFacts,
+  type StepFacts,
 } from '../../store/reason-store.js';
 import { type Clock } from '../../timing/clock.js';
 import { holderOf } from '../control/one-job.js';
@@ -26,6 +27,7 @@ import {
   selectJobsFacts,
   selectNodesFacts,
   selectServerFacts,
+  selectStepFacts,
 } from './facts-sql.js';
 
 const NO_CLUSTER: ClusterFacts = { nodes: [], pausedLanes: [], lastHandlers: [] };
@@ -61,6 +63,7 @@ export class PostgresReasonStore extends ReasonStore implements Examination {
       return {
         ...found,
         job,
+        steps: await this.#steps(inside, job),
         cluster: endedAt ? NO_CLUSTER : await this.#cluster(inside, [name], isDue(found)),
       };
     });
@@ -122,6 +125,16 @@ export class PostgresReasonStore extends ReasonStore implements Examination {
     return { ...found, pausedLimits };
   }
 
+  async #steps(
+    inside: StoreTransaction,
+    { id, waitingFor, undoing }: JobFacts['job'],
+  ): Promise<StepFacts | undefined> {
+    const waits = waitingFor?.reason === 'step' ? waitingFor.waits : [];
+    if (waits.length === 0 && !undoing) return undefined;
+    const batchId = waits.find((wait) => wait.batchId)?.batchId ?? null;
+    return this.#read(selectStepFacts, [id, waits.map(({ step }) => step), batchId], inside);
+  }
+
   #cluster(inside: StoreTransaction, names: readonly string[], countJobs = false): Promise<ClusterFacts> {
     return this.#read(selectClusterFacts, [this.graceMs, names, countJobs], inside);
   }
@@ -137,7 +150,7 @@ export class PostgresReasonStore extends ReasonStore implements Examination {
 }
 
 function isDue({ job, now }: Pick<JobFacts, 'job' | 'now'>): boolean {
-  return job.status === 'waiting' || (job.status === 'pending' && job.scheduledAt <= now);
+  return (job.status === 'waiting' || job.status === 'pending') && job.scheduledAt <= now;
 }
 
 /** Vitals are kept as text, which the server never parses. Under keys that users choose there are no texts. */

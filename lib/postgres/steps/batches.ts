@@ -20,7 +20,7 @@ const SWEEP_PAGE = 500;
 const ABANDONED_AFTER = `interval '1 hour'`;
 
 /** The row with that id is of a job of the batch `b`. */
-const isOf = (id: string): string =>
+export const isOf = (id: string): string =>
   `${id} > b.id and ${id} <= ${withTail('b.id', `lpad(to_hex(b.sent), 8, '0')`)}`;
 
 const countOf = (schema: string, table: string, id = 'id'): string =>

@@ -84,6 +84,7 @@ export class WorkerNode {
         disabled: disabledPriorities(lanes),
         graceMs: settings.heartbeat.graceMs,
         profile: {
+          steps: true,
           versions: own.map(({ definition }) => definition.version),
           slots: settings.concurrency,
           lanes: lanes.map(({ lane, concurrency, reserved }) => ({ lane, concurrency, reserved })),
