@@ -5,7 +5,7 @@
 import { RECURRENCE_KEYS } from '../jobs/recurrence.js';
 import { type MakeStatement } from './sql.js';
 
-/** `$1` ids, or null for all jobs: leaves nothing of them, of their children and of their keys. */
+/** `$1` ids, or null for all jobs: leaves nothing of them, of their children, of their keys and of their steps. */
 export const eraseJobs: MakeStatement = (schema) => {
   const erase = (table: string, id: string): string =>
     `delete from ${schema}.${table} where $1::uuid[] is null or ${id} in (select id from family)`;
@@ -19,10 +19,28 @@ ended as (${erase('job_history', 'id')}),
 failed as (${erase('dead_letter', 'id')}),
 closed as (${erase('execution', 'job_id')}),
 logs as (${erase('job_log', 'job_id')}),
+steps as (${erase('step', 'job_id')}),
+batches as (${erase('batch', 'parent_id')}),
+cancels as (${erase('batch_canceled', 'job_id')}),
 payloads as (${erase('job_payload', 'job_id')})
 ${erase('idempotency_key', 'job_id')}`,
   };
 };
+
+const isSignalOf = (list: string): string =>
+  `(name, key, id) in (select * from json_to_recordset(${list}::json) as g (name text, key text, id text))`;
+
+/** `$1` whether all go; else `$2` signals and `$3` ids of batches. */
+export const eraseSent: MakeStatement = (schema) => ({
+  text: `
+with signals as (delete from ${schema}.signal where $1::boolean or ${isSignalOf('$2')})
+delete from ${schema}.batch where $1::boolean or id = any ($3::uuid[])`,
+});
+
+/** `$1` signals: those that lie in the future were sent now. */
+export const rewindSignals: MakeStatement = (schema) => ({
+  text: `update ${schema}.signal set at = now() where at > now() and ${isSignalOf('$1')}`,
+});
 
 /** `$1` turns, or null for all: forgets their starts and holds, and has the lines looked at again that rest until those are over. */
 export const eraseRates: MakeStatement = (schema) => ({

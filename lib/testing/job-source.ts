@@ -24,6 +24,9 @@ export interface ClaimAnswer {
   readonly nextDueInMs: number | undefined;
 }
 
+/** `undoing`: a failure that leaves the job live, for its undo. `lost`: the claim no longer stands, and the outcome was discarded. */
+export type Settled = 'recorded' | 'undoing' | 'lost';
+
 /** What others have to do with the jobs of an application. */
 export interface Others {
   /** Nodes that have run one, by its id. */
@@ -38,8 +41,7 @@ export abstract class JobSource {
   abstract readonly outages: boolean;
   /** One with limits has a turn at all of them, unless it has entered without its turns. */
   abstract claim(request: ClaimRequest): Promise<ClaimAnswer>;
-  /** False: the claim no longer stands, and the outcome was discarded. */
-  abstract settle(settlement: Settlement): Promise<boolean>;
+  abstract settle(settlement: Settlement): Promise<Settled>;
   /** For `ctx.limit().hold()`. */
   abstract holdLimit(name: string, key: string, forMs: number): Promise<void>;
   abstract report(progress: ProgressReport): Promise<void>;
@@ -48,7 +50,7 @@ export abstract class JobSource {
   /** The jobs that this application enqueued, in the order of the calls. */
   abstract jobs(): Promise<readonly JobView[]>;
   abstract others(jobs: readonly JobView[]): Promise<Others>;
-  /** Leaves nothing of this application's jobs, their keys, and the rates and holds that it has used; with `all`, of anybody's. */
+  /** Leaves nothing of this application's jobs, their keys, its signals and batches, and the rates and holds that it has used; with `all`, of anybody's. */
   abstract clear(all: boolean): Promise<void>;
   /** From when on the occurrences of a schedule are this application's to fire; undefined: it is another's. */
   abstract firesFrom(scheduleId: string): Date | undefined;

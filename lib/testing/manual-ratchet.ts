@@ -12,7 +12,9 @@ import { EngineEvents } from '../observability/engine-events.js';
 import { type ResolvedOptions } from '../options/resolve-options.js';
 import { PostgresJobStore } from '../postgres/postgres-job-store.js';
 import { loneNode, PortReasonStore } from '../reasons/port-reason-store.js';
+import { JobMaker } from '../scheduler/job-maker.js';
 import { ResultWaiter } from '../scheduler/results/result-waiter.js';
+import { StepParts } from '../scheduler/step-parts.js';
 import { BucketStore } from '../store/bucket-store.js';
 import { type JobStore } from '../store/job-store.js';
 import { LimitStore } from '../store/limit-store.js';
@@ -27,6 +29,8 @@ import { ManualRuntime, testResults } from './manual-runtime.js';
 import { RatchetTester } from './ratchet-tester.js';
 import { RecordingIntake, StoreJobSource } from './store-job-source.js';
 import { RecordingLimitStore } from './store-limits.js';
+import { RecordingStepStore } from './store-steps.js';
+import { TestSteps } from './test-steps.js';
 import { VirtualClock } from './virtual-clock.js';
 
 /** What is asked of a `TestingModuleBuilder` of @nestjs/testing. */
@@ -76,6 +80,7 @@ export function manualRatchet<Builder extends OverridableBuilder>(
   override(builder, LimitStore, [OPEN_STORE], (store: JobStore) =>
     store instanceof PostgresJobStore ? new RecordingLimitStore(store.session) : new MissingLimitStore(),
   );
+  override(builder, StepParts, [OPEN_STORE, Intake, JobMaker, ClusterMessages, EngineEvents], recordingSteps);
   override(
     builder,
     ResultWaiter,
@@ -102,6 +107,7 @@ export function manualRatchet<Builder extends OverridableBuilder>(
       HandlerTransactions,
       ScheduleStore,
       ResultWaiter,
+      StepParts,
     ],
     manualRuntime.bind(undefined, jobs === 'own'),
   );
@@ -125,6 +131,24 @@ function recordingIntake(
   return new RecordingIntake({ store, messages, events, dataSource, ambient, buffer });
 }
 
+function recordingSteps(
+  store: JobStore,
+  intake: Intake,
+  maker: JobMaker,
+  messages: ClusterMessages,
+  events: EngineEvents,
+): StepParts | null {
+  if (!(store instanceof PostgresJobStore)) return null;
+  return new StepParts({
+    store,
+    steps: new RecordingStepStore(store.session),
+    intake,
+    maker,
+    messages,
+    events,
+  });
+}
+
 function manualRuntime(
   ownOnly: boolean,
   parts: WorkerParts,
@@ -136,8 +160,10 @@ function manualRuntime(
   transactions: HandlerTransactions,
   schedules: ScheduleStore,
   results: ResultWaiter,
+  steps: StepParts | null,
 ): ManualRuntime {
   const { store, events, settings, version, handlers, messages, limitStore } = parts;
+  const stepStore = steps?.store instanceof RecordingStepStore ? steps.store : undefined;
   const source = new StoreJobSource({
     store,
     intake,
@@ -148,6 +174,7 @@ function manualRuntime(
     handlers,
     schedules,
     limitStore: limitStore instanceof RecordingLimitStore ? limitStore : undefined,
+    stepStore,
     ownOnly,
   });
   const tester = new RatchetTester({
@@ -158,6 +185,7 @@ function manualRuntime(
     retryPolicy,
     children,
     transactions,
+    steps: steps ? new TestSteps(steps, () => stepStore?.batchIds ?? []) : undefined,
     logs: parts.logs,
     results,
     messages,

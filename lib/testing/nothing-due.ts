@@ -4,7 +4,7 @@ import { showValue } from '../errors/wording.js';
 import { TIME_UNITS } from '../input/values.js';
 import { type HandlerRegistry } from '../jobs/handler-registry.js';
 import { LIVE_STATUSES } from '../jobs/job-status.js';
-import { type JobView, type WaitingFor } from '../store/job-store.js';
+import { type JobView, type StepWait, type WaitingForLimit } from '../store/job-store.js';
 import { type Others } from './job-source.js';
 import { NothingDueError } from './testing-errors.js';
 
@@ -31,11 +31,20 @@ export function obstacleOf(job: JobView, { now, lanes, handlers }: RunnerFacts):
   if (!lanes.includes(job.lane)) {
     return `is in lane "${job.lane}", which no handler's definition and no lanes option names, or which serveLanes leaves out`;
   }
+  if (job.waitingFor?.reason === 'step')
+    return `waits ${job.waitingFor.waits.map((wait) => spellWait(wait, now)).join(', or ')}`;
   if (job.waitingFor) return limitObstacle(job.waitingFor, now);
   return job.scheduledAt > now ? `is due in ${spellUntil(job.scheduledAt, now)}` : undefined;
 }
 
-function limitObstacle({ limit, key, cause, behind, until }: WaitingFor, now: Date): string | undefined {
+function spellWait({ step, signal, key, batchId, until = new Date(0), retry }: StepWait, now: Date): string {
+  const at = `at ${showValue(step)} for`;
+  if (batchId !== undefined) return `${at} the jobs of batch ${batchId}`;
+  if (signal === undefined) return `${at} ${retry ? 'its next attempt in ' : ''}${spellUntil(until, now)}`;
+  return `${at} signal ${showValue(signal)}${key === undefined ? '' : `, key ${showValue(key)}`}`;
+}
+
+function limitObstacle({ limit, key, cause, behind, until }: WaitingForLimit, now: Date): string | undefined {
   if (cause === 'claim') return undefined;
   const time = until ? ` for ${spellUntil(until, now)}` : '';
   const jobs = behind.join(', ') || 'other jobs';
@@ -86,9 +95,15 @@ export function nothingDue(
 
 function hint(jobs: readonly JobView[], live: readonly JobView[], { handlers }: RunnerFacts): string {
   const known = new Set(jobs.map(({ id }) => id));
-  if (live.some(({ waitingFor }) => waitingFor?.behind.some((id) => !known.has(id)))) {
+  if (live.some(({ waitingFor }) => waitingFor?.behind?.some((id) => !known.has(id)))) {
     return 'a job of another test or an earlier run is in the way at a limit: use a new key each time, or call tester.clear() before the app closes:';
   }
+  if (
+    live.some(
+      ({ waitingFor }) => waitingFor?.reason === 'step' && waitingFor.waits.some(({ signal }) => signal),
+    )
+  )
+    return 'JobScheduler.signal() sends a signal, advance() and travelTo() move the clock:';
   if (live.length > 0) return 'advance() and travelTo() move the clock:';
   if (jobs.length > 0) return `all ${jobs.length} that this application enqueued have ended`;
   const none = handlers.all().length === 0;

@@ -45,7 +45,7 @@ export interface ClearOptions {
 export interface DrainJobsOptions {
   /** More executions than this are taken for an endless loop. @defaultValue `1000` */
   readonly limit?: number;
-  /** Moves the clock from due time to due time for so long: retries, delayed jobs and those behind a rate or a hold run too. @defaultValue none: the clock stands */
+  /** Moves the clock from due time to due time for so long: retries, sleeps, delayed jobs and those behind a rate or a hold run too. @defaultValue none: the clock stands */
   readonly within?: Duration;
 }
 
@@ -114,13 +114,14 @@ export class RatchetTester {
 
   /**
    * The jobs of a definition that wait to be run, due or not, in the order in which this application enqueued them. One with limits that
-   * is due is `waiting`, and its `waitingFor` says whether they hold it back.
+   * is due is `waiting`, and its `waitingFor` says whether they hold it back; so is one that has left at a wait.
    *
    * @param definition - all jobs when left out.
    */
   async enqueued<In = unknown, Out = unknown, Result = unknown>(
     definition?: JobDefinition<In, Out, Result>,
   ): Promise<EnqueuedJob<In>[]> {
+    await this.#parts.steps?.whenIdle();
     const jobs = await this.#parts.source.jobs();
     return jobs
       .filter((job) => isToRun(job) && (!definition || job.name === definition.name))
@@ -236,7 +237,7 @@ export class RatchetTester {
   }
 
   /**
-   * Deletes the jobs of this application, live or ended, with their children, and frees their keys and the rates and holds that
+   * Deletes the jobs of this application, live or ended, with their children and steps, and the signals and batches that it has sent, and frees their keys and the rates and holds that
    * it has used. Handlers that run are aborted. Schedules, the clock, and limits that were paused or set stay as they are.
    * With a `JobStore` of your own, the application's live jobs are canceled instead.
    *
@@ -271,8 +272,12 @@ export class RatchetTester {
   #start(name?: string): Promise<{ ran?: Promise<RanJob>; nextDueInMs: number | undefined }> {
     return this.#turn(async () => {
       await this.#schedules.promote();
-      for (;;) {
+      for (let isSwept = false; ;) {
         const { job, nextDueInMs } = await this.#parts.source.claim(this.#served(name));
+        if (!job && !isSwept && (await this.#parts.steps?.sweep())) {
+          isSwept = true;
+          continue;
+        }
         if (!job) return { nextDueInMs };
         const verdict = await this.#executions.sendToWait(job);
         if (verdict === 'waits') continue;
@@ -348,8 +353,9 @@ export class RatchetTester {
 
   #turn<T>(work: () => Promise<T>): Promise<T> {
     // Watchers see each step, however quickly the test takes them.
-    const { results } = this.#parts;
+    const { results, steps } = this.#parts;
     const watched = async (): Promise<T> => {
+      await steps?.whenIdle();
       await results?.catchUp();
       return work().finally(() => results?.catchUp());
     };

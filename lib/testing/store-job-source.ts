@@ -32,8 +32,16 @@ import {
 } from '../store/job-store.js';
 import { MissingScheduleStore } from '../store/missing-stores.js';
 import { type ScheduleStore } from '../store/schedule-store.js';
-import { type ClaimAnswer, type ClaimRequest, EVER, JobSource, type Others } from './job-source.js';
+import {
+  type ClaimAnswer,
+  type ClaimRequest,
+  EVER,
+  JobSource,
+  type Others,
+  type Settled,
+} from './job-source.js';
 import { type RecordingLimitStore, StoreLimits } from './store-limits.js';
+import { type RecordingStepStore } from './store-steps.js';
 
 export interface StoreJobSourceParts {
   readonly store: JobStore;
@@ -46,6 +54,8 @@ export interface StoreJobSourceParts {
   readonly schedules: ScheduleStore;
   /** Undefined: the store knows no limits. */
   readonly limitStore: RecordingLimitStore | undefined;
+  /** Undefined: it knows no steps. */
+  readonly stepStore: RecordingStepStore | undefined;
   /** False: also the jobs and schedules that others have left in the database. */
   readonly ownOnly: boolean;
 }
@@ -140,11 +150,12 @@ export class StoreJobSource extends JobSource {
     await this.#parts.limitStore?.hold(name, key, forMs);
   }
 
-  override async settle(settlement: Settlement): Promise<boolean> {
+  override async settle(settlement: Settlement): Promise<Settled> {
     const bucket = this.#claims.get(settlement.id);
-    if (!bucket) return false;
-    const { recorded } = await this.#exchange(bucket, { settle: [settlement], wait: true });
-    return recorded.length > 0;
+    if (!bucket) return 'lost';
+    const { recorded, undoing = [] } = await this.#exchange(bucket, { settle: [settlement], wait: true });
+    if (recorded.length === 0) return 'lost';
+    return undoing.length > 0 ? 'undoing' : 'recorded';
   }
 
   override async report(progress: ProgressReport): Promise<void> {
@@ -188,6 +199,7 @@ export class StoreJobSource extends JobSource {
     else for (const id of ids) await store.cancel(id);
     intake.forget(ids);
     await this.#parts.limitStore?.forget(all);
+    await this.#parts.stepStore?.forget(all);
   }
 
   override now(): Promise<Date> {
@@ -211,6 +223,7 @@ export class StoreJobSource extends JobSource {
     for (const off of this.#unsubscribes) off();
     if (this.#node) await this.#shared?.end(this.#node, this.#parts.intake.ids);
     await this.#parts.limitStore?.forget(false);
+    await this.#parts.stepStore?.rewind();
     let clean = true;
     for (const bucket of this.#buckets.values()) clean = (await bucket.remove()) && clean;
     if (clean && this.#node) await this.#parts.store.removeNode(this.#node);

@@ -78,7 +78,7 @@ export class StoreLimits {
     const nowMs = (await store.now()).getTime();
     let [nextInMs, mayStart] = [Infinity, false];
     for await (const job of this.#find({ statuses: ['pending', 'waiting'], ids: only, names, lanes })) {
-      const time = job.status === 'pending' ? job.scheduledAt : job.waitingFor?.until;
+      const time = job.scheduledAt.getTime() >= nowMs ? job.scheduledAt : job.waitingFor?.until;
       // A millisecond more: times in the database have microseconds, and a Date has lost them.
       if (time && time.getTime() >= nowMs) nextInMs = Math.min(nextInMs, time.getTime() - nowMs + 1);
       mayStart ||= job.waitingFor?.cause === 'claim';

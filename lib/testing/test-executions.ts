@@ -6,7 +6,8 @@ import { errorText } from '../errors/describe-error.js';
 import { cleanText } from '../errors/wording.js';
 import { type ChildIntake, type HandlerRegistry } from '../jobs/handler-registry.js';
 import { type ExecutionOutcome } from '../jobs/job-status.js';
-import { type FailedExecution, RetryPolicy } from '../jobs/retry-policy.js';
+import { type RetryPolicy } from '../jobs/retry-policy.js';
+import { ownVersion } from '../jobs/steps.js';
 import { coversLimits, turnsOfStored } from '../jobs/turns.js';
 import { type EngineEvents } from '../observability/engine-events.js';
 import { type WorkerSettings } from '../options/worker-settings.js';
@@ -18,8 +19,10 @@ import { Executor, type RunningExecution } from '../worker/execution/execution.j
 import { type HandlerTransactions } from '../worker/execution/handler-transactions.js';
 import { type LogKeeper } from '../worker/execution/log-keeper.js';
 import { tellLost, tellSettled, tellStarted } from '../worker/running.js';
-import { type JobSource } from './job-source.js';
+import { type JobSource, type Settled } from './job-source.js';
+import { type TestSteps } from './test-steps.js';
 import { TestingNeedsDatabaseError } from './testing-errors.js';
+import { ThrownErrors } from './thrown-errors.js';
 import { type VirtualClock } from './virtual-clock.js';
 
 /** What came of one execution. */
@@ -34,11 +37,14 @@ export interface RanJob<Payload = unknown, Result = unknown> {
   /**
    * `failed` is the dead letter; `retried` a failure that is followed by another execution. `canceled`: somebody canceled
    * it while it ran. `released`: the application was closed meanwhile. `lost`: its claim had gone when it ended.
+   *
+   * With steps: `waited`: it has left at a wait, or to retry a step later. `undoing`: it has failed for good, and its next execution
+   * undoes it, which then ends as `failed`. `undone`: it was canceled, and its undo is complete.
    */
-  readonly outcome: Exclude<ExecutionOutcome, 'crashed'> | 'lost';
+  readonly outcome: Exclude<ExecutionOutcome, 'crashed'> | 'undoing' | 'lost';
   /** As it is stored (JSON); `undefined` unless the job succeeded and keeps its history. */
   readonly result: Result | undefined;
-  /** Of `failed` and `retried`: the very thing that was thrown; a `JobTimeoutError` after a timeout. */
+  /** Of `failed`, `retried` and `undoing`: the very thing that was thrown; a `JobTimeoutError` after a timeout. */
   readonly error: unknown;
   /** Milliseconds from the end until it is due again: `retried` and `snoozed`. */
   readonly againInMs: number | undefined;
@@ -63,6 +69,8 @@ export interface RatchetTesterParts {
   readonly children: ChildIntake;
   /** Undefined: there is no database. */
   readonly transactions?: HandlerTransactions;
+  /** Undefined: the store knows no steps. */
+  readonly steps?: TestSteps | undefined;
   readonly logs?: LogKeeper;
   readonly results?: Pick<ResultWaiter, 'catchUp'>;
   readonly messages: ClusterMessages;
@@ -74,6 +82,8 @@ export interface RatchetTesterParts {
 /** Runs claimed jobs by the engine's executor and records what became of them. */
 export class TestExecutions {
   readonly #running = new Map<string, Cuttable>();
+  /** What the jobs have thrown that are being undone, by id. */
+  readonly #undoCauses = new Map<string, unknown>();
 
   /** @param turn - does work on the source when its turn has come. */
   constructor(
@@ -105,34 +115,46 @@ export class TestExecutions {
    * @returns `'run'` when it lacks none; its failure when no key can be found for it.
    */
   async sendToWait(job: ClaimedJob): Promise<'run' | 'waits' | RanJob> {
-    const { handlers, source, settings, messages } = this.parts;
-    const { id, claimSeq, name, version, lane, priority } = job;
+    const { handlers, source, settings } = this.parts;
+    const { id, claimSeq, name, lane, priority } = job;
     const definition = handlers.find(name)?.definition;
     if (!definition || coversLimits(definition, job.turns)) return 'run';
-    const found = await turnsOfStored(definition, job).catch((error: unknown) => ({ error }));
+    const version = ownVersion(job.version, definition.version);
+    const found = await turnsOfStored(definition, { ...job, version }).catch((error: unknown) => ({ error }));
     if (!found) return 'run';
     if (!('error' in found)) {
       await source.settle({
         id,
         claimSeq,
         outcome: 'released',
-        limits: { ...found, name, version, lane, priority },
+        limits: { ...found, name, version: job.version, lane, priority },
       });
       return 'waits';
     }
     const error = cleanText(errorText(found.error), settings.limits.errorBytes);
     const settlement: Settlement = { id, claimSeq, outcome: 'failed', error };
-    if (!(await source.settle(settlement))) return ranJob(job, 'lost', undefined, undefined);
-    this.#tellEnd(job, settlement, undefined);
-    messages.signal({ kind: 'ended', jobId: id });
-    return ranJob(job, 'failed', settlement, found.error);
+    const settled = await source.settle(settlement);
+    if (settled === 'lost') return ranJob(job, 'lost', undefined, undefined);
+    return this.#recorded(job, settlement, settled, found.error, undefined);
   }
 
-  /** Starts at once; resolves when the outcome is recorded. */
-  start(job: ClaimedJob): Promise<RanJob> {
+  /**
+   * Starts at once; resolves when the outcome is recorded.
+   *
+   * @throws TestingNeedsDatabaseError when it comes to a transactional step without one: the job is given back.
+   */
+  async start(job: ClaimedJob): Promise<RanJob> {
     const { source, clock, settings, handlers, children, retryPolicy, transactions, nodeId, logs } =
       this.parts;
-    const failure = new RecordedFailure(retryPolicy);
+    const thrown = new ThrownErrors(retryPolicy, handlers, settings.limits.errorBytes);
+    let refusal: TestingNeedsDatabaseError | undefined;
+    // A step that gets no transaction takes its claim for lost, and records nothing.
+    const noTransactions: Pick<HandlerTransactions, 'begin'> = {
+      begin: (_, { owner }) => {
+        refusal ??= new TestingNeedsDatabaseError(`${owner} is transactional`);
+        return Promise.resolve(undefined);
+      },
+    };
     const reports: Promise<void>[] = [];
     const progressed = (report: Parameters<typeof source.report>[0]): void => {
       // One that is lost costs a display, as with the engine; a source that is gone fails the settlement too.
@@ -140,14 +162,15 @@ export class TestExecutions {
     };
     const executor = new Executor({
       settings,
-      handlers,
+      handlers: thrown.handlers,
       clock,
       children,
-      retryPolicy: failure,
+      retryPolicy: thrown.retryPolicy,
       nodeId,
       logs,
       events: this.parts.events,
-      transactions,
+      transactions: transactions ?? noTransactions,
+      steps: this.parts.steps?.node,
       outages: source.outages,
       holdLimit: (name, key, forMs) => this.turn(() => source.holdLimit(name, key, forMs)),
     });
@@ -157,7 +180,9 @@ export class TestExecutions {
       this.#running.set(keyOf(job.id, job.claimSeq), { execution, cut: resolve });
     });
     const ended = this.#ended(execution);
-    return this.#ran(execution, cut, ended, { failure, reports });
+    const ran = await this.#ran(execution, cut, ended, { thrown, reports });
+    if (refusal) throw refusal;
+    return ran;
   }
 
   /** Aborts an execution whose claim somebody took away. */
@@ -178,7 +203,7 @@ export class TestExecutions {
       // What may be committing is the database's to decide.
       if (execution.commit === 'pending') continue;
       const settlement: Settlement = { id, claimSeq, outcome: 'released' };
-      if (await this.turn(() => this.parts.source.settle(settlement))) {
+      if ((await this.turn(() => this.parts.source.settle(settlement))) !== 'lost') {
         this.#tellEnd(execution.job, settlement, undefined);
       }
       execution.abort('shutdown');
@@ -190,7 +215,7 @@ export class TestExecutions {
     execution: RunningExecution,
     cut: Promise<'canceled' | 'released' | 'lost'>,
     ended: Promise<void>,
-    { failure, reports }: { failure: RecordedFailure; reports: readonly Promise<void>[] },
+    { thrown, reports }: { thrown: ThrownErrors; reports: readonly Promise<void>[] },
   ): Promise<RanJob> {
     const beganMs = this.parts.clock.monotonicMs();
     // A transaction that finds its claim gone settles nothing.
@@ -203,18 +228,45 @@ export class TestExecutions {
       await endedSoon(ended);
       return ranJob(execution.job, settlement, undefined, undefined);
     }
-    const recorded =
-      execution.commit === 'done' || (await this.turn(() => this.parts.source.settle(settlement)));
-    if (recorded) {
-      this.#tellEnd(execution.job, settlement, this.parts.clock.monotonicMs() - beganMs);
-
-      // Whoever awaits its result.
-      this.parts.messages.signal({ kind: 'ended', jobId: settlement.id });
-    } else this.#tellLost(execution.job, 'claim');
+    const { job } = execution;
+    const settled =
+      execution.commit === 'done' ? 'recorded' : await this.turn(() => this.parts.source.settle(settlement));
+    if (settled === 'lost') {
+      this.#tellLost(job, 'claim');
+      await endedSoon(ended);
+      return ranJob(job, 'lost', undefined, undefined);
+    }
+    const error = thrown.behind(settlement, this.#undoCauses.get(job.id));
+    const ran = await this.#recorded(
+      job,
+      settlement,
+      settled,
+      error,
+      this.parts.clock.monotonicMs() - beganMs,
+    );
     await endedSoon(ended);
-    return recorded
-      ? ranJob(execution.job, settlement.outcome, settlement, failure.error)
-      : ranJob(execution.job, 'lost', undefined, undefined);
+    return ran;
+  }
+
+  /** Tells those whom a node tells. */
+  async #recorded(
+    job: ClaimedJob,
+    settlement: Settlement,
+    settled: Exclude<Settled, 'lost'>,
+    error: unknown,
+    tookMs: number | undefined,
+  ): Promise<RanJob> {
+    if (settled === 'undoing') {
+      this.#undoCauses.set(job.id, error);
+      this.#tellEnd(job, { ...settlement, outcome: 'retried', delayMs: 0 }, tookMs);
+      return ranJob(job, 'undoing', settlement, error);
+    }
+    if (settlement.outcome === 'failed') this.#undoCauses.delete(job.id);
+    this.#tellEnd(job, settlement, tookMs);
+    // Whoever awaits its result.
+    this.parts.messages.signal({ kind: 'ended', jobId: job.id });
+    if (job.parentId) await this.parts.steps?.childEnded(job.id);
+    return ranJob(job, outcomeOf(settlement), settlement, error);
   }
 
   async #ended(execution: RunningExecution): Promise<void> {
@@ -238,13 +290,18 @@ export class TestExecutions {
   }
 }
 
+function outcomeOf({ outcome, steps }: Settlement): RanJob['outcome'] {
+  if (steps === 'waits') return 'waited';
+  return steps === 'canceled' ? 'undone' : outcome;
+}
+
 function ranJob(
   job: ClaimedJob,
   outcome: RanJob['outcome'],
   settlement: Settlement | undefined,
   error: unknown,
 ): RanJob {
-  const failed = outcome === 'failed' || outcome === 'retried';
+  const failed = outcome === 'failed' || outcome === 'retried' || outcome === 'undoing';
   return {
     id: job.id,
     name: job.name,
@@ -254,26 +311,12 @@ function ranJob(
     outcome,
     result: settlement?.result === undefined ? undefined : (JSON.parse(settlement.result) as unknown),
     error: failed ? error : undefined,
-    againInMs: settlement?.delayMs,
+    againInMs: outcome === 'waited' ? undefined : settlement?.delayMs,
   };
 }
 
 function keyOf(id: string, claimSeq: string): string {
   return `${id}/${claimSeq}`;
-}
-
-/** Asks the app's own policy, and keeps the error itself: what is stored of it is text. One for each execution. */
-class RecordedFailure extends RetryPolicy {
-  error: unknown;
-
-  constructor(private readonly policy: RetryPolicy) {
-    super();
-  }
-
-  override nextDelayMs(execution: FailedExecution): number | undefined {
-    this.error = execution.error;
-    return this.policy.nextDelayMs(execution);
-  }
 }
 
 /** Enough for handlers that only wait for promises. */

@@ -13,7 +13,14 @@ import {
   type Settlement,
 } from '../../store/job-store.js';
 import { type ScheduleStore } from '../../store/schedule-store.js';
-import { type ClaimAnswer, type ClaimRequest, EVER, JobSource, type Others } from '../job-source.js';
+import {
+  type ClaimAnswer,
+  type ClaimRequest,
+  EVER,
+  JobSource,
+  type Others,
+  type Settled,
+} from '../job-source.js';
 import { type JobList } from './job-list.js';
 import { LIST_NODE, type ListedJob } from './listed-job.js';
 import { ServedLines } from './served-lines.js';
@@ -66,12 +73,12 @@ export class ListJobSource extends JobSource {
     });
   }
 
-  override settle(settlement: Settlement): Promise<boolean> {
+  override settle(settlement: Settlement): Promise<Settled> {
     const job = this.list.job(settlement.id);
-    if (!job?.isHeldBy(settlement.claimSeq)) return Promise.resolve(false);
+    if (!job?.isHeldBy(settlement.claimSeq)) return Promise.resolve('lost');
     if (settlement.progress !== undefined) job.progress = settlement.progress;
     this.#apply(job, settlement);
-    return Promise.resolve(true);
+    return Promise.resolve('recorded');
   }
 
   override holdLimit(name: string, key: string, forMs: number): Promise<void> {

@@ -41,7 +41,7 @@ import {
 import { type HandlerTransaction, type SettlementWithin } from './handler-transaction.js';
 import { type HandlerTransactions } from './handler-transactions.js';
 import { type KeptLog, type LogKeeper } from './log-keeper.js';
-import { ExecutionLog, SettlementMaker, type ExecutionSettings } from './outcome.js';
+import { ExecutionLog, outcomeOf, SettlementMaker, type ExecutionSettings } from './outcome.js';
 import { Stragglers } from './stragglers.js';
 
 /** A job whose transaction could not begin, because the database or its pool was out of reach, comes back after this long. */
@@ -57,13 +57,13 @@ const NO_HANDLER_DELAY_MS = 30_000;
 
 export interface ExecutorParts {
   readonly settings: ExecutionSettings;
-  readonly handlers: HandlerRegistry;
+  readonly handlers: Pick<HandlerRegistry, 'find'>;
   readonly retryPolicy: RetryPolicy;
   readonly clock: Clock;
   readonly children: ChildIntake;
   readonly nodeId: string;
   /** Without it no lines are kept. */
-  readonly logs?: Pick<LogKeeper, 'open'>;
+  readonly logs?: Pick<LogKeeper, 'open' | 'deleteAfterSuccess'>;
   readonly events?: EngineEvents;
   /** The store keeps count of outages, so that errors with `retryAfter` may snooze. */
   readonly outages?: boolean;
@@ -261,6 +261,7 @@ export class Execution {
     if (handler.ofNode) refuse("needs a job, and a schedule of scope 'node' makes none");
     if (ownVersion(job.version, handler.definition.version) > MOST_STEPS_VERSION)
       refuse(`needs a version of at most ${MOST_STEPS_VERSION}`);
+    if (handler.definition.history === 'drop') this.parts.logs?.deleteAfterSuccess(job.name, 'steps');
     this.#steps = new JobSteps({
       node: node ?? refuse(),
       job,
@@ -271,16 +272,12 @@ export class Execution {
       signal: () => this.#context.signal,
       resultBytes: settings.limits.resultBytes,
       onAdvance: () => (this.#outcome.hasAdvanced = true),
-      onEnded: ({ name: step, state, error }, tookMs) =>
-        events?.emit('step', {
-          jobId: job.id,
-          name: job.name,
-          lane: job.lane,
-          step,
-          failed: state === 'failed',
-          error,
-          tookMs,
-        }),
+      onEnded: ({ name: step, state, error }, tookMs) => {
+        const failed = state === 'failed';
+        events?.meter?.stepEnded(job, failed);
+        if (events?.heard('step'))
+          events.emit('step', { jobId: job.id, name: job.name, lane: job.lane, step, failed, error, tookMs });
+      },
       onEnd: (end) => this.#end(end),
     });
     if (this.#state !== 'open') this.#steps.abort();
@@ -490,7 +487,7 @@ export class Execution {
   #record(settlement: Settlement): void {
     this.#state = 'settled';
     this.#progress.stop();
-    this.#trace?.end(settlement.outcome, settlement.error);
+    this.#trace?.end(outcomeOf(settlement), settlement.error);
     this.listener.decided(this, this.#withProgress(settlement));
   }
 
