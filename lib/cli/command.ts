@@ -1,6 +1,6 @@
 /** What a command is, and what it is given. It prints nothing itself: it returns an answer in both forms. */
 import { type Exit } from './failure.js';
-import { type Arguments, type FlagName } from './flags.js';
+import { type Arguments, type Flag, type FlagName } from './flags.js';
 import { type Session } from './session.js';
 
 export interface Command {
@@ -9,6 +9,8 @@ export interface Command {
   readonly forms: readonly (readonly [words: string, meaning: string])[];
   /** Beside the common ones. */
   readonly flags?: readonly FlagName[];
+  /** Those of its flags that mean something else here than elsewhere. None of them is a filter. */
+  readonly ownFlags?: Partial<Record<FlagName, Flag>>;
   /** How many words may follow its name. None, unless it says so. */
   readonly maxWords?: number;
   run(call: Call): Answer | Promise<Answer>;

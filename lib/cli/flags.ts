@@ -24,6 +24,7 @@ const FILTERS = {
   under: { value: 'NAME', help: 'a limit that they are under; only live and failed jobs' },
   limitKey: { value: 'KEY', help: 'their key at that limit' },
   parentId: { value: 'ID', help: 'the job that enqueued them' },
+  batch: { value: 'ID', help: 'the batch that they belong to' },
   errorGroup: { value: 'GROUP', help: 'a group that "jobs --errors" shows' },
   createdFrom: { value: 'TIME', help: 'enqueued since: 2026-11-30T14:00 (UTC), or 2h (ago)' },
   createdUntil: { value: 'TIME', help: 'enqueued before' },
@@ -39,6 +40,7 @@ const OTHERS = {
   limit: { value: 'N', help: 'rows on a page, 1 to 1000 (default: 50)' },
   cursor: { value: 'TEXT', help: 'go on where the page before ended' },
   key: { value: 'KEY', help: 'one key of the limit' },
+  payload: { value: 'JSON', help: 'what the signal carries; no schema checks it' },
   concurrency: { value: 'N', help: 'jobs at once; of a limit by key, for each key' },
   rate: { value: 'RATE', help: 'starts within a time, likewise: 100/1m, 25/s' },
   from: { value: 'N', help: 'the migration that the schema is at (default: 0, none)' },
@@ -91,15 +93,15 @@ export class Arguments {
     this.words = words;
   }
 
-  /** The first mistake among the flags of a command that takes these. */
-  mistake(taken: readonly FlagName[]): string | undefined {
+  /** The first mistake among the flags of a command that takes these. Only filters may be repeated. */
+  mistake(taken: readonly FlagName[], filters = FILTER_FLAGS): string | undefined {
     for (const { name, typed, value } of this.#flags) {
       if (!name) return noSuch('flag', typed, taken.map(spelled));
       if (!taken.includes(name)) return `This command takes no ${typed}.`;
       const wanted = FLAGS[name].value;
       if (!wanted && value !== undefined) return `${typed} takes no value.`;
       if (wanted && !value) return `${typed} needs a value, as in ${typed}=${wanted}. Is a variable empty?`;
-      if (wanted && !FILTER_FLAGS.includes(name) && this.#values(name).length > 1)
+      if (wanted && !filters.includes(name) && this.#values(name).length > 1)
         return `${typed} is given twice.`;
     }
     return undefined;

@@ -12,6 +12,7 @@ import { explain, jobs } from './commands/jobs.js';
 import { LIMIT_ACTIONS, limits } from './commands/limits.js';
 import { migrate, sql } from './commands/migrations.js';
 import { schedules } from './commands/schedules.js';
+import { batch, signal, steps } from './commands/steps.js';
 import { EXIT, Failure, failureOf } from './failure.js';
 import { Arguments, COMMON_FLAGS, FILTER_FLAGS, type FlagName, FLAGS, spelled } from './flags.js';
 import { Session } from './session.js';
@@ -31,6 +32,8 @@ export const COMMANDS: ReadonlyMap<string, Command> = new Map(
     diagnose,
     jobs,
     explain,
+    steps,
+    batch,
     schedules,
     limits,
     dashboard,
@@ -39,6 +42,7 @@ export const COMMANDS: ReadonlyMap<string, Command> = new Map(
     pause,
     resume,
     drain,
+    signal,
     ...LIMIT_ACTIONS,
     migrate,
     sql,
@@ -96,7 +100,7 @@ function answer(flags: Arguments, session: Session, { interruption }: Terminal):
       ...paragraphs([mistake], usageOf(name, command), [`See: ${PROGRAM} ${name} --help`]),
     );
   };
-  const mistake = flags.mistake([...(command.flags ?? []), ...COMMON_FLAGS]);
+  const mistake = flags.mistake([...(command.flags ?? []), ...COMMON_FLAGS], filtersOf(command));
   if (mistake) misused(mistake);
   const surplus = words[command.maxWords ?? 0];
   if (surplus !== undefined) misused(`${showValue(surplus)} is one word too many.`);
@@ -119,7 +123,7 @@ function overview(): string[] {
         [EXIT.behind, 'status: the schema is behind, or absent'],
         [EXIT.usage, 'wrong usage'],
         [EXIT.database, 'the database cannot be reached, refuses, or lacks migrations'],
-        [EXIT.refused, 'no such job, lane, node, schedule or limit, or its state forbids the action'],
+        [EXIT.refused, 'no such job, batch, lane, node, schedule or limit, or its state forbids the action'],
         [EXIT.unconfirmed, 'only a preview: --yes is missing'],
         [EXIT.critical, 'diagnose: a finding is critical'],
         [EXIT.crash, 'a crash'],
@@ -131,23 +135,27 @@ function overview(): string[] {
 }
 
 function helpOf(name: string, command: Command): string[] {
-  const { summary, flags = [] } = command;
-  const isFilter = (flag: FlagName): boolean => FILTER_FLAGS.includes(flag);
+  const { summary, flags = [], ownFlags } = command;
+  const filters = filtersOf(command);
   return paragraphs(
     [summary],
     usageOf(name, command),
-    flagsHelp('FILTER (all must hold; a LIST is separated by commas)', flags.filter(isFilter)),
-    flagsHelp('Flags', [...flags.filter((flag) => !isFilter(flag)), ...COMMON_FLAGS]),
+    flagsHelp('FILTER (all must hold; a LIST is separated by commas)', filters),
+    flagsHelp('Flags', [...flags.filter((flag) => !filters.includes(flag)), ...COMMON_FLAGS], ownFlags),
   );
+}
+
+function filtersOf({ flags = [], ownFlags }: Command): FlagName[] {
+  return flags.filter((flag) => FILTER_FLAGS.includes(flag) && !ownFlags?.[flag]);
 }
 
 function usageOf(name: string, { forms }: Command): string[] {
   return section('Usage', aligned(forms.map(([words, meaning]) => [`${PROGRAM} ${name} ${words}`, meaning])));
 }
 
-function flagsHelp(title: string, names: readonly FlagName[]): string[] {
+function flagsHelp(title: string, names: readonly FlagName[], own?: Command['ownFlags']): string[] {
   const rows = names.map((name) => {
-    const { short, value = '', help } = FLAGS[name];
+    const { short, value = '', help } = own?.[name] ?? FLAGS[name];
     return [`${spelled(name)}${short ? `, -${short}` : ''} ${value}`, help];
   });
   return section(title, aligned(rows));

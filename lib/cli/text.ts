@@ -25,7 +25,7 @@ export function noSuch(thing: string, word: string, known: readonly string[]): s
 
 export type Cell = string | number | Date | undefined;
 
-function textOf(cell: Cell): string {
+export function textOf(cell: Cell): string {
   if (typeof cell === 'object') return cell.toISOString().replace(/\.\d+/, '');
   return escapeControls(String(cell ?? ''));
 }

@@ -9,6 +9,7 @@ import { SCHEDULE_LIMITS } from '../recurring/schedule-options.js';
 import { readActionFilter, readJobId } from '../scheduler/job-arguments.js';
 import { readFilterText, timeAt } from './filter-text.js';
 import { LIMIT_FIELDS, LIMIT_KINDS, type LimitAction, limitActionOf } from './limit-action.js';
+import { type SignalAction, signalActionOf } from './signal-action.js';
 
 const JOB_KINDS = ['cancel', 'redrive', 'pause', 'resume', 'run_now'] as const;
 const LANE_KINDS = ['pause_lane', 'resume_lane', 'drain_lane'] as const;
@@ -33,6 +34,7 @@ export interface BulkAction {
 export type Action =
   | BulkAction
   | LimitAction
+  | SignalAction
   | { readonly kind: JobActionKind | (typeof ID_KINDS)[number]; readonly id: string }
   | { readonly kind: (typeof LANE_KINDS)[number]; readonly lane: string };
 
@@ -67,8 +69,11 @@ export function readAction(given: unknown, asOf?: Date): Action {
 }
 
 function actionOf(input: Input, usualAsOf: Date | undefined): Action {
-  const given = input.object(['kind', 'id', 'filter', 'lane', 'asOf', ...LIMIT_FIELDS]);
-  const kind = accept.oneOf([...JOB_KINDS, ...LANE_KINDS, ...ID_KINDS, ...LIMIT_KINDS])(input.at('kind'));
+  const given = input.object(['kind', 'id', 'filter', 'lane', 'asOf', 'signal', 'payload', ...LIMIT_FIELDS]);
+  const kind = accept.oneOf([...JOB_KINDS, ...LANE_KINDS, ...ID_KINDS, ...LIMIT_KINDS, 'signal'])(
+    input.at('kind'),
+  );
+  if (kind === 'signal') return signalActionOf(input);
   if (isAmong(LIMIT_KINDS, kind)) return limitActionOf(kind, input);
   const only = (key: string): Input => {
     input.object(['kind', key]);

@@ -1,4 +1,5 @@
 /** Each action as a call of the public services, with the sentences that say what it would do and what it did. */
+import { defined } from '../collections/defined.js';
 import { JobNotFoundError } from '../errors/control-errors.js';
 import { counted, showValue } from '../errors/wording.js';
 import {
@@ -8,6 +9,7 @@ import {
   type MaybePreviewOptions,
   type TimeWindow,
 } from '../jobs/job-filter.js';
+import { defineSignal } from '../jobs/steps.js';
 import { type JobScheduler } from '../scheduler/job-scheduler.js';
 import { type RatchetBuckets } from '../scheduler/ratchet-buckets.js';
 import { type RatchetLimits } from '../scheduler/ratchet-limits.js';
@@ -22,6 +24,7 @@ import {
 } from './action.js';
 import { type LimitAction } from './limit-action.js';
 import { durationText, numbersText } from './limit-words.js';
+import { owesUndo } from './timeline.js';
 
 export interface Services {
   readonly scheduler: JobScheduler;
@@ -105,6 +108,12 @@ const WORDING: Readonly<Record<Action['kind'], Wording>> = {
     thing: 'limit',
     effect: 'its line goes on, and the failed job stays in the dead letter',
   },
+  signal: {
+    verb: 'send',
+    past: 'Sent',
+    thing: 'signal',
+    effect: 'every job that waits for it gets it, also one that comes to its wait later',
+  },
 };
 
 const NOW = { delay: 0 } as const;
@@ -115,7 +124,8 @@ const FEW_JOBS = 10_000;
 
 export async function previewOf(services: Services, action: Action, exact: boolean): Promise<ActionOutcome> {
   const would = `Would ${WORDING[action.kind].verb}`;
-  if (!('filter' in action)) return { sentence: sentenceOf(would, action) };
+  if (!('filter' in action))
+    return { sentence: sentenceOf(would, action) + (await undoNote(services, action)) };
   const { count, estimated } = exact
     ? { count: (await onMany(services, action, { preview: true })).matched, estimated: false }
     : await services.statistics.count(action.filter, jobActionOf(action.kind));
@@ -144,8 +154,10 @@ export async function perform(
       changed,
     };
   }
+  // Before the act: one that is done must not seem to have failed.
+  const note = await undoNote(services, action);
   const answer = await onOne(services, action);
-  if (answer === true) return { sentence: done(action), changed: 1 };
+  if (answer === true) return { sentence: done(action) + note, changed: 1 };
   const { verb } = WORDING[action.kind];
   return { sentence: `Nothing to ${verb}: ${targetOf(action)} ${answer}.`, changed: 0 };
 }
@@ -158,6 +170,12 @@ export function begun({ kind, filter }: BulkAction): string {
 /** The sentence of an action on many jobs that did not come to its end. */
 export function interrupted(action: Action, changed: number): string {
   return `${done(action, changed)} It was interrupted; the same action goes on with the rest.`;
+}
+
+async function undoNote({ scheduler }: Services, action: Exclude<Action, BulkAction>): Promise<string> {
+  return action.kind === 'cancel' && owesUndo(await scheduler.steps(action.id))
+    ? ' Its steps are undone first, and it stays live until then.'
+    : '';
 }
 
 function onMany(
@@ -175,6 +193,11 @@ async function onOne(
 ): Promise<true | string> {
   if ('limit' in action) return onLimit(limits, action);
   switch (action.kind) {
+    case 'signal': {
+      const { signal, payload, key, id } = action;
+      await scheduler.signal(defineSignal<unknown>(signal), payload, defined({ key, id }));
+      return true;
+    }
     case 'pause_lane':
       return (await buckets.pauseLane(action.lane)) || 'is paused already';
     case 'resume_lane':
@@ -233,6 +256,7 @@ async function onJob(scheduler: JobScheduler, kind: JobActionKind, id: string): 
   if (answer !== false) return true;
   const job = await scheduler.get(id);
   if (!job) throw new JobNotFoundError(id);
+  if (kind === 'cancel' && job.undoing) return 'is being undone, and ends when that is complete';
   return `has the status ${job.status}`;
 }
 
@@ -253,6 +277,11 @@ function amountOf(action: Action): string {
 function targetOf(action: Action, jobs = 0): string {
   if ('filter' in action) return `${counted(jobs, 'job')} (${conditionsOf(action.filter)})`;
   const { thing } = WORDING[action.kind];
+  // Never its payload: sentences are logged.
+  if (action.kind === 'signal') {
+    const key = action.key === undefined ? 'without a key' : `for key ${showValue(action.key)}`;
+    return `${thing} ${showValue(action.signal)} ${key}${action.id === undefined ? '' : `, id ${showValue(action.id)}`}`;
+  }
   if ('limit' in action) {
     const key = 'key' in action && action.key !== undefined ? `key ${showValue(action.key)} of ` : '';
     return `${key}${thing} ${showValue(action.limit)}`;

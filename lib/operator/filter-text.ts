@@ -6,7 +6,7 @@ import { durationMs } from '../input/values.js';
 import { type JobFilter, type TimeWindow } from '../jobs/job-filter.js';
 import { LIVE_STATUSES, TERMINAL_STATUSES } from '../jobs/job-status.js';
 import { JOB_PRIORITIES } from '../jobs/priority.js';
-import { readFilter } from '../scheduler/job-arguments.js';
+import { readBatchId, readFilter } from '../scheduler/job-arguments.js';
 
 const SYNONYMS = new Map([
   ['cancelled', 'canceled'],
@@ -29,6 +29,7 @@ const rulesAt = (nowMs: number) => ({
       ? input.refuse('a key only beside "under", the name of its limit')
       : single(readTyped)(input),
   parentId: single(readTyped),
+  batch: single((input) => readBatchId(input.with(readTyped(input)))),
   errorGroup: single((input) => readTyped(input).toLowerCase()),
   createdFrom: single(timeAt(nowMs)),
   createdUntil: single(timeAt(nowMs)),
@@ -46,15 +47,25 @@ export type FilterKey = keyof ReturnType<typeof rulesAt>;
  * @throws InvalidJobFilterError
  */
 export function readFilterText(given: unknown, nowMs = Date.now()): JobFilter {
-  const { under, createdFrom, createdUntil, scheduledFrom, scheduledUntil, endedFrom, endedUntil, ...same } =
-    readInput(
-      given,
-      'filter',
-      (...fault) => new InvalidJobFilterError('filter', ...fault),
-      (input) => input.fields(rulesAt(nowMs), { refuseUndefined: 'all keys' }),
-    );
+  const {
+    under,
+    batch,
+    createdFrom,
+    createdUntil,
+    scheduledFrom,
+    scheduledUntil,
+    endedFrom,
+    endedUntil,
+    ...same
+  } = readInput(
+    given,
+    'filter',
+    (...fault) => new InvalidJobFilterError('filter', ...fault),
+    (input) => input.fields(rulesAt(nowMs), { refuseUndefined: 'all keys' }),
+  );
   const filter = defined({
     limit: under,
+    batchId: batch,
     ...same,
     created: windowOf(createdFrom, createdUntil),
     scheduled: windowOf(scheduledFrom, scheduledUntil),

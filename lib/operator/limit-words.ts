@@ -1,5 +1,5 @@
 /** The words for limits that the command line and the dashboard's page share. The page bundles this file, so it has only `import type`, which leaves no import behind. */
-import type { WaitingFor } from '../store/job-control.js';
+import type { WaitingForLimit } from '../store/job-control.js';
 import type { LimitNumbers } from '../store/limit-store.js';
 
 const UNITS = [
@@ -10,7 +10,7 @@ const UNITS = [
 ] as const;
 
 /** Why a job has no turn, to follow the name of its limit. */
-export const CAUSE_WORDS: Readonly<Record<WaitingFor['cause'], string>> = {
+export const CAUSE_WORDS: Readonly<Record<WaitingForLimit['cause'], string>> = {
   paused: 'paused',
   hold: 'held',
   blocked: 'blocked',

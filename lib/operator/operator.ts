@@ -4,9 +4,11 @@
  */
 import { uuidv7 } from 'uuidv7';
 import { InvalidOptionError } from '../errors/boot-errors.js';
-import { BulkInterruptedError } from '../errors/control-errors.js';
+import { BulkInterruptedError, JobNotFoundError } from '../errors/control-errors.js';
 import { describeError } from '../errors/describe-error.js';
+import { BatchNotFoundError } from '../errors/step-errors.js';
 import { cleanText, showValue } from '../errors/wording.js';
+import { type BatchProgress } from '../jobs/batches.js';
 import { type FindOptions, type JobFilter } from '../jobs/job-filter.js';
 import { loggerOf } from '../logging/line-logger.js';
 import { type Redact } from '../logging/redact-secrets.js';
@@ -31,6 +33,7 @@ import { type DeadLetterSummary } from '../store/statistics-store.js';
 import { type Action, type ActionOutcome, type Actor } from './action.js';
 import { begun, interrupted, perform, previewOf, type Services } from './deeds.js';
 import { Redaction } from './redaction.js';
+import { type Timeline, timelineOf } from './timeline.js';
 
 export interface OperatorParts extends Services {
   readonly events: EngineEvents;
@@ -40,7 +43,7 @@ export interface OperatorParts extends Services {
 }
 
 /** All that is known of a job. Of an unknown id there is only the explanation. */
-export interface JobDetails {
+export interface JobDetails extends Timeline {
   readonly job: JobInfo | undefined;
   /** The last 100. */
   readonly executions: readonly ExecutionView[];
@@ -62,6 +65,7 @@ export interface LimitDetails {
 
 const ACTOR_BYTES = 200;
 const MOST_EXECUTIONS = 100;
+const USUAL_STEPS = 200;
 
 export class Operator {
   readonly #logger = loggerOf('RatchetOperator');
@@ -118,17 +122,40 @@ export class Operator {
     throw new InvalidOptionError([{ option: 'jobStore', problem }]);
   }
 
-  async job(id: string): Promise<JobDetails> {
+  async job(id: string, mostSteps = USUAL_STEPS): Promise<JobDetails> {
     const { scheduler } = this.#parts;
     const [job, explanation] = await Promise.all([scheduler.get(id), scheduler.explain(id)]);
     const [executions, logs] = job
       ? await Promise.all([scheduler.executions(id, { last: MOST_EXECUTIONS }), scheduler.logs(id)])
       : [[], []];
     const sentence = this.#requoted(explanation, job?.name);
-    return this.#redaction.of(
-      { job, executions, logs, explanation: { ...explanation, sentence } },
-      job?.name,
-    );
+    return {
+      ...this.#redaction.of({ job, executions, logs, explanation: { ...explanation, sentence } }, job?.name),
+      ...(job ? await this.#timeline(job, mostSteps) : { steps: [], earlierSteps: 0 }),
+    };
+  }
+
+  /** @throws JobNotFoundError */
+  async steps(id: string, most = USUAL_STEPS): Promise<Timeline> {
+    const job = await this.#parts.scheduler.get(id);
+    if (!job) throw new JobNotFoundError(id);
+    return this.#timeline(job, most);
+  }
+
+  /** @throws BatchNotFoundError */
+  async batch(id: string): Promise<BatchProgress> {
+    return await this.#parts.scheduler.batch(id).progress();
+  }
+
+  async #timeline(job: JobInfo, most: number): Promise<Timeline> {
+    // A batch is recorded before it is made.
+    const progressOf = (id: string) =>
+      this.batch(id).catch((error: unknown) => {
+        if (error instanceof BatchNotFoundError) return undefined;
+        throw error;
+      });
+    const records = await this.#parts.scheduler.steps(job.id);
+    return timelineOf({ job, records, redaction: this.#redaction, progressOf }, most);
   }
 
   /** A hook that hides the field `error` must not find it again in the sentence. */

@@ -5,6 +5,7 @@ import { isUuid } from '../../input/values.js';
 import { type FindOptions, type JobFilter } from '../../jobs/job-filter.js';
 import { CAUSE_WORDS } from '../../operator/limit-words.js';
 import { Operator } from '../../operator/operator.js';
+import { dueTime } from '../../operator/step-words.js';
 import { readPage } from '../../scheduler/job-arguments.js';
 import { type JobInfo } from '../../scheduler/job-finder.js';
 import { RatchetBuckets } from '../../scheduler/ratchet-buckets.js';
@@ -12,9 +13,11 @@ import { type SearchPage } from '../../statistics/ratchet-statistics.js';
 import { realTime } from '../../timing/clock.js';
 import { type Answer, type Call, type Command } from '../command.js';
 import { FILTER_FLAGS } from '../flags.js';
+import { timelineLines, waitsText } from '../step-text.js';
 import { facts, headline, jsonCell, nextPage, paragraphs, section, table } from '../text.js';
 
 const SEARCH_MS = 10_000;
+const EXPLAINED_STEPS = 20;
 
 export const jobs: Command = {
   summary: 'List jobs, or the errors of the dead letter',
@@ -84,12 +87,16 @@ async function listErrors({ flags, session, misused }: Call): Promise<Answer> {
 
 export const explain: Command = {
   summary: 'Say why a job is where it is',
-  forms: [['ID', 'the reason and its mend, then the job, its executions and its log']],
+  forms: [['ID', 'the reason and its mend, then the job, its steps, executions and log']],
   maxWords: 1,
-  async run({ words: [id], session, misused }) {
-    if (id === undefined) return misused('Name a job by its id.');
-    if (!isUuid(id)) return misused(`${showValue(id)} is no id of a job.`);
-    const { explanation, job, executions, logs } = await (await session.app()).get(Operator).job(id);
+  async run(call) {
+    const { session } = call;
+    const id = idIn(call, 'job');
+    const { explanation, job, executions, logs, ...timeline } = await (
+      await session.app()
+    )
+      .get(Operator)
+      .job(id, EXPLAINED_STEPS);
     const mend = explanation.mend && session.aimed(explanation.mend);
     const attempts = table(executions, {
       '#': (one) => one.number,
@@ -106,30 +113,37 @@ export const explain: Command = {
       message: (line) => line.message,
     });
     return {
-      json: { ...explanation, mend, job, executions, logs },
+      json: { ...explanation, mend, job, executions, logs, ...timeline },
       lines: paragraphs(
         [explanation.sentence, ...(mend ? [mend] : [])],
         section('Job', job && jobFacts(job)),
         section('Error', job?.error?.split(/\r?\n/)),
+        section('Steps', timelineLines(timeline)),
         section('Executions', attempts),
         section('Log', log),
       ),
+      hints: timeline.earlierSteps > 0 ? [`For more steps: ${session.suggest('steps', id)}`] : [],
       exit: job ? 'done' : 'refused',
     };
   },
 };
 
+export function idIn({ words: [id], misused }: Call, thing: 'job' | 'batch'): string {
+  if (id === undefined) return misused(`Name a ${thing} by its id.`);
+  return isUuid(id) ? id : misused(`${showValue(id)} is no id of a ${thing}.`);
+}
+
 function jobFacts(job: JobInfo): string[] {
   return facts({
     name: job.name,
-    status: job.status,
+    status: statusOf(job),
     'waits for': waitsFor(job),
     'next free': job.waitingFor?.until,
-    behind: job.waitingFor?.behind.join(', ') || undefined,
+    behind: job.waitingFor?.behind?.join(', ') || undefined,
     lane: job.lane,
     priority: job.priority,
     created: job.createdAt,
-    due: job.scheduledAt,
+    due: dueTime(job),
     ended: job.endedAt,
     'business key': job.businessKey,
     tags: job.tags.join(', ') || undefined,
@@ -145,11 +159,11 @@ export function jobTable(listed: readonly JobInfo[]): string[] {
   return table(listed, {
     id: (job) => job.id,
     name: (job) => job.name,
-    status: (job) => job.status,
+    status: statusOf,
     lane: (job) => job.lane,
     priority: (job) => job.priority,
     runs: (job) => job.executions,
-    due: (job) => job.scheduledAt,
+    due: (job) => dueTime(job),
     'waits for': (job) => waitsFor(job),
     behind: (job) => firstOf(job.waitingFor?.behind),
     payload: (job) => headline(jsonCell(job.payload)),
@@ -157,8 +171,13 @@ export function jobTable(listed: readonly JobInfo[]): string[] {
   });
 }
 
+function statusOf({ status, undoing }: JobInfo): string {
+  return undoing ? `${status} (being undone)` : status;
+}
+
 function waitsFor({ waitingFor }: JobInfo): string | undefined {
   if (!waitingFor) return undefined;
+  if (waitingFor.reason === 'step') return waitsText(waitingFor.waits);
   const { limit, key, cause } = waitingFor;
   return `limit ${showValue(limit)}${key === undefined ? '' : `, key ${showValue(key)}`}: ${CAUSE_WORDS[cause]}`;
 }

@@ -1,0 +1,44 @@
+/** A job's timeline, and what it waits for at a step, for a terminal. */
+import { counted, showValue } from '../errors/wording.js';
+import { countsText, MOST_LISTED_WAITS, remarkOn, stepOf } from '../operator/step-words.js';
+import { type Timeline, type TimelineEntry } from '../operator/timeline.js';
+import { msBetween, span } from '../reasons/words.js';
+import { type StepWait } from '../store/job-control.js';
+import { headline, jsonCell, table, textOf } from './text.js';
+
+export function timelineLines({ steps: entries, earlierSteps }: Timeline): string[] {
+  const rows = table(entries, {
+    began: (entry) => entry.beganAt,
+    kind: (entry) => entry.kind,
+    name: (entry) => entry.step || undefined,
+    state: (entry) => entry.state,
+    took: ({ beganAt, endedAt }) => endedAt && span(msBetween(beganAt, endedAt)),
+    detail: detailOf,
+  });
+  return earlierSteps > 0 ? [`(after ${counted(earlierSteps, 'earlier step')})`, ...rows] : rows;
+}
+
+function detailOf(entry: TimelineEntry): string | undefined {
+  const { kind, state, waits = [], batch: of, value, error } = entry;
+  const parts = [
+    remarkOn(entry),
+    waits.length > 0 && `for ${waitsText(waits)}`,
+    of && `${of.id}${of.counts ? `: ${countsText(of.counts)}` : ''}`,
+    kind !== 'changed' && headline(jsonCell(value)),
+    (state !== 'succeeded' || kind === 'undo') && headline(error),
+  ];
+  return parts.filter(Boolean).join('; ') || undefined;
+}
+
+export function waitsText(waits: readonly StepWait[]): string {
+  const more = waits.length - MOST_LISTED_WAITS;
+  return [...waits.slice(0, MOST_LISTED_WAITS).map(waitText), ...(more > 0 ? [`${more} more`] : [])].join(
+    ' or ',
+  );
+}
+
+function waitText({ step, signal, key, until, batchId, retry }: StepWait): string {
+  if (batchId !== undefined) return `batch ${batchId}`;
+  if (signal !== undefined) return `signal ${showValue(signal)}${key ? ` (key ${showValue(key)})` : ''}`;
+  return `${retry ? `a retry of ${showValue(stepOf(step))} at` : 'the time'} ${textOf(until)}`;
+}

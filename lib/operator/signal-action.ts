@@ -1,0 +1,26 @@
+/** A signal that a person sends: its type, and its reader. */
+import { type Input } from '../input/reader.js';
+import { readStepName, SIGNAL_RULES } from '../jobs/steps.js';
+
+export interface SignalAction {
+  readonly kind: 'signal';
+  readonly signal: string;
+  readonly key?: string;
+  readonly id?: string;
+  readonly payload?: unknown;
+}
+
+export function signalActionOf(input: Input): SignalAction {
+  const rules = { signal: readStepName, key: SIGNAL_RULES.key, id: SIGNAL_RULES.key, payload: readPayload };
+  return { kind: 'signal', ...input.fields(rules, { also: ['kind'], required: ['signal'] }) };
+}
+
+/** A text is JSON as it was typed; anything else came as JSON already. */
+function readPayload(input: Input): unknown {
+  if (typeof input.value !== 'string') return input.value;
+  try {
+    return JSON.parse(input.value);
+  } catch {
+    return input.refuse('JSON, like {"by":"ann"}; a text stands in double quotes');
+  }
+}

@@ -1,0 +1,128 @@
+import { describe, expect, it } from '@jest/globals';
+import { defineJob, type JobContext, UnrecoverableError } from 'nestjs-ratchet';
+import { Operator } from '../../lib/operator/operator.js';
+import { Answered, bootFlow, failureOf, hasLeft } from '../steps/support.js';
+import { HandlerApps } from '../support/handler-app.js';
+import { cli } from './terminal.js';
+
+const apps = new HandlerApps();
+const ratchet = (line: string | string[]) => cli(apps.database.url, line);
+const out = async (line: string | string[]) => (await ratchet(line)).out;
+const IN_AN_HOUR = { type: 'fixed', delay: '1h' } as const;
+
+function fail(): never {
+  throw new Error('cannot reach postgres://shop:hunter2@bank/books');
+}
+
+describe('the command line and steps', () => {
+  it('says what a job waits for, and sends that signal without logging its payload', async () => {
+    const { scheduler, start } = await bootFlow(
+      apps,
+      async (ctx) => {
+        await ctx.step('ask', () => 'private');
+        return ctx.waitForSignal('answer', Answered.for('007'));
+      },
+      // It learns of nothing unless it is woken.
+      { options: { poll: { burst: '1h', min: '1h', max: '1h', deepIdle: '1h' } } },
+    );
+    const job = await start();
+    await hasLeft(scheduler, job);
+    const [listed, explained] = [await out('jobs'), await out(`explain ${job.id}`)];
+    expect(listed).toMatch(/waiting .* signal "answered" \(key "007"\)/);
+    expect(explained).toMatch(/Steps:\n.*\n.* step +ask +succeeded .*hidden without --config/);
+    expect(explained).toMatch(/wait +answer +waiting +- +for signal "answered"/);
+    expect(listed + explained).not.toMatch(/9999-\d\d-\d\dT|private/);
+
+    expect(await out('signal answered --key 007 --id e1 --payload {"by":"annabel"}')).toContain(
+      'Sent signal "answered" for key "007", id "e1"',
+    );
+    expect(await job.result()).toEqual({ by: 'annabel' });
+    const record = await out('status --json');
+    expect(record).toContain('Sent signal');
+    expect(record + (await out(`steps ${job.id} --json`))).not.toContain('annabel');
+    expect(await out(`steps ${job.id} --limit 1`)).toMatch(
+      /^\(after 1 earlier step\)\n.*\n.*ended by signal/,
+    );
+  });
+
+  it('says that a canceled job is undone first, and how that goes', async () => {
+    const { scheduler, start } = await bootFlow(apps, async (ctx) => {
+      await ctx.step('charge', () => 1, { compensate: fail, backoff: IN_AN_HOUR, maxRetries: 3 });
+      await ctx.sleep('cool off', '3d');
+    });
+    const job = await start();
+    await hasLeft(scheduler, job);
+    expect(await out(`cancel ${job.id}`)).toContain('Its steps are undone first');
+    await hasLeft(scheduler, job, 2);
+
+    expect(await out('jobs')).toMatch(/waiting \(being undone\) .* a retry of "charge" at 2/);
+    expect(await out(`cancel ${job.id}`)).toContain('is being undone');
+    const steps = await out(`steps ${job.id}`);
+    expect(steps).toMatch(/undo +- +running +- +the job was canceled/);
+    expect(steps).toMatch(/compensation +charge +retrying +- +1 failed attempt; for a retry .*cannot reach/);
+    expect(steps).not.toMatch(/hunter2|@retry|@undo/);
+  });
+
+  it('shows how far a batch is, and lists its jobs', async () => {
+    const Part = defineJob<number>('part');
+    const part = (number: number, ctx: JobContext) => {
+      if (number === 1) throw new UnrecoverableError('torn');
+      return number === 2 ? ctx.sleep('dry', '1h') : undefined;
+    };
+    const { scheduler, start } = await bootFlow(apps, (ctx) => ctx.all('parts', Part, [0, 1, 2]), {
+      more: { part: [Part, part] },
+    });
+    const job = await start();
+    await hasLeft(scheduler, job);
+    const [, id = ''] = /batch (\S+)/.exec(await out('jobs --name flow')) ?? [];
+    const { items } = await scheduler.batch(id).page();
+    await Promise.allSettled(items.slice(0, 2).map((item) => scheduler.handle(item.id).result()));
+
+    const counts = '1 of 3 succeeded, 1 failed, 1 to go';
+    expect(await out(`batch ${id}`)).toContain(counts);
+    expect(await out(`steps ${job.id}`)).toMatch(new RegExp(`batch +parts +running +${id}: ${counts}\n$`));
+    expect(JSON.parse(await out(`jobs --batch ${id} --status failed --json`))).toMatchObject({
+      jobs: [{ id: items[1]?.id }],
+    });
+    expect(await out(`cancel --batch ${id}`)).toContain('Would cancel 1 job');
+  });
+
+  it("gives the app's redact the name of the job, and cuts what is long", async () => {
+    const redact = (value: unknown, { name, field }: { name?: string | undefined; field: string }) =>
+      name === 'flow' && field === 'error' ? '[private]' : value;
+    const { app, scheduler, start } = await bootFlow(
+      apps,
+      async (ctx) => {
+        await ctx.step('read', () => 'x'.repeat(9_000), { compensate: () => undefined });
+        await ctx.step('write', fail, { maxRetries: 0 });
+      },
+      { options: { redact } },
+    );
+    const job = await start();
+    await failureOf(scheduler, job);
+    const { steps } = await app.get(Operator).steps(job.id);
+    expect(steps).toMatchObject([
+      { step: 'read', value: `"${'x'.repeat(3_999)}…` },
+      { step: 'write', state: 'failed', error: '[private]' },
+      { kind: 'undo', state: 'succeeded', error: '[private]' },
+      { kind: 'compensation', step: 'read', state: 'succeeded' },
+    ]);
+    expect(JSON.stringify(steps)).not.toContain('bank');
+  });
+
+  it('refuses what it cannot take, and says why', async () => {
+    const unknown = '0193b2f1-08aa-7c03-8e41-27d100000000';
+    for (const [line, code, words] of [
+      ['signal', 2, 'Name a signal'],
+      ['signal @batch', 2, 'does not begin with "@"'],
+      ['signal answered --payload {by', 2, 'allowed: JSON'],
+      ['signal answered --id a --id b', 2, '--id is given twice'],
+      ['signal answered --key', 2, '--key needs a value'],
+      ['jobs --batch 7', 2, 'the id of a batch'],
+      [`batch ${unknown}`, 4, 'there is no batch'],
+      [`steps ${unknown}`, 4, 'JOB_NOT_FOUND'],
+    ] as const) {
+      expect(await ratchet(line)).toMatchObject({ code, err: expect.stringContaining(words) });
+    }
+  });
+});
