@@ -96,6 +96,7 @@ function readsOf({
     },
     count: (query: URLSearchParams) => statistics.count(readFilterText(listsOf(query))),
     job: taking(['id'], ({ id = '' }) => operator.job(id.trim())),
+    batch: taking(['id'], ({ id = '' }) => operator.batch(id.trim())),
     schedules: taking(['after', 'limit'], ({ after, limit }) =>
       operator.schedules({ after, limit: limitOf(limit) }),
     ),

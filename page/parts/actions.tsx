@@ -4,7 +4,9 @@ import { useContext, useEffect, useLayoutEffect, useRef, useState } from 'preact
 import { ACTS_ON } from '../../lib/jobs/job-status.js';
 import type { Action, ActionOutcome, BulkAction, JobActionKind } from '../../lib/operator/action.js';
 import type { LimitAction, LimitActionText } from '../../lib/operator/limit-action.js';
-import { type Fault, post, refresh } from '../api.js';
+import type { SignalAction } from '../../lib/operator/signal-action.js';
+import type { JobInfo } from '../../lib/scheduler/job-finder.js';
+import { type Fault, type Json, post, refresh } from '../api.js';
 import { filled, type Query, queryText, route } from '../route.js';
 import { Shared, useShared } from '../shared.js';
 import { Icon } from './icon.js';
@@ -19,8 +21,13 @@ interface Question {
   readonly action: Wish;
   /** Quoted in the dialog, where the action itself has only an id for it. */
   readonly about?: string;
-  /** Parts of the action that are typed in the dialog; at least one of them. */
-  readonly fields?: readonly { name: keyof LimitActionText; label: string; hint: string }[];
+  /** Parts of the action that are typed in the dialog; at least one of them, unless all are optional. */
+  readonly fields?: readonly {
+    name: keyof LimitActionText | keyof SignalAction;
+    label: string;
+    hint: string;
+    isOptional?: boolean;
+  }[];
   readonly onDone?: (() => void) | undefined;
 }
 
@@ -45,6 +52,7 @@ const WORDS: Record<Action['kind'], readonly [verb: string, thing: string]> = {
   set_limit: ['Set', 'limit'],
   clear_limit: ['Clear', 'limit'],
   unblock_limit: ['Unblock', 'line'],
+  signal: ['Send', 'signal'],
 };
 const TYPING_MS = 250;
 const TOAST_MS = 8_000;
@@ -55,12 +63,17 @@ const outcome = new Shared<{ sentence: string; failed?: boolean } | undefined>(u
 route.listeners.add(() => question.set(undefined));
 
 /** What can be done to at least one of these jobs. */
-export function kindsFor(jobs: readonly { status: string; pauseRequested?: boolean }[]): JobActionKind[] {
+export function kindsFor(
+  jobs: readonly Pick<Json<JobInfo>, 'status' | 'pauseRequested' | 'undoing' | 'waitingFor'>[],
+): JobActionKind[] {
   return (['redrive', 'run_now', 'pause', 'resume', 'cancel'] as const).filter((kind) => {
     const statuses: readonly string[] = ACTS_ON[kind === 'run_now' ? 'reschedule' : kind];
     return jobs.some(
-      ({ status, pauseRequested }) =>
+      ({ status, pauseRequested, undoing, waitingFor }) =>
         statuses.includes(status) &&
+        !(kind === 'cancel' && undoing) &&
+        // It would only come to its wait again.
+        !(kind === 'run_now' && waitingFor?.reason === 'step') &&
         !(status === 'running' && kind === (pauseRequested ? 'pause' : 'resume')),
     );
   });
@@ -112,7 +125,7 @@ function Confirmation({ action: wish, about, fields = [], onDone }: Question) {
   const [previewed, setPreviewed] = useState<{ of: Query; answer: ActionOutcome }>();
   const [isBusy, setBusy] = useState(false);
   const action = { ...wish, ...filled(typed) };
-  const isBlank = fields.length > 0 && queryText(typed) === '';
+  const isBlank = fields.some(({ isOptional }) => !isOptional) && queryText(typed) === '';
   // Only what the person reads can be confirmed: never the preview of what was typed before.
   const preview = previewed?.of === typed ? previewed.answer : undefined;
   useLayoutEffect(() => dialog.current?.showModal(), []);

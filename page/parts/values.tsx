@@ -1,12 +1,12 @@
 /** Single values: statuses, times, names and JSON. Users' text only ever becomes a text node. */
 import { useState } from 'preact/hooks';
 import { now } from '../api.js';
-import { count, NONE, span } from '../format.js';
+import { count, headline, NONE, span } from '../format.js';
 import { linkTo } from '../route.js';
 
 const TONES = {
   green: ['succeeded', 'alive', 'active', 'enqueued'],
-  blue: ['running'],
+  blue: ['running', 'sending'],
   red: [
     'failed',
     'crashed',
@@ -24,6 +24,9 @@ const TONES = {
     'waiting',
     'changed',
     'retried',
+    'retrying',
+    'waited',
+    'stopping',
     'draining',
     'completing',
     'ready_to_drain',
@@ -32,7 +35,7 @@ const TONES = {
     'warn',
     'warning',
   ],
-  violet: ['paused', 'drained', 'snoozed', 'held'],
+  violet: ['paused', 'drained', 'snoozed', 'held', 'undoing', 'undone'],
 };
 
 /** The class that gives a status its colour. */
@@ -82,6 +85,26 @@ export function JobLink({ id }: { id: string }) {
 /** What to do, with its `commands` set apart. Not for sentences that quote an error, which could pose as a command. */
 export function Mend({ text }: { text: string }) {
   return <>{text.split(/`([^`]+)`/).map((part, index) => (index % 2 ? <code>{part}</code> : part))}</>;
+}
+
+export function Stack({ error }: { error: string }) {
+  return (
+    <pre class="frames" tabIndex={0}>
+      {error
+        .split(/((?:\n +at .*)+)/)
+        .map((part, index) => (index % 2 ? <span class="muted">{part}</span> : part))}
+    </pre>
+  );
+}
+
+export function FoldedError({ error }: { error: string | undefined }) {
+  if (!error) return null;
+  return (
+    <details>
+      <summary class="muted">{headline(error)}</summary>
+      <Stack error={error} />
+    </details>
+  );
 }
 
 const FIRST_CHARACTERS = 10_000;

@@ -1,11 +1,16 @@
-/** What a job waits for, with a link to that limit. */
+/** What a job waits for, with a link to that limit or batch. */
 import { CAUSE_WORDS } from '../../lib/operator/limit-words.js';
-import type { WaitingFor } from '../../lib/store/job-control.js';
+import { MOST_LISTED_WAITS, stepOf } from '../../lib/operator/step-words.js';
+import type { StepWait, WaitingAtStep, WaitingFor, WaitingForLimit } from '../../lib/store/job-control.js';
 import type { Json } from '../api.js';
 import { linkTo } from '../route.js';
 import { Name, Time } from './values.js';
 
-export function WaitsFor({ reason: { limit, key, cause, until } }: { reason: Json<WaitingFor> }) {
+export function WaitsFor({ reason }: { reason: Json<WaitingFor> }) {
+  return reason.reason === 'step' ? <Waits {...reason} /> : <Limit reason={reason} />;
+}
+
+function Limit({ reason: { limit, key, cause, until } }: { reason: Json<WaitingForLimit> }) {
   return (
     <>
       <a class="link" href={linkTo('limit', { name: limit, key })}>
@@ -18,6 +23,49 @@ export function WaitsFor({ reason: { limit, key, cause, until } }: { reason: Jso
         </>
       )}
       )
+    </>
+  );
+}
+
+function Waits({ waits }: Json<Pick<WaitingAtStep, 'waits'>>) {
+  return (
+    <>
+      {waits.slice(0, MOST_LISTED_WAITS).map((wait, index) => (
+        <>
+          {index > 0 && ' or '}
+          <Wait for={wait} />
+        </>
+      ))}
+      {waits.length > MOST_LISTED_WAITS && ` or ${waits.length - MOST_LISTED_WAITS} more`}
+    </>
+  );
+}
+
+export function Wait({ for: { step, signal, key, until, batchId, retry } }: { for: Json<StepWait> }) {
+  if (batchId !== undefined) {
+    return (
+      <a class="link" href={linkTo('jobs', { batch: batchId })}>
+        batch <Name text={step} />
+      </a>
+    );
+  }
+  if (signal !== undefined) {
+    return (
+      <>
+        signal <Name text={key ? `${signal} · ${key}` : signal} />
+      </>
+    );
+  }
+  return (
+    <>
+      {retry ? (
+        <>
+          a retry of <Name text={stepOf(step)} />
+        </>
+      ) : (
+        'its timer'
+      )}{' '}
+      (<Time at={until} />)
     </>
   );
 }

@@ -1,12 +1,14 @@
 /** One job: first why it is where it is, then everything that is known of it. */
+import { dueTime } from '../../lib/operator/step-words.js';
 import { type Answer, useAnswer } from '../api.js';
-import { between, headline } from '../format.js';
+import { between } from '../format.js';
 import { Act, kindsFor } from '../parts/actions.js';
 import { Icon } from '../parts/icon.js';
 import { Card, Empty, Facts, Heading, Loaded, Table } from '../parts/layout.js';
-import { Badge, JobLink, JsonText, Mend, Name, Time, toneOf } from '../parts/values.js';
+import { Badge, FoldedError, JobLink, JsonText, Mend, Name, Stack, Time, toneOf } from '../parts/values.js';
 import { WaitsFor } from '../parts/waiting.js';
 import { linkTo, literal, type Query, type ViewProps } from '../route.js';
+import { Timeline } from './timeline.js';
 
 type Story = Answer<'job'>;
 type Found = Story & { job: NonNullable<Story['job']> };
@@ -38,6 +40,7 @@ function Whole(story: Found) {
           <span class="row">
             <Name text={job.name} />
             <Badge status={job.status} />
+            {job.undoing && <Badge status="undoing" />}
           </span>
         }
         note={<span class="mono">{job.id}</span>}
@@ -70,6 +73,7 @@ function Whole(story: Found) {
               <Stack error={job.error} />
             </Card>
           )}
+          {story.steps.length > 0 && <Timeline {...story} />}
           <Progress value={job.progress} />
           <Data title="Payload" value={job.payload} />
           <Data title="Result" value={job.result} />
@@ -91,16 +95,6 @@ function Data({ title, value }: { title: string; value: unknown }) {
     <Card title={title}>
       <JsonText value={value} />
     </Card>
-  );
-}
-
-function Stack({ error }: { error: string }) {
-  return (
-    <pre class="frames" tabIndex={0}>
-      {error
-        .split(/((?:\n +at .*)+)/)
-        .map((part, index) => (index % 2 ? <span class="muted">{part}</span> : part))}
-    </pre>
   );
 }
 
@@ -135,7 +129,7 @@ function Details({ job }: Found) {
       <Facts
         of={{
           'Waits for': job.waitingFor && <WaitsFor reason={job.waitingFor} />,
-          Behind: job.waitingFor?.behind[0] && (
+          Behind: job.waitingFor?.behind?.[0] && (
             <span class="row">
               {job.waitingFor.behind.map((id) => (
                 <JobLink key={id} id={id} />
@@ -147,7 +141,7 @@ function Details({ job }: Found) {
           Lane: jobs(job.lane, { lane: literal(job.lane) }),
           Priority: job.priority,
           Created: time(job.createdAt),
-          Due: time(job.scheduledAt),
+          Due: time(dueTime(job)),
           Began: time(job.begunAt),
           Ended: time(job.endedAt),
           Node: job.node,
@@ -167,13 +161,6 @@ function Details({ job }: Found) {
 }
 
 function Executions({ executions }: Story) {
-  const folded = (error: string | undefined) =>
-    error && (
-      <details>
-        <summary class="muted">{headline(error)}</summary>
-        <Stack error={error} />
-      </details>
-    );
   return (
     <Card title="Executions">
       <Table
@@ -191,9 +178,9 @@ function Executions({ executions }: Story) {
                     on <bdi>{node}</bdi>
                   </>
                 )}
-                {folded(error)}
+                <FoldedError error={error} />
                 {lateOutcome && <small>Its outcome came too late: {lateOutcome}</small>}
-                {folded(lateError)}
+                <FoldedError error={lateError} />
               </>
             ),
           },

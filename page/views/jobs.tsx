@@ -1,6 +1,7 @@
 /** Jobs by filter, newest first, with actions on those that are picked or on all that match. */
 import { useContext, useState } from 'preact/hooks';
 import { LIVE_STATUSES, TERMINAL_STATUSES } from '../../lib/jobs/job-status.js';
+import { dueTime } from '../../lib/operator/step-words.js';
 import { type Answer, useAnswer } from '../api.js';
 import { between, counted, headline } from '../format.js';
 import { Act, kindsFor, MayAct, verbOf } from '../parts/actions.js';
@@ -10,6 +11,7 @@ import { WaitsFor } from '../parts/waiting.js';
 import { linkTo, literal, type Query, queryText, type ViewProps } from '../route.js';
 import { JobFilters } from './job-filters.js';
 import { SearchOn } from './search-on.js';
+import { BatchBar } from './timeline.js';
 
 type Page = Answer<'jobs'>;
 type Row = Page['jobs'][number];
@@ -33,7 +35,7 @@ const COLUMNS: readonly Column<Row>[] = [
         {waitingFor && (
           <small class="waits">
             Waits for <WaitsFor reason={waitingFor} />
-            {waitingFor.behind[0] && (
+            {waitingFor.behind?.[0] && (
               <>
                 , behind <JobLink id={waitingFor.behind[0]} />
               </>
@@ -43,7 +45,15 @@ const COLUMNS: readonly Column<Row>[] = [
       </>
     ),
   },
-  { title: 'Status', cell: ({ status }) => <Badge status={status} /> },
+  {
+    title: 'Status',
+    cell: ({ status, undoing }) => (
+      <>
+        <Badge status={status} />
+        {undoing && <small>being undone</small>}
+      </>
+    ),
+  },
   {
     title: 'Lane',
     cell: ({ lane, priority }) => (
@@ -63,10 +73,10 @@ const COLUMNS: readonly Column<Row>[] = [
         ? ['ended', endedAt]
         : status === 'running' && begunAt
           ? ['began', begunAt]
-          : ['due', scheduledAt];
+          : ['due', dueTime({ scheduledAt })];
       return (
         <>
-          <span class="muted">{word}</span> <Time at={at} />
+          {at && <span class="muted">{word}</span>} <Time at={at} />
         </>
       );
     },
@@ -88,12 +98,37 @@ export function Jobs({ query }: ViewProps) {
         />
       </Heading>
       <JobFilters filter={filter} seen={{ name: seen('name'), lane: seen('lane') }} />
+      {filter['batch'] && <Batch id={filter['batch']} />}
       <Card>
         <Loaded from={page}>
           {(data) => <List key={queryText(query)} fresh={data} filter={filter} cursor={cursor} />}
         </Loaded>
       </Card>
     </>
+  );
+}
+
+function Batch({ id }: { id: string }) {
+  const { data } = useAnswer('batch', { id });
+  if (!data) return null;
+  return (
+    <Card
+      title="Batch"
+      aside={
+        <>
+          {data.parentId && (
+            <small>
+              of job <JobLink id={data.parentId} />
+            </small>
+          )}
+          <Badge status={data.status} />
+        </>
+      }
+    >
+      <div class="row batch">
+        <BatchBar {...data} />
+      </div>
+    </Card>
   );
 }
 

@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { type Browser, type Locator, type Page } from 'playwright-core';
 import { until } from '../support/until.js';
 import { launchChromium } from './chromium.mjs';
-import { HOSTILE, openShop, PASSWORD } from './shop.js';
+import { Fulfil, HOSTILE, openShop, PASSWORD } from './shop.js';
 
 const WIDE = { width: 1360, height: 900 };
 const NARROW = { width: 375, height: 900 };
@@ -279,6 +279,42 @@ describe('the dashboard in a browser', () => {
     await show('schedule_broken');
     await confirm(button('Resume', row('yearly')), 'Would resume schedule');
     await sees('active', row('yearly'));
+  });
+
+  it('follows the steps of a job, sends its signal, and sees it undone', async () => {
+    const { id } = await shop.scheduler.enqueue(Fulfil, { order: 42 });
+    const entry = (hasText: string) => page.locator('.timeline li', { hasText }).first();
+    await signIn();
+    await go('jobs?name=order.fulfil');
+    await sees('Waits for signal shipment.delivered · 42 or its timer', row('order.fulfil'));
+    await link('order.fulfil').click();
+    await sees('1 failed attempt', entry('check the address'));
+    await sees('3 of 3 succeeded', entry('labels'));
+    await sees('waited', row('#'));
+    await shoot('steps');
+
+    await button('Send signal').click();
+    await page.getByLabel('Payload (JSON)').fill('{ signedBy');
+    await sees('a text stands in double quotes', page.getByRole('dialog'));
+    await page.getByLabel('Payload (JSON)').fill('{ "signedBy": "Ann" }');
+    await sees('Would send signal "shipment.delivered" for key "42"');
+    await button('Send signal', page.getByRole('dialog')).click();
+    await sees('{"signedBy":"Ann"}', entry('delivery'));
+    await sees(HOSTILE, entry('review'));
+    await sees('Waits for');
+    expect(await page.locator('main').textContent()).not.toMatch(new RegExp(`${PASSWORD}|, 9999`));
+    await page.setViewportSize(NARROW);
+    await shoot('steps');
+    expect(await page.evaluate('document.documentElement.scrollWidth')).toBe(NARROW.width);
+    await page.setViewportSize(WIDE);
+
+    await confirm(button('Cancel'), 'Its steps are undone first');
+    await sees('succeeded', entry('compensation'));
+    await sees('undone', row('#'));
+    await shoot('steps-undone');
+    await link('Its jobs').click();
+    await sees(id, page.getByRole('region', { name: 'Batch' }));
+    await sees('3 jobs');
   });
 
   it('asks nothing while hidden or frozen, gets over a lost connection, and remembers dark mode', async () => {

@@ -8,6 +8,7 @@ import helmet from 'helmet';
 import {
   defineJob,
   defineLimit,
+  defineSignal,
   Job,
   JobContext,
   JobScheduler,
@@ -38,6 +39,10 @@ const Charge = defineJob<{ user: string }>('card.charge', {
   concurrency: { limit: 1, key: ({ user }) => user },
   limits: [Stripe],
 });
+
+const Delivered = defineSignal<{ signedBy: string }>('shipment.delivered');
+const Label = defineJob<number>('label.print');
+export const Fulfil = defineJob<Order>('order.fulfil', { backoff: { type: 'fixed', delay: 1 } });
 
 @Injectable()
 class ShopJobs {
@@ -74,6 +79,22 @@ class ShopJobs {
   async charge(_: object, ctx: JobContext): Promise<void> {
     await once(ctx.signal, 'abort');
   }
+
+  @Job(Fulfil)
+  async fulfil({ order }: Order, ctx: JobContext): Promise<void> {
+    await ctx.step('check the address', ({ attempt }) => {
+      if (attempt === 1) throw new Error('the map service timed out');
+      return { street: HOSTILE };
+    });
+    await ctx.all('labels', Label, [1, 2, 3]);
+    await ctx.commit('accepted');
+    await ctx.step('charge', () => ({ id: 'ch_1', apiKey: PASSWORD }), { compensate: () => undefined });
+    await ctx.waitForAny('delivery', { delivered: Delivered.for(order), late: ctx.timer('3d') });
+    await ctx.waitForSignal('review', Delivered.for(HOSTILE));
+  }
+
+  @Job(Label)
+  label(): void {}
 
   @Recurring('0 6 1 1 *', { id: 'yearly-statement', timeZone: 'Europe/Lisbon' })
   statement(): void {}

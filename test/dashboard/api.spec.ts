@@ -57,6 +57,18 @@ describe('a dashboard on its own server', () => {
     });
   });
 
+  it('takes the payload of a signal as JSON or as its text, and keeps it out of the record', async () => {
+    const signal = { kind: 'signal', signal: 'paid', key: 42 };
+    for (const payload of [{ by: 'annabel' }, '{"by":"annabel"}', undefined])
+      expect((await api('actions', { ...signal, payload })).json).toMatchObject({ changed: 1 });
+    expect((await api('actions', { ...signal, payload: 'annabel' })).status).toBe(400);
+    expect((await api('actions', { ...signal, key: '' })).status).toBe(400);
+    const { text } = await api('actions');
+    expect(text).toContain('Sent signal');
+    expect(text).not.toContain('annabel');
+    expect((await api('batch?id=0193b2f1-08aa-7c03-8e41-27d100000000')).status).toBe(404);
+  });
+
   it('cancels what its preview said, though a sample misses the job and another comes', async () => {
     const enqueue = () => app.get(JobScheduler).enqueue(Send, {}, { lane: 'busy' });
     const cancel = { kind: 'cancel', filter: { lane: 'busy' } };

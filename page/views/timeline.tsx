@@ -1,0 +1,108 @@
+/** The steps of one job, from the first to the last: what each did or waits for, and how an undo went. */
+import { countsText, remarkOn } from '../../lib/operator/step-words.js';
+import { type Answer } from '../api.js';
+import { between, counted } from '../format.js';
+import { Act } from '../parts/actions.js';
+import { Card } from '../parts/layout.js';
+import { Badge, FoldedError, JsonText, Name, Time, toneOf } from '../parts/values.js';
+import { Wait } from '../parts/waiting.js';
+import { linkTo } from '../route.js';
+
+type Story = Answer<'job'>;
+type Entry = Story['steps'][number];
+
+const PAYLOAD = [{ name: 'payload', label: 'Payload (JSON)', hint: 'none', isOptional: true }] as const;
+const GLIMPSE_LENGTH = 200;
+
+export function Timeline({ steps, earlierSteps }: Story) {
+  return (
+    <Card
+      title="Steps"
+      aside={earlierSteps > 0 && <small>after {counted(earlierSteps, 'earlier step')}</small>}
+    >
+      <ol class="timeline">
+        {steps.map((entry) => (
+          <li key={`${entry.kind} ${entry.step}`} class={`${entry.kind}-entry ${toneOf(entry.state)}`}>
+            <Head {...entry} />
+            <Body {...entry} />
+          </li>
+        ))}
+      </ol>
+    </Card>
+  );
+}
+
+function Head({ kind, step, state, beganAt, endedAt }: Entry) {
+  const isInstant = kind === 'commit' || kind === 'changed';
+  return (
+    <header>
+      <b>
+        <Name text={step || 'Undo'} />
+      </b>
+      {kind !== 'step' && kind !== 'undo' && <span class="chip">{kind}</span>}
+      {!isInstant && <Badge status={state} />}
+      <small>
+        <Time at={beganAt} />
+        {!isInstant && endedAt && ` · took ${between(beganAt, endedAt)}`}
+      </small>
+    </header>
+  );
+}
+
+function Body(entry: Entry) {
+  const { kind, waits = [], batch, value, error } = entry;
+  const remark = remarkOn(entry);
+  return (
+    <>
+      {remark && (
+        <p class="muted">
+          <bdi>{remark}</bdi>
+        </p>
+      )}
+      {waits.map((wait, index) => (
+        <p class="row">
+          <span>
+            <span class="muted">{index === 0 ? 'for' : 'or'}</span> <Wait for={wait} />
+          </span>
+          {wait.signal !== undefined && (
+            <Act
+              label="Send signal"
+              action={{ kind: 'signal', signal: wait.signal, ...(wait.key && { key: wait.key }) }}
+              fields={PAYLOAD}
+            />
+          )}
+        </p>
+      ))}
+      {batch && (
+        <p class="row">
+          {batch.counts && <BatchBar {...batch.counts} />}
+          <a class="link" href={linkTo('jobs', { batch: batch.id })}>
+            Its jobs
+          </a>
+        </p>
+      )}
+      {value !== undefined && kind !== 'changed' && (
+        <details>
+          <summary class="mono muted">
+            <bdi>{JSON.stringify(value).slice(0, GLIMPSE_LENGTH)}</bdi>
+          </summary>
+          <JsonText value={value} />
+        </details>
+      )}
+      <FoldedError error={error} />
+    </>
+  );
+}
+
+export function BatchBar(counts: Parameters<typeof countsText>[0]) {
+  return (
+    <>
+      <progress
+        aria-label="Jobs that have ended"
+        value={counts.succeeded + counts.failed + counts.canceled}
+        max={counts.total}
+      />
+      <span>{countsText(counts)}</span>
+    </>
+  );
+}
