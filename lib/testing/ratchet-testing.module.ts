@@ -39,6 +39,7 @@ import { RatchetBuckets } from '../scheduler/ratchet-buckets.js';
 import { RatchetLimits } from '../scheduler/ratchet-limits.js';
 import { RecurringScheduler } from '../scheduler/recurring/recurring-scheduler.js';
 import { ResultWaiter } from '../scheduler/results/result-waiter.js';
+import { StepParts } from '../scheduler/step-parts.js';
 import { RatchetStatistics } from '../statistics/ratchet-statistics.js';
 import { BucketStore } from '../store/bucket-store.js';
 import { JobStore } from '../store/job-store.js';
@@ -56,6 +57,7 @@ import { LIST_NODE } from './list/listed-job.js';
 import { ScheduleList } from './list/schedule-list.js';
 import { ManualRuntime, testResults } from './manual-runtime.js';
 import { RatchetTester } from './ratchet-tester.js';
+import { TestSteps } from './test-steps.js';
 import { TestingNeedsDatabaseError } from './testing-errors.js';
 import { VirtualClock } from './virtual-clock.js';
 
@@ -73,10 +75,10 @@ export type RatchetTestingOptions = Omit<RatchetSettings, 'transaction'> &
  * `RatchetModule` for unit tests: no database, nothing runs by itself, time stands still. Jobs are kept in a list, run by the
  * engine's own executor when {@link RatchetTester} says so, and known to `JobScheduler` as usual: due times, priorities
  * and their ageing, retries, snoozes, timeouts, the dead letter and `redrive`, `cancel`, business and idempotency keys,
- * children, progress, limits and `RatchetLimits`, recurring schedules (those of `@Recurring` and of `RecurringScheduler`).
+ * children, progress, limits and `RatchetLimits`, steps, signals and batches, recurring schedules (those of `@Recurring` and of `RecurringScheduler`).
  *
  * A job that is enqueued with `{ transaction }` is recorded at once, and a rollback is not seen.
- * What needs a database (a transactional handler) fails with `TESTING_NEEDS_DATABASE`: see {@link manualRatchet}.
+ * What needs a database (a transactional handler or step) fails with `TESTING_NEEDS_DATABASE`: see {@link manualRatchet}.
  *
  * @example
  * ```ts
@@ -235,8 +237,23 @@ function providers(options: RatchetTestingOptions): Provider[] {
         new PortReasonStore({ store, now: () => store.now, nodes: loneNode(LIST_NODE, handlers) }),
     },
     {
+      provide: StepParts,
+      inject: [JobList, JobMaker, ClusterMessages, EngineEvents],
+      useFactory: (list: JobList, maker: JobMaker, messages: ClusterMessages, events: EngineEvents) =>
+        new StepParts({ store: list, steps: list.steps, intake: list, maker, messages, events }),
+    },
+    {
       provide: JobScheduler,
-      inject: [JobList, JobMaker, ClusterMessages, EngineEvents, ResultWaiter, ReasonStore, LogKeeper],
+      inject: [
+        JobList,
+        JobMaker,
+        ClusterMessages,
+        EngineEvents,
+        ResultWaiter,
+        ReasonStore,
+        LogKeeper,
+        StepParts,
+      ],
       useFactory: (
         list: JobList,
         maker: JobMaker,
@@ -245,7 +262,19 @@ function providers(options: RatchetTestingOptions): Provider[] {
         results: ResultWaiter,
         reasons: ReasonStore,
         logs: LogKeeper,
-      ) => new JobScheduler({ intake: list, store: list, maker, messages, events, results, reasons, logs }),
+        steps: StepParts,
+      ) =>
+        new JobScheduler({
+          intake: list,
+          store: list,
+          maker,
+          messages,
+          events,
+          results,
+          reasons,
+          logs,
+          steps,
+        }),
     },
     {
       provide: RecurringScheduler,
@@ -292,6 +321,7 @@ function providers(options: RatchetTestingOptions): Provider[] {
         ScheduleStore,
         LogKeeper,
         ResultWaiter,
+        StepParts,
       ],
       useFactory: (
         { engine: settings }: ResolvedOptions,
@@ -305,10 +335,18 @@ function providers(options: RatchetTestingOptions): Provider[] {
         schedules: ScheduleStore,
         logs: LogKeeper,
         results: ResultWaiter,
+        steps: StepParts,
       ) => {
         const source = new ListJobSource(list, settings.priorityBoostMs, handlers, schedules);
         const app = { clock, settings, handlers, retryPolicy, children, messages, events };
-        return new RatchetTester({ ...app, source, logs, results, nodeId: LIST_NODE });
+        return new RatchetTester({
+          ...app,
+          source,
+          logs,
+          results,
+          steps: new TestSteps(steps),
+          nodeId: LIST_NODE,
+        });
       },
     },
     {
@@ -329,6 +367,7 @@ function providers(options: RatchetTestingOptions): Provider[] {
         ClusterCoordinator,
         EngineEvents,
         ResultWaiter,
+        StepParts,
       ],
       useFactory: (
         { engine: settings }: ResolvedOptions,
@@ -341,9 +380,13 @@ function providers(options: RatchetTestingOptions): Provider[] {
         coordinator: ClusterCoordinator,
         events: EngineEvents,
         results: ResultWaiter,
+        { waker }: StepParts,
       ) => {
         const engine = { settings, store, locks, handlers, identity, messages, coordinator, events };
-        return new ManualRuntime({ ...engine, version: PACKAGE_VERSION, resources: [results] }, tester);
+        return new ManualRuntime(
+          { ...engine, version: PACKAGE_VERSION, resources: [results, waker] },
+          tester,
+        );
       },
     },
   ];

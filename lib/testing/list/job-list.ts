@@ -2,6 +2,7 @@ import { createHash } from 'node:crypto';
 import { type Accepted, accepted } from '../../intake/gathering.js';
 import { announce } from '../../intake/intake.js';
 import { type Buffered } from '../../intake/save-buffer.js';
+import { batchIdOf } from '../../jobs/batches.js';
 import { ERROR_GROUP } from '../../jobs/error-group.js';
 import { type HandlerRegistry } from '../../jobs/handler-registry.js';
 import { ACTS_ON } from '../../jobs/job-status.js';
@@ -25,11 +26,13 @@ import {
   type StoredLogLine,
   type TimeRange,
 } from '../../store/job-store.js';
+import { waitingAtStep } from '../../store/waiting-for.js';
 import { type WatchedAnswer, type WatchMarks, withFoundStates } from '../../store/watched-jobs.js';
 import { type Clock } from '../../timing/clock.js';
 import { LimitList } from './limit-list.js';
 import { type LimitStanding } from './limit-standing.js';
 import { ListedJob } from './listed-job.js';
+import { StepList } from './step-list.js';
 
 /**
  * The jobs of an application under test without a database: it stands in for the scheduler's intake and store. It keeps
@@ -39,8 +42,9 @@ import { ListedJob } from './listed-job.js';
  * It implements no port: nothing else of the engine runs on it.
  */
 export class JobList {
-  readonly features = { errorGroups: true, limits: true };
+  readonly features = { errorGroups: true, limits: true, steps: true };
   readonly limits: LimitList;
+  readonly steps: StepList = new StepList(this);
   readonly #jobs = new Map<string, ListedJob>();
   readonly #keys = new Map<string, { readonly id: string; readonly expiresAtMs: number }>();
 
@@ -69,12 +73,11 @@ export class JobList {
   views(jobs: readonly ListedJob[]): JobView[] {
     const { now } = this;
     let standing: LimitStanding | undefined;
-    return jobs.map((job) =>
-      job.view(
-        now,
-        job.statusAt(now) === 'waiting' ? (standing ??= this.limits.standing()).waitingFor(job) : undefined,
-      ),
-    );
+    return jobs.map((job) => {
+      if (job.statusAt(now) !== 'waiting') return job.view(now);
+      if (job.sleepsAt(now)) return job.view(now, waitingAtStep(job.steps.branches));
+      return job.view(now, (standing ??= this.limits.standing()).waitingFor(job));
+    });
   }
 
   /** `history: 'drop'`: as if it had never been. */
@@ -86,11 +89,12 @@ export class JobList {
     this.#jobs.clear();
     this.#keys.clear();
     this.limits.forget();
+    this.steps.clear();
   }
 
-  /** A job that nobody enqueued. */
+  /** Asks no keys: for a job that nobody enqueued, or one that was judged. */
   spawn(job: NewJob): void {
-    this.#jobs.set(job.id, new ListedJob(job, this.now));
+    this.#jobs.set(job.id, new ListedJob(job, this.now, this.steps.signalsSent));
   }
 
   async submit(making: Promise<NewJob>): Promise<Accepted> {
@@ -112,6 +116,15 @@ export class JobList {
   async submitBuffered(making: Promise<readonly NewJob[]>): Promise<Buffered> {
     await this.submitMany(making);
     return { saved: Promise.resolve() };
+  }
+
+  /** For signals and batches: at once too, whatever transaction the call names. */
+  within<T>(
+    _transaction: unknown,
+    work: (inside: undefined) => Promise<T>,
+    afterCommit?: () => void,
+  ): Promise<T> {
+    return work(undefined).finally(afterCommit);
   }
 
   /** The `transaction` option of the module is refused. */
@@ -159,16 +172,18 @@ export class JobList {
     const job = this.#jobs.get(normal(id));
     if (!job) return Promise.resolve({ outcome: 'not_found' });
     if (!job.isLive) return Promise.resolve({ outcome: 'ended', status: job.status });
+    if (job.steps.undo === 'begun') return Promise.resolve({ outcome: 'ended', status: job.status });
     const { lane, name } = job.job;
+    const canceled = { lane, name, ...(job.steps.undo && { undoing: true as const }) };
     if (job.status !== 'running') {
       this.#cancel(job);
-      return Promise.resolve({ outcome: 'canceled', lane, name });
+      return Promise.resolve({ outcome: 'canceled', ...canceled });
     }
     const claimSeq = String(job.claimSeq);
     job.close('canceled', undefined, this.now);
     job.claimSeq += 1;
     this.#cancel(job);
-    return Promise.resolve({ outcome: 'canceled_running', lane, name, claimSeq, node: undefined });
+    return Promise.resolve({ outcome: 'canceled_running', ...canceled, claimSeq, node: undefined });
   }
 
   redrive(id: string): Promise<Redriven> {
@@ -187,6 +202,8 @@ export class JobList {
     job.failures = 0;
     job.begunAt = undefined;
     job.endedAt = undefined;
+    job.steps.redriven(this.now);
+    if (job.job.batch) this.steps.batches.reopen(job.job.batch.id);
     return Promise.resolve({ outcome: 'redriven', lane, priority });
   }
 
@@ -219,7 +236,14 @@ export class JobList {
       const ran = job.status === 'running' ? String(job.claimSeq) : undefined;
       if (!(await this.#change(job, action))) continue;
       const { name, lane, priority } = job.job;
-      changed.push({ id: job.id, name, lane, priority, claimSeq: ran });
+      changed.push({
+        id: job.id,
+        name,
+        lane,
+        priority,
+        claimSeq: ran,
+        ...(action.kind === 'cancel' && job.isLive && { undoing: true }),
+      });
     }
     return { matched: matched.length, changed, next: undefined };
   }
@@ -231,8 +255,7 @@ export class JobList {
   async #change(job: ListedJob, action: ControlAction): Promise<boolean> {
     switch (action.kind) {
       case 'cancel':
-        await this.cancel(job.id);
-        return true;
+        return (await this.cancel(job.id)).outcome !== 'ended';
       case 'redrive':
         return (await this.redrive(job.id)).outcome === 'redriven';
       case 'pause':
@@ -251,6 +274,10 @@ export class JobList {
 
   #insert(jobs: readonly NewJob[]): readonly Inserted[] {
     if (jobs.some((job) => job.parent && !this.#jobs.get(job.parent.id)?.isHeldBy(job.parent.claimSeq))) {
+      return jobs.map(() => ({ outcome: 'fenced' }));
+    }
+    const batch = jobs[0]?.batch;
+    if (batch && !this.steps.batches.takePlaces(batch.id, batch.index, jobs.length)) {
       return jobs.map(() => ({ outcome: 'fenced' }));
     }
     const nowMs = this.now.getTime();
@@ -281,20 +308,23 @@ export class JobList {
       this.#cancel(replaced);
       replaced.error = `superseded by ${job.id}`;
     }
-    this.#jobs.set(job.id, new ListedJob(job, now));
+    this.spawn(job);
   }
 
   keyHolder(businessKey: string): KeyHolder | undefined {
     for (const job of this.#jobs.values()) {
       if (job.isLive && job.job.businessKey === businessKey) {
-        return { id: job.id, running: job.status === 'running' };
+        // One that is owed an undo can no more be replaced than one that runs.
+        return { id: job.id, running: job.status === 'running' || job.steps.undo !== undefined };
       }
     }
     return undefined;
   }
 
   #cancel(job: ListedJob): void {
-    job.end('canceled', this.now);
+    if (!job.steps.undo) return job.end('canceled', this.now);
+    job.pauseRequested = false;
+    job.beginUndo({ canceled: true }, this.now);
   }
 }
 
@@ -357,7 +387,7 @@ function byBusinessKey(job: NewJob, holders: Map<string, string>, book: KeyBook)
 
 /** Whether a query means a job. */
 function matches(job: JobView, query: JobQuery): boolean {
-  const { ids, statuses, names, lanes, priorities, tags, businessKeys, parentId } = query;
+  const { ids, statuses, names, lanes, priorities, tags, businessKeys, parentId, batchId } = query;
   return (
     isOneOf(job.id, ids) &&
     isOneOf(job.status, statuses) &&
@@ -367,6 +397,7 @@ function matches(job: JobView, query: JobQuery): boolean {
     isOneOf(job.businessKey, businessKeys) &&
     (tags ?? []).every((tag) => job.tags.includes(tag)) &&
     (parentId === undefined || job.parentId === parentId) &&
+    (batchId === undefined || batchIdOf(job.id) === batchId) &&
     (!query.errorGroups || (job.status === 'failed' && query.errorGroups.includes(errorGroupOf(job)))) &&
     isWithin(job.createdAt, query.created) &&
     isWithin(job.scheduledAt, query.scheduled) &&

@@ -152,7 +152,7 @@ export class LimitList extends LimitStore {
     return this.jobs
       .all()
       .filter(({ limits }) => limits?.turns.some(({ limit }) => limit === declared.name))
-      .filter((job) => ['running', 'waiting'].includes(job.statusAt(this.jobs.now)));
+      .filter((job) => job.status === 'running' || job.needsTurnsAt(this.jobs.now));
   }
 
   #use(limit: ListedLimit, jobs: readonly ListedJob[], key: string): LimitUse {

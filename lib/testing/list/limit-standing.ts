@@ -91,7 +91,7 @@ export class LimitStanding {
     // Where a line is under a number above 1 by now, jobs may pass a head that is not due: those with its lane and turns.
     const line = this.#lineWith(job);
     const [head] = line;
-    const first = head ? line.find((one) => one.statusAt(this.now) === 'waiting' && isLike(one, head)) : job;
+    const first = head ? line.find((one) => one.needsTurnsAt(this.now) && isLike(one, head)) : job;
     return first === job && this.waitingFor(job)?.cause === 'claim';
   }
 

@@ -77,8 +77,13 @@ export class ListJobSource extends JobSource {
     const job = this.list.job(settlement.id);
     if (!job?.isHeldBy(settlement.claimSeq)) return Promise.resolve('lost');
     if (settlement.progress !== undefined) job.progress = settlement.progress;
-    this.#apply(job, settlement);
-    return Promise.resolve('recorded');
+    const { outcome, steps, error = '' } = settlement;
+    const isUndoOwed = outcome === 'failed' && !steps && job.steps.undo === 'owed';
+    const hasUndoFailed = outcome === 'failed' && !steps && job.steps.undo === 'begun';
+    if (steps === 'waits' || steps === 'canceled') this.#leave(job, steps);
+    else if (isUndoOwed) this.#sendToUndo(job, error);
+    else this.#apply(job, hasUndoFailed ? { ...settlement, error: `undo failed: ${error}` } : settlement);
+    return Promise.resolve(isUndoOwed ? 'undoing' : 'recorded');
   }
 
   override holdLimit(name: string, key: string, forMs: number): Promise<void> {
@@ -158,6 +163,21 @@ export class ListJobSource extends JobSource {
       .sort(
         (one, other) => level(other) - level(one) || one.scheduledAt.getTime() - other.scheduledAt.getTime(),
       );
+  }
+
+  #leave(job: ListedJob, how: 'waits' | 'canceled'): void {
+    const { now } = this.list;
+    job.close(how === 'waits' ? 'waited' : 'undone', undefined, now);
+    job.outageSince = undefined;
+    if (how === 'waits') job.leaveAtWait(now);
+    else job.end('canceled', now);
+  }
+
+  #sendToUndo(job: ListedJob, error: string): void {
+    const { now } = this.list;
+    job.close('failed', error, now);
+    job.error = error;
+    job.beginUndo({ error }, now);
   }
 
   #apply(job: ListedJob, { outcome, result, error, delayMs, drop, outage, limits }: Settlement): void {

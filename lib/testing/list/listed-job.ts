@@ -2,6 +2,7 @@ import { type ResolvedBackoff } from '../../jobs/backoff.js';
 import { type JobStatus, type TerminalJobStatus } from '../../jobs/job-status.js';
 import { LogTail } from '../../jobs/log-tail.js';
 import { type PriorityRank } from '../../jobs/priority.js';
+import { STEPS_MARK } from '../../jobs/steps.js';
 import { type JobTurns } from '../../jobs/turns.js';
 import {
   type ClaimedJob,
@@ -11,9 +12,14 @@ import {
   type StoredLogLine,
   type WaitingFor,
 } from '../../store/job-store.js';
+import { type UndoCause } from '../../worker/steps/records.js';
+import { ListedSteps } from './listed-steps.js';
 
 /** What executions of the list call their node. */
 export const LIST_NODE = 'testing';
+
+/** When a job is due that waits without a timer, as in the database. */
+const NEVER_DUE = new Date('9999-01-01T00:00:00Z');
 
 /** A job of the list: one object from enqueue to the end, and on in the dead letter. Values are kept as JSON text, as in a database. */
 export class ListedJob {
@@ -21,6 +27,7 @@ export class ListedJob {
   readonly createdAt: Date;
   readonly executions: ExecutionView[] = [];
   readonly log = new LogTail<StoredLogLine>();
+  readonly steps = new ListedSteps();
   /** Never `waiting`, which a job becomes by time alone: see {@link ListedJob.statusAt}. */
   status: JobStatus = 'pending';
   scheduledAt: Date;
@@ -39,9 +46,11 @@ export class ListedJob {
   /** It has failed, and holds its line no more. */
   unblocked = false;
 
+  /** @param signalsBefore - so many signals were sent before its enqueue. */
   constructor(
     readonly job: NewJob,
     now: Date,
+    readonly signalsBefore: number,
   ) {
     this.id = job.id;
     this.createdAt = now;
@@ -57,8 +66,25 @@ export class ListedJob {
     return this.job.priority;
   }
 
+  /** The jobs of a batch without a parent have the batch in its place, as in the database. */
+  get parentId(): string | undefined {
+    return (this.job.parent ?? this.job.batch)?.id;
+  }
+
+  /** It has left at a wait, and nothing has come. */
+  sleepsAt(now: Date): boolean {
+    return this.steps.waits && this.status !== 'running' && this.scheduledAt > now;
+  }
+
+  /** It is due, and its limits say when it starts. */
+  needsTurnsAt(now: Date): boolean {
+    return this.status === 'pending' && this.limits !== undefined && this.scheduledAt <= now;
+  }
+
   statusAt(now: Date): JobStatus {
-    return this.status === 'pending' && this.limits && this.scheduledAt <= now ? 'waiting' : this.status;
+    return this.needsTurnsAt(now) || (this.status === 'pending' && this.sleepsAt(now))
+      ? 'waiting'
+      : this.status;
   }
 
   isHeldBy(claimSeq: string): boolean {
@@ -74,7 +100,7 @@ export class ListedJob {
     return {
       id: job.id,
       name: job.name,
-      version: job.version,
+      version: job.version + (this.steps.isMarked ? STEPS_MARK : 0),
       lane: job.lane,
       priority: job.priority,
       begun: true,
@@ -95,7 +121,7 @@ export class ListedJob {
       tags: job.tags,
       metadata: parsed(job.metadata),
       trace: job.trace,
-      parentId: job.parent?.id,
+      parentId: this.parentId,
       lastError: this.error,
       outageMs: this.outageSince && now.getTime() - this.outageSince.getTime(),
       turns: this.limits?.turns,
@@ -108,6 +134,23 @@ export class ListedJob {
     this.status = this.pauseRequested ? 'paused' : 'pending';
     this.begunAt = undefined;
     this.pauseRequested = false;
+    this.steps.waits = false;
+  }
+
+  /** Back from its execution, until its first timer or a wake. */
+  leaveAtWait(now: Date): void {
+    this.giveBack();
+    this.scheduledAt = this.steps.woken ? now : (this.steps.firstTimer ?? NEVER_DUE);
+    this.steps.waits = true;
+    this.steps.woken = false;
+  }
+
+  /** It stays live, and its next execution undoes it. */
+  beginUndo(cause: UndoCause, now: Date): void {
+    this.giveBack();
+    this.failures = 0;
+    if (this.scheduledAt > now) this.scheduledAt = now;
+    this.steps.beginUndo(cause, now);
   }
 
   /** It has ended for good. */
@@ -116,6 +159,7 @@ export class ListedJob {
     this.endedAt = now;
     this.outageSince = undefined;
     this.unblocked = false;
+    this.steps.jobEnded();
     // Only the dead letter keeps turns, for a redrive.
     if (status !== 'failed') this.limits = undefined;
     this.pauseRequested = false;
@@ -159,9 +203,10 @@ export class ListedJob {
       businessKey: job.businessKey,
       tags: job.tags,
       metadata: parsed(job.metadata),
-      parentId: job.parent?.id,
+      parentId: this.parentId,
       pauseRequested: this.pauseRequested,
       ...(waitingFor && { waitingFor }),
+      ...(this.steps.undo === 'begun' && { undoing: true }),
     };
   }
 

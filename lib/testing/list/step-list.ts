@@ -1,0 +1,190 @@
+/** Steps, signals and batches of an application under test without a database. `test/testing/steps.spec.ts` compares them with PostgreSQL. */
+import { type BatchProgress } from '../../jobs/batches.js';
+import { type StepInfo } from '../../jobs/steps.js';
+import { type ClaimRef } from '../../store/job-store.js';
+import {
+  BATCH_END,
+  type BatchState,
+  type CheckedBatches,
+  type NewBatch,
+  type NewSignal,
+  StepStore,
+  type StepWrite,
+  type Unserved,
+  type Woken,
+} from '../../store/step-store.js';
+import { TestingNeedsDatabaseError } from '../testing-errors.js';
+import { BatchList } from './batch-list.js';
+import { type ListedJob } from './listed-job.js';
+import { type ListedBranch } from './listed-steps.js';
+
+/** What can end a wait. */
+interface Arrival {
+  readonly branch: ListedBranch;
+  readonly atMs: number;
+  /** Its place among the signals: the clock stands still, so much happens at the same time. */
+  readonly place: number;
+  readonly signal?: NewSignal;
+}
+
+const identityOf = ({ name, key, id }: NewSignal): string => JSON.stringify([name, key, id]);
+
+export class StepList extends StepStore {
+  readonly batches: BatchList;
+  readonly #signals: { readonly signal: NewSignal; readonly atMs: number }[] = [];
+  /** What no job was woken for yet. */
+  readonly #news: Pick<NewSignal, 'name' | 'key'>[] = [];
+
+  constructor(
+    private readonly jobs: { readonly now: Date; all(): ListedJob[]; job(id: string): ListedJob | undefined },
+  ) {
+    super();
+    this.batches = new BatchList(jobs);
+  }
+
+  get signalsSent(): number {
+    return this.#signals.length;
+  }
+
+  /** Records go with their jobs. */
+  clear(): void {
+    this.#signals.length = this.#news.length = 0;
+    this.batches.clear();
+  }
+
+  override load(claims: readonly ClaimRef[]): ReturnType<StepStore['load']> {
+    const jobs = claims.flatMap((claim) => this.#held(claim) ?? []);
+    return Promise.resolve(new Map(jobs.map(({ id, steps }) => [id, steps.records])));
+  }
+
+  override write(writes: readonly StepWrite[]): Promise<Unserved> {
+    return Promise.resolve(
+      this.#serve(writes, (job, write) => {
+        job.steps.write(write, this.jobs.now, this.signalsSent);
+        if (write.advances) job.failures = 0;
+      }),
+    );
+  }
+
+  override writeWithin(): Promise<never> {
+    return Promise.reject(new TestingNeedsDatabaseError('StepStore.writeWithin'));
+  }
+
+  override look(claims: readonly ClaimRef[]): ReturnType<StepStore['look']> {
+    const answers = new Map<string, { name: string; value: string }>();
+    const unserved = this.#serve(claims, (job) => {
+      const [first] = job.steps.branches
+        .flatMap((branch) => this.#arrival(job, branch) ?? [])
+        .sort((one, other) => one.atMs - other.atMs || one.place - other.place);
+      if (!first) return;
+      const {
+        branch: { step: name, branch },
+        signal,
+      } = first;
+      const value = `{"key":${JSON.stringify(branch)},"value":${signal?.payload ?? 'null'}}`;
+      job.steps.endWait(name, value, signal && identityOf(signal), this.jobs.now);
+      if (!name.startsWith('@')) job.failures = 0;
+      answers.set(job.id, { name, value });
+    });
+    return Promise.resolve({ ...unserved, answers });
+  }
+
+  override steps(jobId: string): Promise<readonly StepInfo[]> {
+    return Promise.resolve(this.jobs.job(jobId)?.steps.infos() ?? []);
+  }
+
+  override signal(signal: NewSignal): Promise<void> {
+    this.#signals.push({ signal, atMs: this.jobs.now.getTime() });
+    this.#news.push(signal);
+    return Promise.resolve();
+  }
+
+  /** Names no streams: no claim waits to be told. */
+  override wake(): Promise<Woken> {
+    const news = this.#news.splice(0);
+    const isNews = ({ signal, key }: ListedBranch): boolean =>
+      news.some((one) => one.name === signal && one.key === key);
+    for (const job of this.jobs.all().filter(({ steps }) => steps.branches.some(isNews))) {
+      if (job.status === 'running') job.steps.woken = true;
+      else if (job.sleepsAt(this.jobs.now)) {
+        job.steps.waits = false;
+        job.scheduledAt = this.#headBefore(job);
+      }
+    }
+    return Promise.resolve({ streams: [], again: undefined });
+  }
+
+  /** Nothing is committed here that the waker is not told of, so no sweep is needed. */
+  override isInUse(): Promise<boolean> {
+    return Promise.resolve(false);
+  }
+
+  override openBatch(batch: NewBatch): Promise<BatchState> {
+    return Promise.resolve(this.batches.open(batch));
+  }
+
+  override closeBatch(id: string, how: 'sent' | 'stopped'): Promise<void> {
+    this.batches.close(id, how);
+    return Promise.resolve();
+  }
+
+  override checkBatches(which: Parameters<StepStore['checkBatches']>[0]): Promise<CheckedBatches> {
+    const checked = this.batches.check('ids' in which ? which.ids : this.batches.openIds);
+    for (const key of checked.ended) this.#news.push({ name: BATCH_END, key });
+    return Promise.resolve(checked);
+  }
+
+  override batch(id: string): Promise<BatchState | undefined> {
+    return Promise.resolve(this.batches.state(id));
+  }
+
+  override batchProgress(id: string): Promise<BatchProgress | undefined> {
+    return Promise.resolve(this.batches.progress(id));
+  }
+
+  #held({ id, claimSeq }: ClaimRef): ListedJob | undefined {
+    const job = this.jobs.job(id);
+    return job?.isHeldBy(claimSeq) ? job : undefined;
+  }
+
+  #serve<Claim extends ClaimRef>(
+    claims: readonly Claim[],
+    work: (job: ListedJob, claim: Claim) => void,
+  ): Unserved {
+    const lost: string[] = [];
+    for (const claim of claims) {
+      const job = this.#held(claim);
+      if (job) work(job, claim);
+      else lost.push(claim.id);
+    }
+    return { lost, skipped: [] };
+  }
+
+  #arrival(job: ListedJob, branch: ListedBranch): Arrival | undefined {
+    const { signal: name, key = '', sinceMs = 0, signalsBefore } = branch;
+    const time = name === BATCH_END ? this.batches.endOf(key) : branch.until;
+    if (time)
+      return time > this.jobs.now ? undefined : { branch, atMs: time.getTime(), place: signalsBefore - 0.5 };
+    const taken = new Set(job.steps.took.values());
+    const place = this.#signals.findIndex(
+      ({ signal, atMs }, index) =>
+        signal.name === name &&
+        signal.key === key &&
+        (sinceMs > 0 ? atMs >= job.createdAt.getTime() - sinceMs : index >= job.signalsBefore) &&
+        !taken.has(identityOf(signal)),
+    );
+    const sent = this.#signals[place];
+    return sent && { branch, place, ...sent };
+  }
+
+  /** A woken job goes to the head of its stream. */
+  #headBefore({ job: { lane }, priority }: ListedJob): Date {
+    return this.jobs
+      .all()
+      .filter(
+        (one) =>
+          one.status === 'pending' && !one.limits && one.job.lane === lane && one.priority === priority,
+      )
+      .reduce((head, { scheduledAt }) => (scheduledAt < head ? scheduledAt : head), this.jobs.now);
+  }
+}
