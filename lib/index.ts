@@ -232,7 +232,9 @@ export {
   type JobSnoozedEvent,
   type JobStartedEvent,
   type JobSucceededEvent,
+  type JobUndoingEvent,
   type JobUnsavedEvent,
+  type JobWaitingEvent,
   type LaneBlockedEvent,
   type LimitChangedEvent,
   type LimitHeldEvent,
@@ -244,6 +246,9 @@ export {
   type ScheduleFiredEvent,
   type ScheduleMissedEvent,
   type ScheduleSkippedEvent,
+  type StepEvent,
+  type StepFailedEvent,
+  type StepSucceededEvent,
 } from './observability/ratchet-event-map.js';
 
 // Ports, their parts and their defaults: for implementations of one's own.

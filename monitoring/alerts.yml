@@ -57,7 +57,7 @@ groups:
           description: 'Run `npx nestjs-ratchet jobs --errors`, mend the cause, then `redrive`.'
 
       - alert: RatchetManyFailures
-        expr: sum by (name) (rate(ratchet_executions_ended_total{outcome=~"retried|failed"}[5m])) / sum by (name) (rate(ratchet_executions_ended_total[5m])) > 0.1
+        expr: sum by (name) (rate(ratchet_executions_ended_total{outcome=~"retried|failed"}[5m])) / sum by (name) (rate(ratchet_executions_ended_total{outcome!~"waited|undoing|undone"}[5m])) > 0.1
         for: 10m
         labels: { severity: warning }
         annotations:

@@ -143,7 +143,15 @@ export function rescuedLine({ recovered, failed, unbegun = 0 }: Counts): string 
 /** What every rescue tells, whichever it is. */
 export function tellRescued(events: EngineEvents, { buried = [], ...counts }: RescueReport): void {
   events.emit('rescued', counts);
-  for (const { id, executions, node, ...job } of buried) {
-    events.emit('buried', { ...job, jobId: id, execution: executions, node: node ?? '' });
+  for (const { id, executions, node, undoing, ...job } of buried) {
+    if (undoing)
+      events.emit('undoing', {
+        jobId: id,
+        name: job.name,
+        lane: job.lane,
+        cause: 'failed',
+        error: job.error,
+      });
+    else events.emit('buried', { ...job, jobId: id, execution: executions, node: node ?? '' });
   }
 }

@@ -20,6 +20,7 @@ import { type Distribution, type Value } from './series.js';
 /** The label of all lanes, names or limits beyond the most. */
 const OTHER = '_other';
 const OUTCOMES = ['succeeded', 'retried', 'failed', 'snoozed', 'released', 'lost'];
+const OUTCOMES_WITH_STEPS = ['waited', 'undoing', 'undone'];
 const FAULT_KINDS: StoreFaultKind[] = [
   'rolled_back',
   'unknown',
@@ -42,8 +43,11 @@ interface JobSeries {
   readonly started: Value;
   readonly dead: Value;
   readonly outages: Value;
-  readonly ended: ReadonlyMap<string, Value>;
+  readonly labels: readonly [name: string, lane: string];
+  readonly ended: Map<string, Value>;
   readonly duration: Distribution;
+  /** From the first sign of steps on: other jobs have no such series. */
+  steps?: Record<'succeeded' | 'failed', Value>;
 }
 
 /** The option that bounds each kind of label. */
@@ -90,12 +94,19 @@ export class EngineMeter implements JobMeter {
   }
 
   settled(job: MeasuredJob, outcome: string, tookMs?: number, outage?: boolean): void {
-    const { ended, dead, outages, duration } = this.#job(job);
+    const series = this.#job(job);
+    const { ended, dead, outages, duration } = series;
+    if (!ended.has(outcome)) this.#stepsOf(series);
     const count = ended.get(outcome);
     if (count) count.value += 1;
     if (outcome === 'failed') dead.value += 1;
     if (outage && outcome === 'snoozed') outages.value += 1;
-    if (tookMs !== undefined) duration.add(tookMs, outcome === 'failed' || outcome === 'retried');
+    if (tookMs !== undefined)
+      duration.add(tookMs, outcome === 'failed' || outcome === 'retried' || outcome === 'undoing');
+  }
+
+  stepEnded(job: MeasuredJob, failed: boolean): void {
+    this.#stepsOf(this.#job(job))[failed ? 'failed' : 'succeeded'].value += 1;
   }
 
   woken(): void {
@@ -226,7 +237,8 @@ export class EngineMeter implements JobMeter {
 
   #add({ label, jobs }: LaneSeries, name: string): JobSeries {
     const { enqueued, started, dead, outages, ended, duration } = this.instruments;
-    const series = {
+    const series: JobSeries = {
+      labels: [name, label],
       enqueued: enqueued.of(name, label),
       started: started.of(name, label),
       dead: dead.of(name, label),
@@ -236,6 +248,17 @@ export class EngineMeter implements JobMeter {
     };
     jobs.set(name, series);
     return series;
+  }
+
+  #stepsOf(series: JobSeries): NonNullable<JobSeries['steps']> {
+    if (series.steps) return series.steps;
+    const { ended, steps } = this.instruments;
+    const { labels } = series;
+    for (const outcome of OUTCOMES_WITH_STEPS) series.ended.set(outcome, ended.of(...labels, outcome));
+    return (series.steps = {
+      succeeded: steps.of(...labels, 'succeeded'),
+      failed: steps.of(...labels, 'failed'),
+    });
   }
 
   #admits(kind: keyof typeof BOUND_BY, label: string): boolean {

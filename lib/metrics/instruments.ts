@@ -36,6 +36,12 @@ export function makeInstruments() {
       help: 'Executions that snoozed because a service is down.',
       labels: OF_JOB,
     }),
+    steps: new Counter({
+      name: 'ratchet.steps.ended',
+      help: 'Steps, compensations and batches by their recorded outcome.',
+      // Never the step's name, which may hold an id.
+      labels: [...OF_JOB, 'outcome'],
+    }),
     dead: new Counter({
       name: 'ratchet.jobs.dead',
       help: 'Jobs moved to the dead letter, after failures or crashes.',

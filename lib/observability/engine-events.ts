@@ -6,6 +6,7 @@ import {
   type ExecutionEvent,
   type JobCanceledEvent,
   type JobEnqueuedEvent,
+  type JobUndoingEvent,
   type JobUnsavedEvent,
   type LaneBlockedEvent,
   type LimitChangedEvent,
@@ -19,6 +20,7 @@ import {
 /** An execution whose outcome is durable. */
 export interface SettledExecution extends ExecutionEvent {
   readonly bucket: string;
+  /** That of its settlement; of jobs with steps also `waited`, `undoing` (a failure that begins an undo) and `undone`. */
   readonly outcome: string;
   /** As it is stored. */
   readonly error?: string | undefined;
@@ -103,6 +105,8 @@ export interface EngineEventMap {
   unsaved: JobUnsavedEvent;
   /** A job was canceled, by this process. */
   withdrawn: JobCanceledEvent;
+  /** The undo of a job has begun: by a cancel, a failure or a rescue in this process. */
+  undoing: JobUndoingEvent;
   claimed: ExecutionEvent & { readonly bucket: string; readonly waitedMs: number };
   /** The outcome of an execution is durable. */
   settled: SettledExecution;

@@ -18,6 +18,8 @@ export interface JobMeter {
    * @param outage - its error said that a service is down.
    */
   settled(job: MeasuredJob, outcome: string, tookMs: number | undefined, outage?: boolean): void;
+  /** The end of a step, a compensation or a batch is recorded. */
+  stepEnded(job: MeasuredJob, failed: boolean): void;
   woken(): void;
 }
 

@@ -17,12 +17,20 @@ export interface RatchetEventMap {
   'job.failed': JobFailedEvent;
   /** The job was given back until later, uncharged: by `ctx.snooze()`, or for an error that says that a service is down. */
   'job.snoozed': JobSnoozedEvent;
+  /** The job has left at a wait of its steps, and holds no slot until that is over. */
+  'job.waiting': JobWaitingEvent;
+  /** The job has failed for good, or was canceled, and its steps are undone now. `job.failed` or `job.canceled` follows. */
+  'job.undoing': JobUndoingEvent;
   /** The job was given back unfinished, uncharged; `reason` says why. */
   'job.released': JobReleasedEvent;
   /** An execution of this node no longer owns its job: what it still says is discarded. */
   'job.lost': JobLostEvent;
-  /** This process canceled a job. */
+  /** This process canceled a job, or completed the undo of one that was canceled. */
   'job.canceled': JobCanceledEvent;
+  /** The result of a step, a compensation or a `ctx.all` is recorded. A replay tells nothing. */
+  'step.succeeded': StepSucceededEvent;
+  /** Its last failure is recorded. Attempts that are followed by another tell nothing. */
+  'step.failed': StepFailedEvent;
   /** Due jobs of a lane cannot start on this node: no slot has come free for 5 minutes. */
   'lane.blocked': LaneBlockedEvent;
   /** This process changed a limit, with `RatchetLimits`. A call that changed nothing tells nothing. */
@@ -161,7 +169,7 @@ export interface JobSucceededEvent extends ExecutionEvent {
 export interface JobRetryingEvent extends ExecutionEvent {
   /** As it is stored: name, message and stack, cut to `limits.errorBytes`. */
   readonly error: string;
-  /** Failures so far, this one included. */
+  /** Failures so far, or since its last recorded step, this one included. */
   readonly failures: number;
   /** Milliseconds until it is due again. */
   readonly delayMs: number;
@@ -172,7 +180,7 @@ export interface JobRetryingEvent extends ExecutionEvent {
 export interface JobFailedEvent extends ExecutionEvent {
   /** As it is stored: name, message and stack, cut to `limits.errorBytes`. */
   readonly error: string;
-  /** Failures so far, this one included. */
+  /** Failures so far, or since its last recorded step, this one included. */
   readonly failures: number;
   /** How often a node died while it ran the job. */
   readonly crashes: number;
@@ -187,6 +195,33 @@ export interface JobSnoozedEvent extends ExecutionEvent {
   readonly delayMs: number;
   /** How long the execution took, in milliseconds. */
   readonly durationMs: number;
+}
+
+export interface JobWaitingEvent extends ExecutionEvent {
+  /** How long the execution took, in milliseconds. */
+  readonly durationMs: number;
+}
+
+export interface JobUndoingEvent extends JobEvent {
+  readonly cause: 'failed' | 'canceled';
+  /** With `failed`: the job's error, as it is stored. */
+  readonly error?: string;
+}
+
+/** Which step of a job. */
+export interface StepEvent extends JobEvent {
+  /** Its name; `@undo <name>` for its compensation. */
+  readonly step: string;
+}
+
+export interface StepSucceededEvent extends StepEvent {
+  /** Milliseconds from the begin of its last attempt until it was recorded; 0 for `ctx.all`. */
+  readonly durationMs: number;
+}
+
+export interface StepFailedEvent extends StepSucceededEvent {
+  /** As it is stored; absent for `ctx.all`, whose jobs have the errors. */
+  readonly error?: string;
 }
 
 export interface JobReleasedEvent extends ExecutionEvent {

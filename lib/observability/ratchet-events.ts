@@ -15,6 +15,7 @@ import {
   type RatchetEvent,
   type RatchetEventMap,
   type RatchetEventName,
+  type StepFailedEvent,
 } from './ratchet-event-map.js';
 
 /** Called with each event. What it returns is not awaited; a promise that rejects is logged. */
@@ -205,6 +206,11 @@ export const BRIDGES: { readonly [N in RatchetEventName]: Bridge<N> } = {
         durationMs: durationOf(settled),
       }),
     ),
+  'job.waiting': (engine, tell) =>
+    onOutcome(engine, 'waited', (settled) =>
+      tell({ ...executionOf(settled), durationMs: durationOf(settled) }),
+    ),
+  'job.undoing': (engine, tell) => engine.on('undoing', tell),
   'job.released': (engine, tell) =>
     onOutcome(engine, 'released', (settled) =>
       tell({
@@ -215,6 +221,8 @@ export const BRIDGES: { readonly [N in RatchetEventName]: Bridge<N> } = {
   'job.lost': (engine, tell) =>
     engine.on('lost', (lost) => tell({ ...executionOf(lost), reason: lost.reason })),
   'job.canceled': (engine, tell) => engine.on('withdrawn', tell),
+  'step.succeeded': (engine, tell) => onStep(engine, false, tell),
+  'step.failed': (engine, tell) => onStep(engine, true, tell),
   'lane.blocked': (engine, tell) => engine.on('lane_blocked', tell),
   'limit.changed': (engine, tell) => engine.on('limit_changed', tell),
   'limit.held': (engine, tell) => engine.on('limit_held', tell),
@@ -246,6 +254,14 @@ function onFallback(
 ): () => void {
   return engine.on('fallback', ({ bucket, lane, change }) => {
     if (change === wanted) tell({ bucket, lane });
+  });
+}
+
+function onStep(engine: Source, hasFailed: boolean, tell: (event: StepFailedEvent) => void): () => void {
+  return engine.on('step', ({ failed, error, tookMs, ...step }) => {
+    // A step that succeeds keeps the error of an earlier attempt.
+    if (failed === hasFailed)
+      tell({ ...step, durationMs: tookMs, ...(failed && error !== undefined && { error }) });
   });
 }
 

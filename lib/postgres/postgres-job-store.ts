@@ -70,7 +70,8 @@ import { forgetFailureHandlers } from './exchange/failure-jobs.js';
 import { foreign, probe } from './exchange/probe.js';
 import { reconcile, recordLate } from './exchange/reconcile.js';
 import { fateOf, settleWithin, stands } from './exchange/settle-within.js';
-import { appendLogs, deleteLogs, logsOf } from './history/job-logs.js';
+import { appendLogs, logsOf } from './history/job-logs.js';
+import { LOG_ROWS, STEP_ROWS } from './history/job-rows.js';
 import { ensurePartitions } from './history/partitions.js';
 import { Retention } from './history/retention.js';
 import { requireStorable } from './insert/insert-jobs.js';
@@ -300,7 +301,11 @@ export class PostgresJobStore extends JobStore {
   }
 
   override deleteLogs(ids: readonly string[]): Promise<void> {
-    return deleteLogs(this.session, ids);
+    return LOG_ROWS.delete(this.session, ids);
+  }
+
+  override deleteSteps(ids: readonly string[]): Promise<void> {
+    return STEP_ROWS.delete(this.session, ids);
   }
 
   override stands(claim: ClaimRef, connection: StoreTransaction): Promise<boolean> {

@@ -213,7 +213,10 @@ export class JobControl {
     // Its own process hears of it now, other nodes by their coordinator, or by the notice that the store left.
     if (claimSeq !== undefined) messages.signal({ kind: 'cancel', jobId, claimSeq });
     // Whoever ends its undo tells of its end.
-    if (undoing) return messages.newWork(lane, rankOf('normal'), { behind: true });
+    if (undoing) {
+      events?.emit('undoing', { jobId, name, lane, cause: 'canceled' });
+      return messages.newWork(lane, rankOf('normal'), { behind: true });
+    }
     this.#parts.onCanceled?.(jobId);
     if (events?.heard('withdrawn')) {
       events.emit('withdrawn', { jobId, name, lane, running: claimSeq !== undefined });

@@ -42,6 +42,8 @@ export interface Settlement {
    * ends as canceled. `final`, with `failed`: no undo follows. Any other `failed` job that is owed an undo stays live for it.
    */
   readonly steps?: 'waits' | 'canceled' | 'final';
+  /** For events, not for the store: a step was recorded, so the failures and crashes of the claim count no more. */
+  readonly advanced?: true;
   /** `released` before its handler was called, to wait for these limits: the claim counts as no execution. */
   readonly limits?: JobTurns & Pick<ClaimedJob, 'name' | 'version' | 'lane' | 'priority'>;
 }
@@ -222,6 +224,8 @@ export interface ReconcileAnswer {
   readonly strays: readonly { readonly bucketId: string; readonly job: ClaimedJob }[];
   /** Their outcome was committed. */
   readonly recorded: readonly string[];
+  /** Of these, the failures that began an undo; absent when there are none. */
+  readonly undoing?: readonly string[];
   /** Neither live under this claim nor recorded by it: somebody else owns the job now. */
   readonly lost: readonly string[];
   /** Buckets that are no longer ours. */

@@ -223,6 +223,10 @@ export abstract class JobStore {
   deleteLogs(ids: readonly string[]): Promise<void> {
     return Promise.resolve();
   }
+  /** Likewise. */
+  deleteSteps(ids: readonly string[]): Promise<void> {
+    return Promise.resolve();
+  }
   /* eslint-enable @typescript-eslint/no-unused-vars */
 
   /** Whether a claim stands, by a plain read that locks nothing, on the caller's own connection. */

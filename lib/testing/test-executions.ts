@@ -18,6 +18,7 @@ import { realTime, within } from '../timing/clock.js';
 import { Executor, type RunningExecution } from '../worker/execution/execution.js';
 import { type HandlerTransactions } from '../worker/execution/handler-transactions.js';
 import { type LogKeeper } from '../worker/execution/log-keeper.js';
+import { outcomeOf } from '../worker/execution/outcome.js';
 import { tellLost, tellSettled, tellStarted } from '../worker/running.js';
 import { type JobSource, type Settled } from './job-source.js';
 import { type TestSteps } from './test-steps.js';
@@ -258,7 +259,7 @@ export class TestExecutions {
   ): Promise<RanJob> {
     if (settled === 'undoing') {
       this.#undoCauses.set(job.id, error);
-      this.#tellEnd(job, { ...settlement, outcome: 'retried', delayMs: 0 }, tookMs);
+      this.#tellEnd(job, settlement, tookMs, true);
       return ranJob(job, 'undoing', settlement, error);
     }
     if (settlement.outcome === 'failed') this.#undoCauses.delete(job.id);
@@ -276,8 +277,8 @@ export class TestExecutions {
     if (late) await this.turn(() => this.parts.source.late(late)).catch(() => undefined);
   }
 
-  #tellEnd(job: ClaimedJob, settlement: Settlement, tookMs: number | undefined): void {
-    tellSettled(this.parts.events, { job, tookMs, beganMs: undefined }, settlement, this.#holder);
+  #tellEnd(job: ClaimedJob, settlement: Settlement, tookMs: number | undefined, beginsUndo = false): void {
+    tellSettled(this.parts.events, { job, tookMs, beganMs: undefined }, settlement, this.#holder, beginsUndo);
   }
 
   #tellLost(job: ClaimedJob, reason: 'canceled' | 'claim'): void {
@@ -288,11 +289,6 @@ export class TestExecutions {
   get #holder(): { id: string; node: { id: string; epoch: string } } {
     return { id: '', node: { id: this.parts.nodeId, epoch: '' } };
   }
-}
-
-function outcomeOf({ outcome, steps }: Settlement): RanJob['outcome'] {
-  if (steps === 'waits') return 'waited';
-  return steps === 'canceled' ? 'undone' : outcome;
 }
 
 function ranJob(

@@ -6,6 +6,7 @@ import { type ExchangeAnswer, type Settlement } from '../store/job-store.js';
 import { faultKindOf, mayBeOneRow, type StoreFaultKind } from '../store/store-fault.js';
 import { Loop } from '../timing/loop.js';
 import { type WorkerBucket } from './bucket.js';
+import { outcomeOf } from './execution/outcome.js';
 import { lateOf } from './late-outcomes.js';
 import { type Batch, type Outcome, PARKED_MS } from './outbox.js';
 import { type NodeParts } from './parts.js';
@@ -102,16 +103,10 @@ export class Recorder extends Loop {
     const skipped = new Set(answer.skipped);
     const again: Outcome[] = [];
     outbox.passed(outcomes);
-    for (const outcome of answer.undoing ? outcomes : []) {
-      // It has not ended: its undo is another execution, due in its old place.
-      if (!answer.undoing?.includes(outcome.job.id)) continue;
-      outcome.settlement = { ...outcome.settlement, outcome: 'retried', delayMs: 0 };
-      bucket.dueAgain(undefined);
-    }
     for (const outcome of outcomes) {
       const { id } = outcome.job;
       if (skipped.has(id)) again.push(outcome);
-      else if (!lost.has(id)) this.#recorded(bucket, outcome);
+      else if (!lost.has(id)) this.#recorded(bucket, outcome, answer);
       else if (outcome.commit !== 'looked_up') this.#lost(bucket, outcome);
       else {
         // It may have lost to itself: the statement whose reply was lost may have been committed after the look.
@@ -138,7 +133,7 @@ export class Recorder extends Loop {
       const recorded = new Set(answer.recorded);
       const lost = new Set(answer.lost);
       for (const outcome of unknown) {
-        if (recorded.has(outcome.job.id)) this.#recorded(bucket, outcome);
+        if (recorded.has(outcome.job.id)) this.#recorded(bucket, outcome, answer);
         else if (lost.has(outcome.job.id)) this.#lost(bucket, outcome);
         else outcome.commit = 'looked_up';
       }
@@ -160,7 +155,7 @@ export class Recorder extends Loop {
     outbox.putBack(unanswered(batch));
   }
 
-  #recorded(bucket: WorkerBucket, outcome: Outcome): void {
+  #recorded(bucket: WorkerBucket, outcome: Outcome, { undoing }: Pick<ExchangeAnswer, 'undoing'>): void {
     const { events, lateOutcomes } = this.#node;
     const { settlement, late } = outcome;
     bucket.outbox.remove(outcome);
@@ -168,12 +163,18 @@ export class Recorder extends Loop {
     // It was only sent to wait: nothing has happened to it that anybody would want to hear of.
     if (settlement.limits) return;
     if (outcome.job.parentId) this.#node.waker?.childEnded(outcome.job.id);
-    if (settlement.steps !== 'canceled')
-      this.#node.tally?.settled(outcome.job.lane, settlement.outcome, outcome.tookMs);
-    tellSettled(events, outcome, settlement, bucket.ref);
+    const beginsUndo = undoing?.includes(outcome.job.id);
+    this.#node.tally?.settled(
+      outcome.job.lane,
+      beginsUndo ? 'undoing' : outcomeOf(settlement),
+      outcome.tookMs,
+    );
+    tellSettled(events, outcome, settlement, bucket.ref, beginsUndo);
     if (late) lateOutcomes.record(late);
     // No claim in flight can have seen it.
     if (settlement.delayMs !== undefined) bucket.dueAgain(settlement.delayMs);
+    // Its undo is another execution, due in its old place.
+    else if (beginsUndo) bucket.dueAgain(undefined);
   }
 
   #lost(bucket: WorkerBucket, outcome: Outcome): void {

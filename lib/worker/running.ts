@@ -13,7 +13,7 @@ import {
 } from '../store/job-store.js';
 import { Waiters } from '../timing/clock.js';
 import { type Execution, type ExecutionListener } from './execution/execution.js';
-import { logFailure } from './execution/outcome.js';
+import { logFailure, outcomeOf } from './execution/outcome.js';
 import { type LateCause, lateOf } from './late-outcomes.js';
 import { type JobFacts, type Outbox, type Outcome } from './outbox.js';
 import { type NodeParts } from './parts.js';
@@ -204,38 +204,45 @@ export function tellLost(
   if (events.heard('lost')) events.emit('lost', Object.assign(eventOf(job, bucket), { reason }));
 }
 
-/** Only once the outcome is durable: until then a node that dies makes it untrue. */
+/**
+ * Only once the outcome is durable: until then a node that dies makes it untrue.
+ *
+ * @param beginsUndo - the store has answered that this failure leaves the job live, to be undone.
+ */
 export function tellSettled(
   events: EngineEvents,
   { job, beganMs, tookMs }: Pick<Outcome, 'job' | 'beganMs' | 'tookMs'>,
   settlement: Settlement,
   bucket: Holder,
+  beginsUndo = false,
 ): void {
-  const { outcome, error, delayMs } = settlement;
-  if (settlement.steps === 'canceled')
-    return events.emit('withdrawn', { jobId: job.id, name: job.name, lane: job.lane, running: false });
-  const failed = outcome === 'failed' || outcome === 'retried';
+  const { error, delayMs, advanced } = settlement;
+  const outcome = beginsUndo ? 'undoing' : outcomeOf(settlement);
+  const failed = outcome === 'failed' || outcome === 'retried' || beginsUndo;
+  const failures = (advanced ? 0 : job.failures) + (failed ? 1 : 0);
   const begun = job.begun || beganMs !== undefined;
-  if (failed) logFailure(job, settlement);
+  if (failed) logFailure(job, settlement, outcome, failures);
   if (begun) events.meter?.settled(job, outcome, tookMs, settlement.outage);
   if (events.heard('settled')) {
-    const failures = job.failures + (failed ? 1 : 0);
     events.emit(
       'settled',
       Object.assign(eventOf(job, bucket), {
         outcome,
         error,
         failures,
-        crashes: job.crashes,
+        crashes: advanced ? 0 : job.crashes,
         delayMs,
         durationMs: tookMs,
         begun,
       }),
     );
   }
-  if (!job.metadata || (outcome !== 'succeeded' && outcome !== 'failed')) return;
+  const { id: jobId, name, lane } = job;
+  if (beginsUndo) events.emit('undoing', { jobId, name, lane, cause: 'failed', error: error ?? '' });
+  if (outcome === 'undone') events.emit('withdrawn', { jobId, name, lane, running: false });
+  if (!job.metadata || (outcome !== 'succeeded' && outcome !== 'failed' && outcome !== 'undone')) return;
   const scheduleId = recurrenceOf(job.metadata)?.scheduleId;
-  if (scheduleId !== undefined) events.emit('schedule_job_ended', { scheduleId, jobId: job.id });
+  if (scheduleId !== undefined) events.emit('schedule_job_ended', { scheduleId, jobId });
 }
 
 function eventOf(

@@ -40,7 +40,7 @@ export async function workedApp(apps: HandlerApps, options?: RatchetMetricsOptio
         if (ctx.execution === 2) throw new Error('not yet');
       },
       limited: [defineJob('limited', { concurrency: 2 }), () => undefined],
-      never: () => Promise.reject(new UnrecoverableError('no')),
+      never: (_, ctx) => ctx.step('no', () => Promise.reject(new UnrecoverableError('no'))),
     },
     {},
     measured(options),

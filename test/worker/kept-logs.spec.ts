@@ -12,7 +12,7 @@ import {
   TransactionalJobContext,
 } from 'nestjs-ratchet';
 import { EngineEvents } from '../../lib/observability/engine-events.js';
-import { MOST_DELETED_LINES } from '../../lib/postgres/history/job-logs.js';
+import { MOST_DELETED_ROWS } from '../../lib/postgres/history/job-rows.js';
 import { PostgresJobStore } from '../../lib/postgres/postgres-job-store.js';
 import { realTime } from '../../lib/timing/clock.js';
 import { JobLogger } from '../../lib/worker/execution/job-logger.js';
@@ -164,9 +164,9 @@ describe('kept logs on a running node', () => {
       await app.close();
       await apps.database.query(`
       insert into ratchet.job_log
-      select job_id, claim_seq, generate_series(2, ${MOST_DELETED_LINES - 1}), gap, at, execution, node, level, message from ratchet.job_log;
+      select job_id, claim_seq, generate_series(2, ${MOST_DELETED_ROWS - 1}), gap, at, execution, node, level, message from ratchet.job_log;
       create function short() returns trigger language plpgsql as
-        'begin assert (select count(*) from gone) <= ${MOST_DELETED_LINES}; return null; end';
+        'begin assert (select count(*) from gone) <= ${MOST_DELETED_ROWS}; return null; end';
       create trigger short after delete on ratchet.job_log referencing old table as gone execute function short()`);
       const store = createStore(apps.database.url);
       try {

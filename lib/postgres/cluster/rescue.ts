@@ -435,7 +435,7 @@ undoing as (
          claim_seq = j.claim_seq + 1, undo = 2, failures = 0, crashes = 0, last_error = ${overBudget('j')}, executions = j.executions + t.counts
     from taken t cross join clock c
    where j.id = t.id and t.begun_at is not null and j.crashes >= $3::int and j.undo = 1
-  returning j.id, j.claim_seq - 1 as claim_seq, j.executions, t.begun_at, j.last_error
+  returning j.id, j.claim_seq - 1 as claim_seq, j.executions, t.begun_at, j.last_error, j.name, j.lane
 ),
 ${notedUndo(schema, 'undoing', `json_build_object('error', u.last_error)`, '(select now from clock)')},
 unbegun as (
@@ -457,7 +457,11 @@ closed as (
 )
 select ((select count(*) from back) + (select count(*) from undoing))::int as recovered, (select count(*) from dead)::int as failed,
        (select count(*) from unbegun)::int as unbegun,
-       (select json_agg(json_build_object('id', f.id, 'name', f.name, 'lane', f.lane, 'claimSeq', f.claim_seq::text, 'node', f.node,
-                 'error', f.error, 'executions', f.executions, 'failures', f.failures, 'crashes', f.crashes))
-          from fallen f)::text as buried`;
+       (select json_agg(b.job) from (
+          select json_build_object('id', f.id, 'name', f.name, 'lane', f.lane, 'claimSeq', f.claim_seq::text, 'node', f.node,
+                   'error', f.error, 'executions', f.executions, 'failures', f.failures, 'crashes', f.crashes) as job from fallen f
+          union all
+          select json_build_object('id', u.id, 'name', u.name, 'lane', u.lane, 'claimSeq', u.claim_seq::text, 'node', $4::text,
+                   'error', u.last_error, 'executions', u.executions, 'failures', 0, 'crashes', 0, 'undoing', true) from undoing u
+        ) b)::text as buried`;
 }

@@ -1,5 +1,6 @@
 /** When a node and the database disagree: what was committed while replies were lost, and outcomes that come too late. */
 import { type LateOutcome, type ReconcileAnswer, type ReconcileRequest } from '../../store/job-store.js';
+import { NOTES } from '../../store/step-store.js';
 import { findById } from '../query/by-id.js';
 import { type PostgresSession } from '../session.js';
 import { type MakeStatement, storeClock } from '../sql.js';
@@ -35,6 +36,9 @@ const selectUnsettled: MakeStatement = (schema) => {
     text: `
 select u.id, case
          when exists (select from ${schema}.job j where j.id = u.id and j.claim_seq = u.seq and j.status = 1) then 'live'
+         when exists (select from ${schema}.step s where s.job_id = u.id and s.name = '${NOTES.undo}')
+          and exists (select from ${schema}.execution e where e.job_id = u.id and e.claim_seq = u.seq and ${recent} and e.outcome = 'failed')
+           then 'undoing'
          when exists (select from ${schema}.execution e where e.job_id = u.id and e.claim_seq = u.seq and ${recent}
                         and e.outcome in ('retried', 'snoozed', 'released', 'waited', 'failed', 'undone') and e.began_at is not null)
            or exists (select from ${schema}.job_history h where h.id = u.id and h.claim_seq = u.seq and ${recent}
@@ -73,11 +77,13 @@ export async function reconcile(
   const fates = unsettled.length === 0 ? [] : await session.service(selectUnsettled, parameters);
   const withFate = (fate: string): string[] =>
     fates.filter((row) => row['fate'] === fate).map((row) => row['id'] as string);
+  const undoing = withFate('undoing');
   return {
     strays: strays.flatMap(({ bucket, lane, jobs }) =>
       decodeClaimedJobs(jobs, lane as string).map((job) => ({ bucketId: bucket as string, job })),
     ),
-    recorded: withFate('recorded'),
+    recorded: [...withFate('recorded'), ...undoing],
+    ...(undoing.length > 0 && { undoing }),
     lost: withFate('lost'),
     deposed,
   };

@@ -4,9 +4,8 @@
  */
 import { type LogLimits, type StoredLogLine } from '../../store/job-store.js';
 import { type PostgresSession } from '../session.js';
-import { type MakeStatement, requireUnlocked } from '../sql.js';
-
-const requireLogsUnlocked = requireUnlocked('job_log');
+import { type MakeStatement } from '../sql.js';
+import { LOG_ROWS } from './job-rows.js';
 
 /** `$1` lines as JSON. After a lost reply they come again. */
 const insertLines: MakeStatement = (schema) => ({
@@ -45,42 +44,10 @@ export async function appendLogs(
   { logLines, logBytes }: LogLimits,
 ): Promise<void> {
   const [storable] = await session.encoding.clean([{ value: JSON.stringify(lines) }], session.byService);
-  await session.service(requireLogsUnlocked);
+  await session.service(LOG_ROWS.requireUnlocked);
   await session.service(insertLines, [storable?.value]);
   await session.service(trimLines, [[...new Set(lines.map(({ jobId }) => jobId))], logLines, logBytes]);
 }
-
-/** Of one statement. A thousand jobs may have millions, and rescues and the drain wait for the same connection. */
-export const MOST_DELETED_LINES = 5_000;
-
-/** `$1` jobs. In their order: those before `last` have no lines left. */
-const deleteLines: MakeStatement = (schema) => ({
-  text: `
-with page as materialized (
-  select ctid, job_id from ${schema}.job_log where job_id = any ($1::uuid[]) order by job_id limit ${MOST_DELETED_LINES}
-),
-gone as (delete from ${schema}.job_log where ctid = any (array(select ctid from page)) returning 1)
-select count(*)::int as deleted, (select job_id from page order by job_id desc limit 1) as last from gone`,
-});
-
-export async function deleteLogs(
-  session: PostgresSession,
-  ids: readonly string[],
-  signal?: AbortSignal,
-): Promise<void> {
-  let left = ids;
-  while (left.length > 0) {
-    signal?.throwIfAborted();
-    await session.service(requireLogsUnlocked);
-    const [page] = await session.service(deleteLines, [left]);
-    if ((page?.['deleted'] as number) < MOST_DELETED_LINES) return;
-    left = left.filter((id) => id >= (page?.['last'] as string));
-  }
-}
-
-/** An expression: the JSON array of those `id` of the CTE `jobs` that have lines. */
-export const loggedJobs = (schema: string, jobs: string): string =>
-  `to_json(array(select id from ${jobs} where (select true from ${schema}.job_log where job_id = ${jobs}.id limit 1)))::text`;
 
 /** `$1` a job. Lines that have outlived it are not shown, while they wait for the sweep. */
 const selectLines: MakeStatement = (schema) => ({

@@ -6,8 +6,9 @@ import { faultKindOf, mayBeOneRow, type StoreError } from '../../store/store-fau
 import { PatientClient } from '../connections/patient-client.js';
 import { type PostgresSession } from '../session.js';
 import { FIRST_ID, type MakeStatement, type Row, storeClock } from '../sql.js';
-import { deleteLogs, loggedJobs } from './job-logs.js';
+import { LOG_ROWS, STEP_ROWS } from './job-rows.js';
 import { selectPartitions } from './partitions.js';
+import { deleteOldSignals, deleteSpentBatches } from './signals-and-batches.js';
 
 /** Rows of one deleting statement: short enough to be in nobody's way. */
 export const RETENTION_CHUNK = 1_000;
@@ -35,11 +36,13 @@ interface Days {
 /** A node reads its notices every few seconds for as long as anything runs on it. */
 const NOTICE_AGE_MS = 86_400_000;
 
-/** Pages of payloads, and of logs, that one round looks through for those without a job. */
+/** Pages of each table of payloads, logs, steps and waits that one round looks through for those without a job. */
 const ORPHAN_PAGES = 5;
 
 /** Dead letters that one round finds to be undeletable before it leaves the rest to the next. */
 const MOST_KEPT = 100;
+
+const ROWS_OF_JOBS = [LOG_ROWS, STEP_ROWS];
 
 /** What one round has done so far, and what it could not do. */
 class Round {
@@ -71,7 +74,7 @@ class Round {
  * Forgets what is past its time: whole day partitions by detaching them without a lock that an insert would wait for,
  * plain tables in short batches. Needs the owner's role for partitions; without it the SQL is reported.
  *
- * Logs, and payloads that rest in their own table, go before their day does: afterwards nothing would say whose they were. That holds for
+ * Logs, steps, and payloads that rest in their own table, go before their day does: afterwards nothing would say whose they were. That holds for
  * days that only the owner can drop, too. What was left behind all the same (a day that somebody dropped by hand) is found by a slow sweep.
  */
 export class Retention {
@@ -112,6 +115,12 @@ export class Retention {
     await round.step('logs without a job', () =>
       this.#orphans(deleteOrphanedLogs, request.historyMs, signal),
     );
+    await round.step('steps without a job', () =>
+      this.#orphans(deleteOrphanedSteps, request.historyMs, signal),
+    );
+    await round.step('waits without a job', () => this.#orphans(deleteOrphanedWaits, 0, signal));
+    await round.step('signals', () => deleteOldSignals(session, signal));
+    await round.step('batches', () => deleteSpentBatches(session, request.historyMs, signal));
     return failed.length > 0 ? { ...report, failed } : report;
   }
 
@@ -203,15 +212,16 @@ export class Retention {
     for (;;) {
       signal?.throwIfAborted();
       const [page] = await this.session.engine.service.query(statement, [after]);
-      await this.#logsOf(page, signal);
+      await this.#rowsOf(page, signal);
       deleted += page?.['deleted'] as number;
       if ((page?.['read'] as number) < RETENTION_CHUNK) return deleted;
       after = page?.['last'] as string;
     }
   }
 
-  #logsOf(page: Row | undefined, signal?: AbortSignal): Promise<void> {
-    return deleteLogs(this.session, JSON.parse(page?.['logged'] as string) as string[], signal);
+  async #rowsOf(page: Row | undefined, signal?: AbortSignal): Promise<void> {
+    for (const rows of ROWS_OF_JOBS)
+      await rows.delete(this.session, JSON.parse(page?.[rows.table] as string) as string[], signal);
   }
 
   /** From the oldest on, a few pages a round. Those that are younger than history is kept are left for a later time. */
@@ -237,7 +247,7 @@ export class Retention {
     const finish = async (row: Row): Promise<void> => {
       round.report.deadLettersDeleted += row['deleted'] as number;
       round.report.payloadsDeleted += row['payloads'] as number;
-      await round.step('logs of dead letters', () => this.#logsOf(row, round.signal));
+      await round.step('logs and steps of dead letters', () => this.#rowsOf(row, round.signal));
     };
     try {
       await this.#inBatches(deleteDeadLetters, age, round.signal, finish);
@@ -333,6 +343,9 @@ select ${day('c.now')} as today, ${day(`c.now - interval '1 day'`)} as yesterday
   from (select ${storeClock('$1')} as now) c`,
 });
 
+const owners = (schema: string, jobs: string): string =>
+  ROWS_OF_JOBS.map((rows) => rows.owners(schema, jobs)).join(', ');
+
 const IS_OLD = `ended_at < now() + $1::float8 * interval '1 millisecond' - $2::float8 * interval '1 millisecond'`;
 
 const deleteOldDeadLetters =
@@ -343,7 +356,7 @@ with old as (select id from ${schema}.dead_letter where ${IS_OLD} ${which} for u
 gone as (delete from ${schema}.dead_letter d using old where d.id = old.id returning d.id, d.payload is null as large),
 payloads as (delete from ${schema}.job_payload p using gone g where g.large and p.job_id = g.id returning 1)
 select (select count(*) from gone)::int as deleted, (select count(*) from payloads)::int as payloads,
-       ${loggedJobs(schema, 'gone')} as logged`,
+       ${owners(schema, 'gone')}`,
   });
 
 /** `$1` offset, `$2` age in ms: the oldest. */
@@ -379,16 +392,16 @@ export const deletePayloadPage = (schema: string, partition: string): { text: st
 with page as (select id, payload is null as large from ${partition} where id > $1::uuid order by id limit ${String(RETENTION_CHUNK)}),
 gone as (delete from ${schema}.job_payload p using page where page.large and p.job_id = page.id returning 1)
 select (select count(*) from page)::int as read, (select count(*) from gone)::int as deleted,
-       (select id from page order by id desc limit 1) as last, ${loggedJobs(schema, 'page')} as logged`,
+       (select id from page order by id desc limit 1) as last, ${owners(schema, 'page')}`,
 });
 
 /**
- * `$1` an id, `$2` offset, `$3` age in ms: one page of payloads or logs after that id, of jobs older than that age; deletes those that no
+ * `$1` an id, `$2` offset, `$3` age in ms: one page of a table after that id, of jobs older than that age; deletes those that no
  * job has. All statements that move a job, or make or delete a payload, do both at once, so one snapshot says it. Each id is looked
  * up: a join would be planned as scans of all jobs.
  */
 const deleteOrphans =
-  (table: string): MakeStatement =>
+  (table: string, keptIn = ['job', 'dead_letter', 'job_history']): MakeStatement =>
   (schema) => ({
     text: `
 with page as materialized (
@@ -399,9 +412,7 @@ with page as materialized (
 ),
 orphaned as materialized (
   select g.id from page g
-   where coalesce((select true from ${schema}.job j where j.id = g.id),
-                  (select true from ${schema}.dead_letter d where d.id = g.id),
-                  (select true from ${schema}.job_history h where h.id = g.id limit 1)) is null
+   where coalesce(${keptIn.map((jobs) => `(select true from ${schema}.${jobs} j where j.id = g.id limit 1)`).join(', ')}) is null
 ),
 gone as (delete from ${schema}.${table} p where p.job_id = any (array(select id from orphaned)) returning 1)
 select (select count(*) from page)::int as read, (select count(*) from gone)::int as deleted,
@@ -410,3 +421,6 @@ select (select count(*) from page)::int as read, (select count(*) from gone)::in
 
 const deleteOrphanedPayloads = deleteOrphans('job_payload');
 const deleteOrphanedLogs = deleteOrphans('job_log');
+const deleteOrphanedSteps = deleteOrphans('step');
+/** A trigger takes them with the live row, unless somebody has switched triggers off, as a replica or a restore does. */
+const deleteOrphanedWaits = deleteOrphans('step_wait', ['job']);

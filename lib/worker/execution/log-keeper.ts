@@ -23,8 +23,11 @@ import { isOutage } from '../../store/store-fault.js';
 import { Alarm, type Clock, inOwnContext, realTime, within } from '../../timing/clock.js';
 import { faultDelayMs, retry } from '../../timing/retry.js';
 
+/** Ids of jobs that have succeeded with `history: 'drop'`. */
+type Leftovers = Record<'logs' | 'steps', string[]>;
+
 export interface LogKeeperParts {
-  readonly store: Pick<JobStore, 'appendLogs' | 'deleteLogs' | 'logs'>;
+  readonly store: Pick<JobStore, 'appendLogs' | 'deleteLogs' | 'deleteSteps' | 'logs'>;
   /** Stamps the lines. Writes go by the real time: this one stands still in tests. */
   readonly clock: Clock;
   readonly events: EngineEvents;
@@ -59,11 +62,11 @@ export class LogKeeper {
   readonly #nextRound = new Alarm(realTime, { background: true });
   readonly #closed = new AbortController();
   readonly #faults: FaultLog;
-  /** Names of the jobs with `history: 'drop'`. */
-  readonly #dropping = new Set<string>();
-  /** For the next round: lines by execution, and the jobs whose lines are to go. */
+  /** Names of the jobs with `history: 'drop'`, and what they leave behind. */
+  readonly #dropping = new Map<string, Set<keyof Leftovers>>();
+  /** For the next round: lines by execution, and the jobs whose lines or steps are to go. */
   #waiting = new Map<KeptLog, Tail>();
-  #gone: string[] = [];
+  #gone: Leftovers = { logs: [], steps: [] };
   /** What waits, and what is being written. */
   #heldBytes = 0;
   #lastRound: Promise<void> = Promise.resolve();
@@ -78,7 +81,7 @@ export class LogKeeper {
     definition: JobDefinition,
   ): KeptLog {
     const { clock, nodeId: node, limits } = this.parts;
-    if (definition.history === 'drop') this.#deleteAfterSuccess(definition.name);
+    if (definition.history === 'drop') this.deleteAfterSuccess(definition.name, 'logs');
     let number = 0;
     let gap = 0;
     const log: KeptLog = {
@@ -154,16 +157,17 @@ export class LogKeeper {
     return true;
   }
 
-  /** Not in the statement that records the success: jobs without logs would pay for it. */
-  #deleteAfterSuccess(jobName: string): void {
+  /** Not in the statement that records the success: jobs without logs and steps would pay for it. */
+  deleteAfterSuccess(jobName: string, what: keyof Leftovers): void {
     if (this.#dropping.size === 0) {
       this.parts.events.on('settled', ({ jobId, name, outcome }) => {
-        if (outcome !== 'succeeded' || !this.#dropping.has(name)) return;
-        this.#gone.push(jobId);
+        const left = outcome === 'succeeded' && this.#dropping.get(name);
+        if (!left) return;
+        for (const kind of left) this.#gone[kind].push(jobId);
         this.#flushSoon();
       });
     }
-    this.#dropping.add(jobName);
+    this.#dropping.set(jobName, (this.#dropping.get(jobName) ?? new Set<keyof Leftovers>()).add(what));
   }
 
   #flushSoon(): void {
@@ -175,14 +179,15 @@ export class LogKeeper {
     const tails = [...this.#waiting.values()];
     const gone = this.#gone;
     this.#waiting = new Map();
-    this.#gone = [];
+    this.#gone = { logs: [], steps: [] };
     this.#roundIsQueued = false;
     while (tails.length > 0) {
       const { lines, bytes } = takeBatch(tails);
       await this.#send(() => store.appendLogs(lines, limits));
       this.#heldBytes -= bytes;
     }
-    if (gone.length > 0) await this.#send(() => store.deleteLogs(gone));
+    if (gone.logs.length > 0) await this.#send(() => store.deleteLogs(gone.logs));
+    if (gone.steps.length > 0) await this.#send(() => store.deleteSteps(gone.steps));
   }
 
   /** Waits out an outage. What the store refuses is given up. */

@@ -156,19 +156,29 @@ export class SettlementMaker {
     return FALLBACK_POLICY.nextDelayMs(failure);
   }
 
-  #claim(): { id: string; claimSeq: string } {
-    return { id: this.job.id, claimSeq: this.job.claimSeq };
+  #claim(): Pick<Settlement, 'id' | 'claimSeq' | 'advanced'> {
+    const { id, claimSeq } = this.job;
+    return this.hasAdvanced ? { id, claimSeq, advanced: true } : { id, claimSeq };
   }
 }
 
-/** Says what became of a failure that is recorded. */
+/** As people see it. To a store a wait is a kind of snooze, and the end of a cancel's undo a kind of failure. */
+export function outcomeOf({ outcome, steps }: Settlement): Settlement['outcome'] | 'waited' | 'undone' {
+  if (steps === 'waits') return 'waited';
+  return steps === 'canceled' ? 'undone' : outcome;
+}
+
+/** Says what became of a failure that is recorded. `failures` includes it. */
 export function logFailure(
-  job: Pick<ClaimedJob, 'id' | 'name' | 'failures'>,
-  { outcome, error = '', delayMs }: Settlement,
+  job: Pick<ClaimedJob, 'id' | 'name'>,
+  { error = '', delayMs }: Settlement,
+  outcome: string,
+  failures: number,
 ): void {
   const log = new ExecutionLog(job);
-  const which = `failure ${job.failures + 1}, ${error.split('\n', 1).join().slice(0, 500)}`;
+  const which = `failure ${failures}, ${error.split('\n', 1).join().slice(0, 500)}`;
   if (outcome === 'failed') log.warn(`failed for good (${which}); it is in the dead letter`);
+  else if (outcome === 'undoing') log.warn(`failed for good (${which}); its steps are undone now`);
   else if (outcome === 'retried') log.debug(`is tried again in ${delayMs} ms (${which})`);
 }
 
