@@ -1,0 +1,135 @@
+import { describe, expect, it } from '@jest/globals';
+import { defineJob, defineLimit, type JobFilter, JobStore, RatchetStatistics } from 'nestjs-ratchet';
+import { JobFinder } from '../../lib/scheduler/job-finder.js';
+import { HandlerApps } from '../support/handler-app.js';
+import { until } from '../support/until.js';
+import { Answered, bootFlow, hasLeft } from './support.js';
+
+const apps = new HandlerApps();
+const aDate: unknown = expect.any(Date);
+
+describe('a job that has left at a wait', () => {
+  it.each([
+    ['without limits', {}],
+    ['with limits', { limits: [defineLimit('api', { concurrency: 2 })] }],
+  ])('is waiting wherever people look, %s', async (_, policy) => {
+    const { app, start, scheduler } = await bootFlow(
+      apps,
+      (ctx) => ctx.waitForAny('answer', { yes: Answered.for('k'), late: ctx.timer('1h') }),
+      { policy },
+    );
+    const job = await start();
+    const later = await scheduler.enqueueNamed('flow', {}, { delay: '2h' });
+    await hasLeft(scheduler, job);
+
+    const waits = [
+      { step: 'answer', signal: 'answered', key: 'k' },
+      { step: 'answer', until: aDate },
+    ];
+    const shown = await scheduler.get(job.id);
+    expect(shown).toMatchObject({ status: 'waiting', version: 1 });
+    expect(shown?.waitingFor).toEqual({ reason: 'step', waits });
+    expect(shown).not.toHaveProperty('undoing');
+    expect((await scheduler.find({ status: 'waiting' })).jobs).toEqual([shown]);
+    for await (const state of scheduler.watch(job.id)) {
+      expect(state.data).toMatchObject({ status: 'waiting' });
+      break;
+    }
+
+    const statistics = app.get(RatchetStatistics);
+    const cases: [JobFilter['status'], string[]][] = [
+      ['waiting', [job.id]],
+      [['waiting', 'paused'], [job.id]],
+      ['pending', [later.id]],
+      [
+        ['pending', 'waiting'],
+        [later.id, job.id],
+      ],
+    ];
+    for (const [status, ids] of cases) {
+      for (const filter of [{ status }, { status, lane: 'default' }]) {
+        expect(await scheduler.count(filter)).toBe(ids.length);
+        expect((await statistics.search(filter)).jobs.map(({ id }) => id)).toEqual(ids);
+        expect(await statistics.count(filter)).toMatchObject({ count: ids.length });
+      }
+    }
+    expect(await app.get(RatchetStatistics).backlog()).toMatchObject([{ due: 0, waiting: 1, delayed: 1 }]);
+    expect(
+      await apps.database.query('select status, version from ratchet.jobs where id = $1', [job.id]),
+    ).toEqual([{ status: 'waiting', version: 1 }]);
+
+    expect(await scheduler.cancel({ status: 'pending' })).toMatchObject({ changed: 1 });
+    expect(await scheduler.pause({ status: 'waiting' })).toMatchObject({ changed: 1 });
+    expect(await scheduler.get(job.id)).toMatchObject({ status: 'paused' });
+    expect(await scheduler.count({ status: 'waiting' })).toBe(0);
+  });
+
+  it('names retries and batches as the handler does', async () => {
+    const { start, scheduler } = await bootFlow(
+      apps,
+      (ctx) =>
+        Promise.all([
+          ctx.step('charge', () => Promise.reject(new Error('declined'))),
+          ctx.all('labels', defineJob<number>('nobody'), [1, 2]),
+        ]),
+      { policy: { backoff: { type: 'fixed', delay: '1h' } } },
+    );
+    const job = await start();
+    await hasLeft(scheduler, job);
+    const batchId: unknown = expect.any(String);
+    expect((await scheduler.get(job.id))?.waitingFor).toEqual({
+      reason: 'step',
+      waits: expect.arrayContaining([
+        { step: 'charge', until: aDate, retry: true },
+        { step: 'labels', batchId },
+      ]),
+    });
+  });
+
+  it('gives those behind it in a line no time, if it has none', async () => {
+    const { start, scheduler } = await bootFlow(apps, (ctx) => ctx.waitForSignal('answer', Answered), {
+      policy: { limits: [defineLimit('line', { concurrency: { limit: 1, ordered: true } })] },
+    });
+    const first = await start();
+    await hasLeft(scheduler, first);
+    const second = await start();
+    expect((await scheduler.get(second.id))?.waitingFor).toMatchObject({
+      cause: 'order',
+      behind: [first.id],
+      until: undefined,
+    });
+  });
+});
+
+describe('a job whose undo is under way', () => {
+  it('says so, and still has its own version when it has ended', async () => {
+    let end: (() => void) | undefined;
+    const { start, scheduler } = await bootFlow(apps, async (ctx) => {
+      await ctx.step('a', () => 1, { compensate: () => new Promise<void>((resolve) => (end = resolve)) });
+      await ctx.sleep('long', '1d');
+    });
+    const job = await start();
+    await hasLeft(scheduler, job);
+    await scheduler.cancel(job.id);
+    await until(() => end !== undefined);
+    expect(await scheduler.get(job.id)).toMatchObject({ status: 'running', undoing: true });
+    expect((await scheduler.find()).jobs).toMatchObject([{ undoing: true }]);
+    end?.();
+    await expect(job.result()).rejects.toThrow('JOB_CANCELED');
+    expect(await apps.database.query('select version, undoing from ratchet.jobs')).toEqual([
+      { version: 1, undoing: false },
+    ]);
+  });
+});
+
+it('refuses the filter batchId for a store that would ignore it', async () => {
+  const store = (await bootFlow(apps, () => undefined)).app.get(JobStore);
+  const finder = new JobFinder({
+    find: store.find.bind(store),
+    count: store.count.bind(store),
+    features: {},
+  });
+  await expect(finder.count({ batchId: '01900000-0000-7000-8000-000000000000' })).rejects.toThrow(
+    'knows no batches',
+  );
+});
