@@ -168,6 +168,11 @@ export class JobList {
     return Promise.resolve();
   }
 
+  /** Likewise. */
+  deleteSteps(): Promise<void> {
+    return Promise.resolve();
+  }
+
   cancel(id: string): Promise<Canceled> {
     const job = this.#jobs.get(normal(id));
     if (!job) return Promise.resolve({ outcome: 'not_found' });
