@@ -37,6 +37,14 @@ export function headline(error: string): string {
   return error.slice(0, 300).replace(/^(\[UNRECOVERABLE\] Unrecoverable)?Error: |\n.*/gs, '');
 }
 
+/** A mark that turns the direction of writing could make a value read as another, so it is escaped. */
+export function jsonOf(value: unknown, indent = 0): string {
+  return JSON.stringify(value, null, indent).replace(
+    /[\u202a-\u202e\u2066-\u2069]/g,
+    (mark) => `\\u${mark.charCodeAt(0).toString(16)}`,
+  );
+}
+
 export function sum<T>(items: readonly T[], of: (item: T) => number): number {
   return items.reduce((total, item) => total + of(item), 0);
 }

@@ -10,6 +10,7 @@ import { BatchNotFoundError } from '../errors/step-errors.js';
 import { cleanText, showValue } from '../errors/wording.js';
 import { type BatchProgress } from '../jobs/batches.js';
 import { type FindOptions, type JobFilter } from '../jobs/job-filter.js';
+import { type StepInfo } from '../jobs/steps.js';
 import { loggerOf } from '../logging/line-logger.js';
 import { type Redact } from '../logging/redact-secrets.js';
 import { type EngineEvents } from '../observability/engine-events.js';
@@ -125,13 +126,17 @@ export class Operator {
   async job(id: string, mostSteps = USUAL_STEPS): Promise<JobDetails> {
     const { scheduler } = this.#parts;
     const [job, explanation] = await Promise.all([scheduler.get(id), scheduler.explain(id)]);
-    const [executions, logs] = job
-      ? await Promise.all([scheduler.executions(id, { last: MOST_EXECUTIONS }), scheduler.logs(id)])
-      : [[], []];
-    const sentence = this.#requoted(explanation, job?.name);
+    const [executions, logs, records] = job
+      ? await Promise.all([
+          scheduler.executions(id, { last: MOST_EXECUTIONS }),
+          scheduler.logs(id),
+          scheduler.steps(id),
+        ])
+      : [[], [], []];
+    const sentence = this.#requoted(explanation, job, records);
     return {
       ...this.#redaction.of({ job, executions, logs, explanation: { ...explanation, sentence } }, job?.name),
-      ...(job ? await this.#timeline(job, mostSteps) : { steps: [], earlierSteps: 0 }),
+      ...(job ? await this.#timeline(job, records, mostSteps) : { steps: [], earlierSteps: 0 }),
     };
   }
 
@@ -139,7 +144,7 @@ export class Operator {
   async steps(id: string, most = USUAL_STEPS): Promise<Timeline> {
     const job = await this.#parts.scheduler.get(id);
     if (!job) throw new JobNotFoundError(id);
-    return this.#timeline(job, most);
+    return this.#timeline(job, await this.#parts.scheduler.steps(id), most);
   }
 
   /** @throws BatchNotFoundError */
@@ -147,23 +152,26 @@ export class Operator {
     return await this.#parts.scheduler.batch(id).progress();
   }
 
-  async #timeline(job: JobInfo, most: number): Promise<Timeline> {
+  #timeline(job: JobInfo, records: readonly StepInfo[], most: number): Promise<Timeline> {
     // A batch is recorded before it is made.
     const progressOf = (id: string) =>
       this.batch(id).catch((error: unknown) => {
         if (error instanceof BatchNotFoundError) return undefined;
         throw error;
       });
-    const records = await this.#parts.scheduler.steps(job.id);
     return timelineOf({ job, records, redaction: this.#redaction, progressOf }, most);
   }
 
-  /** A hook that hides the field `error` must not find it again in the sentence. */
-  #requoted(explanation: Explanation, name: string | undefined): string {
-    if (!('error' in explanation) || !explanation.error) return explanation.sentence;
-    const { error, sentence } = explanation;
-    const shown = this.#redaction.of({ error }, name);
-    return sentence.replace(`(${firstLine(error)})`, () => `(${firstLine(shown.error)})`);
+  /** A hook that hides the field `error` must not find it again in the sentence. That of an undo quotes two: its cause, and what it retries. */
+  #requoted(explanation: Explanation, job: JobInfo | undefined, records: readonly StepInfo[]): string {
+    const retried = job?.undoing ? [job.error, ...records.map(({ error }) => error)] : [];
+    let { sentence } = explanation;
+    for (const error of new Set(['error' in explanation ? explanation.error : undefined, ...retried])) {
+      if (!error) continue;
+      const shown = (): string => this.#redaction.of({ error }, job?.name).error;
+      sentence = sentence.replaceAll(`(${firstLine(error)})`, () => `(${firstLine(shown())})`);
+    }
+    return sentence;
   }
 
   async jobs(filter?: JobFilter, options?: FindOptions): Promise<SearchPage> {

@@ -1,7 +1,7 @@
 /** Single values: statuses, times, names and JSON. Users' text only ever becomes a text node. */
 import { useState } from 'preact/hooks';
 import { now } from '../api.js';
-import { count, headline, NONE, span } from '../format.js';
+import { count, headline, jsonOf, NONE, span } from '../format.js';
 import { linkTo } from '../route.js';
 
 const TONES = {
@@ -112,11 +112,7 @@ const FIRST_CHARACTERS = 10_000;
 /** A long value is cut until the person asks, and only its start is coloured. */
 export function JsonText({ value }: { value: unknown }) {
   const [isWhole, setWhole] = useState(false);
-  // A mark that turns the direction of writing could make a value read as another.
-  const text = JSON.stringify(value, null, 2).replace(
-    /[\u202a-\u202e\u2066-\u2069]/g,
-    (mark) => `\\u${mark.charCodeAt(0).toString(16)}`,
-  );
+  const text = jsonOf(value, 2);
   const parts = text.slice(0, FIRST_CHARACTERS).split(/("(?:[^"\\]|\\.)*"?:?)/);
   return (
     <>

@@ -1,7 +1,7 @@
 /** The steps of one job, from the first to the last: what each did or waits for, and how an undo went. */
 import { countsText, remarkOn } from '../../lib/operator/step-words.js';
 import { type Answer } from '../api.js';
-import { between, counted } from '../format.js';
+import { between, counted, jsonOf } from '../format.js';
 import { Act } from '../parts/actions.js';
 import { Card } from '../parts/layout.js';
 import { Badge, FoldedError, JsonText, Name, Time, toneOf } from '../parts/values.js';
@@ -84,7 +84,7 @@ function Body(entry: Entry) {
       {value !== undefined && kind !== 'changed' && (
         <details>
           <summary class="mono muted">
-            <bdi>{JSON.stringify(value).slice(0, GLIMPSE_LENGTH)}</bdi>
+            <bdi>{jsonOf(value).slice(0, GLIMPSE_LENGTH)}</bdi>
           </summary>
           <JsonText value={value} />
         </details>

@@ -1,7 +1,7 @@
 import { describe, expect, it } from '@jest/globals';
 import { defineJob, type JobContext, UnrecoverableError } from 'nestjs-ratchet';
 import { Operator } from '../../lib/operator/operator.js';
-import { Answered, bootFlow, failureOf, hasLeft } from '../steps/support.js';
+import { Answered, bootFlow, hasLeft } from '../steps/support.js';
 import { HandlerApps } from '../support/handler-app.js';
 import { cli } from './terminal.js';
 
@@ -93,21 +93,25 @@ describe('the command line and steps', () => {
     const { app, scheduler, start } = await bootFlow(
       apps,
       async (ctx) => {
-        await ctx.step('read', () => 'x'.repeat(9_000), { compensate: () => undefined });
-        await ctx.step('write', fail, { maxRetries: 0 });
+        await ctx.step('read', () => 'x'.repeat(9_000), {
+          compensate: fail,
+          backoff: IN_AN_HOUR,
+          maxRetries: 3,
+        });
+        await ctx.step('write', () => Promise.reject(new Error('the bank said no')), { maxRetries: 0 });
       },
       { options: { redact } },
     );
     const job = await start();
-    await failureOf(scheduler, job);
-    const { steps } = await app.get(Operator).steps(job.id);
+    await hasLeft(scheduler, job);
+    const { steps, ...rest } = await app.get(Operator).job(job.id);
     expect(steps).toMatchObject([
       { step: 'read', value: `"${'x'.repeat(3_999)}…` },
       { step: 'write', state: 'failed', error: '[private]' },
-      { kind: 'undo', state: 'succeeded', error: '[private]' },
-      { kind: 'compensation', step: 'read', state: 'succeeded' },
+      { kind: 'undo', state: 'running', error: '[private]' },
+      { kind: 'compensation', step: 'read', state: 'retrying', error: '[private]' },
     ]);
-    expect(JSON.stringify(steps)).not.toContain('bank');
+    expect(JSON.stringify([steps, rest])).not.toContain('bank');
   });
 
   it('refuses what it cannot take, and says why', async () => {
