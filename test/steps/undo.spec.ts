@@ -84,6 +84,21 @@ describe('the undo', () => {
     expect(done).toEqual(['slow', 'undo slow']);
   });
 
+  it('finds the compensations of a long branch, although the replay of a short one has failed the handler by then', async () => {
+    const names = ['a', 'b', 'c', 'd', 'e', 'f', 'g', 'h'];
+    const reached = deferred();
+    const { start, done, scheduler } = await bootFlow(apps, async (ctx, did) => {
+      const long = async (): Promise<void> => {
+        for (const name of names) await undoable(ctx, did, name);
+        reached.resolve();
+      };
+      const bad = () => reached.promise.then(() => Promise.reject(new UnrecoverableError('no')));
+      await Promise.all([long(), ctx.step('bad', bad)]);
+    });
+    expect(await failureOf(scheduler, await start())).not.toContain('undo failed');
+    expect(done).toEqual([...names, ...names.toReversed().map((name) => `undo ${name}`)]);
+  });
+
   it('follows a timeout, too', async () => {
     const { start, done, scheduler } = await bootFlow(
       apps,

@@ -437,7 +437,7 @@ undoing as (
    where j.id = t.id and t.begun_at is not null and j.crashes >= $3::int and j.undo = 1
   returning j.id, j.claim_seq - 1 as claim_seq, j.executions, t.begun_at, j.last_error, j.name, j.lane
 ),
-${notedUndo(schema, 'undoing', `json_build_object('error', u.last_error)`, '(select now from clock)')},
+${notedUndo(schema, 'undoing', `json_build_object('error', u.last_error, 'crashed', true)`, '(select now from clock)')},
 unbegun as (
   update ${schema}.job j
      set status = case when j.pause_requested then 2 else 0 end, pause_requested = false, bucket = null, claim_seq = j.claim_seq + 1,

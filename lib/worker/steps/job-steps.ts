@@ -68,6 +68,11 @@ export class JobSteps {
     | {
         readonly steps: Map<string, Step & { compensate: Compensate }>;
         readonly progress: Waiters;
+        /**
+         * The handler's own code may be what ends the process, so it runs no further than the undo needs. Not always: a compensation may
+         * use a variable that is set after its step.
+         */
+        readonly isWary: boolean;
         end?: HandlerEnd | 'parked';
       }
     | undefined;
@@ -126,12 +131,14 @@ export class JobSteps {
     } else if ('error' in end) {
       void this.#noteEscaped(failedStepsIn(end.error));
       this.#replay.end(end);
-    } else if (
-      isSnoozed ||
-      this.#replay.isEnding ||
-      this.#replay.requireAllMet('has returned without coming to')
-    )
+    } else if (isSnoozed || this.#replay.isEnding || this.#replay.records.firstUnmet === undefined) {
       this.#replay.end(end);
+    } else {
+      // A branch that the handler no longer awaits, as after a caught failure of another, may still be on its way through its records.
+      setImmediate(() => {
+        if (this.#replay.requireAllMet('has returned without coming to')) this.#replay.end(end);
+      });
+    }
   }
 
   abort(): void {
@@ -144,6 +151,7 @@ export class JobSteps {
       const { compensate, ...step } = readStep(call, name, run, options);
       if (compensate) this.#undo?.steps.set(name, { ...step, compensate });
       this.#undo?.progress.tell();
+      if (this.#undo?.isWary && this.#missingForUndo() === undefined) return never();
       if (record && record.state !== 'open') return Promise.resolve(record).then(resultOf);
       return this.#new(() => this.#attempts.run(step, true).then(resultOf));
     });
@@ -343,6 +351,7 @@ export class JobSteps {
     const undo = (this.#undo = {
       steps: new Map<string, Step & { compensate: Compensate }>(),
       progress: new Waiters(),
+      isWary: 'crashed' in cause || this.#parts.job.crashes > 1,
     });
     const why = 'error' in cause ? cause.error : 'the job was canceled';
     const failure = (problem: string): ReplayEnd => ({
@@ -383,11 +392,11 @@ export class JobSteps {
   /** Runs the handler until it has shown the compensations that are owed. Returns a step that it did not come to. */
   async #replayForUndo(invoke: () => void): Promise<string | undefined> {
     const undo = this.#undo;
-    const missing = (): string | undefined =>
-      this.#replay.records.owed().findLast(({ name }) => !undo?.steps.has(name))?.name;
+    const missing = (): string | undefined => this.#missingForUndo();
     if (!undo || missing() === undefined) return undefined;
     invoke();
-    while (missing() !== undefined && typeof undo.end !== 'object') {
+    // Also after the handler's end: a branch that has failed it may have overtaken the others.
+    while (missing() !== undefined) {
       const progress = undo.progress.wait();
       if (!undo.end) await progress;
       else if (!(await within(realTime, this.#parts.node.graceMs, progress))) break;
@@ -395,6 +404,11 @@ export class JobSteps {
     // Its own code has failed on the way, which the next execution may get past.
     if (missing() !== undefined && typeof undo.end === 'object' && 'error' in undo.end) throw undo.end.error;
     return missing();
+  }
+
+  /** The first step that is owed an undo, and whose compensation the handler has not shown yet. */
+  #missingForUndo(): string | undefined {
+    return this.#replay.records.owed().findLast(({ name }) => !this.#undo?.steps.has(name))?.name;
   }
 
   /** Work of its own, beside the handler's. */

@@ -19,7 +19,7 @@ interface Round {
   readonly optional: readonly (readonly [after: number, upTo: number])[];
 }
 
-export type UndoCause = { readonly canceled: true } | { readonly error: string };
+export type UndoCause = { readonly canceled: true } | { readonly error: string; readonly crashed?: true };
 
 const isOwn = ({ name }: StepRecord): boolean => name.startsWith('@');
 
