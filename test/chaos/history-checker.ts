@@ -41,6 +41,8 @@ export interface Known {
   readonly slots?: number;
   /** Processes whose jobs a node of the last release took back: it leaves no record of what was claimed ahead without a start mark. */
   readonly rescuedByLastRelease?: readonly number[];
+  /** Jobs whose handlers fail for good on purpose. */
+  readonly doomed?: readonly string[];
 }
 
 /** One thing that must not be. */
@@ -54,6 +56,15 @@ const MAY_HAVE_BEGUN = `(e.outcome = 'released' and e.began_at is null)`;
 /** Before the execution `s`. */
 const RAN_BEFORE = 'exists (select from side b where b.job = s.job and b.seq < s.seq)';
 const NEEDS_RECORD = `(s.pid <> all (known.rescued_by_last_release) or ${RAN_BEFORE})`;
+/** `s` was claimed ahead, as only a first execution is, and canceled before its node had said that it began. */
+const CANCELED_UNSEEN = `(not ${RAN_BEFORE} and exists (select from ratchet.job_history h where h.id = s.job and h.outcome = 'canceled'))`;
+/** The execution `e` has left its handler where it was, at a wait or in an undo; or a cancel has taken the job from it. */
+const LEFT_HANDLER = `(e.outcome in ('waited', 'undone', 'canceled') or (e.outcome = 'failed' and exists
+  (select from ratchet.step u where u.job_id = e.job_id and u.name = '@undone' and u.ended_at between e.began_at and e.ended_at)))`;
+/** The execution `e` still counts: failures and crashes are forgotten at each step that is recorded, and when an undo begins. */
+const SINCE_LAST_STEP = `not exists (
+  select from ratchet.step t where t.job_id = e.job_id and t.ended_at >= e.ended_at and (t.state = 'succeeded' or t.kind = 'batch')
+     and t.kind <> 'changed' and (t.name not like '@%' or t.name = '@undo' or t.name like '@undo %'))`;
 
 /** The table `known` has one row, of {@link Known}; every row that a rule selects is a finding. */
 const RULES: Readonly<Record<string, string>> = {
@@ -73,7 +84,7 @@ const RULES: Readonly<Record<string, string>> = {
     select j.id, j.claim_seq, j.result, s.pid from ratchet.jobs j join side s on s.job = j.id and s.seq = j.claim_seq
      where j.status = 'succeeded' and (j.result->>'seq' <> j.claim_seq::text or j.result->>'pid' <> s.pid::text)`,
   'every execution has a record': `
-    select s.job, s.seq from known, side s where ${NEEDS_RECORD} and not exists
+    select s.job, s.seq from known, side s where ${NEEDS_RECORD} and not ${CANCELED_UNSEEN} and not exists
       (select from ratchet.executions e where e.job_id = s.job and e.claim_seq = s.seq)`,
   'no execution is recorded twice': `
     select job_id, claim_seq from ratchet.executions group by job_id, claim_seq having count(*) > 1`,
@@ -90,12 +101,12 @@ const RULES: Readonly<Record<string, string>> = {
        (select from ratchet.job j join ratchet.bucket b on b.id = j.bucket where j.id = e.job_id)`,
   'the charges of a job are its crashed executions': `
     select j.id, j.crashes from ratchet.jobs j where j.crashes <>
-      (select count(*) from ratchet.executions e where e.job_id = j.id and e.outcome = 'crashed')`,
+      (select count(*) from ratchet.executions e where e.job_id = j.id and e.outcome = 'crashed' and ${SINCE_LAST_STEP})`,
   'what ran in a process that was killed is charged or given back': `
     select s.job, s.seq, e.outcome, e.error from known cross join side s
       left join ratchet.executions e on e.job_id = s.job and e.claim_seq = s.seq
      where s.ended is null and s.pid = any (known.killed) and coalesce(e.outcome, 'none') not in ('crashed', 'released')
-       and coalesce(e.error, '') not ilike '%timeout%' and ${NEEDS_RECORD}`,
+       and coalesce(e.error, '') not ilike '%timeout%' and ${LEFT_HANDLER} is not true and ${NEEDS_RECORD}`,
   'only the first execution of a job crashes free of charge': `
     select s.job, s.seq, e.number from side s join ratchet.executions e on e.job_id = s.job and e.claim_seq = s.seq
      where ${MAY_HAVE_BEGUN} and (e.number > 1 or ${RAN_BEFORE})`,
@@ -110,15 +121,15 @@ const RULES: Readonly<Record<string, string>> = {
     select j.id, j.status, j.crashes from ratchet.jobs j, known
      where j.crashes > known.budget + 1 or (j.crashes > known.budget and j.status <> 'failed')`,
   'nothing ends in the dead letter but for its crashes': `
-    select id, name, failures, error from ratchet.dead_letter where outcome <> 'crashed'`,
+    select id, name, failures, error from ratchet.dead_letter, known where outcome <> 'crashed' and id <> all (known.doomed)`,
   'the failures of a job are its failed executions': `
     select j.id, j.failures from ratchet.jobs j where j.failures <>
-      (select count(*) from ratchet.executions e where e.job_id = j.id and e.outcome in ('retried', 'failed'))`,
+      (select count(*) from ratchet.executions e where e.job_id = j.id and e.outcome in ('retried', 'failed') and ${SINCE_LAST_STEP})`,
   'a job that nobody took back runs once at a time': `
     select a.job, a.seq, b.seq as beside, e.outcome from side a join side b on b.job = a.job and b.seq > a.seq
       join ratchet.executions e on e.job_id = a.job and e.claim_seq = a.seq
      where b.began < coalesce(a.ended, 'infinity') and e.outcome not in ('crashed', 'released')
-       and coalesce(e.error, '') not ilike '%timeout%'`,
+       and coalesce(e.error, '') not ilike '%timeout%' and not ${LEFT_HANDLER}`,
 };
 
 /** Judges a run by what really happened, not by what the product says of itself. An empty list is a good verdict. */
@@ -131,12 +142,13 @@ export async function judge(database: TestDatabase, known: Known): Promise<Findi
     known.budget ?? 3,
     known.slots ?? null,
     known.rescuedByLastRelease ?? [],
+    known.doomed ?? [],
   ];
   const findings: Finding[] = [];
   for (const [rule, select] of Object.entries(RULES)) {
     const rows = await database.query(
       `with known as (select $1::uuid[] as ids, $2::int[] as rolled_back, $3::int[] as killed, $4::float8 as grace_ms, $5::int as budget, $6::int as slots,
-                             $7::int[] as rescued_by_last_release)
+                             $7::int[] as rescued_by_last_release, $8::uuid[] as doomed)
        ${select}`,
       parameters,
     );

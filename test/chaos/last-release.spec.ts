@@ -1,7 +1,8 @@
-import { beforeAll, describe, expect, it } from '@jest/globals';
+import { beforeAll, beforeEach, describe, expect, it } from '@jest/globals';
 import { defineJob } from 'nestjs-ratchet';
 import { compileLastRelease, hasLastRelease, LAST_RELEASE } from '../support/last-release.mjs';
 import { begun, ChaosFixture, FULL_BUFFER, said, SOON, until } from './chaos-fixture.js';
+import { createEffects } from './steps-checker.js';
 import { compileLibrary, type WorkerProcess } from './worker-process.js';
 
 const isHere = hasLastRelease();
@@ -86,12 +87,29 @@ const title = isHere
     }, 60_000);
   });
 
+  const starts = (node: WorkerProcess): unknown[] => node.events.filter(begun()).map(({ job }) => job);
+
+  async function oldClient(method: string, ...parameters: unknown[]): Promise<string | undefined> {
+    const how = { library: release.library, script: './client.mjs' };
+    const client = chaos.start({ method, parameters }, 'client', how);
+    const { answer } = await client.ready();
+    await client.exited;
+    return answer;
+  }
+
+  /** It has claimed a job that is younger than all the others, and so has looked at these. */
+  async function passesBy(old: WorkerProcess): Promise<string> {
+    const { id } = await chaos.scheduler.enqueueNamed('chaos.work', {});
+    await old.until(begun(id));
+    await chaos.ended([id]);
+    return id;
+  }
+
   describe('and jobs with limits', () => {
     const Hold = defineJob<{ key: string }>('chaos.hold', {
       concurrency: { limit: 1, key: ({ key }) => key },
     });
     const startLimited = (): WorkerProcess => chaos.start({ ...SOON, limited: true }, 'new');
-    const starts = (node: WorkerProcess): unknown[] => node.events.filter(begun()).map(({ job }) => job);
     const statuses = (ids: readonly string[]): Promise<unknown[]> =>
       Promise.all(ids.map(async (id) => (await chaos.scheduler.get(id))?.status));
 
@@ -99,22 +117,6 @@ const title = isHere
       const ids: string[] = [];
       while (ids.length < length) ids.push((await chaos.scheduler.enqueue(Hold, { key: 'a' })).id);
       return ids;
-    }
-
-    async function oldClient(method: string, ...parameters: unknown[]): Promise<string | undefined> {
-      const how = { library: release.library, script: './client.mjs' };
-      const client = chaos.start({ method, parameters }, 'client', how);
-      const { answer } = await client.ready();
-      await client.exited;
-      return answer;
-    }
-
-    /** It has claimed a job that is younger than all the others, and so has looked at these. */
-    async function passesBy(old: WorkerProcess): Promise<string> {
-      const { id } = await chaos.scheduler.enqueueNamed('chaos.work', {});
-      await old.until(begun(id));
-      await chaos.ended([id]);
-      return id;
     }
 
     async function runInOrder(node: WorkerProcess, ids: readonly string[]): Promise<void> {
@@ -185,6 +187,57 @@ const title = isHere
       const node = startLimited();
       await until(async () => (await statuses(ids)).join() === 'running,waiting,waiting');
       await runInOrder(node, ids);
+    }, 60_000);
+  });
+
+  describe('and jobs with steps', () => {
+    beforeEach(() => createEffects(chaos.database));
+    const startWithSteps = (nodeId = 'new'): WorkerProcess =>
+      chaos.start(SOON, nodeId, { script: './steps-worker.mjs' });
+
+    /** The old node has the handler and nothing else to do, and leaves the job to a new one, which goes on after its step. */
+    async function isLeftToNew(old: WorkerProcess, id: string): Promise<void> {
+      const plain = await passesBy(old);
+      expect(await chaos.scheduler.get(id)).toMatchObject({ status: 'pending' });
+      await chaos.go(id);
+      startWithSteps('heir');
+      await chaos.ended([id]);
+      expect(await chaos.scheduler.get(id)).toMatchObject({ status: 'succeeded', result: 'with steps' });
+      expect(starts(old)).toEqual([plain]);
+      expect(await chaos.database.query('select step from side_effect')).toEqual([{ step: 'first' }]);
+    }
+
+    it('the old one does not run a job with records that it has rescued', async () => {
+      const { id } = await chaos.scheduler.enqueueNamed('chaos.hold', {});
+      const dying = startWithSteps();
+      await dying.until(begun(id));
+      const old = start('old');
+      await old.ready();
+      dying.kill();
+      await old.until(said('rescued', { recovered: 1 }));
+      await isLeftToNew(old, id);
+    }, 60_000);
+
+    it('nor one that it has redriven', async () => {
+      const first = startWithSteps();
+      const { id } = await chaos.scheduler.enqueueNamed('chaos.hold', { failsAt: first.pid });
+      await chaos.go(id);
+      await chaos.ended([id]);
+      await first.end();
+      const old = start('old');
+      await oldClient('redrive', id);
+      await isLeftToNew(old, id);
+    }, 60_000);
+
+    it('it runs the children of a batch, which ends although it tells nobody', async () => {
+      const { id } = await chaos.scheduler.enqueueNamed('chaos.hold', { children: 5 });
+      await startWithSteps().until(begun(id));
+      const old = start('old');
+      await chaos.ended([id]);
+      expect(await chaos.scheduler.get(id)).toMatchObject({ status: 'succeeded', result: 5 });
+      const { jobs } = await chaos.scheduler.find({ parentId: id });
+      expect(jobs).toMatchObject(Array(5).fill({ result: { pid: old.pid } }));
+      expect(starts(old)).toEqual([]);
     }, 60_000);
   });
 });

@@ -1,6 +1,7 @@
 /**
- * `npm run test:chaos -- --minutes N [--seed S] [--nodes K] [--limits]`: the mix of mix.spec.ts for longer, on an embedded server of its
- * own, or on RATCHET_TEST_DATABASE_URL, which is not restarted then; with `--limits` that of limits.spec.ts, which restarts no server.
+ * `npm run test:chaos -- --minutes N [--seed S] [--nodes K] [--limits | --steps]`: the mix of mix.spec.ts for longer, on an embedded server of its
+ * own, or on RATCHET_TEST_DATABASE_URL, which is not restarted then; with `--limits` or `--steps` that of the spec of that name, which
+ * restarts no server.
  * Prints the seed and the verdict; exit code 1 on a bad one.
  */
 import { spawn } from 'node:child_process';
@@ -13,6 +14,7 @@ const { values } = parseArgs({
     seed: { type: 'string' },
     nodes: { type: 'string' },
     limits: { type: 'boolean' },
+    steps: { type: 'boolean' },
   },
 });
 const number = (name, fallback) => {
@@ -34,7 +36,7 @@ const jest = spawn(
       '--disable-warning=ExperimentalWarning',
       'node_modules/jest/bin/jest.js',
     ],
-    ...['--runInBand', `test/chaos/${values.limits ? 'limits' : 'mix'}.spec.ts`],
+    ...['--runInBand', `test/chaos/${['limits', 'steps'].find((name) => values[name]) ?? 'mix'}.spec.ts`],
   ],
   {
     cwd: root,

@@ -5,6 +5,7 @@ import { type TestingModule } from '@nestjs/testing';
 import {
   defineJob,
   defineLimit,
+  defineSignal,
   Job,
   type JobContext,
   JobScheduler,
@@ -22,6 +23,7 @@ import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { pollOption } from '../support/poll.js';
 import { createStore, newJob, registerTestNode, turn } from '../support/store.js';
 import { createTcpProxy, type TcpProxy } from '../support/tcp-proxy.js';
+import { hasLeft } from '../steps/support.js';
 import { startPgBouncer } from './pgbouncer.js';
 
 const DAY_MS = 86_400_000;
@@ -175,6 +177,35 @@ describe('behind PgBouncer in transaction mode', () => {
     expect(witness.mostWithin(200)).toBeLessThanOrEqual(10);
     await apps.closeAll();
     expect(await leftIn(connection, 3)).toEqual([]);
+  });
+
+  it('records steps, wakes for a signal and a batch, and leaves nothing in the sessions', async () => {
+    const Order = defineJob('order');
+    const Paid = defineSignal<string>('paid');
+    let charges = 0;
+    @Injectable()
+    class Orders {
+      @Job(Order)
+      async run(_: unknown, ctx: JobContext): Promise<unknown[]> {
+        const charge = await ctx.step('charge', () => (charges += 1));
+        const by = await ctx.waitForSignal('payment', Paid.for(7));
+        const { succeeded } = await ctx.all('mails', Mail, [undefined, undefined, undefined]);
+        return [charge, by, succeeded];
+      }
+    }
+    const url = await pooler({ pool_mode: 'transaction', default_pool_size: 2, server_round_robin: 1 });
+    const [, web] = await Promise.all([
+      boot(url, { poll: pollOption(50) }, [Mails, Orders]),
+      boot(url, { worker: false }),
+    ]);
+    const scheduler = web.get(JobScheduler);
+    const order = await scheduler.enqueue(Order);
+    await hasLeft(scheduler, order);
+    await scheduler.signal(Paid, 'card', { key: 7 });
+    expect(await order.result()).toEqual([1, 'card', 3]);
+    await apps.closeAll();
+    expect(await leftIn(url, 2)).toEqual([]);
+    expect(warnings).toEqual([expect.stringMatching(/pooler.*direct URL/)]);
   });
 
   it('keeps a second start of the sample out, and leaves no lock of the first', async () => {

@@ -1,0 +1,69 @@
+import { describe, expect, it } from '@jest/globals';
+import { ChaosFixture, SOON } from './chaos-fixture.js';
+import { tell } from './history-checker.js';
+import { runLength } from './run-length.js';
+import { createEffects, RULES } from './steps-checker.js';
+import { StepsMix } from './steps-mix.js';
+
+const { long, seconds, seed, nodes, say } = runLength(8);
+
+describe('jobs with steps', () => {
+  const chaos = new ChaosFixture('steps');
+
+  it(
+    'of random handlers come out right while nodes are killed and frozen, and signals come at the wrong times',
+    async () => {
+      say(`steps: seed ${String(seed)}, ${String(nodes)} nodes, ${String(seconds)} s`);
+      const { findings, summary } = await new StepsMix(chaos, { seed, nodes }).run(seconds * 1_000);
+      say(`seed ${String(seed)}: ${JSON.stringify(summary)}`);
+      say(tell(findings));
+      expect({ seed, verdict: tell(findings) }).toEqual({ seed, verdict: 'verdict: good' });
+      // What never happened is not proved.
+      for (const what of ['kills', 'waited', 'children', 'compensations', 'effects'])
+        expect(summary).not.toHaveProperty(what, 0);
+    },
+    seconds * 1_000 + 300_000,
+  );
+
+  (long ? it.skip : it)(
+    'whose handler kills its process between two steps meet the crash budget, pay no retry, and are undone',
+    async () => {
+      await createEffects(chaos.database);
+      const { id } = await chaos.scheduler.enqueueNamed('chaos.poison', {});
+      const start = () =>
+        chaos.start({ ...SOON, maxCrashRedeliveries: 1 }, 'node', { script: './steps-worker.mjs' });
+      const ended = chaos.ended([id]);
+      while ((await Promise.race([start().exited, ended])) !== true);
+
+      const effects = await chaos.database.query('select step from side_effect order by no');
+      expect(effects.map(({ step }) => step)).toEqual(['charge', 'reserve', 'undo reserve', 'undo charge']);
+      const executions = await chaos.scheduler.executions(id);
+      expect(executions.map(({ outcome }) => outcome).filter((outcome) => outcome !== 'released')).toEqual([
+        'crashed',
+        'crashed',
+        'failed',
+      ]);
+      const job = await chaos.scheduler.get(id);
+      expect(job).toMatchObject({
+        status: 'failed',
+        error: expect.stringContaining('crash 2, the budget is 1'),
+      });
+      expect(job?.error).not.toContain('undo failed');
+    },
+    90_000,
+  );
+});
+
+(long ? describe.skip : describe)('negative control', () => {
+  const chaos = new ChaosFixture('steps-broken', [
+    { file: 'worker/steps/records.ts', from: 'b.no - a.no', to: 'a.no - b.no' },
+    { file: 'postgres/steps/records.ts', from: 't.took is not null', to: 'false' },
+  ]);
+
+  it('the checker notices an engine that undoes forwards, and forgets which signals a job has taken', async () => {
+    const { findings } = await new StepsMix(chaos, { seed: 1, nodes: 1, calm: true }).run(0);
+    expect([...new Set(findings.map(({ rule }) => rule))]).toEqual(
+      expect.arrayContaining([RULES.reverse, RULES.signal]),
+    );
+  }, 120_000);
+});
