@@ -3,19 +3,14 @@
  * what limits cost. A drain has 24 slots and no-op handlers, and is timed from its first handler to its last, for `--seconds` at most.
  * `graphile` needs `npm ci --prefix bench/peers` first.
  */
-import { fork } from 'node:child_process';
-import { once } from 'node:events';
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
-import { parseArgs } from 'node:util';
 import { RatchetLimits } from '../dist/index.js';
 import { startApp } from './app.mjs';
 import { BUSY_KEY, JOBS } from './limits-node.mjs';
-import { withClient } from './measures.mjs';
-import { median, quantile } from './peers/numbers.mjs';
-import { freshDatabase, startServer } from './server.mjs';
+import { quantile } from './peers/numbers.mjs';
+import { compare, line, rateOf, scenarios, settle, start } from './scenarios.mjs';
 
-const SLOTS = 24;
 const SIZES = { jobs: 100_000, keys: 10_000, waiting: 1_000_000, turns: 500, runs: 3, seconds: 30 };
 /** Turns that are not counted, while the code is cold. */
 const WARM_UP = 20;
@@ -59,72 +54,10 @@ const SCENARIOS = {
   },
 };
 
-const { values: args } = parseArgs({
-  options: Object.fromEntries(['only', ...Object.keys(SIZES)].map((name) => [name, { type: 'string' }])),
-});
-const size = Object.fromEntries(
-  Object.entries(SIZES).map(([name, usual]) => {
-    const value = Number(args[name] ?? usual);
-    if (!Number.isInteger(value) || value < 1) refuse(`--${name} ${args[name]}: a whole number above 0`);
-    return [name, value];
-  }),
-);
-const chosen = args.only?.split(',') ?? Object.keys(SCENARIOS);
-if (!chosen.every((name) => Object.hasOwn(SCENARIOS, name)))
-  refuse(`--only ${args.only}: some of ${Object.keys(SCENARIOS).join()}`);
+const { size, freshUrl, measure, run } = scenarios('bench_limits', SCENARIOS, SIZES);
 
 const PLAIN = { title: 'without limits', handlers: ['plain'] };
 const KEYED = { title: `limit 1 over ${size.keys} keys`, handlers: ['keyed'] };
-/** By title: scenarios share what they compare with. */
-const measured = new Map();
-
-function refuse(text) {
-  console.error(text);
-  process.exit(2);
-}
-
-const freshUrl = async () => (await freshDatabase(server.url, 'bench_limits')).url;
-const line = (title, text) => console.log(`  ${title.padEnd(44)} ${text}`);
-const compare = (title, one, other, goal) =>
-  line(title, `${(one / other).toFixed(2).padStart(7)} x       goal: ${goal}`);
-
-/** A worker. `failed` rejects when it ends by itself. */
-function start(script, settings, execPath = process.execPath) {
-  const given = JSON.stringify({ slots: SLOTS, ...settings });
-  const child = fork(join(import.meta.dirname, script), [given], { execPath });
-  const exited = once(child, 'exit');
-  const failed = exited.then(([code]) => Promise.reject(new Error(`${script} ended with ${code}`)));
-  failed.catch(() => {});
-  return {
-    child,
-    failed,
-    next: async () => (await Promise.race([once(child, 'message'), failed]))[0],
-    stop: () => (child.kill('SIGKILL'), exited),
-  };
-}
-
-async function rateOf(worker) {
-  const { done, ms } = await worker.next();
-  await worker.stop();
-  return { rate: done / (ms / 1000), done };
-}
-
-/** The median of the runs in jobs a second, each on a fresh database. */
-async function measure(title, run) {
-  if (!measured.has(title)) {
-    const runs = [];
-    for (let n = 0; n < size.runs; n++) runs.push(await run(await freshUrl()));
-    measured.set(title, runs);
-  }
-  const runs = measured.get(title);
-  const rate = median(runs.map((one) => one.rate));
-  const each = runs.map(
-    (one) => one.rate.toFixed(0) + (one.done < size.jobs ? ` (cut at ${one.done} jobs)` : ''),
-  );
-  line(title, `${rate.toFixed(0).padStart(7)} jobs/s  [${each.join(', ')}]`);
-  return rate;
-}
-
 /** Of jobs for the first of the `handlers`, behind `busy` jobs of one key whose head never ends. */
 function drain({ title, handlers, busy = 0 }) {
   return measure(title, async (url) => {
@@ -139,11 +72,7 @@ function drain({ title, handlers, busy = 0 }) {
     await fill(busy, () => BUSY_KEY);
     await fill(size.jobs, (n) => `key-${n % size.keys}`);
     await close();
-    await withClient(url, async (client) => {
-      await client.query('vacuum analyze ratchet.job');
-      // Or the drain would pay for the writing of the fill.
-      await client.query('checkpoint');
-    });
+    await settle(url);
     return rateOf(start('limits-node.mjs', { url, handlers, jobs: size.jobs, seconds: size.seconds }));
   });
 }
@@ -174,14 +103,4 @@ async function handOver(title, names) {
   line(`a free turn, ${title}`, `${p50.padStart(7)} ms p50, ${p99} ms p99  goal: p50 at most 10 ms`);
 }
 
-const server = await startServer();
-try {
-  const { version } = await freshDatabase(server.url, 'bench_limits');
-  console.log(`PostgreSQL ${version}, Node ${process.version}, ${SLOTS} slots, ${JSON.stringify(size)}`);
-  for (const name of chosen) {
-    console.log(name);
-    await SCENARIOS[name]();
-  }
-} finally {
-  await server.stop();
-}
+await run();
