@@ -173,7 +173,7 @@ export function interrupted(action: Action, changed: number): string {
 }
 
 async function undoNote({ scheduler }: Services, action: Exclude<Action, BulkAction>): Promise<string> {
-  return action.kind === 'cancel' && owesUndo(await scheduler.steps(action.id))
+  return action.kind === 'cancel' && owesUndo(await scheduler.steps(action.id, { results: 0 }))
     ? ' Its steps are undone first, and it stays live until then.'
     : '';
 }

@@ -130,7 +130,7 @@ export class Operator {
       ? await Promise.all([
           scheduler.executions(id, { last: MOST_EXECUTIONS }),
           scheduler.logs(id),
-          scheduler.steps(id),
+          scheduler.steps(id, { results: mostSteps }),
         ])
       : [[], [], []];
     const sentence = this.#requoted(explanation, job, records);
@@ -144,7 +144,7 @@ export class Operator {
   async steps(id: string, most = USUAL_STEPS): Promise<Timeline> {
     const job = await this.#parts.scheduler.get(id);
     if (!job) throw new JobNotFoundError(id);
-    return this.#timeline(job, await this.#parts.scheduler.steps(id), most);
+    return this.#timeline(job, await this.#parts.scheduler.steps(id, { results: most }), most);
   }
 
   /** @throws BatchNotFoundError */

@@ -38,8 +38,8 @@ export class PostgresStepStore extends StepStore {
     return lookAtWaits(this.session, claims);
   }
 
-  override steps(jobId: string): Promise<readonly StepInfo[]> {
-    return stepsOf(this.session, jobId);
+  override steps(jobId: string, results?: number): Promise<readonly StepInfo[]> {
+    return stepsOf(this.session, jobId, results);
   }
 
   override signal(signal: NewSignal, transaction?: StoreTransaction): Promise<void> {

@@ -16,6 +16,7 @@ import {
 import { StepsUnsupportedError } from '../errors/step-errors.js';
 import { type BatchHandle, type BatchPayloads, type EnqueueBatchOptions } from '../jobs/batches.js';
 import { readStepInput, type SignalDefinition, type SignalOptions, type StepInfo } from '../jobs/steps.js';
+import { accept } from '../input/reader.js';
 import { type JobDefinition } from '../jobs/job-definition.js';
 import {
   type BulkOptions,
@@ -212,9 +213,16 @@ export class JobScheduler {
     await sendSignal(this.#steps('signal'), signal, payload, options);
   }
 
-  /** What a job has recorded, in the order in which it began; kept as long as the job. None for a job without steps, or an unknown id. */
-  async steps(id: string): Promise<readonly StepInfo[]> {
-    return (await this.#parts.steps?.store.steps(id)) ?? [];
+  /**
+   * What a job has recorded, in the order in which it began; kept as long as the job. None for a job without steps, or an unknown id.
+   *
+   * @param options - `results`: the results of earlier steps than the last so many are not read from the database.
+   */
+  async steps(id: string, options?: { readonly results?: number | undefined }): Promise<readonly StepInfo[]> {
+    const { results } = readStepInput('steps', 'options', options, (input) =>
+      input.orEmpty().fields({ results: accept.integer(0, 2 ** 31 - 1) }),
+    );
+    return (await this.#parts.steps?.store.steps(id, results)) ?? [];
   }
 
   /**

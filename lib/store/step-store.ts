@@ -133,8 +133,8 @@ export abstract class StepStore {
   ): Promise<
     Unserved & { readonly answers: ReadonlyMap<string, { readonly name: string; readonly value: string }> }
   >;
-  /** For people, in the order in which they began; of a live job or an ended one. */
-  abstract steps(jobId: string): Promise<readonly StepInfo[]>;
+  /** For people, in the order in which they began; of a live job or an ended one. Only the last `results` steps need have their result. */
+  abstract steps(jobId: string, results?: number): Promise<readonly StepInfo[]>;
 
   /** An insert and nothing else. {@link StepStore.wake} must follow its commit, or the sweep does. */
   abstract signal(signal: NewSignal, transaction?: StoreTransaction): Promise<void>;

@@ -281,15 +281,22 @@ export function notedUndo(schema: string, source: string, cause: string, now: st
 )`;
 }
 
-/** `$1` id. */
+/** `$1` id, `$2` how many steps come with their result. */
 const selectSteps: MakeStatement = (schema) => ({
   text: `
-select json_build_object('name', name, 'kind', kind, 'state', state, 'value', value, 'error', error, 'failures', failures,
-         'compensates', compensates, 'beganAt', began_at, 'endedAt', ended_at, 'hasValue', value is not null)::text as row
-  from ${schema}.step where job_id = $1::uuid order by began_at, no`,
+select json_build_object('name', name, 'kind', kind, 'state', state, 'value', case when has_value then value end, 'error', error,
+         'failures', failures, 'compensates', compensates, 'beganAt', began_at, 'endedAt', ended_at, 'hasValue', has_value)::text as row
+  from (select s.*, value is not null and (kind <> 'step' or $2::int is null
+                 or row_number() over (partition by kind order by began_at desc, no desc) <= $2::int) as has_value
+          from ${schema}.step s where job_id = $1::uuid) s
+ order by began_at, no`,
 });
 
-export async function stepsOf(session: PostgresSession, jobId: string): Promise<StepInfo[]> {
+export async function stepsOf(
+  session: PostgresSession,
+  jobId: string,
+  results?: number,
+): Promise<StepInfo[]> {
   if (!isUuid(jobId)) return [];
   type Stored = Omit<StepInfo, 'beganAt' | 'endedAt' | 'error'> & {
     beganAt: string;
@@ -297,7 +304,7 @@ export async function stepsOf(session: PostgresSession, jobId: string): Promise<
     error: string | null;
     hasValue: boolean;
   };
-  return (await session.app(selectSteps, [jobId])).map(({ row }) => {
+  return (await session.app(selectSteps, [jobId, results ?? null])).map(({ row }) => {
     const { hasValue, beganAt, endedAt, ...step } = JSON.parse(row as string) as Stored;
     return {
       ...step,
