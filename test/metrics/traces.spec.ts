@@ -55,8 +55,15 @@ const Look = defineJob<null>('look');
 const Local = defineJob<null>('local', { lane: 'here' });
 const Atomic = defineJob<null>('atomic', { lane: 'here' });
 const Hang = defineJob<null>('hang', { lane: 'here', maxRetries: 0 });
+const Sleep = defineJob<null>('sleep', { lane: 'here' });
 
 class LocalJobs {
+  @Job(Sleep)
+  async sleep(_: null, ctx: JobContext) {
+    await ctx.step('book', () => 1, { compensate: () => undefined });
+    await ctx.sleep('long', '1d');
+  }
+
   @Job(Local)
   local(_: null, ctx: JobContext) {
     ctx.progress(1);
@@ -281,6 +288,15 @@ describe('within one process', () => {
     await until(async () => (await scheduler.get(id))?.progress === 'begun');
     await scheduler.cancel(id);
     expect(await told(canceled, 2, 'process hang')).toMatchObject({ 'ratchet.outcome': 'aborted' });
+  });
+
+  it('a wait and the undo of a cancel are no snooze and no failure', async () => {
+    const [traceId, { id }] = await request(() => scheduler.enqueue(Sleep, null));
+    await until(async () => (await scheduler.executions(id)).some(({ outcome }) => outcome === 'waited'));
+    await scheduler.cancel(id);
+    const spans = (await spansOf(traceId, 3)).filter(({ name }) => name === 'process sleep');
+    expect(spans.map((span) => attributesOf(span)['ratchet.outcome']).sort()).toEqual(['undone', 'waited']);
+    expect(spans.filter(({ status }) => status.code === 2)).toEqual([]);
   });
 
   it.each(['onStart', 'onEnd'] as const)('a processor that throws in %s costs no job', async (hook) => {

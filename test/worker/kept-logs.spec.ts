@@ -214,6 +214,7 @@ describe('the keeper of logs', () => {
         appendLogs: (lines, limits) => beforeWrite(lines, limits).then(() => void written.push(...lines)),
         logs: async (id) => written.filter(({ jobId }) => jobId === id),
         deleteLogs: async () => {},
+        deleteSteps: () => Promise.resolve(),
       },
       clock: realTime,
       events: new EngineEvents(),
