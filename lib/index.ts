@@ -107,6 +107,7 @@ export {
   type SavedDurability,
 } from './jobs/enqueue-options.js';
 export {
+  type ContextFor,
   type ContextOf,
   type InputOf,
   JobContext,
@@ -149,12 +150,7 @@ export {
   type TerminalJobStatus,
 } from './jobs/job-status.js';
 export { type JsonPrimitive, type JsonValue } from './jobs/json-payload.js';
-export {
-  type ContextFor,
-  type JobOptions,
-  type Transactional,
-  type TransactionIsolation,
-} from './jobs/transactional.js';
+export { type JobOptions, type Transactional, type TransactionIsolation } from './jobs/transactional.js';
 export { JOB_PRIORITIES, type JobPriority, type PriorityRank } from './jobs/priority.js';
 export {
   type Misfire,

@@ -55,7 +55,9 @@ export class BatchFailedError extends RatchetError {
     super(
       `BATCH_FAILED: ${step === undefined ? '' : `step ${showValue(step)}: `}of the ${counted(counts.total, 'job')} of batch ${batchId}, ` +
         `${counts.failed} failed and ${counts.canceled} were canceled; redrive({ batchId }) runs the failed ones again` +
-        (step === undefined ? '' : ', and a redrive of this job then goes on'),
+        (step === undefined
+          ? ''
+          : ', and a redrive of this job then goes on; but if steps of this job were undone, redrive only this job, which sends the batch anew'),
     );
   }
 }

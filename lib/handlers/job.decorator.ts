@@ -1,14 +1,14 @@
 /** `@Job` and `@OnJobFailure`. They check their arguments and leave a mark for discovery. */
 import { isPlainObject, readInput, type RulesFor } from '../input/reader.js';
 import { definitionRefusal, makeDefinition } from '../jobs/define-job.js';
-import { type JobDecorator, type JobDefinition, type JobPolicy } from '../jobs/job-definition.js';
-import { failureDefinition, type JobFailureDecorator, type JobFailurePolicy } from '../jobs/job-failure.js';
 import {
+  type JobDecorator,
+  type JobDefinition,
+  type JobPolicy,
   type OfferedContext,
-  type JobOptions,
-  readTransactional,
-  type Transactional,
-} from '../jobs/transactional.js';
+} from '../jobs/job-definition.js';
+import { failureDefinition, type JobFailureDecorator, type JobFailurePolicy } from '../jobs/job-failure.js';
+import { type JobOptions, readTransactional, type Transactional } from '../jobs/transactional.js';
 import { type JobMark, markMethod } from './marks.js';
 
 /**

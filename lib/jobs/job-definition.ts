@@ -27,6 +27,7 @@ import {
   type WaitAnswer,
   type WaitForSignalOptions,
 } from './steps.js';
+import { type Transactional } from './transactional.js';
 
 /**
  * What is said once about a kind of job, because the process that enqueues need not have the handler. Its `concurrency` and `rateLimit`
@@ -352,3 +353,11 @@ export function resultType<Result>(): ResultType<Result> {
 export function isResultType(value: unknown): boolean {
   return value === RESULT_TYPE;
 }
+
+/** The context that a handler gets, by its options. */
+export type ContextFor<T, P> = [T] extends [Transactional] ? TransactionalJobContext<P> : JobContext<P>;
+
+/** The same as `@Job` offers it: the type of the transaction is the handler's to say. */
+export type OfferedContext<T, P> = [T] extends [Transactional]
+  ? ContextFor<T, P> & { readonly transaction: never }
+  : JobContext<P>;

@@ -7,6 +7,7 @@ import {
   isPlainObject,
   readInput,
   type RulesFor,
+  textFault,
 } from '../input/reader.js';
 import { type Duration, DURATION_WORDS } from '../input/values.js';
 import { JOB_LIMITS } from './job-rules.js';
@@ -201,3 +202,16 @@ export interface JobLimit {
    */
   hold(duration: number | string): Promise<void>;
 }
+
+/** A key that a caller gives. */
+export function readLimitKey(input: Input): string {
+  return keyText(input.value) ?? input.refuse(KEY_WORDS);
+}
+
+/** Undefined: the value is no key. */
+export function keyText(value: unknown): string | undefined {
+  const text = typeof value === 'bigint' || Number.isFinite(value) ? String(value) : value;
+  return textFault(text, JOB_LIMITS.keyLength) ? undefined : (text as string);
+}
+
+export const KEY_WORDS = `a number, or ${textFault(undefined, JOB_LIMITS.keyLength) ?? ''}`;

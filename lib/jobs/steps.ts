@@ -6,9 +6,9 @@ import { accept, type Input, type InputRule, readInput } from '../input/reader.j
 import { type Duration } from '../input/values.js';
 import { type Backoff } from './backoff.js';
 import { JOB_LIMITS } from './job-rules.js';
+import { readLimitKey } from './limits.js';
 import { type WithRetry } from './retry-option.js';
 import { type Transactional } from './transactional.js';
-import { readLimitKey } from './turns.js';
 
 /**
  * Added to the `version` in the row of a job with its first record. Nodes leave jobs of a newer version than theirs, so those of releases

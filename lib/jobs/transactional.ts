@@ -1,6 +1,5 @@
 /** The option `transactional` of `@Job`: its types, and how it is read. */
 import { type Input, isPlainObject } from '../input/reader.js';
-import { type JobContext, type TransactionalJobContext } from './job-definition.js';
 
 /** How far a transactional handler is kept apart from other transactions. */
 export type TransactionIsolation = 'READ COMMITTED' | 'REPEATABLE READ' | 'SERIALIZABLE';
@@ -26,14 +25,6 @@ export interface JobOptions<T extends Transactional | undefined = Transactional 
    */
   transactional?: T;
 }
-
-/** The context that a handler gets, by its options. */
-export type ContextFor<T, P> = [T] extends [Transactional] ? TransactionalJobContext<P> : JobContext<P>;
-
-/** The same as `@Job` offers it: the type of the transaction is the handler's to say. */
-export type OfferedContext<T, P> = [T] extends [Transactional]
-  ? ContextFor<T, P> & { readonly transaction: never }
-  : JobContext<P>;
 
 /** {@link Transactional}, read. */
 export interface TransactionSettings {

@@ -1,10 +1,8 @@
 /** Which turns a job needs before it may start: one at each of its limits, under the key that its payload gives. No I/O. */
 import { describeError } from '../errors/describe-error.js';
 import { InvalidLimitKeyError } from '../errors/limit-errors.js';
-import { type Input, textFault } from '../input/reader.js';
 import { type JobDefinition } from './job-definition.js';
-import { JOB_LIMITS } from './job-rules.js';
-import { type LimitDefinition, type LimitKey, type LimitOrder } from './limits.js';
+import { KEY_WORDS, keyText, type LimitDefinition, type LimitKey, type LimitOrder } from './limits.js';
 import { decodePayload } from './payload-codec.js';
 
 /** Room at one limit. A key is empty where the limit is the same for all jobs. */
@@ -96,19 +94,6 @@ export function inTurnOrder(limits: readonly LimitDefinition[]): LimitDefinition
     !concurrency || concurrency.order === 'none' ? 2 : concurrency.key ? 0 : 1;
   return limits.toSorted((a, b) => rank(a) - rank(b));
 }
-
-/** A key that a caller gives. */
-export function readLimitKey(input: Input): string {
-  return keyText(input.value) ?? input.refuse(KEY_WORDS);
-}
-
-/** Undefined: the value is no key. */
-function keyText(value: unknown): string | undefined {
-  const text = typeof value === 'bigint' || Number.isFinite(value) ? String(value) : value;
-  return textFault(text, JOB_LIMITS.keyLength) ? undefined : (text as string);
-}
-
-const KEY_WORDS = `a number, or ${textFault(undefined, JOB_LIMITS.keyLength) ?? ''}`;
 
 function mayHaveOwnKey(definition: JobDefinition, limit: LimitDefinition): boolean {
   return limit.name === definition.name && !hasKeyFunction(definition);

@@ -1,7 +1,6 @@
 /** What a person can do to a limit: its types, and the reader of numbers and durations as people type them. */
 import { type Input } from '../input/reader.js';
-import { LIMIT_RULES } from '../jobs/limits.js';
-import { readLimitKey } from '../jobs/turns.js';
+import { LIMIT_RULES, readLimitKey } from '../jobs/limits.js';
 import { type LimitNumbers } from '../store/limit-store.js';
 import { typedDurationMs } from './filter-text.js';
 

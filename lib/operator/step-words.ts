@@ -1,6 +1,5 @@
 /** The words for steps that the command line and the dashboard's page share. The page bundles this file, so it has only `import type`. */
 import type { BatchCounts } from '../jobs/batches.js';
-import type { TimelineEntry } from './timeline.js';
 
 /** The step that a record belongs to: itself, or the one that it compensates. */
 export function stepOf(name: string): string {
@@ -25,14 +24,20 @@ export function countsText({ total, succeeded, failed, canceled }: BatchCounts):
   return [`${succeeded} of ${total} succeeded`, ...named].join(', ');
 }
 
-/** What an entry means, where its name and state do not say. */
+/** What an entry of a timeline means, where its name and state do not say. */
 export function remarkOn({
   kind,
   error,
   value,
   failures,
   endedBy,
-}: Pick<TimelineEntry, 'kind' | 'error' | 'value' | 'failures' | 'endedBy'>): string | undefined {
+}: {
+  readonly kind: string;
+  readonly error?: string | undefined;
+  readonly value?: unknown;
+  readonly failures: number;
+  readonly endedBy?: string;
+}): string | undefined {
   if (kind === 'commit') return 'nothing before this is undone';
   if (kind === 'undo') return error === undefined ? 'the job was canceled' : 'the job failed';
   if (kind === 'changed') return value ? 'takes the new way' : 'keeps to the old way';

@@ -146,7 +146,9 @@ export class Batches implements ChildBatches {
       if (index === MOST_BATCH_JOBS)
         throw new InvalidStepError(call, 'payloads', index + 1, `at most ${MOST_BATCH_JOBS} in one batch`);
       if (index++ < sent) continue;
-      if (chunk.push({ payload }) === CHUNK_JOBS && !(await flush())) return this.#isStopped(id, transaction);
+      // A cursor may give the same object again and again.
+      chunk.push({ payload: isPlainObject(payload) ? { ...payload } : payload });
+      if (chunk.length === CHUNK_JOBS && !(await flush())) return this.#isStopped(id, transaction);
     }
     if (chunk.length > 0 && !(await flush())) return this.#isStopped(id, transaction);
     await this.#close(id, 'sent', transaction);

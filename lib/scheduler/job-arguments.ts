@@ -21,10 +21,9 @@ import { batchIdOf } from '../jobs/batches.js';
 import { type JobFilter } from '../jobs/job-filter.js';
 import { JOB_LIMITS, JOB_RULES } from '../jobs/job-rules.js';
 import { ACTS_ON, type JobAction, LIVE_STATUSES, TERMINAL_STATUSES } from '../jobs/job-status.js';
-import { LIMIT_RULES } from '../jobs/limits.js';
+import { LIMIT_RULES, readLimitKey } from '../jobs/limits.js';
 import { rankOf } from '../jobs/priority.js';
 import { RECURRING_SUFFIX } from '../jobs/recurrence.js';
-import { readLimitKey } from '../jobs/turns.js';
 import { type JobQuery, type JobStore, type PageRequest, type TimeRange } from '../store/job-store.js';
 import { type AboutJob } from './results/lane-waits.js';
 

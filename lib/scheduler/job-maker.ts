@@ -26,7 +26,8 @@ import { decodePayload, encodeMetadata, encodePayload, payloadText } from '../jo
 import { rankOf } from '../jobs/priority.js';
 import { RECURRING_SUFFIX } from '../jobs/recurrence.js';
 import { readRetry } from '../jobs/retry-option.js';
-import { hasKeyFunction, readLimitKey, takesLimitKey, turnsOf } from '../jobs/turns.js';
+import { readLimitKey } from '../jobs/limits.js';
+import { hasKeyFunction, takesLimitKey, turnsOf } from '../jobs/turns.js';
 import { type EngineEvents } from '../observability/engine-events.js';
 import { type NewJob } from '../store/job-store.js';
 

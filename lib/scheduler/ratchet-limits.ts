@@ -12,9 +12,8 @@ import {
 } from '../input/reader.js';
 import { type Duration } from '../input/values.js';
 import { type HandlerRegistry } from '../jobs/handler-registry.js';
-import { LIMIT_RULES } from '../jobs/limits.js';
+import { LIMIT_RULES, readLimitKey } from '../jobs/limits.js';
 import { rankOf } from '../jobs/priority.js';
-import { readLimitKey } from '../jobs/turns.js';
 import { type EngineEvents } from '../observability/engine-events.js';
 import {
   declaredLimits,

@@ -49,6 +49,19 @@ describe('ctx.all', () => {
     expect(await scheduler.count({ parentId: job.id })).toBe(2_500);
   });
 
+  it('refuses a step among its payloads', async () => {
+    const flow = (ctx: JobContext) =>
+      ctx.all(
+        'squares',
+        Square,
+        (async function* () {
+          yield* await ctx.step('page', () => [1, 2]);
+        })(),
+      );
+    const { start, scheduler } = await bootFlow(apps, flow);
+    expect(await failureOf(scheduler, await start())).toContain('not inside the step "squares"');
+  });
+
   it('takes no payloads at all', async () => {
     const { start } = await bootFlow(apps, async (ctx) => (await ctx.all('none', Square, [])).total);
     expect(await (await start()).result()).toBe(0);
@@ -144,6 +157,33 @@ describe('enqueueBatch', () => {
       code: 'BATCH_FAILED',
       counts: { failed: bad.length, canceled: 2 },
     });
+  });
+
+  it('that has failed fast lets its redriven jobs run', async () => {
+    const { scheduler, state } = await boot();
+    const batch = await scheduler.enqueueBatch(Square, [10_000, -3], { onFailure: 'failFast' });
+    await expect(batch.result()).rejects.toThrow('BATCH_FAILED');
+    state.broken = false;
+    await scheduler.redrive({ batchId: batch.id });
+    await expect(batch.result()).rejects.toMatchObject({ counts: { failed: 0, canceled: 1 } });
+    expect(await resultsOf(batch)).toEqual(['canceled', 9]);
+  });
+
+  it('that was not sent to its end never ends well', async () => {
+    const { scheduler, state } = await boot();
+    async function* cutShort(): AsyncGenerator<number> {
+      yield* [-1, ...Array<number>(999).fill(2)];
+      await until(async () => (await scheduler.count({ status: ['pending', 'running'] })) === 0);
+      throw new Error('the cursor broke');
+    }
+    await expect(scheduler.enqueueBatch(Square, cutShort())).rejects.toThrow('the cursor broke');
+    const [failed] = (await scheduler.find({ status: 'failed' })).jobs;
+    const batch = scheduler.batch(failed!.parentId!);
+    await expect(batch.result()).rejects.toThrow('BATCH_FAILED');
+    state.broken = false;
+    await scheduler.redrive({ batchId: batch.id });
+    await scheduler.handle(failed!.id).result();
+    await expect(batch.result()).rejects.toThrow('BATCH_FAILED');
   });
 
   it('ends well after a redrive of its failed jobs', async () => {

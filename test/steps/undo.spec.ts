@@ -132,6 +132,50 @@ describe('the undo', () => {
     expect(done).toEqual(['a', 'b', 'undo b', 'bank is down', 'bank is down', 'undo a']);
   });
 
+  it('does not sit out the backoff of the step that it runs again', async () => {
+    const { start, done, scheduler } = await bootFlow(apps, async (ctx, did) => {
+      await ctx.step('a', ({ attempt }) => attempt > 1 || Promise.reject(new Error('not now')), {
+        backoff: { type: 'fixed', delay: '1h' },
+        compensate: () => did('undo a'),
+      });
+    });
+    const job = await start();
+    await hasLeft(scheduler, job);
+    await scheduler.cancel(job.id);
+    await expect(job.result()).rejects.toThrow('JOB_CANCELED');
+    expect(done).toEqual(['undo a']);
+  });
+
+  it('gives no signal back: after a redrive the job waits for a new one', async () => {
+    const { start, scheduler } = await bootFlow(apps, async (ctx, did) => {
+      await undoable(ctx, did, 'a');
+      const { by } = await ctx.waitForSignal('answer', Answered);
+      if (by !== 'third') throw new UnrecoverableError(`refused by ${by}`);
+    });
+    const job = await start();
+    for (const by of ['first', 'second']) {
+      await scheduler.signal(Answered, { by });
+      expect(await failureOf(scheduler, scheduler.handle(job.id))).toContain(`refused by ${by}`);
+      await scheduler.redrive(job.id);
+    }
+    await scheduler.signal(Answered, { by: 'third' });
+    await scheduler.handle(job.id).result();
+  });
+
+  it('stays owed to a step whose result could not be stored', async () => {
+    let result: unknown = 'x'.repeat(300_000);
+    const { start, done, scheduler } = await bootFlow(apps, async (ctx, did) => {
+      await ctx.step('a', () => result, { compensate: () => did('undo a') });
+      throw new UnrecoverableError('out of stock');
+    });
+    const job = await start();
+    expect(await failureOf(scheduler, job)).toContain('INVALID_STEP');
+    result = 1;
+    await scheduler.redrive(job.id);
+    expect(await failureOf(scheduler, scheduler.handle(job.id))).toContain('out of stock');
+    expect(done).toEqual(['undo a']);
+  });
+
   it('that is complete makes a redrive begin at the first undone step, under new keys', async () => {
     const keys: string[] = [];
     const { start, done, scheduler } = await bootFlow(apps, async (ctx, did) => {

@@ -66,9 +66,9 @@ describe('a signal', () => {
   it('reaches every job of its key once and in order, on another node; repeats by id count once', async () => {
     const { start } = await bootFlow(apps, three);
     const { scheduler } = await apps.boot({}, { worker: false });
-    await scheduler.signal(Answered, { by: 'before the enqueue' }, { key: 'k' });
+    await scheduler.signal(Answered, { by: 'before the enqueue' }, { key: 'k', id: 'early' });
     const jobs = [await start(), await start()];
-    for (const by of ['a', 'a', 'b', 'a', 'c'])
+    for (const by of ['early', 'a', 'a', 'b', 'a', 'c'])
       await scheduler.signal(Answered, { by }, { key: 'k', id: by });
     await scheduler.signal(Answered, { by: 'for another' }, { key: 'other' });
     expect(await Promise.all(jobs.map((job) => job.result()))).toEqual(Array(2).fill(['a', 'b', 'c']));

@@ -4,6 +4,7 @@ import { loggerOf } from '../../logging/line-logger.js';
 import { type RetentionReport, type RetentionRequest } from '../../store/job-store.js';
 import { faultKindOf, mayBeOneRow, type StoreError } from '../../store/store-fault.js';
 import { PatientClient } from '../connections/patient-client.js';
+import { batchOf } from '../migrations/0011-steps.js';
 import { type PostgresSession } from '../session.js';
 import { FIRST_ID, type MakeStatement, type Row, storeClock } from '../sql.js';
 import { LOG_ROWS, STEP_ROWS } from './job-rows.js';
@@ -352,7 +353,11 @@ const deleteOldDeadLetters =
   (which: string): MakeStatement =>
   (schema) => ({
     text: `
-with old as (select id from ${schema}.dead_letter where ${IS_OLD} ${which} for update skip locked),
+with old as (
+  select id from ${schema}.dead_letter d
+   -- A batch counts its failures here when it ends.
+   where (d.parent_id is null or (select true from ${schema}.batch b where b.id = ${batchOf('d.id')} and b.ended_at is null) is null)
+     and ${IS_OLD} ${which} for update skip locked),
 gone as (delete from ${schema}.dead_letter d using old where d.id = old.id returning d.id, d.payload is null as large),
 payloads as (delete from ${schema}.job_payload p using gone g where g.large and p.job_id = g.id returning 1)
 select (select count(*) from gone)::int as deleted, (select count(*) from payloads)::int as payloads,

@@ -64,6 +64,7 @@ create table $schema$.signal (
   at timestamptz not null
 );
 create index signal_of_key on $schema$.signal (name, key, at, no);
+create index signal_repeats on $schema$.signal (name, key, id, at);
 
 -- Signals, and ends of batches, whose jobs are not woken yet; "after" the last one that is.
 create table $schema$.signal_news (
@@ -85,7 +86,11 @@ create table $schema$.batch (
   sent integer not null default 0,
   sent_at timestamptz not null,
   closed boolean not null default false,
+  -- All of its payloads were sent. Without that it never ends well.
+  whole boolean not null default false,
   stopped boolean not null default false,
+  -- So that a check which did not see a redrive does not end it.
+  redrives integer not null default 0,
   ended_at timestamptz,
   failed integer,
   canceled integer
@@ -110,8 +115,11 @@ create or replace function $schema$.note_redrive() returns trigger language plpg
   set search_path = $schema$, pg_temp set enable_seqscan = off as $ratchet$
 begin
   if not exists (select from job j where j.id = old.id) then return null; end if;
-  update batch b set ended_at = null, failed = null, canceled = null, stopped = false
-   where old.parent_id is not null and b.id = ${batchOf('old.id')} and b.ended_at is not null;
+  -- One that had ended no longer fails fast: the jobs that it canceled would stop it again.
+  update batch b
+     set ended_at = null, failed = null, canceled = null, redrives = b.redrives + 1,
+         stopped = b.stopped and b.ended_at is null, fails_fast = b.fails_fast and b.ended_at is null
+   where old.parent_id is not null and b.id = ${batchOf('old.id')} and (b.whole or b.ended_at is null);
   if old.version <= ${STEPS_MARK} then return null; end if;
   insert into step (job_id, name, no, kind, state, began_at) values (old.id, '@redriven', 0, 'note', 'succeeded', clock_timestamp())
   on conflict do nothing;

@@ -91,7 +91,8 @@ export async function takePlaces(
 const closeOne = markable(
   '$3',
   (schema, inside) => `
-with closed as (update ${schema}.batch b set closed = true, stopped = b.stopped or $2::boolean where b.id = $1::uuid and b.ended_at is null and ${inside})
+with closed as (update ${schema}.batch b set closed = true, whole = b.whole or not $2::boolean, stopped = b.stopped or $2::boolean
+                 where b.id = $1::uuid and b.ended_at is null and ${inside})
 select null::text as id where not ${inside}`,
 );
 
@@ -111,7 +112,7 @@ export async function closeBatch(
 const checkText = (schema: string, which: string): string => `
 with clock as materialized (select ${storeClock('$1')} as now),
 seen as materialized (
-  select b.id, b.sent, b.closed, b.stopped,
+  select b.id, b.sent, b.redrives, b.closed, b.stopped,
          (select true from ${schema}.job j where ${isOf('j.id')} order by j.id desc limit 1) is null as is_empty,
          not b.stopped and (
            (b.fails_fast and ${countOf(schema, 'dead_letter')} + ${countOf(schema, 'batch_canceled', 'job_id')} > b.max_failures)
@@ -121,7 +122,8 @@ seen as materialized (
 ),
 held as materialized (
   select s.* from seen s join ${schema}.batch b on b.id = any (array[s.id])
-   where (s.must_stop or (s.closed and s.is_empty)) and b.ended_at is null and (s.must_stop or b.sent = s.sent) for update of b skip locked
+   where (s.must_stop or (s.closed and s.is_empty)) and b.ended_at is null and b.redrives = s.redrives
+     and (s.must_stop or b.sent = s.sent) for update of b skip locked
 ),
 changed as (
   update ${schema}.batch b

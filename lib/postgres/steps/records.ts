@@ -135,7 +135,12 @@ awaited as (
   on conflict do nothing
 ),
 gone as materialized (select f.* from json_to_recordset($5::json) as f (id uuid, name text) where f.id in (select id from held) is true),
-forgotten as (delete from ${schema}.step s using gone f where s.job_id = any (array[f.id]) and s.name = f.name),
+forgotten as (delete from ${schema}.step s using gone f where s.job_id = any (array[f.id]) and s.name = f.name and s.took is null),
+-- A job gets each signal once, also when a redrive makes it wait anew.
+spent as (
+  update ${schema}.step s set name = '@took ' || s.no, kind = 'note', value = null from gone f
+   where s.job_id = any (array[f.id]) and s.name = f.name and s.took is not null
+),
 unawaited as (delete from ${schema}.step_wait w using gone f where w.job_id = any (array[f.id]) and w.step = f.name)`
   }
 ${unserved(schema)}${inside ? '\n union all select null, null where not exists (select from clock)' : ''}`;
@@ -230,6 +235,8 @@ found as materialized (
       left join lateral (
         select s.payload, s.at, ${took} as took from ${schema}.signal s
          where s.name = w.signal and s.key = w.key and s.at >= w.since
+           and (select true from ${schema}.signal e where e.name = s.name and e.key = s.key and e.id = s.id and e.at < w.since
+                 order by e.name, e.key, e.id, e.at limit 1) is null
            and ${took} <> all (array(select t.took from ${schema}.step t where t.job_id = h.id and t.took is not null))
          order by s.name, s.key, s.at, s.no limit 1
       ) s on true

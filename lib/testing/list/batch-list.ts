@@ -4,8 +4,11 @@ import { type BatchState, type CheckedBatches, type NewBatch } from '../../store
 import { type ListedJob } from './listed-job.js';
 
 interface ListedBatch extends NewBatch {
+  failsFast: boolean;
   sent: number;
   closed: boolean;
+  /** All of its payloads were sent. */
+  whole: boolean;
   stopped: boolean;
   endedAt: Date | undefined;
 }
@@ -24,6 +27,7 @@ export class BatchList {
       ...batch,
       sent: 0,
       closed: false,
+      whole: false,
       stopped: false,
       endedAt: undefined,
     };
@@ -43,14 +47,16 @@ export class BatchList {
     const batch = this.#batches.get(id);
     if (!batch || batch.endedAt) return;
     batch.closed = true;
+    batch.whole ||= how === 'sent';
     batch.stopped ||= how === 'stopped';
   }
 
   /** One of its jobs was redriven. */
   reopen(id: string): void {
     const batch = this.#batches.get(id);
-    if (!batch?.endedAt) return;
+    if (!batch?.endedAt || !batch.whole) return;
     batch.endedAt = undefined;
+    batch.failsFast = false;
     batch.stopped = false;
   }
 

@@ -26,7 +26,7 @@ export class ListedSteps {
   /** Of its open waits, in the order in which they began. */
   branches: ListedBranch[] = [];
   /** The signals that have ended its waits, by the name of the wait. */
-  readonly took = new Map<string, string>();
+  readonly took = new Set<string>();
   readonly #records = new Map<string, ListedRecord>();
 
   get records(): StepRecord[] {
@@ -48,7 +48,6 @@ export class ListedSteps {
     }
     for (const name of forget) {
       this.#records.delete(name);
-      this.took.delete(name);
       this.#unawait(name);
     }
   }
@@ -56,7 +55,7 @@ export class ListedSteps {
   endWait(name: string, value: string, took: string | undefined, now: Date): void {
     const known = this.#records.get(name);
     if (known) this.#put({ ...known.record, state: 'succeeded', value }, now);
-    if (took !== undefined) this.took.set(name, took);
+    if (took !== undefined) this.took.add(took);
     this.#unawait(name);
   }
 

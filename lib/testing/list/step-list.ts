@@ -165,13 +165,12 @@ export class StepList extends StepStore {
     const time = name === BATCH_END ? this.batches.endOf(key) : branch.until;
     if (time)
       return time > this.jobs.now ? undefined : { branch, atMs: time.getTime(), place: signalsBefore - 0.5 };
-    const taken = new Set(job.steps.took.values());
+    const counts = (atMs: number, index: number): boolean =>
+      sinceMs > 0 ? atMs >= job.createdAt.getTime() - sinceMs : index >= job.signalsBefore;
+    const tooEarly = this.#signals.filter(({ atMs }, index) => !counts(atMs, index));
+    const taken = new Set([...job.steps.took, ...tooEarly.map(({ signal }) => identityOf(signal))]);
     const place = this.#signals.findIndex(
-      ({ signal, atMs }, index) =>
-        signal.name === name &&
-        signal.key === key &&
-        (sinceMs > 0 ? atMs >= job.createdAt.getTime() - sinceMs : index >= job.signalsBefore) &&
-        !taken.has(identityOf(signal)),
+      ({ signal }) => signal.name === name && signal.key === key && !taken.has(identityOf(signal)),
     );
     const sent = this.#signals[place];
     return sent && { branch, place, ...sent };

@@ -109,10 +109,20 @@ export class Attempts {
       tookMs: realTime.monotonicMs() - beganMs,
     });
     let write: Write | undefined;
+    let hasReturned = false;
     try {
       if (transactional) replay.written(await this.#within(step, transactional, context, success));
-      else write = success(await this.#call(step, context));
+      else {
+        const result = await this.#call(step, context);
+        hasReturned = !replay.isOver();
+        write = success(result);
+      }
     } catch (error) {
+      if (hasReturned && compensates) {
+        // Its effect has happened, so it must not count as failed, which is never undone. It stays open for a redrive.
+        replay.end({ left: 'failed', text: this.parts.outcome.errorOf(error) });
+        throw new Halt();
+      }
       if (error instanceof Halt || replay.isOver()) throw new Halt();
       await this.#failed(step, record, error, {
         records: [],

@@ -230,11 +230,11 @@ export class JobSteps {
             value: JSON.stringify({ batchId: newBatchId() } satisfies BatchNote),
           };
           if (!record) await replay.write({ records: [open], undo: 'owed' });
-          if (
-            replay.records.get(endOf(name)) ||
-            (await send(this.#batchIdOf(name), job, () => replay.isEnding))
-          )
-            return open;
+          if (replay.records.get(endOf(name))) return open;
+          // No replay reads the payloads again, so it would never come to a step among them.
+          const inside = { jobId: job.id, name, isOver: false };
+          const sending = insideStep.run(inside, send, this.#batchIdOf(name), job, () => replay.isEnding);
+          if (await sending.finally(() => (inside.isOver = true))) return open;
           if (replay.isEnding) throw new Halt();
           return replay.lose();
         });

@@ -96,12 +96,9 @@ export class Records {
     return [...this.#all.values()].filter(({ kind, state }) => kind === 'batch' && state === 'open');
   }
 
-  /** Those of the handler, and of the retries of steps that no undo runs again. */
+  /** Those of the handler, and of the retries of its steps: an undo does not sit out their backoff. */
   waitsBesideUndo(): string[] {
-    const owed = this.owed().flatMap(({ name, tries }) => [
-      retryOf(name, tries),
-      retryOf(undoOf(name), this.get(undoOf(name))?.tries ?? 0),
-    ]);
+    const owed = this.owed().map(({ name }) => retryOf(undoOf(name), this.get(undoOf(name))?.tries ?? 0));
     const kept = new Set([...owed, ...this.openBatches().map(({ name }) => endOf(name))]);
     return this.#names(({ kind, state, name }) => kind === 'wait' && state === 'open' && !kept.has(name));
   }
