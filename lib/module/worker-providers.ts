@@ -19,7 +19,7 @@ import { ResultWaiter } from '../scheduler/results/result-waiter.js';
 import { StepParts } from '../scheduler/step-parts.js';
 import { NodeTally } from '../statistics/node-tally.js';
 import { BucketStore } from '../store/bucket-store.js';
-import { JobStore, type NodeView } from '../store/job-store.js';
+import { type JobStore, type NodeView } from '../store/job-store.js';
 import { LimitStore } from '../store/limit-store.js';
 import { LockStore } from '../store/lock-store.js';
 import { MissingBucketStore, MissingLimitStore } from '../store/missing-stores.js';

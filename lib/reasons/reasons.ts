@@ -85,13 +85,14 @@ export const NOT_FOUND: Because = {
   mend: 'Check the id, the database and the schema.',
 };
 
-function ended({ job, now }: JobCase): Because | undefined {
+function ended({ job, now, isUndone }: JobCase): Because | undefined {
   const { id, status, endedAt, node, executions, error, failures, crashes } = job;
   if (!endedAt) return undefined;
   const end = { endedAt, node, executions };
   const when = `${span(msBetween(endedAt, now))} ago${node === undefined ? '' : ` on node ${quoted(node)}`}`;
+  const undone = isUndone ? ' Its steps were undone.' : '';
   if (status === 'succeeded') return { reason: status, sentence: `It succeeded ${when}.`, ...end };
-  if (status === 'canceled') return { reason: status, sentence: `It was canceled ${when}.`, ...end };
+  if (status === 'canceled') return { reason: status, sentence: `It was canceled ${when}.${undone}`, ...end };
   const failure = { ...end, error, failures, crashes };
   if (hasFailedUndo(job)) {
     return {
@@ -104,8 +105,8 @@ function ended({ job, now }: JobCase): Because | undefined {
   }
   return {
     reason: 'failed',
-    sentence: `It failed ${when}, after ${counted(executions, 'execution')}${errorOf(job)}.`,
-    mend: `Fix the cause, then run ${command('redrive', id)}.`,
+    sentence: `It failed ${when}, after ${counted(executions, 'execution')}${errorOf(job)}.${undone}`,
+    mend: `Fix the cause, then run ${command('redrive', id)}${isUndone ? ': it does everything from the first undone step again' : ''}.`,
     ...failure,
   };
 }

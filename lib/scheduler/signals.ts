@@ -35,7 +35,7 @@ export function sendSignal(
     'signal',
     'signal',
     signal,
-    accept.when(isSignal, 'what defineSignal() returned'),
+    accept.when(isSignal, 'what defineSignal() returned, without for(); the key is an option'),
   );
   const {
     key = '',

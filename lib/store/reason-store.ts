@@ -37,6 +37,8 @@ export interface JobFacts {
     Pick<JobView, 'id' | 'status' | 'error' | 'node' | 'claimSeq' | 'pauseRequested'> &
     Pick<JobView, 'scheduledAt' | 'begunAt' | 'endedAt' | 'executions' | 'failures' | 'crashes'> &
     Pick<JobView, 'waitingFor' | 'undoing'>;
+  /** Its undo is complete. */
+  readonly isUndone?: boolean | undefined;
   /** Of a job that is at a wait, or being undone. */
   readonly steps?: StepFacts | undefined;
   /** Of a pending job. A snooze has an error only when a service was down. */

@@ -79,6 +79,17 @@ describe('explain and diagnose, of jobs with steps', () => {
     });
   });
 
+  it('says that a job was undone, and what a redrive does then', async () => {
+    const { id } = await start(async (ctx) => {
+      await ctx.step('charge', () => 1, { compensate: () => undefined });
+      throw new UnrecoverableError('out of stock');
+    });
+    await scene.explained(id, 'failed', {
+      ...saying(/Its steps were undone\.$/),
+      ...mending('from the first undone step again'),
+    });
+  });
+
   it('tells a failed undo from a failure', async () => {
     const { id } = await start(async (ctx) => {
       await ctx.step('charge', () => 1, {

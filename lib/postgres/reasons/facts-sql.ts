@@ -39,6 +39,7 @@ select ${NOW} as now,
                      v.begun_at as "begunAt", v.ended_at as "endedAt", v.executions, v.failures, v.crashes,
                      nullif(v.undoing, false) as undoing,
                      (select true from ${schema}.job j where j.id = v.id and j.version > ${STEPS_MARK}) as "hasSteps"`)} as job,
+       (select true from ${schema}.step s where s.job_id = v.id and s.name = '${NOTES.undone}') as "isUndone",
        (select j.outage_since from ${schema}.job j where j.id = v.id) as "outageAt",
        case when shown.status = 'pending' and v.executions > 0 then ${one(`
          select e.outcome, e.node from ${schema}.execution e

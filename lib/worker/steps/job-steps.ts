@@ -375,7 +375,10 @@ export class JobSteps {
     for (const { name } of records.owed()) await this.#attempts.run(undo.steps.get(name) as Step, false);
     for (const record of records.owed()) {
       const { compensate, ...step } = undo.steps.get(record.name) as Step & { compensate: Compensate };
-      const run: Step['run'] = async (context) => void (await compensate(resultOf(record), context));
+      const run: Step['run'] = async (context) => {
+        // What it returns is not recorded.
+        await compensate(resultOf(record), context);
+      };
       const undone = await this.#attempts.run(
         { ...step, name: undoOf(record.name), run, compensates: false },
         false,
