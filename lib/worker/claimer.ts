@@ -166,7 +166,7 @@ export class Claimer extends Loop {
 
     poll.looking();
 
-    const admits = limits.mayAdmit && bucket.mayAdmit;
+    const admits = limits.isActive && limits.mayAdmit && bucket.mayAdmit;
     const admission = admits ? await this.#admit(bucket, asked) : undefined;
     const rest = admits ? admission && leftBy(admission, asked) : asked;
     const admitted = admission?.claimed.length ?? 0;

@@ -90,7 +90,7 @@ export class NodeLimits {
 
   /** False while a hold of one of its handlers is on its way: an admission could overtake it. */
   get mayAdmit(): boolean {
-    return this.isActive && this.#holdsInFlight === 0;
+    return this.#holdsInFlight === 0;
   }
 
   /** @param alone - see {@link AdmissionRequest}. */
