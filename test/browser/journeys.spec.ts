@@ -219,6 +219,14 @@ describe('the dashboard in a browser', () => {
     await shoot('activity');
   });
 
+  /** Only the first findings are unfolded, and how many there are depends on what the shop has just done. */
+  async function show(code: string): Promise<void> {
+    const finding = page.locator('.finding', { hasText: code });
+    await finding.waitFor({ state: 'attached' });
+    if (!(await finding.isVisible())) await page.locator('summary.more').click();
+    await finding.getByText('Show', { exact: true }).click();
+  }
+
   it('leads from a waiting job to its limit, and steers that', async () => {
     const { charging, waiting } = shop.jobs;
     const dialog = () => page.getByRole('dialog');
@@ -255,7 +263,7 @@ describe('the dashboard in a browser', () => {
     await sees('paused', row('stripe'));
     await shoot('limits-changed');
     await go('');
-    await page.locator('.finding', { hasText: 'limit_paused' }).getByText('Show', { exact: true }).click();
+    await show('limit_paused');
     await sees('Busiest keys');
     await confirm(button('Clear', row('stripe')), 'Would clear limit');
     await confirm(button('Resume', row('stripe')), 'Would resume limit');
@@ -265,8 +273,6 @@ describe('the dashboard in a browser', () => {
   });
 
   it('leads from a finding to what mends it', async () => {
-    const show = (code: string) =>
-      page.locator('.finding', { hasText: code }).getByText('Show', { exact: true }).click();
     await shop.scheduler.enqueueNamed('retired');
     await shop.database.query(
       `update ratchet.schedule set fault = 'no such zone', next_at = null where id = 'yearly-statement'`,
