@@ -16,7 +16,7 @@ function complaints(parameters: string[], input?: string): string {
   return status === 0 ? '' : `${String(status)}: ${stdout}${stderr}`;
 }
 
-/** Plays the series of a page for 20 minutes, each from a start by a step, and expects a number of each query. */
+/** Plays the series of a page for 40 minutes, each from a start by a step, and expects a number of each query. */
 function play(
   page: string,
   course: (series: string, value: number) => [number, number],
@@ -27,11 +27,11 @@ function play(
     interval: '1m',
     input_series: Object.entries(valuesOf(page)).map(([series, value]) => ({
       series: `ratchet_${series}`,
-      values: `${course(series, value!).join('+')}x20`,
+      values: `${course(series, value!).join('+')}x40`,
     })),
     promql_expr_test: expected.map(([expr, value]) => ({
       expr,
-      eval_time: '20m',
+      eval_time: '40m',
       exp_samples: [{ labels: '{}', value }],
     })),
   };
@@ -56,7 +56,7 @@ describe('promtool', () => {
         queries.map((query) => [`group(${query})`, 1]),
       );
     expect(answer(dashboardQueries())).toBe('');
-    expect(answer(['ratchet_backlog_jobs{state="waiting"}'])).not.toBe('');
+    expect(answer(['ratchet_backlog_jobs{state="unheard of"}'])).not.toBe('');
   });
 
   it('fires no alert for a healthy node, and each for a sick one', async () => {
@@ -64,7 +64,7 @@ describe('promtool', () => {
     const healthy = (series: string, value: number): [number, number] => [/lag/.test(series) ? 0 : value, 0];
     expect(play(page, healthy, [['count(ALERTS) or vector(0)', 0]])).toBe('');
     const sick = (series: string): [number, number] =>
-      /^slots|reporter|connected|grace|le="\d/.test(series) ? [0, 0] : [1_000, 1];
+      /^slots|outcome="succeeded"|reporter|connected|grace|le="\d/.test(series) ? [0, 0] : [1_000, 1];
     const names = readFileSync(ALERTS, 'utf8').match(/(?<=alert: )\w+/g)!;
     expect(
       play(
