@@ -27,7 +27,7 @@ import { type Recurrence, recurrenceOf } from '../../jobs/recurrence.js';
 import { type TimerWait } from '../../jobs/steps.js';
 import { type ClaimedJob } from '../../store/job-store.js';
 import { Alarm, type Clock, inOwnContext } from '../../timing/clock.js';
-import { insideStep } from '../steps/attempts.js';
+import { type StepsContext, type StepScope } from '../steps/attempts.js';
 import { type JobSteps } from '../steps/job-steps.js';
 import { readBranches, readSignalBranches, readTimer } from '../steps/step-arguments.js';
 import { guardListeners } from './guarded-signal.js';
@@ -52,21 +52,24 @@ interface StepsOwner {
   stepsFor(method: string): JobSteps;
 }
 
-const storage = new AsyncLocalStorage<JobContext>();
+/** One for jobs and their steps: up to Node 22 each promise of the process pays for every storage that is in use. */
+const storage = new AsyncLocalStorage<{ readonly job: JobContext; readonly step: StepScope | undefined }>();
 
 /**
  * The job that the calling code runs for, however deep it is called; `undefined` outside of jobs. For log lines and traces:
  * work that needs the context takes it as a parameter.
  */
 export function currentJob(): JobContext | undefined {
-  return storage.getStore();
+  return storage.getStore()?.job;
 }
 
 /** Runs `work` and all that it starts as part of a job, and of nothing else: whoever woke the worker is no part of it. */
 export function runInJob<T>(context: JobContext, work: () => T): T {
   // A resource of its own: what a handler enters with `enterWith` must not stay behind for the next one.
   return inOwnContext(() =>
-    new AsyncResource('RatchetJob').runInAsyncScope(() => storage.run(context, work)),
+    new AsyncResource('RatchetJob').runInAsyncScope(() =>
+      storage.run({ job: context, step: undefined }, work),
+    ),
   );
 }
 
@@ -74,7 +77,7 @@ export function runInJob<T>(context: JobContext, work: () => T): T {
  * The context of one execution: a `JobContext`, which is a `RecurringContext` when it stands for an occurrence. Cheap to make:
  * signal and logger come into being when a handler asks for them.
  */
-export class ExecutionContext extends JobContext implements RecurringContext {
+export class ExecutionContext extends JobContext implements RecurringContext, StepsContext {
   /** Set once the payload has been decoded, before the handler's first line. */
   override payload: unknown = undefined;
   /** Set once the timeout runs. */
@@ -286,13 +289,24 @@ export class ExecutionContext extends JobContext implements RecurringContext {
       .all(name, definition, payloads, options)) as BatchResult<Result>;
   }
 
+  currentStep(): StepScope | undefined {
+    const scope = storage.getStore();
+    return scope?.job === this ? scope.step : undefined;
+  }
+
+  async runInStep<T>(step: StepScope, work: () => T): Promise<Awaited<T>> {
+    try {
+      return await storage.run({ job: this, step }, work);
+    } finally {
+      step.isOver = true;
+    }
+  }
+
   /** On whose behalf children are enqueued; inside a transactional step, in its transaction. */
   protected parent(): ParentClaim {
-    const step = insideStep.getStore();
+    const transaction = this.currentStep()?.transaction;
     const claim = { id: this.jobId, claimSeq: this.claimSeq };
-    return step?.jobId === this.jobId && step.transaction
-      ? { ...claim, transaction: step.transaction }
-      : claim;
+    return transaction ? { ...claim, transaction } : claim;
   }
 
   /** Not thrown: the body may be cleaning up after its signal was aborted. */

@@ -269,7 +269,7 @@ export class Execution {
       transactions,
       outcome: this.#outcome,
       log: this.#log,
-      signal: () => this.#context.signal,
+      context: this.#context,
       resultBytes: settings.limits.resultBytes,
       onAdvance: () => (this.#outcome.hasAdvanced = true),
       onEnded: ({ name: step, state, error }, tookMs) => {

@@ -1,5 +1,4 @@
 /** Runs the function of one step, or of one compensation, until its result or its last failure is recorded. */
-import { AsyncLocalStorage } from 'node:async_hooks';
 import { describeError } from '../../errors/describe-error.js';
 import { InvalidStepError, StepFailedError } from '../../errors/step-errors.js';
 import { cleanText } from '../../errors/wording.js';
@@ -26,29 +25,52 @@ export interface Step {
   readonly backoff: ResolvedBackoff | undefined;
 }
 
+/** A call of a step's function, and all that it starts. */
+export interface StepScope {
+  readonly name: string;
+  readonly transaction?: unknown;
+  isOver: boolean;
+}
+
+/** What steps need of the context of their execution. */
+export interface StepsContext {
+  readonly signal: AbortSignal;
+  /** The step of this job that the calling code is a part of. */
+  currentStep(): StepScope | undefined;
+  runInStep<T>(step: StepScope, work: () => T): Promise<Awaited<T>>;
+}
+
 export interface AttemptParts {
   readonly job: ClaimedJob;
   readonly owner: string;
-  readonly replay: Replay;
-  readonly store: Pick<StepStore, 'writeWithin' | 'load'>;
+  readonly node: {
+    readonly store: Pick<StepStore, 'writeWithin' | 'load'>;
+    /** A retry after so long at most keeps the slot; for a later one the job leaves. */
+    readonly inPlaceMs: number;
+  };
   readonly transactions: Pick<HandlerTransactions, 'begin'> | undefined;
   readonly outcome: Pick<SettlementMaker, 'errorOf' | 'stepDelay'>;
   readonly log: ExecutionLog;
-  readonly signal: () => AbortSignal;
+  readonly context: StepsContext;
   readonly resultBytes: number;
-  /** A retry after so long at most keeps the slot; for a later one the job leaves. */
-  readonly inPlaceMs: number;
-  /** Told of each record that ends a step. */
-  readonly onEnded: (record: StepRecord, tookMs: number) => void;
 }
 
-/** The step that the calling code is a part of. */
-export const insideStep = new AsyncLocalStorage<{
-  readonly jobId: string;
-  readonly name: string;
-  transaction?: unknown;
-  isOver: boolean;
-}>();
+/** A class, since an object literal with a getter is made in the old heap and keeps its whole execution from being collected young. */
+class AttemptContext implements StepContext {
+  readonly #job: StepsContext;
+
+  constructor(
+    readonly idempotencyKey: string,
+    readonly attempt: number,
+    job: StepsContext,
+  ) {
+    this.#job = job;
+  }
+
+  get signal(): AbortSignal {
+    return this.#job.signal;
+  }
+}
 
 /** What a record that is to be tried again keeps in its value. */
 interface Retrying {
@@ -61,7 +83,12 @@ const MOST_MESSAGE_BYTES = 2_000;
 type Write = Omit<StepWrite, keyof ClaimRef>;
 
 export class Attempts {
-  constructor(private readonly parts: AttemptParts) {}
+  /** @param onEnded - told of each record that ends a step. */
+  constructor(
+    private readonly parts: AttemptParts,
+    private readonly replay: Replay,
+    private readonly onEnded: (record: StepRecord, tookMs: number) => void,
+  ) {}
 
   /**
    * Resolves with the record that ends it.
@@ -70,7 +97,7 @@ export class Attempts {
    * @throws Halt
    */
   async run(step: Step, isNew: boolean): Promise<StepRecord> {
-    const { replay } = this.parts;
+    const { replay } = this;
     for (;;) {
       const record = replay.records.get(step.name);
       if (record && record.state !== 'open') return record;
@@ -81,7 +108,8 @@ export class Attempts {
   }
 
   async #attempt(step: Step): Promise<void> {
-    const { replay, job, signal, onEnded } = this.parts;
+    const { replay, onEnded } = this;
+    const { job } = this.parts;
     const { name, compensates, transactional } = step;
     const { records } = replay;
     if (replay.isOver()) throw new Halt();
@@ -94,13 +122,8 @@ export class Attempts {
     const forget = record.tries > 0 && records.get(waited) ? [waited] : [];
     const beganMs = realTime.monotonicMs();
     const { restarts } = records;
-    const context: StepContext = {
-      idempotencyKey: restarts === 0 ? `${job.id}:${name}` : `${job.id}:${name}:${restarts}`,
-      attempt: record.failures + 1,
-      get signal() {
-        return signal();
-      },
-    };
+    const key = restarts === 0 ? `${job.id}:${name}` : `${job.id}:${name}:${restarts}`;
+    const context = new AttemptContext(key, record.failures + 1, this.parts.context);
     const success = (result: unknown): Write => ({
       records: [{ ...record, state: 'succeeded', value: this.#encode(name, result) }],
       forget,
@@ -135,13 +158,8 @@ export class Attempts {
     if (ended && ended.state !== 'open') onEnded(ended, realTime.monotonicMs() - beganMs);
   }
 
-  async #call({ name, run }: Step, context: StepContext, transaction?: unknown): Promise<unknown> {
-    const inside = { jobId: this.parts.job.id, name, transaction, isOver: false };
-    try {
-      return await insideStep.run(inside, run, context);
-    } finally {
-      inside.isOver = true;
-    }
+  #call({ name, run }: Step, context: StepContext, transaction?: unknown): Promise<unknown> {
+    return this.parts.context.runInStep({ name, transaction, isOver: false }, () => run(context));
   }
 
   /** Rejects when the transaction is rolled back for certain. */
@@ -151,13 +169,19 @@ export class Attempts {
     context: StepContext,
     success: (result: unknown) => Write,
   ): Promise<Write> {
-    const { transactions, job, replay, store, signal } = this.parts;
+    const { replay } = this;
+    const {
+      transactions,
+      job,
+      node: { store },
+      context: { signal },
+    } = this.parts;
     const owner = `${this.parts.owner}, step "${step.name}"`;
     if (!transactions) throw new TransactionalNeedsDataSourceError([owner]);
-    const transaction = (await transactions.begin(job, { owner, transactional }, signal())) ?? replay.lose();
+    const transaction = (await transactions.begin(job, { owner, transactional }, signal)) ?? replay.lose();
     // Its locks must not be kept from the next execution, however long the function goes on.
-    const rollBack = (): void => void transaction.rollBack(signal().reason as Error);
-    signal().addEventListener('abort', rollBack);
+    const rollBack = (): void => void transaction.rollBack(signal.reason as Error);
+    signal.addEventListener('abort', rollBack);
     try {
       const write = success(
         await this.#call(
@@ -175,14 +199,15 @@ export class Attempts {
       );
       return isCommitted ? write : replay.lose();
     } finally {
-      signal().removeEventListener('abort', rollBack);
+      signal.removeEventListener('abort', rollBack);
       await transaction.rollBack();
     }
   }
 
   /** A last failure is recorded like a result: else a replay might succeed, and take another way than the handler has. */
   async #failed(step: Step, record: StepRecord, error: unknown, write: Write): Promise<void> {
-    const { replay, outcome, log, inPlaceMs, signal } = this.parts;
+    const { replay } = this;
+    const { outcome, log, node, context } = this.parts;
     const { outageMs = 0 } = (replay.records.valueOf(step.name) ?? {}) as Retrying;
     const next = outcome.stepDelay(error, { ...step, failures: record.failures, outageMs });
     const failed = {
@@ -209,12 +234,12 @@ export class Attempts {
       ? JSON.stringify({ outageMs: outageMs + delayMs } satisfies Retrying)
       : undefined;
     const wait =
-      delayMs > inPlaceMs
+      delayMs > node.inPlaceMs
         ? replay.opening(retryOf(step.name, failed.tries), [{ branch: 'time', delayMs }])
         : undefined;
     await replay.write({ ...write, ...wait, records: [{ ...failed, value }, ...(wait?.records ?? [])] });
     log.debug(`step "${step.name}" is tried again in ${delayMs} ms (${name}: ${message.slice(0, 500)})`);
-    if (!wait && !replay.isEnding) await sleep(realTime, delayMs, signal());
+    if (!wait && !replay.isEnding) await sleep(realTime, delayMs, context.signal);
   }
 
   /** Never replaced by a note, as the result of a job may be: the handler goes on with it. */

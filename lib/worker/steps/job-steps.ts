@@ -9,7 +9,7 @@ import { readStepInput, readStepName, type StepKind } from '../../jobs/steps.js'
 import { BATCH_END, NOTES, type StepRecord, type StepStore } from '../../store/step-store.js';
 import { isOutage } from '../../store/store-fault.js';
 import { realTime, Waiters, within } from '../../timing/clock.js';
-import { type AttemptParts, Attempts, insideStep, resultOf, type Step } from './attempts.js';
+import { type AttemptParts, Attempts, resultOf, type Step } from './attempts.js';
 import { Journal, LOST } from './journal.js';
 import { endOf, ESCAPED, Records, type UndoCause, undoOf } from './records.js';
 import { Halt, never, Replay, type ReplayEnd } from './replay.js';
@@ -20,16 +20,14 @@ const MANY_RECORDS = 1_000;
 const MOST_RECORDS = 10_000;
 
 /** What the steps of all jobs of a node share. */
-export interface NodeSteps {
-  readonly store: AttemptParts['store'];
+export type NodeSteps = AttemptParts['node'] & {
   readonly journal: Journal;
   readonly batches: ChildBatches;
   /** A job has begun to wait: what is committed and not woken for must be looked for from now on. */
   readonly onWait?: () => void;
-  /** See {@link AttemptParts.inPlaceMs}, and `graceMs` of `ReplayParts`. */
-  readonly inPlaceMs: number;
+  /** See `ReplayParts`. */
   readonly graceMs: number;
-}
+};
 
 /** @param pace - for the test kits, whose clocks stand still. */
 export function nodeSteps(
@@ -47,8 +45,10 @@ export function nodeSteps(
   return { store, batches, journal: new Journal(store, realTime), onWait: waker.used, ...pace };
 }
 
-export interface JobStepsParts extends Omit<AttemptParts, 'replay' | 'store' | 'inPlaceMs'> {
+export interface JobStepsParts extends AttemptParts {
   readonly node: NodeSteps;
+  /** Told of each record that ends a step or a batch. */
+  readonly onEnded: (record: StepRecord, tookMs: number) => void;
   readonly onAdvance: () => void;
   readonly onEnd: (end: ReplayEnd) => void;
 }
@@ -93,15 +93,9 @@ export class JobSteps {
     });
     this.#parts = parts;
     this.#replay = replay;
-    this.#attempts = new Attempts({
-      ...parts,
-      replay,
-      store: node.store,
-      inPlaceMs: node.inPlaceMs,
-      onEnded: (record, tookMs) => {
-        if (record.state === 'failed' && replay.isEnding) void this.#noteEscaped([record.name]);
-        onEnded(record, tookMs);
-      },
+    this.#attempts = new Attempts(parts, replay, (record, tookMs) => {
+      if (record.state === 'failed' && replay.isEnding) void this.#noteEscaped([record.name]);
+      onEnded(record, tookMs);
     });
   }
 
@@ -148,7 +142,8 @@ export class JobSteps {
 
   step(givenName: unknown, run: unknown, options: unknown): Promise<unknown> {
     return this.#call('step', givenName, 'step', (name, call, record) => {
-      const { compensate, ...step } = readStep(call, name, run, options);
+      const step = readStep(call, name, run, options);
+      const { compensate } = step;
       if (compensate) this.#undo?.steps.set(name, { ...step, compensate });
       this.#undo?.progress.tell();
       if (this.#undo?.isWary && this.#missingForUndo() === undefined) return never();
@@ -213,7 +208,7 @@ export class JobSteps {
     payloads: unknown,
     options: unknown,
   ): Promise<BatchResult> {
-    const { node, job } = this.#parts;
+    const { node, job, context } = this.#parts;
     return this.#call('all', givenName, 'batch', (name, call, record) => {
       const replay = this.#replay;
       const send = node.batches.prepare(call, definition, payloads, options);
@@ -232,9 +227,8 @@ export class JobSteps {
           if (!record) await replay.write({ records: [open], undo: 'owed' });
           if (replay.records.get(endOf(name))) return open;
           // No replay reads the payloads again, so it would never come to a step among them.
-          const inside = { jobId: job.id, name, isOver: false };
-          const sending = insideStep.run(inside, send, this.#batchIdOf(name), job, () => replay.isEnding);
-          if (await sending.finally(() => (inside.isOver = true))) return open;
+          const sending = () => send(this.#batchIdOf(name), job, () => replay.isEnding);
+          if (await context.runInStep({ name, isOver: false }, sending)) return open;
           if (replay.isEnding) throw new Halt();
           return replay.lose();
         });
@@ -259,8 +253,8 @@ export class JobSteps {
     if (replay.isEnding) return replay.park();
     const name = readStepInput(`ctx.${method}`, 'name', givenName, readStepName);
     const call = `ctx.${method}(${JSON.stringify(name)})`;
-    const outer = insideStep.getStore();
-    if (outer?.jobId === this.#parts.job.id && !outer.isOver)
+    const outer = this.#parts.context.currentStep();
+    if (outer && !outer.isOver)
       throw new InvalidStepError(
         call,
         'name',

@@ -30,6 +30,7 @@ export class Records {
   #lastNo = 0;
 
   constructor(loaded: readonly StepRecord[]) {
+    if (loaded.length === 0) return;
     for (const record of loaded.toSorted((a, b) => a.no - b.no)) this.put(record);
     this.#expectAll();
   }
@@ -40,8 +41,7 @@ export class Records {
 
   /** The first that the replay has yet to come to. */
   get firstUnmet(): string | undefined {
-    const [first] = this.#unmet;
-    return first;
+    return this.#unmet.size === 0 ? undefined : this.#unmet.values().next().value;
   }
 
   get undoCause(): UndoCause | undefined {
@@ -169,7 +169,6 @@ export class Records {
 
   #expectAll(): void {
     this.#unmet.clear();
-    if (this.#all.size === 0) return;
     const { optional } = this.#round();
     const isDue = ({ no }: StepRecord): boolean =>
       !optional.some(([after, upTo]) => no > after && no <= upTo);

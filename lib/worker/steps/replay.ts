@@ -135,22 +135,23 @@ export class Replay {
   }
 
   /** What a handler gets of work: its answer, or, once the execution is ending, a promise that never settles. */
-  async answer<T>(work: Promise<T>): Promise<T> {
-    try {
-      const value = await work;
-      if (!this.isEnding) return value;
-    } catch (error) {
-      if (!(error instanceof Halt) && !this.isEnding) throw error;
-    }
-    return this.park();
+  answer<T>(work: Promise<T>): Promise<T> {
+    return work.then(
+      (value) => (this.isEnding ? this.park() : value),
+      (error: unknown) => {
+        if (error instanceof Halt || this.isEnding) return this.park();
+        throw error;
+      },
+    );
   }
 
   /** Within busy work. @throws Halt, and what the database refuses. */
-  async write(write: Omit<StepWrite, keyof ClaimRef>): Promise<void> {
-    const { claim, journal } = this.#parts;
-    if ((await journal.write({ id: claim.id, claimSeq: claim.claimSeq, ...write }, this.isOver)) === LOST)
-      this.lose();
-    this.written(write);
+  write(write: Omit<StepWrite, keyof ClaimRef>): Promise<void> {
+    const { id, claimSeq } = this.#parts.claim;
+    const { records, waits, forget, undo, advances, tookMs } = write;
+    return this.#parts.journal
+      .write({ id, claimSeq, records, waits, forget, undo, advances, tookMs }, this.isOver)
+      .then((answer) => (answer === LOST ? this.lose() : this.written(write)));
   }
 
   written({ records, forget = [], advances }: Omit<StepWrite, keyof ClaimRef>): void {

@@ -42,7 +42,9 @@ export function readStep(
 ): Step & { readonly compensate: Compensate | undefined } {
   const given =
     options === undefined ? {} : readStepInput(call, 'options', options, (input) => input.fields(STEP_RULES));
-  const { compensate, transactional, maxRetries, backoff } = { ...given, ...given.retry };
+  const { compensate, transactional, maxRetries, backoff } = given.retry
+    ? { ...given, ...given.retry }
+    : given;
   return {
     name,
     run: readStepInput(call, 'run', run, readFunction),
