@@ -14,8 +14,9 @@ import {
 } from '../store/step-store.js';
 import { type PostgresSession } from './session.js';
 import { batchProgress, batchState, checkBatches, closeBatch, openBatch } from './steps/batches.js';
-import { loadRecords, lookAtWaits, stepsOf, writeRecords, writeWithin } from './steps/records.js';
+import { loadRecords, stepsOf, writeRecords, writeWithin } from './steps/records.js';
 import { isInUse, sendSignal, wake } from './steps/signals.js';
+import { lookAtWaits, resumeJobs } from './steps/waits.js';
 
 export class PostgresStepStore extends StepStore {
   constructor(private readonly session: PostgresSession) {
@@ -24,6 +25,10 @@ export class PostgresStepStore extends StepStore {
 
   override load(claims: readonly ClaimRef[]): ReturnType<StepStore['load']> {
     return loadRecords(this.session, claims);
+  }
+
+  override resume(claims: readonly ClaimRef[]): ReturnType<StepStore['resume']> {
+    return resumeJobs(this.session, claims);
   }
 
   override write(writes: readonly StepWrite[]): Promise<Unserved> {

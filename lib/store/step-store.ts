@@ -120,6 +120,13 @@ export interface CheckedBatches {
 export abstract class StepStore {
   /** The records of those whose claims stand, by id. It is a later statement than their claim. */
   abstract load(claims: readonly ClaimRef[]): Promise<ReadonlyMap<string, readonly StepRecord[]>>;
+  /**
+   * As `load`, for executions that begin. It may first do what {@link StepStore.look} does, unless a job is being undone, or has failures or
+   * crashes that this would forgive. Must not be repeated after a lost reply.
+   */
+  resume(claims: readonly ClaimRef[]): ReturnType<StepStore['load']> {
+    return this.load(claims);
+  }
   /** Each job once. */
   abstract write(writes: readonly StepWrite[]): Promise<Unserved>;
   /** As the last statement of a transaction of the application. False: the claim stands no more. */

@@ -1,10 +1,9 @@
-/** The records of jobs: loading them, writing them, and ending waits. Those of many jobs travel together, on the recorder's connection. */
+/** The records of jobs: loading and writing them. Those of many jobs travel together, on the recorder's connection. */
 import { isUuid } from '../../input/values.js';
 import { isoText, jsonText } from '../../jobs/json-writer.js';
 import { type StepInfo, STEPS_MARK } from '../../jobs/steps.js';
 import { type ClaimRef, type StoreTransaction } from '../../store/job-store.js';
 import {
-  BATCH_END,
   NOTES,
   type StepRecord,
   type StepStore,
@@ -17,12 +16,13 @@ import { type PostgresSession } from '../session.js';
 import { type MakeStatement, type MarkableStatement, type Row, storeClock } from '../sql.js';
 
 /** As the fence of settle.ts: in a form that goes by the primary key. */
-const STANDS = 'j.id = any (array[g.id]) and j.claim_seq = g.seq and j.status is not distinct from 1';
+export const STANDS = 'j.id = any (array[g.id]) and j.claim_seq = g.seq and j.status is not distinct from 1';
 
-/** Of the CTEs `given (id, seq)` and `held (id)`: those that were not locked. */
-const unserved = (schema: string): string => `
+/** The claims that are not in the CTE `held (id)`. Costs a count while all are. */
+export const unserved = (schema: string, ids: string, claims: string): string => `
 select g.id::text as id, case when (select true from ${schema}.job j where ${STANDS}) then 'skipped' else 'lost' end as tag
-  from given g where g.id not in (select id from held)`;
+  from unnest(${ids}::uuid[], ${claims}::bigint[]) as g (id, seq)
+ where (select count(*) from held) < cardinality(${ids}::uuid[]) and g.id not in (select id from held)`;
 
 const ms = (number: string): string => `${number} * interval '1 millisecond'`;
 
@@ -30,60 +30,57 @@ const ms = (number: string): string => `${number} * interval '1 millisecond'`;
  * `$1` ids, `$2` claims. Joined to the claim: a node that stood still must not take a job that others have ended meanwhile, and whose
  * records may be gone, for one that has none.
  */
-const selectRecords: MakeStatement = (schema) => ({
-  name: 'ratchet-load-steps',
-  text: `
+export const loadText = (schema: string): string => `
 select g.id, (select json_agg(json_build_array(s.name, s.no, s.kind, s.state, s.value::text, s.error, s.tries, s.failures, s.compensates))
                 from ${schema}.step s where s.job_id = g.id) as records
-  from unnest($1::uuid[], $2::bigint[]) as g (id, seq) join ${schema}.job j on ${STANDS}`,
-});
+  from unnest($1::uuid[], $2::bigint[]) as g (id, seq) join ${schema}.job j on ${STANDS}`;
+
+const selectRecords: MakeStatement = (schema) => ({ name: 'ratchet-load-steps', text: loadText(schema) });
 
 type StoredRecord = [
-  string,
-  number,
-  StepRecord['kind'],
-  StepRecord['state'],
-  string | null,
-  string | null,
-  number,
-  number,
-  boolean,
+  name: string,
+  no: number,
+  kind: StepRecord['kind'],
+  state: StepRecord['state'],
+  value: string | null,
+  error: string | null,
+  tries: number,
+  failures: number,
+  compensates: boolean,
 ];
+
+/** Of a row of {@link loadText}. */
+export function recordsOf({ records }: Row): StepRecord[] {
+  return ((records ?? []) as StoredRecord[]).map(
+    ([name, no, kind, state, value, error, tries, failures, compensates]) => ({
+      name,
+      no,
+      kind,
+      state,
+      value: value ?? undefined,
+      error: error ?? undefined,
+      tries,
+      failures,
+      compensates,
+    }),
+  );
+}
 
 export async function loadRecords(
   session: PostgresSession,
   claims: readonly ClaimRef[],
 ): ReturnType<StepStore['load']> {
   const rows = await send(session, selectRecords, claimParameters(claims));
-  const decode = ([
-    name,
-    no,
-    kind,
-    state,
-    value,
-    error,
-    tries,
-    failures,
-    compensates,
-  ]: StoredRecord): StepRecord => ({
-    name,
-    no,
-    kind,
-    state,
-    value: value ?? undefined,
-    error: error ?? undefined,
-    tries,
-    failures,
-    compensates,
-  });
-  return new Map(
-    rows.map(({ id, records }) => [id as string, ((records ?? []) as StoredRecord[]).map(decode)]),
-  );
+  return new Map(rows.map((row) => [row['id'] as string, recordsOf(row)]));
 }
 
+/** What a write says of the undo. */
+const UNDO = { asItWas: 0, owed: 1, none: 2 };
+
 /**
- * `$1` offset, `$2` jobs, `$3` records; unless it is `plain`, `$4` branches and `$5` records to forget. The job's row is locked, so that a
- * rescue or a cancel comes before, and this is refused, or after, and sees it. It is written only where something changes.
+ * `$1` offset, `$2` records; of their jobs `$3` ids, sorted, `$4` claims, `$5` {@link UNDO} and `$6` whether they advance. Unless it is
+ * `plain`: `$7` branches and `$8` records to forget. The job's row is locked, so that a rescue or a cancel comes before, and this is refused,
+ * or after, and sees it. It is written only where something changes. Rows find their values without a join, as in settle.ts.
  */
 function writeText(
   schema: string,
@@ -91,30 +88,38 @@ function writeText(
 ): string {
   const standstill =
     locks === 'within' ? `, set_config('idle_in_transaction_session_timeout', '${STANDSTILL_MS}', true)` : '';
-  const undo = `case when j.undo = 2 or h.undo is null then j.undo when h.undo = 'owed' then 1 end`;
+  const own = (values: string): string => `(${values})[width_bucket(j.id, $3::uuid[])]`;
+  const undo = `case when j.undo = 2 then 2 else case ${own('$5::int[]')} when ${UNDO.asItWas} then j.undo when ${UNDO.owed} then 1 end end`;
+  const advances = own('$6::boolean[]');
+  const waits = plain ? 'false' : 'j.id in (select id from branches)';
   return `
-with clock as materialized (select ${storeClock('$1')} as now${standstill} ${inside ? `where ${inside}` : ''}),
-given as materialized (
-  select g.* from clock cross join json_to_recordset($2::json) as g (id uuid, seq bigint, undo text, advances boolean, waits boolean)
-),
+with clock as materialized (select ${storeClock('$1')} as now${standstill} ${inside ? `where ${inside}` : ''}),${
+    plain
+      ? ''
+      : `
+branches as materialized (
+  select * from json_to_recordset($7::json) as w (id uuid, step text, branch text, signal text, key text, since float8, delay float8, until timestamptz)
+),`
+  }
 held as materialized (
-  select g.*, j.created_at from given g join ${schema}.job j on ${STANDS} for update of j ${locks === 'skip' ? 'skip locked' : ''}
+  select j.id, j.version <= ${STEPS_MARK} or j.undo is distinct from ${undo} or (j.failures + j.crashes > 0 and ${advances})
+               or (${waits} and (j.waits is null or j.woken)) as changes
+    from ${schema}.job j
+   where j.id = any ($3::uuid[]) and j.claim_seq = ${own('$4::bigint[]')} and j.status is not distinct from 1
+     ${locks === 'skip' ? 'for update skip locked' : 'and exists (select from clock) for update of j'}
 ),
 marked as (
   update ${schema}.job j
      set version = j.version % ${STEPS_MARK} + ${STEPS_MARK}, undo = ${undo},
-         failures = case when h.advances then 0 else j.failures end, crashes = case when h.advances then 0 else j.crashes end,
-         waits = case when h.waits then false else j.waits end, woken = case when h.waits then null else j.woken end
-    from held h
-   where j.id = any (array[h.id])
-     and (j.version <= ${STEPS_MARK} or j.undo is distinct from ${undo} or (h.advances and j.failures + j.crashes > 0)
-          or (h.waits and (j.waits is null or j.woken)))
+         failures = case when ${advances} then 0 else j.failures end, crashes = case when ${advances} then 0 else j.crashes end,
+         waits = case when ${waits} then false else j.waits end, woken = case when ${waits} then null else j.woken end
+   where j.id = any (array(select id from held where changes))
 ),
 recorded as (
   insert into ${schema}.step as s (job_id, name, no, kind, state, value, error, tries, failures, compensates, began_at, ended_at)
   select r.id, r.name, r.no, r.kind, r.state, r.value::json, r.error, r.tries, r.failures, r.compensates,
-         c.now - ${ms('coalesce(r.took, 0)')}, case when r.state <> 'open' then c.now end
-    from clock c cross join json_to_recordset($3::json) as r (id uuid, name text, no int, kind text, state text, value text, error text,
+         c.now - r.took * interval '1 microsecond', case when r.state <> 'open' then c.now end
+    from clock c cross join json_to_recordset($2::json) as r (id uuid, name text, no int, kind text, state text, value text, error text,
          tries int, failures int, compensates boolean, took float8)
    where r.id in (select id from held) is true
   on conflict (job_id, name) do update
@@ -129,12 +134,11 @@ awaited as (
   insert into ${schema}.step_wait (job_id, step, branch, signal, key, since, until)
   select w.id, w.step, w.branch, w.signal, w.key, (select j.created_at from ${schema}.job j where j.id = w.id) - ${ms('w.since')},
          coalesce(w.until, c.now + ${ms('w.delay')})
-    from clock c cross join json_to_recordset($4::json) as w (id uuid, step text, branch text, signal text, key text, since float8,
-         delay float8, until timestamptz)
+    from clock c cross join branches w
    where w.id in (select id from held) is true
   on conflict do nothing
 ),
-gone as materialized (select f.* from json_to_recordset($5::json) as f (id uuid, name text) where f.id in (select id from held) is true),
+gone as materialized (select f.* from json_to_recordset($8::json) as f (id uuid, name text) where f.id in (select id from held) is true),
 forgotten as (delete from ${schema}.step s using gone f where s.job_id = any (array[f.id]) and s.name = f.name and s.took is null),
 -- A job gets each signal once, also when a redrive makes it wait anew.
 spent as (
@@ -143,7 +147,7 @@ spent as (
 ),
 unawaited as (delete from ${schema}.step_wait w using gone f where w.job_id = any (array[f.id]) and w.step = f.name)`
   }
-${unserved(schema)}${inside ? '\n union all select null, null where not exists (select from clock)' : ''}`;
+${unserved(schema, '$3', '$4')}${inside ? '\n union all select null, null where not exists (select from clock)' : ''}`;
 }
 
 const writePlain: MakeStatement = (schema) => ({
@@ -157,18 +161,18 @@ const writeAll: MakeStatement = (schema) => ({
 const writeInside: MarkableStatement = {
   plain: (schema) => ({ text: writeText(schema, { plain: false, locks: 'within' }) }),
   marked: (schema) => ({
-    text: writeText(schema, { plain: false, locks: 'within', inside: isInside('$6') }),
+    text: writeText(schema, { plain: false, locks: 'within', inside: isInside('$9') }),
   }),
 };
 
-export async function writeRecords(
-  session: PostgresSession,
-  writes: readonly StepWrite[],
-): Promise<Unserved> {
-  const parameters = await writeParameters(session, writes);
-  const isPlain = writes.every(({ waits = [], forget = [] }) => waits.length + forget.length === 0);
+export async function writeRecords(session: PostgresSession, given: readonly StepWrite[]): Promise<Unserved> {
+  const writes = await storable(session, given);
+  const parameters = recordParameters(session, writes);
+  const isPlain = writes.every(({ waits, forget }) => !waits?.length && !forget?.length);
   return unservedOf(
-    await (isPlain ? send(session, writePlain, parameters.slice(0, 3)) : send(session, writeAll, parameters)),
+    await (isPlain
+      ? send(session, writePlain, parameters)
+      : send(session, writeAll, [...parameters, ...waitParameters(writes)])),
   );
 }
 
@@ -177,33 +181,52 @@ export async function writeWithin(
   transaction: StoreTransaction,
   write: StepWrite,
 ): Promise<boolean> {
-  return (
-    (await session.write(writeInside, await writeParameters(session, [write], transaction), transaction))
-      .length === 0
-  );
+  const writes = await storable(session, [write], transaction);
+  const parameters = [...recordParameters(session, writes), ...waitParameters(writes)];
+  return (await session.write(writeInside, parameters, transaction)).length === 0;
 }
 
-async function writeParameters(
+async function storable(
   session: PostgresSession,
   writes: readonly StepWrite[],
   transaction?: StoreTransaction,
-): Promise<unknown[]> {
-  const records = await session.encoding.clean(
-    writes.flatMap(({ id, records: own, tookMs }) => own.map((record) => ({ id, took: tookMs, ...record }))),
+): Promise<readonly StepWrite[]> {
+  if (session.encoding.holdsAll) return writes;
+  const given = writes.flatMap(({ records }) => records);
+  const all = await session.encoding.clean(
+    given,
     transaction ? session.byApp(transaction) : session.byService,
   );
+  if (all === given) return writes;
+  let end = 0;
+  return writes.map((write) => ({ ...write, records: all.slice(end, (end += write.records.length)) }));
+}
+
+function recordParameters(session: PostgresSession, writes: readonly StepWrite[]): unknown[] {
+  const sorted = writes.toSorted((a, b) => (a.id < b.id ? -1 : 1));
+  const rows: string[] = [];
+  for (const write of sorted) for (const record of write.records) rows.push(recordRow(write, record));
   return [
     session.offsetMs,
-    jsonText(
-      writes.map(({ id, claimSeq, undo, advances, waits = [] }) => ({
-        id,
-        seq: claimSeq,
-        undo,
-        advances,
-        waits: waits.length > 0,
-      })),
-    ),
-    jsonText(records),
+    `[${rows.join()}]`,
+    sorted.map(({ id }) => id),
+    sorted.map(({ claimSeq }) => claimSeq),
+    sorted.map(({ undo }) => UNDO[undo ?? 'asItWas']),
+    sorted.map(({ advances = false }) => advances),
+  ];
+}
+
+/** By hand, as the rows of an insert are: each step of each job comes by here. */
+function recordRow({ id, tookMs = 0 }: StepWrite, record: StepRecord): string {
+  const { name, no, kind, state, value = null, error = null, tries, failures, compensates } = record;
+  return (
+    `{"id":"${id}","name":${JSON.stringify(name)},"no":${no},"kind":"${kind}","state":"${state}","value":${JSON.stringify(value)},` +
+    `"error":${JSON.stringify(error)},"tries":${tries},"failures":${failures},"compensates":${compensates},"took":${Math.round(tookMs * 1_000)}}`
+  );
+}
+
+function waitParameters(writes: readonly StepWrite[]): [branches: string, forgotten: string] {
+  return [
     jsonText(
       writes.flatMap(({ id, waits = [] }) =>
         waits.map(({ sinceMs, delayMs, until, ...wait }) => ({
@@ -217,63 +240,6 @@ async function writeParameters(
     ),
     jsonText(writes.flatMap(({ id, forget = [] }) => forget.map((name) => ({ id, name })))),
   ];
-}
-
-/** `$1` ids, `$2` claims, `$3` offset. What came first decides, however late the job looks: a signal after the timer's time has lost. */
-const endWaits: MakeStatement = (schema) => {
-  const took = `s.name || E'\\t' || s.key || E'\\t' || s.id`;
-  return {
-    name: 'ratchet-end-waits',
-    text: `
-with clock as materialized (select ${storeClock('$3')} as now),
-given as materialized (select * from unnest($1::uuid[], $2::bigint[]) as g (id, seq)),
-held as materialized (select g.id from given g join ${schema}.job j on ${STANDS} for update of j skip locked),
-found as materialized (
-  select h.id, f.* from held h cross join lateral (
-    select w.step, json_build_object('key', w.branch, 'value', s.payload) as value, s.took
-      from ${schema}.step_wait w
-      left join lateral (
-        select s.payload, s.at, ${took} as took from ${schema}.signal s
-         where s.name = w.signal and s.key = w.key and s.at >= w.since
-           and (select true from ${schema}.signal e where e.name = s.name and e.key = s.key and e.id = s.id and e.at < w.since
-                 order by e.name, e.key, e.id, e.at limit 1) is null
-           and ${took} <> all (array(select t.took from ${schema}.step t where t.job_id = h.id and t.took is not null))
-         order by s.name, s.key, s.at, s.no limit 1
-      ) s on true
-     cross join lateral (
-       select coalesce(s.at, case when w.until <= (select now from clock) then w.until end,
-                       case when w.signal = '${BATCH_END}' then (select b.ended_at from ${schema}.batch b where b.id = w.key::uuid) end) as at
-     ) came
-     where w.job_id = h.id and came.at is not null
-     order by came.at, (select t.no from ${schema}.step t where t.job_id = w.job_id and t.name = w.step), w.branch limit 1
-  ) f
-),
-ended as (
-  update ${schema}.step s set state = 'succeeded', value = f.value, took = f.took, ended_at = (select now from clock)
-    from found f where s.job_id = any (array[f.id]) and s.name = f.step
-),
-unawaited as (delete from ${schema}.step_wait w using found f where w.job_id = any (array[f.id]) and w.step = f.step),
-forgiven as (
-  update ${schema}.job j set failures = 0, crashes = 0 from found f
-   where j.id = any (array[f.id]) and j.failures + j.crashes > 0 and f.step not like '@%'
-)
-select u.*, null as name, null as value from (${unserved(schema)}) u
-union all select f.id::text, 'answer', f.step, f.value::text from found f`,
-  };
-};
-
-export async function lookAtWaits(
-  session: PostgresSession,
-  claims: readonly ClaimRef[],
-): ReturnType<StepStore['look']> {
-  const rows = await send(session, endWaits, [...claimParameters(claims), session.offsetMs]);
-  const answers = rows.filter(({ tag }) => tag === 'answer');
-  return {
-    ...unservedOf(rows),
-    answers: new Map(
-      answers.map(({ id, name, value }) => [id as string, { name: name as string, value: value as string }]),
-    ),
-  };
 }
 
 /**
@@ -323,15 +289,19 @@ export async function stepsOf(
   });
 }
 
-function send(session: PostgresSession, make: MakeStatement, parameters: readonly unknown[]): Promise<Row[]> {
+export function send(
+  session: PostgresSession,
+  make: MakeStatement,
+  parameters: readonly unknown[],
+): Promise<Row[]> {
   return session.engine.loops.record(() => [{ statement: session.statement(make), parameters }]);
 }
 
-function claimParameters(claims: readonly ClaimRef[]): [ids: string, claims: string] {
+export function claimParameters(claims: readonly ClaimRef[]): [ids: string, claims: string] {
   return [`{${claims.map(({ id }) => id).join()}}`, `{${claims.map(({ claimSeq }) => claimSeq).join()}}`];
 }
 
-function unservedOf(rows: readonly Row[]): Unserved {
+export function unservedOf(rows: readonly Row[]): Unserved {
   const tagged = (wanted: string): string[] =>
     rows.filter(({ tag }) => tag === wanted).map(({ id }) => id as string);
   return { lost: tagged('lost'), skipped: tagged('skipped') };

@@ -41,11 +41,12 @@ export async function sendSignal(
 /**
  * `$1` offset. Takes a job's row whatever its status, since it may be leaving at this moment. One that somebody holds is skipped, and
  * its news kept. A woken job goes to the head of its stream: it has waited already, and must not queue behind the backlog again.
+ * Its commit does not wait for the disk: a crash of the server that loses the wake brings its news back, and the claim's commit flushes both.
  */
 const wakeJobs: MakeStatement = (schema) => ({
   name: 'ratchet-wake',
   text: `
-with clock as materialized (select ${storeClock('$1')} as now),
+with clock as materialized (select ${storeClock('$1')} as now, set_config('synchronous_commit', 'off', true)),
 news as materialized (
   select n.ctid as place, n.signal, n.key, n.after from ${schema}.signal_news n order by n.at limit ${MOST_NEWS} for update skip locked
 ),

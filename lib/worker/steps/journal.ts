@@ -1,4 +1,5 @@
 /** The third loop of a node, for jobs with steps: it loads their records, writes new ones, and looks at their waits. */
+import { setImmediate } from 'node:timers';
 import { RatchetError } from '../../errors/ratchet-error.js';
 import { type ClaimRef } from '../../store/job-store.js';
 import { type StepRecord, type StepStore, type StepWrite, type Unserved } from '../../store/step-store.js';
@@ -47,6 +48,7 @@ class Queue<Asked extends ClaimRef, Answer> {
 
   /** The work that it has begun, or when there will be some. */
   round(nowMs: number): Promise<void> | number {
+    if (this.#waiting.length === 0) return Infinity;
     const taken: Request<Asked, Answer>[] = [];
     const left: Request<Asked, Answer>[] = [];
     const ids = new Set<string>();
@@ -95,6 +97,9 @@ class Queue<Asked extends ClaimRef, Answer> {
       }
     }
     this.#waiting.unshift(...again);
+    // Before the answered jobs end and poke the recorder. So the records of their successors, for which slots wait, leave ahead of
+    // their outcomes, and the database writes those while the node is busy with the next answers.
+    await new Promise(setImmediate);
   }
 }
 
@@ -108,12 +113,12 @@ export class Journal extends Loop {
   readonly #writes: Queue<StepWrite, undefined>;
   readonly #looks: Queue<ClaimRef, WaitEnd>;
 
-  constructor(store: Pick<StepStore, 'load' | 'write' | 'look'>, clock: Clock) {
+  constructor(store: Pick<StepStore, 'resume' | 'write' | 'look'>, clock: Clock) {
     // No round throws: its queues answer each request instead.
     super(clock, () => undefined);
     this.#clock = clock;
     const load = async (claims: ClaimRef[]) => {
-      const records = await store.load(claims);
+      const records = await store.resume(claims);
       const lost = claims.map(({ id }) => id).filter((id) => !records.has(id));
       return { lost, skipped: [], answerOf: (id: string) => records.get(id) ?? [] };
     };
@@ -127,7 +132,7 @@ export class Journal extends Loop {
     };
     const bytesOf = ({ records }: StepWrite): number =>
       records.reduce((sum, { value = '', error = '' }) => sum + value.length + error.length, 0);
-    this.#loads = new Queue(clock, load, { mayRepeat: true });
+    this.#loads = new Queue(clock, load, { mayRepeat: false });
     this.#writes = new Queue(clock, write, { mayRepeat: true, bytesOf });
     this.#looks = new Queue(clock, look, { mayRepeat: false });
   }
