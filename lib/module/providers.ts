@@ -476,8 +476,9 @@ export function operatorProvider(): Provider {
       RESOLVED_OPTIONS,
     ],
     (scheduler, recurring, buckets, limits, statistics, events, store, { redact }: ResolvedOptions) => {
-      const log = store instanceof PostgresJobStore ? new PostgresActionLog(store.session) : undefined;
-      return new Operator({ scheduler, recurring, buckets, limits, statistics, events, redact, log });
+      const session = store instanceof PostgresJobStore ? store.session : undefined;
+      const [log, steps] = session ? [new PostgresActionLog(session), new PostgresStepStore(session)] : [];
+      return new Operator({ scheduler, recurring, buckets, limits, statistics, steps, events, redact, log });
     },
   );
 }

@@ -15,6 +15,7 @@ import { type RatchetBuckets } from '../scheduler/ratchet-buckets.js';
 import { type RatchetLimits } from '../scheduler/ratchet-limits.js';
 import { type RecurringScheduler } from '../scheduler/recurring/recurring-scheduler.js';
 import { type RatchetStatistics } from '../statistics/ratchet-statistics.js';
+import { type StepStore } from '../store/step-store.js';
 import {
   type Action,
   type ActionOutcome,
@@ -32,6 +33,8 @@ export interface Services {
   readonly buckets: RatchetBuckets;
   readonly limits: RatchetLimits;
   readonly statistics: RatchetStatistics;
+  /** None without PostgreSQL. */
+  readonly steps: Pick<StepStore, 'isAwaited'> | undefined;
 }
 
 interface Wording {
@@ -125,7 +128,7 @@ const FEW_JOBS = 10_000;
 export async function previewOf(services: Services, action: Action, exact: boolean): Promise<ActionOutcome> {
   const would = `Would ${WORDING[action.kind].verb}`;
   if (!('filter' in action))
-    return { sentence: sentenceOf(would, action) + (await undoNote(services, action)) };
+    return { sentence: sentenceOf(would, action) + (await stepsNote(services, action)) };
   const { count, estimated } = exact
     ? { count: (await onMany(services, action, { preview: true })).matched, estimated: false }
     : await services.statistics.count(action.filter, jobActionOf(action.kind));
@@ -155,7 +158,7 @@ export async function perform(
     };
   }
   // Before the act: one that is done must not seem to have failed.
-  const note = await undoNote(services, action);
+  const note = await stepsNote(services, action);
   const answer = await onOne(services, action);
   if (answer === true) return { sentence: done(action) + note, changed: 1 };
   const { verb } = WORDING[action.kind];
@@ -172,10 +175,20 @@ export function interrupted(action: Action, changed: number): string {
   return `${done(action, changed)} It was interrupted; the same action goes on with the rest.`;
 }
 
-async function undoNote({ scheduler }: Services, action: Exclude<Action, BulkAction>): Promise<string> {
-  return action.kind === 'cancel' && owesUndo(await scheduler.steps(action.id, { results: 0 }))
-    ? ' Its steps are undone first, and it stays live until then.'
-    : '';
+/** Where steps make an action do less than its verb says, or more. */
+async function stepsNote(
+  { scheduler, steps }: Services,
+  action: Exclude<Action, BulkAction>,
+): Promise<string> {
+  if (action.kind === 'cancel' && owesUndo(await scheduler.steps(action.id, { results: 0 })))
+    return ' Its steps are undone first, and it stays live until then.';
+  if (
+    action.kind === 'signal' &&
+    steps &&
+    !(await steps.isAwaited({ name: action.signal, key: action.key ?? '' }))
+  )
+    return ' No job waits for it now; if one should, compare name and key with its explanation.';
+  return '';
 }
 
 function onMany(

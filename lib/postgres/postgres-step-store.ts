@@ -15,7 +15,7 @@ import {
 import { type PostgresSession } from './session.js';
 import { batchProgress, batchState, checkBatches, closeBatch, openBatch } from './steps/batches.js';
 import { loadRecords, stepsOf, writeRecords, writeWithin } from './steps/records.js';
-import { isInUse, sendSignal, wake } from './steps/signals.js';
+import { isAwaited, isInUse, sendSignal, wake } from './steps/signals.js';
 import { lookAtWaits, resumeJobs } from './steps/waits.js';
 
 export class PostgresStepStore extends StepStore {
@@ -53,6 +53,10 @@ export class PostgresStepStore extends StepStore {
 
   override wake(): Promise<Woken> {
     return wake(this.session);
+  }
+
+  override isAwaited(signal: Pick<NewSignal, 'name' | 'key'>): Promise<boolean> {
+    return isAwaited(this.session, signal);
   }
 
   override isInUse(): Promise<boolean> {

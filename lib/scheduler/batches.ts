@@ -150,6 +150,10 @@ export class Batches implements ChildBatches {
       chunk.push({ payload: isPlainObject(payload) ? { ...payload } : payload });
       if (chunk.length === CHUNK_JOBS && !(await flush())) return this.#isStopped(id, transaction);
     }
+    if (index < sent) {
+      const allowed = `the same in each execution, and an earlier one has sent ${sent}; make the iterable anew in the handler, from rows that its jobs do not change`;
+      throw new InvalidStepError(call, 'number of payloads', index, allowed);
+    }
     if (chunk.length > 0 && !(await flush())) return this.#isStopped(id, transaction);
     await this.#close(id, 'sent', transaction);
     return true;

@@ -14,6 +14,9 @@ export const NOTES = {
   redriven: '@redriven',
 } as const;
 
+/** What the names of the waits begin with in which a step sits out its backoff. */
+export const RETRY_WAIT = '@retry ';
+
 /** The signal under which the end of a batch is waited for; the key is its id. */
 export const BATCH_END = '@batch';
 
@@ -52,6 +55,8 @@ export interface StepWrite extends ClaimRef {
   readonly waits?: readonly WaitBranch[];
   /** Records that go, with their branches. None of them is in `records`. */
   readonly forget?: readonly string[];
+  /** Open waits whose branches go. Their records stay, for people. */
+  readonly abandon?: readonly string[];
   /** Whether a cancel or a final failure has to be followed by an undo. Left out: as it was. Never ends an undo that has begun. */
   readonly undo?: 'owed' | 'none' | undefined;
   /** The job has got further: its failures and crashes are forgotten. */
@@ -147,6 +152,8 @@ export abstract class StepStore {
   abstract signal(signal: NewSignal, transaction?: StoreTransaction): Promise<void>;
   /** Makes the jobs due that wait for signals, or for ends of batches, that were committed and not woken for. Waits for nobody. */
   abstract wake(): Promise<Woken>;
+  /** Whether a job has come to a wait for that signal. */
+  abstract isAwaited(signal: Pick<NewSignal, 'name' | 'key'>): Promise<boolean>;
   /** Whether any job waits, or any batch is open. */
   abstract isInUse(): Promise<boolean>;
 

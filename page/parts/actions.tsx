@@ -73,7 +73,11 @@ export function kindsFor(
         statuses.includes(status) &&
         !(kind === 'cancel' && undoing) &&
         // It would only come to its wait again.
-        !(kind === 'run_now' && waitingFor?.reason === 'step') &&
+        !(
+          kind === 'run_now' &&
+          waitingFor?.reason === 'step' &&
+          !waitingFor.waits.some(({ retry }) => retry)
+        ) &&
         !(status === 'running' && kind === (pauseRequested ? 'pause' : 'resume')),
     );
   });

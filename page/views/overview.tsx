@@ -87,7 +87,7 @@ export function Overview({ query }: ViewProps) {
                 title="Waiting"
                 tone="amber"
                 figure={count(waiting, estimated)}
-                note="for a limit"
+                note="for a limit, or at a step"
                 href={jobs({ status: 'waiting' })}
               />
               <Tile

@@ -33,9 +33,10 @@ describe('the command line and steps', () => {
     expect(explained).toMatch(/wait +answer +waiting +- +for signal "answered"/);
     expect(listed + explained).not.toMatch(/9999-\d\d-\d\dT|private/);
 
-    expect(await out('signal answered --key 007 --id e1 --payload {"by":"annabel"}')).toContain(
-      'Sent signal "answered" for key "007", id "e1"',
-    );
+    expect(await out('signal answered --key 7')).toContain('No job waits for it now');
+    const sent = await out('signal answered --key 007 --id e1 --payload {"by":"annabel"}');
+    expect(sent).toContain('Sent signal "answered" for key "007", id "e1"');
+    expect(sent).not.toContain('No job waits');
     expect(await job.result()).toEqual({ by: 'annabel' });
     const record = await out('status --json');
     expect(record).toContain('Sent signal');

@@ -84,6 +84,17 @@ describe('ctx.all', () => {
     expect(await scheduler.count({ name: 'square' })).toBe(1_500);
   });
 
+  it('fails when a later execution has fewer payloads than were sent, as from a generator that is spent', async () => {
+    const once = (function* () {
+      yield* Array<number>(1_200).fill(1);
+      throw new Error('cursor lost');
+    })();
+    const { start, scheduler } = await bootFlow(apps, (ctx) => ctx.all('squares', Square, once), squares());
+    expect(await failureOf(scheduler, await start())).toMatch(
+      /number of payloads: 0 is wrong.* has sent 1000/,
+    );
+  });
+
   it('fails with a child, and ends well after a redrive of both', async () => {
     const { more, state } = squares();
     const { start, scheduler } = await bootFlow(

@@ -80,6 +80,24 @@ describe('retention', () => {
     expect(await left('signal')).toEqual(['young']);
   });
 
+  it('keeps the failed jobs of a batch that has not ended, which counts them then', async () => {
+    const Child = defineJob<boolean>('child');
+    const { scheduler } = await apps.boot({
+      child: [
+        Child,
+        (fails: boolean, ctx) =>
+          fails ? Promise.reject(new UnrecoverableError('no')) : ctx.waitForSignal('wait', Answered),
+      ],
+    });
+    const batch = await scheduler.enqueueBatch(Child, [true, false]);
+    await until(async () => (await batch.progress()).failed === 1);
+    await retain(1, { deadLetterMs: 1_000 });
+    await scheduler.signal(Answered, { by: 'late' });
+    await expect(batch.result()).rejects.toThrow('1 failed');
+    await retain(1, { deadLetterMs: 1_000 });
+    expect(await left('dead_letter')).toEqual([]);
+  });
+
   it('keeps a batch while one of its jobs is kept, or its parent may go on', async () => {
     const job = (name: string) => defineJob<number>(name);
     const [Good, Bad, Canceled, Open] = [job('good'), job('bad'), job('canceled'), job('open')];

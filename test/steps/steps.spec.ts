@@ -1,6 +1,13 @@
 import { describe, expect, it } from '@jest/globals';
-import { fromPg, type JobContext, type StepFailedError, UnrecoverableError } from 'nestjs-ratchet';
+import {
+  currentJob,
+  fromPg,
+  type JobContext,
+  type StepFailedError,
+  UnrecoverableError,
+} from 'nestjs-ratchet';
 import pg from 'pg';
+import { inOwnContext } from '../../lib/timing/clock.js';
 import { deferred } from '../support/engine-node.js';
 import { HandlerApps } from '../support/handler-app.js';
 import { Answered, bootFlow, failureOf, hasLeft } from './support.js';
@@ -62,6 +69,41 @@ describe('a step', () => {
       'waited',
       'succeeded',
     ]);
+  });
+
+  it('has its long retry moved by a reschedule, which ends no other wait', async () => {
+    const { start, scheduler, done } = await bootFlow(apps, async (ctx, did) => {
+      const call = () => (did('call') && done.length === 1 ? Promise.reject(new Error('down')) : 1);
+      await ctx.step('call', call, { backoff: { type: 'fixed', delay: '1h' } });
+      await ctx.sleep('long', '1h');
+      did('after the sleep');
+    });
+    const job = await start();
+    for (const times of [1, 2]) {
+      await hasLeft(scheduler, job, times);
+      expect(await scheduler.reschedule(job.id, { delay: 0 })).toBe(true);
+    }
+    await hasLeft(scheduler, job, 3);
+    expect(done).toEqual(['call', 'call']);
+  });
+
+  it('has the signal of its job, and belongs to that job wherever it is called from', async () => {
+    const { start } = await bootFlow(apps, (ctx) =>
+      inOwnContext(() => ctx.step('look', ({ signal }) => [signal === ctx.signal, currentJob() === ctx])),
+    );
+    expect(await (await start()).result()).toEqual([true, true]);
+  });
+
+  it('is listed with its result only among the last ones, if the reader asks so', async () => {
+    const { start, scheduler } = await bootFlow(apps, async (ctx) => {
+      for (const name of ['a', 'b', 'c']) await ctx.step(name, () => name);
+    });
+    const job = await start();
+    await job.result();
+    const values = async (results?: number) =>
+      (await scheduler.steps(job.id, { results })).map(({ value }) => value);
+    expect(await values()).toEqual(['a', 'b', 'c']);
+    expect(await values(1)).toEqual([undefined, undefined, 'c']);
   });
 
   it('records its last failure, which a handler may catch in each replay alike', async () => {

@@ -36,6 +36,24 @@ describe('the undo', () => {
     expect(done).toEqual(['a', 'undo a']);
   });
 
+  it('takes no signal that came before the cancel, and keeps the wait on record', async () => {
+    const { start, done, scheduler } = await bootFlow(apps, async (ctx, did) => {
+      await undoable(ctx, did, 'a');
+      await ctx.waitForSignal('answer', Answered);
+      did('after the wait');
+    });
+    const job = await start();
+    await hasLeft(scheduler, job);
+    await scheduler.pause(job.id);
+    await scheduler.signal(Answered, { by: 'late' });
+    await scheduler.cancel(job.id);
+    await expect(job.result()).rejects.toThrow('JOB_CANCELED');
+    expect(done).toEqual(['a', 'undo a']);
+    expect(await scheduler.steps(job.id)).toContainEqual(
+      expect.objectContaining({ name: 'answer', state: 'open' }),
+    );
+  });
+
   it('is not needed where nothing is owed: such a job is canceled at once', async () => {
     const { start, scheduler } = await bootFlow(apps, async (ctx, did) => {
       await undoable(ctx, did, 'a');

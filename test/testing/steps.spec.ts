@@ -158,6 +158,16 @@ describe.each([new ListKit(), new DatabaseKit()])('steps in $name', (kit) => {
     expect(done).toHaveLength(3);
   });
 
+  it('brings the retry of a step forward by a reschedule', async () => {
+    const { scheduler, id, done, drain } = await boot(kit, (ctx, did) =>
+      ctx.step('call', () => Promise.reject(new Error(did('call'))), { maxRetries: 1 }),
+    );
+    expect(await drain()).toBe('waited');
+    await scheduler.reschedule(id, { delay: 0 });
+    expect(await drain()).toBe('failed');
+    expect(done).toHaveLength(2);
+  });
+
   it('forgets the failures of a job with each step', async () => {
     const failed = new Set<string>();
     const { done, drain } = await boot(kit, async (ctx, did) => {

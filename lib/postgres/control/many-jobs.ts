@@ -11,6 +11,7 @@ import {
   type ControlStep,
   type JobQuery,
 } from '../../store/job-store.js';
+import { RETRY_WAIT } from '../../store/step-store.js';
 import { faultKindOf, isLockTimeout } from '../../store/store-fault.js';
 import {
   ALIASES,
@@ -194,12 +195,14 @@ function effects(schema: string, action: ControlAction, parameters: Parameters):
       );
     case 'reschedule': {
       const { runAt, delayMs } = action;
-      return changing(
-        schema,
-        runAt
-          ? `scheduled_at = ${parameters.add(isoText(runAt), 'timestamptz')}`
-          : `scheduled_at = (select now from clock) + ${parameters.add(delayMs, 'float8')} * interval '1 millisecond'`,
-      );
+      const due = runAt
+        ? parameters.add(isoText(runAt), 'timestamptz')
+        : `(select now from clock) + ${parameters.add(delayMs, 'float8')} * interval '1 millisecond'`;
+      return `${changing(schema, `scheduled_at = ${due}`)},
+retries as (
+  update ${schema}.step_wait w set until = ${due} from taken t
+   where t.waits is not null and w.job_id = any (array[t.id]) and starts_with(w.step, '${RETRY_WAIT}')
+)`;
     }
   }
 }

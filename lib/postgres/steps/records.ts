@@ -79,7 +79,7 @@ const UNDO = { asItWas: 0, owed: 1, none: 2 };
 
 /**
  * `$1` offset, `$2` records; of their jobs `$3` ids, sorted, `$4` claims, `$5` {@link UNDO} and `$6` whether they advance. Unless it is
- * `plain`: `$7` branches and `$8` records to forget. The job's row is locked, so that a rescue or a cancel comes before, and this is refused,
+ * `plain`: `$7` branches and `$8` records to forget or abandon. The job's row is locked, so that a rescue or a cancel comes before, and this is refused,
  * or after, and sees it. It is written only where something changes. Rows find their values without a join, as in settle.ts.
  */
 function writeText(
@@ -138,8 +138,8 @@ awaited as (
    where w.id in (select id from held) is true
   on conflict do nothing
 ),
-gone as materialized (select f.* from json_to_recordset($8::json) as f (id uuid, name text) where f.id in (select id from held) is true),
-forgotten as (delete from ${schema}.step s using gone f where s.job_id = any (array[f.id]) and s.name = f.name and s.took is null),
+gone as materialized (select f.* from json_to_recordset($8::json) as f (id uuid, name text, stays boolean) where f.id in (select id from held) is true),
+forgotten as (delete from ${schema}.step s using gone f where s.job_id = any (array[f.id]) and s.name = f.name and s.took is null and not f.stays),
 -- A job gets each signal once, also when a redrive makes it wait anew.
 spent as (
   update ${schema}.step s set name = '@took ' || s.no, kind = 'note', value = null from gone f
@@ -168,7 +168,9 @@ const writeInside: MarkableStatement = {
 export async function writeRecords(session: PostgresSession, given: readonly StepWrite[]): Promise<Unserved> {
   const writes = await storable(session, given);
   const parameters = recordParameters(session, writes);
-  const isPlain = writes.every(({ waits, forget }) => !waits?.length && !forget?.length);
+  const isPlain = writes.every(
+    ({ waits, forget, abandon }) => !waits?.length && !forget?.length && !abandon?.length,
+  );
   return unservedOf(
     await (isPlain
       ? send(session, writePlain, parameters)
@@ -225,7 +227,7 @@ function recordRow({ id, tookMs = 0 }: StepWrite, record: StepRecord): string {
   );
 }
 
-function waitParameters(writes: readonly StepWrite[]): [branches: string, forgotten: string] {
+function waitParameters(writes: readonly StepWrite[]): [branches: string, gone: string] {
   return [
     jsonText(
       writes.flatMap(({ id, waits = [] }) =>
@@ -238,7 +240,12 @@ function waitParameters(writes: readonly StepWrite[]): [branches: string, forgot
         })),
       ),
     ),
-    jsonText(writes.flatMap(({ id, forget = [] }) => forget.map((name) => ({ id, name })))),
+    jsonText(
+      writes.flatMap(({ id, forget = [], abandon = [] }) => [
+        ...forget.map((name) => ({ id, name, stays: false })),
+        ...abandon.map((name) => ({ id, name, stays: true })),
+      ]),
+    ),
   ];
 }
 

@@ -95,6 +95,18 @@ export async function wake(session: PostgresSession): Promise<Woken> {
   };
 }
 
+/** `$1` name, `$2` key. */
+const selectAwaited: MakeStatement = (schema) => ({
+  text: `select true from ${schema}.step_wait w where w.signal = $1::text and w.key = $2::text limit 1`,
+});
+
+export async function isAwaited(
+  session: PostgresSession,
+  { name, key }: Pick<NewSignal, 'name' | 'key'>,
+): Promise<boolean> {
+  return (await session.app(selectAwaited, [name, key])).length > 0;
+}
+
 const selectInUse: MakeStatement = (schema) => ({
   text: `
 select (exists (select from ${schema}.step_wait w where w.signal is not null) or exists (select from ${schema}.signal_news)

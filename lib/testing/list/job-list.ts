@@ -273,6 +273,7 @@ export class JobList {
         return true;
       case 'reschedule':
         job.scheduledAt = action.runAt ?? new Date(this.now.getTime() + action.delayMs);
+        job.steps.moveRetries(job.scheduledAt);
         return true;
     }
   }

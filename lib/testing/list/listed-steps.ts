@@ -1,5 +1,11 @@
 import { type StepInfo } from '../../jobs/steps.js';
-import { NOTES, type StepRecord, type StepWrite, type WaitBranch } from '../../store/step-store.js';
+import {
+  NOTES,
+  RETRY_WAIT,
+  type StepRecord,
+  type StepWrite,
+  type WaitBranch,
+} from '../../store/step-store.js';
 import { type UndoCause } from '../../worker/steps/records.js';
 
 interface ListedRecord {
@@ -37,7 +43,11 @@ export class ListedSteps {
     return this.branches.flatMap(({ until }) => until ?? []).sort((a, b) => a.getTime() - b.getTime())[0];
   }
 
-  write({ records, waits = [], forget = [], undo }: StepWrite, now: Date, signalsBefore: number): void {
+  write(
+    { records, waits = [], forget = [], abandon = [], undo }: StepWrite,
+    now: Date,
+    signalsBefore: number,
+  ): void {
     this.isMarked = true;
     if (undo && this.undo !== 'begun') this.undo = undo === 'owed' ? undo : undefined;
     if (waits.length > 0) this.waits = this.woken = false;
@@ -46,10 +56,12 @@ export class ListedSteps {
       const until = wait.delayMs === undefined ? undefined : new Date(now.getTime() + wait.delayMs);
       this.branches.push({ ...wait, until: wait.until ?? until, signalsBefore });
     }
-    for (const name of forget) {
-      this.#records.delete(name);
-      this.#unawait(name);
-    }
+    for (const name of forget) this.#records.delete(name);
+    for (const name of [...forget, ...abandon]) this.#unawait(name);
+  }
+
+  moveRetries(until: Date): void {
+    this.branches = this.branches.map((one) => (one.step.startsWith(RETRY_WAIT) ? { ...one, until } : one));
   }
 
   endWait(name: string, value: string, took: string | undefined, now: Date): void {

@@ -171,13 +171,15 @@ export function outcomeOf({ outcome, steps }: Settlement): Settlement['outcome']
 /** Says what became of a failure that is recorded. `failures` includes it. */
 export function logFailure(
   job: Pick<ClaimedJob, 'id' | 'name'>,
-  { error = '', delayMs }: Settlement,
+  { error = '', delayMs, steps }: Settlement,
   outcome: string,
   failures: number,
 ): void {
   const log = new ExecutionLog(job);
-  const which = `failure ${failures}, ${error.split('\n', 1).join().slice(0, 500)}`;
-  if (outcome === 'failed') log.warn(`failed for good (${which}); it is in the dead letter`);
+  const first = error.split('\n', 1).join().slice(0, 500);
+  const which = `failure ${failures}, ${first}`;
+  if (steps === 'final') log.warn(`it is in the dead letter now (${first})`);
+  else if (outcome === 'failed') log.warn(`failed for good (${which}); it is in the dead letter`);
   else if (outcome === 'undoing') log.warn(`failed for good (${which}); its steps are undone now`);
   else if (outcome === 'retried') log.debug(`is tried again in ${delayMs} ms (${which})`);
 }

@@ -246,8 +246,8 @@ export class Attempts {
   #encode(name: string, result: unknown): string | undefined {
     const encoded = encodeResult(result, this.parts.resultBytes);
     if (encoded?.replaced === undefined) return encoded?.text;
-    const allowed = `JSON within limits.resultBytes, but it is ${encoded.replaced}; store it elsewhere and return its id`;
-    throw new InvalidStepError(`ctx.step(${JSON.stringify(name)})`, 'result', typeof result, allowed);
+    const allowed = 'JSON within limits.resultBytes; store it elsewhere and return its id';
+    throw new InvalidStepError(`ctx.step(${JSON.stringify(name)})`, 'result', encoded.replaced, allowed);
   }
 }
 

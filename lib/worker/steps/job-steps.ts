@@ -355,8 +355,8 @@ export class JobSteps {
     const write = (what: Parameters<Replay['write']>[0]) =>
       replay.busy(() => replay.write(what), { isNew: false });
 
-    const forget = records.waitsBesideUndo();
-    if (forget.length > 0) await write({ records: [], forget });
+    const endOfWaits = records.endWaitsBesideUndo();
+    if (endOfWaits) await write(endOfWaits);
     for (const { name } of records.openBatches()) {
       const isThere = await replay.busy(() => this.#parts.node.batches.stop(this.#batchIdOf(name)), {
         isNew: false,

@@ -1,10 +1,10 @@
 /** The records of one job as an execution knows them: which it has met again, what is owed an undo, and what a redrive forgets. No I/O. */
 import { type StepKind } from '../../jobs/steps.js';
-import { NOTES, type StepRecord, type StepWrite } from '../../store/step-store.js';
+import { NOTES, RETRY_WAIT, type StepRecord, type StepWrite } from '../../store/step-store.js';
 
 /** The names of the records that belong to a step. */
 export const undoOf = (step: string): string => `${NOTES.undo} ${step}`;
-export const retryOf = (step: string, tries: number): string => `@retry ${tries} ${step}`;
+export const retryOf = (step: string, tries: number): string => `${RETRY_WAIT}${tries} ${step}`;
 export const endOf = (step: string): string => `@end ${step}`;
 
 /** The failed steps whose errors the handler did not catch. */
@@ -21,7 +21,7 @@ interface Round {
 
 export type UndoCause = { readonly canceled: true } | { readonly error: string; readonly crashed?: true };
 
-const isOwn = ({ name }: StepRecord): boolean => name.startsWith('@');
+const isOwn = ({ name }: Pick<StepRecord, 'name'>): boolean => name.startsWith('@');
 
 export class Records {
   readonly #all = new Map<string, StepRecord>();
@@ -96,11 +96,16 @@ export class Records {
     return [...this.#all.values()].filter(({ kind, state }) => kind === 'batch' && state === 'open');
   }
 
-  /** Those of the handler, and of the retries of its steps: an undo does not sit out their backoff. */
-  waitsBesideUndo(): string[] {
+  /** Ends those of the handler, and of the retries of its steps: an undo does not sit out their backoff. Undefined: there is none. */
+  endWaitsBesideUndo(): Pick<StepWrite, 'records' | 'forget' | 'abandon'> | undefined {
     const owed = this.owed().map(({ name }) => retryOf(undoOf(name), this.get(undoOf(name))?.tries ?? 0));
     const kept = new Set([...owed, ...this.openBatches().map(({ name }) => endOf(name))]);
-    return this.#names(({ kind, state, name }) => kind === 'wait' && state === 'open' && !kept.has(name));
+    const open = this.#names(
+      ({ kind, state, name }) => kind === 'wait' && state === 'open' && !kept.has(name),
+    );
+    if (open.length === 0) return undefined;
+    const forget = open.filter((name) => isOwn({ name }));
+    return { records: [], forget, abandon: open.filter((name) => !isOwn({ name })) };
   }
 
   /**

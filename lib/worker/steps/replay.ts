@@ -148,9 +148,9 @@ export class Replay {
   /** Within busy work. @throws Halt, and what the database refuses. */
   write(write: Omit<StepWrite, keyof ClaimRef>): Promise<void> {
     const { id, claimSeq } = this.#parts.claim;
-    const { records, waits, forget, undo, advances, tookMs } = write;
+    const { records, waits, forget, abandon, undo, advances, tookMs } = write;
     return this.#parts.journal
-      .write({ id, claimSeq, records, waits, forget, undo, advances, tookMs }, this.isOver)
+      .write({ id, claimSeq, records, waits, forget, abandon, undo, advances, tookMs }, this.isOver)
       .then((answer) => (answer === LOST ? this.lose() : this.written(write)));
   }
 
