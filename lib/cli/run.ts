@@ -12,7 +12,7 @@ import { explain, jobs } from './commands/jobs.js';
 import { LIMIT_ACTIONS, limits } from './commands/limits.js';
 import { migrate, sql } from './commands/migrations.js';
 import { schedules } from './commands/schedules.js';
-import { batch, signal, steps } from './commands/steps.js';
+import { abandon, batch, signal, steps } from './commands/steps.js';
 import { EXIT, Failure, failureOf } from './failure.js';
 import { Arguments, COMMON_FLAGS, FILTER_FLAGS, type FlagName, FLAGS, spelled } from './flags.js';
 import { Session } from './session.js';
@@ -43,6 +43,7 @@ export const COMMANDS: ReadonlyMap<string, Command> = new Map(
     resume,
     drain,
     signal,
+    abandon,
     ...LIMIT_ACTIONS,
     migrate,
     sql,

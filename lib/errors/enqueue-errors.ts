@@ -26,7 +26,7 @@ export class BusinessKeyHeldError extends RatchetError {
     readonly businessKey: string,
     /** The job that holds the key; `undefined` when it ended meanwhile, or is not visible to this transaction. */
     readonly holder: string | undefined,
-    /** The holder is running, so that `onConflict: 'replace'` left it alone. */
+    /** The holder is running, or has steps to undo, so that `onConflict: 'replace'` left it alone. */
     readonly running = false,
     /** Two items of one `enqueueMany` have the key: nobody holds it. */
     readonly items?: readonly [number, number],
@@ -50,7 +50,7 @@ function mendOf(holder: string | undefined, running: boolean, redriven: string |
     return `; job ${redriven} stays in the dead letter: ${stop}, or wait until it has ended, and redrive again`;
   }
   return running
-    ? ', which is running and is not replaced; cancel it first, or enqueue again when it has ended'
+    ? ', which is running, or has steps to undo, and is not replaced; cancel it or wait, and enqueue again when it has ended'
     : "; wait until it has ended, or set onConflict to 'return' or 'replace'";
 }
 

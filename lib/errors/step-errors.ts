@@ -81,13 +81,18 @@ export class StepsChangedError extends RatchetError {
     owner: string,
     readonly step: string,
     how: string,
+    /** For so long the replay has waited for a parallel branch to come there. */
+    waitedMs?: number,
   ) {
     super(
       `STEPS_CHANGED: ${owner} ${how} the recorded step ${showValue(step)}; bring that step back under its name, put new code behind ` +
-        "if (await ctx.changed('…')), then redrive the job",
+        `if (await ctx.changed('…')), then redrive the job${waitedMs ? `. ${slowBranchMend(waitedMs)}` : ''}`,
     );
   }
 }
+
+export const slowBranchMend = (waitedMs: number): string =>
+  `If a parallel branch only takes more than ${waitedMs / 1_000} s to get there, move its slow work into a step`;
 
 /** A compensation has failed for good. The job is in the dead letter, half undone. */
 export class UndoFailedError extends RatchetError {

@@ -5,6 +5,7 @@ import { type ChildEnqueueOptions, type JobHandle } from './enqueue-options.js';
 import { type JobContext, type JobDefinition } from './job-definition.js';
 import { type AnnotatedSchedule } from './recurrence.js';
 import { type TransactionSettings } from './transactional.js';
+import { type Turn } from './turns.js';
 
 /** A decorated method that discovery found, ready to be called. */
 export interface RegisteredHandler {
@@ -59,6 +60,8 @@ export abstract class ChildIntake {
   ): Promise<JobHandle>;
 }
 
+export type BatchParent = ParentClaim & { readonly turns?: readonly Turn[] | undefined };
+
 /** What `ctx.all` calls. */
 export interface ChildBatches {
   /**
@@ -70,7 +73,7 @@ export interface ChildBatches {
     definition: JobDefinition,
     payloads: unknown,
     options: unknown,
-  ): (id: string, parent: ParentClaim, isOver: () => boolean) => Promise<boolean>;
+  ): (id: string, parent: BatchParent, isOver: () => boolean) => Promise<boolean>;
   /** Has its live jobs canceled. False: it was never begun. */
   stop(id: string): Promise<boolean>;
   /** Undefined: it has not ended. */

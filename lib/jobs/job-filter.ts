@@ -88,7 +88,7 @@ export interface BulkPreview {
 export interface BulkOutcome {
   /** Jobs that the filter means, in a status that the action acts on. */
   readonly matched: number;
-  /** Those that it changed. The others moved on before their turn, or (`redrive`) a live job holds their business key. */
+  /** Those that it changed. The others moved on before their turn, or (`cancel`) are being undone, or (`redrive`) a live job holds their business key. */
   readonly changed: number;
   /** The `signal` ended it before all jobs had their turn. */
   readonly aborted: boolean;

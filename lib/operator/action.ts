@@ -35,7 +35,7 @@ export type Action =
   | BulkAction
   | LimitAction
   | SignalAction
-  | { readonly kind: JobActionKind | (typeof ID_KINDS)[number]; readonly id: string }
+  | { readonly kind: JobActionKind | 'abandon' | (typeof ID_KINDS)[number]; readonly id: string }
   | { readonly kind: (typeof LANE_KINDS)[number]; readonly lane: string };
 
 /** Who acts, and by which door. */
@@ -70,7 +70,7 @@ export function readAction(given: unknown, asOf?: Date): Action {
 
 function actionOf(input: Input, usualAsOf: Date | undefined): Action {
   const given = input.object(['kind', 'id', 'filter', 'lane', 'asOf', 'signal', 'payload', ...LIMIT_FIELDS]);
-  const kind = accept.oneOf([...JOB_KINDS, ...LANE_KINDS, ...ID_KINDS, ...LIMIT_KINDS, 'signal'])(
+  const kind = accept.oneOf([...JOB_KINDS, ...LANE_KINDS, ...ID_KINDS, ...LIMIT_KINDS, 'signal', 'abandon'])(
     input.at('kind'),
   );
   if (kind === 'signal') return signalActionOf(input);
@@ -81,7 +81,8 @@ function actionOf(input: Input, usualAsOf: Date | undefined): Action {
   };
   if (isAmong(LANE_KINDS, kind)) return { kind, lane: JOB_RULES.lane(only('lane')) };
   if (isAmong(ID_KINDS, kind)) return { kind, id: accept.text(SCHEDULE_LIMITS.idLength)(only('id')) };
-  if (given['filter'] === undefined) return { kind, id: readJobId(kind, only('id').value) };
+  if (kind === 'abandon' || given['filter'] === undefined)
+    return { kind, id: readJobId(kind, only('id').value) };
   input.object(['kind', 'filter', 'asOf']);
   const asOf = given['asOf'] === undefined ? usualAsOf : timeAt(Date.now())(input.at('asOf'));
   const filter = readFilterText(given['filter'], asOf?.getTime());

@@ -47,6 +47,12 @@ interface Wording {
 
 const WORDING: Readonly<Record<Action['kind'], Wording>> = {
   cancel: { verb: 'cancel', past: 'Canceled', thing: 'job' },
+  abandon: {
+    verb: 'abandon',
+    past: 'Abandoned',
+    thing: 'job',
+    effect: 'it ends as canceled, and nothing more is undone',
+  },
   redrive: { verb: 'redrive', past: 'Redrove', thing: 'job' },
   pause: { verb: 'pause', past: 'Paused', thing: 'job' },
   resume: { verb: 'resume', past: 'Resumed', thing: 'job' },
@@ -119,6 +125,11 @@ const WORDING: Readonly<Record<Action['kind'], Wording>> = {
   },
 };
 
+const LEFT_OUT: Partial<Record<JobActionKind, string>> = {
+  redrive: 'a live job holds the business key',
+  cancel: 'changed meanwhile, or being undone',
+};
+
 const NOW = { delay: 0 } as const;
 /** Of a list in a filter, a sentence names so many. */
 const MOST_NAMED = 5;
@@ -149,7 +160,7 @@ export async function perform(
 ): Promise<ActionOutcome> {
   if ('filter' in action) {
     const { matched, changed, aborted } = (await onMany(services, action, { signal })) as BulkOutcome;
-    const why = action.kind === 'redrive' ? 'a live job holds the business key' : 'changed meanwhile';
+    const why = LEFT_OUT[action.kind] ?? 'changed meanwhile';
     const left = matched > changed ? ` Left out ${counted(matched - changed, 'job')}: ${why}.` : '';
     return {
       sentence: (aborted ? interrupted(action, changed) : done(action, changed)) + left,
@@ -264,7 +275,11 @@ async function onLimit(limits: RatchetLimits, action: LimitAction): Promise<true
   }
 }
 
-async function onJob(scheduler: JobScheduler, kind: JobActionKind, id: string): Promise<true | string> {
+async function onJob(
+  scheduler: JobScheduler,
+  kind: JobActionKind | 'abandon',
+  id: string,
+): Promise<true | string> {
   const answer: unknown = await (kind === 'run_now' ? scheduler.reschedule(id, NOW) : scheduler[kind](id));
   if (answer !== false) return true;
   const job = await scheduler.get(id);

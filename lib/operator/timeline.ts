@@ -118,7 +118,13 @@ function undoOf({ value, beganAt }: StepInfo, { job, records, redaction }: Sourc
   return {
     kind: 'undo',
     step: '',
-    state: undone ? 'succeeded' : job.endedAt ? 'failed' : 'running',
+    state: undone
+      ? 'succeeded'
+      : job.status === 'canceled'
+        ? 'unfinished'
+        : job.endedAt
+          ? 'failed'
+          : 'running',
     beganAt,
     endedAt: undone?.beganAt ?? job.endedAt,
     failures: 0,

@@ -31,6 +31,10 @@ export class PostgresStepStore extends StepStore {
     return resumeJobs(this.session, claims);
   }
 
+  override requireStorable(jobName: string, step: string): Promise<void> {
+    return this.session.encoding.require([step], () => [jobName, { step }], this.session.byService);
+  }
+
   override write(writes: readonly StepWrite[]): Promise<Unserved> {
     return writeRecords(this.session, writes);
   }

@@ -268,6 +268,10 @@ class DatabaseEncoding {
     return this.#name === 'UTF8' || this.#name === 'SQL_ASCII';
   }
 
+  async holds(texts: readonly (string | undefined)[], ask: Ask): Promise<boolean> {
+    return (await this.#lacking(texts, ask)).size === 0;
+  }
+
   /** The same, with `\u{141}` for a character that cannot be stored: a reader loses nothing, and keys of objects stay apart. */
   async clean<T extends Said>(all: readonly T[], ask: Ask): Promise<readonly T[]> {
     if (this.holdsAll || all.every(saysNothing)) return all;

@@ -117,7 +117,7 @@ function sleeping(facts: JobFacts, waits: readonly StepWait[], [timer]: readonly
 }
 
 /** An undo runs, waits and meets obstacles like any job, so `meanwhile` is told too. */
-export function beingUndone({ steps, now }: JobFacts, meanwhile: Because): Because {
+export function beingUndone({ job, steps, now }: JobFacts, meanwhile: Because): Because {
   const { beganAt: since, error } = steps?.undo ?? {};
   const after = since && (error === undefined ? 'cancel' : 'failure');
   const what = since
@@ -126,7 +126,10 @@ export function beingUndone({ steps, now }: JobFacts, meanwhile: Because): Becau
   return {
     reason: 'undoing',
     sentence: `${what} when its steps are undone. ${meanwhile.sentence}`,
-    mend: meanwhile.mend,
+    mend:
+      meanwhile.reason === 'no_handler'
+        ? `Deploy a worker with that @Job handler, or give its undo up with ${command('abandon', job.id)}.`
+        : meanwhile.mend,
     after,
     error,
     since,

@@ -15,7 +15,7 @@ import {
   MOST_BATCH_JOBS,
   newBatchId,
 } from '../jobs/batches.js';
-import { type ChildBatches, type ParentClaim } from '../jobs/handler-registry.js';
+import { type BatchParent, type ChildBatches } from '../jobs/handler-registry.js';
 import { type JobDefinition } from '../jobs/job-definition.js';
 import { readStepInput } from '../jobs/steps.js';
 import { type EngineEvents } from '../observability/engine-events.js';
@@ -66,6 +66,8 @@ interface Sending extends Pick<NewBatch, 'maxFailures' | 'failsFast'> {
 }
 
 export class Batches implements ChildBatches {
+  readonly #read = new WeakSet<object>();
+
   constructor(private readonly parts: BatchesParts) {}
 
   /** A batch whose sending fails is stopped, so that none is left half sent. */
@@ -88,8 +90,7 @@ export class Batches implements ChildBatches {
     options: unknown,
   ): ReturnType<ChildBatches['prepare']> {
     const sending = readSending(call, definition, payloads, options, []);
-    return (id, parent, isOver) =>
-      this.#send(id, sending, { id: parent.id, claimSeq: parent.claimSeq }, isOver);
+    return (id, parent, isOver) => this.#send(id, sending, parent, isOver);
   }
 
   async stop(id: string): Promise<boolean> {
@@ -125,7 +126,7 @@ export class Batches implements ChildBatches {
   async #send(
     id: string,
     sending: Sending,
-    parent: ParentClaim | undefined,
+    parent: BatchParent | undefined,
     isOver: () => boolean,
   ): Promise<boolean> {
     const { store, intake } = this.parts;
@@ -135,6 +136,7 @@ export class Batches implements ChildBatches {
     const batch = { id, name: definition.name, parentId: parent?.id, maxFailures, failsFast };
     const { sent, status } = await intake.within(transaction, (inside) => store.openBatch(batch, inside));
     if (status !== 'sending') return true;
+    this.#requireUnread(sending);
     let index = 0;
     let chunk: { payload: unknown }[] = [];
     const flush = async (): Promise<boolean> => {
@@ -159,20 +161,33 @@ export class Batches implements ChildBatches {
     return true;
   }
 
+  /** A generator that was read before would quietly give less, or nothing. */
+  #requireUnread({ call, payloads }: Sending): void {
+    if (!('next' in payloads)) return;
+    if (this.#read.has(payloads)) {
+      const allowed =
+        'a new one for each batch and each execution; call the generator function in the handler';
+      throw new InvalidStepError(call, 'payloads', 'an iterator that was read before', allowed);
+    }
+    this.#read.add(payloads);
+  }
+
   async #sendChunk(
     id: string,
     from: number,
     items: readonly { payload: unknown }[],
     sending: Sending,
-    parent: ParentClaim | undefined,
+    parent: BatchParent | undefined,
   ): Promise<boolean> {
     const { maker, intake, events } = this.parts;
     const made = await maker.makeMany(sending.definition, items, sending.options, {
       first: from,
       idOf: (index) => childId(id, index),
     });
+    if (parent) refuseLineOf(parent, made, sending.call);
+    const claim = parent && { id: parent.id, claimSeq: parent.claimSeq };
     const jobs = made.map((job, at): NewJob =>
-      Object.assign(job, { parent, batch: { id, index: from + at } }),
+      Object.assign(job, { parent: claim, batch: { id, index: from + at } }),
     );
     for (const part of bySize(jobs)) {
       const inserted = await submitTraced(events, Promise.resolve(part), (all) =>
@@ -305,6 +320,15 @@ function readSending(
     transaction: all['transaction'],
     ...ending,
   };
+}
+
+/** A parent keeps its place while it waits, so it and a child behind it would wait for each other. */
+function refuseLineOf({ turns: [own] = [] }: BatchParent, children: readonly NewJob[], call: string): void {
+  const isBehind = ({ limits }: NewJob): boolean =>
+    limits?.order !== 'none' && limits?.turns[0]?.limit === own?.limit && limits?.turns[0]?.key === own?.key;
+  if (!own || !children.some(isBehind)) return;
+  const allowed = `another key than the parent's at the limit "${own.limit}", in whose order they would wait for each other; or give the limit ordered: false`;
+  throw new InvalidStepError(call, 'limit key of a child', own.key, allowed);
 }
 
 function bySize(jobs: readonly NewJob[]): NewJob[][] {

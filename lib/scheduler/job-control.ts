@@ -65,6 +65,11 @@ export class JobControl {
     return true;
   }
 
+  async abandon(id: string): Promise<boolean> {
+    const isLive = (job: JobView): boolean => ACTS_ON.cancel.includes(job.status);
+    return (await this.#changeOne({ kind: 'cancel', abandon: true }, id, isLive)) === 'changed';
+  }
+
   async redrive(id: string): Promise<void> {
     const redriven = await this.#named('redrive', id, (store) => store.redrive(id));
     switch (redriven.outcome) {

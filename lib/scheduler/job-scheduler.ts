@@ -401,6 +401,18 @@ export class JobScheduler {
   }
 
   /**
+   * Cancels a job without its undo, or without the rest of it: for one whose handler is gone, or that you undo by hand. What its steps have
+   * done stays, and its children go on.
+   *
+   * @returns false when the job had ended, or there is none.
+   * @throws InvalidJobIdError for what is no UUID.
+   * @throws JobRowHeldError (`retryable`) when another transaction keeps its row locked.
+   */
+  async abandon(id: string): Promise<boolean> {
+    return await this.#control.abandon(readJobId('abandon', id));
+  }
+
+  /**
    * Cancels the jobs that have a tag; of several tags, those that have all. As `cancel({ tag })`.
    *
    * @example

@@ -174,7 +174,8 @@ export interface FoundJobs {
 
 /** What may be done to many jobs. Each acts on the statuses from which the table of transitions allows it, and on no other. */
 export type ControlAction =
-  | { readonly kind: 'cancel' }
+  /** `abandon`: they end at once, also those that are owed an undo or are in one. */
+  | { readonly kind: 'cancel'; readonly abandon?: boolean }
   /** A running job is marked, and paused when its execution gives it back. */
   | { readonly kind: 'pause' }
   /** Also takes back the mark of a running one. */

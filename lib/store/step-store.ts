@@ -132,7 +132,9 @@ export abstract class StepStore {
   resume(claims: readonly ClaimRef[]): ReturnType<StepStore['load']> {
     return this.load(claims);
   }
-  /** Each job once. */
+  /** Rejects for the name of a step that it cannot store. */
+  abstract requireStorable(jobName: string, step: string): Promise<void>;
+  /** Each job once. Values stay what they are, as JSON. */
   abstract write(writes: readonly StepWrite[]): Promise<Unserved>;
   /** As the last statement of a transaction of the application. False: the claim stands no more. */
   abstract writeWithin(transaction: StoreTransaction, write: StepWrite): Promise<boolean>;

@@ -37,6 +37,7 @@ const WORDS: Record<Action['kind'], readonly [verb: string, thing: string]> = {
   pause: ['Pause', 'job'],
   resume: ['Resume', 'job'],
   cancel: ['Cancel', 'job'],
+  abandon: ['Abandon', 'job'],
   pause_lane: ['Pause', 'lane'],
   resume_lane: ['Resume', 'lane'],
   drain_lane: ['Drain', 'lane'],

@@ -59,6 +59,8 @@ describe('the command line and steps', () => {
     expect(await out('jobs')).toMatch(/waiting \(being undone\) .* a retry of "charge" at 2/);
     expect(await out(`cancel ${job.id}`)).toContain('is being undone');
     const steps = await out(`steps ${job.id}`);
+    expect(await out(`abandon ${job.id}`)).toContain('nothing more is undone');
+    expect(await out(`steps ${job.id}`)).toMatch(/undo +- +unfinished/);
     expect(steps).toMatch(/undo +- +running +- +the job was canceled/);
     expect(steps).toMatch(/compensation +charge +retrying +- +1 failed attempt; for a retry .*cannot reach/);
     expect(steps).not.toMatch(/hunter2|@retry|@undo/);

@@ -11,6 +11,8 @@ const TEXT = 'é “Ł” \\🙂';
 const Flaky = defineJob<object, object>('flaky', { maxRetries: 1, backoff: { type: 'none' } });
 const Within = defineJob<undefined, string>('within', { maxRetries: 0 });
 const Late = defineJob('late');
+const Steps = defineJob<string, string>('steps', { maxRetries: 0 });
+const ran: string[] = [];
 
 @Injectable()
 class Handlers {
@@ -26,6 +28,13 @@ class Handlers {
   @Job(Within, { transactional: true })
   within(): string {
     return TEXT;
+  }
+
+  @Job(Steps)
+  async steps(name: string, ctx: JobContext): Promise<string> {
+    const text = await ctx.step(decodeURIComponent(name), () => (ran.push(name), TEXT));
+    await ctx.sleep('for a replay', 50);
+    return encodeURIComponent(text);
   }
 
   @Job(Late)
@@ -70,6 +79,10 @@ describe.each([
     expect(warnings.filter((line) => line.includes(encoding))).toHaveLength(kept === TEXT ? 0 : 1);
   });
 
+  it('gives the replay of a step its very result', async () => {
+    expect(await (await scheduler.enqueue(Steps, 'é')).result()).toBe(encodeURIComponent(TEXT));
+  });
+
   it('keeps the success of a transactional handler', async () => {
     expect(await (await scheduler.enqueue(Within)).result()).toBe(kept);
   });
@@ -106,6 +119,12 @@ describe.each([
     );
     const saved = (await Promise.allSettled(calls)).map(({ status }) => status === 'fulfilled');
     expect(saved).toEqual([false, true, false, true, false]);
+  });
+
+  it('refuses such a name of a step before that runs', async () => {
+    const name = encodeURIComponent('🚀');
+    await expect((await scheduler.enqueue(Steps, name)).result()).rejects.toThrow(/step holds .*U\+1F680/);
+    expect(ran).not.toContain(name);
   });
 
   it('refuses such a schedule', async () => {

@@ -84,15 +84,50 @@ describe('ctx.all', () => {
     expect(await scheduler.count({ name: 'square' })).toBe(1_500);
   });
 
-  it('fails when a later execution has fewer payloads than were sent, as from a generator that is spent', async () => {
-    const once = (function* () {
-      yield* Array<number>(1_200).fill(1);
-      throw new Error('cursor lost');
-    })();
-    const { start, scheduler } = await bootFlow(apps, (ctx) => ctx.all('squares', Square, once), squares());
-    expect(await failureOf(scheduler, await start())).toMatch(
-      /number of payloads: 0 is wrong.* has sent 1000/,
+  function* cutOff(): Generator<number> {
+    yield* Array<number>(1_200).fill(1);
+    throw new Error('cursor lost');
+  }
+  const shared = cutOff();
+
+  it.each([
+    [
+      'fewer payloads than were sent',
+      (ctx: JobContext) => (ctx.execution === 1 ? cutOff() : [1]),
+      /1 is wrong.* has sent 1000/,
+    ],
+    ['the generator of an earlier one', () => shared, /an iterator that was read before/],
+  ])('fails when an execution comes with %s', async (_, payloadsOf, error) => {
+    const { start, scheduler } = await bootFlow(
+      apps,
+      (ctx) => ctx.all('squares', Square, payloadsOf(ctx)),
+      squares(),
     );
+    expect(await failureOf(scheduler, await start())).toMatch(error);
+  });
+
+  it('keeps an error in sending from the handler, whose replay would not meet it', async () => {
+    const { start, scheduler, done } = await bootFlow(
+      apps,
+      async (ctx, did) => {
+        await ctx.step('charge', () => did('charge'), { compensate: () => did('refund') });
+        await ctx
+          .all('squares', Square, [Number.NaN])
+          .catch(() => ctx.step('fallback', () => did('fallback')));
+      },
+      { ...squares(), policy: { maxRetries: 0 } },
+    );
+    expect(await failureOf(scheduler, await start())).toContain('NaN');
+    expect(done).toEqual(['charge', 'refund']);
+  });
+
+  it('refuses children that would wait in line behind their parent', async () => {
+    const Split = defineJob<number>('split', { concurrency: { limit: 1, key: (number) => number % 2 } });
+    const { scheduler } = await apps.boot({
+      split: [Split, (number: number, ctx) => (number > 0 ? ctx.all('rest', Split, [1 - number, 0]) : 0)],
+    });
+    await expect((await scheduler.enqueue(Split, 1)).result()).resolves.toMatchObject({ succeeded: 2 });
+    expect(await failureOf(scheduler, await scheduler.enqueue(Split, 2))).toContain('wait for each other');
   });
 
   it('fails with a child, and ends well after a redrive of both', async () => {

@@ -87,6 +87,23 @@ describe('a step', () => {
     expect(done).toEqual(['call', 'call']);
   });
 
+  it('leaves for short retries, too, rather than spend the timeout of its job on them', async () => {
+    const { start, done } = await bootFlow(
+      apps,
+      (ctx, did) => {
+        const call = () => (did('call') && done.length < 4 ? Promise.reject(new Error('down')) : 'up');
+        return ctx.step('call', call, { maxRetries: 3, backoff: { type: 'fixed', delay: 900 } });
+      },
+      { policy: { timeout: '2s', maxRetries: 0 } },
+    );
+    expect(await (await start()).result()).toBe('up');
+  });
+
+  it('refuses a snooze, after which it would count as done', async () => {
+    const { start, scheduler } = await bootFlow(apps, (ctx) => ctx.step('poll', () => ctx.snooze('1s')));
+    expect(await failureOf(scheduler, await start())).toMatch(/ctx\.snooze.*"poll".*retryAfter/);
+  });
+
   it('has the signal of its job, and belongs to that job wherever it is called from', async () => {
     const { start } = await bootFlow(apps, (ctx) =>
       inOwnContext(() => ctx.step('look', ({ signal }) => [signal === ctx.signal, currentJob() === ctx])),

@@ -2,6 +2,7 @@ import { describe, expect, it } from '@jest/globals';
 import { type JobContext, UnrecoverableError } from 'nestjs-ratchet';
 import { deferred } from '../support/engine-node.js';
 import { HandlerApps } from '../support/handler-app.js';
+import { until } from '../support/until.js';
 import { Answered, bootFlow, failureOf, hasLeft } from './support.js';
 
 const apps = new HandlerApps();
@@ -52,6 +53,51 @@ describe('the undo', () => {
     expect(await scheduler.steps(job.id)).toContainEqual(
       expect.objectContaining({ name: 'answer', state: 'open' }),
     );
+  });
+
+  it('waits for a step that goes on after the cancel on its own node', async () => {
+    const [began, mayEnd] = [deferred(), deferred()];
+    const { start, done, scheduler } = await bootFlow(
+      apps,
+      (ctx, did) => {
+        const ship = async () => {
+          if (ctx.execution === 1) await (began.resolve(), mayEnd.promise);
+          did(`ship ${ctx.execution}`);
+        };
+        return ctx.step('ship', ship, { compensate: () => did('unship') });
+      },
+      { more: { other: () => 1 } },
+    );
+    const job = await start();
+    await began.promise;
+    await scheduler.cancel(job.id);
+    await until(async () => (await scheduler.get(job.id))?.status !== 'pending');
+    // Whole jobs run meanwhile, so the undo has had its chance.
+    for (let count = 0; count < 3; count += 1) await (await scheduler.enqueueNamed('other')).result();
+    mayEnd.resolve();
+    await expect(job.result()).rejects.toThrow('JOB_CANCELED');
+    expect(done).toEqual(['ship 1', 'ship 2', 'unship']);
+  });
+
+  it('can be given up when its handler is gone, as the explanation says', async () => {
+    const {
+      app,
+      start,
+      done,
+      scheduler: own,
+    } = await bootFlow(apps, async (ctx, did) => {
+      await undoable(ctx, did, 'a');
+      await ctx.sleep('long', '7d');
+    });
+    const { id } = await start();
+    await hasLeft(own, own.handle(id));
+    await app.close();
+    const { scheduler } = await apps.boot({ other: () => 1 });
+    await scheduler.cancel(id);
+    expect((await scheduler.explain(id)).mend).toContain(`abandon ${id}`);
+    expect([await scheduler.abandon(id), await scheduler.abandon(id)]).toEqual([true, false]);
+    expect(await scheduler.get(id)).toMatchObject({ status: 'canceled' });
+    expect(done).toEqual(['a']);
   });
 
   it('is not needed where nothing is owed: such a job is canceled at once', async () => {

@@ -241,6 +241,14 @@ describe.each([new ListKit(), new DatabaseKit()])('steps in $name', (kit) => {
     expect(await scheduler.count({ parentId: id, status: 'canceled' })).toBe(3);
   });
 
+  it('abandons a job without its undo', async () => {
+    const { scheduler, id, done, drain, job } = await boot(kit, order);
+    await drain();
+    expect(await scheduler.abandon(id)).toBe(true);
+    expect(await job()).toMatchObject({ status: 'canceled' });
+    expect([await drain(), done]).toEqual(['', ['charge']]);
+  });
+
   it('goes on with an undo that failed after a redrive', async () => {
     let isDown = true;
     const { scheduler, id, done, drain, job } = await boot(kit, async (ctx, did) => {

@@ -180,7 +180,7 @@ function matching(
 function effects(schema: string, action: ControlAction, parameters: Parameters): string {
   switch (action.kind) {
     case 'cancel':
-      return canceling(schema);
+      return canceling(schema, action);
     case 'redrive':
       return redriving(schema);
     case 'pause':

@@ -24,35 +24,36 @@ import {
  * CTEs that move live rows to history as canceled. A running one loses its claim: the execution is closed under that claim,
  * the row moves on under the next, and its owner finds a notice.
  *
- * One that is owed an undo stays live for that, due now; one whose undo has begun is left alone.
+ * One that is owed an undo stays live for that, due now; one whose undo has begun is left alone. With `abandon` both end as the others.
  *
  * They read `clock (now)` and `taken`, whole rows that are locked; and make `changed`, with the claim of those that were running.
  */
-export function canceling(schema: string): string {
+export function canceling(schema: string, { abandon = false } = {}): string {
+  const owes = abandon ? 'null::smallint' : 'g.undo';
   return `
-gone as (delete from ${schema}.job j using taken t where j.id = any (array[t.id]) and t.undo is null),
+gone as (delete from ${schema}.job j using taken g where j.id = any (array[g.id]) and ${owes} is null),
 owned as materialized (
-  select g.*, c.now, b.node_id, b.node_epoch, w.began, g.executions + (g.begun_at is null and w.began is not null)::int as counted
+  select g.*, ${owes} as owes, c.now, b.node_id, b.node_epoch, w.began, g.executions + (g.begun_at is null and w.began is not null)::int as counted
     from taken g cross join clock c cross join lateral (select case when g.status = 1 then ${begunAt(schema, 'g')} end as began) w
     left join ${schema}.bucket b on b.id = g.bucket
-   where g.undo is distinct from 2
+   where ${owes} is distinct from 2
 ),
 undoing as (
   update ${schema}.job j
      set status = 0, pause_requested = false, bucket = null, begun_at = null, claim_seq = j.claim_seq + (o.status = 1)::int,
          scheduled_at = least(j.scheduled_at, o.now), undo = 2, failures = 0, crashes = 0, executions = o.counted,
          waits = case when j.waits then false else j.waits end
-    from owned o where j.id = any (array[o.id]) and o.undo = 1
+    from owned o where j.id = any (array[o.id]) and o.owes = 1
   returning j.id
 ),
 ${notedUndo(schema, 'undoing', `'{"canceled":true}'::json`, '(select now from clock)')},
-${notedCancels(schema, '(select id, parent_id from owned where undo is null)')},
+${notedCancels(schema, '(select id, parent_id from owned where owes is null)')},
 history as (
   insert into ${schema}.job_history (${KEPT}, outcome, scheduled_at, claim_seq, node, begun_at, ended_at,
          executions, failures, crashes, progress, error)
   select ${columnsOf('o', KEPT)}, 'canceled', o.scheduled_at, o.claim_seq + (o.status = 1)::int, o.node_id, o.began, o.now,
          o.counted, o.failures, o.crashes, o.progress, o.last_error
-    from owned o where o.undo is null
+    from owned o where o.owes is null
 ),
 closed as (
   insert into ${schema}.execution (job_id, claim_seq, number, node, outcome, began_at, ended_at)
@@ -66,7 +67,7 @@ noticed as (
 ),
 changed as (
   select o.id, o.name, o.lane, o.priority, case when o.status = 1 then o.claim_seq end as claim_seq, o.node_id as node, o.line,
-         o.undo = 1 as is_undoing
+         o.owes = 1 as is_undoing
     from owned o
 )`;
 }

@@ -188,18 +188,29 @@ export async function writeWithin(
   return (await session.write(writeInside, parameters, transaction)).length === 0;
 }
 
+/** A handler goes on with a value, so what the database's encoding lacks gets JSON's own escapes, which a column of `json` keeps. */
 async function storable(
   session: PostgresSession,
   writes: readonly StepWrite[],
   transaction?: StoreTransaction,
 ): Promise<readonly StepWrite[]> {
-  if (session.encoding.holdsAll) return writes;
+  const { encoding } = session;
+  if (encoding.holdsAll) return writes;
+  const ask = transaction ? session.byApp(transaction) : session.byService;
   const given = writes.flatMap(({ records }) => records);
-  const all = await session.encoding.clean(
-    given,
-    transaction ? session.byApp(transaction) : session.byService,
-  );
-  if (all === given) return writes;
+  if (
+    await encoding.holds(
+      given.flatMap(({ value, error }) => [value, error]),
+      ask,
+    )
+  )
+    return writes;
+  const escape = (unit: string): string => `\\u${unit.charCodeAt(0).toString(16).padStart(4, '0')}`;
+  const escaped = given.map((record) => ({
+    ...record,
+    value: record.value?.replace(/[\u0080-\uffff]/g, escape),
+  }));
+  const all = await encoding.clean(escaped, ask);
   let end = 0;
   return writes.map((write) => ({ ...write, records: all.slice(end, (end += write.records.length)) }));
 }

@@ -260,6 +260,7 @@ export class JobList {
   async #change(job: ListedJob, action: ControlAction): Promise<boolean> {
     switch (action.kind) {
       case 'cancel':
+        if (action.abandon) job.steps.undo = undefined;
         return (await this.cancel(job.id)).outcome !== 'ended';
       case 'redrive':
         return (await this.redrive(job.id)).outcome === 'redriven';

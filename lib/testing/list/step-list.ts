@@ -70,6 +70,10 @@ export class StepList extends StepStore {
     return Promise.reject(new TestingNeedsDatabaseError('StepStore.writeWithin'));
   }
 
+  override requireStorable(): Promise<void> {
+    return Promise.resolve();
+  }
+
   override look(claims: readonly ClaimRef[]): ReturnType<StepStore['look']> {
     const answers = new Map<string, { name: string; value: string }>();
     const unserved = this.#serve(claims, (job) => {

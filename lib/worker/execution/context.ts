@@ -8,6 +8,7 @@ import { type AnyTransaction } from '../../clients/any-client.js';
 import { describeError, errorText } from '../../errors/describe-error.js';
 import { InvalidSnoozeError, NodeRunError, NoEntityManagerError } from '../../errors/execution-errors.js';
 import { InvalidLimitError, LimitNotFoundError } from '../../errors/limit-errors.js';
+import { InvalidStepError } from '../../errors/step-errors.js';
 import { readInput } from '../../input/reader.js';
 import { type Duration, DURATION_WORDS, durationMs } from '../../input/values.js';
 import { type BatchResult } from '../../jobs/batches.js';
@@ -196,6 +197,11 @@ export class ExecutionContext extends JobContext implements RecurringContext, St
   override snooze(delay: Duration): void {
     const ms = durationMs(delay);
     if (ms === undefined) throw new InvalidSnoozeError(this.name, delay, DURATION_WORDS);
+    const step = this.currentStep();
+    if (step && !step.isOver) {
+      const allowed = `a call in the handler itself: the step "${step.name}" would be recorded as done. To try it later, throw an error with retryAfter`;
+      throw new InvalidStepError('ctx.snooze', 'delay', delay, allowed);
+    }
     this.#snoozeMs = ms;
     if (this.#progress.stopped) this.#warnOfLateSnooze();
   }

@@ -271,6 +271,7 @@ export class Execution {
       log: this.#log,
       context: this.#context,
       resultBytes: settings.limits.resultBytes,
+      timeoutMs: this.#timeoutMs,
       onAdvance: () => (this.#outcome.hasAdvanced = true),
       onEnded: ({ name: step, state, error }, tookMs) => {
         const failed = state === 'failed';

@@ -44,7 +44,7 @@ export interface AttemptParts {
   readonly job: ClaimedJob;
   readonly owner: string;
   readonly node: {
-    readonly store: Pick<StepStore, 'writeWithin' | 'load'>;
+    readonly store: Pick<StepStore, 'writeWithin' | 'load' | 'requireStorable'>;
     /** A retry after so long at most keeps the slot; for a later one the job leaves. */
     readonly inPlaceMs: number;
   };
@@ -53,6 +53,7 @@ export interface AttemptParts {
   readonly log: ExecutionLog;
   readonly context: StepsContext;
   readonly resultBytes: number;
+  readonly timeoutMs: number | undefined;
 }
 
 /** A class, since an object literal with a getter is made in the old heap and keeps its whole execution from being collected young. */
@@ -79,10 +80,15 @@ interface Retrying {
 }
 
 const MOST_MESSAGE_BYTES = 2_000;
+/** The part of its timeout that an execution spends on pauses between attempts; then it leaves for them. */
+const PAUSES_OF_TIMEOUT = 0.1;
+const BEYOND_ASCII = /[^\p{ASCII}]/u;
 
 type Write = Omit<StepWrite, keyof ClaimRef>;
 
 export class Attempts {
+  #pausedMs = 0;
+
   /** @param onEnded - told of each record that ends a step. */
   constructor(
     private readonly parts: AttemptParts,
@@ -112,8 +118,10 @@ export class Attempts {
     const { job } = this.parts;
     const { name, compensates, transactional } = step;
     const { records } = replay;
-    if (replay.isOver()) throw new Halt();
     const known = records.get(name);
+    // Before its effect: a step whose record the database refuses would run again and again.
+    if (!known && BEYOND_ASCII.test(name)) await this.parts.node.store.requireStorable(job.name, name);
+    if (replay.isOver()) throw new Halt();
     const record = known ?? records.begin(name, 'step', compensates);
     const undo = compensates ? 'owed' : undefined;
     // Should the process die after the effect, the undo must know that there may have been one. A transaction leaves none.
@@ -207,7 +215,7 @@ export class Attempts {
   /** A last failure is recorded like a result: else a replay might succeed, and take another way than the handler has. */
   async #failed(step: Step, record: StepRecord, error: unknown, write: Write): Promise<void> {
     const { replay } = this;
-    const { outcome, log, node, context } = this.parts;
+    const { outcome, log, node, context, timeoutMs = Infinity } = this.parts;
     const { outageMs = 0 } = (replay.records.valueOf(step.name) ?? {}) as Retrying;
     const next = outcome.stepDelay(error, { ...step, failures: record.failures, outageMs });
     const failed = {
@@ -233,10 +241,11 @@ export class Attempts {
     const value = next.isOutage
       ? JSON.stringify({ outageMs: outageMs + delayMs } satisfies Retrying)
       : undefined;
-    const wait =
-      delayMs > node.inPlaceMs
-        ? replay.opening(retryOf(step.name, failed.tries), [{ branch: 'time', delayMs }])
-        : undefined;
+    const leaves = delayMs > Math.min(node.inPlaceMs, timeoutMs * PAUSES_OF_TIMEOUT - this.#pausedMs);
+    if (!leaves) this.#pausedMs += delayMs;
+    const wait = leaves
+      ? replay.opening(retryOf(step.name, failed.tries), [{ branch: 'time', delayMs }])
+      : undefined;
     await replay.write({ ...write, ...wait, records: [{ ...failed, value }, ...(wait?.records ?? [])] });
     log.debug(`step "${step.name}" is tried again in ${delayMs} ms (${name}: ${message.slice(0, 500)})`);
     if (!wait && !replay.isEnding) await sleep(realTime, delayMs, context.signal);

@@ -1,7 +1,12 @@
 /** What `ctx.step` and its neighbours do in one execution, and its undo. docs/steps.md says what handlers may rely on. */
 import { setImmediate } from 'node:timers';
 import { propertyOf } from '../../errors/describe-error.js';
-import { BatchFailedError, InvalidStepError, UndoFailedError } from '../../errors/step-errors.js';
+import {
+  BatchFailedError,
+  InvalidStepError,
+  slowBranchMend,
+  UndoFailedError,
+} from '../../errors/step-errors.js';
 import { type BatchCounts, type BatchResult, newBatchId } from '../../jobs/batches.js';
 import { type ChildBatches } from '../../jobs/handler-registry.js';
 import { type JobDefinition } from '../../jobs/job-definition.js';
@@ -25,7 +30,9 @@ export type NodeSteps = AttemptParts['node'] & {
   readonly batches: ChildBatches;
   /** A job has begun to wait: what is committed and not woken for must be looked for from now on. */
   readonly onWait?: () => void;
-  /** See `ReplayParts`. */
+  /** By job: steps that go on although their execution was aborted. */
+  readonly stragglers: Map<string, Promise<void>>;
+  /** See `ReplayParts`. So long an undo waits for a straggler of its job, too. */
   readonly graceMs: number;
 };
 
@@ -42,7 +49,14 @@ export function nodeSteps(
   },
   pace: Pick<NodeSteps, 'inPlaceMs' | 'graceMs'> = { inPlaceMs: 1_000, graceMs: 5_000 },
 ): NodeSteps {
-  return { store, batches, journal: new Journal(store, realTime), onWait: waker.used, ...pace };
+  return {
+    store,
+    batches,
+    journal: new Journal(store, realTime),
+    onWait: waker.used,
+    stragglers: new Map(),
+    ...pace,
+  };
 }
 
 export interface JobStepsParts extends AttemptParts {
@@ -138,6 +152,14 @@ export class JobSteps {
   abort(): void {
     this.#replay.abort();
     if (this.#undo) void this.#replay.park();
+    const {
+      node: { stragglers },
+      job: { id },
+    } = this.#parts;
+    const ended = this.#replay.whenIdle();
+    if (!ended) return;
+    stragglers.set(id, ended);
+    void ended.then(() => stragglers.get(id) === ended && stragglers.delete(id));
   }
 
   step(givenName: unknown, run: unknown, options: unknown): Promise<unknown> {
@@ -148,7 +170,7 @@ export class JobSteps {
       this.#undo?.progress.tell();
       if (this.#undo?.isWary && this.#missingForUndo() === undefined) return never();
       if (record && record.state !== 'open') return Promise.resolve(record).then(resultOf);
-      return this.#new(() => this.#attempts.run(step, true).then(resultOf));
+      return this.#new(() => this.#attempts.run(step, true)).then(resultOf);
     });
   }
 
@@ -237,8 +259,7 @@ export class JobSteps {
         const ended: StepRecord = { ...begun, state: isGood ? 'succeeded' : 'failed', value };
         await replay.busy(() => replay.write({ records: [ended], forget: [endOf(name)], advances: true }));
         this.#parts.onEnded(ended, 0);
-        return answer();
-      });
+      }).then(answer);
     });
   }
 
@@ -363,9 +384,14 @@ export class JobSteps {
       });
       if (isThere) await this.#endOfBatch(name, false);
     }
+    await this.#awaitStraggler();
     const missing = await this.#replayForUndo(invoke);
-    if (missing)
-      return failure(`${this.#parts.owner} no longer comes to the step "${missing}" and its compensate`);
+    if (missing) {
+      const { owner, node } = this.#parts;
+      return failure(
+        `${owner} no longer comes to the step "${missing}" and its compensate. ${slowBranchMend(node.graceMs)}`,
+      );
+    }
     for (const { name } of records.owed()) await this.#attempts.run(undo.steps.get(name) as Step, false);
     for (const record of records.owed()) {
       const { compensate, ...step } = undo.steps.get(record.name) as Step & { compensate: Compensate };
@@ -384,6 +410,15 @@ export class JobSteps {
     }
     await write({ records: [{ ...records.begin(NOTES.undone, 'note'), state: 'succeeded' }] });
     return 'error' in cause ? { left: 'failed', text: cause.error } : { left: 'canceled' };
+  }
+
+  /** Or its effect would come after its compensation. */
+  async #awaitStraggler(): Promise<void> {
+    const { node, job, timeoutMs = Infinity } = this.#parts;
+    const ended = node.stragglers.get(job.id);
+    if (!ended) return;
+    await within(realTime, Math.min(node.graceMs, timeoutMs / 2), ended);
+    if (this.#replay.isEnding) throw new Halt();
   }
 
   /** Runs the handler until it has shown the compensations that are owed. Returns a step that it did not come to. */

@@ -50,6 +50,7 @@ export class Replay {
   readonly #waits = new Map<string, () => void>();
   #caughtUp: Waiters | undefined;
   #grace: Alarm | undefined;
+  #idle: Waiters | undefined;
   #busy = 0;
   /** Rises with whatever makes the answer to a look out of date. */
   #changes = 0;
@@ -87,6 +88,11 @@ export class Replay {
     this.#calm();
   }
 
+  /** Undefined: nothing is busy. */
+  whenIdle(): Promise<void> | undefined {
+    return this.#busy === 0 ? undefined : (this.#idle ??= new Waiters()).wait();
+  }
+
   park<T>(): Promise<T> {
     this.#parked = true;
     this.#calm();
@@ -104,16 +110,16 @@ export class Replay {
   }
 
   /** Fails the job, unless the handler has come to all that is recorded. */
-  requireAllMet(how: string): boolean {
+  requireAllMet(how: string, waitedMs?: number): boolean {
     const { firstUnmet } = this.records;
-    if (firstUnmet !== undefined) this.changed(firstUnmet, how);
+    if (firstUnmet !== undefined) this.changed(firstUnmet, how, waitedMs);
     return firstUnmet === undefined;
   }
 
-  changed(step: string, how: string): void {
+  changed(step: string, how: string, waitedMs?: number): void {
     this.end({
       left: 'failed',
-      text: `StepsChangedError: ${new StepsChangedError(this.#parts.owner, step, how).message}`,
+      text: `StepsChangedError: ${new StepsChangedError(this.#parts.owner, step, how, waitedMs).message}`,
     });
   }
 
@@ -130,17 +136,21 @@ export class Replay {
       return await work();
     } finally {
       this.#busy -= 1;
+      if (this.#busy === 0) this.#idle?.tell();
       this.#calm();
     }
   }
 
-  /** What a handler gets of work: its answer, or, once the execution is ending, a promise that never settles. */
+  /**
+   * What a handler gets of work: its answer, or, once the execution is ending, a promise that never settles. An error fails the execution
+   * past the handler: it is not recorded, so a `catch` would take a way that the next replay may not.
+   */
   answer<T>(work: Promise<T>): Promise<T> {
     return work.then(
       (value) => (this.isEnding ? this.park() : value),
       (error: unknown) => {
-        if (error instanceof Halt || this.isEnding) return this.park();
-        throw error;
+        if (!(error instanceof Halt) && !this.isEnding) this.end({ error });
+        return this.park();
       },
     );
   }
@@ -195,7 +205,7 @@ export class Replay {
   #watchReplay(): void {
     if (this.#grace?.isSet) return;
     (this.#grace ??= new Alarm(realTime)).set(this.#parts.graceMs, () =>
-      this.requireAllMet('no longer comes to'),
+      this.requireAllMet('no longer comes to', this.#parts.graceMs),
     );
   }
 
