@@ -57,7 +57,7 @@ describe('jobs with steps', () => {
 (long ? describe.skip : describe)('negative control', () => {
   const chaos = new ChaosFixture('steps-broken', [
     { file: 'worker/steps/records.ts', from: 'b.no - a.no', to: 'a.no - b.no' },
-    { file: 'postgres/steps/records.ts', from: 't.took is not null', to: 'false' },
+    { file: 'postgres/steps/waits.ts', from: 't.took is not null', to: 'false' },
   ]);
 
   it('the checker notices an engine that undoes forwards, and forgets which signals a job has taken', async () => {
