@@ -44,8 +44,9 @@ interface Stored {
   readonly ended: number;
 }
 
-interface Job {
+export interface Job {
   readonly id: string;
+  readonly claimSeq: number;
   readonly status: string;
   readonly error: string | null;
   readonly program: Program;
@@ -64,13 +65,15 @@ export interface Outside {
 type Must = (rule: string, holds: boolean, step?: string) => void;
 
 export async function createEffects(database: TestDatabase): Promise<void> {
-  await database.query('create table side_effect (job uuid, step text, nonce text, no serial)');
+  await database.query(`
+    create table side_effect (job uuid, step text, nonce text, no serial);
+    create table side_mended (job uuid primary key, parts json)`);
 }
 
 export async function readJobs(database: TestDatabase): Promise<Job[]> {
   const rows = await database.query(`
     with effects as (select job, json_agg(e) as effects from side_effect e group by job)
-    select j.id, j.status, j.error, coalesce(j.payload, p.payload) as program, coalesce(e.effects, '[]') as effects,
+    select j.id, j.claim_seq::int as "claimSeq", j.status, j.error, coalesce(j.payload, p.payload) as program, coalesce(e.effects, '[]') as effects,
            (select coalesce(json_object_agg(s.name, json_build_object('state', s.state, 'value', s.value,
                      'began', extract(epoch from s.began_at) * 1000, 'ended', extract(epoch from s.ended_at) * 1000)), '{}')
               from ratchet.step s where s.job_id = j.id) as records
@@ -186,7 +189,7 @@ function judgeUndo({ status, program, records, effects }: Job, notes: readonly N
   }
 }
 
-function grouped<T>(all: readonly T[], keyOf: (one: T) => string): (key: string) => T[] {
+export function grouped<T>(all: readonly T[], keyOf: (one: T) => string): (key: string) => T[] {
   const groups = new Map<string, T[]>();
   for (const one of all) groups.set(keyOf(one), [...(groups.get(keyOf(one)) ?? []), one]);
   return (key) => groups.get(key) ?? [];

@@ -6,12 +6,15 @@ import { Module } from '@nestjs/common';
 import { NestFactory } from '@nestjs/core';
 import { defineJob, defineSignal, JobScheduler, RatchetModule } from 'nestjs-ratchet';
 import { DataSource } from 'typeorm';
+import { createFlakyNetwork, type FlakyNetwork } from '../support/flaky-network.js';
 import { type ChaosFixture, GRACE_MS, SOON } from './chaos-fixture.js';
 import { type Finding } from './history-checker.js';
 import { machineMs } from './limits-checker.js';
 import { Random } from './random.js';
-import { createEffects, judgeSteps, type Note, readJobs } from './steps-checker.js';
-import { mustFail, partsOf, type Program, randomProgram } from './steps-programs.js';
+import { createEffects, type Job, judgeSteps, type Note, type Outside, readJobs } from './steps-checker.js';
+import { Cuts } from './steps-cuts.js';
+import { mustFail, partsOf, type Program, randomProgram, withoutFailure } from './steps-programs.js';
+import { judgeRedrives } from './steps-redrives.js';
 import { type WorkerProcess } from './worker-process.js';
 
 const Flow = defineJob<Program>('chaos.flow');
@@ -20,19 +23,34 @@ const Signal = defineSignal<{ id: string }>('chaos.signal');
 const BACKLOG = 80;
 /** However slow the machine is. */
 const LEAST_JOBS = 60;
+/** Of the time of a run, at most. */
+const REDRIVES_SHARE = 0.2;
 /** No job has ended for so long: those that are left are stuck. */
 const STUCK_MS = 45_000;
+/** Of one node. */
+const BETWEEN_CUTS_MS = 400;
 const NODE = { ...SOON, concurrency: 8, maxCrashRedeliveries: 50 };
 const ROLLBACK = new Error('rolled back on purpose');
 
 export interface StepsMixOptions {
   readonly seed: number;
   readonly nodes: number;
-  /** No node is killed or frozen. */
+  /** No node is killed, frozen or cut off. */
   readonly calm?: boolean;
 }
 
-/** Random handlers with steps, their signals and cancels, on nodes that are killed and frozen. */
+interface Report {
+  readonly findings: Finding[];
+  readonly summary: Record<string, number>;
+}
+
+interface Node {
+  readonly worker: WorkerProcess;
+  /** Of this process alone, and not for its side tables. */
+  readonly road: FlakyNetwork;
+}
+
+/** Random handlers with steps, their signals, cancels and redrives, on nodes that are killed, frozen and cut off. */
 export class StepsMix {
   readonly #chaos: ChaosFixture;
   readonly #options: StepsMixOptions;
@@ -41,6 +59,10 @@ export class StepsMix {
   readonly #signals = new Map<string, { key: string; at: number }>();
   readonly #canceled = new Set<string>();
   readonly #done = { kills: 0, freezes: 0, signalsRolledBack: 0 };
+  readonly #random: Random;
+  readonly #cuts: Cuts;
+  readonly #roads = new Set<FlakyNetwork>();
+  #nodes: Node[] = [];
   #source!: DataSource;
   #scheduler!: JobScheduler;
   #over = false;
@@ -48,10 +70,12 @@ export class StepsMix {
   constructor(chaos: ChaosFixture, options: StepsMixOptions) {
     this.#chaos = chaos;
     this.#options = options;
+    this.#random = new Random(options.seed);
+    this.#cuts = new Cuts(new Random(options.seed + 1));
   }
 
   /** For so long, and until all jobs have ended. */
-  async run(ms: number): Promise<{ findings: Finding[]; summary: Record<string, number> }> {
+  async run(ms: number): Promise<Report> {
     const { database } = this.#chaos;
     await createEffects(database);
     this.#source = await new DataSource({ type: 'postgres', url: database.url }).initialize();
@@ -60,30 +84,66 @@ export class StepsMix {
     const client = await NestFactory.createApplicationContext(Client, { logger: false, abortOnError: false });
     this.#scheduler = client.get(JobScheduler);
     try {
-      const nodes = Array.from({ length: this.#options.nodes }, (_, no) => this.#start(`node-${no}`));
-      await Promise.all(nodes.map((node) => node.ready()));
-      await Promise.all([this.#feed(ms).finally(() => (this.#over = true)), this.#disturb(nodes)]);
-      await this.#drain();
-      return await this.#verdict();
+      this.#nodes = await Promise.all(
+        Array.from({ length: this.#options.nodes }, (_, no) => this.#start(`node-${no}`)),
+      );
+      await this.#round(ms * (1 - REDRIVES_SHARE), Infinity, (no) => this.#story(no));
+      const jobs = await readJobs(database);
+      const [findings, summary] = [await this.#judge(jobs), await this.#summary(jobs)];
+      // What is stuck would hold up the next round, too.
+      const again =
+        (await this.#countLive()) === 0 ? await this.#redrives(ms * REDRIVES_SHARE, jobs) : undefined;
+      const ended = this.#chaos.workers
+        .filter(({ alive, crashed }) => !alive && !crashed)
+        .map(({ log }) => ({ rule: 'no node ends by itself', detail: { log: log.slice(-20) } }));
+      return {
+        findings: [...findings, ...(again?.findings ?? []), ...ended],
+        summary: { ...summary, ...again?.summary, ...this.#done, ...this.#cuts.done },
+      };
     } finally {
       this.#over = true;
+      await Promise.all(this.#chaos.workers.map((worker) => worker.end()));
+      await Promise.all([...this.#roads].map((road) => road.close()));
       await client.close();
       await this.#source.destroy();
       rmSync(this.#folder, { recursive: true, force: true });
     }
   }
 
-  #start(nodeId: string): WorkerProcess {
-    return this.#chaos.start({ ...NODE, folder: this.#folder }, nodeId, { script: './steps-worker.mjs' });
+  async #start(nodeId: string): Promise<Node> {
+    const road = await createFlakyNetwork(this.#chaos.database.url);
+    this.#roads.add(road);
+    const how = { script: './steps-worker.mjs', url: road.url };
+    const worker = this.#chaos.start({ ...NODE, folder: this.#folder }, nodeId, how);
+    await worker.ready();
+    return { worker, road };
+  }
+
+  /** Begins stories for so long, `most` at most, while the nodes are troubled. Then all jobs may end in peace. */
+  async #round(ms: number, most: number, story: (no: number) => Promise<void>): Promise<void> {
+    this.#over = false;
+    const troubles = this.#options.calm
+      ? []
+      : [this.#disturb(), ...this.#nodes.map((_, place) => this.#cut(place))];
+    await Promise.all([this.#feed(ms, most, story).finally(() => (this.#over = true)), ...troubles]);
+    await this.#drain();
+  }
+
+  async #cut(place: number): Promise<void> {
+    while (!this.#over) {
+      const { worker, road } = this.#nodes[place]!;
+      if (worker.alive) await this.#cuts.next(road);
+      await sleep(BETWEEN_CUTS_MS);
+    }
   }
 
   /** By turns a kill and a freeze, which may outlast the grace. Every other heir has a new id, so that the jobs wait for the grace. */
-  async #disturb(nodes: WorkerProcess[]): Promise<void> {
-    const random = new Random(this.#options.seed);
-    while (!this.#over && !this.#options.calm) {
+  async #disturb(): Promise<void> {
+    const [nodes, random] = [this.#nodes, this.#random];
+    while (!this.#over) {
       await sleep(random.between(100, 700));
       const place = random.integer(0, nodes.length - 1);
-      const node = nodes[place]!;
+      const { worker: node, road } = nodes[place]!;
       if (this.#done.kills > this.#done.freezes) {
         this.#done.freezes += 1;
         node.kill('SIGSTOP');
@@ -95,46 +155,83 @@ export class StepsMix {
       node.kill('SIGUSR2');
       await Promise.race([node.exited, sleep(500)]);
       await node.end();
-      nodes[place] = this.#start(kills % 2 === 1 ? node.nodeId : `node-${place}-${kills}`);
-      await nodes[place].ready();
+      this.#roads.delete(road);
+      await road.close();
+      nodes[place] = await this.#start(kills % 2 === 1 ? node.nodeId : `node-${place}-${kills}`);
     }
   }
 
-  async #feed(ms: number): Promise<void> {
+  async #feed(ms: number, most: number, story: (no: number) => Promise<void>): Promise<void> {
     const end = machineMs() + ms;
     const stories: Promise<void>[] = [];
     const errors: unknown[] = [];
-    while (machineMs() < end || stories.length < LEAST_JOBS) {
+    while (stories.length < most && (machineMs() < end || stories.length < LEAST_JOBS)) {
       const room = stories.length < LEAST_JOBS || (await this.#countLive()) < BACKLOG;
-      for (let left = room ? 5 : 0; left > 0; left -= 1)
-        stories.push(this.#story(stories.length).catch((error: unknown) => void errors.push(error)));
+      for (let left = room ? 5 : 0; left > 0 && stories.length < most; left -= 1)
+        stories.push(story(stories.length).catch((error: unknown) => void errors.push(error)));
       await sleep(50);
     }
     await Promise.all(stories);
     if (errors.length > 0) throw errors[0];
   }
 
-  /** One job, and a signal for each wait that could take one: before, while and after it waits. */
   async #story(no: number): Promise<void> {
     const random = new Random(this.#options.seed * 1_000_003 + no);
     const program = randomProgram(random, String(no));
     const { id } = await this.#scheduler.enqueue(Flow, program);
     this.#ids.push(id);
-    const sometime = () => sleep(random.between(0, random.one([20, 400, 2_000])));
+    const cancel = async () => {
+      if (await this.#scheduler.cancel(id)) this.#canceled.add(id);
+    };
+    await this.#accompany(random, program, 'first', random.next() < 0.15 ? [cancel] : []);
+  }
+
+  /** Mends and redrives jobs that have failed by a fault of their own. Their waits get new signals. */
+  async #redrives(ms: number, before: readonly Job[]): Promise<Report> {
+    const ids = new Set(this.#ids);
+    const failed = before.filter(
+      ({ id, status, program }) => ids.has(id) && status === 'failed' && !mustFail(withoutFailure(program)),
+    );
+    const redriven: Job[] = [];
+    await this.#round(ms, failed.length, async (no) => {
+      const job = failed[no]!;
+      const { parts } = withoutFailure(job.program);
+      await this.#chaos.database.query('insert into side_mended values ($1, $2)', [
+        job.id,
+        JSON.stringify(parts),
+      ]);
+      await this.#scheduler.redrive(job.id);
+      redriven.push(job);
+      await this.#accompany(new Random(this.#options.seed * 2_000_003 + no), job.program, 'second', []);
+    });
+    const earlier = new Set(before.map(({ id }) => id));
+    const undone = redriven.filter(({ records }) =>
+      Object.keys(records).some((name) => name.startsWith('@undo ')),
+    );
+    return {
+      findings: judgeRedrives(redriven, earlier, await readJobs(this.#chaos.database), this.#outside()),
+      summary: { redriven: redriven.length, 'redriven after an undo': undone.length },
+    };
+  }
+
+  /** Sends a signal for each wait that could take one: before, while and after the job waits. The `others` happen as randomly. */
+  async #accompany(
+    random: Random,
+    program: Program,
+    life: 'first' | 'second',
+    others: (() => Promise<void>)[],
+  ): Promise<void> {
+    const sometime = () => sleep(random.between(0, random.one([20, 400, life === 'first' ? 2_000 : 400])));
     const keys = partsOf(program.parts).flatMap(([part]) => ('keys' in part ? part.keys : []));
     const acts = keys.flatMap((key, index) => {
-      const signal = `${key} ${String(index)}`;
+      const signal = `${key} ${life} ${String(index)}`;
       const way = random.one(['plain', 'plain', 'twice', 'commit', 'rollback'] as const);
       const holdMs = random.between(0, 80);
       const first = () => this.#send(key, signal, way === 'commit' ? holdMs : undefined);
       if (way === 'twice') return [first, first];
       return way === 'rollback' ? [first, () => this.#send(key, `${signal} ghost`, holdMs, true)] : [first];
     });
-    if (random.next() < 0.15)
-      acts.push(async () => {
-        if (await this.#scheduler.cancel(id)) this.#canceled.add(id);
-      });
-    await Promise.all(acts.map((act) => sometime().then(act)));
+    await Promise.all([...acts, ...others].map((act) => sometime().then(act)));
   }
 
   /** @param holdMs - in a transaction that stays open for so long. */
@@ -168,35 +265,37 @@ export class StepsMix {
     }
   }
 
-  async #verdict(): Promise<{ findings: Finding[]; summary: Record<string, number> }> {
+  #outside(): Outside {
     const notes = readdirSync(this.#folder)
       .flatMap((file) => readFileSync(join(this.#folder, file), 'utf8').split('\n').slice(0, -1))
       .map((line) => JSON.parse(line) as Note);
-    const jobs = await readJobs(this.#chaos.database);
+    return { notes, signals: this.#signals, canceled: this.#canceled };
+  }
+
+  /** Before any redrive: that forgets records by which the history checker explains executions. */
+  async #judge(jobs: readonly Job[]): Promise<Finding[]> {
     const doomed = jobs.filter(({ program }) => mustFail(program)).map(({ id }) => id);
-    const findings = [
-      ...judgeSteps(jobs, { notes, signals: this.#signals, canceled: this.#canceled }),
+    return [
+      ...judgeSteps(jobs, this.#outside()),
       ...(await this.#chaos.judge(this.#ids, { budget: NODE.maxCrashRedeliveries, doomed })),
-      ...this.#chaos.workers
-        .filter(({ alive, crashed }) => !alive && !crashed)
-        .map(({ log }) => ({ rule: 'no node ends by itself', detail: { log: log.slice(-20) } })),
     ];
+  }
+
+  async #summary(jobs: readonly Job[]): Promise<Record<string, number>> {
     const [counts] = await this.#chaos.database.query(`
       select count(*)::int as executions, count(*) filter (where outcome = 'waited')::int as waited,
-             count(*) filter (where outcome = 'crashed')::int as crashed,
+             count(*) filter (where outcome = 'crashed')::int as crashed, count(*) filter (where outcome = 'released')::int as released,
              (select count(*)::int from ratchet.step) as records,
              (select count(*)::int from ratchet.step where name like '@undo %') as compensations,
              (select count(*)::int from side_effect) as effects
         from ratchet.executions`);
-    const summary = {
+    return {
       jobs: this.#ids.length,
       children: jobs.length - this.#ids.length,
       failed: jobs.filter(({ status }) => status === 'failed').length,
       canceled: jobs.filter(({ status }) => status === 'canceled').length,
       signals: this.#signals.size,
-      ...this.#done,
       ...(counts as Record<string, number>),
     };
-    return { findings, summary };
   }
 }

@@ -115,3 +115,14 @@ export function mustFail({ parts }: Program): boolean {
       (part.kind === 'all' && part.onFailure !== 'continue' && part.children.some(mustFail)),
   );
 }
+
+/** What a job does once the cause of its failure is mended, before a redrive. Its children are not mended. */
+export function withoutFailure({ label, parts }: Program): Program {
+  const mended = (some: readonly Part[]): Part[] =>
+    some.flatMap((part): Part | Part[] => {
+      if (part.kind === 'parallel') return { ...part, branches: part.branches.map(mended) };
+      if (part.kind === 'step' && part.doom === 'uncaught') return { ...part, doom: undefined };
+      return part.kind === 'fail' ? [] : part;
+    });
+  return { label, parts: mended(parts) };
+}

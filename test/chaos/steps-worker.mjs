@@ -14,12 +14,12 @@ import { NestFactory } from '@nestjs/core';
 import pg from 'pg';
 import { DataSource } from 'typeorm';
 
-const [url, nodeId, options, library] = process.argv.slice(2);
+const [url, nodeId, options, library, sideUrl] = process.argv.slice(2);
 const { folder, ...settings } = JSON.parse(options);
 const { defineJob, defineSignal, Job, RatchetModule, UnrecoverableError } = await import(library);
 const { DebugPoints } = await import(new URL('./observability/engine-events.js', library).href);
 const file = folder && openSync(join(folder, String(process.pid)), 'a');
-const side = new pg.Pool({ connectionString: url, max: 2 });
+const side = new pg.Pool({ connectionString: sideUrl, max: 2 });
 const source = await new DataSource({ type: 'postgres', url, poolSize: 10 }).initialize();
 const say = (event, detail = {}) =>
   process.stdout.write(`${JSON.stringify({ event, pid: process.pid, ...detail })}\n`);
@@ -33,15 +33,17 @@ const reach = (place) => void (place === deadly && die());
 
 function note(ctx, what, step, detail) {
   const at = Number(process.hrtime.bigint()) / 1e6;
-  writeSync(
-    file,
-    `${JSON.stringify({ job: ctx.jobId, seq: Number(ctx.claimSeq), what, step, at, ...detail })}\n`,
-  );
+  if (file)
+    writeSync(
+      file,
+      `${JSON.stringify({ job: ctx.jobId, seq: Number(ctx.claimSeq), what, step, at, ...detail })}\n`,
+    );
   reach(what);
 }
 
 const AT_ONCE = { type: 'fixed', delay: 5, jitter: 0 };
-const Flow = defineJob('chaos.flow', { maxRetries: 5, backoff: AT_ONCE });
+/** An attempt whose transaction is cut off has failed: cuts must not use up the retries. */
+const Flow = defineJob('chaos.flow', { maxRetries: 50, backoff: AT_ONCE });
 const Signal = defineSignal('chaos.signal');
 
 /** The function of a step or of its compensation. What it returns is another thing with each call. */
@@ -99,11 +101,15 @@ const Quick = defineJob('chaos.quick');
 const effect = (ctx, name) => side.query('insert into side_effect values ($1, $2)', [ctx.jobId, name]);
 
 const handlers = {
+  /** A job that is to be redriven finds its mended program in `side_mended`. */
   async 'chaos.flow'({ parts }, ctx) {
     const claim = [ctx.jobId, ctx.claimSeq, process.pid];
-    await side.query('insert into side values ($1, $2, $3, clock_timestamp())', claim);
+    const { rows } = await side.query(
+      'insert into side values ($1, $2, $3, clock_timestamp()) returning (select parts from side_mended where job = $1)',
+      claim,
+    );
     try {
-      await run(ctx, parts);
+      await run(ctx, rows[0].parts ?? parts);
     } finally {
       await side.query(
         'update side set ended = clock_timestamp() where (job, seq, pid) = ($1, $2, $3)',

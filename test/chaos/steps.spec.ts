@@ -4,14 +4,15 @@ import { tell } from './history-checker.js';
 import { runLength } from './run-length.js';
 import { createEffects, RULES } from './steps-checker.js';
 import { StepsMix } from './steps-mix.js';
+import { REDRIVE_RULES } from './steps-redrives.js';
 
-const { long, seconds, seed, nodes, say } = runLength(8);
+const { long, seconds, seed, nodes, say } = runLength(4);
 
 describe('jobs with steps', () => {
   const chaos = new ChaosFixture('steps');
 
   it(
-    'of random handlers come out right while nodes are killed and frozen, and signals come at the wrong times',
+    'of random handlers come out right while nodes are killed, frozen and cut off, and signals come at the wrong times',
     async () => {
       say(`steps: seed ${String(seed)}, ${String(nodes)} nodes, ${String(seconds)} s`);
       const { findings, summary } = await new StepsMix(chaos, { seed, nodes }).run(seconds * 1_000);
@@ -19,8 +20,9 @@ describe('jobs with steps', () => {
       say(tell(findings));
       expect({ seed, verdict: tell(findings) }).toEqual({ seed, verdict: 'verdict: good' });
       // What never happened is not proved.
-      for (const what of ['kills', 'waited', 'children', 'compensations', 'effects'])
+      for (const what of ['kills', 'waited', 'children', 'compensations', 'effects', 'redriven'])
         expect(summary).not.toHaveProperty(what, 0);
+      expect(Object.keys(summary)).toContainEqual(expect.stringMatching(/^lost /));
     },
     seconds * 1_000 + 300_000,
   );
@@ -58,12 +60,13 @@ describe('jobs with steps', () => {
   const chaos = new ChaosFixture('steps-broken', [
     { file: 'worker/steps/records.ts', from: 'b.no - a.no', to: 'a.no - b.no' },
     { file: 'postgres/steps/waits.ts', from: 't.took is not null', to: 'false' },
+    { file: 'worker/steps/attempts.ts', from: 'restarts === 0', to: 'true' },
   ]);
 
-  it('the checker notices an engine that undoes forwards, and forgets which signals a job has taken', async () => {
+  it('the checker notices an engine that undoes forwards, forgets which signals a job has taken, and keeps its keys after an undo', async () => {
     const { findings } = await new StepsMix(chaos, { seed: 1, nodes: 1, calm: true }).run(0);
     expect([...new Set(findings.map(({ rule }) => rule))]).toEqual(
-      expect.arrayContaining([RULES.reverse, RULES.signal]),
+      expect.arrayContaining([RULES.reverse, RULES.signal, REDRIVE_RULES.keys]),
     );
   }, 120_000);
 });
