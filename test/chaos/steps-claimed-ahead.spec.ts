@@ -1,0 +1,49 @@
+import { expect, it } from '@jest/globals';
+import { ChaosFixture, FULL_BUFFER, SOON } from './chaos-fixture.js';
+import { createEffects } from './steps-checker.js';
+
+/** The one execution that the history checker allows to have no record. */
+const chaos = new ChaosFixture('steps-claimed-ahead', [FULL_BUFFER]);
+
+it('a cancel leaves no record of an execution that was claimed ahead, and undoes its steps all the same', async () => {
+  await createEffects(chaos.database);
+  const enqueue = async (name: string, payload = {}) =>
+    (await chaos.scheduler.enqueueNamed(name, payload)).id;
+  const start = (concurrency: number) =>
+    chaos.start({ ...SOON, concurrency }, 'node', { script: './steps-worker.mjs' });
+  const hanging = (compensates: boolean) => ({
+    parts: [
+      { kind: 'step', name: 'first', compensates, transactional: true, backoffMs: 5 },
+      { kind: 'step', name: 'hangs', ms: 600_000, backoffMs: 5 },
+    ],
+  });
+  // One claim takes them all. The first three get the slots, and two of these make room.
+  const inSlot = await enqueue('chaos.flow', hanging(true));
+  const brief = [await enqueue('chaos.flow', { parts: [] }), await enqueue('chaos.flow', { parts: [] })];
+  const ahead = await enqueue('chaos.flow', hanging(false));
+  const aheadAndOwed = await enqueue('chaos.flow', hanging(true));
+  const hung = [inSlot, ahead, aheadAndOwed];
+  const node = start(3);
+  await chaos.sees('select from side_effect', hung.length);
+  await chaos.ended(brief);
+  for (const id of hung) await chaos.scheduler.cancel(id);
+  await node.end();
+  start(3);
+  await chaos.ended(hung);
+
+  const outcomes = async (id: string) => (await chaos.scheduler.executions(id)).map(({ outcome }) => outcome);
+  expect(await Promise.all(hung.map(outcomes))).toEqual([['canceled', 'undone'], [], ['undone']]);
+  const undone = await chaos.database.query(
+    `select job from side_effect where step = '@undo first' order by job`,
+  );
+  expect(undone).toEqual([{ job: inSlot }, { job: aheadAndOwed }]);
+  expect(await chaos.judge([...hung, ...brief])).toEqual([]);
+
+  // The database knew of this one, so its record is not excused.
+  await chaos.database.query(`delete from ratchet.execution where job_id = $1 and outcome = 'canceled'`, [
+    inSlot,
+  ]);
+  expect(await chaos.judge(hung)).toContainEqual(
+    expect.objectContaining({ rule: 'every execution has a record' }),
+  );
+}, 60_000);
