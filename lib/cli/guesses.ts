@@ -3,6 +3,7 @@
 const INSTEAD: Readonly<Record<string, readonly string[]>> = {
   redrive: ['retry', 'requeue', 'replay', 'rerun'],
   cancel: ['kill', 'abort', 'delete', 'remove', 'purge'],
+  'run-now': ['reschedule', 'promote'],
   resume: ['unpause', 'undrain'],
   status: ['nodes', 'workers', 'lanes', 'queues', 'buckets', 'stats'],
   diagnose: ['doctor', 'health', 'check', 'stuck'],

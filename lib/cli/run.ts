@@ -6,13 +6,13 @@ import { redactSecrets } from '../logging/redact-secrets.js';
 import { PACKAGE_VERSION } from '../module/boot-checks.js';
 import { PROGRAM } from '../reasons/mends.js';
 import { type Answer, type Command } from './command.js';
-import { cancel, drain, pause, redrive, resume } from './commands/actions.js';
+import { abandon, cancel, drain, pause, redrive, resume, runNow } from './commands/actions.js';
 import { dashboard, diagnose, status } from './commands/cluster.js';
 import { explain, jobs } from './commands/jobs.js';
 import { LIMIT_ACTIONS, limits } from './commands/limits.js';
 import { migrate, sql } from './commands/migrations.js';
 import { schedules } from './commands/schedules.js';
-import { abandon, batch, signal, steps } from './commands/steps.js';
+import { batch, signal, steps } from './commands/steps.js';
 import { EXIT, Failure, failureOf } from './failure.js';
 import { Arguments, COMMON_FLAGS, FILTER_FLAGS, type FlagName, FLAGS, spelled } from './flags.js';
 import { Session } from './session.js';
@@ -38,12 +38,13 @@ export const COMMANDS: ReadonlyMap<string, Command> = new Map(
     limits,
     dashboard,
     cancel,
+    abandon,
     redrive,
+    'run-now': runNow,
     pause,
     resume,
     drain,
     signal,
-    abandon,
     ...LIMIT_ACTIONS,
     migrate,
     sql,

@@ -40,5 +40,5 @@ export function waitsText(waits: readonly StepWait[]): string {
 function waitText({ step, signal, key, until, batchId, retry }: StepWait): string {
   if (batchId !== undefined) return `batch ${batchId}`;
   if (signal !== undefined) return `signal ${showValue(signal)}${key ? ` (key ${showValue(key)})` : ''}`;
-  return `${retry ? `a retry of ${showValue(stepOf(step))} at` : 'the time'} ${textOf(until)}`;
+  return `${retry ? `a retry of ${stepOf(step) === step ? '' : 'the compensation of '}${showValue(stepOf(step))} at` : 'the time'} ${textOf(until)}`;
 }

@@ -11,7 +11,7 @@ import { readFilterText, timeAt } from './filter-text.js';
 import { LIMIT_FIELDS, LIMIT_KINDS, type LimitAction, limitActionOf } from './limit-action.js';
 import { type SignalAction, signalActionOf } from './signal-action.js';
 
-const JOB_KINDS = ['cancel', 'redrive', 'pause', 'resume', 'run_now'] as const;
+const JOB_KINDS = ['cancel', 'abandon', 'redrive', 'pause', 'resume', 'run_now'] as const;
 const LANE_KINDS = ['pause_lane', 'resume_lane', 'drain_lane'] as const;
 const ID_KINDS = [
   'drain_node',
@@ -35,7 +35,7 @@ export type Action =
   | BulkAction
   | LimitAction
   | SignalAction
-  | { readonly kind: JobActionKind | 'abandon' | (typeof ID_KINDS)[number]; readonly id: string }
+  | { readonly kind: JobActionKind | (typeof ID_KINDS)[number]; readonly id: string }
   | { readonly kind: (typeof LANE_KINDS)[number]; readonly lane: string };
 
 /** Who acts, and by which door. */
@@ -70,7 +70,7 @@ export function readAction(given: unknown, asOf?: Date): Action {
 
 function actionOf(input: Input, usualAsOf: Date | undefined): Action {
   const given = input.object(['kind', 'id', 'filter', 'lane', 'asOf', 'signal', 'payload', ...LIMIT_FIELDS]);
-  const kind = accept.oneOf([...JOB_KINDS, ...LANE_KINDS, ...ID_KINDS, ...LIMIT_KINDS, 'signal', 'abandon'])(
+  const kind = accept.oneOf([...JOB_KINDS, ...LANE_KINDS, ...ID_KINDS, ...LIMIT_KINDS, 'signal'])(
     input.at('kind'),
   );
   if (kind === 'signal') return signalActionOf(input);
@@ -81,8 +81,7 @@ function actionOf(input: Input, usualAsOf: Date | undefined): Action {
   };
   if (isAmong(LANE_KINDS, kind)) return { kind, lane: JOB_RULES.lane(only('lane')) };
   if (isAmong(ID_KINDS, kind)) return { kind, id: accept.text(SCHEDULE_LIMITS.idLength)(only('id')) };
-  if (kind === 'abandon' || given['filter'] === undefined)
-    return { kind, id: readJobId(kind, only('id').value) };
+  if (given['filter'] === undefined) return { kind, id: readJobId(kind, only('id').value) };
   input.object(['kind', 'filter', 'asOf']);
   const asOf = given['asOf'] === undefined ? usualAsOf : timeAt(Date.now())(input.at('asOf'));
   const filter = readFilterText(given['filter'], asOf?.getTime());
@@ -92,6 +91,7 @@ function actionOf(input: Input, usualAsOf: Date | undefined): Action {
 }
 
 export function jobActionOf(kind: JobActionKind): JobAction {
+  if (kind === 'abandon') return 'cancel';
   return kind === 'run_now' ? 'reschedule' : kind;
 }
 

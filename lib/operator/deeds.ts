@@ -51,7 +51,7 @@ const WORDING: Readonly<Record<Action['kind'], Wording>> = {
     verb: 'abandon',
     past: 'Abandoned',
     thing: 'job',
-    effect: 'it ends as canceled, and nothing more is undone',
+    effect: 'canceled, and nothing more is undone',
   },
   redrive: { verb: 'redrive', past: 'Redrove', thing: 'job' },
   pause: { verb: 'pause', past: 'Paused', thing: 'job' },
@@ -143,7 +143,8 @@ export async function previewOf(services: Services, action: Action, exact: boole
   const { count, estimated } = exact
     ? { count: (await onMany(services, action, { preview: true })).matched, estimated: false }
     : await services.statistics.count(action.filter, jobActionOf(action.kind));
-  if (estimated && count < FEW_JOBS && action.kind === 'cancel') return previewOf(services, action, true);
+  if (estimated && count < FEW_JOBS && jobActionOf(action.kind) === 'cancel')
+    return previewOf(services, action, true);
   return {
     sentence: sentenceOf(estimated ? `${would} about` : would, action, count),
     matched: count,
@@ -191,15 +192,28 @@ async function stepsNote(
   { scheduler, steps }: Services,
   action: Exclude<Action, BulkAction>,
 ): Promise<string> {
-  if (action.kind === 'cancel' && owesUndo(await scheduler.steps(action.id, { results: 0 })))
-    return ' Its steps are undone first, and it stays live until then.';
-  if (
-    action.kind === 'signal' &&
-    steps &&
-    !(await steps.isAwaited({ name: action.signal, key: action.key ?? '' }))
-  )
-    return ' No job waits for it now; if one should, compare name and key with its explanation.';
-  return '';
+  switch (action.kind) {
+    case 'cancel':
+      return owesUndo(await scheduler.steps(action.id, { results: 0 }))
+        ? ' Its steps are undone first, and it stays live until then.'
+        : '';
+    case 'run_now': {
+      const { waitingFor } = (await scheduler.get(action.id)) ?? {};
+      const [wait] =
+        waitingFor?.reason === 'step' && !waitingFor.waits.some(({ retry }) => retry) ? waitingFor.waits : [];
+      return wait ? ` That does not end its wait ${showValue(wait.step)}.` : '';
+    }
+    case 'signal': {
+      const isAwaited = await steps?.isAwaited({ name: action.signal, key: action.key ?? '' });
+      const nobody =
+        ' No job waits for it now; if one should, "explain ID" shows the name and key that it waits for.';
+      return (
+        (action.payload === undefined ? ' It has no payload.' : '') + (isAwaited === false ? nobody : '')
+      );
+    }
+    default:
+      return '';
+  }
 }
 
 function onMany(
@@ -275,11 +289,7 @@ async function onLimit(limits: RatchetLimits, action: LimitAction): Promise<true
   }
 }
 
-async function onJob(
-  scheduler: JobScheduler,
-  kind: JobActionKind | 'abandon',
-  id: string,
-): Promise<true | string> {
+async function onJob(scheduler: JobScheduler, kind: JobActionKind, id: string): Promise<true | string> {
   const answer: unknown = await (kind === 'run_now' ? scheduler.reschedule(id, NOW) : scheduler[kind](id));
   if (answer !== false) return true;
   const job = await scheduler.get(id);

@@ -254,7 +254,7 @@ function noHandler(one: WorkCase): Obstacle | undefined {
   return {
     reason: 'no_handler',
     sentence: `No live node has a handler for ${quoted(name)}${hint}.`,
-    mend: `Deploy a worker with that @Job handler, or give the jobs up for good with ${command('cancel', `--name=${name.replaceAll(',', '\\,')}`)}.`,
+    mend: `Deploy a worker with that @Job handler, or give the jobs up for good with ${command('cancel', `--name=${name.replaceAll(',', '\\,')}`)}; with "abandon" for "cancel" if they have steps to undo.`,
     name,
     ...last,
   };

@@ -4,6 +4,7 @@ import { isoText } from '../jobs/json-writer.js';
 import { SIGNAL_RETENTION_MS } from '../jobs/steps.js';
 import { type StepWait } from '../store/job-control.js';
 import { type JobFacts, MOST_COUNTED } from '../store/reason-store.js';
+import { NOTES } from '../store/step-store.js';
 import { type Because } from './explanation.js';
 import { command, commandOn } from './mends.js';
 import { errorOf, msBetween, quoted, span } from './words.js';
@@ -31,6 +32,9 @@ type Timer = StepWait & { readonly until: Date };
 
 const isTimer = (wait: StepWait): wait is Timer => wait.until !== undefined;
 
+/** What the name of a compensation's record begins with. */
+const COMPENSATION = `${NOTES.undo} `;
+
 const recordOf = ({ steps }: JobFacts, { step }: StepWait) =>
   steps?.records.find(({ name }) => name === step);
 
@@ -49,8 +53,13 @@ function retry(facts: JobFacts, waits: readonly StepWait[], timers: readonly Tim
   const { step } = timer;
   const { beganAt: since, error, failures } = recordOf(facts, timer) ?? {};
   const { until, words } = timeOf(facts, timer);
-  const sentence = `Step ${quoted(step)} has failed${failures ? ` ${counted(failures, 'time')}` : ''}${errorOf({ error })}, and is tried again ${words}.`;
-  return { reason: 'step_retry', sentence, step, since, waits, until, error, failures };
+  const undone = step.startsWith(COMPENSATION) && step.slice(COMPENSATION.length);
+  const what = undone ? `The compensation of step ${quoted(undone)}` : `Step ${quoted(step)}`;
+  const why =
+    facts.job.undoing && !undone ? ' It may have had an effect, so its compensation needs its result.' : '';
+  const sentence = `${what} has failed${failures ? ` ${counted(failures, 'time')}` : ''}${errorOf({ error })}, and is tried again ${words}.${why}`;
+  const mend = `Wait, or try it at once with ${command('run-now', facts.job.id)}.`;
+  return { reason: 'step_retry', sentence, mend, step, since, waits, until, error, failures };
 }
 
 function batch(facts: JobFacts, waits: readonly StepWait[]): Held | undefined {

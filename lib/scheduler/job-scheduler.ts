@@ -401,15 +401,24 @@ export class JobScheduler {
   }
 
   /**
-   * Cancels a job without its undo, or without the rest of it: for one whose handler is gone, or that you undo by hand. What its steps have
-   * done stays, and its children go on.
+   * Cancels jobs without their undo, or without the rest of it: those whose handler is gone, or that you undo by hand. What their steps have
+   * done stays. They end as `canceled`, also when a failure began their undo.
    *
-   * @returns false when the job had ended, or there is none.
-   * @throws InvalidJobIdError for what is no UUID.
-   * @throws JobRowHeldError (`retryable`) when another transaction keeps its row locked.
+   * @returns as {@link JobScheduler.cancel}.
+   * @throws as {@link JobScheduler.pause}.
    */
-  async abandon(id: string): Promise<boolean> {
-    return await this.#control.abandon(readJobId('abandon', id));
+  abandon(id: string): Promise<boolean>;
+  abandon(filter: JobFilter, options: PreviewOptions): Promise<BulkPreview>;
+  abandon(filter: JobFilter, options?: BulkOptions): Promise<BulkOutcome>;
+  abandon(filter: JobFilter, options?: MaybePreviewOptions): Promise<BulkOutcome | BulkPreview>;
+  abandon(target: string | JobFilter): Promise<boolean | BulkOutcome>;
+  async abandon(
+    target: string | JobFilter,
+    options?: MaybePreviewOptions,
+  ): Promise<boolean | BulkOutcome | BulkPreview> {
+    return isOne('abandon', target, options)
+      ? await this.#control.abandon(readJobId('abandon', target))
+      : await this.#control.bulk('abandon', { kind: 'cancel', abandon: true }, target, options);
   }
 
   /**

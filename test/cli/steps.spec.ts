@@ -33,7 +33,9 @@ describe('the command line and steps', () => {
     expect(explained).toMatch(/wait +answer +waiting +- +for signal "answered"/);
     expect(listed + explained).not.toMatch(/9999-\d\d-\d\dT|private/);
 
-    expect(await out('signal answered --key 7')).toContain('No job waits for it now');
+    expect(await out(`run-now ${job.id}`)).toContain('does not end its wait "answer"');
+    await hasLeft(scheduler, job, 2);
+    expect(await out('signal answered --key 7')).toContain('It has no payload. No job waits for it now');
     const sent = await out('signal answered --key 007 --id e1 --payload {"by":"annabel"}');
     expect(sent).toContain('Sent signal "answered" for key "007", id "e1"');
     expect(sent).not.toContain('No job waits');
@@ -56,13 +58,19 @@ describe('the command line and steps', () => {
     expect(await out(`cancel ${job.id}`)).toContain('Its steps are undone first');
     await hasLeft(scheduler, job, 2);
 
-    expect(await out('jobs')).toMatch(/waiting \(being undone\) .* a retry of "charge" at 2/);
+    expect(await out('jobs')).toMatch(
+      /waiting \(being undone\) .* a retry of the compensation of "charge" at 2/,
+    );
+    expect(await out(`explain ${job.id}`)).toContain(`run-now ${job.id}`);
+    await out(`run-now ${job.id}`);
+    await hasLeft(scheduler, job, 3);
     expect(await out(`cancel ${job.id}`)).toContain('is being undone');
     const steps = await out(`steps ${job.id}`);
-    expect(await out(`abandon ${job.id}`)).toContain('nothing more is undone');
+    expect(await out('abandon --name flow')).toContain('Would abandon 1 job');
+    expect(await out('abandon --name flow --yes')).toContain('Abandoned 1 job');
     expect(await out(`steps ${job.id}`)).toMatch(/undo +- +unfinished/);
     expect(steps).toMatch(/undo +- +running +- +the job was canceled/);
-    expect(steps).toMatch(/compensation +charge +retrying +- +1 failed attempt; for a retry .*cannot reach/);
+    expect(steps).toMatch(/compensation +charge +retrying +- +2 failed attempts; for a retry .*cannot reach/);
     expect(steps).not.toMatch(/hunter2|@retry|@undo/);
   });
 

@@ -1,10 +1,16 @@
-/** `cancel`, `redrive`, `pause`, `resume` and `drain`: words become an action of the `Operator`. Many jobs change only with `--yes`. */
+/** `cancel`, `abandon`, `redrive`, `run-now`, `pause`, `resume` and `drain`: words become an action of the `Operator`. Many jobs change only with `--yes`. */
 import { type INestApplicationContext } from '@nestjs/common';
 import { showValue } from '../../errors/wording.js';
 import { isUuid } from '../../input/values.js';
 import { ACTS_ON } from '../../jobs/job-status.js';
 import { RatchetMonitor } from '../../observability/ratchet-monitor.js';
-import { type Action, type BulkAction, readAction } from '../../operator/action.js';
+import {
+  type Action,
+  type BulkAction,
+  type JobActionKind,
+  jobActionOf,
+  readAction,
+} from '../../operator/action.js';
 import { Operator } from '../../operator/operator.js';
 import { asWord } from '../../reasons/mends.js';
 import { readActionFilter } from '../../scheduler/job-arguments.js';
@@ -15,7 +21,6 @@ import { FILTER_FLAGS } from '../flags.js';
 import { noSuch, paragraphs, section } from '../text.js';
 import { jobTable, laneHints } from './jobs.js';
 
-type Verb = 'cancel' | 'redrive' | 'pause' | 'resume';
 type Thing = 'lane' | 'node' | 'bucket' | 'schedule';
 /** What else than jobs a command acts on: the action, and its help. */
 type Things = Partial<Record<Thing, readonly [kind: Action['kind'], meaning: string]>>;
@@ -26,6 +31,10 @@ const EXAMPLES = 5;
 export const ACTING = { connections: 1 };
 
 export const cancel = actionCommand('Cancel jobs; running handlers are aborted', 'cancel');
+
+export const abandon = actionCommand('Cancel jobs without undoing their steps', 'abandon');
+
+export const runNow = actionCommand('Make delayed jobs and retries, also of steps, due now', 'run_now');
 
 export const redrive = actionCommand('Run failed jobs again, with their retries renewed', 'redrive');
 
@@ -51,7 +60,7 @@ export const drain = actionCommand(
 );
 
 /** @param verb - what it does to jobs, if anything. */
-function actionCommand(summary: string, verb: Verb | undefined, things: Things = {}): Command {
+function actionCommand(summary: string, verb: JobActionKind | undefined, things: Things = {}): Command {
   const others = Object.entries(things);
   const ofJobs: Command['forms'] = [
     ['ID', 'one job'],
@@ -76,11 +85,14 @@ function actionCommand(summary: string, verb: Verb | undefined, things: Things =
   };
 }
 
-async function onJobs(call: Call, kind: Verb): Promise<Answer> {
+async function onJobs(call: Call, kind: JobActionKind): Promise<Answer> {
   const { words, flags, session, misused } = call;
   const [first] = words;
+  const action = jobActionOf(kind);
   if (first === undefined && !flags.hasFilter) {
-    misused(`Say which jobs to ${kind}. For all of them: --status ${ACTS_ON[kind].join(',')}`);
+    misused(
+      `Say which jobs to ${kind.replace('_', ' ')}. For all of them: --status ${ACTS_ON[action].join(',')}`,
+    );
   }
   if (first?.toLowerCase() === 'limit' && (kind === 'pause' || kind === 'resume'))
     misused(`For a limit, the command is "${kind}-limit NAME".`);
@@ -90,14 +102,14 @@ async function onJobs(call: Call, kind: Verb): Promise<Answer> {
     return act(call, await session.app(ACTING), readAction({ kind, id: first }));
   }
   const filter = flags.filter(words);
-  readActionFilter(kind, kind, filter);
+  readActionFilter(kind, action, filter);
   const app = await session.app(ACTING);
   const hints = [...(await laneHints(app, filter)), ...wholeLaneHints(call, { kind, filter })];
   if (flags.has('yes')) return { ...(await act(call, app, { kind, filter })), hints };
 
   const operator = app.get(Operator);
   const preview = await operator.preview({ kind, filter }, { exact: true });
-  const status = kind === 'resume' ? 'paused' : ACTS_ON[kind];
+  const status = kind === 'resume' ? 'paused' : ACTS_ON[action];
   const { jobs } = await operator.jobs({ status, ...filter }, { limit: EXAMPLES });
   return {
     json: { ...preview, preview: true },

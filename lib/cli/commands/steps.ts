@@ -1,4 +1,4 @@
-/** `steps`, `batch`, `signal` and `abandon`. */
+/** `steps`, `batch` and `signal`. */
 import { readAction } from '../../operator/action.js';
 import { Operator } from '../../operator/operator.js';
 import { countsText } from '../../operator/step-words.js';
@@ -54,15 +54,5 @@ export const signal: Command = {
     const [key, id, payload] = [flags.text('key'), flags.text('id'), flags.text('payload')];
     const action = readAction({ kind: 'signal', signal: words[0], key, id, payload });
     return act(call, await session.app(ACTING), action);
-  },
-};
-
-export const abandon: Command = {
-  summary: 'Cancel a job without undoing its steps',
-  forms: [['ID', 'also one that is being undone; what its steps have done stays']],
-  maxWords: 1,
-  async run(call) {
-    const action = readAction({ kind: 'abandon', id: idIn(call, 'job') });
-    return act(call, await call.session.app(ACTING), action);
   },
 };
