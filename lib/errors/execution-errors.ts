@@ -99,7 +99,7 @@ export class TransactionalNeedsDataSourceError extends RatchetError {
 
   constructor(owners: readonly string[]) {
     super(
-      `TRANSACTIONAL_NEEDS_DATA_SOURCE: ${owners.join(', ')}: a transactional handler runs in a transaction of the app's database ` +
+      `TRANSACTIONAL_NEEDS_DATA_SOURCE: ${owners.join(', ')}: a transactional handler or step runs in a transaction of the app's database ` +
         'client, and RatchetModule was given none; for TypeORM give it the option dataSource (instead of connection or database), for ' +
         'other clients handlerTransactions: fromPrisma(prisma), fromDrizzle(db) or the like, or leave transactional out',
     );

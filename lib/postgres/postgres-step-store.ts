@@ -16,7 +16,7 @@ import { type PostgresSession } from './session.js';
 import { batchProgress, batchState, checkBatches, closeBatch, openBatch } from './steps/batches.js';
 import { loadRecords, stepsOf, writeRecords, writeWithin } from './steps/records.js';
 import { isAwaited, isInUse, sendSignal, wake } from './steps/signals.js';
-import { lookAtWaits, resumeJobs } from './steps/waits.js';
+import { lookAtWaits } from './steps/waits.js';
 
 export class PostgresStepStore extends StepStore {
   constructor(private readonly session: PostgresSession) {
@@ -25,10 +25,6 @@ export class PostgresStepStore extends StepStore {
 
   override load(claims: readonly ClaimRef[]): ReturnType<StepStore['load']> {
     return loadRecords(this.session, claims);
-  }
-
-  override resume(claims: readonly ClaimRef[]): ReturnType<StepStore['resume']> {
-    return resumeJobs(this.session, claims);
   }
 
   override requireStorable(jobName: string, step: string): Promise<void> {

@@ -56,7 +56,7 @@ export interface StepWrite extends ClaimRef {
   /** Records that go, with their branches. None of them is in `records`. */
   readonly forget?: readonly string[];
   /** Open waits whose branches go. Their records stay, for people. */
-  readonly abandon?: readonly string[];
+  readonly unawait?: readonly string[];
   /** Whether a cancel or a final failure has to be followed by an undo. Left out: as it was. Never ends an undo that has begun. */
   readonly undo?: 'owed' | 'none' | undefined;
   /** The job has got further: its failures and crashes are forgotten. */
@@ -125,13 +125,6 @@ export interface CheckedBatches {
 export abstract class StepStore {
   /** The records of those whose claims stand, by id. It is a later statement than their claim. */
   abstract load(claims: readonly ClaimRef[]): Promise<ReadonlyMap<string, readonly StepRecord[]>>;
-  /**
-   * As `load`, for executions that begin. It may first do what {@link StepStore.look} does, unless a job is being undone, or has failures or
-   * crashes that this would forgive. Must not be repeated after a lost reply.
-   */
-  resume(claims: readonly ClaimRef[]): ReturnType<StepStore['load']> {
-    return this.load(claims);
-  }
   /** Rejects for the name of a step that it cannot store. */
   abstract requireStorable(jobName: string, step: string): Promise<void>;
   /** Each job once. Values stay what they are, as JSON. */

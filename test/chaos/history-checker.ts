@@ -53,21 +53,15 @@ export interface Finding {
 
 /** The record `e` is that of a job that was claimed ahead, and taken back by a rescue. */
 const MAY_HAVE_BEGUN = `(e.outcome = 'released' and e.began_at is null)`;
-/**
- * A cancel took the claim of this row of `side`, which was claimed ahead: only its outcome would have told the database that it began,
- * so it is not counted. The job ended under the next claim; or it was owed an undo, and an execution of that is its first.
- */
-const canceledUnseen = (s: string): string => `(
-  exists (select from ratchet.job_history h where h.id = ${s}.job and h.outcome = 'canceled' and h.claim_seq = ${s}.seq + 1 and h.executions = 0)
-  or exists (select from ratchet.step u join ratchet.executions f on f.job_id = u.job_id and f.number = 1
-              where u.job_id = ${s}.job and u.name = '@undo' and u.value->>'canceled' = 'true'
-                and ${s}.began < u.ended_at and u.ended_at < f.ended_at and f.claim_seq > ${s}.seq + 1
-                and not exists (select from side o where o.job = ${s}.job and o.seq <> ${s}.seq and o.seq < f.claim_seq)))`;
+/** A cancel took the claim of `s`, which was claimed ahead: only a step or its outcome would have told the database that it began. */
+const CANCELED_UNSEEN = `exists (select from ratchet.job_history h
+  where h.id = s.job and h.outcome = 'canceled' and h.claim_seq = s.seq + 1 and h.executions = 0)`;
 /** Before the execution `s`. */
-const RAN_BEFORE = `exists (select from side b where b.job = s.job and b.seq < s.seq and not ${canceledUnseen('b')})`;
-const NEEDS_RECORD = `((s.pid <> all (known.rescued_by_last_release) or ${RAN_BEFORE}) and not ${canceledUnseen('s')})`;
-/** The execution `e` has left its handler where it was, at a wait or in an undo; or a cancel has taken the job from it. */
-const LEFT_HANDLER = `(e.outcome in ('waited', 'undone', 'canceled') or (e.outcome = 'failed' and exists
+const RAN_BEFORE = 'exists (select from side b where b.job = s.job and b.seq < s.seq)';
+const NEEDS_RECORD = `((s.pid <> all (known.rescued_by_last_release) or ${RAN_BEFORE}) and not ${CANCELED_UNSEEN})`;
+/** The execution `e` has left its handler where it was, at a wait, in an undo or at a batch in an outage; or a cancel has taken the job from it. */
+const LEFT_HANDLER = `(e.outcome in ('waited', 'undone', 'canceled')
+  or (e.outcome = 'snoozed' and exists (select from ratchet.step b where b.job_id = e.job_id and b.kind = 'batch')) or (e.outcome = 'failed' and exists
   (select from ratchet.step u where u.job_id = e.job_id and u.name = '@undone' and u.ended_at between e.began_at and e.ended_at)))`;
 /** The execution `e` still counts: failures and crashes are forgotten at each step that is recorded, and when an undo begins. */
 const SINCE_LAST_STEP = `not exists (

@@ -5,7 +5,7 @@ import { createEffects } from './steps-checker.js';
 /** The one execution that the history checker allows to have no record. */
 const chaos = new ChaosFixture('steps-claimed-ahead', [FULL_BUFFER]);
 
-it('a cancel leaves no record of an execution that was claimed ahead, and undoes its steps all the same', async () => {
+it('a cancel knows of an execution that was claimed ahead only by its steps', async () => {
   await createEffects(chaos.database);
   const enqueue = async (name: string, payload = {}) =>
     (await chaos.scheduler.enqueueNamed(name, payload)).id;
@@ -17,14 +17,16 @@ it('a cancel leaves no record of an execution that was claimed ahead, and undoes
       { kind: 'step', name: 'hangs', ms: 600_000, backoffMs: 5 },
     ],
   });
-  // One claim takes them all. The first three get the slots, and two of these make room.
+  // One claim takes them all. The first four get the slots, and three of these make room.
   const inSlot = await enqueue('chaos.flow', hanging(true));
-  const brief = [await enqueue('chaos.flow', { parts: [] }), await enqueue('chaos.flow', { parts: [] })];
+  const brief = await Promise.all([1, 2, 3].map(() => enqueue('chaos.flow', { parts: [] })));
   const ahead = await enqueue('chaos.flow', hanging(false));
   const aheadAndOwed = await enqueue('chaos.flow', hanging(true));
-  const hung = [inSlot, ahead, aheadAndOwed];
-  const node = start(3);
-  await chaos.sees('select from side_effect', hung.length);
+  const unseen = await enqueue('chaos.flow', { parts: hanging(false).parts.slice(1) });
+  const hung = [inSlot, ahead, aheadAndOwed, unseen];
+  const node = start(4);
+  await chaos.sees('select from side_effect', 3);
+  await chaos.sees(`select from side where job = '${unseen}'`);
   await chaos.ended(brief);
   for (const id of hung) await chaos.scheduler.cancel(id);
   await node.end();
@@ -32,7 +34,12 @@ it('a cancel leaves no record of an execution that was claimed ahead, and undoes
   await chaos.ended(hung);
 
   const outcomes = async (id: string) => (await chaos.scheduler.executions(id)).map(({ outcome }) => outcome);
-  expect(await Promise.all(hung.map(outcomes))).toEqual([['canceled', 'undone'], [], ['undone']]);
+  expect(await Promise.all(hung.map(outcomes))).toEqual([
+    ['canceled', 'undone'],
+    ['canceled'],
+    ['canceled', 'undone'],
+    [],
+  ]);
   const undone = await chaos.database.query(
     `select job from side_effect where step = '@undo first' order by job`,
   );

@@ -6,7 +6,7 @@ import { type Random } from './random.js';
 
 /** The database does what these ask for, and its answer is lost with the connection. */
 const REQUESTS = {
-  resume: /ratchet-resume/,
+  'load-steps': /ratchet-load-steps/,
   'end-waits': /ratchet-end-waits/,
   'write-steps': /ratchet-write-steps/,
   'write-waits': /ratchet-write-waits/,

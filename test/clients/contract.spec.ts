@@ -6,6 +6,7 @@ import {
   type AnyTransaction,
   defineJob,
   Job,
+  type JobContext,
   type JobHandle,
   JobScheduler,
   JobTransactionContext,
@@ -13,6 +14,7 @@ import {
   RatchetModule,
   RecurringScheduler,
   type TransactionalJobContext,
+  type TransactionalStepContext,
 } from 'nestjs-ratchet';
 import { manualRatchet, RatchetTester, RatchetTestingModule } from 'nestjs-ratchet/testing';
 import { ClusterMessages } from '../../lib/cluster/cluster-messages.js';
@@ -44,6 +46,17 @@ class TransactionalJobs {
   @Job(Work, { transactional: true })
   work(_: undefined, ctx: JobTransactionContext<AnyTransaction>): Promise<unknown> {
     return body(ctx);
+  }
+
+  @Job('steps')
+  async steps(_: undefined, ctx: JobContext): Promise<string> {
+    const write = async ({ transaction, attempt }: TransactionalStepContext<AnyTransaction>) => {
+      await note(transaction, `attempt ${attempt}`);
+      return attempt === 1 ? undo() : AWKWARD;
+    };
+    const result = await ctx.step(AWKWARD, write, { transactional: true, backoff: { type: 'none' } });
+    await ctx.sleep('for a replay', 50);
+    return result;
   }
 
   @Job(Strict, { transactional: { isolation: 'SERIALIZABLE' } })
@@ -415,6 +428,11 @@ describe.each(SOURCES)('a transactional handler on $name', ({ name, open }) => {
       return AWKWARD;
     });
     expect([result, await notes(), await child.result()]).toEqual([AWKWARD, ['kept'], 'child']);
+  });
+
+  it('may be a step, which commits its writes with its record', async () => {
+    const result = await (await scheduler.enqueueNamed('steps')).result();
+    expect([result, await notes()]).toEqual([AWKWARD, ['attempt 2']]);
   });
 
   it('has the isolation that it asks for', async () => {

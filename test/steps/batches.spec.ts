@@ -1,5 +1,7 @@
-import { describe, expect, it } from '@jest/globals';
+import { describe, expect, it, jest } from '@jest/globals';
 import { type BatchItems, defineJob, type JobContext, UnrecoverableError } from 'nestjs-ratchet';
+import { PostgresStepStore } from '../../lib/postgres/postgres-step-store.js';
+import { StoreError } from '../../lib/store/store-fault.js';
 import { HandlerApps } from '../support/handler-app.js';
 import { until } from '../support/until.js';
 import { Answered, bootFlow, failureOf, hasLeft } from './support.js';
@@ -119,6 +121,24 @@ describe('ctx.all', () => {
     );
     expect(await failureOf(scheduler, await start())).toContain('NaN');
     expect(done).toEqual(['charge', 'refund']);
+  });
+
+  it('comes back uncharged when the database was out of reach for its sending', async () => {
+    const { start, scheduler } = await bootFlow(
+      apps,
+      async (ctx) => (await ctx.all('squares', Square, [2])).succeeded,
+      {
+        ...squares(),
+        policy: { maxRetries: 0 },
+      },
+    );
+    jest
+      .spyOn(PostgresStepStore.prototype, 'openBatch')
+      .mockRejectedValueOnce(new StoreError('unavailable', 'STORE_FAULT: refused', undefined));
+    const job = await start();
+    await until(async () => (await scheduler.executions(job.id))[0]?.outcome === 'snoozed');
+    await scheduler.reschedule(job.id, { delay: 0 });
+    expect(await job.result()).toBe(1);
   });
 
   it('refuses children that would wait in line behind their parent', async () => {

@@ -106,7 +106,9 @@ describe('a step', () => {
 
   it('has the signal of its job, and belongs to that job wherever it is called from', async () => {
     const { start } = await bootFlow(apps, (ctx) =>
-      inOwnContext(() => ctx.step('look', ({ signal }) => [signal === ctx.signal, currentJob() === ctx])),
+      inOwnContext(() =>
+        ctx.step('look', (step) => [{ ...step }.signal === ctx.signal, currentJob() === ctx]),
+      ),
     );
     expect(await (await start()).result()).toEqual([true, true]);
   });
@@ -227,6 +229,17 @@ describe('a step', () => {
 });
 
 describe('a transactional step', () => {
+  it('fails its job at once, and undoes nothing, where the module has no transactions', async () => {
+    const { start, scheduler, done } = await bootFlow(apps, async (ctx, did) => {
+      await ctx.step('charge', () => did('charge'), { compensate: () => did('refund') });
+      await ctx.step('reserve', () => did('reserve'), { transactional: true });
+    });
+    expect(await failureOf(scheduler, await start())).toMatch(
+      /^\S+ TRANSACTIONAL_NEEDS_DATA_SOURCE: .*step "reserve"/,
+    );
+    expect(done).toEqual(['charge']);
+  });
+
   it('commits its rows with its record, and rolls them back with a failed attempt', async () => {
     await apps.database.query('create table stock (attempt int)');
     const pool = new pg.Pool({ connectionString: apps.database.url });
@@ -258,6 +271,19 @@ describe('a transactional step', () => {
 });
 
 describe('a deploy', () => {
+  it('is not suspected by a job that is woken while a parallel branch is still on its way', async () => {
+    const { start, scheduler } = await bootFlow(apps, async (ctx) => {
+      const slow = apps.database.query('select 1').then(() => ctx.step('beside', () => 1));
+      if (ctx.execution === 1) await slow;
+      await ctx.waitForSignal('answer', Answered);
+      return ctx.changed('mail');
+    });
+    const job = await start();
+    await hasLeft(scheduler, job);
+    await scheduler.signal(Answered, { by: 'Ann' });
+    expect(await job.result()).toBe(true);
+  });
+
   const old = async (ctx: JobContext): Promise<void> => {
     await ctx.step('a', () => 1);
     await ctx.step('b', () => 2);

@@ -30,12 +30,13 @@ const ms = (number: string): string => `${number} * interval '1 millisecond'`;
  * `$1` ids, `$2` claims. Joined to the claim: a node that stood still must not take a job that others have ended meanwhile, and whose
  * records may be gone, for one that has none.
  */
-export const loadText = (schema: string): string => `
+const selectRecords: MakeStatement = (schema) => ({
+  name: 'ratchet-load-steps',
+  text: `
 select g.id, (select json_agg(json_build_array(s.name, s.no, s.kind, s.state, s.value::text, s.error, s.tries, s.failures, s.compensates))
                 from ${schema}.step s where s.job_id = g.id) as records
-  from unnest($1::uuid[], $2::bigint[]) as g (id, seq) join ${schema}.job j on ${STANDS}`;
-
-const selectRecords: MakeStatement = (schema) => ({ name: 'ratchet-load-steps', text: loadText(schema) });
+  from unnest($1::uuid[], $2::bigint[]) as g (id, seq) join ${schema}.job j on ${STANDS}`,
+});
 
 type StoredRecord = [
   name: string,
@@ -49,8 +50,7 @@ type StoredRecord = [
   compensates: boolean,
 ];
 
-/** Of a row of {@link loadText}. */
-export function recordsOf({ records }: Row): StepRecord[] {
+function recordsOf({ records }: Row): StepRecord[] {
   return ((records ?? []) as StoredRecord[]).map(
     ([name, no, kind, state, value, error, tries, failures, compensates]) => ({
       name,
@@ -79,7 +79,7 @@ const UNDO = { asItWas: 0, owed: 1, none: 2 };
 
 /**
  * `$1` offset, `$2` records; of their jobs `$3` ids, sorted, `$4` claims, `$5` {@link UNDO} and `$6` whether they advance. Unless it is
- * `plain`: `$7` branches and `$8` records to forget or abandon. The job's row is locked, so that a rescue or a cancel comes before, and this is refused,
+ * `plain`: `$7` branches and `$8` records to forget or unawait. The job's row is locked, so that a rescue or a cancel comes before, and this is refused,
  * or after, and sees it. It is written only where something changes. Rows find their values without a join, as in settle.ts.
  */
 function writeText(
@@ -169,7 +169,7 @@ export async function writeRecords(session: PostgresSession, given: readonly Ste
   const writes = await storable(session, given);
   const parameters = recordParameters(session, writes);
   const isPlain = writes.every(
-    ({ waits, forget, abandon }) => !waits?.length && !forget?.length && !abandon?.length,
+    ({ waits, forget, unawait }) => !waits?.length && !forget?.length && !unawait?.length,
   );
   return unservedOf(
     await (isPlain
@@ -252,9 +252,9 @@ function waitParameters(writes: readonly StepWrite[]): [branches: string, gone: 
       ),
     ),
     jsonText(
-      writes.flatMap(({ id, forget = [], abandon = [] }) => [
+      writes.flatMap(({ id, forget = [], unawait = [] }) => [
         ...forget.map((name) => ({ id, name, stays: false })),
-        ...abandon.map((name) => ({ id, name, stays: true })),
+        ...unawait.map((name) => ({ id, name, stays: true })),
       ]),
     ),
   ];

@@ -1,31 +1,31 @@
 /** Ending the open waits of jobs that run. Only the job decides what it has waited for: a wake merely makes it due. */
 import { type ClaimRef } from '../../store/job-store.js';
-import { BATCH_END, type StepRecord, type StepStore } from '../../store/step-store.js';
+import { BATCH_END, type StepStore } from '../../store/step-store.js';
 import { type PostgresSession } from '../session.js';
 import { type MakeStatement, storeClock } from '../sql.js';
-import { claimParameters, loadText, recordsOf, send, STANDS, unserved, unservedOf } from './records.js';
+import { claimParameters, send, STANDS, unserved, unservedOf } from './records.js';
 
-/**
- * CTEs; `$1` ids, `$2` claims, `$3` offset. `found (id, step, value)` are the waits that they end, of the jobs `j` for which `which` holds.
- * What came first decides, however late the job looks: a signal after the timer's time has lost.
- */
-function endWaits(schema: string, which = 'true'): string {
-  const took = `s.name || E'\\t' || s.key || E'\\t' || s.id`;
-  return `clock as materialized (select ${storeClock('$3')} as now),
+/** Tells a signal from its repeats, and from others. */
+const TOOK = `s.name || E'\\t' || s.key || E'\\t' || s.id`;
+
+/** `$1` ids, `$2` claims, `$3` offset. What came first decides, however late the job looks: a signal after the timer's time has lost. */
+const endWaits: MakeStatement = (schema) => ({
+  name: 'ratchet-end-waits',
+  text: `
+with clock as materialized (select ${storeClock('$3')} as now),
 held as materialized (
-  select g.id from unnest($1::uuid[], $2::bigint[]) as g (id, seq) join ${schema}.job j on ${STANDS}
-   where ${which} for update of j skip locked
+  select g.id from unnest($1::uuid[], $2::bigint[]) as g (id, seq) join ${schema}.job j on ${STANDS} for update of j skip locked
 ),
 found as materialized (
   select h.id, f.* from held h cross join lateral (
     select w.step, json_build_object('key', w.branch, 'value', s.payload) as value, s.took
       from ${schema}.step_wait w
       left join lateral (
-        select s.payload, s.at, ${took} as took from ${schema}.signal s
+        select s.payload, s.at, ${TOOK} as took from ${schema}.signal s
          where s.name = w.signal and s.key = w.key and s.at >= w.since
            and (select true from ${schema}.signal e where e.name = s.name and e.key = s.key and e.id = s.id and e.at < w.since
                  order by e.name, e.key, e.id, e.at limit 1) is null
-           and ${took} <> all (array(select t.took from ${schema}.step t where t.job_id = h.id and t.took is not null))
+           and ${TOOK} <> all (array(select t.took from ${schema}.step t where t.job_id = h.id and t.took is not null))
          order by s.name, s.key, s.at, s.no limit 1
       ) s on true
      cross join lateral (
@@ -40,13 +40,7 @@ ended as (
   update ${schema}.step s set state = 'succeeded', value = f.value, took = f.took, ended_at = (select now from clock)
     from found f where s.job_id = any (array[f.id]) and s.name = f.step
 ),
-unawaited as (delete from ${schema}.step_wait w using found f where w.job_id = any (array[f.id]) and w.step = f.step)`;
-}
-
-const look: MakeStatement = (schema) => ({
-  name: 'ratchet-end-waits',
-  text: `
-with ${endWaits(schema)},
+unawaited as (delete from ${schema}.step_wait w using found f where w.job_id = any (array[f.id]) and w.step = f.step),
 forgiven as (
   update ${schema}.job j set failures = 0, crashes = 0 from found f
    where j.id = any (array[f.id]) and j.failures + j.crashes > 0 and f.step not like '@%'
@@ -59,7 +53,7 @@ export async function lookAtWaits(
   session: PostgresSession,
   claims: readonly ClaimRef[],
 ): ReturnType<StepStore['look']> {
-  const rows = await send(session, look, [...claimParameters(claims), session.offsetMs]);
+  const rows = await send(session, endWaits, [...claimParameters(claims), session.offsetMs]);
   const answers = rows.filter(({ tag }) => tag === 'answer');
   return {
     ...unservedOf(rows),
@@ -67,33 +61,4 @@ export async function lookAtWaits(
       answers.map(({ id, name, value }) => [id as string, { name: name as string, value: value as string }]),
     ),
   };
-}
-
-/** A load and a look in one, which saves a woken job a statement. Whom it passes over looks when the replay has come to the wait. */
-const resume: MakeStatement = (schema) => ({
-  name: 'ratchet-resume',
-  text: `
-with ${endWaits(schema, 'j.waits is not null and j.undo is distinct from 2 and j.failures + j.crashes = 0')}
-select id::text, records, null as name, null as value from (${loadText(schema)}) l
-union all select f.id::text, null, f.step, f.value::text from found f`,
-});
-
-export async function resumeJobs(
-  session: PostgresSession,
-  claims: readonly ClaimRef[],
-): ReturnType<StepStore['resume']> {
-  const rows = await send(session, resume, [...claimParameters(claims), session.offsetMs]);
-  const answers = new Map(rows.filter(({ name }) => name !== null).map((row) => [row['id'], row]));
-  const loaded = rows.filter(({ name }) => name === null);
-  return new Map(
-    loaded.map((row) => {
-      // The statement reads the records as they were before it.
-      const answer = answers.get(row['id']);
-      const answered = (record: StepRecord): StepRecord =>
-        record.name === answer?.['name']
-          ? { ...record, state: 'succeeded', value: answer['value'] as string }
-          : record;
-      return [row['id'] as string, recordsOf(row).map(answered)];
-    }),
-  );
 }

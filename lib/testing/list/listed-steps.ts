@@ -44,7 +44,7 @@ export class ListedSteps {
   }
 
   write(
-    { records, waits = [], forget = [], abandon = [], undo }: StepWrite,
+    { records, waits = [], forget = [], unawait = [], undo }: StepWrite,
     now: Date,
     signalsBefore: number,
   ): void {
@@ -57,7 +57,7 @@ export class ListedSteps {
       this.branches.push({ ...wait, until: wait.until ?? until, signalsBefore });
     }
     for (const name of forget) this.#records.delete(name);
-    for (const name of [...forget, ...abandon]) this.#unawait(name);
+    for (const name of [...forget, ...unawait]) this.#unawait(name);
   }
 
   moveRetries(until: Date): void {

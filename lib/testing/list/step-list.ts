@@ -118,12 +118,12 @@ export class StepList extends StepStore {
     return Promise.resolve({ streams: [], again: undefined });
   }
 
-  /** Nothing is committed here that the waker is not told of, so no sweep is needed. */
   override isAwaited({ name, key }: Pick<NewSignal, 'name' | 'key'>): Promise<boolean> {
     const branches = this.jobs.all().flatMap(({ steps }) => steps.branches);
     return Promise.resolve(branches.some((one) => one.signal === name && one.key === key));
   }
 
+  /** Nothing is committed here that the waker is not told of, so no sweep is needed. */
   override isInUse(): Promise<boolean> {
     return Promise.resolve(false);
   }

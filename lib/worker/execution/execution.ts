@@ -44,9 +44,6 @@ import { type KeptLog, type LogKeeper } from './log-keeper.js';
 import { ExecutionLog, outcomeOf, SettlementMaker, type ExecutionSettings } from './outcome.js';
 import { Stragglers } from './stragglers.js';
 
-/** A job whose transaction could not begin, because the database or its pool was out of reach, comes back after this long. */
-const NOT_BEGUN_DELAY_MS = 5_000;
-
 const NOT_IN_TRANSACTION =
   'cannot run in a transactional handler, whose rollback would undo what is recorded as done; leave transactional out of @Job, and give it to the steps';
 
@@ -384,12 +381,9 @@ export class Execution {
       await transaction?.rollBack();
       this.#cut();
     } catch (error) {
-      if (this.#state === 'open' && isOutage(error)) {
-        this.#log.warn(
-          `its transaction could not begin, it is given back for ${NOT_BEGUN_DELAY_MS / 1_000} s: ${describeError(error).message}`,
-        );
-        this.#record(this.#outcome.snoozed(NOT_BEGUN_DELAY_MS));
-      } else if (this.#state === 'open') this.#record(this.#outcome.failed(error));
+      if (this.#state === 'open' && isOutage(error))
+        this.#record(this.#outcome.outOfReach('its transaction could not begin', error));
+      else if (this.#state === 'open') this.#record(this.#outcome.failed(error));
     }
     this.#bodyDone();
     return undefined;

@@ -128,6 +128,7 @@ export class HandlerTransaction {
         await debug.reach('transaction.committing', job.id);
         return true;
       }, isThere);
+      await debug.reach('transaction.committed', job.id);
       return end === 'committed';
     } catch (error) {
       throw this.#named(error);

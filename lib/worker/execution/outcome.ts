@@ -22,6 +22,8 @@ export type ExecutionSettings = Pick<
   'maxRetries' | 'backoff' | 'timeoutMs' | 'limits' | 'keepLogs'
 >;
 
+const OUT_OF_REACH_MS = 5_000;
+
 /** They come from a record or from the code, so each replay would throw them again. */
 const ALWAYS_AGAIN = new Set(['STEP_FAILED', 'BATCH_FAILED', 'INVALID_STEP', 'STEPS_UNSUPPORTED']);
 
@@ -100,6 +102,14 @@ export class SettlementMaker {
     };
   }
 
+  /** The database, or the app's pool, could not be had: no fault of the job. */
+  outOfReach(what: string, cause: unknown): Settlement {
+    this.log.warn(
+      `${what}, it is given back for ${OUT_OF_REACH_MS / 1_000} s: ${describeError(cause).message}`,
+    );
+    return this.snoozed(OUT_OF_REACH_MS);
+  }
+
   /** Of an execution whose handler was left. */
   left(end: Extract<ReplayEnd, { left: string }>): Settlement {
     switch (end.left) {
@@ -111,6 +121,8 @@ export class SettlementMaker {
           outcome: 'released',
           error: 'a record of its steps may not have been written; job released',
         };
+      case 'outage':
+        return this.outOfReach('its steps could not go on', end.cause);
       case 'canceled':
         return { ...this.#claim(), outcome: 'failed', steps: 'canceled' };
       case 'failed':

@@ -2,7 +2,10 @@
 import { describeError } from '../../errors/describe-error.js';
 import { InvalidStepError, StepFailedError } from '../../errors/step-errors.js';
 import { cleanText } from '../../errors/wording.js';
-import { TransactionalNeedsDataSourceError } from '../../errors/execution-errors.js';
+import {
+  TransactionalNeedsDataSourceError,
+  TransactionalPoolTooSmallError,
+} from '../../errors/execution-errors.js';
 import { type ResolvedBackoff } from '../../jobs/backoff.js';
 import { encodeResult } from '../../jobs/payload-codec.js';
 import { type StepContext } from '../../jobs/steps.js';
@@ -10,6 +13,7 @@ import { type TransactionSettings } from '../../jobs/transactional.js';
 import { type ClaimedJob, type ClaimRef } from '../../store/job-store.js';
 import { type StepRecord, type StepStore, type StepWrite } from '../../store/step-store.js';
 import { realTime, sleep } from '../../timing/clock.js';
+import { type HandlerTransaction } from '../execution/handler-transaction.js';
 import { type HandlerTransactions } from '../execution/handler-transactions.js';
 import { type ExecutionLog, type SettlementMaker } from '../execution/outcome.js';
 import { retryOf } from './records.js';
@@ -56,8 +60,18 @@ export interface AttemptParts {
   readonly timeoutMs: number | undefined;
 }
 
-/** A class, since an object literal with a getter is made in the old heap and keeps its whole execution from being collected young. */
+/**
+ * `signal` is made when it is asked for, and is its own, so that a spread takes it along. Not an object literal with a getter: V8 makes
+ * those in the old heap, where they keep their whole execution from being collected young.
+ */
 class AttemptContext implements StepContext {
+  static readonly #SIGNAL = {
+    enumerable: true,
+    get(this: AttemptContext): AbortSignal {
+      return this.#job.signal;
+    },
+  };
+  declare readonly signal: AbortSignal;
   readonly #job: StepsContext;
 
   constructor(
@@ -66,10 +80,7 @@ class AttemptContext implements StepContext {
     job: StepsContext,
   ) {
     this.#job = job;
-  }
-
-  get signal(): AbortSignal {
-    return this.#job.signal;
+    Object.defineProperty(this, 'signal', AttemptContext.#SIGNAL);
   }
 }
 
@@ -82,7 +93,8 @@ interface Retrying {
 const MOST_MESSAGE_BYTES = 2_000;
 /** The part of its timeout that an execution spends on pauses between attempts; then it leaves for them. */
 const PAUSES_OF_TIMEOUT = 0.1;
-const BEYOND_ASCII = /[^\p{ASCII}]/u;
+
+const isAscii = (text: string): boolean => Buffer.byteLength(text) === text.length;
 
 type Write = Omit<StepWrite, keyof ClaimRef>;
 
@@ -118,11 +130,14 @@ export class Attempts {
     const { job } = this.parts;
     const { name, compensates, transactional } = step;
     const { records } = replay;
-    const known = records.get(name);
-    // Before its effect: a step whose record the database refuses would run again and again.
-    if (!known && BEYOND_ASCII.test(name)) await this.parts.node.store.requireStorable(job.name, name);
     if (replay.isOver()) throw new Halt();
+    const known = records.get(name);
     const record = known ?? records.begin(name, 'step', compensates);
+    // Before its effect: a step whose record the database refuses would run again and again.
+    if (!known && !isAscii(name)) {
+      await this.parts.node.store.requireStorable(job.name, name);
+      if (replay.isOver()) throw new Halt();
+    }
     const undo = compensates ? 'owed' : undefined;
     // Should the process die after the effect, the undo must know that there may have been one. A transaction leaves none.
     if (compensates && !transactional && !known) await replay.write({ records: [record], undo });
@@ -149,11 +164,8 @@ export class Attempts {
         write = success(result);
       }
     } catch (error) {
-      if (hasReturned && compensates) {
-        // Its effect has happened, so it must not count as failed, which is never undone. It stays open for a redrive.
-        replay.end({ left: 'failed', text: this.parts.outcome.errorOf(error) });
-        throw new Halt();
-      }
+      // Its effect has happened, so it must not count as failed, which is never undone. It stays open for a redrive.
+      if (hasReturned && compensates) this.#failJob(error);
       if (error instanceof Halt || replay.isOver()) throw new Halt();
       await this.#failed(step, record, error, {
         records: [],
@@ -164,6 +176,12 @@ export class Attempts {
     if (write) await replay.write(write);
     const ended = records.get(name);
     if (ended && ended.state !== 'open') onEnded(ended, realTime.monotonicMs() - beganMs);
+  }
+
+  /** For good, and without an undo. */
+  #failJob(error: unknown): never {
+    this.replay.end({ left: 'failed', text: this.parts.outcome.errorOf(error) });
+    throw new Halt();
   }
 
   #call({ name, run }: Step, context: StepContext, transaction?: unknown): Promise<unknown> {
@@ -185,8 +203,19 @@ export class Attempts {
       context: { signal },
     } = this.parts;
     const owner = `${this.parts.owner}, step "${step.name}"`;
-    if (!transactions) throw new TransactionalNeedsDataSourceError([owner]);
-    const transaction = (await transactions.begin(job, { owner, transactional }, signal)) ?? replay.lose();
+    let transaction: HandlerTransaction;
+    try {
+      if (!transactions) throw new TransactionalNeedsDataSourceError([owner]);
+      transaction = (await transactions.begin(job, { owner, transactional }, signal)) ?? replay.lose();
+    } catch (error) {
+      // A fault of the set-up is no failure of the step: nothing is undone for it, and a redrive goes on here.
+      if (
+        error instanceof TransactionalNeedsDataSourceError ||
+        error instanceof TransactionalPoolTooSmallError
+      )
+        this.#failJob(error);
+      throw error;
+    }
     // Its locks must not be kept from the next execution, however long the function goes on.
     const rollBack = (): void => void transaction.rollBack(signal.reason as Error);
     signal.addEventListener('abort', rollBack);

@@ -1,5 +1,6 @@
 /** What `ctx.step` and its neighbours do in one execution, and its undo. docs/steps.md says what handlers may rely on. */
 import { setImmediate } from 'node:timers';
+import { RenewedMap } from '../../collections/renewed-map.js';
 import { propertyOf } from '../../errors/describe-error.js';
 import {
   BatchFailedError,
@@ -12,12 +13,11 @@ import { type ChildBatches } from '../../jobs/handler-registry.js';
 import { type JobDefinition } from '../../jobs/job-definition.js';
 import { readStepInput, readStepName, type StepKind } from '../../jobs/steps.js';
 import { BATCH_END, NOTES, type StepRecord, type StepStore } from '../../store/step-store.js';
-import { isOutage } from '../../store/store-fault.js';
 import { realTime, Waiters, within } from '../../timing/clock.js';
 import { type AttemptParts, Attempts, resultOf, type Step } from './attempts.js';
 import { Journal, LOST } from './journal.js';
 import { endOf, ESCAPED, Records, type UndoCause, undoOf } from './records.js';
-import { Halt, never, Replay, type ReplayEnd } from './replay.js';
+import { Halt, never, Replay, type ReplayEnd, type ReplayParts } from './replay.js';
 import { type Branch, type Compensate, readStep } from './step-arguments.js';
 
 /** Each replay reads all records of its job. */
@@ -30,8 +30,7 @@ export type NodeSteps = AttemptParts['node'] & {
   readonly batches: ChildBatches;
   /** A job has begun to wait: what is committed and not woken for must be looked for from now on. */
   readonly onWait?: () => void;
-  /** By job: steps that go on although their execution was aborted. */
-  readonly stragglers: Map<string, Promise<void>>;
+  readonly busy: ReplayParts['busy'];
   /** See `ReplayParts`. So long an undo waits for a straggler of its job, too. */
   readonly graceMs: number;
 };
@@ -54,7 +53,7 @@ export function nodeSteps(
     batches,
     journal: new Journal(store, realTime),
     onWait: waker.used,
-    stragglers: new Map(),
+    busy: new RenewedMap(),
     ...pace,
   };
 }
@@ -102,6 +101,7 @@ export class JobSteps {
       owner,
       journal: node.journal,
       graceMs: node.graceMs,
+      busy: node.busy,
       onAdvance,
       onEnd,
     });
@@ -152,14 +152,6 @@ export class JobSteps {
   abort(): void {
     this.#replay.abort();
     if (this.#undo) void this.#replay.park();
-    const {
-      node: { stragglers },
-      job: { id },
-    } = this.#parts;
-    const ended = this.#replay.whenIdle();
-    if (!ended) return;
-    stragglers.set(id, ended);
-    void ended.then(() => stragglers.get(id) === ended && stragglers.delete(id));
   }
 
   step(givenName: unknown, run: unknown, options: unknown): Promise<unknown> {
@@ -384,7 +376,7 @@ export class JobSteps {
       });
       if (isThere) await this.#endOfBatch(name, false);
     }
-    await this.#awaitStraggler();
+    await this.#awaitStragglers();
     const missing = await this.#replayForUndo(invoke);
     if (missing) {
       const { owner, node } = this.#parts;
@@ -412,12 +404,12 @@ export class JobSteps {
     return 'error' in cause ? { left: 'failed', text: cause.error } : { left: 'canceled' };
   }
 
-  /** Or its effect would come after its compensation. */
-  async #awaitStraggler(): Promise<void> {
-    const { node, job, timeoutMs = Infinity } = this.#parts;
-    const ended = node.stragglers.get(job.id);
-    if (!ended) return;
-    await within(realTime, Math.min(node.graceMs, timeoutMs / 2), ended);
+  /** Or their effects would come after the compensations. */
+  async #awaitStragglers(): Promise<void> {
+    const { node, timeoutMs = Infinity } = this.#parts;
+    const stragglers = this.#replay.stragglers();
+    if (stragglers.length === 0) return;
+    await within(realTime, Math.min(node.graceMs, timeoutMs / 2), Promise.all(stragglers));
     if (this.#replay.isEnding) throw new Halt();
   }
 
@@ -446,7 +438,8 @@ export class JobSteps {
   /** Work of its own, beside the handler's. */
   #drive(work: () => Promise<void>): void {
     work().catch((error: unknown) => {
-      this.#replay.end(error instanceof Halt || isOutage(error) ? { left: 'lost' } : { error });
+      if (error instanceof Halt) this.#replay.end({ left: 'lost' });
+      else this.#replay.fail(error);
     });
   }
 }

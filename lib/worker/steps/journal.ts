@@ -113,12 +113,12 @@ export class Journal extends Loop {
   readonly #writes: Queue<StepWrite, undefined>;
   readonly #looks: Queue<ClaimRef, WaitEnd>;
 
-  constructor(store: Pick<StepStore, 'resume' | 'write' | 'look'>, clock: Clock) {
+  constructor(store: Pick<StepStore, 'load' | 'write' | 'look'>, clock: Clock) {
     // No round throws: its queues answer each request instead.
     super(clock, () => undefined);
     this.#clock = clock;
     const load = async (claims: ClaimRef[]) => {
-      const records = await store.resume(claims);
+      const records = await store.load(claims);
       const lost = claims.map(({ id }) => id).filter((id) => !records.has(id));
       return { lost, skipped: [], answerOf: (id: string) => records.get(id) ?? [] };
     };
@@ -132,7 +132,7 @@ export class Journal extends Loop {
     };
     const bytesOf = ({ records }: StepWrite): number =>
       records.reduce((sum, { value = '', error = '' }) => sum + value.length + error.length, 0);
-    this.#loads = new Queue(clock, load, { mayRepeat: false });
+    this.#loads = new Queue(clock, load, { mayRepeat: true });
     this.#writes = new Queue(clock, write, { mayRepeat: true, bytesOf });
     this.#looks = new Queue(clock, look, { mayRepeat: false });
   }

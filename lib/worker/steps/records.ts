@@ -97,7 +97,7 @@ export class Records {
   }
 
   /** Ends those of the handler, and of the retries of its steps: an undo does not sit out their backoff. Undefined: there is none. */
-  endWaitsBesideUndo(): Pick<StepWrite, 'records' | 'forget' | 'abandon'> | undefined {
+  endWaitsBesideUndo(): Pick<StepWrite, 'records' | 'forget' | 'unawait'> | undefined {
     const owed = this.owed().map(({ name }) => retryOf(undoOf(name), this.get(undoOf(name))?.tries ?? 0));
     const kept = new Set([...owed, ...this.openBatches().map(({ name }) => endOf(name))]);
     const open = this.#names(
@@ -105,7 +105,7 @@ export class Records {
     );
     if (open.length === 0) return undefined;
     const forget = open.filter((name) => isOwn({ name }));
-    return { records: [], forget, abandon: open.filter((name) => !isOwn({ name })) };
+    return { records: [], forget, unawait: open.filter((name) => !isOwn({ name })) };
   }
 
   /**

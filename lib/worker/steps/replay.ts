@@ -7,9 +7,11 @@
  *   never settles. Each such promise is a new one, since a shared one would keep every handler that ever awaited it.
  */
 import { setImmediate } from 'node:timers';
+import { type RenewedMap } from '../../collections/renewed-map.js';
 import { StepsChangedError } from '../../errors/step-errors.js';
 import { type ClaimRef } from '../../store/job-store.js';
 import { type StepRecord, type StepWrite, type WaitBranch } from '../../store/step-store.js';
+import { isOutage } from '../../store/store-fault.js';
 import { Alarm, inOwnContext, realTime, Waiters } from '../../timing/clock.js';
 import { type Journal, LOST } from './journal.js';
 import { Records } from './records.js';
@@ -22,6 +24,8 @@ export type ReplayEnd =
   | { readonly left: 'waiting' }
   /** Its claim is lost, or it does not know what was written: it is given back, and the next replay reads the truth. */
   | { readonly left: 'lost' }
+  /** The database was out of reach, which is not its fault: it comes back later. */
+  | { readonly left: 'outage'; readonly cause: unknown }
   /** The undo is complete. */
   | { readonly left: 'canceled' }
   /** For good, and without a further undo. */
@@ -38,6 +42,8 @@ export interface ReplayParts {
   readonly journal: Pick<Journal, 'write' | 'look'>;
   /** So long new work waits for the handler to come to a recorded step, as in a parallel branch that does something else first. */
   readonly graceMs: number;
+  /** Of the node: those that have busy work. */
+  readonly busy: RenewedMap<Replay, true>;
   readonly onAdvance: () => void;
   /** Called once. */
   readonly onEnd: (end: ReplayEnd) => void;
@@ -81,6 +87,11 @@ export class Replay {
     this.#calm();
   }
 
+  /** For an error of its own work. */
+  fail(error: unknown): void {
+    this.end(isOutage(error) ? { left: 'outage', cause: error } : { error });
+  }
+
   /** Canceled, timed out or lost. The execution ends when the handler does, or comes to its next step. */
   abort(): void {
     this.#aborted = true;
@@ -88,9 +99,12 @@ export class Replay {
     this.#calm();
   }
 
-  /** Undefined: nothing is busy. */
-  whenIdle(): Promise<void> | undefined {
-    return this.#busy === 0 ? undefined : (this.#idle ??= new Waiters()).wait();
+  /** Earlier executions of its job on this node whose steps go on, after a cancel or a timeout: each resolves when they have ended. */
+  stragglers(): Promise<void>[] {
+    const { busy, claim } = this.#parts;
+    return [...busy.keys()]
+      .filter((other) => other !== this && other.#parts.claim.id === claim.id)
+      .map((other) => (other.#idle ??= new Waiters()).wait());
   }
 
   park<T>(): Promise<T> {
@@ -126,6 +140,7 @@ export class Replay {
   /** Work that the execution does not end before. It begins within this call when nothing is left to replay. */
   async busy<T>(work: () => Promise<T>, { isNew = true } = {}): Promise<T> {
     this.#busy += 1;
+    this.#parts.busy.set(this, true);
     this.#changes += 1;
     try {
       while (isNew && this.records.firstUnmet !== undefined && !this.isEnding) {
@@ -136,7 +151,10 @@ export class Replay {
       return await work();
     } finally {
       this.#busy -= 1;
-      if (this.#busy === 0) this.#idle?.tell();
+      if (this.#busy === 0) {
+        this.#parts.busy.delete(this);
+        this.#idle?.tell();
+      }
       this.#calm();
     }
   }
@@ -149,7 +167,7 @@ export class Replay {
     return work.then(
       (value) => (this.isEnding ? this.park() : value),
       (error: unknown) => {
-        if (!(error instanceof Halt) && !this.isEnding) this.end({ error });
+        if (!(error instanceof Halt) && !this.isEnding) this.fail(error);
         return this.park();
       },
     );
@@ -158,9 +176,9 @@ export class Replay {
   /** Within busy work. @throws Halt, and what the database refuses. */
   write(write: Omit<StepWrite, keyof ClaimRef>): Promise<void> {
     const { id, claimSeq } = this.#parts.claim;
-    const { records, waits, forget, abandon, undo, advances, tookMs } = write;
+    const { records, waits, forget, unawait, undo, advances, tookMs } = write;
     return this.#parts.journal
-      .write({ id, claimSeq, records, waits, forget, abandon, undo, advances, tookMs }, this.isOver)
+      .write({ id, claimSeq, records, waits, forget, unawait, undo, advances, tookMs }, this.isOver)
       .then((answer) => (answer === LOST ? this.lose() : this.written(write)));
   }
 
