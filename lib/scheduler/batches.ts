@@ -1,4 +1,5 @@
 /** Batches on their way into the store, and the handles by which apps follow a batch. */
+import { EnqueueConflictError, EnqueueInDoubtError } from '../errors/enqueue-errors.js';
 import { BatchFailedError, BatchNotFoundError, InvalidStepError } from '../errors/step-errors.js';
 import { accept, type Input, isPlainObject } from '../input/reader.js';
 import { isAbortSignal } from '../input/values.js';
@@ -90,7 +91,13 @@ export class Batches implements ChildBatches {
     options: unknown,
   ): ReturnType<ChildBatches['prepare']> {
     const sending = readSending(call, definition, payloads, options, []);
-    return (id, parent, isOver) => this.#send(id, sending, parent, isOver);
+    return (id, parent, isOver) =>
+      this.#send(id, sending, parent, isOver).catch((error: unknown) => {
+        // To a parent these are outages like others: its next execution reads how many were sent.
+        throw error instanceof EnqueueInDoubtError || error instanceof EnqueueConflictError
+          ? error.cause
+          : error;
+      });
   }
 
   async stop(id: string): Promise<boolean> {

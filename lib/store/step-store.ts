@@ -23,7 +23,7 @@ export const BATCH_END = '@batch';
 /** One record of a job. Once it is not `open`, only a write with more `tries` changes it. */
 export interface StepRecord {
   readonly name: string;
-  /** Rises in the order in which records begin. Those that a store writes have 0. */
+  /** Rises in the order in which records begin; a step gets a new one when it fails for good. Those that a store writes have 0. */
   readonly no: number;
   readonly kind: StepKind;
   readonly state: StepState;

@@ -1,5 +1,6 @@
 import { describe, expect, it, jest } from '@jest/globals';
 import { type BatchItems, defineJob, type JobContext, UnrecoverableError } from 'nestjs-ratchet';
+import { PostgresJobStore } from '../../lib/postgres/postgres-job-store.js';
 import { PostgresStepStore } from '../../lib/postgres/postgres-step-store.js';
 import { StoreError } from '../../lib/store/store-fault.js';
 import { HandlerApps } from '../support/handler-app.js';
@@ -123,18 +124,23 @@ describe('ctx.all', () => {
     expect(done).toEqual(['charge', 'refund']);
   });
 
-  it('comes back uncharged when the database was out of reach for its sending', async () => {
+  it.each([
+    ['cannot be opened', PostgresStepStore.prototype, 'openBatch', 'unavailable'],
+    ['loses the reply to its jobs', PostgresJobStore.prototype, 'insert', 'unknown'],
+  ] as const)('comes back uncharged when the batch %s', async (_, store, method, kind) => {
+    const outage = new StoreError(kind, 'STORE_FAULT: cut off', undefined);
+    let spy: { mockRestore(): void } | undefined;
     const { start, scheduler } = await bootFlow(
       apps,
-      async (ctx) => (await ctx.all('squares', Square, [2])).succeeded,
-      {
-        ...squares(),
-        policy: { maxRetries: 0 },
+      async (ctx) => {
+        spy?.mockRestore();
+        spy ??= jest
+          .spyOn(store as unknown as Record<string, () => Promise<unknown>>, method)
+          .mockRejectedValue(outage);
+        return (await ctx.all('squares', Square, [2])).succeeded;
       },
+      { ...squares(), policy: { maxRetries: 0 } },
     );
-    jest
-      .spyOn(PostgresStepStore.prototype, 'openBatch')
-      .mockRejectedValueOnce(new StoreError('unavailable', 'STORE_FAULT: refused', undefined));
     const job = await start();
     await until(async () => (await scheduler.executions(job.id))[0]?.outcome === 'snoozed');
     await scheduler.reschedule(job.id, { delay: 0 });

@@ -210,6 +210,28 @@ describe('the undo', () => {
     expect(done).toEqual(['undo a']);
   });
 
+  it('leaves a step that failed for good in it to a redrive, whatever has succeeded beside it', async () => {
+    let isMended = false;
+    const unlessMended = (error: Error) => (isMended ? 'mended' : Promise.reject(error));
+    const { start, scheduler } = await bootFlow(apps, (ctx) =>
+      Promise.all([
+        ctx.step('slow', () => unlessMended(new Error('down')), {
+          maxRetries: 1,
+          backoff: { type: 'fixed', delay: '1h' },
+          compensate: () => undefined,
+        }),
+        ctx
+          .step('good', () => 1)
+          .then(() => ctx.step('bad', () => unlessMended(new UnrecoverableError('no')))),
+      ]),
+    );
+    const job = await start();
+    expect(await failureOf(scheduler, job)).toContain('"bad"');
+    isMended = true;
+    await scheduler.redrive(job.id);
+    expect(await scheduler.handle(job.id).result()).toEqual(['mended', 'mended']);
+  });
+
   it('gives no signal back: after a redrive the job waits for a new one', async () => {
     const { start, scheduler } = await bootFlow(apps, async (ctx, did) => {
       await undoable(ctx, did, 'a');

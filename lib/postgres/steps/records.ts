@@ -123,8 +123,8 @@ recorded as (
          tries int, failures int, compensates boolean, took float8)
    where r.id in (select id from held) is true
   on conflict (job_id, name) do update
-     set (state, value, error, tries, failures, ended_at)
-       = (excluded.state, excluded.value, excluded.error, excluded.tries, excluded.failures, excluded.ended_at)
+     set (no, state, value, error, tries, failures, ended_at)
+       = (excluded.no, excluded.state, excluded.value, excluded.error, excluded.tries, excluded.failures, excluded.ended_at)
    where excluded.tries > s.tries or (s.state = 'open' and excluded.tries = s.tries)
 )${
     plain

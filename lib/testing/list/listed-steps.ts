@@ -106,7 +106,7 @@ export class ListedSteps {
     const leastTries = known ? known.record.tries + (known.record.state === 'open' ? 0 : 1) : 0;
     if (record.tries < leastTries) return;
     this.#records.set(record.name, {
-      record: { ...record, no: known?.record.no ?? record.no },
+      record,
       beganAt: known?.beganAt ?? now,
       endedAt: record.state === 'open' ? undefined : now,
     });

@@ -260,7 +260,9 @@ export class Attempts {
         message: cleanText(message, MOST_MESSAGE_BYTES),
         code: code && cleanText(code, 200),
       });
-      await replay.write({ ...write, records: [{ ...failed, state: 'failed', value }] });
+      // So a redrive can tell what began after the failure, and may build on it, from what only ran beside the step.
+      const no = replay.records.nextNo();
+      await replay.write({ ...write, records: [{ ...failed, no, state: 'failed', value }] });
       log.warn(
         `step "${step.name}" failed for good (attempt ${failed.failures}, ${name}: ${message.slice(0, 500)})`,
       );

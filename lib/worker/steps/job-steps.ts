@@ -89,8 +89,8 @@ export class JobSteps {
         end?: HandlerEnd | 'parked';
       }
     | undefined;
-  /** Steps that failed after the handler did. */
-  readonly #failedLate: string[] = [];
+  /** The steps that failed the handler, or failed after it did. */
+  #escaped: Set<string> | undefined;
   /** Of the last `commit`, until it is recorded. */
   #committing: Promise<unknown> | undefined;
 
@@ -343,10 +343,12 @@ export class JobSteps {
     const replay = this.#replay;
     const failed = names.filter((name) => replay.records.get(name)?.state === 'failed');
     if (failed.length === 0 || replay.isOver()) return;
-    this.#failedLate.push(...failed);
+    // With those of earlier executions, and those whose write is on its way.
+    const escaped = (this.#escaped ??= new Set(replay.records.valueOf(ESCAPED) as string[] | undefined));
+    for (const name of failed) escaped.add(name);
     const record = {
       ...(replay.records.get(ESCAPED) ?? replay.records.begin(ESCAPED, 'note')),
-      value: JSON.stringify(this.#failedLate),
+      value: JSON.stringify([...escaped]),
     };
     await replay.busy(() => replay.write({ records: [record] }), { isNew: false }).catch(() => undefined);
   }

@@ -66,9 +66,13 @@ export class Records {
     return this.#all.get(name);
   }
 
+  nextNo(): number {
+    return (this.#lastNo += 1);
+  }
+
   /** One that is open, with the next number. It is not kept before it is `put`. */
   begin(name: string, kind: StepKind, compensates = false): StepRecord {
-    return { name, no: (this.#lastNo += 1), kind, state: 'open', tries: 0, failures: 0, compensates };
+    return { name, no: this.nextNo(), kind, state: 'open', tries: 0, failures: 0, compensates };
   }
 
   put(record: StepRecord): void {
