@@ -132,9 +132,12 @@ describe('schedules whose annotation is gone', () => {
       clock.advance(ms);
       await done;
     };
-    const first = events.next('maintenance', ({ task }) => task === 'ratchet:sweeps');
+    // Of both, or the end of a first round may be taken for that of the next.
+    const first = ['ratchet:sweeps', 'ratchet:retention'].map((name) =>
+      events.next('maintenance', ({ task }) => task === name),
+    );
     maintenance.start();
-    await first;
+    await Promise.all(first);
     two.real.travel(CONVERGENCE_MS + 1_000);
     await round('ratchet:sweeps', MINUTE_MS);
     expect(lines).toHaveLength(1);
