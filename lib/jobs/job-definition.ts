@@ -284,6 +284,19 @@ export abstract class JobContext<out P = unknown> {
   ): Promise<BatchResult<Result>> {
     return noSteps('all');
   }
+  /**
+   * Runs `cleanup` when this execution ends, for any reason: also at a wait or a long retry, where `finally` does not run. Cleanups run in
+   * reverse order, and each is awaited for up to 5 s. An error in a cleanup is logged and does not change the outcome of the job.
+   *
+   * @throws InvalidStepError when `cleanup` is not a function.
+   *
+   * @example
+   * const release = await mutex.acquire();
+   * ctx.defer(release);
+   */
+  defer(cleanup: () => unknown): void {
+    throw new StepsUnsupportedError('ctx.defer', OWN_CONTEXT);
+  }
   /* eslint-enable @typescript-eslint/no-unused-vars */
 }
 

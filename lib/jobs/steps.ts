@@ -16,6 +16,12 @@ import { type Transactional } from './transactional.js';
  */
 export const STEPS_MARK = 2_100_000_000;
 
+/**
+ * Takes the place of `STEPS_MARK` before a step of the job gets an idempotency key in the hashed format. Nodes of schema 11 would give that
+ * step another key. They do not know this mark, so they take the job for one of a newer version and leave it alone.
+ */
+export const HASHED_KEYS_MARK = 2_050_000_000;
+
 /** With the mark it still fits the column. */
 export const MOST_STEPS_VERSION = JOB_LIMITS.version - STEPS_MARK;
 

@@ -9,6 +9,7 @@ import { heldOccurrences } from './0008-held-occurrences.js';
 import { operations } from './0009-operations.js';
 import { limits } from './0010-limits.js';
 import { steps } from './0011-steps.js';
+import { replay } from './0012-replay.js';
 import { type Migration } from './migration.js';
 
 /** Every step, in order. A new one also needs its entry in `LANDMARKS` of migration-sql.ts. */
@@ -24,6 +25,7 @@ export const MIGRATIONS: readonly Migration[] = [
   operations,
   limits,
   steps,
+  replay,
 ];
 
 /** The schema version that this code is written for. */

@@ -69,6 +69,7 @@ export const LANDMARKS: Readonly<Record<string, number>> = {
   'tally.max_wait_ms': 9,
   'limit_start.last_no': 10,
   'step_wait.branch': 11,
+  'step_commit.claim_seq': 12,
 };
 
 /** What the migrations make that does not go with the tables. */
@@ -85,6 +86,7 @@ const FUNCTIONS = [
   'lock_admissions()',
   'forget_waits()',
   'note_redrive()',
+  'forget_step_commit()',
 ];
 
 /** The last migration up to which all {@link LANDMARKS} are among `columns`; 0 for none. */

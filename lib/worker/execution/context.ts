@@ -30,7 +30,8 @@ import { type ClaimedJob } from '../../store/job-store.js';
 import { Alarm, type Clock, inOwnContext } from '../../timing/clock.js';
 import { type StepsContext, type StepScope } from '../steps/attempts.js';
 import { type JobSteps } from '../steps/job-steps.js';
-import { readBranches, readSignalBranches, readTimer } from '../steps/step-arguments.js';
+import { readBranches, readCleanup, readSignalBranches, readTimer } from '../steps/step-arguments.js';
+import { Cleanups } from './cleanups.js';
 import { guardListeners } from './guarded-signal.js';
 import { HandlerChildren } from './handler-children.js';
 import { JobLogger } from './job-logger.js';
@@ -98,6 +99,8 @@ export class ExecutionContext extends JobContext implements RecurringContext, St
   #abortReason: Error | undefined;
   #logger: JobLogger | undefined;
   #snoozeMs: number | undefined;
+  #cleanups: Cleanups | undefined;
+  #hasEnded = false;
   #warned = false;
 
   constructor(
@@ -293,6 +296,19 @@ export class ExecutionContext extends JobContext implements RecurringContext, St
     return (await this.#owner
       .stepsFor('all')
       .all(name, definition, payloads, options)) as BatchResult<Result>;
+  }
+
+  override defer(cleanup: unknown): void {
+    const isFirst = !this.#cleanups;
+    (this.#cleanups ??= new Cleanups(this.#log)).add(readCleanup(cleanup));
+    if (isFirst && this.#hasEnded) void this.#cleanups.run();
+  }
+
+  /** Runs what the handler gave to `defer`. Returns undefined when there is nothing to wait for. Never rejects. */
+  cleanUp(): Promise<void> | undefined {
+    if (this.#hasEnded) return undefined;
+    this.#hasEnded = true;
+    return this.#cleanups?.run();
   }
 
   currentStep(): StepScope | undefined {

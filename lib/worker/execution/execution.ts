@@ -237,7 +237,9 @@ export class Execution {
     this.#trace = this.parts.events?.tracer?.execute(this.job);
     context.traceId = this.#trace?.traceId;
     if (context instanceof TransactionalExecutionContext) {
-      void this.#inJob(() => this.#runWithin(context)).then((late) => this.listener.ended(this, late));
+      void this.#inJob(() => this.#runWithin(context))
+        .finally(() => context.cleanUp())
+        .then((late) => this.listener.ended(this, late));
       return;
     }
     this.#bodyBegins();
@@ -313,6 +315,13 @@ export class Execution {
   #end(how: ReplayEnd): void {
     if (this.#body === 'ended') return;
     this.#bodyDone();
+    // The cleanups come before the settlement, so that the next execution of the job does not find a lock still held.
+    const cleaning = this.#context.cleanUp();
+    if (cleaning) void cleaning.then(() => this.#report(how));
+    else this.#report(how);
+  }
+
+  #report(how: ReplayEnd): void {
     if (!('left' in how)) return this.listener.ended(this, this.#ended(how));
     if (this.#state === 'open') this.#record(this.#outcome.left(how));
     this.listener.ended(this, undefined);

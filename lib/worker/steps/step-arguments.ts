@@ -56,6 +56,10 @@ export function readStep(
   };
 }
 
+export function readCleanup(cleanup: unknown): () => unknown {
+  return readStepInput('ctx.defer', 'cleanup', cleanup, readFunction);
+}
+
 export function readTimer(call: string, time: unknown): TimerWait {
   return readStepInput(call, 'time', time, (input) => {
     if (isDate(time)) return { until: JOB_RULES.runAt(input) };

@@ -1,0 +1,46 @@
+/**
+ * Keeps the functions that a handler gave to `ctx.defer`. The execution runs them when it ends, for whatever reason.
+ * A cleanup never changes the outcome of the job: an error is logged, and a cleanup that hangs is left behind.
+ */
+import { AsyncLocalStorage } from 'node:async_hooks';
+import { errorText } from '../../errors/describe-error.js';
+import { realTime, within } from '../../timing/clock.js';
+import { type ExecutionLog } from './outcome.js';
+
+const MAX_CLEANUP_MS = 5_000;
+
+export class Cleanups {
+  readonly #pending: (() => unknown)[] = [];
+  #hasRun = false;
+
+  constructor(private readonly log: ExecutionLog) {}
+
+  /** The cleanup runs in the async context of this call. After the end of the execution it runs at once. */
+  add(cleanup: () => unknown): void {
+    const inCallersContext = AsyncLocalStorage.snapshot();
+    this.#pending.push(() => inCallersContext(cleanup));
+    if (this.#hasRun) void this.run();
+  }
+
+  /** Runs the cleanups one after the other, the last one first. Never rejects. */
+  async run(): Promise<void> {
+    this.#hasRun = false;
+    for (let cleanup = this.#pending.pop(); cleanup; cleanup = this.#pending.pop()) {
+      if (await within(realTime, MAX_CLEANUP_MS, this.#call(cleanup))) continue;
+      this.log.warn(
+        `A function given to ctx.defer was still running after ${MAX_CLEANUP_MS / 1_000} s. The job goes on without waiting for it.`,
+      );
+    }
+    this.#hasRun = true;
+  }
+
+  async #call(cleanup: () => unknown): Promise<void> {
+    try {
+      await cleanup();
+    } catch (error) {
+      this.log.error(
+        `A function given to ctx.defer failed. This does not change the outcome of the job.\n${errorText(error)}`,
+      );
+    }
+  }
+}
