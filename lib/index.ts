@@ -59,7 +59,6 @@ export {
 export { type JobTurns, type Turn } from './jobs/turns.js';
 export {
   defineSignal,
-  type Recorded,
   type SignalDefinition,
   type SignalOptions,
   type SignalWait,
@@ -77,6 +76,7 @@ export {
   type WaitAnswer,
   type WaitForSignalOptions,
 } from './jobs/steps.js';
+export { type Recorded } from './jobs/recorded.js';
 export type {
   BatchCounts,
   BatchHandle,

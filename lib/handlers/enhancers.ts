@@ -12,6 +12,7 @@ import { GuardRefusedError } from '../errors/execution-errors.js';
 import { EnhancerUnreachableError } from '../errors/handler-errors.js';
 import { type JobContext } from '../jobs/job-definition.js';
 import { type EnhancerSettings } from '../options/worker-settings.js';
+import { subscribingCreator } from './interception.js';
 import { type CallMethod, executionScope, instanceIn, methodOf, type ProviderWrapper } from './invoker.js';
 
 /** What `context.getType()` says in a guard or an interceptor. */
@@ -83,34 +84,32 @@ export class HandlerEnhancers {
   }
 
   /** Made at the first call, when the app has set all its global enhancers, and again when the method is another one. */
-  #shared({ wrapper, instance, key }: Host): CallMethod {
+  #shared(host: Host): CallMethod {
+    const { instance, key } = host;
     let made: { readonly method: unknown; readonly call: Call } | undefined;
     return async (parameters) => {
       const method = methodOf(instance, key);
-      if (made?.method !== method) made = { method, call: this.#create(wrapper, instance, key) };
+      if (made?.method !== method) made = { method, call: this.#create(host, instance) };
       return made.call(...parameters);
     };
   }
 
   /** @param extra - enhancers that do not come with the instance of the handler. */
-  #perExecution(
-    { wrapper, instance, key }: Host,
-    isStatic: boolean,
-    extra: readonly ProviderWrapper[],
-  ): CallMethod {
+  #perExecution(host: Host, isStatic: boolean, extra: readonly ProviderWrapper[]): CallMethod {
+    const { wrapper, instance } = host;
     const scoped = isStatic ? extra : [wrapper, ...extra];
     return async (parameters, context: JobContext) => {
       const isDurable = scoped.every((one) => one.isDependencyTreeDurable());
       const { moduleRef, contextId } = executionScope(wrapper, isDurable, context);
       for (const one of extra) await load(one, wrapper, moduleRef, contextId);
       const own = isStatic ? instance : await instanceIn(wrapper, moduleRef, contextId);
-      return this.#create(wrapper, own, key, contextId)(...parameters);
+      return this.#create(host, own, contextId)(...parameters);
     };
   }
 
-  #create(wrapper: ProviderWrapper, instance: object, key: string | symbol, contextId?: ContextId): Call {
+  #create({ wrapper, key, owner }: Host, instance: object, contextId?: ContextId): Call {
     const { guards, interceptors } = this.settings;
-    return this.creator.create(
+    return subscribingCreator(this.creator, owner).create(
       instance,
       methodOf(instance, key),
       String(key),

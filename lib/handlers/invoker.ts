@@ -1,9 +1,11 @@
 /** Handlers at run time: finding the one for a job's name, and calling its method on the right instance. */
+import { types } from 'node:util';
 import { type OnModuleInit } from '@nestjs/common';
 import { type ContextId, ContextIdFactory, type DiscoveryService, ModuleRef } from '@nestjs/core';
 import { HandlerRegistry, type RegisteredHandler } from '../jobs/handler-registry.js';
 import { type JobContext, type JobDefinition } from '../jobs/job-definition.js';
 import { type JobFailure, readFailure } from '../jobs/job-failure.js';
+import { type LazySource, runLazy } from '../jobs/lazy-values.js';
 import { type AnnotatedSchedule } from '../jobs/recurrence.js';
 import { declaredLimits } from '../store/limit-store.js';
 
@@ -76,9 +78,28 @@ type Method = (...parameters: unknown[]) => unknown;
 /** Calls a method with nothing of the app's in between. */
 export function directCall(
   wrapper: ProviderWrapper,
-  { instance, key }: { instance: object; key: string | symbol },
+  { instance, key, owner }: { instance: object; key: string | symbol; owner: string },
 ): CallMethod {
-  return wrapper.isDependencyTreeStatic() ? callOnInstance(instance, key) : callOnOwnInstance(wrapper, key);
+  const call = wrapper.isDependencyTreeStatic()
+    ? callOnInstance(instance, key)
+    : callOnOwnInstance(wrapper, key);
+  return (parameters, context) => runHandlerResult(call(parameters, context), owner, context);
+}
+
+/** Runs an Observable that a handler returned. Every job passes here, and most return nothing, so those allocate no `LazySource`. */
+export function runHandlerResult(returned: unknown, owner: string, context: JobContext): unknown {
+  if (types.isPromise(returned)) return returned.then((value) => runHandlerResult(value, owner, context));
+  const mayBeLazy = typeof returned === 'object' || typeof returned === 'function';
+  return mayBeLazy ? runLazy(returned, handlerSource(owner, context)) : returned;
+}
+
+export function handlerSource(owner: string, context: JobContext): LazySource {
+  return {
+    subject: owner,
+    log: { warn: (line) => warn(context, line) },
+    abortedBy: context,
+    endedBy: context,
+  };
 }
 
 /**
@@ -165,6 +186,6 @@ function warn(context: JobContext, line: string): void {
   try {
     context.logger.warn(line);
   } catch {
-    // A logger of the app that throws is no reason not to tell of a failure.
+    // A logger of the app that throws must not change the outcome of the job.
   }
 }

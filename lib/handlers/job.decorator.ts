@@ -15,7 +15,7 @@ import { type JobMark, markMethod } from './marks.js';
  * Makes a provider's method the handler of a job.
  *
  * The method gets the payload (what the definition's schema made of it) and a {@link JobContext}; what it returns is the
- * job's result. It is called directly: guards and interceptors of the app apply only with the module option `enhancers`,
+ * job's result (of an Observable, the last value). It is called directly: guards and interceptors of the app apply only with the module option `enhancers`,
  * pipes and filters never. The instance is the provider's own, or one per execution when the provider is request-scoped
  * (`REQUEST` is then the job's context).
  *

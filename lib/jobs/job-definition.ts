@@ -9,12 +9,13 @@ import { type Duration } from '../input/values.js';
 import { type Backoff, type ResolvedBackoff } from './backoff.js';
 import { type BatchOptions, type BatchPayloads, type BatchResult } from './batches.js';
 import { type ChildEnqueueOptions, type EnqueueArgs, type JobHandle } from './enqueue-options.js';
+import { type Observed } from './lazy-values.js';
 import { type JobLimit, type LimitDefinition, type LimitPolicy } from './limits.js';
 import { type JobPriority } from './priority.js';
+import { type Recorded } from './recorded.js';
 import { type Recurrence } from './recurrence.js';
 import { type WithRetry } from './retry-option.js';
 import {
-  type Recorded,
   type SignalDefinition,
   type SignalWait,
   type SleepTime,
@@ -127,9 +128,9 @@ export type JobHandler<Out, Result, Context = JobContext<Out>> = (
   context: Context,
 ) => Result | PromiseLike<Result>;
 
-/** What `@Job(definition)` returns: it only fits on a method that takes the payload and returns the result. */
+/** What `@Job(definition)` returns: it only fits on a method that takes the payload and returns the result, or a promise or an Observable of it. */
 export type JobDecorator<Out, Result, Context = JobContext<Out>> = <
-  Method extends JobHandler<Out, Result, Context>,
+  Method extends (payload: Out, context: Context) => Result | Observed<Result>,
 >(
   target: object,
   key: string | symbol,
@@ -203,6 +204,8 @@ export abstract class JobContext<out P = unknown> {
    * Runs `run` once, and records what it returns. When the job goes on after a crash, a retry or a wait, the handler begins at its top, and
    * this call answers from the record. A step that was cut off before its record runs again, with the same `idempotencyKey`.
    *
+   * An Observable that `run` returns is subscribed to. Its last value is the result, or `undefined` when it emits none.
+   *
    * @param name - once in a job; 1 to 200 characters.
    * @returns the result as JSON brings it back, also the first time.
    * @throws StepFailedError once it has no retries left; InvalidStepError.
@@ -214,12 +217,14 @@ export abstract class JobContext<out P = unknown> {
    */
   step<Result, Transaction = EntityManager>(
     name: string,
-    run: (step: TransactionalStepContext<Transaction>) => Result | PromiseLike<Result>,
+    run: (
+      step: TransactionalStepContext<Transaction>,
+    ) => Result | PromiseLike<Result> | NoInfer<Observed<Result>>,
     options: TransactionalStepOptions<NoInfer<Result>, Transaction>,
   ): Promise<Recorded<Result>>;
   step<Result>(
     name: string,
-    run: (step: StepContext) => Result | PromiseLike<Result>,
+    run: (step: StepContext) => Result | PromiseLike<Result> | NoInfer<Observed<Result>>,
     options?: StepOptions<NoInfer<Result>>,
   ): Promise<Recorded<Result>>;
   step(name: string, run: unknown, options?: unknown): Promise<unknown> {

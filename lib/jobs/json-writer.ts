@@ -1,7 +1,8 @@
 /** Writes values as JSON that PostgreSQL takes, and says where a value is no JSON. */
 import { types } from 'node:util';
-import { describeError } from '../errors/describe-error.js';
+import { describeError, propertyOf } from '../errors/describe-error.js';
 import { isStorableText } from '../input/reader.js';
+import { httpFormOf } from './http-values.js';
 
 /**
  * What becomes of values that JSON or PostgreSQL would refuse or change:
@@ -24,6 +25,25 @@ export class JsonFault extends Error {
 /** The text would be longer than allowed. Internal. */
 export class JsonTooLarge extends Error {}
 
+/** How the text of a cleaned value differs from the value. For `instance`, the listener decides whether anything is missing. */
+export type JsonChange =
+  | 'bigint'
+  | 'number'
+  | 'function'
+  | 'symbol'
+  | 'characters'
+  | 'circular'
+  | 'collection'
+  | 'error'
+  | 'date'
+  | 'bytes'
+  | 'request'
+  | 'body'
+  | 'instance';
+
+/** `path` is valid only during the call. */
+export type ChangeListener = (change: JsonChange, value: unknown, path: readonly PropertyKey[]) => void;
+
 /** Deeper values are refused: PostgreSQL's own limit is its stack, some thousands of levels on a default server. */
 const MAX_DEPTH = 1_000;
 
@@ -39,10 +59,15 @@ export class JsonWriter {
   readonly #path: (string | number)[] = [];
   readonly #ancestors: object[] = [];
 
+  /**
+   * @param onChange - for a `clean` value that code goes on with. With it, a value that is too deep or whose getter or `toJSON` throws is
+   *   refused, and not replaced by a note.
+   */
   constructor(
     private readonly mode: WriterMode,
     private readonly root: string,
     private readonly maxBytes: number,
+    private readonly onChange?: ChangeListener,
   ) {}
 
   /** @throws JsonFault, JsonTooLarge */
@@ -66,13 +91,15 @@ export class JsonWriter {
         this.#emit(this.#text(value));
         return;
       case 'number':
-        if (Number.isFinite(value)) this.#emit(JSON.stringify(value));
-        else this.#odd(`is ${String(value)}, which JSON would turn into null`, 'null');
+        if (Number.isFinite(value)) return this.#emit(JSON.stringify(value));
+        this.#report('number', value);
+        this.#odd(`is ${String(value)}, which JSON would turn into null`, 'null');
         return;
       case 'boolean':
         this.#emit(value ? 'true' : 'false');
         return;
       case 'bigint':
+        this.#report('bigint', value);
         this.#odd('is a bigint, which JSON cannot hold; pass a text', `"${String(value)}"`);
         return;
       case 'undefined':
@@ -80,6 +107,7 @@ export class JsonWriter {
         return;
       case 'function':
       case 'symbol':
+        this.#report(typeof value === 'function' ? 'function' : 'symbol', value);
         this.#odd(`is a ${typeof value}, which JSON leaves out`, 'null');
         return;
       default:
@@ -91,19 +119,30 @@ export class JsonWriter {
   #composite(value: object): void {
     const depth = this.#ancestors.length;
     if (depth >= MAX_DEPTH) {
+      if (this.onChange) throw new JsonFault(this.#here(5), `is nested deeper than ${MAX_DEPTH} levels`);
       this.#odd(`lies deeper than ${MAX_DEPTH} levels`, '"[too deep]"');
       return;
     }
     const again = this.#ancestors.indexOf(value);
     if (again >= 0) {
+      this.#report('circular', value);
       this.#odd(`refers back to ${this.#here(again)}, which has no end in JSON`, '"[circular]"');
       return;
     }
     this.#ancestors.push(value);
     if (Array.isArray(value)) this.#arrayItself(value);
-    else if (this.#isPlain(value)) this.#object(value);
-    else this.#instance(value);
+    else this.#nonArray(value);
     this.#ancestors.pop();
+  }
+
+  #nonArray(value: object): void {
+    const http = this.mode === 'clean' ? httpFormOf(value) : undefined;
+    if (http) {
+      if (http.lost) this.#report(http.lost, value);
+      if (http.kept) this.#object(http.kept);
+      else this.#emit('null');
+    } else if (this.#isPlain(value)) this.#object(value);
+    else this.#instance(value);
   }
 
   #arrayItself(value: readonly unknown[]): void {
@@ -145,6 +184,8 @@ export class JsonWriter {
         this.#emit(`${separator}${this.#text(key)}:`);
         this.#value(item);
         separator = ',';
+      } else {
+        this.#report(typeof item === 'function' ? 'function' : 'symbol', item);
       }
       this.#path.pop();
     }
@@ -187,10 +228,12 @@ export class JsonWriter {
   }
 
   #cleanInstance(value: object): void {
-    if (types.isMap(value)) this.#array([...value]);
-    else if (types.isSet(value)) this.#array([...value]);
-    else if (types.isBoxedPrimitive(value)) this.#value(this.#guarded(() => value.valueOf()));
+    if (types.isMap(value) || types.isSet(value)) {
+      this.#report('collection', value);
+      this.#array([...value]);
+    } else if (types.isBoxedPrimitive(value)) this.#value(this.#guarded(() => value.valueOf()));
     else if (types.isNativeError(value)) {
+      this.#report('error', value);
       const { name, message } = describeError(value);
       this.#object({ name, message });
     } else this.#ownForm(value);
@@ -201,15 +244,23 @@ export class JsonWriter {
     if (toJson) {
       const key = String(this.#path.at(-1) ?? '');
       this.#value(this.#guarded(() => toJson.call(value, key)));
-    } else if (types.isDate(value)) this.#value(Number.isNaN(value.getTime()) ? null : isoText(value));
-    else if (Buffer.isBuffer(value))
+    } else if (types.isDate(value)) {
+      const isValid = !Number.isNaN(value.getTime());
+      if (!isValid) this.#report('date', value);
+      this.#value(isValid ? isoText(value) : null);
+    } else if (Buffer.isBuffer(value)) {
+      this.#report('bytes', value);
       this.#object({ type: 'Buffer', data: [...value.subarray(0, this.maxBytes)] });
-    else this.#object(value);
+    } else {
+      this.#report(types.isTypedArray(value) ? 'bytes' : 'instance', value);
+      this.#object(value);
+    }
   }
 
   /** That of the value or its class. One on a built-in prototype may be the app's, made for its HTTP answers. */
   #toJsonOf(value: object): ((key: string) => unknown) | undefined {
-    const toJson = this.#read(value, 'toJSON');
+    // Some proxies throw for every property that they do not have, and their data can still be read.
+    const toJson = this.mode === 'clean' ? propertyOf(value, 'toJSON') : this.#read(value, 'toJSON');
     if (typeof toJson !== 'function' || inheritsBuiltInToJson(value)) return undefined;
     return toJson as (key: string) => unknown;
   }
@@ -230,6 +281,7 @@ export class JsonWriter {
       const fault = text.includes('\0') ? 'a NUL character' : 'half of a surrogate pair';
       this.#odd(`holds ${fault}, which PostgreSQL cannot store`, '');
     }
+    this.#report('characters', text);
     return JSON.stringify(text.replaceAll('\0', '').replace(/\p{Cs}/gu, '\uFFFD'));
   }
 
@@ -238,7 +290,7 @@ export class JsonWriter {
   }
 
   #guarded(read: () => unknown): unknown {
-    if (this.mode !== 'clean') return read();
+    if (this.mode !== 'clean' || this.onChange) return read();
     try {
       return read();
     } catch (error) {
@@ -250,6 +302,10 @@ export class JsonWriter {
   #odd(problem: string, replacement: string): void {
     if (this.mode !== 'clean') throw new JsonFault(this.#here(), problem);
     this.#emit(replacement);
+  }
+
+  #report(change: JsonChange, value: unknown): void {
+    this.onChange?.(change, value, this.#path);
   }
 
   #emit(text: string): void {

@@ -32,5 +32,5 @@ export class DefaultRetryPolicy extends RetryPolicy {
 /** By code or name, so that a second copy of the package, or another library's error of that name, counts too. */
 export function isUnrecoverable(error: unknown): boolean {
   const { code, name } = describeError(error);
-  return code === 'UNRECOVERABLE' || name === 'UnrecoverableError';
+  return code === 'UNRECOVERABLE' || code === 'LAZY_VALUE' || name === 'UnrecoverableError';
 }

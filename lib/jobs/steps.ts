@@ -7,6 +7,7 @@ import { type Duration } from '../input/values.js';
 import { type Backoff } from './backoff.js';
 import { JOB_LIMITS } from './job-rules.js';
 import { readLimitKey } from './limits.js';
+import { type Recorded } from './recorded.js';
 import { type WithRetry } from './retry-option.js';
 import { type Transactional } from './transactional.js';
 
@@ -45,21 +46,6 @@ export interface TransactionalStepContext<Transaction = EntityManager> extends S
   /** What you write with it is committed together with the step's record. Of the `dataSource`, or of `handlerTransactions`. */
   readonly transaction: Transaction;
 }
-
-/** What a value has become after its way through JSON. */
-export type Recorded<T> = unknown extends T
-  ? T
-  : T extends { toJSON(): infer Json }
-    ? Json
-    : T extends readonly unknown[]
-      ? { [Index in keyof T]: Recorded<T[Index]> }
-      : T extends object
-        ? {
-            [Key in keyof T as T[Key] extends (...parameters: never) => unknown ? never : Key]: Recorded<
-              T[Key]
-            >;
-          }
-        : T;
 
 export interface StepOptions<Result = unknown, Step = StepContext> extends WithRetry {
   /** Failures of this step that are followed by another attempt. @defaultValue the job's */

@@ -50,6 +50,10 @@ describe('the types', () => {
     expect(text(compile('must-pass.ts'))).toEqual([]);
   });
 
+  it('describe what a step records, and accept Observables', () => {
+    expect(text(compile('recorded.ts'))).toEqual([]);
+  });
+
   it('stop every mistake', () => {
     expect(text(compile('must-fail.ts'))).toEqual([]);
   });

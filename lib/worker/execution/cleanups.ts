@@ -4,6 +4,7 @@
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { errorText } from '../../errors/describe-error.js';
+import { runLazy } from '../../jobs/lazy-values.js';
 import { realTime, within } from '../../timing/clock.js';
 import { type ExecutionLog } from './outcome.js';
 
@@ -36,7 +37,7 @@ export class Cleanups {
 
   async #call(cleanup: () => unknown): Promise<void> {
     try {
-      await cleanup();
+      await runLazy(cleanup(), { subject: 'A function given to ctx.defer', log: this.log });
     } catch (error) {
       this.log.error(
         `A function given to ctx.defer failed. This does not change the outcome of the job.\n${errorText(error)}`,

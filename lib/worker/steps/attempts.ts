@@ -1,13 +1,13 @@
 /** Runs the function of one step, or of one compensation, until its result or its last failure is recorded. */
 import { describeError } from '../../errors/describe-error.js';
-import { InvalidStepError, StepFailedError } from '../../errors/step-errors.js';
+import { StepFailedError } from '../../errors/step-errors.js';
 import { cleanText } from '../../errors/wording.js';
 import {
   TransactionalNeedsDataSourceError,
   TransactionalPoolTooSmallError,
 } from '../../errors/execution-errors.js';
 import { type ResolvedBackoff } from '../../jobs/backoff.js';
-import { encodeResult } from '../../jobs/payload-codec.js';
+import { runLazy } from '../../jobs/lazy-values.js';
 import { type StepContext } from '../../jobs/steps.js';
 import { type TransactionSettings } from '../../jobs/transactional.js';
 import { type ClaimedJob, type ClaimRef } from '../../store/job-store.js';
@@ -18,6 +18,7 @@ import { type HandlerTransactions } from '../execution/handler-transactions.js';
 import { type ExecutionLog, type SettlementMaker } from '../execution/outcome.js';
 import { retryOf } from './records.js';
 import { Halt, type Replay } from './replay.js';
+import { encodeStepValue } from './step-value.js';
 
 /** A step as the handler has given it. */
 export interface Step {
@@ -148,7 +149,7 @@ export class Attempts {
     const key = restarts === 0 ? `${job.id}:${name}` : `${job.id}:${name}:${restarts}`;
     const context = new AttemptContext(key, record.failures + 1, this.parts.context);
     const success = (result: unknown): Write => ({
-      records: [{ ...record, state: 'succeeded', value: this.#encode(name, result) }],
+      records: [{ ...record, state: 'succeeded', value: encodeStepValue(name, result, this.parts) }],
       forget,
       undo,
       advances: true,
@@ -185,7 +186,10 @@ export class Attempts {
   }
 
   #call({ name, run }: Step, context: StepContext, transaction?: unknown): Promise<unknown> {
-    return this.parts.context.runInStep({ name, transaction, isOver: false }, () => run(context));
+    const source = { subject: `Step "${name}"`, log: this.parts.log, abortedBy: context };
+    return this.parts.context.runInStep({ name, transaction, isOver: false }, () =>
+      runLazy(run(context), source),
+    );
   }
 
   /** Rejects when the transaction is rolled back for certain. */
@@ -280,14 +284,6 @@ export class Attempts {
     await replay.write({ ...write, ...wait, records: [{ ...failed, value }, ...(wait?.records ?? [])] });
     log.debug(`step "${step.name}" is tried again in ${delayMs} ms (${name}: ${message.slice(0, 500)})`);
     if (!wait && !replay.isEnding) await sleep(realTime, delayMs, context.signal);
-  }
-
-  /** Never replaced by a note, as the result of a job may be: the handler goes on with it. */
-  #encode(name: string, result: unknown): string | undefined {
-    const encoded = encodeResult(result, this.parts.resultBytes);
-    if (encoded?.replaced === undefined) return encoded?.text;
-    const allowed = 'JSON within limits.resultBytes; store it elsewhere and return its id';
-    throw new InvalidStepError(`ctx.step(${JSON.stringify(name)})`, 'result', encoded.replaced, allowed);
   }
 }
 

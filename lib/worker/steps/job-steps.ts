@@ -11,6 +11,7 @@ import {
 import { type BatchCounts, type BatchResult, newBatchId } from '../../jobs/batches.js';
 import { type ChildBatches } from '../../jobs/handler-registry.js';
 import { type JobDefinition } from '../../jobs/job-definition.js';
+import { runLazy } from '../../jobs/lazy-values.js';
 import { readStepInput, readStepName, type StepKind } from '../../jobs/steps.js';
 import { BATCH_END, NOTES, type StepRecord, type StepStore } from '../../store/step-store.js';
 import { realTime, Waiters, within } from '../../timing/clock.js';
@@ -391,7 +392,12 @@ export class JobSteps {
       const { compensate, ...step } = undo.steps.get(record.name) as Step & { compensate: Compensate };
       const run: Step['run'] = async (context) => {
         // What it returns is not recorded.
-        await compensate(resultOf(record), context);
+        const subject = `The compensation of step "${record.name}"`;
+        await runLazy(compensate(resultOf(record), context), {
+          subject,
+          log: this.#parts.log,
+          abortedBy: context,
+        });
       };
       const undone = await this.#attempts.run(
         { ...step, name: undoOf(record.name), run, compensates: false },

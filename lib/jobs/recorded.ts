@@ -1,0 +1,129 @@
+/** The type of a step's result. It must say what `JsonWriter` and `httpFormOf` store, and it checks the cases in the same order. */
+import { type NODE_RESPONSE_KEYS, type SUPERAGENT_RESPONSE_KEYS } from './http-values.js';
+import { type ObservableLike } from './lazy-values.js';
+
+/**
+ * What the result of a step has become after its way through JSON. Of an Observable, that is its last value.
+ *
+ * - A `Date` and a `bigint` are strings. A `Set` is an array, and a `Map` is an array of entries.
+ * - An `Error` keeps its name and message. An HTTP response keeps its status, headers and parsed body, and never its request.
+ * - Methods are left out. In an array, `undefined` is `null`.
+ *
+ * The compiler cannot tell a getter of a class from a field, or `NaN` from a number. A step that loses those logs a warning.
+ */
+export type Recorded<T> = unknown extends T
+  ? T
+  : T extends ObservableLike<infer Emitted>
+    ? [Emitted] extends [never]
+      ? undefined
+      : Stored<Awaited<Emitted>>
+    : Stored<T>;
+
+/* eslint-disable @typescript-eslint/no-invalid-void-type, @typescript-eslint/no-wrapper-object-types -- these are among the values to describe */
+type Nothing = undefined | void;
+type Boxed = String | Number | Boolean;
+type BoxedBigInt = BigInt;
+/* eslint-enable @typescript-eslint/no-invalid-void-type, @typescript-eslint/no-wrapper-object-types */
+
+type AnyFunction = (...parameters: never) => unknown;
+type LeftOut = AnyFunction | (abstract new (...parameters: never) => unknown) | symbol;
+
+/** These have no data that JSON can see. */
+type Opaque =
+  | RegExp
+  | ArrayBufferLike
+  | DataView
+  | WeakMap<never, unknown>
+  | WeakSet<never>
+  | PromiseLike<unknown>
+  | ObservableLike<unknown>
+  | Blob;
+
+type Stored<T> = unknown extends T
+  ? T
+  : T extends string | number | boolean | null | Nothing
+    ? T
+    : T extends bigint | BoxedBigInt
+      ? string
+      : T extends LeftOut
+        ? null
+        : T extends HttpObject
+          ? StoredHttp<T>
+          : StoredObject<T>;
+
+type StoredObject<T> =
+  T extends ReadonlyMap<infer Key, infer Value>
+    ? [Item<Key>, Item<Value>][]
+    : T extends ReadonlySet<infer Value>
+      ? Item<Value>[]
+      : T extends Boxed
+        ? ReturnType<T['valueOf']>
+        : IsError<T> extends true
+          ? { name: string; message: string }
+          : T extends { toJSON(...parameters: never): infer Json }
+            ? OwnForm<T, Json>
+            : T extends readonly unknown[]
+              ? Items<T>
+              : T extends Opaque
+                ? object
+                : T extends ArrayBufferView & { readonly [index: number]: infer Element }
+                  ? Record<number, Stored<Element>>
+                  : Fields<T>;
+
+/** A contact form has a name and a message too, but no stack. */
+type IsError<T> = T extends Error ? (keyof Error extends keyof T ? true : false) : false;
+
+/** A `toJSON` that is declared to return its own class would never end. */
+type OwnForm<T, Json> = unknown extends Json ? Json : [Json, T] extends [T, Json] ? Fields<T> : Item<Json>;
+
+/** Only a tuple is mapped. The compiler resolves a mapped array at once, which never ends for a recursive type such as `JsonValue`. */
+type Items<T extends readonly unknown[]> = T[number][] extends T
+  ? T extends unknown[]
+    ? Item<T[number]>[]
+    : readonly Item<T[number]>[]
+  : { [Index in keyof T]: Item<T[Index]> };
+
+type Item<T> = unknown extends T ? T : T extends Nothing ? null : Stored<T>;
+
+type Fields<T> = { [Key in keyof T as StoredKey<Key, T[Key]>]: Field<T[Key]> };
+
+type Field<T> = unknown extends T ? T : T extends LeftOut ? undefined : Stored<T>;
+
+type StoredKey<Key, Value> = Key extends symbol
+  ? never
+  : unknown extends Value
+    ? Key
+    : [Value] extends [undefined]
+      ? Key
+      : [Value] extends [LeftOut | undefined]
+        ? never
+        : Key;
+
+type Having<Key extends string> = Record<Key, unknown>;
+
+type FetchMessage = Having<'bodyUsed' | 'arrayBuffer'>;
+type AxiosResponse = Having<'config' | 'data' | 'status' | 'statusText' | 'headers'>;
+type NodeRequest = Having<'pipe' | 'setHeader'> | Having<'freeSockets' | 'maxSockets'>;
+type SuperagentResponse = Having<'pipe' | 'statusType' | 'header'>;
+type NodeResponse = Having<'pipe' | 'rawHeaders'>;
+type HttpObject = FetchMessage | NodeRequest | SuperagentResponse | NodeResponse | Having<'headers'>;
+
+type Kept<T, Key> = Fields<Pick<T, Key & keyof T>>;
+
+type StoredHttp<T> = T extends FetchMessage
+  ? T extends Having<'ok'>
+    ? Kept<T, 'ok' | 'status' | 'statusText' | 'data'> & { headers: Record<string, string> }
+    : null
+  : T extends AxiosResponse
+    ? Fields<Omit<T, 'config' | 'request'>>
+    : T extends NodeRequest
+      ? null
+      : T extends SuperagentResponse
+        ? Kept<T, (typeof SUPERAGENT_RESPONSE_KEYS)[number]>
+        : T extends NodeResponse
+          ? Kept<T, (typeof NODE_RESPONSE_KEYS)[number]>
+          : IsAxiosConfig<T> extends true
+            ? null
+            : StoredObject<T>;
+
+type IsAxiosConfig<T> = string extends keyof T ? false : 'transformRequest' extends keyof T ? true : false;

@@ -1,0 +1,134 @@
+/**
+ * Encodes the result of a step. The handler goes on with what is stored, so a result is never replaced by a note, as the result of a job
+ * may be. A result that cannot be stored fails the step, and a result that loses something gets one warning.
+ */
+import { types } from 'node:util';
+import { InvalidStepError } from '../../errors/step-errors.js';
+import { type JsonChange, JsonFault, JsonTooLarge, JsonWriter, pathText } from '../../jobs/json-writer.js';
+import { isObservable } from '../../jobs/lazy-values.js';
+
+/** Step names that are made of ids without digits look like different steps. They must not fill the log or the memory. */
+const MAX_WARNINGS_PER_JOB_NAME = 50;
+
+export interface StepValueParts {
+  readonly job: { readonly name: string };
+  /** Each node warns once. */
+  readonly node: object;
+  readonly log: { warn(line: string): void };
+  readonly resultBytes: number;
+}
+
+interface Loss {
+  readonly path: string;
+  readonly problem: string;
+}
+
+/** @throws InvalidStepError when the result is too large, is nested too deep, or cannot be read. */
+export function encodeStepValue(step: string, result: unknown, parts: StepValueParts): string | undefined {
+  if (result === undefined) return undefined;
+  // `runLazy` has already warned about a function.
+  if (typeof result === 'function') return 'null';
+  let loss: Loss | undefined;
+  const writer = new JsonWriter('clean', 'result', parts.resultBytes, (change, value, path) => {
+    const problem = loss ? undefined : problemOf(change, value);
+    if (problem !== undefined) loss = { path: pathText('result', path), problem };
+  });
+  let text: string;
+  try {
+    text = writer.write(result);
+  } catch (error) {
+    throw refusalOf(step, error, parts.resultBytes);
+  }
+  if (loss && isFirstWarning(step, loss, parts))
+    parts.log.warn(
+      `The result of step "${step}" was changed when it was recorded: ${loss.path} ${loss.problem}`,
+    );
+  return text;
+}
+
+function refusalOf(step: string, error: unknown, maxBytes: number): unknown {
+  const call = `ctx.step(${JSON.stringify(step)})`;
+  if (error instanceof JsonTooLarge) {
+    const allowed = 'JSON within limits.resultBytes; store it elsewhere and return its id';
+    return new InvalidStepError(call, 'result', `larger than ${maxBytes} bytes`, allowed);
+  }
+  if (!(error instanceof JsonFault)) return error;
+  const allowed = 'a value that can be written as JSON; return only the plain data that the handler needs';
+  return new InvalidStepError(call, error.path, error.problem, allowed, { cause: error.cause });
+}
+
+const PROBLEMS: Readonly<Record<Exclude<JsonChange, 'instance'>, string>> = {
+  bigint:
+    'is a bigint, and comes back as a string. Return String(value), and convert it with BigInt() after the step.',
+  number: 'is NaN or infinite, and comes back as null. Return a finite number or null.',
+  function: 'is a function, which is not recorded. Return only the data that the handler needs.',
+  symbol: 'is a symbol, which is not recorded. Return a string.',
+  characters:
+    'has a NUL character or half of a surrogate pair, which PostgreSQL cannot store. Return it as base64.',
+  circular:
+    'refers to an object that contains it, and comes back as "[circular]". Return the data without that reference.',
+  collection:
+    'is a Map or a Set, and comes back as an array. Return [...value], and build it again after the step.',
+  error:
+    'is an Error, of which only the name and the message are recorded. Throw it, or return the fields that you need.',
+  date: 'is an invalid Date, and comes back as null. Return a valid Date or null.',
+  bytes:
+    'is a Buffer or a typed array, and comes back as a plain object. Return it as base64, or as an array.',
+  request:
+    'belongs to an HTTP request, which may hold credentials and is recorded as null. Return the data of the response.',
+  body: 'is a Response of fetch, whose body is not recorded. Read the body inside the step, for example with response.json().',
+};
+
+/** Returns undefined when nothing was lost. */
+function problemOf(change: JsonChange, value: unknown): string | undefined {
+  return change === 'instance' ? instanceProblemOf(value as object) : PROBLEMS[change];
+}
+
+/** Methods do not count as a loss, because `Recorded` leaves them out. */
+function instanceProblemOf(instance: object): string | undefined {
+  if (isObservable(instance))
+    return 'is an Observable, which nothing subscribes to. Return it directly, or combine several with forkJoin.';
+  if (types.isPromise(instance)) return 'is a promise, which nothing awaits. Await it inside the step.';
+  const tag = Object.prototype.toString.call(instance).slice(8, -1);
+  if (tag !== 'Object' && Object.keys(instance).length === 0)
+    return `is an instance of ${tag}, and comes back as an empty object. Return its content as plain data.`;
+  const getter = firstGetterOf(instance);
+  if (getter === undefined) return undefined;
+  return `has the getter "${getter}", which is not recorded. Return a plain object with that value, or give the class a toJSON method.`;
+}
+
+/** By prototype, since a result often holds many instances of one class. */
+const gettersByPrototype = new WeakMap<object, readonly string[]>();
+
+function firstGetterOf(instance: object): string | undefined {
+  return gettersOf(Object.getPrototypeOf(instance) as object | null).find(
+    (name) => !Object.hasOwn(instance, name),
+  );
+}
+
+function gettersOf(prototype: object | null): readonly string[] {
+  if (prototype === null) return [];
+  let getters = gettersByPrototype.get(prototype);
+  if (!getters) {
+    const own = Object.entries(Object.getOwnPropertyDescriptors(prototype))
+      .filter(([name, descriptor]) => descriptor.get !== undefined && name !== '__proto__')
+      .map(([name]) => name);
+    getters = [...own, ...gettersOf(Object.getPrototypeOf(prototype) as object | null)];
+    gettersByPrototype.set(prototype, getters);
+  }
+  return getters;
+}
+
+/** By node, and then by job name. */
+const warnings = new WeakMap<object, Map<string, Set<string>>>();
+
+/** The steps of a loop, such as `pay 1` and `pay 2`, count as one step as long as they have the same problem. */
+function isFirstWarning(step: string, { problem }: Loss, { node, job }: StepValueParts): boolean {
+  const byJobName = warnings.get(node) ?? new Map<string, Set<string>>();
+  const keys = byJobName.get(job.name) ?? new Set<string>();
+  warnings.set(node, byJobName.set(job.name, keys));
+  const key = `${step.replace(/[\da-f-]{16,}|\d+/gi, '#')} ${problem}`;
+  if (keys.has(key) || keys.size >= MAX_WARNINGS_PER_JOB_NAME) return false;
+  keys.add(key);
+  return true;
+}
