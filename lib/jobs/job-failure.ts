@@ -13,6 +13,7 @@ import { type JobContext, type JobDefinition } from './job-definition.js';
 import { decodePayload } from './payload-codec.js';
 import { type JobPriority, priorityOf, type PriorityRank } from './priority.js';
 import { type WithRetry } from './retry-option.js';
+import { ownVersion } from './steps.js';
 
 /** How the job runs that calls an `@OnJobFailure` method. */
 export interface JobFailurePolicy extends WithRetry {
@@ -121,7 +122,9 @@ export async function readFailure(
   const late = (): Error =>
     new Error(`its upcast or schema had not ended after ${counted(patienceMs, 'millisecond')}`);
   try {
-    const read = await inTime(realTime, patienceMs, decodePayload(definition, payload, job.version), late);
+    // An older release may have moved the job to the dead letter, and left a mark in its version.
+    const version = ownVersion(job.version, definition.version);
+    const read = await inTime(realTime, patienceMs, decodePayload(definition, payload, version), late);
     return { payload: read, error, unread: undefined };
   } catch (cause) {
     return { payload, error, unread: describeError(cause).message };

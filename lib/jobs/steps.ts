@@ -28,7 +28,11 @@ export const MOST_STEPS_VERSION = JOB_LIMITS.version - STEPS_MARK;
 
 /** The version that stored the payload of a job, of the one in its row. `known`: that of its definition, where there is one. */
 export function ownVersion(stored: number, known = 0): number {
-  return stored > STEPS_MARK && stored > known ? stored - STEPS_MARK : stored;
+  if (stored <= known) return stored;
+  if (stored > STEPS_MARK) return stored - STEPS_MARK;
+  // A definition whose version is too high for steps meets a newer plain job here, not a mark.
+  const own = stored - HASHED_KEYS_MARK;
+  return own > 0 && Math.max(own, known) <= MOST_STEPS_VERSION ? own : stored;
 }
 
 /** What the function of a step, or of its compensation, is given. */

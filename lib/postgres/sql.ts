@@ -1,9 +1,10 @@
 /** What all statements share: their types, the client that sends them, quoting, and small pieces of SQL. */
 import { SchemaNameError } from '../errors/store-errors.js';
 import { JOB_PRIORITIES, type PriorityRank } from '../jobs/priority.js';
-import { STEPS_MARK } from '../jobs/steps.js';
+import { HASHED_KEYS_MARK, MOST_STEPS_VERSION, STEPS_MARK } from '../jobs/steps.js';
 import { type StoreTransaction } from '../store/job-store.js';
 import { type PoolLoad } from '../store/node-vitals.js';
+import { isInHashedRange } from './version-marks.js';
 
 /** A statement by name (named ones are prepared once per connection, where the client can). */
 export interface Statement {
@@ -80,8 +81,11 @@ export const selectNow: MakeStatement = () => ({
 export const columnsOf = (row: string, columns: string): string => columns.replaceAll(/\w+/g, `${row}.$&`);
 
 /** True for rows whose name and version a node can run; a null (no such handler) is no truth. */
-export const runnable = (row: string, names: string, versions: string): string =>
-  `${row}.version % ${STEPS_MARK} <= (${versions}::int[])[array_position(${names}::text[], ${row}.name)]`;
+export function runnable(row: string, names: string, versions: string): string {
+  const known = `(${versions}::int[])[array_position(${names}::text[], ${row}.name)]`;
+  return `case when ${isInHashedRange(`${row}.version`)} and ${known} <= ${MOST_STEPS_VERSION}
+               then ${row}.version - ${HASHED_KEYS_MARK} else ${row}.version % ${STEPS_MARK} end <= ${known}`;
+}
 
 /** What the server compressed is taken for so many times its stored size: to see its true one it would have to unpack it. */
 const COMPRESSION = 10;

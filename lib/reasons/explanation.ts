@@ -36,7 +36,7 @@ export interface ObstacleData {
   lane_paused: { lane: string; pausedAt: Date };
   no_node: LastHandler;
   no_handler: LastHandler & { name: string };
-  /** `lacksSteps`: the version would do, but the job has recorded steps and the nodes' release knows none. */
+  /** `lacksSteps`: the version would do, but the job has recorded steps that the nodes' release cannot run. */
   version_too_new: { name: string; version: number; newestVersion: number; lacksSteps?: true };
   node_drained: { lane: string; nodes: readonly string[] };
   priority_disabled: { lane: string; priority: JobPriority; nodes: readonly string[] };

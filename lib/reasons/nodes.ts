@@ -1,4 +1,5 @@
 /** Which nodes can run a job, and which of them has room: the rules of the claim and of the slots, as seen from outside. */
+import { ownVersion } from '../jobs/steps.js';
 import { type ClusterFacts, type NodeFacts, type Work } from '../store/reason-store.js';
 import { msBetween, span } from './words.js';
 
@@ -16,10 +17,15 @@ export interface Candidates {
 export function candidatesFor(work: Work, { nodes }: ClusterFacts): Candidates {
   const live = nodes.filter(({ silent }) => !silent);
   const withHandler = live.filter(({ handlers }) => handlers.includes(work.name));
-  const withVersion = withHandler.filter(
-    (node) => versionOn(node, work.name) >= work.version && (!work.hasSteps || node.profile?.steps),
-  );
+  const withVersion = withHandler.filter((node) => canRun(node, work));
   return { live, withHandler, withVersion, claiming: withVersion.filter((node) => serves(node, work)) };
+}
+
+function canRun(node: NodeFacts, { name, version, hasSteps, hashedVersion }: Work): boolean {
+  const known = versionOn(node, name);
+  if (hasSteps && !node.profile?.steps) return false;
+  if (hashedVersion === undefined) return version <= known;
+  return (node.profile?.hashedKeys ? ownVersion(hashedVersion, known) : hashedVersion) <= known;
 }
 
 export const idsOf = (nodes: readonly NodeFacts[]): string[] => nodes.map(({ id }) => id);

@@ -278,14 +278,16 @@ function didYouMean(word: string, known: readonly string[]): string {
   return near === undefined || near === word ? '' : ` (did you mean ${quoted(near)}?)`;
 }
 
-function versionTooNew({ job: { name, version }, withHandler, withVersion }: WorkCase): Obstacle | undefined {
+function versionTooNew({ job, withHandler, withVersion }: WorkCase): Obstacle | undefined {
   if (withVersion.length > 0) return undefined;
+  const { name, version, hashedVersion } = job;
   const newestVersion = Math.max(...withHandler.map((node) => versionOn(node, name)));
   if (newestVersion >= version) {
     const nodes = idsOf(withHandler.filter((node) => versionOn(node, name) >= version));
+    const lack = hashedVersion ? 'would give its steps other idempotency keys' : 'knows no steps';
     return {
       reason: 'version_too_new',
-      sentence: `No live node can go on with the recorded steps of ${quoted(name)}: the release of nestjs-ratchet on ${nodesNamed(nodes)} knows no steps.`,
+      sentence: `No live node can go on with the recorded steps of ${quoted(name)}: the release of nestjs-ratchet on ${nodesNamed(nodes)} ${lack}.`,
       mend: 'Deploy a worker with this release of nestjs-ratchet, or a later one.',
       name,
       version,

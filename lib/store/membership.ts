@@ -40,6 +40,8 @@ export interface NodeProfile {
   readonly versions: readonly number[];
   /** Its release knows steps. */
   readonly steps?: true;
+  /** Its release can run jobs whose steps have idempotency keys in the hashed format. */
+  readonly hashedKeys?: true;
   readonly slots: number;
   readonly lanes: readonly {
     readonly lane: string;

@@ -29,6 +29,8 @@ export interface Examination {
 export type Work = Pick<JobView, 'name' | 'version' | 'lane' | 'priority'> & {
   /** It has recorded some, so that nodes of releases without steps leave it. */
   readonly hasSteps?: boolean;
+  /** The version in its row, if that may contain `HASHED_KEYS_MARK`. */
+  readonly hashedVersion?: number;
 };
 
 export interface JobFacts {

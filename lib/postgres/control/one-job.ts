@@ -2,7 +2,7 @@
 import { type RowHolder } from '../../errors/control-errors.js';
 import { isUuid } from '../../input/values.js';
 import { type PriorityRank } from '../../jobs/priority.js';
-import { STEPS_MARK } from '../../jobs/steps.js';
+import { HASHED_KEYS_MARK } from '../../jobs/steps.js';
 import { type Canceled, type Redriven } from '../../store/job-store.js';
 import { begunAt } from '../exchange/start-marks.js';
 import { notedLines } from '../insert/insert-jobs.js';
@@ -32,7 +32,7 @@ import {
 export function canceling(schema: string, { abandon = false } = {}): string {
   const owes = abandon ? 'null::smallint' : 'g.undo';
   // Of one that was claimed ahead only its steps tell that it has begun.
-  const firstStep = `case when g.version > ${STEPS_MARK} then (select min(s.began_at) from ${schema}.step s where s.job_id = g.id) end`;
+  const firstStep = `case when g.version > ${HASHED_KEYS_MARK} then (select min(s.began_at) from ${schema}.step s where s.job_id = g.id) end`;
   return `
 gone as (delete from ${schema}.job j using taken g where j.id = any (array[g.id]) and ${owes} is null),
 owned as materialized (

@@ -1,9 +1,9 @@
 /** The jobs of `@OnJobFailure` handlers: how they are inserted, and how a handler that no node has is forgotten. */
 import { FAILURE_SUFFIX } from '../../jobs/define-job.js';
 import { RECURRENCE_KEYS } from '../../jobs/recurrence.js';
-import { STEPS_MARK } from '../../jobs/steps.js';
 import { type PostgresSession } from '../session.js';
 import { INLINE_PAYLOAD_BYTES, type MakeStatement, storeClock } from '../sql.js';
+import { withoutMark } from '../version-marks.js';
 
 /** Without what makes it an occurrence: the failure handler's job is none, and must not keep the next one from running. */
 const METADATA = `case when d.metadata ->> '${RECURRENCE_KEYS.schedule}' is null then d.metadata
@@ -27,7 +27,8 @@ failing as materialized (
            'payload', coalesce(d.payload, (select p.payload from ${schema}.job_payload p where p.job_id = d.id)),
            'error', d.error,
            'job', jsonb_build_object(
-             'id', d.id, 'name', d.name, 'version', d.version % ${STEPS_MARK}, 'lane', d.lane, 'priority', d.priority, 'node', d.node,
+             'id', d.id, 'name', d.name, 'version', ${withoutMark(schema, 'd')},
+             'lane', d.lane, 'priority', d.priority, 'node', d.node,
              'createdAt', d.created_at, 'failedAt', ${now}, 'executions', d.executions, 'failures', d.failures,
              'crashes', d.crashes, 'businessKey', d.business_key, 'tags', d.tags, 'metadata', d.metadata)) as payload
     from ${source} d join ${schema}.failure_handler f on f.job_name = d.name

@@ -1,4 +1,4 @@
-/** Sends an admission: a claim among jobs that wait for limits. Its logic is the function `admit` of migration 10. */
+/** Sends an admission: a claim among jobs that wait for limits. Its logic is the function `admit` of migration 13. */
 import { jsonText } from '../../jobs/json-writer.js';
 import { type AdmissionAnswer, type AdmissionRequest, type DeclaredLimit } from '../../store/limit-store.js';
 import { claimedJob, claimedJobs, decodeClaimedJobs } from '../exchange/claimed-job.js';
@@ -85,6 +85,7 @@ function limitsText(limits: readonly DeclaredLimit[]): string {
           shared_rate: shared.rateKey,
         })),
       ),
+      hashed_keys: true,
     });
   texts.set(limits, text);
   return text;

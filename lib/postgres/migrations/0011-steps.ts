@@ -12,8 +12,8 @@ export const withTail = (id: string, tail: string): string => `(left(${id}::text
 /** The id that the batch of a job has, if it is in one. */
 export const batchOf = (jobId: string): string => withTail(jobId, `'00000000'`);
 
-/** `ownVersion` of a row. */
-export const withoutMark = (row: string): string =>
+/** Frozen with this migration. Other statements use version-marks.ts. */
+const withoutMark = (row: string): string =>
   `case when ${row}.version > ${STEPS_MARK} then ${row}.version - ${STEPS_MARK} else ${row}.version end`;
 
 /** Steps, waits, signals and batches. docs/architecture.md ("Steps") has the rules. It reads and rewrites no job. */

@@ -10,6 +10,7 @@ import { operations } from './0009-operations.js';
 import { limits } from './0010-limits.js';
 import { steps } from './0011-steps.js';
 import { replay } from './0012-replay.js';
+import { wokenJobs } from './0013-woken-jobs.js';
 import { type Migration } from './migration.js';
 
 /** Every step, in order. A new one also needs its entry in `LANDMARKS` of migration-sql.ts. */
@@ -26,6 +27,7 @@ export const MIGRATIONS: readonly Migration[] = [
   limits,
   steps,
   replay,
+  wokenJobs,
 ];
 
 /** The schema version that this code is written for. */

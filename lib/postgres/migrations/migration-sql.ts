@@ -70,6 +70,7 @@ export const LANDMARKS: Readonly<Record<string, number>> = {
   'limit_start.last_no': 10,
   'step_wait.branch': 11,
   'step_commit.claim_seq': 12,
+  'line.resumed_after': 13,
 };
 
 /** What the migrations make that does not go with the tables. */

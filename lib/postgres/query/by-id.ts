@@ -3,7 +3,6 @@ import { isUuid } from '../../input/values.js';
 import { type ExecutionOutcome, type JobStatus, type TerminalJobStatus } from '../../jobs/job-status.js';
 import { isoText } from '../../jobs/json-writer.js';
 import { type PriorityRank } from '../../jobs/priority.js';
-import { ownVersion } from '../../jobs/steps.js';
 import { type EndedAnswer, type EndedJob, type ExecutionView, type JobView } from '../../store/job-store.js';
 import {
   ERROR_HEAD_LENGTH,
@@ -130,7 +129,7 @@ export function decodeJob(row: Row): JobView {
   return {
     id: v['id'] as string,
     name: v['name'] as string,
-    version: ownVersion(v['version'] as number),
+    version: v['version'] as number,
     status: v['status'] as JobStatus,
     lane: v['lane'] as string,
     priority: v['priority'] as PriorityRank,

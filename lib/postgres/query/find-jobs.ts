@@ -12,6 +12,7 @@ import { SHOWN } from '../job-columns.js';
 import { turnText } from '../limits/stored-turns.js';
 import { type PostgresSession } from '../session.js';
 import { columnsOf, storedWeight } from '../sql.js';
+import { withoutMark } from '../version-marks.js';
 import { decodeJob } from './by-id.js';
 import { errorGroup, groupedLine, headline } from './error-text.js';
 import { askedAt, isAtWait, isWaiting, liveStatus } from './live-status.js';
@@ -190,7 +191,7 @@ export interface ComposedQuery {
 /** What a page shows as it is stored. */
 const AS_STORED = `${SHOWN}, progress, scheduled_at, begun_at, executions, failures, crashes`;
 
-const IN_BRIEF = AS_STORED.replaceAll(/, (metadata|progress)\b/g, '');
+const IN_BRIEF = AS_STORED.replaceAll(/, (metadata|progress|version)\b/g, '');
 
 /** What all three tables have, by the same name. */
 const SHARED = `${AS_STORED}, payload, claim_seq`;
@@ -255,7 +256,7 @@ with page as materialized (
 ),
 whole as materialized (
   select ${columnsOf('g', IN_BRIEF)}, g.status, g.ended_at, g.pause_requested, g.undoing, g.claim_seq::text as claim_seq,
-         ${large},
+         ${withoutMark(schema, 'g')} as version, ${large},
          coalesce(g.node, (select b.node_id from ${schema}.bucket b where b.id = g.bucket)) as node
     from page g
 ),

@@ -2,16 +2,15 @@
  * The statements behind `explain` and `diagnose`. Each answers with one JSON text in the shape of its facts, and takes the clock's offset
  * as `$1`. Their cost goes by the number of nodes and lanes: jobs are read by id, or from the head of an index up to a limit.
  */
-import { STEPS_MARK } from '../../jobs/steps.js';
 import { MOST_COUNTED } from '../../store/reason-store.js';
 import { NOTES } from '../../store/step-store.js';
 import { PENDING, pendingLanes, WAITING } from '../cluster/lanes.js';
 import { frontOf, limitOfTurn } from '../limits/limit-facts.js';
 import { holdsLine } from '../migrations/0010-limits.js';
-import { withoutMark } from '../migrations/0011-steps.js';
 import { isAtWait, viewStatus } from '../query/live-status.js';
 import { type MakeStatement, storeClock } from '../sql.js';
 import { isOf } from '../steps/batches.js';
+import { hasMark, isInHashedRange, withoutMark } from '../version-marks.js';
 
 /** Pending and waiting jobs that a diagnosis reads, shared evenly by the lanes and priorities that have any. */
 const MOST_SAMPLED = 5_000;
@@ -23,6 +22,8 @@ const MOST_PINS = 5;
 const CLOCK = `clock as materialized (select ${storeClock('$1')} as now)`;
 const NOW = '(select now from clock)';
 const RECENTLY = `${NOW} - interval '1 hour'`;
+
+const HASHED_VERSION = `case when ${isInHashedRange('j.version')} then j.version end`;
 
 const msSince = (time: string): string => `round(extract(epoch from ${NOW} - ${time}) * 1000)`;
 const one = (query: string): string => `(select to_json(r) from (${query}) r)`;
@@ -38,7 +39,8 @@ select ${NOW} as now,
                      v.claim_seq::text as "claimSeq", v.pause_requested as "pauseRequested", v.scheduled_at as "scheduledAt",
                      v.begun_at as "begunAt", v.ended_at as "endedAt", v.executions, v.failures, v.crashes,
                      nullif(v.undoing, false) as undoing,
-                     (select true from ${schema}.job j where j.id = v.id and j.version > ${STEPS_MARK}) as "hasSteps"`)} as job,
+                     (select true from ${schema}.job j where j.id = v.id and ${hasMark(schema, 'j')}) as "hasSteps",
+                     (select ${HASHED_VERSION} from ${schema}.job j where j.id = v.id) as "hashedVersion"`)} as job,
        (select true from ${schema}.step s where s.job_id = v.id and s.name = '${NOTES.undone}') as "isUndone",
        (select j.outage_since from ${schema}.job j where j.id = v.id) as "outageAt",
        case when shown.status = 'pending' and v.executions > 0 then ${one(`
@@ -121,7 +123,8 @@ select ${NOW} as now,
  * is read too, for each name, lane and priority that has lines. Jobs at a wait are where they should be, and are left out.
  */
 export const selectJobsFacts: MakeStatement = (schema) => {
-  const columns = `j.id, j.name, ${withoutMark('j')} as version, j.version > ${STEPS_MARK} as "hasSteps", j.lane, j.priority, j.scheduled_at,
+  const columns = `j.id, j.name, ${withoutMark(schema, 'j')} as version, ${hasMark(schema, 'j')} as "hasSteps",
+            ${HASHED_VERSION} as "hashedVersion", j.lane, j.priority, j.scheduled_at,
             j.line is not null as limited, ${isAtWait('j', NOW)} as at_wait`;
   const head = (limit: string): string =>
     [`not s.limited and ${PENDING}`, `s.limited and ${WAITING}`]
@@ -159,9 +162,9 @@ sampled as (
 )
 ${facts(`
 select ${NOW} as now, $2::text as schema,
-       ${all(`select name, version, "hasSteps", lane, priority, limited, count(*), min(scheduled_at) as "dueAt",
+       ${all(`select name, version, "hasSteps", "hashedVersion", lane, priority, limited, count(*), min(scheduled_at) as "dueAt",
                      (array_agg(id order by scheduled_at, id))[1] as "exampleId"
-                from sampled where not at_wait group by name, version, "hasSteps", lane, priority, limited order by "dueAt"`)} as waiting,
+                from sampled where not at_wait group by name, version, "hasSteps", "hashedVersion", lane, priority, limited order by "dueAt"`)} as waiting,
        exists (select from ${schema}.limit_rule where paused_at is not null) as "hasPausedLimit",
        ${all(`select ${limitOfTurn('d.turn')} as limit, nullif(substr(d.turn, strpos(d.turn, E'\\t') + 1), '') as key,
                      d.id as "jobId", d.ended_at as "failedAt"

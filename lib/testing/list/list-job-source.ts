@@ -51,13 +51,10 @@ export class ListJobSource extends JobSource {
     this.#served.keep(runnable);
     for (const lane of lanes) {
       const due = this.#inOrder(runnable.filter(({ job }) => job.lane === lane));
-      const limited = this.#served
-        .inOrder(
-          due.filter((job) => job.limits),
-          now,
-        )
-        .find((job) => standing.admits(job));
-      const first = due.find((job) => !job.limits || job === limited);
+      const limited = this.#served.inOrder(due, now).find((job) => standing.admits(job));
+      const next = due.find((job) => !job.limits || job === limited);
+      const isPassed = limited && limited.priority === next?.priority && this.#served.goesFirst(limited);
+      const first = isPassed ? limited : next;
       if (!first) continue;
       this.#served.started(first, now);
       limits.countStart(first);

@@ -45,6 +45,7 @@ export class ListedJob {
   outageSince: Date | undefined;
   /** It has failed, and holds its line no more. */
   unblocked = false;
+  #hasWaited = false;
 
   /** @param signalsBefore - so many signals were sent before its enqueue. */
   constructor(
@@ -69,6 +70,11 @@ export class ListedJob {
   /** The jobs of a batch without a parent have the batch in its place, as in the database. */
   get parentId(): string | undefined {
     return (this.job.parent ?? this.job.batch)?.id;
+  }
+
+  /** It has been at a wait or is being undone, so its next start goes on with work that has begun. */
+  get isResumed(): boolean {
+    return this.#hasWaited || this.steps.undo === 'begun';
   }
 
   /** It has left at a wait, and nothing has come. */
@@ -141,6 +147,7 @@ export class ListedJob {
   leaveAtWait(now: Date): void {
     this.giveBack();
     this.scheduledAt = this.steps.woken ? now : (this.steps.firstTimer ?? NEVER_DUE);
+    this.#hasWaited = true;
     this.steps.waits = true;
     this.steps.woken = false;
   }
@@ -159,6 +166,7 @@ export class ListedJob {
     this.endedAt = now;
     this.outageSince = undefined;
     this.unblocked = false;
+    this.#hasWaited = false;
     this.steps.jobEnded();
     // Only the dead letter keeps turns, for a redrive.
     if (status !== 'failed') this.limits = undefined;

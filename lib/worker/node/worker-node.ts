@@ -85,6 +85,7 @@ export class WorkerNode {
         graceMs: settings.heartbeat.graceMs,
         profile: {
           steps: true,
+          hashedKeys: true,
           versions: own.map(({ definition }) => definition.version),
           slots: settings.concurrency,
           lanes: lanes.map(({ lane, concurrency, reserved }) => ({ lane, concurrency, reserved })),
