@@ -1,243 +1,105 @@
-import { beforeAll, beforeEach, describe, expect, it } from '@jest/globals';
-import { defineJob } from 'nestjs-ratchet';
-import { compileLastRelease, hasLastRelease, LAST_RELEASE } from '../support/last-release.mjs';
-import { begun, ChaosFixture, FULL_BUFFER, said, SOON, until } from './chaos-fixture.js';
-import { createEffects } from './steps-checker.js';
-import { compileLibrary, type WorkerProcess } from './worker-process.js';
+/** Nodes of the last release on today's schema, as in a rolling deploy or after a rollback. */
+import { beforeAll, describe, expect, it } from '@jest/globals';
+import { defineSignal } from 'nestjs-ratchet';
+import { compileRelease, hasRelease, LAST_RELEASE } from '../support/last-release.mjs';
+import { until } from '../support/until.js';
+import { begun, ChaosFixture, said, SOON } from './chaos-fixture.js';
 
-const isHere = hasLastRelease();
+const Baton = defineSignal<string>('chaos.baton');
+
+const isHere = hasRelease(LAST_RELEASE);
 const title = isHere
-  ? 'a node of the last release beside one of today'
-  : `a node of the last release beside one of today: NOT RUN, for want of the git commit ${LAST_RELEASE}`;
+  ? 'a node of the last release and a node of today'
+  : `a node of the last release and a node of today: NOT RUN, because git does not have the commit ${LAST_RELEASE}`;
 
 (isHere ? describe : describe.skip)(title, () => {
-  // Its client is of today: the schema is the newest before a node starts.
+  // The fixture's client is of today, so the schema is the newest before a node starts.
   const chaos = new ChaosFixture('last-release');
-  let release: ReturnType<typeof compileLastRelease>;
+  let release: ReturnType<typeof compileRelease>;
   beforeAll(() => {
-    release = compileLastRelease('chaos');
+    release = compileRelease(LAST_RELEASE, 'chaos');
   }, 60_000);
 
-  const start = (version: 'old' | 'new', options = SOON): WorkerProcess =>
-    version === 'new'
-      ? chaos.start(options, 'new')
-      : chaos.start(options, 'old', { library: release.library, script: release.worker });
+  it('run jobs side by side, and the new node takes over when the old node is killed', async () => {
+    const old = chaos.start(SOON, 'old', { library: release.library, script: release.worker });
+    const today = chaos.start(SOON, 'new');
+    await Promise.all([old.ready(), today.ready()]);
+    // Neither node has slots for all of these jobs.
+    const held = await chaos.enqueue('chaos.hold', {}, 15);
+    await Promise.all([old.until(begun()), today.until(begun())]);
+    old.kill();
+    await today.until(said('rescued'));
+    for (const id of held) await chaos.go(id);
+    await chaos.ended(held);
+    expect(await chaos.judge(held)).toEqual([]);
+  }, 60_000);
 
-  it.each([
-    ['old', 'new'],
-    ['new', 'old'],
-  ] as const)(
-    'both run jobs; when the %s one is killed, the %s one goes on with its work',
-    async (killed, left) => {
-      const [dying, staying] = [start(killed), start(left)];
-      await Promise.all([dying.ready(), staying.ready()]);
-      // So many that neither has slots for all of them.
-      const held = await chaos.enqueue('chaos.hold', {}, 15);
-      await Promise.all([dying.until(begun()), staying.until(begun())]);
-      const quick = await chaos.enqueue('chaos.work', { ms: 5, failures: 1 }, 20);
-      await Promise.all([dying, staying].map((node) => node.until(begun(), 3)));
-      const taken = dying.events.filter(begun()).map(({ job }) => job!);
-      dying.kill();
-      await staying.until(said('rescued'));
-      for (const id of held) await chaos.go(id);
-      await chaos.ended([...held, ...quick]);
-      const ran = new Set(staying.events.filter(begun()).map(({ job }) => job));
-      expect(taken.filter((job) => held.includes(job) && !ran.has(job))).toEqual([]);
-      const rescuedByLastRelease = left === 'old' ? [dying.pid] : [];
-      expect(await chaos.judge([...held, ...quick], { rescuedByLastRelease })).toEqual([]);
-    },
-    60_000,
-  );
+  it('take turns on the same jobs with steps, repeat no step, keep the keys, and undo the steps of each other', async () => {
+    const { database, scheduler } = chaos;
+    await database.query('create table side_call (job uuid, name text, key text, turn int, no serial)');
+    // The old node has the even turns. Each job changes nodes twice, so that it ends on the release that began it.
+    const LEGS = 2;
+    const jobs: { id: string; firstTurn: number; fails: boolean }[] = [];
 
-  describe('killed while one job of its buffer runs and three wait', () => {
-    const AHEAD = { ...SOON, concurrency: 1, lanes: { default: { bufferSize: 10 } } };
-
-    async function handOver(startDying: () => WorkerProcess, heir: 'old' | 'new') {
-      const all = await chaos.enqueue('chaos.hold', {}, 5);
-      const dying = startDying();
-      const { job } = await dying.until(begun());
-      await chaos.claimed(5);
-      await chaos.go(job!);
-      await Promise.all([dying.until(begun(), 2), chaos.ended([job!])]);
-      await dying.end();
-      for (const id of all) await chaos.go(id);
-      start(heir, AHEAD);
-      await chaos.ended(all);
-      return { all, dying };
-    }
-
-    it('the old one: the new one reads its start mark, and charges that job alone', async () => {
-      const { all } = await handOver(() => start('old', AHEAD), 'new');
-      expect(await chaos.tally()).toMatchObject([
-        { crashes: 0, executions: 1, ran: 1, jobs: 1 },
-        { crashes: 0, executions: 2, ran: 1, jobs: 3 },
-        { crashes: 1, executions: 2, ran: 2, jobs: 1 },
-      ]);
-      expect(await chaos.judge(all, { slots: 1 })).toEqual([]);
-    }, 60_000);
-
-    it('the new one: the old one finds no start mark, and runs all four uncharged', async () => {
-      const library = compileLibrary('last-release-ahead', [FULL_BUFFER]);
-      const { all, dying } = await handOver(() => chaos.start(AHEAD, 'new', { library }), 'old');
-      expect(await chaos.tally()).toMatchObject([
-        { crashes: 0, ran: 1, jobs: 4 },
-        { crashes: 0, ran: 2, jobs: 1 },
-      ]);
-      expect(await chaos.judge(all, { slots: 1, rescuedByLastRelease: [dying.pid] })).toEqual([]);
-    }, 60_000);
-  });
-
-  const starts = (node: WorkerProcess): unknown[] => node.events.filter(begun()).map(({ job }) => job);
-
-  async function oldClient(method: string, ...parameters: unknown[]): Promise<string | undefined> {
-    const how = { library: release.library, script: './client.mjs' };
-    const client = chaos.start({ method, parameters }, 'client', how);
-    const { answer } = await client.ready();
-    await client.exited;
-    return answer;
-  }
-
-  /** It has claimed a job that is younger than all the others, and so has looked at these. */
-  async function passesBy(old: WorkerProcess): Promise<string> {
-    const { id } = await chaos.scheduler.enqueueNamed('chaos.work', {});
-    await old.until(begun(id));
-    await chaos.ended([id]);
-    return id;
-  }
-
-  describe('and jobs with limits', () => {
-    const Hold = defineJob<{ key: string }>('chaos.hold', {
-      concurrency: { limit: 1, key: ({ key }) => key },
-    });
-    const startLimited = (): WorkerProcess => chaos.start({ ...SOON, limited: true }, 'new');
-    const statuses = (ids: readonly string[]): Promise<unknown[]> =>
-      Promise.all(ids.map(async (id) => (await chaos.scheduler.get(id))?.status));
-
-    async function line(length: number): Promise<string[]> {
-      const ids: string[] = [];
-      while (ids.length < length) ids.push((await chaos.scheduler.enqueue(Hold, { key: 'a' })).id);
-      return ids;
-    }
-
-    async function runInOrder(node: WorkerProcess, ids: readonly string[]): Promise<void> {
-      for (const [place, id] of ids.entries()) {
-        await node.until(begun(id));
-        expect(await statuses(ids.slice(place))).toEqual([
-          'running',
-          ...ids.slice(place + 1).map(() => 'waiting'),
-        ]);
-        await chaos.go(id);
+    for (const turn of [0, 1, 2, 3]) {
+      for (const { id } of jobs.filter(({ firstTurn }) => turn <= firstTurn + LEGS)) {
+        // This brings the retry of the step forward, which is an hour away.
+        await scheduler.reschedule(id, { delay: 0 });
+        await scheduler.signal(Baton, `baton for turn ${turn}`, { key: id });
       }
-      await chaos.ended(ids);
-      expect(starts(node)).toEqual(ids);
+      for (const fails of turn < 2 ? [false, true] : []) {
+        const { id } = await scheduler.enqueueNamed('chaos.relay', { legs: LEGS, fails });
+        jobs.push({ id, firstTurn: turn, fails });
+      }
+      const library = turn % 2 === 0 ? { library: release.library } : {};
+      const node = chaos.start({ ...SOON, turn }, 'node', { script: './relay-worker.mjs', ...library });
+      await node.ready();
+      for (const { id, firstTurn } of jobs) {
+        const leg = turn - firstTurn;
+        if (leg >= LEGS) await chaos.ended([id]);
+        else await until(() => waitsAt(id, `baton ${leg}`));
+      }
+      await node.end();
     }
 
-    it('the old one claims none that waits, although it has the handler', async () => {
-      const ids = await line(3);
-      const old = start('old');
-      const plain = await passesBy(old);
-      await runInOrder(startLimited(), ids);
-      expect(starts(old)).toEqual([plain]);
-    }, 60_000);
-
-    it('one that the old one rescues waits again, at the head of its line, and leaks no turn', async () => {
-      const ids = await line(3);
-      const [dying, old] = [startLimited(), start('old')];
-      await Promise.all([dying.until(begun(ids[0])), old.ready()]);
-      dying.kill();
-      await old.until(said('rescued', { recovered: 1 }));
-      const plain = await passesBy(old);
-      expect(await statuses(ids)).toEqual(['waiting', 'waiting', 'waiting']);
-      await runInOrder(startLimited(), ids);
-      expect(starts(old)).toEqual([plain]);
-      expect(await chaos.judge(ids)).toEqual([]);
-    }, 60_000);
-
-    it('its cancel of a running head frees the line', async () => {
-      const [head, ...behind] = await line(3);
-      const node = startLimited();
-      await node.until(begun(head));
-      expect(await oldClient('cancel', head)).toBe('true');
-      await node.until(said('abort', { job: head! }));
-      await chaos.go(head!);
-      await node.until(begun(behind[0]));
-      for (const id of behind) await chaos.go(id);
-      await chaos.ended(behind);
-      expect(starts(node)).toEqual([head, ...behind]);
-    }, 60_000);
-
-    it('its cancel of a head that waits for its retry frees the line', async () => {
-      const [head, ...behind] = await line(3);
-      await chaos.database.query(
-        `update ratchet.job set executions = 1, failures = 1, scheduled_at = now() + interval '1 hour' where id = $1`,
-        [head],
+    for (const { id, firstTurn, fails } of jobs) {
+      const legs = [0, 1].map((leg) => ({ leg, turn: firstTurn + leg }));
+      const calls = await database.query<{ name: string; key: string; turn: number }>(
+        'select name, key, turn from side_call where job = $1 order by no',
+        [id],
       );
-      const node = startLimited();
-      await chaos.sees('select from ratchet.line');
-      expect(await statuses(behind)).toEqual(['waiting', 'waiting']);
-      expect(await oldClient('cancel', head)).toBe('true');
-      await runInOrder(node, behind);
-    }, 60_000);
-
-    it('those that it enqueued come under the limit once it has gone', async () => {
-      for (let n = 0; n < 3; n += 1) await oldClient('enqueueNamed', 'chaos.hold', { key: 'a' });
-      const ids = (await chaos.database.query('select id from ratchet.job order by created_at')).map(
-        ({ id }) => id as string,
+      const isUndo = ({ name }: { name: string }): boolean => name.startsWith('undo');
+      const steps = calls.filter((call) => !isUndo(call));
+      expect(steps.map(({ name, turn }) => `${name} in turn ${turn}`).sort()).toEqual(
+        legs
+          .flatMap(({ leg, turn }) => [
+            `slow ${leg} in turn ${turn}`,
+            `book ${leg} in turn ${turn}`,
+            `charge ${leg} in turn ${turn}`,
+            `charge ${leg} in turn ${turn + 1}`,
+          ])
+          .sort(),
       );
-      const node = startLimited();
-      await until(async () => (await statuses(ids)).join() === 'running,waiting,waiting');
-      await runInOrder(node, ids);
-    }, 60_000);
-  });
-
-  describe('and jobs with steps', () => {
-    beforeEach(() => createEffects(chaos.database));
-    const startWithSteps = (nodeId = 'new'): WorkerProcess =>
-      chaos.start(SOON, nodeId, { script: './steps-worker.mjs' });
-
-    /** The old node has the handler and nothing else to do, and leaves the job to a new one, which goes on after its step. */
-    async function isLeftToNew(old: WorkerProcess, id: string): Promise<void> {
-      const plain = await passesBy(old);
-      expect(await chaos.scheduler.get(id)).toMatchObject({ status: 'pending' });
-      await chaos.go(id);
-      startWithSteps('heir');
-      await chaos.ended([id]);
-      expect(await chaos.scheduler.get(id)).toMatchObject({ status: 'succeeded', result: 'with steps' });
-      expect(starts(old)).toEqual([plain]);
-      expect(await chaos.database.query('select step from side_effect')).toEqual([{ step: 'first' }]);
+      expect(steps.map(({ key }) => key)).toEqual(steps.map(({ name }) => `${id}:${name}`));
+      expect(calls.filter(isUndo).map(({ name }) => name)).toEqual(
+        fails ? legs.map(({ leg, turn }) => `undo book ${leg} in turn ${turn}`).reverse() : [],
+      );
+      const result = legs.map(({ leg, turn }) => [
+        `slow ${leg} in turn ${turn}`,
+        `book ${leg} in turn ${turn}`,
+        `charge ${leg} in turn ${turn + 1}`,
+        `baton for turn ${turn + 1}`,
+      ]);
+      expect(await scheduler.get(id)).toMatchObject(
+        fails
+          ? { status: 'failed', error: expect.stringMatching(/^\[UNRECOVERABLE].*failed on purpose/) }
+          : { status: 'succeeded', result },
+      );
     }
+  }, 90_000);
 
-    it('the old one does not run a job with records that it has rescued', async () => {
-      const { id } = await chaos.scheduler.enqueueNamed('chaos.hold', {});
-      const dying = startWithSteps();
-      await dying.until(begun(id));
-      const old = start('old');
-      await old.ready();
-      dying.kill();
-      await old.until(said('rescued', { recovered: 1 }));
-      await isLeftToNew(old, id);
-    }, 60_000);
-
-    it('nor one that it has redriven', async () => {
-      const first = startWithSteps();
-      const { id } = await chaos.scheduler.enqueueNamed('chaos.hold', { failsAt: first.pid });
-      await chaos.go(id);
-      await chaos.ended([id]);
-      await first.end();
-      const old = start('old');
-      await oldClient('redrive', id);
-      await isLeftToNew(old, id);
-    }, 60_000);
-
-    it('it runs the children of a batch, which ends although it tells nobody', async () => {
-      const { id } = await chaos.scheduler.enqueueNamed('chaos.hold', { children: 5 });
-      await startWithSteps().until(begun(id));
-      const old = start('old');
-      await chaos.ended([id]);
-      expect(await chaos.scheduler.get(id)).toMatchObject({ status: 'succeeded', result: 5 });
-      const { jobs } = await chaos.scheduler.find({ parentId: id });
-      expect(jobs).toMatchObject(Array(5).fill({ result: { pid: old.pid } }));
-      expect(starts(old)).toEqual([]);
-    }, 60_000);
-  });
+  async function waitsAt(id: string, name: string): Promise<boolean> {
+    const steps = await chaos.scheduler.steps(id);
+    return steps.some((step) => step.name === name) && (await chaos.scheduler.get(id))?.status === 'waiting';
+  }
 });

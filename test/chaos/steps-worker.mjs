@@ -129,7 +129,7 @@ const handlers = {
     await ctx.step('ship', () => effect(ctx, 'ship'));
   },
 
-  /** The last release has a handler of this name, too; and that of the children, which this node has not. */
+  /** The release of schema 6 has a handler of this name, too; and that of the children, which this node has not. */
   async 'chaos.hold'({ children, failsAt }, ctx) {
     await ctx.step('first', () => effect(ctx, 'first').then(() => {}));
     say('begin', { job: ctx.jobId });

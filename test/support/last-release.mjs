@@ -1,3 +1,4 @@
+/** The released commits whose nodes must work beside today's, and how tests get their code from git. */
 import { execFileSync } from 'node:child_process';
 import { mkdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
@@ -6,16 +7,16 @@ import { compileFolder } from './compile.mjs';
 
 const ROOT = fileURLToPath(new URL('../..', import.meta.url));
 
-/**
- * The commit whose nodes must work beside today's, and whose schema is the fixture of `test/upgrade/`. A release moves it on:
- * CONTRIBUTING.md says how.
- */
-export const LAST_RELEASE = '8cfa2c4c4f67292c3075e89ba8422a0b2cfe332d';
+/** Schema 11. CONTRIBUTING.md says what to do when a release moves this on. */
+export const LAST_RELEASE = '7e8f8edb858e5cb9381ea04b1696e3fb27c08b3c';
+
+/** Schema 6, which has no limits and no steps. */
+export const SCHEMA_6_RELEASE = '8cfa2c4c4f67292c3075e89ba8422a0b2cfe332d';
 
 /** False in a tarball, or in a clone without the history. */
-export function hasLastRelease() {
+export function hasRelease(commit) {
   try {
-    execFileSync('git', ['cat-file', '-e', `${LAST_RELEASE}^{commit}`], { cwd: ROOT, stdio: 'ignore' });
+    execFileSync('git', ['cat-file', '-e', `${commit}^{commit}`], { cwd: ROOT, stdio: 'ignore' });
     return true;
   } catch {
     return false;
@@ -23,15 +24,15 @@ export function hasLastRelease() {
 }
 
 /**
- * Compiles the library as it was then, from git. Returns the URL of its entry, and the path of the chaos tests' worker of that time: ours may
- * reach for parts of the engine that it does not have.
+ * Compiles the library of a commit into the folder `name`. Returns the URL of its entry, and the path of that commit's chaos worker,
+ * because today's worker may use parts of the engine that the release does not have.
  */
-export function compileLastRelease(name) {
+export function compileRelease(commit, name) {
   const folder = join(ROOT, '.ratchet', 'last-release', name);
   rmSync(folder, { recursive: true, force: true });
   mkdirSync(folder, { recursive: true });
   const worker = 'test/chaos/worker.mjs';
-  const archive = execFileSync('git', ['archive', LAST_RELEASE, 'lib', worker], {
+  const archive = execFileSync('git', ['archive', commit, 'lib', worker], {
     cwd: ROOT,
     maxBuffer: 2 ** 28,
   });

@@ -2,7 +2,7 @@
  * Makes the fixture of this folder: fills an empty database by the last release (`test/support/last-release.mjs`) as an app would, and
  * prints it as SQL that PostgreSQL 15 and later load.
  *
- *   node test/upgrade/fill.mjs postgres://…/empty > test/upgrade/schema-6.sql
+ *   node test/upgrade/fill.mjs postgres://…/empty > test/upgrade/schema-11.sql
  *
  * Run it on PostgreSQL 15, with its `pg_dump` on the path. Two processes work one after the other, and each is killed in the midst of
  * its work: the second one takes back what the first one held, and what it holds itself is left for whoever loads the fixture.
@@ -14,7 +14,9 @@ import { fileURLToPath } from 'node:url';
 import { Module } from '@nestjs/common';
 import { NestFactory } from '@nestjs/core';
 import pg from 'pg';
-import { compileLastRelease } from '../support/last-release.mjs';
+import { DataSource } from 'typeorm';
+import { compileRelease, LAST_RELEASE } from '../support/last-release.mjs';
+import { defineWorkflows } from './workflows.mjs';
 
 const [url, library, life] = process.argv.slice(2);
 const LARGE = { text: 'large '.repeat(400) };
@@ -23,7 +25,7 @@ if (library === undefined) await makeFixture();
 else await live();
 
 async function makeFixture() {
-  const { library: compiled } = compileLastRelease('fill');
+  const { library: compiled } = compileRelease(LAST_RELEASE, 'fill');
   for (const each of ['first', 'second']) {
     const child = spawn(process.execPath, [fileURLToPath(import.meta.url), url, compiled, each], {
       // What Nest's logger prints is no part of the fixture.
@@ -39,10 +41,23 @@ async function makeFixture() {
   await client.end();
   const dump = execFileSync(
     'pg_dump',
-    ['--schema=ratchet', '--rows-per-insert=100', '--no-owner', '--no-privileges', '--no-comments', url],
+    [
+      '--schema=ratchet',
+      '--schema=outside',
+      '--rows-per-insert=100',
+      '--no-owner',
+      '--no-privileges',
+      '--no-comments',
+      url,
+    ],
     { encoding: 'utf8', maxBuffer: 2 ** 28 },
   );
-  const lines = dump.split('\n').filter((line) => !/^(--|\\|SET default_table|$)/.test(line));
+  // The stacks of the engine's own errors name the folder of this checkout.
+  const lines = dump
+    .replaceAll(new URL('../..', import.meta.url).href, '')
+    .replaceAll(fileURLToPath(new URL('../..', import.meta.url)), '')
+    .split('\n')
+    .filter((line) => !/^(--|\\|SET default_table|$)/.test(line));
   process.stdout.write(`${lines.join('\n')}\n`);
 }
 
@@ -106,17 +121,24 @@ async function live() {
   decorate(Recurring({ every: '1s' }, { id: 'often', tags: ['kept'] }), 'often');
   decorate(Recurring('0 3 * * *', { id: 'rarely', timeZone: 'Europe/Lisbon' }), 'rarely');
 
+  const dataSource = await new DataSource({ type: 'postgres', url, poolSize: 20 }).initialize();
+  const workflows = defineWorkflows(ratchet, dataSource, 'old');
+
   class App {}
   Module({
     imports: [
       RatchetModule.forRoot({
-        connection: url,
+        dataSource,
         nodeId: `${life}-life`,
         heartbeat: { interval: '500ms', grace: '2s' },
-        lanes: { ahead: { concurrency: 2, bufferSize: 10 }, mail: { buckets: { lowest: 0, critical: 1 } } },
+        lanes: {
+          ...workflows.lanes,
+          ahead: { concurrency: 2, bufferSize: 10 },
+          mail: { buckets: { lowest: 0, critical: 1 } },
+        },
       }),
     ],
-    providers: [Handlers],
+    providers: [Handlers, workflows.Handlers],
   })(App);
   const app = await NestFactory.createApplicationContext(App, { logger: ['error', 'warn'] });
   const scheduler = app.get(JobScheduler);
@@ -133,13 +155,16 @@ async function live() {
     process.kill(process.pid, 'SIGKILL');
   }
   await until(`select from ratchet.job where crashes = 1 and begun_at is not null`);
+  await workflows.start(scheduler, until);
   await fillJobs(scheduler, definitions);
   await fillSchedules(app.get(ratchet.RecurringScheduler), definitions);
   // Paused, with a job in it; nobody has a handler of the other.
   await app.get(RatchetBuckets).pauseLane('mail');
   await scheduler.enqueue(definitions.sum, { a: 5, b: 5 }, { lane: 'mail' });
   await scheduler.enqueueNamed('upgrade.next', { since: 'before' }, { businessKey: 'next' });
-  await until(`select from ratchet.start_mark`);
+  await until(
+    `select from ratchet.job where name = 'upgrade.ahead' and progress is not null having count(*) = 2`,
+  );
   await until(`select from ratchet.job where progress is not null and status = 1`);
   await until(`select from ratchet.occurrence where outcome = 'waiting'`);
   await until(`select from ratchet.job_history where name = 'often#recurring' having count(*) >= 2`);
@@ -167,7 +192,7 @@ async function fillJobs(scheduler, { sum, flaky, broken, hold, nap, parent, ahea
   await scheduler.enqueue(sum, { a: 3, b: 3 }, { ...later, idempotencyKey: { key: 'live', expiresIn } });
   await scheduler.pause((await scheduler.enqueue(sum, { a: 4, b: 4, ...LARGE }, { delay: '1h' })).id);
   await scheduler.cancel((await scheduler.enqueue(sum, { a: 0, b: 0 }, { delay: '1h' })).id);
-  // Two begin by their claim; those behind them are claimed ahead, and begin by a start mark.
+  // Two end, two hold the lane's slots, and two are left behind them.
   await scheduler.enqueueMany(
     ahead,
     [false, false, true, true, false, false].map((each) => ({ payload: { hold: each } })),

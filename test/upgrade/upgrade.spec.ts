@@ -1,6 +1,4 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
-import { readdirSync, readFileSync } from 'node:fs';
-import { fileURLToPath } from 'node:url';
 import { Injectable } from '@nestjs/common';
 import { type TestingModule } from '@nestjs/testing';
 import {
@@ -19,6 +17,7 @@ import {
 } from 'nestjs-ratchet';
 import { Apps } from '../module/app.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
+import { fixturesSince, loadFixture } from './fixtures.js';
 
 const Sum = defineJob<{ a: number; b: number; text?: string }, { sum: number; text?: string }>('upgrade.sum');
 const Flaky = defineJob<object, string>('upgrade.flaky');
@@ -71,39 +70,7 @@ class Handlers {
   rarely(): void {}
 }
 
-/**
- * Loads a fixture, and moves all its times on by whole hours, so that the app that filled it was killed an hour or two ago: its keys hold,
- * and its leases do not. The days of its partitions stay what they are.
- */
-async function load(database: TestDatabase, file: string): Promise<void> {
-  const client = await database.connect();
-  await client.query(readFileSync(new URL(file, import.meta.url), 'utf8'));
-  await client.query(`
-do $$
-declare
-  since interval;
-  moved record;
-begin
-  perform ratchet.ensure_partitions(14);
-  select date_trunc('hour', now() - max(heartbeat_at)) - interval '1 hour' into since from ratchet.node;
-  for moved in
-    select c.oid::regclass as name, string_agg(format('%1$I = %1$I + $1', a.attname), ', ') as sets
-      from pg_class c join pg_attribute a on a.attrelid = c.oid
-     where c.relnamespace = 'ratchet'::regnamespace and c.relkind in ('r', 'p') and not c.relispartition
-       and a.atttypid = 'timestamptz'::regtype and not a.attisdropped
-     group by c.oid
-  loop
-    execute format('update %s set %s', moved.name, moved.sets) using since;
-  end loop;
-end
-$$`);
-}
-
-const fixtures = readdirSync(fileURLToPath(new URL('.', import.meta.url))).filter((file) =>
-  file.endsWith('.sql'),
-);
-
-describe.each(fixtures)('a database that the last release filled (%s)', (file) => {
+describe.each(fixturesSince(6))('a database that a release filled (%s)', (file) => {
   const apps = new Apps();
   let database: TestDatabase;
   let app: TestingModule;
@@ -112,7 +79,7 @@ describe.each(fixtures)('a database that the last release filled (%s)', (file) =
 
   beforeAll(async () => {
     database = await createTestDatabase();
-    await load(database, file);
+    await loadFixture(database, file);
     const metadata = {
       imports: [
         RatchetModule.forRoot({
@@ -190,9 +157,9 @@ describe.each(fixtures)('a database that the last release filled (%s)', (file) =
   });
 
   it('redrives the dead letters', async () => {
-    const { jobs } = await scheduler.find({ status: 'failed' });
+    const { jobs } = await scheduler.find({ name: Broken, status: 'failed' });
     expect(jobs).toMatchObject([{ name: 'upgrade.broken' }, { error: expect.stringContaining('for good') }]);
-    expect(await scheduler.redrive({ status: 'failed' })).toMatchObject({ changed: 2 });
+    expect(await scheduler.redrive({ name: Broken, status: 'failed' })).toMatchObject({ changed: 2 });
     const results = await Promise.all(jobs.map(({ id }) => scheduler.handle(id).result()));
     expect(results.sort()).toEqual(['mended 1 ', `mended 2 ${LARGE}`]);
   });
