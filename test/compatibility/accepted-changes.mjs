@@ -1,0 +1,28 @@
+/**
+ * The signatures of the last release that have changed on purpose. Each entry replaces the text `was` with `now` in one `declaration` of
+ * public-api.txt, and its `reason` says why programs keep working, or why they must not. Empty this list with each release.
+ *
+ * @type {import('../../tools/api-changes.mjs').AcceptedChange[]}
+ */
+export const ACCEPTED_CHANGES = [
+  {
+    declaration: 'JobDecorator',
+    was: 'Method extends JobHandler<Out, Result, Context>',
+    now: 'Method extends (payload: Out, context: Context) => Result | Observed<Result>',
+    reason:
+      'A handler may also return an Observable. Every method that was accepted before is still accepted.',
+  },
+  {
+    declaration: 'Recorded',
+    was: `T extends { toJSON(): infer Json; } ? Json
+      : T extends readonly unknown[] ? { [Index in keyof T]: Recorded<T[Index]>; }
+      : T extends object ? { [Key in keyof T as T[Key] extends (...parameters: never) => unknown ? never : Key]: Recorded<T[Key]>; }
+      : T`,
+    now: `T extends ObservableLike<infer Emitted>
+      ? [ Emitted ] extends [ never ] ? undefined : Stored<Awaited<Emitted>>
+      : Stored<T>`,
+    reason:
+      'The released type promised values that a step never returned, such as a bigint, a Set or an Observable. ' +
+      'Code that relied on them was wrong at run time, and must no longer compile.',
+  },
+];
