@@ -2,12 +2,21 @@ import { AsyncLocalStorage } from 'node:async_hooks';
 import { type AddressInfo, type Server } from 'node:net';
 import { afterEach, describe, expect, it, jest } from '@jest/globals';
 import { HttpService } from '@nestjs/axios';
-import { type CallHandler, Controller, Module, type NestInterceptor } from '@nestjs/common';
+import { type CallHandler, Controller, Injectable, Module, type NestInterceptor } from '@nestjs/common';
 import { APP_INTERCEPTOR, NestFactory } from '@nestjs/core';
 import { ClientProxyFactory, EventPattern, MessagePattern, Transport } from '@nestjs/microservices';
 import axios from 'axios';
-import { defineJob, type JobContext, type JobPolicy, UnrecoverableError } from 'nestjs-ratchet';
-import { defer, EMPTY, finalize, NEVER, Observable, of, retry, tap, throwError } from 'rxjs';
+import {
+  defineJob,
+  fromPg,
+  Job,
+  type JobContext,
+  type JobPolicy,
+  type JobTransactionContext,
+  UnrecoverableError,
+} from 'nestjs-ratchet';
+import pg from 'pg';
+import { defer, EMPTY, finalize, mergeMap, NEVER, Observable, of, retry, tap, throwError } from 'rxjs';
 import { realTime } from '../../lib/timing/clock.js';
 import { HandlerApps } from '../support/handler-app.js';
 import { TestHttpServer } from '../support/http-server.js';
@@ -132,6 +141,33 @@ describe('an Observable in a workflow', () => {
     );
     await (await start()).result();
     expect(apps.lines(/Step "listen" returned an Observable that is still open after 60 s/)).toHaveLength(1);
+  });
+
+  it('of a transactional handler runs inside the transaction', async () => {
+    const pool = new pg.Pool({ connectionString: apps.database.url });
+    const Insert = defineJob('insert', { backoff: AT_ONCE });
+    @Injectable()
+    class Jobs {
+      @Job(Insert, { transactional: true })
+      insert(_: unknown, ctx: JobTransactionContext<pg.PoolClient>) {
+        return defer(() => ctx.transaction.query('insert into rows values ($1)', [ctx.execution])).pipe(
+          mergeMap(() => (ctx.execution === 1 ? throwError(() => new Error('no')) : EMPTY)),
+        );
+      }
+    }
+    await apps.database.query('create table rows (execution int)');
+    const { app, scheduler } = await apps.boot(
+      {},
+      { handlerTransactions: fromPg(pool) },
+      { providers: [Jobs] },
+    );
+    try {
+      await (await scheduler.enqueue(Insert)).result();
+      expect(await apps.database.query('select * from rows')).toEqual([{ execution: 2 }]);
+    } finally {
+      await app.close();
+      await pool.end();
+    }
   });
 
   it('fails its step without a retry when it is a generator instead', async () => {
