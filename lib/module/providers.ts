@@ -30,6 +30,7 @@ import { publishOnChannels, RatchetEvents } from '../observability/ratchet-event
 import { Operator } from '../operator/operator.js';
 import { type RatchetOptions } from '../options/options.js';
 import { type ResolvedOptions, resolveOptions } from '../options/resolve-options.js';
+import { PostgresWaitGraph } from '../postgres/limits/postgres-wait-graph.js';
 import { PostgresActionLog } from '../postgres/postgres-action-log.js';
 import { PostgresBucketStore } from '../postgres/postgres-bucket-store.js';
 import { PostgresJobStore } from '../postgres/postgres-job-store.js';
@@ -347,6 +348,7 @@ function enqueueProviders(): Provider[] {
           ? new StepParts({
               store,
               steps: new PostgresStepStore(store.session),
+              waitGraph: new PostgresWaitGraph(store.session),
               intake,
               maker,
               messages,

@@ -3,6 +3,7 @@ import { type RowHolder } from '../errors/control-errors.js';
 import { type JobStatus } from '../jobs/job-status.js';
 import { type JobPriority } from '../jobs/priority.js';
 import { type StepWait, type WaitingForLimit } from '../store/job-control.js';
+import { type WaitCycle } from '../store/wait-graph.js';
 
 /** Absent when no node has had the handler in the last 30 days. */
 interface LastHandler {
@@ -67,6 +68,8 @@ export interface ReasonData extends ObstacleData {
   batch: AtStep & {
     batchId: string;
     counts?: { total: number; live: number; failed: number; canceled: number } | undefined;
+    /** The jobs that wait for each other, if this wait can never end because of them. */
+    cycle?: WaitCycle | undefined;
   };
   /** `meanwhile`: the reason that it would have otherwise, such as `running` or `step_retry`. `error`: what failed the job. */
   undoing: {
@@ -82,7 +85,7 @@ export interface ReasonData extends ObstacleData {
   service_down: Delay & { error?: string | undefined; since?: Date | undefined };
   not_due: Delay;
   /** As `waitingFor` of the job. A job whose limits have room has one of the reasons below. */
-  limit: Omit<WaitingForLimit, 'reason'>;
+  limit: Omit<WaitingForLimit, 'reason'> & { cycle?: WaitCycle | undefined };
   row_locked: { holder: RowHolder };
   node_stalled: { nodes: readonly string[] };
   /** `hung`: slots held by handlers that were canceled or timed out. `ahead` stops at 1000. */

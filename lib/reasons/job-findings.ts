@@ -1,6 +1,7 @@
 /** What can be wrong with jobs, lanes and schedules. Waiting jobs are judged by the rules that explain a single one. */
 import { counted } from '../errors/wording.js';
 import { type ClusterFacts, type JobsFacts, type WaitingJobs } from '../store/reason-store.js';
+import { cycleFindings } from './cycle-reasons.js';
 import { type Finding } from './explanation.js';
 import { limitFindings } from './limit-reasons.js';
 import { asWord, command, START_A_WORKER } from './mends.js';
@@ -17,6 +18,7 @@ export function* jobFindings(facts: JobsFacts): Iterable<Finding> {
   yield* cluster.nodes.every(({ silent }) => silent) ? [noNode(facts)] : waitingFindings(facts);
   for (const pause of cluster.pausedLanes) yield findingOf(pauseOf(pause, now), 'info');
   yield* limitFindings(facts);
+  yield* cycleFindings(facts);
   if (failed.length > 0) {
     const count = sum(failed.map((group) => group.count));
     const names = failed.map(({ name }) => name);

@@ -77,7 +77,7 @@ export function* limitFindings({ now, pausedLimits = [], blockedLines = [] }: Jo
   }
 }
 
-const limitNamed = ({ limit, key }: LimitAndKey): string =>
+export const limitNamed = ({ limit, key }: LimitAndKey): string =>
   `${key === undefined ? '' : `key ${quoted(key)} of `}limit ${quoted(limit)}`;
 
 const keyFlag = ({ key }: LimitAndKey): string[] => (key === undefined ? [] : [`--key=${key}`]);

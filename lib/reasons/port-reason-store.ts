@@ -7,6 +7,7 @@ import { type BucketStore } from '../store/bucket-store.js';
 import { type JobStore } from '../store/job-store.js';
 import { MissingBucketStore } from '../store/missing-stores.js';
 import { type JobFacts, type NodeFacts, ReasonStore, type Work } from '../store/reason-store.js';
+import { findCycleOf, type WaitGraph } from '../store/wait-graph.js';
 
 type Nodes = (work: Work, now: Date) => Promise<readonly NodeFacts[]>;
 
@@ -19,13 +20,14 @@ export class PortReasonStore extends ReasonStore {
       readonly now: () => Date | Promise<Date>;
       readonly nodes: Nodes;
       readonly buckets?: BucketStore;
+      readonly waitGraph?: WaitGraph | undefined;
     },
   ) {
     super();
   }
 
   override async job(id: string): Promise<JobFacts | undefined> {
-    const { store, nodes, buckets } = this.parts;
+    const { store, nodes, buckets, waitGraph } = this.parts;
     const job = await store.get(id);
     if (!job) return undefined;
     const now = await this.parts.now();
@@ -36,6 +38,7 @@ export class PortReasonStore extends ReasonStore {
       now,
       job,
       lastExecution,
+      cycle: waitGraph && (await findCycleOf(waitGraph, job)),
       cluster: { nodes: await nodes(job, now), pausedLanes, lastHandlers: [] },
     };
   }

@@ -7,6 +7,7 @@ import { isoText } from '../jobs/json-writer.js';
 import { LONGEST_OUTAGE_MS } from '../jobs/outage.js';
 import { priorityOf } from '../jobs/priority.js';
 import { type ClusterFacts, type JobFacts, type Work } from '../store/reason-store.js';
+import { withCycle } from './cycle-reasons.js';
 import { type Because, type ObstacleData, type ReasonData } from './explanation.js';
 import { heldByLimit } from './limit-reasons.js';
 import {
@@ -59,7 +60,7 @@ const REASONS: readonly ((one: JobCase) => Because | undefined)[] = [
 
 export function reasonFor(facts: JobFacts): Because {
   const one = { ...facts, ...candidatesFor(facts.job, facts.cluster) };
-  const because = firstOf(REASONS, one) ?? queued(one);
+  const because = withCycle(firstOf(REASONS, one) ?? queued(one), facts);
   return facts.job.undoing ? beingUndone(facts, because) : because;
 }
 

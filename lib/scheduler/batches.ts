@@ -22,7 +22,9 @@ import { readStepInput } from '../jobs/steps.js';
 import { type EngineEvents } from '../observability/engine-events.js';
 import { type JobStore, type NewJob } from '../store/job-store.js';
 import { type NewBatch, type StepStore } from '../store/step-store.js';
+import { type WaitGraph } from '../store/wait-graph.js';
 import { realTime, sleep } from '../timing/clock.js';
+import { refuseHeldQueues } from './held-queues.js';
 import { type JobMaker, submitTraced } from './job-maker.js';
 import { type Waker } from './waker.js';
 
@@ -51,6 +53,7 @@ const SHARED_OPTIONS = [
 export interface BatchesParts {
   readonly store: StepStore;
   readonly jobs: Pick<JobStore, 'find'>;
+  readonly waitGraph: Pick<WaitGraph, 'queuesOfAncestors'>;
   readonly intake: Pick<Intake, 'submitMany' | 'within'>;
   readonly maker: JobMaker;
   readonly waker: Pick<Waker, 'check'>;
@@ -191,7 +194,7 @@ export class Batches implements ChildBatches {
       first: from,
       idOf: (index) => childId(id, index),
     });
-    if (parent) refuseLineOf(parent, made, sending.call);
+    if (parent) await refuseHeldQueues(this.parts.waitGraph, parent, made, sending.call);
     const claim = parent && { id: parent.id, claimSeq: parent.claimSeq };
     const jobs = made.map((job, at): NewJob =>
       Object.assign(job, { parent: claim, batch: { id, index: from + at } }),
@@ -327,15 +330,6 @@ function readSending(
     transaction: all['transaction'],
     ...ending,
   };
-}
-
-/** A parent keeps its place while it waits, so it and a child behind it would wait for each other. */
-function refuseLineOf({ turns: [own] = [] }: BatchParent, children: readonly NewJob[], call: string): void {
-  const isBehind = ({ limits }: NewJob): boolean =>
-    limits?.order !== 'none' && limits?.turns[0]?.limit === own?.limit && limits?.turns[0]?.key === own?.key;
-  if (!own || !children.some(isBehind)) return;
-  const allowed = `another key than the parent's at the limit "${own.limit}", in whose order they would wait for each other; or give the limit ordered: false`;
-  throw new InvalidStepError(call, 'limit key of a child', own.key, allowed);
 }
 
 function bySize(jobs: readonly NewJob[]): NewJob[][] {

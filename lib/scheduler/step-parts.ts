@@ -1,6 +1,7 @@
 /** Puts together what signals and batches need in one process, for the module and the test kits alike. */
 import { type Intake } from '../intake/intake.js';
 import { type StepStore } from '../store/step-store.js';
+import { type WaitGraph } from '../store/wait-graph.js';
 import { Batches } from './batches.js';
 import { JobControl, type JobControlParts } from './job-control.js';
 import { type JobFinderStore } from './job-finder.js';
@@ -10,6 +11,7 @@ import { Waker } from './waker.js';
 export interface StepPartsGiven extends JobControlParts {
   readonly store: JobControlParts['store'] & JobFinderStore;
   readonly steps: StepStore;
+  readonly waitGraph: WaitGraph;
   readonly intake: Pick<Intake, 'submitMany' | 'within'>;
   readonly maker: JobMaker;
 }
@@ -21,7 +23,7 @@ export class StepParts {
   readonly waker: Waker;
   readonly batches: Batches;
 
-  constructor({ steps: store, intake, maker, ...given }: StepPartsGiven) {
+  constructor({ steps: store, waitGraph, intake, maker, ...given }: StepPartsGiven) {
     const control = new JobControl({ ...given, onCanceled: (id) => this.waker.childEnded(id) });
     this.store = store;
     this.intake = intake;
@@ -34,6 +36,7 @@ export class StepParts {
     this.batches = new Batches({
       store,
       jobs: given.store,
+      waitGraph,
       intake,
       maker,
       waker: this.waker,

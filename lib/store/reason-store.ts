@@ -8,6 +8,7 @@ import { type PriorityRank } from '../jobs/priority.js';
 import { type ExecutionView, type JobView, type WaitingForLimit } from './job-control.js';
 import { type BucketKind, type BucketStatus, type NodeProfile } from './membership.js';
 import { type NodeVitals } from './node-vitals.js';
+import { type WaitCycle } from './wait-graph.js';
 
 export abstract class ReasonStore {
   /** Undefined: there is no such job. */
@@ -43,6 +44,8 @@ export interface JobFacts {
   readonly isUndone?: boolean | undefined;
   /** Of a job that is at a wait, or being undone. */
   readonly steps?: StepFacts | undefined;
+  /** The cycle that it is in, or waits behind. */
+  readonly cycle?: WaitCycle | undefined;
   /** Of a pending job. A snooze has an error only when a service was down. */
   readonly lastExecution?:
     (Pick<ExecutionView, 'outcome' | 'node'> & { readonly error?: string | undefined }) | undefined;
@@ -194,6 +197,8 @@ export interface JobsFacts {
     readonly jobId: string;
     readonly failedAt: Date;
   })[];
+  /** Jobs that wait for each other through ordered queues. */
+  readonly cycles?: readonly WaitCycle[];
   /** Lanes that sort after this one were left out. */
   readonly cutAfterLane?: string;
   /** Moved to the dead letter within the last hour, up to {@link MOST_COUNTED}. */

@@ -10,6 +10,7 @@ import { type RatchetDatabaseLink } from '../module/database.js';
 import { DATABASE, NODE_ID, OPEN_STORE, RESOLVED_OPTIONS, WORKER_PARTS } from '../module/ports.js';
 import { EngineEvents } from '../observability/engine-events.js';
 import { type ResolvedOptions } from '../options/resolve-options.js';
+import { PostgresWaitGraph } from '../postgres/limits/postgres-wait-graph.js';
 import { PostgresJobStore } from '../postgres/postgres-job-store.js';
 import { loneNode, PortReasonStore } from '../reasons/port-reason-store.js';
 import { JobMaker } from '../scheduler/job-maker.js';
@@ -116,7 +117,13 @@ export function manualRatchet<Builder extends OverridableBuilder>(
     ReasonStore,
     [OPEN_STORE, BucketStore, NODE_ID, HandlerRegistry],
     (store: JobStore, buckets: BucketStore, nodeId: string, handlers: HandlerRegistry) =>
-      new PortReasonStore({ store, buckets, now: () => store.now(), nodes: loneNode(nodeId, handlers) }),
+      new PortReasonStore({
+        store,
+        buckets,
+        now: () => store.now(),
+        nodes: loneNode(nodeId, handlers),
+        waitGraph: store instanceof PostgresJobStore ? new PostgresWaitGraph(store.session) : undefined,
+      }),
   );
   return builder;
 }
@@ -142,6 +149,7 @@ function recordingSteps(
   return new StepParts({
     store,
     steps: new RecordingStepStore(store.session),
+    waitGraph: new PostgresWaitGraph(store.session),
     intake,
     maker,
     messages,

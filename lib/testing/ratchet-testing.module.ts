@@ -53,6 +53,7 @@ import { RatchetRuntime } from '../worker/runtime.js';
 import { JobList } from './list/job-list.js';
 import { ListJobSource } from './list/list-job-source.js';
 import { ListStatistics } from './list/list-statistics.js';
+import { ListWaitGraph } from './list/list-wait-graph.js';
 import { LIST_NODE } from './list/listed-job.js';
 import { ScheduleList } from './list/schedule-list.js';
 import { ManualRuntime, testResults } from './manual-runtime.js';
@@ -234,13 +235,26 @@ function providers(options: RatchetTestingOptions): Provider[] {
       provide: ReasonStore,
       inject: [JobList, HandlerRegistry],
       useFactory: (store: JobList, handlers: HandlerRegistry) =>
-        new PortReasonStore({ store, now: () => store.now, nodes: loneNode(LIST_NODE, handlers) }),
+        new PortReasonStore({
+          store,
+          now: () => store.now,
+          nodes: loneNode(LIST_NODE, handlers),
+          waitGraph: new ListWaitGraph(store),
+        }),
     },
     {
       provide: StepParts,
       inject: [JobList, JobMaker, ClusterMessages, EngineEvents],
       useFactory: (list: JobList, maker: JobMaker, messages: ClusterMessages, events: EngineEvents) =>
-        new StepParts({ store: list, steps: list.steps, intake: list, maker, messages, events }),
+        new StepParts({
+          store: list,
+          steps: list.steps,
+          waitGraph: new ListWaitGraph(list),
+          intake: list,
+          maker,
+          messages,
+          events,
+        }),
     },
     {
       provide: JobScheduler,

@@ -12,8 +12,10 @@ import {
   type ServerFacts,
   type StepFacts,
 } from '../../store/reason-store.js';
+import { findCycleOf, findCycles } from '../../store/wait-graph.js';
 import { type Clock } from '../../timing/clock.js';
 import { holderOf } from '../control/one-job.js';
+import { PostgresWaitGraph } from '../limits/postgres-wait-graph.js';
 import { listLimits } from '../limits/read-limits.js';
 import { SCHEMA_VERSION } from '../migrations/index.js';
 import { Migrator } from '../migrations/migrator.js';
@@ -64,6 +66,7 @@ export class PostgresReasonStore extends ReasonStore implements Examination {
         ...found,
         job,
         steps: await this.#steps(inside, job),
+        cycle: await findCycleOf(this.#waitGraph(inside), job),
         cluster: endedAt ? NO_CLUSTER : await this.#cluster(inside, [name], isDue(found)),
       };
     });
@@ -112,8 +115,10 @@ export class PostgresReasonStore extends ReasonStore implements Examination {
       const limited = facts.waiting.filter((jobs) => jobs.limited && jobs.dueAt <= facts.now);
       const ids = limited.slice(0, MOST_GROUPS).map(({ exampleId }) => exampleId);
       const waits = await whatJobsWaitFor(this.session.byApp(inside), this.session, ids);
+      const graph = this.#waitGraph(inside);
       return {
         ...facts,
+        cycles: await findCycles(graph, await graph.blockingParents()),
         waiting: facts.waiting.map((jobs) => ({ ...jobs, cause: waits.get(jobs.exampleId)?.cause })),
         cluster: await this.#cluster(inside, names, someAreDue),
       };
@@ -133,6 +138,10 @@ export class PostgresReasonStore extends ReasonStore implements Examination {
     if (waits.length === 0 && !undoing) return undefined;
     const batchId = waits.find((wait) => wait.batchId)?.batchId ?? null;
     return this.#read(selectStepFacts, [id, waits.map(({ step }) => step), batchId], inside);
+  }
+
+  #waitGraph(inside: StoreTransaction): PostgresWaitGraph {
+    return new PostgresWaitGraph(this.session, this.session.byApp(inside));
   }
 
   #cluster(inside: StoreTransaction, names: readonly string[], countJobs = false): Promise<ClusterFacts> {

@@ -126,6 +126,13 @@ export class LimitStanding {
     });
   }
 
+  /** The first job of the ordered line in which this one waits, unless that is the job itself or the limit is no longer 1. */
+  headBefore(job: ListedJob): ListedJob | undefined {
+    const [head] = this.#lineWith(job);
+    const isStrict = this.limits.get(job.limits?.turns[0]?.limit ?? '')?.numbers.concurrency === 1;
+    return isStrict && job.status === 'pending' && head !== job ? head : undefined;
+  }
+
   /** The failed or paused job that stops a line, by `onFailure: 'hold'`. */
   blockerOf(limit: string, key: string): string | undefined {
     const [head] = this.#lines.get(turnOf(limit, key)) ?? [];
