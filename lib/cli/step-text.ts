@@ -1,6 +1,6 @@
 /** A job's timeline, and what it waits for at a step, for a terminal. */
 import { counted, showValue } from '../errors/wording.js';
-import { countsText, MOST_LISTED_WAITS, remarkOn, stepOf } from '../operator/step-words.js';
+import { countsText, MOST_LISTED_WAITS, remarkOn, shownState, stepOf } from '../operator/step-words.js';
 import { type Timeline, type TimelineEntry } from '../operator/timeline.js';
 import { msBetween, span } from '../reasons/words.js';
 import { type StepWait } from '../store/job-control.js';
@@ -11,7 +11,7 @@ export function timelineLines({ steps: entries, earlierSteps }: Timeline): strin
     began: (entry) => entry.beganAt,
     kind: (entry) => entry.kind,
     name: (entry) => entry.step || undefined,
-    state: (entry) => entry.state,
+    state: shownState,
     took: ({ beganAt, endedAt }) => endedAt && span(msBetween(beganAt, endedAt)),
     detail: detailOf,
   });

@@ -70,7 +70,10 @@ export interface BatchItem<Result = unknown> {
   readonly id: string;
   /** Undefined: it has ended, and nothing of it is kept (`history: 'drop'`, or retention). */
   readonly status: JobStatus | undefined;
+  /** What the handler returned. Undefined unless the job has succeeded and its result was kept. */
   readonly result: Result | undefined;
+  /** Why `result` is missing: it was larger than `limits.resultBytes` or unreadable, or nothing of the job is kept. */
+  readonly resultNotKept?: string;
   readonly error: string | undefined;
 }
 

@@ -78,17 +78,30 @@ export interface MaybePreviewOptions {
   readonly signal?: AbortSignal | undefined;
 }
 
+/** What a `redrive` or `cancel` would mean for jobs with steps. A count of 0 is absent. */
+export interface WorkflowCounts {
+  /** `redrive`: jobs that were undone, and would run again from their first undone step. */
+  readonly startOver?: number;
+  /** `cancel`: jobs that would be undone, with the running jobs of their batches. `redrive`: jobs that would continue a failed undo. */
+  readonly toUndo?: number;
+  /**
+   * `redrive`: matched jobs that stay in the dead letter, because they belong to a batch of a parent or ancestor that was undone.
+   * That parent sends a new batch when it is redriven. `redrive(id)` runs such a job anyway.
+   */
+  readonly leftOut?: number;
+}
+
 /** What a preview found. */
-export interface BulkPreview {
-  /** Jobs that the action would act on now. */
+export interface BulkPreview extends WorkflowCounts {
+  /** Jobs that the filter means, in a status that the action acts on. */
   readonly matched: number;
 }
 
 /** What an action on all jobs of a filter did. */
-export interface BulkOutcome {
+export interface BulkOutcome extends Pick<WorkflowCounts, 'leftOut'> {
   /** Jobs that the filter means, in a status that the action acts on. */
   readonly matched: number;
-  /** Those that it changed. The others moved on before their turn, or (`cancel`) are being undone, or (`redrive`) a live job holds their business key. */
+  /** Those that it changed. The others moved on before their turn, or (`cancel`) are being undone, or (`redrive`) are `leftOut`, or a live job holds their business key. */
   readonly changed: number;
   /** The `signal` ended it before all jobs had their turn. */
   readonly aborted: boolean;

@@ -234,6 +234,12 @@ export function whyNotKept(result: unknown): string | undefined {
   return isMarker && Object.keys(rest).length === 0 ? reason : undefined;
 }
 
+/** A stored result for readers who expect the handler's type: the marker becomes `undefined`, with its reason beside it. */
+export function keptResult(stored: unknown): { readonly result: unknown; readonly resultNotKept?: string } {
+  const resultNotKept = whyNotKept(stored);
+  return resultNotKept === undefined ? { result: stored } : { result: undefined, resultNotKept };
+}
+
 function notKept(what: string): string {
   return `the ${what} was not kept`;
 }

@@ -202,6 +202,8 @@ export interface StepInfo {
   /** Attempts that failed. */
   readonly failures: number;
   readonly compensates: boolean;
+  /** The compensation of this step has succeeded. Its `state` stays `succeeded`. */
+  readonly undone?: true;
   readonly beganAt: Date;
   readonly endedAt: Date | undefined;
 }

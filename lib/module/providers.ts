@@ -480,7 +480,18 @@ export function operatorProvider(): Provider {
     (scheduler, recurring, buckets, limits, statistics, events, store, { redact }: ResolvedOptions) => {
       const session = store instanceof PostgresJobStore ? store.session : undefined;
       const [log, steps] = session ? [new PostgresActionLog(session), new PostgresStepStore(session)] : [];
-      return new Operator({ scheduler, recurring, buckets, limits, statistics, steps, events, redact, log });
+      return new Operator({
+        scheduler,
+        recurring,
+        buckets,
+        limits,
+        statistics,
+        steps,
+        store,
+        events,
+        redact,
+        log,
+      });
     },
   );
 }

@@ -1,7 +1,7 @@
 /** What a person can do by hand, as data: its types, and the reader of an action that comes as JSON. */
 import { InvalidActionError } from '../errors/control-errors.js';
 import { accept, type Input, readInput } from '../input/reader.js';
-import { type JobFilter } from '../jobs/job-filter.js';
+import { type JobFilter, type WorkflowCounts } from '../jobs/job-filter.js';
 import { JOB_RULES } from '../jobs/job-rules.js';
 import { type JobAction } from '../jobs/job-status.js';
 import { type OperatorActedEvent } from '../observability/ratchet-event-map.js';
@@ -42,7 +42,7 @@ export type Action =
 export type Actor = Pick<OperatorActedEvent, 'actor' | 'via'>;
 
 /** What an action did, or would do. */
-export interface ActionOutcome {
+export interface ActionOutcome extends WorkflowCounts {
   readonly sentence: string;
   /** Of a filter: the jobs that it means. */
   readonly matched?: number;

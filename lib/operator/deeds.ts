@@ -8,13 +8,16 @@ import {
   type JobFilter,
   type MaybePreviewOptions,
   type TimeWindow,
+  type WorkflowCounts,
 } from '../jobs/job-filter.js';
 import { defineSignal } from '../jobs/steps.js';
+import { readActionFilter } from '../scheduler/job-arguments.js';
 import { type JobScheduler } from '../scheduler/job-scheduler.js';
 import { type RatchetBuckets } from '../scheduler/ratchet-buckets.js';
 import { type RatchetLimits } from '../scheduler/ratchet-limits.js';
 import { type RecurringScheduler } from '../scheduler/recurring/recurring-scheduler.js';
 import { type RatchetStatistics } from '../statistics/ratchet-statistics.js';
+import { type JobStore } from '../store/job-store.js';
 import { type StepStore } from '../store/step-store.js';
 import {
   type Action,
@@ -26,6 +29,7 @@ import {
 import { type LimitAction } from './limit-action.js';
 import { durationText, numbersText } from './limit-words.js';
 import { owesUndo } from './timeline.js';
+import { leftOutNote, workflowNotes } from './workflow-words.js';
 
 export interface Services {
   readonly scheduler: JobScheduler;
@@ -35,6 +39,7 @@ export interface Services {
   readonly statistics: RatchetStatistics;
   /** None without PostgreSQL. */
   readonly steps: Pick<StepStore, 'isAwaited'> | undefined;
+  readonly store: Pick<JobStore, 'countWorkflows'>;
 }
 
 interface Wording {
@@ -141,16 +146,30 @@ export async function previewOf(services: Services, action: Action, exact: boole
   if (!('filter' in action))
     return { sentence: sentenceOf(would, action) + (await stepsNote(services, action)) };
   const { count, estimated } = exact
-    ? { count: (await onMany(services, action, { preview: true })).matched, estimated: false }
+    ? { count: 0, estimated: false }
     : await services.statistics.count(action.filter, jobActionOf(action.kind));
   if (estimated && count < FEW_JOBS && jobActionOf(action.kind) === 'cancel')
     return previewOf(services, action, true);
+  const found: BulkPreview = exact
+    ? await onMany(services, action, { preview: true })
+    : { matched: count, ...(await countWorkflows(services, action)) };
+  const jobs = Math.max(0, found.matched - (found.leftOut ?? 0));
   return {
-    sentence: sentenceOf(estimated ? `${would} about` : would, action, count),
-    matched: count,
+    sentence:
+      sentenceOf(estimated ? `${would} about` : would, action, jobs) + workflowNotes(action.kind, found),
+    ...found,
     estimated,
     ...(action.asOf && { asOf: action.asOf.toISOString() }),
   };
+}
+
+/** These are counted also where the jobs are estimated: a sample would miss the few that charge or refund someone. */
+async function countWorkflows(
+  { store }: Services,
+  { kind, filter }: BulkAction,
+): Promise<WorkflowCounts | undefined> {
+  if (kind !== 'cancel' && kind !== 'redrive') return undefined;
+  return await store.countWorkflows?.(kind, readActionFilter(kind, kind, filter));
 }
 
 /** @param signal - ends an action on many jobs between two of its steps. */
@@ -160,13 +179,21 @@ export async function perform(
   signal?: AbortSignal,
 ): Promise<ActionOutcome> {
   if ('filter' in action) {
-    const { matched, changed, aborted } = (await onMany(services, action, { signal })) as BulkOutcome;
+    const {
+      matched,
+      changed,
+      aborted,
+      leftOut = 0,
+    } = (await onMany(services, action, { signal })) as BulkOutcome;
     const why = LEFT_OUT[action.kind] ?? 'changed meanwhile';
-    const left = matched > changed ? ` Left out ${counted(matched - changed, 'job')}: ${why}.` : '';
+    const others = matched - changed - leftOut;
+    const left =
+      (others > 0 ? ` Left out ${counted(others, 'job')}: ${why}.` : '') + leftOutNote('Left out', leftOut);
     return {
       sentence: (aborted ? interrupted(action, changed) : done(action, changed)) + left,
       matched,
       changed,
+      ...(leftOut > 0 && { leftOut }),
     };
   }
   // Before the act: one that is done must not seem to have failed.
@@ -189,7 +216,7 @@ export function interrupted(action: Action, changed: number): string {
 
 /** Where steps make an action do less than its verb says, or more. */
 async function stepsNote(
-  { scheduler, steps }: Services,
+  { scheduler, steps, store }: Services,
   action: Exclude<Action, BulkAction>,
 ): Promise<string> {
   switch (action.kind) {
@@ -197,6 +224,12 @@ async function stepsNote(
       return owesUndo(await scheduler.steps(action.id, { results: 0 }))
         ? ' Its steps are undone first, and it stays live until then.'
         : '';
+    case 'redrive': {
+      const { leftOut, startOver } = (await store.countWorkflows?.('redrive', { ids: [action.id] })) ?? {};
+      if (leftOut)
+        return ' Its parent was undone and sends a new batch when it is redriven, so this work may be done twice.';
+      return startOver ? ' It was undone, so it starts over from its first undone step.' : '';
+    }
     case 'run_now': {
       const { waitingFor } = (await scheduler.get(action.id)) ?? {};
       const [wait] =

@@ -24,6 +24,11 @@ export function countsText({ total, succeeded, failed, canceled }: BatchCounts):
   return [`${succeeded} of ${total} succeeded`, ...named].join(', ');
 }
 
+/** The state to show for an entry of a timeline. A step that was undone must not look like a success. */
+export function shownState({ state, undone }: { readonly state: string; readonly undone?: true }): string {
+  return undone ? 'undone' : state;
+}
+
 /** What an entry of a timeline means, where its name and state do not say. */
 export function remarkOn({
   kind,

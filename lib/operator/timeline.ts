@@ -20,6 +20,8 @@ export interface TimelineEntry {
   /** Of the last attempt that failed. Of the undo, the failure that began it; none after a cancel. */
   readonly error: string | undefined;
   readonly compensates: boolean;
+  /** The compensation of this step has succeeded. */
+  readonly undone?: true;
   /** The result of a step, or the payload of the signal that ended a wait. Of a long one, the start of its JSON. */
   readonly value?: unknown;
   /** What an open wait waits for; of a step, its next attempt. */
@@ -85,6 +87,7 @@ function entryOf(record: StepInfo, sources: Sources): TimelineEntry {
     endedAt,
     failures,
     compensates,
+    ...(record.undone && { undone: true }),
     ...redaction.of({ error: record.error }, job.name),
   };
   if (kind === 'batch') {

@@ -1,6 +1,7 @@
 /** `JobStore` on PostgreSQL: the table of contents of this room. */
 import { type RowHolder } from '../errors/control-errors.js';
 import { TravelRefusedError } from '../errors/store-errors.js';
+import { type WorkflowCounts } from '../jobs/job-filter.js';
 import { type PriorityRank } from '../jobs/priority.js';
 import {
   type BucketRef,
@@ -65,6 +66,7 @@ import { listNodes, registerNode, removeNode, returnNode, setNodeState } from '.
 import { Rescue } from './cluster/rescue.js';
 import { BulkStep, countControllable } from './control/many-jobs.js';
 import { cancel, holderOf, redrive } from './control/one-job.js';
+import { countWorkflows } from './control/workflows.js';
 import { HotPath } from './exchange/exchange.js';
 import { forgetFailureHandlers } from './exchange/failure-jobs.js';
 import { foreign, probe } from './exchange/probe.js';
@@ -278,6 +280,10 @@ export class PostgresJobStore extends JobStore {
 
   override countControllable(action: ControlAction['kind'], query: JobQuery): Promise<number> {
     return countControllable(this.session, action, query);
+  }
+
+  override countWorkflows(action: 'cancel' | 'redrive', query: JobQuery): Promise<WorkflowCounts> {
+    return countWorkflows(this.session, action, query);
   }
 
   override control(action: ControlAction, query: JobQuery, place?: ControlPlace): Promise<ControlStep> {

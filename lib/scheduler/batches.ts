@@ -1,4 +1,5 @@
 /** Batches on their way into the store, and the handles by which apps follow a batch. */
+import { performance } from 'node:perf_hooks';
 import { EnqueueConflictError, EnqueueInDoubtError } from '../errors/enqueue-errors.js';
 import { BatchFailedError, BatchNotFoundError, InvalidStepError } from '../errors/step-errors.js';
 import { accept, type Input, isPlainObject } from '../input/reader.js';
@@ -18,6 +19,7 @@ import {
 } from '../jobs/batches.js';
 import { type BatchParent, type ChildBatches } from '../jobs/handler-registry.js';
 import { type JobDefinition } from '../jobs/job-definition.js';
+import { keptResult } from '../jobs/payload-codec.js';
 import { readStepInput } from '../jobs/steps.js';
 import { type EngineEvents } from '../observability/engine-events.js';
 import { type JobStore, type NewJob } from '../store/job-store.js';
@@ -36,6 +38,8 @@ const MOST_PAGE = 1_000;
 /** Between two questions of `result()`. */
 const FIRST_POLL_MS = 10;
 const LONGEST_POLL_MS = 500;
+
+const JOB_NOT_KEPT = "the job has history: 'drop', or retention has deleted it";
 
 /** The options of an enqueue that all jobs of a batch may share. */
 const SHARED_OPTIONS = [
@@ -63,6 +67,7 @@ export interface BatchesParts {
 /** What a call asks for, read. */
 interface Sending extends Pick<NewBatch, 'maxFailures' | 'failsFast'> {
   readonly call: string;
+  readonly calledAtMs: number;
   readonly definition: JobDefinition;
   readonly payloads: BatchPayloads<unknown>;
   readonly options: object;
@@ -192,6 +197,7 @@ export class Batches implements ChildBatches {
     const { maker, intake, events } = this.parts;
     const made = await maker.makeMany(sending.definition, items, sending.options, {
       first: from,
+      calledAtMs: sending.calledAtMs,
       idOf: (index) => childId(id, index),
     });
     if (parent) await refuseHeldQueues(this.parts.waitGraph, parent, made, sending.call);
@@ -276,7 +282,7 @@ export class Batches implements ChildBatches {
             index: from + at,
             id: jobId,
             status: job?.status,
-            result: job?.result,
+            ...(job ? keptResult(job.result) : { result: undefined, resultNotKept: JOB_NOT_KEPT }),
             error: job?.status === 'succeeded' ? undefined : job?.error,
           };
         });
@@ -319,6 +325,7 @@ function readSending(
   const all = (given ?? {}) as Record<string, unknown>;
   return {
     call,
+    calledAtMs: performance.now(),
     definition,
     payloads: readStepInput(
       call,

@@ -29,7 +29,14 @@ import { knownTo, readActionFilter, readBulkOptions } from './job-arguments.js';
 export interface JobControlParts {
   readonly store: Pick<
     JobStore,
-    'get' | 'cancel' | 'redrive' | 'holderOf' | 'control' | 'countControllable' | 'features'
+    | 'get'
+    | 'cancel'
+    | 'redrive'
+    | 'holderOf'
+    | 'control'
+    | 'countControllable'
+    | 'countWorkflows'
+    | 'features'
   >;
   readonly messages: Pick<ClusterMessages, 'newWork' | 'signal'>;
   /** Told of what was canceled. */
@@ -114,16 +121,32 @@ export class JobControl {
   ): Promise<BulkOutcome | BulkPreview> {
     const query = knownTo(this.#parts.store, call, readActionFilter(call, action.kind, filter));
     const { preview, signal } = readBulkOptions(call, options);
-    if (preview) return { matched: await this.#parts.store.countControllable(action.kind, query) };
-    return await this.#changeAll(action, query, signal);
+    return await (preview ? this.#preview(action, query) : this.#changeAll(action, query, signal));
+  }
+
+  async #preview(action: ControlAction, query: JobQuery): Promise<BulkPreview> {
+    const { store } = this.#parts;
+    const matched = await store.countControllable(action.kind, query);
+    const hasWorkflows = action.kind === 'redrive' || (action.kind === 'cancel' && !action.abandon);
+    return {
+      matched,
+      ...(hasWorkflows && matched > 0 && (await store.countWorkflows?.(action.kind, query))),
+    };
   }
 
   async #changeAll(action: ControlAction, query: JobQuery, signal?: AbortSignal): Promise<BulkOutcome> {
     let matched = 0;
     let changed = 0;
+    let leftOut = 0;
     let place: ControlPlace | undefined;
+    const outcome = (aborted: boolean): BulkOutcome => ({
+      matched,
+      changed,
+      ...(leftOut > 0 && { leftOut }),
+      aborted,
+    });
     do {
-      if (isAborted(signal)) return { matched, changed, aborted: true };
+      if (isAborted(signal)) return outcome(true);
       let step: ControlStep;
       try {
         step = await this.#parts.store.control(action, query, place);
@@ -134,12 +157,13 @@ export class JobControl {
       this.#tell(action, step.changed);
       matched += step.matched;
       changed += step.changed.length;
+      leftOut += step.leftOut ?? 0;
       place = step.next;
       if (step.failure) throw new BulkInterruptedError(action.kind, matched, changed, step.failure);
       // The rest of the process gets its turn.
       if (place) await new Promise(setImmediate);
     } while (place);
-    return { matched, changed, aborted: false };
+    return outcome(false);
   }
 
   /**

@@ -2,6 +2,7 @@
  * From the arguments of an enqueue to a job for the store: `JobMaker`, the items of `enqueueMany`, and the options that decide
  * how it is saved (`durability`, `transaction`).
  */
+import { performance } from 'node:perf_hooks';
 import { setImmediate } from 'node:timers';
 import { uuidv7 } from 'uuidv7';
 import { defined } from '../collections/defined.js';
@@ -86,13 +87,21 @@ export class JobMaker {
     options: unknown,
     allow: readonly string[],
   ): Promise<NewJob> {
+    const calledAtMs = performance.now();
     this.#requireDefinition(definition);
     const { payloadBytes } = this.options;
     const settings = this.#settings(definition, options, allow);
     const text = definition.schema
       ? await encodePayload(definition, payload, payloadBytes)
       : payloadText(definition, payload, payloadBytes);
-    const job = { id, name: definition.name, version: definition.version, payload: text, ...settings };
+    const job = {
+      id,
+      name: definition.name,
+      version: definition.version,
+      payload: text,
+      calledAtMs,
+      ...settings,
+    };
     return isLimited(definition, job) ? await this.#withTurns(definition, job) : job;
   }
 
@@ -107,8 +116,9 @@ export class JobMaker {
     definition: JobDefinition,
     items: readonly EnqueueManyItem<unknown>[],
     shared: object | undefined,
-    batch?: { readonly first: number; idOf(index: number): string },
+    batch?: { readonly first: number; readonly calledAtMs: number; idOf(index: number): string },
   ): Promise<NewJob[]> {
+    const calledAtMs = batch?.calledAtMs ?? performance.now();
     this.#requireDefinition(definition);
     const { name, version } = definition;
     const given = itemsOf(name, items);
@@ -129,7 +139,7 @@ export class JobMaker {
       const payload = definition.schema
         ? await encodePayload(definition, item.payload, payloadBytes, root)
         : payloadText(definition, item.payload, payloadBytes, root);
-      const job = { id, name, version, payload, ...settings };
+      const job = { id, name, version, payload, calledAtMs, ...settings };
       jobs.push(isLimited(definition, job) ? await this.#withTurns(definition, job) : job);
       if (index % AT_A_TIME === AT_A_TIME - 1) await new Promise(setImmediate);
     }

@@ -34,6 +34,7 @@ import { type Explanation, type Finding } from '../reasons/explanation.js';
 import { type ExecutionView, type JobLogLine, type JobStore, type NewJob } from '../store/job-store.js';
 import { MissingReasonStore } from '../store/missing-stores.js';
 import { type ReasonStore } from '../store/reason-store.js';
+import { NOTES } from '../store/step-store.js';
 import { type LogKeeper } from '../worker/execution/log-keeper.js';
 import { handleTarget, isOne, readJobId, readLast, readWhen, readBatchId } from './job-arguments.js';
 import { JobControl, type JobControlParts } from './job-control.js';
@@ -222,7 +223,7 @@ export class JobScheduler {
     const { results } = readStepInput('steps', 'options', options, (input) =>
       input.orEmpty().fields({ results: accept.integer(0, 2 ** 31 - 1) }),
     );
-    return (await this.#parts.steps?.store.steps(id, results)) ?? [];
+    return markUndone((await this.#parts.steps?.store.steps(id, results)) ?? []);
   }
 
   /**
@@ -573,9 +574,19 @@ export class JobScheduler {
   }
 
   async #buffer(making: Promise<readonly NewJob[]>): Promise<JobHandle<never>[]> {
-    const keyless = making.then(requireKeyless);
+    const keyless = making.then((jobs) =>
+      requireKeyless(jobs).map((job) => Object.assign(job, { isBuffered: true } as const)),
+    );
     const { intake, events } = this.#parts;
     const buffered = await submitTraced(events, keyless, (jobs) => intake.submitBuffered(jobs));
     return bufferedHandles(this.#parts.results, await keyless, buffered);
   }
+}
+
+/** Sets `undone` on the steps whose compensation has succeeded. A compensation has a record of its own. */
+function markUndone(records: readonly StepInfo[]): StepInfo[] {
+  const succeeded = new Set(records.filter(({ state }) => state === 'succeeded').map(({ name }) => name));
+  return records.map((record) =>
+    succeeded.has(`${NOTES.undo} ${record.name}`) ? { ...record, undone: true } : record,
+  );
 }

@@ -193,6 +193,10 @@ export interface ControlPlace {
    * ends. Does not count for jobs that the query names by their ids.
    */
   readonly asOf: string;
+  /** `redrive`: parents that come last, after their children. `depth` is greater for a job that is below another. */
+  readonly deferred?: readonly { readonly id: string; readonly depth: number }[];
+  /** Only the `deferred` jobs are left. */
+  readonly isScanned?: boolean;
 }
 
 export interface ControlledJob {
@@ -217,6 +221,8 @@ export interface ControlStep {
    * (`redrive`) have a business key that a live job holds.
    */
   readonly changed: readonly ControlledJob[];
+  /** `redrive`: how many of the matched jobs were not changed because their parent was undone. */
+  readonly leftOut?: number;
   /** `undefined`: that was the last step. */
   readonly next: ControlPlace | undefined;
   /**

@@ -1,6 +1,7 @@
 import { InvalidOptionError } from '../errors/boot-errors.js';
 import { type RowHolder } from '../errors/control-errors.js';
 import { type ResolvedBackoff } from '../jobs/backoff.js';
+import { type WorkflowCounts } from '../jobs/job-filter.js';
 import { type ExecutionOutcome } from '../jobs/job-status.js';
 import { type PriorityRank } from '../jobs/priority.js';
 import { type JobTurns } from '../jobs/turns.js';
@@ -189,6 +190,8 @@ export abstract class JobStore {
   abstract count(query: JobQuery): Promise<number>;
   /** How many jobs {@link JobStore.control} would act on now. */
   abstract countControllable(action: ControlAction['kind'], query: JobQuery): Promise<number>;
+  /** What the action would mean for those of these jobs that have steps. For stores with the feature `steps`. */
+  countWorkflows?(action: 'cancel' | 'redrive', query: JobQuery): Promise<WorkflowCounts>;
   /**
    * Does `action` to the jobs that `query` means, some hundreds a step, each step a transaction of its own. Call it again with
    * `next` until that is `undefined`. Waits a moment for rows that somebody holds.
@@ -308,6 +311,13 @@ export interface NewJob {
    * takes no more. For stores with the feature `steps`.
    */
   readonly batch?: { readonly id: string; readonly index: number };
+  /**
+   * `performance.now()` at the call of the enqueue. Signals count from that moment, so a store with the feature `steps` dates the
+   * job's creation back to it.
+   */
+  readonly calledAtMs?: number;
+  /** The call has returned before the job is saved, so its caller may already have sent a signal. */
+  readonly isBuffered?: true;
   /** With it the insert is fenced: it happens only while that claim stands, and records the parent. */
   readonly parent?: { readonly id: string; readonly claimSeq: string };
 }
@@ -381,4 +391,18 @@ export interface JobStoreFeatures {
   readonly limits?: boolean;
   /** Likewise steps, signals and batches. */
   readonly steps?: boolean;
+}
+
+export function isOrdered({ limits }: NewJob): boolean {
+  return (limits?.order ?? 'none') !== 'none';
+}
+
+/**
+ * The monotonic time to which a job's creation is dated back; undefined for the time of its insert.
+ *
+ * Ordered jobs also queue by their creation. Separate statements date back by slightly different amounts, which would mix them up. So only
+ * buffered ones are dated back, which are saved one group after the other. The others are created before their enqueue resolves.
+ */
+export function signalsFromMs(job: NewJob): number | undefined {
+  return isOrdered(job) && !job.isBuffered ? undefined : job.calledAtMs;
 }

@@ -6,6 +6,7 @@ import { errorText } from '../errors/describe-error.js';
 import { cleanText } from '../errors/wording.js';
 import { type ChildIntake, type HandlerRegistry } from '../jobs/handler-registry.js';
 import { type ExecutionOutcome } from '../jobs/job-status.js';
+import { keptResult } from '../jobs/payload-codec.js';
 import { type RetryPolicy } from '../jobs/retry-policy.js';
 import { ownVersion } from '../jobs/steps.js';
 import { coversLimits, turnsOfStored } from '../jobs/turns.js';
@@ -45,6 +46,8 @@ export interface RanJob<Payload = unknown, Result = unknown> {
   readonly outcome: Exclude<ExecutionOutcome, 'crashed'> | 'undoing' | 'lost';
   /** As it is stored (JSON); `undefined` unless the job succeeded and keeps its history. */
   readonly result: Result | undefined;
+  /** Why a success has no `result`: it was larger than `limits.resultBytes`, or unreadable. */
+  readonly resultNotKept?: string;
   /** Of `failed`, `retried` and `undoing`: the very thing that was thrown; a `JobTimeoutError` after a timeout. */
   readonly error: unknown;
   /** Milliseconds from the end until it is due again: `retried` and `snoozed`. */
@@ -305,7 +308,7 @@ function ranJob(
     payload: job.payload,
     execution: job.executions,
     outcome,
-    result: settlement?.result === undefined ? undefined : (JSON.parse(settlement.result) as unknown),
+    ...keptResult(settlement?.result === undefined ? undefined : JSON.parse(settlement.result)),
     error: failed ? error : undefined,
     againInMs: outcome === 'waited' ? undefined : settlement?.delayMs,
   };

@@ -1,5 +1,5 @@
 /** The steps of one job, from the first to the last: what each did or waits for, and how an undo went. */
-import { countsText, remarkOn } from '../../lib/operator/step-words.js';
+import { countsText, remarkOn, shownState } from '../../lib/operator/step-words.js';
 import { type Answer } from '../api.js';
 import { between, counted, jsonOf } from '../format.js';
 import { Act } from '../parts/actions.js';
@@ -22,7 +22,7 @@ export function Timeline({ steps, earlierSteps }: Story) {
     >
       <ol class="timeline">
         {steps.map((entry) => (
-          <li key={`${entry.kind} ${entry.step}`} class={`${entry.kind}-entry ${toneOf(entry.state)}`}>
+          <li key={`${entry.kind} ${entry.step}`} class={`${entry.kind}-entry ${toneOf(shownState(entry))}`}>
             <Head {...entry} />
             <Body {...entry} />
           </li>
@@ -32,7 +32,8 @@ export function Timeline({ steps, earlierSteps }: Story) {
   );
 }
 
-function Head({ kind, step, state, beganAt, endedAt }: Entry) {
+function Head(entry: Entry) {
+  const { kind, step, beganAt, endedAt } = entry;
   const isInstant = kind === 'commit' || kind === 'changed';
   return (
     <header>
@@ -40,7 +41,7 @@ function Head({ kind, step, state, beganAt, endedAt }: Entry) {
         <Name text={step || 'Undo'} />
       </b>
       {kind !== 'step' && kind !== 'undo' && <span class="chip">{kind}</span>}
-      {!isInstant && <Badge status={state} />}
+      {!isInstant && <Badge status={shownState(entry)} />}
       <small>
         <Time at={beganAt} />
         {!isInstant && endedAt && ` · took ${between(beganAt, endedAt)}`}

@@ -316,6 +316,7 @@ describe('the dashboard in a browser', () => {
 
     await confirm(button('Cancel'), 'Its steps are undone first');
     await sees('succeeded', entry('compensation'));
+    await sees('undone', page.locator('.timeline .step-entry .badge.violet'));
     await sees('undone', row('#'));
     await shoot('steps-undone');
     await link('Its jobs').click();

@@ -1,8 +1,9 @@
 import { describe, expect, it } from '@jest/globals';
 import { defineJob, type JobContext, UnrecoverableError } from 'nestjs-ratchet';
 import { Operator } from '../../lib/operator/operator.js';
-import { Answered, bootFlow, hasLeft } from '../steps/support.js';
+import { Answered, bootFlow, failureOf, hasLeft } from '../steps/support.js';
 import { HandlerApps } from '../support/handler-app.js';
+import { until } from '../support/until.js';
 import { cli } from './terminal.js';
 
 const apps = new HandlerApps();
@@ -72,6 +73,41 @@ describe('the command line and steps', () => {
     expect(steps).toMatch(/undo +- +running +- +the job was canceled/);
     expect(steps).toMatch(/compensation +charge +retrying +- +2 failed attempts; for a retry .*cannot reach/);
     expect(steps).not.toMatch(/hunter2|@retry|@undo/);
+  });
+
+  it('shows an undone step, and says what a redrive or cancel means for workflows', async () => {
+    const Part = defineJob<number>('part', { maxRetries: 0 });
+    let isBroken = true;
+    const { app, scheduler, start } = await bootFlow(
+      apps,
+      async (ctx) => {
+        await ctx.step('charge', () => 1, { compensate: () => undefined });
+        await ctx.all('parts', Part, [1]);
+        await ctx.sleep('cool off', '3d');
+      },
+      { more: { part: [Part, () => isBroken && fail()] } },
+    );
+    const job = await start();
+    await failureOf(scheduler, job);
+    isBroken = false;
+    expect(await out(`steps ${job.id}`)).toMatch(/step +charge +undone/);
+
+    const preview = /Would redrive 1 job .* 1 workflow would start over.* Would leave out 1 job whose parent/;
+    const operator = app.get(Operator);
+    expect(await out('redrive --status failed')).toMatch(preview);
+    const inDashboard = await operator.preview({ kind: 'redrive', filter: { status: 'failed' } });
+    expect(inDashboard.sentence).toMatch(preview);
+    const [part] = (await scheduler.find({ name: Part })).jobs;
+    expect((await operator.preview({ kind: 'redrive', id: part?.id ?? '' })).sentence).toContain(
+      'done twice',
+    );
+    expect(await out('redrive --status failed --yes')).toMatch(
+      /^Redrove 1 job \(status "failed"\)\. Left out 1 job whose parent was undone/,
+    );
+
+    await until(async () => (await scheduler.steps(job.id)).some(({ name }) => name === 'cool off'));
+    expect(await out(`steps ${job.id}`)).toMatch(/step +charge +succeeded/);
+    expect(await out('cancel --name flow')).toContain('1 workflow would be undone');
   });
 
   it('shows how far a batch is, and lists its jobs', async () => {

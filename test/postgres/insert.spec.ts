@@ -51,7 +51,16 @@ describe('insert', () => {
       [
         F in Exclude<
           keyof NewJob,
-          'id' | 'payload' | 'businessKey' | 'onConflict' | 'idempotencyKey' | 'limits' | 'limitKey' | 'batch'
+          | 'id'
+          | 'payload'
+          | 'businessKey'
+          | 'onConflict'
+          | 'idempotencyKey'
+          | 'limits'
+          | 'limitKey'
+          | 'batch'
+          | 'calledAtMs'
+          | 'isBuffered'
         >
       ]: NewJob[F][];
     } = {

@@ -32,6 +32,7 @@ describe('JobScheduler.enqueue', () => {
     expect(jobs).toEqual([
       {
         id: expect.stringMatching(/^[0-9a-f-]{14}7/),
+        calledAtMs: expect.any(Number),
         name: 'invoice.send',
         version: 3,
         lane: 'mail',

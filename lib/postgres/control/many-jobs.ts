@@ -25,6 +25,7 @@ import {
 import { type PostgresSession, setForStep } from '../session.js';
 import { FIRST_ID, type Row, storeClock } from '../sql.js';
 import { canceling, marksOf, redriving } from './one-job.js';
+import { sparedByRedrive } from './workflows.js';
 
 /** Jobs that one step acts on at most: locked for some ten milliseconds. */
 export const CONTROL_CHUNK = 500;
@@ -53,8 +54,8 @@ export function actedOn(kind: ControlAction['kind']): string {
 export type ControlSource =
   /** In the order of ids, after one. */
   | { readonly after: string }
-  /** These, if the query still means them. */
-  | { readonly ids: readonly string[] };
+  /** These, if the query still means them. `next`: the query names more ids, after this one. */
+  | { readonly ids: readonly string[]; readonly next?: string | undefined };
 
 interface ControlStatementRequest {
   readonly action: ControlAction;
@@ -92,7 +93,7 @@ export async function countControllable(
 /**
  * One step, one statement: `matched` are the jobs of the chunk, by a plain read; `taken` those of them that it could lock, in the
  * order of ids, and that the query still means under the lock; `changed` those that were changed. Returns a row for each
- * matched job (`changed`, `held`: locked and not changed, `skipped`: not locked) and one, `end`, with the place where the
+ * matched job (`changed`, `held`: locked and not changed, `skipped`: not locked, or a tag of `sparedByRedrive`) and one, `end`, with the place where the
  * next step goes on, if any, and the moment of the beginning.
  *
  * A window of rows is read by the primary key and filtered above its LIMIT, lazily: whatever matches, a step reads so many
@@ -114,27 +115,35 @@ export function controlStatement(schema: string, request: ControlStatementReques
     ...(query.ids ? [] : [`${born} <= (select as_of from clock)`]),
   ].join(' and ');
   const { matched, last } = matching(place, table, query, source, condition, parameters);
+  const isRedrive = action.kind === 'redrive';
+  const hasNextPage =
+    'ids' in source ? String(source.next !== undefined) : '(select last from page) is not null';
+  const spared = isRedrive
+    ? sparedByRedrive(schema, hasNextPage)
+    : 'spared as (select null::uuid as id, null as tag, 0 as depth where false)';
   const taken =
     locks === 'look'
       ? `select ${alias}.* from ${table} where false`
       : `select ${alias}.* from ${table}
-   where ${alias}.id = any (array(select id from matched)) and ${condition}
+   where ${alias}.id = any (array(select id from matched${isRedrive ? ' except select id from spared' : ''})) and ${condition}
    order by ${alias}.id for update of ${alias}${locks === 'skip' ? ' skip locked' : ''}`;
   return {
     parameters: parameters.values,
     text: `
 with clock as materialized (select t.now, coalesce(${asOf}, t.now) as as_of from (select ${now} as now) t),
 matched as materialized (${matched}),
+page as materialized (select (${last}) as last),
+${spared},
 taken as materialized (
   ${taken}
 ),${locks === 'look' ? nothing() : effects(schema, action, parameters)}
-select case when c.id is not null then 'changed' when t.id is null then 'skipped' else 'held' end as tag, m.id::text as id,
+select case when c.id is not null then 'changed' when t.id is null then coalesce(s.tag, 'skipped') else 'held' end as tag, m.id::text as id,
        c.name, c.lane, c.priority::text as priority, c.claim_seq::text as claim_seq, c.line::text as line,
-       c.is_undoing::text as undoing
-  from matched m left join changed c on c.id = m.id left join taken t on t.id = m.id
+       c.is_undoing::text as undoing, s.depth::text as depth
+  from matched m left join changed c on c.id = m.id left join taken t on t.id = m.id left join spared s on s.id = m.id
 union all
-select 'end', (${last})::text, to_char((select as_of from clock) at time zone 'UTC', 'YYYY-MM-DD"T"HH24:MI:SS.US"Z"'),
-       null, null, null, null, null`,
+select 'end', (select last from page)::text, to_char((select as_of from clock) at time zone 'UTC', 'YYYY-MM-DD"T"HH24:MI:SS.US"Z"'),
+       null, null, null, null, null, null`,
   };
 }
 
@@ -235,7 +244,10 @@ interface Begun {
 }
 
 interface Acted {
+  /** Without those that a redrive has left out or deferred. */
   readonly matched: readonly string[];
+  readonly leftOut: number;
+  readonly deferred: NonNullable<ControlPlace['deferred']>;
   readonly changed: readonly ControlledJob[];
   readonly skipped: readonly string[];
   readonly last: string | undefined;
@@ -266,30 +278,45 @@ export class BulkStep {
     if (!isControllable(this.#request.action, this.#request.query)) {
       return { matched: 0, changed: [], next: undefined };
     }
-    const { source, next } = this.#source();
+    const source = this.#source();
     const begun = await this.#begin(source);
-    const { matched, last, asOf } = begun.acted;
+    const { matched, leftOut } = begun.acted;
     const failure = await this.#finish(begun);
-    const after = next ?? last;
     return {
-      matched: matched.length,
+      matched: matched.length + leftOut,
       changed: this.#changed,
-      next: after === undefined ? undefined : { after, asOf },
+      next: this.#next(source, begun.acted),
+      ...(leftOut > 0 && { leftOut }),
       ...(failure ? { failure } : {}),
     };
   }
 
+  /** After the last page come the parents that a redrive has deferred, the deepest first. */
+  #next(source: ControlSource, { last, asOf, deferred: more }: Acted): ControlPlace | undefined {
+    const { place } = this;
+    const known = place?.deferred ?? [];
+    const after = 'ids' in source ? source.next : last;
+    const deferred = more.length > 0 ? [...known, ...more] : known;
+    if (after !== undefined) return { after, asOf, ...(deferred.length > 0 && { deferred }) };
+    const left = place?.isScanned
+      ? known.slice(CONTROL_CHUNK)
+      : known.toSorted((a, b) => b.depth - a.depth || (a.id < b.id ? -1 : 1));
+    return place && left.length > 0 ? { ...place, deferred: left, isScanned: true } : undefined;
+  }
+
   /** Named jobs are looked up by their ids, a chunk of them at a time. */
-  #source(): { readonly source: ControlSource; readonly next?: string } {
+  #source(): ControlSource {
+    const { isScanned, deferred = [] } = this.place ?? {};
+    if (isScanned) return { ids: deferred.slice(0, CONTROL_CHUNK).map(({ id }) => id) };
     const after = this.place?.after ?? this.#request.query.batchId ?? FIRST_ID;
     const { ids } = this.#request.query;
-    if (!ids) return { source: { after } };
+    if (!ids) return { after };
     const left = [...new Set(ids.filter(isUuid).map((id) => id.toLowerCase()))]
       .filter((id) => id > after)
       .sort();
     const chunk = left.slice(0, CONTROL_CHUNK);
     const next = left.length > CONTROL_CHUNK ? chunk.at(-1) : undefined;
-    return { source: { ids: chunk }, next };
+    return { ids: chunk, next };
   }
 
   async #begin(source: ControlSource): Promise<Begun> {
@@ -388,13 +415,15 @@ function isStuck(error: unknown): boolean {
 }
 
 function decodeActed(rows: readonly Row[]): Acted {
-  const jobs = rows.filter((row) => row['tag'] !== 'end');
-  const end = rows.find((row) => row['tag'] === 'end');
+  const tagged = (...tags: string[]): Row[] => rows.filter((row) => tags.includes(row['tag'] as string));
+  const [end] = tagged('end');
   const idsOf = (some: readonly Row[]): string[] => some.map((row) => row['id'] as string);
   return {
-    matched: idsOf(jobs),
-    changed: jobs.filter((row) => row['tag'] === 'changed').map(decodeControlled),
-    skipped: idsOf(jobs.filter((row) => row['tag'] === 'skipped')).sort(),
+    matched: idsOf(tagged('changed', 'skipped', 'held')),
+    leftOut: tagged('left_out').length,
+    deferred: tagged('deferred').map((row) => ({ id: row['id'] as string, depth: Number(row['depth']) })),
+    changed: tagged('changed').map(decodeControlled),
+    skipped: idsOf(tagged('skipped')).sort(),
     last: (end?.['id'] as string | null) ?? undefined,
     asOf: end?.['name'] as string,
   };

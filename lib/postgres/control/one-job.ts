@@ -20,6 +20,7 @@ import {
   type Row,
   storeClock,
 } from '../sql.js';
+import { notedSuperseded } from './workflows.js';
 
 /**
  * CTEs that move live rows to history as canceled. A running one loses its claim: the execution is closed under that claim,
@@ -105,9 +106,10 @@ revived as (
     from taken d cross join clock c
    order by d.business_key, d.id
   on conflict (business_key) where business_key is not null do nothing
-  returning id, name, lane, priority, line
+  returning id, name, version, lane, priority, line
 ),
 ${notedLines(schema, 'revived')},
+${notedSuperseded(schema, 'revived')},
 closed as (
   insert into ${schema}.execution (job_id, claim_seq, number, node, outcome, error, began_at, ended_at, late_outcome,
          late_error, late_at)

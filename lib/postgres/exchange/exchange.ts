@@ -3,6 +3,7 @@
  * of outcomes (settle.ts) or a check of a buffer (claim.ts). The port allows them together: then they are one statement.
  * docs/architecture.md has the rules behind the clauses.
  */
+import { performance } from 'node:perf_hooks';
 import {
   type BucketRef,
   type ClaimedJob,
@@ -46,7 +47,7 @@ export class HotPath {
       statement: session.statement(fenced ? insertClaimedChildren : insertClaimed),
       parameters: [
         session.offsetMs,
-        insertRows(jobs, inlinePayloadBytes),
+        insertRows(jobs, inlinePayloadBytes, performance.now()),
         bucket.id,
         bucket.epoch,
         ...(fenced ? parentParameters(jobs) : []),

@@ -2,12 +2,12 @@
 import { claimedJob, claimedJobs } from '../exchange/claimed-job.js';
 import { GIVEN, GIVEN_TYPED } from '../job-columns.js';
 import { columnsOf, type MakeStatement } from '../sql.js';
-import { parentsStand } from './insert-jobs.js';
+import { createdAt, parentsStand } from './insert-jobs.js';
 
 const NOW = `(now() + $1::float8 * interval '1 millisecond')`;
 
 /**
- * `$1` offset, `$2` jobs as `insertRows` writes them, `$3` bucket, `$4` its epoch; for children `$5` and `$6`, the claims of their
+ * `$1` offset, `$2` jobs as `insertRows` writes them, with their calls counted from now, `$3` bucket, `$4` its epoch; for children `$5` and `$6`, the claims of their
  * parents. Inserts jobs as a claim would have left them, under the same lock on the bucket's row. A caller waits for it, so it waits
  * for nobody: with the row locked, the bucket not active, the lane paused or a parent fenced off, nothing is inserted.
  */
@@ -31,8 +31,8 @@ with bucket_row as materialized (
 ),
 claimed as (
   insert into ${schema}.job as j (${GIVEN}, id, lane, scheduled_at, created_at, payload, status, claim_seq, bucket, begun_at, executions)
-  select ${columnsOf('i', GIVEN)}, i.id, b.lane, b.now, b.now, i.payload, 1, 1, b.id, b.now, 1
-    from bucket_row b cross join json_to_recordset($2::json) as i (${GIVEN_TYPED}, id uuid, payload jsonb)
+  select ${columnsOf('i', GIVEN)}, i.id, b.lane, b.now, ${createdAt('b.now', 'b.now', ['i.called_us'])}, i.payload, 1, 1, b.id, b.now, 1
+    from bucket_row b cross join json_to_recordset($2::json) as i (${GIVEN_TYPED}, id uuid, payload jsonb, called_us float8)
   returning ${claimedJob()} as job
 )
 select ${claimedJobs('job', NOW)} as jobs from claimed`;

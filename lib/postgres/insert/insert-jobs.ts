@@ -1,6 +1,7 @@
 /** The statement that inserts jobs, in its variants, and the JSON in which jobs travel to it. */
+import { performance } from 'node:perf_hooks';
 import { isoText, jsonText } from '../../jobs/json-writer.js';
-import { type NewJob, type StoreTransaction } from '../../store/job-store.js';
+import { type NewJob, signalsFromMs, type StoreTransaction } from '../../store/job-store.js';
 import { isInside } from '../callers-transaction.js';
 import { GIVEN, GIVEN_TYPED, KEPT, LIMIT_COLUMNS } from '../job-columns.js';
 import { TURN_COLUMNS_TYPED, turnFields } from '../limits/stored-turns.js';
@@ -32,6 +33,8 @@ export interface InsertVariant {
   readonly large: boolean;
   /** Outside a caller's transaction: wait at most two seconds for a key that an open transaction holds. */
   readonly guarded: boolean;
+  /** Jobs are dated back to their call, by two more parameters: see {@link callOrigin}. `alone`: the statement is a transaction of its own. */
+  readonly dated?: 'alone' | 'inside' | undefined;
   /** Jobs in a priority that is switched off were looked for already; otherwise nothing is inserted if there is one, and those come back. */
   readonly checked: boolean;
   /** Only inside the transaction whose mark is the last parameter; elsewhere one row without an id comes back. */
@@ -55,6 +58,7 @@ export function insertJobs(variant: InsertVariant): MakeStatement {
     ...(['runs', 'traces', 'limited', 'fenced', 'large', 'guarded', 'checked', 'marked'] as const).filter(
       (flag) => variant[flag],
     ),
+    ...(variant.dated ? [variant.dated] : []),
   ].join('-');
   const known = made.get(flags);
   if (known) return known;
@@ -66,8 +70,12 @@ export function insertJobs(variant: InsertVariant): MakeStatement {
   return make;
 }
 
+/** `$1` offset, `$2` jobs; then, as far as the variant has them, two parameters for the fence, two for the dating, and the mark. */
 function insertText(schema: string, variant: InsertVariant): string {
-  const { kind, runs, traces, limited, fenced, large, guarded, checked, marked } = variant;
+  const { kind, runs, traces, limited, fenced, large, guarded, dated, checked, marked } = variant;
+  const next = fenced ? 5 : 3;
+  const origin = dated ? callOrigin(dated, `$${next}`, `$${next + 1}`) : 'null::timestamptz';
+  const calls = runs ? ['i.called_us', 'unnest(i.calls_us)'] : ['i.called_us'];
   const byKey = kind === 'keep' || kind === 'replace';
   // Rows enter in the order of their keys, so that two groups cannot wait for each other.
   const order = byKey ? 'order by i.business_key' : '';
@@ -75,15 +83,15 @@ function insertText(schema: string, variant: InsertVariant): string {
     ? `nullif(jsonb_array_elements(i.payload), 'null')`
     : 'case when i.large is null then i.payload end';
   const given = columnsOf('i', GIVEN).replace(/\bi\.trace\b/, traces ? 'unnest(i.traces)' : 'i.trace');
-  const inside = marked ? isInside(fenced ? '$5' : '$3') : undefined;
+  const inside = marked ? isInside(`$${dated ? next + 2 : next}`) : undefined;
   const parts = [
     `clock as materialized (
-  select ${storeClock('$1')} as now${guarded ? `, set_config('lock_timeout', '${KEY_LOCK_TIMEOUT}', true)` : ''}${inside ? `\n   where ${inside}` : ''}
+  select ${storeClock('$1')} as now, ${origin} as origin${guarded ? `, set_config('lock_timeout', '${KEY_LOCK_TIMEOUT}', true)` : ''}${inside ? `\n   where ${inside}` : ''}
 )`,
     `${checked ? 'input' : 'given'} as materialized (
-  select i.*, clock.now
+  select i.*, clock.now, clock.origin
     from clock cross join json_to_recordset($2::json) as i (${GIVEN_TYPED}, id uuid, lane text, delay_ms float8,
-         run_at timestamptz, payload jsonb, large boolean, business_key text, key text, key_ms float8${runs ? ', ids uuid[], traces text[]' : ''}${limited ? `, ${TURN_COLUMNS_TYPED}, limit_key text` : ''})
+         run_at timestamptz, called_us float8, payload jsonb, large boolean, business_key text, key text, key_ms float8${runs ? ', ids uuid[], traces text[], calls_us float8[]' : ''}${limited ? `, ${TURN_COLUMNS_TYPED}, limit_key text` : ''})
    ${fenced ? `where ${parentsStand(schema, '$3', '$4')}` : ''}
 )`,
     ...(checked
@@ -97,7 +105,8 @@ function insertText(schema: string, variant: InsertVariant): string {
     `created as (
   insert into ${schema}.job (${GIVEN}, id, lane, scheduled_at, created_at, payload, business_key, idempotency_key${limited ? `, ${LIMIT_COLUMNS}, status` : ''})
   select ${given}, ${runs ? 'unnest(i.ids)' : 'i.id'}, i.lane,
-         coalesce(i.run_at, i.now + coalesce(i.delay_ms, 0) * interval '1 millisecond'), i.now,
+         coalesce(i.run_at, i.now + coalesce(i.delay_ms, 0) * interval '1 millisecond'),
+         ${createdAt('i.now', 'i.origin', calls)},
          ${payload}, i.business_key, i.key${limited ? `, ${columnsOf('i', LIMIT_COLUMNS)}, case when i.line is null then 0 else 3 end` : ''}
     from input i
     ${kind === 'idempotent' ? 'join claimed_keys k on k.job_id = i.id' : ''}
@@ -115,6 +124,34 @@ select c.id::text as id, ${kind === 'replace' ? 'h.id::text' : 'null'} as replac
   from ${runs ? '(select id from created limit 1)' : 'created'} c ${kind === 'replace' ? 'left join holders h on h.successor = c.id' : ''}${
     checked ? '' : "\n union all select r.id::text, null, 'true' from refused r"
   }${inside ? '\n union all select null, null, null where not exists (select from clock)' : ''}`;
+}
+
+/**
+ * The store's time at which this process's monotonic clock was 0. It turns the time of a call into the store's time, so the wall clock
+ * of a node never matters. It can only be too late, by the statement's way to the server, so an earlier signal never counts.
+ *
+ * @param sentAt - the parameter with the monotonic time at which the statement was sent.
+ * @param measured - the parameter with the origin that `ClockOrigin` has measured more closely, or with null.
+ */
+function callOrigin(dated: 'alone' | 'inside', sentAt: string, measured: string): string {
+  // The start of the transaction is earlier than any wait for a lock on the table.
+  const arrival = dated === 'alone' ? 'now()' : 'statement_timestamp()';
+  return `coalesce(to_timestamp(${measured}::float8 / 1000), ${arrival} - ${sentAt}::float8 * interval '1 millisecond')
+         + $1::float8 * interval '1 millisecond'`;
+}
+
+/** The creation of a job is the call of its enqueue. The calls count from `origin`, and `least` passes over the calls that are null. */
+export function createdAt(now: string, origin: string, calls: readonly string[]): string {
+  const times = calls.map((call) => `${origin} + ${call} * interval '1 microsecond'`);
+  return `least(${now}, ${times.join(', ')})`;
+}
+
+/** A parameter with the monotonic time at which it is sent. `pg` asks for the value only when it has a connection. */
+export const SENT_AT = { toPostgres: (): string => String(performance.now()) };
+
+function calledUs(job: NewJob, originMs = 0): number | null {
+  const calledAtMs = signalsFromMs(job);
+  return calledAtMs === undefined ? null : Math.ceil((calledAtMs - originMs) * 1_000);
 }
 
 /**
@@ -170,9 +207,11 @@ function largePayloads(schema: string): string {
 /**
  * Jobs as the JSON text that `json_to_recordset` reads. Written by hand: the payload is JSON text already, and one
  * parameter of JSON carries what arrays of arrays cannot (tags).
+ *
+ * @param originMs - the monotonic time from which the times of the calls are counted.
  */
-export function insertRows(jobs: readonly NewJob[], inlinePayloadBytes: number): string {
-  return `[${jobs.map((job) => `{${fieldsOf(job)}${isLarge(job, inlinePayloadBytes) ? ',"large":true' : ''}}`).join()}]`;
+export function insertRows(jobs: readonly NewJob[], inlinePayloadBytes: number, originMs = 0): string {
+  return `[${jobs.map((job) => `{${fieldsOf(job, job.payload, calledUs(job, originMs))}${isLarge(job, inlinePayloadBytes) ? ',"large":true' : ''}}`).join()}]`;
 }
 
 /**
@@ -182,22 +221,25 @@ export function insertRows(jobs: readonly NewJob[], inlinePayloadBytes: number):
  * @param traces - they differ in their traces too, as the jobs of concurrent requests do. Otherwise all have the same.
  */
 export function insertRuns(jobs: readonly NewJob[], traces: boolean): string {
-  const runs: { first: NewJob; ids: string[]; payloads: string[]; traces?: unknown[] }[] = [];
+  const runs: { first: NewJob; ids: string[]; payloads: string[]; traces?: unknown[]; calls?: unknown[] }[] =
+    [];
+  const hasManyCalls = jobs.some(({ calledAtMs }) => calledAtMs !== jobs[0]?.calledAtMs);
   for (const job of jobs) {
     let run = runs.at(-1);
     if (!run || !areAlike(run.first, job)) runs.push((run = { first: job, ids: [], payloads: [] }));
     run.ids.push(job.id);
     run.payloads.push(job.payload);
     if (traces) (run.traces ??= []).push(job.trace ?? null);
+    if (hasManyCalls) (run.calls ??= []).push(calledUs(job) ?? 'null');
   }
-  const rows = runs.map(
-    ({ first, ids, payloads, traces: each }) =>
-      `{${fieldsOf(first, `[${payloads.join()}]`)},"ids":"{${ids.join()}}"${each ? `,"traces":${jsonText(each)}` : ''}}`,
-  );
+  const rows = runs.map(({ first, ids, payloads, traces: each, calls }) => {
+    const fields = fieldsOf(first, `[${payloads.join()}]`, calls ? null : calledUs(first));
+    return `{${fields},"ids":"{${ids.join()}}"${each ? `,"traces":${jsonText(each)}` : ''}${calls ? `,"calls_us":"{${calls.join()}}"` : ''}}`;
+  });
   return `[${rows.join()}]`;
 }
 
-/** Objects by identity: the jobs of one call share them. A field that {@link fieldsOf} writes must be compared here, but for the trace. */
+/** Objects by identity: the jobs of one call share them. A field that {@link fieldsOf} writes must be compared here, but for the trace and the time of the call. */
 function areAlike(a: NewJob, b: NewJob): boolean {
   return (
     a.name === b.name &&
@@ -221,7 +263,7 @@ export function isLarge(job: NewJob, inlinePayloadBytes: number): boolean {
   return job.payload.length * 3 > inlinePayloadBytes && Buffer.byteLength(job.payload) > inlinePayloadBytes;
 }
 
-function fieldsOf(job: NewJob, payload = job.payload): string {
+function fieldsOf(job: NewJob, payload: string, called: number | null): string {
   const text: (value: string) => string = JSON.stringify;
   let row =
     `"id":"${job.id}","name":${text(job.name)},"version":${String(job.version)},"lane":${text(job.lane)},` +
@@ -229,6 +271,7 @@ function fieldsOf(job: NewJob, payload = job.payload): string {
   if (job.runAt) row += `,"run_at":"${isoText(job.runAt)}"`;
   else if (job.delayMs > 0) row += `,"delay_ms":${String(job.delayMs)}`;
 
+  if (called !== null) row += `,"called_us":${String(called)}`;
   if (job.maxRetries !== undefined) row += `,"max_retries":${String(job.maxRetries)}`;
   if (job.backoff) row += `,"backoff":${jsonText(job.backoff)}`;
   if (job.timeoutMs !== undefined) row += `,"timeout_ms":${String(job.timeoutMs)}`;

@@ -1,12 +1,20 @@
 /** Which statements an enqueue takes, and in which order: `JobInserter` decides, `KeyedGroup` inserts several jobs with keys. */
+import { performance } from 'node:perf_hooks';
 import { showValue } from '../../errors/wording.js';
-import { allOrNothing, type Inserted, type NewJob, type StoreTransaction } from '../../store/job-store.js';
+import {
+  allOrNothing,
+  type Inserted,
+  isOrdered,
+  type NewJob,
+  type StoreTransaction,
+} from '../../store/job-store.js';
 import { StoreError } from '../../store/store-fault.js';
 import { asWhole } from '../callers-transaction.js';
 import { selectNodesThatDisable } from '../cluster/lanes.js';
 import { type PostgresSession } from '../session.js';
 import { type Row } from '../sql.js';
 import { takePlaces } from '../steps/batches.js';
+import { ClockOrigin } from './clock-origin.js';
 import {
   insertJobs,
   type InsertKind,
@@ -16,6 +24,7 @@ import {
   parentParameters,
   refusableRows,
   selectRefused,
+  SENT_AT,
 } from './insert-jobs.js';
 import {
   alignCreation,
@@ -42,14 +51,19 @@ const CHUNK_BYTES = 8_000_000;
  * error, so it cannot abort the caller's transaction.
  */
 export class JobInserter {
+  readonly #origin: ClockOrigin;
+
   constructor(
     private readonly session: PostgresSession,
     private readonly inlinePayloadBytes: number,
-  ) {}
+  ) {
+    this.#origin = new ClockOrigin(session);
+  }
 
   async insert(jobs: readonly NewJob[], transaction?: StoreTransaction): Promise<readonly Inserted[]> {
     const [first] = jobs;
     if (!first) return [];
+    if (first.isBuffered) await this.#origin.refresh();
     if (!jobs.some(isKeyed)) return this.#plain(jobs, transaction);
     if (jobs.length > 1 || (first.businessKey !== undefined && first.idempotencyKey)) {
       return this.#grouped(jobs, transaction);
@@ -76,6 +90,7 @@ export class JobInserter {
     const limited = jobs.some(({ limits, limitKey }) => limits !== undefined || limitKey !== undefined);
     const runs = kind === 'plain' && jobs.length > 1 && !large && !limited && !jobs.some(isKeyed);
     const traces = runs && jobs.some(({ trace }) => trace !== jobs[0]?.trace);
+    const isDated = jobs.some(({ calledAtMs }) => calledAtMs !== undefined);
     const variant = {
       runs,
       traces,
@@ -84,21 +99,24 @@ export class JobInserter {
       fenced,
       large,
       guarded: !transaction && kind !== 'plain',
+      dated: isDated ? (transaction ? 'inside' : 'alone') : undefined,
       checked,
-    };
+    } as const;
     const statement = {
       plain: insertJobs({ ...variant, marked: false }),
       marked: insertJobs({ ...variant, marked: true }),
     };
-    const parameters = [
+    const parameters: unknown[] = [
       this.session.offsetMs,
       runs ? insertRuns(jobs, traces) : insertRows(jobs, this.inlinePayloadBytes),
     ];
-    return this.session.write(
-      statement,
-      fenced ? [...parameters, ...parentParameters(jobs)] : parameters,
-      transaction,
-    );
+    if (fenced) parameters.push(...parentParameters(jobs));
+    if (isDated) {
+      // A transaction has its connection already, and its client may not be `pg`.
+      const sentAt = transaction ? performance.now() : SENT_AT;
+      parameters.push(sentAt, jobs[0]?.isBuffered ? this.#origin.originFor(jobs) : null);
+    }
+    return this.session.write(statement, parameters, transaction);
   }
 
   /**
@@ -464,7 +482,7 @@ class KeyedGroup {
 
   /** Jobs stand in line by the time of their insert, then by id; those of this call took several statements. */
   async #restoreOrder(): Promise<void> {
-    const ids = this.jobs.filter(({ limits }) => (limits?.order ?? 'none') !== 'none').map(({ id }) => id);
+    const ids = this.jobs.filter(isOrdered).map(({ id }) => id);
     if (ids.length > 1) await this.session.app(alignCreation, [ids], this.transaction);
   }
 

@@ -5,7 +5,7 @@ import { type Duration } from '../../input/values.js';
 import { type ResultOptions } from '../../jobs/enqueue-options.js';
 import { type HandlerRegistry } from '../../jobs/handler-registry.js';
 import { type JobStatus } from '../../jobs/job-status.js';
-import { whyNotKept } from '../../jobs/payload-codec.js';
+import { keptResult } from '../../jobs/payload-codec.js';
 import { GuardedObservable } from '../../observability/guarded-observable.js';
 import { type EndedJob } from '../../store/job-store.js';
 import { ERROR_HEAD_LENGTH, type LiveJob } from '../../store/watched-jobs.js';
@@ -26,6 +26,8 @@ export interface JobState<Result = unknown> {
   readonly error?: string;
   /** Of a success, if it was kept. */
   readonly result?: Result;
+  /** Why a success has no `result`: it was larger than `limits.resultBytes`, or unreadable. */
+  readonly resultNotKept?: string;
 }
 
 /** A state in the shape that `@Sse` sends. */
@@ -67,7 +69,7 @@ export class Watcher implements Awaiter {
   }
 
   end(job: Omit<EndedJob, 'executions' | 'crashes'>): void {
-    this.#tell({ ...job, result: whyNotKept(job.result) === undefined ? job.result : undefined }, true);
+    this.#tell({ ...job, ...keptResult(job.result) }, true);
     this.observer.complete();
   }
 
@@ -88,12 +90,22 @@ export class Watcher implements Awaiter {
   }
 
   #tell(
-    { id, name, status, failures, progress, error, result }: Omit<JobState, 'ended'>,
+    { id, name, status, failures, progress, error, result, resultNotKept }: Omit<JobState, 'ended'>,
     ended: boolean,
   ): void {
     const headline =
       status === 'succeeded' ? undefined : error?.slice(0, ERROR_HEAD_LENGTH).split('\n', 1)[0];
-    const text = JSON.stringify({ id, name, status, ended, failures, progress, error: headline, result });
+    const text = JSON.stringify({
+      id,
+      name,
+      status,
+      ended,
+      failures,
+      progress,
+      error: headline,
+      result,
+      resultNotKept,
+    });
     if (text === this.#told) return;
     this.#told = text;
     // Parsed anew: two who watch must not share an object.

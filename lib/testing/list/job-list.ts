@@ -1,10 +1,12 @@
 import { createHash } from 'node:crypto';
+import { performance } from 'node:perf_hooks';
 import { type Accepted, accepted } from '../../intake/gathering.js';
 import { announce } from '../../intake/intake.js';
 import { type Buffered } from '../../intake/save-buffer.js';
 import { batchIdOf } from '../../jobs/batches.js';
 import { ERROR_GROUP } from '../../jobs/error-group.js';
 import { type HandlerRegistry } from '../../jobs/handler-registry.js';
+import { type WorkflowCounts } from '../../jobs/job-filter.js';
 import { ACTS_ON } from '../../jobs/job-status.js';
 import { type EngineEvents } from '../../observability/engine-events.js';
 import {
@@ -23,6 +25,7 @@ import {
   type NewJob,
   type PageRequest,
   type Redriven,
+  signalsFromMs,
   type StoredLogLine,
   type TimeRange,
 } from '../../store/job-store.js';
@@ -33,6 +36,7 @@ import { LimitList } from './limit-list.js';
 import { type LimitStanding } from './limit-standing.js';
 import { ListedJob } from './listed-job.js';
 import { StepList } from './step-list.js';
+import { WorkflowList } from './workflow-list.js';
 
 /**
  * The jobs of an application under test without a database: it stands in for the scheduler's intake and store. It keeps
@@ -45,6 +49,9 @@ export class JobList {
   readonly features = { errorGroups: true, limits: true, steps: true };
   readonly limits: LimitList;
   readonly steps: StepList = new StepList(this);
+  readonly #workflows: WorkflowList = new WorkflowList(this);
+  /** The monotonic time of each signal. The virtual clock stands still, so it cannot say what came first. */
+  readonly #signalTimesMs: number[] = [];
   readonly #jobs = new Map<string, ListedJob>();
   readonly #keys = new Map<string, { readonly id: string; readonly expiresAtMs: number }>();
 
@@ -90,11 +97,16 @@ export class JobList {
     this.#keys.clear();
     this.limits.forget();
     this.steps.clear();
+    this.#workflows.clear();
+    this.#signalTimesMs.length = 0;
   }
 
   /** Asks no keys: for a job that nobody enqueued, or one that was judged. */
   spawn(job: NewJob): void {
-    this.#jobs.set(job.id, new ListedJob(job, this.now, this.steps.signalsSent));
+    const fromMs = signalsFromMs(job) ?? Infinity;
+    const times = this.#signalTimesMs;
+    const sinceCall = times.length - 1 - times.findLastIndex((atMs) => atMs <= fromMs);
+    this.#jobs.set(job.id, new ListedJob(job, this.now, this.steps.signalsSent - sinceCall));
   }
 
   async submit(making: Promise<NewJob>): Promise<Accepted> {
@@ -124,7 +136,10 @@ export class JobList {
     work: (inside: undefined) => Promise<T>,
     afterCommit?: () => void,
   ): Promise<T> {
-    return work(undefined).finally(afterCommit);
+    return work(undefined).finally(() => {
+      while (this.#signalTimesMs.length < this.steps.signalsSent) this.#signalTimesMs.push(performance.now());
+      afterCommit?.();
+    });
   }
 
   /** The `transaction` option of the module is refused. */
@@ -207,6 +222,7 @@ export class JobList {
     job.failures = 0;
     job.begunAt = undefined;
     job.endedAt = undefined;
+    this.#workflows.noteRedrive(job);
     job.steps.redriven(this.now);
     if (job.job.batch) this.steps.batches.reopen(job.job.batch.id);
     return Promise.resolve({ outcome: 'redriven', lane, priority });
@@ -233,11 +249,18 @@ export class JobList {
     return Promise.resolve(this.#matching(query).filter((job) => isControllable(job, action)).length);
   }
 
+  countWorkflows(action: 'cancel' | 'redrive', query: JobQuery): Promise<WorkflowCounts> {
+    const matched = this.#matching(query).filter((job) => isControllable(job, action));
+    return Promise.resolve(this.#workflows.count(action, matched));
+  }
+
   /** All in one step: nothing else happens meanwhile. */
   async control(action: ControlAction, query: JobQuery): Promise<ControlStep> {
     const matched = this.#matching(query).filter((job) => isControllable(job, action.kind));
     const changed: ControlledJob[] = [];
-    for (const job of matched) {
+    const taken = matched.filter((job) => action.kind !== 'redrive' || !this.#workflows.isLeftOut(job));
+    const leftOut = matched.length - taken.length;
+    for (const job of taken) {
       const ran = job.status === 'running' ? String(job.claimSeq) : undefined;
       if (!(await this.#change(job, action))) continue;
       const { name, lane, priority } = job.job;
@@ -250,7 +273,7 @@ export class JobList {
         ...(action.kind === 'cancel' && job.isLive && { undoing: true }),
       });
     }
-    return { matched: matched.length, changed, next: undefined };
+    return { matched: matched.length, changed, next: undefined, ...(leftOut > 0 && { leftOut }) };
   }
 
   #matching(query: JobQuery): ListedJob[] {
