@@ -13,6 +13,12 @@ export const ACCEPTED_CHANGES = [
       'A handler may also return an Observable. Every method that was accepted before is still accepted.',
   },
   {
+    declaration: 'ReasonData',
+    was: "limit: Omit<WaitingForLimit, 'reason'>;",
+    now: "limit: Omit<WaitingForLimit, 'reason'> & { cycle?: WaitCycle | undefined; };",
+    reason: 'The reason `limit` only gains an optional field.',
+  },
+  {
     declaration: 'Recorded',
     was: `T extends { toJSON(): infer Json; } ? Json
       : T extends readonly unknown[] ? { [Index in keyof T]: Recorded<T[Index]>; }
