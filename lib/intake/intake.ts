@@ -169,7 +169,12 @@ export class Intake {
 
   /** Whether a plain call would join a transaction of its own accord now. */
   inTransaction(): boolean {
-    return this.#hasAmbient && this.transactions.ambient() !== undefined;
+    return this.ambientTransaction() !== undefined;
+  }
+
+  /** The transaction that the module option `transaction` finds for the calling code. */
+  ambientTransaction(): unknown {
+    return this.#hasAmbient ? this.transactions.ambient() : undefined;
   }
 
   /** Jobs of `durability: 'buffered'` that are not saved yet. */

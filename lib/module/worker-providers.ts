@@ -31,7 +31,7 @@ import { LogKeeper } from '../worker/execution/log-keeper.js';
 import { AppBoot } from '../worker/node/app-boot.js';
 import { type WorkerParts } from '../worker/parts.js';
 import { RatchetRuntime } from '../worker/runtime.js';
-import { nodeSteps } from '../worker/steps/job-steps.js';
+import { nodeSteps } from '../worker/steps/node-steps.js';
 import { PACKAGE_VERSION } from './boot-checks.js';
 import { BootReport } from './boot-report.js';
 import { type RatchetDatabaseLink } from './database.js';

@@ -198,6 +198,8 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
         payloadBytes?: number | undefined;
         /** A larger result is replaced by a note of its size. @defaultValue `256_000` */
         resultBytes?: number | undefined;
+        /** Once the steps of a job have recorded so much, the job fails instead of starting another step. @defaultValue no limit */
+        stepBytes?: number | undefined;
         /** A longer error text is cut. @defaultValue `16_000` */
         errorBytes?: number | undefined;
         /** With `keepLogs`, a job keeps so many of its newest lines. @defaultValue `1_000` */

@@ -206,6 +206,7 @@ function readLimits(limits: OptionSection): WorkerSettings['limits'] {
     payloadBytes: limits.whole('payloadBytes', DEFAULTS.limits.payloadBytes, 100, 100_000_000),
     // One exchange carries at most 1 MB of results.
     resultBytes: limits.whole('resultBytes', DEFAULTS.limits.resultBytes, 100, 1_000_000),
+    stepBytes: limits.whole('stepBytes', undefined, 100, Number.MAX_SAFE_INTEGER),
     errorBytes: limits.whole('errorBytes', DEFAULTS.limits.errorBytes, 100, 1_000_000),
     logLines: limits.whole('logLines', DEFAULTS.limits.logLines, 1, 10_000),
     logBytes: limits.whole('logBytes', DEFAULTS.limits.logBytes, 100, 4_000_000),

@@ -43,6 +43,7 @@ export interface WorkerSettings {
   readonly limits: {
     readonly payloadBytes: number;
     readonly resultBytes: number;
+    readonly stepBytes?: number | undefined;
     readonly errorBytes: number;
     readonly logLines: number;
     readonly logBytes: number;

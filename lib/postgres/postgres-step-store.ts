@@ -10,13 +10,16 @@ import {
   StepStore,
   type StepWrite,
   type Unserved,
+  type WaitCheck,
+  type WaitEndings,
   type Woken,
 } from '../store/step-store.js';
 import { type PostgresSession } from './session.js';
 import { batchProgress, batchState, checkBatches, closeBatch, openBatch } from './steps/batches.js';
-import { loadRecords, stepsOf, writeRecords, writeWithin } from './steps/records.js';
+import { loadPage, loadRecords, loadResults } from './steps/load-records.js';
+import { confirmWithin, isWritable, stepsOf, writeRecords, writeWithin } from './steps/records.js';
 import { isAwaited, isInUse, sendSignal, wake } from './steps/signals.js';
-import { lookAtWaits } from './steps/waits.js';
+import { checkWaits, endWaits } from './steps/waits.js';
 
 export class PostgresStepStore extends StepStore {
   constructor(private readonly session: PostgresSession) {
@@ -25,6 +28,14 @@ export class PostgresStepStore extends StepStore {
 
   override load(claims: readonly ClaimRef[]): ReturnType<StepStore['load']> {
     return loadRecords(this.session, claims);
+  }
+
+  override loadPage(claim: ClaimRef, after: string | undefined): ReturnType<StepStore['loadPage']> {
+    return loadPage(this.session, claim, after);
+  }
+
+  override loadResults(claim: ClaimRef, names: readonly string[]): ReturnType<StepStore['loadResults']> {
+    return loadResults(this.session, claim, names);
   }
 
   override requireStorable(jobName: string, step: string): Promise<void> {
@@ -39,8 +50,20 @@ export class PostgresStepStore extends StepStore {
     return writeWithin(this.session, transaction, write);
   }
 
-  override look(claims: readonly ClaimRef[]): ReturnType<StepStore['look']> {
-    return lookAtWaits(this.session, claims);
+  override isWritable(transaction: StoreTransaction): Promise<boolean> {
+    return isWritable(this.session, transaction);
+  }
+
+  override confirmWithin(transaction: StoreTransaction, claim: ClaimRef, step: string): Promise<void> {
+    return confirmWithin(this.session, transaction, claim, step);
+  }
+
+  override checkWaits(checks: readonly WaitCheck[]): ReturnType<StepStore['checkWaits']> {
+    return checkWaits(this.session, checks);
+  }
+
+  override endWaits(jobs: readonly WaitEndings[]): ReturnType<StepStore['endWaits']> {
+    return endWaits(this.session, jobs);
   }
 
   override steps(jobId: string, results?: number): Promise<readonly StepInfo[]> {

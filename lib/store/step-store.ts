@@ -34,6 +34,23 @@ export interface StepRecord {
   readonly tries: number;
   readonly failures: number;
   readonly compensates: boolean;
+  /** The position of its result or failure among the answers that the handler got. Records of older releases have none. */
+  readonly answerNo?: number | undefined;
+  /** The step ran inside a transaction of the app. The record counts only with {@link StepStore.confirmWithin}. */
+  readonly needsCommit?: boolean | undefined;
+  /** Set by a load: the record needs a commit, and that commit has not happened. */
+  readonly isRolledBack?: boolean | undefined;
+  /** The size of a result that is not in `value`, and has to be fetched with {@link StepStore.loadResults}. */
+  readonly unloadedBytes?: number | undefined;
+  /** Set in a write: how long the step has run. */
+  readonly tookMs?: number | undefined;
+}
+
+/** Some of the records of a job, in the order of their names. */
+export interface RecordPage {
+  readonly records: readonly StepRecord[];
+  /** The `after` of the next page. It is undefined on the last page. */
+  readonly next: string | undefined;
 }
 
 /** One of the things that an open wait waits for: a signal of a key, a time, or the end of a batch. */
@@ -61,8 +78,66 @@ export interface StepWrite extends ClaimRef {
   readonly undo?: 'owed' | 'none' | undefined;
   /** The job has got further: its failures and crashes are forgotten. */
   readonly advances?: boolean;
-  /** For how long the step has run, for people. */
-  readonly tookMs?: number;
+  /** The names of recorded steps that have got a compensation since they were recorded. */
+  readonly compensable?: readonly string[];
+  /** Marks the job with `HASHED_KEYS_MARK` instead, for ever. */
+  readonly hashesKeys?: boolean;
+}
+
+/** A question about the open waits of a job. */
+export interface WaitCheck extends ClaimRef {
+  /** How many signals to read for each source, beyond one for each branch. Undefined reads no signals. */
+  readonly signalsAhead: number | undefined;
+}
+
+/** When something happened, by the store's clock. `rank` orders what happened at the same time. */
+export interface Moment {
+  readonly at: number;
+  readonly rank: number;
+}
+
+/** The state of one branch of an open wait. */
+export interface OpenBranch {
+  readonly step: string;
+  readonly branch: string;
+  /** Set when its timer has expired or its batch has ended. */
+  readonly came?: Moment | undefined;
+  /** Set while its timer runs. */
+  readonly dueInMs?: number | undefined;
+  /** Set for a signal. Branches that wait for the same signals have the same source. */
+  readonly source?: string | undefined;
+}
+
+export interface SentSignal extends Moment {
+  /** How {@link StepStore.endWaits} finds the signal. */
+  readonly ref: string;
+  /** The repeats of a signal have the same identity, and a job takes only one of them. */
+  readonly identity: string;
+}
+
+/** The signals of one source that the job has not taken yet, the earliest first. */
+export interface SourceSignals {
+  readonly signals: readonly SentSignal[];
+  /** The source may have later signals that were not read. */
+  readonly isCut: boolean;
+}
+
+export interface OpenWaitsState {
+  readonly branches: readonly OpenBranch[];
+  /** By source. A source without signals is left out. */
+  readonly sources: ReadonlyMap<string, SourceSignals>;
+}
+
+/** Ends the open wait `step` with one of its branches. */
+export interface WaitEnding {
+  readonly step: string;
+  readonly branch: string;
+  readonly signalRef?: string | undefined;
+  readonly answerNo?: number | undefined;
+}
+
+export interface WaitEndings extends ClaimRef {
+  readonly endings: readonly WaitEnding[];
 }
 
 /** A job that is in neither list, nor in the answer otherwise, was served. */
@@ -123,23 +198,37 @@ export interface CheckedBatches {
  * committed, then woken for. A wake that finds its job still running marks it, and its settlement then makes it due at once.
  */
 export abstract class StepStore {
-  /** The records of those whose claims stand, by id. It is a later statement than their claim. */
-  abstract load(claims: readonly ClaimRef[]): Promise<ReadonlyMap<string, readonly StepRecord[]>>;
+  /**
+   * The records of the jobs whose claims are still held, by id. It must be a later statement than their claim. A job with many or large
+   * records is answered with `'large'`, and is read with {@link StepStore.loadPage}.
+   */
+  abstract load(claims: readonly ClaimRef[]): Promise<ReadonlyMap<string, readonly StepRecord[] | 'large'>>;
+  /** Leaves large results out. It must not delay the outcomes of other jobs. Undefined: the claim is lost. */
+  abstract loadPage(claim: ClaimRef, after: string | undefined): Promise<RecordPage | undefined>;
+  /** The values of those named records that have succeeded. It must not delay the outcomes of other jobs. Undefined: the claim is lost. */
+  abstract loadResults(
+    claim: ClaimRef,
+    names: readonly string[],
+  ): Promise<ReadonlyMap<string, string | undefined> | undefined>;
   /** Rejects for the name of a step that it cannot store. */
   abstract requireStorable(jobName: string, step: string): Promise<void>;
   /** Each job once. Values stay what they are, as JSON. */
   abstract write(writes: readonly StepWrite[]): Promise<Unserved>;
   /** As the last statement of a transaction of the application. False: the claim stands no more. */
   abstract writeWithin(transaction: StoreTransaction, write: StepWrite): Promise<boolean>;
+  /** Tells whether a transaction of the app may write. Rejects when one of its statements has failed. */
+  abstract isWritable(transaction: StoreTransaction): Promise<boolean>;
+  /** Makes a record with `needsCommit` count from the commit of the app's transaction. It locks nothing that others need. */
+  abstract confirmWithin(transaction: StoreTransaction, claim: ClaimRef, step: string): Promise<void>;
+  /** What has arrived for the open waits of the jobs whose claims are still held, by id. It changes nothing. */
+  abstract checkWaits(checks: readonly WaitCheck[]): Promise<ReadonlyMap<string, OpenWaitsState>>;
   /**
-   * Ends at most one open wait of each job with what came first, and records `{ key, value }`; a job takes each signal once. Must not be
-   * repeated after a lost reply.
+   * Records `{ key, value }` for waits, and returns these values by job and wait. A wait whose signal no longer exists stays open. Each job
+   * is given once. It may be repeated.
    */
-  abstract look(
-    claims: readonly ClaimRef[],
-  ): Promise<
-    Unserved & { readonly answers: ReadonlyMap<string, { readonly name: string; readonly value: string }> }
-  >;
+  abstract endWaits(
+    jobs: readonly WaitEndings[],
+  ): Promise<Unserved & { readonly values: ReadonlyMap<string, ReadonlyMap<string, string>> }>;
   /** For people, in the order in which they began; of a live job or an ended one. Only the last `results` steps need have their result. */
   abstract steps(jobId: string, results?: number): Promise<readonly StepInfo[]>;
 

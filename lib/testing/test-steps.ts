@@ -1,7 +1,7 @@
 /** The tester's part in steps: their pace on a clock that stands still, and the waking that a node does beside its jobs. */
 
 import { type StepParts } from '../scheduler/step-parts.js';
-import { type NodeSteps, nodeSteps } from '../worker/steps/job-steps.js';
+import { type NodeSteps, nodeSteps } from '../worker/steps/node-steps.js';
 
 /**
  * No retry waits in place, since that is in real time. The grace is real time too: a test of a changed handler waits for it, and a

@@ -286,6 +286,7 @@ export class RatchetRuntime
   async #drainNode(node: WorkerNode, deadline: DrainDeadline, signals: DrainSignals): Promise<void> {
     const { clock, debug, logs } = this.#parts;
     const beganMs = clock.monotonicMs();
+    node.drainsUntil(deadline);
     void signals.hurried.then(() => {
       if (deadline.leftMs > 0) deadline.moveTo(0);
     });

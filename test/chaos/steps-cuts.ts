@@ -7,6 +7,7 @@ import { type Random } from './random.js';
 /** The database does what these ask for, and its answer is lost with the connection. */
 const REQUESTS = {
   'load-steps': /ratchet-load-steps/,
+  'check-waits': /ratchet-check-waits/,
   'end-waits': /ratchet-end-waits/,
   'write-steps': /ratchet-write-steps/,
   'write-waits': /ratchet-write-waits/,

@@ -60,7 +60,7 @@ describe('jobs with steps', () => {
   const chaos = new ChaosFixture('steps-broken', [
     { file: 'worker/steps/records.ts', from: 'b.no - a.no', to: 'a.no - b.no' },
     { file: 'postgres/steps/waits.ts', from: 't.took is not null', to: 'false' },
-    { file: 'worker/steps/attempts.ts', from: 'restarts === 0', to: 'true' },
+    { file: 'worker/steps/idempotency-keys.ts', from: 'records.round;', to: '{ restarts: 0 };' },
   ]);
 
   it('the checker notices an engine that undoes forwards, forgets which signals a job has taken, and keeps its keys after an undo', async () => {

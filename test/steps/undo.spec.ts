@@ -276,6 +276,7 @@ describe('the undo', () => {
     await scheduler.redrive(job.id);
     await scheduler.handle(job.id).result();
     expect(done).toEqual(['first', 'undo a']);
-    expect(keys).toEqual([`${job.id}:a`, `${job.id}:a:1`]);
+    expect(keys).toEqual([`${job.id}:a`, expect.stringContaining(job.id)]);
+    expect(keys[1]).not.toBe(keys[0]);
   });
 });

@@ -1,15 +1,9 @@
-/** The records of jobs: loading and writing them. Those of many jobs travel together, on the recorder's connection. */
+/** Writes the records of jobs, and lists them for people. The writes of many jobs travel together, on the recorder's connection. */
 import { isUuid } from '../../input/values.js';
 import { isoText, jsonText } from '../../jobs/json-writer.js';
-import { type StepInfo, STEPS_MARK } from '../../jobs/steps.js';
+import { HASHED_KEYS_MARK, type StepInfo, STEPS_MARK } from '../../jobs/steps.js';
 import { type ClaimRef, type StoreTransaction } from '../../store/job-store.js';
-import {
-  NOTES,
-  type StepRecord,
-  type StepStore,
-  type StepWrite,
-  type Unserved,
-} from '../../store/step-store.js';
+import { NOTES, type StepRecord, type StepWrite, type Unserved } from '../../store/step-store.js';
 import { isInside } from '../callers-transaction.js';
 import { STANDSTILL_MS } from '../exchange/settle-within.js';
 import { type PostgresSession } from '../session.js';
@@ -26,60 +20,18 @@ select g.id::text as id, case when (select true from ${schema}.job j where ${STA
 
 const ms = (number: string): string => `${number} * interval '1 millisecond'`;
 
-/**
- * `$1` ids, `$2` claims. Joined to the claim: a node that stood still must not take a job that others have ended meanwhile, and whose
- * records may be gone, for one that has none.
- */
-const selectRecords: MakeStatement = (schema) => ({
-  name: 'ratchet-load-steps',
-  text: `
-select g.id, (select json_agg(json_build_array(s.name, s.no, s.kind, s.state, s.value::text, s.error, s.tries, s.failures, s.compensates))
-                from ${schema}.step s where s.job_id = g.id) as records
-  from unnest($1::uuid[], $2::bigint[]) as g (id, seq) join ${schema}.job j on ${STANDS}`,
-});
-
-type StoredRecord = [
-  name: string,
-  no: number,
-  kind: StepRecord['kind'],
-  state: StepRecord['state'],
-  value: string | null,
-  error: string | null,
-  tries: number,
-  failures: number,
-  compensates: boolean,
-];
-
-function recordsOf({ records }: Row): StepRecord[] {
-  return ((records ?? []) as StoredRecord[]).map(
-    ([name, no, kind, state, value, error, tries, failures, compensates]) => ({
-      name,
-      no,
-      kind,
-      state,
-      value: value ?? undefined,
-      error: error ?? undefined,
-      tries,
-      failures,
-      compensates,
-    }),
-  );
-}
-
-export async function loadRecords(
-  session: PostgresSession,
-  claims: readonly ClaimRef[],
-): ReturnType<StepStore['load']> {
-  const rows = await send(session, selectRecords, claimParameters(claims));
-  return new Map(rows.map((row) => [row['id'] as string, recordsOf(row)]));
-}
+/** True for a record `s` that was written inside a transaction of the app which has not committed. */
+export const isRolledBack = (schema: string): string =>
+  `(s.needs_commit is not null and (select true from ${schema}.step_commit c
+     where c.job_id = s.job_id and c.name = s.name and c.claim_seq = s.needs_commit) is null)`;
 
 /** What a write says of the undo. */
 const UNDO = { asItWas: 0, owed: 1, none: 2 };
 
 /**
  * `$1` offset, `$2` records; of their jobs `$3` ids, sorted, `$4` claims, `$5` {@link UNDO} and `$6` whether they advance. Unless it is
- * `plain`: `$7` branches and `$8` records to forget or unawait. The job's row is locked, so that a rescue or a cancel comes before, and this is refused,
+ * `plain`: `$7` branches, `$8` records to forget or unawait, `$9` records that have got a compensation and `$10` jobs that get hashed keys.
+ * The job's row is locked, so that a rescue or a cancel comes before, and this is refused,
  * or after, and sees it. It is written only where something changes. Rows find their values without a join, as in settle.ts.
  */
 function writeText(
@@ -92,6 +44,9 @@ function writeText(
   const undo = `case when j.undo = 2 then 2 else case ${own('$5::int[]')} when ${UNDO.asItWas} then j.undo when ${UNDO.owed} then 1 end end`;
   const advances = own('$6::boolean[]');
   const waits = plain ? 'false' : 'j.id in (select id from branches)';
+  const getsHashedKeys = plain ? 'false' : `j.id = any ($10::uuid[])`;
+  const version = `case when j.version <= ${HASHED_KEYS_MARK} then j.version + case when ${getsHashedKeys} then ${HASHED_KEYS_MARK} else ${STEPS_MARK} end
+                        when j.version > ${STEPS_MARK} and ${getsHashedKeys} then j.version - ${STEPS_MARK - HASHED_KEYS_MARK} else j.version end`;
   return `
 with clock as materialized (select ${storeClock('$1')} as now${standstill} ${inside ? `where ${inside}` : ''}),${
     plain
@@ -102,7 +57,7 @@ branches as materialized (
 ),`
   }
 held as materialized (
-  select j.id, j.version <= ${STEPS_MARK} or j.undo is distinct from ${undo} or (j.failures + j.crashes > 0 and ${advances})
+  select j.id, j.version <> ${version} or j.undo is distinct from ${undo} or (j.failures + j.crashes > 0 and ${advances})
                or (${waits} and (j.waits is null or j.woken)) as changes
     from ${schema}.job j
    where j.id = any ($3::uuid[]) and j.claim_seq = ${own('$4::bigint[]')} and j.status is not distinct from 1
@@ -110,21 +65,22 @@ held as materialized (
 ),
 marked as (
   update ${schema}.job j
-     set version = j.version % ${STEPS_MARK} + ${STEPS_MARK}, undo = ${undo},
+     set version = ${version}, undo = ${undo},
          failures = case when ${advances} then 0 else j.failures end, crashes = case when ${advances} then 0 else j.crashes end,
          waits = case when ${waits} then false else j.waits end, woken = case when ${waits} then null else j.woken end
    where j.id = any (array(select id from held where changes))
 ),
 recorded as (
-  insert into ${schema}.step as s (job_id, name, no, kind, state, value, error, tries, failures, compensates, began_at, ended_at)
-  select r.id, r.name, r.no, r.kind, r.state, r.value::json, r.error, r.tries, r.failures, r.compensates,
+  insert into ${schema}.step as s (job_id, name, no, kind, state, value, error, tries, failures, compensates, answer_no, needs_commit, began_at, ended_at)
+  select r.id, r.name, r.no, r.kind, r.state, r.value::json, r.error, r.tries, r.failures, r.compensates, r.answer, r.claim,
          c.now - r.took * interval '1 microsecond', case when r.state <> 'open' then c.now end
     from clock c cross join json_to_recordset($2::json) as r (id uuid, name text, no int, kind text, state text, value text, error text,
-         tries int, failures int, compensates boolean, took float8)
+         tries int, failures int, compensates boolean, took float8, answer int, claim bigint)
    where r.id in (select id from held) is true
   on conflict (job_id, name) do update
-     set (no, state, value, error, tries, failures, ended_at)
-       = (excluded.no, excluded.state, excluded.value, excluded.error, excluded.tries, excluded.failures, excluded.ended_at)
+     set (no, state, value, error, tries, failures, answer_no, needs_commit, ended_at)
+       = (excluded.no, excluded.state, excluded.value, excluded.error, excluded.tries, excluded.failures, excluded.answer_no,
+          excluded.needs_commit, excluded.ended_at)
    where excluded.tries > s.tries or (s.state = 'open' and excluded.tries = s.tries)
 )${
     plain
@@ -145,6 +101,10 @@ spent as (
   update ${schema}.step s set name = '@took ' || s.no, kind = 'note', value = null from gone f
    where s.job_id = any (array[f.id]) and s.name = f.name and s.took is not null
 ),
+compensable as (
+  update ${schema}.step s set compensates = true from json_to_recordset($9::json) as c (id uuid, name text)
+   where s.job_id = any (array[c.id]) and s.name = c.name and c.id in (select id from held) is true
+),
 unawaited as (delete from ${schema}.step_wait w using gone f where w.job_id = any (array[f.id]) and w.step = f.name)`
   }
 ${unserved(schema, '$3', '$4')}${inside ? '\n union all select null, null where not exists (select from clock)' : ''}`;
@@ -158,34 +118,67 @@ const writeAll: MakeStatement = (schema) => ({
   name: 'ratchet-write-waits',
   text: writeText(schema, { plain: false, locks: 'skip' }),
 });
-const writeInside: MarkableStatement = {
-  plain: (schema) => ({ text: writeText(schema, { plain: false, locks: 'within' }) }),
+const writeInside = (plain: boolean): MarkableStatement => ({
+  plain: (schema) => ({ text: writeText(schema, { plain, locks: 'within' }) }),
   marked: (schema) => ({
-    text: writeText(schema, { plain: false, locks: 'within', inside: isInside('$9') }),
+    text: writeText(schema, { plain, locks: 'within', inside: isInside(plain ? '$7' : '$11') }),
   }),
-};
+});
+const writePlainInside = writeInside(true);
+const writeAllInside = writeInside(false);
+
+const isPlain = ({ waits, forget, unawait, compensable, hashesKeys }: StepWrite): boolean =>
+  !waits?.length && !forget?.length && !unawait?.length && !compensable?.length && !hashesKeys;
 
 export async function writeRecords(session: PostgresSession, given: readonly StepWrite[]): Promise<Unserved> {
   const writes = await storable(session, given);
   const parameters = recordParameters(session, writes);
-  const isPlain = writes.every(
-    ({ waits, forget, unawait }) => !waits?.length && !forget?.length && !unawait?.length,
-  );
   return unservedOf(
-    await (isPlain
+    await (writes.every(isPlain)
       ? send(session, writePlain, parameters)
-      : send(session, writeAll, [...parameters, ...waitParameters(writes)])),
+      : send(session, writeAll, [...parameters, ...rareParameters(writes)])),
   );
 }
 
+/** A plain write reads no record. Under SERIALIZABLE, such a read would conflict with the inserts of other jobs. */
 export async function writeWithin(
   session: PostgresSession,
   transaction: StoreTransaction,
   write: StepWrite,
 ): Promise<boolean> {
   const writes = await storable(session, [write], transaction);
-  const parameters = [...recordParameters(session, writes), ...waitParameters(writes)];
-  return (await session.write(writeInside, parameters, transaction)).length === 0;
+  const parameters = recordParameters(session, writes);
+  const unwritten = await (isPlain(write)
+    ? session.write(writePlainInside, parameters, transaction)
+    : session.write(writeAllInside, [...parameters, ...rareParameters(writes)], transaction));
+  return unwritten.length === 0;
+}
+
+const selectReadOnly: MakeStatement = () => ({
+  text: `select current_setting('transaction_read_only') as setting`,
+});
+
+export async function isWritable(session: PostgresSession, transaction: StoreTransaction): Promise<boolean> {
+  return (await session.app(selectReadOnly, [], transaction))[0]?.['setting'] === 'off';
+}
+
+/** `$1` id, `$2` step, `$3` claim; marked: `$4` the mark. */
+const confirmText = (schema: string, inside: string): string => `
+with confirmed as (insert into ${schema}.step_commit (job_id, name, claim_seq) select $1::uuid, $2::text, $3::bigint where ${inside})
+select null::text as id where not ${inside}`;
+
+const insertCommit: MarkableStatement = {
+  plain: (schema) => ({ text: confirmText(schema, 'true') }),
+  marked: (schema) => ({ text: confirmText(schema, isInside('$4')) }),
+};
+
+export async function confirmWithin(
+  session: PostgresSession,
+  transaction: StoreTransaction,
+  { id, claimSeq }: ClaimRef,
+  step: string,
+): Promise<void> {
+  await session.write(insertCommit, [id, step, claimSeq], transaction);
 }
 
 /** A handler goes on with a value, so what the database's encoding lacks gets JSON's own escapes, which a column of `json` keeps. */
@@ -230,15 +223,19 @@ function recordParameters(session: PostgresSession, writes: readonly StepWrite[]
 }
 
 /** By hand, as the rows of an insert are: each step of each job comes by here. */
-function recordRow({ id, tookMs = 0 }: StepWrite, record: StepRecord): string {
+function recordRow({ id, claimSeq }: StepWrite, record: StepRecord): string {
   const { name, no, kind, state, value = null, error = null, tries, failures, compensates } = record;
+  const { answerNo = null, needsCommit, tookMs = 0 } = record;
   return (
     `{"id":"${id}","name":${JSON.stringify(name)},"no":${no},"kind":"${kind}","state":"${state}","value":${JSON.stringify(value)},` +
-    `"error":${JSON.stringify(error)},"tries":${tries},"failures":${failures},"compensates":${compensates},"took":${Math.round(tookMs * 1_000)}}`
+    `"error":${JSON.stringify(error)},"tries":${tries},"failures":${failures},"compensates":${compensates},"took":${Math.round(tookMs * 1_000)},` +
+    `"answer":${answerNo}${needsCommit ? `,"claim":"${claimSeq}"` : ''}}`
   );
 }
 
-function waitParameters(writes: readonly StepWrite[]): [branches: string, gone: string] {
+function rareParameters(
+  writes: readonly StepWrite[],
+): [branches: string, gone: string, compensable: string, hashed: string[]] {
   return [
     jsonText(
       writes.flatMap(({ id, waits = [] }) =>
@@ -257,6 +254,8 @@ function waitParameters(writes: readonly StepWrite[]): [branches: string, gone: 
         ...unawait.map((name) => ({ id, name, stays: true })),
       ]),
     ),
+    jsonText(writes.flatMap(({ id, compensable = [] }) => compensable.map((name) => ({ id, name })))),
+    writes.filter(({ hashesKeys }) => hashesKeys).map(({ id }) => id),
   ];
 }
 
@@ -272,10 +271,11 @@ export function notedUndo(schema: string, source: string, cause: string, now: st
 )`;
 }
 
-/** `$1` id, `$2` how many steps come with their result. */
+/** `$1` id, `$2` how many steps come with their result. A step is shown as open until the transaction around it has committed. */
 const selectSteps: MakeStatement = (schema) => ({
   text: `
-select json_build_object('name', name, 'kind', kind, 'state', state, 'value', case when has_value then value end, 'error', error,
+select json_build_object('name', name, 'kind', kind, 'state', case when state = 'succeeded' and ${isRolledBack(schema)} then 'open' else state end,
+         'value', case when has_value then value end, 'error', error,
          'failures', failures, 'compensates', compensates, 'beganAt', began_at, 'endedAt', ended_at, 'hasValue', has_value)::text as row
   from (select s.*, value is not null and (kind <> 'step' or $2::int is null
                  or row_number() over (partition by kind order by began_at desc, no desc) <= $2::int) as has_value

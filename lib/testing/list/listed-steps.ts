@@ -44,7 +44,7 @@ export class ListedSteps {
   }
 
   write(
-    { records, waits = [], forget = [], unawait = [], undo }: StepWrite,
+    { records, waits = [], forget = [], unawait = [], compensable = [], undo }: StepWrite,
     now: Date,
     signalsBefore: number,
   ): void {
@@ -52,6 +52,10 @@ export class ListedSteps {
     if (undo && this.undo !== 'begun') this.undo = undo === 'owed' ? undo : undefined;
     if (waits.length > 0) this.waits = this.woken = false;
     for (const record of records) this.#put(record, now);
+    for (const name of compensable) {
+      const known = this.#records.get(name);
+      if (known) this.#records.set(name, { ...known, record: { ...known.record, compensates: true } });
+    }
     for (const wait of waits) {
       const until = wait.delayMs === undefined ? undefined : new Date(now.getTime() + wait.delayMs);
       this.branches.push({ ...wait, until: wait.until ?? until, signalsBefore });
@@ -64,9 +68,14 @@ export class ListedSteps {
     this.branches = this.branches.map((one) => (one.step.startsWith(RETRY_WAIT) ? { ...one, until } : one));
   }
 
-  endWait(name: string, value: string, took: string | undefined, now: Date): void {
+  endWait(
+    name: string,
+    answer: Pick<StepRecord, 'value' | 'answerNo'>,
+    took: string | undefined,
+    now: Date,
+  ): void {
     const known = this.#records.get(name);
-    if (known) this.#put({ ...known.record, state: 'succeeded', value }, now);
+    if (known) this.#put({ ...known.record, state: 'succeeded', ...answer }, now);
     if (took !== undefined) this.took.add(took);
     this.#unawait(name);
   }

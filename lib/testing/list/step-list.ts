@@ -8,24 +8,20 @@ import {
   type CheckedBatches,
   type NewBatch,
   type NewSignal,
+  type OpenBranch,
+  type OpenWaitsState,
+  type SentSignal,
   StepStore,
   type StepWrite,
   type Unserved,
+  type WaitCheck,
+  type WaitEndings,
   type Woken,
 } from '../../store/step-store.js';
 import { TestingNeedsDatabaseError } from '../testing-errors.js';
 import { BatchList } from './batch-list.js';
 import { type ListedJob } from './listed-job.js';
 import { type ListedBranch } from './listed-steps.js';
-
-/** What can end a wait. */
-interface Arrival {
-  readonly branch: ListedBranch;
-  readonly atMs: number;
-  /** Its place among the signals: the clock stands still, so much happens at the same time. */
-  readonly place: number;
-  readonly signal?: NewSignal;
-}
 
 const identityOf = ({ name, key, id }: NewSignal): string => JSON.stringify([name, key, id]);
 
@@ -57,6 +53,19 @@ export class StepList extends StepStore {
     return Promise.resolve(new Map(jobs.map(({ id, steps }) => [id, steps.records])));
   }
 
+  override loadPage(claim: ClaimRef): ReturnType<StepStore['loadPage']> {
+    const job = this.#held(claim);
+    return Promise.resolve(job && { records: job.steps.records, next: undefined });
+  }
+
+  override loadResults(claim: ClaimRef, names: readonly string[]): ReturnType<StepStore['loadResults']> {
+    const wanted = new Set(names);
+    const found = this.#held(claim)?.steps.records.filter(
+      ({ name, state }) => state === 'succeeded' && wanted.has(name),
+    );
+    return Promise.resolve(found && new Map(found.map(({ name, value }) => [name, value])));
+  }
+
   override write(writes: readonly StepWrite[]): Promise<Unserved> {
     return Promise.resolve(
       this.#serve(writes, (job, write) => {
@@ -74,23 +83,33 @@ export class StepList extends StepStore {
     return Promise.resolve();
   }
 
-  override look(claims: readonly ClaimRef[]): ReturnType<StepStore['look']> {
-    const answers = new Map<string, { name: string; value: string }>();
-    const unserved = this.#serve(claims, (job) => {
-      const [first] = job.steps.branches
-        .flatMap((branch) => this.#arrival(job, branch) ?? [])
-        .sort((one, other) => one.atMs - other.atMs || one.place - other.place);
-      if (!first) return;
-      const {
-        branch: { step: name, branch },
-        signal,
-      } = first;
-      const value = `{"key":${JSON.stringify(branch)},"value":${signal?.payload ?? 'null'}}`;
-      job.steps.endWait(name, value, signal && identityOf(signal), this.jobs.now);
-      if (!name.startsWith('@')) job.failures = 0;
-      answers.set(job.id, { name, value });
+  override isWritable(): Promise<never> {
+    return Promise.reject(new TestingNeedsDatabaseError('StepStore.isWritable'));
+  }
+
+  override confirmWithin(): Promise<never> {
+    return Promise.reject(new TestingNeedsDatabaseError('StepStore.confirmWithin'));
+  }
+
+  override checkWaits(checks: readonly WaitCheck[]): ReturnType<StepStore['checkWaits']> {
+    const jobs = checks.flatMap((check) => this.#held(check) ?? []);
+    return Promise.resolve(new Map(jobs.map((job) => [job.id, this.#waitsOf(job)])));
+  }
+
+  override endWaits(jobs: readonly WaitEndings[]): ReturnType<StepStore['endWaits']> {
+    const values = new Map<string, Map<string, string>>();
+    const unserved = this.#serve(jobs, (job, { endings }) => {
+      const ofJob = new Map<string, string>();
+      for (const { step, branch, signalRef, answerNo } of endings) {
+        const signal = signalRef === undefined ? undefined : this.#signals[Number(signalRef)]?.signal;
+        const value = `{"key":${JSON.stringify(branch)},"value":${signal?.payload ?? 'null'}}`;
+        job.steps.endWait(step, { value, answerNo }, signal && identityOf(signal), this.jobs.now);
+        if (!step.startsWith('@')) job.failures = 0;
+        ofJob.set(step, value);
+      }
+      values.set(job.id, ofJob);
     });
-    return Promise.resolve({ ...unserved, answers });
+    return Promise.resolve({ ...unserved, values });
   }
 
   override steps(jobId: string): Promise<readonly StepInfo[]> {
@@ -169,20 +188,33 @@ export class StepList extends StepStore {
     return { lost, skipped: [] };
   }
 
-  #arrival(job: ListedJob, branch: ListedBranch): Arrival | undefined {
-    const { signal: name, key = '', sinceMs = 0, signalsBefore } = branch;
-    const time = name === BATCH_END ? this.batches.endOf(key) : branch.until;
-    if (time)
-      return time > this.jobs.now ? undefined : { branch, atMs: time.getTime(), place: signalsBefore - 0.5 };
-    const counts = (atMs: number, index: number): boolean =>
-      sinceMs > 0 ? atMs >= job.createdAt.getTime() - sinceMs : index >= job.signalsBefore;
-    const tooEarly = this.#signals.filter(({ atMs }, index) => !counts(atMs, index));
-    const taken = new Set([...job.steps.took, ...tooEarly.map(({ signal }) => identityOf(signal))]);
-    const place = this.#signals.findIndex(
-      ({ signal }) => signal.name === name && signal.key === key && !taken.has(identityOf(signal)),
+  /** The clock stands still, so much happens at the same time. The number of signals sent before then decides the order. */
+  #waitsOf(job: ListedJob): OpenWaitsState {
+    const sources = new Map<string, { signals: SentSignal[]; isCut: false }>();
+    const branches = job.steps.branches.map((listed): OpenBranch => {
+      const { step, branch, signal, key = '', sinceMs, signalsBefore } = listed;
+      if (signal !== undefined && signal !== BATCH_END) {
+        const source = JSON.stringify([signal, key, sinceMs]);
+        if (!sources.has(source)) sources.set(source, { signals: this.#untaken(job, listed), isCut: false });
+        return { step, branch, source };
+      }
+      const time = signal === BATCH_END ? this.batches.endOf(key) : listed.until;
+      const hasCome = time !== undefined && time <= this.jobs.now;
+      return { step, branch, came: hasCome ? { at: time.getTime(), rank: signalsBefore - 0.5 } : undefined };
+    });
+    return { branches, sources };
+  }
+
+  #untaken(job: ListedJob, { signal: name, key = '', sinceMs = 0 }: ListedBranch): SentSignal[] {
+    const counts = ({ at, rank }: SentSignal): boolean =>
+      sinceMs > 0 ? at >= job.createdAt.getTime() - sinceMs : rank >= job.signalsBefore;
+    const sent = this.#signals.flatMap(({ signal, atMs: at }, rank) =>
+      signal.name === name && signal.key === key
+        ? [{ at, rank, ref: String(rank), identity: identityOf(signal) }]
+        : [],
     );
-    const sent = this.#signals[place];
-    return sent && { branch, place, ...sent };
+    const tooEarly = new Set(sent.filter((one) => !counts(one)).map(({ identity }) => identity));
+    return sent.filter(({ identity }) => !tooEarly.has(identity) && !job.steps.took.has(identity));
   }
 
   /** A woken job goes to the head of its stream. */

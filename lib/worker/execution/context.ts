@@ -28,8 +28,8 @@ import { type Recurrence, recurrenceOf } from '../../jobs/recurrence.js';
 import { type TimerWait } from '../../jobs/steps.js';
 import { type ClaimedJob } from '../../store/job-store.js';
 import { Alarm, type Clock, inOwnContext } from '../../timing/clock.js';
-import { type StepsContext, type StepScope } from '../steps/attempts.js';
-import { type JobSteps } from '../steps/job-steps.js';
+import { type JobSteps, type WaitResult } from '../steps/job-steps.js';
+import { type StepsContext, type StepScope } from '../steps/step.js';
 import { readBranches, readCleanup, readSignalBranches, readTimer } from '../steps/step-arguments.js';
 import { Cleanups } from './cleanups.js';
 import { guardListeners } from './guarded-signal.js';
@@ -52,6 +52,8 @@ interface ContextParts {
 interface StepsOwner {
   /** @throws StepsUnsupportedError */
   stepsFor(method: string): JobSteps;
+  /** Set from the first step on, or from the start of a job that has records. */
+  readonly steps: JobSteps | undefined;
 }
 
 /** One for jobs and their steps: up to Node 22 each promise of the process pays for every storage that is in use. */
@@ -185,7 +187,11 @@ export class ExecutionContext extends JobContext implements RecurringContext, St
   }
 
   override get logger(): LoggerService {
-    return (this.#logger ??= new JobLogger(this, this.#parts.nodeId, this.#kept));
+    return (this.#logger ??= new JobLogger(this, this.#parts.nodeId, this.#kept, (write) => {
+      const { steps } = this.#owner;
+      if (steps && !this.currentStep()) steps.log(write);
+      else write();
+    }));
   }
 
   /** The wish of the last `snooze`; undefined for none. */
@@ -238,64 +244,60 @@ export class ExecutionContext extends JobContext implements RecurringContext, St
     };
   }
 
-  override async enqueue<In, Out, Result>(
+  override enqueue<In, Out, Result>(
     definition: JobDefinition<In, Out, Result>,
     ...[payload, options = {}]: EnqueueArgs<NoInfer<In>, ChildEnqueueOptions<AnyTransaction>>
   ): Promise<JobHandle<Result>> {
-    return (await this.#parts.children.enqueueChild(
-      this.parent(),
-      definition,
-      payload,
-      options,
-    )) as JobHandle<Result>;
+    const enqueued = this.#enqueueChild(definition, payload, options) as Promise<JobHandle<Result>>;
+    return this.currentStep()?.children?.watch(enqueued) ?? enqueued;
   }
 
-  override async step(name: string, run: unknown, options?: unknown): Promise<never> {
-    return (await this.#owner.stepsFor('step').step(name, run, options)) as never;
+  override step(name: string, run: unknown, options?: unknown): Promise<never> {
+    return this.#withSteps('step', (steps) => steps.step(name, run, options) as Promise<never>);
   }
 
-  override async sleep(name: string, time: unknown): Promise<void> {
-    await this.#owner
-      .stepsFor('sleep')
-      .wait('sleep', name, (call) => [{ branch: 'time', ...readTimer(call, time) }]);
+  override sleep(name: string, time: unknown): Promise<void> {
+    const branchesOf = (label: string) => [{ branch: 'time', ...readTimer(label, time) }];
+    return this.#withSteps('sleep', (steps) => steps.wait('sleep', name, branchesOf, () => undefined));
   }
 
-  override async waitForSignal(name: string, signal: unknown, options?: unknown): Promise<never> {
-    const steps = this.#owner.stepsFor('waitForSignal');
-    const { key, value } = await steps.wait('waitForSignal', name, (call) =>
-      readSignalBranches(call, signal, options),
+  override waitForSignal(name: string, signal: unknown, options?: unknown): Promise<never> {
+    const branchesOf = (label: string) => readSignalBranches(label, signal, options);
+    // JSON has turned a signal without a payload into null, and null means the timeout.
+    const result: WaitResult<never> = ({ key, value }) =>
+      (key === 'signal' ? (value ?? undefined) : null) as never;
+    return this.#withSteps('waitForSignal', (steps) => steps.wait('waitForSignal', name, branchesOf, result));
+  }
+
+  override waitForAny(name: string, waits: unknown): Promise<never> {
+    const branchesOf = (label: string) => readBranches(label, waits);
+    return this.#withSteps('waitForAny', (steps) =>
+      steps.wait('waitForAny', name, branchesOf, (ended) => ended as never),
     );
-    // JSON has made null of a signal without a payload, and null is the timeout.
-    return (key === 'signal' ? (value ?? undefined) : null) as never;
-  }
-
-  override async waitForAny(name: string, waits: unknown): Promise<never> {
-    return (await this.#owner
-      .stepsFor('waitForAny')
-      .wait('waitForAny', name, (call) => readBranches(call, waits))) as never;
   }
 
   override timer(time: unknown): TimerWait {
     return readTimer('ctx.timer', time);
   }
 
-  override async commit(name: string): Promise<void> {
-    await this.#owner.stepsFor('commit').commit(name);
+  override commit(name: string): Promise<void> {
+    return this.#withSteps('commit', (steps) => steps.commit(name));
   }
 
-  override async changed(name: string): Promise<boolean> {
-    return await this.#owner.stepsFor('changed').changed(name);
+  override changed(name: string): Promise<boolean> {
+    return this.#withSteps('changed', (steps) => steps.changed(name));
   }
 
-  override async all<Result>(
+  override all<Result>(
     name: string,
     definition: JobDefinition,
     payloads: unknown,
     options?: unknown,
   ): Promise<BatchResult<Result>> {
-    return (await this.#owner
-      .stepsFor('all')
-      .all(name, definition, payloads, options)) as BatchResult<Result>;
+    return this.#withSteps(
+      'all',
+      (steps) => steps.all(name, definition, payloads, options) as Promise<BatchResult<Result>>,
+    );
   }
 
   override defer(cleanup: unknown): void {
@@ -322,6 +324,28 @@ export class ExecutionContext extends JobContext implements RecurringContext, St
     } finally {
       step.isOver = true;
     }
+  }
+
+  holdProgress(): () => void {
+    return this.#progress.hold();
+  }
+
+  /** The handler gets the very promise that the steps have made, so that they can mark its rejection after an abort as handled. */
+  #withSteps<T>(method: string, call: (steps: JobSteps) => Promise<T>): Promise<T> {
+    try {
+      return call(this.#owner.stepsFor(method));
+    } catch (error) {
+      // eslint-disable-next-line @typescript-eslint/prefer-promise-reject-errors -- an error of the arguments, which may be anything that a getter threw
+      return Promise.reject(error);
+    }
+  }
+
+  async #enqueueChild(
+    definition: JobDefinition,
+    payload: unknown,
+    options: ChildEnqueueOptions<AnyTransaction>,
+  ): Promise<JobHandle> {
+    return await this.#parts.children.enqueueChild(this.parent(), definition, payload, options);
   }
 
   /** On whose behalf children are enqueued; inside a transactional step, in its transaction. */
@@ -404,7 +428,7 @@ export class ExecutionProgress {
   #pending = false;
   #warned = false;
   #stopped = false;
-  #kept = false;
+  #holdCount = 0;
 
   constructor(
     private readonly clock: Clock,
@@ -430,17 +454,20 @@ export class ExecutionProgress {
       this.#warned = true;
       this.log.warn(`ctx.progress: the value is ${this.#last.replaced} and is not kept`);
     }
-    if (this.#kept) return;
-    if (this.#alarm?.isSet) this.#pending = true;
+    if (this.#holdCount > 0 || this.#alarm?.isSet) this.#pending = true;
     else this.#hand();
   }
 
   /**
-   * No reports, only the settlement tells the last value. For a transaction whose snapshot stands: another's write to the job's
-   * row would make its own last statement fail (40001).
+   * Stops the reports until the returned function is called. Above READ COMMITTED, a report changes the job's row under the transaction of
+   * the handler or step, and makes its last statement fail.
    */
-  keep(): void {
-    this.#kept = true;
+  hold(): () => void {
+    this.#holdCount += 1;
+    return () => {
+      this.#holdCount -= 1;
+      if (this.#holdCount === 0 && this.#pending && !this.#stopped && !this.#alarm?.isSet) this.#hand();
+    };
   }
 
   /** No more reports: the settlement carries the last value, or the claim is no longer ours. */
@@ -454,7 +481,7 @@ export class ExecutionProgress {
     if (this.#last) this.report(this.#last.text);
     this.#alarm ??= new Alarm(this.clock, { background: true });
     this.#alarm.set(REPORT_EVERY_MS, () => {
-      if (this.#pending) this.#hand();
+      if (this.#pending && this.#holdCount === 0) this.#hand();
     });
   }
 }

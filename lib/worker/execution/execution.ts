@@ -16,7 +16,7 @@ import {
 } from '../../jobs/handler-registry.js';
 import { decodePayload } from '../../jobs/payload-codec.js';
 import { type RetryPolicy } from '../../jobs/retry-policy.js';
-import { MOST_STEPS_VERSION, ownVersion, STEPS_MARK } from '../../jobs/steps.js';
+import { HASHED_KEYS_MARK, MOST_STEPS_VERSION, ownVersion } from '../../jobs/steps.js';
 import { type EngineEvents } from '../../observability/engine-events.js';
 import { type ExecutionTrace } from '../../observability/instrumentation.js';
 import {
@@ -27,7 +27,8 @@ import {
 } from '../../store/job-store.js';
 import { isOutage } from '../../store/store-fault.js';
 import { Alarm, type Clock, inOwnContext } from '../../timing/clock.js';
-import { JobSteps, type NodeSteps } from '../steps/job-steps.js';
+import { JobSteps } from '../steps/job-steps.js';
+import { type NodeSteps } from '../steps/node-steps.js';
 import { type ReplayEnd } from '../steps/replay.js';
 import { NodeStopping } from '../store-retries.js';
 import {
@@ -39,7 +40,7 @@ import {
   TransactionalExecutionContext,
 } from './context.js';
 import { type HandlerTransaction, type SettlementWithin } from './handler-transaction.js';
-import { type HandlerTransactions } from './handler-transactions.js';
+import { type StepTransactionSource } from './handler-transactions.js';
 import { type KeptLog, type LogKeeper } from './log-keeper.js';
 import { ExecutionLog, outcomeOf, SettlementMaker, type ExecutionSettings } from './outcome.js';
 import { Stragglers } from './stragglers.js';
@@ -69,7 +70,7 @@ export interface ExecutorParts {
   /** For `ctx.limit()`. */
   readonly holdLimit?: HoldLimit;
   /** For transactional handlers; without it they fail. */
-  readonly transactions?: Pick<HandlerTransactions, 'begin'>;
+  readonly transactions?: StepTransactionSource;
 }
 
 /** What an execution tells its owner. None of it may throw. */
@@ -97,9 +98,19 @@ export type RunningExecution = Execution & {
 export class Executor {
   readonly #parts: ExecutionParts;
   readonly #started = new Set<string>();
+  #drain: { readonly isHalfOver: boolean } | undefined;
 
   constructor(parts: ExecutorParts) {
-    this.#parts = { ...parts, stragglers: new Stragglers(parts.clock) };
+    this.#parts = {
+      ...parts,
+      stragglers: new Stragglers(parts.clock),
+      isDrainHalfOver: () => this.#drain?.isHalfOver === true,
+    };
+  }
+
+  /** The node drains. Jobs start no new step in the second half of that time. */
+  drainsUntil(deadline: { readonly isHalfOver: boolean }): void {
+    this.#drain = deadline;
   }
 
   get stragglers(): Pick<Stragglers, 'report'> {
@@ -150,7 +161,10 @@ function missingHandler(job: ClaimedJob): RegisteredHandler {
   };
 }
 
-type ExecutionParts = ExecutorParts & { readonly stragglers: Stragglers };
+type ExecutionParts = ExecutorParts & {
+  readonly stragglers: Stragglers;
+  readonly isDrainHalfOver: () => boolean;
+};
 
 type BodyEnd = { readonly result: unknown } | { readonly error: unknown };
 
@@ -227,6 +241,10 @@ export class Execution {
     return this.#commit;
   }
 
+  get steps(): JobSteps | undefined {
+    return this.#steps;
+  }
+
   get awaitsTransaction(): boolean {
     return this.#body === 'waiting';
   }
@@ -252,7 +270,7 @@ export class Execution {
   stepsFor(method: string): JobSteps {
     if (this.#steps) return this.#steps;
     const { job, handler } = this;
-    const { steps: node, transactions, settings, events } = this.parts;
+    const { steps: node, transactions, settings, events, clock, isDrainHalfOver } = this.parts;
     const refuse = (why?: string): never => {
       throw new StepsUnsupportedError(`ctx.${method}`, why);
     };
@@ -270,9 +288,12 @@ export class Execution {
       log: this.#log,
       context: this.#context,
       resultBytes: settings.limits.resultBytes,
+      stepBytes: settings.limits.stepBytes,
       timeoutMs: this.#timeoutMs,
+      timeLeftMs: () => this.beganMs + (this.#timeoutMs ?? Infinity) - clock.monotonicMs(),
+      isDrainHalfOver,
       onAdvance: () => (this.#outcome.hasAdvanced = true),
-      onEnded: ({ name: step, state, error }, tookMs) => {
+      onEnded: ({ name: step, state, error, tookMs = 0 }) => {
         const failed = state === 'failed';
         events?.meter?.stepEnded(job, failed);
         if (events?.heard('step'))
@@ -280,7 +301,10 @@ export class Execution {
       },
       onEnd: (end) => this.#end(end),
     });
-    if (this.#state !== 'open') this.#steps.abort();
+    // The first call may come late: after the handler has ended, or after the claim was released.
+    if (this.#body === 'ended') this.#steps.handlerEnded({ result: undefined }, false);
+    else if (this.#state !== 'open')
+      this.#steps.abort(this.#abortReason ?? new RatchetAbort('shutdown', job.name, job.id));
     return this.#steps;
   }
 
@@ -298,7 +322,7 @@ export class Execution {
 
   /** Only the mark of steps makes a claimed job newer than its handler. */
   #hasRecords(): boolean {
-    return this.job.version > this.handler.definition.version && this.job.version > STEPS_MARK;
+    return this.job.version > this.handler.definition.version && this.job.version > HASHED_KEYS_MARK;
   }
 
   #runBody(): void {
@@ -315,6 +339,7 @@ export class Execution {
   #end(how: ReplayEnd): void {
     if (this.#body === 'ended') return;
     this.#bodyDone();
+    this.#steps?.close();
     // The cleanups come before the settlement, so that the next execution of the job does not find a lock still held.
     const cleaning = this.#context.cleanUp();
     if (cleaning) void cleaning.then(() => this.#report(how));
@@ -336,7 +361,7 @@ export class Execution {
   #invoke(): Promise<unknown> {
     const { definition } = this.handler;
     const { payload } = this.job;
-    const version = this.#hasRecords() ? this.job.version - STEPS_MARK : this.job.version;
+    const version = ownVersion(this.job.version, definition.version);
     if (!definition.schema && version >= definition.version) return this.#call(payload);
     return decodePayload(definition, payload, version).then((decoded) => this.#call(decoded));
   }
@@ -368,7 +393,7 @@ export class Execution {
     if (!transaction) return undefined;
     this.#transaction = transaction;
     context.enter(transaction.handle);
-    if (transaction.isStrict) this.#progress.keep();
+    if (transaction.isStrict) this.#progress.hold();
     this.#bodyBegins();
     const invoked = this.#invoke();
     this.listener.began?.(this);
@@ -539,7 +564,12 @@ export class Execution {
   #timedOut(timeoutMs: number): void {
     if (this.#state !== 'open') return;
     // Settled first: what listens on the signal runs within abort().
-    this.#record(this.#outcome.failed(new JobTimeoutError(this.job.name, timeoutMs)));
+    const timeout = new JobTimeoutError(this.job.name, timeoutMs);
+    this.#record(
+      this.#steps?.awaitsTransactionOnly
+        ? this.#outcome.outOfReach('the transaction of its step could not begin before the timeout', timeout)
+        : this.#outcome.failed(timeout),
+    );
     this.#stop('timeout');
   }
 
@@ -553,7 +583,7 @@ export class Execution {
     this.#abortReason ??= reason;
     this.#inJob(() => this.#context.abort(reason));
     void this.#transaction?.rollBack(reason);
-    this.#steps?.abort();
+    this.#steps?.abort(this.#abortReason);
   }
 }
 

@@ -21,6 +21,12 @@ const IN_FAILED_TRANSACTION = '25P02';
 /** What the last statement may meet that is nobody's fault: others wrote to the same rows, a lock was held, a day has no partition yet. */
 const EXCUSED: readonly StoreFaultKind[] = ['rolled_back', 'unavailable', 'missing_partition'];
 
+/** PostgreSQL's serialization_failure, which a COMMIT raises without our wrapping. */
+const SERIALIZATION_FAILURE = '40001';
+
+/** The snapshot of such a transaction is fixed from its first statement on. */
+export const isStrictIsolation = (isolation: string): boolean => !/^read (un)?committed$/i.test(isolation);
+
 /** `excused`: rolled back for a reason that is not the handler's, and not too often yet. */
 export type Completed = 'recorded' | 'lost' | { readonly excused: unknown };
 
@@ -65,7 +71,7 @@ export class HandlerTransaction {
     const { store, transaction } = this.#parts;
     try {
       const { isolation } = await store.enlist(transaction);
-      this.#isStrict = isolation !== 'read committed' && isolation !== 'read uncommitted';
+      this.#isStrict = isStrictIsolation(isolation);
     } catch (error) {
       await transaction.end();
       throw error;
@@ -141,6 +147,22 @@ export class HandlerTransaction {
    */
   excuses(error: unknown): Promise<boolean> {
     return this.#excuses(error, ['missing_partition']);
+  }
+
+  /**
+   * After the rollback of a step: whether Ratchet's own statements or the connection caused the error, so that the step is not charged.
+   *
+   * @param hasReturned - the function of the step has returned, so the error comes from the record or the commit.
+   */
+  async excusesStep(error: unknown, hasReturned: boolean): Promise<boolean> {
+    const kind = faultKindOf(error);
+    const { code } = describeError(error);
+    if (kind === 'missing_partition') await this.#parts.store.ensurePartitions(0).catch(() => undefined);
+    if (kind === 'missing_partition' || code === 'ENQUEUE_CONFLICT') return true;
+    return (
+      hasReturned &&
+      (EXCUSED.includes(kind) || code === SERIALIZATION_FAILURE || code === 'TRANSACTION_CUT_OFF')
+    );
   }
 
   /** `onFault` is told what our own last statement met. */

@@ -4,6 +4,7 @@ import {
   TransactionalPoolTooSmallError,
 } from '../../errors/execution-errors.js';
 import { type HandlerRegistry, type RegisteredHandler } from '../../jobs/handler-registry.js';
+import { type TransactionSettings } from '../../jobs/transactional.js';
 import { loggerOf } from '../../logging/line-logger.js';
 import { type DebugPoints, type EngineEvents } from '../../observability/engine-events.js';
 import { type AppTransactions } from '../../store/app-transactions.js';
@@ -12,11 +13,15 @@ import { type ClaimedJob, type JobStore } from '../../store/job-store.js';
 import { type PoolLoad } from '../../store/node-vitals.js';
 import { type Clock } from '../../timing/clock.js';
 import { NodeStopping, StoreRetries } from '../store-retries.js';
-import { HandlerTransaction, UnchargedTries } from './handler-transaction.js';
+import { HandlerTransaction, isStrictIsolation, UnchargedTries } from './handler-transaction.js';
 
 /** Left for what runs beside transactional handlers: with all connections in their hands, two that ask for one more deadlock. */
 const LEFT_TO_OTHERS = 2;
 const LEAST_POOL_SIZE = LEFT_TO_OTHERS + 1;
+
+/** What executions need. The test kit without a database only has `begin`. */
+export type StepTransactionSource = Pick<HandlerTransactions, 'begin'> &
+  Partial<Pick<HandlerTransactions, 'mayBeStrict'>>;
 
 export interface HandlerTransactionsParts {
   readonly store: JobStore;
@@ -41,6 +46,8 @@ export class HandlerTransactions implements OnModuleInit {
   readonly #uncharged = new UnchargedTries();
   readonly #open = new Set<HandlerTransaction>();
   #permits: Permits | undefined;
+  /** Whether the app's connections default to more than READ COMMITTED, once a transaction has shown it. */
+  #isStrictByDefault = true;
 
   constructor(parts: HandlerTransactionsParts) {
     this.#parts = parts;
@@ -61,6 +68,11 @@ export class HandlerTransactions implements OnModuleInit {
   get exhaustedPool(): PoolLoad | undefined {
     const { source } = this.#parts;
     return source?.waiting ? { size: source.poolSize, waiting: source.waiting } : undefined;
+  }
+
+  /** False only when a transaction with these settings is known to run at READ COMMITTED or below. */
+  mayBeStrict({ isolation }: TransactionSettings): boolean {
+    return isolation === undefined ? this.#isStrictByDefault : isStrictIsolation(isolation);
   }
 
   /** @throws TransactionalNeedsDataSourceError, TransactionalPoolTooSmallError */
@@ -108,6 +120,7 @@ export class HandlerTransactions implements OnModuleInit {
         },
       });
       await begun.enlist();
+      if (transactional?.isolation === undefined) this.#isStrictByDefault = begun.isStrict;
       this.#open.add(begun);
       return begun;
     } catch (error) {

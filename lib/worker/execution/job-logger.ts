@@ -19,13 +19,21 @@ type Said = [message: unknown, ...more: unknown[]];
 export class JobLogger extends Logger {
   readonly #traceId: string | undefined;
   readonly #kept: KeptLog | undefined;
+  readonly #unlessRepeated: (write: () => void) => void;
 
-  constructor({ name, jobId, execution, traceId }: Speaker, node: string, kept: KeptLog | undefined) {
+  /** @param unlessRepeated - calls `write`, unless a replay repeats the line. */
+  constructor(
+    { name, jobId, execution, traceId }: Speaker,
+    node: string,
+    kept: KeptLog | undefined,
+    unlessRepeated = (write: () => void): void => write(),
+  ) {
     super(
       `RatchetJob ${name} ${jobId} execution=${execution} node=${node}${traceId ? ` trace=${traceId}` : ''}`,
     );
     this.#traceId = traceId;
     this.#kept = kept;
+    this.#unlessRepeated = unlessRepeated;
   }
 
   override verbose(...said: Said): void {
@@ -48,6 +56,10 @@ export class JobLogger extends Logger {
   }
 
   #say(level: JobLogLevel, said: Said): void {
+    this.#unlessRepeated(() => this.#write(level, said));
+  }
+
+  #write(level: JobLogLevel, said: Said): void {
     this.#kept?.add(level, said.map(textOf).join(' '), this.#traceId);
     try {
       super[level](...said);

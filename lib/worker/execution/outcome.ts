@@ -25,7 +25,13 @@ export type ExecutionSettings = Pick<
 const OUT_OF_REACH_MS = 5_000;
 
 /** They come from a record or from the code, so each replay would throw them again. */
-const ALWAYS_AGAIN = new Set(['STEP_FAILED', 'BATCH_FAILED', 'INVALID_STEP', 'STEPS_UNSUPPORTED']);
+const ALWAYS_AGAIN = new Set([
+  'STEP_FAILED',
+  'BATCH_FAILED',
+  'INVALID_STEP',
+  'STEPS_UNSUPPORTED',
+  'STEPS_TOO_LARGE',
+]);
 
 /** Of a step, where it says something else than its job. */
 interface RetrySettings {
@@ -121,6 +127,8 @@ export class SettlementMaker {
           outcome: 'released',
           error: 'a record of its steps may not have been written; job released',
         };
+      case 'released':
+        return { ...this.#claim(), outcome: 'released', error: `${end.why}; job released` };
       case 'outage':
         return this.outOfReach('its steps could not go on', end.cause);
       case 'canceled':

@@ -31,6 +31,8 @@ function onRejection(reason: unknown, promise: Promise<unknown>): void {
 }
 
 function report(job: JobContext, reason: unknown): void {
+  // The steps of a branch that nobody awaits reject with these codes when their execution ends. That is not a fault of the handler.
+  if (['EXECUTION_ENDED', 'JOB_ABORTED'].includes(describeError(reason).code ?? '')) return;
   const [logger] = watchers;
   logger?.error(
     `${job.name} (${job.jobId}): a promise that its handler did not await was rejected: ${describeError(reason).message}; ` +

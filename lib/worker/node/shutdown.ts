@@ -11,6 +11,7 @@ export interface StepLimit {
 
 /** The one deadline of a shutdown: every step counts from it, so that waits for a silent database do not add up. */
 export class DrainDeadline {
+  readonly #startedMs: number;
   #atMs: number;
   readonly #waits = new Set<() => void>();
 
@@ -18,7 +19,12 @@ export class DrainDeadline {
     private readonly clock: Clock,
     inMs: number,
   ) {
-    this.#atMs = clock.monotonicMs() + inMs;
+    this.#startedMs = clock.monotonicMs();
+    this.#atMs = this.#startedMs + inMs;
+  }
+
+  get isHalfOver(): boolean {
+    return this.clock.monotonicMs() >= (this.#startedMs + this.#atMs) / 2;
   }
 
   get leftMs(): number {

@@ -195,6 +195,11 @@ export class WorkerNode {
     this.#buckets.stopClaims();
   }
 
+  /** Jobs start no new step once half of the time until this deadline is over. */
+  drainsUntil(deadline: { readonly isHalfOver: boolean }): void {
+    this.#parts.executor.drainsUntil(deadline);
+  }
+
   /** Tells the database that this node only finishes. Best effort. */
   async announceDrain(): Promise<void> {
     const { ref } = this;

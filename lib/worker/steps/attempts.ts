@@ -1,64 +1,31 @@
 /** Runs the function of one step, or of one compensation, until its result or its last failure is recorded. */
 import { describeError } from '../../errors/describe-error.js';
+import { RatchetAbort } from '../../errors/execution-errors.js';
 import { StepFailedError } from '../../errors/step-errors.js';
 import { cleanText } from '../../errors/wording.js';
-import {
-  TransactionalNeedsDataSourceError,
-  TransactionalPoolTooSmallError,
-} from '../../errors/execution-errors.js';
-import { type ResolvedBackoff } from '../../jobs/backoff.js';
 import { runLazy } from '../../jobs/lazy-values.js';
 import { type StepContext } from '../../jobs/steps.js';
-import { type TransactionSettings } from '../../jobs/transactional.js';
-import { type ClaimedJob, type ClaimRef } from '../../store/job-store.js';
-import { type StepRecord, type StepStore, type StepWrite } from '../../store/step-store.js';
+import { type StepRecord } from '../../store/step-store.js';
 import { realTime, sleep } from '../../timing/clock.js';
-import { type HandlerTransaction } from '../execution/handler-transaction.js';
-import { type HandlerTransactions } from '../execution/handler-transactions.js';
-import { type ExecutionLog, type SettlementMaker } from '../execution/outcome.js';
-import { retryOf } from './records.js';
-import { Halt, type Replay } from './replay.js';
+import { type SettlementMaker } from '../execution/outcome.js';
+import { StepsTooLargeError } from './errors.js';
+import { IdempotencyKeys } from './idempotency-keys.js';
+import { isFirstWarning, type NodeSteps } from './node-steps.js';
+import { type OpenWaits } from './open-waits.js';
+import { needsRun, retryOf } from './records.js';
+import { Halt, type Replay, type WorkKind, type Write } from './replay.js';
+import { type Step, type StepScope, type StepsContext } from './step.js';
+import { type StepTransactionParts, StepTransactions } from './step-transactions.js';
 import { encodeStepValue } from './step-value.js';
 
-/** A step as the handler has given it. */
-export interface Step {
-  readonly name: string;
-  readonly run: (step: StepContext) => unknown;
-  readonly compensates: boolean;
-  readonly transactional: TransactionSettings | undefined;
-  readonly maxRetries: number | undefined;
-  readonly backoff: ResolvedBackoff | undefined;
-}
-
-/** A call of a step's function, and all that it starts. */
-export interface StepScope {
-  readonly name: string;
-  readonly transaction?: unknown;
-  isOver: boolean;
-}
-
-/** What steps need of the context of their execution. */
-export interface StepsContext {
-  readonly signal: AbortSignal;
-  /** The step of this job that the calling code is a part of. */
-  currentStep(): StepScope | undefined;
-  runInStep<T>(step: StepScope, work: () => T): Promise<Awaited<T>>;
-}
-
-export interface AttemptParts {
-  readonly job: ClaimedJob;
-  readonly owner: string;
-  readonly node: {
-    readonly store: Pick<StepStore, 'writeWithin' | 'load' | 'requireStorable'>;
-    /** A retry after so long at most keeps the slot; for a later one the job leaves. */
-    readonly inPlaceMs: number;
-  };
-  readonly transactions: Pick<HandlerTransactions, 'begin'> | undefined;
+export interface AttemptParts extends StepTransactionParts {
+  readonly node: NodeSteps;
   readonly outcome: Pick<SettlementMaker, 'errorOf' | 'stepDelay'>;
-  readonly log: ExecutionLog;
-  readonly context: StepsContext;
   readonly resultBytes: number;
+  readonly stepBytes: number | undefined;
   readonly timeoutMs: number | undefined;
+  /** The node has used half of the time for its drain, so a new step would probably be cut off. */
+  readonly isDrainHalfOver: () => boolean;
 }
 
 /**
@@ -97,159 +64,176 @@ const PAUSES_OF_TIMEOUT = 0.1;
 
 const isAscii = (text: string): boolean => Buffer.byteLength(text) === text.length;
 
-type Write = Omit<StepWrite, keyof ClaimRef>;
-
 export class Attempts {
+  readonly #keys: IdempotencyKeys;
+  #transactions: StepTransactions | undefined;
   #pausedMs = 0;
 
-  /** @param onEnded - told of each record that ends a step. */
+  /** @param onEnded - is called with each record that ends a step. */
   constructor(
     private readonly parts: AttemptParts,
     private readonly replay: Replay,
-    private readonly onEnded: (record: StepRecord, tookMs: number) => void,
-  ) {}
+    private readonly waits: () => OpenWaits,
+    private readonly onEnded: (record: StepRecord) => void,
+  ) {
+    this.#keys = new IdempotencyKeys(parts.job.id, replay);
+  }
+
+  /** All busy work of the execution is steps that wait for a transaction to start. */
+  get awaitsTransactionOnly(): boolean {
+    const waitingCount = this.#transactions?.waitingCount ?? 0;
+    return waitingCount > 0 && waitingCount === this.replay.busyCount;
+  }
 
   /**
-   * Resolves with the record that ends it.
+   * Resolves with the record that ends the step. Its `answerNo` is reserved, so the caller has to give or drop that answer.
    *
-   * @param isNew - it waits for the replay to be complete; what an undo runs does not.
    * @throws Halt
    */
-  async run(step: Step, isNew: boolean): Promise<StepRecord> {
+  async run(step: Step, kind: WorkKind): Promise<StepRecord> {
     const { replay } = this;
-    for (;;) {
+    for (let isRetry = false; ; isRetry = true) {
       const record = replay.records.get(step.name);
-      if (record && record.state !== 'open') return record;
+      if (record && !needsRun(record)) return record;
       const wait = record && replay.records.get(retryOf(step.name, record.tries));
-      if (wait?.state === 'open') await replay.answered(wait.name);
-      await replay.busy(() => this.#attempt(step), { isNew });
+      if (wait?.state === 'open') await this.waits().ended(wait.name);
+      const ended = await replay.busy(() => this.#attempt(step, kind, isRetry), kind);
+      if (!ended) continue;
+      this.onEnded(ended);
+      return ended;
     }
   }
 
-  async #attempt(step: Step): Promise<void> {
-    const { replay, onEnded } = this;
-    const { job } = this.parts;
-    const { name, compensates, transactional } = step;
+  /** Resolves with undefined when another attempt is to follow. */
+  async #attempt(step: Step, kind: WorkKind, isRetry: boolean): Promise<StepRecord | undefined> {
+    const { replay } = this;
+    const { job, node } = this.parts;
+    const { name, transactional, surroundingTransaction } = step;
     const { records } = replay;
-    if (replay.isOver()) throw new Halt();
     const known = records.get(name);
-    const record = known ?? records.begin(name, 'step', compensates);
-    // Before its effect: a step whose record the database refuses would run again and again.
-    if (!known && !isAscii(name)) {
-      await this.parts.node.store.requireStorable(job.name, name);
-      if (replay.isOver()) throw new Halt();
-    }
+    this.#requireMayStart(step, !known && kind === 'new');
+    const compensates = step.compensate !== undefined;
+    let record = known ? reopened(known) : records.begin(name, 'step', compensates);
+    // This check comes before the effect, because a step whose record the database refuses would run again and again.
+    if (!known && !isAscii(name)) await node.store.requireStorable(job.name, name);
+    if (surroundingTransaction !== undefined && !transactional)
+      record = { ...record, needsCommit: await this.#needsCommit(surroundingTransaction, isRetry) };
+    let key = this.#keys.keyOf(name);
+    if (typeof key !== 'string') key = await key;
     const undo = compensates ? 'owed' : undefined;
-    // Should the process die after the effect, the undo must know that there may have been one. A transaction leaves none.
+    // If the process dies after the effect, the undo must know that there may have been one. A transactional step leaves no such effect.
     if (compensates && !transactional && !known) await replay.write({ records: [record], undo });
+    if (replay.isOver()) throw new Halt();
     const waited = retryOf(name, record.tries);
     const forget = record.tries > 0 && records.get(waited) ? [waited] : [];
-    const beganMs = realTime.monotonicMs();
-    const { restarts } = records;
-    const key = restarts === 0 ? `${job.id}:${name}` : `${job.id}:${name}:${restarts}`;
-    const context = new AttemptContext(key, record.failures + 1, this.parts.context);
-    const success = (result: unknown): Write => ({
-      records: [{ ...record, state: 'succeeded', value: encodeStepValue(name, result, this.parts) }],
-      forget,
-      undo,
-      advances: true,
-      tookMs: realTime.monotonicMs() - beganMs,
-    });
-    let write: Write | undefined;
-    let hasReturned = false;
-    try {
-      if (transactional) replay.written(await this.#within(step, transactional, context, success));
-      else {
-        const result = await this.#call(step, context);
-        hasReturned = !replay.isOver();
-        write = success(result);
-      }
-    } catch (error) {
-      // Its effect has happened, so it must not count as failed, which is never undone. It stays open for a redrive.
-      if (hasReturned && compensates) this.#failJob(error);
-      if (error instanceof Halt || replay.isOver()) throw new Halt();
-      await this.#failed(step, record, error, {
-        records: [],
-        forget,
-        tookMs: realTime.monotonicMs() - beganMs,
-      });
-    }
-    if (write) await replay.write(write);
-    const ended = records.get(name);
-    if (ended && ended.state !== 'open') onEnded(ended, realTime.monotonicMs() - beganMs);
+    // A step that may be rolled back must not reset the failures of its job, or a handler that always fails would never run out of retries.
+    return this.#callAndRecord(step, record, key, { forget, undo, advances: !record.needsCommit });
   }
 
-  /** For good, and without an undo. */
+  async #callAndRecord(
+    step: Step,
+    record: StepRecord,
+    key: string,
+    write: Omit<Write, 'records'>,
+  ): Promise<StepRecord | undefined> {
+    const { replay } = this;
+    const { job, node } = this.parts;
+    const { name, transactional: settings } = step;
+    const startedMs = realTime.monotonicMs();
+    const tookMs = (): number => realTime.monotonicMs() - startedMs;
+    const success = (result: unknown): StepRecord => ({
+      ...record,
+      state: 'succeeded',
+      value: encodeStepValue(name, result, this.parts),
+      tookMs: tookMs(),
+    });
+    let succeeded: StepRecord;
+    let hasReturned = false;
+    try {
+      if (settings) {
+        const call = (scope: StepScope) => this.#call(step, scope, key, record).then(success);
+        this.#transactions ??= new StepTransactions(this.parts, replay);
+        return await this.#transactions.run({ name, settings, call, write });
+      }
+      const result = await this.#call(step, { name, isOver: false }, key, record);
+      hasReturned = !replay.isOver();
+      succeeded = success(result);
+    } catch (error) {
+      // The effect has happened, so the step must not count as failed, which is never undone. It stays open for a redrive.
+      if (hasReturned && step.compensate) this.#failJob(error);
+      if (error instanceof Halt || replay.isOver()) throw new Halt();
+      return this.#failed(step, { ...record, tookMs: tookMs() }, error, write.forget);
+    }
+    const ended = await replay.writeAnswer(succeeded, write);
+    if (ended.needsCommit) await node.surrounding.confirm(step.surroundingTransaction, job, name);
+    return ended;
+  }
+
+  /** @throws Halt */
+  #requireMayStart({ name, surroundingTransaction }: Step, isNew: boolean): void {
+    const { replay } = this;
+    const { job, stepBytes, isDrainHalfOver } = this.parts;
+    if (replay.isOver()) throw new Halt();
+    // A release would roll back the steps that have run inside the app's transaction, so such a handler gets the whole drain.
+    if (surroundingTransaction === undefined && isDrainHalfOver()) {
+      const why = `the node shuts down, so step "${name}" was not started`;
+      replay.end({ left: 'released', why }, new RatchetAbort('shutdown', job.name, job.id));
+      throw new Halt();
+    }
+    const { bytes } = replay.records;
+    if (!isNew || bytes < (stepBytes ?? Infinity)) return;
+    const error = new StepsTooLargeError(
+      `Step "${name}" was not started, because the job has recorded ${bytes} bytes and limits.stepBytes is ${stepBytes}.`,
+    );
+    replay.end({ error }, error);
+    throw new Halt();
+  }
+
+  /** @throws Halt, or the error of a transaction that has failed outside of this step. */
+  async #needsCommit(transaction: unknown, isRetry: boolean): Promise<boolean> {
+    const { node, job, log } = this.parts;
+    const state = await node.surrounding.check(transaction).catch((error: unknown) => {
+      if (!isRetry) throw error;
+      // The failure is counted against the step already. The next execution retries the step in a new transaction.
+      this.replay.end({
+        left: 'released',
+        why: 'a failed step has broken the transaction around the handler',
+      });
+      throw new Halt();
+    });
+    if (state === 'another database' && isFirstWarning(node, job.name, 'foreign transaction')) {
+      log.warn(
+        'Its steps run inside a transaction of another database, so Ratchet cannot tell whether their rows were committed. ' +
+          'A retry skips a step whose rows were rolled back. Open the transactions inside the steps instead.',
+      );
+    }
+    return state === 'writable';
+  }
+
+  /** Fails the job permanently, without an undo. */
   #failJob(error: unknown): never {
     this.replay.end({ left: 'failed', text: this.parts.outcome.errorOf(error) });
     throw new Halt();
   }
 
-  #call({ name, run }: Step, context: StepContext, transaction?: unknown): Promise<unknown> {
-    const source = { subject: `Step "${name}"`, log: this.parts.log, abortedBy: context };
-    return this.parts.context.runInStep({ name, transaction, isOver: false }, () =>
-      runLazy(run(context), source),
-    );
+  #call({ name, run }: Step, scope: StepScope, key: string, { failures }: StepRecord): Promise<unknown> {
+    const { context, log } = this.parts;
+    const given = new AttemptContext(key, failures + 1, context);
+    if (scope.transaction) Object.assign(given, { transaction: scope.transaction });
+    const source = { subject: `Step "${name}"`, log, abortedBy: given };
+    return context.runInStep(scope, () => runLazy(run(given), source));
   }
 
-  /** Rejects when the transaction is rolled back for certain. */
-  async #within(
+  /** A last failure is recorded like a result. Otherwise a replay might succeed, and take another way than the handler has. */
+  async #failed(
     step: Step,
-    transactional: TransactionSettings,
-    context: StepContext,
-    success: (result: unknown) => Write,
-  ): Promise<Write> {
-    const { replay } = this;
-    const {
-      transactions,
-      job,
-      node: { store },
-      context: { signal },
-    } = this.parts;
-    const owner = `${this.parts.owner}, step "${step.name}"`;
-    let transaction: HandlerTransaction;
-    try {
-      if (!transactions) throw new TransactionalNeedsDataSourceError([owner]);
-      transaction = (await transactions.begin(job, { owner, transactional }, signal)) ?? replay.lose();
-    } catch (error) {
-      // A fault of the set-up is no failure of the step: nothing is undone for it, and a redrive goes on here.
-      if (
-        error instanceof TransactionalNeedsDataSourceError ||
-        error instanceof TransactionalPoolTooSmallError
-      )
-        this.#failJob(error);
-      throw error;
-    }
-    // Its locks must not be kept from the next execution, however long the function goes on.
-    const rollBack = (): void => void transaction.rollBack(signal.reason as Error);
-    signal.addEventListener('abort', rollBack);
-    try {
-      const write = success(
-        await this.#call(
-          step,
-          Object.assign(context, { transaction: transaction.handle }),
-          transaction.handle,
-        ),
-      );
-      const isCommitted = await transaction.commitWith(
-        (inside) => store.writeWithin(inside, { id: job.id, claimSeq: job.claimSeq, ...write }),
-        async () => {
-          const stored = (await store.load([job])).get(job.id) ?? replay.lose();
-          return stored.some(({ name, state }) => name === step.name && state === 'succeeded');
-        },
-      );
-      return isCommitted ? write : replay.lose();
-    } finally {
-      signal.removeEventListener('abort', rollBack);
-      await transaction.rollBack();
-    }
-  }
-
-  /** A last failure is recorded like a result: else a replay might succeed, and take another way than the handler has. */
-  async #failed(step: Step, record: StepRecord, error: unknown, write: Write): Promise<void> {
+    record: StepRecord,
+    error: unknown,
+    forget: Write['forget'],
+  ): Promise<StepRecord | undefined> {
     const { replay } = this;
     const { outcome, log, node, context, timeoutMs = Infinity } = this.parts;
-    const { outageMs = 0 } = (replay.records.valueOf(step.name) ?? {}) as Retrying;
+    const { outageMs = 0 } = JSON.parse(record.value ?? '{}') as Retrying;
     const next = outcome.stepDelay(error, { ...step, failures: record.failures, outageMs });
     const failed = {
       ...record,
@@ -264,13 +248,13 @@ export class Attempts {
         message: cleanText(message, MOST_MESSAGE_BYTES),
         code: code && cleanText(code, 200),
       });
-      // So a redrive can tell what began after the failure, and may build on it, from what only ran beside the step.
+      // The new number lets a redrive tell what started after the failure, and may build on it, from what only ran beside the step.
       const no = replay.records.nextNo();
-      await replay.write({ ...write, records: [{ ...failed, no, state: 'failed', value }] });
+      const ended = await replay.writeAnswer({ ...failed, no, state: 'failed', value }, { forget });
       log.warn(
         `step "${step.name}" failed for good (attempt ${failed.failures}, ${name}: ${message.slice(0, 500)})`,
       );
-      return;
+      return ended;
     }
     const { delayMs } = next;
     const value = next.isOutage
@@ -279,12 +263,20 @@ export class Attempts {
     const leaves = delayMs > Math.min(node.inPlaceMs, timeoutMs * PAUSES_OF_TIMEOUT - this.#pausedMs);
     if (!leaves) this.#pausedMs += delayMs;
     const wait = leaves
-      ? replay.opening(retryOf(step.name, failed.tries), [{ branch: 'time', delayMs }])
+      ? this.waits().opening(retryOf(step.name, failed.tries), [{ branch: 'time', delayMs }])
       : undefined;
-    await replay.write({ ...write, ...wait, records: [{ ...failed, value }, ...(wait?.records ?? [])] });
+    await replay.write({ forget, ...wait, records: [{ ...failed, value }, ...(wait?.records ?? [])] });
     log.debug(`step "${step.name}" is tried again in ${delayMs} ms (${name}: ${message.slice(0, 500)})`);
     if (!wait && !replay.isEnding) await sleep(realTime, delayMs, context.signal);
+    return undefined;
   }
+}
+
+/** Returns the record with which a known step runs again. The store replaces a success only with a record that has more tries. */
+function reopened(known: StepRecord): StepRecord {
+  const record = { ...known, needsCommit: false };
+  if (known.state === 'open') return record;
+  return { ...record, state: 'open', tries: known.tries + 1, value: undefined, unloadedBytes: undefined };
 }
 
 /** What a handler gets of a record that has ended. @throws StepFailedError */

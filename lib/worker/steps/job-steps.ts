@@ -1,219 +1,181 @@
-/** What `ctx.step` and its neighbours do in one execution, and its undo. docs/steps.md says what handlers may rely on. */
-import { setImmediate } from 'node:timers';
-import { RenewedMap } from '../../collections/renewed-map.js';
+/**
+ * What `ctx.step` and its relatives do in one execution. A call that has a record is answered from it, and any other call starts new work.
+ * docs/steps-reference.md says what handlers may rely on.
+ */
 import { propertyOf } from '../../errors/describe-error.js';
-import {
-  BatchFailedError,
-  InvalidStepError,
-  slowBranchMend,
-  UndoFailedError,
-} from '../../errors/step-errors.js';
-import { type BatchCounts, type BatchResult, newBatchId } from '../../jobs/batches.js';
-import { type ChildBatches } from '../../jobs/handler-registry.js';
+import { InvalidStepError } from '../../errors/step-errors.js';
+import { type BatchResult } from '../../jobs/batches.js';
 import { type JobDefinition } from '../../jobs/job-definition.js';
-import { runLazy } from '../../jobs/lazy-values.js';
 import { readStepInput, readStepName, type StepKind } from '../../jobs/steps.js';
-import { BATCH_END, NOTES, type StepRecord, type StepStore } from '../../store/step-store.js';
-import { realTime, Waiters, within } from '../../timing/clock.js';
-import { type AttemptParts, Attempts, resultOf, type Step } from './attempts.js';
-import { Journal, LOST } from './journal.js';
-import { endOf, ESCAPED, Records, type UndoCause, undoOf } from './records.js';
-import { Halt, never, Replay, type ReplayEnd, type ReplayParts } from './replay.js';
-import { type Branch, type Compensate, readStep } from './step-arguments.js';
+import { RETRY_WAIT, type StepRecord } from '../../store/step-store.js';
+import { type AttemptParts, Attempts, resultOf } from './attempts.js';
+import { BatchSteps } from './batch-steps.js';
+import { WaitInTransactionError } from './errors.js';
+import { type Call, type CallKind } from './handler-calls.js';
+import { isFirstWarning } from './node-steps.js';
+import { OpenWaits } from './open-waits.js';
+import { megabytes, RecordLoader } from './record-loader.js';
+import { ESCAPED, needsRun, Records } from './records.js';
+import { RepeatedLines } from './repeated-lines.js';
+import { Halt, type HandlerEnd, Replay, type ReplayParts, type Write } from './replay.js';
+import { type Branch, readStep } from './step-arguments.js';
+import { Undo } from './undo.js';
 
 /** Each replay reads all records of its job. */
 const MANY_RECORDS = 1_000;
-const MOST_RECORDS = 10_000;
+const MAX_RECORDS = 10_000;
+const MANY_BYTES = 100_000_000;
 
-/** What the steps of all jobs of a node share. */
-export type NodeSteps = AttemptParts['node'] & {
-  readonly journal: Journal;
-  readonly batches: ChildBatches;
-  /** A job has begun to wait: what is committed and not woken for must be looked for from now on. */
-  readonly onWait?: () => void;
-  readonly busy: ReplayParts['busy'];
-  /** See `ReplayParts`. So long an undo waits for a straggler of its job, too. */
-  readonly graceMs: number;
-};
-
-/** @param pace - for the test kits, whose clocks stand still. */
-export function nodeSteps(
-  {
-    store,
-    batches,
-    waker,
-  }: {
-    readonly store: StepStore;
-    readonly batches: ChildBatches;
-    readonly waker: { readonly used: () => void };
-  },
-  pace: Pick<NodeSteps, 'inPlaceMs' | 'graceMs'> = { inPlaceMs: 1_000, graceMs: 5_000 },
-): NodeSteps {
-  return {
-    store,
-    batches,
-    journal: new Journal(store, realTime),
-    onWait: waker.used,
-    busy: new RenewedMap(),
-    ...pace,
-  };
+export interface JobStepsParts extends AttemptParts, Pick<ReplayParts, 'timeLeftMs' | 'onAdvance' | 'onEnd'> {
+  /** Is called with each record that ends a step or a batch. */
+  readonly onEnded: (record: StepRecord) => void;
 }
 
-export interface JobStepsParts extends AttemptParts {
-  readonly node: NodeSteps;
-  /** Told of each record that ends a step or a batch. */
-  readonly onEnded: (record: StepRecord, tookMs: number) => void;
-  readonly onAdvance: () => void;
-  readonly onEnd: (end: ReplayEnd) => void;
+/** What the handler gets for the branch that ended a wait. */
+export type WaitResult<T> = (ended: { readonly key: string; readonly value: unknown }) => T;
+
+/** One call of the handler, with its name checked. */
+interface Request extends CallKind {
+  readonly name: string;
+  /** `ctx.step("charge")`, for errors. */
+  readonly label: string;
+  readonly record: StepRecord | undefined;
+  readonly transaction: unknown;
 }
 
-type HandlerEnd = { readonly result: unknown } | { readonly error: unknown };
-
-/** The value of a batch's record. */
-type BatchNote = { readonly batchId: string } & Partial<BatchCounts>;
+type AnswerOf<T> = (record: StepRecord) => T;
 
 export class JobSteps {
   readonly #parts: JobStepsParts;
   readonly #replay: Replay;
   readonly #attempts: Attempts;
+  readonly #batches: BatchSteps;
   readonly #names = new Set<string>();
-  /** Of an execution that undoes: the steps with a compensation that its replay has come to. */
-  #undo:
-    | {
-        readonly steps: Map<string, Step & { compensate: Compensate }>;
-        readonly progress: Waiters;
-        /**
-         * The handler's own code may be what ends the process, so it runs no further than the undo needs. Not always: a compensation may
-         * use a variable that is set after its step.
-         */
-        readonly isWary: boolean;
-        end?: HandlerEnd | 'parked';
-      }
-    | undefined;
+  #waits: OpenWaits | undefined;
+  /** These two exist in an execution that started with records. */
+  #loader: RecordLoader | undefined;
+  #lines: RepeatedLines | undefined;
+  #undo: Undo | undefined;
+  /** The records that the job had, and those that its calls have started since. */
+  #recordCount = 0;
   /** The steps that failed the handler, or failed after it did. */
   #escaped: Set<string> | undefined;
-  /** Of the last `commit`, until it is recorded. */
+  /** The write of the last `commit`. */
   #committing: Promise<unknown> | undefined;
+  /** `ctx.changed` has found that the job was started by older code. */
+  #metOlderCode = false;
+  #hasWarnedOfSize = false;
 
   constructor(parts: JobStepsParts) {
-    const { job, owner, node, onAdvance, onEnd, onEnded } = parts;
-    const replay = new Replay({
-      claim: job,
-      owner,
-      journal: node.journal,
-      graceMs: node.graceMs,
-      busy: node.busy,
-      onAdvance,
-      onEnd,
-    });
+    const replay = new Replay(parts);
+    const waits = (): OpenWaits => this.#openWaits();
+    replay.handler = 'running';
     this.#parts = parts;
     this.#replay = replay;
-    this.#attempts = new Attempts(parts, replay, (record, tookMs) => {
-      if (record.state === 'failed' && replay.isEnding) void this.#noteEscaped([record.name]);
-      onEnded(record, tookMs);
+    this.#batches = new BatchSteps(parts, replay, waits);
+    this.#attempts = new Attempts(parts, replay, waits, (record) => {
+      if (record.state === 'failed' && replay.isEnding) this.#noteEscaped([record.name]);
+      parts.onEnded(record);
     });
+  }
+
+  get awaitsTransactionOnly(): boolean {
+    return this.#attempts.awaitsTransactionOnly;
   }
 
   /** For a job that has records: loads them, and calls the handler, to go on or to be undone. */
-  resume(invoke: () => void): void {
-    const { node, job } = this.#parts;
+  resume(invokeHandler: () => void): void {
     const replay = this.#replay;
-    this.#drive(async () => {
-      await replay.busy(async () => {
-        const loaded = await node.journal.load(job, replay.isOver);
-        replay.records = new Records(loaded === LOST ? replay.lose() : loaded);
-        const redrive = replay.records.takeRedrive();
-        if (redrive) await replay.write(redrive);
-      });
-      if (replay.isEnding) throw new Halt();
-      const cause = replay.records.undoCause;
-      if (cause) replay.end(await this.#undoAll(cause, invoke));
-      else invoke();
+    replay.handler = 'not awaited';
+    this.#resume(invokeHandler).catch((error: unknown) => {
+      if (error instanceof Halt) {
+        if (!replay.isEnding) replay.end({ left: 'lost' });
+      } else replay.fail(error);
     });
   }
 
-  /** @param isSnoozed - it has returned early on purpose. */
+  /** @param isSnoozed - the handler has returned early on purpose. */
   handlerEnded(end: HandlerEnd, isSnoozed: boolean): void {
-    if (this.#undo) {
-      this.#undo.end = end;
-      this.#undo.progress.tell();
-    } else if ('error' in end) {
-      void this.#noteEscaped(failedStepsIn(end.error));
-      this.#replay.end(end);
-    } else if (isSnoozed || this.#replay.isEnding || this.#replay.records.firstUnmet === undefined) {
-      this.#replay.end(end);
-    } else {
-      // A branch that the handler no longer awaits, as after a caught failure of another, may still be on its way through its records.
-      setImmediate(() => {
-        if (this.#replay.requireAllMet('has returned without coming to')) this.#replay.end(end);
-      });
+    if (this.#undo) return this.#undo.handlerEnded(end);
+    if ('error' in end && !this.#replay.isEnding) {
+      this.#lines?.flush();
+      this.#noteEscaped(failedStepsIn(end.error));
     }
+    this.#replay.handlerEnded(end, 'result' in end && !isSnoozed);
   }
 
-  abort(): void {
-    this.#replay.abort();
-    if (this.#undo) void this.#replay.park();
+  abort(reason: Error): void {
+    this.#replay.abort(reason);
+  }
+
+  /** The execution is over. */
+  close(): void {
+    this.#loader?.close();
+    this.#lines = undefined;
+  }
+
+  /** Writes a line of `ctx.logger` from outside of a step, unless an earlier execution has written it. */
+  log(write: () => void): void {
+    if (this.#lines) this.#lines.write(write);
+    else write();
   }
 
   step(givenName: unknown, run: unknown, options: unknown): Promise<unknown> {
-    return this.#call('step', givenName, 'step', (name, call, record) => {
-      const step = readStep(call, name, run, options);
-      const { compensate } = step;
-      if (compensate) this.#undo?.steps.set(name, { ...step, compensate });
-      this.#undo?.progress.tell();
-      if (this.#undo?.isWary && this.#missingForUndo() === undefined) return never();
-      if (record && record.state !== 'open') return Promise.resolve(record).then(resultOf);
-      return this.#new(() => this.#attempts.run(step, true)).then(resultOf);
+    return this.#call('step', givenName, 'step', (request) => {
+      const { name, label, record, transaction } = request;
+      const replay = this.#replay;
+      const step = readStep(label, name, run, options, transaction);
+      if (record && step.compensate && !record.compensates) this.#noteCompensation(record);
+      this.#undo?.reached(step);
+      // An undo follows the recorded way even through steps that were rolled back, because their compensations lie on it.
+      const hasAnswer = record && (this.#undo ? record.state !== 'open' : !needsRun(record));
+      if (hasAnswer) return this.#replayed(request, record, resultOf);
+      return this.#fresh(request, resultOf, () =>
+        record?.isRolledBack
+          ? replay.rerun(() => this.#attempts.run(step, 'rerun'))
+          : this.#attempts.run(step, 'new'),
+      );
     });
   }
 
-  wait(
+  wait<T>(
     method: string,
     givenName: unknown,
-    branchesOf: (call: string) => Branch[],
-  ): Promise<{ key: string; value: unknown }> {
-    return this.#call(method, givenName, 'wait', (name, call, record) => {
-      const branches = branchesOf(call);
-      const answer = () => this.#replay.records.valueOf(name) as { key: string; value: unknown };
-      return record?.state === 'succeeded'
-        ? Promise.resolve(answer())
-        : this.#new(() => this.#await(name, branches, true).then(answer));
+    branchesOf: (label: string) => Branch[],
+    result: WaitResult<T>,
+  ): Promise<T> {
+    return this.#call(method, givenName, 'wait', (request) => {
+      const { name, label, record } = request;
+      const branches = branchesOf(label);
+      const answerOf: AnswerOf<T> = (ended) => result(resultOf(ended) as Parameters<WaitResult<T>>[0]);
+      if (record?.state === 'succeeded') return this.#replayed(request, record, answerOf);
+      return this.#fresh(request, answerOf, () => this.#openWaits().wait(name, branches, 'new'));
     });
   }
 
   commit(givenName: unknown): Promise<void> {
-    return this.#call('commit', givenName, 'commit', (name, _, record) => {
-      if (record) return Promise.resolve();
+    return this.#call('commit', givenName, 'commit', (request) => {
       const replay = this.#replay;
-      return this.#new(() => {
-        const committing = replay.busy(() => {
-          const undo = replay.records.openBatches().length > 0 ? undefined : 'none';
-          return replay.write({
-            records: [{ ...replay.records.begin(name, 'commit'), state: 'succeeded' }],
-            undo,
-            advances: true,
-          });
-        });
-        // What begins next waits for it, whether or not the handler does.
-        this.#committing = committing;
-        return committing;
-      });
+      const nothing = (): void => undefined;
+      if (request.record) return this.#replayed(request, request.record, nothing);
+      const write = (): Promise<StepRecord> => {
+        const undo = replay.records.openBatches().length > 0 ? undefined : 'none';
+        const record: StepRecord = { ...replay.records.begin(request.name, 'commit'), state: 'succeeded' };
+        return replay.writeAnswer(record, { undo, advances: true });
+      };
+      // What starts next waits for the commit, whether or not the handler does.
+      return this.#fresh(request, nothing, () => (this.#committing = replay.busy(write)));
     });
   }
 
   changed(givenName: unknown): Promise<boolean> {
-    return this.#call('changed', givenName, 'changed', async (name, _, record) => {
-      const replay = this.#replay;
-      if (record) return replay.records.valueOf(name) as boolean;
-      // Parallel branches come to their recorded steps first.
-      if (replay.records.firstUnmet !== undefined) await new Promise(setImmediate);
-      const isNew = replay.records.firstUnmet === undefined;
-      if (this.#undo && !isNew) return false;
-      const write = () =>
-        replay.write({
-          records: [{ ...replay.records.begin(name, 'changed'), state: 'succeeded', value: String(isNew) }],
-        });
-      return this.#new(() => replay.busy(write, { isNew }).then(() => isNew));
+    return this.#call('changed', givenName, 'changed', (request) => {
+      const answerOf: AnswerOf<boolean> = ({ value }) => value === 'true';
+      if (request.record) return this.#replayed(request, request.record, answerOf);
+      if (this.#undo && this.#replay.records.firstUnmet !== undefined) return Promise.resolve(false);
+      return this.#fresh(request, answerOf, () =>
+        this.#replay.busy(() => this.#recordChange(request.name), 'own'),
+      );
     });
   }
 
@@ -223,232 +185,235 @@ export class JobSteps {
     payloads: unknown,
     options: unknown,
   ): Promise<BatchResult> {
-    const { node, job, context } = this.#parts;
-    return this.#call('all', givenName, 'batch', (name, call, record) => {
-      const replay = this.#replay;
-      const send = node.batches.prepare(call, definition, payloads, options);
-      const answer = (): BatchResult => {
-        const { batchId, ...counts } = replay.records.valueOf(name) as Required<BatchNote>;
-        if (replay.records.get(name)?.state === 'failed') throw new BatchFailedError(batchId, counts, name);
-        return node.batches.result(batchId, counts);
-      };
-      if (record && record.state !== 'open') return Promise.resolve().then(answer);
-      return this.#new(async () => {
-        const begun = await replay.busy(async () => {
-          const open = record ?? {
-            ...replay.records.begin(name, 'batch'),
-            value: JSON.stringify({ batchId: newBatchId() } satisfies BatchNote),
-          };
-          if (!record) await replay.write({ records: [open], undo: 'owed' });
-          if (replay.records.get(endOf(name))) return open;
-          // No replay reads the payloads again, so it would never come to a step among them.
-          const sending = () => send(this.#batchIdOf(name), job, () => replay.isEnding);
-          if (await context.runInStep({ name, isOver: false }, sending)) return open;
-          if (replay.isEnding) throw new Halt();
-          return replay.lose();
-        });
-        const { isGood, counts } = await this.#endOfBatch(name, true);
-        const value = JSON.stringify({ batchId: this.#batchIdOf(name), ...counts } satisfies BatchNote);
-        const ended: StepRecord = { ...begun, state: isGood ? 'succeeded' : 'failed', value };
-        await replay.busy(() => replay.write({ records: [ended], forget: [endOf(name)], advances: true }));
-        this.#parts.onEnded(ended, 0);
-      }).then(answer);
+    return this.#call('all', givenName, 'batch', (request) => {
+      const { name, label, record } = request;
+      const send = this.#parts.node.batches.prepare(label, definition, payloads, options);
+      const answerOf: AnswerOf<BatchResult> = (ended) => this.#batches.resultOf(ended);
+      if (record && record.state !== 'open') return this.#replayed(request, record, answerOf);
+      return this.#fresh(request, answerOf, async () => {
+        const ended = await this.#batches.run(name, send);
+        this.#parts.onEnded(ended);
+        return ended;
+      });
     });
   }
 
-  /** What all calls of a handler begin with. */
+  async #resume(invokeHandler: () => void): Promise<void> {
+    const replay = this.#replay;
+    const loader = (this.#loader = new RecordLoader(this.#parts, replay));
+    await replay.busy(async () => {
+      replay.records = new Records(await loader.load());
+      const redrive = replay.records.takeRedrive();
+      if (redrive) await replay.write(redrive);
+    });
+    if (replay.isEnding) return loader.close();
+    const { answers, lastNo } = replay.records.recordedAnswers();
+    replay.answers.expect(answers, lastNo);
+    this.#recordCount = replay.records.size;
+    this.#lines = new RepeatedLines(replay);
+    this.#warnOfSize();
+    const cause = replay.records.undoCause;
+    if (cause) {
+      this.#undo = new Undo(this.#parts, cause, replay, this.#attempts, this.#batches, loader);
+      replay.end(await this.#undo.run(invokeHandler));
+    } else {
+      replay.handler = 'running';
+      invokeHandler();
+    }
+  }
+
+  /** Every call of the handler goes through here. @throws InvalidStepError */
   #call<T>(
     method: string,
     givenName: unknown,
     kind: StepKind,
-    work: (name: string, call: string, record: StepRecord | undefined) => Promise<T>,
+    answer: (request: Request) => Promise<T>,
   ): Promise<T> {
     const replay = this.#replay;
-    if (replay.isEnding) return replay.park();
+    const transaction = this.#parts.node.surrounding.current();
+    const callKind = {
+      isWait: kind === 'wait' || kind === 'batch',
+      isInTransaction: transaction !== undefined,
+    };
+    const scope = this.#parts.context.currentStep();
+    const outer = scope?.isOver === false ? scope : undefined;
+    // A call inside a step is never parked, because the execution waits for that step.
+    if (replay.calls.isStopped && !outer) return replay.calls.refuse(callKind);
     const name = readStepInput(`ctx.${method}`, 'name', givenName, readStepName);
-    const call = `ctx.${method}(${JSON.stringify(name)})`;
-    const outer = this.#parts.context.currentStep();
-    if (outer && !outer.isOver)
-      throw new InvalidStepError(
-        call,
-        'name',
-        name,
-        `a call in the handler itself, not inside the step "${outer.name}"`,
-      );
+    const label = `ctx.${method}(${JSON.stringify(name)})`;
+    if (outer) {
+      const allowed = `a call in the handler itself, not inside the step "${outer.name}"`;
+      throw new InvalidStepError(label, 'name', name, allowed);
+    }
+    const record = this.#meet(name, label);
+    if (!record || record.kind === kind) return answer({ ...callKind, name, label, record, transaction });
+    replay.changed(name, `has ctx.${method} in the place of`);
+    return replay.calls.refuse(callKind);
+  }
+
+  /** @throws InvalidStepError */
+  #meet(name: string, label: string): StepRecord | undefined {
     if (this.#names.has(name))
       throw new InvalidStepError(
-        call,
+        label,
         'name',
         name,
         'each name once in a job; in a loop, add the index or an id',
       );
     this.#names.add(name);
-    const record = replay.meet(name);
-    if (record && record.kind !== kind) {
-      replay.changed(name, `has ctx.${method} in the place of`);
-      return replay.park();
+    this.#lines?.forget();
+    const record = this.#replay.meet(name);
+    if (record || this.#undo) return record;
+    const fix = 'use ctx.all, or enqueue a job for the rest';
+    if (this.#recordCount >= MAX_RECORDS)
+      throw new InvalidStepError(label, 'name', name, `at most ${MAX_RECORDS} steps in a job; ${fix}`);
+    this.#recordCount += 1;
+    if (this.#names.size === MANY_RECORDS)
+      this.#parts.log.warn(`it has ${MANY_RECORDS} steps, and each replay reads them all; ${fix}`);
+    return undefined;
+  }
+
+  /** Answers a call from its record, when its turn has come. */
+  #replayed<T>(request: Request, record: StepRecord, answerOf: AnswerOf<T>): Promise<T> {
+    const { calls, records } = this.#replay;
+    if (this.#undo?.hasSeenEnough) return calls.open<T>(request).promise;
+    if (record.answerNo === undefined && !this.#loader?.isPiecewise && record.unloadedBytes === undefined) {
+      // A record of an older release has no order. It is answered after as many promise callbacks as in that release, so that parallel
+      // branches take the same turns as in the replays before the upgrade.
+      const ready =
+        record.kind === 'step' || record.kind === 'batch' ? Promise.resolve().then() : Promise.resolve();
+      return ready.then(() => answerOf(record));
     }
-    if (!record && replay.records.size >= MOST_RECORDS)
-      throw new InvalidStepError(
-        call,
-        'name',
-        name,
-        `at most ${MOST_RECORDS} steps in a job; use ctx.all, or enqueue a job for the rest`,
+    const call = calls.open<T>(request);
+    this.#give(call, records.get(record.name) ?? record, answerOf);
+    return call.promise;
+  }
+
+  /**
+   * Starts work that has no answer yet. An error of that work ends the execution past the handler: the error is not recorded, so a `catch`
+   * would take a way that the next replay may not take.
+   */
+  #fresh<T>(request: Request, answerOf: AnswerOf<T>, work: () => Promise<StepRecord>): Promise<T> {
+    const replay = this.#replay;
+    const call = replay.calls.open<T>(request);
+    if (this.#undo) this.#undo.blocked();
+    else if (request.isWait && request.isInTransaction) {
+      const error = new WaitInTransactionError(request.label, this.#parts.owner);
+      replay.end({ left: 'failed', text: this.#parts.outcome.errorOf(error) }, error);
+      replay.calls.halt(call);
+    } else {
+      (this.#committing ? this.#committing.then(work) : work()).then(
+        (record) => {
+          this.#lines?.goOn();
+          this.#warnOfSize();
+          this.#give(call, record, answerOf);
+        },
+        (error: unknown) => this.#stopped(call, error),
       );
-    if (!record && this.#names.size === MANY_RECORDS)
-      this.#parts.log.warn(
-        `it has ${MANY_RECORDS} steps, and each replay reads them all; use ctx.all, or enqueue a job for the rest`,
+    }
+    return call.promise;
+  }
+
+  #give<T>(call: Call<T>, record: StepRecord, answerOf: AnswerOf<T>): void {
+    const { answers, calls } = this.#replay;
+    let loaded = record;
+    const load = (): Promise<void> =>
+      (this.#loader ??= new RecordLoader(this.#parts, this.#replay)).withResult(record).then(
+        (whole) => void (loaded = whole),
+        (error: unknown) => this.#stopped(call, error),
       );
-    return work(name, call, record);
+    const isTaken = answers.give(record.answerNo, {
+      load: record.unloadedBytes === undefined ? undefined : load,
+      settle: () => calls.settle(call, () => answerOf(loaded)),
+    });
+    if (!isTaken) calls.halt(call);
   }
 
-  /** What is not recorded to its end. An undo refuses it. */
-  #new<T>(work: () => Promise<T>): Promise<T> {
-    if (this.#undo) {
-      this.#undo.end ??= 'parked';
-      this.#undo.progress.tell();
-      return never();
-    }
-    return this.#replay.answer(this.#committing ? this.#committing.then(work) : work());
+  #stopped<T>(call: Call<T>, error: unknown): void {
+    if (!(error instanceof Halt)) this.#replay.fail(error);
+    this.#replay.calls.halt(call);
   }
 
-  async #await(name: string, branches: readonly Branch[], isNew: boolean): Promise<void> {
+  /**
+   * The job has passed this line under older code if the handler cannot reach its records without this answer. A parallel branch may only be
+   * slow, so the first such call waits for the grace.
+   */
+  async #recordChange(name: string): Promise<StepRecord> {
     const replay = this.#replay;
-    if (!replay.records.get(name))
-      await replay.busy(() => replay.write(replay.opening(name, branches, branches)), { isNew });
-    this.#parts.node.onWait?.();
-    await replay.answered(name);
-  }
-
-  #batchIdOf(name: string): string {
-    return (this.#replay.records.valueOf(name) as BatchNote).batchId;
-  }
-
-  /** A redrive of one of its jobs may open it again at any time. */
-  async #endOfBatch(
-    name: string,
-    isNew: boolean,
-  ): Promise<{ readonly isGood: boolean; readonly counts: BatchCounts }> {
-    const replay = this.#replay;
-    const key = this.#batchIdOf(name);
-    for (;;) {
-      await this.#await(endOf(name), [{ branch: 'batch', signal: BATCH_END, key }], isNew);
-      const end = await replay.busy(() => this.#parts.node.batches.endOf(key), { isNew });
-      if (end) return end;
-      await replay.busy(() => replay.write({ records: [], forget: [endOf(name)] }), { isNew });
-    }
-  }
-
-  /** For a redrive, which runs these again. Never rejects. */
-  async #noteEscaped(names: readonly string[]): Promise<void> {
-    const replay = this.#replay;
-    const failed = names.filter((name) => replay.records.get(name)?.state === 'failed');
-    if (failed.length === 0 || replay.isOver()) return;
-    // With those of earlier executions, and those whose write is on its way.
-    const escaped = (this.#escaped ??= new Set(replay.records.valueOf(ESCAPED) as string[] | undefined));
-    for (const name of failed) escaped.add(name);
-    const record = {
-      ...(replay.records.get(ESCAPED) ?? replay.records.begin(ESCAPED, 'note')),
-      value: JSON.stringify([...escaped]),
+    const isNew = await replay.catchesUp(!this.#metOlderCode);
+    if (replay.isEnding) throw new Halt();
+    const record: StepRecord = {
+      ...replay.records.begin(name, 'changed'),
+      state: 'succeeded',
+      value: String(isNew),
     };
-    await replay.busy(() => replay.write({ records: [record] }), { isNew: false }).catch(() => undefined);
+    if (isNew) return replay.writeAnswer(record);
+    // This answer comes before recorded ones, so it has no number.
+    this.#metOlderCode = true;
+    await replay.write({ records: [record] });
+    return record;
   }
 
-  /** Children first, then steps that had begun, then the compensations in reverse. Each is recorded, so a crash repeats at most one. */
-  async #undoAll(cause: UndoCause, invoke: () => void): Promise<ReplayEnd> {
+  /** A deploy has given a recorded step a compensation, so a failure or a cancel of the job now needs an undo. */
+  #noteCompensation(record: StepRecord): void {
+    const { records } = this.#replay;
+    if (!records.isUndoable(record)) return;
+    records.put({ ...record, compensates: true });
+    this.#writeInBackground({ records: [], compensable: [record.name], undo: 'owed' });
+  }
+
+  /** A redrive runs the steps again whose failures the handler did not catch. */
+  #noteEscaped(names: readonly string[]): void {
+    const { records, isOver } = this.#replay;
+    const failed = names.filter((name) => records.get(name)?.state === 'failed');
+    if (failed.length === 0 || isOver()) return;
+    // The set also holds the names from earlier executions, and those whose write is on its way.
+    const escaped = (this.#escaped ??= new Set(records.valueOf(ESCAPED) as string[] | undefined));
+    for (const name of failed) escaped.add(name);
+    const note = records.get(ESCAPED) ?? records.begin(ESCAPED, 'note');
+    this.#writeInBackground({ records: [{ ...note, value: JSON.stringify([...escaped]) }] });
+  }
+
+  #writeInBackground(write: Write): void {
     const replay = this.#replay;
-    const { records } = replay;
-    const undo = (this.#undo = {
-      steps: new Map<string, Step & { compensate: Compensate }>(),
-      progress: new Waiters(),
-      isWary: 'crashed' in cause || this.#parts.job.crashes > 1,
-    });
-    const why = 'error' in cause ? cause.error : 'the job was canceled';
-    const failure = (problem: string): ReplayEnd => ({
-      left: 'failed',
-      text: `UndoFailedError: ${new UndoFailedError(problem, why).message}`,
-    });
-    const write = (what: Parameters<Replay['write']>[0]) =>
-      replay.busy(() => replay.write(what), { isNew: false });
-
-    const endOfWaits = records.endWaitsBesideUndo();
-    if (endOfWaits) await write(endOfWaits);
-    for (const { name } of records.openBatches()) {
-      const isThere = await replay.busy(() => this.#parts.node.batches.stop(this.#batchIdOf(name)), {
-        isNew: false,
+    const writing = (): Promise<void> =>
+      replay.write(write).catch((error: unknown) => {
+        if (!(error instanceof Halt)) replay.fail(error);
       });
-      if (isThere) await this.#endOfBatch(name, false);
-    }
-    await this.#awaitStragglers();
-    const missing = await this.#replayForUndo(invoke);
-    if (missing) {
-      const { owner, node } = this.#parts;
-      return failure(
-        `${owner} no longer comes to the step "${missing}" and its compensate. ${slowBranchMend(node.graceMs)}`,
-      );
-    }
-    for (const { name } of records.owed()) await this.#attempts.run(undo.steps.get(name) as Step, false);
-    for (const record of records.owed()) {
-      const { compensate, ...step } = undo.steps.get(record.name) as Step & { compensate: Compensate };
-      const run: Step['run'] = async (context) => {
-        // What it returns is not recorded.
-        const subject = `The compensation of step "${record.name}"`;
-        await runLazy(compensate(resultOf(record), context), {
-          subject,
-          log: this.#parts.log,
-          abortedBy: context,
-        });
-      };
-      const undone = await this.#attempts.run(
-        { ...step, name: undoOf(record.name), run, compensates: false },
-        false,
-      );
-      if (undone.state === 'failed')
-        return failure(
-          `the compensation of step "${record.name}" threw ${undone.error?.split('\n', 1).join() ?? ''}`,
-        );
-    }
-    await write({ records: [{ ...records.begin(NOTES.undone, 'note'), state: 'succeeded' }] });
-    return 'error' in cause ? { left: 'failed', text: cause.error } : { left: 'canceled' };
+    void replay.busy(writing, 'own');
   }
 
-  /** Or their effects would come after the compensations. */
-  async #awaitStragglers(): Promise<void> {
-    const { node, timeoutMs = Infinity } = this.#parts;
-    const stragglers = this.#replay.stragglers();
-    if (stragglers.length === 0) return;
-    await within(realTime, Math.min(node.graceMs, timeoutMs / 2), Promise.all(stragglers));
-    if (this.#replay.isEnding) throw new Halt();
+  #openWaits(): OpenWaits {
+    if (this.#waits) return this.#waits;
+    const { job, node, onAdvance } = this.#parts;
+    const onLeave = (names: readonly string[]): void => this.#warnOfLongRetry(names);
+    this.#waits = new OpenWaits(
+      { job, journal: node.journal, onWait: node.onWait, onAdvance, onLeave },
+      this.#replay,
+    );
+    return (this.#replay.waits = this.#waits);
   }
 
-  /** Runs the handler until it has shown the compensations that are owed. Returns a step that it did not come to. */
-  async #replayForUndo(invoke: () => void): Promise<string | undefined> {
-    const undo = this.#undo;
-    const missing = (): string | undefined => this.#missingForUndo();
-    if (!undo || missing() === undefined) return undefined;
-    invoke();
-    // Also after the handler's end: a branch that has failed it may have overtaken the others.
-    while (missing() !== undefined) {
-      const progress = undo.progress.wait();
-      if (!undo.end) await progress;
-      else if (!(await within(realTime, this.#parts.node.graceMs, progress))) break;
-    }
-    // Its own code has failed on the way, which the next execution may get past.
-    if (missing() !== undefined && typeof undo.end === 'object' && 'error' in undo.end) throw undo.end.error;
-    return missing();
+  #warnOfLongRetry(waits: readonly string[]): void {
+    const { job, node, log } = this.#parts;
+    const retry = waits.find((name) => name.startsWith(RETRY_WAIT));
+    if (retry === undefined || this.#undo || this.#replay.calls.hasCallInTransaction) return;
+    if (!isFirstWarning(node, job.name, 'long retry')) return;
+    const step = retry.slice(retry.indexOf(' ', RETRY_WAIT.length) + 1);
+    log.warn(
+      `Step "${step}" will be retried later, so the job leaves its handler until then. The catch and finally blocks around the step do not run. ` +
+        'If the handler holds a lock or a connection, release it with ctx.defer. This warning is logged once for each job name.',
+    );
   }
 
-  /** The first step that is owed an undo, and whose compensation the handler has not shown yet. */
-  #missingForUndo(): string | undefined {
-    return this.#replay.records.owed().findLast(({ name }) => !this.#undo?.steps.has(name))?.name;
-  }
-
-  /** Work of its own, beside the handler's. */
-  #drive(work: () => Promise<void>): void {
-    work().catch((error: unknown) => {
-      if (error instanceof Halt) this.#replay.end({ left: 'lost' });
-      else this.#replay.fail(error);
-    });
+  #warnOfSize(): void {
+    const { bytes } = this.#replay.records;
+    if (bytes <= MANY_BYTES || this.#hasWarnedOfSize) return;
+    this.#hasWarnedOfSize = true;
+    this.#parts.log.warn(
+      `The steps of this job have recorded more than ${megabytes(MANY_BYTES)}, and every replay reads all of it. ` +
+        'Store large results elsewhere, and return their ids from the steps. The option limits.stepBytes sets a hard limit.',
+    );
   }
 }
 

@@ -1,22 +1,36 @@
-/** The third loop of a node, for jobs with steps: it loads their records, writes new ones, and looks at their waits. */
+/** The third loop of a node, for jobs with steps: it loads their records, writes new ones, and checks and ends their waits. */
 import { setImmediate } from 'node:timers';
 import { RatchetError } from '../../errors/ratchet-error.js';
 import { type ClaimRef } from '../../store/job-store.js';
-import { type StepRecord, type StepStore, type StepWrite, type Unserved } from '../../store/step-store.js';
-import { faultKindOf, isOutage, StoreError } from '../../store/store-fault.js';
+import {
+  type OpenWaitsState,
+  type StepRecord,
+  type StepStore,
+  type StepWrite,
+  type Unserved,
+  type WaitCheck,
+  type WaitEndings,
+} from '../../store/step-store.js';
+import { isOutage, StoreError } from '../../store/store-fault.js';
 import { type Clock } from '../../timing/clock.js';
 import { Loop } from '../../timing/loop.js';
 import { faultDelayMs } from '../../timing/retry.js';
 
 /** One statement carries at most so much, unless a single write is larger. */
 const MOST_BYTES = 1_000_000;
+/** What a request counts against that limit, where the size of its row or its reply is not known beforehand. */
+const RECORD_BYTES = 200;
+const WAIT_BYTES = 2_000;
+const LOAD_BYTES = 5_000;
 /** Between two tries for a row that somebody holds: a wake or a cancel does for a moment. */
 const WHILE_HELD_MS = [1, 2, 5, 20, 100];
 
 /** The claim stands no more, or nobody knows what was written: the execution must not go on. */
 export const LOST = Symbol('lost');
 
-export type WaitEnd = { readonly name: string; readonly value: string } | undefined;
+export interface JobWrite extends ClaimRef {
+  readonly write: Omit<StepWrite, keyof ClaimRef>;
+}
 
 interface Request<Asked extends ClaimRef, Answer> {
   readonly asked: Asked;
@@ -30,14 +44,25 @@ interface Request<Asked extends ClaimRef, Answer> {
   goesAlone: boolean;
 }
 
-/** Requests of one kind. Each job is in a statement once, and its requests keep their order. */
+interface SharedStatement<Asked> {
+  readonly first: Asked;
+  names?: Set<string>;
+}
+
+interface QueueOptions<Asked> {
+  readonly bytesOf: (asked: Asked) => number;
+  /** Requests of one job share a statement when they touch different records. Without this function they never do. */
+  readonly namesOf?: (asked: Asked) => readonly string[];
+}
+
+/** Requests of one kind, which may all be repeated. The requests of a job keep their order. */
 class Queue<Asked extends ClaimRef, Answer> {
   #waiting: Request<Asked, Answer>[] = [];
 
   constructor(
     private readonly clock: Clock,
     private readonly send: (asked: Asked[]) => Promise<Unserved & { answerOf(id: string): Answer }>,
-    private readonly options: { readonly mayRepeat: boolean; readonly bytesOf?: (asked: Asked) => number },
+    private readonly options: QueueOptions<Asked>,
   ) {}
 
   add(asked: Asked, isOver: () => boolean): Promise<Answer | typeof LOST> {
@@ -51,24 +76,37 @@ class Queue<Asked extends ClaimRef, Answer> {
     if (this.#waiting.length === 0) return Infinity;
     const taken: Request<Asked, Answer>[] = [];
     const left: Request<Asked, Answer>[] = [];
-    const ids = new Set<string>();
+    /** For each job, its requests in this statement; or null, once one of its requests has to wait. */
+    const jobs = new Map<string, SharedStatement<Asked> | null>();
     let bytes = 0;
     let restMs = Infinity;
     for (const request of this.#waiting) {
       const { asked, notBeforeMs, goesAlone } = request;
       const fits = taken.length === 0 || (!goesAlone && !taken[0]?.goesAlone && bytes < MOST_BYTES);
+      const earlier = jobs.get(asked.id);
       if (request.tries > 0 && request.isOver()) request.resolve(LOST);
-      else if (fits && notBeforeMs <= nowMs && !ids.has(asked.id)) {
+      else if (fits && notBeforeMs <= nowMs && (earlier === undefined || this.#joins(earlier, asked))) {
         taken.push(request);
-        bytes += this.options.bytesOf?.(asked) ?? 0;
+        bytes += this.options.bytesOf(asked);
+        if (!earlier) jobs.set(asked.id, { first: asked });
       } else {
         left.push(request);
-        if (!ids.has(asked.id)) restMs = Math.min(restMs, notBeforeMs - nowMs);
+        if (earlier === undefined) restMs = Math.min(restMs, notBeforeMs - nowMs);
+        jobs.set(asked.id, null);
       }
-      ids.add(asked.id);
     }
     this.#waiting = left;
     return taken.length > 0 ? this.#serve(taken) : restMs;
+  }
+
+  #joins(shared: SharedStatement<Asked> | null, asked: Asked): boolean {
+    const { namesOf } = this.options;
+    if (!shared || !namesOf || shared.first.claimSeq !== asked.claimSeq) return false;
+    const touched = (shared.names ??= new Set(namesOf(shared.first)));
+    const names = namesOf(asked);
+    if (names.some((name) => touched.has(name))) return false;
+    for (const name of names) touched.add(name);
+    return true;
   }
 
   /** Never rejects. */
@@ -90,7 +128,7 @@ class Queue<Asked extends ClaimRef, Answer> {
     } catch (error) {
       const isClosed = error instanceof RatchetError && !(error instanceof StoreError);
       for (const request of requests) {
-        if (isClosed || (faultKindOf(error) === 'unknown' && !this.options.mayRepeat)) request.resolve(LOST);
+        if (isClosed) request.resolve(LOST);
         else if (isOutage(error)) later(request, faultDelayMs(request.tries + 1));
         else if (requests.length === 1) request.reject(error);
         else later(Object.assign(request, { goesAlone: true }), 0);
@@ -109,54 +147,109 @@ class Queue<Asked extends ClaimRef, Answer> {
  */
 export class Journal extends Loop {
   readonly #clock: Clock;
-  readonly #loads: Queue<ClaimRef, readonly StepRecord[]>;
-  readonly #writes: Queue<StepWrite, undefined>;
-  readonly #looks: Queue<ClaimRef, WaitEnd>;
+  readonly #loads: Queue<ClaimRef, readonly StepRecord[] | 'large'>;
+  readonly #writes: Queue<JobWrite, undefined>;
+  readonly #checks: Queue<WaitCheck, OpenWaitsState>;
+  readonly #endings: Queue<WaitEndings, ReadonlyMap<string, string>>;
 
-  constructor(store: Pick<StepStore, 'load' | 'write' | 'look'>, clock: Clock) {
+  constructor(store: Pick<StepStore, 'load' | 'write' | 'checkWaits' | 'endWaits'>, clock: Clock) {
     // No round throws: its queues answer each request instead.
     super(clock, () => undefined);
     this.#clock = clock;
-    const load = async (claims: ClaimRef[]) => {
-      const records = await store.load(claims);
-      const lost = claims.map(({ id }) => id).filter((id) => !records.has(id));
-      return { lost, skipped: [], answerOf: (id: string) => records.get(id) ?? [] };
-    };
-    const write = async (writes: StepWrite[]) => ({
-      ...(await store.write(writes)),
+    const write = async (writes: JobWrite[]) => ({
+      ...(await store.write(mergedByJob(writes))),
       answerOf: () => undefined,
     });
-    const look = async (claims: ClaimRef[]) => {
-      const { answers, ...unserved } = await store.look(claims);
-      return { ...unserved, answerOf: (id: string) => answers.get(id) };
+    const endWaits = async (jobs: WaitEndings[]) => {
+      const { values, ...unserved } = await store.endWaits(jobs);
+      return { ...unserved, answerOf: (id: string) => values.get(id) ?? new Map<string, string>() };
     };
-    const bytesOf = ({ records }: StepWrite): number =>
-      records.reduce((sum, { value = '', error = '' }) => sum + value.length + error.length, 0);
-    this.#loads = new Queue(clock, load, { mayRepeat: true });
-    this.#writes = new Queue(clock, write, { mayRepeat: true, bytesOf });
-    this.#looks = new Queue(clock, look, { mayRepeat: false });
+    this.#loads = new Queue(clock, async (claims) => readFor(claims, await store.load(claims)), {
+      bytesOf: () => LOAD_BYTES,
+    });
+    this.#writes = new Queue(clock, write, { bytesOf: bytesOfWrite, namesOf: namesOfWrite });
+    this.#checks = new Queue(clock, async (checks) => readFor(checks, await store.checkWaits(checks)), {
+      bytesOf: ({ signalsAhead = 0 }) => WAIT_BYTES + signalsAhead * RECORD_BYTES,
+    });
+    this.#endings = new Queue(clock, endWaits, { bytesOf: ({ endings }) => endings.length * WAIT_BYTES });
   }
 
-  load(claim: ClaimRef, isOver: () => boolean): Promise<readonly StepRecord[] | typeof LOST> {
+  load(claim: ClaimRef, isOver: () => boolean): Promise<readonly StepRecord[] | 'large' | typeof LOST> {
     this.poke();
     return this.#loads.add(claim, isOver);
   }
 
-  write(write: StepWrite, isOver: () => boolean): Promise<undefined | typeof LOST> {
+  write(write: JobWrite, isOver: () => boolean): Promise<undefined | typeof LOST> {
     this.poke();
     return this.#writes.add(write, isOver);
   }
 
-  /** Undefined: nothing has come for any of its open waits. */
-  look(claim: ClaimRef, isOver: () => boolean): Promise<WaitEnd | typeof LOST> {
+  checkWaits(check: WaitCheck, isOver: () => boolean): Promise<OpenWaitsState | typeof LOST> {
     this.poke();
-    return this.#looks.add(claim, isOver);
+    return this.#checks.add(check, isOver);
+  }
+
+  /** Resolves with the recorded values, by the names of the waits. */
+  endWaits(endings: WaitEndings, isOver: () => boolean): Promise<ReadonlyMap<string, string> | typeof LOST> {
+    this.poke();
+    return this.#endings.add(endings, isOver);
   }
 
   protected override round(): Promise<unknown> | number {
     const nowMs = this.#clock.monotonicMs();
-    const rounds = [this.#loads, this.#writes, this.#looks].map((queue) => queue.round(nowMs));
+    const rounds = [this.#loads, this.#writes, this.#checks, this.#endings].map((queue) =>
+      queue.round(nowMs),
+    );
     const work = rounds.filter((round) => typeof round !== 'number');
     return work.length > 0 ? Promise.all(work) : Math.min(...(rounds as number[]));
   }
+}
+
+/** A job that a read does not answer has lost its claim. */
+function readFor<Answer>(
+  claims: readonly ClaimRef[],
+  answers: ReadonlyMap<string, Answer>,
+): Unserved & { answerOf(id: string): Answer } {
+  const lost = claims.map(({ id }) => id).filter((id) => !answers.has(id));
+  return { lost, skipped: [], answerOf: (id) => answers.get(id) as Answer };
+}
+
+function bytesOfWrite({ write }: JobWrite): number {
+  return write.records.reduce(
+    (sum, { value = '', error = '' }) => sum + RECORD_BYTES + value.length + error.length,
+    0,
+  );
+}
+
+function namesOfWrite({
+  write: { records, forget = [], unawait = [], compensable = [] },
+}: JobWrite): string[] {
+  return [...records.map(({ name }) => name), ...forget, ...unawait, ...compensable];
+}
+
+/** The store takes each job once, so the writes of its parallel branches become one. */
+function mergedByJob(all: readonly JobWrite[]): StepWrite[] {
+  const byJob = new Map<string, JobWrite[]>();
+  for (const one of all) {
+    const ofJob = byJob.get(one.id);
+    if (ofJob) ofJob.push(one);
+    else byJob.set(one.id, [one]);
+  }
+  return [...byJob.values()].map((ofJob) => {
+    const { id, claimSeq, write: first } = ofJob[0] as JobWrite;
+    if (ofJob.length === 1) return { id, claimSeq, ...first };
+    const writes = ofJob.map(({ write }) => write);
+    return {
+      id,
+      claimSeq,
+      records: writes.flatMap(({ records }) => records),
+      waits: writes.flatMap(({ waits = [] }) => waits),
+      forget: writes.flatMap(({ forget = [] }) => forget),
+      unawait: writes.flatMap(({ unawait = [] }) => unawait),
+      compensable: writes.flatMap(({ compensable = [] }) => compensable),
+      undo: writes.findLast(({ undo }) => undo !== undefined)?.undo,
+      advances: writes.some(({ advances }) => advances),
+      hashesKeys: writes.some(({ hashesKeys }) => hashesKeys),
+    };
+  });
 }

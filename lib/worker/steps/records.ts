@@ -1,6 +1,7 @@
 /** The records of one job as an execution knows them: which it has met again, what is owed an undo, and what a redrive forgets. No I/O. */
 import { type StepKind } from '../../jobs/steps.js';
 import { NOTES, RETRY_WAIT, type StepRecord, type StepWrite } from '../../store/step-store.js';
+import { type RecordedAnswer } from './answers.js';
 
 /** The names of the records that belong to a step. */
 export const undoOf = (step: string): string => `${NOTES.undo} ${step}`;
@@ -12,22 +13,32 @@ export const ESCAPED = '@escaped';
 /** What redrives have left: a {@link Round}. */
 const ROUND = '@round';
 
-interface Round {
+export interface Round {
   /** How often the job began anew after an undo. Steps that run again then must not be taken for repeats by other systems. */
   readonly restarts: number;
   /** Records of these numbers came after a failure that is forgotten, so the handler may not come to them again. */
   readonly optional: readonly (readonly [after: number, upTo: number])[];
+  /** Every step has a hashed key. A restart by an older release does not set this. */
+  readonly hashesAllKeys?: boolean;
+  /** Present once the job has hashed keys. It lists the steps that an older release had started, and that keep their keys. */
+  readonly keptKeys?: readonly string[];
 }
+
+/** A larger result is dropped from memory once it is written, because the handler gets it only once. */
+const MAX_KEPT_RESULT_LENGTH = 1_000;
 
 export type UndoCause = { readonly canceled: true } | { readonly error: string; readonly crashed?: true };
 
-const isOwn = ({ name }: Pick<StepRecord, 'name'>): boolean => name.startsWith('@');
+/** The record is one of Ratchet's own, which no handler asks for. */
+export const isOwn = ({ name }: Pick<StepRecord, 'name'>): boolean => name.startsWith('@');
 
 export class Records {
   readonly #all = new Map<string, StepRecord>();
   /** Loaded, and the handler has not come to them yet. */
   readonly #unmet = new Set<string>();
   #lastNo = 0;
+  #lastCommitNo = 0;
+  #bytes = 0;
 
   constructor(loaded: readonly StepRecord[]) {
     if (loaded.length === 0) return;
@@ -39,6 +50,20 @@ export class Records {
     return this.#all.size;
   }
 
+  /** The size of all values and errors. */
+  get bytes(): number {
+    return this.#bytes;
+  }
+
+  get isUndoing(): boolean {
+    return this.#all.has(NOTES.undo);
+  }
+
+  /** The job left its handler at a wait, so an earlier execution has run all code up to there. */
+  get hasOpenWait(): boolean {
+    return this.#names(({ kind, state }) => kind === 'wait' && state === 'open').length > 0;
+  }
+
   /** The first that the replay has yet to come to. */
   get firstUnmet(): string | undefined {
     return this.#unmet.size === 0 ? undefined : this.#unmet.values().next().value;
@@ -48,8 +73,31 @@ export class Records {
     return this.valueOf(NOTES.undo) as UndoCause | undefined;
   }
 
-  get restarts(): number {
-    return this.#round().restarts;
+  get round(): Round {
+    return (this.valueOf(ROUND) ?? { restarts: 0, optional: [] }) as Round;
+  }
+
+  /** Returns the record that stores `round`. */
+  roundRecord(round: Round): StepRecord {
+    return { ...(this.get(ROUND) ?? this.begin(ROUND, 'note')), value: JSON.stringify(round) };
+  }
+
+  openSteps(): string[] {
+    return this.#names(({ kind, state }) => kind === 'step' && state === 'open');
+  }
+
+  /** Returns the answers that a replay gives in order. A step that was rolled back runs again instead, except in an undo. */
+  recordedAnswers(): { readonly answers: RecordedAnswer[]; readonly lastNo: number } {
+    const answers: RecordedAnswer[] = [];
+    let lastNo = 0;
+    for (const record of this.#all.values()) {
+      const { answerNo: no, name, state } = record;
+      if (no === undefined) continue;
+      lastNo = Math.max(lastNo, no);
+      if (!isOwn(record) && state !== 'open' && (this.isUndoing || !needsRun(record)))
+        answers.push({ no, isOptional: !this.#unmet.has(name) });
+    }
+    return { answers: answers.sort((a, b) => a.no - b.no), lastNo };
   }
 
   get(name: string): StepRecord | undefined {
@@ -76,23 +124,39 @@ export class Records {
   }
 
   put(record: StepRecord): void {
+    this.#bytes += bytesOf(record) - bytesOf(this.#all.get(record.name));
     this.#all.set(record.name, record);
     this.#lastNo = Math.max(this.#lastNo, record.no);
+    if (record.kind === 'commit') this.#lastCommitNo = Math.max(this.#lastCommitNo, record.no);
+  }
+
+  /** As `put`, but a large result is not kept in memory. */
+  putWritten(record: StepRecord): void {
+    const { value, state, kind } = record;
+    const isResult = state === 'succeeded' && (kind === 'step' || kind === 'wait');
+    if (!isResult || value === undefined || value.length <= MAX_KEPT_RESULT_LENGTH) this.put(record);
+    else this.put({ ...record, value: undefined, unloadedBytes: Buffer.byteLength(value) });
   }
 
   forget(name: string): void {
+    this.#bytes -= bytesOf(this.#all.get(name));
     this.#all.delete(name);
+  }
+
+  /** The step started after the last `ctx.commit`, and has not failed. */
+  isUndoable({ kind, state, no, name }: StepRecord): boolean {
+    return kind === 'step' && state !== 'failed' && no > this.#lastCommitNo && !isOwn({ name });
+  }
+
+  /** Some step could be undone, if a deploy has given it a compensation. */
+  hasUndoableSteps(): boolean {
+    return this.#names((record) => this.isUndoable(record) && !this.#isUndone(record)).length > 0;
   }
 
   /** The steps since the last commit that have a compensation to run, or may have once they are run again; the last one first. */
   owed(): StepRecord[] {
-    const all = [...this.#all.values()];
-    const line = Math.max(0, ...all.filter(({ kind }) => kind === 'commit').map(({ no }) => no));
-    return all
-      .filter(
-        ({ compensates, state, no, name }) =>
-          compensates && state !== 'failed' && no > line && this.get(undoOf(name))?.state !== 'succeeded',
-      )
+    return [...this.#all.values()]
+      .filter((record) => record.compensates && this.isUndoable(record) && !this.#isUndone(record))
       .sort((a, b) => b.no - a.no);
   }
 
@@ -116,10 +180,10 @@ export class Records {
    * Takes a redrive in, and returns the write that makes it last; undefined when there was none. An undo that failed goes on. Otherwise
    * the steps that failed the job run again; and after an undo so does all from the first step that was undone, since what followed built on it.
    */
-  takeRedrive(): Pick<StepWrite, 'records' | 'forget' | 'undo'> | undefined {
+  takeRedrive(): Pick<StepWrite, 'records' | 'forget' | 'undo' | 'hashesKeys'> | undefined {
     if (!this.#all.has(NOTES.redriven)) return undefined;
     const before = new Set(this.#all.keys());
-    const round = this.#round();
+    const { round } = this;
     const lastNo = this.#lastNo;
     const undoGoesOn = this.#all.has(NOTES.undo) && !this.#all.has(NOTES.undone);
     // Their branches went with the live row.
@@ -151,10 +215,14 @@ export class Records {
         ...this.#names((record) => isOwn(record) && record.name !== ROUND),
       );
       const firstGone = Math.min(...anew.map(({ no }) => no), ...again.map(({ no }) => no));
-      const value = JSON.stringify({
-        restarts: round.restarts + (undoneFrom < Infinity ? 1 : 0),
+      const isRestart = undoneFrom < Infinity;
+      const forgotten = new Set(gone);
+      const next: Round = {
+        restarts: round.restarts + (isRestart ? 1 : 0),
         optional: firstGone < Infinity ? [...round.optional, [firstGone, lastNo]] : round.optional,
-      } satisfies Round);
+        hashesAllKeys: isRestart || round.hashesAllKeys,
+        keptKeys: isRestart ? [] : round.keptKeys?.filter((name) => !forgotten.has(name)),
+      };
       records.push(
         ...again.map((record): StepRecord => ({
           ...record,
@@ -162,29 +230,45 @@ export class Records {
           error: undefined,
           tries: record.tries + 1,
         })),
-        { ...(this.get(ROUND) ?? this.begin(ROUND, 'note')), no: lastNo + 1, value },
+        { ...this.roundRecord(next), no: lastNo + 1 },
       );
     }
     for (const name of gone) this.forget(name);
     for (const record of records) this.put(record);
     this.#expectAll();
     const undo = this.owed().length + this.openBatches().length > 0 ? 'owed' : 'none';
-    return { records, forget: [...before].filter((name) => !this.#all.has(name)), undo };
+    const forget = [...before].filter((name) => !this.#all.has(name));
+    return { records, forget, undo, hashesKeys: this.round.hashesAllKeys };
   }
 
-  #round(): Round {
-    return (this.valueOf(ROUND) ?? { restarts: 0, optional: [] }) as Round;
+  #isUndone({ name }: StepRecord): boolean {
+    return this.get(undoOf(name))?.state === 'succeeded';
   }
 
+  /** The steps of a transaction that was rolled back run again and may give other results, so the handler need not ask for them. */
   #expectAll(): void {
     this.#unmet.clear();
-    const { optional } = this.#round();
-    const isDue = ({ no }: StepRecord): boolean =>
-      !optional.some(([after, upTo]) => no > after && no <= upTo);
-    for (const name of this.#names((record) => !isOwn(record) && isDue(record))) this.#unmet.add(name);
+    this.#lastCommitNo = 0;
+    const { optional } = this.round;
+    for (const record of this.#all.values()) {
+      const { no, name, kind, isRolledBack } = record;
+      if (kind === 'commit') this.#lastCommitNo = Math.max(this.#lastCommitNo, no);
+      if (!isOwn(record) && !isRolledBack && !optional.some(([after, upTo]) => no > after && no <= upTo))
+        this.#unmet.add(name);
+    }
   }
 
   #names(which: (record: StepRecord) => boolean): string[] {
     return [...this.#all.values()].filter(which).map(({ name }) => name);
   }
+}
+
+/** The step has not ended, or the transaction around it was rolled back. A permanent failure stays, also after a rollback. */
+export function needsRun({ state, isRolledBack }: StepRecord): boolean {
+  return state === 'open' || (state === 'succeeded' && isRolledBack === true);
+}
+
+function bytesOf(record: StepRecord | undefined): number {
+  if (!record) return 0;
+  return (record.unloadedBytes ?? record.value?.length ?? 0) + (record.error?.length ?? 0);
 }

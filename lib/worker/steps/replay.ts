@@ -1,49 +1,69 @@
 /**
- * The course of one execution that has steps: when something new may begin, and when the handler is left. It knows nothing of what steps do.
+ * The course of one execution that has steps: when new work may start, and how the execution ends. It knows nothing about what steps do.
  *
- * - New work waits until the handler has come to all that is recorded. If it does not, its code has changed.
- * - While work is *busy* the execution does not end, whatever the handler does.
- * - When nothing is busy and waits are open, the database is asked. If nothing has come, the handler is left where it is: what it awaits
- *   never settles. Each such promise is a new one, since a shared one would keep every handler that ever awaited it.
+ * - Catching up: new work waits until the handler has asked for everything that is recorded. If it never does, its code has changed.
+ * - Running: the execution does not end while work is *busy*, whatever the handler does.
+ * - Ending: the first end counts. Nothing new starts, and the calls that have no answer are rejected or parked (handler-calls.ts).
+ * - Over: nothing is busy, and a handler whose calls were rejected has had time to clean up. `onEnd` has been called.
  */
 import { setImmediate } from 'node:timers';
 import { type RenewedMap } from '../../collections/renewed-map.js';
+import { RatchetAbort } from '../../errors/execution-errors.js';
 import { StepsChangedError } from '../../errors/step-errors.js';
-import { type ClaimRef } from '../../store/job-store.js';
-import { type StepRecord, type StepWrite, type WaitBranch } from '../../store/step-store.js';
+import { type ClaimedJob, type ClaimRef } from '../../store/job-store.js';
+import { type StepRecord, type StepWrite } from '../../store/step-store.js';
 import { isOutage } from '../../store/store-fault.js';
 import { Alarm, inOwnContext, realTime, Waiters } from '../../timing/clock.js';
+import { Answers } from './answers.js';
+import { ExecutionEndedError } from './errors.js';
+import { HandlerCalls } from './handler-calls.js';
 import { type Journal, LOST } from './journal.js';
 import { Records } from './records.js';
 
+export type HandlerEnd = { readonly result: unknown } | { readonly error: unknown };
+
 /** How an execution with steps ends. */
 export type ReplayEnd =
-  | { readonly result: unknown }
-  | { readonly error: unknown }
-  /** At a wait. */
+  | HandlerEnd
+  /** The job leaves its handler at a wait or a long retry. */
   | { readonly left: 'waiting' }
-  /** Its claim is lost, or it does not know what was written: it is given back, and the next replay reads the truth. */
+  /** The claim is lost, or the node does not know what was written. The job is released, and the next replay reads the truth. */
   | { readonly left: 'lost' }
-  /** The database was out of reach, which is not its fault: it comes back later. */
+  /** The job is released between two steps. This does not count as an attempt. */
+  | { readonly left: 'released'; readonly why: string }
+  /** The database or the app's pool was out of reach. The job comes back later, and this does not count as an attempt. */
   | { readonly left: 'outage'; readonly cause: unknown }
   /** The undo is complete. */
   | { readonly left: 'canceled' }
-  /** For good, and without a further undo. */
+  /** The job fails permanently, without a further undo. */
   | { readonly left: 'failed'; readonly text: string };
 
-/** Thrown within work whose execution is over, so that it stops. It never reaches a handler. */
+/** Thrown inside work whose execution is ending, so that the work stops. It never reaches a handler. */
 export class Halt extends Error {}
 
-export const never = <T>(): Promise<T> => new Promise<T>(() => undefined);
+/**
+ * - `new` work waits until the replay has caught up, and does not start once the execution is ending.
+ * - A `rerun` of a step that was rolled back does not wait, because the handler needs its result to reach the later records.
+ * - `own` work of the engine always starts at once.
+ */
+export type WorkKind = 'new' | 'rerun' | 'own';
+
+export type Write = Omit<StepWrite, keyof ClaimRef>;
 
 export interface ReplayParts {
-  readonly claim: ClaimRef;
+  readonly job: ClaimedJob;
   readonly owner: string;
-  readonly journal: Pick<Journal, 'write' | 'look'>;
-  /** So long new work waits for the handler to come to a recorded step, as in a parallel branch that does something else first. */
-  readonly graceMs: number;
-  /** Of the node: those that have busy work. */
-  readonly busy: RenewedMap<Replay, true>;
+  readonly node: {
+    readonly journal: Pick<Journal, 'write'>;
+    /** How long the replay waits for the handler to ask for a recorded step, as in a parallel branch that does something else first. */
+    readonly graceMs: number;
+    /** The executions of this node that have busy work. */
+    readonly busy: RenewedMap<Replay, true>;
+  };
+  readonly log: { warn(line: string): void };
+  readonly context: { abort(reason: Error): void };
+  /** The time until the timeout of the job. */
+  readonly timeLeftMs: () => number;
   readonly onAdvance: () => void;
   /** Called once. */
   readonly onEnd: (end: ReplayEnd) => void;
@@ -51,219 +71,324 @@ export interface ReplayParts {
 
 export class Replay {
   records = new Records([]);
+  readonly answers = new Answers(() => this.advance());
+  readonly calls = new HandlerCalls(() => this.advance());
+  /** Set by the first wait of the execution (open-waits.ts). */
+  waits: { readonly size: number; advance(): void; close(): void } | undefined;
+  /** Rises with everything that makes a check of the waits out of date. */
+  changes = 0;
+  /** The execution ends only after a `running` handler has ended or was parked. The undo waits for its handler by itself. */
+  handler: 'running' | 'not awaited' = 'not awaited';
   readonly #parts: ReplayParts;
-  /** Open waits, by name. */
-  readonly #waits = new Map<string, () => void>();
+  #busyCount = 0;
+  #rerunCount = 0;
+  /** These wait for the replay to catch up: new work, calls of `ctx.changed`, and the end of a handler that has returned. */
+  #waitingWorkCount = 0;
+  #questions: ((hasCaughtUp: boolean) => void)[] = [];
+  #returned: HandlerEnd | undefined;
   #caughtUp: Waiters | undefined;
-  #grace: Alarm | undefined;
   #idle: Waiters | undefined;
-  #busy = 0;
-  /** Rises with whatever makes the answer to a look out of date. */
-  #changes = 0;
-  #looking = false;
-  #aborted = false;
-  /** The handler awaits what will never settle. */
-  #parked = false;
-  /** Decided, and told once nothing is busy. */
+  #progress: Waiters | undefined;
+  #stall: Alarm | undefined;
+  #cleanupTime: Alarm | undefined;
+  #isAborted = false;
   #end: ReplayEnd | undefined;
-  #told = false;
+  #hasEnded = false;
 
   constructor(parts: ReplayParts) {
     this.#parts = parts;
   }
 
-  /** Nothing new begins. */
+  /** Nothing new starts. */
   get isEnding(): boolean {
-    return this.#end !== undefined || this.#aborted;
+    return this.#end !== undefined || this.#isAborted;
   }
 
-  /** Nobody waits for the database on its behalf. */
-  readonly isOver = (): boolean => this.#aborted || this.#told;
+  /** Nobody waits for the database on behalf of this execution. */
+  readonly isOver = (): boolean => this.#isAborted || this.#hasEnded;
 
-  /** The first end counts, but for a lost claim: then nothing else can be recorded. */
-  end(end: ReplayEnd): void {
-    if (!this.#end || ('left' in end && end.left === 'lost')) this.#end = end;
-    this.#caughtUp?.tell();
-    this.#calm();
+  /** The handler is still repeating what an earlier execution has done. */
+  get isCatchingUp(): boolean {
+    return this.records.firstUnmet !== undefined || this.answers.hasRecorded;
   }
 
-  /** For an error of its own work. */
+  get busyCount(): number {
+    return this.#busyCount;
+  }
+
+  /** Only an open wait can make the handler go on. */
+  get isIdle(): boolean {
+    return this.#busyCount === 0 && !this.answers.isFlowing && !this.answers.isHolding;
+  }
+
+  /** A wait that ends is a new answer, so it has to follow the recorded ones. */
+  get mayEndWaits(): boolean {
+    return this.records.firstUnmet === undefined || this.#rerunCount > 0 || this.records.isUndoing;
+  }
+
+  /** The grace, shortened so that waiting for the handler does not make the job time out. */
+  get patienceMs(): number {
+    return Math.min(this.#parts.node.graceMs, this.#parts.timeLeftMs() / 2);
+  }
+
+  /** Ends the execution past its handler. The pending calls of the handler reject with `reason`, or with an error that describes the end. */
+  end(end: ReplayEnd, reason?: Error): void {
+    const isLost = 'left' in end && end.left === 'lost';
+    if (!this.isEnding) {
+      const isWaiting = 'left' in end && end.left === 'waiting';
+      const rejected = isWaiting || this.records.isUndoing ? 'calls in a transaction' : 'all calls';
+      this.calls.stop(rejected, () => reason ?? reasonOf(end, this.#parts.job));
+    }
+    // A lost claim replaces an earlier end, because nothing else can be recorded.
+    if (!this.#end || isLost) this.#end = end;
+    this.answers.close();
+    this.#stopWaiting();
+  }
+
+  /** Ends the execution for an error of the engine's own work. */
   fail(error: unknown): void {
     this.end(isOutage(error) ? { left: 'outage', cause: error } : { error });
   }
 
-  /** Canceled, timed out or lost. The execution ends when the handler does, or comes to its next step. */
-  abort(): void {
-    this.#aborted = true;
-    this.#caughtUp?.tell();
-    this.#calm();
+  /** The job was canceled, has timed out, has lost its claim, or its node shuts down. */
+  abort(reason: Error): void {
+    if (!this.#isAborted) this.calls.stop('all calls', () => reason);
+    this.#isAborted = true;
+    this.answers.close();
+    this.#stopWaiting();
   }
 
-  /** Earlier executions of its job on this node whose steps go on, after a cancel or a timeout: each resolves when they have ended. */
-  stragglers(): Promise<void>[] {
-    const { busy, claim } = this.#parts;
-    return [...busy.keys()]
-      .filter((other) => other !== this && other.#parts.claim.id === claim.id)
-      .map((other) => (other.#idle ??= new Waiters()).wait());
-  }
-
-  park<T>(): Promise<T> {
-    this.#parked = true;
-    this.#calm();
-    return never();
-  }
-
-  /** The handler has come to a name. */
-  meet(name: string): StepRecord | undefined {
-    const record = this.records.meet(name);
-    if (!this.#grace?.isSet) return record;
-    this.#grace.clear();
-    this.#caughtUp?.tell();
-    this.#calm();
-    return record;
-  }
-
-  /** Fails the job, unless the handler has come to all that is recorded. */
-  requireAllMet(how: string, waitedMs?: number): boolean {
-    const { firstUnmet } = this.records;
-    if (firstUnmet !== undefined) this.changed(firstUnmet, how, waitedMs);
-    return firstUnmet === undefined;
-  }
-
-  changed(step: string, how: string, waitedMs?: number): void {
-    this.end({
-      left: 'failed',
-      text: `StepsChangedError: ${new StepsChangedError(this.#parts.owner, step, how, waitedMs).message}`,
-    });
-  }
-
-  /** Work that the execution does not end before. It begins within this call when nothing is left to replay. */
-  async busy<T>(work: () => Promise<T>, { isNew = true } = {}): Promise<T> {
-    this.#busy += 1;
-    this.#parts.busy.set(this, true);
-    this.#changes += 1;
-    try {
-      while (isNew && this.records.firstUnmet !== undefined && !this.isEnding) {
-        this.#watchReplay();
-        await (this.#caughtUp ??= new Waiters()).wait();
-      }
-      if (isNew && this.isEnding) throw new Halt();
-      return await work();
-    } finally {
-      this.#busy -= 1;
-      if (this.#busy === 0) {
-        this.#parts.busy.delete(this);
-        this.#idle?.tell();
-      }
-      this.#calm();
-    }
-  }
-
-  /**
-   * What a handler gets of work: its answer, or, once the execution is ending, a promise that never settles. An error fails the execution
-   * past the handler: it is not recorded, so a `catch` would take a way that the next replay may not.
-   */
-  answer<T>(work: Promise<T>): Promise<T> {
-    return work.then(
-      (value) => (this.isEnding ? this.park() : value),
-      (error: unknown) => {
-        if (!(error instanceof Halt) && !this.isEnding) this.fail(error);
-        return this.park();
-      },
-    );
-  }
-
-  /** Within busy work. @throws Halt, and what the database refuses. */
-  write(write: Omit<StepWrite, keyof ClaimRef>): Promise<void> {
-    const { id, claimSeq } = this.#parts.claim;
-    const { records, waits, forget, unawait, undo, advances, tookMs } = write;
-    return this.#parts.journal
-      .write({ id, claimSeq, records, waits, forget, unawait, undo, advances, tookMs }, this.isOver)
-      .then((answer) => (answer === LOST ? this.lose() : this.written(write)));
-  }
-
-  written({ records, forget = [], advances }: Omit<StepWrite, keyof ClaimRef>): void {
-    for (const name of forget) this.records.forget(name);
-    for (const record of records) this.records.put(record);
-    if (advances) this.#parts.onAdvance();
-  }
-
+  /** The database has said that the claim is lost. The steps that run beside this one are aborted, because nothing of them can be recorded. */
   lose(): never {
-    this.end({ left: 'lost' });
+    const { job, context } = this.#parts;
+    const reason = new RatchetAbort('lost', job.name, job.id);
+    this.end({ left: 'lost' }, reason);
+    this.abort(reason);
+    context.abort(reason);
     throw new Halt();
   }
 
-  /** The parts of the write that opens a wait. `shown` says to people what it waits for. */
-  opening(
-    name: string,
-    branches: readonly Omit<WaitBranch, 'step'>[],
-    shown?: unknown,
-  ): Required<Pick<StepWrite, 'records' | 'waits'>> {
-    return {
-      records: [
-        {
-          ...this.records.begin(name, 'wait'),
-          value: shown === undefined ? undefined : JSON.stringify(shown),
-        },
-      ],
-      waits: branches.map((branch) => ({ step: name, ...branch })),
-    };
+  /** Fails the job, because its handler no longer fits the recorded `step`. */
+  changed(step: string, how: string, waitedMs?: number): void {
+    const { message } = new StepsChangedError(this.#parts.owner, step, how, waitedMs);
+    this.end({ left: 'failed', text: `StepsChangedError: ${message}` });
   }
 
-  /** For a wait that is written. Not within busy work. Resolves when it has its answer; never, when the handler is left. */
-  answered(name: string): Promise<void> {
-    if (this.records.get(name)?.state !== 'open') return Promise.resolve();
-    this.#changes += 1;
+  /** @param isComplete - the handler should have asked for every record. A branch that it no longer awaits may still be on its way. */
+  handlerEnded(end: HandlerEnd, isComplete: boolean): void {
+    this.handler = 'not awaited';
+    if (isComplete && !this.isEnding && this.records.firstUnmet !== undefined) this.#returned = end;
+    else if (!this.#end && !this.calls.hasRejected) this.#endByHandler(end);
+    this.advance();
+  }
+
+  /** Earlier executions of the job on this node whose steps still run after a cancel or a timeout. Each promise resolves when they have ended. */
+  stragglers(): Promise<void>[] {
+    const { node, job } = this.#parts;
+    return [...node.busy.keys()]
+      .filter((other) => other !== this && other.#parts.job.id === job.id)
+      .map((other) => (other.#idle ??= new Waiters()).wait());
+  }
+
+  /** Resolves when the handler has asked for a step, has got its answers, or has ended. */
+  whenChanged(): Promise<void> {
+    return (this.#progress ??= new Waiters()).wait();
+  }
+
+  /** The handler has asked for a name. */
+  meet(name: string): StepRecord | undefined {
+    const record = this.records.meet(name);
+    this.#progress?.tell();
+    if (!record) return undefined;
+    this.#stall?.clear();
+    // The caller gives the recorded answer, or starts the work, within this turn.
+    void Promise.resolve().then(() => this.#met());
+    return record;
+  }
+
+  /** Resolves with whether the handler asks for all of its records, although the caller does not go on. A patient caller waits for the grace. */
+  async catchesUp(isPatient: boolean): Promise<boolean> {
+    if (!isPatient) await new Promise(setImmediate);
+    const hasCaughtUp = this.records.firstUnmet === undefined;
+    if (hasCaughtUp || !isPatient || this.isEnding) return hasCaughtUp;
     return new Promise((resolve) => {
-      this.#waits.set(name, resolve);
-      this.#calm();
+      this.#questions.push(resolve);
+      this.advance();
     });
   }
 
-  #watchReplay(): void {
-    if (this.#grace?.isSet) return;
-    (this.#grace ??= new Alarm(realTime)).set(this.#parts.graceMs, () =>
-      this.requireAllMet('no longer comes to', this.#parts.graceMs),
-    );
-  }
-
-  #calm(): void {
-    if (this.#busy > 0 || this.#told) return;
-    const isLeft = this.#parked || this.#waits.size > 0;
-    const end = this.#end ?? (this.#aborted && isLeft ? ({ left: 'lost' } as const) : undefined);
-    if (end) {
-      this.#told = true;
-      this.#grace?.clear();
-      // The end of a wait resumes nobody any more.
-      this.#waits.clear();
-      void Promise.resolve().then(() => inOwnContext(() => this.#parts.onEnd(end)));
-    } else if (this.#waits.size > 0 && !this.#looking) {
-      if (this.records.firstUnmet !== undefined && !this.records.undoCause) return this.#watchReplay();
-      this.#looking = true;
-      void this.#look();
-    }
-  }
-
-  /** Never rejects. */
-  async #look(): Promise<void> {
-    const { journal, claim, onAdvance } = this.#parts;
-    const changes = this.#changes;
+  /** Runs work that the execution does not end before. The work starts within this call when it has nothing to wait for. */
+  async busy<T>(work: () => Promise<T>, kind: WorkKind = 'new'): Promise<T> {
+    const { busy } = this.#parts.node;
+    this.#busyCount += 1;
+    busy.set(this, true);
+    this.changes += 1;
     try {
-      const found = await journal.look(claim, this.isOver);
-      const record = found && found !== LOST ? this.records.get(found.name) : undefined;
-      if (found === LOST) this.end({ left: 'lost' });
-      else if (found && record) {
-        this.records.put({ ...record, state: 'succeeded', value: found.value });
-        if (!found.name.startsWith('@')) onAdvance();
-        if (!this.isEnding) this.#waits.get(found.name)?.();
-        if (!this.isEnding) this.#waits.delete(found.name);
-        // What it has resumed may begin work, or end the handler, before the next look.
-        await new Promise(setImmediate);
-      } else if (changes === this.#changes && this.#busy === 0) this.end({ left: 'waiting' });
-    } catch (error) {
-      this.end({ error });
+      if (kind === 'new' && this.records.firstUnmet !== undefined && !this.isEnding) await this.#catchUp();
+      if (kind !== 'own' && this.isEnding) throw new Halt();
+      return await work();
+    } finally {
+      this.#busyCount -= 1;
+      if (this.#busyCount === 0) {
+        busy.delete(this);
+        this.#idle?.tell();
+      }
+      this.advance();
     }
-    this.#looking = false;
-    this.#calm();
   }
+
+  /** Runs all attempts of a step that was rolled back. The handler is not expected to reach its later records in that time. */
+  async rerun<T>(work: () => Promise<T>): Promise<T> {
+    this.#rerunCount += 1;
+    try {
+      return await work();
+    } finally {
+      this.#rerunCount -= 1;
+    }
+  }
+
+  /** Must be called inside busy work. @throws Halt, and what the database refuses. */
+  write(write: Write): Promise<void> {
+    const { job, node } = this.#parts;
+    return node.journal
+      .write({ id: job.id, claimSeq: job.claimSeq, write }, this.isOver)
+      .then((answer) => (answer === LOST ? this.lose() : this.written(write)));
+  }
+
+  written({ records, forget = [], advances }: Write): void {
+    for (const name of forget) this.records.forget(name);
+    for (const record of records) this.records.putWritten(record);
+    if (advances) this.#parts.onAdvance();
+  }
+
+  /** Gives an ended record its place among the answers. The caller must pass that number to `answers.give` or `answers.drop`. */
+  numbered(record: StepRecord): StepRecord {
+    // The recorded answers that follow a rolled back step depend on it, so the step keeps its earlier place.
+    const keepsPlace = record.isRolledBack && (this.isCatchingUp || this.records.isUndoing);
+    return {
+      ...record,
+      isRolledBack: false,
+      answerNo: keepsPlace ? record.answerNo : this.answers.reserve(),
+    };
+  }
+
+  /** Writes a record that the handler gets as an answer, and returns it with its number. */
+  async writeAnswer(record: StepRecord, rest: Omit<Write, 'records'> = {}): Promise<StepRecord> {
+    const numbered = this.numbered(record);
+    try {
+      await this.write({ ...rest, records: [numbered] });
+    } catch (error) {
+      this.answers.drop(numbered.answerNo);
+      throw error;
+    }
+    return numbered;
+  }
+
+  /** Is called after every change, and decides what follows. */
+  advance(): void {
+    this.#progress?.tell();
+    if (this.#hasEnded) return;
+    if (this.isEnding) return this.#finish();
+    this.#watchForStall();
+    this.waits?.advance();
+  }
+
+  async #catchUp(): Promise<void> {
+    this.#waitingWorkCount += 1;
+    this.#watchForStall();
+    await (this.#caughtUp ??= new Waiters()).wait();
+    this.#waitingWorkCount -= 1;
+  }
+
+  #met(): void {
+    if (this.records.firstUnmet === undefined && !this.isEnding) {
+      if (this.#returned) this.#endByHandler(this.#returned);
+      this.#caughtUp?.tell();
+      for (const answer of this.#questions.splice(0)) answer(true);
+    }
+    this.advance();
+  }
+
+  /** Steps that still run give their answers. After an error, the next call of their branch rejects, so that the branch can clean up. */
+  #endByHandler(end: HandlerEnd): void {
+    if (!this.#isAborted) {
+      const rejected = 'error' in end ? 'steps' : 'calls in a transaction';
+      this.calls.stop(rejected, () => new ExecutionEndedError(this.#parts.job.name, 'its handler has ended'));
+    }
+    this.#end = end;
+    this.#stopWaiting();
+  }
+
+  #stopWaiting(): void {
+    this.#stall?.clear();
+    this.#caughtUp?.tell();
+    for (const answer of this.#questions.splice(0)) answer(false);
+    this.advance();
+  }
+
+  #watchForStall(): void {
+    const isPatient = this.#questions.length > 0 || this.answers.isHolding;
+    const waitsForHandler = this.#waitingWorkCount > 0 || this.#returned || this.waits?.size;
+    const isStalled =
+      isPatient || (waitsForHandler && this.records.firstUnmet !== undefined && !this.records.isUndoing);
+    if (!isStalled || this.#rerunCount > 0 || this.answers.isFlowing) return this.#stall?.clear();
+    const ms = isPatient ? this.patienceMs : this.#parts.node.graceMs;
+    (this.#stall ??= new Alarm(realTime)).setIfSooner(ms, () => this.#stalled());
+  }
+
+  /** The handler has not asked for its next record in time. Whatever may be holding it up gives way, the most harmless thing first. */
+  #stalled(): void {
+    const { firstUnmet } = this.records;
+    const { node, log } = this.#parts;
+    if (this.#questions.length > 0) for (const answer of this.#questions.splice(0)) answer(false);
+    else if (this.answers.isHolding) {
+      log.warn(
+        'The handler did not ask for its recorded steps in their recorded order, so this replay answers them in the order in which it asks. ' +
+          'This is expected after a deploy that reorders steps. Otherwise, move the slow work between two steps into a step.',
+      );
+      this.answers.giveUpOrder();
+    } else if (firstUnmet !== undefined && !this.answers.isFlowing && this.#rerunCount === 0) {
+      const how = this.#returned ? 'has returned without coming to' : 'no longer comes to';
+      this.changed(firstUnmet, how, this.#returned ? undefined : node.graceMs);
+    }
+    this.advance();
+  }
+
+  #finish(): void {
+    if (this.#busyCount > 0 || this.answers.isFlowing) return;
+    this.answers.close();
+    this.waits?.close();
+    this.calls.haltAll();
+    if (this.#awaitsHandler()) return;
+    this.#hasEnded = true;
+    this.#cleanupTime?.clear();
+    const end = this.#end ?? { left: 'lost' };
+    void Promise.resolve().then(() => inOwnContext(() => this.#parts.onEnd(end)));
+  }
+
+  /** An aborted handler keeps its slot until it ends, as a handler without steps does. Any other handler gets a limited time to clean up. */
+  #awaitsHandler(): boolean {
+    const { calls } = this;
+    if (this.handler !== 'running' || calls.isExhausted) return false;
+    if (!this.#end) return true;
+    if (!calls.hasRejected && !calls.isHalting) return false;
+    (this.#cleanupTime ??= new Alarm(realTime)).setIfSooner(this.patienceMs, () => {
+      this.handler = 'not awaited';
+      this.advance();
+    });
+    return true;
+  }
+}
+
+function reasonOf(end: ReplayEnd, { name }: ClaimedJob): Error {
+  if (!('left' in end)) return new ExecutionEndedError(name, 'it has failed');
+  const why = {
+    lost: 'a record of its steps may not have been written',
+    waiting: 'the job has to wait',
+    released: 'the job was released',
+    outage: 'the database is out of reach',
+    canceled: 'the job was canceled',
+    failed: 'the job has failed',
+  };
+  return new ExecutionEndedError(name, why[end.left]);
 }

@@ -7,17 +7,15 @@ import {
   SIGNAL_RULES,
   type SignalDefinition,
   type SignalWait,
-  type StepContext,
   type TimerWait,
   type TransactionalStepOptions,
   type WaitForSignalOptions,
 } from '../../jobs/steps.js';
 import { readTransactional } from '../../jobs/transactional.js';
 import { type WaitBranch } from '../../store/step-store.js';
-import { type Step } from './attempts.js';
+import { type Step } from './step.js';
 
 export type Branch = Omit<WaitBranch, 'step'>;
-export type Compensate = (result: unknown, step: StepContext) => unknown;
 
 const MOST_BRANCHES = 100;
 
@@ -39,7 +37,8 @@ export function readStep(
   name: string,
   run: unknown,
   options: unknown,
-): Step & { readonly compensate: Compensate | undefined } {
+  surroundingTransaction: unknown,
+): Step {
   const given =
     options === undefined ? {} : readStepInput(call, 'options', options, (input) => input.fields(STEP_RULES));
   const { compensate, transactional, maxRetries, backoff } = given.retry
@@ -49,7 +48,7 @@ export function readStep(
     name,
     run: readStepInput(call, 'run', run, readFunction),
     compensate,
-    compensates: compensate !== undefined,
+    surroundingTransaction,
     transactional,
     maxRetries,
     backoff,

@@ -1,0 +1,79 @@
+/** What `ctx.all` does for one execution: it sends the children of a batch, waits for their end, and records the counts. The undo stops batches here. */
+import { BatchFailedError } from '../../errors/step-errors.js';
+import { type BatchCounts, type BatchResult, newBatchId } from '../../jobs/batches.js';
+import { type ChildBatches } from '../../jobs/handler-registry.js';
+import { BATCH_END, type StepRecord } from '../../store/step-store.js';
+import { type AttemptParts } from './attempts.js';
+import { type OpenWaits } from './open-waits.js';
+import { endOf } from './records.js';
+import { Halt, type Replay, type WorkKind } from './replay.js';
+
+/** The value of a batch's record. It has the counts once the batch has ended. */
+type BatchNote = { readonly batchId: string } & Partial<BatchCounts>;
+
+export class BatchSteps {
+  constructor(
+    private readonly parts: Pick<AttemptParts, 'job' | 'node' | 'context'>,
+    private readonly replay: Replay,
+    private readonly waits: () => OpenWaits,
+  ) {}
+
+  /** Resolves with the record that ends the batch. Its `answerNo` is reserved. @throws Halt */
+  async run(name: string, send: ReturnType<ChildBatches['prepare']>): Promise<StepRecord> {
+    const { replay } = this;
+    const open = await replay.busy(() => this.#send(name, send));
+    const { isGood, counts } = await this.#awaitEnd(name, 'new');
+    const value = JSON.stringify({ batchId: this.#idOf(name), ...counts } satisfies BatchNote);
+    const ended: StepRecord = { ...open, state: isGood ? 'succeeded' : 'failed', value };
+    return replay.busy(() => replay.writeAnswer(ended, { forget: [endOf(name)], advances: true }));
+  }
+
+  /** Returns what the handler gets for an ended batch. @throws BatchFailedError */
+  resultOf({ name, state, value = '' }: StepRecord): BatchResult {
+    const { batchId, ...counts } = JSON.parse(value) as Required<BatchNote>;
+    if (state === 'failed') throw new BatchFailedError(batchId, counts, name);
+    return this.parts.node.batches.result(batchId, counts);
+  }
+
+  /** Cancels the live children of an open batch, and waits for their end. */
+  async stop(name: string): Promise<void> {
+    const exists = await this.replay.busy(() => this.parts.node.batches.stop(this.#idOf(name)), 'own');
+    if (exists) await this.#awaitEnd(name, 'own');
+  }
+
+  async #send(name: string, send: ReturnType<ChildBatches['prepare']>): Promise<StepRecord> {
+    const { replay } = this;
+    const { job, context } = this.parts;
+    const known = replay.records.get(name);
+    const open = known ?? {
+      ...replay.records.begin(name, 'batch'),
+      value: JSON.stringify({ batchId: newBatchId() } satisfies BatchNote),
+    };
+    if (!known) await replay.write({ records: [open], undo: 'owed' });
+    if (replay.records.get(endOf(name))) return open;
+    // The payloads are read as a step, because no replay reads them again and so would never reach a step among them.
+    const sending = () => send(this.#idOf(name), job, () => replay.isEnding);
+    if (await context.runInStep({ name, isOver: false }, sending)) return open;
+    if (replay.isEnding) throw new Halt();
+    return replay.lose();
+  }
+
+  /** The redrive of a child may open the batch again at any time. */
+  async #awaitEnd(
+    name: string,
+    kind: WorkKind,
+  ): Promise<{ readonly isGood: boolean; readonly counts: BatchCounts }> {
+    const { replay } = this;
+    const key = this.#idOf(name);
+    for (;;) {
+      await this.waits().wait(endOf(name), [{ branch: 'batch', signal: BATCH_END, key }], kind);
+      const end = await replay.busy(() => this.parts.node.batches.endOf(key), kind);
+      if (end) return end;
+      await replay.busy(() => replay.write({ records: [], forget: [endOf(name)] }), kind);
+    }
+  }
+
+  #idOf(name: string): string {
+    return (this.replay.records.valueOf(name) as BatchNote).batchId;
+  }
+}

@@ -1,0 +1,181 @@
+/**
+ * Loads the records of one job for its replay. Large results are fetched piece by piece, shortly before the handler asks for them, and are
+ * dropped once it has them. So a job with large records neither fills the heap nor delays the other jobs of its node.
+ */
+import { getHeapStatistics } from 'node:v8';
+import { type ClaimedJob } from '../../store/job-store.js';
+import { type StepRecord, type StepStore } from '../../store/step-store.js';
+import { isOutage } from '../../store/store-fault.js';
+import { inOwnContext, realTime, Waiters, within } from '../../timing/clock.js';
+import { faultDelayMs, retry } from '../../timing/retry.js';
+import { StepsTooLargeError } from './errors.js';
+import { type Journal, LOST } from './journal.js';
+import { Halt, type Replay } from './replay.js';
+
+const PIECE_BYTES = 2_000_000;
+/** The part of the heap limit that V8 keeps for young objects, which cannot hold results. */
+const YOUNG_HEAP_BYTES = 64_000_000;
+/** A replay that has fetched a tenth of the heap stops when the heap is this full. */
+const MAX_HEAP_USE = 0.8;
+/** A replay that waits for its share checks this often whether it was aborted. */
+const CHECK_ABORT_MS = 250;
+
+export const megabytes = (bytes: number): string => `${Math.round(bytes / 1e6)} MB`;
+
+/** Bounds the large replays of one node. A handler may keep the results that it gets, so a replay counts with all of its bytes. */
+export class LargeReplays {
+  readonly #maxBytes = getHeapStatistics().heap_size_limit / 8;
+  readonly #freed = new Waiters();
+  #usedBytes = 0;
+  #lastRead: Promise<unknown> = Promise.resolve();
+
+  /** Resolves with the function that returns the share. One replay takes half of all bytes at most, so that it does not block the others. */
+  async takeShare(bytes: number, isOver: () => boolean): Promise<() => void> {
+    const share = Math.min(bytes, Math.floor(this.#maxBytes / 2));
+    while (this.#usedBytes + share > this.#maxBytes) {
+      await within(realTime, CHECK_ABORT_MS, this.#freed.wait());
+      if (isOver()) throw new Halt();
+    }
+    this.#usedBytes += share;
+    return () => {
+      this.#usedBytes -= share;
+      this.#freed.tell();
+    };
+  }
+
+  /** Sends one read at a time, because rescues share their connection. */
+  inTurn<T>(read: () => Promise<T>): Promise<T> {
+    const reply = this.#lastRead.then(() => inOwnContext(read));
+    this.#lastRead = reply.then(
+      () => undefined,
+      () => undefined,
+    );
+    return reply;
+  }
+}
+
+export interface RecordLoaderParts {
+  readonly job: ClaimedJob;
+  readonly node: {
+    readonly journal: Pick<Journal, 'load'>;
+    readonly store: Pick<StepStore, 'loadPage' | 'loadResults'>;
+    readonly largeReplays: LargeReplays;
+  };
+}
+
+export class RecordLoader {
+  /** The results that are not fetched yet, with their sizes, in the order in which the handler will ask for them. */
+  readonly #unfetched = new Map<string, number>();
+  readonly #fetched = new Map<string, string | undefined>();
+  #totalBytes = 0;
+  #fetchedBytes = 0;
+  #returnShare: (() => void) | undefined;
+
+  constructor(
+    private readonly parts: RecordLoaderParts,
+    private readonly replay: Replay,
+  ) {}
+
+  /** Some records were loaded without their results. */
+  get isPiecewise(): boolean {
+    return this.#totalBytes > PIECE_BYTES;
+  }
+
+  /** @throws Halt */
+  async load(): Promise<readonly StepRecord[]> {
+    const { job, node } = this.parts;
+    const small = await node.journal.load(job, this.replay.isOver);
+    if (small === LOST) return this.replay.lose();
+    if (small !== 'large') return small;
+    const records = await this.#loadPages();
+    for (const { name, unloadedBytes } of records.toSorted(inAnswerOrder)) {
+      if (unloadedBytes === undefined) continue;
+      this.#unfetched.set(name, unloadedBytes);
+      this.#totalBytes += unloadedBytes;
+    }
+    if (this.isPiecewise) {
+      this.#returnShare = await node.largeReplays.takeShare(this.#totalBytes, this.replay.isOver);
+      return records;
+    }
+    const whole: StepRecord[] = [];
+    for (const record of records) whole.push(await this.withResult(record));
+    return whole;
+  }
+
+  /** Returns the record with its `value`. @throws Halt */
+  async withResult(record: StepRecord): Promise<StepRecord> {
+    const { name, unloadedBytes } = record;
+    if (unloadedBytes === undefined) return record;
+    if (!this.#fetched.has(name)) await this.#fetchPiece(name, unloadedBytes);
+    const value = this.#fetched.get(name);
+    this.#fetched.delete(name);
+    if (this.#unfetched.size + this.#fetched.size === 0) this.close();
+    return { ...record, value, unloadedBytes: undefined };
+  }
+
+  /** The replay is over. A later `withResult` fetches one result only. */
+  close(): void {
+    this.#unfetched.clear();
+    this.#fetched.clear();
+    this.#returnShare?.();
+    this.#returnShare = undefined;
+  }
+
+  async #loadPages(): Promise<StepRecord[]> {
+    const { job, node } = this.parts;
+    const records: StepRecord[] = [];
+    let after: string | undefined;
+    do {
+      const page = await this.#read(() => node.store.loadPage(job, after));
+      records.push(...page.records);
+      after = page.next;
+    } while (after !== undefined);
+    return records;
+  }
+
+  async #fetchPiece(first: string, firstBytes: number): Promise<void> {
+    const { job, node } = this.parts;
+    this.#requireRoom();
+    const names = [first];
+    let bytes = firstBytes;
+    this.#unfetched.delete(first);
+    for (const [name, size] of this.#unfetched) {
+      if (bytes + size > PIECE_BYTES) break;
+      names.push(name);
+      bytes += size;
+      this.#unfetched.delete(name);
+    }
+    const results = await this.#read(() => node.store.loadResults(job, names));
+    for (const name of names) this.#fetched.set(name, results.get(name));
+    this.#fetchedBytes += bytes;
+  }
+
+  /** A handler that keeps all of its results would end the process, and with it all other jobs of the node. */
+  #requireRoom(): void {
+    const { heap_size_limit: limit, used_heap_size: used } = getHeapStatistics();
+    const usable = Math.max(limit - YOUNG_HEAP_BYTES, limit / 2);
+    if (this.#fetchedBytes < usable / 10 || used < usable * MAX_HEAP_USE || this.#unfetched.size === 0)
+      return;
+    const error = new StepsTooLargeError(
+      `This node cannot replay the job. Its steps have recorded ${megabytes(this.#totalBytes)}, and the heap of ${megabytes(limit)} was nearly full ` +
+        `after ${megabytes(this.#fetchedBytes)}. Nothing was undone. Redrive the job on a node with a larger --max-old-space-size.`,
+    );
+    this.replay.end({ left: 'failed', text: `${error.name}: ${error.message}` }, error);
+    throw new Halt();
+  }
+
+  /** Tries again for as long as the database is away and the execution lasts. */
+  async #read<T>(read: () => Promise<T | undefined>): Promise<T> {
+    const { replay } = this;
+    const unlessOver = (): Promise<T | undefined> => (replay.isOver() ? Promise.reject(new Halt()) : read());
+    const answer = await retry(() => this.parts.node.largeReplays.inTurn(unlessOver), {
+      clock: realTime,
+      delayMs: (error, failures) => (isOutage(error) ? faultDelayMs(failures) : undefined),
+    });
+    return answer ?? replay.lose();
+  }
+}
+
+function inAnswerOrder(a: StepRecord, b: StepRecord): number {
+  return (a.answerNo ?? 0) - (b.answerNo ?? 0) || a.no - b.no;
+}
