@@ -5,7 +5,7 @@ import { runInNewContext } from 'node:vm';
 import { defineJob, defineSignal, RatchetEvents } from '../dist/index.js';
 import { Noop, startApp } from './app.mjs';
 import { meter } from './peers/meter.mjs';
-import { now } from './peers/numbers.mjs';
+import { median, now } from './peers/numbers.mjs';
 
 export const JOBS = {
   plain: Noop,
@@ -18,6 +18,25 @@ const Go = defineSignal('bench.go');
 const CHUNK = 1_000;
 /** Long enough for the node to have come to rest when the signal is sent. */
 const REST_MS = 20;
+/** The cost of one more signal is the median of so many. */
+const SAMPLES = 9;
+/** A job with so many waits runs first and is not measured, because the code is still cold. */
+const WARM_UP_WAITS = 50;
+
+function nextEvent(app, name) {
+  return new Promise((resolve) => {
+    const off = app.get(RatchetEvents).on(name, () => (off(), resolve()));
+  });
+}
+
+/** Sends a waiting job a signal for each key while the job is paused. Returns the time at which the job was resumed. */
+async function resumeWithSignals(scheduler, id, keys) {
+  await scheduler.pause(id);
+  for (const key of keys) await scheduler.signal(Go, null, { key });
+  const resumed = now();
+  await scheduler.resume(id);
+  return resumed;
+}
 
 /** What the heap holds after a collection, looked at after each tenth of the jobs: garbage says nothing about growth. */
 function heapWatch(jobs) {
@@ -81,6 +100,55 @@ const MEASUREMENTS = {
       gaps.push((await arrived) - sent);
     }
     process.send(gaps);
+  },
+
+  /** One job takes `count` signals of one key that are all there, and then some more that each wake it. */
+  async loop(boot, { count }) {
+    let takenAt;
+    const { app, scheduler } = await boot({
+      async wait(signals, ctx) {
+        for (let n = 0; n < signals + SAMPLES + 1; n++) {
+          await ctx.waitForSignal(`go ${n}`, Go.for(ctx.jobId));
+          takenAt[n] ??= now();
+        }
+      },
+    });
+    const untilWaiting = async (work) => (await Promise.all([nextEvent(app, 'job.waiting'), work()]))[1];
+    async function run(signals) {
+      takenAt = [];
+      const { id } = await untilWaiting(() => scheduler.enqueue(JOBS.wait, signals));
+      const resumed = await untilWaiting(() => resumeWithSignals(scheduler, id, Array(signals).fill(id)));
+      const wholeMs = takenAt.at(-1) - resumed;
+      const last = takenAt.slice(-SAMPLES - 1);
+      const wakes = [];
+      while (wakes.length < SAMPLES) {
+        const sent = now();
+        await untilWaiting(() => scheduler.signal(Go, null, { key: id }));
+        wakes.push(takenAt.at(-1) - sent);
+      }
+      return { wholeMs, nextMs: median(last.slice(1).map((at, n) => at - last[n])), wakeMs: median(wakes) };
+    }
+    await run(WARM_UP_WAITS);
+    process.send(await run(count));
+  },
+
+  /** One job opens `count` waits at once, each for a key of its own, and goes on when all signals are there. */
+  async parallel(boot, { count }) {
+    const keysOf = (id, length) => Array.from({ length }, (_, n) => `${id} ${n}`);
+    const { app, scheduler } = await boot({
+      wait: (waits, ctx) =>
+        Promise.all(keysOf(ctx.jobId, waits).map((key) => ctx.waitForSignal(key, Go.for(key)))),
+    });
+    async function run(waits) {
+      const began = now();
+      const [, job] = await Promise.all([nextEvent(app, 'job.waiting'), scheduler.enqueue(JOBS.wait, waits)]);
+      const openMs = now() - began;
+      const resumed = await resumeWithSignals(scheduler, job.id, keysOf(job.id, waits));
+      await job.result();
+      return { openMs, answerMs: now() - resumed };
+    }
+    await run(WARM_UP_WAITS);
+    process.send(await run(count));
   },
 
   /** Timed from the first enqueue: of a batch to the parent's next line, of plain jobs to the last handler. */
