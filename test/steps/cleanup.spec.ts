@@ -7,7 +7,7 @@ import { HandlerApps } from '../support/handler-app.js';
 import { until } from '../support/until.js';
 import { DatabaseKit, ListKit } from '../testing/app.js';
 import { aborted, Child, codeOf, type FlowHandler, outcomesOf, startInKit, useKit } from './flows.js';
-import { Answered, bootFlow, failureOf } from './support.js';
+import { Answered, hasLeft, bootFlow, failureOf } from './support.js';
 
 const fail = () => Promise.reject(new UnrecoverableError('no'));
 
@@ -252,6 +252,22 @@ describe('on a node', () => {
     expect(await warningsAfter('retriesLate')).toBe(1);
     expect(await warningsAfter('retriesLate')).toBe(1);
     expect(await warningsAfter('alsoRetriesLate')).toBe(2);
+  });
+
+  it('a handler that reaches a step after the job has left it at a wait gets a warning, and the step runs later', async () => {
+    const [loaded, reached] = [deferred(), deferred()];
+    const { start, scheduler, done } = await bootFlow(apps, (ctx, did) => {
+      const mail = loaded.promise.then(() => (reached.resolve(), ctx.step('mail', () => did('mail'))));
+      return Promise.all([ctx.waitForSignal('answer', Answered), mail]);
+    });
+    const job = await start();
+    await hasLeft(scheduler, job);
+    loaded.resolve();
+    await reached.promise;
+    expect(apps.lines(/called ctx\.step after the job had left it at a wait/)).toHaveLength(1);
+    expect(done).toEqual([]);
+    await scheduler.signal(Answered, { by: 'Ann' });
+    expect(await job.result()).toEqual([{ by: 'Ann' }, 'mail']);
   });
 });
 

@@ -3,6 +3,7 @@
  * A cleanup never changes the outcome of the job: an error is logged, and a cleanup that hangs is left behind.
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
+import { types } from 'node:util';
 import { errorText } from '../../errors/describe-error.js';
 import { runLazy } from '../../jobs/lazy-values.js';
 import { realTime, within } from '../../timing/clock.js';
@@ -11,7 +12,7 @@ import { type ExecutionLog } from './outcome.js';
 const MAX_CLEANUP_MS = 5_000;
 
 export class Cleanups {
-  readonly #pending: (() => unknown)[] = [];
+  readonly #pending: (() => Promise<unknown> | undefined)[] = [];
   #hasRun = false;
 
   constructor(private readonly log: ExecutionLog) {}
@@ -19,7 +20,7 @@ export class Cleanups {
   /** The cleanup runs in the async context of this call. After the end of the execution it runs at once. */
   add(cleanup: () => unknown): void {
     const inCallersContext = AsyncLocalStorage.snapshot();
-    this.#pending.push(() => inCallersContext(cleanup));
+    this.#pending.push(() => inCallersContext(() => this.#call(cleanup)));
     if (this.#hasRun) void this.run();
   }
 
@@ -27,7 +28,8 @@ export class Cleanups {
   async run(): Promise<void> {
     this.#hasRun = false;
     for (let cleanup = this.#pending.pop(); cleanup; cleanup = this.#pending.pop()) {
-      if (await within(realTime, MAX_CLEANUP_MS, this.#call(cleanup))) continue;
+      const running = cleanup();
+      if (!running || (await within(realTime, MAX_CLEANUP_MS, running))) continue;
       this.log.warn(
         `A function given to ctx.defer was still running after ${MAX_CLEANUP_MS / 1_000} s. The job goes on without waiting for it.`,
       );
@@ -35,13 +37,20 @@ export class Cleanups {
     this.#hasRun = true;
   }
 
-  async #call(cleanup: () => unknown): Promise<void> {
+  /** Returns undefined when the cleanup has finished already. The promise never rejects. */
+  #call(cleanup: () => unknown): Promise<unknown> | undefined {
     try {
-      await runLazy(cleanup(), { subject: 'A function given to ctx.defer', log: this.log });
+      const result = runLazy(cleanup(), { subject: 'A function given to ctx.defer', log: this.log });
+      return types.isPromise(result) ? result.catch((error: unknown) => this.#failed(error)) : undefined;
     } catch (error) {
-      this.log.error(
-        `A function given to ctx.defer failed. This does not change the outcome of the job.\n${errorText(error)}`,
-      );
+      this.#failed(error);
+      return undefined;
     }
+  }
+
+  #failed(error: unknown): void {
+    this.log.error(
+      `A function given to ctx.defer failed. This does not change the outcome of the job.\n${errorText(error)}`,
+    );
   }
 }

@@ -7,24 +7,23 @@ import { InvalidStepError } from '../../errors/step-errors.js';
 import { type BatchResult } from '../../jobs/batches.js';
 import { type JobDefinition } from '../../jobs/job-definition.js';
 import { readStepInput, readStepName, type StepKind } from '../../jobs/steps.js';
-import { RETRY_WAIT, type StepRecord } from '../../store/step-store.js';
+import { type StepRecord } from '../../store/step-store.js';
 import { type AttemptParts, Attempts, resultOf } from './attempts.js';
 import { BatchSteps } from './batch-steps.js';
 import { WaitInTransactionError } from './errors.js';
 import { type Call, type CallKind } from './handler-calls.js';
-import { isFirstWarning } from './node-steps.js';
 import { OpenWaits } from './open-waits.js';
-import { megabytes, RecordLoader } from './record-loader.js';
+import { RecordLoader } from './record-loader.js';
 import { ESCAPED, needsRun, Records } from './records.js';
 import { RepeatedLines } from './repeated-lines.js';
 import { Halt, type HandlerEnd, Replay, type ReplayParts, type Write } from './replay.js';
 import { type Branch, readStep } from './step-arguments.js';
+import { StepWarnings } from './step-warnings.js';
 import { Undo } from './undo.js';
 
 /** Each replay reads all records of its job. */
 const MANY_RECORDS = 1_000;
 const MAX_RECORDS = 10_000;
-const MANY_BYTES = 100_000_000;
 
 export interface JobStepsParts extends AttemptParts, Pick<ReplayParts, 'timeLeftMs' | 'onAdvance' | 'onEnd'> {
   /** Is called with each record that ends a step or a batch. */
@@ -50,6 +49,7 @@ export class JobSteps {
   readonly #replay: Replay;
   readonly #attempts: Attempts;
   readonly #batches: BatchSteps;
+  readonly #warnings: StepWarnings;
   readonly #names = new Set<string>();
   #waits: OpenWaits | undefined;
   /** These two exist in an execution that started with records. */
@@ -64,7 +64,6 @@ export class JobSteps {
   #committing: Promise<unknown> | undefined;
   /** `ctx.changed` has found that the job was started by older code. */
   #metOlderCode = false;
-  #hasWarnedOfSize = false;
 
   constructor(parts: JobStepsParts) {
     const replay = new Replay(parts);
@@ -72,6 +71,7 @@ export class JobSteps {
     replay.handler = 'running';
     this.#parts = parts;
     this.#replay = replay;
+    this.#warnings = new StepWarnings(parts, replay);
     this.#batches = new BatchSteps(parts, replay, waits);
     this.#attempts = new Attempts(parts, replay, waits, (record) => {
       if (record.state === 'failed' && replay.isEnding) this.#noteEscaped([record.name]);
@@ -97,6 +97,7 @@ export class JobSteps {
   /** @param isSnoozed - the handler has returned early on purpose. */
   handlerEnded(end: HandlerEnd, isSnoozed: boolean): void {
     if (this.#undo) return this.#undo.handlerEnded(end);
+    this.#warnings.wentOn('error' in end ? 'threw an error' : 'returned');
     if ('error' in end && !this.#replay.isEnding) {
       this.#lines?.flush();
       this.#noteEscaped(failedStepsIn(end.error));
@@ -211,7 +212,7 @@ export class JobSteps {
     replay.answers.expect(answers, lastNo);
     this.#recordCount = replay.records.size;
     this.#lines = new RepeatedLines(replay);
-    this.#warnOfSize();
+    this.#warnings.checkSize();
     const cause = replay.records.undoCause;
     if (cause) {
       this.#undo = new Undo(this.#parts, cause, replay, this.#attempts, this.#batches, loader);
@@ -238,7 +239,10 @@ export class JobSteps {
     const scope = this.#parts.context.currentStep();
     const outer = scope?.isOver === false ? scope : undefined;
     // A call inside a step is never parked, because the execution waits for that step.
-    if (replay.calls.isStopped && !outer) return replay.calls.refuse(callKind);
+    if (replay.calls.isStopped && !outer) {
+      this.#warnings.wentOn(`called ctx.${method}`);
+      return replay.calls.refuse(callKind);
+    }
     const name = readStepInput(`ctx.${method}`, 'name', givenName, readStepName);
     const label = `ctx.${method}(${JSON.stringify(name)})`;
     if (outer) {
@@ -305,7 +309,7 @@ export class JobSteps {
       (this.#committing ? this.#committing.then(work) : work()).then(
         (record) => {
           this.#lines?.goOn();
-          this.#warnOfSize();
+          this.#warnings.checkSize();
           this.#give(call, record, answerOf);
         },
         (error: unknown) => this.#stopped(call, error),
@@ -386,34 +390,12 @@ export class JobSteps {
   #openWaits(): OpenWaits {
     if (this.#waits) return this.#waits;
     const { job, node, onAdvance } = this.#parts;
-    const onLeave = (names: readonly string[]): void => this.#warnOfLongRetry(names);
+    const onLeave = (names: readonly string[]): void => this.#warnings.leftAt(names);
     this.#waits = new OpenWaits(
       { job, journal: node.journal, onWait: node.onWait, onAdvance, onLeave },
       this.#replay,
     );
     return (this.#replay.waits = this.#waits);
-  }
-
-  #warnOfLongRetry(waits: readonly string[]): void {
-    const { job, node, log } = this.#parts;
-    const retry = waits.find((name) => name.startsWith(RETRY_WAIT));
-    if (retry === undefined || this.#undo || this.#replay.calls.hasCallInTransaction) return;
-    if (!isFirstWarning(node, job.name, 'long retry')) return;
-    const step = retry.slice(retry.indexOf(' ', RETRY_WAIT.length) + 1);
-    log.warn(
-      `Step "${step}" will be retried later, so the job leaves its handler until then. The catch and finally blocks around the step do not run. ` +
-        'If the handler holds a lock or a connection, release it with ctx.defer. This warning is logged once for each job name.',
-    );
-  }
-
-  #warnOfSize(): void {
-    const { bytes } = this.#replay.records;
-    if (bytes <= MANY_BYTES || this.#hasWarnedOfSize) return;
-    this.#hasWarnedOfSize = true;
-    this.#parts.log.warn(
-      `The steps of this job have recorded more than ${megabytes(MANY_BYTES)}, and every replay reads all of it. ` +
-        'Store large results elsewhere, and return their ids from the steps. The option limits.stepBytes sets a hard limit.',
-    );
   }
 }
 
