@@ -392,17 +392,3 @@ export interface JobStoreFeatures {
   /** Likewise steps, signals and batches. */
   readonly steps?: boolean;
 }
-
-export function isOrdered({ limits }: NewJob): boolean {
-  return (limits?.order ?? 'none') !== 'none';
-}
-
-/**
- * The monotonic time to which a job's creation is dated back; undefined for the time of its insert.
- *
- * Ordered jobs also queue by their creation. Separate statements date back by slightly different amounts, which would mix them up. So only
- * buffered ones are dated back, which are saved one group after the other. The others are created before their enqueue resolves.
- */
-export function signalsFromMs(job: NewJob): number | undefined {
-  return isOrdered(job) && !job.isBuffered ? undefined : job.calledAtMs;
-}

@@ -1,7 +1,7 @@
 /** The statement that inserts jobs, in its variants, and the JSON in which jobs travel to it. */
 import { performance } from 'node:perf_hooks';
 import { isoText, jsonText } from '../../jobs/json-writer.js';
-import { type NewJob, signalsFromMs, type StoreTransaction } from '../../store/job-store.js';
+import { type NewJob, type StoreTransaction } from '../../store/job-store.js';
 import { isInside } from '../callers-transaction.js';
 import { GIVEN, GIVEN_TYPED, KEPT, LIMIT_COLUMNS } from '../job-columns.js';
 import { TURN_COLUMNS_TYPED, turnFields } from '../limits/stored-turns.js';
@@ -148,6 +148,20 @@ export function createdAt(now: string, origin: string, calls: readonly string[])
 
 /** A parameter with the monotonic time at which it is sent. `pg` asks for the value only when it has a connection. */
 export const SENT_AT = { toPostgres: (): string => String(performance.now()) };
+
+export function isOrdered({ limits }: NewJob): boolean {
+  return (limits?.order ?? 'none') !== 'none';
+}
+
+/**
+ * The monotonic time to which a job's creation is dated back; undefined for the time of its insert.
+ *
+ * Ordered jobs also queue by their creation. Separate statements date back by slightly different amounts, which would mix them up. So only
+ * buffered ones are dated back, which are saved one group after the other. The others are created before their enqueue resolves.
+ */
+export function signalsFromMs(job: NewJob): number | undefined {
+  return isOrdered(job) && !job.isBuffered ? undefined : job.calledAtMs;
+}
 
 function calledUs(job: NewJob, originMs = 0): number | null {
   const calledAtMs = signalsFromMs(job);

@@ -1,13 +1,7 @@
 /** Which statements an enqueue takes, and in which order: `JobInserter` decides, `KeyedGroup` inserts several jobs with keys. */
 import { performance } from 'node:perf_hooks';
 import { showValue } from '../../errors/wording.js';
-import {
-  allOrNothing,
-  type Inserted,
-  isOrdered,
-  type NewJob,
-  type StoreTransaction,
-} from '../../store/job-store.js';
+import { allOrNothing, type Inserted, type NewJob, type StoreTransaction } from '../../store/job-store.js';
 import { StoreError } from '../../store/store-fault.js';
 import { asWhole } from '../callers-transaction.js';
 import { selectNodesThatDisable } from '../cluster/lanes.js';
@@ -21,6 +15,7 @@ import {
   insertRows,
   insertRuns,
   isLarge,
+  isOrdered,
   parentParameters,
   refusableRows,
   selectRefused,

@@ -9,6 +9,7 @@ import { type HandlerRegistry } from '../../jobs/handler-registry.js';
 import { type WorkflowCounts } from '../../jobs/job-filter.js';
 import { ACTS_ON } from '../../jobs/job-status.js';
 import { type EngineEvents } from '../../observability/engine-events.js';
+import { signalsFromMs } from '../../postgres/insert/insert-jobs.js';
 import {
   type Canceled,
   type ControlAction,
@@ -25,7 +26,6 @@ import {
   type NewJob,
   type PageRequest,
   type Redriven,
-  signalsFromMs,
   type StoredLogLine,
   type TimeRange,
 } from '../../store/job-store.js';
