@@ -63,6 +63,27 @@ describe('a wait in a handler with @Transactional()', () => {
 });
 
 describe.each([CLS, HAND_WRITTEN] as const)('steps inside a transaction, with %s', (setup) => {
+  it('are written once when a handler that has timed out commits after its retry has succeeded', async () => {
+    const [retried, lateCommit] = [deferred(), deferred<unknown>()];
+    const { start, rows } = await bootTenantApp(
+      apps,
+      setup,
+      async (ctx, { inTransaction, insert }) => {
+        const committing = inTransaction(async () => {
+          await ctx.step('order', () => insert('order'));
+          if (ctx.execution === 1) await retried.promise;
+        });
+        if (ctx.execution === 1) committing.then(() => lateCommit.resolve('committed'), lateCommit.resolve);
+        await committing;
+      },
+      { timeout: '2s' },
+    );
+    await (await start()).result();
+    retried.resolve();
+    expect(String(await lateCommit.promise)).toContain('CLAIM_LOST');
+    expect(await rows()).toHaveLength(1);
+  });
+
   it('run again in a retry when the transaction was rolled back', async () => {
     const { start, rows, done } = await bootTenantApp(
       apps,

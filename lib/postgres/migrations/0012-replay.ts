@@ -30,5 +30,21 @@ end
 $ratchet$;
 create trigger step_forgotten after delete on $schema$.step
   for each row when (old.needs_commit is not null) execute function $schema$.forget_step_commit();
+
+-- This runs at the commit of the app's transaction. A later execution that did not see the commit runs the step again, so the commit
+-- must fail. Above READ COMMITTED the transaction cannot see that execution.
+create or replace function $schema$.fence_step_commit() returns trigger language plpgsql
+  set search_path = $schema$, pg_temp set enable_seqscan = off as $ratchet$
+begin
+  if current_setting('transaction_isolation') = 'read committed' and (
+       exists (select from job j where j.id = new.job_id and j.claim_seq > new.claim_seq)
+       or not exists (select from step s where s.job_id = new.job_id and s.name = new.name and s.needs_commit = new.claim_seq)) then
+    raise exception 'CLAIM_LOST: This transaction was rolled back, because job % went on without it and runs its steps again.', new.job_id;
+  end if;
+  return null;
+end
+$ratchet$;
+create constraint trigger fenced after insert on $schema$.step_commit deferrable initially deferred
+  for each row execute function $schema$.fence_step_commit();
 `,
 };

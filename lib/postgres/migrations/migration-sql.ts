@@ -88,6 +88,7 @@ const FUNCTIONS = [
   'forget_waits()',
   'note_redrive()',
   'forget_step_commit()',
+  'fence_step_commit()',
 ];
 
 /** The last migration up to which all {@link LANDMARKS} are among `columns`; 0 for none. */
