@@ -361,7 +361,7 @@ export class Execution {
   #invoke(): Promise<unknown> {
     const { definition } = this.handler;
     const { payload } = this.job;
-    const version = ownVersion(this.job.version, definition.version);
+    const version = this.#hasRecords() ? ownVersion(this.job.version) : this.job.version;
     if (!definition.schema && version >= definition.version) return this.#call(payload);
     return decodePayload(definition, payload, version).then((decoded) => this.#call(decoded));
   }
