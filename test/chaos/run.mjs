@@ -1,7 +1,7 @@
 /**
  * `npm run test:chaos -- --minutes N [--seed S] [--nodes K] [--limits | --steps]`: the mix of mix.spec.ts for longer, on an embedded server of its
- * own, or on RATCHET_TEST_DATABASE_URL, which is not restarted then; with `--limits` or `--steps` that of the spec of that name, which
- * restarts no server.
+ * own, or on RATCHET_TEST_DATABASE_URL, which is not restarted then; with `--limits` or `--steps` that of the spec of that name.
+ * The mix of `--limits` restarts no server.
  * Prints the seed and the verdict; exit code 1 on a bad one.
  */
 import { spawn } from 'node:child_process';

@@ -2,7 +2,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import { type TestDatabase } from '../support/database.js';
 import { type Finding } from './history-checker.js';
-import { mustFail, partsOf, type Program, type StepPart } from './steps-programs.js';
+import { type Arrival, mustFail, partsOf, type Program, type StepPart } from './steps-programs.js';
 
 export const RULES = {
   end: 'a job ends as its program and its cancel say',
@@ -11,6 +11,8 @@ export const RULES = {
   again: 'no recorded step runs again',
   key: 'all calls of a step have one idempotency key',
   same: 'a recorded result is the same for ever',
+  order: 'every execution sees parallel branches end in the same order',
+  followed: 'the steps after parallel branches are recorded for the order that the handler saw',
   signal: 'a job takes a signal once, and only one that was committed for its key',
   time: 'no timer ends a wait early, or in the place of a signal that was there',
   owed: 'what is owed is undone, and nothing else',
@@ -18,21 +20,25 @@ export const RULES = {
   children: 'each child is sent once, and counted as it ended',
 } as const;
 
-/** A line of steps-worker.mjs: a function was `called`, it `did` its work, or the handler `got` an answer. */
+/** A line of steps-worker.mjs: a function was `called`, it `did` its work, the handler `got` an answer, or it `saw` an order of branches. */
 export interface Note {
   readonly job: string;
   readonly seq: number;
-  readonly what: 'called' | 'did' | 'got';
+  readonly what: 'called' | 'did' | 'got' | 'saw';
   readonly step: string;
   readonly at: number;
   readonly key?: string;
   readonly value?: Value;
+  /** The indexes of the branches. */
+  readonly order?: readonly number[];
 }
 
 /** Of a step, of a wait, or of a batch. */
 interface Value {
   readonly seq?: number;
   readonly nonce?: string;
+  /** The branch that a follower ran for. */
+  readonly entry?: number;
   readonly value?: { readonly id: string } | null;
   readonly succeeded?: number;
 }
@@ -109,6 +115,8 @@ export function judgeSteps(jobs: readonly Job[], outside: Outside): Finding[] {
         must(RULES.whole, record !== undefined && record.state !== 'open', part.name);
       if (part.kind === 'step') {
         for (const name of [part.name, `@undo ${part.name}`]) judgeCalls(job, part, name, notes, must);
+      } else if (part.kind === 'parallel') {
+        if (part.arrival) judgeArrival(job, part.name, part.arrival, notes, must);
       } else if (part.kind === 'all') {
         const sent = part.children.map(({ label }) => byLabel(label));
         const succeeded = sent.flat().filter((child) => child.status === 'succeeded').length;
@@ -156,6 +164,28 @@ function judgeCalls(job: Job, part: StepPart, name: string, notes: readonly Note
   const did = done.toSorted((a, b) => a.seq - b.seq || a.at - b.at).at(-1);
   const isLast = did && calls.every(({ seq, at }) => seq < did.seq || (seq === did.seq && at <= did.at));
   must(RULES.again, isLast === true, name);
+}
+
+/** A handler gets only answers that are recorded, so the order also binds an execution that crashed or lost its claim right afterwards. */
+function judgeArrival(
+  { records }: Job,
+  name: string,
+  { followers }: Arrival,
+  notes: readonly Note[],
+  must: Must,
+): void {
+  const orders = notes.filter(({ what, step }) => what === 'saw' && step === name).map(({ order }) => order!);
+  const seen = [...new Set(orders.map((order) => order.join()))];
+  must(RULES.order, seen.length <= 1, `${name}, seen as ${seen.join(' and as ')}`);
+  for (const [index, step] of followers.filter(({ kind }) => kind === 'step').entries()) {
+    const record = records[step.name];
+    if (record?.state !== 'succeeded') continue;
+    must(
+      RULES.followed,
+      orders.every((order) => order[index] === record.value?.entry),
+      step.name,
+    );
+  }
 }
 
 function judgeUndo({ status, program, records, effects }: Job, notes: readonly Note[], must: Must): void {

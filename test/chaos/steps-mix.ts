@@ -10,9 +10,11 @@ import { createFlakyNetwork, type FlakyNetwork } from '../support/flaky-network.
 import { type ChaosFixture, GRACE_MS, SOON } from './chaos-fixture.js';
 import { type Finding } from './history-checker.js';
 import { machineMs } from './limits-checker.js';
+import { type OwnServer } from './own-server.js';
 import { Random } from './random.js';
 import { createEffects, type Job, judgeSteps, type Note, type Outside, readJobs } from './steps-checker.js';
 import { Cuts } from './steps-cuts.js';
+import { ServerRestarts } from './steps-restarts.js';
 import { mustFail, partsOf, type Program, randomProgram, withoutFailure } from './steps-programs.js';
 import { judgeRedrives } from './steps-redrives.js';
 import { type WorkerProcess } from './worker-process.js';
@@ -29,6 +31,8 @@ const REDRIVES_SHARE = 0.2;
 const STUCK_MS = 45_000;
 /** Of one node. */
 const BETWEEN_CUTS_MS = 400;
+/** The first kill is followed by a restart of the server, and so is every fourth after it. */
+const KILLS_PER_RESTART = 4;
 const NODE = { ...SOON, concurrency: 8, maxCrashRedeliveries: 50 };
 const ROLLBACK = new Error('rolled back on purpose');
 
@@ -37,6 +41,8 @@ export interface StepsMixOptions {
   readonly nodes: number;
   /** No node is killed, frozen or cut off. */
   readonly calm?: boolean;
+  /** The server to restart. A server that somebody else gave us is not stopped. */
+  readonly server?: OwnServer | undefined;
 }
 
 interface Report {
@@ -50,7 +56,7 @@ interface Node {
   readonly road: FlakyNetwork;
 }
 
-/** Random handlers with steps, their signals, cancels and redrives, on nodes that are killed, frozen and cut off. */
+/** Random handlers with steps, their signals, cancels and redrives, on nodes that are killed, frozen and cut off, and a server that restarts. */
 export class StepsMix {
   readonly #chaos: ChaosFixture;
   readonly #options: StepsMixOptions;
@@ -61,6 +67,7 @@ export class StepsMix {
   readonly #done = { kills: 0, freezes: 0, signalsRolledBack: 0 };
   readonly #random: Random;
   readonly #cuts: Cuts;
+  readonly #restarts: ServerRestarts;
   readonly #roads = new Set<FlakyNetwork>();
   #nodes: Node[] = [];
   #source!: DataSource;
@@ -72,6 +79,7 @@ export class StepsMix {
     this.#options = options;
     this.#random = new Random(options.seed);
     this.#cuts = new Cuts(new Random(options.seed + 1));
+    this.#restarts = new ServerRestarts(options.server, new Random(options.seed + 2));
   }
 
   /** For so long, and until all jobs have ended. */
@@ -98,7 +106,13 @@ export class StepsMix {
         .map(({ log }) => ({ rule: 'no node ends by itself', detail: { log: log.slice(-20) } }));
       return {
         findings: [...findings, ...(again?.findings ?? []), ...ended],
-        summary: { ...summary, ...again?.summary, ...this.#done, ...this.#cuts.done },
+        summary: {
+          ...summary,
+          ...again?.summary,
+          ...this.#done,
+          ...this.#cuts.done,
+          restarts: this.#restarts.count,
+        },
       };
     } finally {
       this.#over = true;
@@ -158,6 +172,7 @@ export class StepsMix {
       this.#roads.delete(road);
       await road.close();
       nodes[place] = await this.#start(kills % 2 === 1 ? node.nodeId : `node-${place}-${kills}`);
+      if (kills % KILLS_PER_RESTART === 1) await this.#restarts.next();
     }
   }
 
@@ -178,7 +193,7 @@ export class StepsMix {
   async #story(no: number): Promise<void> {
     const random = new Random(this.#options.seed * 1_000_003 + no);
     const program = randomProgram(random, String(no));
-    const { id } = await this.#scheduler.enqueue(Flow, program);
+    const { id } = await this.#restarts.whileUp(() => this.#scheduler.enqueue(Flow, program));
     this.#ids.push(id);
     const cancel = async () => {
       if (await this.#scheduler.cancel(id)) this.#canceled.add(id);
@@ -196,11 +211,13 @@ export class StepsMix {
     await this.#round(ms, failed.length, async (no) => {
       const job = failed[no]!;
       const { parts } = withoutFailure(job.program);
-      await this.#chaos.database.query('insert into side_mended values ($1, $2)', [
-        job.id,
-        JSON.stringify(parts),
-      ]);
-      await this.#scheduler.redrive(job.id);
+      await this.#restarts.whileUp(async () => {
+        await this.#chaos.database.query('insert into side_mended values ($1, $2)', [
+          job.id,
+          JSON.stringify(parts),
+        ]);
+        await this.#scheduler.redrive(job.id);
+      });
       redriven.push(job);
       await this.#accompany(new Random(this.#options.seed * 2_000_003 + no), job.program, 'second', []);
     });
@@ -231,7 +248,7 @@ export class StepsMix {
       if (way === 'twice') return [first, first];
       return way === 'rollback' ? [first, () => this.#send(key, `${signal} ghost`, holdMs, true)] : [first];
     });
-    await Promise.all([...acts, ...others].map((act) => sometime().then(act)));
+    await Promise.all([...acts, ...others].map((act) => sometime().then(() => this.#restarts.whileUp(act))));
   }
 
   /** @param holdMs - in a transaction that stays open for so long. */
@@ -253,7 +270,7 @@ export class StepsMix {
   }
 
   async #countLive(): Promise<number> {
-    return (await this.#chaos.database.query('select from ratchet.job')).length;
+    return (await this.#restarts.whileUp(() => this.#chaos.database.query('select from ratchet.job'))).length;
   }
 
   async #drain(): Promise<void> {
@@ -289,12 +306,14 @@ export class StepsMix {
              (select count(*)::int from ratchet.step where name like '@undo %') as compensations,
              (select count(*)::int from side_effect) as effects
         from ratchet.executions`);
+    const orders = this.#outside().notes.filter(({ what }) => what === 'saw');
     return {
       jobs: this.#ids.length,
       children: jobs.length - this.#ids.length,
       failed: jobs.filter(({ status }) => status === 'failed').length,
       canceled: jobs.filter(({ status }) => status === 'canceled').length,
       signals: this.#signals.size,
+      'orders replayed': orders.length - new Set(orders.map(({ job, step }) => `${job} ${step}`)).size,
       ...(counts as Record<string, number>),
     };
   }

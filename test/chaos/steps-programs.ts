@@ -11,8 +11,8 @@ export interface StepPart {
   readonly failures: number;
   /** Above a second the job leaves for a retry. */
   readonly backoffMs: number;
-  /** It fails for good, and the handler catches that or not. */
-  readonly doom?: 'caught' | 'uncaught' | undefined;
+  /** It fails for good, and the handler catches that or not. `raced`: the {@link Arrival} of its branch gets the failure. */
+  readonly doom?: 'caught' | 'uncaught' | 'raced' | undefined;
 }
 
 export interface WaitPart {
@@ -30,13 +30,33 @@ export interface BatchPart {
   readonly onFailure: 'fail' | 'failFast' | 'continue';
 }
 
+/** The steps after parallel branches that depend on the order in which those branches ended. */
+export interface Arrival {
+  /**
+   * How the handler makes its list of branches. `all`: each branch adds itself when it ends. `race` and `any`: the list has the winner of
+   * that function of `Promise`. `failure`: it has the branch whose error `Promise.all` throws.
+   */
+  readonly by: 'all' | 'race' | 'any' | 'failure';
+  /** For each branch, how many promises it awaits before it ends, as code with more or fewer layers does. */
+  readonly hops: readonly number[];
+  /** A step for each entry of the list, which returns that entry. A sleep follows each step, so that the job is replayed in between. */
+  readonly followers: readonly (StepPart | WaitPart)[];
+}
+
+export interface ParallelPart {
+  readonly kind: 'parallel';
+  readonly name: string;
+  readonly branches: readonly (readonly Part[])[];
+  readonly arrival?: Arrival;
+}
+
 export type Part =
   | StepPart
   | WaitPart
   | BatchPart
   /** `stumble`: the handler's own code throws, in the job's first two executions. `fail`: always, for good. */
   | { readonly kind: 'commit' | 'stumble' | 'fail'; readonly name: string }
-  | { readonly kind: 'parallel'; readonly name: string; readonly branches: readonly (readonly Part[])[] };
+  | ParallelPart;
 
 export interface Program {
   /** Once in a run. */
@@ -46,7 +66,8 @@ export interface Program {
 
 const PLAIN = ['step', 'step', 'step', 'step', 'step', 'sleep'] as const;
 const IN_BRANCH = [...PLAIN, 'signal', 'signal', 'race', 'all'] as const;
-const AT_TOP = [...IN_BRANCH, 'parallel', 'parallel', 'commit', 'stumble'] as const;
+const IN_ARRIVAL = [...PLAIN, 'sleep', 'signal', 'race'] as const;
+const AT_TOP = [...IN_BRANCH, 'parallel', 'parallel', 'arrival', 'arrival', 'commit', 'stumble'] as const;
 
 export function randomProgram(random: Random, label: string, isChild = false): Program {
   let names = 0;
@@ -86,9 +107,28 @@ export function randomProgram(random: Random, label: string, isChild = false): P
         };
       case 'parallel':
         return { kind, name, branches: some(2, 3, () => some(1, 4, () => part(IN_BRANCH))) };
+      case 'arrival':
+        return withArrival(name);
       default:
         return { kind, name };
     }
+  }
+
+  function withArrival(name: string): ParallelPart {
+    const by = random.one(['all', 'all', 'race', 'any', 'failure'] as const);
+    const step = (doom?: 'raced'): StepPart => ({ ...(part(['step']) as StepPart), doom });
+    const passing = (): Part => {
+      const made = part(IN_ARRIVAL);
+      return made.kind === 'step' ? { ...made, doom: undefined } : made;
+    };
+    const failing = { all: 0, race: 0, any: 1, failure: 2 }[by];
+    const branches = some(2, 3, (index) =>
+      index < failing ? [...some(0, 1, passing), step('raced')] : some(1, 2, passing),
+    );
+    const entries = by === 'all' ? branches : [undefined];
+    const followers = entries.flatMap(() => [step(), part(['sleep']) as WaitPart]);
+    const hops = branches.map(() => random.one([0, 0, 3, 30]));
+    return { kind: 'parallel', name, branches, arrival: { by, hops, followers } };
   }
 
   const parts = isChild ? some(0, 2, () => part(PLAIN)) : some(1, 7, () => part(AT_TOP));
@@ -101,7 +141,11 @@ export function partsOf(parts: readonly Part[], before: readonly string[] = []):
   for (const part of parts) {
     const ended = [...before, ...all.map(([{ name }]) => name)];
     all.push([part, ended]);
-    if (part.kind === 'parallel') all.push(...part.branches.flatMap((branch) => partsOf(branch, ended)));
+    if (part.kind !== 'parallel') continue;
+    const inBranches = part.branches.flatMap((branch) => partsOf(branch, ended));
+    // The branches that lose a race go on beside the followers.
+    const awaited = part.arrival?.by === 'all' ? inBranches.map(([{ name }]) => name) : [];
+    all.push(...inBranches, ...partsOf(part.arrival?.followers ?? [], [...ended, ...awaited]));
   }
   return all;
 }

@@ -20,6 +20,8 @@ const { defineJob, defineSignal, Job, RatchetModule, UnrecoverableError } = awai
 const { DebugPoints } = await import(new URL('./observability/engine-events.js', library).href);
 const file = folder && openSync(join(folder, String(process.pid)), 'a');
 const side = new pg.Pool({ connectionString: sideUrl, max: 2 });
+// A restart of the server ends the idle connections.
+side.on('error', () => {});
 const source = await new DataSource({ type: 'postgres', url, poolSize: 10 }).initialize();
 const say = (event, detail = {}) =>
   process.stdout.write(`${JSON.stringify({ event, pid: process.pid, ...detail })}\n`);
@@ -48,7 +50,7 @@ const Signal = defineSignal('chaos.signal');
 
 /** The function of a step or of its compensation. What it returns is another thing with each call. */
 async function work(ctx, part, name, { attempt, idempotencyKey, transaction }) {
-  const value = { seq: Number(ctx.claimSeq), nonce: randomUUID() };
+  const value = { seq: Number(ctx.claimSeq), nonce: randomUUID(), entry: part.entry };
   note(ctx, 'called', name, { key: idempotencyKey });
   await transaction?.query('insert into side_effect values ($1, $2, $3)', [ctx.jobId, name, value.nonce]);
   if (part.ms) await sleep(part.ms);
@@ -91,9 +93,55 @@ async function run(ctx, parts) {
       got({ batchId: id, total, succeeded, failed, canceled });
     } else if (kind === 'sleep') await ctx.sleep(name, ms);
     else if (kind === 'commit') await ctx.commit(name);
+    else if (part.arrival) await runByArrival(ctx, part);
     else if (kind === 'parallel') await Promise.all(part.branches.map((branch) => run(ctx, branch)));
     else if (kind === 'fail') throw new UnrecoverableError('failed for good on purpose');
     else if (ctx.execution <= 2) throw new Error('stumbled on purpose');
+  }
+}
+
+/** Only the failure of a step is an answer. Any other error, such as the reason of an abort, is passed on. */
+function requireStepFailure(error) {
+  if (error?.code !== 'STEP_FAILED') throw error;
+  return error;
+}
+
+/** Runs parallel branches, and then steps that depend on the order in which the branches ended. */
+async function runByArrival(ctx, { name, branches, arrival: { by, hops, followers } }) {
+  const arrived = [];
+  const running = branches.map(async (branch, index) => {
+    try {
+      await run(ctx, branch);
+    } finally {
+      for (let hop = 0; hop < hops[index]; hop += 1) await Promise.resolve();
+    }
+    arrived.push(index);
+    return index;
+  });
+  const branchOf = ({ step }) => branches.findIndex((branch) => branch.some((part) => part.name === step));
+  const order = await {
+    all: () => Promise.all(running).then(() => arrived),
+    race: async () => [await Promise.race(running)],
+    any: async () => [await Promise.any(running)],
+    failure: () => Promise.all(running).catch((error) => [branchOf(requireStepFailure(error))]),
+  }[by]();
+  note(ctx, 'saw', name, { order });
+  const entries = [...order];
+  await run(
+    ctx,
+    followers.map((part) => (part.kind === 'step' ? { ...part, entry: entries.shift() } : part)),
+  );
+  await Promise.all(running.map((branch) => branch.catch(requireStepFailure)));
+}
+
+/** The checker needs every row, so a statement is repeated until the server is back. */
+async function insist(statement, parameters) {
+  for (;;) {
+    try {
+      return await side.query(statement, parameters);
+    } catch {
+      await sleep(20);
+    }
   }
 }
 
@@ -104,17 +152,15 @@ const handlers = {
   /** A job that is to be redriven finds its mended program in `side_mended`. */
   async 'chaos.flow'({ parts }, ctx) {
     const claim = [ctx.jobId, ctx.claimSeq, process.pid];
-    const { rows } = await side.query(
-      'insert into side values ($1, $2, $3, clock_timestamp()) returning (select parts from side_mended where job = $1)',
+    const { rows } = await insist(
+      `insert into side values ($1, $2, $3, clock_timestamp()) on conflict (job, seq, pid) do update set began = side.began
+       returning (select parts from side_mended where job = $1)`,
       claim,
     );
     try {
       await run(ctx, rows[0].parts ?? parts);
     } finally {
-      await side.query(
-        'update side set ended = clock_timestamp() where (job, seq, pid) = ($1, $2, $3)',
-        claim,
-      );
+      await insist('update side set ended = clock_timestamp() where (job, seq, pid) = ($1, $2, $3)', claim);
     }
     return { pid: process.pid, seq: ctx.claimSeq };
   },

@@ -1,6 +1,7 @@
 import { describe, expect, it } from '@jest/globals';
 import { ChaosFixture, SOON } from './chaos-fixture.js';
 import { tell } from './history-checker.js';
+import { OwnServer } from './own-server.js';
 import { runLength } from './run-length.js';
 import { createEffects, RULES } from './steps-checker.js';
 import { StepsMix } from './steps-mix.js';
@@ -9,19 +10,30 @@ import { REDRIVE_RULES } from './steps-redrives.js';
 const { long, seconds, seed, nodes, say } = runLength(4);
 
 describe('jobs with steps', () => {
-  const chaos = new ChaosFixture('steps');
+  // A long run on a server that somebody else gave us does not stop that server.
+  const server = process.env['RATCHET_CHAOS_OWN_SERVER'] === '0' ? undefined : new OwnServer();
+  const chaos = new ChaosFixture('steps', [], server);
 
   it(
-    'of random handlers come out right while nodes are killed, frozen and cut off, and signals come at the wrong times',
+    'of random handlers come out right while nodes are killed, frozen and cut off, the server restarts, and signals come at the wrong times',
     async () => {
       say(`steps: seed ${String(seed)}, ${String(nodes)} nodes, ${String(seconds)} s`);
-      const { findings, summary } = await new StepsMix(chaos, { seed, nodes }).run(seconds * 1_000);
+      const { findings, summary } = await new StepsMix(chaos, { seed, nodes, server }).run(seconds * 1_000);
       say(`seed ${String(seed)}: ${JSON.stringify(summary)}`);
       say(tell(findings));
       expect({ seed, verdict: tell(findings) }).toEqual({ seed, verdict: 'verdict: good' });
       // What never happened is not proved.
-      for (const what of ['kills', 'waited', 'children', 'compensations', 'effects', 'redriven'])
+      for (const what of [
+        'kills',
+        'waited',
+        'children',
+        'compensations',
+        'effects',
+        'redriven',
+        'orders replayed',
+      ])
         expect(summary).not.toHaveProperty(what, 0);
+      if (server) expect(summary['restarts']).toBeGreaterThan(0);
       expect(Object.keys(summary)).toContainEqual(expect.stringMatching(/^lost /));
     },
     seconds * 1_000 + 300_000,
@@ -61,12 +73,13 @@ describe('jobs with steps', () => {
     { file: 'worker/steps/records.ts', from: 'b.no - a.no', to: 'a.no - b.no' },
     { file: 'postgres/steps/waits.ts', from: 't.took is not null', to: 'false' },
     { file: 'worker/steps/idempotency-keys.ts', from: 'records.round;', to: '{ restarts: 0 };' },
+    { file: 'postgres/steps/load-records.ts', from: 'answerNo ?? undefined', to: 'undefined' },
   ]);
 
-  it('the checker notices an engine that undoes forwards, forgets which signals a job has taken, and keeps its keys after an undo', async () => {
+  it('the checker notices an engine that undoes forwards, forgets the order of answers and which signals a job has taken, and keeps its keys after an undo', async () => {
     const { findings } = await new StepsMix(chaos, { seed: 1, nodes: 1, calm: true }).run(0);
     expect([...new Set(findings.map(({ rule }) => rule))]).toEqual(
-      expect.arrayContaining([RULES.reverse, RULES.signal, REDRIVE_RULES.keys]),
+      expect.arrayContaining([RULES.reverse, RULES.order, RULES.followed, RULES.signal, REDRIVE_RULES.keys]),
     );
   }, 120_000);
 });
