@@ -13,6 +13,8 @@ export interface Client {
   readonly name: string;
   /** What to give instead of a root handle. */
   readonly wanted: string;
+  /** The client keeps changes in memory until the commit, so the database cannot tell who made them. */
+  readonly defersWrites?: boolean;
   /** Whether it is a handle of this client, inside a transaction or not. */
   owns(handle: unknown): boolean;
   /**

@@ -27,6 +27,7 @@ interface Manager extends MikroOrmHandle {
 export const mikroOrm: Client = {
   name: 'EntityManager of MikroORM',
   wanted: 'the em that em.transactional() hands to its callback',
+  defersWrites: true,
   owns: (handle) => hasMethods(handle, 'getTransactionContext'),
   open(em: Manager) {
     const inner = em.getTransactionContext();

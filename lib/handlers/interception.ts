@@ -5,6 +5,7 @@
 import { setImmediate } from 'node:timers';
 import { type ExternalContextCreator } from '@nestjs/core';
 import { Observable } from 'rxjs';
+import { type StepsAwareContext } from '../jobs/handler-registry.js';
 import { type JobContext } from '../jobs/job-definition.js';
 import { checkFinished, isObservable, type LazySource, runLazy } from '../jobs/lazy-values.js';
 import { handlerSource, runHandlerResult } from './invoker.js';
@@ -51,10 +52,11 @@ class Interception {
   readonly #chain = new AbortController();
   /** An interceptor may call the handler more than once. */
   #runningCalls = 0;
+  #failure: { readonly error: unknown } | undefined;
 
   constructor(
     owner: string,
-    private readonly context: JobContext,
+    private readonly context: JobContext & Partial<StepsAwareContext>,
   ) {
     this.#source = handlerSource(owner, context);
   }
@@ -85,10 +87,16 @@ class Interception {
   async #watch(callHandler: CallHandler): Promise<unknown> {
     // A rejection would make an interceptor with retry() spin. The chain is about to be unsubscribed.
     if (this.context.signal.aborted) return new Promise(() => undefined);
+    // A second call would use the names of the steps again. The job's own retry replays the handler instead.
+    if (this.#failure && this.context.failIfItHasSteps?.(this.#failure.error))
+      return new Promise(() => undefined);
     this.#runningCalls += 1;
     let returned: unknown;
     try {
       returned = await callHandler();
+    } catch (error) {
+      this.#failure = { error };
+      throw error;
     } finally {
       this.#runningCalls -= 1;
       this.#unsubscribeIfAborted();

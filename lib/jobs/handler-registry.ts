@@ -22,6 +22,12 @@ export interface RegisteredHandler {
   invoke(payload: unknown, context: JobContext): unknown;
 }
 
+/** What the context that Ratchet gives a handler offers to the code that calls that handler. */
+export interface StepsAwareContext {
+  /** Ends the execution with this error, if it has called steps. Such a handler can run again only in a replay. */
+  failIfItHasSteps(error: unknown): boolean;
+}
+
 /** What the engine asks of discovery. Filled at init, read-only afterwards. */
 export abstract class HandlerRegistry {
   abstract find(name: string): RegisteredHandler | undefined;

@@ -101,7 +101,10 @@ export interface BulkPreview extends WorkflowCounts {
 export interface BulkOutcome extends Pick<WorkflowCounts, 'leftOut'> {
   /** Jobs that the filter means, in a status that the action acts on. */
   readonly matched: number;
-  /** Those that it changed. The others moved on before their turn, or (`cancel`) are being undone, or (`redrive`) are `leftOut`, or a live job holds their business key. */
+  /**
+   * The number of jobs that the action changed. Any other job had moved on in the meantime, is being undone (`cancel`), or is `leftOut` or
+   * blocked by a live job with its business key (`redrive`).
+   */
   readonly changed: number;
   /** The `signal` ended it before all jobs had their turn. */
   readonly aborted: boolean;

@@ -3,6 +3,7 @@
  * An Observable does nothing until it is subscribed to, so returning one must never count as finished work.
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
+import { types } from 'node:util';
 import { errorText } from '../errors/describe-error.js';
 import { RatchetError } from '../errors/ratchet-error.js';
 import { Throttle } from '../logging/throttle.js';
@@ -158,9 +159,35 @@ function unstartedWorkIn(value: unknown): string | undefined {
   // TypeORM and Kysely. The builders of Knex, Drizzle and Prisma are thenables, which run when they are awaited.
   if (hasMethod(value, 'execute') && (hasMethod(value, 'getQuery') || hasMethod(value, 'toOperationNode')))
     return 'a query builder, whose query has not run. Call execute(), or another method that sends the query.';
-  if (hasMethod(value, 'some') && Array.isArray(value) && value.some(isColdObservable))
+  if (hasMethod(value, 'some') && Array.isArray(value) && value.some(isColdItem))
     return 'an array of Observables, which nothing subscribes to. Combine them with forkJoin or concat.';
+  if (hasOnlyColdObservables(value))
+    return 'an object of Observables, which nothing subscribes to. Combine them with forkJoin.';
   return undefined;
+}
+
+/** An item of the result of `Promise.all` or `Promise.allSettled`. */
+function isColdItem(item: unknown): boolean {
+  return isColdObservable(item) || isColdObservable(ownValue(item, 'value'));
+}
+
+/** An Observable beside other data may be just a field of a finished result, so such an object is left alone. */
+function hasOnlyColdObservables(value: object): boolean {
+  if (types.isProxy(value) || !isObjectLiteral(value)) return false;
+  const keys = Object.keys(value);
+  return keys.length > 0 && keys.every((key) => isColdObservable(ownValue(value, key)));
+}
+
+/** Calls no getter and no trap of a proxy. */
+function ownValue(owner: unknown, key: string): unknown {
+  if (typeof owner !== 'object' || owner === null || types.isProxy(owner)) return undefined;
+  return Object.getOwnPropertyDescriptor(owner, key)?.value;
+}
+
+/** The object is not an instance of a class. It may come from another realm. */
+export function isObjectLiteral(value: object): boolean {
+  const prototype: unknown = Object.getPrototypeOf(value);
+  return prototype === null || Object.getPrototypeOf(prototype) === null;
 }
 
 /** A Subject needs no subscriber, and neither does the connectable Observable of `ClientProxy.emit`. */

@@ -17,7 +17,7 @@ import {
 import { type PostgresSession } from './session.js';
 import { batchProgress, batchState, checkBatches, closeBatch, openBatch } from './steps/batches.js';
 import { loadPage, loadRecords, loadResults } from './steps/load-records.js';
-import { confirmWithin, isWritable, stepsOf, writeRecords, writeWithin } from './steps/records.js';
+import { isWritable, noteWithin, stepsOf, writeRecords, writeWithin } from './steps/records.js';
 import { isAwaited, isInUse, sendSignal, wake } from './steps/signals.js';
 import { checkWaits, endWaits } from './steps/waits.js';
 
@@ -54,8 +54,8 @@ export class PostgresStepStore extends StepStore {
     return isWritable(this.session, transaction);
   }
 
-  override confirmWithin(transaction: StoreTransaction, claim: ClaimRef, step: string): Promise<void> {
-    return confirmWithin(this.session, transaction, claim, step);
+  override noteWithin(transaction: StoreTransaction, claim: ClaimRef, step: string): Promise<number> {
+    return noteWithin(this.session, transaction, claim, step);
   }
 
   override checkWaits(checks: readonly WaitCheck[]): ReturnType<StepStore['checkWaits']> {

@@ -19,7 +19,7 @@ export async function refuseHeldQueues(
   if (queues.length === 0) return;
   const refuse = (held: { readonly limit: string; readonly key: string }, whose: string): void => {
     if (!queues.some(({ limit, key }) => limit === held.limit && key === held.key)) return;
-    const allowed = `another key than ${whose} at the limit "${held.limit}", in whose order they would wait for each other; or give the limit ordered: false`;
+    const allowed = `another key than ${whose} at the limit "${held.limit}". In one ordered queue the two jobs would wait for each other. Change the key, or give the limit ordered: false`;
     throw new InvalidStepError(call, 'limit key of a child', held.key, allowed);
   };
   const [own] = parent.turns ?? [];

@@ -14,6 +14,9 @@ export const NOTES = {
   redriven: '@redriven',
 } as const;
 
+/** The name for {@link StepStore.noteWithin} that makes the commit of the app's transaction fail. */
+export const STOPPED = '@stopped';
+
 /** What the names of the waits begin with in which a step sits out its backoff. */
 export const RETRY_WAIT = '@retry ';
 
@@ -36,8 +39,12 @@ export interface StepRecord {
   readonly compensates: boolean;
   /** The position of its result or failure among the answers that the handler got. Records of older releases have none. */
   readonly answerNo?: number | undefined;
-  /** The step ran inside a transaction of the app. The record counts only with {@link StepStore.confirmWithin}. */
+  /** The step ran inside a transaction of the app. The record counts only if its {@link StepStore.noteWithin} is committed. */
   readonly needsCommit?: boolean | undefined;
+  /** The step may have changed rows in that transaction. */
+  readonly wroteRows?: boolean | undefined;
+  /** Set by a load: when the record ended, in a unit of the store. */
+  readonly endedAt?: number | undefined;
   /** Set by a load: the record needs a commit, and that commit has not happened. */
   readonly isRolledBack?: boolean | undefined;
   /** The size of a result that is not in `value`, and has to be fetched with {@link StepStore.loadResults}. */
@@ -218,8 +225,11 @@ export abstract class StepStore {
   abstract writeWithin(transaction: StoreTransaction, write: StepWrite): Promise<boolean>;
   /** Tells whether a transaction of the app may write. Rejects when one of its statements has failed. */
   abstract isWritable(transaction: StoreTransaction): Promise<boolean>;
-  /** Makes a record with `needsCommit` count from the commit of the app's transaction. It locks nothing that others need. */
-  abstract confirmWithin(transaction: StoreTransaction, claim: ClaimRef, step: string): Promise<void>;
+  /**
+   * Notes in the app's transaction that the step runs there, and locks nothing that others need. It may be repeated. Returns a counter of the
+   * transaction's writes, which this call itself raises by one.
+   */
+  abstract noteWithin(transaction: StoreTransaction, claim: ClaimRef, step: string): Promise<number>;
   /** What has arrived for the open waits of the jobs whose claims are still held, by id. It changes nothing. */
   abstract checkWaits(checks: readonly WaitCheck[]): Promise<ReadonlyMap<string, OpenWaitsState>>;
   /**

@@ -100,6 +100,8 @@ describe.each<[string, RatchetSettings, Scope]>([
       ['a query builder', () => kysely.deleteFrom('orders')],
       ['a query builder', () => new DataSource({ type: 'postgres' }).createQueryBuilder().delete()],
       ['an array of Observables', () => Promise.all([of(1), of(2)] as unknown[])],
+      ['an array of Observables', () => Promise.allSettled([of(1)] as unknown[])],
+      ['an object of Observables', () => ({ refund: of(1) })],
       ['an Observable that emitted another', () => of(1).pipe(map((one) => of(one)))],
     ];
     for (const [what, handler] of cases) {

@@ -135,6 +135,62 @@ describe('on a node', () => {
     expect(rounds).toBeLessThanOrEqual(22);
   });
 
+  it('a loop over 30 items that catches every error reaches its finally block after a cancel', async () => {
+    const ended = deferred();
+    const { done } = await canceledIn(async (ctx, did, untilCanceled) => {
+      try {
+        for (let item = 0; item < 30; item++)
+          await ctx.step(`item ${item}`, () => (did('ran'), untilCanceled())).catch(() => undefined);
+      } finally {
+        ended.resolve();
+      }
+    });
+    await ended.promise;
+    expect(done).toEqual(['ran']);
+  });
+
+  it('a loop that repeats the name of a step and catches the error lets the event loop run', async () => {
+    const { start } = await bootFlow(apps, async (ctx) => {
+      const loop = { hasTurned: false, rounds: 0 };
+      await ctx.step('same', () => 1);
+      void setImmediate().then(() => (loop.hasTurned = true));
+      for (; !loop.hasTurned && loop.rounds < 1_000; loop.rounds++)
+        await ctx.step('same', () => 1).catch(() => 0);
+      return loop.rounds;
+    });
+    expect(await (await start()).result()).toBeLessThan(5);
+  });
+
+  it('a catch block cannot enqueue a job after a drain has stopped the handler between two steps', async () => {
+    const [began, halfOver, caught] = [deferred(), deferred(), deferred<unknown[]>()];
+    const { start, app } = await bootOnce(async (ctx) => {
+      try {
+        await ctx.step('charge', () => (began.resolve(), halfOver.promise));
+        await ctx.step('ship', () => 1);
+      } catch {
+        caught.resolve([ctx.signal.aborted, await ctx.enqueue(Child, 1).catch(codeOf)]);
+      }
+    });
+    await start();
+    await began.promise;
+    const draining = app.get(RatchetRuntime).drain({ timeout: 4_000 });
+    const secondHalfMs = performance.now() + 2_100;
+    await until(() => performance.now() > secondHalfMs);
+    halfOver.resolve();
+    expect(await caught.promise).toEqual([true, 'JOB_ABORTED']);
+    await draining;
+  });
+
+  it('a wait that lost a race gets a warning when the handler waits for the same signal again', async () => {
+    const { start, scheduler } = await bootFlow(apps, async (ctx) => {
+      await Promise.race([ctx.waitForSignal('first', Answered), ctx.sleep('reminder', 1)]);
+      await ctx.waitForSignal('second', Answered);
+    });
+    const job = await start();
+    await until(async () => (await scheduler.steps(job.id)).some(({ name }) => name === 'second'));
+    expect(apps.lines(/"first" is still open.*ctx\.waitForAny/)).toHaveLength(1);
+  });
+
   it('a step that pauses before a short retry rejects at a cancel, and is not tried again', async () => {
     const ended = deferred<boolean>();
     const { done } = await canceledIn(async (ctx, did, untilCanceled) => {

@@ -18,6 +18,16 @@ describe.each([new ListKit(), new DatabaseKit()])('ctx.logger in $name', (kit) =
     expect(own((await scheduler.logs(id)).map(({ message }) => message))).toEqual(expected);
   }
 
+  it('writes a new line in a retry, although a wait that lost a race is still open', () =>
+    expectLines(
+      async (ctx) => {
+        await Promise.race([ctx.sleep('deadline', '1h'), ctx.step('call', () => 1)]);
+        if (ctx.execution === 1) throw new Error('once');
+        ctx.logger.log('> end');
+      },
+      ['end'],
+    ));
+
   it('writes each line once, however often the job is replayed', () =>
     expectLines(
       async (ctx) => {

@@ -207,6 +207,15 @@ describe('the Observable of an interceptor', () => {
     throw new Error('no');
   };
 
+  it('with retry() makes the job retry a handler that has steps, instead of failing it for a repeated name', async () => {
+    const handler = async (ctx: JobContext) => {
+      const chargedIn = await ctx.step('charge', () => ctx.execution);
+      return ctx.execution === 1 ? fail() : chargedIn;
+    };
+    const { job } = await boot(handler, {}, (handled) => handled.pipe(retry(1)));
+    expect(await job.result()).toBe(1);
+  });
+
   it.each<[string, (ctx: JobContext) => unknown]>([
     ['a wait', (ctx) => ctx.sleep('nap', '1h')],
     ['a long retry', (ctx) => ctx.step('flaky', fail, { backoff: { type: 'fixed', delay: '1h' } })],

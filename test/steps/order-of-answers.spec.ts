@@ -274,6 +274,20 @@ describe('records of a release that stored no order', () => {
     expect(await finish()).toMatchObject({ status: 'succeeded', result: ['a', 'b'] });
   });
 
+  it('are not put before an earlier record of the new release', async () => {
+    const { finish, tester } = await startInKit(kit, async (ctx) => {
+      const list: string[] = [];
+      await Promise.all(['a', 'b'].map(async (id) => list.push(await ctx.step(id, () => id))));
+      await ctx.sleep('pause', '1m');
+      return list;
+    });
+    await tester.drain();
+    await kit.database.query(
+      `update ratchet.step set answer_no = null, ended_at = ended_at + interval '1 ms' where name = 'b'`,
+    );
+    expect(await finish()).toMatchObject({ status: 'succeeded', result: ['a', 'b'] });
+  });
+
   it('do not keep the later steps of the job from being replayed in their order', async () => {
     const collect = arrivals();
     const { finish, done } = await startWithOldRecords(async (ctx, did) => {

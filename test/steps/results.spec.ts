@@ -58,7 +58,7 @@ describe('the result of a step', () => {
         'result has the getter "total"',
       ],
       ['promise', [Promise.resolve(1)], [{}], 'result[0] is a promise'],
-      ['observable', { lazy: of(1) }, { lazy: {} }, 'result.lazy is an Observable'],
+      ['observable', { id: 1, lazy: of(1) }, { id: 1, lazy: {} }, 'result.lazy is an Observable'],
     ];
     const got = await record(Object.fromEntries(cases.map(([name, value]) => [name, () => value])));
     expect(got).toEqual(Object.fromEntries(cases.map(([name, , stored]) => [name, stored])));

@@ -31,6 +31,20 @@ const WAIT_FIRST = ['wait ended', 'slow step ended'];
 describe('on a node', () => {
   const apps = new HandlerApps();
 
+  it('the time for which a replay holds an answer back does not count against the timeout of the job', async () => {
+    const { start, scheduler } = await bootFlow(
+      apps,
+      async (ctx) => {
+        for (const name of ctx.execution === 1 ? ['a', 'b'] : ['b', 'a']) await ctx.step(name, () => name);
+        if (ctx.execution === 1) throw new Error('once');
+      },
+      { policy: { timeout: '2s', maxRetries: 1 } },
+    );
+    const job = await start();
+    await job.result();
+    expect(await outcomesOf(scheduler, job.id)).toEqual(['retried', 'succeeded']);
+  });
+
   describe('beside a step that still runs', () => {
     const failsOnce = ({ attempt }: { attempt: number }) =>
       attempt === 1 ? Promise.reject(new Error('once')) : 1;

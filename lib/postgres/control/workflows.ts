@@ -77,7 +77,7 @@ left_out as materialized (
 
 /**
  * CTEs for one page of a bulk redrive. They read `matched (id)` and make `spared (id, tag, depth)`, the jobs that this page does not redrive.
- * `left_out` is for good. `deferred` is a parent whose failed children may be on a later page: it would find its batch still failed.
+ * No later page redrives a `left_out` job. `deferred` is a parent whose failed children may be on a later page: it would find its batch still failed.
  *
  * @param hasNextPage - an expression of SQL.
  */

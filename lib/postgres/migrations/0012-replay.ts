@@ -8,7 +8,8 @@ export const replay: Migration = {
   sql: `
 -- answer_no: the order in which the handler got its answers. It is null in records of older releases.
 -- needs_commit: the step ran inside a transaction of the app, under this claim. The record counts only with its row in step_commit.
-alter table $schema$.step add column answer_no integer, add column needs_commit bigint;
+-- wrote_rows: the step may have changed rows in that transaction.
+alter table $schema$.step add column answer_no integer, add column needs_commit bigint, add column wrote_rows boolean;
 
 -- These rows are inserted inside the app's transaction, so they exist only if that transaction committed.
 create table $schema$.step_commit (
@@ -31,15 +32,20 @@ $ratchet$;
 create trigger step_forgotten after delete on $schema$.step
   for each row when (old.needs_commit is not null) execute function $schema$.forget_step_commit();
 
--- This runs at the commit of the app's transaction. A later execution that did not see the commit runs the step again, so the commit
--- must fail. Above READ COMMITTED the transaction cannot see that execution.
+-- This runs at the commit of the app's transaction. The commit must fail when the engine has stopped the handler, or when a later execution
+-- has not seen the commit and runs the step again. Above READ COMMITTED the transaction cannot see that execution.
 create or replace function $schema$.fence_step_commit() returns trigger language plpgsql
   set search_path = $schema$, pg_temp set enable_seqscan = off as $ratchet$
+declare
+  is_lost boolean := new.name = '@stopped';
 begin
-  if current_setting('transaction_isolation') = 'read committed' and (
-       exists (select from job j where j.id = new.job_id and j.claim_seq > new.claim_seq)
-       or not exists (select from step s where s.job_id = new.job_id and s.name = new.name and s.needs_commit = new.claim_seq)) then
-    raise exception 'CLAIM_LOST: This transaction was rolled back, because job % went on without it and runs its steps again.', new.job_id;
+  if not is_lost and current_setting('transaction_isolation') = 'read committed' then
+    is_lost := exists (select from job j where j.id = new.job_id and j.claim_seq > new.claim_seq)
+      or exists (select from step s where s.job_id = new.job_id and s.name = new.name and s.state <> 'open'
+                    and s.needs_commit is distinct from new.claim_seq);
+  end if;
+  if is_lost then
+    raise exception 'CLAIM_LOST: This transaction was rolled back, because the execution of job % that opened it has ended.', new.job_id;
   end if;
   return null;
 end

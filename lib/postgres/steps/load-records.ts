@@ -20,7 +20,7 @@ const MAX_PAGE_RESULT_BYTES = 200;
 
 const recordOf = (schema: string, value: string, unloadedBytes: string): string =>
   `json_build_array(s.name, s.no, s.kind, s.state, ${value}, s.error, s.tries, s.failures, s.compensates, s.answer_no,
-                    ${isRolledBack(schema)}, ${unloadedBytes})`;
+                    ${isRolledBack(schema)}, s.wrote_rows, date_part('epoch', s.ended_at), ${unloadedBytes})`;
 
 type StoredRecord = [
   name: string,
@@ -34,6 +34,8 @@ type StoredRecord = [
   compensates: boolean,
   answerNo: number | null,
   isRolledBack: boolean,
+  wroteRows: boolean | null,
+  endedAt: number | null,
   unloadedBytes: number | null,
 ];
 
@@ -114,7 +116,7 @@ export async function loadResults(
 function recordsOf({ records }: Row): StepRecord[] {
   return ((records ?? []) as StoredRecord[]).map((stored) => {
     const [name, no, kind, state, value, error, tries, failures, compensates, ...rest] = stored;
-    const [answerNo, isRolledBack, unloadedBytes] = rest;
+    const [answerNo, isRolledBack, wroteRows, endedAt, unloadedBytes] = rest;
     return {
       name,
       no,
@@ -127,6 +129,8 @@ function recordsOf({ records }: Row): StepRecord[] {
       compensates,
       answerNo: answerNo ?? undefined,
       isRolledBack,
+      wroteRows: wroteRows ?? undefined,
+      endedAt: endedAt ?? undefined,
       unloadedBytes: unloadedBytes ?? undefined,
     };
   });

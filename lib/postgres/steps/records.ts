@@ -20,9 +20,12 @@ select g.id::text as id, case when (select true from ${schema}.job j where ${STA
 
 const ms = (number: string): string => `${number} * interval '1 millisecond'`;
 
-/** True for a record `s` that was written inside a transaction of the app which has not committed. */
+/**
+ * True for a record `s` that was written inside a transaction of the app which has not committed. An older
+ * release leaves `needs_commit` in place when it ends an open record, and gives that record no `answer_no`.
+ */
 export const isRolledBack = (schema: string): string =>
-  `(s.needs_commit is not null and (select true from ${schema}.step_commit c
+  `(s.needs_commit is not null and (s.state = 'open' or s.answer_no is not null) and (select true from ${schema}.step_commit c
      where c.job_id = s.job_id and c.name = s.name and c.claim_seq = s.needs_commit) is null)`;
 
 /** What a write says of the undo. */
@@ -71,16 +74,16 @@ marked as (
    where j.id = any (array(select id from held where changes))
 ),
 recorded as (
-  insert into ${schema}.step as s (job_id, name, no, kind, state, value, error, tries, failures, compensates, answer_no, needs_commit, began_at, ended_at)
-  select r.id, r.name, r.no, r.kind, r.state, r.value::json, r.error, r.tries, r.failures, r.compensates, r.answer, r.claim,
+  insert into ${schema}.step as s (job_id, name, no, kind, state, value, error, tries, failures, compensates, answer_no, needs_commit, wrote_rows, began_at, ended_at)
+  select r.id, r.name, r.no, r.kind, r.state, r.value::json, r.error, r.tries, r.failures, r.compensates, r.answer, r.claim, r.wrote,
          c.now - r.took * interval '1 microsecond', case when r.state <> 'open' then c.now end
     from clock c cross join json_to_recordset($2::json) as r (id uuid, name text, no int, kind text, state text, value text, error text,
-         tries int, failures int, compensates boolean, took float8, answer int, claim bigint)
+         tries int, failures int, compensates boolean, took float8, answer int, claim bigint, wrote boolean)
    where r.id in (select id from held) is true
   on conflict (job_id, name) do update
-     set (no, state, value, error, tries, failures, answer_no, needs_commit, ended_at)
+     set (no, state, value, error, tries, failures, answer_no, needs_commit, wrote_rows, ended_at)
        = (excluded.no, excluded.state, excluded.value, excluded.error, excluded.tries, excluded.failures, excluded.answer_no,
-          excluded.needs_commit, excluded.ended_at)
+          excluded.needs_commit, excluded.wrote_rows, excluded.ended_at)
    where excluded.tries > s.tries or (s.state = 'open' and excluded.tries = s.tries)
 )${
     plain
@@ -162,23 +165,28 @@ export async function isWritable(session: PostgresSession, transaction: StoreTra
   return (await session.app(selectReadOnly, [], transaction))[0]?.['setting'] === 'off';
 }
 
-/** `$1` id, `$2` step, `$3` claim; marked: `$4` the mark. */
-const confirmText = (schema: string, inside: string): string => `
-with confirmed as (insert into ${schema}.step_commit (job_id, name, claim_seq) select $1::uuid, $2::text, $3::bigint where ${inside})
-select null::text as id where not ${inside}`;
+/** `$1` id, `$2` step, `$3` claim; marked: `$4` the mark. `cmin` counts the statements of the transaction that have written. */
+const noteText = (schema: string, inside: string): string => `
+with noted as (
+  insert into ${schema}.step_commit as c (job_id, name, claim_seq) select $1::uuid, $2::text, $3::bigint where ${inside}
+  on conflict (job_id, name, claim_seq) do update set claim_seq = c.claim_seq
+  returning c.job_id::text as id, c.cmin::text as writes
+)
+select * from noted union all select null, null where not ${inside}`;
 
 const insertCommit: MarkableStatement = {
-  plain: (schema) => ({ text: confirmText(schema, 'true') }),
-  marked: (schema) => ({ text: confirmText(schema, isInside('$4')) }),
+  plain: (schema) => ({ text: noteText(schema, 'true') }),
+  marked: (schema) => ({ text: noteText(schema, isInside('$4')) }),
 };
 
-export async function confirmWithin(
+export async function noteWithin(
   session: PostgresSession,
   transaction: StoreTransaction,
   { id, claimSeq }: ClaimRef,
   step: string,
-): Promise<void> {
-  await session.write(insertCommit, [id, step, claimSeq], transaction);
+): Promise<number> {
+  const [row] = await session.write(insertCommit, [id, step, claimSeq], transaction);
+  return Number(row?.['writes']);
 }
 
 /** A handler goes on with a value, so what the database's encoding lacks gets JSON's own escapes, which a column of `json` keeps. */
@@ -225,11 +233,11 @@ function recordParameters(session: PostgresSession, writes: readonly StepWrite[]
 /** By hand, as the rows of an insert are: each step of each job comes by here. */
 function recordRow({ id, claimSeq }: StepWrite, record: StepRecord): string {
   const { name, no, kind, state, value = null, error = null, tries, failures, compensates } = record;
-  const { answerNo = null, needsCommit, tookMs = 0 } = record;
+  const { answerNo = null, needsCommit, wroteRows = false, tookMs = 0 } = record;
   return (
     `{"id":"${id}","name":${JSON.stringify(name)},"no":${no},"kind":"${kind}","state":"${state}","value":${JSON.stringify(value)},` +
     `"error":${JSON.stringify(error)},"tries":${tries},"failures":${failures},"compensates":${compensates},"took":${Math.round(tookMs * 1_000)},` +
-    `"answer":${answerNo}${needsCommit ? `,"claim":"${claimSeq}"` : ''}}`
+    `"answer":${answerNo}${needsCommit ? `,"claim":"${claimSeq}","wrote":${wroteRows}` : ''}}`
   );
 }
 

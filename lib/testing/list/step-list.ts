@@ -87,8 +87,8 @@ export class StepList extends StepStore {
     return Promise.reject(new TestingNeedsDatabaseError('StepStore.isWritable'));
   }
 
-  override confirmWithin(): Promise<never> {
-    return Promise.reject(new TestingNeedsDatabaseError('StepStore.confirmWithin'));
+  override noteWithin(): Promise<never> {
+    return Promise.reject(new TestingNeedsDatabaseError('StepStore.noteWithin'));
   }
 
   override checkWaits(checks: readonly WaitCheck[]): ReturnType<StepStore['checkWaits']> {

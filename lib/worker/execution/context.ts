@@ -2,6 +2,7 @@
 
 import { AsyncLocalStorage, AsyncResource } from 'node:async_hooks';
 import { setMaxListeners } from 'node:events';
+import { setImmediate } from 'node:timers';
 import { type LoggerService } from '@nestjs/common';
 import { type EntityManager, isEntityManager } from '../../clients/typeorm.js';
 import { type AnyTransaction } from '../../clients/any-client.js';
@@ -13,7 +14,7 @@ import { readInput } from '../../input/reader.js';
 import { type Duration, DURATION_WORDS, durationMs } from '../../input/values.js';
 import { type BatchResult } from '../../jobs/batches.js';
 import { type ChildEnqueueOptions, type EnqueueArgs, type JobHandle } from '../../jobs/enqueue-options.js';
-import { type ChildIntake, type ParentClaim } from '../../jobs/handler-registry.js';
+import { type ChildIntake, type ParentClaim, type StepsAwareContext } from '../../jobs/handler-registry.js';
 import {
   JobContext,
   type JobDefinition,
@@ -81,7 +82,10 @@ export function runInJob<T>(context: JobContext, work: () => T): T {
  * The context of one execution: a `JobContext`, which is a `RecurringContext` when it stands for an occurrence. Cheap to make:
  * signal and logger come into being when a handler asks for them.
  */
-export class ExecutionContext extends JobContext implements RecurringContext, StepsContext {
+export class ExecutionContext
+  extends JobContext
+  implements RecurringContext, StepsContext, StepsAwareContext
+{
   /** Set once the payload has been decoded, before the handler's first line. */
   override payload: unknown = undefined;
   /** Set once the timeout runs. */
@@ -103,6 +107,7 @@ export class ExecutionContext extends JobContext implements RecurringContext, St
   #snoozeMs: number | undefined;
   #cleanups: Cleanups | undefined;
   #hasEnded = false;
+  #hasRefusedCall = false;
   #warned = false;
 
   constructor(
@@ -200,7 +205,7 @@ export class ExecutionContext extends JobContext implements RecurringContext, St
   }
 
   override progress(value: unknown): void {
-    this.#progress.set(value);
+    if (!this.#stopReason()) this.#progress.set(value);
   }
 
   override snooze(delay: Duration): void {
@@ -326,6 +331,12 @@ export class ExecutionContext extends JobContext implements RecurringContext, St
     }
   }
 
+  failIfItHasSteps(error: unknown): boolean {
+    const { steps } = this.#owner;
+    steps?.handlerEnded({ error }, false);
+    return steps !== undefined;
+  }
+
   holdProgress(): () => void {
     return this.#progress.hold();
   }
@@ -335,9 +346,19 @@ export class ExecutionContext extends JobContext implements RecurringContext, St
     try {
       return call(this.#owner.stepsFor(method));
     } catch (error) {
-      // eslint-disable-next-line @typescript-eslint/prefer-promise-reject-errors -- an error of the arguments, which may be anything that a getter threw
-      return Promise.reject(error);
+      // A loop that catches the error and calls again must not block the event loop.
+      const turn = this.#hasRefusedCall ? new Promise(setImmediate) : Promise.resolve();
+      this.#hasRefusedCall = true;
+      return turn.then(() => {
+        throw error;
+      });
     }
+  }
+
+  /** A handler whose step was rejected because the execution ended can record nothing more. The steps that still run are not affected. */
+  #stopReason(): Error | undefined {
+    const reason = this.#owner.steps?.stopReason;
+    return reason && this.currentStep()?.isOver !== false ? reason : undefined;
   }
 
   async #enqueueChild(
@@ -345,6 +366,8 @@ export class ExecutionContext extends JobContext implements RecurringContext, St
     payload: unknown,
     options: ChildEnqueueOptions<AnyTransaction>,
   ): Promise<JobHandle> {
+    const stopReason = this.#stopReason();
+    if (stopReason) throw stopReason;
     return await this.#parts.children.enqueueChild(this.parent(), definition, payload, options);
   }
 

@@ -487,9 +487,14 @@ export class Execution {
     const alarm = new Alarm(clock, { background: true });
     this.#context.deadline = new Date(clock.now().getTime() + timeoutMs);
     this.#unwatch = () => alarm.clear();
+    const expire = (): void => {
+      const heldUpMs = this.#steps?.takeHeldUpMs() ?? 0;
+      if (heldUpMs > 0) alarm.set(heldUpMs, expire);
+      else this.#timedOut(timeoutMs);
+    };
     alarm.set(softMs, () => {
       this.#log.warn(`${this.handler.owner} has used ${softMs} ms of its timeout of ${timeoutMs} ms`);
-      alarm.set(timeoutMs - softMs, () => this.#timedOut(timeoutMs));
+      alarm.set(timeoutMs - softMs, expire);
     });
   }
 

@@ -12,11 +12,13 @@ import { StepsTooLargeError } from './errors.js';
 import { IdempotencyKeys } from './idempotency-keys.js';
 import { isFirstWarning, type NodeSteps } from './node-steps.js';
 import { type OpenWaits } from './open-waits.js';
-import { needsRun, retryOf } from './records.js';
+import { type RecordLoader } from './record-loader.js';
+import { type AttemptNote, attemptNoteOf, needsRun, retryOf } from './records.js';
 import { Halt, type Replay, type WorkKind, type Write } from './replay.js';
 import { type Step, type StepScope, type StepsContext } from './step.js';
 import { type StepTransactionParts, StepTransactions } from './step-transactions.js';
 import { encodeStepValue } from './step-value.js';
+import { type EnteredStep } from './surrounding-transactions.js';
 
 export interface AttemptParts extends StepTransactionParts {
   readonly node: NodeSteps;
@@ -52,13 +54,7 @@ class AttemptContext implements StepContext {
   }
 }
 
-/** What a record that is to be tried again keeps in its value. */
-interface Retrying {
-  /** For how long its service has been down, by the waits so far. */
-  readonly outageMs?: number;
-}
-
-const MOST_MESSAGE_BYTES = 2_000;
+const MAX_MESSAGE_BYTES = 2_000;
 /** The part of its timeout that an execution spends on pauses between attempts; then it leaves for them. */
 const PAUSES_OF_TIMEOUT = 0.1;
 
@@ -68,12 +64,17 @@ export class Attempts {
   readonly #keys: IdempotencyKeys;
   #transactions: StepTransactions | undefined;
   #pausedMs = 0;
+  /** A step has failed inside a transaction of the app, which may have broken that transaction for the other steps. */
+  #hasFailedInTransaction = false;
+  /** The calls of step functions that are running inside a transaction of the app. */
+  #callsInTransaction: Set<Promise<unknown>> | undefined;
 
   /** @param onEnded - is called with each record that ends a step. */
   constructor(
     private readonly parts: AttemptParts,
     private readonly replay: Replay,
     private readonly waits: () => OpenWaits,
+    private readonly loader: () => RecordLoader,
     private readonly onEnded: (record: StepRecord) => void,
   ) {
     this.#keys = new IdempotencyKeys(parts.job.id, replay);
@@ -92,12 +93,12 @@ export class Attempts {
    */
   async run(step: Step, kind: WorkKind): Promise<StepRecord> {
     const { replay } = this;
-    for (let isRetry = false; ; isRetry = true) {
+    for (;;) {
       const record = replay.records.get(step.name);
       if (record && !needsRun(record)) return record;
       const wait = record && replay.records.get(retryOf(step.name, record.tries));
       if (wait?.state === 'open') await this.waits().ended(wait.name);
-      const ended = await replay.busy(() => this.#attempt(step, kind, isRetry), kind);
+      const ended = await replay.busy(() => this.#attempt(step, kind), kind);
       if (!ended) continue;
       this.onEnded(ended);
       return ended;
@@ -105,7 +106,7 @@ export class Attempts {
   }
 
   /** Resolves with undefined when another attempt is to follow. */
-  async #attempt(step: Step, kind: WorkKind, isRetry: boolean): Promise<StepRecord | undefined> {
+  async #attempt(step: Step, kind: WorkKind): Promise<StepRecord | undefined> {
     const { replay } = this;
     const { job, node } = this.parts;
     const { name, transactional, surroundingTransaction } = step;
@@ -113,11 +114,13 @@ export class Attempts {
     const known = records.get(name);
     this.#requireMayStart(step, !known && kind === 'new');
     const compensates = step.compensate !== undefined;
-    let record = known ? reopened(known) : records.begin(name, 'step', compensates);
+    let record = known ? { ...known, needsCommit: false } : records.begin(name, 'step', compensates);
+    if (record.state !== 'open') record = await this.#reopened(record);
     // This check comes before the effect, because a step whose record the database refuses would run again and again.
     if (!known && !isAscii(name)) await node.store.requireStorable(job.name, name);
-    if (surroundingTransaction !== undefined && !transactional)
-      record = { ...record, needsCommit: await this.#needsCommit(surroundingTransaction, isRetry) };
+    const entered =
+      surroundingTransaction !== undefined && !transactional ? await this.#enter(step) : undefined;
+    if (entered) record = { ...record, needsCommit: true };
     let key = this.#keys.keyOf(name);
     if (typeof key !== 'string') key = await key;
     const undo = compensates ? 'owed' : undefined;
@@ -127,7 +130,7 @@ export class Attempts {
     const waited = retryOf(name, record.tries);
     const forget = record.tries > 0 && records.get(waited) ? [waited] : [];
     // A step that may be rolled back must not reset the failures of its job, or a handler that always fails would never run out of retries.
-    return this.#callAndRecord(step, record, key, { forget, undo, advances: !record.needsCommit });
+    return this.#callAndRecord(step, record, key, { forget, undo, advances: !entered }, entered);
   }
 
   async #callAndRecord(
@@ -135,9 +138,9 @@ export class Attempts {
     record: StepRecord,
     key: string,
     write: Omit<Write, 'records'>,
+    entered: EnteredStep | undefined,
   ): Promise<StepRecord | undefined> {
     const { replay } = this;
-    const { job, node } = this.parts;
     const { name, transactional: settings } = step;
     const startedMs = realTime.monotonicMs();
     const tookMs = (): number => realTime.monotonicMs() - startedMs;
@@ -155,18 +158,72 @@ export class Attempts {
         this.#transactions ??= new StepTransactions(this.parts, replay);
         return await this.#transactions.run({ name, settings, call, write });
       }
-      const result = await this.#call(step, { name, isOver: false }, key, record);
+      const calling = this.#call(step, { name, isOver: false }, key, record);
+      if (entered) this.#watchInTransaction(calling);
+      const result = await calling;
       hasReturned = !replay.isOver();
       succeeded = success(result);
     } catch (error) {
       // The effect has happened, so the step must not count as failed, which is never undone. It stays open for a redrive.
       if (hasReturned && step.compensate) this.#failJob(error);
       if (error instanceof Halt || replay.isOver()) throw new Halt();
-      return this.#failed(step, { ...record, tookMs: tookMs() }, error, write.forget);
+      const failing = { ...record, tookMs: tookMs() };
+      return entered
+        ? this.#failedInTransaction(step, failing, error, write.forget, entered)
+        : this.#failed(step, failing, error, write.forget);
     }
-    const ended = await replay.writeAnswer(succeeded, write);
-    if (ended.needsCommit) await node.surrounding.confirm(step.surroundingTransaction, job, name);
-    return ended;
+    if (!entered) return replay.writeAnswer(succeeded, write);
+    const wroteRows = await entered
+      .hasWritten()
+      .catch((error: unknown) => (this.#transactionBroke(error), true));
+    return replay.writeAnswer({ ...succeeded, wroteRows }, write);
+  }
+
+  #watchInTransaction(calling: Promise<unknown>): void {
+    const calls = (this.#callsInTransaction ??= new Set());
+    const forget = (): void => void calls.delete(calling);
+    calls.add(calling);
+    calling.then(forget, forget);
+  }
+
+  /** A failed statement makes PostgreSQL reject all later ones and turn the commit into a rollback, so the handler must not go on there. */
+  async #failedInTransaction(
+    step: Step,
+    record: StepRecord,
+    error: unknown,
+    forget: Write['forget'],
+    entered: EnteredStep,
+  ): Promise<StepRecord | undefined> {
+    const isFirstFailure = !this.#hasFailedInTransaction;
+    this.#hasFailedInTransaction = true;
+    const isBroken = await entered.hasWritten().then(
+      () => false,
+      (fault: unknown) => (this.#transactionBroke(fault), true),
+    );
+    // The step that broke the transaction is charged. A step that only ran into it is not.
+    if (isBroken && !isFirstFailure && /transaction is aborted/.test(describeError(error).message))
+      throw new Halt();
+    return this.#failed(step, record, error, forget);
+  }
+
+  /** After the failure of a step, the next execution goes on in a new transaction. Any other cause counts as a failure of the job. */
+  #transactionBroke(error: unknown): void {
+    const why = 'a failed step has broken the transaction around the handler';
+    if (this.#hasFailedInTransaction) this.replay.end({ left: 'released', why });
+    else this.replay.fail(error);
+  }
+
+  /** Returns the record with which a rolled back step runs again. The store replaces a success only with a record that has more tries. */
+  async #reopened(record: StepRecord): Promise<StepRecord> {
+    const { value } = await this.loader().withResult(record);
+    const note: AttemptNote = { earlier: { value } };
+    return {
+      ...record,
+      state: 'open',
+      tries: record.tries + 1,
+      value: JSON.stringify(note),
+      unloadedBytes: undefined,
+    };
   }
 
   /** @throws Halt */
@@ -189,25 +246,22 @@ export class Attempts {
     throw new Halt();
   }
 
-  /** @throws Halt, or the error of a transaction that has failed outside of this step. */
-  async #needsCommit(transaction: unknown, isRetry: boolean): Promise<boolean> {
+  /** Returns undefined when the record of the step does not depend on the surrounding transaction. @throws Halt */
+  async #enter({ name, surroundingTransaction }: Step): Promise<EnteredStep | undefined> {
     const { node, job, log } = this.parts;
-    const state = await node.surrounding.check(transaction).catch((error: unknown) => {
-      if (!isRetry) throw error;
-      // The failure is counted against the step already. The next execution retries the step in a new transaction.
-      this.replay.end({
-        left: 'released',
-        why: 'a failed step has broken the transaction around the handler',
+    const entered = await node.surrounding
+      .enter(surroundingTransaction, job, name)
+      .catch((error: unknown) => {
+        this.#transactionBroke(error);
+        throw new Halt();
       });
-      throw new Halt();
-    });
-    if (state === 'another database' && isFirstWarning(node, job.name, 'foreign transaction')) {
+    if (entered === 'impossible' && isFirstWarning(node, job.name, 'foreign transaction')) {
       log.warn(
         'Its steps run inside a transaction of another database, so Ratchet cannot tell whether their rows were committed. ' +
           'A retry skips a step whose rows were rolled back. Open the transactions inside the steps instead.',
       );
     }
-    return state === 'writable';
+    return typeof entered === 'string' ? undefined : entered;
   }
 
   /** Fails the job permanently, without an undo. */
@@ -216,12 +270,20 @@ export class Attempts {
     throw new Halt();
   }
 
-  #call({ name, run }: Step, scope: StepScope, key: string, { failures }: StepRecord): Promise<unknown> {
-    const { context, log } = this.parts;
+  #call(
+    { name, run, surroundingTransaction }: Step,
+    scope: StepScope,
+    key: string,
+    { failures }: StepRecord,
+  ): Promise<unknown> {
+    const { context, log, node } = this.parts;
     const given = new AttemptContext(key, failures + 1, context);
     if (scope.transaction) Object.assign(given, { transaction: scope.transaction });
     const source = { subject: `Step "${name}"`, log, abortedBy: given };
-    return context.runInStep(scope, () => runLazy(run(given), source));
+    const call = (): Promise<unknown> => context.runInStep(scope, () => runLazy(run(given), source));
+    // The record of a transactional step outlives a rollback around it, so nothing that the step writes may go into that transaction.
+    const leavesTransaction = scope.transaction !== undefined && surroundingTransaction !== undefined;
+    return leavesTransaction ? node.surrounding.captureContext(surroundingTransaction)(call) : call();
   }
 
   /** A last failure is recorded like a result. Otherwise a replay might succeed, and take another way than the handler has. */
@@ -233,7 +295,7 @@ export class Attempts {
   ): Promise<StepRecord | undefined> {
     const { replay } = this;
     const { outcome, log, node, context, timeoutMs = Infinity } = this.parts;
-    const { outageMs = 0 } = JSON.parse(record.value ?? '{}') as Retrying;
+    const { outageMs = 0, earlier } = attemptNoteOf(record);
     const next = outcome.stepDelay(error, { ...step, failures: record.failures, outageMs });
     const failed = {
       ...record,
@@ -243,23 +305,26 @@ export class Attempts {
     };
     const { name, message, code } = describeError(error);
     if (next.delayMs === undefined) {
+      // This failure probably makes the handler roll back. What the steps beside it wrote after that would commit by itself.
+      if (record.needsCommit) await Promise.allSettled(this.#callsInTransaction ?? []);
       const value = JSON.stringify({
         name: cleanText(name, 200),
-        message: cleanText(message, MOST_MESSAGE_BYTES),
+        message: cleanText(message, MAX_MESSAGE_BYTES),
         code: code && cleanText(code, 200),
+        earlier,
       });
       // The new number lets a redrive tell what started after the failure, and may build on it, from what only ran beside the step.
-      const no = replay.records.nextNo();
+      // A step that is still to be undone keeps its place in the undo.
+      const no = earlier ? record.no : replay.records.nextNo();
       const ended = await replay.writeAnswer({ ...failed, no, state: 'failed', value }, { forget });
       log.warn(
-        `step "${step.name}" failed for good (attempt ${failed.failures}, ${name}: ${message.slice(0, 500)})`,
+        `step "${step.name}" failed permanently (attempt ${failed.failures}, ${name}: ${message.slice(0, 500)})`,
       );
       return ended;
     }
     const { delayMs } = next;
-    const value = next.isOutage
-      ? JSON.stringify({ outageMs: outageMs + delayMs } satisfies Retrying)
-      : undefined;
+    const note: AttemptNote = { outageMs: next.isOutage ? outageMs + delayMs : undefined, earlier };
+    const value = next.isOutage || earlier ? JSON.stringify(note) : undefined;
     const leaves = delayMs > Math.min(node.inPlaceMs, timeoutMs * PAUSES_OF_TIMEOUT - this.#pausedMs);
     if (!leaves) this.#pausedMs += delayMs;
     const wait = leaves
@@ -272,19 +337,14 @@ export class Attempts {
   }
 }
 
-/** Returns the record with which a known step runs again. The store replaces a success only with a record that has more tries. */
-function reopened(known: StepRecord): StepRecord {
-  const record = { ...known, needsCommit: false };
-  if (known.state === 'open') return record;
-  return { ...record, state: 'open', tries: known.tries + 1, value: undefined, unloadedBytes: undefined };
-}
-
 /** What a handler gets of a record that has ended. @throws StepFailedError */
 export function resultOf({ name, state, value, error = '', failures }: StepRecord): unknown {
   const parsed: unknown = value === undefined ? undefined : JSON.parse(value);
   if (state !== 'failed') return parsed;
+  const failure = { ...(parsed as { name: string; message: string } & AttemptNote) };
+  delete failure.earlier;
   throw new StepFailedError(name, failures, {
-    ...(parsed as { name: string; message: string }),
+    ...failure,
     text: error,
   });
 }

@@ -14,14 +14,18 @@ export type Rejected = 'all calls' | 'steps' | 'calls in a transaction';
 
 export interface CallKind {
   readonly isWait: boolean;
-  readonly isInTransaction: boolean;
+  /** The transaction of the app that is open around the call. */
+  readonly transaction: unknown;
 }
 
-/** A handler that catches every rejection and calls again is parked after so many rounds. */
-const MAX_ROUNDS = 20;
-/** Parking inside a transaction loses a connection, so such a handler gets many more rounds, at a slow pace. */
-const MAX_ROUNDS_IN_TRANSACTION = 1_000;
-const SLOW_ROUND_MS = 10;
+/**
+ * A handler may catch every rejection and call again. After this many rounds its execution ends without it, and it has to pause. It then gets
+ * twice as many rounds, and so on. A loop over a list thus reaches its `finally`, and an endless loop does not spin.
+ */
+const FIRST_ROUNDS = 20;
+const PAUSE_MS = 5_000;
+/** No job has more steps, so a loop that goes on after this is parked. */
+const MAX_ROUNDS = 10_000;
 
 export class Call<T = unknown> {
   readonly promise: Promise<T>;
@@ -36,19 +40,29 @@ export class Call<T = unknown> {
   }
 }
 
-type AnyCall = Pick<Call, 'kind' | 'reject'> & { readonly promise: Promise<unknown> };
+export type AnyCall = Pick<Call, 'kind' | 'reject'> & { readonly promise: Promise<unknown> };
 
 export class HandlerCalls {
   /** The handler has been told that its execution is over, so its own end says nothing about the job. */
   hasRejected = false;
   hasParked = false;
+  /** When a call inside a transaction last got its answer, unless the handler has started a wait since. */
+  answeredInTransactionMs = -Infinity;
   readonly #pending = new Set<AnyCall>();
   #halted: AnyCall[] = [];
   #stop: { readonly rejected: Rejected; readonly makeReason: () => Error; reason?: Error } | undefined;
   #rounds = 0;
+  #pauseAfterRounds = FIRST_ROUNDS;
+  #spoiled: Map<unknown, Promise<void>> | undefined;
 
-  /** @param onRound - is called after halted calls were rejected or parked. */
-  constructor(private readonly onRound: () => void) {}
+  /**
+   * @param onRound - is called after halted calls were rejected or parked.
+   * @param spoil - makes the commit of a transaction fail, before a call inside it is rejected.
+   */
+  constructor(
+    private readonly onRound: () => void,
+    private readonly spoil: (transaction: unknown) => Promise<void>,
+  ) {}
 
   get isStopped(): boolean {
     return this.#stop !== undefined;
@@ -59,24 +73,31 @@ export class HandlerCalls {
     return this.#halted.length > 0;
   }
 
-  /** The handler went on calling until it was parked, so it will never end. */
+  /** The handler goes on calling whatever happens, so nobody waits for its end. */
   get isExhausted(): boolean {
-    return this.hasParked && this.#rounds > MAX_ROUNDS;
+    return this.#pauseAfterRounds > FIRST_ROUNDS;
   }
 
   get hasCallInTransaction(): boolean {
-    return [...this.#pending].some(({ kind }) => kind.isInTransaction);
+    return [...this.#pending].some(({ kind }) => kind.transaction !== undefined);
+  }
+
+  /** What the handler was stopped with, once a call has rejected. */
+  get rejection(): Error | undefined {
+    return this.#stop?.reason;
   }
 
   open<T>(kind: CallKind): Call<T> {
     const call = new Call<T>(kind);
     this.#pending.add(call);
+    if (kind.isWait) this.answeredInTransactionMs = -Infinity;
     return call;
   }
 
   /** The call rejects with what `answer` throws. */
   settle<T>(call: Call<T>, answer: () => T): void {
     if (!this.#pending.delete(call)) return;
+    if (call.kind.transaction !== undefined) this.answeredInTransactionMs = realTime.monotonicMs();
     try {
       call.resolve(answer());
     } catch (error) {
@@ -89,18 +110,13 @@ export class HandlerCalls {
     this.#stop = { rejected, makeReason };
   }
 
-  /** Answers a call that the handler made after the stop. */
-  refuse<T>(kind: CallKind): Promise<T> {
-    const call = this.open<T>(kind);
-    this.halt(call);
-    return call.promise;
-  }
-
   /** The call will get no answer. Its promise is rejected in a later turn of the event loop, so that a catching loop cannot block the node. */
   halt(call: AnyCall): void {
     if (!this.#pending.delete(call) || this.#halted.push(call) > 1) return;
-    if (this.#rounds < MAX_ROUNDS) setImmediate(() => this.#round());
-    else realTime.timer(SLOW_ROUND_MS, () => this.#round());
+    if (this.#rounds < this.#pauseAfterRounds) return void setImmediate(() => this.#round());
+    this.#pauseAfterRounds *= 2;
+    realTime.timer(PAUSE_MS, () => this.#round(), true);
+    setImmediate(this.onRound);
   }
 
   haltAll(): void {
@@ -119,13 +135,22 @@ export class HandlerCalls {
       this.hasRejected = true;
       // A handler need not await every call, and this rejection is not a fault of the handler.
       call.promise.catch(() => undefined);
-      call.reject((this.#stop.reason ??= this.#stop.makeReason()));
+      const reason = (this.#stop.reason ??= this.#stop.makeReason());
+      const { transaction } = call.kind;
+      if (transaction === undefined) call.reject(reason);
+      else void this.#spoilOnce(transaction).then(() => call.reject(reason));
     }
     this.onRound();
   }
 
-  #rejects({ isWait, isInTransaction }: CallKind, rejected: Rejected): boolean {
-    if (isInTransaction) return this.#rounds <= MAX_ROUNDS_IN_TRANSACTION;
-    return this.#rounds <= MAX_ROUNDS && (rejected === 'all calls' || (rejected === 'steps' && !isWait));
+  #rejects({ isWait, transaction }: CallKind, rejected: Rejected): boolean {
+    if (this.#rounds > MAX_ROUNDS) return false;
+    return transaction !== undefined || rejected === 'all calls' || (rejected === 'steps' && !isWait);
+  }
+
+  #spoilOnce(transaction: unknown): Promise<void> {
+    const spoiling = this.#spoiled?.get(transaction) ?? this.spoil(transaction);
+    (this.#spoiled ??= new Map()).set(transaction, spoiling);
+    return spoiling;
   }
 }

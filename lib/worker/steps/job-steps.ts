@@ -39,7 +39,6 @@ interface Request extends CallKind {
   /** `ctx.step("charge")`, for errors. */
   readonly label: string;
   readonly record: StepRecord | undefined;
-  readonly transaction: unknown;
 }
 
 type AnswerOf<T> = (record: StepRecord) => T;
@@ -73,14 +72,30 @@ export class JobSteps {
     this.#replay = replay;
     this.#warnings = new StepWarnings(parts, replay);
     this.#batches = new BatchSteps(parts, replay, waits);
-    this.#attempts = new Attempts(parts, replay, waits, (record) => {
-      if (record.state === 'failed' && replay.isEnding) this.#noteEscaped([record.name]);
-      parts.onEnded(record);
-    });
+    this.#attempts = new Attempts(
+      parts,
+      replay,
+      waits,
+      () => this.#recordLoader(),
+      (record) => {
+        if (record.state === 'failed' && replay.isEnding) this.#noteEscaped([record.name]);
+        parts.onEnded(record);
+      },
+    );
   }
 
   get awaitsTransactionOnly(): boolean {
     return this.#attempts.awaitsTransactionOnly;
+  }
+
+  /** What the handler was stopped with, once one of its calls has rejected for that reason. */
+  get stopReason(): Error | undefined {
+    return this.#replay.calls.rejection;
+  }
+
+  /** Returns the time for which the engine has held the execution up since the last call. */
+  takeHeldUpMs(): number {
+    return this.#replay.heldUp.take();
   }
 
   /** For a job that has records: loads them, and calls the handler, to go on or to be undone. */
@@ -98,9 +113,9 @@ export class JobSteps {
   handlerEnded(end: HandlerEnd, isSnoozed: boolean): void {
     if (this.#undo) return this.#undo.handlerEnded(end);
     this.#warnings.wentOn('error' in end ? 'threw an error' : 'returned');
-    if ('error' in end && !this.#replay.isEnding) {
+    if (!this.#replay.isEnding) {
       this.#lines?.flush();
-      this.#noteEscaped(failedStepsIn(end.error));
+      if ('error' in end) this.#noteEscaped(failedStepsIn(end.error));
     }
     this.#replay.handlerEnded(end, 'result' in end && !isSnoozed);
   }
@@ -128,9 +143,9 @@ export class JobSteps {
       const step = readStep(label, name, run, options, transaction);
       if (record && step.compensate && !record.compensates) this.#noteCompensation(record);
       this.#undo?.reached(step);
-      // An undo follows the recorded way even through steps that were rolled back, because their compensations lie on it.
-      const hasAnswer = record && (this.#undo ? record.state !== 'open' : !needsRun(record));
-      if (hasAnswer) return this.#replayed(request, record, resultOf);
+      const answer =
+        record && (this.#undo ? replay.records.answerInUndo(record) : !needsRun(record) && record);
+      if (answer) return this.#replayed(request, answer, resultOf);
       return this.#fresh(request, resultOf, () =>
         record?.isRolledBack
           ? replay.rerun(() => this.#attempts.run(step, 'rerun'))
@@ -150,6 +165,7 @@ export class JobSteps {
       const branches = branchesOf(label);
       const answerOf: AnswerOf<T> = (ended) => result(resultOf(ended) as Parameters<WaitResult<T>>[0]);
       if (record?.state === 'succeeded') return this.#replayed(request, record, answerOf);
+      this.#warnings.waitsFor(name, branches);
       return this.#fresh(request, answerOf, () => this.#openWaits().wait(name, branches, 'new'));
     });
   }
@@ -201,7 +217,7 @@ export class JobSteps {
 
   async #resume(invokeHandler: () => void): Promise<void> {
     const replay = this.#replay;
-    const loader = (this.#loader = new RecordLoader(this.#parts, replay));
+    const loader = this.#recordLoader();
     await replay.busy(async () => {
       replay.records = new Records(await loader.load());
       const redrive = replay.records.takeRedrive();
@@ -232,16 +248,13 @@ export class JobSteps {
   ): Promise<T> {
     const replay = this.#replay;
     const transaction = this.#parts.node.surrounding.current();
-    const callKind = {
-      isWait: kind === 'wait' || kind === 'batch',
-      isInTransaction: transaction !== undefined,
-    };
+    const callKind = { isWait: kind === 'wait' || kind === 'batch', transaction };
     const scope = this.#parts.context.currentStep();
     const outer = scope?.isOver === false ? scope : undefined;
     // A call inside a step is never parked, because the execution waits for that step.
     if (replay.calls.isStopped && !outer) {
       this.#warnings.wentOn(`called ctx.${method}`);
-      return replay.calls.refuse(callKind);
+      return this.#refuse(callKind);
     }
     const name = readStepInput(`ctx.${method}`, 'name', givenName, readStepName);
     const label = `ctx.${method}(${JSON.stringify(name)})`;
@@ -250,9 +263,15 @@ export class JobSteps {
       throw new InvalidStepError(label, 'name', name, allowed);
     }
     const record = this.#meet(name, label);
-    if (!record || record.kind === kind) return answer({ ...callKind, name, label, record, transaction });
+    if (!record || record.kind === kind) return answer({ ...callKind, name, label, record });
     replay.changed(name, `has ctx.${method} in the place of`);
-    return replay.calls.refuse(callKind);
+    return this.#refuse(callKind);
+  }
+
+  #refuse<T>(kind: CallKind): Promise<T> {
+    const call = this.#replay.calls.open<T>(kind);
+    this.#replay.halt(call);
+    return call.promise;
   }
 
   /** @throws InvalidStepError */
@@ -265,7 +284,9 @@ export class JobSteps {
         'each name once in a job; in a loop, add the index or an id',
       );
     this.#names.add(name);
-    this.#lines?.forget();
+    const isNewGround = !this.#replay.isCatchingUp && !this.#replay.records.get(name) && !this.#undo;
+    if (isNewGround) this.#lines?.flush();
+    else this.#lines?.forget();
     const record = this.#replay.meet(name);
     if (record || this.#undo) return record;
     const fix = 'use ctx.all, or enqueue a job for the rest';
@@ -279,7 +300,7 @@ export class JobSteps {
 
   /** Answers a call from its record, when its turn has come. */
   #replayed<T>(request: Request, record: StepRecord, answerOf: AnswerOf<T>): Promise<T> {
-    const { calls, records } = this.#replay;
+    const { calls } = this.#replay;
     if (this.#undo?.hasSeenEnough) return calls.open<T>(request).promise;
     if (record.answerNo === undefined && !this.#loader?.isPiecewise && record.unloadedBytes === undefined) {
       // A record of an older release has no order. It is answered after as many promise callbacks as in that release, so that parallel
@@ -289,7 +310,7 @@ export class JobSteps {
       return ready.then(() => answerOf(record));
     }
     const call = calls.open<T>(request);
-    this.#give(call, records.get(record.name) ?? record, answerOf);
+    this.#give(call, record, answerOf);
     return call.promise;
   }
 
@@ -301,14 +322,15 @@ export class JobSteps {
     const replay = this.#replay;
     const call = replay.calls.open<T>(request);
     if (this.#undo) this.#undo.blocked();
-    else if (request.isWait && request.isInTransaction) {
+    else if (request.isWait && request.transaction !== undefined) {
       const error = new WaitInTransactionError(request.label, this.#parts.owner);
       replay.end({ left: 'failed', text: this.#parts.outcome.errorOf(error) }, error);
-      replay.calls.halt(call);
+      replay.halt(call);
     } else {
       (this.#committing ? this.#committing.then(work) : work()).then(
         (record) => {
           this.#lines?.goOn();
+          this.#warnings.answered();
           this.#warnings.checkSize();
           this.#give(call, record, answerOf);
         },
@@ -322,20 +344,22 @@ export class JobSteps {
     const { answers, calls } = this.#replay;
     let loaded = record;
     const load = (): Promise<void> =>
-      (this.#loader ??= new RecordLoader(this.#parts, this.#replay)).withResult(record).then(
-        (whole) => void (loaded = whole),
-        (error: unknown) => this.#stopped(call, error),
-      );
+      this.#recordLoader()
+        .withResult(record)
+        .then(
+          (whole) => void (loaded = whole),
+          (error: unknown) => this.#stopped(call, error),
+        );
     const isTaken = answers.give(record.answerNo, {
       load: record.unloadedBytes === undefined ? undefined : load,
       settle: () => calls.settle(call, () => answerOf(loaded)),
     });
-    if (!isTaken) calls.halt(call);
+    if (!isTaken) this.#replay.halt(call);
   }
 
   #stopped<T>(call: Call<T>, error: unknown): void {
     if (!(error instanceof Halt)) this.#replay.fail(error);
-    this.#replay.calls.halt(call);
+    this.#replay.halt(call);
   }
 
   /**
@@ -385,6 +409,10 @@ export class JobSteps {
         if (!(error instanceof Halt)) replay.fail(error);
       });
     void replay.busy(writing, 'own');
+  }
+
+  #recordLoader(): RecordLoader {
+    return (this.#loader ??= new RecordLoader(this.#parts, this.#replay));
   }
 
   #openWaits(): OpenWaits {

@@ -26,6 +26,8 @@ const MAX_POLL_MS = 2_000;
 const READ_AHEAD_MS = 250;
 const MIN_SIGNALS_AHEAD = 10;
 const MAX_SIGNALS_AHEAD = 1_000;
+/** A branch that has just had an answer inside a transaction gets this long to commit and to reach its next step, before the job leaves. */
+const COMMIT_MS = 1_000;
 /** One request ends so many waits, because its reply holds their payloads. */
 const MAX_ENDINGS = 100;
 
@@ -104,7 +106,8 @@ export class OpenWaits {
   advance(): void {
     const { replay } = this;
     if (this.#waiting.size === 0 || this.#isChecking || !replay.mayEndWaits || replay.isEnding) return;
-    if (this.#needsCheck || replay.isIdle) void this.#check();
+    if (this.#needsCheck || (replay.isIdle && !(this.#poll.isSet && this.#awaitsCommit())))
+      void this.#check();
   }
 
   close(): void {
@@ -155,7 +158,7 @@ export class OpenWaits {
     this.#readAhead = { sources, covered, taken: new Set(), expiresMs: nowMs + READ_AHEAD_MS };
     const matches = matchWaits(branches, sources, this.#readAhead.taken, completeUntil(sources, true));
     if (matches.length > 0) this.#signalsAhead = Math.min(this.#signalsAhead * 4, MAX_SIGNALS_AHEAD);
-    else if (isIdle && replay.isIdle && changes === replay.changes) this.#leave();
+    else if (isIdle && replay.isIdle && changes === replay.changes && !this.#awaitsCommit()) this.#leave();
     else this.#pollLater(branches, nowMs - startedMs);
     return matches;
   }
@@ -173,6 +176,10 @@ export class OpenWaits {
       .filter(({ step }) => records.get(step)?.state === 'open')
       .sort((a, b) => noOf(a) - noOf(b) || (a.branch < b.branch ? -1 : 1));
     return { branches, sources: state.sources };
+  }
+
+  #awaitsCommit(): boolean {
+    return realTime.monotonicMs() < this.replay.calls.answeredInTransactionMs + COMMIT_MS;
   }
 
   #leave(): void {

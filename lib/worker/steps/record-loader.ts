@@ -94,7 +94,9 @@ export class RecordLoader {
       this.#totalBytes += unloadedBytes;
     }
     if (this.isPiecewise) {
+      this.replay.heldUp.set(true);
       this.#returnShare = await node.largeReplays.takeShare(this.#totalBytes, this.replay.isOver);
+      this.replay.heldUp.set(false);
       return records;
     }
     const whole: StepRecord[] = [];

@@ -38,11 +38,26 @@ export class Records {
   readonly #unmet = new Set<string>();
   #lastNo = 0;
   #lastCommitNo = 0;
+  #lastAnswerNo = 0;
   #bytes = 0;
 
   constructor(loaded: readonly StepRecord[]) {
     if (loaded.length === 0) return;
-    for (const record of loaded.toSorted((a, b) => a.no - b.no)) this.put(record);
+    // A node of an older release replays without the order, and the steps that it adds build on that. So the order counts only after them.
+    const unorderedUntil = Math.max(0, ...loaded.filter(isOfOlderRelease).map(({ endedAt = 0 }) => endedAt));
+    const lastWaitNo = Math.max(
+      0,
+      ...loaded.filter((one) => one.kind === 'wait' && !isOwn(one)).map(({ no }) => no),
+    );
+    for (let record of loaded.toSorted((a, b) => a.no - b.no)) {
+      const { answerNo = 0, endedAt = Infinity, isRolledBack, wroteRows, state, no } = record;
+      this.#lastAnswerNo = Math.max(this.#lastAnswerNo, answerNo);
+      if (endedAt < unorderedUntil) record = { ...record, answerNo: undefined };
+      // The handler caught this rollback and went on to a wait. A step that lost no rows must not repeat its effect after every wait.
+      if (isRolledBack && !wroteRows && state === 'succeeded' && no < lastWaitNo)
+        record = { ...record, isRolledBack: false };
+      this.put(record);
+    }
     this.#expectAll();
   }
 
@@ -86,18 +101,16 @@ export class Records {
     return this.#names(({ kind, state }) => kind === 'step' && state === 'open');
   }
 
-  /** Returns the answers that a replay gives in order. A step that was rolled back runs again instead, except in an undo. */
+  /** Returns the answers that a replay gives in order. A step that was rolled back runs again, and its new result takes the same place. */
   recordedAnswers(): { readonly answers: RecordedAnswer[]; readonly lastNo: number } {
+    const { round } = this;
     const answers: RecordedAnswer[] = [];
-    let lastNo = 0;
     for (const record of this.#all.values()) {
-      const { answerNo: no, name, state } = record;
-      if (no === undefined) continue;
-      lastNo = Math.max(lastNo, no);
-      if (!isOwn(record) && state !== 'open' && (this.isUndoing || !needsRun(record)))
-        answers.push({ no, isOptional: !this.#unmet.has(name) });
+      const { answerNo: no, state, isRolledBack } = record;
+      if (no !== undefined && !isOwn(record) && (state !== 'open' || isRolledBack))
+        answers.push({ no, isOptional: isOptional(record, round) });
     }
-    return { answers: answers.sort((a, b) => a.no - b.no), lastNo };
+    return { answers: answers.sort((a, b) => a.no - b.no), lastNo: this.#lastAnswerNo };
   }
 
   get(name: string): StepRecord | undefined {
@@ -143,9 +156,23 @@ export class Records {
     this.#all.delete(name);
   }
 
-  /** The step started after the last `ctx.commit`, and has not failed. */
-  isUndoable({ kind, state, no, name }: StepRecord): boolean {
-    return kind === 'step' && state !== 'failed' && no > this.#lastCommitNo && !isOwn({ name });
+  /** The step started after the last `ctx.commit`, and has not failed in every run. */
+  isUndoable(record: StepRecord): boolean {
+    const { kind, state, no } = record;
+    if (kind !== 'step' || no <= this.#lastCommitNo || isOwn(record)) return false;
+    return state !== 'failed' || attemptNoteOf(record).earlier !== undefined;
+  }
+
+  /**
+   * Returns what a step answers in the replay of an undo, or undefined for no answer. The undo follows the recorded way even through steps
+   * that were rolled back, and whose second run has not succeeded, because the later compensations lie on that way.
+   */
+  answerInUndo(record: StepRecord): StepRecord | undefined {
+    const { earlier } = attemptNoteOf(record);
+    const wasCaught = (): boolean => !((this.valueOf(ESCAPED) ?? []) as string[]).includes(record.name);
+    if (!earlier || (record.state === 'failed' && wasCaught()))
+      return record.state === 'open' ? undefined : record;
+    return { ...record, state: 'succeeded', value: earlier.value };
   }
 
   /** Some step could be undone, if a deploy has given it a compensation. */
@@ -249,12 +276,11 @@ export class Records {
   #expectAll(): void {
     this.#unmet.clear();
     this.#lastCommitNo = 0;
-    const { optional } = this.round;
+    const { round } = this;
     for (const record of this.#all.values()) {
       const { no, name, kind, isRolledBack } = record;
       if (kind === 'commit') this.#lastCommitNo = Math.max(this.#lastCommitNo, no);
-      if (!isOwn(record) && !isRolledBack && !optional.some(([after, upTo]) => no > after && no <= upTo))
-        this.#unmet.add(name);
+      if (!isOwn(record) && !isRolledBack && !isOptional(record, round)) this.#unmet.add(name);
     }
   }
 
@@ -271,4 +297,27 @@ export function needsRun({ state, isRolledBack }: StepRecord): boolean {
 function bytesOf(record: StepRecord | undefined): number {
   if (!record) return 0;
   return (record.unloadedBytes ?? record.value?.length ?? 0) + (record.error?.length ?? 0);
+}
+
+function isOptional({ no }: StepRecord, { optional }: Round): boolean {
+  return optional.some(([after, upTo]) => no > after && no <= upTo);
+}
+
+/** Every answer of this release has a number, except a false `ctx.changed`. */
+function isOfOlderRelease(record: StepRecord): boolean {
+  return (
+    record.answerNo === undefined && record.state !== 'open' && record.kind !== 'changed' && !isOwn(record)
+  );
+}
+
+/** What the value of a step holds while the step is open, and beside its failure. */
+export interface AttemptNote {
+  /** For how long its service has been down, by the waits so far. */
+  readonly outageMs?: number | undefined;
+  /** The step succeeded once, in a transaction that was rolled back. Its effect outside the database still has to be undone. */
+  readonly earlier?: { readonly value?: string | undefined } | undefined;
+}
+
+export function attemptNoteOf({ state, value }: StepRecord): AttemptNote {
+  return state === 'succeeded' || value === undefined ? {} : (JSON.parse(value) as AttemptNote);
 }

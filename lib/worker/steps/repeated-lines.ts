@@ -1,6 +1,6 @@
 /**
  * Keeps `ctx.logger` from repeating its lines in every replay. The code between the steps is silent for as long as it repeats what an
- * earlier execution has run. If the handler fails there, the lines since its last step are written after all, because they may say why.
+ * earlier execution has run. If the handler ends there, or reaches a new step, the lines since its last step were no repeats, and are written after all.
  */
 import { type Replay } from './replay.js';
 
@@ -29,6 +29,7 @@ export class RepeatedLines {
 
   /** The handler gets an answer that it never had before. */
   goOn(): void {
+    if (this.#awaitsNewAnswer) this.forget();
     this.#awaitsNewAnswer = false;
   }
 

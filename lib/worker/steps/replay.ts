@@ -8,6 +8,7 @@
  */
 import { setImmediate } from 'node:timers';
 import { type RenewedMap } from '../../collections/renewed-map.js';
+import { describeError } from '../../errors/describe-error.js';
 import { RatchetAbort } from '../../errors/execution-errors.js';
 import { StepsChangedError } from '../../errors/step-errors.js';
 import { type ClaimedJob, type ClaimRef } from '../../store/job-store.js';
@@ -16,9 +17,11 @@ import { isOutage } from '../../store/store-fault.js';
 import { Alarm, inOwnContext, realTime, Waiters } from '../../timing/clock.js';
 import { Answers } from './answers.js';
 import { ExecutionEndedError } from './errors.js';
-import { HandlerCalls } from './handler-calls.js';
+import { type AnyCall, HandlerCalls } from './handler-calls.js';
+import { HeldUpTime } from './held-up-time.js';
 import { type Journal, LOST } from './journal.js';
 import { Records } from './records.js';
+import { type SurroundingTransactions } from './surrounding-transactions.js';
 
 export type HandlerEnd = { readonly result: unknown } | { readonly error: unknown };
 
@@ -55,6 +58,7 @@ export interface ReplayParts {
   readonly owner: string;
   readonly node: {
     readonly journal: Pick<Journal, 'write'>;
+    readonly surrounding: Pick<SurroundingTransactions, 'spoil'>;
     /** How long the replay waits for the handler to ask for a recorded step, as in a parallel branch that does something else first. */
     readonly graceMs: number;
     /** The executions of this node that have busy work. */
@@ -72,7 +76,11 @@ export interface ReplayParts {
 export class Replay {
   records = new Records([]);
   readonly answers = new Answers(() => this.advance());
-  readonly calls = new HandlerCalls(() => this.advance());
+  readonly calls = new HandlerCalls(
+    () => this.advance(),
+    (transaction) => this.#parts.node.surrounding.spoil(transaction, this.#parts.job),
+  );
+  readonly heldUp = new HeldUpTime();
   /** Set by the first wait of the execution (open-waits.ts). */
   waits: { readonly size: number; advance(): void; close(): void } | undefined;
   /** Rises with everything that makes a check of the waits out of date. */
@@ -92,6 +100,8 @@ export class Replay {
   #stall: Alarm | undefined;
   #cleanupTime: Alarm | undefined;
   #isAborted = false;
+  /** A drain lets the running steps finish, and only then aborts the signal. */
+  #abortWhenIdle: Error | undefined;
   #end: ReplayEnd | undefined;
   #hasEnded = false;
 
@@ -118,7 +128,9 @@ export class Replay {
 
   /** Only an open wait can make the handler go on. */
   get isIdle(): boolean {
-    return this.#busyCount === 0 && !this.answers.isFlowing && !this.answers.isHolding;
+    return (
+      this.#busyCount === 0 && !this.answers.isFlowing && (!this.answers.isHolding || this.#rerunCount > 0)
+    );
   }
 
   /** A wait that ends is a new answer, so it has to follow the recorded ones. */
@@ -141,6 +153,7 @@ export class Replay {
     }
     // A lost claim replaces an earlier end, because nothing else can be recorded.
     if (!this.#end || isLost) this.#end = end;
+    if (reason && describeError(reason).code === 'JOB_ABORTED') this.#abortWhenIdle ??= reason;
     this.answers.close();
     this.#stopWaiting();
   }
@@ -166,6 +179,16 @@ export class Replay {
     this.abort(reason);
     context.abort(reason);
     throw new Halt();
+  }
+
+  /**
+   * The call will get no answer. As a rule its promise settles when the other steps have ended too. Otherwise the handler would end its
+   * transaction under a step that still writes. After an abort, which a step may ignore for long, a call outside of a transaction does not wait.
+   */
+  halt(call: AnyCall): void {
+    const waitsForOthers = !this.#isAborted || call.kind.transaction !== undefined;
+    if (!waitsForOthers || !this.isEnding || this.#hasEnded) this.calls.halt(call);
+    else this.advance();
   }
 
   /** Fails the job, because its handler no longer fits the recorded `step`. */
@@ -263,8 +286,8 @@ export class Replay {
 
   /** Gives an ended record its place among the answers. The caller must pass that number to `answers.give` or `answers.drop`. */
   numbered(record: StepRecord): StepRecord {
-    // The recorded answers that follow a rolled back step depend on it, so the step keeps its earlier place.
-    const keepsPlace = record.isRolledBack && (this.isCatchingUp || this.records.isUndoing);
+    // What followed a rolled back step was built on the order of that time, including the idempotency keys that other systems have seen.
+    const keepsPlace = record.isRolledBack && record.answerNo !== undefined;
     return {
       ...record,
       isRolledBack: false,
@@ -320,6 +343,7 @@ export class Replay {
   }
 
   #stopWaiting(): void {
+    this.heldUp.set(false);
     this.#stall?.clear();
     this.#caughtUp?.tell();
     for (const answer of this.#questions.splice(0)) answer(false);
@@ -327,13 +351,13 @@ export class Replay {
   }
 
   #watchForStall(): void {
-    const isPatient = this.#questions.length > 0 || this.answers.isHolding;
+    const holdsBack = this.#questions.length > 0 || this.answers.isHolding;
     const waitsForHandler = this.#waitingWorkCount > 0 || this.#returned || this.waits?.size;
-    const isStalled =
-      isPatient || (waitsForHandler && this.records.firstUnmet !== undefined && !this.records.isUndoing);
-    if (!isStalled || this.#rerunCount > 0 || this.answers.isFlowing) return this.#stall?.clear();
-    const ms = isPatient ? this.patienceMs : this.#parts.node.graceMs;
-    (this.#stall ??= new Alarm(realTime)).setIfSooner(ms, () => this.#stalled());
+    const isBehind = waitsForHandler && this.records.firstUnmet !== undefined && !this.records.isUndoing;
+    const isStalled = (holdsBack || isBehind) && this.#rerunCount === 0 && !this.answers.isFlowing;
+    this.heldUp.set(holdsBack && isStalled === true);
+    if (!isStalled) return this.#stall?.clear();
+    (this.#stall ??= new Alarm(realTime)).setIfSooner(this.#parts.node.graceMs, () => this.#stalled());
   }
 
   /** The handler has not asked for its next record in time. Whatever may be holding it up gives way, the most harmless thing first. */
@@ -356,6 +380,7 @@ export class Replay {
 
   #finish(): void {
     if (this.#busyCount > 0 || this.answers.isFlowing) return;
+    if (this.#abortWhenIdle) this.#parts.context.abort(this.#abortWhenIdle);
     this.answers.close();
     this.waits?.close();
     this.calls.haltAll();

@@ -5,7 +5,7 @@
 import { types } from 'node:util';
 import { InvalidStepError } from '../../errors/step-errors.js';
 import { type JsonChange, JsonFault, JsonTooLarge, JsonWriter, pathText } from '../../jobs/json-writer.js';
-import { isObservable } from '../../jobs/lazy-values.js';
+import { hasMethod, isObservable } from '../../jobs/lazy-values.js';
 
 /** Step names that are made of ids without digits look like different steps. They must not fill the log or the memory. */
 const MAX_WARNINGS_PER_JOB_NAME = 50;
@@ -39,7 +39,7 @@ export function encodeStepValue(step: string, result: unknown, parts: StepValueP
   } catch (error) {
     throw refusalOf(step, error, parts.resultBytes);
   }
-  if (loss && isFirstWarning(step, loss, parts))
+  if (loss && isFirstLoss(step, loss, parts))
     parts.log.warn(
       `The result of step "${step}" was changed when it was recorded: ${loss.path} ${loss.problem}`,
     );
@@ -93,7 +93,8 @@ function instanceProblemOf(instance: object): string | undefined {
   if (tag !== 'Object' && Object.keys(instance).length === 0)
     return `is an instance of ${tag}, and comes back as an empty object. Return its content as plain data.`;
   const getter = firstGetterOf(instance);
-  if (getter === undefined) return undefined;
+  // The handle of `ctx.enqueue` has a getter, and it is recorded with all that a handler needs.
+  if (getter === undefined || (getter === 'saved' && hasMethod(instance, 'result'))) return undefined;
   return `has the getter "${getter}", which is not recorded. Return a plain object with that value, or give the class a toJSON method.`;
 }
 
@@ -123,7 +124,7 @@ function gettersOf(prototype: object | null): readonly string[] {
 const warnings = new WeakMap<object, Map<string, Set<string>>>();
 
 /** The steps of a loop, such as `pay 1` and `pay 2`, count as one step as long as they have the same problem. */
-function isFirstWarning(step: string, { problem }: Loss, { node, job }: StepValueParts): boolean {
+function isFirstLoss(step: string, { problem }: Loss, { node, job }: StepValueParts): boolean {
   const byJobName = warnings.get(node) ?? new Map<string, Set<string>>();
   const keys = byJobName.get(job.name) ?? new Set<string>();
   warnings.set(node, byJobName.set(job.name, keys));

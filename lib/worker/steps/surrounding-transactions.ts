@@ -4,19 +4,33 @@
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { types } from 'node:util';
+import { clientOf } from '../../clients/any-client.js';
 import { describeError } from '../../errors/describe-error.js';
 import { type Intake } from '../../intake/intake.js';
+import { isObjectLiteral } from '../../jobs/lazy-values.js';
 import { type ClaimRef, type StoreTransaction } from '../../store/job-store.js';
-import { type StepStore } from '../../store/step-store.js';
+import { STOPPED, type StepStore } from '../../store/step-store.js';
+import { realTime, within } from '../../timing/clock.js';
 
 export type AmbientIntake = Pick<Intake, 'within'> & Partial<Pick<Intake, 'ambientTransaction'>>;
+
+/** A step that runs in a transaction of the app. */
+export interface EnteredStep {
+  /** Tells whether the step may have changed rows since it entered. @throws when a statement has made the transaction fail. */
+  hasWritten(): Promise<boolean>;
+}
+
+export type InContext = <T>(work: () => T) => T;
+
+/** A handler is stopped after this time, even if its connection is busy. */
+const MAX_SPOIL_MS = 1_000;
 
 const OVER = new Set(['TRANSACTION_NOT_ACTIVE', 'TRANSACTION_RELEASED']);
 
 export class SurroundingTransactions {
   constructor(
     private readonly intake: AmbientIntake,
-    private readonly store: Pick<StepStore, 'isWritable' | 'confirmWithin'>,
+    private readonly store: Pick<StepStore, 'isWritable' | 'noteWithin'>,
   ) {}
 
   /** The transaction that the calling code runs in. An option that throws outside of a request means that there is none. */
@@ -29,50 +43,63 @@ export class SurroundingTransactions {
   }
 
   /**
-   * Tells whether a step can write rows in the transaction, so that its record has to depend on the commit.
+   * Makes the record of a step depend on the commit of the transaction. That is needless for a transaction that is over or read-only, and
+   * impossible for one on another database.
    *
    * @throws when an earlier statement has made the transaction fail.
    */
-  async check(handle: unknown): Promise<'writable' | 'nothing to lose' | 'another database'> {
+  async enter(
+    handle: unknown,
+    claim: ClaimRef,
+    step: string,
+  ): Promise<EnteredStep | 'needless' | 'impossible'> {
+    const note = (): Promise<number> =>
+      this.#within(handle, (inside) => this.store.noteWithin(inside, claim, step));
     try {
-      const isWritable = await this.#within(handle, (inside) => this.store.isWritable(inside));
-      return isWritable ? 'writable' : 'nothing to lose';
+      if (!(await this.#within(handle, (inside) => this.store.isWritable(inside)))) return 'needless';
+      const before = await note();
+      const hasWritten = async (): Promise<boolean> => {
+        const after = await note().catch((error: unknown) => {
+          if (!isOver(error)) throw error;
+        });
+        return after !== before + 1 || clientOf(handle)?.defersWrites === true;
+      };
+      return { hasWritten };
     } catch (error) {
-      const { code = '' } = describeError(error);
-      if (code === 'FOREIGN_TRANSACTION') return 'another database';
-      if (OVER.has(code)) return 'nothing to lose';
+      if (describeError(error).code === 'FOREIGN_TRANSACTION') return 'impossible';
+      if (isOver(error)) return 'needless';
       throw error;
     }
   }
 
-  /** If the transaction has ended while the step ran, the record stays unconfirmed, and the next replay runs the step again. */
-  async confirm(handle: unknown, claim: ClaimRef, step: string): Promise<void> {
-    try {
-      await this.#within(handle, (inside) => this.store.confirmWithin(inside, claim, step));
-    } catch (error) {
-      if (!OVER.has(describeError(error).code ?? '')) throw error;
-    }
+  /** Makes the commit fail, in case the handler catches the rejection of its step and goes on. Never rejects. */
+  async spoil(handle: unknown, claim: ClaimRef): Promise<void> {
+    const spoiling = this.#within(handle, async (inside) => {
+      if (await this.store.isWritable(inside)) await this.store.noteWithin(inside, claim, STOPPED);
+    });
+    await within(realTime, MAX_SPOIL_MS, spoiling);
   }
 
   /**
-   * Runs `work` in the current async context, but without the transaction `handle`. Libraries such as nestjs-cls keep the tenant and the
-   * transaction in one store, and a nested `@Transactional()` keeps its copy of the handle after the rollback. So the work gets a copy of
-   * each store from which the option `transaction` reads, without the entry that holds the handle.
+   * Captures the current async context, without the transaction `handle`. nestjs-cls keeps the tenant and the transaction in one store, which
+   * `cls.set` changes in place, and a nested `@Transactional()` keeps its copy of the handle after the rollback. So each store from which the
+   * option `transaction` reads is copied now, without the entry that holds the handle.
    */
-  without<T>(handle: unknown, work: () => T): T {
-    if (handle === undefined) return work();
-    let run = work;
+  captureContext(handle: unknown): InContext {
+    let capture = (): InContext => AsyncLocalStorage.snapshot();
     for (const storage of storagesReadBy(() => this.current())) {
-      const [inner, store] = [run, copyWithout(storage.getStore(), handle)];
-      run = () => storage.run(store, inner);
+      const [inner, store] = [capture, copyWithout(storage.getStore(), handle)];
+      capture = () => storage.run(store, inner);
     }
-    return run();
+    return capture();
   }
 
   #within<T>(handle: unknown, work: (inside: StoreTransaction) => Promise<T>): Promise<T> {
     return this.intake.within(handle, (inside) => work(inside as StoreTransaction));
   }
 }
+
+const isOver = (error: unknown): boolean => OVER.has(describeError(error).code ?? '');
 
 /** Node has no way to list the storages of a context, so this watches which ones a synchronous call reads. */
 function storagesReadBy(read: () => unknown): Set<AsyncLocalStorage<unknown>> {
@@ -93,18 +120,16 @@ function storagesReadBy(read: () => unknown): Set<AsyncLocalStorage<unknown>> {
   return storages;
 }
 
-/** Returns the store itself when it does not hold the handle. */
+/** An instance of a class may not survive a copy, so it is copied only when it holds the handle. */
 function copyWithout(store: unknown, handle: unknown): unknown {
   if (store === handle) return undefined;
   if (typeof store !== 'object' || store === null) return store;
-  if (types.isMap(store)) {
-    const kept = [...store].filter(([, value]) => value !== handle);
-    return kept.length < store.size ? new Map(kept) : store;
-  }
+  if (types.isMap(store)) return new Map([...store].filter(([, value]) => value !== handle));
   const properties: Record<PropertyKey, PropertyDescriptor> = Object.getOwnPropertyDescriptors(store);
-  const holders = Reflect.ownKeys(properties).filter((key) => properties[key]?.value === handle);
+  const holders = Reflect.ownKeys(properties).filter(
+    (key) => handle !== undefined && properties[key]?.value === handle,
+  );
+  if (holders.length === 0 && !isObjectLiteral(store)) return store;
   for (const key of holders) properties[key] = { ...properties[key], value: undefined };
-  return holders.length > 0
-    ? Object.create(Object.getPrototypeOf(store) as object | null, properties)
-    : store;
+  return Object.create(Object.getPrototypeOf(store) as object | null, properties);
 }

@@ -4,19 +4,19 @@
  *
  * A compensation runs in the async context of its `ctx.step` call, but never inside a transaction that the handler opened around that call.
  */
-import { AsyncLocalStorage } from 'node:async_hooks';
 import { setImmediate } from 'node:timers';
 import { slowBranchMend, UndoFailedError } from '../../errors/step-errors.js';
 import { runLazy } from '../../jobs/lazy-values.js';
 import { NOTES, type StepRecord } from '../../store/step-store.js';
 import { realTime, within } from '../../timing/clock.js';
-import { type AttemptParts, type Attempts, resultOf } from './attempts.js';
+import { type AttemptParts, type Attempts } from './attempts.js';
 import { type BatchSteps } from './batch-steps.js';
 import { ExecutionEndedError } from './errors.js';
 import { type RecordLoader } from './record-loader.js';
-import { type UndoCause, undoOf } from './records.js';
+import { attemptNoteOf, type UndoCause, undoOf } from './records.js';
 import { Halt, type HandlerEnd, type Replay, type ReplayEnd, type Write } from './replay.js';
 import { type Compensate, type Step } from './step.js';
+import { type InContext } from './surrounding-transactions.js';
 
 /** How long the undo waits for a handler to end when no transaction is known to be open around it. */
 const HANDLER_END_MS = 1_000;
@@ -24,7 +24,7 @@ const HANDLER_END_MS = 1_000;
 interface UndoableStep {
   readonly step: Step;
   readonly compensate: Compensate;
-  readonly inCallersContext: ReturnType<typeof AsyncLocalStorage.snapshot>;
+  readonly inCallersContext: InContext;
 }
 
 export class Undo {
@@ -64,7 +64,8 @@ export class Undo {
     const { name, compensate, surroundingTransaction } = step;
     this.#sawTransaction ||= surroundingTransaction !== undefined;
     if (!compensate) return;
-    this.#steps.set(name, { step, compensate, inCallersContext: AsyncLocalStorage.snapshot() });
+    const inCallersContext = this.parts.node.surrounding.captureContext(surroundingTransaction);
+    this.#steps.set(name, { step, compensate, inCallersContext });
     this.#missing.delete(name);
   }
 
@@ -154,14 +155,18 @@ export class Undo {
   /** Returns the end of the execution when a compensation has failed permanently. */
   async #compensateAll(): Promise<ReplayEnd | undefined> {
     const { records } = this.replay;
-    // A step that was cut off or rolled back runs again under its key, so that there is a result and an effect to undo.
-    const [rolledBack, others] = [true, false].map((wanted) =>
-      records.owed().filter(({ isRolledBack = false }) => isRolledBack === wanted),
-    ) as [StepRecord[], StepRecord[]];
-    for (const { name } of [...rolledBack.reverse(), ...others]) await this.#runAs(name, (step) => step);
-    for (const owed of records.owed()) {
-      const { name } = owed;
-      const record = await this.loader.withResult(owed);
+    const owed = records.owed();
+    // A step whose rows were rolled back runs again first, because its compensation would otherwise take back what is not there. A step that
+    // was cut off runs again under its key, so that there is a result to undo.
+    const rolledBack = owed.filter(
+      ({ state, isRolledBack, wroteRows }) => state !== 'failed' && isRolledBack && wroteRows,
+    );
+    const cutOff = owed.filter((record) => record.state === 'open' && !attemptNoteOf(record).earlier);
+    for (const { name } of new Set([...rolledBack.reverse(), ...cutOff]))
+      await this.#runAs(name, (step) => step);
+    for (const record of records.owed()) {
+      const { name } = record;
+      const { value } = attemptNoteOf(record).earlier ?? (await this.loader.withResult(record));
       const undone = await this.#runAs(name, (step, compensate) => ({
         ...step,
         name: undoOf(name),
@@ -169,7 +174,7 @@ export class Undo {
         run: async (context) => {
           // What a compensation returns is not recorded.
           const subject = `The compensation of step "${name}"`;
-          await runLazy(compensate(resultOf(record), context), {
+          await runLazy(compensate(value === undefined ? undefined : JSON.parse(value), context), {
             subject,
             log: this.parts.log,
             abortedBy: context,
@@ -196,7 +201,7 @@ export class Undo {
       this.replay.end(this.#failure(problem));
       throw new Halt();
     };
-    return inCallersContext(() => surrounding.without(transaction, run));
+    return inCallersContext(run);
   }
 
   #haltIfEnding(): void {

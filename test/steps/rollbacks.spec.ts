@@ -1,0 +1,240 @@
+/** What becomes of steps when the transaction around them breaks or rolls back, with nestjs-cls. */
+import { setImmediate } from 'node:timers/promises';
+import { describe, expect, it } from '@jest/globals';
+import { UnrecoverableError } from 'nestjs-ratchet';
+import { deferred } from '../support/engine-node.js';
+import { HandlerApps } from '../support/handler-app.js';
+import { ClsService } from '../support/nestjs-cls.js';
+import { aborted, milestones } from './flows.js';
+import { Answered, failureOf, hasLeft } from './support.js';
+import { bootTenantApp, CLS } from './tenant-app.js';
+
+const apps = new HandlerApps();
+const fail = () => Promise.reject(new UnrecoverableError('out of stock'));
+
+describe('the undo of a step that was rolled back', () => {
+  it('compensates the recorded result of a step that wrote no rows, and does not run that step again', async () => {
+    const { startWrapped, scheduler, done } = await bootTenantApp(apps, CLS, async (ctx, { did }) => {
+      await ctx.step('reserve', () => did(`seat ${ctx.execution}`), {
+        compensate: (seat) => did(`free ${seat}`),
+      });
+      await fail();
+    });
+    await failureOf(scheduler, await startWrapped());
+    expect(done).toEqual(['seat 1', 'free seat 1']);
+  });
+
+  it('does not take back rows that the rollback has taken back already', async () => {
+    const { startWrapped, scheduler } = await bootTenantApp(apps, CLS, async (ctx, { manager }) => {
+      const add = (count: number) => manager().query('update stock set count = count + $1', [count]);
+      await ctx.step('reserve', () => add(-1), { compensate: () => add(1) });
+      await fail();
+    });
+    await apps.database.query('create table stock as select 10 as count');
+    await failureOf(scheduler, await startWrapped());
+    expect(await apps.database.query('select count from stock')).toEqual([{ count: 10 }]);
+  });
+
+  it('refunds every charge when a step fails in its second run', async () => {
+    const { startWrapped, scheduler, done } = await bootTenantApp(apps, CLS, async (ctx, { did }) => {
+      await ctx.step('deposit', () => (ctx.execution === 1 ? 'deposit' : fail()), {
+        compensate: (what) => did(`refund ${what}`),
+      });
+      await ctx.step('rest', () => 'rest', { compensate: (what) => did(`refund ${what}`) });
+      throw new Error('once');
+    });
+    expect(await failureOf(scheduler, await startWrapped())).toContain('step "deposit" failed');
+    expect(done).toEqual(['refund rest', 'refund deposit']);
+  });
+});
+
+describe('steps that run again after a rollback', () => {
+  it('give their answers in the order of their first run', async () => {
+    const [first, second] = [milestones(), milestones()];
+    const { startWrapped } = await bootTenantApp(apps, CLS, async (ctx) => {
+      const [{ mark, after }, fast] = ctx.execution === 1 ? [first, 'b'] : [second, 'a'];
+      const list: string[] = [];
+      const run = async (id: string): Promise<string> => {
+        if (id !== fast) await after(fast);
+        if (id === fast && ctx.execution > 1) mark(fast);
+        return id;
+      };
+      await Promise.all(
+        ['a', 'b'].map(async (id) => (list.push(await ctx.step(id, () => run(id))), mark(id))),
+      );
+      if (ctx.execution === 1) throw new Error('once');
+      return list;
+    });
+    expect(await (await startWrapped()).result()).toEqual(['b', 'a']);
+  });
+
+  it('do not repeat an effect after every wait when the handler has caught the rollback', async () => {
+    const { start, scheduler, done } = await bootTenantApp(apps, CLS, async (ctx, { inTransaction, did }) => {
+      await inTransaction(() => ctx.step('mail', () => did('mail')).then(fail)).catch(() => undefined);
+      await ctx.waitForSignal('answer', Answered);
+    });
+    const job = await start();
+    await hasLeft(scheduler, job);
+    await scheduler.signal(Answered, { by: 'Ann' });
+    await job.result();
+    expect(done).toEqual(['mail']);
+  });
+});
+
+describe('a transaction around the handler commits each row once', () => {
+  it('when the handler catches the failure of a step whose statement broke the transaction', async () => {
+    const { startWrapped, rows } = await bootTenantApp(apps, CLS, async (ctx, { insert, manager }) => {
+      await ctx.step('order', () => insert('order'));
+      await ctx
+        .step('optional', () => manager().query('select 1/0'), { maxRetries: 0 })
+        .catch(() => undefined);
+    });
+    await (await startWrapped()).result();
+    expect(await rows()).toEqual(['order']);
+  });
+
+  it('when a step breaks the transaction under a parallel step, which is not charged', async () => {
+    const [began, broken] = [deferred(), deferred()];
+    const { startWrapped, rows } = await bootTenantApp(apps, CLS, (ctx, { insert, manager }) => {
+      const flaky = async (): Promise<void> => {
+        await began.promise;
+        if (ctx.execution === 1) await manager().query('select 1/0').finally(broken.resolve);
+      };
+      const good = async (): Promise<void> => {
+        began.resolve();
+        await broken.promise;
+        await setImmediate();
+        await insert('good');
+      };
+      return Promise.all([ctx.step('flaky', flaky), ctx.step('good', good, { maxRetries: 0 })]);
+    });
+    await (await startWrapped()).result();
+    expect(await rows()).toEqual(['good']);
+  });
+
+  it('when a timeout ends one step while a parallel step still writes', async () => {
+    const app = await bootTenantApp(
+      apps,
+      CLS,
+      (ctx, { insert }) => {
+        const untilTimeout = () => (ctx.execution === 1 ? aborted(ctx.signal) : Promise.resolve());
+        const slow = async (): Promise<void> => {
+          await untilTimeout();
+          if (ctx.execution === 1) await retried.promise;
+          await insert('slow');
+        };
+        ctx.defer(() => ctx.execution === 1 && ended.resolve());
+        return Promise.all([ctx.step('polite', untilTimeout), ctx.step('slow', slow)]);
+      },
+      { timeout: '2s' },
+    );
+    const [retried, ended] = [deferred(), deferred()];
+    await (await app.startWrapped()).result();
+    retried.resolve();
+    await ended.promise;
+    expect(await app.rows()).toEqual(['slow']);
+  });
+
+  it('when the loser of a race ends after the commit', async () => {
+    const committed = deferred();
+    const { start, scheduler, rows } = await bootTenantApp(
+      apps,
+      CLS,
+      async (ctx, { insert, inTransaction }) => {
+        const began = deferred();
+        const loser = () => (began.resolve(), committed.promise.then(() => insert('loser')));
+        const winner = () => began.promise;
+        await inTransaction(() => Promise.race([ctx.step('loser', loser), ctx.step('winner', winner)]));
+        committed.resolve();
+        await ctx.waitForSignal('answer', Answered);
+      },
+    );
+    const job = await start();
+    await hasLeft(scheduler, job);
+    await scheduler.signal(Answered, { by: 'Ann' });
+    await job.result();
+    expect(await rows()).toEqual(['loser']);
+  });
+
+  it('when the handler catches the rejection at a long retry and writes a row', async () => {
+    const { startWrapped, scheduler, rows } = await bootTenantApp(apps, CLS, async (ctx, { insert }) => {
+      await ctx.step('order', () => insert('order'));
+      await ctx
+        .step('call', ({ attempt }) => attempt > 1 || Promise.reject(new Error('down')), {
+          backoff: { type: 'fixed', delay: '1h' },
+        })
+        .catch(() => insert('call has failed'));
+    });
+    const job = await startWrapped();
+    await hasLeft(scheduler, job);
+    await scheduler.reschedule(job.id, { delay: 0 });
+    await job.result();
+    expect(await rows()).toEqual(['order']);
+  });
+
+  it('when a transactional step writes through a service', async () => {
+    const { startWrapped, rows } = await bootTenantApp(apps, CLS, async (ctx, { insert }) => {
+      await ctx.step('order', () => insert('order'), { transactional: true });
+      if (ctx.execution === 1) throw new Error('once');
+    });
+    await (await startWrapped()).result();
+    expect(await rows()).toEqual(['order']);
+  });
+
+  it('when a node of the last release has finished a step that a new node had started', async () => {
+    const { start, scheduler, rows } = await bootTenantApp(apps, CLS, (ctx, { inTransaction, insert }) =>
+      inTransaction(() =>
+        ctx.step(
+          'order',
+          ({ attempt }) => (attempt === 1 ? Promise.reject(new Error('once')) : insert('order')),
+          {
+            backoff: { type: 'fixed', delay: '1h' },
+          },
+        ),
+      ),
+    );
+    const job = await start();
+    await hasLeft(scheduler, job);
+    // The last release writes these columns and no others.
+    await apps.database.query(`
+      insert into entry (what) values ('order');
+      update ratchet.step set state = 'succeeded', ended_at = now() where name = 'order';
+      delete from ratchet.step where name like '@retry%';
+      delete from ratchet.step_wait`);
+    await scheduler.reschedule(job.id, { delay: 0 });
+    await job.result();
+    expect(await rows()).toEqual(['order']);
+  });
+});
+
+it('a branch reaches its next step after a commit, although a parallel branch is at a wait', async () => {
+  const { start, scheduler } = await bootTenantApp(apps, CLS, (ctx, { insert, inTransaction, manager }) => {
+    const saving = deferred();
+    const ask = async (): Promise<void> => {
+      await inTransaction(async () => {
+        await ctx.step('save', () => (saving.resolve(), insert('request')));
+        await manager().query('select pg_sleep(0.05)');
+      });
+      await ctx.step('ask', () => undefined);
+    };
+    return Promise.all([saving.promise.then(() => ctx.waitForSignal('answer', Answered)), ask()]);
+  });
+  const job = await start();
+  await hasLeft(scheduler, job);
+  expect((await scheduler.steps(job.id)).map(({ name }) => name)).toContain('ask');
+});
+
+it('each compensation sees the tenant that cls.set had set for its step', async () => {
+  const booted = await bootTenantApp(apps, CLS, (ctx, { asTenant, tenant, did }) =>
+    asTenant('none', async () => {
+      for (const name of ['acme', 'globex']) {
+        cls.set('tenant', name);
+        await ctx.step(name, () => 1, { compensate: () => did(`undo ${name} as ${String(tenant())}`) });
+      }
+      await fail();
+    }),
+  );
+  const cls = booted.app.get(ClsService);
+  await failureOf(booted.scheduler, await booted.start());
+  expect(booted.done).toEqual(['undo globex as globex', 'undo acme as acme']);
+});
