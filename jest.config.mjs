@@ -1,3 +1,6 @@
+/** The chaos specs kill and freeze real processes, which takes minutes. They run only when the command has arguments: `npm test -- test/chaos`. */
+const hasArguments = process.argv.length > 2;
+
 /** ESM mode: Nest 12 ships ES modules only. */
 export default {
   testEnvironment: '<rootDir>/test/support/jest/environment.mjs',
@@ -10,6 +13,7 @@ export default {
     '/fixtures/',
     '<rootDir>/test/(pgbouncer|browser|promtool)/',
     '<rootDir>/test/brokers/servers/',
+    ...(hasArguments ? [] : ['<rootDir>/test/chaos/']),
   ],
   modulePathIgnorePatterns: ['<rootDir>/dist/', '<rootDir>/sample/dist/'],
   extensionsToTreatAsEsm: ['.ts'],
