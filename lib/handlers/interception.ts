@@ -75,7 +75,7 @@ class Interception {
         ...this.#source,
         abortedBy: this.#chain,
         log: {
-          // A slow handler keeps the Observable of its interceptors open, which is no reason for a warning.
+          // A slow handler keeps the Observable of its interceptors open, so that does not deserve a warning.
           warn: (line) => {
             if (this.#runningCalls === 0) log.warn(line);
           },

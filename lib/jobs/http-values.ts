@@ -12,7 +12,7 @@ export interface HttpForm {
   readonly lost?: 'request' | 'body';
 }
 
-/** Of node:http, and of got, which adds `body` and `ok`. */
+/** A response of node:http, or of got, which adds `body` and `ok`. */
 export const NODE_RESPONSE_KEYS = ['statusCode', 'statusMessage', 'headers', 'body', 'ok'] as const;
 export const SUPERAGENT_RESPONSE_KEYS = ['status', 'ok', 'header', 'text', 'body'] as const;
 

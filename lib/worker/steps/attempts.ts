@@ -306,7 +306,7 @@ export class Attempts {
     const { name, message, code } = describeError(error);
     if (next.delayMs === undefined) {
       // This failure probably makes the handler roll back. What the steps beside it wrote after that would commit by itself.
-      if (record.needsCommit) await Promise.allSettled(this.#callsInTransaction ?? []);
+      if (record.needsCommit) await Promise.allSettled([...(this.#callsInTransaction ?? [])]);
       const value = JSON.stringify({
         name: cleanText(name, 200),
         message: cleanText(message, MAX_MESSAGE_BYTES),
