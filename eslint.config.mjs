@@ -65,7 +65,7 @@ const rawErrorInLog = {
 };
 const bareLogger = {
   selector: "NewExpression[callee.name='Logger']",
-  message: "The application's logger may throw: use loggerOf() of lib/logging.",
+  message: "The application's logger may throw: use loggerOf() of lib/support/logging.",
 };
 
 export default ts.config(
@@ -130,7 +130,7 @@ export default ts.config(
   },
   {
     files: ['lib/**/*.ts'],
-    // The entries that use the public one only cannot reach lib/logging.
+    // The entries that use the public one only cannot reach lib/support/logging.
     ignores: ['lib/{logging,class-validator,health}/**'],
     rules: { 'no-restricted-syntax': ['error', instanceofError, bareLogger, rawErrorInLog] },
   },

@@ -36,10 +36,10 @@ export default {
   moduleNameMapper: {
     '^(\\.{1,2}/.*)\\.js$': '$1',
     '^nestjs-ratchet$': '<rootDir>/lib/index.ts',
-    '^nestjs-ratchet/(redis|nats|amqp)$': '<rootDir>/lib/brokers/$1.ts',
+    '^nestjs-ratchet/(redis|nats|amqp)$': '<rootDir>/lib/cluster/brokers/$1.ts',
     '^nestjs-ratchet/class-validator$': '<rootDir>/lib/class-validator/index.ts',
     '^nestjs-ratchet/dashboard$': '<rootDir>/lib/dashboard/index.ts',
-    '^nestjs-ratchet/embedded$': '<rootDir>/lib/embedded/index.ts',
+    '^nestjs-ratchet/embedded$': '<rootDir>/lib/stores/postgres/embedded/index.ts',
     '^nestjs-ratchet/health$': '<rootDir>/lib/health/index.ts',
     '^nestjs-ratchet/metric-producer$': '<rootDir>/lib/metrics/metric-producer.ts',
     '^nestjs-ratchet/metrics$': '<rootDir>/lib/metrics/index.ts',

@@ -10,9 +10,9 @@ import pg from 'pg';
 export async function drainBare({ url, dist, name, slots }) {
   const load = (path) => import(`${String(dist).replace(/\/$/, '')}/${path}.js`);
   const { exchangeParameters, exchangeStatement, lockBucket, shapeOf } = await load(
-    'postgres/exchange/exchange',
+    'stores/postgres/exchange/exchange',
   );
-  const { pinnedOptions } = await load('postgres/connections/driver');
+  const { pinnedOptions } = await load('stores/postgres/connections/driver');
   const { MOST_CLAIMS } = await load('worker/claimer');
 
   const connection = () => new pg.Client({ connectionString: url, options: pinnedOptions(), pipeline: true });

@@ -8,8 +8,8 @@ export {
   RatchetModule,
   type RatchetModuleAsyncOptions,
   type RatchetModuleOptions,
-} from './module/ratchet.module.js';
-export { DEFAULTS } from './options/defaults.js';
+} from './nest/ratchet.module.js';
+export { DEFAULTS } from './settings/defaults.js';
 export {
   type EmbeddedDatabaseOptions,
   type LaneOptions,
@@ -19,20 +19,20 @@ export {
   type RatchetOptionsFactory,
   type RatchetOptionsInput,
   type RatchetSettings,
-} from './options/options.js';
-export { type PortOverride, RATCHET_OPTIONS, type RatchetExtras, type RatchetPorts } from './module/ports.js';
+} from './nest/options.js';
+export { type PortOverride, RATCHET_OPTIONS, type RatchetExtras, type RatchetPorts } from './nest/ports.js';
 
-export { type AnyTransaction } from './clients/any-client.js';
-export { type HandlerTransactionOptions, type HandlerTransactionSource } from './clients/client.js';
-export { fromDrizzle } from './clients/drizzle.js';
-export { fromKnex } from './clients/knex.js';
-export { fromKysely } from './clients/kysely.js';
-export { fromMikroOrm } from './clients/mikro-orm.js';
-export { fromPg } from './clients/pg.js';
-export { fromPrisma, type PrismaTransactionOptions } from './clients/prisma.js';
-export { type Redact, type RedactContext, redactSecrets } from './logging/redact-secrets.js';
+export { type AnyTransaction } from './stores/postgres/clients/any-client.js';
+export { type HandlerTransactionOptions, type HandlerTransactionSource } from './stores/postgres/clients/client.js';
+export { fromDrizzle } from './stores/postgres/clients/drizzle.js';
+export { fromKnex } from './stores/postgres/clients/knex.js';
+export { fromKysely } from './stores/postgres/clients/kysely.js';
+export { fromMikroOrm } from './stores/postgres/clients/mikro-orm.js';
+export { fromPg } from './stores/postgres/clients/pg.js';
+export { fromPrisma, type PrismaTransactionOptions } from './stores/postgres/clients/prisma.js';
+export { type Redact, type RedactContext, redactSecrets } from './support/logging/redact-secrets.js';
 
-export { Job, OnJobFailure } from './handlers/job.decorator.js';
+export { Job, OnJobFailure } from './nest/handlers/job.decorator.js';
 export {
   type GivenPayload,
   type PayloadFor,
@@ -43,7 +43,7 @@ export {
   type RecurringOptions,
   type RecurringPayloadHandler,
   type RecurringPayloadOptions,
-} from './handlers/recurring.decorator.js';
+} from './nest/handlers/recurring.decorator.js';
 export { type Backoff, type ResolvedBackoff } from './jobs/backoff.js';
 export { type RetryOptions } from './jobs/retry-option.js';
 export { defineJob } from './jobs/define-job.js';
@@ -91,7 +91,7 @@ export type {
   BatchResult,
   EnqueueBatchOptions,
 } from './jobs/batches.js';
-export { type Duration } from './input/values.js';
+export { type Duration } from './support/input/values.js';
 export {
   type BufferedDurability,
   type BufferedEnqueueManyOptions,
@@ -161,23 +161,23 @@ export {
   recurrenceOf,
   type RecurringScope,
 } from './jobs/recurrence.js';
-export { type ScheduleOptions } from './recurring/schedule-options.js';
-export { type RuleSource } from './recurring/time/recurrence-rule.js';
+export { type ScheduleOptions } from './schedules/schedule-options.js';
+export { type RuleSource } from './schedules/time/recurrence-rule.js';
 
-export { type JobInfo, type JobPage } from './scheduler/job-finder.js';
-export { JobScheduler } from './scheduler/job-scheduler.js';
+export { type JobInfo, type JobPage } from './client/job-finder.js';
+export { JobScheduler } from './client/job-scheduler.js';
 export {
   type JobState,
   type JobUpdate,
   type JobWatch,
   type WatchOptions,
-} from './scheduler/results/job-watch.js';
-export { RecurringScheduler } from './scheduler/recurring/recurring-scheduler.js';
+} from './client/results/job-watch.js';
+export { RecurringScheduler } from './client/schedules/recurring-scheduler.js';
 export {
   type RecurringOccurrence,
   type RecurringScheduleInfo,
   type RecurringSchedulePage,
-} from './scheduler/recurring/schedule-info.js';
+} from './client/schedules/schedule-info.js';
 export {
   type CancelSchedulesOptions,
   type ListSchedulesFilter,
@@ -192,19 +192,19 @@ export {
   type ScheduleTiming,
   type TriggeredOccurrence,
   type TriggerOptions,
-} from './scheduler/recurring/schedule-types.js';
+} from './client/schedules/schedule-types.js';
 export {
   type BucketInfo,
   type LaneInfo,
   type MoveLaneOptions,
   RatchetBuckets,
-} from './scheduler/ratchet-buckets.js';
-export { type LimitName, type LimitOverride, RatchetLimits } from './scheduler/ratchet-limits.js';
+} from './client/ratchet-buckets.js';
+export { type LimitName, type LimitOverride, RatchetLimits } from './client/ratchet-limits.js';
 export type { LimitInfo, LimitKeyInfo, LimitNumbers, LimitUse } from './store/limit-store.js';
 export { currentJob } from './worker/execution/context.js';
 export { type DrainOptions, RatchetRuntime, type RuntimeState } from './worker/runtime.js';
 
-export { type RatchetEventListener, RatchetEvents } from './observability/ratchet-events.js';
+export { type RatchetEventListener, RatchetEvents } from './events/ratchet-events.js';
 export {
   type BucketSnapshot,
   type EventLoopSnapshot,
@@ -215,8 +215,8 @@ export {
   type NodeInfo,
   RatchetMonitor,
   type RatchetSnapshot,
-} from './observability/ratchet-monitor.js';
-export { type Explanation, type Finding, type FindingCode, type Reason } from './reasons/explanation.js';
+} from './events/ratchet-monitor.js';
+export { type Explanation, type Finding, type FindingCode, type Reason } from './client/reasons/explanation.js';
 export {
   type ExecutionEvent,
   type FallbackEvent,
@@ -247,10 +247,10 @@ export {
   type StepEvent,
   type StepFailedEvent,
   type StepSucceededEvent,
-} from './observability/ratchet-event-map.js';
+} from './events/ratchet-event-map.js';
 
 // Ports, their parts and their defaults: for implementations of one's own.
-export { Clock, SystemClock } from './timing/clock.js';
+export { Clock, SystemClock } from './support/timing/clock.js';
 export {
   ClusterCoordinator,
   type ClusterSignal,
@@ -269,7 +269,7 @@ export * from './store/bucket-store.js';
 export { type FencedLeases, LockStore } from './store/lock-store.js';
 export * from './store/schedule-store.js';
 export { StoreError, type StoreFaultKind } from './store/store-fault.js';
-export { migrationSql } from './postgres/migrations/migration-sql.js';
+export { migrationSql } from './stores/postgres/migrations/migration-sql.js';
 
 export * from './errors/index.js';
 
@@ -281,5 +281,5 @@ export {
   type SearchPage,
   type Series,
   type SeriesOptions,
-} from './statistics/ratchet-statistics.js';
+} from './admin/statistics/ratchet-statistics.js';
 export type { DeadLetterGroup, DeadLetterSummary, JobCount, SeriesPoint } from './store/statistics-store.js';

@@ -1,5 +1,5 @@
 /** Where the person is. The view and its filters are in the URL's fragment, so each can be bookmarked, shared and gone back to. */
-import { listItem } from '../lib/input/list-text.js';
+import { listItem } from '../lib/support/input/list-text.js';
 import { withOffsets } from './local-time.js';
 import { Shared } from './shared.js';
 

@@ -8,7 +8,7 @@ import { chmod, cp, mkdtemp, readFile, rename, rm, symlink, writeFile } from 'no
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import pg from 'pg';
-import { startEmbeddedPostgres } from '../dist/embedded/index.js';
+import { startEmbeddedPostgres } from '../dist/stores/postgres/embedded/index.js';
 import { Checks, pack, ROOT, run } from './packed.mjs';
 
 const EXPECTED = Array(2)

@@ -30,7 +30,7 @@ profiler.connect();
 await profiler.post('Profiler.enable');
 // Before the library is loaded: calls of what was compiled earlier may go uncounted.
 await profiler.post('Profiler.startPreciseCoverage', { callCount: true });
-const { startEmbeddedPostgres } = await import('../dist/embedded/index.js');
+const { startEmbeddedPostgres } = await import('../dist/stores/postgres/embedded/index.js');
 const { Noop, startApp } = await import('../bench/app.mjs');
 
 /** By source file, the names of the functions that ran since the last call. */

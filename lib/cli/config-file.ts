@@ -3,10 +3,10 @@ import { existsSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { describeError } from '../errors/describe-error.js';
-import { isPlainObject } from '../input/reader.js';
-import { type Redact, redactSecrets } from '../logging/redact-secrets.js';
-import { type RatchetPorts } from '../module/ports.js';
-import { DATA_FIELDS } from '../operator/redaction.js';
+import { isPlainObject } from '../support/input/reader.js';
+import { type Redact, redactSecrets } from '../support/logging/redact-secrets.js';
+import { type RatchetPorts } from '../nest/ports.js';
+import { DATA_FIELDS } from '../admin/operator/redaction.js';
 import { Failure } from './failure.js';
 
 /** The options of the app's `RatchetModule` that count here too. */

@@ -3,8 +3,8 @@ import { InvalidActionError, InvalidJobFilterError } from '../errors/control-err
 import { describeError, errorText } from '../errors/describe-error.js';
 import { RatchetError } from '../errors/ratchet-error.js';
 import { wrongValue } from '../errors/wording.js';
-import { redactedMessage } from '../logging/redact-error.js';
-import { redactSecrets } from '../logging/redact-secrets.js';
+import { redactedMessage } from '../support/logging/redact-error.js';
+import { redactSecrets } from '../support/logging/redact-secrets.js';
 import { StoreError } from '../store/store-fault.js';
 import { kebab } from './text.js';
 

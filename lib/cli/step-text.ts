@@ -1,8 +1,8 @@
 /** A job's timeline, and what it waits for at a step, for a terminal. */
 import { counted, showValue } from '../errors/wording.js';
-import { countsText, MOST_LISTED_WAITS, remarkOn, shownState, stepOf } from '../operator/step-words.js';
-import { type Timeline, type TimelineEntry } from '../operator/timeline.js';
-import { msBetween, span } from '../reasons/words.js';
+import { countsText, MOST_LISTED_WAITS, remarkOn, shownState, stepOf } from '../admin/operator/step-words.js';
+import { type Timeline, type TimelineEntry } from '../admin/operator/timeline.js';
+import { msBetween, span } from '../client/reasons/words.js';
 import { type StepWait } from '../store/job-control.js';
 import { headline, jsonCell, table, textOf } from './text.js';
 

@@ -1,5 +1,5 @@
-import { type EngineEvents } from '../observability/engine-events.js';
-import { Alarm, type Clock } from '../timing/clock.js';
+import { type EngineEvents } from '../events/engine-events.js';
+import { Alarm, type Clock } from '../support/timing/clock.js';
 import { type ClusterMessages } from './cluster-messages.js';
 
 export interface AwaitedEndsParts {

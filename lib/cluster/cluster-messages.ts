@@ -1,8 +1,8 @@
 import { describeError } from '../errors/describe-error.js';
 import { type PriorityRank } from '../jobs/priority.js';
-import { loggerOf } from '../logging/line-logger.js';
-import { redactedMessage } from '../logging/redact-error.js';
-import { inOwnContext } from '../timing/clock.js';
+import { loggerOf } from '../support/logging/line-logger.js';
+import { redactedMessage } from '../support/logging/redact-error.js';
+import { inOwnContext } from '../support/timing/clock.js';
 import {
   type ClusterCoordinator,
   type ClusterSignal,

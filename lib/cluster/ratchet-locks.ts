@@ -1,7 +1,7 @@
 /** Ratchet's leases as the store of `@nestjs/locks`. That package is known by shape: nothing of it is imported. */
 import { type FactoryProvider, type Type } from '@nestjs/common';
 import { FencingUnsupportedError, InvalidLockArgumentError } from '../errors/lock-errors.js';
-import { accept, type InputRefusal, type InputRule, readInput } from '../input/reader.js';
+import { accept, type InputRefusal, type InputRule, readInput } from '../support/input/reader.js';
 import { type FencedLeases, LockStore } from '../store/lock-store.js';
 
 /** What {@link RatchetLocks.acquire} comes to. */

@@ -1,7 +1,7 @@
 import { randomInt } from 'node:crypto';
 import { InvalidStartupActionError } from '../errors/boot-errors.js';
-import { accept, type InputRefusal, type InputRule, readInput } from '../input/reader.js';
-import { type Duration } from '../input/values.js';
+import { accept, type InputRefusal, type InputRule, readInput } from '../support/input/reader.js';
+import { type Duration } from '../support/input/values.js';
 import { type NodeRef } from '../store/job-store.js';
 import { type LockStore } from '../store/lock-store.js';
 

@@ -5,16 +5,16 @@
 import { type INestApplicationContext } from '@nestjs/common';
 import { DashboardWithoutEngineError } from '../errors/subpath-errors.js';
 import { unknownKey } from '../errors/wording.js';
-import { type Duration } from '../input/values.js';
-import { RatchetMonitor } from '../observability/ratchet-monitor.js';
-import { type ActionOutcome, readAction } from '../operator/action.js';
-import { readFilterText } from '../operator/filter-text.js';
-import { Operator } from '../operator/operator.js';
-import { RatchetBuckets } from '../scheduler/ratchet-buckets.js';
-import { RecurringScheduler } from '../scheduler/recurring/recurring-scheduler.js';
-import { RatchetStatistics } from '../statistics/ratchet-statistics.js';
-import { SharedAnswers } from '../statistics/shared-answers.js';
-import { realTime } from '../timing/clock.js';
+import { type Duration } from '../support/input/values.js';
+import { RatchetMonitor } from '../events/ratchet-monitor.js';
+import { type ActionOutcome, readAction } from '../admin/operator/action.js';
+import { readFilterText } from '../admin/operator/filter-text.js';
+import { Operator } from '../admin/operator/operator.js';
+import { RatchetBuckets } from '../client/ratchet-buckets.js';
+import { RecurringScheduler } from '../client/schedules/recurring-scheduler.js';
+import { RatchetStatistics } from '../admin/statistics/ratchet-statistics.js';
+import { SharedAnswers } from '../admin/statistics/shared-answers.js';
+import { realTime } from '../support/timing/clock.js';
 import { Refusal } from './http.js';
 
 /** An app, or a `ModuleRef`. */

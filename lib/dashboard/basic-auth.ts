@@ -1,9 +1,9 @@
 /** A ready guard, for apps that have no login of their own. */
 import { createHash, timingSafeEqual } from 'node:crypto';
-import { OptionSection } from '../input/option-section.js';
-import { isPlainObject } from '../input/reader.js';
-import { type WithStrings } from '../input/with-strings.js';
-import { loggerOf } from '../logging/line-logger.js';
+import { OptionSection } from '../support/input/option-section.js';
+import { isPlainObject } from '../support/input/reader.js';
+import { type WithStrings } from '../support/input/with-strings.js';
+import { loggerOf } from '../support/logging/line-logger.js';
 import { type DashboardGuardFunction } from './guard.js';
 
 /** What a template string, a missing `await`, a shell or Kubernetes leaves where a value is missing. */

@@ -2,10 +2,10 @@
 import { type IncomingHttpHeaders } from 'node:http';
 import { describeError } from '../errors/describe-error.js';
 import { showValue } from '../errors/wording.js';
-import { isPlainObject } from '../input/reader.js';
-import { loggerOf } from '../logging/line-logger.js';
-import { Throttle } from '../logging/throttle.js';
-import { inTime, realTime } from '../timing/clock.js';
+import { isPlainObject } from '../support/input/reader.js';
+import { loggerOf } from '../support/logging/line-logger.js';
+import { Throttle } from '../support/logging/throttle.js';
+import { inTime, realTime } from '../support/timing/clock.js';
 import { type Call, namesThisMachine, Refusal } from './http.js';
 
 /** What the requests of express and fastify have in common. */

@@ -1,10 +1,10 @@
 /** The one way of every request, on any server: its origin, the guard, the limits, the route. What goes wrong becomes a reply. */
 import { describeError, errorText } from '../errors/describe-error.js';
 import { RatchetError } from '../errors/ratchet-error.js';
-import { loggerOf } from '../logging/line-logger.js';
-import { redactedHeadline, redactedMessage } from '../logging/redact-error.js';
-import { Throttle } from '../logging/throttle.js';
-import { inTime, realTime } from '../timing/clock.js';
+import { loggerOf } from '../support/logging/line-logger.js';
+import { redactedHeadline, redactedMessage } from '../support/logging/redact-error.js';
+import { Throttle } from '../support/logging/throttle.js';
+import { inTime, realTime } from '../support/timing/clock.js';
 import { type Answers, type Api, apiOf, type Providers } from './api.js';
 import { type Gate } from './guard.js';
 import { type Call, readJson, Refusal, refuseOtherOrigins, type Reply, reply } from './http.js';

@@ -16,10 +16,10 @@ import {
 } from '@nestjs/common';
 import { ApplicationConfig, HttpAdapterHost, ModuleRef, ModulesContainer } from '@nestjs/core';
 import { DashboardUnguardedError } from '../errors/subpath-errors.js';
-import { OptionSection } from '../input/option-section.js';
-import { accept, isPlainObject } from '../input/reader.js';
-import { plainPath } from '../input/values.js';
-import { loggerOf } from '../logging/line-logger.js';
+import { OptionSection } from '../support/input/option-section.js';
+import { accept, isPlainObject } from '../support/input/reader.js';
+import { plainPath } from '../support/input/values.js';
+import { loggerOf } from '../support/logging/line-logger.js';
 import {
   type DashboardGuard,
   type DashboardGuardFunction,

@@ -1,6 +1,6 @@
 /** The wait before a retry: how it is written, read and computed. */
-import { accept, type Input, type InputRule, type RulesFor } from '../input/reader.js';
-import { type Duration, parseDecimal } from '../input/values.js';
+import { accept, type Input, type InputRule, type RulesFor } from '../support/input/reader.js';
+import { type Duration, parseDecimal } from '../support/input/values.js';
 
 /** How long a failed job waits before its next execution. What is left out has its default, whatever the module says. */
 export interface Backoff {

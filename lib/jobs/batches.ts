@@ -3,7 +3,7 @@
  * one range of its primary key, in the order of their payloads, and no job carries a column or pays for an index because of batches.
  */
 import { uuidv7 } from 'uuidv7';
-import { type Duration } from '../input/values.js';
+import { type Duration } from '../support/input/values.js';
 import { type EnqueueOverrides } from './enqueue-options.js';
 import { type JobStatus } from './job-status.js';
 

@@ -1,6 +1,6 @@
 /** The types of an enqueue: the options that it takes and the handle that it returns. */
-import { type DefaultTransaction } from '../clients/any-client.js';
-import { type Duration } from '../input/values.js';
+import { type DefaultTransaction } from '../stores/postgres/clients/any-client.js';
+import { type Duration } from '../support/input/values.js';
 import { type Backoff } from './backoff.js';
 import { type JobPriority } from './priority.js';
 import { type WithRetry } from './retry-option.js';

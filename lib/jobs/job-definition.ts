@@ -1,11 +1,11 @@
 /** The types of a kind of job: its policy, its definition, its handler and the handler's context. */
 import { type LoggerService } from '@nestjs/common';
 import { type StandardSchemaV1 } from '@standard-schema/spec';
-import { type EntityManager } from '../clients/typeorm.js';
-import { type AnyTransaction } from '../clients/any-client.js';
+import { type EntityManager } from '../stores/postgres/clients/typeorm.js';
+import { type AnyTransaction } from '../stores/postgres/clients/any-client.js';
 import { LimitNotFoundError } from '../errors/limit-errors.js';
 import { StepsUnsupportedError } from '../errors/step-errors.js';
-import { type Duration } from '../input/values.js';
+import { type Duration } from '../support/input/values.js';
 import { type Backoff, type ResolvedBackoff } from './backoff.js';
 import { type BatchOptions, type BatchPayloads, type BatchResult } from './batches.js';
 import { type ChildEnqueueOptions, type EnqueueArgs, type JobHandle } from './enqueue-options.js';

@@ -1,5 +1,5 @@
 /** The types of calls about many jobs: filters, paging, and the options and outcomes of bulk actions. */
-import { type Duration } from '../input/values.js';
+import { type Duration } from '../support/input/values.js';
 import { type JobDefinition } from './job-definition.js';
 import { type JobStatus } from './job-status.js';
 import { type JobPriority } from './priority.js';

@@ -1,6 +1,6 @@
 /** What the settings of a job may be: their bounds, and the reader's rules for them. */
-import { accept, type Input } from '../input/reader.js';
-import { MAX_DURATION_MS } from '../input/values.js';
+import { accept, type Input } from '../support/input/reader.js';
+import { MAX_DURATION_MS } from '../support/input/values.js';
 import { readBackoff } from './backoff.js';
 import { JOB_PRIORITIES } from './priority.js';
 

@@ -1,7 +1,7 @@
 /** Writes values as JSON that PostgreSQL takes, and says where a value is no JSON. */
 import { types } from 'node:util';
 import { describeError, propertyOf } from '../errors/describe-error.js';
-import { isStorableText } from '../input/reader.js';
+import { isStorableText } from '../support/input/reader.js';
 import { httpFormOf } from './http-values.js';
 
 /**

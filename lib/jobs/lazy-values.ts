@@ -5,9 +5,9 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { types } from 'node:util';
 import { RatchetError } from '../errors/ratchet-error.js';
-import { redactedHeadline } from '../logging/redact-error.js';
-import { Throttle } from '../logging/throttle.js';
-import { realTime } from '../timing/clock.js';
+import { redactedHeadline } from '../support/logging/redact-error.js';
+import { Throttle } from '../support/logging/throttle.js';
+import { realTime } from '../support/timing/clock.js';
 
 const WARN_AFTER_MS = 60_000;
 

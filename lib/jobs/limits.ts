@@ -8,8 +8,8 @@ import {
   readInput,
   type RulesFor,
   textFault,
-} from '../input/reader.js';
-import { type Duration, DURATION_FORMS } from '../input/values.js';
+} from '../support/input/reader.js';
+import { type Duration, DURATION_FORMS } from '../support/input/values.js';
 import { JOB_LIMITS } from './job-rules.js';
 
 /** Says whose job it is: a text of 1 to 200 characters, or a number. It gets the payload as the handler does. */

@@ -1,6 +1,6 @@
 /** Errors that say "not now": a service is down, or asks for patience. They snooze a job instead of charging it a retry. */
 import { describeError, propertyOf } from '../errors/describe-error.js';
-import { durationMs } from '../input/values.js';
+import { durationMs } from '../support/input/values.js';
 import { nextBackoffMs, type ResolvedBackoff } from './backoff.js';
 import { isUnrecoverable } from './retry-policy.js';
 

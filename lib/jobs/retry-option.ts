@@ -1,7 +1,7 @@
 /** The option `retry`: `maxRetries` and `backoff` as Nest's own packages spell them. It is read here, and nothing else knows it. */
-import { defined } from '../collections/defined.js';
-import { accept, type Input, isPlainObject, type RulesFor } from '../input/reader.js';
-import { parseBoolean, parseInteger } from '../input/values.js';
+import { defined } from '../support/collections/defined.js';
+import { accept, type Input, isPlainObject, type RulesFor } from '../support/input/reader.js';
+import { parseBoolean, parseInteger } from '../support/input/values.js';
 import { type Backoff, type ResolvedBackoff } from './backoff.js';
 import { JOB_LIMITS, JOB_RULES } from './job-rules.js';
 

@@ -1,9 +1,9 @@
 /** Steps and waits as a handler sees them, and signals. */
 import { type StandardSchemaV1 } from '@standard-schema/spec';
-import { type EntityManager } from '../clients/typeorm.js';
+import { type EntityManager } from '../stores/postgres/clients/typeorm.js';
 import { InvalidStepError } from '../errors/step-errors.js';
-import { accept, type Input, type InputRule, readInput } from '../input/reader.js';
-import { type Duration } from '../input/values.js';
+import { accept, type Input, type InputRule, readInput } from '../support/input/reader.js';
+import { type Duration } from '../support/input/values.js';
 import { type Backoff } from './backoff.js';
 import { JOB_LIMITS } from './job-rules.js';
 import { readLimitKey } from './limits.js';

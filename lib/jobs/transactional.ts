@@ -1,5 +1,5 @@
 /** The option `transactional` of `@Job`: its types, and how it is read. */
-import { type Input, isPlainObject } from '../input/reader.js';
+import { type Input, isPlainObject } from '../support/input/reader.js';
 
 /** How far a transactional handler is kept apart from other transactions. */
 export type TransactionIsolation = 'READ COMMITTED' | 'REPEATABLE READ' | 'SERIALIZABLE';

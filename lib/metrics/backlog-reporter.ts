@@ -4,15 +4,15 @@
  * the backlog matters most when no worker is left.
  */
 import { processRef } from '../cluster/startup-coordinator.js';
-import { type LineLogger } from '../logging/line-logger.js';
-import { redactedMessage } from '../logging/redact-error.js';
-import { Throttle } from '../logging/throttle.js';
-import { type RatchetStatistics } from '../statistics/ratchet-statistics.js';
-import { SharedAnswers } from '../statistics/shared-answers.js';
+import { type LineLogger } from '../support/logging/line-logger.js';
+import { redactedMessage } from '../support/logging/redact-error.js';
+import { Throttle } from '../support/logging/throttle.js';
+import { type RatchetStatistics } from '../admin/statistics/ratchet-statistics.js';
+import { SharedAnswers } from '../admin/statistics/shared-answers.js';
 import { type NodeRef } from '../store/job-store.js';
 import { type LimitInfo, type LimitStore } from '../store/limit-store.js';
 import { type LockStore } from '../store/lock-store.js';
-import { inOwnContext, realTime, within } from '../timing/clock.js';
+import { inOwnContext, realTime, within } from '../support/timing/clock.js';
 
 const LEASE = 'metrics.backlog';
 /** A collection waits no longer: its other metrics are needed most when the database does not answer. */

@@ -1,9 +1,9 @@
 /** The options of `RatchetMetricsModule`, and their checks. No type here comes from a peer: either may be absent. */
 import { InvalidOptionError } from '../errors/boot-errors.js';
-import { OptionSection } from '../input/option-section.js';
-import { accept, isPlainObject } from '../input/reader.js';
-import { type Duration, parseBoolean, plainPath } from '../input/values.js';
-import { type WithStrings } from '../input/with-strings.js';
+import { OptionSection } from '../support/input/option-section.js';
+import { accept, isPlainObject } from '../support/input/reader.js';
+import { type Duration, parseBoolean, plainPath } from '../support/input/values.js';
+import { type WithStrings } from '../support/input/with-strings.js';
 import { RatchetMetricProducer } from './metric-producer.js';
 
 /** Set `prometheus`, `openTelemetry` or both. With `false` for both, nothing is measured. */

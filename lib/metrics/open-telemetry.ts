@@ -1,6 +1,6 @@
 /** The instruments as those of an OpenTelemetry meter, and the attributes of the conventions for messaging. */
 import type { Meter } from '@opentelemetry/api';
-import { neverThrowing } from '../logging/line-logger.js';
+import { neverThrowing } from '../support/logging/line-logger.js';
 import { type ProducedHistograms } from './metric-producer.js';
 import { type Collection, type Histogram, type InstrumentSpec, type Labels } from './series.js';
 

@@ -4,10 +4,10 @@ import { createServer } from 'node:http';
 import { type AddressInfo } from 'node:net';
 import { type HttpServer } from '@nestjs/common';
 import { describeError } from '../errors/describe-error.js';
-import { plainPath } from '../input/values.js';
-import { type LineLogger } from '../logging/line-logger.js';
-import { redactedMessage } from '../logging/redact-error.js';
-import { Throttle } from '../logging/throttle.js';
+import { plainPath } from '../support/input/values.js';
+import { type LineLogger } from '../support/logging/line-logger.js';
+import { redactedMessage } from '../support/logging/redact-error.js';
+import { Throttle } from '../support/logging/throttle.js';
 import { moveBeforeControllers } from './express-route-order.js';
 import { optionError } from './metrics-options.js';
 

@@ -1,12 +1,12 @@
 /** What a node does when the store fails: it logs the fault without flooding, shows it in health, and waits before it tries again. */
 import { describeError } from '../errors/describe-error.js';
-import { type LineLogger } from '../logging/line-logger.js';
-import { redactedMessage } from '../logging/redact-error.js';
-import { Throttle } from '../logging/throttle.js';
-import { type EngineEvents } from '../observability/engine-events.js';
-import { type RatchetSnapshot } from '../observability/ratchet-monitor.js';
-import { type Clock } from '../timing/clock.js';
-import { faultDelayMs } from '../timing/retry.js';
+import { type LineLogger } from '../support/logging/line-logger.js';
+import { redactedMessage } from '../support/logging/redact-error.js';
+import { Throttle } from '../support/logging/throttle.js';
+import { type EngineEvents } from '../events/engine-events.js';
+import { type RatchetSnapshot } from '../events/ratchet-monitor.js';
+import { type Clock } from '../support/timing/clock.js';
+import { faultDelayMs } from '../support/timing/retry.js';
 import { faultKindOf, type StoreError, type StoreFaultKind } from './store-fault.js';
 
 const LEAST_GAP_MS = 1_000;

@@ -355,7 +355,7 @@ export function allOrNothing(answers: readonly Inserted[]): readonly Inserted[] 
 
 /**
  * The caller's transaction. The store only needs to send statements into it; `query` returns rows.
- * `intake/callers-transactions.ts` makes one of what the app gives. Clients other than TypeORM get each parameter as text:
+ * `stores/postgres/transactions/callers-transactions.ts` makes one of what the app gives. Clients other than TypeORM get each parameter as text:
  * cast it (`$1::int`), and answer in text.
  */
 export interface StoreTransaction {

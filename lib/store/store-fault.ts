@@ -3,7 +3,7 @@ import { RatchetError } from '../errors/ratchet-error.js';
 
 /**
  * What a failed statement means for the caller. One classification for the whole project
- * (`postgres/connections/classify-fault.ts` makes it of PostgreSQL and socket errors).
+ * (`stores/postgres/connections/classify-fault.ts` makes it of PostgreSQL and socket errors).
  */
 export type StoreFaultKind =
   /** Rolled back for certain and worth trying at once: deadlock, serialization failure. */

@@ -1,8 +1,8 @@
 /** The runtime and the result waiter of an application under test, with or without a database. */
 
-import { DebugPoints } from '../observability/engine-events.js';
-import { ResultWaiter, type ResultWaiterParts } from '../scheduler/results/result-waiter.js';
-import { SystemClock } from '../timing/clock.js';
+import { DebugPoints } from '../events/engine-events.js';
+import { ResultWaiter, type ResultWaiterParts } from '../client/results/result-waiter.js';
+import { SystemClock } from '../support/timing/clock.js';
 import { type WorkerParts } from '../worker/parts.js';
 import { RatchetRuntime } from '../worker/runtime.js';
 import { type RatchetTester } from './ratchet-tester.js';

@@ -1,7 +1,7 @@
 /** Explains why the tester found no job to run. */
 
 import { showValue } from '../errors/wording.js';
-import { TIME_UNITS } from '../input/values.js';
+import { TIME_UNITS } from '../support/input/values.js';
 import { type HandlerRegistry } from '../jobs/handler-registry.js';
 import { LIVE_STATUSES } from '../jobs/job-status.js';
 import { type JobView, type StepWait, type WaitingForLimit } from '../store/job-store.js';

@@ -1,9 +1,9 @@
-import { defined } from '../collections/defined.js';
-import { accept, type InputRefusal, readInput } from '../input/reader.js';
-import { type Duration } from '../input/values.js';
+import { defined } from '../support/collections/defined.js';
+import { accept, type InputRefusal, readInput } from '../support/input/reader.js';
+import { type Duration } from '../support/input/values.js';
 import { type JobDefinition } from '../jobs/job-definition.js';
-import { lanesOfNode } from '../options/lanes.js';
-import { jobInfo } from '../scheduler/job-finder.js';
+import { lanesOfNode } from '../settings/lanes.js';
+import { jobInfo } from '../client/job-finder.js';
 import { type HandlerFilter } from '../store/job-store.js';
 import { RatchetRuntime } from '../worker/runtime.js';
 import { type ClaimRequest } from './job-source.js';

@@ -11,60 +11,60 @@ import { ClusterCoordinator, NoCoordinator } from '../cluster/cluster-coordinato
 import { ClusterMessages } from '../cluster/cluster-messages.js';
 import { DefaultNodeIdentity, NodeIdentityProvider } from '../cluster/node-identity.js';
 import { LoneStartupCoordinator, StartupCoordinator } from '../cluster/startup-coordinator.js';
-import { type Discovered, DiscoveredHandlers } from '../handlers/invoker.js';
-import { readOption } from '../input/option-section.js';
-import { accept, isDate } from '../input/reader.js';
-import { type WithStrings } from '../input/with-strings.js';
+import { type Discovered, DiscoveredHandlers } from '../nest/handlers/invoker.js';
+import { readOption } from '../support/input/option-section.js';
+import { accept, isDate } from '../support/input/reader.js';
+import { type WithStrings } from '../support/input/with-strings.js';
 import { ChildIntake, HandlerRegistry } from '../jobs/handler-registry.js';
 import { DefaultRetryPolicy, RetryPolicy } from '../jobs/retry-policy.js';
-import { guardModuleGraph, PACKAGE_VERSION } from '../module/boot-checks.js';
+import { guardModuleGraph, PACKAGE_VERSION } from '../nest/boot-checks.js';
 import {
   PORT_TOKENS,
   portProvider,
   type RatchetExtras,
   readExtras,
   RESOLVED_OPTIONS,
-} from '../module/ports.js';
+} from '../nest/ports.js';
 import {
   handlerParts,
   HANDLERS_INJECT,
   operatorProvider,
   ratchetEvents,
   recurringScheduler,
-} from '../module/providers.js';
-import { ratchetMonitor } from '../module/worker-providers.js';
-import { StreamEnds } from '../module/stream-ends.js';
-import { EngineEvents } from '../observability/engine-events.js';
-import { RatchetEvents } from '../observability/ratchet-events.js';
-import { RatchetMonitor } from '../observability/ratchet-monitor.js';
-import { Operator } from '../operator/operator.js';
-import { type RatchetSettings } from '../options/options.js';
-import { type ResolvedOptions, resolveOptions } from '../options/resolve-options.js';
-import { loneNode, PortReasonStore } from '../reasons/port-reason-store.js';
-import { SchedulerChildIntake } from '../scheduler/child-intake.js';
-import { JobMaker } from '../scheduler/job-maker.js';
-import { JobScheduler } from '../scheduler/job-scheduler.js';
-import { RatchetBuckets } from '../scheduler/ratchet-buckets.js';
-import { RatchetLimits } from '../scheduler/ratchet-limits.js';
-import { RecurringScheduler } from '../scheduler/recurring/recurring-scheduler.js';
-import { ResultWaiter } from '../scheduler/results/result-waiter.js';
-import { StepParts } from '../scheduler/step-parts.js';
-import { RatchetStatistics } from '../statistics/ratchet-statistics.js';
+} from '../nest/providers.js';
+import { ratchetMonitor } from '../nest/worker-providers.js';
+import { StreamEnds } from '../nest/stream-ends.js';
+import { EngineEvents } from '../events/engine-events.js';
+import { RatchetEvents } from '../events/ratchet-events.js';
+import { RatchetMonitor } from '../events/ratchet-monitor.js';
+import { Operator } from '../admin/operator/operator.js';
+import { type RatchetSettings } from '../nest/options.js';
+import { type ResolvedOptions, resolveOptions } from '../nest/resolve-options.js';
+import { loneNode, PortReasonStore } from '../client/reasons/port-reason-store.js';
+import { SchedulerChildIntake } from '../client/child-intake.js';
+import { JobMaker } from '../client/job-maker.js';
+import { JobScheduler } from '../client/job-scheduler.js';
+import { RatchetBuckets } from '../client/ratchet-buckets.js';
+import { RatchetLimits } from '../client/ratchet-limits.js';
+import { RecurringScheduler } from '../client/schedules/recurring-scheduler.js';
+import { ResultWaiter } from '../client/results/result-waiter.js';
+import { StepParts } from '../client/step-parts.js';
+import { RatchetStatistics } from '../admin/statistics/ratchet-statistics.js';
 import { BucketStore } from '../store/bucket-store.js';
 import { JobStore } from '../store/job-store.js';
 import { LimitStore } from '../store/limit-store.js';
 import { LockStore } from '../store/lock-store.js';
 import { ReasonStore } from '../store/reason-store.js';
 import { ScheduleStore } from '../store/schedule-store.js';
-import { Clock } from '../timing/clock.js';
+import { Clock } from '../support/timing/clock.js';
 import { LogKeeper } from '../worker/execution/log-keeper.js';
 import { RatchetRuntime } from '../worker/runtime.js';
-import { JobList } from './list/job-list.js';
-import { ListJobSource } from './list/list-job-source.js';
-import { ListStatistics } from './list/list-statistics.js';
-import { ListWaitGraph } from './list/list-wait-graph.js';
-import { LIST_NODE } from './list/listed-job.js';
-import { ScheduleList } from './list/schedule-list.js';
+import { JobList } from '../stores/memory/job-list.js';
+import { ListJobSource } from './list-job-source.js';
+import { ListStatistics } from '../stores/memory/list-statistics.js';
+import { ListWaitGraph } from '../stores/memory/list-wait-graph.js';
+import { LIST_NODE } from '../stores/memory/listed-job.js';
+import { ScheduleList } from '../stores/memory/schedule-list.js';
 import { ManualRuntime, testResults } from './manual-runtime.js';
 import { RatchetTester } from './ratchet-tester.js';
 import { TestSteps } from './test-steps.js';

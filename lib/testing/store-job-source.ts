@@ -1,22 +1,22 @@
 /** The tester's jobs on a real database, which other tests may share: it tracks which are its own, and resets their schedules. */
 
 import { hostname } from 'node:os';
-import { Bucket } from '../buckets/owned-bucket.js';
+import { Bucket } from '../worker/buckets/owned-bucket.js';
 import { showValue } from '../errors/wording.js';
-import { Intake, type Submitted } from '../intake/intake.js';
-import { type Buffered } from '../intake/save-buffer.js';
+import { Intake, type Submitted } from '../client/intake/intake.js';
+import { type Buffered } from '../client/intake/save-buffer.js';
 import { type HandlerRegistry } from '../jobs/handler-registry.js';
 import { failureHandlersOf } from '../jobs/job-failure.js';
 import { jsonText } from '../jobs/json-writer.js';
-import { loggerOf } from '../logging/line-logger.js';
-import { Throttle } from '../logging/throttle.js';
-import { type EngineEvents } from '../observability/engine-events.js';
-import { type WorkerSettings } from '../options/worker-settings.js';
-import { PostgresJobStore } from '../postgres/postgres-job-store.js';
-import { type PostgresSession } from '../postgres/session.js';
-import { eraseJobs, holdSchedules, rewindSchedules } from '../postgres/test-statements.js';
-import { ScheduleRegistration } from '../recurring/schedule-registration.js';
-import { RuleCache } from '../recurring/time/recurrence-rule.js';
+import { loggerOf } from '../support/logging/line-logger.js';
+import { Throttle } from '../support/logging/throttle.js';
+import { type EngineEvents } from '../events/engine-events.js';
+import { type WorkerSettings } from '../settings/worker-settings.js';
+import { PostgresJobStore } from '../stores/postgres/postgres-job-store.js';
+import { type PostgresSession } from '../stores/postgres/session.js';
+import { eraseJobs, holdSchedules, rewindSchedules } from '../stores/postgres/test-statements.js';
+import { ScheduleRegistration } from '../schedules/schedule-registration.js';
+import { RuleCache } from '../schedules/time/recurrence-rule.js';
 import {
   type ClaimedJob,
   type ExchangeAnswer,

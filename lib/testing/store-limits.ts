@@ -2,10 +2,10 @@
 
 import { LimitsUnsupportedError } from '../errors/limit-errors.js';
 import { type HandlerRegistry } from '../jobs/handler-registry.js';
-import { turnText } from '../postgres/limits/stored-turns.js';
-import { PostgresLimitStore } from '../postgres/postgres-limit-store.js';
-import { type PostgresSession } from '../postgres/session.js';
-import { eraseRates, keepPermits } from '../postgres/test-statements.js';
+import { turnText } from '../stores/postgres/limits/stored-turns.js';
+import { PostgresLimitStore } from '../stores/postgres/postgres-limit-store.js';
+import { type PostgresSession } from '../stores/postgres/session.js';
+import { eraseRates, keepPermits } from '../stores/postgres/test-statements.js';
 import {
   type ClaimedJob,
   type ExchangeRequest,

@@ -1,14 +1,14 @@
 import { uuidv7 } from 'uuidv7';
 import { type ClusterMessages } from '../cluster/cluster-messages.js';
-import { defined } from '../collections/defined.js';
+import { defined } from '../support/collections/defined.js';
 import { RecurringScheduleNotFoundError } from '../errors/recurring-errors.js';
 import { nearest } from '../errors/wording.js';
 import { type HandlerRegistry } from '../jobs/handler-registry.js';
 import { type Recurrence, recurrenceMetadata } from '../jobs/recurrence.js';
-import { type EngineEvents } from '../observability/engine-events.js';
-import { jitterOf } from '../recurring/occurrence-planner.js';
-import { OccurrenceReport } from '../recurring/schedule-reports.js';
-import { RuleCache } from '../recurring/time/recurrence-rule.js';
+import { type EngineEvents } from '../events/engine-events.js';
+import { jitterOf } from '../schedules/occurrence-planner.js';
+import { OccurrenceReport } from '../schedules/schedule-reports.js';
+import { RuleCache } from '../schedules/time/recurrence-rule.js';
 import { type NewJob } from '../store/job-store.js';
 import {
   type Firing,

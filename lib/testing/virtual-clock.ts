@@ -1,4 +1,4 @@
-import { Clock } from '../timing/clock.js';
+import { Clock } from '../support/timing/clock.js';
 
 interface Timer {
   readonly atMs: number;

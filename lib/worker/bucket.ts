@@ -16,7 +16,7 @@
  */
 
 import { setImmediate } from 'node:timers';
-import { type Bucket } from '../buckets/owned-bucket.js';
+import { type Bucket } from './buckets/owned-bucket.js';
 import { type WakeupHint } from '../cluster/cluster-coordinator.js';
 import { errorText } from '../errors/describe-error.js';
 import { cleanText } from '../errors/wording.js';
@@ -29,8 +29,8 @@ import {
   type ExchangeAnswer,
   type ExchangeRequest,
 } from '../store/job-store.js';
-import { inOwnContext, Waiters } from '../timing/clock.js';
-import { type Loop } from '../timing/loop.js';
+import { inOwnContext, Waiters } from '../support/timing/clock.js';
+import { type Loop } from '../support/timing/loop.js';
 import { JobBuffer } from './buffer.js';
 import { Outbox } from './outbox.js';
 import { type NodeParts } from './parts.js';

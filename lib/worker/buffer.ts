@@ -10,7 +10,7 @@
  */
 
 import { type ClaimedJob, type ClaimRef } from '../store/job-store.js';
-import { Alarm, type Clock } from '../timing/clock.js';
+import { Alarm, type Clock } from '../support/timing/clock.js';
 
 const WINDOW_MS = 50;
 const WHILE_FULL = 5;

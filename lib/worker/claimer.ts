@@ -1,8 +1,8 @@
 /** The first of the two loops: it claims jobs. */
 import { setImmediate } from 'node:timers';
 import { type Wakeup, type WakeupHint } from '../cluster/cluster-coordinator.js';
-import { redactedMessage } from '../logging/redact-error.js';
-import { Throttle } from '../logging/throttle.js';
+import { redactedMessage } from '../support/logging/redact-error.js';
+import { Throttle } from '../support/logging/throttle.js';
 import {
   type ClaimedJob,
   type ExchangeAnswer,
@@ -11,8 +11,8 @@ import {
 } from '../store/job-store.js';
 import { type AdmissionAnswer, LIMITS_LANE } from '../store/limit-store.js';
 import { faultKindOf, mayBeOneRow } from '../store/store-fault.js';
-import { inOwnContext } from '../timing/clock.js';
-import { Loop } from '../timing/loop.js';
+import { inOwnContext } from '../support/timing/clock.js';
+import { Loop } from '../support/timing/loop.js';
 import { type WorkerBucket } from './bucket.js';
 import { type NodeParts } from './parts.js';
 import { Suspects } from './slots.js';

@@ -1,8 +1,8 @@
-import { defined } from '../collections/defined.js';
-import { loggerOf } from '../logging/line-logger.js';
-import { redactedMessage } from '../logging/redact-error.js';
-import { Throttle } from '../logging/throttle.js';
-import { type EngineEvents } from '../observability/engine-events.js';
+import { defined } from '../support/collections/defined.js';
+import { loggerOf } from '../support/logging/line-logger.js';
+import { redactedMessage } from '../support/logging/redact-error.js';
+import { Throttle } from '../support/logging/throttle.js';
+import { type EngineEvents } from '../events/engine-events.js';
 import { type JobStore, type LateOutcome, type Settlement } from '../store/job-store.js';
 import { faultKindOf } from '../store/store-fault.js';
 

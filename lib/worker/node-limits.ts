@@ -9,9 +9,9 @@ import { type JobDefinition } from '../jobs/job-definition.js';
 import { rankOf } from '../jobs/priority.js';
 import { coversLimits, type JobTurns, type Turn, turnsOfStored } from '../jobs/turns.js';
 import { ownVersion } from '../jobs/steps.js';
-import { type LineLogger } from '../logging/line-logger.js';
-import { Throttle } from '../logging/throttle.js';
-import { type EngineEvents } from '../observability/engine-events.js';
+import { type LineLogger } from '../support/logging/line-logger.js';
+import { Throttle } from '../support/logging/throttle.js';
+import { type EngineEvents } from '../events/engine-events.js';
 import { type FaultLog } from '../store/fault-log.js';
 import {
   type ClaimedJob,
@@ -26,9 +26,9 @@ import {
   LIMITS_LANE,
   type LimitStore,
 } from '../store/limit-store.js';
-import { Alarm, type Clock, inOwnContext } from '../timing/clock.js';
-import { PeriodicTask } from '../timing/periodic-task.js';
-import { faultDelayMs, retry } from '../timing/retry.js';
+import { Alarm, type Clock, inOwnContext } from '../support/timing/clock.js';
+import { PeriodicTask } from '../support/timing/periodic-task.js';
+import { faultDelayMs, retry } from '../support/timing/retry.js';
 import { type ClusterMessages } from '../cluster/cluster-messages.js';
 
 /** A turn that this node has not taken again by its next admission, or after so long, is offered to the others. */

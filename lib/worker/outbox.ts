@@ -17,7 +17,7 @@ import {
   type ProgressReport,
   type Settlement,
 } from '../store/job-store.js';
-import { faultDelayMs, retryDelayMs, type RetryPace } from '../timing/retry.js';
+import { faultDelayMs, retryDelayMs, type RetryPace } from '../support/timing/retry.js';
 import { Suspects } from './slots.js';
 
 /** With so much in hand nothing more starts in the bucket: a crash would make it all run again. */

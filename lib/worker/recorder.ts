@@ -1,10 +1,10 @@
 /** The second of the two loops: it records outcomes. */
-import { defined } from '../collections/defined.js';
+import { defined } from '../support/collections/defined.js';
 import { describeError } from '../errors/describe-error.js';
-import { PARTITION_DAYS } from '../maintenance/maintenance.js';
+import { PARTITION_DAYS } from './maintenance/maintenance.js';
 import { type ExchangeAnswer, type Settlement } from '../store/job-store.js';
 import { faultKindOf, isServerFault, mayBeOneRow, type StoreFaultKind } from '../store/store-fault.js';
-import { Loop } from '../timing/loop.js';
+import { Loop } from '../support/timing/loop.js';
 import { type WorkerBucket } from './bucket.js';
 import { outcomeOf } from './execution/outcome.js';
 import { lateOf } from './late-outcomes.js';

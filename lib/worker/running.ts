@@ -1,8 +1,8 @@
 /** The executions that hold slots, and the events that tell of them. */
-import { RenewedMap } from '../collections/renewed-map.js';
+import { RenewedMap } from '../support/collections/renewed-map.js';
 import { recurrenceOf } from '../jobs/recurrence.js';
-import { type EngineEvents } from '../observability/engine-events.js';
-import { type ExecutionEvent } from '../observability/ratchet-event-map.js';
+import { type EngineEvents } from '../events/engine-events.js';
+import { type ExecutionEvent } from '../events/ratchet-event-map.js';
 import {
   type BucketRef,
   type ClaimedJob,
@@ -11,7 +11,7 @@ import {
   type ProgressReport,
   type Settlement,
 } from '../store/job-store.js';
-import { Waiters } from '../timing/clock.js';
+import { Waiters } from '../support/timing/clock.js';
 import { type Execution, type ExecutionListener } from './execution/execution.js';
 import { logFailure, outcomeOf } from './execution/outcome.js';
 import { type LateCause, lateOf } from './late-outcomes.js';

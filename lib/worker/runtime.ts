@@ -6,12 +6,12 @@ import {
 } from '@nestjs/common';
 import { describeError } from '../errors/describe-error.js';
 import { counted, showValue } from '../errors/wording.js';
-import { type Duration, durationMs } from '../input/values.js';
-import { loggerOf } from '../logging/line-logger.js';
-import { redactedMessage } from '../logging/redact-error.js';
-import { type DrainStep } from '../observability/engine-events.js';
-import { type RatchetSnapshot } from '../observability/ratchet-monitor.js';
-import { Waiters, within } from '../timing/clock.js';
+import { type Duration, durationMs } from '../support/input/values.js';
+import { loggerOf } from '../support/logging/line-logger.js';
+import { redactedMessage } from '../support/logging/redact-error.js';
+import { type DrainStep } from '../events/engine-events.js';
+import { type RatchetSnapshot } from '../events/ratchet-monitor.js';
+import { Waiters, within } from '../support/timing/clock.js';
 import { watchRejections } from './execution/rejections.js';
 import { AppBoot } from './node/app-boot.js';
 import { DrainDeadline, DrainSignals, onUnheardSignal, type StepLimit } from './node/shutdown.js';

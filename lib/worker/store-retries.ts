@@ -1,8 +1,8 @@
 import { setMaxListeners } from 'node:events';
 import { type FaultLog } from '../store/fault-log.js';
 import { isOutage } from '../store/store-fault.js';
-import { type Clock, sleep, Waiters } from '../timing/clock.js';
-import { faultDelayMs, retry } from '../timing/retry.js';
+import { type Clock, sleep, Waiters } from '../support/timing/clock.js';
+import { faultDelayMs, retry } from '../support/timing/retry.js';
 
 /** Thrown in place of a further try. */
 export class NodeStopping extends Error {

@@ -1,7 +1,7 @@
 /** Strays are claims that the database has for a bucket and that its node does not know. Nobody else would ever run them. */
 
 import { type ReconcileAnswer, type ReconcileRequest } from '../store/job-store.js';
-import { PeriodicTask } from '../timing/periodic-task.js';
+import { PeriodicTask } from '../support/timing/periodic-task.js';
 import { type WorkerBucket } from './bucket.js';
 import { type NodeParts } from './parts.js';
 

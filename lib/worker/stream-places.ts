@@ -14,7 +14,7 @@ import {
   type ProbeAnswer,
   type StreamPlace,
 } from '../store/job-store.js';
-import { Alarm } from '../timing/clock.js';
+import { Alarm } from '../support/timing/clock.js';
 import { type NodeParts } from './parts.js';
 import { Suspects } from './slots.js';
 

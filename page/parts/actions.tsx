@@ -2,10 +2,10 @@
 import { createContext } from 'preact';
 import { useContext, useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { ACTS_ON } from '../../lib/jobs/job-status.js';
-import type { Action, ActionOutcome, BulkAction, JobActionKind } from '../../lib/operator/action.js';
-import type { LimitAction, LimitActionText } from '../../lib/operator/limit-action.js';
-import type { SignalAction } from '../../lib/operator/signal-action.js';
-import type { JobInfo } from '../../lib/scheduler/job-finder.js';
+import type { Action, ActionOutcome, BulkAction, JobActionKind } from '../../lib/admin/operator/action.js';
+import type { LimitAction, LimitActionText } from '../../lib/admin/operator/limit-action.js';
+import type { SignalAction } from '../../lib/admin/operator/signal-action.js';
+import type { JobInfo } from '../../lib/client/job-finder.js';
 import { type Fault, type Json, post, refresh } from '../api.js';
 import { inLocalTime } from '../local-time.js';
 import { filled, type Query, queryText, route } from '../route.js';

@@ -1,6 +1,6 @@
 /** What a job waits for, with a link to that limit or batch. */
-import { CAUSE_WORDS, KEPT_WORDS } from '../../lib/operator/limit-words.js';
-import { MOST_LISTED_WAITS, stepOf } from '../../lib/operator/step-words.js';
+import { CAUSE_WORDS, KEPT_WORDS } from '../../lib/admin/operator/limit-words.js';
+import { MOST_LISTED_WAITS, stepOf } from '../../lib/admin/operator/step-words.js';
 import type { StepWait, WaitingAtStep, WaitingFor, WaitingForLimit } from '../../lib/store/job-control.js';
 import type { Json } from '../api.js';
 import { linkTo } from '../route.js';

@@ -1,8 +1,8 @@
 /** The filter of the list of jobs. It lives in the URL: the form only shows it, and leads to the next one. */
 import { useLayoutEffect, useState } from 'preact/hooks';
-import { isUuid } from '../../lib/input/values.js';
+import { isUuid } from '../../lib/support/input/values.js';
 import { JOB_PRIORITIES } from '../../lib/jobs/priority.js';
-import type { FilterKey } from '../../lib/operator/filter-text.js';
+import type { FilterKey } from '../../lib/admin/operator/filter-text.js';
 import { refresh } from '../api.js';
 import { withOffsets } from '../local-time.js';
 import { Icon } from '../parts/icon.js';

@@ -1,5 +1,5 @@
 /** One job: first why it is where it is, then everything that is known of it. */
-import { dueTime } from '../../lib/operator/step-words.js';
+import { dueTime } from '../../lib/admin/operator/step-words.js';
 import { type Answer, useAnswer } from '../api.js';
 import { between } from '../format.js';
 import { inLocalTime } from '../local-time.js';

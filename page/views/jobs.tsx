@@ -1,7 +1,7 @@
 /** Jobs by filter, newest first, with actions on those that are picked or on all that match. */
 import { useContext, useState } from 'preact/hooks';
 import { LIVE_STATUSES, TERMINAL_STATUSES } from '../../lib/jobs/job-status.js';
-import { dueTime } from '../../lib/operator/step-words.js';
+import { dueTime } from '../../lib/admin/operator/step-words.js';
 import { type Answer, useAnswer } from '../api.js';
 import { between, counted, headline } from '../format.js';
 import { TIME_ZONE } from '../local-time.js';

@@ -1,5 +1,5 @@
 /** The limits of the cluster, and one of them with its keys: who runs, who waits, and what can be done about it. */
-import { numbersText, rateText, statesOf } from '../../lib/operator/limit-words.js';
+import { numbersText, rateText, statesOf } from '../../lib/admin/operator/limit-words.js';
 import { type Answer, useAnswer } from '../api.js';
 import { count, NONE } from '../format.js';
 import { Act } from '../parts/actions.js';

@@ -1,5 +1,5 @@
 /** The steps of one job, from the first to the last: what each did or waits for, and how an undo went. */
-import { countsText, remarkOn, shownState } from '../../lib/operator/step-words.js';
+import { countsText, remarkOn, shownState } from '../../lib/admin/operator/step-words.js';
 import { type Answer } from '../api.js';
 import { between, counted, jsonOf } from '../format.js';
 import { Act } from '../parts/actions.js';

@@ -3,9 +3,9 @@ import { describe, expect, it, jest } from '@jest/globals';
 import { AmqpCoordinator } from 'nestjs-ratchet/amqp';
 import { NatsCoordinator } from 'nestjs-ratchet/nats';
 import { RedisCoordinator } from 'nestjs-ratchet/redis';
-import { BrokerCoordinator, type BrokerOptions } from '../../lib/brokers/broker-coordinator.js';
-import { type Broker, Link, type Send } from '../../lib/brokers/link.js';
-import { Waiters } from '../../lib/timing/clock.js';
+import { BrokerCoordinator, type BrokerOptions } from '../../lib/cluster/brokers/broker-coordinator.js';
+import { type Broker, Link, type Send } from '../../lib/cluster/brokers/link.js';
+import { Waiters } from '../../lib/support/timing/clock.js';
 import { until } from '../support/until.js';
 import { Parties } from './parties.js';
 

@@ -1,6 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
-import { type EngineEventMap } from '../../lib/observability/engine-events.js';
-import { type LaneSettings } from '../../lib/options/worker-settings.js';
+import { type EngineEventMap } from '../../lib/events/engine-events.js';
+import { type LaneSettings } from '../../lib/settings/worker-settings.js';
 import { type NewJob } from '../../lib/store/job-store.js';
 import { deferred, type EngineNodeOptions, laneOf } from '../support/engine-node.js';
 import { createStore, newJob, turn } from '../support/store.js';

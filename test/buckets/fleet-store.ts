@@ -1,6 +1,6 @@
-import { PostgresBucketStore } from '../../lib/postgres/postgres-bucket-store.js';
-import { type PostgresJobStore } from '../../lib/postgres/postgres-job-store.js';
-import { type Statement } from '../../lib/postgres/sql.js';
+import { PostgresBucketStore } from '../../lib/stores/postgres/postgres-bucket-store.js';
+import { type PostgresJobStore } from '../../lib/stores/postgres/postgres-job-store.js';
+import { type Statement } from '../../lib/stores/postgres/sql.js';
 import { StoreError } from '../../lib/store/store-fault.js';
 import { createStore } from '../support/store.js';
 

@@ -1,6 +1,6 @@
 import { beforeEach, describe, expect, it } from '@jest/globals';
-import { LaneWatch } from '../../lib/buckets/lane-watch.js';
-import { resolveOptions } from '../../lib/options/resolve-options.js';
+import { LaneWatch } from '../../lib/client/lane-watch.js';
+import { resolveOptions } from '../../lib/nest/resolve-options.js';
 import { FakeClock } from '../support/fake-clock.js';
 
 describe('LaneWatch', () => {

@@ -1,8 +1,8 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import fc from 'fast-check';
-import { Bucket } from '../../lib/buckets/owned-bucket.js';
-import { EngineEvents } from '../../lib/observability/engine-events.js';
-import { type PostgresJobStore } from '../../lib/postgres/postgres-job-store.js';
+import { Bucket } from '../../lib/worker/buckets/owned-bucket.js';
+import { EngineEvents } from '../../lib/events/engine-events.js';
+import { type PostgresJobStore } from '../../lib/stores/postgres/postgres-job-store.js';
 import { BUCKET_TRANSITIONS, mayMove } from '../../lib/store/bucket-transitions.js';
 import { type BucketStatus } from '../../lib/store/job-store.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';

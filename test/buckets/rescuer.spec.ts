@@ -1,6 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
-import { Rescuer } from '../../lib/buckets/rescuer.js';
-import { EngineEvents } from '../../lib/observability/engine-events.js';
+import { Rescuer } from '../../lib/worker/buckets/rescuer.js';
+import { EngineEvents } from '../../lib/events/engine-events.js';
 import { type DrainedBucket, type LostReport, type NodeRef } from '../../lib/store/membership.js';
 import { FakeClock, settled } from '../support/fake-clock.js';
 

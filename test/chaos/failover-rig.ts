@@ -11,8 +11,8 @@ import { appendFile, chown, cp, mkdtemp, readdir, readFile, rm, writeFile } from
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import pg from 'pg';
-import { freePort } from '../../lib/embedded/embedded-postgres.js';
-import { findBinaries, Programs } from '../../lib/embedded/programs.js';
+import { freePort } from '../../lib/stores/postgres/embedded/embedded-postgres.js';
+import { findBinaries, Programs } from '../../lib/stores/postgres/embedded/programs.js';
 import { createTcpProxy, type TcpProxy } from '../support/tcp-proxy.js';
 import { until } from '../support/until.js';
 

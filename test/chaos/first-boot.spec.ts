@@ -1,5 +1,5 @@
 import { afterEach, beforeAll, expect, it } from '@jest/globals';
-import { MIGRATIONS } from '../../lib/postgres/migrations/index.js';
+import { MIGRATIONS } from '../../lib/stores/postgres/migrations/index.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { createStore } from '../support/store.js';
 import { said } from './chaos-fixture.js';

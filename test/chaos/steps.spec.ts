@@ -71,9 +71,9 @@ describe('jobs with steps', () => {
 (long ? describe.skip : describe)('negative control', () => {
   const chaos = new ChaosFixture('steps-broken', [
     { file: 'worker/steps/records.ts', from: 'b.no - a.no', to: 'a.no - b.no' },
-    { file: 'postgres/steps/waits.ts', from: 't.took is not null', to: 'false' },
+    { file: 'stores/postgres/steps/waits.ts', from: 't.took is not null', to: 'false' },
     { file: 'worker/steps/idempotency-keys.ts', from: 'records.round;', to: '{ restarts: 0 };' },
-    { file: 'postgres/steps/load-records.ts', from: 'answerNo ?? undefined', to: 'undefined' },
+    { file: 'stores/postgres/steps/load-records.ts', from: 'answerNo ?? undefined', to: 'undefined' },
   ]);
 
   it('the checker notices an engine that undoes forwards, forgets the order of answers and which signals a job has taken, and keeps its keys after an undo', async () => {

@@ -26,7 +26,7 @@ function beside(library: string, script: string): string {
   return copy;
 }
 
-/** Events of the worker script itself, and of the engine in it (lib/observability/engine-events.ts). */
+/** Events of the worker script itself, and of the engine in it (lib/events/engine-events.ts). */
 export interface WorkerEvent {
   readonly event:
     | 'ready'

@@ -19,10 +19,10 @@ const { nodes = 1, holdAt, brokerUrl, limited, ...settings } = JSON.parse(option
 const { defineJob, Job, NoCoordinator, OnJobFailure, RatchetModule, UnrecoverableError } = await import(
   library
 );
-/** A file behind the public entry, by its name of today or by that of the last release. */
+/** A file behind the public entry, by its name of today or by its name in an earlier release. */
 const inner = (...names) => import(names.map((name) => new URL(name, library)).findLast(existsSync).href);
-const { DebugPoints } = await inner('observability/engine-events.js', 'observability/debug-points.js');
-const { WORKER_PARTS } = await inner('module/ports.js', 'ratchet.tokens.js');
+const { DebugPoints } = await inner('events/engine-events.js', 'observability/engine-events.js', 'observability/debug-points.js');
+const { WORKER_PARTS } = await inner('nest/ports.js', 'module/ports.js', 'ratchet.tokens.js');
 const side = new pg.Pool({
   connectionString: sideUrl,
   max: 4,
@@ -228,7 +228,7 @@ OnJobFailure(definitions.doomed)(
 );
 if (settings.coordinator === 'none') settings.coordinator = NoCoordinator;
 if (brokerUrl) {
-  const [Coordinator] = Object.values(await inner(`brokers/${brokerUrl.split(':')[0]}.js`));
+  const [Coordinator] = Object.values(await inner(`cluster/brokers/${brokerUrl.split(':')[0]}.js`));
   settings.coordinator = { useFactory: () => new Coordinator(brokerUrl, { pingInterval: '1s' }) };
 }
 

@@ -15,7 +15,7 @@ import {
   RatchetModule,
   RecurringScheduler,
 } from 'nestjs-ratchet';
-import { Operator } from '../../lib/operator/operator.js';
+import { Operator } from '../../lib/admin/operator/operator.js';
 import { ROOT } from '../docs/markdown.js';
 import { Apps, ended } from '../module/app.js';
 import { compileFolder } from '../support/compile.mjs';

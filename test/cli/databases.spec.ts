@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import { defineJob, JobScheduler, RatchetModule, RatchetStatistics } from 'nestjs-ratchet';
-import { MIGRATIONS, SCHEMA_VERSION } from '../../lib/postgres/migrations/index.js';
-import { migrationTableSql, stepSql } from '../../lib/postgres/migrations/migration-sql.js';
+import { MIGRATIONS, SCHEMA_VERSION } from '../../lib/stores/postgres/migrations/index.js';
+import { migrationTableSql, stepSql } from '../../lib/stores/postgres/migrations/migration-sql.js';
 import { Apps } from '../module/app.js';
 import { admin, createTestDatabase, type TestDatabase } from '../support/database.js';
 import { createTcpProxy } from '../support/tcp-proxy.js';

@@ -1,6 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
 import { defineJob, type JobContext, UnrecoverableError } from 'nestjs-ratchet';
-import { Operator } from '../../lib/operator/operator.js';
+import { Operator } from '../../lib/admin/operator/operator.js';
 import { Answered, bootFlow, failureOf, hasLeft } from '../steps/support.js';
 import { HandlerApps } from '../support/handler-app.js';
 import { until } from '../support/until.js';

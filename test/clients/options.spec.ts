@@ -16,8 +16,8 @@ import {
 import { setTimeout } from 'node:timers/promises';
 import pg from 'pg';
 import { degradations } from '../../lib/health/health-rules.js';
-import { resolveOptions } from '../../lib/options/resolve-options.js';
-import { driverErrorOf } from '../../lib/postgres/connections/client-statements.js';
+import { resolveOptions } from '../../lib/nest/resolve-options.js';
+import { driverErrorOf } from '../../lib/stores/postgres/connections/client-statements.js';
 import { serverUrl } from '../support/database.js';
 import { HandlerApps } from '../support/handler-app.js';
 import { until } from '../support/until.js';

@@ -2,7 +2,7 @@ import { describe, expect, it } from '@jest/globals';
 import { ClusterCoordinator, type ClusterSignal } from '../../lib/cluster/cluster-coordinator.js';
 import { ClusterMessages } from '../../lib/cluster/cluster-messages.js';
 import { AwaitedEnds } from '../../lib/cluster/awaited-ends.js';
-import { EngineEvents } from '../../lib/observability/engine-events.js';
+import { EngineEvents } from '../../lib/events/engine-events.js';
 import { FakeClock } from '../support/fake-clock.js';
 
 /** What other processes say, and what this one publishes. */

@@ -8,7 +8,7 @@ import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it, jest 
 import { Logger } from '@nestjs/common';
 import { RatchetModule, type RatchetModuleOptions } from 'nestjs-ratchet';
 import pg from 'pg';
-import { EngineEvents } from '../../lib/observability/engine-events.js';
+import { EngineEvents } from '../../lib/events/engine-events.js';
 import { compileLibrary } from '../chaos/worker-process.js';
 import { Apps } from '../module/app.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';

@@ -1,9 +1,9 @@
 import { afterEach, describe, expect, it } from '@jest/globals';
 import fc from 'fast-check';
-import { MainThreadBeater } from '../../lib/cluster/heartbeat/beater.js';
-import { DynamicHeartbeatCalculator } from '../../lib/cluster/heartbeat/dynamic-heartbeat-calculator.js';
-import { Heartbeat } from '../../lib/cluster/heartbeat/heartbeat.js';
-import { EngineEvents } from '../../lib/observability/engine-events.js';
+import { MainThreadBeater } from '../../lib/worker/heartbeat/beater.js';
+import { DynamicHeartbeatCalculator } from '../../lib/worker/heartbeat/dynamic-heartbeat-calculator.js';
+import { Heartbeat } from '../../lib/worker/heartbeat/heartbeat.js';
+import { EngineEvents } from '../../lib/events/engine-events.js';
 import { type BeatAnswer, type BeatRequest, type NodeRef } from '../../lib/store/membership.js';
 import { FakeClock, settled } from '../support/fake-clock.js';
 

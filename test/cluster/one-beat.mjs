@@ -3,7 +3,7 @@ import { NestFactory } from '@nestjs/core';
 
 const [library, connection] = process.argv.slice(2);
 const { RatchetModule } = await import(library);
-const { EngineEvents } = await import(new URL('observability/engine-events.js', library));
+const { EngineEvents } = await import(new URL('events/engine-events.js', library));
 
 const app = await NestFactory.createApplicationContext(
   RatchetModule.forRoot({ connection, heartbeat: { interval: '1s', grace: '3s' } }),

@@ -2,7 +2,7 @@ import { afterAll, beforeAll, describe, expect, it, jest } from '@jest/globals';
 import { type Provider } from '@nestjs/common';
 import { type TestingModule } from '@nestjs/testing';
 import { JobStore, LockStore, RatchetLocks, RatchetModule } from 'nestjs-ratchet';
-import { type PostgresJobStore } from '../../lib/postgres/postgres-job-store.js';
+import { type PostgresJobStore } from '../../lib/stores/postgres/postgres-job-store.js';
 import { StoreError } from '../../lib/store/store-fault.js';
 import { Apps } from '../module/app.js';
 import { type TestDatabase } from '../support/database.js';

@@ -1,11 +1,11 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
-import { type BeatState, MainThreadBeater } from '../../lib/cluster/heartbeat/beater.js';
-import { WorkerThreadBeater } from '../../lib/cluster/heartbeat/worker-thread-beater.js';
-import { type BeatProgram } from '../../lib/postgres/cluster/heartbeat.js';
-import { clientConfigOf } from '../../lib/postgres/connections/connection-config.js';
-import { type PostgresJobStore } from '../../lib/postgres/postgres-job-store.js';
+import { type BeatState, MainThreadBeater } from '../../lib/worker/heartbeat/beater.js';
+import { WorkerThreadBeater } from '../../lib/worker/heartbeat/worker-thread-beater.js';
+import { type BeatProgram } from '../../lib/stores/postgres/cluster/heartbeat.js';
+import { clientConfigOf } from '../../lib/stores/postgres/connections/connection-config.js';
+import { type PostgresJobStore } from '../../lib/stores/postgres/postgres-job-store.js';
 import { type BeatAnswer, type NodeRef } from '../../lib/store/membership.js';
-import { SystemClock } from '../../lib/timing/clock.js';
+import { SystemClock } from '../../lib/support/timing/clock.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { createStore, registerTestNode } from '../support/store.js';
 import { createTcpProxy } from '../support/tcp-proxy.js';

@@ -1,4 +1,4 @@
-import { Outstanding } from '../../lib/collections/renewed-map.js';
+import { Outstanding } from '../../lib/support/collections/renewed-map.js';
 
 describe('Outstanding', () => {
   it('keeps a promise until it has settled, however many others come and go', async () => {

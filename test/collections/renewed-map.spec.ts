@@ -1,6 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
 import fc from 'fast-check';
-import { RenewedMap } from '../../lib/collections/renewed-map.js';
+import { RenewedMap } from '../../lib/support/collections/renewed-map.js';
 
 describe('a renewed map', () => {
   it('is a map, whatever comes and goes', () => {

@@ -3,7 +3,7 @@ import { jest } from '@jest/globals';
 import { type INestApplication } from '@nestjs/common';
 import { defineJob, JobScheduler, RatchetStatistics, RecurringScheduler } from 'nestjs-ratchet';
 import { type ServedDashboard, serveDashboard } from 'nestjs-ratchet/dashboard';
-import { Operator } from '../../lib/operator/operator.js';
+import { Operator } from '../../lib/admin/operator/operator.js';
 import { until } from '../support/until.js';
 import { ask, PAUSE, WebApps } from './support.js';
 

@@ -1,7 +1,7 @@
 import { join } from 'node:path';
 import { beforeAll, describe, expect, it } from '@jest/globals';
 import ts from 'typescript';
-import { DEFAULTS } from '../../lib/options/defaults.js';
+import { DEFAULTS } from '../../lib/settings/defaults.js';
 import { readPage, ROOT, tableRows } from './markdown.js';
 
 /** The paths of all options (`retention.history`, `lanes.*.concurrency`), read from the type. */
@@ -70,8 +70,8 @@ describe('docs/configuration.md', () => {
     // A group whose members are listed needs no row of its own.
     const listed = [...rows.keys()];
     const paths = [
-      ...optionPaths('lib/options/options.ts', 'RatchetOptions'),
-      ...optionPaths('lib/module/ports.ts', 'RatchetExtras'),
+      ...optionPaths('lib/nest/options.ts', 'RatchetOptions'),
+      ...optionPaths('lib/nest/ports.ts', 'RatchetExtras'),
     ].filter((path) => rows.has(path) || !listed.some((option) => option.startsWith(`${path}.`)));
     expect(listed.toSorted()).toEqual(paths.toSorted());
   });

@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { BRIDGES } from '../../lib/observability/ratchet-events.js';
+import { BRIDGES } from '../../lib/events/ratchet-events.js';
 import { readPage, tableRows } from './markdown.js';
 
 describe('docs/jobs/events.md', () => {

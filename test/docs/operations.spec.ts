@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
-import { migrationSql } from '../../lib/postgres/migrations/migration-sql.js';
-import { FINDING_CODES } from '../../lib/reasons/explanation.js';
+import { migrationSql } from '../../lib/stores/postgres/migrations/migration-sql.js';
+import { FINDING_CODES } from '../../lib/client/reasons/explanation.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { readPage, snippetsOf } from './markdown.js';
 
@@ -73,7 +73,7 @@ describe('what explain and diagnose can say', () => {
   });
 
   it('has a row for each reason', () => {
-    const types = readPage('lib/reasons/explanation.ts').match(/^export interface \w+Data\b[^]*?^}/gm)!;
+    const types = readPage('lib/client/reasons/explanation.ts').match(/^export interface \w+Data\b[^]*?^}/gm)!;
     const reasons = types.join('\n').match(/(?<=^ {2})\w+(?=:)/gm)!;
     expect(
       readPage('docs/troubleshooting.md')

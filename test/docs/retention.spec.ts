@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
-import { DEFAULTS } from '../../lib/options/defaults.js';
-import { migrationSql } from '../../lib/postgres/migrations/migration-sql.js';
+import { DEFAULTS } from '../../lib/settings/defaults.js';
+import { migrationSql } from '../../lib/stores/postgres/migrations/migration-sql.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { readPage, snippetsOf } from './markdown.js';
 

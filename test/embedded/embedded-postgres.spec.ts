@@ -18,8 +18,8 @@ import { dirname, join } from 'node:path';
 import { afterAll, afterEach, beforeAll, describe, expect, it, jest } from '@jest/globals';
 import { Logger } from '@nestjs/common';
 import pg from 'pg';
-import { type EmbeddedPostgres, startEmbeddedPostgres } from '../../lib/embedded/index.js';
-import { findBinaries, Programs } from '../../lib/embedded/programs.js';
+import { type EmbeddedPostgres, startEmbeddedPostgres } from '../../lib/stores/postgres/embedded/index.js';
+import { findBinaries, Programs } from '../../lib/stores/postgres/embedded/programs.js';
 
 let home: string;
 let dataDir: string;

@@ -11,9 +11,9 @@ import {
   REQUEST,
 } from '@nestjs/core';
 import { Test } from '@nestjs/testing';
-import { JobMetadataAccessor } from '../../lib/handlers/job-metadata.accessor.js';
-import { Job } from '../../lib/handlers/job.decorator.js';
-import { JobExplorer } from '../../lib/handlers/job.explorer.js';
+import { JobMetadataAccessor } from '../../lib/nest/handlers/job-metadata.accessor.js';
+import { Job } from '../../lib/nest/handlers/job.decorator.js';
+import { JobExplorer } from '../../lib/nest/handlers/job.explorer.js';
 import { type JobContext } from '../../lib/jobs/job-definition.js';
 
 /** One tree per tenant, as Nest's documentation shows it. */

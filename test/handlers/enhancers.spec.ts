@@ -36,7 +36,7 @@ import {
 } from 'nestjs-ratchet';
 import { RatchetTester, RatchetTestingModule } from 'nestjs-ratchet/testing';
 import { map, type Observable } from 'rxjs';
-import { EngineEvents } from '../../lib/observability/engine-events.js';
+import { EngineEvents } from '../../lib/events/engine-events.js';
 import { Apps, ended } from '../module/app.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 

@@ -1,7 +1,7 @@
 import { describe, expect, it } from '@jest/globals';
-import { JobMetadataAccessor } from '../../lib/handlers/job-metadata.accessor.js';
-import { Job, OnJobFailure } from '../../lib/handlers/job.decorator.js';
-import { JOB_MARK } from '../../lib/handlers/marks.js';
+import { JobMetadataAccessor } from '../../lib/nest/handlers/job-metadata.accessor.js';
+import { Job, OnJobFailure } from '../../lib/nest/handlers/job.decorator.js';
+import { JOB_MARK } from '../../lib/nest/handlers/marks.js';
 import { defineJob } from '../../lib/jobs/define-job.js';
 import { failureDefinition } from '../../lib/jobs/job-failure.js';
 

@@ -2,11 +2,11 @@ import { afterEach, describe, expect, it, jest } from '@jest/globals';
 import { Controller, Inject, Injectable, Module, type ModuleMetadata, Scope } from '@nestjs/common';
 import { DiscoveryModule, DiscoveryService, ModuleRef, REQUEST } from '@nestjs/core';
 import { Test, type TestingModule } from '@nestjs/testing';
-import { DiscoveredHandlers } from '../../lib/handlers/invoker.js';
-import { JobMetadataAccessor } from '../../lib/handlers/job-metadata.accessor.js';
-import { Job, OnJobFailure } from '../../lib/handlers/job.decorator.js';
-import { JobExplorer } from '../../lib/handlers/job.explorer.js';
-import { JOB_MARK } from '../../lib/handlers/marks.js';
+import { DiscoveredHandlers } from '../../lib/nest/handlers/invoker.js';
+import { JobMetadataAccessor } from '../../lib/nest/handlers/job-metadata.accessor.js';
+import { Job, OnJobFailure } from '../../lib/nest/handlers/job.decorator.js';
+import { JobExplorer } from '../../lib/nest/handlers/job.explorer.js';
+import { JOB_MARK } from '../../lib/nest/handlers/marks.js';
 import { defineJob } from '../../lib/jobs/define-job.js';
 import { type JobContext } from '../../lib/jobs/job-definition.js';
 

@@ -1,11 +1,11 @@
 import { describe, expect, it } from '@jest/globals';
 import { CronExpression } from '@nestjs/schedule';
-import { JobMetadataAccessor } from '../../lib/handlers/job-metadata.accessor.js';
-import { Job } from '../../lib/handlers/job.decorator.js';
-import { RECURRING_MARK, type RecurringMark } from '../../lib/handlers/marks.js';
-import { Recurring, type RecurringOptions } from '../../lib/handlers/recurring.decorator.js';
+import { JobMetadataAccessor } from '../../lib/nest/handlers/job-metadata.accessor.js';
+import { Job } from '../../lib/nest/handlers/job.decorator.js';
+import { RECURRING_MARK, type RecurringMark } from '../../lib/nest/handlers/marks.js';
+import { Recurring, type RecurringOptions } from '../../lib/nest/handlers/recurring.decorator.js';
 import { defineJob } from '../../lib/jobs/define-job.js';
-import { type RuleSource } from '../../lib/recurring/time/recurrence-rule.js';
+import { type RuleSource } from '../../lib/schedules/time/recurrence-rule.js';
 
 const refusal = (code: string, message: RegExp) =>
   expect.objectContaining({ code, message: expect.stringMatching(message) });

@@ -3,11 +3,11 @@ import { Inject, Injectable, Module, type ModuleMetadata, type Provider, Scope }
 import { DiscoveryModule, DiscoveryService, REQUEST } from '@nestjs/core';
 import { Test, type TestingModule } from '@nestjs/testing';
 import { z } from 'zod';
-import { DiscoveredHandlers } from '../../lib/handlers/invoker.js';
-import { JobMetadataAccessor } from '../../lib/handlers/job-metadata.accessor.js';
-import { Job, OnJobFailure } from '../../lib/handlers/job.decorator.js';
-import { JobExplorer } from '../../lib/handlers/job.explorer.js';
-import { Recurring } from '../../lib/handlers/recurring.decorator.js';
+import { DiscoveredHandlers } from '../../lib/nest/handlers/invoker.js';
+import { JobMetadataAccessor } from '../../lib/nest/handlers/job-metadata.accessor.js';
+import { Job, OnJobFailure } from '../../lib/nest/handlers/job.decorator.js';
+import { JobExplorer } from '../../lib/nest/handlers/job.explorer.js';
+import { Recurring } from '../../lib/nest/handlers/recurring.decorator.js';
 import { defineJob } from '../../lib/jobs/define-job.js';
 import {
   type JobContext,

@@ -4,7 +4,7 @@ import { HealthCheck, HealthCheckService, type HealthCheckResult, TerminusModule
 import { Test } from '@nestjs/testing';
 import { Job, RatchetModule, type RatchetModuleOptions } from 'nestjs-ratchet';
 import { RatchetHealthIndicator, RatchetHealthModule } from 'nestjs-ratchet/health';
-import { EngineEvents } from '../../lib/observability/engine-events.js';
+import { EngineEvents } from '../../lib/events/engine-events.js';
 import { type TestDatabase } from '../support/database.js';
 import { createMigratedDatabase } from '../support/migrated-database.js';
 import { deferred } from '../support/engine-node.js';

@@ -1,6 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
 import fc from 'fast-check';
-import { durationMs, MAX_DURATION_MS } from '../../lib/input/values.js';
+import { durationMs, MAX_DURATION_MS } from '../../lib/support/input/values.js';
 
 describe('durationMs', () => {
   it.each([

@@ -1,5 +1,5 @@
 import { InvalidEnqueueOptionError } from '../../lib/errors/enqueue-errors.js';
-import { accept, type Input, readInput } from '../../lib/input/reader.js';
+import { accept, type Input, readInput } from '../../lib/support/input/reader.js';
 
 const RULES = {
   limit: accept.integer(1, 10),

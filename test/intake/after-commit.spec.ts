@@ -1,7 +1,7 @@
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from '@jest/globals';
 import { type DataSource, type QueryRunner } from 'typeorm';
-import { AfterCommit } from '../../lib/intake/after-commit.js';
-import { type QueryRunnerShape } from '../../lib/clients/typeorm.js';
+import { AfterCommit } from '../../lib/stores/postgres/transactions/after-commit.js';
+import { type QueryRunnerShape } from '../../lib/stores/postgres/clients/typeorm.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { TYPEORM_VERSIONS } from './typeorm-versions.js';
 

@@ -1,6 +1,6 @@
 import { beforeEach, describe, expect, it, jest } from '@jest/globals';
-import { pgTransaction } from '../../lib/clients/pg.js';
-import { CommitWatch } from '../../lib/intake/commit-watch.js';
+import { pgTransaction } from '../../lib/stores/postgres/clients/pg.js';
+import { CommitWatch } from '../../lib/stores/postgres/transactions/commit-watch.js';
 import { type EndedTransaction } from '../../lib/store/job-store.js';
 import { admin } from '../support/database.js';
 import { FakeClock, settled } from '../support/fake-clock.js';

@@ -1,10 +1,10 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from '@jest/globals';
 import { type DataSource } from 'typeorm';
-import { CallersTransactions } from '../../lib/intake/callers-transactions.js';
-import { Enlistment } from '../../lib/intake/enlistment.js';
-import { JoinedTransaction } from '../../lib/intake/joined-transactions.js';
-import { TransactionEnd } from '../../lib/intake/transaction-end.js';
-import { type QueryRunnerShape } from '../../lib/clients/typeorm.js';
+import { CallersTransactions } from '../../lib/stores/postgres/transactions/callers-transactions.js';
+import { Enlistment } from '../../lib/stores/postgres/transactions/enlistment.js';
+import { JoinedTransaction } from '../../lib/stores/postgres/transactions/joined-transactions.js';
+import { TransactionEnd } from '../../lib/store/transaction-end.js';
+import { type QueryRunnerShape } from '../../lib/stores/postgres/clients/typeorm.js';
 import { type JobStore, type StoreTransaction } from '../../lib/store/job-store.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { TYPEORM_VERSIONS } from './typeorm-versions.js';

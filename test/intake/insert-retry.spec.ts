@@ -1,5 +1,5 @@
 import { beforeEach, describe, expect, it } from '@jest/globals';
-import { InsertRetry } from '../../lib/intake/insert-retry.js';
+import { InsertRetry } from '../../lib/client/intake/insert-retry.js';
 import { type Inserted } from '../../lib/store/job-store.js';
 import { fault, HeldStore, newJob } from './support.js';
 

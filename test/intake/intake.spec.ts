@@ -1,10 +1,10 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from '@jest/globals';
 import { uuidv7 } from 'uuidv7';
-import { Intake } from '../../lib/intake/intake.js';
+import { Intake } from '../../lib/client/intake/intake.js';
 import { defineJob } from '../../lib/jobs/define-job.js';
 import { type JobHandle } from '../../lib/jobs/enqueue-options.js';
-import { JobScheduler } from '../../lib/scheduler/job-scheduler.js';
-import { JobMaker } from '../../lib/scheduler/job-maker.js';
+import { JobScheduler } from '../../lib/client/job-scheduler.js';
+import { JobMaker } from '../../lib/client/job-maker.js';
 import { type Inserted, type JobStore, type NewJob } from '../../lib/store/job-store.js';
 import { StoreError } from '../../lib/store/store-fault.js';
 import { noResults } from '../support/results.js';

@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { KeyedTurns } from '../../lib/intake/gathering.js';
+import { KeyedTurns } from '../../lib/client/intake/gathering.js';
 
 /** Work that is held until the test ends it, and tells when it began. */
 function held(log: string[], name: string) {

@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, describe, expect, it } from '@jest/globals';
-import { InsertRetry } from '../../lib/intake/insert-retry.js';
-import { type Buffered, SaveBuffer, UnsavedReport } from '../../lib/intake/save-buffer.js';
-import { type EngineEventMap, EngineEvents } from '../../lib/observability/engine-events.js';
+import { InsertRetry } from '../../lib/client/intake/insert-retry.js';
+import { type Buffered, SaveBuffer, UnsavedReport } from '../../lib/client/intake/save-buffer.js';
+import { type EngineEventMap, EngineEvents } from '../../lib/events/engine-events.js';
 import { type NewJob } from '../../lib/store/job-store.js';
 import { fault, HeldStore, newJob } from './support.js';
 

@@ -1,8 +1,8 @@
 import { describe, expect, it } from '@jest/globals';
 import fc from 'fast-check';
 import { DEFAULT_BACKOFF, nextBackoffMs, readBackoff, type ResolvedBackoff } from '../../lib/jobs/backoff.js';
-import { optionRefusal } from '../../lib/input/option-section.js';
-import { Input } from '../../lib/input/reader.js';
+import { optionRefusal } from '../../lib/support/input/option-section.js';
+import { Input } from '../../lib/support/input/reader.js';
 
 const backoffs = fc
   .record({

@@ -7,8 +7,8 @@ import {
   JobStore,
   RatchetLimits,
 } from 'nestjs-ratchet';
-import { knownTo } from '../../lib/scheduler/job-arguments.js';
-import { orderedLine } from '../../lib/postgres/limits/stored-turns.js';
+import { knownTo } from '../../lib/client/job-arguments.js';
+import { orderedLine } from '../../lib/stores/postgres/limits/stored-turns.js';
 import { HandlerApps } from '../support/handler-app.js';
 import { until } from '../support/until.js';
 import { byKey, Witness, type Work, work } from './support.js';

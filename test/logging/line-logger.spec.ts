@@ -1,7 +1,7 @@
 import { afterEach, describe, expect, it, jest } from '@jest/globals';
 import { Logger } from '@nestjs/common';
-import { guardedLogger, loggerOf } from '../../lib/logging/line-logger.js';
-import { redactedMessage } from '../../lib/logging/redact-error.js';
+import { guardedLogger, loggerOf } from '../../lib/support/logging/line-logger.js';
+import { redactedMessage } from '../../lib/support/logging/redact-error.js';
 
 describe('a guarded logger', () => {
   afterEach(() => void Logger.overrideLogger(false));

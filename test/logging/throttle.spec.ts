@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { Throttle } from '../../lib/logging/throttle.js';
+import { Throttle } from '../../lib/support/logging/throttle.js';
 import { FakeClock } from '../support/fake-clock.js';
 
 describe('a throttle', () => {

@@ -1,9 +1,9 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
-import { LeasedTask } from '../../lib/maintenance/leased-task.js';
-import { Maintenance } from '../../lib/maintenance/maintenance.js';
-import { EngineEvents } from '../../lib/observability/engine-events.js';
-import { type PostgresJobStore } from '../../lib/postgres/postgres-job-store.js';
-import { PostgresLockStore } from '../../lib/postgres/postgres-lock-store.js';
+import { LeasedTask } from '../../lib/worker/maintenance/leased-task.js';
+import { Maintenance } from '../../lib/worker/maintenance/maintenance.js';
+import { EngineEvents } from '../../lib/events/engine-events.js';
+import { type PostgresJobStore } from '../../lib/stores/postgres/postgres-job-store.js';
+import { PostgresLockStore } from '../../lib/stores/postgres/postgres-lock-store.js';
 import { type NodeRef } from '../../lib/store/job-store.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { FakeClock } from '../support/fake-clock.js';

@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, describe, expect, it } from '@jest/globals';
 import { RatchetModule } from 'nestjs-ratchet';
-import { type PostgresJobStore } from '../../lib/postgres/postgres-job-store.js';
+import { type PostgresJobStore } from '../../lib/stores/postgres/postgres-job-store.js';
 import { Apps } from '../module/app.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { createStore } from '../support/store.js';

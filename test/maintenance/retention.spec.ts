@@ -1,6 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
-import { Maintenance } from '../../lib/maintenance/maintenance.js';
-import { EngineEvents } from '../../lib/observability/engine-events.js';
+import { Maintenance } from '../../lib/worker/maintenance/maintenance.js';
+import { EngineEvents } from '../../lib/events/engine-events.js';
 import { type JobStore, type RetentionReport, type RetentionRequest } from '../../lib/store/job-store.js';
 import { type LockStore } from '../../lib/store/lock-store.js';
 import { FakeClock } from '../support/fake-clock.js';

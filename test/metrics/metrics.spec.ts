@@ -16,7 +16,7 @@ import { RatchetMetricProducer } from 'nestjs-ratchet/metric-producer';
 import { RatchetMetrics, RatchetMetricsModule, type RatchetMetricsOptions } from 'nestjs-ratchet/metrics';
 import { RatchetTestingModule } from 'nestjs-ratchet/testing';
 import { Gauge, type OpenMetricsContentType, Registry } from 'prom-client';
-import { EngineEvents } from '../../lib/observability/engine-events.js';
+import { EngineEvents } from '../../lib/events/engine-events.js';
 import { fastifyAdapter } from '../dashboard/support.js';
 import { readPage } from '../docs/markdown.js';
 import { HandlerApps } from '../support/handler-app.js';

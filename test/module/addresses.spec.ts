@@ -3,7 +3,7 @@ import { type TestingModule } from '@nestjs/testing';
 import { TypeOrmModule } from '@nestjs/typeorm';
 import { defineJob, JobScheduler, type RatchetConnectionOptions, RatchetModule } from 'nestjs-ratchet';
 import pg from 'pg';
-import { clientConfigOf } from '../../lib/postgres/connections/connection-config.js';
+import { clientConfigOf } from '../../lib/stores/postgres/connections/connection-config.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { createTcpProxy } from '../support/tcp-proxy.js';
 import { Apps } from './app.js';

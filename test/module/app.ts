@@ -1,9 +1,9 @@
 import { type ModuleMetadata } from '@nestjs/common';
 import { Test, type TestingModule, type TestingModuleBuilder } from '@nestjs/testing';
 import { TypeOrmModule } from '@nestjs/typeorm';
-import { EngineEvents } from '../../lib/observability/engine-events.js';
-import { type JobInfo } from '../../lib/scheduler/job-finder.js';
-import { JobScheduler } from '../../lib/scheduler/job-scheduler.js';
+import { EngineEvents } from '../../lib/events/engine-events.js';
+import { type JobInfo } from '../../lib/client/job-finder.js';
+import { JobScheduler } from '../../lib/client/job-scheduler.js';
 import { type TestDatabase } from '../support/database.js';
 
 /** Boots the apps of one test, closes them after it. */

@@ -1,7 +1,7 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it, jest } from '@jest/globals';
 import { Injectable } from '@nestjs/common';
 import { defineJob, Job, JobContext, JobScheduler, RatchetModule } from 'nestjs-ratchet';
-import { EngineEvents } from '../../lib/observability/engine-events.js';
+import { EngineEvents } from '../../lib/events/engine-events.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { Apps } from './app.js';
 

@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { DebugPoints, EngineEvents } from '../../lib/observability/engine-events.js';
+import { DebugPoints, EngineEvents } from '../../lib/events/engine-events.js';
 
 const idle = { bucket: 'b', lane: 'default' };
 

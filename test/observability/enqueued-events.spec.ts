@@ -2,8 +2,8 @@ import { afterAll, beforeAll, beforeEach, describe, expect, it } from '@jest/glo
 import { type DataSource, type EntityManager } from 'typeorm';
 import { defineJob } from '../../lib/jobs/define-job.js';
 import { type EnqueueOptions } from '../../lib/jobs/enqueue-options.js';
-import { type JobCanceledEvent, type JobEnqueuedEvent } from '../../lib/observability/ratchet-event-map.js';
-import { RatchetEvents } from '../../lib/observability/ratchet-events.js';
+import { type JobCanceledEvent, type JobEnqueuedEvent } from '../../lib/events/ratchet-event-map.js';
+import { RatchetEvents } from '../../lib/events/ratchet-events.js';
 import { createRatchetDatabase, type RatchetDatabase } from '../intake/ratchet-database.js';
 import { TYPEORM_VERSIONS } from '../intake/typeorm-versions.js';
 

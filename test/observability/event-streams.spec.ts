@@ -1,8 +1,8 @@
 import { subscribe, unsubscribe } from 'node:diagnostics_channel';
 import { beforeEach, describe, expect, it } from '@jest/globals';
 import { map, share, take } from 'rxjs';
-import { EngineEvents } from '../../lib/observability/engine-events.js';
-import { publishOnChannels, RatchetEvents } from '../../lib/observability/ratchet-events.js';
+import { EngineEvents } from '../../lib/events/engine-events.js';
+import { publishOnChannels, RatchetEvents } from '../../lib/events/ratchet-events.js';
 import { settled } from '../support/fake-clock.js';
 
 describe('events$ and the channels', () => {

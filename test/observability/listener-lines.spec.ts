@@ -1,7 +1,7 @@
 import { afterEach, expect, it } from '@jest/globals';
 import { Logger } from '@nestjs/common';
-import { ratchetEvents } from '../../lib/module/providers.js';
-import { EngineEvents } from '../../lib/observability/engine-events.js';
+import { ratchetEvents } from '../../lib/nest/providers.js';
+import { EngineEvents } from '../../lib/events/engine-events.js';
 import { captureLogs } from '../support/engine-node.js';
 import { FakeClock } from '../support/fake-clock.js';
 

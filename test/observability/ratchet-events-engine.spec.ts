@@ -1,6 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
-import { type RatchetEventName } from '../../lib/observability/ratchet-event-map.js';
-import { BRIDGES, RatchetEvents } from '../../lib/observability/ratchet-events.js';
+import { type RatchetEventName } from '../../lib/events/ratchet-event-map.js';
+import { BRIDGES, RatchetEvents } from '../../lib/events/ratchet-events.js';
 import { currentJob } from '../../lib/worker/execution/context.js';
 import { deferred } from '../support/engine-node.js';
 import { pollEvery } from '../support/poll.js';

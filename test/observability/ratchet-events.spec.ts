@@ -1,9 +1,9 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { beforeEach, describe, expect, it } from '@jest/globals';
 import fc from 'fast-check';
-import { EngineEvents } from '../../lib/observability/engine-events.js';
-import { type JobCanceledEvent, type RatchetEventName } from '../../lib/observability/ratchet-event-map.js';
-import { BRIDGES, RatchetEvents } from '../../lib/observability/ratchet-events.js';
+import { EngineEvents } from '../../lib/events/engine-events.js';
+import { type JobCanceledEvent, type RatchetEventName } from '../../lib/events/ratchet-event-map.js';
+import { BRIDGES, RatchetEvents } from '../../lib/events/ratchet-events.js';
 
 const EXECUTION = { jobId: 'j', name: 'work', lane: 'default', node: 'n', claimSeq: '3', execution: 2 };
 const SETTLED = { ...EXECUTION, bucket: 'b', failures: 1, crashes: 2, durationMs: 50 };

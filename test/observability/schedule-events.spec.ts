@@ -1,6 +1,6 @@
 import { beforeEach, describe, expect, it } from '@jest/globals';
-import { RatchetEvents } from '../../lib/observability/ratchet-events.js';
-import { tellSchedule } from '../../lib/recurring/recurring-parts.js';
+import { RatchetEvents } from '../../lib/events/ratchet-events.js';
+import { tellSchedule } from '../../lib/schedules/recurring-parts.js';
 import { annotated, recurringFixture } from '../recurring/recurring-fixture.js';
 import { deferred } from '../support/engine-node.js';
 

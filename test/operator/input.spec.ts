@@ -1,8 +1,8 @@
 import { describe, expect, it } from '@jest/globals';
 import fc from 'fast-check';
-import { listItem } from '../../lib/input/list-text.js';
-import { readAction } from '../../lib/operator/action.js';
-import { readFilterText } from '../../lib/operator/filter-text.js';
+import { listItem } from '../../lib/support/input/list-text.js';
+import { readAction } from '../../lib/admin/operator/action.js';
+import { readFilterText } from '../../lib/admin/operator/filter-text.js';
 
 const id = '0193b2f0-0000-7000-8000-00000000000a';
 

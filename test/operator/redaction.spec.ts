@@ -2,7 +2,7 @@ import { describe, expect, it } from '@jest/globals';
 import { Logger } from '@nestjs/common';
 import { type Redact, redactSecrets } from 'nestjs-ratchet';
 import { withoutUrlCredentials } from '../../lib/errors/credentials.js';
-import { Redaction } from '../../lib/operator/redaction.js';
+import { Redaction } from '../../lib/admin/operator/redaction.js';
 
 describe('redactSecrets', () => {
   it.each([

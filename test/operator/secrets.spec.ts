@@ -10,7 +10,7 @@ import {
   redactSecrets,
   UnrecoverableError,
 } from 'nestjs-ratchet';
-import { Operator } from '../../lib/operator/operator.js';
+import { Operator } from '../../lib/admin/operator/operator.js';
 import { cli } from '../cli/terminal.js';
 import { Answered, bootFlow, failureOf, hasLeft } from '../steps/support.js';
 import { HandlerApps } from '../support/handler-app.js';

@@ -1,7 +1,7 @@
 import { afterEach, expect, it } from '@jest/globals';
 import { JobScheduler, RatchetEvents } from 'nestjs-ratchet';
 import { RatchetTestingModule } from 'nestjs-ratchet/testing';
-import { Operator } from '../../lib/operator/operator.js';
+import { Operator } from '../../lib/admin/operator/operator.js';
 import { Apps } from '../module/app.js';
 
 const apps = new Apps();

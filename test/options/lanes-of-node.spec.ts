@@ -1,7 +1,7 @@
 import { describe, expect, it } from '@jest/globals';
-import { disabledPriorities, doubtedLanes, lanesOfNode } from '../../lib/options/lanes.js';
-import { resolveOptions } from '../../lib/options/resolve-options.js';
-import { type LaneSettings } from '../../lib/options/worker-settings.js';
+import { disabledPriorities, doubtedLanes, lanesOfNode } from '../../lib/settings/lanes.js';
+import { resolveOptions } from '../../lib/nest/resolve-options.js';
+import { type LaneSettings } from '../../lib/settings/worker-settings.js';
 
 const lane = (given: Partial<LaneSettings> = {}): LaneSettings => ({
   concurrency: 10,

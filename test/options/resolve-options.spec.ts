@@ -5,10 +5,10 @@ import {
   RatchetModule,
   type RatchetModuleAsyncOptions,
   type RatchetModuleOptions,
-} from '../../lib/module/ratchet.module.js';
-import { redactSecrets } from '../../lib/logging/redact-secrets.js';
-import { type RatchetOptions } from '../../lib/options/options.js';
-import { type ResolvedOptions, resolveOptions } from '../../lib/options/resolve-options.js';
+} from '../../lib/nest/ratchet.module.js';
+import { redactSecrets } from '../../lib/support/logging/redact-secrets.js';
+import { type RatchetOptions } from '../../lib/nest/options.js';
+import { type ResolvedOptions, resolveOptions } from '../../lib/nest/resolve-options.js';
 
 const DATABASE = { dataSource: 'default' };
 

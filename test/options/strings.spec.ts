@@ -1,9 +1,9 @@
 import { describe, expect, it } from '@jest/globals';
-import { SourceReader } from '../../lib/brokers/source.js';
-import { poolSizeOf } from '../../lib/clients/client.js';
+import { SourceReader } from '../../lib/cluster/brokers/source.js';
+import { poolSizeOf } from '../../lib/stores/postgres/clients/client.js';
 import { defineJob, RatchetModule } from '../../lib/index.js';
 import { readMetricsOptions } from '../../lib/metrics/metrics-options.js';
-import { resolveOptions } from '../../lib/options/resolve-options.js';
+import { resolveOptions } from '../../lib/nest/resolve-options.js';
 import { RatchetTestingModule } from '../../lib/testing/index.js';
 
 const resolve = (options: object) => resolveOptions({ connection: 'postgres://db/shop', ...options });

@@ -14,7 +14,7 @@ import {
   type TransactionalJobContext,
 } from 'nestjs-ratchet';
 import pg from 'pg';
-import { EngineEvents } from '../../lib/observability/engine-events.js';
+import { EngineEvents } from '../../lib/events/engine-events.js';
 import { openDatabase } from '../../sample/database.js';
 import { readOptions } from '../../sample/sample-options.js';
 import { allEnded, byKey, Witness, type Work, work } from '../limits/support.js';

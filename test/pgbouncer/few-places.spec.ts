@@ -1,8 +1,8 @@
 import { isDeepStrictEqual } from 'node:util';
 import { afterEach, expect, it } from '@jest/globals';
 import pg from 'pg';
-import { clientConfigOf } from '../../lib/postgres/connections/connection-config.js';
-import { EngineConnections } from '../../lib/postgres/connections/engine-connections.js';
+import { clientConfigOf } from '../../lib/stores/postgres/connections/connection-config.js';
+import { EngineConnections } from '../../lib/stores/postgres/connections/engine-connections.js';
 import { ChaosFixture } from '../chaos/chaos-fixture.js';
 import { pollOption } from '../support/poll.js';
 import { until } from '../support/until.js';

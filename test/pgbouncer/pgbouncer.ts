@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { chmod, mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { freePort } from '../../lib/embedded/embedded-postgres.js';
+import { freePort } from '../../lib/stores/postgres/embedded/embedded-postgres.js';
 
 export interface PgBouncer {
   readonly url: string;

@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, expect } from '@jest/globals';
-import { type PostgresJobStore } from '../../lib/postgres/postgres-job-store.js';
+import { type PostgresJobStore } from '../../lib/stores/postgres/postgres-job-store.js';
 import { type BucketRef, type ClaimedJob, type ExchangeAnswer } from '../../lib/store/job-store.js';
 import { type TestDatabase } from '../support/database.js';
 import { createMigratedDatabase } from '../support/migrated-database.js';

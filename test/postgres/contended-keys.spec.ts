@@ -1,7 +1,7 @@
 import { describe, expect, it } from '@jest/globals';
-import { enqueueError } from '../../lib/intake/insert-retry.js';
-import { JobInserter } from '../../lib/postgres/insert/job-inserter.js';
-import { type PostgresSession } from '../../lib/postgres/session.js';
+import { enqueueError } from '../../lib/client/intake/insert-retry.js';
+import { JobInserter } from '../../lib/stores/postgres/insert/job-inserter.js';
+import { type PostgresSession } from '../../lib/stores/postgres/session.js';
 import { type NewJob } from '../../lib/store/job-store.js';
 import { newJob } from '../support/store.js';
 

@@ -1,6 +1,6 @@
-import { clientConfigOf } from '../../lib/postgres/connections/connection-config.js';
-import { PoolSqlClient } from '../../lib/postgres/connections/pool-sql-client.js';
-import { PostgresLockStore } from '../../lib/postgres/postgres-lock-store.js';
+import { clientConfigOf } from '../../lib/stores/postgres/connections/connection-config.js';
+import { PoolSqlClient } from '../../lib/stores/postgres/connections/pool-sql-client.js';
+import { PostgresLockStore } from '../../lib/stores/postgres/postgres-lock-store.js';
 import {
   describeJobStoreContract,
   type JobStoreSubject,

@@ -1,5 +1,5 @@
 import pg from 'pg';
-import { PLAN_SETTINGS } from '../../lib/postgres/connections/driver.js';
+import { PLAN_SETTINGS } from '../../lib/stores/postgres/connections/driver.js';
 import {
   decodeExchange,
   exchangeParameters,
@@ -7,8 +7,8 @@ import {
   type ExchangeStatement,
   exchangeStatement,
   shapeOf,
-} from '../../lib/postgres/exchange/exchange.js';
-import { MIGRATIONS } from '../../lib/postgres/migrations/index.js';
+} from '../../lib/stores/postgres/exchange/exchange.js';
+import { MIGRATIONS } from '../../lib/stores/postgres/migrations/index.js';
 import { type BucketRef, type ExchangeAnswer, type ExchangeRequest } from '../../lib/store/job-store.js';
 import { type TestDatabase } from '../support/database.js';
 

@@ -5,7 +5,7 @@
 import { describe, expect, it } from '@jest/globals';
 import { defineJob, fromPg, type JobContext, type JobScheduler, type RatchetAbort } from 'nestjs-ratchet';
 import pg from 'pg';
-import { EngineEvents } from '../../lib/observability/engine-events.js';
+import { EngineEvents } from '../../lib/events/engine-events.js';
 import { measured, scrape, valuesOf } from '../metrics/scrape.js';
 import { aborted, milestones, outcomesOf } from '../steps/flows.js';
 import { bootFlow } from '../steps/support.js';

@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { EngineEvents } from '../../lib/observability/engine-events.js';
+import { EngineEvents } from '../../lib/events/engine-events.js';
 import { FaultLog } from '../../lib/store/fault-log.js';
 import { StoreError, type StoreFaultKind } from '../../lib/store/store-fault.js';
 import { FakeClock } from '../support/fake-clock.js';

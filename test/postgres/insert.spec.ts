@@ -2,7 +2,7 @@ import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import fc from 'fast-check';
 import { uuidv7 } from 'uuidv7';
 import { DEFAULT_BACKOFF } from '../../lib/jobs/backoff.js';
-import { type PostgresJobStore } from '../../lib/postgres/postgres-job-store.js';
+import { type PostgresJobStore } from '../../lib/stores/postgres/postgres-job-store.js';
 import { type NewJob } from '../../lib/store/job-store.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { createStore, newJob, registerTestNode, transactionOf, turn } from '../support/store.js';

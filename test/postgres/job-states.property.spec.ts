@@ -8,7 +8,7 @@ import {
   TERMINAL_STATUSES,
   TRANSITIONS,
 } from '../../lib/jobs/job-status.js';
-import { type PostgresJobStore } from '../../lib/postgres/postgres-job-store.js';
+import { type PostgresJobStore } from '../../lib/stores/postgres/postgres-job-store.js';
 import {
   type BucketRef,
   type ControlAction,

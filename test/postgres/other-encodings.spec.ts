@@ -3,7 +3,7 @@ import { Injectable } from '@nestjs/common';
 import { type TestingModule } from '@nestjs/testing';
 import { defineJob, Job, JobContext, JobScheduler, RatchetModule, RecurringScheduler } from 'nestjs-ratchet';
 import { DataSource } from 'typeorm';
-import { EngineEvents } from '../../lib/observability/engine-events.js';
+import { EngineEvents } from '../../lib/events/engine-events.js';
 import { Apps, typeOrm } from '../module/app.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 

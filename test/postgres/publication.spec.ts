@@ -1,8 +1,8 @@
 import { readFileSync } from 'node:fs';
 import { afterEach, beforeEach, describe, expect, it } from '@jest/globals';
 import { JobScheduler, RatchetModule } from 'nestjs-ratchet';
-import { EngineEvents } from '../../lib/observability/engine-events.js';
-import { type PostgresJobStore } from '../../lib/postgres/postgres-job-store.js';
+import { EngineEvents } from '../../lib/events/engine-events.js';
+import { type PostgresJobStore } from '../../lib/stores/postgres/postgres-job-store.js';
 import { Apps } from '../module/app.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { createStore, newJob, registerTestNode, turn } from '../support/store.js';

@@ -1,8 +1,8 @@
 import { expect, it } from '@jest/globals';
-import { PostgresReasonStore } from '../../lib/postgres/reasons/postgres-reason-store.js';
-import { type SqlClient } from '../../lib/postgres/sql.js';
-import { diagnose, explain } from '../../lib/reasons/examiner.js';
-import { realTime } from '../../lib/timing/clock.js';
+import { PostgresReasonStore } from '../../lib/stores/postgres/reasons/postgres-reason-store.js';
+import { type SqlClient } from '../../lib/stores/postgres/sql.js';
+import { diagnose, explain } from '../../lib/client/reasons/examiner.js';
+import { realTime } from '../../lib/support/timing/clock.js';
 import { type TestDatabase } from '../support/database.js';
 import { createMigratedDatabase } from '../support/migrated-database.js';
 import { createStore, transactionOf } from '../support/store.js';

@@ -11,8 +11,8 @@ import {
 } from 'nestjs-ratchet';
 import pg from 'pg';
 import { DataSource } from 'typeorm';
-import { MIGRATIONS, SCHEMA_VERSION } from '../../lib/postgres/migrations/index.js';
-import { migrationTableSql, stepSql } from '../../lib/postgres/migrations/migration-sql.js';
+import { MIGRATIONS, SCHEMA_VERSION } from '../../lib/stores/postgres/migrations/index.js';
+import { migrationTableSql, stepSql } from '../../lib/stores/postgres/migrations/migration-sql.js';
 import { Apps, typeOrm } from '../module/app.js';
 import { admin } from '../support/database.js';
 import { createFakePooler } from '../support/fake-pooler.js';

@@ -1,8 +1,8 @@
 import { NoCoordinator } from '../../lib/cluster/cluster-coordinator.js';
 import { ClusterMessages } from '../../lib/cluster/cluster-messages.js';
-import { DebugPoints, EngineEvents } from '../../lib/observability/engine-events.js';
-import { type RecurringParts } from '../../lib/recurring/recurring-parts.js';
-import { RuleCache } from '../../lib/recurring/time/recurrence-rule.js';
+import { DebugPoints, EngineEvents } from '../../lib/events/engine-events.js';
+import { type RecurringParts } from '../../lib/schedules/recurring-parts.js';
+import { RuleCache } from '../../lib/schedules/time/recurrence-rule.js';
 import {
   type DueAnswer,
   type DueSchedule,

@@ -1,6 +1,6 @@
 import { beforeEach, describe, expect, it } from '@jest/globals';
 import { type Misfire, type Overlap } from '../../lib/jobs/recurrence.js';
-import { tellSchedule } from '../../lib/recurring/recurring-parts.js';
+import { tellSchedule } from '../../lib/schedules/recurring-parts.js';
 import { StoreError } from '../../lib/store/store-fault.js';
 import { deferred } from '../support/engine-node.js';
 import { annotated, recurringFixture } from './recurring-fixture.js';

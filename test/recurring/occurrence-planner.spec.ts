@@ -7,7 +7,7 @@ import {
   MISFIRE_AFTER_MS,
   occurrencesToKeep,
   planFiring,
-} from '../../lib/recurring/occurrence-planner.js';
+} from '../../lib/schedules/occurrence-planner.js';
 import { type DueSchedule, type Firing } from '../../lib/store/schedule-store.js';
 import { scheduleSpec } from './schedule-fixture.js';
 

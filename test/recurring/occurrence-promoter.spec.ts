@@ -1,6 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
-import { OccurrencePromoter } from '../../lib/recurring/recurring-runner.js';
-import { OccurrenceReport } from '../../lib/recurring/schedule-reports.js';
+import { OccurrencePromoter } from '../../lib/schedules/recurring-runner.js';
+import { OccurrenceReport } from '../../lib/schedules/schedule-reports.js';
 import { settled } from '../support/fake-clock.js';
 import { firedJob, scriptedParts } from './fake-schedules.js';
 

@@ -1,6 +1,6 @@
 import { type JobContext, type RecurringContext } from '../../lib/jobs/job-definition.js';
 import { type AnnotatedSchedule, type ScheduleSpec } from '../../lib/jobs/recurrence.js';
-import { PostgresScheduleStore } from '../../lib/postgres/postgres-schedule-store.js';
+import { PostgresScheduleStore } from '../../lib/stores/postgres/postgres-schedule-store.js';
 import { type OccurrenceRow, type ScheduleRow, type ScheduleStore } from '../../lib/store/schedule-store.js';
 import { type EngineNodeOptions, type TestHandler } from '../support/engine-node.js';
 import { engineFixture, type EngineFixture, type Node } from '../worker/engine-fixture.js';

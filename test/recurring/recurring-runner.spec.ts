@@ -1,9 +1,9 @@
 import { afterEach, describe, expect, it } from '@jest/globals';
-import { tellSchedule } from '../../lib/recurring/recurring-parts.js';
-import { RecurringRunner } from '../../lib/recurring/recurring-runner.js';
-import { type RecurrenceRule, RuleCache } from '../../lib/recurring/time/recurrence-rule.js';
+import { tellSchedule } from '../../lib/schedules/recurring-parts.js';
+import { RecurringRunner } from '../../lib/schedules/recurring-runner.js';
+import { type RecurrenceRule, RuleCache } from '../../lib/schedules/time/recurrence-rule.js';
 import { StoreError } from '../../lib/store/store-fault.js';
-import { SystemClock } from '../../lib/timing/clock.js';
+import { SystemClock } from '../../lib/support/timing/clock.js';
 import { settled } from '../support/fake-clock.js';
 import { dueAnswer, dueSchedule, fired, firedJob, NOW, scriptedParts } from './fake-schedules.js';
 

@@ -1,7 +1,7 @@
 import { describe, expect, it } from '@jest/globals';
-import { ScheduleTimer } from '../../lib/recurring/recurring-parts.js';
-import { RuleCache } from '../../lib/recurring/time/recurrence-rule.js';
-import { SystemClock } from '../../lib/timing/clock.js';
+import { ScheduleTimer } from '../../lib/schedules/recurring-parts.js';
+import { RuleCache } from '../../lib/schedules/time/recurrence-rule.js';
+import { SystemClock } from '../../lib/support/timing/clock.js';
 import { FakeClock } from '../support/fake-clock.js';
 
 const spec = (id: string, expression = '0 6 * * *', timeZone = 'UTC') => ({ id, expression, timeZone });

@@ -1,10 +1,10 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
 import { type AnnotatedSchedule, type ScheduleSpec } from '../../lib/jobs/recurrence.js';
-import { type EngineEventMap, EngineEvents } from '../../lib/observability/engine-events.js';
-import { type PostgresJobStore } from '../../lib/postgres/postgres-job-store.js';
-import { PostgresScheduleStore } from '../../lib/postgres/postgres-schedule-store.js';
-import { ScheduleRegistration } from '../../lib/recurring/schedule-registration.js';
-import { RuleCache } from '../../lib/recurring/time/recurrence-rule.js';
+import { type EngineEventMap, EngineEvents } from '../../lib/events/engine-events.js';
+import { type PostgresJobStore } from '../../lib/stores/postgres/postgres-job-store.js';
+import { PostgresScheduleStore } from '../../lib/stores/postgres/postgres-schedule-store.js';
+import { ScheduleRegistration } from '../../lib/schedules/schedule-registration.js';
+import { RuleCache } from '../../lib/schedules/time/recurrence-rule.js';
 import { type ScheduleRow, type ScheduleStore } from '../../lib/store/schedule-store.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { createStore } from '../support/store.js';

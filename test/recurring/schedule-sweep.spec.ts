@@ -1,9 +1,9 @@
 import { beforeEach, describe, expect, it } from '@jest/globals';
-import { Maintenance } from '../../lib/maintenance/maintenance.js';
-import { EngineEvents } from '../../lib/observability/engine-events.js';
-import { PostgresLockStore } from '../../lib/postgres/postgres-lock-store.js';
-import { tellSchedule } from '../../lib/recurring/recurring-parts.js';
-import { ScheduleSweep } from '../../lib/recurring/schedule-registration.js';
+import { Maintenance } from '../../lib/worker/maintenance/maintenance.js';
+import { EngineEvents } from '../../lib/events/engine-events.js';
+import { PostgresLockStore } from '../../lib/stores/postgres/postgres-lock-store.js';
+import { tellSchedule } from '../../lib/schedules/recurring-parts.js';
+import { ScheduleSweep } from '../../lib/schedules/schedule-registration.js';
 import { FakeClock, settled } from '../support/fake-clock.js';
 import { registerTestNode } from '../support/store.js';
 import { type Node } from '../worker/engine-fixture.js';

@@ -1,5 +1,5 @@
 import { beforeEach, describe, expect, it, jest } from '@jest/globals';
-import { PostgresScheduleStore } from '../../lib/postgres/postgres-schedule-store.js';
+import { PostgresScheduleStore } from '../../lib/stores/postgres/postgres-schedule-store.js';
 import { type ScheduleStore } from '../../lib/store/schedule-store.js';
 import { StoreError } from '../../lib/store/store-fault.js';
 import { createStore } from '../support/store.js';

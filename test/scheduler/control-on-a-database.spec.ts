@@ -8,7 +8,7 @@ import {
   RatchetModule,
   type RatchetSettings,
 } from 'nestjs-ratchet';
-import { EngineEvents } from '../../lib/observability/engine-events.js';
+import { EngineEvents } from '../../lib/events/engine-events.js';
 import { Apps, ended } from '../module/app.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { captureLogs, deferred } from '../support/engine-node.js';

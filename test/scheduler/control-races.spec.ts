@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import { uuidv7 } from 'uuidv7';
 import { defineJob } from '../../lib/jobs/define-job.js';
-import { type JobScheduler } from '../../lib/scheduler/job-scheduler.js';
+import { type JobScheduler } from '../../lib/client/job-scheduler.js';
 import { createRatchetDatabase, type RatchetDatabase } from '../intake/ratchet-database.js';
 
 const Note = defineJob('note');

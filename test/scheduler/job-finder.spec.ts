@@ -1,7 +1,7 @@
 import { describe, expect, it } from '@jest/globals';
 import fc from 'fast-check';
 import { uuidv7 } from 'uuidv7';
-import { cursorBehind, idOfCursor } from '../../lib/scheduler/job-arguments.js';
+import { cursorBehind, idOfCursor } from '../../lib/client/job-arguments.js';
 import { type JobView } from '../../lib/store/job-store.js';
 import { listScheduler } from './support.js';
 

@@ -1,10 +1,10 @@
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from '@jest/globals';
 import { Logger } from '@nestjs/common';
 import { uuidv7 } from 'uuidv7';
-import { EngineEvents } from '../../lib/observability/engine-events.js';
-import { PostgresBucketStore } from '../../lib/postgres/postgres-bucket-store.js';
-import { type PostgresJobStore } from '../../lib/postgres/postgres-job-store.js';
-import { RatchetBuckets } from '../../lib/scheduler/ratchet-buckets.js';
+import { EngineEvents } from '../../lib/events/engine-events.js';
+import { PostgresBucketStore } from '../../lib/stores/postgres/postgres-bucket-store.js';
+import { type PostgresJobStore } from '../../lib/stores/postgres/postgres-job-store.js';
+import { RatchetBuckets } from '../../lib/client/ratchet-buckets.js';
 import { type BucketStore } from '../../lib/store/bucket-store.js';
 import { type NodeRef } from '../../lib/store/job-store.js';
 import { StoreError } from '../../lib/store/store-fault.js';

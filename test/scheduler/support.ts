@@ -1,8 +1,8 @@
 import { type ClusterSignal, NoCoordinator, type Wakeup } from '../../lib/cluster/cluster-coordinator.js';
 import { ClusterMessages } from '../../lib/cluster/cluster-messages.js';
-import { type Submitted } from '../../lib/intake/intake.js';
-import { JobMaker, type JobMakerOptions } from '../../lib/scheduler/job-maker.js';
-import { JobScheduler, type JobSchedulerParts } from '../../lib/scheduler/job-scheduler.js';
+import { type Submitted } from '../../lib/client/intake/intake.js';
+import { JobMaker, type JobMakerOptions } from '../../lib/client/job-maker.js';
+import { JobScheduler, type JobSchedulerParts } from '../../lib/client/job-scheduler.js';
 import { type NewJob } from '../../lib/store/job-store.js';
 import { noResults } from '../support/results.js';
 

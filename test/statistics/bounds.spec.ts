@@ -1,9 +1,9 @@
 import { randomUUID } from 'node:crypto';
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import { type JobFilter } from '../../lib/jobs/job-filter.js';
-import { type PostgresJobStore } from '../../lib/postgres/postgres-job-store.js';
-import { PostgresStatisticsStore } from '../../lib/postgres/postgres-statistics-store.js';
-import { RatchetStatistics } from '../../lib/statistics/ratchet-statistics.js';
+import { type PostgresJobStore } from '../../lib/stores/postgres/postgres-job-store.js';
+import { PostgresStatisticsStore } from '../../lib/stores/postgres/postgres-statistics-store.js';
+import { RatchetStatistics } from '../../lib/admin/statistics/ratchet-statistics.js';
 import { type TestDatabase } from '../support/database.js';
 import { FakeClock } from '../support/fake-clock.js';
 import { createMigratedDatabase } from '../support/migrated-database.js';

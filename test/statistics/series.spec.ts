@@ -10,12 +10,12 @@ import {
   RatchetStatistics,
   type SeriesOptions,
 } from '../../lib/index.js';
-import { EngineEvents } from '../../lib/observability/engine-events.js';
-import { MIGRATIONS } from '../../lib/postgres/migrations/index.js';
-import { migrationTableSql, stepSql } from '../../lib/postgres/migrations/migration-sql.js';
-import { type PostgresJobStore } from '../../lib/postgres/postgres-job-store.js';
-import { PostgresStatisticsStore } from '../../lib/postgres/postgres-statistics-store.js';
-import { NodeTally } from '../../lib/statistics/node-tally.js';
+import { EngineEvents } from '../../lib/events/engine-events.js';
+import { MIGRATIONS } from '../../lib/stores/postgres/migrations/index.js';
+import { migrationTableSql, stepSql } from '../../lib/stores/postgres/migrations/migration-sql.js';
+import { type PostgresJobStore } from '../../lib/stores/postgres/postgres-job-store.js';
+import { PostgresStatisticsStore } from '../../lib/stores/postgres/postgres-statistics-store.js';
+import { NodeTally } from '../../lib/worker/node/node-tally.js';
 import { Apps, ended } from '../module/app.js';
 import { admin, createTestDatabase, type TestDatabase } from '../support/database.js';
 import { FakeClock } from '../support/fake-clock.js';

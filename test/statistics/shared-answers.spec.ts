@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { SharedAnswers } from '../../lib/statistics/shared-answers.js';
+import { SharedAnswers } from '../../lib/admin/statistics/shared-answers.js';
 import { FakeClock } from '../support/fake-clock.js';
 
 describe('SharedAnswers', () => {

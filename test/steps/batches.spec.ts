@@ -1,7 +1,7 @@
 import { describe, expect, it, jest } from '@jest/globals';
 import { type BatchItems, defineJob, type JobContext, UnrecoverableError } from 'nestjs-ratchet';
-import { PostgresJobStore } from '../../lib/postgres/postgres-job-store.js';
-import { PostgresStepStore } from '../../lib/postgres/postgres-step-store.js';
+import { PostgresJobStore } from '../../lib/stores/postgres/postgres-job-store.js';
+import { PostgresStepStore } from '../../lib/stores/postgres/postgres-step-store.js';
 import { StoreError } from '../../lib/store/store-fault.js';
 import { HandlerApps } from '../support/handler-app.js';
 import { until } from '../support/until.js';

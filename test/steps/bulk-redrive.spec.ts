@@ -1,8 +1,8 @@
 /** What only PostgreSQL shows of a bulk redrive: pages, and parents that are gone. test/testing/workflows.spec.ts has the rules. */
 import { afterEach, describe, expect, it, jest } from '@jest/globals';
 import { defineJob, type JobContext, type JobPolicy, UnrecoverableError } from 'nestjs-ratchet';
-import { CONTROL_CHUNK } from '../../lib/postgres/control/many-jobs.js';
-import { PostgresJobStore } from '../../lib/postgres/postgres-job-store.js';
+import { CONTROL_CHUNK } from '../../lib/stores/postgres/control/many-jobs.js';
+import { PostgresJobStore } from '../../lib/stores/postgres/postgres-job-store.js';
 import { HandlerApps } from '../support/handler-app.js';
 import { until } from '../support/until.js';
 import { bootFlow, failureOf } from './support.js';

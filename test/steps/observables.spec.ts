@@ -17,7 +17,7 @@ import {
 } from 'nestjs-ratchet';
 import pg from 'pg';
 import { defer, EMPTY, finalize, mergeMap, NEVER, Observable, of, retry, tap, throwError } from 'rxjs';
-import { realTime } from '../../lib/timing/clock.js';
+import { realTime } from '../../lib/support/timing/clock.js';
 import { HandlerApps } from '../support/handler-app.js';
 import { TestHttpServer } from '../support/http-server.js';
 import { until } from '../support/until.js';

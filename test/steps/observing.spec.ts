@@ -7,7 +7,7 @@ import {
   RatchetEvents,
   UnrecoverableError,
 } from 'nestjs-ratchet';
-import { DebugPoints } from '../../lib/observability/engine-events.js';
+import { DebugPoints } from '../../lib/events/engine-events.js';
 import { StoreError } from '../../lib/store/store-fault.js';
 import { measured, scrape, valuesOf } from '../metrics/scrape.js';
 import { HandlerApps } from '../support/handler-app.js';

@@ -1,6 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
 import { defineJob, defineLimit, type JobFilter, JobStore, RatchetStatistics } from 'nestjs-ratchet';
-import { JobFinder } from '../../lib/scheduler/job-finder.js';
+import { JobFinder } from '../../lib/client/job-finder.js';
 import { HandlerApps } from '../support/handler-app.js';
 import { until } from '../support/until.js';
 import { Answered, bootFlow, hasLeft } from './support.js';

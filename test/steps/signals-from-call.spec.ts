@@ -1,7 +1,7 @@
 import { randomUUID } from 'node:crypto';
 import { afterEach, describe, expect, it, jest } from '@jest/globals';
 import { defineJob, type JobContext, type JobHandle, type JobScheduler } from 'nestjs-ratchet';
-import { PostgresJobStore } from '../../lib/postgres/postgres-job-store.js';
+import { PostgresJobStore } from '../../lib/stores/postgres/postgres-job-store.js';
 import { StoreError } from '../../lib/store/store-fault.js';
 import { deferred } from '../support/engine-node.js';
 import { HandlerApps } from '../support/handler-app.js';

@@ -7,7 +7,7 @@ import {
   UnrecoverableError,
 } from 'nestjs-ratchet';
 import pg from 'pg';
-import { inOwnContext } from '../../lib/timing/clock.js';
+import { inOwnContext } from '../../lib/support/timing/clock.js';
 import { deferred } from '../support/engine-node.js';
 import { HandlerApps } from '../support/handler-app.js';
 import { Answered, bootFlow, failureOf, hasLeft } from './support.js';

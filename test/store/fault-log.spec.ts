@@ -1,6 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
 import { FaultLog } from '../../lib/store/fault-log.js';
-import { EngineEvents } from '../../lib/observability/engine-events.js';
+import { EngineEvents } from '../../lib/events/engine-events.js';
 import { StoreError } from '../../lib/store/store-fault.js';
 import { FakeClock } from '../support/fake-clock.js';
 

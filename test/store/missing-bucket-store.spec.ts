@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { PostgresBucketStore } from '../../lib/postgres/postgres-bucket-store.js';
+import { PostgresBucketStore } from '../../lib/stores/postgres/postgres-bucket-store.js';
 import { BucketStore } from '../../lib/store/bucket-store.js';
 import { MissingBucketStore } from '../../lib/store/missing-stores.js';
 

@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { PostgresScheduleStore } from '../../lib/postgres/postgres-schedule-store.js';
+import { PostgresScheduleStore } from '../../lib/stores/postgres/postgres-schedule-store.js';
 import { MissingScheduleStore } from '../../lib/store/missing-stores.js';
 import { ScheduleStore } from '../../lib/store/schedule-store.js';
 

@@ -2,7 +2,7 @@ import { hostname } from 'node:os';
 import { Logger, type LoggerService } from '@nestjs/common';
 import { NoCoordinator } from '../../lib/cluster/cluster-coordinator.js';
 import { ClusterMessages } from '../../lib/cluster/cluster-messages.js';
-import { MainThreadBeater } from '../../lib/cluster/heartbeat/beater.js';
+import { MainThreadBeater } from '../../lib/worker/heartbeat/beater.js';
 import { DefaultNodeIdentity } from '../../lib/cluster/node-identity.js';
 import { DEFAULT_BACKOFF } from '../../lib/jobs/backoff.js';
 import { makeDefinition } from '../../lib/jobs/define-job.js';
@@ -16,14 +16,14 @@ import {
   type EngineEvent,
   type EngineEventMap,
   EngineEvents,
-} from '../../lib/observability/engine-events.js';
-import { type LaneSettings, type WorkerSettings } from '../../lib/options/worker-settings.js';
-import { type PostgresJobStore } from '../../lib/postgres/postgres-job-store.js';
-import { PostgresLockStore } from '../../lib/postgres/postgres-lock-store.js';
-import { PostgresScheduleStore } from '../../lib/postgres/postgres-schedule-store.js';
+} from '../../lib/events/engine-events.js';
+import { type LaneSettings, type WorkerSettings } from '../../lib/settings/worker-settings.js';
+import { type PostgresJobStore } from '../../lib/stores/postgres/postgres-job-store.js';
+import { PostgresLockStore } from '../../lib/stores/postgres/postgres-lock-store.js';
+import { PostgresScheduleStore } from '../../lib/stores/postgres/postgres-schedule-store.js';
 import { type JobStore, type NewJob } from '../../lib/store/job-store.js';
 import { type LockStore } from '../../lib/store/lock-store.js';
-import { SystemClock } from '../../lib/timing/clock.js';
+import { SystemClock } from '../../lib/support/timing/clock.js';
 import { Executor } from '../../lib/worker/execution/execution.js';
 import { type WorkerParts } from '../../lib/worker/parts.js';
 import { RatchetRuntime } from '../../lib/worker/runtime.js';

@@ -1,4 +1,4 @@
-import { Clock } from '../../lib/timing/clock.js';
+import { Clock } from '../../lib/support/timing/clock.js';
 
 interface Timer {
   readonly atMs: number;

@@ -1,5 +1,5 @@
-import { LaneWatch, type LaneWatchParts } from '../../lib/buckets/lane-watch.js';
-import { resolveOptions } from '../../lib/options/resolve-options.js';
+import { LaneWatch, type LaneWatchParts } from '../../lib/client/lane-watch.js';
+import { resolveOptions } from '../../lib/nest/resolve-options.js';
 import { FakeClock } from './fake-clock.js';
 
 /** Unless the parts say otherwise, that of a process with the default settings, no handlers and an empty store. */

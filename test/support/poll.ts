@@ -1,5 +1,5 @@
 import { type Duration } from '../../lib/index.js';
-import { type WorkerSettings } from '../../lib/options/worker-settings.js';
+import { type WorkerSettings } from '../../lib/settings/worker-settings.js';
 
 /** The same wait whatever happens, as settings of the engine. */
 export function pollEvery(ms: number): Pick<WorkerSettings, 'poll'> {

@@ -1,10 +1,10 @@
-import { SystemClock } from '../../lib/timing/clock.js';
-import { EngineEvents } from '../../lib/observability/engine-events.js';
+import { SystemClock } from '../../lib/support/timing/clock.js';
+import { EngineEvents } from '../../lib/events/engine-events.js';
 import {
   type Results,
   ResultWaiter,
   type ResultWaiterParts,
-} from '../../lib/scheduler/results/result-waiter.js';
+} from '../../lib/client/results/result-waiter.js';
 import { type JobStore } from '../../lib/store/job-store.js';
 import { testSettings } from './engine-node.js';
 

@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
-import { clientConfigOf } from '../../lib/postgres/connections/connection-config.js';
-import { PoolSqlClient } from '../../lib/postgres/connections/pool-sql-client.js';
-import { type PostgresJobStore } from '../../lib/postgres/postgres-job-store.js';
+import { clientConfigOf } from '../../lib/stores/postgres/connections/connection-config.js';
+import { PoolSqlClient } from '../../lib/stores/postgres/connections/pool-sql-client.js';
+import { type PostgresJobStore } from '../../lib/stores/postgres/postgres-job-store.js';
 import { contractRunner } from '../../lib/testing/contract/contract-runner.js';
 import { describeRescue } from '../../lib/testing/contract/job-store/rescue.js';
 import { ContractBench } from '../../lib/testing/contract/job-store/subject.js';

@@ -1,6 +1,6 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { describe, expect, it, jest } from '@jest/globals';
-import { Alarm, type Clock, realTime } from '../../lib/timing/clock.js';
+import { Alarm, type Clock, realTime } from '../../lib/support/timing/clock.js';
 import { FakeClock } from '../support/fake-clock.js';
 
 describe('an alarm', () => {

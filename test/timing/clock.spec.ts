@@ -7,7 +7,7 @@ jest.unstable_mockModule('node:timers', () => ({
   setTimeout: (callback: () => void, ms: number) => setTimeout(callback, ms),
   clearTimeout: (handle: NodeJS.Timeout) => clearTimeout(handle),
 }));
-const { SystemClock } = await import('../../lib/timing/clock.js');
+const { SystemClock } = await import('../../lib/support/timing/clock.js');
 
 describe('a timer of SystemClock that is longer than the longest timeout of Node', () => {
   afterEach(() => void jest.useRealTimers());

@@ -1,6 +1,6 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { describe, expect, it } from '@jest/globals';
-import { Loop } from '../../lib/timing/loop.js';
+import { Loop } from '../../lib/support/timing/loop.js';
 import { FakeClock, settled } from '../support/fake-clock.js';
 
 type Round = (loop: Loop) => Promise<unknown> | number;

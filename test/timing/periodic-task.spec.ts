@@ -1,6 +1,6 @@
 import { describe, expect, it, jest } from '@jest/globals';
-import { sleep } from '../../lib/timing/clock.js';
-import { PeriodicTask, type PeriodicTaskOptions } from '../../lib/timing/periodic-task.js';
+import { sleep } from '../../lib/support/timing/clock.js';
+import { PeriodicTask, type PeriodicTaskOptions } from '../../lib/support/timing/periodic-task.js';
 import { FakeClock, settled } from '../support/fake-clock.js';
 
 /** Each run takes 5 ms, and the next comes 10 ms after it. */

@@ -1,5 +1,5 @@
 import { describe, expect, it, jest } from '@jest/globals';
-import { faultDelayMs, listedDelayMs, retry, retryDelayMs, spread } from '../../lib/timing/retry.js';
+import { faultDelayMs, listedDelayMs, retry, retryDelayMs, spread } from '../../lib/support/timing/retry.js';
 import { FakeClock, settled } from '../support/fake-clock.js';
 
 describe('delays', () => {

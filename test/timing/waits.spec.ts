@@ -1,6 +1,6 @@
 import { getEventListeners } from 'node:events';
 import { describe, expect, it, jest } from '@jest/globals';
-import { inTime, sleep, Waiters, within } from '../../lib/timing/clock.js';
+import { inTime, sleep, Waiters, within } from '../../lib/support/timing/clock.js';
 import { FakeClock, settled } from '../support/fake-clock.js';
 
 const never = new Promise<never>(() => undefined);

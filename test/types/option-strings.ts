@@ -1,8 +1,8 @@
 /** Compiled by types.spec.ts: modules accept environment variables, and their exported option types can still be read as numbers. */
-import { NatsCoordinator } from '../../lib/brokers/nats.js';
-import { RedisCoordinator } from '../../lib/brokers/redis.js';
+import { NatsCoordinator } from '../../lib/cluster/brokers/nats.js';
+import { RedisCoordinator } from '../../lib/cluster/brokers/redis.js';
 import { basicAuthGuard, type serveDashboard } from '../../lib/dashboard/index.js';
-import { type AnyTransaction } from '../../lib/clients/any-client.js';
+import { type AnyTransaction } from '../../lib/stores/postgres/clients/any-client.js';
 import {
   type RatchetModuleAsyncOptions,
   type RatchetModuleOptions,

@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto';
 import { expect, it } from '@jest/globals';
-import { MIGRATIONS } from '../../lib/postgres/migrations/index.js';
+import { MIGRATIONS } from '../../lib/stores/postgres/migrations/index.js';
 
 /** Migrations are built from constants that other code shares, so an edit elsewhere can change their SQL. Add to this list with each release. */
 const RELEASED = [

@@ -14,7 +14,7 @@ import {
   RatchetRuntime,
 } from 'nestjs-ratchet';
 import { DataSource } from 'typeorm';
-import { DebugPoints, EngineEvents } from '../../lib/observability/engine-events.js';
+import { DebugPoints, EngineEvents } from '../../lib/events/engine-events.js';
 import { StoreError } from '../../lib/store/store-fault.js';
 import { deferred, holdAt } from '../support/engine-node.js';
 import { HandlerApps } from '../support/handler-app.js';

@@ -1,6 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
 import { type PriorityRank } from '../../lib/jobs/priority.js';
-import { PostgresBucketStore } from '../../lib/postgres/postgres-bucket-store.js';
+import { PostgresBucketStore } from '../../lib/stores/postgres/postgres-bucket-store.js';
 import { StoreError } from '../../lib/store/store-fault.js';
 import { deferred, holdAt, type TestHandler } from '../support/engine-node.js';
 import { settled } from '../support/fake-clock.js';

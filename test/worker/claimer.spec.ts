@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { SystemClock } from '../../lib/timing/clock.js';
+import { SystemClock } from '../../lib/support/timing/clock.js';
 import { MOST_CLAIMS } from '../../lib/worker/claimer.js';
 import { MOST_UNRECORDED } from '../../lib/worker/outbox.js';
 import { type ExchangeAnswer } from '../../lib/store/job-store.js';

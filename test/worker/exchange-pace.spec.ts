@@ -1,10 +1,10 @@
 import { describe, expect, it } from '@jest/globals';
 import fc from 'fast-check';
-import { EngineEvents } from '../../lib/observability/engine-events.js';
+import { EngineEvents } from '../../lib/events/engine-events.js';
 import { FailureStreak, FaultLog } from '../../lib/store/fault-log.js';
 import { type ExchangeRequest } from '../../lib/store/job-store.js';
 import { StoreError, type StoreFaultKind } from '../../lib/store/store-fault.js';
-import { faultDelayMs } from '../../lib/timing/retry.js';
+import { faultDelayMs } from '../../lib/support/timing/retry.js';
 import { FakeClock } from '../support/fake-clock.js';
 import { engineFixture } from './engine-fixture.js';
 import { claimingAhead, many } from './pace-fixture.js';

@@ -73,7 +73,7 @@ describe('a promise that a handler left behind', () => {
   it('leaves the process alive when the logger fails', async () => {
     const { code } = await run(
       `import { Logger } from '@nestjs/common';
-       import { loggerOf } from './lib/logging/line-logger.js';
+       import { loggerOf } from './lib/support/logging/line-logger.js';
        Logger.overrideLogger({ error() { throw new Error('logger'); } });
        watchRejections(loggerOf('RatchetRuntime')); inJob(() => { Promise.reject(new Error('x')); }); ${ALIVE}`,
     );

@@ -15,7 +15,7 @@ import {
   UnrecoverableError,
 } from 'nestjs-ratchet';
 import { z } from 'zod';
-import { DebugPoints, EngineEvents } from '../../lib/observability/engine-events.js';
+import { DebugPoints, EngineEvents } from '../../lib/events/engine-events.js';
 import { Apps, ended } from '../module/app.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { captureLogs, deferred } from '../support/engine-node.js';

@@ -11,10 +11,10 @@ import {
   StoreError,
   TransactionalJobContext,
 } from 'nestjs-ratchet';
-import { EngineEvents } from '../../lib/observability/engine-events.js';
-import { MOST_DELETED_ROWS } from '../../lib/postgres/history/job-rows.js';
-import { PostgresJobStore } from '../../lib/postgres/postgres-job-store.js';
-import { realTime } from '../../lib/timing/clock.js';
+import { EngineEvents } from '../../lib/events/engine-events.js';
+import { MOST_DELETED_ROWS } from '../../lib/stores/postgres/history/job-rows.js';
+import { PostgresJobStore } from '../../lib/stores/postgres/postgres-job-store.js';
+import { realTime } from '../../lib/support/timing/clock.js';
 import { JobLogger } from '../../lib/worker/execution/job-logger.js';
 import { LogKeeper } from '../../lib/worker/execution/log-keeper.js';
 import { Apps, ended, typeOrm } from '../module/app.js';

@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { type Beater, type BeatListener } from '../../lib/cluster/heartbeat/beater.js';
+import { type Beater, type BeatListener } from '../../lib/worker/heartbeat/beater.js';
 import { engineFixture } from './engine-fixture.js';
 
 /** Nothing is acknowledged until the test says so. */

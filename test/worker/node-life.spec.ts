@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { SystemClock } from '../../lib/timing/clock.js';
+import { SystemClock } from '../../lib/support/timing/clock.js';
 import { type StoreFaultKind } from '../../lib/store/store-fault.js';
 import { deferred } from '../support/engine-node.js';
 import { newJob, registerTestNode, turn } from '../support/store.js';

@@ -1,6 +1,6 @@
-import { type LaneSettings, type WorkerSettings } from '../../lib/options/worker-settings.js';
+import { type LaneSettings, type WorkerSettings } from '../../lib/settings/worker-settings.js';
 import { type NewJob } from '../../lib/store/job-store.js';
-import { SystemClock } from '../../lib/timing/clock.js';
+import { SystemClock } from '../../lib/support/timing/clock.js';
 import { laneOf } from '../support/engine-node.js';
 
 /**

@@ -1,6 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
 import fc from 'fast-check';
-import { type PollSettings } from '../../lib/options/worker-settings.js';
+import { type PollSettings } from '../../lib/settings/worker-settings.js';
 import { paceOf, Poll, PollPace, type PollSituation } from '../../lib/worker/poll.js';
 
 const DEFAULT: PollSettings = {

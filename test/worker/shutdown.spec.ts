@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { DRAIN_STEPS } from '../../lib/observability/engine-events.js';
+import { DRAIN_STEPS } from '../../lib/events/engine-events.js';
 import { createFlakyNetwork } from '../support/flaky-network.js';
 import { createPostgresNode, deferred } from '../support/engine-node.js';
 import { newJob } from '../support/store.js';

@@ -2,7 +2,7 @@ import { afterAll, afterEach, beforeAll, describe, expect, it, jest } from '@jes
 import { Injectable } from '@nestjs/common';
 import { defineJob, Job, JobContext, StoreError, TransactionalJobContext } from 'nestjs-ratchet';
 import { type EntityManager } from 'typeorm';
-import { PostgresJobStore } from '../../lib/postgres/postgres-job-store.js';
+import { PostgresJobStore } from '../../lib/stores/postgres/postgres-job-store.js';
 import { type JobStore } from '../../lib/store/job-store.js';
 import { until } from '../support/until.js';
 import { TransactionalFixture } from './transactional-fixture.js';

@@ -1,20 +1,20 @@
 /** `cancel`, `abandon`, `redrive`, `run-now`, `pause`, `resume` and `drain`: words become an action of the `Operator`. Many jobs change only with `--yes`. */
 import { type INestApplicationContext } from '@nestjs/common';
 import { showValue } from '../../errors/wording.js';
-import { isUuid } from '../../input/values.js';
+import { isUuid } from '../../support/input/values.js';
 import { ACTS_ON } from '../../jobs/job-status.js';
-import { RatchetMonitor } from '../../observability/ratchet-monitor.js';
+import { RatchetMonitor } from '../../events/ratchet-monitor.js';
 import {
   type Action,
   type BulkAction,
   type JobActionKind,
   jobActionOf,
   readAction,
-} from '../../operator/action.js';
-import { Operator } from '../../operator/operator.js';
-import { asWord } from '../../reasons/mends.js';
-import { readActionFilter } from '../../scheduler/job-arguments.js';
-import { RatchetBuckets } from '../../scheduler/ratchet-buckets.js';
+} from '../../admin/operator/action.js';
+import { Operator } from '../../admin/operator/operator.js';
+import { asWord } from '../../client/reasons/mends.js';
+import { readActionFilter } from '../../client/job-arguments.js';
+import { RatchetBuckets } from '../../client/ratchet-buckets.js';
 import { type Answer, type Call, type Command } from '../command.js';
 import { Failure } from '../failure.js';
 import { FILTER_FLAGS } from '../flags.js';

@@ -1,14 +1,14 @@
 /** The cluster as a whole: `status` at a glance, `diagnose` for what is wrong, `dashboard` for a browser. */
 import { once } from 'node:events';
 import { serveDashboard } from '../../dashboard/standalone.js';
-import { accept } from '../../input/reader.js';
-import { type NodeInfo, RatchetMonitor } from '../../observability/ratchet-monitor.js';
-import { statesOf } from '../../operator/limit-words.js';
-import { Operator } from '../../operator/operator.js';
-import { SCHEMA_VERSION } from '../../postgres/migrations/index.js';
-import { span } from '../../reasons/words.js';
-import { type BucketInfo, type LaneInfo, RatchetBuckets } from '../../scheduler/ratchet-buckets.js';
-import { type BacklogInfo, RatchetStatistics } from '../../statistics/ratchet-statistics.js';
+import { accept } from '../../support/input/reader.js';
+import { type NodeInfo, RatchetMonitor } from '../../events/ratchet-monitor.js';
+import { statesOf } from '../../admin/operator/limit-words.js';
+import { Operator } from '../../admin/operator/operator.js';
+import { SCHEMA_VERSION } from '../../stores/postgres/migrations/index.js';
+import { span } from '../../client/reasons/words.js';
+import { type BucketInfo, type LaneInfo, RatchetBuckets } from '../../client/ratchet-buckets.js';
+import { type BacklogInfo, RatchetStatistics } from '../../admin/statistics/ratchet-statistics.js';
 import { type Command } from '../command.js';
 import { paragraphs, section, table } from '../text.js';
 import { deadLetterLine } from './jobs.js';

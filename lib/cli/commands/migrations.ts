@@ -1,9 +1,9 @@
 /** `migrate`, the only command that changes the schema, and `sql`, which prints what it would run. */
 import { SchemaPrivilegeError } from '../../errors/store-errors.js';
 import { describeError } from '../../errors/describe-error.js';
-import { accept } from '../../input/reader.js';
-import { MIGRATIONS, SCHEMA_VERSION } from '../../postgres/migrations/index.js';
-import { migrationSql } from '../../postgres/migrations/migration-sql.js';
+import { accept } from '../../support/input/reader.js';
+import { MIGRATIONS, SCHEMA_VERSION } from '../../stores/postgres/migrations/index.js';
+import { migrationSql } from '../../stores/postgres/migrations/migration-sql.js';
 import { type Command } from '../command.js';
 import { Failure } from '../failure.js';
 

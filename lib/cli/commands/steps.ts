@@ -1,8 +1,8 @@
 /** `steps`, `batch` and `signal`. */
 import { showValue } from '../../errors/wording.js';
-import { readAction } from '../../operator/action.js';
-import { Operator } from '../../operator/operator.js';
-import { countsText } from '../../operator/step-words.js';
+import { readAction } from '../../admin/operator/action.js';
+import { Operator } from '../../admin/operator/operator.js';
+import { countsText } from '../../admin/operator/step-words.js';
 import { type Command } from '../command.js';
 import { timelineLines } from '../step-text.js';
 import { facts } from '../text.js';

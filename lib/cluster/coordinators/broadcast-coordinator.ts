@@ -1,12 +1,12 @@
 /** What all coordinators share, whatever carries their texts: listeners, the pace of sending, and lines about the transport. */
 import { randomBytes } from 'node:crypto';
-import { defined } from '../../collections/defined.js';
+import { defined } from '../../support/collections/defined.js';
 import { type PriorityRank } from '../../jobs/priority.js';
-import { loggerOf } from '../../logging/line-logger.js';
-import { redactedMessage } from '../../logging/redact-error.js';
-import { Throttle } from '../../logging/throttle.js';
-import { Alarm, type Clock, inOwnContext, realTime, within } from '../../timing/clock.js';
-import { retryDelayMs, type RetryPace } from '../../timing/retry.js';
+import { loggerOf } from '../../support/logging/line-logger.js';
+import { redactedMessage } from '../../support/logging/redact-error.js';
+import { Throttle } from '../../support/logging/throttle.js';
+import { Alarm, type Clock, inOwnContext, realTime, within } from '../../support/timing/clock.js';
+import { retryDelayMs, type RetryPace } from '../../support/timing/retry.js';
 import {
   ClusterCoordinator,
   type ClusterSignal,

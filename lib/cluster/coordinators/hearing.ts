@@ -1,9 +1,9 @@
 /** What the coordinators with a connection of their own share: how it is kept up, and how its ups and downs are told. */
 import { describeError } from '../../errors/describe-error.js';
-import { neverThrowing } from '../../logging/line-logger.js';
-import { type EngineEvents } from '../../observability/engine-events.js';
-import { realTime } from '../../timing/clock.js';
-import { retryDelayMs } from '../../timing/retry.js';
+import { neverThrowing } from '../../support/logging/line-logger.js';
+import { type EngineEvents } from '../../events/engine-events.js';
+import { realTime } from '../../support/timing/clock.js';
+import { retryDelayMs } from '../../support/timing/retry.js';
 import { type CoordinatorHealth } from '../cluster-coordinator.js';
 import { TransportLog } from './broadcast-coordinator.js';
 

@@ -8,7 +8,7 @@ import {
   type WakeupHint,
 } from '../../cluster/cluster-coordinator.js';
 import { type PriorityRank } from '../../jobs/priority.js';
-import { inTime, realTime, sleep } from '../../timing/clock.js';
+import { inTime, realTime, sleep } from '../../support/timing/clock.js';
 import { contractRunner, type ContractRunner } from './contract-runner.js';
 
 /**

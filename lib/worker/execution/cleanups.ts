@@ -6,8 +6,8 @@ import { AsyncLocalStorage } from 'node:async_hooks';
 import { types } from 'node:util';
 import { errorText } from '../../errors/describe-error.js';
 import { runLazy } from '../../jobs/lazy-values.js';
-import { redactedHeadline } from '../../logging/redact-error.js';
-import { realTime, within } from '../../timing/clock.js';
+import { redactedHeadline } from '../../support/logging/redact-error.js';
+import { realTime, within } from '../../support/timing/clock.js';
 import { type ExecutionLog } from './outcome.js';
 
 const MAX_CLEANUP_MS = 5_000;

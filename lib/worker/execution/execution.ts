@@ -16,9 +16,9 @@ import {
 import { decodePayload } from '../../jobs/payload-codec.js';
 import { type RetryPolicy } from '../../jobs/retry-policy.js';
 import { HASHED_KEYS_MARK, MOST_STEPS_VERSION, ownVersion } from '../../jobs/steps.js';
-import { redactedMessage } from '../../logging/redact-error.js';
-import { type EngineEvents } from '../../observability/engine-events.js';
-import { type ExecutionTrace } from '../../observability/instrumentation.js';
+import { redactedMessage } from '../../support/logging/redact-error.js';
+import { type EngineEvents } from '../../events/engine-events.js';
+import { type ExecutionTrace } from '../../events/instrumentation.js';
 import {
   type ClaimedJob,
   type LateOutcome,
@@ -26,7 +26,7 @@ import {
   type Settlement,
 } from '../../store/job-store.js';
 import { isOutage } from '../../store/store-fault.js';
-import { Alarm, type Clock, inOwnContext } from '../../timing/clock.js';
+import { Alarm, type Clock, inOwnContext } from '../../support/timing/clock.js';
 import { JobSteps } from '../steps/job-steps.js';
 import { type NodeSteps } from '../steps/node-steps.js';
 import { type ReplayEnd } from '../steps/replay.js';

@@ -4,8 +4,8 @@ import {
   TransactionCutOffError,
   TransactionEndedByHandlerError,
 } from '../../errors/execution-errors.js';
-import { type DebugPoints } from '../../observability/engine-events.js';
-import { serverFaultIn } from '../../postgres/connections/client-statements.js';
+import { type DebugPoints } from '../../events/engine-events.js';
+import { serverFaultIn } from '../../stores/postgres/connections/client-statements.js';
 import { type AppTransaction, type CommitEnd } from '../../store/app-transactions.js';
 import {
   type ClaimedJob,

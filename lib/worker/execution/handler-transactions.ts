@@ -7,8 +7,8 @@ import {
 } from '../../errors/execution-errors.js';
 import { type HandlerRegistry, type RegisteredHandler } from '../../jobs/handler-registry.js';
 import { type TransactionSettings } from '../../jobs/transactional.js';
-import { loggerOf } from '../../logging/line-logger.js';
-import { type DebugPoints, type EngineEvents } from '../../observability/engine-events.js';
+import { loggerOf } from '../../support/logging/line-logger.js';
+import { type DebugPoints, type EngineEvents } from '../../events/engine-events.js';
 import {
   type AppTransaction,
   type AppTransactionRequest,
@@ -18,7 +18,7 @@ import { FaultLog } from '../../store/fault-log.js';
 import { type ClaimedJob, type JobStore } from '../../store/job-store.js';
 import { type PoolLoad } from '../../store/node-vitals.js';
 import { isReadOnlyFault } from '../../store/store-fault.js';
-import { type Clock } from '../../timing/clock.js';
+import { type Clock } from '../../support/timing/clock.js';
 import { NodeStopping, StoreRetries } from '../store-retries.js';
 import { HandlerTransaction, isStrictIsolation, UnchargedTries } from './handler-transaction.js';
 import { TransactionTrouble } from './transaction-trouble.js';

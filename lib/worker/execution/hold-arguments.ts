@@ -4,12 +4,12 @@
  */
 import { InvalidLimitError } from '../../errors/limit-errors.js';
 import { showValue } from '../../errors/wording.js';
-import { accept, type InputRefusal, readInput, type RulesFor } from '../../input/reader.js';
-import { durationMs } from '../../input/values.js';
+import { accept, type InputRefusal, readInput, type RulesFor } from '../../support/input/reader.js';
+import { durationMs } from '../../support/input/values.js';
 import { type HoldOptions, YEAR_MS } from '../../jobs/limits.js';
 import { LONGEST_OUTAGE_MS, waitMsOf } from '../../jobs/outage.js';
 import { holdKeyOf, type Turn } from '../../jobs/turns.js';
-import { redactSecrets } from '../../logging/redact-secrets.js';
+import { redactSecrets } from '../../support/logging/redact-secrets.js';
 import { type ExecutionLog } from './outcome.js';
 
 export interface HoldFallback {

@@ -2,7 +2,7 @@
 import { inspect, types } from 'node:util';
 import { Logger } from '@nestjs/common';
 import { errorText } from '../../errors/describe-error.js';
-import { neverThrowing } from '../../logging/line-logger.js';
+import { neverThrowing } from '../../support/logging/line-logger.js';
 import { type JobLogLevel } from '../../store/job-store.js';
 import { type KeptLog } from './log-keeper.js';
 

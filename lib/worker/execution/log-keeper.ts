@@ -2,15 +2,15 @@
  * Takes the lines of jobs with `keepLogs` to the store, and reads them back. No handler and no outcome ever waits for it: when the
  * store does not keep up, lines are dropped and counted. Without lines it has no timer and sends nothing.
  */
-import { defined } from '../../collections/defined.js';
+import { defined } from '../../support/collections/defined.js';
 import { withoutUrlCredentials } from '../../errors/credentials.js';
 import { cleanText, counted } from '../../errors/wording.js';
 import { type JobDefinition } from '../../jobs/job-definition.js';
 import { LogTail } from '../../jobs/log-tail.js';
-import { loggerOf } from '../../logging/line-logger.js';
-import { redactedMessage } from '../../logging/redact-error.js';
-import { Throttle } from '../../logging/throttle.js';
-import { type EngineEvents } from '../../observability/engine-events.js';
+import { loggerOf } from '../../support/logging/line-logger.js';
+import { redactedMessage } from '../../support/logging/redact-error.js';
+import { Throttle } from '../../support/logging/throttle.js';
+import { type EngineEvents } from '../../events/engine-events.js';
 import { FaultLog } from '../../store/fault-log.js';
 import {
   type ClaimedJob,
@@ -21,8 +21,8 @@ import {
   type StoredLogLine,
 } from '../../store/job-store.js';
 import { isOutage } from '../../store/store-fault.js';
-import { Alarm, type Clock, inOwnContext, realTime, within } from '../../timing/clock.js';
-import { faultDelayMs, retry } from '../../timing/retry.js';
+import { Alarm, type Clock, inOwnContext, realTime, within } from '../../support/timing/clock.js';
+import { faultDelayMs, retry } from '../../support/timing/retry.js';
 
 /** Ids of jobs that have succeeded with `history: 'drop'`. */
 type Leftovers = Record<'logs' | 'steps', string[]>;

@@ -1,7 +1,7 @@
 /** From what a handler returned or threw to the settlement that is recorded, and the log lines about it. */
 import { describeError, errorText } from '../../errors/describe-error.js';
 import { cleanText, showValue } from '../../errors/wording.js';
-import { MAX_DURATION_MS } from '../../input/values.js';
+import { MAX_DURATION_MS } from '../../support/input/values.js';
 import { type ResolvedBackoff } from '../../jobs/backoff.js';
 import { type JobDefinition } from '../../jobs/job-definition.js';
 import { hasRetryAfter, type Outage, outageDelayMs, outageOf, UNTIMED_OUTAGE } from '../../jobs/outage.js';
@@ -12,10 +12,10 @@ import {
   isUnrecoverable,
   type RetryPolicy,
 } from '../../jobs/retry-policy.js';
-import { type LineLogger, loggerOf } from '../../logging/line-logger.js';
-import { redactedHeadline, redactErrorText } from '../../logging/redact-error.js';
-import { redactSecrets } from '../../logging/redact-secrets.js';
-import { type WorkerSettings } from '../../options/worker-settings.js';
+import { type LineLogger, loggerOf } from '../../support/logging/line-logger.js';
+import { redactedHeadline, redactErrorText } from '../../support/logging/redact-error.js';
+import { redactSecrets } from '../../support/logging/redact-secrets.js';
+import { type WorkerSettings } from '../../settings/worker-settings.js';
 import { type ClaimedJob, type Settlement } from '../../store/job-store.js';
 import { type ReplayEnd } from '../steps/replay.js';
 

@@ -1,8 +1,8 @@
 import { setImmediate } from 'node:timers';
 import { describeError, errorText } from '../../errors/describe-error.js';
 import { type JobContext } from '../../jobs/job-definition.js';
-import { type LineLogger } from '../../logging/line-logger.js';
-import { redactedMessage } from '../../logging/redact-error.js';
+import { type LineLogger } from '../../support/logging/line-logger.js';
+import { redactedMessage } from '../../support/logging/redact-error.js';
 import { currentJob } from './context.js';
 
 /** Cannot throw: here that would end the process. */

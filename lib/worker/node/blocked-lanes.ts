@@ -1,6 +1,6 @@
 import { tally } from '../../errors/wording.js';
-import { type LaneBlockedEvent } from '../../observability/ratchet-event-map.js';
-import { PeriodicTask } from '../../timing/periodic-task.js';
+import { type LaneBlockedEvent } from '../../events/ratchet-event-map.js';
+import { PeriodicTask } from '../../support/timing/periodic-task.js';
 import { type WorkerBucket } from '../bucket.js';
 import { type NodeParts } from '../parts.js';
 import { type SlotHolder } from '../running.js';

@@ -1,12 +1,12 @@
 import { uuidv7 } from 'uuidv7';
-import { type FallbackHost } from '../../buckets/fallback-buckets.js';
-import { Bucket } from '../../buckets/owned-bucket.js';
+import { type FallbackHost } from '../buckets/fallback-buckets.js';
+import { Bucket } from '../buckets/owned-bucket.js';
 import { describeError } from '../../errors/describe-error.js';
-import { Throttle } from '../../logging/throttle.js';
-import { type PlannedBucket, type ServedLane } from '../../options/lanes.js';
+import { Throttle } from '../../support/logging/throttle.js';
+import { type PlannedBucket, type ServedLane } from '../../settings/lanes.js';
 import { type BucketRef, type NodeRef } from '../../store/job-store.js';
-import { Alarm, Waiters } from '../../timing/clock.js';
-import { type PeriodicTask } from '../../timing/periodic-task.js';
+import { Alarm, Waiters } from '../../support/timing/clock.js';
+import { type PeriodicTask } from '../../support/timing/periodic-task.js';
 import { WorkerBucket } from '../bucket.js';
 import { Claimer } from '../claimer.js';
 import { type NodeParts } from '../parts.js';

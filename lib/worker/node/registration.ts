@@ -1,8 +1,8 @@
 import { randomBytes, randomUUID } from 'node:crypto';
 import { hostname } from 'node:os';
-import { NODE_ID_LENGTH } from '../../input/values.js';
-import { type LineLogger } from '../../logging/line-logger.js';
-import { type EngineEvents } from '../../observability/engine-events.js';
+import { NODE_ID_LENGTH } from '../../support/input/values.js';
+import { type LineLogger } from '../../support/logging/line-logger.js';
+import { type EngineEvents } from '../../events/engine-events.js';
 import { type JobStore, type NodeRef, type NodeRegistration } from '../../store/job-store.js';
 import { type StoreRetries } from '../store-retries.js';
 

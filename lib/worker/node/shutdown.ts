@@ -1,6 +1,6 @@
 /** What begins and ends a shutdown from outside: its deadline, and the signals of the process. Its steps are in runtime.ts. */
 
-import { Alarm, type Clock } from '../../timing/clock.js';
+import { Alarm, type Clock } from '../../support/timing/clock.js';
 
 /** How long a step of the shutdown may take. */
 export interface StepLimit {

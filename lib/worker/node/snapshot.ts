@@ -6,8 +6,8 @@ import {
   type BucketSnapshot,
   type LaneSnapshot,
   type RatchetSnapshot,
-} from '../../observability/ratchet-monitor.js';
-import { type ServedLane } from '../../options/lanes.js';
+} from '../../events/ratchet-monitor.js';
+import { type ServedLane } from '../../settings/lanes.js';
 import { type WorkerBucket } from '../bucket.js';
 import { type WorkerParts } from '../parts.js';
 

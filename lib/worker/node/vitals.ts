@@ -1,10 +1,10 @@
 /** Takes the vitals of a node for its next heartbeat, about once a second. It asks nobody, and adds nothing to the path of a job. */
 import { describeError } from '../../errors/describe-error.js';
 import { jsonText } from '../../jobs/json-writer.js';
-import { redactSecrets } from '../../logging/redact-secrets.js';
+import { redactSecrets } from '../../support/logging/redact-secrets.js';
 import { type BeatVitals } from '../../store/membership.js';
 import { type NodeVitals, type PoolLoad } from '../../store/node-vitals.js';
-import { realTime } from '../../timing/clock.js';
+import { realTime } from '../../support/timing/clock.js';
 import { type NodeParts } from '../parts.js';
 import { type SlotHolder } from '../running.js';
 import { appHears } from './shutdown.js';

@@ -1,10 +1,10 @@
-import { NO_DRAIN_CAUSES, rescuedLine, taken, tellRescued } from '../../buckets/rescuer.js';
-import { type Beater } from '../../cluster/heartbeat/beater.js';
-import { Heartbeat } from '../../cluster/heartbeat/heartbeat.js';
+import { NO_DRAIN_CAUSES, rescuedLine, taken, tellRescued } from '../buckets/rescuer.js';
+import { type Beater } from '../heartbeat/beater.js';
+import { Heartbeat } from '../heartbeat/heartbeat.js';
 import { failureHandlersOf } from '../../jobs/job-failure.js';
-import { type LineLogger } from '../../logging/line-logger.js';
-import { Throttle } from '../../logging/throttle.js';
-import { disabledPriorities, lanesOfNode, type ServedLane } from '../../options/lanes.js';
+import { type LineLogger } from '../../support/logging/line-logger.js';
+import { Throttle } from '../../support/logging/throttle.js';
+import { disabledPriorities, lanesOfNode, type ServedLane } from '../../settings/lanes.js';
 import { FaultLog } from '../../store/fault-log.js';
 import { type Failover, type NodeRef } from '../../store/job-store.js';
 import { type WorkerBucket } from '../bucket.js';

@@ -4,7 +4,7 @@
  * settles, which is how a job leaves its handler at a wait.
  */
 import { setImmediate } from 'node:timers';
-import { realTime } from '../../timing/clock.js';
+import { realTime } from '../../support/timing/clock.js';
 
 /**
  * Which calls reject when the execution stops. Calls inside a transaction of the app always reject, because the transaction would otherwise

@@ -1,5 +1,5 @@
 /** Adds up the time for which the engine itself has held an execution up. The timeout of the job is extended by that time. */
-import { realTime } from '../../timing/clock.js';
+import { realTime } from '../../support/timing/clock.js';
 
 export class HeldUpTime {
   #totalMs = 0;

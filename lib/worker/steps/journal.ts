@@ -1,9 +1,9 @@
 /** The third loop of a node, for jobs with steps: it loads their records, writes new ones, and checks and ends their waits. */
 import { setImmediate } from 'node:timers';
 import { RatchetError } from '../../errors/ratchet-error.js';
-import { loggerOf } from '../../logging/line-logger.js';
-import { redactedMessage } from '../../logging/redact-error.js';
-import { Throttle } from '../../logging/throttle.js';
+import { loggerOf } from '../../support/logging/line-logger.js';
+import { redactedMessage } from '../../support/logging/redact-error.js';
+import { Throttle } from '../../support/logging/throttle.js';
 import { type ClaimRef } from '../../store/job-store.js';
 import {
   type OpenWaitsState,
@@ -15,9 +15,9 @@ import {
   type WaitEndings,
 } from '../../store/step-store.js';
 import { isOutage, isServerFault, StoreError } from '../../store/store-fault.js';
-import { type Clock, realTime } from '../../timing/clock.js';
-import { Loop } from '../../timing/loop.js';
-import { faultDelayMs } from '../../timing/retry.js';
+import { type Clock, realTime } from '../../support/timing/clock.js';
+import { Loop } from '../../support/timing/loop.js';
+import { faultDelayMs } from '../../support/timing/retry.js';
 
 /** One statement carries at most so much, unless a single write is larger. */
 const MOST_BYTES = 1_000_000;

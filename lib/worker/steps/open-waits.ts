@@ -13,7 +13,7 @@ import {
   type StepWrite,
   type WaitBranch,
 } from '../../store/step-store.js';
-import { Alarm, realTime } from '../../timing/clock.js';
+import { Alarm, realTime } from '../../support/timing/clock.js';
 import { type Journal, LOST } from './journal.js';
 import { completeUntil, type Match, matchWaits } from './match-waits.js';
 import { isOwn } from './records.js';

@@ -7,14 +7,14 @@
  * - Over: nothing is busy, and a handler whose calls were rejected has had time to clean up. `onEnd` has been called.
  */
 import { setImmediate } from 'node:timers';
-import { type RenewedMap } from '../../collections/renewed-map.js';
+import { type RenewedMap } from '../../support/collections/renewed-map.js';
 import { describeError } from '../../errors/describe-error.js';
 import { RatchetAbort } from '../../errors/execution-errors.js';
 import { StepsChangedError } from '../../errors/step-errors.js';
 import { type ClaimedJob, type ClaimRef } from '../../store/job-store.js';
 import { type StepRecord, type StepWrite } from '../../store/step-store.js';
 import { isOutage } from '../../store/store-fault.js';
-import { Alarm, inOwnContext, realTime, Waiters } from '../../timing/clock.js';
+import { Alarm, inOwnContext, realTime, Waiters } from '../../support/timing/clock.js';
 import { Answers } from './answers.js';
 import { ExecutionEndedError } from './errors.js';
 import { type AnyCall, HandlerCalls } from './handler-calls.js';

@@ -1,5 +1,5 @@
 /** Reads what a handler gives to `ctx.step` and to its waits. */
-import { accept, type Input, isDate, isPlainObject, type RulesFor } from '../../input/reader.js';
+import { accept, type Input, isDate, isPlainObject, type RulesFor } from '../../support/input/reader.js';
 import { JOB_LIMITS, JOB_RULES } from '../../jobs/job-rules.js';
 import { readRetry } from '../../jobs/retry-option.js';
 import {

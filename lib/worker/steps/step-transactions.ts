@@ -5,11 +5,11 @@
 import { describeError } from '../../errors/describe-error.js';
 import { TransactionalNeedsDataSourceError } from '../../errors/execution-errors.js';
 import { type TransactionSettings } from '../../jobs/transactional.js';
-import { redactedMessage } from '../../logging/redact-error.js';
+import { redactedMessage } from '../../support/logging/redact-error.js';
 import { type ClaimedJob } from '../../store/job-store.js';
 import { type StepRecord, type StepStore } from '../../store/step-store.js';
-import { realTime, sleep } from '../../timing/clock.js';
-import { listedDelayMs } from '../../timing/retry.js';
+import { realTime, sleep } from '../../support/timing/clock.js';
+import { listedDelayMs } from '../../support/timing/retry.js';
 import { HandlerChildren } from '../execution/handler-children.js';
 import { type HandlerTransaction } from '../execution/handler-transaction.js';
 import { type StepTransactionSource } from '../execution/handler-transactions.js';

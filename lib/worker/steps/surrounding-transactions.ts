@@ -4,14 +4,14 @@
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { types } from 'node:util';
-import { clientOf } from '../../clients/any-client.js';
+import { clientOf } from '../../stores/postgres/clients/any-client.js';
 import { describeError } from '../../errors/describe-error.js';
-import { type Intake } from '../../intake/intake.js';
+import { type Intake } from '../../client/intake/intake.js';
 import { isObjectLiteral } from '../../jobs/lazy-values.js';
 import { type ClaimRef, type StoreTransaction } from '../../store/job-store.js';
 import { STOPPED, type StepStore } from '../../store/step-store.js';
 import { isReadOnlyFault } from '../../store/store-fault.js';
-import { realTime, within } from '../../timing/clock.js';
+import { realTime, within } from '../../support/timing/clock.js';
 
 export type AmbientIntake = Pick<Intake, 'within'> & Partial<Pick<Intake, 'ambientTransaction'>>;
 

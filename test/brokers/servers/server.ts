@@ -5,7 +5,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll } from '@jest/globals';
-import { freePort } from '../../../lib/embedded/embedded-postgres.js';
+import { freePort } from '../../../lib/stores/postgres/embedded/embedded-postgres.js';
 
 export const USER = 'app';
 /** With characters that a URL must escape. */

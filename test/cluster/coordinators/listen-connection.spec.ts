@@ -1,6 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
 import { LISTEN_TIMING } from '../../../lib/cluster/coordinators/hearing.js';
-import { ListenConnection } from '../../../lib/cluster/coordinators/listen-connection.js';
+import { ListenConnection } from '../../../lib/stores/postgres/wakeups/listen-connection.js';
 import { FakeClock, settled } from '../../support/fake-clock.js';
 
 /** One that never gets as far as a socket. */

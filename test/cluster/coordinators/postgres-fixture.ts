@@ -3,8 +3,8 @@ import { type CoordinatorHealth } from '../../../lib/cluster/cluster-coordinator
 import {
   PostgresCoordinator,
   type PostgresCoordinatorOptions,
-} from '../../../lib/cluster/coordinators/postgres-coordinator.js';
-import { type PostgresJobStore } from '../../../lib/postgres/postgres-job-store.js';
+} from '../../../lib/stores/postgres/wakeups/postgres-coordinator.js';
+import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
 import { type TestDatabase } from '../../support/database.js';
 import { createMigratedDatabase } from '../../support/migrated-database.js';
 import { createFlakyNetwork, type FlakyNetwork } from '../../support/flaky-network.js';

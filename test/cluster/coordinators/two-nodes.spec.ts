@@ -9,7 +9,7 @@ import {
   JobScheduler,
   RatchetModule,
 } from 'nestjs-ratchet';
-import { EngineEvents } from '../../../lib/observability/engine-events.js';
+import { EngineEvents } from '../../../lib/events/engine-events.js';
 import { Apps } from '../../module/app.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { LISTENERS } from './postgres-fixture.js';

@@ -1,4 +1,4 @@
-import { PostgresBucketStore } from '../../../lib/postgres/postgres-bucket-store.js';
+import { PostgresBucketStore } from '../../../lib/stores/postgres/postgres-bucket-store.js';
 import {
   type BucketStoreSubject,
   describeBucketStoreContract,

@@ -1,8 +1,8 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import type pg from 'pg';
-import { selectBuckets } from '../../../lib/postgres/cluster/buckets.js';
-import { moveLane, selectLanes } from '../../../lib/postgres/cluster/lanes.js';
-import { setForStep } from '../../../lib/postgres/session.js';
+import { selectBuckets } from '../../../lib/stores/postgres/cluster/buckets.js';
+import { moveLane, selectLanes } from '../../../lib/stores/postgres/cluster/lanes.js';
+import { setForStep } from '../../../lib/stores/postgres/session.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createSchema, SCHEMA } from '../exchange-fixture.js';
 import { type Plan, prepare, rowsOf } from '../schedules/explain.js';

@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from '@jest/globals';
 import { uuidv7 } from 'uuidv7';
-import { insertJobs, insertRows } from '../../../lib/postgres/insert/insert-jobs.js';
-import { type PostgresJobStore } from '../../../lib/postgres/postgres-job-store.js';
+import { insertJobs, insertRows } from '../../../lib/stores/postgres/insert/insert-jobs.js';
+import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
 import { type NewJob, type NodeRef } from '../../../lib/store/job-store.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createStore, newJob, transactionOf, turn } from '../../support/store.js';

@@ -1,6 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
-import { BucketMoves } from '../../../lib/postgres/cluster/buckets.js';
-import { type Row } from '../../../lib/postgres/sql.js';
+import { BucketMoves } from '../../../lib/stores/postgres/cluster/buckets.js';
+import { type Row } from '../../../lib/stores/postgres/sql.js';
 import { type BucketRef } from '../../../lib/store/job-store.js';
 
 const bucket = (id: string): BucketRef => ({ id, epoch: 1, lane: 'l', node: { id: 'n', epoch: '1' } });

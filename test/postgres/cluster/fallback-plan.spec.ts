@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import type pg from 'pg';
-import { selectNeed, starvingStreams } from '../../../lib/postgres/cluster/fallback.js';
+import { selectNeed, starvingStreams } from '../../../lib/stores/postgres/cluster/fallback.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createSchema, engineClient, SCHEMA } from '../exchange-fixture.js';
 

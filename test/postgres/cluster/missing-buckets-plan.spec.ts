@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import type pg from 'pg';
-import { selectMissingBuckets } from '../../../lib/postgres/cluster/rescue.js';
+import { selectMissingBuckets } from '../../../lib/stores/postgres/cluster/rescue.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createSchema, engineClient, SCHEMA } from '../exchange-fixture.js';
 

@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import type pg from 'pg';
-import { unservedLanes } from '../../../lib/postgres/cluster/lanes.js';
+import { unservedLanes } from '../../../lib/stores/postgres/cluster/lanes.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createSchema, engineClient, SCHEMA } from '../exchange-fixture.js';
 

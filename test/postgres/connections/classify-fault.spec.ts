@@ -3,8 +3,8 @@ import {
   classifyFault,
   toConnectError,
   toStoreError,
-} from '../../../lib/postgres/connections/classify-fault.js';
-import { type PostgresJobStore } from '../../../lib/postgres/postgres-job-store.js';
+} from '../../../lib/stores/postgres/connections/classify-fault.js';
+import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createStore } from '../../support/store.js';
 

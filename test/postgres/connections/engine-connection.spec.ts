@@ -1,7 +1,7 @@
 import { Socket } from 'node:net';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
-import { clientConfigOf } from '../../../lib/postgres/connections/connection-config.js';
-import { EngineConnection } from '../../../lib/postgres/connections/engine-connections.js';
+import { clientConfigOf } from '../../../lib/stores/postgres/connections/connection-config.js';
+import { EngineConnection } from '../../../lib/stores/postgres/connections/engine-connections.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createFakePooler, type FakePooler } from '../../support/fake-pooler.js';
 import { createTcpProxy } from '../../support/tcp-proxy.js';

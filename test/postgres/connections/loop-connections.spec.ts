@@ -1,7 +1,7 @@
 import { afterAll, describe, expect, it } from '@jest/globals';
 import { type JobScheduler, type RatchetModuleOptions } from 'nestjs-ratchet';
-import { clientConfigOf } from '../../../lib/postgres/connections/connection-config.js';
-import { EngineConnections } from '../../../lib/postgres/connections/engine-connections.js';
+import { clientConfigOf } from '../../../lib/stores/postgres/connections/connection-config.js';
+import { EngineConnections } from '../../../lib/stores/postgres/connections/engine-connections.js';
 import { HandlerApps } from '../../support/handler-app.js';
 import { createTcpProxy } from '../../support/tcp-proxy.js';
 import { until } from '../../support/until.js';

@@ -1,6 +1,6 @@
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from '@jest/globals';
-import { clientConfigOf } from '../../../lib/postgres/connections/connection-config.js';
-import { PatientClient } from '../../../lib/postgres/connections/patient-client.js';
+import { clientConfigOf } from '../../../lib/stores/postgres/connections/connection-config.js';
+import { PatientClient } from '../../../lib/stores/postgres/connections/patient-client.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createTcpProxy, type TcpProxy } from '../../support/tcp-proxy.js';
 

@@ -1,8 +1,8 @@
 import { type AddressInfo, createServer } from 'node:net';
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
-import { clientConfigOf } from '../../../lib/postgres/connections/connection-config.js';
-import { EngineConnection } from '../../../lib/postgres/connections/engine-connections.js';
-import { PoolSqlClient } from '../../../lib/postgres/connections/pool-sql-client.js';
+import { clientConfigOf } from '../../../lib/stores/postgres/connections/connection-config.js';
+import { EngineConnection } from '../../../lib/stores/postgres/connections/engine-connections.js';
+import { PoolSqlClient } from '../../../lib/stores/postgres/connections/pool-sql-client.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createTcpProxy } from '../../support/tcp-proxy.js';
 

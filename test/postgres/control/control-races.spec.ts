@@ -1,7 +1,7 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
 import type pg from 'pg';
-import { deleteDeadLetters } from '../../../lib/postgres/history/retention.js';
-import { type PostgresJobStore } from '../../../lib/postgres/postgres-job-store.js';
+import { deleteDeadLetters } from '../../../lib/stores/postgres/history/retention.js';
+import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
 import {
   type BucketRef,
   type ClaimedJob,

@@ -1,5 +1,5 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
-import { type PostgresJobStore } from '../../../lib/postgres/postgres-job-store.js';
+import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
 import {
   type BucketRef,
   type ClaimedJob,

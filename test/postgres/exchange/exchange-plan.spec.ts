@@ -1,10 +1,10 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import pg from 'pg';
-import { READ_AHEAD } from '../../../lib/postgres/exchange/claim.js';
-import { lockBucket } from '../../../lib/postgres/exchange/exchange.js';
-import { insertClaimed, insertClaimedChildren } from '../../../lib/postgres/insert/insert-claimed.js';
-import { insertRows, parentParameters } from '../../../lib/postgres/insert/insert-jobs.js';
-import { INLINE_PAYLOAD_BYTES, type Statement } from '../../../lib/postgres/sql.js';
+import { READ_AHEAD } from '../../../lib/stores/postgres/exchange/claim.js';
+import { lockBucket } from '../../../lib/stores/postgres/exchange/exchange.js';
+import { insertClaimed, insertClaimedChildren } from '../../../lib/stores/postgres/insert/insert-claimed.js';
+import { insertRows, parentParameters } from '../../../lib/stores/postgres/insert/insert-jobs.js';
+import { INLINE_PAYLOAD_BYTES, type Statement } from '../../../lib/stores/postgres/sql.js';
 import {
   type BucketRef,
   type ClaimRef,

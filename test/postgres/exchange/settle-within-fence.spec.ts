@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, expect, it } from '@jest/globals';
-import { type settleWithin as Original } from '../../../lib/postgres/exchange/settle-within.js';
-import { type PostgresJobStore } from '../../../lib/postgres/postgres-job-store.js';
+import { type settleWithin as Original } from '../../../lib/stores/postgres/exchange/settle-within.js';
+import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
 import { compileLibrary } from '../../chaos/worker-process.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createStore, newJob, registerTestNode, transactionOf, turn } from '../../support/store.js';

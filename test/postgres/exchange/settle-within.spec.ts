@@ -1,7 +1,7 @@
 import { randomUUID } from 'node:crypto';
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from '@jest/globals';
 import type pg from 'pg';
-import { type PostgresJobStore } from '../../../lib/postgres/postgres-job-store.js';
+import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
 import { type BucketRef, type ClaimedJob, type StoreTransaction } from '../../../lib/store/job-store.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createStore, newJob, registerTestNode, transactionOf, turn } from '../../support/store.js';

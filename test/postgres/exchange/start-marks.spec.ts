@@ -1,8 +1,8 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
-import { clientConfigOf } from '../../../lib/postgres/connections/connection-config.js';
-import { PoolSqlClient } from '../../../lib/postgres/connections/pool-sql-client.js';
-import { PostgresBucketStore } from '../../../lib/postgres/postgres-bucket-store.js';
-import { type PostgresJobStore } from '../../../lib/postgres/postgres-job-store.js';
+import { clientConfigOf } from '../../../lib/stores/postgres/connections/connection-config.js';
+import { PoolSqlClient } from '../../../lib/stores/postgres/connections/pool-sql-client.js';
+import { PostgresBucketStore } from '../../../lib/stores/postgres/postgres-bucket-store.js';
+import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
 import { type ClaimedJob, type ExchangeAnswer, type ExchangeRequest } from '../../../lib/store/job-store.js';
 import { ContractNode, keyOf } from '../../../lib/testing/contract/job-store/subject.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';

@@ -1,11 +1,11 @@
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from '@jest/globals';
 import type pg from 'pg';
-import { clientConfigOf } from '../../../lib/postgres/connections/connection-config.js';
-import { PoolSqlClient } from '../../../lib/postgres/connections/pool-sql-client.js';
-import { type PostgresJobStore } from '../../../lib/postgres/postgres-job-store.js';
-import { selectEnded } from '../../../lib/postgres/query/by-id.js';
-import { findJobs } from '../../../lib/postgres/query/find-jobs.js';
-import { type SqlClient, type Statement } from '../../../lib/postgres/sql.js';
+import { clientConfigOf } from '../../../lib/stores/postgres/connections/connection-config.js';
+import { PoolSqlClient } from '../../../lib/stores/postgres/connections/pool-sql-client.js';
+import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
+import { selectEnded } from '../../../lib/stores/postgres/query/by-id.js';
+import { findJobs } from '../../../lib/stores/postgres/query/find-jobs.js';
+import { type SqlClient, type Statement } from '../../../lib/stores/postgres/sql.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createStore } from '../../support/store.js';
 

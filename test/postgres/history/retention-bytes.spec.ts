@@ -1,8 +1,8 @@
 import { randomBytes } from 'node:crypto';
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from '@jest/globals';
-import { clientConfigOf } from '../../../lib/postgres/connections/connection-config.js';
-import { PoolSqlClient } from '../../../lib/postgres/connections/pool-sql-client.js';
-import { type PostgresJobStore } from '../../../lib/postgres/postgres-job-store.js';
+import { clientConfigOf } from '../../../lib/stores/postgres/connections/connection-config.js';
+import { PoolSqlClient } from '../../../lib/stores/postgres/connections/pool-sql-client.js';
+import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
 import { type BucketRef, type RetentionReport } from '../../../lib/store/job-store.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createStore, newJob, registerTestNode, turn } from '../../support/store.js';

@@ -1,9 +1,9 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it, jest } from '@jest/globals';
-import { clientConfigOf } from '../../../lib/postgres/connections/connection-config.js';
-import { EngineConnection } from '../../../lib/postgres/connections/engine-connections.js';
-import { PoolSqlClient } from '../../../lib/postgres/connections/pool-sql-client.js';
-import { deletePayloadPage } from '../../../lib/postgres/history/retention.js';
-import { type PostgresJobStore } from '../../../lib/postgres/postgres-job-store.js';
+import { clientConfigOf } from '../../../lib/stores/postgres/connections/connection-config.js';
+import { EngineConnection } from '../../../lib/stores/postgres/connections/engine-connections.js';
+import { PoolSqlClient } from '../../../lib/stores/postgres/connections/pool-sql-client.js';
+import { deletePayloadPage } from '../../../lib/stores/postgres/history/retention.js';
+import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createStore, newJob, registerTestNode, turn } from '../../support/store.js';
 import { until } from '../../support/until.js';

@@ -1,4 +1,4 @@
-import { PostgresScheduleStore } from '../../../lib/postgres/postgres-schedule-store.js';
+import { PostgresScheduleStore } from '../../../lib/stores/postgres/postgres-schedule-store.js';
 import { describeScheduleStoreContract } from '../../../lib/testing/contract/schedule-store-contract.js';
 import { createTestDatabase } from '../../support/database.js';
 import { createStore } from '../../support/store.js';

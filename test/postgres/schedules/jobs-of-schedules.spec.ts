@@ -1,6 +1,6 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
 import { uuidv7 } from 'uuidv7';
-import { trigger } from '../../../lib/postgres/schedules/trigger.js';
+import { trigger } from '../../../lib/stores/postgres/schedules/trigger.js';
 import { turn } from '../../support/store.js';
 import { SCHEMA } from '../exchange-fixture.js';
 import { ScheduleFixture } from './schedule-fixture.js';

@@ -1,16 +1,16 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import type pg from 'pg';
-import { beat } from '../../../lib/postgres/cluster/heartbeat.js';
-import { decodeDue, due } from '../../../lib/postgres/schedules/due.js';
-import { fire, fireParameters } from '../../../lib/postgres/schedules/fire.js';
-import { promote } from '../../../lib/postgres/schedules/promote.js';
+import { beat } from '../../../lib/stores/postgres/cluster/heartbeat.js';
+import { decodeDue, due } from '../../../lib/stores/postgres/schedules/due.js';
+import { fire, fireParameters } from '../../../lib/stores/postgres/schedules/fire.js';
+import { promote } from '../../../lib/stores/postgres/schedules/promote.js';
 import {
   cancelJobsOf,
   deleteOccurrencesOf,
   lockSchedules,
   sweepSchedules,
-} from '../../../lib/postgres/schedules/remove.js';
-import { setForStep } from '../../../lib/postgres/session.js';
+} from '../../../lib/stores/postgres/schedules/remove.js';
+import { setForStep } from '../../../lib/stores/postgres/session.js';
 import { type DueSchedule } from '../../../lib/store/schedule-store.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createSchema, engineClient, SCHEMA, uuid } from '../exchange-fixture.js';

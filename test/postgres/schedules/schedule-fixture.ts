@@ -1,6 +1,6 @@
 import { uuidv7 } from 'uuidv7';
-import { type PostgresJobStore } from '../../../lib/postgres/postgres-job-store.js';
-import { PostgresScheduleStore } from '../../../lib/postgres/postgres-schedule-store.js';
+import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
+import { PostgresScheduleStore } from '../../../lib/stores/postgres/postgres-schedule-store.js';
 import {
   type DueAnswer,
   type Firing,

@@ -1,9 +1,9 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import type pg from 'pg';
 import { uuidv7 } from 'uuidv7';
-import { clientConfigOf } from '../../../lib/postgres/connections/connection-config.js';
-import { type PostgresJobStore } from '../../../lib/postgres/postgres-job-store.js';
-import { PostgresScheduleStore } from '../../../lib/postgres/postgres-schedule-store.js';
+import { clientConfigOf } from '../../../lib/stores/postgres/connections/connection-config.js';
+import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
+import { PostgresScheduleStore } from '../../../lib/stores/postgres/postgres-schedule-store.js';
 import { createStore } from '../../support/store.js';
 import { ScheduleFixture } from './schedule-fixture.js';
 

@@ -1,4 +1,4 @@
-import { type RecurrenceRule } from '../../../lib/recurring/time/recurrence-rule.js';
+import { type RecurrenceRule } from '../../../lib/schedules/time/recurrence-rule.js';
 import { type SlowOracle } from './slow-oracle.js';
 
 const EPOCH = new Date(0);

@@ -26,7 +26,7 @@ process.on('exit', () => rmSync(compiled, { recursive: true, force: true }));
 compileFolder(join(root, 'lib'), join(compiled, 'lib'));
 compileFolder(join(root, 'test/recurring/time'), join(compiled, 'test/recurring/time'));
 const load = (path) => import(pathToFileURL(join(compiled, path)).href);
-const { parseRule } = await load('lib/recurring/time/recurrence-rule.js');
+const { parseRule } = await load('lib/schedules/time/recurrence-rule.js');
 const { SlowOracle } = await load('test/recurring/time/slow-oracle.js');
 const { distinctHistories } = await load('test/recurring/time/transitions.js');
 const { expressionAbout, withSeconds } = await load('test/recurring/time/expressions.js');

@@ -1,8 +1,8 @@
 import { describe, expect, it } from '@jest/globals';
 import { CronExpressionParser } from 'cron-parser';
 import fc from 'fast-check';
-import { occurrencesUntil } from '../../../lib/recurring/time/occurrences.js';
-import { parseRule, type RecurrenceRule } from '../../../lib/recurring/time/recurrence-rule.js';
+import { occurrencesUntil } from '../../../lib/schedules/time/occurrences.js';
+import { parseRule, type RecurrenceRule } from '../../../lib/schedules/time/recurrence-rule.js';
 import { disagreement } from './agreement.js';
 import { expressionAbout, withSeconds } from './expressions.js';
 import { SlowOracle } from './slow-oracle.js';

@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { parseRule } from '../../../lib/recurring/time/recurrence-rule.js';
+import { parseRule } from '../../../lib/schedules/time/recurrence-rule.js';
 
 /** The occurrences after one instant, up to and including another, as `2026-03-08T07:00Z`. */
 function due(expression: string, zone: string, after: string, until: string): string[] {

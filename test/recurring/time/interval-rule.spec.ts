@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { parseRule } from '../../../lib/recurring/time/recurrence-rule.js';
+import { parseRule } from '../../../lib/schedules/time/recurrence-rule.js';
 
 const anchor = new Date('2026-03-08T06:00:00.250Z');
 const rule = parseRule({ every: '90m' }, 'America/New_York', { hashSeed: 'test' });

@@ -1,6 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
-import { occurrencesUntil } from '../../../lib/recurring/time/occurrences.js';
-import { parseRule, type RuleSource } from '../../../lib/recurring/time/recurrence-rule.js';
+import { occurrencesUntil } from '../../../lib/schedules/time/occurrences.js';
+import { parseRule, type RuleSource } from '../../../lib/schedules/time/recurrence-rule.js';
 
 const at = (text: string) => new Date(`2026-${text}Z`);
 const rule = (source: RuleSource, zone = 'UTC') => parseRule(source, zone, { hashSeed: 'test' });

@@ -1,7 +1,7 @@
 import { describe, expect, it } from '@jest/globals';
 import { CronExpression } from '@nestjs/schedule';
 import { CronExpressionParser } from 'cron-parser';
-import { parseRule, type RuleSource } from '../../../lib/recurring/time/recurrence-rule.js';
+import { parseRule, type RuleSource } from '../../../lib/schedules/time/recurrence-rule.js';
 
 const EPOCH = new Date(0);
 const OPTIONS = { hashSeed: 'nightly', owner: 'ReportJobs.daily' };

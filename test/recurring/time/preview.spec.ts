@@ -1,6 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
-import { preview } from '../../../lib/recurring/time/occurrences.js';
-import { parseRule } from '../../../lib/recurring/time/recurrence-rule.js';
+import { preview } from '../../../lib/schedules/time/occurrences.js';
+import { parseRule } from '../../../lib/schedules/time/recurrence-rule.js';
 
 const from = new Date('2026-01-31T00:00:00Z');
 const anchor = from;

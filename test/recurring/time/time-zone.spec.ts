@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { TimeZone } from '../../../lib/recurring/time/time-zone.js';
+import { TimeZone } from '../../../lib/schedules/time/time-zone.js';
 import { wallClock } from './slow-oracle.js';
 
 const second = (text: string) => Date.parse(text) / 1_000;

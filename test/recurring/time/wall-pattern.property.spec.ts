@@ -1,8 +1,8 @@
 import { describe, expect, it } from '@jest/globals';
 import { CronExpressionParser } from 'cron-parser';
 import fc from 'fast-check';
-import { calendarDay, dayNumber, monthLength, weekdayOf } from '../../../lib/recurring/time/calendar.js';
-import { wallPattern } from '../../../lib/recurring/time/cron-text.js';
+import { calendarDay, dayNumber, monthLength, weekdayOf } from '../../../lib/schedules/time/calendar.js';
+import { wallPattern } from '../../../lib/schedules/time/cron-text.js';
 import { expressionAbout, withSeconds } from './expressions.js';
 import { readFields } from './slow-oracle.js';
 

@@ -3,7 +3,7 @@ import { type TestingModule } from '@nestjs/testing';
 import { defineJob, RatchetModule, RecurringScheduler, ScheduleStore } from 'nestjs-ratchet';
 import { type Wakeup } from '../../../lib/cluster/cluster-coordinator.js';
 import { ClusterMessages } from '../../../lib/cluster/cluster-messages.js';
-import { RECURRING_LANE } from '../../../lib/recurring/recurring-parts.js';
+import { RECURRING_LANE } from '../../../lib/schedules/recurring-parts.js';
 import { Apps } from '../../module/app.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 

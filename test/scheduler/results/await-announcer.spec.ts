@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { AwaitAnnouncer } from '../../../lib/scheduler/results/awaited-jobs.js';
+import { AwaitAnnouncer } from '../../../lib/client/results/awaited-jobs.js';
 import { FakeClock } from '../../support/fake-clock.js';
 
 function setUp() {

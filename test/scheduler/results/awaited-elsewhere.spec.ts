@@ -1,7 +1,7 @@
 import { afterEach, describe, expect, it } from '@jest/globals';
 import { type ClusterSignal } from '../../../lib/cluster/cluster-coordinator.js';
 import { ClusterMessages } from '../../../lib/cluster/cluster-messages.js';
-import { EngineEvents } from '../../../lib/observability/engine-events.js';
+import { EngineEvents } from '../../../lib/events/engine-events.js';
 import { type JobStore } from '../../../lib/store/job-store.js';
 import { MemoryCoordinator, MemoryHub } from '../../cluster/coordinators/memory-coordinator.js';
 import { deferred } from '../../support/engine-node.js';

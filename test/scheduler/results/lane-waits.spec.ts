@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { LaneWaits } from '../../../lib/scheduler/results/lane-waits.js';
+import { LaneWaits } from '../../../lib/client/results/lane-waits.js';
 import { laneOf } from '../../support/engine-node.js';
 
 class Subject {

@@ -3,7 +3,7 @@ import { uuidv7 } from 'uuidv7';
 import { NoCoordinator } from '../../../lib/cluster/cluster-coordinator.js';
 import { ClusterMessages } from '../../../lib/cluster/cluster-messages.js';
 import { encodeResult } from '../../../lib/jobs/payload-codec.js';
-import { EngineEvents } from '../../../lib/observability/engine-events.js';
+import { EngineEvents } from '../../../lib/events/engine-events.js';
 import { FakeClock, settled } from '../../support/fake-clock.js';
 import { resultWaiter } from '../../support/results.js';
 

@@ -7,7 +7,7 @@ import {
   type NodeRef,
   type NodeRegistration,
 } from '../../../store/job-store.js';
-import { realTime, sleep } from '../../../timing/clock.js';
+import { realTime, sleep } from '../../../support/timing/clock.js';
 import { type ContractBench, ContractNode } from './subject.js';
 
 /** Longer than the suite takes: by the clock alone, no node of it is ever past the grace. */

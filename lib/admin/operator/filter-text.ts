@@ -1,0 +1,135 @@
+/** Reads a filter of jobs as people type it, in flags or a query string. What is empty is refused: left out, it would mean more jobs. */
+import { defined } from '../../support/collections/defined.js';
+import { InvalidJobFilterError } from '../../errors/control-errors.js';
+import { splitList } from '../../support/input/list-text.js';
+import { accept, type Input, type InputRule, readInput } from '../../support/input/reader.js';
+import { durationMs } from '../../support/input/values.js';
+import { type JobFilter, type TimeWindow } from '../../jobs/job-filter.js';
+import { LIVE_STATUSES, TERMINAL_STATUSES } from '../../jobs/job-status.js';
+import { JOB_PRIORITIES } from '../../jobs/priority.js';
+import { readBatchId, readFilter } from '../../client/job-arguments.js';
+
+const SYNONYMS = new Map([
+  ['cancelled', 'canceled'],
+  ['dead', 'failed'],
+  ['completed', 'succeeded'],
+]);
+
+const rulesAt = (nowMs: number) => ({
+  id: listOf(readTyped, splitWords),
+  status: listOf(wordOf([...LIVE_STATUSES, ...TERMINAL_STATUSES]), splitWords),
+  name: listOf(readExact),
+  lane: listOf(readExact),
+  priority: listOf(wordOf(JOB_PRIORITIES), splitWords),
+  tag: listOf(readExact),
+  businessKey: accept.oneOrMore(readExact),
+  // `limit` is the size of a page, in flags and in a query string.
+  under: single(readExact),
+  limitKey: (input: Input) =>
+    input.beside('under') === undefined
+      ? input.refuse('a key only beside "under", the name of its limit')
+      : single(readExact)(input),
+  parentId: single(readTyped),
+  batch: single((input) => readBatchId(input.with(readTyped(input)))),
+  errorGroup: single((input) => readTyped(input).toLowerCase()),
+  createdFrom: single(timeAt(nowMs)),
+  createdUntil: single(timeAt(nowMs)),
+  scheduledFrom: single(timeAt(nowMs)),
+  scheduledUntil: single(timeAt(nowMs)),
+  endedFrom: single(timeAt(nowMs)),
+  endedUntil: single(timeAt(nowMs)),
+});
+
+export type FilterKey = keyof ReturnType<typeof rulesAt>;
+
+/**
+ * @param given - a text, or a list of texts, for some of the {@link FilterKey}s.
+ * @param nowMs - from when `2h` counts back.
+ * @throws InvalidJobFilterError
+ */
+export function readFilterText(given: unknown, nowMs = Date.now()): JobFilter {
+  const {
+    under,
+    batch,
+    createdFrom,
+    createdUntil,
+    scheduledFrom,
+    scheduledUntil,
+    endedFrom,
+    endedUntil,
+    ...same
+  } = readInput(
+    given,
+    'filter',
+    (...fault) => new InvalidJobFilterError('filter', ...fault),
+    (input) => input.fields(rulesAt(nowMs), { refuseUndefined: 'all keys' }),
+  );
+  const filter = defined({
+    limit: under,
+    batchId: batch,
+    ...same,
+    created: windowOf(createdFrom, createdUntil),
+    scheduled: windowOf(scheduledFrom, scheduledUntil),
+    ended: windowOf(endedFrom, endedUntil),
+  });
+  readFilter('filter', filter);
+  return filter;
+}
+
+function windowOf(from: Date | undefined, until: Date | undefined): TimeWindow | undefined {
+  return from || until ? defined({ from, until }) : undefined;
+}
+
+function readTyped(input: Input): string {
+  return (typeof input.value === 'string' && input.value.trim()) || input.refuse('a text that is not empty');
+}
+
+/** Keeps white space at the ends: the keys "A-17" and "A-17 " belong to different jobs. */
+function readExact(input: Input): string {
+  return (typeof input.value === 'string' && input.value) || input.refuse('a text that is not empty');
+}
+
+function splitWords(text: string): string[] {
+  return text.trim().split(/[\s,]+/);
+}
+
+function wordOf<const T extends string>(words: readonly T[]): InputRule<T> {
+  return (input) => {
+    const word = readTyped(input).toLowerCase();
+    return accept.oneOf(words)(input.with(SYNONYMS.get(word) ?? word));
+  };
+}
+
+/** Given several times, or as several items in one string. */
+function listOf<T>(rule: InputRule<T>, split = splitList): InputRule<readonly T[]> {
+  const readItems = (input: Input): T[] => split(readExact(input)).map((item) => rule(input.with(item)));
+  return (input) => accept.oneOrMore(readItems)(input).flat();
+}
+
+function single<T>(rule: InputRule<T>): InputRule<T> {
+  return (input) => {
+    const [first, second] = accept.oneOrMore(rule)(input);
+    return first !== undefined && second === undefined ? first : input.refuse('one value');
+  };
+}
+
+/** In a query string, the `+` of an offset arrives as a space. */
+const TIME =
+  /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d(?::\d\d(?:\.\d+)?)?) ?(?:Z|UTC|([ +-]\d\d)(?::?(\d\d))?)?)?$/i;
+
+/** ISO 8601 or as psql prints it, in UTC unless it says otherwise; or how long ago: `2h`, `2 hours ago` or `-2h`. */
+export function timeAt(nowMs: number): InputRule<Date> {
+  return (input) => {
+    const text = readTyped(input);
+    const agoMs = durationMs(text.replace(text.startsWith('-') ? /^-/ : /ago$/i, ''));
+    // A bare 0 could mean now or 1970, and a bulk action must not guess.
+    if (agoMs !== undefined && text !== '0') return new Date(Math.max(0, nowMs - agoMs));
+    const [, day = '', time = '00:00', hours = '+00', minutes = '00'] = TIME.exec(text) ?? [];
+    const date = new Date(`${day}T${time}${hours.replace(' ', '+')}:${minutes}`);
+    // JavaScript takes 30 February for a day in March.
+    const isReal = day !== '' && date.getTime() >= 0 && new Date(day).toISOString().startsWith(day);
+    return isReal
+      ? date
+      : input.refuse('a time like 2026-11-30 or 2026-11-30T14:00+01:00, or how long ago: 30m, 2h, 7d');
+  };
+}

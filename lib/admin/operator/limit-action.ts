@@ -1,0 +1,81 @@
+/** What a person can do to a limit: its types, and the reader of numbers and durations as people type them. */
+import { type Input } from '../../support/input/reader.js';
+import { durationMs } from '../../support/input/values.js';
+import { LIMIT_RULES, readLimitKey } from '../../jobs/limits.js';
+import { type LimitNumbers } from '../../store/limit-store.js';
+
+export const LIMIT_KINDS = [
+  'pause_limit',
+  'resume_limit',
+  'hold_limit',
+  'set_limit',
+  'clear_limit',
+  'unblock_limit',
+] as const;
+
+/** Those that only actions on limits have. */
+export const LIMIT_FIELDS = ['limit', 'key', 'duration', 'concurrency', 'rate'] as const;
+
+export type LimitActionKind = (typeof LIMIT_KINDS)[number];
+
+export type LimitAction = { readonly limit: string } & (
+  | { readonly kind: 'pause_limit' | 'clear_limit' }
+  | { readonly kind: 'hold_limit'; readonly durationMs: number; readonly key?: string }
+  | { readonly kind: 'set_limit'; readonly numbers: LimitNumbers }
+  | { readonly kind: 'resume_limit' | 'unblock_limit'; readonly key?: string }
+);
+
+/** Such an action as it is sent. */
+export type LimitActionText = { readonly kind: LimitActionKind } & Partial<
+  Record<(typeof LIMIT_FIELDS)[number], string | undefined>
+>;
+
+const RATE = /^(\d+)\s*(?:\/|per\s)(.+)$/i;
+/** As everywhere, `1M` is refused: whoever means a month would get a minute. */
+const MINUTE_WORDS = 'a minute is m or min, not M';
+
+export function limitActionOf(kind: LimitActionKind, input: Input): LimitAction {
+  const limit = LIMIT_RULES.name(input.at('limit'));
+  const form = { also: ['kind', 'limit'] };
+  switch (kind) {
+    case 'hold_limit': {
+      const rules = { duration: readHold, key: readLimitKey };
+      const { duration, ...key } = input.fields(rules, { ...form, required: ['duration'] });
+      return { kind, limit, durationMs: duration, ...key };
+    }
+    case 'set_limit': {
+      const { concurrency, rate } = input.fields({ concurrency: readCount, rate: readRate }, form);
+      if (!concurrency && !rate) input.at('concurrency').refuse('a number; give concurrency, rate or both');
+      return { kind, limit, numbers: { concurrency, rateLimit: rate } };
+    }
+    case 'resume_limit':
+    case 'unblock_limit':
+      return { kind, limit, ...input.fields({ key: readLimitKey }, form) };
+    default:
+      input.object(form.also);
+      return { kind, limit };
+  }
+}
+
+function readCount(input: Input): number {
+  const { value } = input;
+  return LIMIT_RULES.count(
+    typeof value === 'string' && /^\s*\d+\s*$/.test(value) ? input.with(Number(value)) : input,
+  );
+}
+
+function readHold(input: Input): number {
+  const ms = typeof input.value === 'string' ? durationMs(input.value) : input.value;
+  if (!ms) input.refuse(`a duration above 0 with its unit, like 30s, 5m or 2h (${MINUTE_WORDS})`);
+  return LIMIT_RULES.hold(input.with(ms));
+}
+
+function readRate(input: Input): NonNullable<LimitNumbers['rateLimit']> {
+  const text = typeof input.value === 'string' ? input.value.trim() : '';
+  const [, max, period = ''] = RATE.exec(text) ?? [];
+  // A unit alone, as in 25/s, means one of that unit.
+  const ms = durationMs(/^\s*[a-z]+$/i.test(period) ? `1${period}` : period);
+  if (!ms || !Number(max))
+    return input.refuse(`starts/duration, both above 0, like 100/1m or 25/s (${MINUTE_WORDS})`);
+  return { max: readCount(input.with(max)), durationMs: LIMIT_RULES.duration(input.with(ms)) };
+}

@@ -1,0 +1,153 @@
+/** The records of a job as people read them: without the bookkeeping, and with each wait for a retry or a batch folded into its step. */
+import { type BatchCounts, type BatchProgress } from '../../jobs/batches.js';
+import { type StepInfo, type StepKind } from '../../jobs/steps.js';
+import { type JobInfo } from '../../client/job-finder.js';
+import { type StepWait } from '../../store/job-control.js';
+import { NOTES, type WaitBranch } from '../../store/step-store.js';
+import { mapInSlices } from '../../support/timing/slices.js';
+import { type Redaction } from './redaction.js';
+import { stepOf } from './step-words.js';
+
+export interface TimelineEntry {
+  /** `undo` stands for all of it, from its cause to its last `compensation`. */
+  readonly kind: Exclude<StepKind, 'note'> | 'undo' | 'compensation';
+  /** Of a compensation, the step that it undoes. Empty for the undo. */
+  readonly step: string;
+  /** `unfinished`: it had begun when the job ended, or its undo began. */
+  readonly state: 'running' | 'waiting' | 'retrying' | 'unfinished' | 'succeeded' | 'failed';
+  readonly beganAt: Date;
+  readonly endedAt: Date | undefined;
+  readonly failures: number;
+  /** Of the last attempt that failed. Of the undo, the failure that began it; none after a cancel. */
+  readonly error: string | undefined;
+  readonly compensates: boolean;
+  /** The compensation of this step has succeeded. */
+  readonly undone?: true;
+  /** The result of a step, or the payload of the signal that ended a wait. Of a long one, the start of its JSON. */
+  readonly value?: unknown;
+  /** What an open wait waits for; of a step, its next attempt. */
+  readonly waits?: readonly StepWait[];
+  /** The branch that ended a wait. */
+  readonly endedBy?: string;
+  /** Without counts where they are unknown. */
+  readonly batch?: { readonly id: string; readonly counts: BatchCounts | undefined };
+}
+
+export interface Timeline {
+  /** The last ones, in the order in which they began. */
+  readonly steps: readonly TimelineEntry[];
+  /** So many came before them. */
+  readonly earlierSteps: number;
+}
+
+interface Sources {
+  readonly job: JobInfo;
+  readonly records: readonly StepInfo[];
+  readonly redaction: Redaction;
+  readonly progressOf: (batchId: string) => Promise<BatchProgress | undefined>;
+}
+
+const VALUE_LENGTH = 4_000;
+/** To count a batch that runs reads all of its live jobs. */
+const MOST_COUNTED_BATCHES = 5;
+
+export async function timelineOf(sources: Sources, most: number): Promise<Timeline> {
+  const shown = sources.records.filter(
+    ({ name }) => !name.startsWith('@') || name === NOTES.undo || stepOf(name) !== name,
+  );
+  const steps: TimelineEntry[] = [];
+  let counted = 0;
+  for (const entry of await mapInSlices(shown.slice(-most), (record) => entryOf(record, sources))) {
+    const { batch } = entry;
+    if (batch && !batch.counts && (counted += 1) <= MOST_COUNTED_BATCHES)
+      steps.push({ ...entry, batch: { ...batch, counts: await sources.progressOf(batch.id) } });
+    else steps.push(entry);
+  }
+  return { steps, earlierSteps: shown.length - steps.length };
+}
+
+/** Whether a cancel now is followed by an undo: since the last commit a step has a compensation, or a batch still runs. */
+export function owesUndo(records: readonly StepInfo[]): boolean {
+  const line = records.findLastIndex(({ kind }) => kind === 'commit');
+  return records.some(
+    ({ kind, state, compensates }, at) =>
+      (kind === 'batch' && state === 'open') || (at > line && compensates && state !== 'failed'),
+  );
+}
+
+function entryOf(record: StepInfo, sources: Sources): TimelineEntry {
+  const { job, redaction } = sources;
+  const { name, kind, value, beganAt, endedAt, failures, compensates } = record;
+  if (kind === 'note') return undoOf(record, sources);
+  const entry: TimelineEntry = {
+    kind: stepOf(name) === name ? kind : 'compensation',
+    step: stepOf(name),
+    state: stateOf(record, job),
+    beganAt,
+    endedAt,
+    failures,
+    compensates,
+    ...(record.undone && { undone: true }),
+    ...redaction.of({ error: record.error }, job.name),
+  };
+  if (kind === 'batch') {
+    const { batchId: id, ...counts } = value as BatchCounts & { batchId: string };
+    return { ...entry, batch: { id, counts: record.state === 'open' ? undefined : counts } };
+  }
+  if (entry.state === 'retrying') {
+    const waits = job.waitingFor?.reason === 'step' ? job.waitingFor.waits : [];
+    return { ...entry, waits: waits.filter(({ step, retry }) => retry && step === name) };
+  }
+  if (kind === 'wait' && entry.state === 'waiting') return { ...entry, waits: branchesOf(record) };
+  // Of a step that has not succeeded, the value is bookkeeping.
+  if (entry.state !== 'succeeded') return entry;
+  if (kind === 'changed') return { ...entry, value };
+  if (kind !== 'wait') return { ...entry, value: cut(redaction.of({ result: value }, job.name).result) };
+  const { key, value: payload } = value as { key: string; value: unknown };
+  return { ...entry, endedBy: key, value: cut(redaction.of({ payload }, job.name).payload) };
+}
+
+function stateOf({ name, kind, state, error, compensates }: StepInfo, job: JobInfo): TimelineEntry['state'] {
+  if (state !== 'open') return state;
+  const isPartOfUndo = compensates || kind === 'batch' || stepOf(name) !== name;
+  if (job.endedAt || (job.undoing && !isPartOfUndo)) return 'unfinished';
+  if (kind === 'wait') return 'waiting';
+  return kind === 'step' && error !== undefined ? 'retrying' : 'running';
+}
+
+function undoOf({ value, beganAt }: StepInfo, { job, records, redaction }: Sources): TimelineEntry {
+  const undone = records.find(({ name }) => name === NOTES.undone);
+  const { error } = value as { error?: string };
+  return {
+    kind: 'undo',
+    step: '',
+    state: undone
+      ? 'succeeded'
+      : job.status === 'canceled'
+        ? 'unfinished'
+        : job.endedAt
+          ? 'failed'
+          : 'running',
+    beganAt,
+    endedAt: undone?.beganAt ?? job.endedAt,
+    failures: 0,
+    compensates: false,
+    ...redaction.of({ error }, job.name),
+  };
+}
+
+function branchesOf({ name: step, value, beganAt }: StepInfo): StepWait[] {
+  const branches = value as (Pick<WaitBranch, 'signal' | 'key' | 'delayMs'> & { until?: string })[];
+  return branches.map(({ signal, key, delayMs = 0, until }) =>
+    signal === undefined
+      ? { step, until: new Date(until ?? beganAt.getTime() + delayMs) }
+      : { step, signal, ...(key && { key }) },
+  );
+}
+
+/** After `redact`, which would not know half a secret. */
+function cut(value: unknown): unknown {
+  if (value === undefined || value === null) return undefined;
+  const text = JSON.stringify(value);
+  return text.length > VALUE_LENGTH ? `${text.slice(0, VALUE_LENGTH)}…` : value;
+}

@@ -1,0 +1,354 @@
+/** Batches on their way into the store, and the handles by which apps follow a batch. */
+import { performance } from 'node:perf_hooks';
+import { EnqueueConflictError, EnqueueInDoubtError } from '../errors/enqueue-errors.js';
+import { BatchFailedError, BatchNotFoundError, InvalidStepError } from '../errors/step-errors.js';
+import { accept, type Input, isPlainObject } from '../support/input/reader.js';
+import { isAbortSignal } from '../support/input/values.js';
+import { type Intake } from './intake/intake.js';
+import {
+  type BatchCounts,
+  type BatchHandle,
+  type BatchItem,
+  type BatchItems,
+  type BatchPage,
+  type BatchPayloads,
+  type BatchResult,
+  childId,
+  MOST_BATCH_JOBS,
+  newBatchId,
+} from '../jobs/batches.js';
+import { type BatchParent, type ChildBatches } from '../jobs/handler-registry.js';
+import { type JobDefinition } from '../jobs/job-definition.js';
+import { keptResult } from '../jobs/payload-codec.js';
+import { readStepInput } from '../jobs/steps.js';
+import { type EngineEvents } from '../events/engine-events.js';
+import { type JobStore, type NewJob } from '../store/job-store.js';
+import { type NewBatch, type StepStore } from '../store/step-store.js';
+import { type WaitGraph } from '../store/wait-graph.js';
+import { realTime, sleep } from '../support/timing/clock.js';
+import { refuseHeldQueues } from './held-queues.js';
+import { type JobMaker, submitTraced } from './job-maker.js';
+import { type Waker } from './waker.js';
+
+/** One transaction carries so many jobs of a batch, and about so many bytes. */
+const CHUNK_JOBS = 1_000;
+const CHUNK_BYTES = 8_000_000;
+const USUAL_PAGE = 100;
+const MOST_PAGE = 1_000;
+/** Between two questions of `result()`. */
+const FIRST_POLL_MS = 10;
+const LONGEST_POLL_MS = 500;
+
+const JOB_NOT_KEPT = "the job has history: 'drop', or retention has deleted it";
+
+/** The options of an enqueue that all jobs of a batch may share. */
+const SHARED_OPTIONS = [
+  'priority',
+  'lane',
+  'tags',
+  'maxRetries',
+  'backoff',
+  'retry',
+  'timeout',
+  'metadata',
+  'limitKey',
+];
+
+export interface BatchesParts {
+  readonly store: StepStore;
+  readonly jobs: Pick<JobStore, 'find'>;
+  readonly waitGraph: Pick<WaitGraph, 'queuesOfAncestors'>;
+  readonly intake: Pick<Intake, 'submitMany' | 'within'>;
+  readonly maker: JobMaker;
+  readonly waker: Pick<Waker, 'check'>;
+  readonly events?: EngineEvents | undefined;
+}
+
+/** What a call asks for, read. */
+interface Sending extends Pick<NewBatch, 'maxFailures' | 'failsFast'> {
+  readonly call: string;
+  readonly calledAtMs: number;
+  readonly definition: JobDefinition;
+  readonly payloads: BatchPayloads<unknown>;
+  readonly options: object;
+  readonly transaction: unknown;
+}
+
+export class Batches implements ChildBatches {
+  readonly #read = new WeakSet<object>();
+
+  constructor(private readonly parts: BatchesParts) {}
+
+  /** A batch whose sending fails is stopped, so that none is left half sent. */
+  async enqueue(definition: JobDefinition, payloads: unknown, options: unknown): Promise<BatchHandle> {
+    const sending = readSending('enqueueBatch', definition, payloads, options, ['transaction']);
+    const id = newBatchId();
+    try {
+      await this.#send(id, sending, undefined, () => false);
+    } catch (error) {
+      await this.#close(id, 'stopped', sending.transaction).catch(() => undefined);
+      throw error;
+    }
+    return this.handle(id);
+  }
+
+  prepare(
+    call: string,
+    definition: JobDefinition,
+    payloads: unknown,
+    options: unknown,
+  ): ReturnType<ChildBatches['prepare']> {
+    const sending = readSending(call, definition, payloads, options, []);
+    return (id, parent, isOver) =>
+      this.#send(id, sending, parent, isOver).catch((error: unknown) => {
+        // To a parent these are outages like others: its next execution reads how many were sent.
+        throw error instanceof EnqueueInDoubtError || error instanceof EnqueueConflictError
+          ? error.cause
+          : error;
+      });
+  }
+
+  async stop(id: string): Promise<boolean> {
+    if (!(await this.parts.store.batch(id))) return false;
+    await this.parts.store.closeBatch(id, 'stopped');
+    this.parts.waker.check(id);
+    return true;
+  }
+
+  async endOf(id: string): ReturnType<ChildBatches['endOf']> {
+    const batch = await this.parts.store.batch(id);
+    if (!batch) throw new BatchNotFoundError(id);
+    return batch.counts && { isGood: batch.status === 'succeeded', counts: batch.counts };
+  }
+
+  result(id: string, counts: BatchCounts): BatchResult {
+    return { ...counts, ...this.#items(id) };
+  }
+
+  handle(id: string): BatchHandle {
+    return {
+      ...this.#items(id),
+      progress: async () =>
+        (await this.parts.store.batchProgress(id)) ?? Promise.reject(new BatchNotFoundError(id)),
+      result: (options) => this.#awaitEnd(id, options),
+      cancel: async () => {
+        if (!(await this.stop(id))) throw new BatchNotFoundError(id);
+      },
+    };
+  }
+
+  /** Passes over the payloads that an earlier execution has sent. False: the parent's claim is lost, or its execution is over. */
+  async #send(
+    id: string,
+    sending: Sending,
+    parent: BatchParent | undefined,
+    isOver: () => boolean,
+  ): Promise<boolean> {
+    const { store, intake } = this.parts;
+    const { call, definition, payloads, maxFailures, failsFast, transaction } = sending;
+    // Options that no job can have are refused before there is a batch.
+    await this.parts.maker.makeMany(definition, [], sending.options);
+    const batch = { id, name: definition.name, parentId: parent?.id, maxFailures, failsFast };
+    const { sent, status } = await intake.within(transaction, (inside) => store.openBatch(batch, inside));
+    if (status !== 'sending') return true;
+    this.#requireUnread(sending);
+    let index = 0;
+    let chunk: { payload: unknown }[] = [];
+    const flush = async (): Promise<boolean> => {
+      const items = chunk;
+      chunk = [];
+      return !isOver() && (await this.#sendChunk(id, index - items.length, items, sending, parent));
+    };
+    for await (const payload of payloads) {
+      if (index === MOST_BATCH_JOBS)
+        throw new InvalidStepError(call, 'payloads', index + 1, `at most ${MOST_BATCH_JOBS} in one batch`);
+      if (index++ < sent) continue;
+      // A cursor may give the same object again and again.
+      chunk.push({ payload: isPlainObject(payload) ? { ...payload } : payload });
+      if (chunk.length === CHUNK_JOBS && !(await flush())) return this.#isStopped(id, transaction);
+    }
+    if (index < sent) {
+      const allowed = `the same in each execution, and an earlier one has sent ${sent}; make the iterable anew in the handler, from rows that its jobs do not change`;
+      throw new InvalidStepError(call, 'number of payloads', index, allowed);
+    }
+    if (chunk.length > 0 && !(await flush())) return this.#isStopped(id, transaction);
+    await this.#close(id, 'sent', transaction);
+    return true;
+  }
+
+  /** A generator that was read before would quietly give less, or nothing. */
+  #requireUnread({ call, payloads }: Sending): void {
+    if (!('next' in payloads)) return;
+    if (this.#read.has(payloads)) {
+      const allowed =
+        'a new one for each batch and each execution; call the generator function in the handler';
+      throw new InvalidStepError(call, 'payloads', 'an iterator that was read before', allowed);
+    }
+    this.#read.add(payloads);
+  }
+
+  async #sendChunk(
+    id: string,
+    from: number,
+    items: readonly { payload: unknown }[],
+    sending: Sending,
+    parent: BatchParent | undefined,
+  ): Promise<boolean> {
+    const { maker, intake, events } = this.parts;
+    const made = await maker.makeMany(sending.definition, items, sending.options, {
+      first: from,
+      calledAtMs: sending.calledAtMs,
+      idOf: (index) => childId(id, index),
+    });
+    if (parent) await refuseHeldQueues(this.parts.waitGraph, parent, made, sending.call);
+    const claim = parent && { id: parent.id, claimSeq: parent.claimSeq };
+    const jobs = made.map((job, at): NewJob =>
+      Object.assign(job, { parent: claim, batch: { id, index: from + at } }),
+    );
+    for (const part of bySize(jobs)) {
+      const inserted = await submitTraced(events, Promise.resolve(part), (all) =>
+        intake.submitMany(all, sending.transaction),
+      );
+      if (inserted.some(({ outcome }) => outcome !== 'created')) return false;
+    }
+    return true;
+  }
+
+  /** One that has failed fast takes no more jobs, and that is no fault of its sender. */
+  async #isStopped(id: string, transaction: unknown): Promise<boolean> {
+    return transaction === undefined && (await this.parts.store.batch(id))?.status !== 'sending';
+  }
+
+  #close(id: string, how: 'sent' | 'stopped', transaction: unknown): Promise<void> {
+    const { store, intake, waker } = this.parts;
+    return intake.within(
+      transaction,
+      (inside) => store.closeBatch(id, how, inside),
+      () => waker.check(id),
+    );
+  }
+
+  async #awaitEnd(id: string, options: unknown): Promise<BatchResult> {
+    const rules = { timeout: accept.positiveDuration, signal: accept.when(isAbortSignal, 'an AbortSignal') };
+    const { timeout = Infinity, signal } = readStepInput('batch.result', 'options', options, (input) =>
+      input.orEmpty().fields(rules),
+    );
+    const untilMs = realTime.monotonicMs() + timeout;
+    for (let waitMs = FIRST_POLL_MS; ; waitMs = Math.min(waitMs * 1.5, LONGEST_POLL_MS)) {
+      signal?.throwIfAborted();
+      const end = await this.endOf(id);
+      if (end?.isGood) return this.result(id, end.counts);
+      if (end) throw new BatchFailedError(id, end.counts);
+      const leftMs = untilMs - realTime.monotonicMs();
+      if (leftMs <= 0)
+        throw new DOMException(`batch ${id} has not ended within ${timeout} ms; it goes on`, 'TimeoutError');
+      await sleep(realTime, Math.min(waitMs, leftMs), signal);
+    }
+  }
+
+  #items(id: string): BatchItems {
+    const page: BatchItems['page'] = (options) => this.#page(id, options);
+    return {
+      id,
+      page,
+      async *[Symbol.asyncIterator]() {
+        for (let from: number | undefined = 0; from !== undefined;) {
+          const { items, next }: BatchPage = await page({ from, limit: MOST_PAGE });
+          yield* items;
+          from = next;
+        }
+      },
+    };
+  }
+
+  async #page(id: string, options: unknown): Promise<BatchPage> {
+    const { store, jobs } = this.parts;
+    const rules = { from: accept.integer(0, MOST_BATCH_JOBS), limit: accept.integer(1, MOST_PAGE) };
+    const { from = 0, limit = USUAL_PAGE } = readStepInput('batch.page', 'options', options, (input) =>
+      input.orEmpty().fields(rules),
+    );
+    const batch = await store.batch(id);
+    if (!batch) throw new BatchNotFoundError(id);
+    let ids = Array.from({ length: Math.max(0, Math.min(limit, batch.sent - from)) }, (_, at) =>
+      childId(id, from + at),
+    );
+    while (ids.length > 0) {
+      const found = await jobs.find({ ids }, { limit: ids.length });
+      if (!found.more) {
+        const byId = new Map(found.jobs.map((job) => [job.id, job]));
+        const items = ids.map((jobId, at): BatchItem => {
+          const job = byId.get(jobId);
+          return {
+            index: from + at,
+            id: jobId,
+            status: job?.status,
+            ...(job ? keptResult(job.result) : { result: undefined, resultNotKept: JOB_NOT_KEPT }),
+            error: job?.status === 'succeeded' ? undefined : job?.error,
+          };
+        });
+        return { items, next: from + ids.length < batch.sent ? from + ids.length : undefined };
+      }
+      // Too large for one answer, which had the last ones.
+      ids = ids.slice(0, Math.min(found.jobs.length, ids.length - 1));
+    }
+    return { items: [], next: undefined };
+  }
+}
+
+function readSending(
+  call: string,
+  definition: JobDefinition,
+  payloads: unknown,
+  given: unknown,
+  also: readonly string[],
+): Sending {
+  const isIterable = (value: unknown): value is BatchPayloads<unknown> =>
+    typeof value === 'object' &&
+    value !== null &&
+    (Symbol.iterator in value || Symbol.asyncIterator in value);
+  const read = (input: Input) => {
+    const rules = {
+      onFailure: accept.oneOf(['fail', 'failFast', 'continue']),
+      maxFailures: accept.integer(0, MOST_BATCH_JOBS),
+    };
+    const { onFailure, maxFailures } = input.orEmpty().fields(rules, { also: [...SHARED_OPTIONS, ...also] });
+    if (onFailure && maxFailures !== undefined)
+      input.at('maxFailures').refuse('onFailure or maxFailures, not both');
+    if (isPlainObject(given) && given['transaction'] === null)
+      input.at('transaction').refuse('a transaction; to send outside of one leave it out');
+    return {
+      maxFailures: onFailure === 'continue' ? undefined : (maxFailures ?? 0),
+      failsFast: onFailure === 'failFast' || maxFailures !== undefined,
+    };
+  };
+  const ending = readStepInput(call, 'options', given, read);
+  const all = (given ?? {}) as Record<string, unknown>;
+  return {
+    call,
+    calledAtMs: performance.now(),
+    definition,
+    payloads: readStepInput(
+      call,
+      'payloads',
+      payloads,
+      accept.when(isIterable, 'an array, an iterable or an async iterable'),
+    ),
+    options: Object.fromEntries(SHARED_OPTIONS.map((key) => [key, all[key]])),
+    transaction: all['transaction'],
+    ...ending,
+  };
+}
+
+function bySize(jobs: readonly NewJob[]): NewJob[][] {
+  const parts: NewJob[][] = [];
+  let bytes = Infinity;
+  for (const job of jobs) {
+    bytes += job.payload.length;
+    if (bytes > CHUNK_BYTES) {
+      parts.push([]);
+      bytes = job.payload.length;
+    }
+    parts.at(-1)?.push(job);
+  }
+  return parts;
+}

@@ -1,0 +1,100 @@
+/** `explain` and `diagnose`: fetches the facts, and has the rules of this room judge them. */
+import { defined } from '../../support/collections/defined.js';
+import { describeError } from '../../errors/describe-error.js';
+import { isUuid } from '../../support/input/values.js';
+import { type Examination, type ReasonStore } from '../../store/reason-store.js';
+import { isLockTimeout, isUnanswered } from '../../store/store-fault.js';
+import { schemaFindings, serverFindings } from './database-findings.js';
+import { type Explanation, type Finding, FINDING_CODES } from './explanation.js';
+import { jobFindings } from './job-findings.js';
+import { nodeFindings } from './node-findings.js';
+import { NOT_FOUND, reasonFor } from './reasons.js';
+import { firstLine } from './words.js';
+
+const SEVERITIES = ['critical', 'warning', 'info'];
+/** A hundred nodes with the same fault must not bury the other findings. */
+const MOST_OF_A_CODE = 10;
+
+const NOT_EXAMINABLE: Finding = {
+  code: 'check_failed',
+  severity: 'info',
+  sentence:
+    "Nothing was checked: a diagnosis needs Ratchet's own job store and real nodes, which this app does not use.",
+  mend: 'Use `explain` for single jobs, and `RatchetMonitor` for this process.',
+  data: {},
+};
+
+export async function explain(store: ReasonStore, id: string): Promise<Explanation> {
+  const facts = isUuid(id) ? await store.job(id.toLowerCase()) : undefined;
+  if (!facts) return { id, ...NOT_FOUND };
+  return defined({ id: facts.job.id, status: facts.job.status, ...reasonFor(facts) });
+}
+
+/** Never rejects. One subject after the other: the pool may be what is wrong. */
+export async function diagnose({ examination }: ReasonStore): Promise<readonly Finding[]> {
+  if (!examination) return [NOT_EXAMINABLE];
+  const findings: Finding[] = [];
+  const check = async (
+    subject: keyof Examination,
+    judge: () => Promise<Iterable<Finding>>,
+  ): Promise<void> => {
+    if (findings.some(({ code }) => code === 'database_unreachable')) return;
+    try {
+      findings.push(...(await judge()));
+    } catch (error) {
+      findings.push(failureOf(subject, error));
+    }
+  };
+  await check('schema', () => examination.schema().then(schemaFindings));
+  const hasTables = findings.every(({ code }) => code === 'check_failed');
+  await check('server', () => examination.server().then(serverFindings));
+  if (hasTables) {
+    await check('nodes', () => examination.nodes().then(nodeFindings));
+    await check('jobs', () => examination.jobs().then(jobFindings));
+  }
+  return worstFirst(findings);
+}
+
+function failureOf(check: keyof Examination, error: unknown): Finding {
+  const { code, message } = describeError(error);
+  const data = { check, error: message };
+  if (code === 'SCHEMA_NEWER') {
+    return {
+      code: 'schema_ahead',
+      severity: 'critical',
+      sentence:
+        'The schema was migrated by a release that this one cannot work beside, so nodes and jobs were not checked.',
+      mend: 'Upgrade nestjs-ratchet in this process.',
+      data,
+    };
+  }
+  if (isUnanswered(error) && !isLockTimeout(error)) {
+    return {
+      code: 'database_unreachable',
+      severity: 'critical',
+      sentence: `This process gets no answer from the database (${firstLine(message)}).`,
+      mend: 'Check the address, the server, and whether the pool of this process is exhausted.',
+      data,
+    };
+  }
+  return {
+    code: 'check_failed',
+    severity: 'warning',
+    sentence: `The ${check} could not be checked (${firstLine(message)}).`,
+    mend: "Use a role that may read all of Ratchet's tables, and look for a session that locks one.",
+    data,
+  };
+}
+
+function worstFirst(findings: readonly Finding[]): Finding[] {
+  return SEVERITIES.flatMap((severity) =>
+    FINDING_CODES.flatMap((code) => {
+      const alike = findings.filter((one) => one.severity === severity && one.code === code);
+      const more = alike.length - MOST_OF_A_CODE;
+      const last = alike[MOST_OF_A_CODE - 1];
+      if (!last || more === 0) return alike;
+      const sentence = `${last.sentence} Not shown: ${more} more like this.`;
+      return [...alike.slice(0, MOST_OF_A_CODE - 1), { ...last, sentence, data: { ...last.data, more } }];
+    }),
+  );
+}

@@ -1,0 +1,225 @@
+/** Reads the arguments of the calls of `RecurringScheduler`. */
+import { showValue } from '../../errors/wording.js';
+import {
+  accept,
+  type Input,
+  isPlainObject,
+  type ReadFields,
+  readInput,
+  type RulesFor,
+} from '../../support/input/reader.js';
+import { type JobDefinition } from '../../jobs/job-definition.js';
+import { JOB_RULES } from '../../jobs/job-rules.js';
+import { type Overlap } from '../../jobs/recurrence.js';
+import {
+  readScheduleId,
+  type ReadScheduleOptions,
+  SCHEDULE_RULES,
+  scheduleOptionsOf,
+  scheduleRefusal,
+} from '../../schedules/schedule-options.js';
+import { type RuleSource } from '../../schedules/time/recurrence-rule.js';
+import { type OccurrencesRequest } from '../../store/schedule-store.js';
+import { type ListSchedulesFilter } from './schedule-types.js';
+
+const DEFAULT_LIMIT = 50;
+const DEFAULT_PREVIEW = 10;
+const readLimit = accept.integer(1, 1_000);
+
+const CHANGE_RULES = {
+  ...SCHEDULE_RULES,
+  expression: accept.anything,
+  every: accept.anything,
+  job: accept.when(isDefinition, 'what defineJob() returned'),
+  payload: accept.anything,
+  businessKey: JOB_RULES.key,
+};
+
+const CREATE_RULES = {
+  ...CHANGE_RULES,
+  id: readScheduleId,
+  ifExists: accept.oneOf(['reject', 'keep', 'replace']),
+};
+
+/** `null` takes a setting away. */
+const PATCH_RULES = {
+  ...CHANGE_RULES,
+  backoff: accept.nullOr(JOB_RULES.backoff),
+  timeout: accept.nullOr(JOB_RULES.timeout),
+  businessKey: accept.nullOr(JOB_RULES.key),
+};
+
+const FILTER_RULES = {
+  tag: JOB_RULES.tag,
+  origin: accept.oneOf(['annotation', 'api']),
+  removed: accept.flag,
+} satisfies RulesFor<ListSchedulesFilter>;
+
+export interface ReadNewSchedule {
+  /** Whose errors these are: `create("digest")`. */
+  readonly label: string;
+  readonly id: string;
+  readonly source: RuleSource;
+  readonly options: ReadScheduleOptions;
+  readonly job: JobDefinition;
+  readonly payload: unknown;
+  readonly businessKey: string | undefined;
+  readonly ifExists: ReturnType<typeof CREATE_RULES.ifExists>;
+}
+
+/** @throws InvalidRecurringOptionError */
+export function readNewSchedule(given: unknown): ReadNewSchedule {
+  const label = readInput(given, 'schedule', scheduleRefusal('create'), () =>
+    labelOf('create', { ...(given as { id?: unknown } | null) }.id),
+  );
+  return readInput(given, 'schedule', scheduleRefusal(label), (input) => {
+    const fields = input.fields(CREATE_RULES, { required: ['id', 'job'] });
+    const { id, expression, every, job, payload, businessKey, ifExists = 'reject', ...options } = fields;
+    const source =
+      sourceOf(input, expression, every) ??
+      input.at('expression').refuse('one of { expression } and { every }');
+    return { label, id, source, options: scheduleOptionsOf(options), job, payload, businessKey, ifExists };
+  });
+}
+
+export interface ReadPatch {
+  readonly label: string;
+  /** Undefined: the times stay. */
+  readonly source: RuleSource | undefined;
+  readonly options: ReadScheduleOptions;
+  readonly job: JobDefinition | undefined;
+  /** Undefined: it stays. */
+  readonly payload: { readonly value: unknown } | undefined;
+  /** Undefined: it stays. `null`: none from now on. */
+  readonly businessKey: string | null | undefined;
+  readonly clears: { readonly backoff: boolean; readonly timeout: boolean };
+}
+
+/** @throws InvalidRecurringOptionError */
+export function readPatch(id: unknown, given: unknown): ReadPatch {
+  const label = labelOf('update', id);
+  return readInput(given, 'patch', scheduleRefusal(label), (input) => {
+    // Of the schedule's options, only own properties change anything.
+    const all = input.object(Object.keys(PATCH_RULES));
+    const keys = Object.keys(PATCH_RULES).filter(
+      (key) => !(key in SCHEDULE_RULES) || Object.hasOwn(all, key),
+    );
+    const patch = input.with(Object.fromEntries(keys.map((key) => [key, all[key]])));
+    const { expression, every, job, payload, businessKey, backoff, timeout, ...options } =
+      patch.fields(PATCH_RULES);
+    return {
+      label,
+      source: sourceOf(input, expression, every),
+      options: scheduleOptionsOf({
+        ...options,
+        backoff: backoff ?? undefined,
+        timeout: timeout ?? undefined,
+      }),
+      job,
+      payload: job || payload !== undefined ? { value: payload } : undefined,
+      businessKey,
+      clears: { backoff: backoff === null, timeout: timeout === null },
+    };
+  });
+}
+
+export interface ReadTrigger {
+  readonly label: string;
+  readonly payload: { readonly value: unknown } | undefined;
+  readonly ifBusy: 'run' | 'skip' | 'wait' | undefined;
+}
+
+const IF_BUSY: Record<Overlap, 'run' | 'skip' | 'wait'> = { allow: 'run', skip: 'skip', queue: 'wait' };
+
+/** @throws InvalidRecurringOptionError */
+export function readTrigger(id: unknown, given: unknown): ReadTrigger {
+  const label = labelOf('trigger', id);
+  const { payload, overlap } = readOptions(label, given, {
+    payload: accept.anything,
+    overlap: SCHEDULE_RULES.overlap,
+  });
+  return {
+    label,
+    payload: payload === undefined ? undefined : { value: payload },
+    ifBusy: overlap && IF_BUSY[overlap],
+  };
+}
+
+interface ReadList extends ListSchedulesFilter {
+  readonly after?: string;
+  readonly limit: number;
+}
+
+/** @throws InvalidRecurringOptionError */
+export function readList(call: string, given: unknown, { paged }: { paged: boolean }): ReadList {
+  const rules = paged ? { ...FILTER_RULES, after: readScheduleId, limit: readLimit } : FILTER_RULES;
+  return { limit: DEFAULT_LIMIT, ...readOptions(call, given, rules) };
+}
+
+interface ReadPreview {
+  readonly id: string;
+  readonly timeZone: string | undefined;
+  readonly from: Date | undefined;
+  readonly count: number;
+}
+
+/** @throws InvalidRecurringOptionError */
+export function readPreview(given: unknown): ReadPreview {
+  const { id, timeZone, from, count } = readOptions('preview', given, {
+    id: readScheduleId,
+    timeZone: SCHEDULE_RULES.timeZone,
+    from: accept.date,
+    count: readLimit,
+  });
+  return { id: id ?? 'preview', timeZone, from, count: count ?? DEFAULT_PREVIEW };
+}
+
+/** @throws InvalidRecurringOptionError */
+export function readOccurrences(id: unknown, given: unknown): Omit<OccurrencesRequest, 'scheduleId'> {
+  const rules = { since: accept.date, before: accept.date, limit: readLimit };
+  const { since, before, limit = DEFAULT_LIMIT } = readOptions(labelOf('occurrences', id), given, rules);
+  return { since, before, limit };
+}
+
+/** @throws InvalidRecurringOptionError */
+export function readCancelByTag(label: string, given: unknown): { readonly pauseAnnotated: boolean } {
+  return { pauseAnnotated: false, ...readOptions(label, given, { pauseAnnotated: accept.flag }) };
+}
+
+/** `undefined` for none. @throws InvalidRecurringOptionError */
+export function readTransaction(label: string, given: unknown): unknown {
+  const transaction = (input: Input): unknown =>
+    input.value ?? input.refuse('an open transaction; for none leave it out, or undefined');
+  return readOptions(label, given, { transaction }).transaction;
+}
+
+/** An id, a key or a tag that a call is about. @throws InvalidRecurringOptionError */
+export function readText(call: string, path: string, value: unknown, maxLength: number): string {
+  return readInput(value, path, scheduleRefusal(call), accept.text(maxLength));
+}
+
+/** How errors name the call: `update("digest")`. */
+export function labelOf(call: string, id: unknown): string {
+  return typeof id === 'string' ? `${call}(${showValue(id, 200)})` : call;
+}
+
+function sourceOf(input: Input, expression: unknown, every: unknown): RuleSource | undefined {
+  if (expression === null)
+    input.at('expression').refuse('a cron text such as "0 6 * * *"; leave the key out otherwise');
+  if (every === undefined) return expression as RuleSource | undefined;
+  if (expression !== undefined) input.at('every').refuse('expression or every, not both');
+  return { every } as RuleSource;
+}
+
+function isDefinition(value: unknown): value is JobDefinition {
+  const { name, version, lane } = isPlainObject(value) ? value : {};
+  return typeof name === 'string' && typeof version === 'number' && typeof lane === 'string';
+}
+
+function readOptions<Rules extends RulesFor<Rules>>(
+  label: string,
+  given: unknown,
+  rules: Rules,
+): ReadFields<Rules> {
+  return readInput(given, 'options', scheduleRefusal(label), (input) => input.orEmpty().fields(rules));
+}

@@ -1,0 +1,152 @@
+/**
+ * Wakes the jobs that wait for a signal or a batch, after the commit of what they wait for. It is told of those commits, but nothing
+ * depends on that: what a process did not live to tell is found by the sweep of any worker.
+ */
+import { type ClusterMessages } from '../cluster/cluster-messages.js';
+import { batchIdOf } from '../jobs/batches.js';
+import { loggerOf } from '../support/logging/line-logger.js';
+import { redactedMessage } from '../support/logging/redact-error.js';
+import { Throttle } from '../support/logging/throttle.js';
+import { type CheckedBatches, type StepStore } from '../store/step-store.js';
+import { realTime, Waiters, within } from '../support/timing/clock.js';
+import { Loop } from '../support/timing/loop.js';
+import { PeriodicTask } from '../support/timing/periodic-task.js';
+
+/** Between two sweeps: while jobs wait, and while nobody uses signals or batches. */
+const SWEEP_MS = 1_000;
+const UNUSED_MS = 30_000;
+/** Between wakes for a job whose row somebody holds. After those the sweep goes on with it. */
+const WHILE_HELD_MS = [1, 2, 5, 10, 20, 50, 100, 200];
+const CLOSE_MS = 1_000;
+
+export interface WakerParts {
+  readonly store: Pick<StepStore, 'wake' | 'checkBatches' | 'isInUse'>;
+  readonly messages: Pick<ClusterMessages, 'newWork'>;
+  /** Cancels the live jobs of a batch. */
+  readonly cancel: (filter: { readonly batchId: string }) => Promise<unknown>;
+}
+
+export class Waker extends Loop {
+  static readonly #logger = loggerOf('RatchetSteps');
+  /** Started by a worker. */
+  readonly sweep: PeriodicTask;
+  readonly #parts: WakerParts;
+  readonly #batches = new Set<string>();
+  readonly #stopping = new Map<string, Promise<void>>();
+  readonly #idle = new Waiters();
+  readonly #said = new Throttle();
+  #wakeAtMs = Infinity;
+  #held = 0;
+  #isInUse = false;
+  #lookedMs = -Infinity;
+  #sweptUpTo: string | undefined;
+
+  constructor(parts: WakerParts) {
+    super(realTime, (error) => this.#failed(error));
+    this.#parts = parts;
+    this.sweep = new PeriodicTask({
+      clock: realTime,
+      everyMs: SWEEP_MS,
+      background: true,
+      run: () => this.#sweep(),
+      onError: (error) => this.#failed(error),
+    });
+  }
+
+  /** A signal was committed. */
+  readonly signaled = (): void => {
+    this.#wakeAtMs = 0;
+    this.#held = 0;
+    this.poke();
+  };
+
+  /** A job waits. */
+  readonly used = (): void => {
+    this.#isInUse = true;
+  };
+
+  /** A batch was closed or stopped. */
+  check(batchId: string): void {
+    this.#batches.add(batchId);
+    this.poke();
+  }
+
+  /** The end of a job that has a parent was committed. */
+  childEnded(jobId: string): void {
+    const batchId = batchIdOf(jobId);
+    if (batchId !== undefined) this.check(batchId);
+  }
+
+  /** Resolves when all that it was told of is done. */
+  async whenIdle(): Promise<void> {
+    do {
+      await Promise.all(this.#stopping.values());
+      await this.#idle.wait(this.state === 'resting' || this.state === 'stopped');
+    } while (this.#stopping.size > 0);
+  }
+
+  async close(): Promise<void> {
+    await within(realTime, CLOSE_MS, Promise.all([this.sweep.stop(), this.whenIdle()]));
+    this.stop();
+  }
+
+  protected override round(): Promise<unknown> | number {
+    const { store } = this.#parts;
+    const waitMs = this.#wakeAtMs - realTime.monotonicMs();
+    if (waitMs <= 0) return this.#wake();
+    if (this.#batches.size > 0) {
+      const ids = [...this.#batches];
+      this.#batches.clear();
+      return store.checkBatches({ ids }).then((checked) => this.#checked(checked));
+    }
+    this.#idle.tell();
+    return waitMs;
+  }
+
+  async #wake(): Promise<void> {
+    const { store, messages } = this.#parts;
+    this.#wakeAtMs = Infinity;
+    const { streams, again } = await store.wake();
+    this.#said.forget();
+    for (const { lane, priority, behind } of streams)
+      messages.newWork(lane, priority, behind ? { behind } : {});
+    const inMs = again === 'now' ? 0 : again && WHILE_HELD_MS[this.#held++];
+    if (inMs !== undefined) this.#wakeAtMs = Math.min(this.#wakeAtMs, realTime.monotonicMs() + inMs);
+  }
+
+  #checked({ ended, stopping }: CheckedBatches): void {
+    if (ended.length > 0) this.signaled();
+    for (const batchId of stopping) {
+      if (this.#stopping.has(batchId)) continue;
+      // Beside the loop: a million jobs take their time. Its next check comes with their ends.
+      const canceled = this.#parts
+        .cancel({ batchId })
+        .then(undefined, (error: unknown) => this.#failed(error));
+      this.#stopping.set(
+        batchId,
+        canceled.then(() => void this.#stopping.delete(batchId)),
+      );
+    }
+  }
+
+  async #sweep(): Promise<void> {
+    const { store } = this.#parts;
+    const nowMs = realTime.monotonicMs();
+    if (nowMs - this.#lookedMs >= UNUSED_MS) {
+      this.#lookedMs = nowMs;
+      this.#isInUse = await store.isInUse();
+    }
+    if (!this.#isInUse) return;
+    const checked = await store.checkBatches({ after: this.#sweptUpTo });
+    this.#sweptUpTo = checked.next;
+    this.#checked(checked);
+    this.signaled();
+  }
+
+  #failed(error: unknown): void {
+    if (this.state === 'stopped' || !this.#said.allows()) return;
+    Waker.#logger.warn(
+      `jobs that wait for a signal or a batch could not be woken; a worker tries again each second: ${redactedMessage(error)}`,
+    );
+  }
+}

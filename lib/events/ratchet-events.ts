@@ -1,0 +1,290 @@
+/** The events that an application can listen to, and how each is made from the engine's own. */
+
+import { channel } from 'node:diagnostics_channel';
+import { type Observable, type Subscriber } from 'rxjs';
+import { InvalidListenerError, UnknownEventError } from '../errors/control-errors.js';
+import { nearest } from '../errors/wording.js';
+import { neverThrowing } from '../support/logging/line-logger.js';
+import { inOwnContext } from '../support/timing/clock.js';
+import { type EngineEventMap, type EngineEvents, type SettledExecution } from './engine-events.js';
+import { callGuarded, GuardedObservable } from './guarded-observable.js';
+import {
+  type ExecutionEvent,
+  type FallbackEvent,
+  type JobReleasedEvent,
+  type RatchetEvent,
+  type RatchetEventMap,
+  type RatchetEventName,
+  type StepFailedEvent,
+} from './ratchet-event-map.js';
+
+/** Called with each event. What it returns is not awaited; a promise that rejects is logged. */
+export type RatchetEventListener<N extends RatchetEventName> = (event: RatchetEventMap[N]) => unknown;
+
+/** Every listener stands for itself, so that the same function may be registered twice. */
+interface Registration {
+  readonly listener: (event: never) => unknown;
+  active: boolean;
+}
+
+interface Audience {
+  readonly registrations: Set<Registration>;
+  readonly leave: () => void;
+}
+
+/**
+ * Inject it to hear what this process does with jobs: for metrics, for logs, to push a state to a browser. Every event is told
+ * after the fact is durable.
+ *
+ * Events are of this process only, and told once, to whoever listens then: a process that dies between the commit and the
+ * listener tells nothing. What must happen after a job belongs in a job (`@OnJobFailure`, `ctx.enqueue`), not here.
+ *
+ * Listeners are called one after the other, within the worker's loops: a slow synchronous one slows the node. What they start
+ * is not awaited. One that throws, or whose promise rejects, is logged with the event's name and stops nobody.
+ *
+ * @example
+ * ```ts
+ * @Injectable()
+ * class JobMetrics implements OnModuleInit {
+ *   constructor(private readonly events: RatchetEvents) {}
+ *   onModuleInit() {
+ *     this.events.on('job.succeeded', ({ name, durationMs }) => histogram.record(durationMs, { name }));
+ *   }
+ * }
+ * ```
+ */
+export class RatchetEvents {
+  /**
+   * All events, each with its name as `type`. Completes when the application closes, after the drain. What a subscriber throws is
+   * logged, also behind `pipe()`.
+   *
+   * @example
+   * events.events$.pipe(filter((event) => event.type === 'job.failed')).subscribe(({ jobId }) => alerts.send(jobId));
+   */
+  readonly events$: Observable<RatchetEvent>;
+  readonly #engine: EngineEvents;
+  readonly #onListenerError: (event: RatchetEventName, error: unknown) => void;
+  readonly #audiences = new Map<RatchetEventName, Audience>();
+  #closing = false;
+
+  constructor(
+    engine: EngineEvents,
+    onListenerError: (event: RatchetEventName, error: unknown) => void,
+    onSubscriberError: (error: unknown) => void = () => {},
+  ) {
+    this.#engine = engine;
+    this.#onListenerError = onListenerError;
+    this.events$ = new GuardedObservable(
+      (subscriber) => this.#stream(subscriber),
+      neverThrowing(onSubscriberError),
+    );
+    engine.on('closing', () => (this.#closing = true));
+  }
+
+  /**
+   * Calls `listener` with each event of that name from now on; before the application has started and after it has closed,
+   * too, when there is just nothing to hear.
+   *
+   * @returns the function that unregisters it. It may be called at any time, by the listener itself too.
+   * @throws UnknownEventError, InvalidListenerError
+   *
+   * @example
+   * const off = events.on('job.failed', ({ name, jobId, error }) => alerts.send(`${name} ${jobId}: ${error}`));
+   */
+  on<N extends RatchetEventName>(name: N, listener: RatchetEventListener<N>): () => void {
+    if (!EVENT_NAMES.includes(name)) {
+      const near = typeof name === 'string' ? nearest(name, EVENT_NAMES) : undefined;
+      throw new UnknownEventError(name, near, [...EVENT_NAMES]);
+    }
+    if (typeof listener !== 'function') throw new InvalidListenerError(name, listener);
+    const registration: Registration = { listener, active: true };
+    const audience = this.#audiences.get(name) ?? this.#gather(name);
+    audience.registrations.add(registration);
+    return () => this.#off(name, audience, registration);
+  }
+
+  #gather<N extends RatchetEventName>(name: N): Audience {
+    const registrations = new Set<Registration>();
+    const leave = BRIDGES[name](this.#engine, (payload) => this.#tell(name, registrations, payload));
+    const audience = { registrations, leave };
+    this.#audiences.set(name, audience);
+    return audience;
+  }
+
+  #off(name: RatchetEventName, audience: Audience, registration: Registration): void {
+    registration.active = false;
+    audience.registrations.delete(registration);
+    if (audience.registrations.size > 0 || this.#audiences.get(name) !== audience) return;
+    this.#audiences.delete(name);
+    audience.leave();
+  }
+
+  #tell<N extends RatchetEventName>(
+    name: N,
+    registrations: ReadonlySet<Registration>,
+    payload: RatchetEventMap[N],
+  ): void {
+    // All hear the same object.
+    Object.freeze(payload);
+    for (const registration of [...registrations]) {
+      if (registration.active) this.#call(name, registration.listener as RatchetEventListener<N>, payload);
+    }
+  }
+
+  #call<N extends RatchetEventName>(
+    name: N,
+    listener: RatchetEventListener<N>,
+    payload: RatchetEventMap[N],
+  ): void {
+    const fail = neverThrowing((error: unknown) => this.#onListenerError(name, error));
+    // In nobody's context: an enqueue of a request and the end of another job are told alike.
+    inOwnContext(() => callGuarded(() => listener(payload), fail));
+  }
+
+  #stream(subscriber: Subscriber<RatchetEvent>): void {
+    if (this.#closing) return subscriber.complete();
+    subscriber.add(this.#engine.on('closing', () => subscriber.complete()));
+    for (const type of EVENT_NAMES) {
+      subscriber.add(
+        this.on(type, (event) => subscriber.next(Object.freeze({ type, ...event }) as RatchetEvent)),
+      );
+    }
+  }
+}
+
+type Source = Pick<EngineEvents, 'on'>;
+
+/** Hears the engine for one event of the catalogue, and tells what it makes of it. Returns the function that unregisters. */
+type Bridge<N extends RatchetEventName> = (
+  engine: Source,
+  tell: (payload: RatchetEventMap[N]) => void,
+) => () => void;
+
+/** Where each event of the catalogue comes from. A bridge stands only while somebody listens: the engine makes nothing for nobody. */
+export const BRIDGES: { readonly [N in RatchetEventName]: Bridge<N> } = {
+  'job.enqueued': (engine, tell) => engine.on('enqueued', tell),
+  'job.unsaved': (engine, tell) => engine.on('unsaved', tell),
+  'job.started': (engine, tell) =>
+    engine.on('claimed', (claimed) => tell({ ...executionOf(claimed), waitedMs: claimed.waitedMs })),
+  'job.succeeded': (engine, tell) =>
+    onOutcome(engine, 'succeeded', (settled) =>
+      tell({ ...executionOf(settled), durationMs: durationOf(settled) }),
+    ),
+  'job.retrying': (engine, tell) =>
+    onOutcome(engine, 'retried', (settled) =>
+      tell({
+        ...executionOf(settled),
+        error: settled.error ?? '',
+        failures: settled.failures,
+        delayMs: settled.delayMs ?? 0,
+        durationMs: durationOf(settled),
+      }),
+    ),
+  'job.failed': (engine, tell) => {
+    const leave = [
+      onOutcome(engine, 'failed', (settled) =>
+        tell({
+          ...executionOf(settled),
+          error: settled.error ?? '',
+          failures: settled.failures,
+          crashes: settled.crashes,
+          durationMs: durationOf(settled),
+        }),
+      ),
+      engine.on('buried', (buried) => tell({ ...buried })),
+    ];
+    return () => {
+      for (const off of leave) off();
+    };
+  },
+  'job.snoozed': (engine, tell) =>
+    onOutcome(engine, 'snoozed', (settled) =>
+      tell({
+        ...executionOf(settled),
+        ...(settled.error !== undefined && { error: settled.error }),
+        delayMs: settled.delayMs ?? 0,
+        durationMs: durationOf(settled),
+      }),
+    ),
+  'job.waiting': (engine, tell) =>
+    onOutcome(engine, 'waited', (settled) =>
+      tell({ ...executionOf(settled), durationMs: durationOf(settled) }),
+    ),
+  'job.undoing': (engine, tell) => engine.on('undoing', tell),
+  'job.released': (engine, tell) =>
+    onOutcome(engine, 'released', (settled) =>
+      tell({
+        ...executionOf(settled),
+        reason: releaseReason(settled),
+      }),
+    ),
+  'job.lost': (engine, tell) =>
+    engine.on('lost', (lost) => tell({ ...executionOf(lost), reason: lost.reason })),
+  'job.canceled': (engine, tell) => engine.on('withdrawn', tell),
+  'step.succeeded': (engine, tell) => onStep(engine, false, tell),
+  'step.failed': (engine, tell) => onStep(engine, true, tell),
+  'lane.blocked': (engine, tell) => engine.on('lane_blocked', tell),
+  'limit.changed': (engine, tell) => engine.on('limit_changed', tell),
+  'limit.held': (engine, tell) => engine.on('limit_held', tell),
+  'schedule.fired': (engine, tell) => engine.on('schedule_fired', tell),
+  'schedule.missed': (engine, tell) => engine.on('schedule_missed', tell),
+  'schedule.skipped': (engine, tell) => engine.on('schedule_skipped', tell),
+  'fallback.opened': (engine, tell) => onFallback(engine, 'opened', tell),
+  'fallback.retired': (engine, tell) => onFallback(engine, 'retired', tell),
+  'operator.acted': (engine, tell) => engine.on('operator_acted', tell),
+};
+
+const EVENT_NAMES = Object.keys(BRIDGES) as readonly RatchetEventName[];
+
+/** Held for good: Node refers to channels weakly. */
+const CHANNELS = new Map(EVENT_NAMES.map((name) => [name, channel(`nestjs-ratchet:${name}`)]));
+
+/** Tells each event on its diagnostics channel, while that has subscribers. What one of them throws, Node catches and raises itself. */
+export function publishOnChannels(engine: EngineEvents): void {
+  for (const [name, outlet] of CHANNELS) {
+    const source: Source = { on: (event, listener) => engine.on(event, listener, outlet) };
+    BRIDGES[name](source, (event) => inOwnContext(() => outlet.publish(Object.freeze(event))));
+  }
+}
+
+function onFallback(
+  engine: Source,
+  wanted: EngineEventMap['fallback']['change'],
+  tell: (event: FallbackEvent) => void,
+): () => void {
+  return engine.on('fallback', ({ bucket, lane, change }) => {
+    if (change === wanted) tell({ bucket, lane });
+  });
+}
+
+function onStep(engine: Source, hasFailed: boolean, tell: (event: StepFailedEvent) => void): () => void {
+  return engine.on('step', ({ failed, error, tookMs, ...step }) => {
+    // A step that succeeds keeps the error of an earlier attempt.
+    if (failed === hasFailed)
+      tell({ ...step, durationMs: tookMs, ...(failed && error !== undefined && { error }) });
+  });
+}
+
+function onOutcome(
+  engine: Source,
+  outcome: SettledExecution['outcome'],
+  tell: (settled: EngineEventMap['settled']) => void,
+): () => void {
+  return engine.on('settled', (settled) => {
+    if (settled.outcome === outcome) tell(settled);
+  });
+}
+
+function executionOf({ jobId, name, lane, node, claimSeq, execution }: ExecutionEvent): ExecutionEvent {
+  return { jobId, name, lane, node, claimSeq, execution };
+}
+
+/** Only what was given back unfinished has none. */
+function durationOf({ durationMs = 0 }: SettledExecution): number {
+  return durationMs;
+}
+
+function releaseReason({ begun, durationMs }: SettledExecution): JobReleasedEvent['reason'] {
+  if (begun === false) return 'unbegun';
+  return durationMs === undefined ? 'shutdown' : 'unrecordable';
+}

@@ -1,0 +1,120 @@
+/**
+ * Subscribes to the Observable of a handler's interceptors. Nest would do that with `lastValueFrom`, which never unsubscribes, so that
+ * `finalize` would not run when the handler is left at a wait. `HandlerEnhancers` makes its calls with the creator from here.
+ */
+import { setImmediate } from 'node:timers';
+import { type ExternalContextCreator } from '@nestjs/core';
+import { Observable } from 'rxjs';
+import { type StepsAwareContext } from '../../jobs/handler-registry.js';
+import { type JobContext } from '../../jobs/job-definition.js';
+import { checkFinished, isObservable, type LazySource, runLazy } from '../../jobs/lazy-values.js';
+import { handlerSource, runHandlerResult } from './invoker.js';
+
+type CallHandler = () => Promise<unknown>;
+
+/** The part of Nest that chains interceptors. It has the same shape in Nest 11 and 12. */
+interface InterceptorsConsumer {
+  intercept(
+    interceptors: readonly unknown[],
+    parameters: readonly unknown[],
+    instance: object,
+    method: unknown,
+    callHandler: CallHandler,
+    type: string,
+  ): Promise<unknown>;
+}
+
+/**
+ * Returns a creator whose calls run Observables themselves. The app's own creator is not changed. Wrapping the method instead would change
+ * what `context.getHandler()` returns in guards and interceptors.
+ */
+export function subscribingCreator(creator: ExternalContextCreator, owner: string): ExternalContextCreator {
+  const { interceptorsConsumer: nest } = creator as unknown as { interceptorsConsumer: InterceptorsConsumer };
+  const interceptorsConsumer: InterceptorsConsumer = {
+    intercept: async (interceptors, parameters, instance, method, callHandler, type) => {
+      // The context is the last parameter of every kind of handler.
+      const context = parameters.at(-1) as JobContext;
+      if (interceptors.length === 0) return await runHandlerResult(callHandler(), owner, context);
+      return await new Interception(owner, context).run(callHandler, (watched) =>
+        nest.intercept(interceptors, parameters, instance, method, watched, type),
+      );
+    },
+  };
+  return Object.assign(Object.create(creator) as ExternalContextCreator, { interceptorsConsumer });
+}
+
+/**
+ * One call of a handler through its interceptors. An abort does not unsubscribe while the handler's own promise is pending: the slot must
+ * stay taken, and an interceptor must not release a lock under a handler that still runs.
+ */
+class Interception {
+  readonly #source: LazySource;
+  readonly #chain = new AbortController();
+  /** An interceptor may call the handler more than once. */
+  #runningCalls = 0;
+  #failure: { readonly error: unknown } | undefined;
+
+  constructor(
+    owner: string,
+    private readonly context: JobContext & Partial<StepsAwareContext>,
+  ) {
+    this.#source = handlerSource(owner, context);
+  }
+
+  async run(
+    callHandler: CallHandler,
+    intercept: (watched: CallHandler) => Promise<unknown>,
+  ): Promise<unknown> {
+    const { signal } = this.context;
+    const { log } = this.#source;
+    signal.throwIfAborted();
+    signal.addEventListener('abort', () => this.#unsubscribeIfAborted());
+    return await runLazy(
+      intercept(() => this.#watch(callHandler)),
+      {
+        ...this.#source,
+        abortedBy: this.#chain,
+        log: {
+          // A slow handler keeps the Observable of its interceptors open, so that does not deserve a warning.
+          warn: (line) => {
+            if (this.#runningCalls === 0) log.warn(line);
+          },
+        },
+      },
+    );
+  }
+
+  async #watch(callHandler: CallHandler): Promise<unknown> {
+    // A rejection would make an interceptor with retry() spin. The chain is about to be unsubscribed.
+    if (this.context.signal.aborted) return new Promise(() => undefined);
+    // A second call would use the names of the steps again. The job's own retry replays the handler instead.
+    if (this.#failure && this.context.failIfItHasSteps?.(this.#failure.error))
+      return new Promise(() => undefined);
+    this.#runningCalls += 1;
+    let returned: unknown;
+    try {
+      returned = await callHandler();
+    } catch (error) {
+      this.#failure = { error };
+      throw error;
+    } finally {
+      this.#runningCalls -= 1;
+      this.#unsubscribeIfAborted();
+    }
+    if (!isObservable(returned)) {
+      checkFinished(returned, this.#source);
+      return returned;
+    }
+    this.context.signal.throwIfAborted();
+    // Nest 11 subscribes only to Observables of its own copy of rxjs.
+    const observable = returned;
+    return new Observable((subscriber) => observable.subscribe(subscriber));
+  }
+
+  #unsubscribeIfAborted(): void {
+    const { signal } = this.context;
+    if (!signal.aborted || this.#runningCalls > 0) return;
+    // The result or the error of the handler passes through the interceptors first.
+    setImmediate(() => this.#chain.abort(signal.reason));
+  }
+}

@@ -1,0 +1,264 @@
+/** The providers of the core module that run jobs, and that report on it. providers.ts has the others. */
+import { type Provider } from '@nestjs/common';
+import { ClusterCoordinator } from '../cluster/cluster-coordinator.js';
+import { ClusterMessages } from '../cluster/cluster-messages.js';
+import { PostgresCoordinator } from '../stores/postgres/wakeups/postgres-coordinator.js';
+import { beaterOf } from '../worker/heartbeat/worker-thread-beater.js';
+import { NodeIdentityProvider } from '../cluster/node-identity.js';
+import { Intake } from '../client/intake/intake.js';
+import { ChildIntake, HandlerRegistry } from '../jobs/handler-registry.js';
+import { RetryPolicy } from '../jobs/retry-policy.js';
+import { DebugPoints, EngineEvents } from '../events/engine-events.js';
+import { type NodeInfo, RatchetMonitor } from '../events/ratchet-monitor.js';
+import { type ResolvedOptions } from './resolve-options.js';
+import { DataSourceTransactions } from '../stores/postgres/transactions/data-source-transactions.js';
+import { LentTransactions } from '../stores/postgres/transactions/lent-transactions.js';
+import { PostgresJobStore } from '../stores/postgres/postgres-job-store.js';
+import { maxConnections } from '../stores/postgres/sql.js';
+import { ResultWaiter } from '../client/results/result-waiter.js';
+import { StepParts } from '../client/step-parts.js';
+import { NodeTally } from '../worker/node/node-tally.js';
+import { BucketStore } from '../store/bucket-store.js';
+import { type JobStore, type NodeView } from '../store/job-store.js';
+import { LimitStore } from '../store/limit-store.js';
+import { LockStore } from '../store/lock-store.js';
+import { MissingBucketStore, MissingLimitStore } from '../store/missing-stores.js';
+import { ScheduleStore } from '../store/schedule-store.js';
+import { Clock, SystemClock } from '../support/timing/clock.js';
+import { Executor } from '../worker/execution/execution.js';
+import { HandlerTransactions } from '../worker/execution/handler-transactions.js';
+import { LogKeeper } from '../worker/execution/log-keeper.js';
+import { AppBoot } from '../worker/node/app-boot.js';
+import { type WorkerParts } from '../worker/parts.js';
+import { RatchetRuntime } from '../worker/runtime.js';
+import { nodeSteps } from '../worker/steps/node-steps.js';
+import { PACKAGE_VERSION } from './boot-checks.js';
+import { BootReport } from './boot-report.js';
+import { type RatchetDatabaseLink } from '../stores/postgres/database.js';
+import {
+  DATABASE,
+  isMadeHere,
+  NODE_ID,
+  OPEN_STORE,
+  type RatchetPorts,
+  RESOLVED_OPTIONS,
+  WORKER_PARTS,
+  made,
+} from './ports.js';
+
+/** The runtime starts and stops everything else. */
+export function workerProviders(ports: RatchetPorts): Provider[] {
+  return [
+    made(
+      HandlerTransactions,
+      [RESOLVED_OPTIONS, OPEN_STORE, DATABASE, HandlerRegistry, EngineEvents, DebugPoints, Intake],
+      handlerTransactions,
+    ),
+    made(
+      BootReport,
+      [
+        RESOLVED_OPTIONS,
+        OPEN_STORE,
+        DATABASE,
+        HandlerRegistry,
+        NODE_ID,
+        ClusterCoordinator,
+        HandlerTransactions,
+      ],
+      bootReport,
+    ),
+    workerParts(ports),
+    made(RatchetRuntime, [WORKER_PARTS], (parts: WorkerParts) => new RatchetRuntime(parts)),
+    made(RatchetMonitor, [RatchetRuntime, OPEN_STORE, RESOLVED_OPTIONS], ratchetMonitor),
+  ];
+}
+
+function handlerTransactions(
+  { engine, handlerTransactions: source }: ResolvedOptions,
+  store: JobStore,
+  { dataSource, client }: RatchetDatabaseLink,
+  handlers: HandlerRegistry,
+  events: EngineEvents,
+  debug: DebugPoints,
+  intake: Intake,
+): HandlerTransactions {
+  return new HandlerTransactions({
+    store,
+    source: source
+      ? new LentTransactions({ source, store, beside: client, onEnd: intake.transactions.watch.askNow })
+      : dataSource && new DataSourceTransactions(dataSource),
+    handlers,
+    worker: engine.worker === true,
+    // Not the port, which stands still in tests: it waits for a database.
+    clock: new SystemClock(),
+    events,
+    debug,
+  });
+}
+
+const CLAIMER_CONNECTIONS = 1;
+/** Probes, reconciles, maintenance, whatever may wait. */
+const SERVICE_CONNECTIONS = 1;
+/** For LISTEN alone. */
+const LISTEN_CONNECTIONS = 1;
+/** Of a thread of its own. */
+const HEARTBEAT_CONNECTIONS = 1;
+
+async function bootReport(
+  options: ResolvedOptions,
+  store: JobStore,
+  { client }: RatchetDatabaseLink,
+  handlers: HandlerRegistry,
+  nodeId: string,
+  coordinator: ClusterCoordinator,
+  transactions: HandlerTransactions,
+): Promise<BootReport> {
+  // A line in a log is no reason not to boot.
+  const max =
+    store instanceof PostgresJobStore ? await maxConnections(client).catch(() => undefined) : undefined;
+  const listening = coordinator instanceof PostgresCoordinator ? LISTEN_CONNECTIONS : 0;
+  const engine = options.engine.worker
+    ? CLAIMER_CONNECTIONS + SERVICE_CONNECTIONS + HEARTBEAT_CONNECTIONS + listening
+    : 0;
+  return new BootReport({
+    options,
+    handlers,
+    nodeId,
+    coordinator: coordinator.constructor.name,
+    transactions,
+    connections:
+      max === undefined
+        ? undefined
+        : { engine, underLoad: options.engine.worker === true ? options.pool.exchange : 0, max },
+  });
+}
+
+function workerParts(ports: RatchetPorts): Provider {
+  return made(
+    WORKER_PARTS,
+    [
+      RESOLVED_OPTIONS,
+      OPEN_STORE,
+      LockStore,
+      HandlerRegistry,
+      NodeIdentityProvider,
+      RetryPolicy,
+      ChildIntake,
+      ClusterMessages,
+      ClusterCoordinator,
+      Clock,
+      EngineEvents,
+      DebugPoints,
+      NodeTally,
+      Intake,
+      ResultWaiter,
+      HandlerTransactions,
+      DATABASE,
+      ScheduleStore,
+      BucketStore,
+      AppBoot,
+      LogKeeper,
+      NODE_ID,
+      LimitStore,
+      StepParts,
+    ],
+    (
+      { engine: settings, handlerTransactions }: ResolvedOptions,
+      store: JobStore,
+      locks,
+      handlers,
+      identity,
+      retryPolicy,
+      children,
+      messages,
+      coordinator,
+      clock,
+      events,
+      debug,
+      tally: NodeTally | null,
+      intake,
+      results,
+      transactions,
+      database: RatchetDatabaseLink,
+      schedules,
+      buckets,
+      boot,
+      logs,
+      nodeId: string,
+      limits,
+      steps: StepParts | null,
+    ): WorkerParts => ({
+      waker: steps?.waker,
+      limitStore: limits instanceof MissingLimitStore ? undefined : limits,
+      logs,
+      boot,
+      drainsFirst: handlerTransactions !== undefined,
+      settings,
+      store,
+      schedules,
+      buckets: buckets instanceof MissingBucketStore ? undefined : buckets,
+      locks,
+      handlers,
+      identity,
+      messages,
+      intake,
+      coordinator,
+      clock,
+      events,
+      debug,
+      tally: tally ?? undefined,
+      version: PACKAGE_VERSION,
+      connections: () => ({
+        pooled: store instanceof PostgresJobStore && store.session.engine.pooled,
+        pool: transactions.exhaustedPool ?? database.client.load?.(),
+        transactional: transactions.limit,
+      }),
+      transactions,
+      beater: () => beaterOf(store, clock, settings.heartbeat.stallMs),
+      executor: (holdLimit) =>
+        new Executor({
+          holdLimit,
+          steps: steps ? nodeSteps(steps) : undefined,
+          outages: store.features?.outages,
+          settings,
+          handlers,
+          retryPolicy,
+          clock,
+          children,
+          transactions,
+          nodeId,
+          logs,
+          events,
+        }),
+      resources: [
+        logs,
+        results,
+        transactions,
+        intake,
+        ...(steps ? [steps.waker] : []),
+        ...(tally ? [tally] : []),
+        ...(isMadeHere(ports.coordinator) ? [coordinator] : []),
+        store,
+        database,
+      ],
+    }),
+  );
+}
+
+/** The monitor of an application: its own engine, and the list of nodes. */
+export function ratchetMonitor(
+  runtime: RatchetRuntime,
+  store: JobStore,
+  { engine }: ResolvedOptions,
+): RatchetMonitor {
+  const { graceMs } = engine.heartbeat;
+  return new RatchetMonitor({
+    snapshot: () => runtime.snapshot(),
+    nodes: async () => (await store.nodes()).map((node) => nodeInfo(node, graceMs)),
+  });
+}
+
+function nodeInfo({ state, graceMs: ownMs = 0, ...node }: NodeView, graceMs: number): NodeInfo {
+  if (node.heartbeatAgeMs > Math.max(graceMs, ownMs)) return { ...node, status: 'stale' };
+  return { ...node, status: state === 'draining' ? 'draining' : 'alive' };
+}

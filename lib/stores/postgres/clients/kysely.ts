@@ -1,0 +1,101 @@
+/** Kysely: a transaction, controlled or not. Statements pass by the app's plugins, which rename columns and parse texts. */
+import { type WithStrings } from '../../../support/input/with-strings.js';
+import {
+  type Client,
+  type ClientRows,
+  type HandlerTransactionOptions,
+  type HandlerTransactionSource,
+  hasMethods,
+  poolSizeOf,
+  requireRoot,
+} from './client.js';
+
+/** An instance or a transaction of Kysely. */
+export interface KyselyHandle {
+  readonly isTransaction: boolean;
+  withoutPlugins(): unknown;
+}
+
+interface Kysely extends KyselyHandle {
+  getExecutor(): {
+    readonly adapter: object;
+    provideConnection(use: (connection: Connection) => Promise<void>): Promise<void>;
+  };
+  withoutPlugins(): Kysely;
+  withPlugin(plugin: object): Kysely;
+  executeQuery(compiled: object): Promise<{ rows: ClientRows }>;
+  transaction(): TransactionBuilder;
+}
+
+interface Connection {
+  executeQuery: (compiled: { readonly sql: string }, ...rest: unknown[]) => Promise<unknown>;
+}
+
+interface TransactionBuilder {
+  setIsolationLevel(level: string): TransactionBuilder;
+  execute(work: (trx: unknown) => Promise<void>): Promise<unknown>;
+}
+
+export const kysely: Client = {
+  name: 'Kysely instance',
+  wanted: 'the trx that db.transaction().execute() hands to its callback',
+  owns: (handle) => hasMethods(handle, 'withoutPlugins', 'executeQuery'),
+  open(trx: Kysely) {
+    if (!trx.isTransaction) return undefined;
+    const executor = trx.getExecutor();
+    const plain = trx.withoutPlugins();
+    return {
+      key: executor,
+      scope: executor,
+      database: executor.adapter,
+      async query(sql, parameters) {
+        // As CompiledQuery.raw() makes it.
+        const query = { kind: 'RawNode', sqlFragments: [sql], parameters: [] };
+        return (await plain.executeQuery({ sql, parameters, query, queryId: { queryId: 'ratchet' } })).rows;
+      },
+      discardNow: () => executor.provideConnection((connection) => Promise.resolve(failRollback(connection))),
+    };
+  },
+};
+
+/**
+ * Kysely hides its pool, but newer versions close a connection whose rollback has failed. The rollback is still sent, so that older
+ * versions get a clean connection back. Ending the session instead would end the process, because Kysely listens for no errors.
+ */
+function failRollback(connection: Connection): void {
+  const { executeQuery } = connection;
+  connection.executeQuery = async (compiled, ...rest) => {
+    connection.executeQuery = executeQuery;
+    const result = await connection.executeQuery(compiled, ...rest);
+    if (compiled.sql === 'rollback') throw new Error('Ratchet gives this connection up');
+    return result;
+  };
+}
+
+/**
+ * For the module option `handlerTransactions`: `ctx.transaction` is a `Transaction` of Kysely. Kysely hides its pool: give
+ * `poolSize` unless that has 10 connections.
+ *
+ * @throws InvalidOptionError
+ */
+export function fromKysely(
+  db: KyselyHandle,
+  options?: WithStrings<HandlerTransactionOptions>,
+): HandlerTransactionSource {
+  requireRoot('fromKysely', kysely.owns(db) && !db.isTransaction, 'an instance of Kysely');
+  return {
+    poolSize: poolSizeOf(options),
+    run(work, isolation) {
+      const builder = (db as Kysely).transaction();
+      return (isolation ? builder.setIsolationLevel(isolation) : builder).execute(work);
+    },
+    guard: (trx: Kysely, requireOpen) =>
+      trx.withPlugin({
+        transformQuery({ node }: { node: { kind: string } }) {
+          requireOpen(node.kind);
+          return node;
+        },
+        transformResult: ({ result }: { result: unknown }) => Promise.resolve(result),
+      }),
+  };
+}

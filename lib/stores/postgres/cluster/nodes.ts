@@ -1,0 +1,149 @@
+/** The rows of nodes: registering, leaving, and the list. */
+import { jsonText } from '../../../jobs/json-writer.js';
+import { type NodeRef, type NodeRegistration, type NodeView } from '../../../store/job-store.js';
+import { type PostgresSession } from '../session.js';
+import { type MakeStatement, type Row, storeClock } from '../sql.js';
+import { deleteEmptyBucketsOf, loseBucketsOf } from './buckets.js';
+import { agreeOnPriorities } from './lanes.js';
+
+/**
+ * `$1` offset, then id, host, pid, version, lanes, handlers, the jobs with a failure handler (names and lanes), the process, the
+ * schedules, the grace in ms, the priorities switched off, whether it is drained by hand,
+ * whether it heeds `hungry`, and its profile. A known id gets the next epoch; epochs never repeat.
+ */
+const upsertNode: MakeStatement = (schema) => ({
+  text: registerText(
+    schema,
+    `on conflict (id) do update set epoch = excluded.epoch, host = excluded.host, pid = excluded.pid, version = excluded.version,
+       lanes = excluded.lanes, handlers = excluded.handlers, state = 'running', started_at = excluded.started_at,
+       heartbeat_at = excluded.heartbeat_at, process = excluded.process, schedules = excluded.schedules, grace_ms = excluded.grace_ms,
+       disabled = excluded.disabled, buffers = excluded.buffers, cordoned_at = excluded.cordoned_at,
+       profile = excluded.profile, vitals = null, vitals_at = null`,
+  ),
+});
+
+export async function registerNode(session: PostgresSession, node: NodeRegistration): Promise<NodeRef> {
+  const [row] = await session.service(upsertNode, registerParameters(node, session.offsetMs));
+  await agreeOnPriorities(session);
+  return { id: node.id, epoch: row?.['epoch'] as string };
+}
+
+/**
+ * The same for a node whose row was removed: no row comes back when another process has the id by now. Safe to repeat after a lost
+ * reply: a row that this process has just made is its own.
+ */
+const reinsertNode: MakeStatement = (schema) => ({
+  text: registerText(
+    schema,
+    'on conflict (id) do update set heartbeat_at = excluded.heartbeat_at where n.process = excluded.process',
+  ),
+});
+
+export async function returnNode(
+  session: PostgresSession,
+  node: NodeRegistration,
+): Promise<NodeRef | undefined> {
+  const [row] = await session.service(reinsertNode, registerParameters(node, session.offsetMs));
+  await agreeOnPriorities(session);
+  return row && { id: node.id, epoch: row['epoch'] as string };
+}
+
+/**
+ * Schedules that were about to be removed stay: whoever removes one looks again under the lock that this takes, so that either it sees
+ * the node, or the node, which reads its schedules afterwards, sees the removal.
+ */
+const registerText = (schema: string, onConflict: string): string => `
+with failure_handlers as (
+  insert into ${schema}.failure_handler as h (job_name, lane, seen_at)
+  select f.name, f.lane, ${storeClock('$1')} from unnest($8::text[], $9::text[]) as f (name, lane) order by f.name
+  on conflict (job_name) do update set lane = excluded.lane, seen_at = excluded.seen_at
+),
+kept_schedules as (
+  update ${schema}.schedule set orphaned_at = null
+   where id = any ($11::text[]) and orphaned_at is not null and removed_at is null
+)
+insert into ${schema}.node as n (id, epoch, host, pid, version, lanes, handlers, state, started_at, heartbeat_at, process,
+       schedules, grace_ms, disabled, cordoned_at, buffers, profile)
+values ($2, nextval('${schema.replaceAll("'", "''")}.node_epoch'), $3, $4, $5, $6::text[], $7::text[], 'running',
+        ${storeClock('$1')}, ${storeClock('$1')}, $10::text, $11::text[], $12::float8, $13::jsonb,
+        case when $14::boolean then ${storeClock('$1')} end, $15::boolean, $16::jsonb)
+${onConflict}
+returning epoch::text as epoch`;
+
+function registerParameters(node: NodeRegistration, offsetMs: number): unknown[] {
+  const { id, host, pid, version, lanes, handlers, failureHandlers = [], schedules = [], graceMs = 0 } = node;
+  const names = failureHandlers.map(({ jobName }) => jobName);
+  const failureLanes = failureHandlers.map(({ lane }) => lane);
+  return [
+    offsetMs,
+    id,
+    host,
+    pid,
+    version,
+    [...lanes],
+    [...handlers],
+    names,
+    failureLanes,
+    node.process ?? null,
+    [...schedules].sort(),
+    graceMs,
+    jsonText(node.disabled ?? {}),
+    node.cordoned ?? false,
+    node.buffers ?? false,
+    node.profile ? jsonText({ ...node.profile, process: node.process }) : null,
+  ];
+}
+
+const updateState: MakeStatement = (schema) => ({
+  text: `update ${schema}.node set state = $3 where id = $1 and epoch = $2::bigint`,
+});
+
+export async function setNodeState(
+  session: PostgresSession,
+  node: NodeRef,
+  state: 'running' | 'draining',
+): Promise<void> {
+  await session.service(updateState, [node.id, node.epoch, state]);
+}
+
+/** With its notices, which nobody will read. */
+const deleteNode: MakeStatement = (schema) => ({
+  text: `
+with notices as (delete from ${schema}.notice where node_id = $1 and node_epoch = $2::bigint)
+delete from ${schema}.node where id = $1 and epoch = $2::bigint`,
+});
+
+export async function removeNode(session: PostgresSession, node: NodeRef): Promise<void> {
+  await session.service(deleteNode, [node.id, node.epoch]);
+  await session.service(loseBucketsOf, [session.offsetMs, node.id, node.epoch]);
+  await session.service(deleteEmptyBucketsOf, [node.id, node.epoch]);
+  await agreeOnPriorities(session);
+}
+
+/** `$1` offset. */
+const selectNodes: MakeStatement = (schema) => ({
+  text: `
+select json_build_object('id', n.id, 'epoch', n.epoch::text, 'host', n.host, 'pid', n.pid, 'version', n.version, 'lanes', n.lanes,
+         'handlers', n.handlers, 'schedules', n.schedules, 'state', n.state, 'startedAt', n.started_at, 'heartbeatAt', n.heartbeat_at,
+         'heartbeatAgeMs', greatest(0, round(extract(epoch from ${storeClock('$1')} - n.heartbeat_at) * 1000)),
+         'running', n.running, 'lagMs', n.lag_ms, 'drainedAt', n.cordoned_at, 'graceMs', coalesce(n.grace_ms, 0))::text as row
+  from ${schema}.node n order by n.started_at, n.id`,
+});
+
+export async function listNodes(session: PostgresSession): Promise<readonly NodeView[]> {
+  const rows = await session.app(selectNodes, [session.offsetMs]);
+  return rows.map(decodeNode);
+}
+
+function decodeNode(row: Row): NodeView {
+  const { drainedAt, ...node } = JSON.parse(row['row'] as string) as Omit<
+    NodeView,
+    'startedAt' | 'heartbeatAt' | 'drainedAt'
+  > & { startedAt: string; heartbeatAt: string; drainedAt: string | null };
+  return {
+    ...node,
+    startedAt: new Date(node.startedAt),
+    heartbeatAt: new Date(node.heartbeatAt),
+    ...(drainedAt === null ? {} : { drainedAt: new Date(drainedAt) }),
+  };
+}

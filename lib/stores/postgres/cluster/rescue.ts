@@ -1,0 +1,467 @@
+/** The rescue of jobs whose node has stopped: its steps, then their statements. */
+import { statusesBefore } from '../../../store/bucket-transitions.js';
+import { type NodeRef, type RescueReport } from '../../../store/job-store.js';
+import {
+  type BucketStatus,
+  type BuriedJob,
+  type DeadNode,
+  type DrainedBucket,
+  type LostReport,
+  type RescueRequest,
+} from '../../../store/membership.js';
+import { faultKindOf, isLockTimeout, mayBeOneRow } from '../../../store/store-fault.js';
+import { failureJobs } from '../exchange/failure-jobs.js';
+import { marksOf, orphanedMarks } from '../exchange/start-marks.js';
+import { ensurePartitions } from '../history/partitions.js';
+import { KEPT_FOR_REDRIVE } from '../job-columns.js';
+import { type PostgresSession } from '../session.js';
+import { columnsOf, type MakeStatement, storeClock } from '../sql.js';
+import { notedUndo } from '../steps/records.js';
+import { bucketIsUnowned, bucketPauses } from './heartbeat.js';
+import { agreeOnPriorities } from './lanes.js';
+
+/** Claims that one statement gives back. */
+const RESCUE_CHUNK = 1_000;
+
+/** What became of the claims of a bucket; `stuck` ones could not be given back. */
+interface GivenBack {
+  recovered: number;
+  failed: number;
+  unbegun: number;
+  readonly buried: BuriedJob[];
+  readonly stuck: string[];
+}
+
+/** Claims of a bucket as they are taken back: whose, and on which terms. */
+interface GiveBack {
+  readonly bucket: string;
+  /** For the closed executions; null when nobody knows. */
+  readonly nodeId: string | null;
+  readonly maxCrashRedeliveries: number;
+}
+
+/**
+ * Takes work back from nodes that stopped: the whole way of a bucket from its owner's status over `lost` and `draining` to its
+ * end. There is no other path. Each step is a statement of its own, safe to repeat after any failure and beside any other
+ * node that does the same:
+ *
+ * 1. Nodes past the grace lose their rows. From then on their buckets have no owner.
+ * 2. A bucket without an owner becomes `lost`, in a statement that waits for the claim in flight. Nothing is claimed into it any more,
+ *    so that a plain count of 0 is final.
+ * 3. One node takes it (`draining`), gives its claims back in chunks, and deletes it. When that node dies too, the bucket has
+ *    no owner again.
+ *
+ * A row that cannot be given back stops neither the others nor the other buckets. Its bucket is left alone for a few seconds, by
+ * every node.
+ */
+export class Rescue {
+  constructor(private readonly session: PostgresSession) {}
+
+  /** What has no living owner, whoever's it was. */
+  async lost(
+    { node, maxCrashRedeliveries, graceMs }: RescueRequest,
+    signal?: AbortSignal,
+  ): Promise<LostReport> {
+    const faults: { what: string; error: unknown }[] = [];
+    const dead = graceMs === undefined ? [] : await this.#removeStaleNodes(node, graceMs);
+    const drained = await this.#buckets(null, node, maxCrashRedeliveries, faults, signal);
+    return { dead, drained, faults };
+  }
+
+  /** What older epochs of a node's own id hold. Rejects with the first fault: the caller tries again. */
+  async own(node: NodeRef, maxCrashRedeliveries: number): Promise<RescueReport> {
+    const faults: { what: string; error: unknown }[] = [];
+    const drained = await this.#buckets(node.id, node, maxCrashRedeliveries, faults);
+    if (faults[0]) throw faults[0].error;
+    return sum(drained);
+  }
+
+  /** What runs in buckets that do not exist, into which nothing can be claimed either. */
+  async orphans(maxCrashRedeliveries: number, signal?: AbortSignal): Promise<RescueReport> {
+    const rows = await this.session.service(selectMissingBuckets);
+    let recovered = 0;
+    let failed = 0;
+    let unbegun = 0;
+    const buried: BuriedJob[] = [];
+    for (const { id } of rows) {
+      const how = { bucket: id as string, nodeId: null, maxCrashRedeliveries };
+      const report = await this.#withPartitions(() => this.#giveBack(how, signal));
+      recovered += report.recovered;
+      failed += report.failed;
+      unbegun += report.unbegun;
+      buried.push(...report.buried);
+    }
+    return { buckets: rows.length, recovered, failed, ...counted(unbegun), ...named(buried) };
+  }
+
+  async #removeStaleNodes(node: NodeRef, graceMs: number): Promise<DeadNode[]> {
+    const rows = await this.session.service(removeStaleNodes, [this.session.offsetMs, graceMs, node.id]);
+    if (rows.length > 0) await agreeOnPriorities(this.session);
+    return rows.map((row) => ({
+      id: row['id'] as string,
+      epoch: row['epoch'] as string,
+      host: row['host'] as string,
+      pid: row['pid'] as number,
+      heartbeatAgeMs: row['age'] as number,
+    }));
+  }
+
+  async #buckets(
+    ofNode: string | null,
+    node: NodeRef,
+    maxCrashRedeliveries: number,
+    faults: { what: string; error: unknown }[],
+    signal?: AbortSignal,
+  ): Promise<DrainedBucket[]> {
+    const drained: DrainedBucket[] = [];
+    const unowned = [this.session.offsetMs, ofNode, node.id, node.epoch];
+    for (const { id } of await this.session.service(selectUnownedBuckets, unowned)) {
+      signal?.throwIfAborted();
+      try {
+        const drain = (): Promise<DrainedBucket | undefined> =>
+          this.#bucket(id as string, node, maxCrashRedeliveries, signal);
+        const bucket = await this.#withPartitions(drain);
+        if (bucket) drained.push(bucket);
+      } catch (error) {
+        signal?.throwIfAborted();
+        faults.push({ what: `bucket ${id as string}`, error });
+        // Without a database the others fail as well.
+        if (faultKindOf(error) === 'unknown') break;
+      }
+    }
+    return drained;
+  }
+
+  /** Undefined: another node has it, it is gone, or this node is no member any more. */
+  async #bucket(
+    id: string,
+    node: NodeRef,
+    maxCrashRedeliveries: number,
+    signal?: AbortSignal,
+  ): Promise<DrainedBucket | undefined> {
+    const { session } = this;
+    const [lost] = await session.service(loseBucket, [session.offsetMs, id, node.id, node.epoch]);
+    const [row] = await session.service(adoptBucket, [session.offsetMs, id, node.id, node.epoch]);
+    if (!row) return undefined;
+    const owner = { id: row['node_id'] as string, epoch: row['node_epoch'] as string };
+    // For the next rescue, whoever makes it. What a fault leaves behind all the same, this node takes up again itself.
+    const giveUp = (stuck: boolean): Promise<unknown> =>
+      session.service(returnBucket, [session.offsetMs, id, row['epoch'], stuck]);
+    let report: GivenBack;
+    try {
+      report = await this.#giveBack({ bucket: id, nodeId: owner.id, maxCrashRedeliveries }, signal);
+    } catch (error) {
+      await giveUp(false).catch(() => undefined);
+      throw error;
+    }
+    if (report.stuck.length > 0) await giveUp(true);
+    else await session.service(deleteDrainedBucket, [id, row['epoch']]);
+    const { buried, unbegun, ...counts } = report;
+    const was = lost?.['was'] as BucketStatus | undefined;
+    return {
+      id,
+      lane: row['lane'] as string,
+      node: owner,
+      ...(was === undefined ? {} : { was }),
+      ...counts,
+      ...counted(unbegun),
+      ...named(buried),
+    };
+  }
+
+  /** The closed executions need the partition of their day; a cluster may have been away for weeks. */
+  async #withPartitions<T>(work: () => Promise<T>): Promise<T> {
+    try {
+      return await work();
+    } catch (error) {
+      if (faultKindOf(error) !== 'missing_partition') throw error;
+      await this.session.service(ensurePartitions, [0, this.session.offsetMs]);
+      return work();
+    }
+  }
+
+  async #giveBack(how: GiveBack, signal?: AbortSignal): Promise<GivenBack> {
+    const total: GivenBack = { recovered: 0, failed: 0, unbegun: 0, buried: [], stuck: [] };
+    for (;;) {
+      signal?.throwIfAborted();
+      const rows = await this.session.service(selectClaims, [how.bucket, total.stuck, RESCUE_CHUNK]);
+      if (rows.length === 0) return total;
+      const ids = rows.map(({ id }) => id as string);
+      const before = sumOf(total);
+      await this.#claims(how, ids, total, false);
+      // Somebody has these rows locked: skipping them is no proof of an empty bucket.
+      if (before === sumOf(total)) await this.#await(how, ids, total);
+    }
+  }
+
+  async #await(how: GiveBack, ids: readonly string[], total: GivenBack): Promise<void> {
+    try {
+      await this.#claims(how, ids, total, true);
+    } catch (error) {
+      if (!isLockTimeout(error)) throw error;
+      total.stuck.push(...ids);
+    }
+  }
+
+  /** Halves a page that fails until the row that is to blame stands alone. */
+  async #claims(how: GiveBack, ids: readonly string[], total: GivenBack, wait: boolean): Promise<void> {
+    const { bucket, maxCrashRedeliveries, nodeId } = how;
+    try {
+      const parameters = [this.session.offsetMs, bucket, maxCrashRedeliveries, nodeId, ids];
+      const [row] = await this.session.service(wait ? rescueWaiting : rescueSkipping, parameters);
+      total.recovered += row?.['recovered'] as number;
+      total.failed += row?.['failed'] as number;
+      total.unbegun += row?.['unbegun'] as number;
+      const buried = row?.['buried'] as string | null | undefined;
+      if (buried) total.buried.push(...(JSON.parse(buried) as BuriedJob[]));
+    } catch (error) {
+      if (!mayBeOneRow(error)) throw error;
+      if (ids.length === 1) {
+        total.stuck.push(...ids);
+        return;
+      }
+      const half = Math.ceil(ids.length / 2);
+      await this.#claims(how, ids.slice(0, half), total, wait);
+      await this.#claims(how, ids.slice(half), total, wait);
+    }
+  }
+}
+
+const sumOf = ({ recovered, failed, unbegun, stuck }: GivenBack): number =>
+  recovered + failed + unbegun + stuck.length;
+
+const counted = (unbegun: number): { unbegun?: number } => (unbegun === 0 ? {} : { unbegun });
+
+/** Absent when there are none. */
+function named(buried: readonly BuriedJob[]): { buried?: readonly BuriedJob[] } {
+  return buried.length === 0 ? {} : { buried };
+}
+
+function sum(drained: readonly DrainedBucket[]): RescueReport {
+  return {
+    buckets: drained.length,
+    recovered: drained.reduce((count, bucket) => count + bucket.recovered, 0),
+    failed: drained.reduce((count, bucket) => count + bucket.failed, 0),
+    ...counted(drained.reduce((count, bucket) => count + (bucket.unbegun ?? 0), 0)),
+    ...named(drained.flatMap((bucket) => bucket.buried ?? [])),
+  };
+}
+
+/** How long a rescue waits for rows that somebody holds: what else the service connection has to do waits as well. */
+const ROW_LOCK_TIMEOUT = '1s';
+
+const statuses = (list: readonly BucketStatus[]): string => list.map((status) => `'${status}'`).join(', ');
+
+/**
+ * `$1` offset, `$2` grace in ms, `$3` who asks: declares dead who has not beaten for longer, and forgets its notices. A beat in flight holds the
+ * row; the condition is looked at again under the lock, and a row that is held is left for the next time.
+ */
+const removeStaleNodes: MakeStatement = (schema) => ({
+  text: `
+with clock as materialized (select ${storeClock('$1')} as now),
+stale as materialized (
+  select n.id from ${schema}.node n cross join clock c
+   where n.heartbeat_at < c.now - greatest($2::float8, n.grace_ms) * interval '1 millisecond' and n.id <> $3::text
+   order by n.id for update of n skip locked
+),
+dead as (
+  delete from ${schema}.node n using stale s, clock c where n.id = s.id
+  returning n.id, n.epoch, n.host, n.pid, extract(epoch from c.now - n.heartbeat_at) * 1000 as age
+),
+notices as (delete from ${schema}.notice t using dead d where t.node_id = d.id and t.node_epoch = d.epoch)
+select id, epoch::text as epoch, host, pid, round(age)::float8 as age from dead order by id`,
+});
+
+/** `$1` offset, `$2` node id, or null for any node's, then id and epoch of who asks: buckets that nobody looks after. */
+const selectUnownedBuckets: MakeStatement = (schema) => ({
+  text: `
+with clock as materialized (select ${storeClock('$1')} as now)
+select b.id::text as id from ${schema}.bucket b
+ where ($2::text is null or b.node_id = $2::text)
+   and (${bucketIsUnowned(schema, '$3', '$4', '(select now from clock)')}) order by b.id`,
+});
+
+/**
+ * `$1` offset, `$2` bucket, then id and epoch of who asks: from whatever its owner had made of it to `lost`; returns that. Waits for
+ * the exchange in flight, which holds the row: from then on nothing is claimed into it.
+ */
+const loseBucket: MakeStatement = (schema) => ({
+  text: `
+with old as materialized (
+  select b.id, b.status from ${schema}.bucket b
+   where b.id = $2::uuid and b.status in (${statuses(statusesBefore('lost', 'watcher'))})
+     and (${bucketIsUnowned(schema, '$3', '$4', storeClock('$1'))}) for update
+)
+update ${schema}.bucket b
+   set status = 'lost', epoch = b.epoch + 1, drainer_id = null, drainer_epoch = null, status_at = ${storeClock('$1')}
+  from old where b.id = old.id
+returning old.status as was`,
+});
+
+/**
+ * `$1` offset, `$2` bucket, then who takes it: node id and epoch. From `lost` to `draining`, by exactly one node; one that another
+ * node has just now is skipped, and so is one that another node has just tried in vain. A node that was declared dead or replaced takes
+ * none: its bucket would count as unowned at once. Its row is held meanwhile, and locked before the bucket's, as everywhere.
+ */
+const adoptBucket: MakeStatement = (schema) => ({
+  text: `
+with adopter as materialized (select from ${schema}.node n where n.id = $3::text and n.epoch = $4::bigint for share),
+free as materialized (
+  select b.id from ${schema}.bucket b
+   where exists (select from adopter) and b.id = $2::uuid and b.status = 'lost' and not ${bucketPauses(storeClock('$1'))}
+     for update skip locked
+)
+update ${schema}.bucket b
+   set status = 'draining', epoch = b.epoch + 1, drainer_id = $3::text, drainer_epoch = $4::bigint, status_at = ${storeClock('$1')}
+  from free where b.id = free.id
+returning b.id::text as id, b.lane, b.epoch, b.node_id, b.node_epoch::text as node_epoch`,
+});
+
+/**
+ * `$1` offset, `$2` bucket, `$3` epoch of the adoption, `$4` whether rows are left that could not be taken back: back to `lost`. With
+ * such rows it goes on naming its drainer, and is left alone for a while.
+ */
+const returnBucket: MakeStatement = (schema) => ({
+  text: `
+update ${schema}.bucket
+   set status = 'lost', epoch = epoch + 1, status_at = ${storeClock('$1')},
+       drainer_id = case when $4::boolean then drainer_id end, drainer_epoch = case when $4::boolean then drainer_epoch end
+ where id = $2::uuid and epoch = $3::int and status = 'draining'`,
+});
+
+/** `$1` bucket, `$2` epoch of the adoption: from `draining` to gone, when it holds no job any more. */
+const deleteDrainedBucket: MakeStatement = (schema) => ({
+  text: `
+with gone as (
+  delete from ${schema}.bucket b where b.id = $1::uuid and b.epoch = $2::int and b.status = 'draining'
+     and not exists (select from ${schema}.job j where j.bucket = b.id and j.status = 1)
+  returning b.id
+),
+unmarked as (delete from ${schema}.start_mark m using gone g where m.bucket = g.id)
+select id from gone`,
+});
+
+/**
+ * Buckets that running jobs name and that do not exist. In one snapshot that is certain: a claim shares the lock of its
+ * bucket's row, so whoever deletes that row comes before the claim or after it. Hops from bucket to bucket in the index of
+ * running jobs: its cost goes by the buckets, not by the jobs. Start marks that outlived their bucket (written by an exchange that
+ * its end was waiting for) go by the way, once nothing is left that they could charge.
+ */
+export const selectMissingBuckets: MakeStatement = (schema) => {
+  const nextBucket = (after: string): string =>
+    `(select j.bucket from ${schema}.job j where j.status = 1 ${after} order by j.bucket limit 1)`;
+  return {
+    name: 'ratchet-missing-buckets',
+    text: `
+with recursive swept as (${orphanedMarks(schema)}),
+named as (
+  ${nextBucket('')}
+  union all
+  select ${nextBucket('and j.bucket > n.bucket')} from named n where n.bucket is not null
+)
+select n.bucket::text as id from named n
+ where n.bucket is not null and not exists (select from ${schema}.bucket b where b.id = n.bucket)`,
+  };
+};
+
+/** `$1` bucket, `$2` ids to leave out, `$3` how many at most: claims of a bucket, by id. */
+const selectClaims: MakeStatement = (schema) => ({
+  text: `
+select j.id::text as id from ${schema}.job j
+ where j.bucket = $1::uuid and j.status = 1 and j.id <> all ($2::uuid[]) order by j.id limit $3::int`,
+});
+
+/**
+ * `$1` offset, bucket, crash budget, node id (null: unknown, the bucket is gone), ids: gives back these claims. What was claimed
+ * ahead may have begun: it goes back uncharged with one execution more, so that it is never claimed ahead again and its next crash is
+ * charged. What had begun, by its claim or by the start mark of an older node, pays one
+ * crash; the first redelivery is at once, later ones wait 1 s doubling up to a minute; a row over the budget goes to the
+ * dead letter, or first to its undo. All leave a closed execution under the claim that was lost, where its late worker may still leave its word.
+ * `claim_seq` rises, so that nothing else of that worker counts.
+ */
+const rescueSkipping: MakeStatement = (schema) => ({ text: rescueText(schema, 'skip locked') });
+const rescueWaiting: MakeStatement = (schema) => ({ text: rescueText(schema, '') });
+
+function rescueText(schema: string, locking: string): string {
+  const overBudget = (row: string): string =>
+    `c.error || '; crash ' || (${row}.crashes + 1) || ', the budget is ' || $3::int || ' redeliveries'`;
+  return `
+with clock as materialized (
+  select ${storeClock('$1')} as now, coalesce('node ' || $4::text || ' stopped', 'its bucket was deleted') || '; outcome unknown' as error,
+         set_config('lock_timeout', '${ROW_LOCK_TIMEOUT}', true)
+),
+${marksOf(schema, '$2')},
+held as materialized (
+  select j.id, j.claim_seq, j.begun_at from clock c cross join ${schema}.job j
+   where j.bucket = $2::uuid and j.status = 1 and j.id = any ($5::uuid[]) order by j.id for update of j ${locking}
+),
+taken as materialized (
+  select h.id, coalesce(h.begun_at, m.begun_at) as begun_at, (h.begun_at is null and m.begun_at is not null)::int as counts
+    from held h left join marks m on h.begun_at is null and m.id = h.id and m.seq = h.claim_seq
+),
+dead as (
+  delete from ${schema}.job j using taken t where j.id = t.id and t.begun_at is not null and j.crashes >= $3::int and j.undo is distinct from 1
+  returning ${columnsOf('j', KEPT_FOR_REDRIVE)}, j.scheduled_at, j.claim_seq, t.begun_at,
+            j.executions + t.counts as executions, j.failures, j.crashes, j.progress, j.undo
+),
+fallen as (
+  select ${columnsOf('d', KEPT_FOR_REDRIVE)}, d.scheduled_at, d.claim_seq, d.begun_at, c.now,
+         $4::text as node, d.executions, d.failures, d.crashes + 1 as crashes, d.progress,
+         case when d.undo = 2 then 'undo failed: ' else '' end || ${overBudget('d')} as error
+    from dead d cross join clock c
+),
+buried as (
+  insert into ${schema}.dead_letter (${KEPT_FOR_REDRIVE}, scheduled_at, claim_seq, node, begun_at, ended_at, outcome,
+         executions, failures, crashes, progress, error)
+  select ${columnsOf('d', KEPT_FOR_REDRIVE)}, d.scheduled_at, d.claim_seq + 1, d.node, d.begun_at, d.now, 'crashed',
+         d.executions, d.failures, d.crashes, d.progress, d.error
+    from fallen d
+),${failureJobs(schema, 'fallen', '(select now from clock)')},
+back as (
+  update ${schema}.job j
+     set status = case when j.pause_requested then 2 else 0 end, pause_requested = false,
+         bucket = null, begun_at = null, claim_seq = j.claim_seq + 1, crashes = j.crashes + 1, last_error = c.error,
+         waits = case when j.waits then false else j.waits end,
+         scheduled_at = case when j.crashes = 0 then j.scheduled_at
+                             else c.now + least(60, 2 ^ least(j.crashes - 1, 10)) * interval '1 second' end,
+         executions = j.executions + t.counts
+    from taken t cross join clock c
+   where j.id = t.id and t.begun_at is not null and j.crashes < $3::int
+  returning j.id, j.claim_seq - 1 as claim_seq, j.executions, t.begun_at
+),
+undoing as (
+  update ${schema}.job j
+     set status = case when j.pause_requested then 2 else 0 end, pause_requested = false, bucket = null, begun_at = null,
+         claim_seq = j.claim_seq + 1, undo = 2, failures = 0, crashes = 0, last_error = ${overBudget('j')}, executions = j.executions + t.counts
+    from taken t cross join clock c
+   where j.id = t.id and t.begun_at is not null and j.crashes >= $3::int and j.undo = 1
+  returning j.id, j.claim_seq - 1 as claim_seq, j.executions, t.begun_at, j.last_error, j.name, j.lane
+),
+${notedUndo(schema, 'undoing', `json_build_object('error', u.last_error, 'crashed', true)`, '(select now from clock)')},
+unbegun as (
+  update ${schema}.job j
+     set status = case when j.pause_requested then 2 else 0 end, pause_requested = false, bucket = null, claim_seq = j.claim_seq + 1,
+         executions = j.executions + 1
+    from taken t where j.id = t.id and t.begun_at is null
+  returning j.id, j.claim_seq - 1 as claim_seq, j.executions
+),
+closed as (
+  insert into ${schema}.execution (job_id, claim_seq, number, node, outcome, error, began_at, ended_at)
+  select e.id, e.claim_seq, e.executions, $4::text, 'crashed', c.error, e.begun_at, c.now
+    from (select id, claim_seq, executions, begun_at from back
+          union all select id, claim_seq, executions, begun_at from undoing
+          union all select id, claim_seq, executions, begun_at from dead) e cross join clock c
+  union all
+  select u.id, u.claim_seq, u.executions, $4::text, 'released', c.error || '; it was claimed ahead and may have begun', null, c.now
+    from unbegun u cross join clock c
+)
+select ((select count(*) from back) + (select count(*) from undoing))::int as recovered, (select count(*) from dead)::int as failed,
+       (select count(*) from unbegun)::int as unbegun,
+       (select json_agg(b.job) from (
+          select json_build_object('id', f.id, 'name', f.name, 'lane', f.lane, 'claimSeq', f.claim_seq::text, 'node', f.node,
+                   'error', f.error, 'executions', f.executions, 'failures', f.failures, 'crashes', f.crashes) as job from fallen f
+          union all
+          select json_build_object('id', u.id, 'name', u.name, 'lane', u.lane, 'claimSeq', u.claim_seq::text, 'node', $4::text,
+                   'error', u.last_error, 'executions', u.executions, 'failures', 0, 'crashes', 0, 'undoing', true) from undoing u
+        ) b)::text as buried`;
+}

@@ -1,0 +1,442 @@
+/** Cancel, pause, resume, reschedule and redrive by query: the statement of one step, and `BulkStep`, which sends it. */
+import { performance } from 'node:perf_hooks';
+import { isUuid } from '../../../support/input/values.js';
+import { ACTS_ON, LIVE_STATUSES } from '../../../jobs/job-status.js';
+import { isoText } from '../../../jobs/json-writer.js';
+import { type PriorityRank } from '../../../jobs/priority.js';
+import {
+  type ControlAction,
+  type ControlledJob,
+  type ControlPlace,
+  type ControlStep,
+  type JobQuery,
+} from '../../../store/job-store.js';
+import { RETRY_WAIT } from '../../../store/step-store.js';
+import { faultKindOf, isLockTimeout } from '../../../store/store-fault.js';
+import {
+  ALIASES,
+  type ComposedQuery,
+  conditionOn,
+  type JobPlace,
+  Parameters,
+  placesOf,
+  tableOf,
+} from '../query/find-jobs.js';
+import { type PostgresSession, setForStep } from '../session.js';
+import { FIRST_ID, type Row, storeClock } from '../sql.js';
+import { canceling, marksOf, redriving } from './one-job.js';
+import { sparedByRedrive } from './workflows.js';
+
+/** Jobs that one step acts on at most: locked for some ten milliseconds. */
+export const CONTROL_CHUNK = 500;
+/** Rows that one step looks at at most, so that it stays short when few of them match. */
+export const CONTROL_WINDOW = 20_000;
+
+/** A running job is marked at most once, and only what is marked is taken back. */
+const IF_RUNNING: Partial<Record<ControlAction['kind'], string>> = {
+  pause: 'not j.pause_requested',
+  resume: 'j.pause_requested',
+};
+
+/** What the action acts on, besides the query: nothing that is so already. */
+export function actedOn(kind: ControlAction['kind']): string {
+  const statuses = LIVE_STATUSES.filter((status) => ACTS_ON[kind].includes(status));
+  const isAnyRow = statuses.length === LIVE_STATUSES.length && !IF_RUNNING[kind];
+  if (controlPlaceOf({ kind }) === 'dead' || isAnyRow) return 'true';
+  const each = statuses.map((status) => {
+    const mark = status === 'running' ? IF_RUNNING[kind] : undefined;
+    return `j.status = ${LIVE_STATUSES.indexOf(status)}${mark ? ` and ${mark}` : ''}`;
+  });
+  return `(${each.join(' or ')})`;
+}
+
+/** Where a step looks for its jobs. */
+export type ControlSource =
+  /** In the order of ids, after one. */
+  | { readonly after: string }
+  /** These, if the query still means them. `next`: the query names more ids, after this one. */
+  | { readonly ids: readonly string[]; readonly next?: string | undefined };
+
+interface ControlStatementRequest {
+  readonly action: ControlAction;
+  readonly query: JobQuery;
+  readonly source: ControlSource;
+  /** The database's text of the moment when all of it began; without it that is now. */
+  readonly asOf: string | undefined;
+  readonly offsetMs: number;
+  /** `skip` acts on what nobody holds, `wait` on all, `look` on nothing: it only says what there is. */
+  readonly locks: 'skip' | 'wait' | 'look';
+}
+
+const controlPlaceOf = ({ kind }: Pick<ControlAction, 'kind'>): 'live' | 'dead' =>
+  kind === 'redrive' ? 'dead' : 'live';
+
+/** Whether there can be any such job. */
+const isControllable = (action: Pick<ControlAction, 'kind'>, query: JobQuery): boolean =>
+  placesOf(query).includes(controlPlaceOf(action));
+
+/** How many jobs the query means on which the action acts. */
+export async function countControllable(
+  session: PostgresSession,
+  kind: ControlAction['kind'],
+  query: JobQuery,
+): Promise<number> {
+  if (!isControllable({ kind }, query)) return 0;
+  const parameters = new Parameters(session.offsetMs);
+  const place = controlPlaceOf({ kind });
+  const text = `select count(*)::text as count from ${tableOf(session.schema, place)}
+            where ${actedOn(kind)} and ${conditionOn(place, query, parameters)}`;
+  const [row] = await session.read({ text }, parameters.values);
+  return Number(row?.['count']);
+}
+
+/**
+ * One step, one statement: `matched` are the jobs of the chunk, by a plain read; `taken` those of them that it could lock, in the
+ * order of ids, and that the query still means under the lock; `changed` those that were changed. Returns a row for each
+ * matched job (`changed`, `held`: locked and not changed, `skipped`: not locked, or a tag of `sparedByRedrive`) and one, `end`, with the place where the
+ * next step goes on, if any, and the moment of the beginning.
+ *
+ * A window of rows is read by the primary key and filtered above its LIMIT, lazily: whatever matches, a step reads so many
+ * rows at most, and all steps together read the table once. Rows are looked up by `any (array[…])`, for which no join but by the index is possible.
+ */
+export function controlStatement(schema: string, request: ControlStatementRequest): ComposedQuery {
+  const { action, query, source, locks } = request;
+  const place = controlPlaceOf(action);
+  const alias = ALIASES[place];
+  const table = tableOf(schema, place);
+  const parameters = new Parameters(request.offsetMs);
+  const now = storeClock(parameters.add(request.offsetMs, 'float8'));
+  const asOf = request.asOf === undefined ? 'null' : parameters.add(request.asOf, 'timestamptz');
+  const born = place === 'live' ? 'j.created_at' : 'd.ended_at';
+  const condition = [
+    actedOn(action.kind),
+    conditionOn(place, query, parameters),
+    // A list of ids is finite; any other query could go on finding new jobs for ever.
+    ...(query.ids ? [] : [`${born} <= (select as_of from clock)`]),
+  ].join(' and ');
+  const { matched, last } = matching(place, table, query, source, condition, parameters);
+  const isRedrive = action.kind === 'redrive';
+  const hasNextPage =
+    'ids' in source ? String(source.next !== undefined) : '(select last from page) is not null';
+  const spared = isRedrive
+    ? sparedByRedrive(schema, hasNextPage)
+    : 'spared as (select null::uuid as id, null as tag, 0 as depth where false)';
+  const taken =
+    locks === 'look'
+      ? `select ${alias}.* from ${table} where false`
+      : `select ${alias}.* from ${table}
+   where ${alias}.id = any (array(select id from matched${isRedrive ? ' except select id from spared' : ''})) and ${condition}
+   order by ${alias}.id for update of ${alias}${locks === 'skip' ? ' skip locked' : ''}`;
+  return {
+    parameters: parameters.values,
+    text: `
+with clock as materialized (select t.now, coalesce(${asOf}, t.now) as as_of from (select ${now} as now) t),
+matched as materialized (${matched}),
+page as materialized (select (${last}) as last),
+${spared},
+taken as materialized (
+  ${taken}
+),${locks === 'look' ? nothing() : effects(schema, action, parameters)}
+select case when c.id is not null then 'changed' when t.id is null then coalesce(s.tag, 'skipped') else 'held' end as tag, m.id::text as id,
+       c.name, c.lane, c.priority::text as priority, c.claim_seq::text as claim_seq, c.line::text as line,
+       c.is_undoing::text as undoing, s.depth::text as depth
+  from matched m left join changed c on c.id = m.id left join taken t on t.id = m.id left join spared s on s.id = m.id
+union all
+select 'end', (select last from page)::text, to_char((select as_of from clock) at time zone 'UTC', 'YYYY-MM-DD"T"HH24:MI:SS.US"Z"'),
+       null, null, null, null, null, null`,
+  };
+}
+
+function matching(
+  place: JobPlace,
+  table: string,
+  query: JobQuery,
+  source: ControlSource,
+  condition: string,
+  parameters: Parameters,
+): { readonly matched: string; readonly last: string } {
+  const id = `${ALIASES[place]}.id`;
+  const chunk = String(CONTROL_CHUNK);
+  const window = String(CONTROL_WINDOW);
+  if ('ids' in source) {
+    const ids = parameters.add(source.ids, 'uuid[]');
+    return {
+      matched: `select ${id} from ${table} where ${id} = any (${ids}) and ${condition} order by ${id}`,
+      last: 'null::uuid',
+    };
+  }
+  const after = parameters.add(source.after, 'uuid');
+  const full = `(select count(*) from matched) = ${chunk}`;
+  const lastMatched = '(select id from matched order by id desc limit 1)';
+  // Few rows, which their index finds; in the dead letter a key may have many, and then its index has them in order.
+  if (query.businessKeys && (place === 'live' || query.businessKeys.length === 1)) {
+    return {
+      matched: `select ${id} from ${table} where ${id} > ${after} and ${condition} order by ${id} limit ${chunk}`,
+      last: `case when ${full} then ${lastMatched} end`,
+    };
+  }
+  return {
+    matched: `
+  select w.id from (
+    select ${id}, (${condition}) as hit from ${table} where ${id} > ${after} order by ${id} limit ${window}
+  ) w where w.hit limit ${chunk}`,
+    last: `case when ${full} then ${lastMatched}
+            else (select ${id} from ${table} where ${id} > ${after} order by ${id} offset ${window} - 1 limit 1) end`,
+  };
+}
+
+/** CTEs that end in `changed (id, name, lane, priority, claim_seq, line, is_undoing)`. */
+function effects(schema: string, action: ControlAction, parameters: Parameters): string {
+  switch (action.kind) {
+    case 'cancel':
+      return canceling(schema, action);
+    case 'redrive':
+      return redriving(schema);
+    case 'pause':
+      return changing(
+        schema,
+        'status = case j.status when 1 then 1 else 2 end, pause_requested = (j.status = 1)',
+      );
+    case 'resume':
+      return changing(
+        schema,
+        'status = case j.status when 2 then 0 else j.status end, pause_requested = false',
+      );
+    case 'reschedule': {
+      const { runAt, delayMs } = action;
+      const due = runAt
+        ? parameters.add(isoText(runAt), 'timestamptz')
+        : `(select now from clock) + ${parameters.add(delayMs, 'float8')} * interval '1 millisecond'`;
+      return `${changing(schema, `scheduled_at = ${due}`)},
+retries as (
+  update ${schema}.step_wait w set until = ${due} from taken t
+   where t.waits is not null and w.job_id = any (array[t.id]) and starts_with(w.step, '${RETRY_WAIT}')
+)`;
+    }
+  }
+}
+
+function changing(schema: string, assignments: string): string {
+  return `
+changed as (
+  update ${schema}.job j set ${assignments}
+    from taken t where j.id = any (array[t.id])
+  returning j.id, j.name, j.lane, j.priority, case when j.status = 1 then j.claim_seq end as claim_seq, j.line, false as is_undoing
+)`;
+}
+
+function nothing(): string {
+  return `
+changed as (
+  select t.id, t.name, t.lane, t.priority, t.claim_seq, t.line, false as is_undoing from taken t
+)`;
+}
+
+/** What a step waits in all for rows and keys that others hold. */
+const PATIENCE_MS = 2_000;
+/** What a chunk waits for a business key that an open transaction holds: meanwhile it holds its own rows and keys. */
+const KEY_PATIENCE_MS = 100;
+
+/** What is left of a chunk after its first statement: rows that somebody holds, or all of them, one by one. */
+interface Begun {
+  readonly acted: Acted;
+  readonly isStuck: boolean;
+}
+
+interface Acted {
+  /** Without those that a redrive has left out or deferred. */
+  readonly matched: readonly string[];
+  readonly leftOut: number;
+  readonly deferred: NonNullable<ControlPlace['deferred']>;
+  readonly changed: readonly ControlledJob[];
+  readonly skipped: readonly string[];
+  readonly last: string | undefined;
+  readonly asOf: string;
+}
+
+/**
+ * One step of a bulk action. The chunk is one statement and never waits for a row: it skips those that somebody holds. Then the
+ * first of the skipped ones is waited for, alone, so that nothing is held meanwhile that another could wait for; when its
+ * holder lets go, the rest is tried again, and so on for two seconds. What is still held then is left: matched, not changed.
+ *
+ * A chunk can wait for a business key only (redrive). When it waits in vain it changes nothing and is done job by job.
+ */
+export class BulkStep {
+  readonly #request: Omit<ControlStatementRequest, 'source' | 'locks' | 'asOf'>;
+  readonly #changed: ControlledJob[] = [];
+
+  constructor(
+    private readonly session: PostgresSession,
+    action: ControlAction,
+    query: JobQuery,
+    private readonly place: ControlPlace | undefined,
+  ) {
+    this.#request = { action, query, offsetMs: session.offsetMs };
+  }
+
+  async run(): Promise<ControlStep> {
+    if (!isControllable(this.#request.action, this.#request.query)) {
+      return { matched: 0, changed: [], next: undefined };
+    }
+    const source = this.#source();
+    const begun = await this.#begin(source);
+    const { matched, leftOut } = begun.acted;
+    const failure = await this.#finish(begun);
+    return {
+      matched: matched.length + leftOut,
+      changed: this.#changed,
+      next: this.#next(source, begun.acted),
+      ...(leftOut > 0 && { leftOut }),
+      ...(failure ? { failure } : {}),
+    };
+  }
+
+  /** After the last page come the parents that a redrive has deferred, the deepest first. */
+  #next(source: ControlSource, { last, asOf, deferred: more }: Acted): ControlPlace | undefined {
+    const { place } = this;
+    const known = place?.deferred ?? [];
+    const after = 'ids' in source ? source.next : last;
+    const deferred = more.length > 0 ? [...known, ...more] : known;
+    if (after !== undefined) return { after, asOf, ...(deferred.length > 0 && { deferred }) };
+    const left = place?.isScanned
+      ? known.slice(CONTROL_CHUNK)
+      : known.toSorted((a, b) => b.depth - a.depth || (a.id < b.id ? -1 : 1));
+    return place && left.length > 0 ? { ...place, deferred: left, isScanned: true } : undefined;
+  }
+
+  /** Named jobs are looked up by their ids, a chunk of them at a time. */
+  #source(): ControlSource {
+    const { isScanned, deferred = [] } = this.place ?? {};
+    if (isScanned) return { ids: deferred.slice(0, CONTROL_CHUNK).map(({ id }) => id) };
+    const after = this.place?.after ?? this.#request.query.batchId ?? FIRST_ID;
+    const { ids } = this.#request.query;
+    if (!ids) return { after };
+    const left = [...new Set(ids.filter(isUuid).map((id) => id.toLowerCase()))]
+      .filter((id) => id > after)
+      .sort();
+    const chunk = left.slice(0, CONTROL_CHUNK);
+    const next = left.length > CONTROL_CHUNK ? chunk.at(-1) : undefined;
+    return { ids: chunk, next };
+  }
+
+  async #begin(source: ControlSource): Promise<Begun> {
+    const asOf = this.place?.asOf;
+    try {
+      return { acted: await this.#act(source, 'skip', this.#keyPatience(), asOf), isStuck: false };
+    } catch (error) {
+      if (!isStuck(error)) throw error;
+    }
+    return { acted: await this.#act(source, 'look', PATIENCE_MS, asOf), isStuck: true };
+  }
+
+  /** From here on an error must not hide what is committed already, and has to be told of. */
+  async #finish({ acted, isStuck }: Begun): Promise<ControlStep['failure']> {
+    try {
+      await this.#waitFor(
+        isStuck ? await this.#oneByOne(acted.matched, acted.asOf) : acted.skipped,
+        acted.asOf,
+      );
+      return undefined;
+    } catch (cause) {
+      return { cause };
+    }
+  }
+
+  /** Returns those that were held. */
+  async #oneByOne(ids: readonly string[], asOf: string): Promise<readonly string[]> {
+    const until = performance.now() + PATIENCE_MS;
+    const skipped: string[] = [];
+    for (const [index, id] of ids.entries()) {
+      if (performance.now() > until) return [...skipped, ...ids.slice(index)];
+      const acted = await this.#tried({ ids: [id] }, 'skip', KEY_PATIENCE_MS, asOf);
+      skipped.push(...(acted ? acted.skipped : [id]));
+    }
+    return skipped;
+  }
+
+  async #waitFor(skipped: readonly string[], asOf: string): Promise<void> {
+    const until = performance.now() + PATIENCE_MS;
+    let left = skipped;
+    while (left.length > 0) {
+      const patience = Math.floor(until - performance.now());
+      if (patience < 1) return;
+      await this.#tried({ ids: left.slice(0, 1) }, 'wait', patience, asOf);
+      const rest = left.slice(1);
+      if (rest.length === 0) return;
+      const acted = await this.#tried({ ids: rest }, 'skip', this.#keyPatience(), asOf);
+      left = acted ? acted.skipped : rest;
+    }
+  }
+
+  /** `undefined`: somebody held a row or a key for too long, and nothing was changed. */
+  async #tried(
+    source: ControlSource,
+    locks: 'skip' | 'wait',
+    patienceMs: number,
+    asOf: string,
+  ): Promise<Acted | undefined> {
+    try {
+      return await this.#act(source, locks, patienceMs, asOf);
+    } catch (error) {
+      if (isStuck(error)) return undefined;
+      throw error;
+    }
+  }
+
+  #keyPatience(): number {
+    return this.#request.action.kind === 'redrive' ? KEY_PATIENCE_MS : PATIENCE_MS;
+  }
+
+  async #act(
+    source: ControlSource,
+    locks: ControlStatementRequest['locks'],
+    patienceMs: number,
+    asOf: string | undefined,
+  ): Promise<Acted> {
+    const { text, parameters } = controlStatement(this.session.schema, {
+      ...this.#request,
+      source,
+      locks,
+      asOf,
+    });
+    const rows = await this.session.transaction(async (transaction) => {
+      await this.session.app(setForStep, [`${String(patienceMs)}ms`], transaction);
+      return this.session.app({ text }, parameters, transaction);
+    });
+    const acted = decodeActed(rows);
+    this.#changed.push(...acted.changed);
+    return acted;
+  }
+}
+
+/** A lock was not to be had in time, or two waited for each other: nothing was changed. */
+function isStuck(error: unknown): boolean {
+  return isLockTimeout(error) || faultKindOf(error) === 'rolled_back';
+}
+
+function decodeActed(rows: readonly Row[]): Acted {
+  const tagged = (...tags: string[]): Row[] => rows.filter((row) => tags.includes(row['tag'] as string));
+  const [end] = tagged('end');
+  const idsOf = (some: readonly Row[]): string[] => some.map((row) => row['id'] as string);
+  return {
+    matched: idsOf(tagged('changed', 'skipped', 'held')),
+    leftOut: tagged('left_out').length,
+    deferred: tagged('deferred').map((row) => ({ id: row['id'] as string, depth: Number(row['depth']) })),
+    changed: tagged('changed').map(decodeControlled),
+    skipped: idsOf(tagged('skipped')).sort(),
+    last: (end?.['id'] as string | null) ?? undefined,
+    asOf: end?.['name'] as string,
+  };
+}
+
+function decodeControlled(row: Row): ControlledJob {
+  const claimSeq = row['claim_seq'] as string | null;
+  return {
+    id: row['id'] as string,
+    name: row['name'] as string,
+    lane: row['lane'] as string,
+    priority: Number(row['priority']) as PriorityRank,
+    ...(claimSeq === null ? {} : { claimSeq }),
+    ...marksOf(row),
+  };
+}

@@ -1,0 +1,158 @@
+/**
+ * What a redrive or a cancel means for jobs with steps and for the jobs of their batches. Bulk actions and their previews use this.
+ * The rules must predict what `Records.takeRedrive` does, and the test kit has them again in stores/memory/workflow-list.ts.
+ */
+import { defined } from '../../../support/collections/defined.js';
+import { type WorkflowCounts } from '../../../jobs/job-filter.js';
+import { HASHED_KEYS_MARK } from '../../../jobs/steps.js';
+import { type JobQuery } from '../../../store/job-store.js';
+import { NOTES } from '../../../store/step-store.js';
+import { batchOf } from '../migrations/0011-steps.js';
+import { conditionOn, Parameters, placesOf } from '../query/find-jobs.js';
+import { type PostgresSession, setForStep } from '../session.js';
+import { isOf } from '../steps/batches.js';
+
+/**
+ * Replaces the counter `batch.redrives` when the parent is redriven and will send the batch again. The parent's records say the same, but
+ * they can be deleted before the failed children are. The counter is only ever compared for equality, and stays negative as it rises.
+ */
+const SUPERSEDED = -(2 ** 31);
+
+/** `job.undo` of a job that a cancel would undo. */
+const UNDO_OWED = 1;
+
+/** The batch of a row of `step`, or null. The `case` keeps other records' values from being parsed. */
+const batchIn = (step: string): string =>
+  `case when ${step}.kind = 'batch' then (${step}.value ->> 'batchId')::uuid end`;
+
+const hasRecord = (schema: string, jobId: string, condition: string): string =>
+  `(select true from ${schema}.step r where r.job_id = ${jobId} and ${condition} limit 1) is not null`;
+
+const hasNote = (schema: string, jobId: string, note: string): string =>
+  hasRecord(schema, jobId, `r.name = '${note}'`);
+
+const hasUnfinishedUndo = (schema: string, jobId: string): string =>
+  `(${hasNote(schema, jobId, NOTES.undo)} and not ${hasNote(schema, jobId, NOTES.undone)})`;
+
+/** The number of the earliest step that an undo compensates, or null. A redrive starts over from there. */
+const firstCompensated = (schema: string, jobId: string): string => `(
+  select min(u.no) from ${schema}.step u where u.job_id = ${jobId} and u.compensates and u.state <> 'failed'
+     and u.no > (select coalesce(max(k.no), 0) from ${schema}.step k where k.job_id = ${jobId} and k.kind = 'commit'))`;
+
+/** Whether an undo of the job compensates a step or stops a batch. */
+const hasWorkToUndo = (schema: string, jobId: string): string =>
+  `(${firstCompensated(schema, jobId)} is not null or ${hasRecord(schema, jobId, `r.kind = 'batch' and r.state = 'open'`)})`;
+
+/** Whether the parent of the batch `b` was undone back to before it, or has started over and forgotten it. */
+const isSuperseded = (schema: string): string => `(b.parent_id is not null and (b.redrives < 0 or coalesce(
+  (select ${hasNote(schema, 'b.parent_id', NOTES.undo)} and (s.state = 'open' or s.no > ${firstCompensated(schema, 'b.parent_id')}) is true
+     from ${schema}.step s where s.job_id = b.parent_id and ${batchIn('s')} = b.id limit 1),
+  ${hasRecord(schema, 'b.parent_id', 'true')})))`;
+
+/**
+ * CTEs that read `failed`, rows of the dead letter with `id`, `parent_id` and `version`. They make `lineage`, which has the batch of each
+ * row with every batch above it, and `left_out (id)`, the rows below a superseded batch. A job whose own undo failed is not left out,
+ * because its redrive only finishes that undo.
+ */
+function leftOutOf(schema: string, failed: string): string {
+  return `
+lineage as materialized (
+  with recursive up (batch_id, ancestor_id) as (
+    select ${batchOf('f.id')}, ${batchOf('f.id')} from ${failed} f where f.parent_id is not null
+    union
+    select up.batch_id, ${batchOf('b.parent_id')} from up join ${schema}.batch b on b.id = any (array[up.ancestor_id])
+     where b.parent_id is not null
+  ) select * from up
+),
+superseded as materialized (
+  select b.id from ${schema}.batch b where b.id = any (array(select ancestor_id from lineage)) and ${isSuperseded(schema)}
+),
+left_out as materialized (
+  select f.id from ${failed} f
+   where f.parent_id is not null
+     and (${batchOf('f.id')} in (select batch_id from lineage where (ancestor_id in (select id from superseded)) is true)) is true
+     and not (f.version > ${HASHED_KEYS_MARK} and ${hasUnfinishedUndo(schema, 'f.id')})
+)`;
+}
+
+/**
+ * CTEs for one page of a bulk redrive. They read `matched (id)` and make `spared (id, tag, depth)`, the jobs that this page does not redrive.
+ * No later page redrives a `left_out` job. `deferred` is a parent whose failed children may be on a later page: it would find its batch still failed.
+ *
+ * @param hasNextPage - an expression of SQL.
+ */
+export function sparedByRedrive(schema: string, hasNextPage: string): string {
+  const waitsForBatch = `(
+    select true from ${schema}.step p join ${schema}.batch b on b.id = any (array[${batchIn('p')}])
+     where p.job_id = f.id and p.kind = 'batch' and p.state <> 'succeeded' and not ${isSuperseded(schema)} limit 1)`;
+  return `
+failed as materialized (
+  select d.id, d.parent_id, d.version from ${schema}.dead_letter d
+   where d.id = any (array(select id from matched)) and (d.parent_id is not null or d.version > ${HASHED_KEYS_MARK})
+),${leftOutOf(schema, 'failed')},
+spared as materialized (
+  select id, 'left_out' as tag, 0::bigint as depth from left_out
+  union all
+  select f.id, 'deferred', (select count(*) from lineage l where l.batch_id = ${batchOf('f.id')}) from failed f
+   where ${hasNextPage} and f.version > ${HASHED_KEYS_MARK} and f.id not in (select id from left_out) and ${waitsForBatch}
+)`;
+}
+
+/** A CTE that marks the batches that will be sent again. `redriven` is a CTE with `id` and `version`. */
+export function notedSuperseded(schema: string, redriven: string): string {
+  return `noted_superseded as (
+  update ${schema}.batch b set redrives = ${SUPERSEDED}
+   where b.id = any (array(
+           select ${batchIn('p')} from ${schema}.step p
+            where p.job_id = any (array(select w.id from ${redriven} w where w.version > ${HASHED_KEYS_MARK})) and p.kind = 'batch'))
+     and b.redrives >= 0 and ${isSuperseded(schema)}
+)`;
+}
+
+/** Reads the matching jobs once. A database in which no job has used steps reads none. */
+export async function countWorkflows(
+  session: PostgresSession,
+  action: 'cancel' | 'redrive',
+  query: JobQuery,
+): Promise<WorkflowCounts> {
+  const place = action === 'redrive' ? 'dead' : 'live';
+  if (!placesOf(query).includes(place)) return {};
+  const { schema } = session;
+  const parameters = new Parameters(session.offsetMs);
+  const isUsed = `(exists (select from ${schema}.step) or exists (select from ${schema}.batch))`;
+  const condition = `${isUsed} and ${conditionOn(place, query, parameters)}`;
+  const text = (action === 'redrive' ? redriveCounts : cancelCounts)(schema, condition);
+  const [row = {}] = await session.transaction(async (inside) => {
+    await session.app(setForStep, ['0'], inside);
+    return session.app({ text }, parameters.values, inside);
+  });
+  const count = (column: string): number | undefined => Number(row[column] ?? 0) || undefined;
+  return defined({ startOver: count('start_over'), toUndo: count('to_undo'), leftOut: count('left_out') });
+}
+
+function redriveCounts(schema: string, condition: string): string {
+  return `
+with failed as materialized (
+  select d.id, d.parent_id, d.version from ${schema}.dead_letter d
+   where (d.parent_id is not null or d.version > ${HASHED_KEYS_MARK}) and ${condition}
+),${leftOutOf(schema, 'failed')},
+workflows as materialized (select id from failed where version > ${HASHED_KEYS_MARK} except select id from left_out)
+select (select count(*) from left_out)::text as left_out,
+       count(*) filter (where ${hasNote(schema, 'w.id', NOTES.undone)} and ${hasWorkToUndo(schema, 'w.id')})::text as start_over,
+       count(*) filter (where ${hasUnfinishedUndo(schema, 'w.id')})::text as to_undo
+  from workflows w`;
+}
+
+/** The undo of a parent cancels the live jobs of its open batches, which then undo themselves. */
+function cancelCounts(schema: string, condition: string): string {
+  return `
+with recursive canceled (id) as (
+  select j.id from ${schema}.job j where j.undo = ${UNDO_OWED} and ${condition}
+  union
+  select child.id from canceled c
+    join ${schema}.step p on p.job_id = any (array[c.id]) and p.kind = 'batch' and p.state = 'open'
+    join ${schema}.batch b on b.id = any (array[${batchIn('p')}])
+    join ${schema}.job child on ${isOf('child.id')} and child.undo = ${UNDO_OWED}
+)
+select count(*)::text as to_undo from canceled c where ${hasWorkToUndo(schema, 'c.id')}`;
+}

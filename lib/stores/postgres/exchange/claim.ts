@@ -1,0 +1,155 @@
+/** The parts of an exchange that claim jobs, and that check those which were claimed ahead. */
+import { MAX_BOOSTS } from '../../../jobs/priority.js';
+import { CHECKED_GENERATION, nextClaimSeq } from '../failover/generation.js';
+import { runnable } from '../sql.js';
+import { claimedJob, claimedJobs, largePayload } from './claimed-job.js';
+
+/** Index entries that a slice reads beyond what it wants: rows of other nodes' handlers, rows locked by others. */
+export const READ_AHEAD = 300;
+
+/** A claim ends with the job whose payload takes it beyond this: by stored bytes, a compressed one counted so many times. */
+const MOST_PAYLOAD_BYTES = 8_000_000;
+const COMPRESSED_COUNTS = 20;
+
+const FIRST_ID = `'00000000-0000-0000-0000-000000000000'::uuid`;
+
+const CHOSEN = 'j.ctid as place, case when j.payload is null then j.id end as apart';
+const BOOST = `(@boost::bigint * interval '1 millisecond')`;
+
+/** A further condition on a row, of a request that claims among given jobs. */
+const among = (row: string, only = false): string =>
+  only ? ` and (${row}.id = any (@only::uuid[]) or ${row}.parent_id = any (@only::uuid[]))` : '';
+
+/**
+ * CTEs that claim; they read `bucket_row (status, paused)`.
+ *
+ * - `slices` are the ordered ranges (priority, k-th boost interval of age) whose order *is* `priority + floor(overdue / boost)`, then
+ *   time. Each is pulled lazily, so a claim never comes back short while another stream has work, and future jobs lie behind every range.
+ * - `suspect`: a job that was running in two crashes or more is claimed apart from the others and one at a time, so that a poison
+ *   pill cannot take the same innocents along until their budget is spent.
+ * - `chosen` are the rows that it has locked, in claim order, as arrays: one scan by ctid updates them at half the cost of a join.
+ * - `taken`: the claim ends, and passes over nothing, where a job that ran before finds no free slot, or where payloads would make the
+ *   reply too large to arrive in time. A stored size is read without the payload, and is a guess where that is compressed.
+ * - `claimed`: the first `free` ones begin by this claim, the others are claimed ahead.
+ */
+export function claimPart(
+  schema: string,
+  { mark, only, bounded }: { mark: boolean; only: boolean; bounded: boolean },
+  now: string,
+): string {
+  const needsSlot = mark ? 'null' : 'array_position(ran, true, @free::int + 1) - 1';
+  const begins =
+    '(@free::int >= @want::int or j.ctid = any ((select places[:@free::int] from taken)::tid[]))';
+  return `slices as (
+  select t.p, k,
+         case when k = head.oldest then head.scheduled_at else ${now} - (k + 1) * ${BOOST} + interval '1 microsecond' end as since,
+         case when k = head.oldest then head.id else ${FIRST_ID} end as since_id,
+         ${now} - k * ${BOOST} as until
+    from unnest(@priorities::smallint[], @floors::timestamptz[], @floorIds::uuid[]) as t (p, floor, floor_id)
+   cross join lateral (
+     select case when @boost::bigint = 0 then 0
+                 else least(floor(extract(epoch from ${now} - h.scheduled_at) * 1000 / @boost::bigint), ${MAX_BOOSTS})::int
+            end as oldest, h.scheduled_at, h.id
+       from ${schema}.job h
+      where h.status = 0 and h.crashes < 2 and h.lane = @lane::text and h.priority = t.p and h.scheduled_at <= ${now}
+        and (h.scheduled_at, h.id) >= (coalesce(t.floor, '-infinity'), coalesce(t.floor_id, ${FIRST_ID}))
+      order by h.lane, h.priority, h.scheduled_at, h.id limit 1
+   ) head
+   cross join lateral generate_series(0, head.oldest) as k
+   order by t.p + k desc, k desc
+),
+suspect as materialized (
+  select ${CHOSEN}, true as ran from ${schema}.job j
+   where @suspect::boolean and j.status = 0 and j.crashes >= 2 and j.lane = @lane::text and j.scheduled_at <= ${now}${among('j', only)}
+     and j.priority = any (@priorities::smallint[]) and ${runnable('j', '@handlers', '@versions')}
+   order by j.lane, j.scheduled_at, j.id limit 1
+     for update skip locked
+),
+chosen as (
+  select count(*) as found, array_agg(x.place) as places, array_agg(x.ran) as ran, array_agg(x.apart) as apart, count(x.apart) > 0 as weigh
+    from (select * from suspect
+          union all
+          select c.* from slices o cross join lateral (${lockedSlice(schema, bounded, only)}) c
+          limit @want::int) x
+   where exists (select from bucket_row where status = 'active' and not paused)
+),
+taken as materialized (
+  select found, places[:least(found, ${needsSlot}, case when weigh then (
+           select s.no from (
+             select a.no, sum((select pg_column_size(p.payload) * case when pg_column_compression(p.payload) is null then 1
+                                                                       else ${COMPRESSED_COUNTS} end
+                                 from ${schema}.job_payload p where p.job_id = a.id)) over (rows unbounded preceding) as bytes
+               from unnest(apart) with ordinality as a (id, no)
+           ) s where s.bytes >= ${MOST_PAYLOAD_BYTES} limit 1) end)] as places
+    from chosen
+),
+claimed as (
+  update ${schema}.job j
+     set status = 1, claim_seq = ${nextClaimSeq('j.claim_seq', CHECKED_GENERATION)}, bucket = @bucket::uuid,
+         begun_at = case when ${begins} then ${now} end, executions = j.executions + ${begins}::int
+   where j.ctid = any ((select places from taken)::tid[])
+  returning ${claimedJob(largePayload(schema))} as job
+),
+answer as materialized (select count(*) as claimed, ${claimedJobs('job', now)} as jobs from claimed)`;
+}
+
+/**
+ * The rows of the slice `o` that this node can run, locked. A `bounded` one reads at most `want + readPast` index entries, without a
+ * lock, and then locks by ctid; the conditions on `j` are the recheck after a lock that had to follow a newer version.
+ */
+function lockedSlice(schema: string, bounded: boolean, only: boolean): string {
+  const due = `j.status = 0 and j.crashes < 2 and j.lane = @lane::text and j.priority = o.p and j.scheduled_at <= o.until`;
+  const inSlice = `${due}
+               and (j.scheduled_at, j.id) >= (o.since, o.since_id)${among('j', only)}
+             order by j.lane, j.priority, j.scheduled_at, j.id`;
+  const rows = bounded
+    ? `(select j.ctid, j.name, j.version from ${schema}.job j where ${inSlice} limit @want::int + @readPast::int) r
+              join ${schema}.job j on j.ctid = r.ctid
+             where ${runnable('r', '@handlers', '@versions')} and ${due}`
+    : `${schema}.job j where ${runnable('j', '@handlers', '@versions')} and ${inSlice}`;
+  return `
+            select ${CHOSEN}, j.executions > 0 as ran
+              from ${rows}
+             limit @want::int for update of j skip locked`;
+}
+
+/** When the next pending job of the bucket's streams is due: null when the claim came back full, 0 when it ended early. */
+export function nextDue(schema: string, now: string, only?: boolean): string {
+  return `case when (select claimed from answer) < (select found from taken) then 0
+            when (select found from taken) < @want::int then (
+         select extract(epoch from min(d.scheduled_at) - ${now})::float8 * 1000 from (
+           select e.scheduled_at from unnest(@priorities::smallint[]) as t (p)
+            cross join lateral (
+              select n.scheduled_at from ${schema}.job n
+               where n.status = 0 and n.crashes < 2 and n.lane = @lane::text and n.priority = t.p and n.scheduled_at > ${now}${among('n', only)}
+               order by n.lane, n.priority, n.scheduled_at, n.id limit 1
+            ) e
+           union all
+           (select n.scheduled_at from ${schema}.job n
+             where n.status = 0 and n.crashes >= 2 and n.lane = @lane::text and n.scheduled_at > ${now}${among('n', only)}
+               and n.priority = any (@priorities::smallint[])
+             order by n.lane, n.scheduled_at, n.id limit 1)
+         ) d
+       ) end`;
+}
+
+/** CTE `may_begin (id, seq)`: those of the asked claims that still stand and are not to pause, while the bucket is ours and its lane runs. */
+export function checkPart(schema: string): string {
+  return `may_begin as materialized (
+  select c.id, c.seq from bucket_row cross join unnest(@checkIds::uuid[], @checkSeqs::bigint[]) as c (id, seq)
+    join ${schema}.job j on j.id = any (array[c.id])
+   where j.claim_seq = c.seq and j.status is not distinct from 1 and j.bucket is not distinct from @bucket::uuid
+     and not j.pause_requested and not bucket_row.paused
+)`;
+}
+
+/** For callers of the port that send the deprecated `ahead`: a start mark names `may_begin`. The worker writes none. */
+export function markPart(schema: string, now: string): string {
+  return `marked as (
+  insert into ${schema}.start_mark (bucket, no, ids, seqs, begun_at)
+  select @bucket::uuid, @markNo::bigint, array_agg(m.id), array_agg(m.seq), ${now} from may_begin m having count(*) > 0
+),
+forgotten as (
+  delete from ${schema}.start_mark m using bucket_row where m.bucket = @bucket::uuid and m.no = any (@forget::bigint[])
+)`;
+}

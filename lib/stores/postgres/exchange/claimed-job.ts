@@ -1,0 +1,153 @@
+/**
+ * How claimed jobs travel: all of an answer as one JSON text, each an array that ends before the fields that few jobs have. A row of
+ * two dozen columns for each would cost the server and the driver more than the rest of the worker does.
+ */
+
+import { type ResolvedBackoff } from '../../../jobs/backoff.js';
+import { claimOrder, type PriorityRank } from '../../../jobs/priority.js';
+import { type ClaimedJob } from '../../../store/job-store.js';
+import { decodeTurns } from '../limits/stored-turns.js';
+
+type Usual = [
+  id: string,
+  claimSeq: string,
+  place: string,
+  name: string,
+  version: number,
+  priority: PriorityRank,
+  scheduledUs: number,
+  createdUs: number,
+  executions: number,
+  begun: 0 | 1,
+  payload: unknown,
+  // Each may be left out, and is known by its type. Turns and the trace stand apart, since where one job has them most do.
+  ...more: (Rare | { turns: string[] } | string)[],
+];
+
+type Rare = [
+  failures: number,
+  crashes: number,
+  maxRetries: number | null,
+  backoff: ResolvedBackoff | null,
+  timeoutMs: number | null,
+  businessKey: string | null,
+  idempotencyKey: string | null,
+  tags: string[] | null,
+  metadata: unknown,
+  parentId: string | null,
+  lastError: string | null,
+  outageSinceUs: number | null,
+  limitKey: string | null,
+  rateTurns: string[] | null,
+];
+
+/** `date_part`, since `extract` reckons in `numeric`. */
+const micros = (time: string): string => `(date_part('epoch', ${time}) * 1000000)::bigint`;
+
+/** The columns of {@link Rare} after its two counters. These lists agree by position: add to the end of each. */
+const RARE = `j.max_retries, j.backoff, j.timeout_ms, j.business_key, j.idempotency_key, j.tags, j.metadata, j.parent_id, j.last_error,
+                   ${micros('j.outage_since')}, j.limit_key, j.rate_turns`;
+const NOTHING_RARE: Rare = [0, 0, null, null, null, null, null, null, null, null, null, null, null, null];
+
+/** The payload of the live row `j`, where it is not inline. */
+export const largePayload = (schema: string): string =>
+  `(select p.payload from ${schema}.job_payload p where p.job_id = j.id)`;
+
+/** The live row `j` as the inside of an array. Without an expression for a `large` payload it is inline. */
+export function claimedJob(large?: string): string {
+  const apart = large ? `${large}, ` : '';
+  return `concat_ws(',', format('"%s","%s","%s"', j.id, j.claim_seq, j.scheduled_at), to_json(j.name), j.version, j.priority,
+              ${micros('j.scheduled_at')}, ${micros('j.created_at')},
+              j.executions, (j.begun_at is not null)::int, coalesce(j.payload, ${apart}'null'),
+              case when j.failures + j.crashes + num_nonnulls(${RARE}) > 0
+                   then json_build_array(j.failures, j.crashes, ${RARE}) end,
+              '{"turns":' || array_to_json(j.turns) || '}', to_json(j.trace))`;
+}
+
+/** Aggregates those, after the time of the claim. Null when there is none. */
+export function claimedJobs(job: string, now: string): string {
+  return `'[' || ${micros(now)} || ',[[' || string_agg(${job}, '],[') || ']]]'`;
+}
+
+/** In claim order, which `UPDATE … RETURNING` loses. */
+export function decodeClaimedJobs(text: unknown, lane: string, priorityBoostMs = 0): ClaimedJob[] {
+  if (typeof text !== 'string') return [];
+  const [nowUs, rows] = JSON.parse(text) as [number, Usual[]];
+  const levelOf = ({ priority, waitedMs }: ClaimedJob): number =>
+    claimOrder(priority, waitedMs, priorityBoostMs);
+  return rows
+    .map((row) => decodeClaimedJob(row, lane, nowUs))
+    .sort((a, b) => levelOf(b) - levelOf(a) || b.waitedMs - a.waitedMs || (a.id < b.id ? -1 : 1));
+}
+
+function decodeClaimedJob(row: Usual, lane: string, nowUs: number): ClaimedJob {
+  const [
+    id,
+    claimSeq,
+    place,
+    name,
+    version,
+    priority,
+    scheduledUs,
+    createdUs,
+    executions,
+    begun,
+    payload,
+    ...more
+  ] = row;
+  let rare = NOTHING_RARE;
+  let trace: string | undefined;
+  let turns: string[] | undefined;
+  for (const part of more) {
+    if (typeof part === 'string') trace = part;
+    else if (Array.isArray(part)) rare = part;
+    else ({ turns } = part);
+  }
+  const [
+    failures,
+    crashes,
+    maxRetries,
+    backoff,
+    timeoutMs,
+    businessKey,
+    idempotencyKey,
+    tags,
+    metadata,
+    parentId,
+    lastError,
+    outageSinceUs,
+    limitKey,
+    rateTurns,
+  ] = rare;
+  return {
+    id,
+    name,
+    version,
+    lane,
+    priority,
+    claimSeq,
+    payload,
+    scheduledAt: new Date(scheduledUs / 1000),
+    place,
+    createdAt: new Date(createdUs / 1000),
+    waitedMs: (nowUs - scheduledUs) / 1000,
+    // One that was claimed ahead is counted when its outcome is recorded.
+    executions: begun ? executions : executions + 1,
+    begun: begun === 1,
+    failures,
+    crashes,
+    maxRetries: maxRetries ?? undefined,
+    backoff: backoff ?? undefined,
+    timeoutMs: timeoutMs ?? undefined,
+    businessKey: businessKey ?? undefined,
+    idempotencyKey: idempotencyKey ?? undefined,
+    tags: tags ?? [],
+    metadata: metadata ?? undefined,
+    trace,
+    parentId: parentId ?? undefined,
+    lastError: lastError ?? undefined,
+    outageMs: outageSinceUs === null ? undefined : (nowUs - outageSinceUs) / 1000,
+    limitKey: limitKey ?? undefined,
+    turns: turns ? decodeTurns(turns, rateTurns) : undefined,
+  };
+}

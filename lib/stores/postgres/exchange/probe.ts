@@ -1,0 +1,117 @@
+/** Two looks at what a claim does not see: jobs below its floor, and jobs behind those that only other nodes can run. */
+import { type PriorityRank } from '../../../jobs/priority.js';
+import {
+  type ForeignRequest,
+  type ForeignStream,
+  type ProbeAnswer,
+  type ProbeRequest,
+} from '../../../store/job-store.js';
+import { type PostgresSession } from '../session.js';
+import { ALL_RANKS, type MakeStatement, runnable } from '../sql.js';
+import { READ_AHEAD } from './claim.js';
+
+/**
+ * The oldest pending row of each asked stream, up to a place, that the node could run; and, in a row of its own, how long the
+ * database took. Measured there: what a slow network adds says nothing about dead index entries.
+ */
+const selectOldest: MakeStatement = (schema) => ({
+  name: 'ratchet-probe',
+  text: `
+with oldest as materialized (
+select t.p as priority, o.scheduled_at::text as place
+  from unnest($1::smallint[], $2::timestamptz[]) as t (p, up_to)
+ cross join lateral (
+   select j.scheduled_at from ${schema}.job j
+    where j.status = 0 and j.crashes < 2 and j.lane = $3::text and j.priority = t.p and j.scheduled_at <= t.up_to
+      and ${runnable('j', '$4', '$5')}
+    order by j.lane, j.priority, j.scheduled_at, j.id limit 1
+ ) o
+)
+select o.priority, o.place, null::float8 as took_ms from oldest o
+union all
+select null, null, extract(epoch from clock_timestamp() - statement_timestamp())::float8 * 1000 from (select count(*) from oldest) c`,
+});
+
+export async function probe(session: PostgresSession, request: ProbeRequest): Promise<ProbeAnswer> {
+  const rows = await session.service(selectOldest, [
+    request.streams.map(({ priority }) => priority),
+    request.streams.map(({ upTo }) => upTo),
+    request.lane,
+    request.handlers.map(({ name }) => name),
+    request.handlers.map(({ version }) => version),
+  ]);
+  const oldest: Partial<Record<PriorityRank, string>> = {};
+  let tookMs = 0;
+  for (const row of rows) {
+    if (row['priority'] === null) tookMs = row['took_ms'] as number;
+    else oldest[row['priority'] as PriorityRank] = row['place'] as string;
+  }
+  return { oldest, tookMs };
+}
+
+const MOST_NAMES = 50;
+/** Rows at the end of a stream whose names are read too: that is where new ones appear. */
+const NEWEST = 2_000;
+/** The longest walk for a job of ours, a fraction of a second on the service connection. */
+const LONGEST_WALK = 500_000;
+
+/**
+ * `$1` offset: streams at whose head stand due jobs that the node has no handler for, and the first row behind them that it
+ * can run. Only a stream that shows such jobs within the reach of a claim is walked any further.
+ */
+const selectForeign: MakeStatement = (schema) => {
+  const now = `(now() + $1::float8 * interval '1 millisecond')`;
+  const due = `j.status = 0 and j.crashes < 2 and j.lane = $4::text and j.priority = t.p
+          and j.scheduled_at >= coalesce(t.floor, '-infinity') and j.scheduled_at <= ${now}`;
+  const inOrder = 'order by j.lane, j.priority, j.scheduled_at, j.id';
+  const newestFirst = 'order by j.lane desc, j.priority desc, j.scheduled_at desc, j.id desc';
+  const ours = `(${runnable('j', '$5', '$6')}) is true`;
+  return {
+    name: 'ratchet-foreign',
+    text: `
+select t.p as priority, w.seen, own.id is not null as own, coalesce(same.hidden, 0)::int as hidden,
+       w.names || array(
+         select distinct tail.name
+           from (select j.name, ${ours} as ours from ${schema}.job j where ${due} ${newestFirst} limit ${String(NEWEST)}) tail
+          where not tail.ours and tail.name <> all (w.names) limit ${String(MOST_NAMES)}) as names,
+       coalesce(own.scheduled_at,
+         (select j.scheduled_at from ${schema}.job j where ${due} ${inOrder} offset ${String(LONGEST_WALK)} limit 1),
+         (select max(j.scheduled_at) from ${schema}.job j where ${due}))::text as resume_at
+  from unnest($2::smallint[], $3::timestamptz[]) as t (p, floor)
+ cross join lateral (
+   select count(*)::int as seen, (array_agg(distinct head.name))[1:${String(MOST_NAMES)}] as names
+     from (select j.name, ${ours} as ours from ${schema}.job j where ${due} ${inOrder} limit ${String(READ_AHEAD)}) head
+    where not head.ours
+ ) w
+  left join lateral (
+   select walked.id, walked.scheduled_at
+     from (select j.id, j.scheduled_at, ${ours} as ours from ${schema}.job j where ${due} ${inOrder} limit ${String(LONGEST_WALK)}) walked
+    where walked.ours limit 1
+ ) own on true
+  left join lateral (
+   select count(*) as hidden from ${schema}.job j
+    where ${due} and j.scheduled_at = own.scheduled_at and j.id < own.id
+ ) same on own.id is not null
+ where w.seen > 0`,
+  };
+};
+
+export async function foreign(session: PostgresSession, request: ForeignRequest): Promise<ForeignStream[]> {
+  const ranks = request.priority === undefined ? ALL_RANKS : [request.priority];
+  const rows = await session.service(selectForeign, [
+    session.offsetMs,
+    ranks,
+    ranks.map((rank) => request.floors[rank] ?? null),
+    request.lane,
+    request.handlers.map(({ name }) => name),
+    request.handlers.map(({ version }) => version),
+  ]);
+  return rows.map((row) => ({
+    priority: row['priority'] as PriorityRank,
+    foreign: row['seen'] as number,
+    names: row['names'] as string[],
+    own: row['own'] as boolean,
+    resumeAt: row['resume_at'] as string,
+    hidden: row['hidden'] as number,
+  }));
+}

@@ -1,0 +1,124 @@
+/** When a node and the database disagree: what was committed while replies were lost, and outcomes that come too late. */
+import { type LateOutcome, type ReconcileAnswer, type ReconcileRequest } from '../../../store/job-store.js';
+import { NOTES } from '../../../store/step-store.js';
+import { requireGeneration } from '../failover/generation.js';
+import { findById } from '../query/by-id.js';
+import { type PostgresSession } from '../session.js';
+import { type MakeStatement, storeClock } from '../sql.js';
+import { claimedJob, claimedJobs, decodeClaimedJobs, largePayload } from './claimed-job.js';
+
+/**
+ * The buckets that are still ours, locked for a moment: a claim whose reply was lost may still run on the server, and
+ * holds the row while it does. A statement of its own, so that the next one's snapshot is later than that commit.
+ */
+const awaitBuckets: MakeStatement = (schema) => ({
+  text: `
+select b.id from ${schema}.bucket b join unnest($1::uuid[], $2::int[]) as o (id, epoch) on o.id = b.id and o.epoch = b.epoch
+ where b.status <> 'lost' and ${requireGeneration(schema)} order by b.id for update of b`,
+});
+
+/** Claims in our buckets that the node does not know. `not in` is hashed, where an anti-join would be a nested loop. */
+const selectStrays: MakeStatement = (schema) => ({
+  text: `
+select j.bucket, j.lane, ${claimedJobs(claimedJob(largePayload(schema)), 'now()')} as jobs
+  from ${schema}.job j
+ where j.status = 1 and j.bucket = any ($1::uuid[])
+   and (j.id, j.claim_seq) not in (select * from unnest($2::uuid[], $3::bigint[]))
+ group by j.bucket, j.lane`,
+});
+
+/**
+ * What became of outcomes whose settle may or may not have been committed. `$1` offset, `$2` ids, `$3` claims, `$4` those
+ * whose success leaves no trace: absent counts as recorded while the bucket is ours. A release without a beginning is a rescue's.
+ */
+const selectUnsettled: MakeStatement = (schema) => {
+  const recent = `ended_at >= now() + $1::float8 * interval '1 millisecond' - interval '1 day'`;
+  return {
+    text: `
+select u.id, case
+         when exists (select from ${schema}.job j where j.id = u.id and j.claim_seq = u.seq and j.status = 1) then 'live'
+         when exists (select from ${schema}.step s where s.job_id = u.id and s.name = '${NOTES.undo}')
+          and exists (select from ${schema}.execution e where e.job_id = u.id and e.claim_seq = u.seq and ${recent} and e.outcome = 'failed')
+           then 'undoing'
+         when exists (select from ${schema}.execution e where e.job_id = u.id and e.claim_seq = u.seq and ${recent}
+                        and e.outcome in ('retried', 'snoozed', 'released', 'waited', 'failed', 'undone') and e.began_at is not null)
+           or exists (select from ${schema}.job_history h where h.id = u.id and h.claim_seq = u.seq and ${recent}
+                        and h.outcome <> 'canceled')
+           or exists (select from ${schema}.dead_letter d where d.id = u.id and d.claim_seq = u.seq and d.outcome <> 'crashed')
+           then 'recorded'
+         when u.dropped and not exists (select from ${schema}.job j where j.id = u.id)
+           and not exists (select from ${schema}.job_history h where h.id = u.id and ${recent})
+           and not exists (select from ${schema}.dead_letter d where d.id = u.id) then 'recorded'
+         else 'lost' end as fate
+  from unnest($2::uuid[], $3::bigint[], $4::boolean[]) as u (id, seq, dropped)`,
+  };
+};
+
+/** Compares what a node believes of its buckets with what was committed. */
+export async function reconcile(
+  session: PostgresSession,
+  request: ReconcileRequest,
+): Promise<ReconcileAnswer> {
+  const ids = request.buckets.map(({ id }) => id);
+  const rows = await session.service(awaitBuckets, [ids, request.buckets.map(({ epoch }) => epoch)]);
+  const ours = new Set(rows.map((row) => row['id'] as string));
+  const deposed = ids.filter((id) => !ours.has(id));
+  const strays = await session.service(selectStrays, [
+    [...ours],
+    request.known.map(({ id }) => id),
+    request.known.map(({ claimSeq }) => claimSeq),
+  ]);
+  const { unsettled } = request;
+  const parameters = [
+    session.offsetMs,
+    unsettled.map(({ id }) => id),
+    unsettled.map(({ claimSeq }) => claimSeq),
+    unsettled.map(({ drop }) => deposed.length === 0 && drop === true),
+  ];
+  const fates = unsettled.length === 0 ? [] : await session.service(selectUnsettled, parameters);
+  const withFate = (fate: string): string[] =>
+    fates.filter((row) => row['fate'] === fate).map((row) => row['id'] as string);
+  const undoing = withFate('undoing');
+  return {
+    strays: strays.flatMap(({ bucket, lane, jobs }) =>
+      decodeClaimedJobs(jobs, lane as string).map((job) => ({ bucketId: bucket as string, job })),
+    ),
+    recorded: [...withFate('recorded'), ...undoing],
+    ...(undoing.length > 0 && { undoing }),
+    lost: withFate('lost'),
+    deposed,
+  };
+}
+
+/**
+ * `$1` offset, job, claim, outcome, error, bound: the last word of a late worker, once, on its own closed execution. Of a job
+ * that timed out for the last time the row in the dead letter is that execution.
+ */
+const updateLate: MakeStatement = (schema) => ({
+  text: `
+with closed as (
+  update ${schema}.execution set late_outcome = $4, late_error = $5, late_at = ${storeClock('$1')}
+   where job_id = $2::uuid and claim_seq = $3::bigint and outcome in ('crashed', 'released', 'canceled', 'retried', 'failed')
+     and late_at is null and ended_at >= $6::timestamptz
+  returning 1
+),
+failed as (
+  update ${schema}.dead_letter set late_outcome = $4, late_error = $5, late_at = ${storeClock('$1')}
+   where id = $2::uuid and claim_seq = $3::bigint and late_at is null
+  returning 1
+)
+select 1 as taken from closed union all select 1 from failed`,
+});
+
+export async function recordLate(session: PostgresSession, late: LateOutcome): Promise<boolean> {
+  const { offsetMs, encoding, byService } = session;
+  const [cleaned = late] = await encoding.clean([late], byService);
+  const { jobId, claimSeq, outcome, error } = cleaned;
+  const rows = await findById(
+    jobId,
+    offsetMs,
+    (bound) => session.service(updateLate, [offsetMs, jobId, claimSeq, outcome, error ?? null, bound]),
+    ({ length }) => length > 0,
+  );
+  return rows.length > 0;
+}

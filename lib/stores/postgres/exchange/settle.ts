@@ -1,0 +1,242 @@
+/**
+ * CTEs that record outcomes. What a reader must know:
+ *
+ * - Rows are taken with SKIP LOCKED. `unrecorded` are the others: skipped if the claim stands in the statement's snapshot
+ *   (somebody holds the row, send it again), else lost.
+ * - Rows are looked up by `id = any (array[…])`, not by `=`: that is no merge clause, so the primary key cannot be read from end
+ *   to end for its order. On a table that was analyzed empty, with an index full of dead entries, the planner does so.
+ * - A job that was claimed ahead has no `begun_at`: `ran_us` says how long ago it began, and that it did. One that is given back
+ *   without it never began, so it counts no execution and leaves none.
+ */
+
+import { type Settlement } from '../../../store/job-store.js';
+import { KEPT, KEPT_FOR_REDRIVE } from '../job-columns.js';
+import { TURN_COLUMNS_TYPED } from '../limits/stored-turns.js';
+import { columnsOf } from '../sql.js';
+import { notedCancels } from '../steps/batches.js';
+import { notedUndo } from '../steps/records.js';
+import { failureJobs } from './failure-jobs.js';
+
+/** How an outcome travels. */
+export const KIND: Record<Settlement['outcome'], number> = {
+  succeeded: 0,
+  failed: 1,
+  retried: 2,
+  snoozed: 3,
+  released: 4,
+};
+export const PROGRESS = 5;
+/** A release with `limits`. */
+export const TO_WAIT = 6;
+/** By `steps` of a settlement. */
+export const STEPS_KIND: Record<NonNullable<Settlement['steps']>, number> = {
+  waits: 7,
+  canceled: 8,
+  final: 9,
+};
+/** What a failure becomes when the job is owed an undo. */
+const TO_UNDO = 10;
+
+/** When a job is due that waits without a timer. Not infinity, which no Date can say. */
+export const NEVER_DUE = `'9999-01-01Z'`;
+
+/**
+ * Bucket and status are compared in a form from which the planner can prove no index: otherwise a plan made on a quiet night drives
+ * the settle by the bucket's index and goes quadratic.
+ */
+const fence = (seq: string): string =>
+  `j.claim_seq = ${seq} and j.status is not distinct from 1 and j.bucket is not distinct from @bucket::uuid`;
+
+/** Of the live row `j`: what its executions may have changed, and a settle passes on. */
+const STATE = 'j.scheduled_at, j.claim_seq, j.failures, j.crashes';
+
+/**
+ * Successes alone, without a join: one pass over the primary key finds all rows, and each finds its own values by its place among the
+ * ids, which are sorted (`width_bucket` is a binary search). A row that was changed since the snapshot is not found by its ctid, and
+ * counts as skipped.
+ */
+export function succeedPart(schema: string, now: string): string {
+  const place = 'width_bucket(j.id, @ids::uuid[])';
+  return `ended as (
+  delete from ${schema}.job j where j.ctid = any (array(
+    select j.ctid from ${schema}.job j
+     where j.id = any (@ids::uuid[]) and ${fence(`(@seqs::bigint[])[${place}]`)}
+       for update skip locked))
+  returning ${place} as no, ${columnsOf('j', KEPT)}, ${STATE}, j.begun_at, j.executions, j.progress
+),
+succeeded as not materialized (
+  select ${columnsOf('j', KEPT)}, ${STATE},
+         coalesce(j.begun_at, (select ${now}) - (@took::bigint[])[no] * interval '1 microsecond') as begun_at,
+         j.executions + (j.begun_at is null)::int as executions, (@drops::boolean[])[no] as dropped,
+         @resultOf::jsonb -> no -> 0 as result, coalesce(@progressOf::jsonb -> no -> 0, j.progress) as progress
+    from ended j
+),
+${toHistory(schema, now)},
+${unrecorded(schema, 'ended')}`;
+}
+
+/** Outcomes of every kind, and progress. `given_back` pauses a job for which a pause was asked while it ran. */
+export function settlePart(
+  schema: string,
+  {
+    wait,
+    failing,
+    limits,
+    steps,
+    keeping,
+  }: { wait: boolean; failing: boolean; limits?: boolean; steps?: boolean; keeping?: boolean },
+  now: string,
+): string {
+  return `sent as materialized (
+  select s.* from unnest(@ids::uuid[], @seqs::bigint[], @kinds::smallint[], @results::text[], @errors::text[], @delays::bigint[],
+                         @drops::boolean[], @progress::text[], @ran::bigint[], @outages::boolean[])
+    as s (id, seq, kind, result, error, delay_ms, dropped, progress, ran_us, outage)
+),
+locked as materialized (
+  select s.id, s.seq, s.result, s.delay_ms, s.dropped, s.progress, s.outage,
+         case when s.kind = ${KIND.failed} and j.undo = 1 then ${TO_UNDO} when s.kind = ${STEPS_KIND.final} then ${KIND.failed} else s.kind end as kind,
+         case when s.kind = ${KIND.failed} and j.undo = 2 then 'undo failed: ' || s.error else s.error end as error,
+         coalesce(j.begun_at, ${now} - s.ran_us * interval '1 microsecond') as begun_at,
+         (j.begun_at is null and s.ran_us is not null)::int as counts
+    from sent s join ${schema}.job j on j.id = any (array[s.id])
+   where ${fence('s.seq')}
+     for update of j${wait ? '' : ' skip locked'}
+),
+ended as (
+  delete from ${schema}.job j using locked l
+   where j.id = any (array[l.id]) and l.kind in (${KIND.succeeded}, ${KIND.failed}, ${STEPS_KIND.canceled})
+  returning ${columnsOf('j', KEPT_FOR_REDRIVE)}, ${STATE}, l.begun_at, j.executions + l.counts as executions,
+            coalesce(l.progress::jsonb, j.progress) as progress, l.kind, l.result, l.error, l.dropped
+),
+succeeded as not materialized (select * from ended where kind = ${KIND.succeeded}),
+${toHistory(schema, now)},
+${failing ? buriedJobs(schema, now) : ''}${limits ? sentToWait(schema) : ''}${keeping ? keepingPermits(schema, now) : ''}${steps ? leftJobs(schema, now) : ''}given_back as (
+  update ${schema}.job j
+     set status = case when j.pause_requested then 2 else 0 end, pause_requested = false, bucket = null, begun_at = null,
+         waits = case when j.waits then false else j.waits end,
+         scheduled_at = case when l.delay_ms is null then j.scheduled_at
+                             else ${now} + l.delay_ms * interval '1 millisecond' end,
+         failures = j.failures + case l.kind when ${KIND.retried} then 1 else 0 end,
+         claim_seq = j.claim_seq + case l.kind when ${KIND.released} then 1 else 0 end,
+         last_error = case when l.kind = ${KIND.retried} or l.outage then l.error else j.last_error end,
+         outage_since = case when l.outage then coalesce(j.outage_since, ${now}) when l.kind = ${KIND.released} then j.outage_since end,
+         progress = coalesce(l.progress::jsonb, j.progress), executions = j.executions + l.counts
+    from locked l
+   where j.id = any (array[l.id]) and l.kind in (${KIND.retried}, ${KIND.snoozed}, ${KIND.released})
+  returning j.id, l.seq, j.executions, l.kind, l.error, l.begun_at
+),
+closed as (
+  insert into ${schema}.execution (job_id, claim_seq, number, node, outcome, error, began_at, ended_at)
+  select g.id, g.seq, g.executions, @node::text,
+         case g.kind when ${KIND.retried} then 'retried' when ${KIND.snoozed} then 'snoozed' else 'released' end,
+         g.error, g.begun_at, ${now}
+    from given_back g where g.begun_at is not null
+),
+progressed as (
+  update ${schema}.job j set progress = l.progress::jsonb from locked l where j.id = any (array[l.id]) and l.kind = ${PROGRESS}
+),
+${unrecorded(schema, 'locked')}`;
+}
+
+/** Claims that are given back with the turns that they lacked. No handler was called, so the execution that a claim counted is taken back. */
+function sentToWait(schema: string): string {
+  return `sent_to_wait as (
+  update ${schema}.job j
+     set status = case when j.pause_requested then 2 else 3 end, pause_requested = false, bucket = null, begun_at = null,
+         claim_seq = j.claim_seq + 1, executions = j.executions - (j.begun_at is not null)::int,
+         line = t.line, line_order = t.line_order, turns = t.turns, rate_turns = t.rate_turns
+    from locked l cross join lateral jsonb_to_record(@turns::jsonb -> l.id::text) as t (${TURN_COLUMNS_TYPED})
+   where j.id = any (array[l.id]) and l.kind = ${TO_WAIT}
+),
+`;
+}
+
+/** Claims whose handlers are still running. Their permits change tables in one statement, so no admission sees them as free. */
+function keepingPermits(schema: string, now: string): string {
+  return `kept as (
+  insert into ${schema}.kept_permit (job_id, claim_seq, bucket, turns, rate_turns, until)
+  select j.id, l.seq, @bucket::uuid, j.turns, j.rate_turns, ${now} + k.ms * interval '1 millisecond'
+    from unnest(@ids::uuid[], @keepMs::float8[]) as k (id, ms) join locked l on l.id = k.id join ${schema}.job j on j.id = any (array[l.id])
+   where k.ms is not null and j.turns is not null
+  on conflict do nothing
+),
+`;
+}
+
+/** Jobs that leave at a wait, and those that end as canceled after their undo. A wake that came while one ran has marked it. */
+function leftJobs(schema: string, now: string): string {
+  return `waiting as (
+  update ${schema}.job j
+     set status = case when j.pause_requested then 2 else 0 end, pause_requested = false, bucket = null, begun_at = null,
+         waits = true, woken = null, outage_since = null,
+         scheduled_at = case when j.woken then ${now}
+                             else coalesce((select min(w.until) from ${schema}.step_wait w where w.job_id = j.id), ${NEVER_DUE}) end,
+         progress = coalesce(l.progress::jsonb, j.progress), executions = j.executions + l.counts
+    from locked l where j.id = any (array[l.id]) and l.kind = ${STEPS_KIND.waits}
+  returning j.id, l.seq, j.executions, l.begun_at
+),
+undone as not materialized (select * from ended where kind = ${STEPS_KIND.canceled}),
+undone_to_history as (
+  insert into ${schema}.job_history (${KEPT}, outcome, scheduled_at, claim_seq, node, begun_at, ended_at, executions, failures, crashes, progress)
+  select ${columnsOf('e', KEPT)}, 'canceled', e.scheduled_at, e.claim_seq, @node::text, e.begun_at, ${now}, e.executions, e.failures, e.crashes, e.progress
+    from undone e
+),
+${notedCancels(schema, 'undone')},
+left_closed as (
+  insert into ${schema}.execution (job_id, claim_seq, number, node, outcome, began_at, ended_at)
+  select id, seq, executions, @node::text, 'waited', begun_at, ${now} from waiting
+  union all select id, claim_seq, executions, @node::text, 'undone', begun_at, ${now} from undone
+),
+`;
+}
+
+function toHistory(schema: string, now: string): string {
+  return `to_history as (
+  insert into ${schema}.job_history (${KEPT}, outcome, scheduled_at, claim_seq, node, begun_at, ended_at,
+         executions, failures, crashes, progress, result)
+  select ${columnsOf('e', KEPT)}, 'succeeded', e.scheduled_at, e.claim_seq, @node::text, e.begun_at, (select ${now}),
+         e.executions, e.failures, e.crashes, e.progress, e.result::jsonb
+    from succeeded e where e.dropped is not true
+),
+dropped_payload as (
+  delete from ${schema}.job_payload p using succeeded e where e.dropped and e.payload is null and p.job_id = e.id
+)`;
+}
+
+/** Costs a count while all were recorded. */
+function unrecorded(schema: string, recorded: string): string {
+  return `unrecorded as (
+  select s.id, (select true from ${schema}.job j where j.id = any (array[s.id]) and ${fence('s.seq')}) is true as stands
+    from unnest(@ids::uuid[], @seqs::bigint[]) as s (id, seq)
+   where (select count(*) from ${recorded}) < cardinality(@ids::uuid[]) and s.id not in (select id from ${recorded})
+)`;
+}
+
+/** From the live table to the dead letter, and into the queues of failure handlers; or, first, to their undo. */
+function buriedJobs(schema: string, now: string): string {
+  return `to_dead_letter as (
+  insert into ${schema}.dead_letter (${KEPT_FOR_REDRIVE}, scheduled_at, claim_seq, node, begun_at, ended_at,
+         executions, failures, crashes, progress, error)
+  select ${columnsOf('e', KEPT_FOR_REDRIVE)}, e.scheduled_at, e.claim_seq, @node::text, e.begun_at, ${now},
+         e.executions, e.failures + 1, e.crashes, e.progress, e.error
+    from ended e where e.kind = ${KIND.failed}
+),
+buried as (
+  select ${columnsOf('e', KEPT)}, e.trace, @node::text as node, e.executions, e.failures + 1 as failures, e.crashes, e.error
+    from ended e where e.kind = ${KIND.failed}
+),${failureJobs(schema, 'buried', now)},
+undoing as (
+  update ${schema}.job j
+     set status = case when j.pause_requested then 2 else 0 end, pause_requested = false, bucket = null, begun_at = null,
+         undo = 2, failures = 0, crashes = 0, last_error = l.error, waits = case when j.waits then false else j.waits end,
+         progress = coalesce(l.progress::jsonb, j.progress), executions = j.executions + l.counts
+    from locked l where j.id = any (array[l.id]) and l.kind = ${TO_UNDO}
+  returning j.id, l.seq, j.executions, l.error, l.begun_at
+),
+${notedUndo(schema, 'undoing', `json_build_object('error', u.error)`, now)},
+undoing_closed as (
+  insert into ${schema}.execution (job_id, claim_seq, number, node, outcome, error, began_at, ended_at)
+  select id, seq, executions, @node::text, 'failed', error, begun_at, ${now} from undoing
+),
+`;
+}

@@ -1,0 +1,125 @@
+/**
+ * Sends Ratchet's statements inside the transaction of a handler or step that may have changed its role, as apps with row-level
+ * security do. `PostgresSession` calls this for every statement in an app's transaction.
+ *
+ * The rule: only Ratchet's statement runs under the role that the transaction began with. The handler's statements may arrive between
+ * any two of ours, and deferred triggers run after our last. So one DO block switches the role, runs the statement and switches back.
+ * A DO block has neither parameters nor results, so both travel in local settings.
+ */
+import { randomUUID } from 'node:crypto';
+import { TransactionNotActiveError } from '../../errors/enqueue-errors.js';
+import { type StoreTransaction } from '../../store/job-store.js';
+import { asTextStatement } from './connections/client-statements.js';
+import { quoteLiteral, type Row } from './sql.js';
+
+/** An array of the session's user and role at the start. Only the transactions of handlers and steps have this setting. */
+const BEGAN_AS = 'ratchet.began_as';
+const CALL = 'ratchet.call';
+const RESULT = 'ratchet.result';
+
+const CURRENT = `array[session_user::text, current_setting('role')]`;
+
+/** A column for the first statement of a handler's transaction. */
+export const NOTE_ROLE = `set_config('${BEGAN_AS}', ${CURRENT}::text, true) as began`;
+/** A column for the statement that joins any other transaction, which may be a handler's too: `ctx.enqueue` joins that one. */
+export const READ_ROLE = `current_setting('${BEGAN_AS}', true) as began`;
+
+/** `$1` the schema's name. A role may also have been set before Ratchet's first statement, by a subscriber of TypeORM. */
+const SELECT_NEEDS_SWITCH = `select (nullif(current_setting('${BEGAN_AS}', true), '') is not null
+  and (current_setting('${BEGAN_AS}', true) <> ${CURRENT}::text or not has_schema_privilege($1::text, 'usage')))::text as needed`;
+
+/**
+ * `$1` the schema's name, `$2` the call's id, its statement and the parameters. Puts the role to switch to before them: the role at
+ * the start or else `none`, whichever may end jobs. Null means that neither may, so the handler's role stays.
+ */
+const STORE_CALL = `select (set_config('${CALL}', array_prepend((
+    select candidate.role
+      from (select nullif(current_setting('${BEGAN_AS}', true), '')::text[] as began) start,
+           lateral (values (1, began[2], coalesce(nullif(began[2], 'none'), began[1])), (2, 'none', began[1])) candidate (rank, role, name),
+           pg_class c join pg_namespace n on n.oid = c.relnamespace
+     where n.nspname = $1::text and c.relname = 'job' and has_schema_privilege(candidate.name::name, n.oid, 'usage')
+       and has_table_privilege(candidate.name::name, c.oid, 'delete')
+     order by candidate.rank limit 1), $2::text[])::text, true) is null)::text as ignored`;
+
+/**
+ * A connection that began without a role gets that state back for the whole session, and the handler's role only until the commit.
+ * Otherwise `SET ROLE` without `LOCAL` would stay on the pooled connection, and fail the next job or enqueue there.
+ */
+const runCall = (parameterCount: number): string => {
+  const parameters = Array.from({ length: parameterCount }, (_, index) => `stored[${index + 4}]`);
+  const statement = `stored[3]${parameterCount > 0 ? ` using ${parameters.join(', ')}` : ''}`;
+  return `do ${quoteLiteral(`
+declare
+  stored text[] := nullif(current_setting('${CALL}', true), '')::text[];
+  began text[] := nullif(current_setting('${BEGAN_AS}', true), '')::text[];
+  handler text[] := ${CURRENT};
+  answer refcursor;
+  answer_row record;
+  answer_rows json[] := '{}';
+begin
+  if stored is null then return; end if;
+  if stored[1] is not null then
+    if handler[1] <> began[1] then perform set_config('session_authorization', began[1], began[2] <> 'none'); end if;
+    perform set_config('role', stored[1], began[2] <> 'none');
+  end if;
+  begin
+    open answer no scroll for execute ${statement};
+  exception when invalid_cursor_definition then
+    answer := null;
+  end;
+  if answer is null then
+    execute ${statement};
+  else
+    loop
+      fetch answer into answer_row;
+      exit when not found;
+      answer_rows := answer_rows || row_to_json(answer_row);
+    end loop;
+    close answer;
+  end if;
+  if handler[1] <> session_user then perform set_config('session_authorization', handler[1], true); end if;
+  perform set_config('role', handler[2], true), set_config('${CALL}', '', true),
+          set_config('${RESULT}', stored[2] || array_to_json(answer_rows)::text, true);
+end`)}`;
+};
+
+const SELECT_RESULT = `select current_setting('${RESULT}', true) as result`;
+
+export class HandlerRoles {
+  readonly #ofHandlers = new WeakSet<StoreTransaction>();
+
+  constructor(
+    private readonly schemaName: string,
+    private readonly quotedSchema: string,
+  ) {}
+
+  /** Takes the row of a statement with {@link NOTE_ROLE} or {@link READ_ROLE}. */
+  note(transaction: StoreTransaction, row: Row | undefined): void {
+    if (row?.['began']) this.#ofHandlers.add(transaction);
+  }
+
+  /** Other transactions of the app, and statements that touch no table of ours, are sent at once and unchanged. */
+  query(transaction: StoreTransaction, text: string, parameters: readonly unknown[]): Promise<Row[]> {
+    return this.#ofHandlers.has(transaction) && text.includes(`${this.quotedSchema}.`)
+      ? this.#queryForHandler(transaction, text, parameters)
+      : transaction.query(text, parameters);
+  }
+
+  async #queryForHandler(
+    transaction: StoreTransaction,
+    text: string,
+    parameters: readonly unknown[],
+  ): Promise<Row[]> {
+    const [check] = await transaction.query(SELECT_NEEDS_SWITCH, [this.schemaName]);
+    if (check?.['needed'] !== 'true') return transaction.query(text, parameters);
+    const id = randomUUID();
+    const statement = asTextStatement(text, parameters);
+    await transaction.query(STORE_CALL, [this.schemaName, [id, statement.text, ...statement.values]]);
+    await transaction.query(runCall(parameters.length), []);
+    const [row] = await transaction.query(SELECT_RESULT, []);
+    const result = row?.['result'];
+    // The transaction or savepoint has ended in between, and its settings with it.
+    if (typeof result !== 'string' || !result.startsWith(id)) throw TransactionNotActiveError.ended();
+    return JSON.parse(result.slice(id.length)) as Row[];
+  }
+}

@@ -1,0 +1,96 @@
+/** Sends an admission: a claim among jobs that wait for limits. Its logic is the function `admit` of migration 14. */
+import { jsonText } from '../../../jobs/json-writer.js';
+import { type AdmissionAnswer, type AdmissionRequest, type DeclaredLimit } from '../../../store/limit-store.js';
+import { claimedJob, claimedJobs, decodeClaimedJobs } from '../exchange/claimed-job.js';
+import { requireGeneration } from '../failover/generation.js';
+import { type PostgresSession } from '../session.js';
+import { ALL_RANKS, type MakeStatement } from '../sql.js';
+
+const inMs = (time: string): string => `date_part('epoch', ${time} - a.clock) * 1000`;
+
+/** Reads no table itself: its snapshot is older than those of the function. */
+const admitJobs: MakeStatement = (schema) => ({
+  name: 'ratchet-admit',
+  text: `
+select a.bucket_status as status, a.counted, a.cut_off, a.busy, ${inMs('a.next_at')} as due, ${inMs('a.pending_at')} as pending,
+       (select ${claimedJobs(claimedJob('a.large_payloads -> j.id::text'), 'a.clock')} from unnest(a.jobs) j) as jobs
+  from ${schema}.admit($1::float8, $2::uuid, $3::int, $4::smallint[], $5::timestamptz[], $6::int, $7::int, $8::text[], $9::int[],
+         $10::jsonb, $11::float8, $12::boolean, $13::boolean, $14::uuid[]) a
+ where ${requireGeneration(schema)}`,
+});
+
+interface AnswerRow {
+  /** Null: the bucket is not ours. */
+  readonly status: 'active' | 'paused' | 'completing' | null;
+  readonly counted: boolean | null;
+  readonly cut_off: boolean | null;
+  readonly busy: boolean | null;
+  readonly due: number | null;
+  readonly pending: number | null;
+  readonly jobs: string | null;
+}
+
+export async function admit(session: PostgresSession, request: AdmissionRequest): Promise<AdmissionAnswer> {
+  const { bucket, want, handlers, priorityBoostMs } = request;
+  const ranks = bucket.priority === undefined ? ALL_RANKS : [bucket.priority];
+  const parameters = [
+    session.offsetMs,
+    bucket.id,
+    bucket.epoch,
+    ranks,
+    ranks.map((rank) => request.floors[rank] ?? null),
+    want + request.wantAhead,
+    want,
+    handlers.map(({ name }) => name),
+    handlers.map(({ version }) => version),
+    limitsText(request.limits),
+    priorityBoostMs,
+    request.suspect,
+    request.alone ?? false,
+    request.only ?? null,
+  ];
+  const [row] = await session.engine.loops.claim(() => [
+    { statement: session.statement(admitJobs), parameters },
+  ]);
+  const { status, counted, cut_off: cutOff, busy, due, pending, jobs } = row as unknown as AnswerRow;
+  const claimed = decodeClaimedJobs(jobs, bucket.lane, priorityBoostMs);
+  session.recentWrites.claimed(claimed);
+  return {
+    owned: status !== null,
+    completing: status === 'completing',
+    paused: status === 'paused',
+    claimed,
+    cutOff: cutOff === true,
+    counted: counted === true,
+    busy: busy === true,
+    nextDueInMs: due === null ? undefined : Math.max(0, due),
+    pendingInMs: pending ?? undefined,
+  };
+}
+
+/** A node sends the same with each admission. */
+const texts = new WeakMap<readonly DeclaredLimit[], string>();
+
+function limitsText(limits: readonly DeclaredLimit[]): string {
+  const text =
+    texts.get(limits) ??
+    jsonText({
+      rules: limits.map(({ name, concurrency, rateLimit }) => ({
+        name,
+        concurrency,
+        max: rateLimit?.max,
+        ms: rateLimit?.durationMs,
+      })),
+      uses: limits.flatMap(({ jobs }, index) =>
+        jobs.map(({ name, shared }) => ({
+          job: name,
+          no: index + 1,
+          shared: shared.key,
+          shared_rate: shared.rateKey,
+        })),
+      ),
+      hashed_keys: true,
+    });
+  texts.set(limits, text);
+  return text;
+}

@@ -1,0 +1,201 @@
+/** What nodes and people write of limits. Whatever may let a job start sooner also notes a change of no line: then resting lines are looked at again. */
+import { jsonText } from '../../../jobs/json-writer.js';
+import { type ClaimRef } from '../../../store/exchange.js';
+import { type DeclaredLimit, type LimitChange } from '../../../store/limit-store.js';
+import { holdsLine } from '../migrations/0010-limits.js';
+import { type PostgresSession } from '../session.js';
+import { type MakeStatement, storeClock } from '../sql.js';
+import { orderedLine, turnText } from './stored-turns.js';
+
+/** A limit that no node has declared for so long, and that nobody has changed, is no longer listed. */
+const FORGET_AFTER = `interval '7 days'`;
+
+const noteChange = (schema: string, cte: string): string =>
+  `noted as (insert into ${schema}.line_change (line) select null where exists (select from ${cte}))`;
+
+/**
+ * `$1` offset, `$2` limits as JSON. Nodes with other handlers have other jobs under the same limit, so their names add up. Also clears
+ * away what has run out.
+ */
+const upsertLimits: MakeStatement = (schema) => ({
+  text: `
+with clock as materialized (select ${storeClock('$1')} as now),
+given as materialized (select d ->> 'name' as name, d - 'name' as declared from jsonb_array_elements($2::jsonb) d),
+changed as (
+  select from given g left join ${schema}.limit_rule r on r.name = g.name where r.declared - 'jobs' <> g.declared - 'jobs'
+),
+${noteChange(schema, 'changed')},
+forgotten as (
+  delete from ${schema}.limit_rule where name = any (array(
+    select r.name from ${schema}.limit_rule r cross join clock c
+     where r.seen_at < c.now - ${FORGET_AFTER} and num_nonnulls(r.concurrency, r.rate_max, r.paused_at) = 0
+       and r.name not in (select name from given) for update of r skip locked))
+),
+over as (
+  delete from ${schema}.limit_hold where turn = any (array(
+    select h.turn from ${schema}.limit_hold h cross join clock c where h.until < c.now for update of h skip locked))
+),
+expired as (
+  delete from ${schema}.kept_permit where ctid = any (array(
+    select k.ctid from ${schema}.kept_permit k cross join clock c where k.until < least(c.now, clock_timestamp()) for update of k skip locked))
+),
+outrun as (
+  delete from ${schema}.limit_start where ctid = any (array(
+    select s.ctid from ${schema}.limit_start s where s.keep_until < (select least(now, clock_timestamp()) from clock)
+     order by s.keep_until limit 10000 for update skip locked))
+)
+insert into ${schema}.limit_rule as r (name, declared, seen_at)
+select g.name, g.declared, c.now from given g cross join clock c order by g.name
+on conflict (name) do update
+   set seen_at = excluded.seen_at, declared = excluded.declared || jsonb_build_object('jobs', (
+         select jsonb_agg(distinct j.name order by j.name)
+           from jsonb_array_elements_text((r.declared -> 'jobs') || (excluded.declared -> 'jobs')) as j (name)
+          where excluded.declared -> 'jobs' ? j.name or exists (select from ${schema}.node n where j.name = any (n.handlers))))`,
+});
+
+/** What `limit_rule.declared` holds. */
+export type StoredDeclaration = Omit<DeclaredLimit, 'name' | 'jobs'> & { readonly jobs: readonly string[] };
+
+export async function declareLimits(
+  session: PostgresSession,
+  limits: readonly DeclaredLimit[],
+): Promise<void> {
+  const stored = limits.map(({ jobs, ...limit }) => ({
+    ...limit,
+    jobs: jobs.map(({ name }) => name).sort(),
+  }));
+  await session.app(upsertLimits, [session.offsetMs, jsonText(stored)]);
+}
+
+/** `$1` names. Their lines may rest for a limit that is gone. */
+const selectWaitingNames: MakeStatement = (schema) => ({
+  text: `
+with waiting as materialized (
+  select n.name from unnest($1::text[]) as n (name)
+   where n.name = any (array(select l.name from ${schema}.line l union select c.name collate "C" from ${schema}.line_change c))
+),
+${noteChange(schema, 'waiting')}
+select name from waiting`,
+});
+
+export async function waitingNames(session: PostgresSession, names: readonly string[]): Promise<string[]> {
+  return (await session.service(selectWaitingNames, [[...names]])).map(({ name }) => name as string);
+}
+
+/** `$1` job ids, `$2` their claims. */
+const deleteKeptPermits: MakeStatement = (schema) => ({
+  text: `
+delete from ${schema}.kept_permit k using unnest($1::uuid[], $2::bigint[]) as c (id, seq)
+ where k.job_id = c.id and k.claim_seq = c.seq returning k.job_id`,
+});
+
+export async function releasePermits(
+  session: PostgresSession,
+  claims: readonly ClaimRef[],
+): Promise<boolean> {
+  const parameters = [claims.map(({ id }) => id), claims.map(({ claimSeq }) => claimSeq)];
+  const rows = await (session.engine.service.isOpen
+    ? session.service(deleteKeptPermits, parameters)
+    : session.app(deleteKeptPermits, parameters));
+  return rows.length > 0;
+}
+
+/** `$1` offset, `$2` turn, `$3` ms. */
+const upsertHold: MakeStatement = (schema) => ({
+  text: `
+insert into ${schema}.limit_hold as h (turn, until) values ($2::text, ${storeClock('$1')} + $3::float8 * interval '1 millisecond')
+on conflict (turn) do update set until = excluded.until where h.until < excluded.until`,
+});
+
+/** Not on the application's pool: the handler that asks may hold its last connection. */
+export async function holdLimit(
+  session: PostgresSession,
+  name: string,
+  key: string,
+  forMs: number,
+): Promise<void> {
+  const { engine } = session;
+  const parameters = [session.offsetMs, turnText(name, key), forMs];
+  await (engine.service.isOpen
+    ? session.service(upsertHold, parameters)
+    : session.app(upsertHold, parameters));
+}
+
+/** `$1` name. Ends in `changed`. */
+const changeRule = (schema: string, assignments: string, differs: string): string =>
+  `changed as (update ${schema}.limit_rule r set ${assignments} where r.name = $1::text and (${differs}) returning 1)`;
+
+const told = (schema: string, ctes: string): { text: string } => ({
+  text: `with ${ctes},\n${noteChange(schema, 'changed')}\nselect 'true' as changed from changed limit 1`,
+});
+
+const CHANGES: Readonly<Record<LimitChange['kind'], MakeStatement>> = {
+  /** `$2` offset. */
+  pause: (schema) =>
+    told(schema, changeRule(schema, `paused_at = ${storeClock('$2')}`, 'r.paused_at is null')),
+  /** `$2` offset. */
+  resume: (schema) =>
+    told(
+      schema,
+      `resumed as (update ${schema}.limit_rule set paused_at = null where name = $1::text and paused_at is not null returning 1),
+freed as (delete from ${schema}.limit_hold h where starts_with(h.turn, $1::text || E'\\t') returning h.until),
+changed as (select from resumed union all select from freed where until > ${storeClock('$2')})`,
+    ),
+  /** `$2` concurrency, `$3` and `$4` the rate. */
+  set: (schema) => {
+    const wanted =
+      'coalesce($2::int, r.concurrency), coalesce($3::int, r.rate_max), coalesce($4::float8, r.rate_ms)';
+    const differs = `(r.concurrency, r.rate_max, r.rate_ms) is distinct from (${wanted})`;
+    return told(schema, changeRule(schema, `(concurrency, rate_max, rate_ms) = (${wanted})`, differs));
+  },
+  clear: (schema) =>
+    told(
+      schema,
+      changeRule(
+        schema,
+        'concurrency = null, rate_max = null, rate_ms = null',
+        'num_nonnulls(r.concurrency, r.rate_max) > 0',
+      ),
+    ),
+  /** `$1` line. */
+  unblock: (schema) => ({
+    text: `
+with changed as (update ${schema}.dead_letter d set unblocked = true where d.line = $1::uuid and ${holdsLine('d')} returning d.line, d.name)
+insert into ${schema}.line_change (line, name) select line, name from changed returning 'true' as changed`,
+  }),
+};
+
+/** `$1` turn, `$2` offset. */
+const endHoldOfKey: MakeStatement = (schema) =>
+  told(
+    schema,
+    `freed as (delete from ${schema}.limit_hold h where h.turn = $1::text returning h.until),
+changed as (select from freed where until > ${storeClock('$2')})`,
+  );
+
+export async function changeLimit(
+  session: PostgresSession,
+  name: string,
+  change: LimitChange,
+): Promise<boolean> {
+  const rows = await (change.kind === 'resume' && change.key
+    ? session.app(endHoldOfKey, [turnText(name, change.key), session.offsetMs])
+    : session.app(CHANGES[change.kind], parametersOf(session, name, change)));
+  return rows.length > 0;
+}
+
+function parametersOf({ offsetMs }: PostgresSession, name: string, change: LimitChange): unknown[] {
+  switch (change.kind) {
+    case 'pause':
+    case 'resume':
+      return [name, offsetMs];
+    case 'set': {
+      const { concurrency, rateLimit } = change.numbers;
+      return [name, concurrency ?? null, rateLimit?.max ?? null, rateLimit?.durationMs ?? null];
+    }
+    case 'clear':
+      return [name];
+    case 'unblock':
+      return [orderedLine(name, change.key)];
+  }
+}

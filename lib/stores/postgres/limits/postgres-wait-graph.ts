@@ -1,0 +1,108 @@
+/** `WaitGraph` on PostgreSQL. Every read goes by an index and has a limit, because a batch or a queue may have millions of jobs. */
+import { BATCH_END } from '../../../store/step-store.js';
+import { type HeldQueue, type WaitGraph, type WaitLink } from '../../../store/wait-graph.js';
+import { batchOf } from '../migrations/0011-steps.js';
+import { askedAt } from '../query/live-status.js';
+import { type Ask, ownTransaction, type PostgresSession } from '../session.js';
+import { isOf } from '../steps/batches.js';
+import { concurrencyOf, frontOf, limitOfTurn } from './limit-facts.js';
+import { LINE_ORDERS, splitTurn } from './stored-turns.js';
+
+const MAX_ANCESTORS = 1_000;
+/** The first live children of a batch that are read. The healthy ones end, so those of a cycle move up. */
+const MAX_CHILDREN_READ = 100;
+/** Children of one job that are followed. */
+const MAX_CHILDREN_FOLLOWED = 5;
+/** A diagnosis reads the waits for so many of the oldest batches, and starts its search at so many of their jobs. */
+const MAX_BATCH_WAITS = 5_000;
+const MAX_STARTS = 200;
+
+const NOW = askedAt('$1');
+
+/** `$1` id. The record of `ctx.all` is open from before the first child is sent, and a redrive of a child does not open it again. */
+const ancestorsText = (schema: string): string => `
+with recursive ancestors as (
+  select $1::uuid as id, null::text as turn, 0 as depth
+  union all
+  select p.id, p.turn, a.depth + 1 from ancestors a cross join lateral (
+    select p.id, case when p.line_order > 0 then p.turns[1] end as turn
+      from ${schema}.batch b join ${schema}.job p on p.id = any (array[b.parent_id])
+     where b.id = ${batchOf('a.id')} and ${isOf('a.id')} and b.ended_at is null
+       and (select true from ${schema}.step s where s.job_id = p.id
+               and case when s.kind = 'batch' and s.state = 'open' then s.value ->> 'batchId' = b.id::text end limit 1)
+     limit 1
+  ) p where a.depth < ${MAX_ANCESTORS}
+)
+select id::text, turn from ancestors where turn is not null order by depth`;
+
+/** The live job `j` has left its handler, and waits for nothing but batches. */
+const awaitsOnlyChildren = (schema: string, j: string): string =>
+  `(${j}.waits and ${j}.status <> 1 and ${j}.scheduled_at > ${NOW}
+    and (select bool_and(o.signal is not distinct from '${BATCH_END}') from ${schema}.step_wait o where o.job_id = ${j}.id))`;
+
+/** A query for the first job of the ordered queue of `j`, if that is another job, which waits for its children. */
+const parentAhead = (schema: string, j: string): string => `
+  select h.id, h.line_order from (${frontOf(schema, `${j}.line`, 1)}) f join ${schema}.job h on h.id = any (array[f.id])
+   where ${j}.line_order > 0 and ${j}.status = 3 and h.id <> ${j}.id and ${awaitsOnlyChildren(schema, 'h')}
+     and (select ${concurrencyOf('r')} = 1 from ${schema}.limit_rule r where r.name = ${limitOfTurn(`${j}.turns[1]`)})
+   limit 1`;
+
+/** `$1` offset, `$2` ids. The children of a stopped batch are being canceled, and only those with an undo need their turn for that. */
+const linksText = (schema: string): string => `
+with asked as materialized (
+  select j.id, j.status, j.waits, j.scheduled_at, j.line, j.line_order, j.turns from ${schema}.job j where j.id = any ($2::uuid[])
+)
+select a.id::text as id, h.id::text as waits_for, a.turns[1] as turn, h.line_order::text as line_order
+  from asked a cross join lateral (${parentAhead(schema, 'a')}) h
+union all
+select a.id::text, c.id::text, null, null from asked a cross join lateral (
+  select c.id
+    from (select w.key from ${schema}.step_wait w where w.job_id = a.id and w.signal is not distinct from '${BATCH_END}'
+           limit ${MAX_CHILDREN_FOLLOWED}) w
+   cross join lateral (select b.id, b.sent, b.stopped from ${schema}.batch b where b.id = w.key::uuid limit 1) b
+   cross join lateral (
+     select c.id, c.status, c.waits, c.scheduled_at, c.line, c.line_order, c.turns, c.undo
+       from ${schema}.job c where ${isOf('c.id')} order by c.id limit ${MAX_CHILDREN_READ}) c
+   where (not b.stopped or c.undo = 2) and (${awaitsOnlyChildren(schema, 'c')} or (select true from (${parentAhead(schema, 'c')}) h))
+   limit ${MAX_CHILDREN_FOLLOWED}
+) c where ${awaitsOnlyChildren(schema, 'a')}`;
+
+/** The id of a batch begins with its time, so the waits of a cycle soon are among the first. */
+const blockingParentsText = (schema: string): string => `
+select j.id::text as id
+  from (select w.job_id from ${schema}.step_wait w where w.signal = '${BATCH_END}' order by w.signal, w.key limit ${MAX_BATCH_WAITS}) w
+ cross join lateral (select j.id, j.line from ${schema}.job j where j.id = w.job_id and j.line_order > 0 limit 1) j
+ where (select count(*) from (${frontOf(schema, 'j.line', 2)}) f) > 1
+ limit ${MAX_STARTS}`;
+
+export class PostgresWaitGraph implements WaitGraph {
+  /** @param ask - asks within an `ownTransaction`. Without it each question begins one. */
+  constructor(
+    private readonly session: PostgresSession,
+    private readonly ask: Ask = (statement, parameters) =>
+      ownTransaction(session, (inside) => session.byApp(inside)(statement, parameters)),
+  ) {}
+
+  async queuesOfAncestors(jobId: string): Promise<HeldQueue[]> {
+    const rows = await this.ask({ text: ancestorsText(this.session.schema) }, [jobId]);
+    return rows.map(({ id, turn }) => ({ jobId: id as string, ...splitTurn(turn as string) }));
+  }
+
+  async linksFrom(jobIds: readonly string[]): Promise<WaitLink[]> {
+    const { schema, offsetMs } = this.session;
+    const rows = await this.ask({ text: linksText(schema) }, [offsetMs, jobIds]);
+    return rows.map(({ id, waits_for: waitsFor, turn, line_order: order }) => {
+      const link = { jobId: id as string, waitsFor: waitsFor as string };
+      if (turn === null) return link;
+      const { limit, key } = splitTurn(turn as string);
+      const holds = LINE_ORDERS[Number(order)] === 'held';
+      return { ...link, limit, ...(key && { key }), ...(holds && { holdsWhenPaused: holds }) };
+    });
+  }
+
+  /** Jobs that wait for a batch while others stand in their ordered queue. Every cycle has such a job. */
+  async blockingParents(): Promise<string[]> {
+    const rows = await this.ask({ text: blockingParentsText(this.session.schema) }, []);
+    return rows.map(({ id }) => id as string);
+  }
+}

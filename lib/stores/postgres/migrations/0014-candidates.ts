@@ -1,0 +1,329 @@
+/**
+ * The steps of an admission that only read: which jobs a bucket could start now. The SQL functions `admit` (0014-admission.ts) and
+ * `would_admit` (0014-rivals.ts) are both made of these steps, and declare the variables that they use.
+ * This text must not change once it is released.
+ */
+import { LOOP_EXECUTIONS } from '../../../jobs/turns.js';
+import { MAX_BOOSTS } from '../../../jobs/priority.js';
+import { HASHED_KEYS_MARK, MOST_STEPS_VERSION, STEPS_MARK } from '../../../jobs/steps.js';
+import { isInHashedRange } from '../version-marks.js';
+import { holdsLine, placeOf, standsInLine } from './0010-limits.js';
+import { isResumed } from './0013-woken-jobs.js';
+
+/** Rows `k` of the permits that handlers keep after a timeout or cancel. A permit ends with its bucket, so the death of a node frees it. */
+export const keptPermits = (now: string, schemaPrefix = ''): string => `
+  select k.* from ${schemaPrefix}kept_permit k
+   where k.until > ${now} and (select b.status in ('active', 'completing') from ${schemaPrefix}bucket b where b.id = k.bucket)
+   order by k.job_id`;
+
+/** Pending jobs of other nodes' handlers that are read past. */
+const READ_AHEAD = 300;
+const MAX_PAYLOAD_BYTES = 8_000_000;
+
+/** The level at which a job is claimed, as `claimOrder` has it. */
+const levelOf = (priority: string, dueAt: string): string =>
+  `${priority} + case when boost_ms = 0 then 0 else least(floor(date_part('epoch', clock - ${dueAt}) * 1000 / boost_ms), ${MAX_BOOSTS})::int end`;
+
+/** Which of the node's limits a turn is of; null for one that it does not have. */
+export const limitOf = (turn: string): string =>
+  `array_position(limit_names, split_part(${turn}, E'\\t', 1))`;
+
+/** Lines whose first job has been woken have streams of their own, so that an admission finds them behind any backlog. */
+export const WOKEN_STREAMS = 5;
+
+export const streamOf = (name: string, lane: string, number: string): string =>
+  `hashtextextended(${name} || E'\\t' || ${lane} collate "C", ${number})`;
+
+/** The line `l` is of that name, of the bucket's lane, and of the stream number `p`. */
+const isOfStream = (name: string): string =>
+  `l.stream = ${streamOf(name, 'lane_name', 'p')} and l.name = ${name} and l.lane = lane_name and l.priority = p % ${WOKEN_STREAMS}`;
+
+export const heldByFailure = (j: string): string =>
+  `(${j}.line_order = 2 and exists (select from dead_letter d where d.line = ${j}.line and ${holdsLine('d')}))`;
+
+/** A node that does not know `HASHED_KEYS_MARK` takes it for a newer version. */
+const fitsVersion = (stored: string, known: string): string =>
+  `case when knows_hashed_keys and ${isInHashedRange(stored)} and ${known} <= ${MOST_STEPS_VERSION}
+        then ${stored} - ${HASHED_KEYS_MARK} else ${stored} % ${STEPS_MARK} end <= ${known}`;
+
+export const canRun = (j: string): string =>
+  fitsVersion(`${j}.version`, `versions[array_position(handlers, ${j}.name)]`);
+
+const isAmong = (j: string): string =>
+  `(among is null or ${j}.id = any (among) or ${j}.parent_id = any (among))`;
+
+/** The waiting job `j` is one that the front `f` stands for. */
+const FITS_FRONT = `j.status = 3 and j.scheduled_at <= clock and j.lane = lane_name and j.priority = any (priorities) and ${canRun('j')}
+             and j.turns = f.turns and j.rate_turns is not distinct from f.rate_turns`;
+
+const CANDIDATE = `j.ctid as place, j.id, j.priority, j.scheduled_at, j.executions > 0 as ran, j.crashes >= 2 as is_suspect,
+                j.payload is null as is_large, j.name, j.version, j.turns, j.rate_turns, ${isResumed('j')} as is_resumed`;
+
+/** When the first line of each of the node's jobs is worth a look, among those that `when` means. */
+export const firstLines = (when: string): string => `
+    select h.name, h.version, min(l.due_at) as due_at
+      from unnest(handlers, versions) as h (name, version) cross join unnest(streams) as p
+     cross join lateral (
+       select l.due_at from line l
+        where ${isOfStream('h.name')} and ${fitsVersion('l.version', 'h.version')} and ${when}
+        order by l.stream, l.due_at limit 1
+     ) l
+     group by h.name, h.version`;
+
+/** The step of `admit` that says which names may start how many jobs, by the turns that all their jobs share. */
+export const OPEN_NAMES = `
+    with due as materialized (${firstLines('l.due_at <= clock')}
+    ),
+    uses as materialized (
+      select u.job, paused[u.no] as is_paused, rates[u.no] is not null or u.shared as needs_slot, r.free_at,
+             least(r.room, case when u.shared and full_turns ? (limit_names[u.no] || E'\\t') then 0
+                                when u.shared then numbers[u.no] - coalesce((running ->> (limit_names[u.no] || E'\\t'))::int, 0) end) as room
+        from jsonb_to_recordset(limits -> 'uses') as u (job text, no int, shared boolean, shared_rate boolean)
+       cross join lateral rate_room(limit_names[u.no] || E'\\t', case when u.shared_rate then rates[u.no] end, spans[u.no], clock) r
+       where u.job in (select name from due)
+    ),
+    names as materialized (
+      select d.name, d.version, max(u.free_at) as free_at,
+             case when bool_or(u.is_paused) then 0
+                  -- One more than the slots, to learn that it waits.
+                  else least(want, min(u.room), case when bool_or(u.needs_slot) then free + 1 end) end as most
+        from due d left join uses u on u.job = d.name group by d.name, d.version
+    )
+    select array_agg(name) filter (where most > 0), array_agg(version) filter (where most > 0), array_agg(most) filter (where most > 0),
+           min(coalesce(free_at, clock + interval '1 second'))
+      into open_names, open_versions, open_most, next_at from names;`;
+
+/**
+ * The step of `admit` for limits with a key on their concurrency and none on their rate. `rate_room` never sees their keys, so a
+ * key that is on hold counts as full.
+ */
+export const HELD_KEYS = `
+  if has_rates then
+    select full_turns || coalesce(jsonb_object_agg(h.turn, true), '{}'), least(next_at, min(h.until)) into full_turns, next_at
+      from (select distinct limit_names[u.no] collate "C" as name from jsonb_to_recordset(limits -> 'uses') as u (no int, shared boolean, shared_rate boolean)
+             where u.shared_rate and not u.shared) n
+     cross join lateral (
+       select h.turn, h.until from limit_hold h where h.turn > n.name || E'\\t' and h.turn < n.name || E'\\n' and h.until > clock offset 0) h;
+  end if;`;
+
+/** The line `l` is due, is of the open name `n`, and needs no turn that is known to have no room. */
+export const IS_OPEN = `${isOfStream('n.name')} and l.due_at <= clock and ${fitsVersion('l.version', 'n.version')}
+              and not full_turns ?| l.turns and not (has_rates and spent_rates ?| coalesce(l.rate_turns, l.turns))`;
+
+/** Among candidates `c`: claim order, but a job waits only since its line was last served. */
+export const FAIR_ORDER = 'c.fair_level desc, c.fair_at, c.since, c.scheduled_at, c.id';
+
+const CLAIM_ORDER = 'c.level desc, c.scheduled_at, c.id';
+
+/**
+ * The line `l` goes before the backlog. Two kinds of lines could do that for ever: that of a job which waits in a loop, and that of a key
+ * with more woken jobs than its last admission took. In a fair round they wait like any other line.
+ */
+const GOES_FIRST = `l.resumed_after is not null
+                  and not (is_fair_round and (l.resumed_after >= ${LOOP_EXECUTIONS} or (not l.ordered and l.since = l.served_at)))`;
+
+/** For the candidate `c` of the front `f`: the time from which it counts as waiting if it goes first, or else null. */
+const FIRST_AT = 'case when c.is_resumed then f.first_at end';
+const FAIR_AT = `coalesce(${FIRST_AT}, greatest(c.scheduled_at, f.served_at))`;
+
+/** Rows `(sort, turn, room)` for the candidate `c`: sort 0 is a concurrency, and 1 a rate. Null is any number. */
+export const ROOMS = `select 0 as sort, t as turn, numbers[${limitOf('t')}] - coalesce((running ->> t)::int, 0) as room from unnest(c.turns) t
+            union all
+            select 1, t, ((select room from rated) ->> t)::int from unnest(coalesce(c.rate_turns, c.turns)) t where has_rates`;
+
+/**
+ * CTEs that end in the `candidates` of a bucket, and in those of them that find no room (`crowded`).
+ *
+ * @param lock - a locking clause for the rows `j` of the candidates, or nothing.
+ */
+export const findCandidates = (lock: string): string => `
+    open_lines as materialized (
+      -- The first lines of each stream at none of whose turns all room is taken.
+      select l.* from unnest(open_names, open_versions, open_most) as n (name, version, most) cross join unnest(streams) as p
+       cross join lateral (
+         select l.id, l.ctid as line_row, l.head, l.head_row, l.turns, l.rate_turns, l.served_at, l.since, l.priority,
+                l.ordered and split_part(l.turns[1], E'\\t', 1) = any (strict_limits) as is_strict, n.most, ${GOES_FIRST} as goes_first
+           from line l
+          where ${IS_OPEN}
+          order by l.stream, l.due_at, l.head limit case when among is null then n.most end
+       ) l
+    ),
+    oldest as materialized (
+      -- A woken job counts as a moment older than the oldest job of its priority, with limits or without. Read only if there is one.
+      select o.priority, least(o.since, (
+               select j.scheduled_at from job j
+                where j.status = 0 and j.crashes < 2 and j.lane = lane_name and j.priority = o.priority
+                  and j.scheduled_at >= coalesce(floors[array_position(priorities, o.priority)], '-infinity')
+                order by j.lane, j.priority, j.scheduled_at, j.id limit 1)) - interval '1 microsecond' as at
+        from (select priority, min(since) as since from open_lines group by priority) o
+    ),
+    fronts as materialized (
+      -- The first of those lines in claim order.
+      select f.*, row_number() over () as rank from (
+        select l.* from (
+          select l.*, case when l.goes_first then (select o.at from oldest o where o.priority = l.priority) end as first_at
+            from open_lines l offset 0
+        ) l
+         order by ${levelOf('l.priority', 'coalesce(l.first_at, l.since)')} desc, coalesce(l.first_at, l.since), l.since, l.head
+         limit case when among is null then want end
+      ) f
+    ),
+    kind as materialized (
+      -- The usual case, in which nothing has to be reckoned: each is one job of a key at a time, and under no other limit.
+      select not has_rates and true <> all (paused) and bool_and(f.is_strict and cardinality(f.turns) = 1) as is_simple from fronts f
+    ),
+    rated as materialized (
+      select jsonb_object_agg(t.turn, r.room) as room, jsonb_object_agg(t.turn, r.free_at) as free_at
+        from (select distinct unnest(coalesce(f.rate_turns, f.turns)) as turn from fronts f where has_rates) t
+       cross join lateral rate_room(t.turn, rates[${limitOf('t.turn')}], spans[${limitOf('t.turn')}], clock) r
+    ),
+    needs as materialized (
+      -- What each front needs, and how much room is there; null: any number. A turn that is not by key, or a rate, needs a free slot.
+      select t.rank, t.turn, t.rate_turn, ((select room from rated) ->> t.rate_turn)::int as rate_room,
+             ((select free_at from rated) ->> t.rate_turn)::timestamptz as free_at,
+             case when paused[t.no] then 0 else numbers[t.no] - coalesce((running ->> t.turn)::int, 0) end as room,
+             rates[t.no] is not null or (numbers[t.no] is not null and right(t.turn, 1) = E'\\t') as needs_slot
+        from (select t.*, ${limitOf('t.turn')} as no
+                from (select f.rank, unnest(f.turns) as turn, unnest(coalesce(f.rate_turns, f.turns)) as rate_turn from fronts f
+                       where not (select is_simple from kind)) t offset 0) t
+    ),
+    rooms as materialized (
+      select array_agg(room order by rank) as room, array_agg(free_at order by rank) as free_at, array_agg(needs_slot order by rank) as needs_slot
+        from (select rank, coalesce(min(least(room, rate_room)), want) as room, coalesce(max(free_at), '-infinity') as free_at,
+                     bool_or(needs_slot) as needs_slot from needs group by rank) n
+    ),
+    candidates as materialized (
+        select c.*, f.rank, c.ran or coalesce(r.needs_slot[f.rank], right(f.turns[1], 1) = E'\\t') as needs_slot,
+               greatest(c.scheduled_at, f.served_at) as since, ${FAIR_AT} as fair_at, ${levelOf('c.priority', FAIR_AT)} as fair_level,
+               least(c.scheduled_at, ${FIRST_AT}) as claim_at, ${FIRST_AT} is not null as goes_first
+          from rooms r cross join fronts f cross join lateral (
+            -- Of a line in order only the head, whoever has locked it. The line's row knows it, unless this snapshot shows a change.
+            select * from (
+              select ${CANDIDATE}
+                from job j
+               where f.is_strict and ${FITS_FRONT} and not ${heldByFailure('j')} and (j.id = f.head or among is not null) and j.ctid = case
+                       when among is null and not more_changes and f.id <> all (array(select c.line from line_change c where c.line is not null order by c.at))
+                       then f.head_row
+                       else (select h.ctid from job h where h.line = f.id and ${standsInLine('h')} and ${isAmong('h')}
+                              order by h.line, ${placeOf('h')}, h.id limit 1) end
+                 ${lock}) head
+            union all
+            -- Of any other as many as there is room for, and the fewer the later its turn.
+            select * from (
+              select ${CANDIDATE}
+                from job j
+               where not f.is_strict and j.line = f.id and ${standsInLine('j')} and ${placeOf('j')} <= clock and ${FITS_FRONT}
+                 and ${isAmong('j')} and not ${heldByFailure('j')}
+               order by j.line, ${placeOf('j')}, j.id limit least(greatest(r.room[f.rank], 0), f.most, 3 * want / f.rank + 1)
+                 ${lock}) several
+          ) c
+         where coalesce(r.room[f.rank], 1) > 0
+    ),
+    crowded as materialized (
+      -- Those that come too late at one of their turns. The first candidate never does, so that each admission gets on.
+      select id from (
+        select c.id, t.room, row_number() over (partition by t.sort, t.turn collate "C" order by ${FAIR_ORDER}) as nth
+          from candidates c cross join lateral (
+            ${ROOMS}
+            union all
+            select 2, '', suspect::int where c.is_suspect
+          ) t
+         where t.room is not null and (c.is_suspect or not (select is_simple from kind))
+      ) t where nth > room
+    )`;
+
+/** CTEs that give slots to the candidates that are not `refused`, and end in those that are `taken`. */
+export const ASSIGN_SLOTS = `
+    standing as materialized (
+      -- Against jobs without limits the candidates stand in claim order, and share these places in fair order. Null: no such job is due.
+      select array_agg(c.level order by ${CLAIM_ORDER}) as levels, array_agg(c.scheduled_at order by ${CLAIM_ORDER}) as times,
+             array_agg(c.id order by ${CLAIM_ORDER}) as ids
+        from (select c.id, c.claim_at as scheduled_at, ${levelOf('c.priority', 'c.claim_at')} as level from candidates c
+               where pending_at <= clock and c.id not in (select id from refused)) c
+    ),
+    slots as materialized (
+      -- The slots of jobs without limits stay free for the claim that follows.
+      select s.*, row_number() over first as slot, sum(s.bytes) over first - s.bytes as bytes_before from (
+        select c.place, c.nth, o.ids[c.nth] as id, o.levels[c.nth] as level, o.times[c.nth] as scheduled_at, c.needs_slot,
+               case when c.is_large then coalesce((
+                 select pg_column_size(p.payload) * case when pg_column_compression(p.payload) is null then 1 else 20 end
+                   from job_payload p where p.job_id = c.id), 0) else 0 end as bytes
+          from standing o cross join (
+            select c.id, c.place, c.needs_slot, c.is_large, row_number() over (order by ${FAIR_ORDER}) as nth
+              from candidates c where c.id not in (select id from refused)) c
+        union all
+        select null, null, j.id, ${levelOf('j.priority', 'j.scheduled_at')}, j.scheduled_at, j.executions > 0, 0
+          from unnest(priorities, floors) as t (p, floor) cross join lateral (
+            select * from (
+              select j.id, j.parent_id, j.name, j.version, j.priority, j.scheduled_at, j.executions from job j
+               where j.status = 0 and j.crashes < 2 and j.lane = lane_name and j.priority = t.p
+                 and j.scheduled_at between coalesce(t.floor, '-infinity') and clock
+               order by j.lane, j.priority, j.scheduled_at, j.id limit want + ${READ_AHEAD}
+            ) j where ${canRun('j')} and ${isAmong('j')} limit want
+          ) j
+         where not alone and pending_at <= clock and exists (select from candidates c where c.id not in (select id from refused))
+      ) s window first as (order by s.level desc, s.scheduled_at, s.id, s.nth rows unbounded preceding)
+    ),
+    cut as materialized (
+      select min(slot) as slot from slots where slot <= want and ((needs_slot and slot > free) or bytes_before >= ${MAX_PAYLOAD_BYTES})
+    ),
+    taken as materialized (
+      select array_agg(place) as places, array_agg(place) filter (where slot <= free) as beginning
+        from slots where place is not null and slot <= want and slot < coalesce((select slot from cut), want + 1)
+    )`;
+
+/** The variables and steps that `admit` and `would_admit` share. */
+export const SHARED_VARIABLES = `
+  knows_hashed_keys constant boolean := limits ? 'hashed_keys';
+  streams constant integer[] := array(select p + woken from unnest(priorities) as p, unnest(array[0, ${WOKEN_STREAMS}]) as woken);
+  -- Of the node's limits, as they are in force.
+  limit_names text[];
+  numbers integer[];
+  rates integer[];
+  spans float8[];
+  -- Starts are also kept for the rate of the code, which may count again.
+  kept_spans float8[];
+  paused boolean[];
+  strict_limits text[];
+  has_rates boolean;
+  -- By turn: how many jobs hold one that has room, and those without.
+  running jsonb;
+  full_turns jsonb;
+  spent_rates jsonb := '{}';
+  open_names text[];
+  open_versions integer[];
+  open_most integer[];`;
+
+export const FIND_PENDING = `
+  select min(j.scheduled_at) into pending_at from (
+    select j.scheduled_at from unnest(priorities, floors) as t (p, floor) cross join lateral (
+      select j.scheduled_at from job j
+       where j.status = 0 and j.crashes < 2 and j.lane = lane_name and j.priority = t.p and j.scheduled_at >= coalesce(t.floor, '-infinity')
+       order by j.lane, j.priority, j.scheduled_at, j.id limit 1) j
+    union all
+    (select j.scheduled_at from job j where j.status = 0 and j.crashes >= 2 and j.lane = lane_name order by j.lane, j.scheduled_at limit 1)
+  ) j;`;
+
+export const READ_LIMITS = `
+  select array_agg(n.name order by n.no), array_agg(n.concurrency order by n.no), array_agg(n.rate order by n.no),
+         array_agg(n.span order by n.no), array_agg(greatest(n.span, n.ms) order by n.no),
+         array_agg(n.is_paused order by n.no), array_agg(n.name) filter (where n.concurrency = 1),
+         count(n.rate) > 0 or exists (select from limit_hold h where h.until > clock)
+    into limit_names, numbers, rates, spans, kept_spans, paused, strict_limits, has_rates
+    from (
+      select d.no, d.name, coalesce(r.concurrency, d.concurrency) as concurrency, coalesce(r.rate_max, d.max) as rate,
+             coalesce(r.rate_ms, d.ms) as span, d.ms, r.paused_at is not null as is_paused
+        from rows from (jsonb_to_recordset(limits -> 'rules') as (name text, concurrency int, max int, ms float8))
+             with ordinality as d (name, concurrency, max, ms, no)
+        left join limit_rule r on r.name = d.name
+    ) n;
+  strict_limits := coalesce(strict_limits, '{}');`;
+
+export const COUNT_PERMITS = `
+  select coalesce(jsonb_object_agg(t.turn, t.jobs) filter (where t.jobs < t.most), '{}'),
+         coalesce(jsonb_object_agg(t.turn, true) filter (where t.jobs >= t.most), '{}')
+    into running, full_turns
+    from (select turn, count(*) as jobs, numbers[${limitOf('turn')}] as most
+            from ((select unnest(j.turns) collate "C" as turn from job j where j.status = 1 and j.line is not null order by j.bucket)
+                  union all
+                  select unnest(k.turns) from (${keptPermits('clock')}) k) j group by 1) t;`;

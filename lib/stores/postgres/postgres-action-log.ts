@@ -1,0 +1,37 @@
+/** What people did by hand, as rows. Each new row takes expired ones with it, so the table needs no task of its own. */
+import { type OperatorActedEvent } from '../../events/ratchet-event-map.js';
+import { type ActionLog, type LoggedAction } from '../../store/action-log.js';
+import { type PostgresSession } from './session.js';
+import { type MakeStatement, storeClock } from './sql.js';
+
+const insertAction: MakeStatement = (schema) => ({
+  text: `with expired as (
+           delete from ${schema}.operator_action
+            where (at, id) in (select at, id from ${schema}.operator_action order by at, id limit 100)
+              and at < ${storeClock('$1')} - interval '90 days'),
+         replaced as (
+           delete from ${schema}.operator_action where id = $2 and at > ${storeClock('$1')} - interval '1 day')
+         insert into ${schema}.operator_action (at, id, via, kind, actor, sentence)
+         values (${storeClock('$1')}, $2, $3, $4, $5, $6)`,
+});
+
+const selectLatest: MakeStatement = (schema) => ({
+  text: `select (extract(epoch from at) * 1000)::text as ms, actor, via, kind, sentence
+           from ${schema}.operator_action order by at desc, id desc limit $1`,
+});
+
+export class PostgresActionLog implements ActionLog {
+  constructor(private readonly session: PostgresSession) {}
+
+  async record(id: string, { via, kind, actor, sentence }: OperatorActedEvent): Promise<void> {
+    const { session } = this;
+    // Cleaned as errors are: a name that the database's encoding lacks must not cost the record.
+    const texts = await session.encoding.clean([{ error: actor }, { error: sentence }], session.byApp());
+    await session.app(insertAction, [session.offsetMs, id, via, kind, ...texts.map(({ error }) => error)]);
+  }
+
+  async latest(limit: number): Promise<readonly LoggedAction[]> {
+    const rows = await this.session.app(selectLatest, [limit]);
+    return rows.map(({ ms, ...act }) => ({ at: new Date(Number(ms)), ...act }) as LoggedAction);
+  }
+}

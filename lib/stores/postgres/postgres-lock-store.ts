@@ -1,0 +1,42 @@
+import { type NodeRef } from '../../store/job-store.js';
+import { type FencedLeases, LockStore } from '../../store/lock-store.js';
+import { PostgresFencedLeases } from './cluster/fenced-leases.js';
+import { releaseLease, renewLease, retriedLease, takeLease } from './cluster/leases.js';
+import { type PostgresJobStore } from './postgres-job-store.js';
+import { type PostgresSession } from './session.js';
+import { type MakeStatement } from './sql.js';
+
+/** Leases as rows, on the job store's service connection and by its clock. Opens and closes nothing itself. */
+export class PostgresLockStore extends LockStore {
+  readonly #session: PostgresSession;
+
+  constructor(store: PostgresJobStore) {
+    super();
+    this.#session = store.session;
+  }
+
+  override tryLock(name: string, ttlMs: number, node: NodeRef): Promise<boolean> {
+    return this.#applies(takeLease, this.#parameters(name, ttlMs, node));
+  }
+
+  override renew(name: string, ttlMs: number, node: NodeRef): Promise<boolean> {
+    return this.#applies(renewLease, this.#parameters(name, ttlMs, node));
+  }
+
+  override async release(name: string, node: NodeRef): Promise<void> {
+    await this.#applies(releaseLease, [name, node.id, node.epoch]);
+  }
+
+  override fencedLeases(): FencedLeases {
+    return new PostgresFencedLeases(this.#session);
+  }
+
+  /** Whether it touched the lease. */
+  async #applies(make: MakeStatement, parameters: unknown[]): Promise<boolean> {
+    return (await retriedLease(() => this.#session.service(make, parameters))).length > 0;
+  }
+
+  #parameters(name: string, ttlMs: number, node: NodeRef): unknown[] {
+    return [this.#session.offsetMs, name, ttlMs, node.id, node.epoch];
+  }
+}

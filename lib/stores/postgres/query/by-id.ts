@@ -1,0 +1,309 @@
+/** Questions about jobs by their ids: a job, its executions, its status, and how jobs ended. */
+import { isUuid } from '../../../support/input/values.js';
+import { type ExecutionOutcome, type JobStatus, type TerminalJobStatus } from '../../../jobs/job-status.js';
+import { isoText } from '../../../jobs/json-writer.js';
+import { type PriorityRank } from '../../../jobs/priority.js';
+import { type EndedAnswer, type EndedJob, type ExecutionView, type JobView } from '../../../store/job-store.js';
+import {
+  ERROR_HEAD_LENGTH,
+  type LiveJob,
+  type WatchedAnswer,
+  type WatchMarks,
+} from '../../../store/watched-jobs.js';
+import { SHOWN } from '../job-columns.js';
+import { type PostgresSession } from '../session.js';
+import { type MakeStatement, type Row, storedWeight } from '../sql.js';
+import { askedAt, liveStatus, viewStatus } from './live-status.js';
+import { withWaitingFor } from './waiting-jobs.js';
+
+const DAY_MS = 86_400_000;
+/** As a bound, it rules nothing out. */
+const EVER = '-infinity';
+
+/**
+ * Looks a job up, first without the partitions that its id rules out: a job cannot have ended before it was made, and a
+ * UUIDv7 says when that was (with a day of margin). But it says so by the clock of the node that made it, and a wrong clock
+ * must not hide a job: what is not found that way is looked for everywhere.
+ */
+export async function findById<T>(
+  id: string,
+  offsetMs: number,
+  look: (notEndedBefore: string) => Promise<T>,
+  found: (answer: T) => boolean,
+): Promise<T> {
+  const bound = notEndedBefore(id, offsetMs);
+  const answer = await look(bound);
+  return bound === EVER || found(answer) ? answer : look(EVER);
+}
+
+/** When a UUIDv7 was made, in milliseconds, by the clock of who made it; `undefined` for another id. */
+function idTime(id: string): number | undefined {
+  return id[14] === '7' ? Number.parseInt(id.slice(0, 8) + id.slice(9, 13), 16) : undefined;
+}
+
+function notEndedBefore(id: string, offsetMs: number): string {
+  const madeAt = idTime(id);
+  if (madeAt === undefined) return EVER;
+  const bound = madeAt - DAY_MS + Math.min(0, offsetMs);
+  // An id that is no true UUIDv7 may claim a far future.
+  return bound > Date.now() + DAY_MS ? EVER : isoText(new Date(bound));
+}
+
+/**
+ * Questions of the application, on its own connections: each row comes as JSON text, which no type parser of the
+ * application changes. `$2` is a time bound that spares old partitions, `$3` the clock's offset.
+ */
+const selectJob: MakeStatement = (schema) => ({
+  text: `
+select to_json(v)::text as row from (
+  select ${SHOWN}, ${viewStatus(schema, 'jobs', askedAt('$3'))} as status,
+         payload, result, error, progress, scheduled_at, begun_at, ended_at, node, executions, failures, crashes, claim_seq::text as claim_seq,
+         pause_requested, undoing
+    from ${schema}.jobs where id = $1::uuid and (ended_at is null or ended_at >= $2::timestamptz)
+) v`,
+});
+
+export async function getJob(session: PostgresSession, id: string): Promise<JobView | undefined> {
+  if (!isUuid(id)) return undefined;
+  const [row] = await findById(
+    id,
+    session.offsetMs,
+    (bound) => session.read(selectJob, [id, bound, session.offsetMs]),
+    ({ length }) => length > 0,
+  );
+  return row && (await withWaitingFor(session, [decodeJob(row)]))[0];
+}
+
+/** `$3` how many of the last are needed, or null for all: a job that snoozes can have any number. */
+const selectExecutions: MakeStatement = (schema) => ({
+  text: `
+select to_json(v)::text as row from (
+  select job_id, claim_seq::text as claim_seq, number, node, outcome, error, began_at, ended_at, late_outcome, late_error,
+         late_at
+    from ${schema}.executions where job_id = $1::uuid and (ended_at is null or ended_at >= $2::timestamptz)
+     and claim_seq >= coalesce((select e.claim_seq from ${schema}.execution e
+                                 where $3::int is not null and e.job_id = $1::uuid and e.ended_at >= $2::timestamptz
+                                 order by e.claim_seq desc offset $3::int limit 1), 0)
+   order by executions.claim_seq, ended_at nulls last
+) v`,
+});
+
+export async function executionsOf(
+  session: PostgresSession,
+  id: string,
+  last?: number,
+): Promise<readonly ExecutionView[]> {
+  if (!isUuid(id)) return [];
+  return findById(
+    id,
+    session.offsetMs,
+    async (bound) => (await session.read(selectExecutions, [id, bound, last ?? null])).map(decodeExecution),
+    // What the bound hides are the oldest ones.
+    (found) => found[0]?.number === 1 || found.length >= (last ?? Infinity),
+  );
+}
+
+const selectStatus: MakeStatement = (schema) => ({
+  text: `
+select ${viewStatus(schema, 'jobs', askedAt('$3'))} as status
+  from ${schema}.jobs where id = $1::uuid and (ended_at is null or ended_at >= $2::timestamptz)`,
+});
+
+export async function statusOf(session: PostgresSession, id: string): Promise<JobStatus | undefined> {
+  const [row] = await findById(
+    id,
+    session.offsetMs,
+    (bound) => session.read(selectStatus, [id, bound, session.offsetMs]),
+    ({ length }) => length > 0,
+  );
+  return row?.['status'] as JobStatus | undefined;
+}
+
+type Json = Record<string, unknown>;
+
+const optional = <T>(value: unknown): T | undefined => (value === null ? undefined : (value as T));
+const date = (value: unknown): Date | undefined => (value === null ? undefined : new Date(value as string));
+
+export function decodeJob(row: Row): JobView {
+  const v = JSON.parse(row['row'] as string) as Json;
+  return {
+    id: v['id'] as string,
+    name: v['name'] as string,
+    version: v['version'] as number,
+    status: v['status'] as JobStatus,
+    lane: v['lane'] as string,
+    priority: v['priority'] as PriorityRank,
+    payload: v['payload'],
+    result: optional(v['result']),
+    error: optional(v['error']),
+    progress: optional(v['progress']),
+    scheduledAt: new Date(v['scheduled_at'] as string),
+    createdAt: new Date(v['created_at'] as string),
+    begunAt: date(v['begun_at']),
+    endedAt: date(v['ended_at']),
+    node: optional(v['node']),
+    executions: v['executions'] as number,
+    failures: v['failures'] as number,
+    crashes: v['crashes'] as number,
+    claimSeq: v['claim_seq'] as string,
+    maxRetries: optional(v['max_retries']),
+    businessKey: optional(v['business_key']),
+    tags: (v['tags'] as string[] | null) ?? [],
+    metadata: optional(v['metadata']),
+    parentId: optional(v['parent_id']),
+    pauseRequested: v['pause_requested'] as boolean,
+    ...(v['undoing'] === true && { undoing: true }),
+  };
+}
+
+function decodeExecution(row: Row): ExecutionView {
+  const v = JSON.parse(row['row'] as string) as Json;
+  return {
+    jobId: v['job_id'] as string,
+    claimSeq: v['claim_seq'] as string,
+    number: v['number'] as number,
+    node: optional(v['node']),
+    outcome: v['outcome'] as ExecutionOutcome | 'running',
+    error: optional(v['error']),
+    beganAt: date(v['began_at']),
+    endedAt: date(v['ended_at']),
+    lateOutcome: optional(v['late_outcome']),
+    lateError: optional(v['late_error']),
+    lateAt: date(v['late_at']),
+  };
+}
+
+/** What one answer carries of results and error texts, about, as stored; one job's always fits. */
+const ROOM_BYTES = 2_000_000;
+
+/**
+ * `$1` ids, `$2` and `$3` the times between which they may have ended. One snapshot for all: a job that is redriven, or ends,
+ * meanwhile is either live or ended.
+ *
+ * The live table is asked id by id: a join would be read as a scan of all live jobs when many ids are asked for, on the
+ * application's connections, whose planner nobody has told otherwise. For who is live that is all. Rows of the others carry
+ * their results as pointers to where large values lie; only those that have room in the answer are fetched.
+ */
+const endedText = (schema: string, progress: 'progress' | 'null::jsonb'): string => `
+with gone as materialized (
+  select a.id, a.place from unnest($1::uuid[]) with ordinality as a (id, place)
+   where (select true from ${schema}.job j where j.id = a.id) is null
+),
+found as materialized (
+  select g.id, g.place, e.*, e.result is not null as kept from gone g left join lateral (
+    select h.name, h.outcome as status, h.result, h.error, h.executions, h.failures, h.crashes, ${progress} as progress
+      from ${schema}.job_history h
+     where h.id = g.id and h.ended_at >= $2::timestamptz and h.ended_at < $3::timestamptz
+    union all
+    select d.name, 'failed', null, d.error, d.executions, d.failures, d.crashes, ${progress}
+      from ${schema}.dead_letter d where d.id = g.id
+     limit 1
+  ) e on true
+),
+weighed as materialized (
+  select f.*, sum(${storedWeight('result')} + ${storedWeight('error')} + ${storedWeight('progress')})
+                over (order by place rows unbounded preceding) as bytes,
+         count(name) over (order by place rows unbounded preceding) as number
+    from found f
+)
+select w.id::text as id,
+       case when w.name is null then 'absent' when w.bytes > ${ROOM_BYTES} and w.number > 1 then 'postponed' end as lack,
+       case when w.name is not null and (w.bytes <= ${ROOM_BYTES} or w.number = 1) then to_json(w)::text end as row
+  from weighed w`;
+
+export const selectEnded: MakeStatement = (schema) => ({ text: endedText(schema, 'null::jsonb') });
+
+/**
+ * The same, and the live ones of the ids `$4` whose marks are no longer `$5`; `$6` is the clock's offset. A mark is the transaction
+ * that wrote the row, and its status, which time alone can change: a job that stands still sends nothing. `offset 0` keeps the lookup id by id.
+ */
+const selectWatched: MakeStatement = (schema) => ({
+  text: `${endedText(schema, 'progress')}
+union all
+select a.id::text, 'live', to_json(l)::text from unnest($4::uuid[], $5::text[]) as a (id, mark), lateral (
+  select j.id, j.name, s.status, j.progress, j.failures,
+         left(j.last_error, ${ERROR_HEAD_LENGTH}) as error, j.xmin::text || s.status as mark
+    from ${schema}.job j, lateral (select ${liveStatus('j', askedAt('$6'))} as status) s
+   where j.id = a.id and j.xmin::text || s.status is distinct from a.mark offset 0
+) l`,
+});
+
+/** The store makes no partition that far ahead. */
+const NEVER = 'infinity';
+
+/**
+ * How jobs ended, in one statement. Without `everywhere` only the days between the oldest id and tomorrow are looked into,
+ * with a day of margin: neither old history nor the partitions of days to come cost anything.
+ */
+export async function endedJobs(
+  session: PostgresSession,
+  ids: readonly string[],
+  everywhere: boolean,
+): Promise<EndedAnswer> {
+  return decodeEnded(await session.read(selectEnded, endedParameters(session, ids, everywhere)));
+}
+
+export async function watchedJobs(
+  session: PostgresSession,
+  ids: readonly string[],
+  everywhere: boolean,
+  marks: WatchMarks,
+): Promise<WatchedAnswer> {
+  const rows = await session.read(selectWatched, [
+    ...endedParameters(session, ids, everywhere),
+    [...marks.keys()],
+    [...marks.values()].map((mark) => mark ?? ''),
+    session.offsetMs,
+  ]);
+  return {
+    ...decodeEnded(rows.filter(({ lack }) => lack !== 'live')),
+    live: rows.filter(({ lack }) => lack === 'live').map(decodeLiveJob),
+  };
+}
+
+function endedParameters(session: PostgresSession, ids: readonly string[], everywhere: boolean): unknown[] {
+  const { since, until } = everywhere ? { since: EVER, until: NEVER } : boundsOf(ids, session.offsetMs);
+  return [[...ids], since, until];
+}
+
+function decodeLiveJob({ row }: Row): LiveJob {
+  const job = JSON.parse(row as string) as LiveJob;
+  return { ...job, progress: optional(job.progress), error: optional(job.error) };
+}
+
+function decodeEnded(rows: readonly Row[]): EndedAnswer {
+  const ended: EndedJob[] = [];
+  const lacking = { absent: [] as string[], postponed: [] as string[] };
+  for (const row of rows) {
+    const lack = row['lack'] as keyof typeof lacking | null;
+    if (lack) lacking[lack].push(row['id'] as string);
+    else ended.push(decodeEndedJob(JSON.parse(row['row'] as string) as Json));
+  }
+  return { ended, ...lacking };
+}
+
+function decodeEndedJob(v: Json): EndedJob {
+  const status = v['status'] as TerminalJobStatus;
+  return {
+    id: v['id'] as string,
+    name: v['name'] as string,
+    status,
+    ...(v['progress'] !== null && { progress: v['progress'] }),
+    // A handler may have returned null, which is not nothing.
+    result: v['kept'] === true ? v['result'] : undefined,
+    error: (v['error'] as string | null) ?? undefined,
+    executions: v['executions'] as number,
+    failures: v['failures'] as number,
+    crashes: v['crashes'] as number,
+  };
+}
+
+function boundsOf(ids: readonly string[], offsetMs: number): { since: string; until: string } {
+  const nowMs = Date.now();
+  let oldestMs = nowMs;
+  for (const id of ids) oldestMs = Math.min(oldestMs, idTime(id) ?? Number.NEGATIVE_INFINITY);
+  return {
+    since: Number.isFinite(oldestMs) ? isoText(new Date(oldestMs - DAY_MS + Math.min(0, offsetMs))) : EVER,
+    until: isoText(new Date(nowMs + DAY_MS + Math.max(0, offsetMs))),
+  };
+}

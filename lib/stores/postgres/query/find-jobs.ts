@@ -1,0 +1,299 @@
+/**
+ * `find` and `count`. Their SQL holds only the conditions that were asked for and is sent unnamed, so that each is planned for
+ * its values.
+ */
+import { isUuid } from '../../../support/input/values.js';
+import { LIVE_STATUSES, type LiveJobStatus } from '../../../jobs/job-status.js';
+import { childId, MOST_BATCH_JOBS } from '../../../jobs/batches.js';
+import { isoText } from '../../../jobs/json-writer.js';
+import { type FoundJobs, type JobQuery, type PageRequest, type TimeRange } from '../../../store/job-store.js';
+import { PENDING, SUSPECT, WAITING } from '../cluster/lanes.js';
+import { SHOWN } from '../job-columns.js';
+import { turnText } from '../limits/stored-turns.js';
+import { type PostgresSession } from '../session.js';
+import { columnsOf, storedWeight } from '../sql.js';
+import { withoutMark } from '../version-marks.js';
+import { decodeJob } from './by-id.js';
+import { errorGroup, groupedLine, headline } from './error-text.js';
+import { askedAt, isAtWait, isWaiting, liveStatus } from './live-status.js';
+import { withWaitingFor } from './waiting-jobs.js';
+
+/** Where a job can be: each is a table with indexes of its own, so each is asked for itself. */
+export type JobPlace = 'live' | 'history' | 'dead';
+
+/** The short names of the tables in the texts of `query/`. */
+export const ALIASES: Readonly<Record<JobPlace, string>> = { live: 'j', history: 'h', dead: 'd' };
+
+export const TABLES: Readonly<Record<JobPlace, string>> = {
+  live: 'job',
+  history: 'job_history',
+  dead: 'dead_letter',
+};
+
+/** `schema.table alias`. */
+export const tableOf = (schema: string, place: JobPlace): string =>
+  `${schema}.${TABLES[place]} ${ALIASES[place]}`;
+
+const IN_HISTORY = ['succeeded', 'canceled'] as const;
+
+/** Nothing ends before it is made; a day for clocks that were set back. */
+const MARGIN = `interval '1 day'`;
+
+/** The parameters of a text that is put together; the same value is sent once. */
+export class Parameters {
+  readonly values: unknown[] = [];
+  readonly #known = new Map<unknown, string>();
+
+  /** @param offsetMs - of the store's clock: it decides whether a job with limits or waits is pending or waiting. */
+  constructor(private readonly offsetMs = 0) {}
+
+  /** The store's time. */
+  now(): string {
+    return askedAt(this.add(this.offsetMs, 'float8'));
+  }
+
+  /** The placeholder for a value, with its cast. */
+  add(value: string | number | readonly unknown[], type: string): string {
+    const key = typeof value === 'object' ? value : `${type} ${String(value)}`;
+    const known = this.#known.get(key) ?? `$${String(this.values.push(value))}::${type}`;
+    this.#known.set(key, known);
+    return known;
+  }
+}
+
+/** The tables in which the query can find something at all. */
+export function placesOf({ statuses, ended, errorGroups, limit }: JobQuery): JobPlace[] {
+  const asked = (some: readonly string[]): boolean =>
+    statuses === undefined || statuses.some((status) => some.includes(status));
+  if (errorGroups) return asked(['failed']) ? ['dead'] : [];
+  const places: JobPlace[] = [];
+  if (!bounded(ended) && asked(LIVE_STATUSES)) places.push('live');
+  if (limit === undefined && asked(IN_HISTORY)) places.push('history');
+  if (asked(['failed'])) places.push('dead');
+  return places;
+}
+
+/**
+ * The query as conditions on one table, joined by `and`. Only what is asked for becomes text, so that the planner sees which
+ * index serves: ids and business keys have one, ended_at prunes the partitions of history.
+ */
+export function conditionOn(place: JobPlace, query: JobQuery, parameters: Parameters): string {
+  const column = (name: string): string => `${ALIASES[place]}.${name}`;
+  const conditions: string[] = [];
+  const anyOf = (name: string, values: readonly (string | number)[] | undefined, type: string): void => {
+    const [only] = values ?? [];
+    if (values?.length === 1 && only !== undefined) {
+      // Of one value an index has the ids in order.
+      conditions.push(`${column(name)} = ${parameters.add(only, type)}`);
+    } else if (values) conditions.push(`${column(name)} = any (${parameters.add(values, `${type}[]`)})`);
+  };
+  const within = (name: string, range: TimeRange | undefined): void => {
+    if (range?.from) conditions.push(`${column(name)} >= ${time(range.from, parameters)}`);
+    if (range?.until) conditions.push(`${column(name)} < ${time(range.until, parameters)}`);
+  };
+  anyOf('id', query.ids?.filter(isUuid), 'uuid');
+  statusCondition(place, query, parameters, conditions);
+  anyOf('name', query.names, 'text');
+  anyOf('lane', query.lanes, 'text');
+  anyOf('priority', query.priorities, 'smallint');
+  if (query.tags && query.tags.length > 0) {
+    conditions.push(`${column('tags')} @> ${parameters.add(query.tags, 'text[]')}`);
+  }
+  if (query.businessKeys) conditions.push(`${column('business_key')} is not null`);
+  anyOf('business_key', query.businessKeys, 'text');
+  if (query.parentId !== undefined) {
+    conditions.push(
+      isUuid(query.parentId) ? `${column('parent_id')} = ${parameters.add(query.parentId, 'uuid')}` : 'false',
+    );
+  }
+  if (query.batchId !== undefined) {
+    const last = childId(query.batchId, MOST_BATCH_JOBS - 1);
+    conditions.push(
+      `${column('id')} > ${parameters.add(query.batchId, 'uuid')} and ${column('id')} <= ${parameters.add(last, 'uuid')}`,
+    );
+  }
+  within('created_at', query.created);
+  within('scheduled_at', query.scheduled);
+  if (place !== 'live') within('ended_at', query.ended);
+  if (place === 'history' && query.created?.from) {
+    conditions.push(`h.ended_at >= ${time(query.created.from, parameters)} - ${MARGIN}`);
+  }
+  if (place === 'dead' && query.errorGroups) {
+    conditions.push(
+      `${errorGroup('d.name', groupedLine('d.error'))} = any (${parameters.add(query.errorGroups, 'text[]')})`,
+    );
+  }
+  if (query.limit !== undefined) {
+    const turn = parameters.add(turnText(query.limit, query.limitKey ?? ''), 'text');
+    conditions.push(
+      `${column('line')} is not null`,
+      query.limitKey === undefined
+        ? `exists (select from unnest(${column('turns')}) as turn where starts_with(turn, ${turn}))`
+        : `${turn} = any (${column('turns')} || ${column('rate_turns')})`,
+    );
+  }
+  return conditions.length === 0 ? 'true' : conditions.join(' and ');
+}
+
+function statusCondition(
+  place: JobPlace,
+  { statuses }: JobQuery,
+  parameters: Parameters,
+  conditions: string[],
+): void {
+  if (!statuses || place === 'dead') return;
+  if (place === 'history') {
+    const outcomes = IN_HISTORY.filter((status) => statuses.includes(status));
+    if (outcomes.length < IN_HISTORY.length) {
+      conditions.push(`h.outcome = any (${parameters.add(outcomes, 'text[]')})`);
+    }
+    return;
+  }
+  const live = statuses.filter((status): status is LiveJobStatus =>
+    (LIVE_STATUSES as readonly string[]).includes(status),
+  );
+  const isPending = live.includes('pending');
+  const storedAs = (some: readonly LiveJobStatus[]): string =>
+    `j.status = any (${parameters.add(
+      some.map((status) => LIVE_STATUSES.indexOf(status)),
+      'smallint[]',
+    )})`;
+  if (!isPending && live.includes('waiting')) {
+    const now = parameters.now();
+    const others = live.filter((status) => status !== 'waiting');
+    // An arm for each partial index, so that a backlog of due jobs need not be read.
+    const arms = [
+      `${WAITING} and (${isWaiting('j', now)} or j.waits is true)`,
+      ...[PENDING, SUSPECT].map((jobs) => `${jobs} and j.scheduled_at > ${now} and j.waits is true`),
+      ...(others.length > 0 ? [storedAs(others)] : []),
+    ];
+    conditions.push(`(${arms.join(' or ')})`);
+    return;
+  }
+  const stored = new Set<LiveJobStatus>(isPending ? [...live, 'waiting'] : live);
+  if (stored.size < LIVE_STATUSES.length) conditions.push(storedAs([...stored]));
+  if (isPending && !live.includes('waiting')) {
+    conditions.push(`not ${isWaiting('j', parameters.now())}`, `not ${isAtWait('j', parameters.now())}`);
+  }
+}
+
+const time = (date: Date, parameters: Parameters): string => parameters.add(isoText(date), 'timestamptz');
+
+const bounded = (range: TimeRange | undefined): boolean =>
+  range?.from !== undefined || range?.until !== undefined;
+
+/** A text that was put together, and what goes with it. */
+export interface ComposedQuery {
+  readonly text: string;
+  readonly parameters: readonly unknown[];
+}
+
+/** What a page shows as it is stored. */
+const AS_STORED = `${SHOWN}, progress, scheduled_at, begun_at, executions, failures, crashes`;
+
+const IN_BRIEF = AS_STORED.replaceAll(/, (metadata|progress|version)\b/g, '');
+
+/** What all three tables have, by the same name. */
+const SHARED = `${AS_STORED}, payload, claim_seq`;
+
+/** What they have under names, or from sources, of their own. */
+const OTHERS = 'status, result, error, ended_at, node, pause_requested, bucket, undoing';
+const OTHERS_OF: Readonly<Record<JobPlace, (parameters: Parameters) => string>> = {
+  live: (
+    parameters,
+  ) => `${liveStatus('j', parameters.now())}, null::jsonb, j.last_error, null::timestamptz, null::text,
+          j.pause_requested, j.bucket, j.undo = 2`,
+  history: () => `h.outcome, h.result, h.error, h.ended_at, h.node, false, null::uuid, false`,
+  dead: () => `'failed', null::jsonb, d.error, d.ended_at, d.node, false, null::uuid, false`,
+};
+
+/** What one page carries of large values, about, as stored; one job's always fit. */
+const MOST_BYTES = 8_000_000;
+const LARGE = ['payload', 'result', 'error', 'progress', 'metadata', 'tags'];
+
+/**
+ * A page by id, newest first; `undefined` when nothing can match. Each table gives a page of its own, which its index on the id
+ * serves in order (the partitions of history are merged), and the three are merged. Payloads and nodes are looked up for the
+ * rows of the page alone. Not by the view: under it the planner joins every payload first.
+ *
+ * One row more than the page has is looked for, and counted in `found`. Large values come along as pointers to where they lie;
+ * the page ends where they would be more than an answer should have, and only those that are in it are fetched.
+ * A `brief` page has none of them, and only the first line of an error.
+ */
+export function findJobs(
+  schema: string,
+  query: JobQuery,
+  page: PageRequest,
+  form: 'whole' | 'brief' = 'whole',
+  offsetMs = 0,
+): ComposedQuery | undefined {
+  const places = placesOf(query);
+  if (places.length === 0) return undefined;
+  const parameters = new Parameters(offsetMs);
+  const limit = parameters.add(page.limit + 1, 'bigint');
+  const before = page.before === undefined ? undefined : parameters.add(page.before, 'uuid');
+  const branches = places.map((place) => {
+    const alias = ALIASES[place];
+    return `(select ${columnsOf(alias, SHARED)}, ${OTHERS_OF[place](parameters)}
+     from ${tableOf(schema, place)}
+    where ${conditionOn(place, query, parameters)}${before ? ` and ${alias}.id < ${before}` : ''}
+    order by ${alias}.id desc limit ${limit})`;
+  });
+  const most = parameters.add(page.limit, 'bigint');
+  const large =
+    form === 'brief'
+      ? `null::jsonb as metadata, null::jsonb as progress, null::jsonb as result, ${headline('g.error')} as error, null::jsonb as payload`
+      : `g.metadata, g.progress, g.result, g.error,
+         coalesce(g.payload, (select p.payload from ${schema}.job_payload p where p.job_id = g.id)) as payload`;
+  return {
+    parameters: parameters.values,
+    text: `
+with page as materialized (
+  select * from (
+    ${branches.join('\n    union all\n    ')}
+  ) u (${SHARED}, ${OTHERS})
+  order by id desc limit ${limit}
+),
+whole as materialized (
+  select ${columnsOf('g', IN_BRIEF)}, g.status, g.ended_at, g.pause_requested, g.undoing, g.claim_seq::text as claim_seq,
+         ${withoutMark(schema, 'g')} as version, ${large},
+         coalesce(g.node, (select b.node_id from ${schema}.bucket b where b.id = g.bucket)) as node
+    from page g
+),
+weighed as materialized (
+  select w.*, row_number() over newest as place, count(*) over () as found,
+         sum(${LARGE.map((column) => storedWeight(`w.${column}`)).join(' + ')}) over newest as bytes
+    from whole w window newest as (order by w.id desc rows unbounded preceding)
+)
+select to_json(v)::text as row, v.found::text as found
+  from weighed v
+ where v.place <= ${most} and (v.bytes <= ${MOST_BYTES} or v.place = 1)
+ order by v.id desc`,
+  };
+}
+
+export async function findPage(
+  session: PostgresSession,
+  query: JobQuery,
+  page: PageRequest,
+): Promise<FoundJobs> {
+  const composed = findJobs(session.schema, query, page, 'whole', session.offsetMs);
+  if (!composed) return { jobs: [], more: false };
+  const rows = await session.read({ text: composed.text }, composed.parameters);
+  const jobs = await withWaitingFor(session, rows.map(decodeJob));
+  return { jobs, more: Number(rows[0]?.['found'] ?? 0) > rows.length };
+}
+
+/** How many jobs the query means. Reads no payload. */
+export async function countJobs(session: PostgresSession, query: JobQuery): Promise<number> {
+  const places = placesOf(query);
+  if (places.length === 0) return 0;
+  const parameters = new Parameters(session.offsetMs);
+  const counts = places.map(
+    (place) =>
+      `(select count(*) from ${tableOf(session.schema, place)} where ${conditionOn(place, query, parameters)})`,
+  );
+  const text = `select (${counts.join(' + ')})::text as count`;
+  const [row] = await session.read({ text }, parameters.values);
+  return Number(row?.['count']);
+}

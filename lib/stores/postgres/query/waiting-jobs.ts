@@ -1,0 +1,124 @@
+/** Says of jobs that are `waiting` what they wait for. Its cost goes by the jobs that are asked about and those that run, not by those that wait. */
+import { type JobView, type WaitingFor } from '../../../store/job-control.js';
+import { type WaitBranch } from '../../../store/step-store.js';
+import {
+  MOST_BEHIND,
+  MOST_WAITS,
+  type TurnFacts,
+  waitingAtStep,
+  type WaitingFacts,
+  waitingForOf,
+} from '../../../store/waiting-for.js';
+import { NEVER_DUE } from '../exchange/settle.js';
+import {
+  blockerOf,
+  concurrencyOf,
+  freeTimes,
+  frontOf,
+  limitOfTurn,
+  reviveTimes,
+  turnHolders,
+} from '../limits/limit-facts.js';
+import { decodeTurns, LINE_ORDERS } from '../limits/stored-turns.js';
+import { placeOf } from '../migrations/0010-limits.js';
+import { type Ask, ownTransaction, type PostgresSession } from '../session.js';
+import { askedAt, isAtWait } from './live-status.js';
+
+const NOW = askedAt('$1');
+
+/** `$1` offset, `$2` ids. Also answers for a job that has started since its status was read. */
+const waitingText = (schema: string): string => `
+with asked as materialized (
+  select j.id, j.line, j.line_order, j.turns, j.rate_turns, ${placeOf('j')} as place
+    from ${schema}.job j where j.id = any ($2::uuid[]) and j.line is not null and not ${isAtWait('j', NOW)}
+),
+held as materialized (
+  select jsonb_object_agg(turn, holding) as turns from (
+    select turn, jsonb_build_object('running', count(*), 'holders', (array_agg(id order by id))[1:${MOST_BEHIND}],
+             'keptBy', (array_agg(id order by id) filter (where kept_until is not null))[1:${MOST_BEHIND}], 'keptUntil', min(kept_until)) as holding
+      from (${turnHolders(schema, NOW)}) j, unnest(j.turns) as turn
+     where j.kept_until is not null or j.id not in (select id from asked) group by turn) t
+)
+select json_strip_nulls(to_json(f))::text as facts from (
+  select a.id, a.line_order, a.turns, a.rate_turns, front.*,
+         case when a.line_order = 2 then ${blockerOf(schema, 'a.line')} end as "blockedBy",
+         (select json_agg((select to_jsonb(s) || coalesce((select turns from held) -> t.turn, '{}') from (
+                    select ${concurrencyOf('r')} as concurrency, r.paused_at is not null as paused,
+                           ${freeTimes(schema, 'r', ['t.turn', 't.rate_turn'], NOW)}
+                      from ${schema}.limit_rule r where r.name = ${limitOfTurn('t.turn')}) s) order by t.no)
+            from unnest(a.turns, coalesce(a.rate_turns, a.turns)) with ordinality as t (turn, rate_turn, no)) as limits
+    from asked a cross join lateral (
+      select coalesce(array_agg(q.id order by q.place, q.id), '{}') as ahead,
+             (array_agg(case when q.scheduled_at > ${NOW} and q.scheduled_at <> ${NEVER_DUE} then q.scheduled_at end
+                        order by q.place, q.id))[1] as "headDueAt"
+        from (${frontOf(schema, 'a.line', MOST_BEHIND)}) q where (q.place, q.id) < (a.place, a.id)
+    ) front
+) f
+union all
+select json_strip_nulls(json_build_object('id', j.id, 'branches', (select coalesce(json_agg(b), '[]') from (
+         select w.step, w.signal, w.key, w.until
+           from ${schema}.step_wait w left join ${schema}.step s on s.job_id = j.id and s.name = w.step
+          where w.job_id = j.id order by s.no, w.step, w.until nulls first, w.branch limit ${MOST_WAITS}) b)))::text
+  from ${schema}.job j where j.id = any ($2::uuid[]) and j.waits and (j.line is null or ${isAtWait('j', NOW)})`;
+
+interface StoredWaits {
+  readonly id: string;
+  readonly branches: readonly (Pick<WaitBranch, 'step' | 'signal' | 'key'> & { readonly until?: string })[];
+}
+
+interface StoredFacts extends Omit<WaitingFacts, 'turns' | 'order'> {
+  readonly id: string;
+  readonly line_order: number;
+  readonly turns: readonly string[];
+  readonly rate_turns?: readonly string[];
+  /** For each turn; null where its limit was never declared. */
+  readonly limits: readonly (Partial<TurnFacts> | null)[];
+}
+
+/**
+ * By id; one that has ended meanwhile is left out.
+ *
+ * @param ask - within a transaction that goes by the indexes (`setForStep`): a line may have a million jobs.
+ */
+export async function whatJobsWaitFor(
+  ask: Ask,
+  { schema, offsetMs }: Pick<PostgresSession, 'schema' | 'offsetMs'>,
+  ids: readonly string[],
+): Promise<Map<string, WaitingFor | undefined>> {
+  const rows = ids.length > 0 ? await ask({ text: waitingText(schema) }, [offsetMs, ids]) : [];
+  return new Map(
+    rows.map(({ facts }): [string, WaitingFor | undefined] => {
+      const stored = JSON.parse(facts as string, reviveTimes) as StoredFacts | StoredWaits;
+      if ('branches' in stored) {
+        const branches = stored.branches.map(({ until, ...branch }) => ({
+          ...branch,
+          until: until === undefined ? undefined : new Date(until),
+        }));
+        return [stored.id, waitingAtStep(branches)];
+      }
+      const turns = decodeTurns(stored.turns, stored.rate_turns ?? null).map((turn, index) => ({
+        ...turn,
+        ...stored.limits[index],
+      }));
+      return [stored.id, waitingForOf({ ...stored, turns, order: LINE_ORDERS[stored.line_order] ?? 'none' })];
+    }),
+  );
+}
+
+/**
+ * The same jobs, the waiting ones with `waitingFor`. Asks nothing when there is none.
+ *
+ * @param ask - as for {@link whatJobsWaitFor}; without it a transaction is begun.
+ */
+export async function withWaitingFor<Job extends Pick<JobView, 'id' | 'status'>>(
+  session: PostgresSession,
+  jobs: readonly Job[],
+  ask?: Ask,
+): Promise<readonly (Job & Pick<JobView, 'waitingFor'>)[]> {
+  const ids = jobs.filter(({ status }) => status === 'waiting').map(({ id }) => id);
+  if (ids.length === 0) return jobs;
+  const found = await (ask
+    ? whatJobsWaitFor(ask, session, ids)
+    : ownTransaction(session, (inside) => whatJobsWaitFor(session.byApp(inside), session, ids)));
+  return jobs.map((job) => (found.has(job.id) ? { ...job, waitingFor: found.get(job.id) } : job));
+}

@@ -1,0 +1,227 @@
+/**
+ * The statements behind `explain` and `diagnose`. Each answers with one JSON text in the shape of its facts, and takes the clock's offset
+ * as `$1`. Their cost goes by the number of nodes and lanes: jobs are read by id, or from the head of an index up to a limit.
+ */
+import { MOST_COUNTED } from '../../../store/reason-store.js';
+import { NOTES } from '../../../store/step-store.js';
+import { PENDING, pendingLanes, WAITING } from '../cluster/lanes.js';
+import { frontOf, limitOfTurn } from '../limits/limit-facts.js';
+import { holdsLine } from '../migrations/0010-limits.js';
+import { isAtWait, viewStatus } from '../query/live-status.js';
+import { type MakeStatement, storeClock } from '../sql.js';
+import { isOf } from '../steps/batches.js';
+import { hasMark, isInHashedRange, withoutMark } from '../version-marks.js';
+
+/** Pending and waiting jobs that a diagnosis reads, shared evenly by the lanes and priorities that have any. */
+const MOST_SAMPLED = 5_000;
+const MOST_LANES = 500;
+const MOST_SCHEDULES = 50_000;
+const MOST_LISTED = 20;
+const MOST_PINS = 5;
+
+const CLOCK = `clock as materialized (select ${storeClock('$1')} as now)`;
+const NOW = '(select now from clock)';
+const RECENTLY = `${NOW} - interval '1 hour'`;
+
+const HASHED_VERSION = `case when ${isInHashedRange('j.version')} then j.version end`;
+
+const msSince = (time: string): string => `round(extract(epoch from ${NOW} - ${time}) * 1000)`;
+const one = (query: string): string => `(select to_json(r) from (${query}) r)`;
+const all = (query: string): string => `(select coalesce(json_agg(r), '[]') from (${query}) r)`;
+const facts = (query: string): string =>
+  `select json_strip_nulls(to_json(f))::text as facts from (${query}) f`;
+
+/** `$2` id, `$3` a time before which it cannot have ended. No row: no such job. */
+export const selectJobFacts: MakeStatement = (schema) => ({
+  text: `with ${CLOCK} ${facts(`
+select ${NOW} as now,
+       ${one(`select v.id, v.name, v.version, v.lane, v.priority, shown.status, v.error, v.node,
+                     v.claim_seq::text as "claimSeq", v.pause_requested as "pauseRequested", v.scheduled_at as "scheduledAt",
+                     v.begun_at as "begunAt", v.ended_at as "endedAt", v.executions, v.failures, v.crashes,
+                     nullif(v.undoing, false) as undoing,
+                     (select true from ${schema}.job j where j.id = v.id and ${hasMark(schema, 'j')}) as "hasSteps",
+                     (select ${HASHED_VERSION} from ${schema}.job j where j.id = v.id) as "hashedVersion"`)} as job,
+       (select true from ${schema}.step s where s.job_id = v.id and s.name = '${NOTES.undone}') as "isUndone",
+       (select j.outage_since from ${schema}.job j where j.id = v.id) as "outageAt",
+       case when shown.status = 'pending' and v.executions > 0 then ${one(`
+         select e.outcome, e.node from ${schema}.execution e
+          where e.job_id = v.id and e.ended_at >= $3::timestamptz and e.claim_seq >= v.claim_seq - 1 and e.number = v.executions
+          order by e.claim_seq desc limit 1`)} end as "lastExecution",
+       v.status = 'running' and not exists (
+         select from ${schema}.job j join ${schema}.bucket b on b.id = j.bucket
+           join ${schema}.node n on n.id = b.node_id and n.epoch = b.node_epoch
+          where j.id = $2::uuid and b.status <> 'lost' and b.drainer_id is null) as orphaned,
+       case when v.status in ('pending', 'waiting') and v.scheduled_at <= ${NOW} then (select count(*) from (
+         select from generate_series(v.priority::int, 4) as p cross join lateral (
+           select from ${schema}.job j
+            where j.status = 0 and j.crashes < 2 and j.lane = v.lane and j.priority = p::smallint
+              and (j.scheduled_at, j.id) < (case when p = v.priority then v.scheduled_at else ${NOW} end, v.id)
+            order by j.lane, j.priority, j.scheduled_at, j.id limit ${MOST_COUNTED}) s
+          limit ${MOST_COUNTED}) a) end as ahead
+  from ${schema}.jobs v, lateral (select ${viewStatus(schema, 'v', NOW)} as status) shown
+ where v.id = $2::uuid and (v.ended_at is null or v.ended_at >= $3::timestamptz)`)}`,
+});
+
+/** `$2` the id of a job, `$3` names of its records, `$4` the id of a batch, or null. */
+export const selectStepFacts: MakeStatement = (schema) => {
+  const inBatch = (table: string, id: string): string =>
+    `(select count(*) from (select from ${schema}.${table} x where ${isOf(`x.${id}`)} order by x.${id} limit ${MOST_COUNTED}) c)`;
+  return {
+    text: `with ${CLOCK} ${facts(`
+select ${all(`
+         select s.name, s.began_at as "beganAt", s.error, s.failures,
+                (select min(w.since) from ${schema}.step_wait w where w.job_id = s.job_id and w.step = s.name and w.signal is not null) as "countsFromAt"
+           from ${schema}.step s where s.job_id = $2::uuid and s.name = any ($3::text[])`)} as records,
+       ${one(`select s.began_at as "beganAt", s.value ->> 'error' as error
+                from ${schema}.step s where s.job_id = $2::uuid and s.name = '${NOTES.undo}'`)} as undo,
+       ${one(`select b.id, b.name, b.sent as total, ${inBatch('job', 'id')} as live, ${inBatch('dead_letter', 'id')} as failed,
+                     ${inBatch('batch_canceled', 'job_id')} as canceled,
+                     (select x.id from ${schema}.job x where ${isOf('x.id')} order by x.id limit 1) as "exampleId"
+                from ${schema}.batch b where b.id = $4::uuid`)} as batch`)}`,
+  };
+};
+
+/**
+ * `$2` the grace in ms of nodes that do not say theirs, `$3` names of jobs, `$4` whether to count the jobs of the nodes that have them.
+ * A node of an earlier release that takes over an id leaves the profile and vitals of its predecessor: they name their process.
+ */
+export const selectClusterFacts: MakeStatement = (schema) => ({
+  text: `with ${CLOCK} ${facts(`
+select ${all(`
+         select n.id, n.state, n.cordoned_at as "drainedAt", n.heartbeat_at as "heartbeatAt", n.lanes, n.handlers, n.disabled,
+                ${msSince('n.heartbeat_at')} > coalesce(nullif(n.grace_ms, 0), $2::float8) as silent, own.*,
+                ${all(`
+                  select b.lane, b.priority, b.kind, b.status, held.* from ${schema}.bucket b cross join lateral (
+                    select count(*) as claimed, count(*) filter (where j.crashes >= 2) as suspects from (
+                      select j.crashes from ${schema}.job j
+                       where $4::boolean and n.handlers && $3::text[] and j.status = 1 and j.bucket = b.id
+                       limit coalesce((own.profile ->> 'slots')::int, 0)) j) held
+                   where b.node_id = n.id and b.node_epoch = n.epoch`)} as buckets
+           from ${schema}.node n left join lateral (
+             select n.profile, n.vitals, n.vitals_at as "vitalsAt" where n.profile ->> 'process' = n.process) own on true
+          order by n.id`)} as nodes,
+       ${all(`select name as lane, paused_at as "pausedAt" from ${schema}.lane where paused_at is not null order by name`)} as "pausedLanes",
+       ${all(`
+         select h.name, d.* from unnest($3::text[]) as h (name) cross join lateral (
+           select d.node_id as node, d.seen_at as "seenAt" from ${schema}.departure d
+            where h.name = any (d.handlers) order by d.seen_at desc limit 1) d`)} as "lastHandlers"`)}`,
+});
+
+/** A lost bucket that names a drainer is one whose rescue has failed. */
+export const selectNodesFacts: MakeStatement = (schema) => ({
+  text: `with ${CLOCK} ${facts(`
+select ${NOW} as now,
+       ${all(`select node_id as node, seen_at as "seenAt", state = 'draining' as draining from ${schema}.departure
+               where crashed and seen_at > ${RECENTLY} order by seen_at desc limit ${MOST_COUNTED}`)} as crashed,
+       (select lost_commits_at from ${schema}.generation where is_only and lost_commits_at > ${RECENTLY}) as "lostCommitsAt",
+       ${all(`select id, lane, node_id as node from ${schema}.bucket
+               where status = 'lost' and (drainer_id is not null or status_at < ${NOW} - interval '1 minute')
+               order by id limit ${MOST_LISTED}`)} as "lostBuckets"`)}`,
+});
+
+/**
+ * `$2` the quoted schema. A healthy backlog behind a limit stays at the head of its index and hides what comes later, so a head of a line
+ * is read too, for each name, lane and priority that has lines. Jobs at a wait are where they should be, and are left out.
+ */
+export const selectJobsFacts: MakeStatement = (schema) => {
+  const columns = `j.id, j.name, ${withoutMark(schema, 'j')} as version, ${hasMark(schema, 'j')} as "hasSteps",
+            ${HASHED_VERSION} as "hashedVersion", j.lane, j.priority, j.scheduled_at,
+            j.line is not null as limited, ${isAtWait('j', NOW)} as at_wait`;
+  const head = (limit: string): string =>
+    [`not s.limited and ${PENDING}`, `s.limited and ${WAITING}`]
+      .map(
+        (jobs) => `
+    (select ${columns} from ${schema}.job j where ${jobs} and j.lane = s.lane and j.priority = s.priority
+      order by j.lane, j.priority, j.scheduled_at, j.id limit ${limit})`,
+      )
+      .join(' union all');
+  const nextKind = (after: string): string => `
+    select l.name, l.lane, l.priority, l.head from ${schema}.line l where ${after} order by l.name, l.lane, l.priority, l.due_at limit 1`;
+  return {
+    text: `
+with recursive ${CLOCK},
+${pendingLanes(schema)},
+first_lanes as materialized (select lane, hops from lanes where lane is not null limit ${MOST_LANES + 1}),
+streams as materialized (
+  select s.* from (
+    select lane, priority, limited from first_lanes, unnest('{0,1,2,3,4}'::smallint[]) as priority, unnest('{f,t}'::boolean[]) as limited
+     where hops <= ${MOST_LANES}) s
+   cross join lateral (${head('1')}) j
+),
+kinds as (
+  select f.*, 1 as hops from (${nextKind('true')}) f
+  union all
+  select n.*, k.hops + 1 from kinds k
+   cross join lateral (${nextKind('(l.name, l.lane, l.priority) > (k.name, k.lane, k.priority)')}) n where k.hops < ${MOST_LANES}
+),
+sampled as (
+  select j.* from streams s cross join lateral (${head(`(select ${MOST_SAMPLED} / count(*) from streams)`)}) j
+  union
+  select ${columns} from ${schema}.job j where j.id = any (array(select head from kinds)) and (${WAITING}) is true
+  union all
+  (select ${columns} from ${schema}.job j where j.status = 0 and j.crashes >= 2 order by j.lane, j.scheduled_at, j.id limit ${MOST_COUNTED})
+)
+${facts(`
+select ${NOW} as now, $2::text as schema,
+       ${all(`select name, version, "hasSteps", "hashedVersion", lane, priority, limited, count(*), min(scheduled_at) as "dueAt",
+                     (array_agg(id order by scheduled_at, id))[1] as "exampleId"
+                from sampled where not at_wait group by name, version, "hasSteps", "hashedVersion", lane, priority, limited order by "dueAt"`)} as waiting,
+       exists (select from ${schema}.limit_rule where paused_at is not null) as "hasPausedLimit",
+       ${all(`select ${limitOfTurn('d.turn')} as limit, nullif(substr(d.turn, strpos(d.turn, E'\\t') + 1), '') as key,
+                     d.id as "jobId", d.ended_at as "failedAt"
+                from (select distinct on (d.line) d.* from (
+                        select d.id, d.line, d.turns[1] as turn, d.ended_at from ${schema}.dead_letter d
+                         where ${holdsLine('d')} order by d.line limit ${MOST_COUNTED}) d order by d.line, d.ended_at) d
+               cross join lateral (${frontOf(schema, 'd.line', 1)}) q order by d.ended_at`)} as "blockedLines",
+       (select lane from first_lanes where hops = ${MOST_LANES} and (select count(*) from first_lanes) > hops) as "cutAfterLane",
+       ${all(`select name, count(*) from (
+                select name from ${schema}.dead_letter where ended_at > ${RECENTLY} order by ended_at desc limit ${MOST_COUNTED}) d
+               group by name order by count(*) desc, name`)} as failed,
+       ${all(`select id, fault from (select id, fault, removed_at from ${schema}.schedule limit ${MOST_SCHEDULES}) s
+               where fault is not null and removed_at is null limit ${MOST_LISTED}`)} as "brokenSchedules",
+       (select bool_and(exists (select from pg_inherits where inhrelid =
+                 to_regclass($2::text || '.job_history_' || to_char((${NOW} at time zone 'UTC')::date + days, 'YYYYMMDD'))))
+          from generate_series(0, 3) as days) as "hasPartitions"`)}`,
+  };
+};
+
+/**
+ * `$2` the quoted schema, which need not exist. Of another role's session the server shows little more than its pid and how many
+ * transactions old it is. Every new snapshot is as old as the oldest open writer, ours too: only the age beyond that is the session's
+ * own doing. A vacuum has a snapshot too, but pins nothing.
+ */
+export const selectServerFacts: MakeStatement = () => ({
+  text: `with ${CLOCK} ${facts(`
+select ${NOW} as now, $2::text as schema, current_setting('transaction_read_only')::boolean as "readOnly",
+       ${one(`
+         select l.* from (
+           select count(*) as total, count(*) filter (where datname = current_database()) as here,
+                  count(*) filter (where usename = session_user) as own
+             from pg_stat_activity where coalesce(backend_type = 'client backend', datid is not null and usesysid is not null)
+         ) a cross join lateral (values
+           ('server', a.total, current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int),
+           ('database', a.here, (select datconnlimit from pg_database where datname = current_database())),
+           ('role', a.own, (select rolconnlimit from pg_roles where rolname = session_user))
+         ) as l ("of", used, max) where l.max > 0 order by l.used::float8 / l.max desc limit 1`)} as connections,
+       ${all(`
+         select 'session' as kind, null as name, pid, application_name as application, state,
+                case when state is not null then query end as query, ${msSince('xact_start')} as "ageMs", transactions
+           from pg_stat_activity, greatest(age(backend_xid), age(backend_xmin) -
+                  case when state is null then age(pg_snapshot_xmin(pg_current_snapshot())::xid) else 0 end) as transactions
+          where (datname = current_database() or datname is null) and usesysid is not null and pid <> pg_backend_pid()
+            and transactions is not null and (state is not null or transactions > 0)
+            and pid not in (select pid from pg_stat_progress_vacuum)
+         union all
+         select 'prepared', gid, null, null, null, null, ${msSince('prepared')}, age(transaction)
+           from pg_prepared_xacts where database = current_database()
+         union all
+         select 'slot', slot_name::text, null, null, null, null, null, age(xmin) from pg_replication_slots where xmin is not null
+          order by transactions desc, "ageMs" desc nulls first limit ${MOST_PINS}`)} as pins,
+       ${one(`
+         select current_setting('autovacuum')::boolean and coalesce((
+                  select option_value::boolean from pg_options_to_table(c.reloptions) where option_name = 'autovacuum_enabled'), true) as enabled,
+                exists (select from pg_stat_progress_vacuum where datname = current_database() and relid = c.oid) as running,
+                pg_stat_get_live_tuples(c.oid) as "liveRows", pg_stat_get_dead_tuples(c.oid) as "deadRows",
+                ${msSince('greatest(pg_stat_get_last_vacuum_time(c.oid), pg_stat_get_last_autovacuum_time(c.oid))')} as "lastAgoMs"
+           from pg_class c where c.relname = 'job' and c.relnamespace = to_regnamespace($2::text)`)} as vacuum`)}`,
+});

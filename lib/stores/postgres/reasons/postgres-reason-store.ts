@@ -1,0 +1,205 @@
+/** `ReasonStore` on PostgreSQL. It asks on the application's side, one connection at a time, and waits two seconds for a lock at most. */
+import { SchemaOlderError } from '../../../errors/store-errors.js';
+import { type StoreTransaction } from '../../../store/job-store.js';
+import {
+  type ClusterFacts,
+  type Examination,
+  type JobFacts,
+  type JobsFacts,
+  NO_SLOT_MS,
+  type NodesFacts,
+  ReasonStore,
+  type SchemaFacts,
+  type ServerFacts,
+  type StepFacts,
+  type WaitingJobs,
+} from '../../../store/reason-store.js';
+import { findCycleOf, findCycles } from '../../../store/wait-graph.js';
+import { type Clock } from '../../../support/timing/clock.js';
+import { holderOf } from '../control/one-job.js';
+import { PostgresWaitGraph } from '../limits/postgres-wait-graph.js';
+import { listLimits } from '../limits/read-limits.js';
+import { SCHEMA_VERSION } from '../migrations/index.js';
+import { Migrator } from '../migrations/migrator.js';
+import { findById } from '../query/by-id.js';
+import { whatJobsWaitFor, withWaitingFor } from '../query/waiting-jobs.js';
+import { ownTransaction, type PostgresSession } from '../session.js';
+import { readBacklog } from '../statistics/backlog.js';
+import { type StartableJobs } from '../statistics/limited-backlog.js';
+import { type MakeStatement, type SqlClient } from '../sql.js';
+import {
+  selectClusterFacts,
+  selectJobFacts,
+  selectJobsFacts,
+  selectNodesFacts,
+  selectServerFacts,
+  selectStepFacts,
+} from './facts-sql.js';
+
+const NO_CLUSTER: ClusterFacts = { nodes: [], pausedLanes: [], lastHandlers: [] };
+/** Names for which a diagnosis looks up who had their handler last. */
+const MOST_NAMES = 200;
+/** Groups of jobs with limits of which it asks what they wait for. */
+const MOST_GROUPS = 200;
+
+export class PostgresReasonStore extends ReasonStore implements Examination {
+  override readonly examination: Examination = this;
+
+  /** @param graceMs - for nodes that do not say theirs. */
+  constructor(
+    private readonly session: PostgresSession,
+    private readonly client: SqlClient,
+    private readonly clock: Clock,
+    private readonly graceMs: number,
+  ) {
+    super();
+  }
+
+  override async job(id: string): Promise<JobFacts | undefined> {
+    const facts = await ownTransaction(this.session, async (inside) => {
+      const found = await findById(
+        id,
+        this.session.offsetMs,
+        (bound) => this.#read<Omit<JobFacts, 'cluster'> | undefined>(selectJobFacts, [id, bound], inside),
+        Boolean,
+      );
+      if (!found) return undefined;
+      const { name, endedAt } = found.job;
+      const [job = found.job] = await withWaitingFor(this.session, [found.job], this.session.byApp(inside));
+      return {
+        ...found,
+        job,
+        steps: await this.#steps(inside, job),
+        cycle: await findCycleOf(this.#waitGraph(inside), job),
+        cluster: endedAt ? NO_CLUSTER : await this.#cluster(inside, [name], isDue(found)),
+      };
+    });
+    return facts && isDue(facts) ? { ...facts, holder: await holderOf(this.session, id) } : facts;
+  }
+
+  async schema(): Promise<SchemaFacts> {
+    const { schemaName: schema } = this.session;
+    const found = await new Migrator(this.client, schema, 'check').migrate().then(
+      () => SCHEMA_VERSION,
+      (error: unknown) => {
+        if (error instanceof SchemaOlderError) return error.found;
+        throw error;
+      },
+    );
+    return { schema, found, needed: SCHEMA_VERSION };
+  }
+
+  async server(): Promise<ServerFacts> {
+    const askedMs = this.clock.now().getTime();
+    const { now, ...facts } = await this.#read<Omit<ServerFacts, 'skewMs'> & { now: Date }>(
+      selectServerFacts,
+      [this.session.schema],
+    );
+    // The server read its clock between question and answer: a slow network is no skew.
+    const nearestMs = Math.min(Math.max(now.getTime(), askedMs), this.clock.now().getTime());
+    return { ...facts, skewMs: nearestMs - now.getTime() };
+  }
+
+  nodes(): Promise<NodesFacts> {
+    return ownTransaction(this.session, async (inside) => ({
+      cluster: await this.#cluster(inside, []),
+      ...(await this.#read<Omit<NodesFacts, 'cluster'>>(selectNodesFacts, [], inside)),
+    }));
+  }
+
+  async jobs(): Promise<JobsFacts> {
+    const { hasPausedLimit, ...found } = await ownTransaction(this.session, async (inside) => {
+      const facts = await this.#read<Omit<JobsFacts, 'cluster'> & { hasPausedLimit: boolean }>(
+        selectJobsFacts,
+        [this.session.schema],
+        inside,
+      );
+      const names = [...new Set(facts.waiting.map(({ name }) => name))].slice(0, MOST_NAMES);
+      const someAreDue = facts.waiting.some(({ dueAt }) => dueAt <= facts.now);
+      const limited = facts.waiting.filter((jobs) => jobs.limited && jobs.dueAt <= facts.now);
+      const ids = limited.slice(0, MOST_GROUPS).map(({ exampleId }) => exampleId);
+      const waits = await whatJobsWaitFor(this.session.byApp(inside), this.session, ids);
+      const waiting = facts.waiting.map((jobs) => ({ ...jobs, cause: waits.get(jobs.exampleId)?.cause }));
+      const isBehind = waiting.some(({ dueAt }) => facts.now.getTime() - dueAt.getTime() >= NO_SLOT_MS);
+      const needsBacklog = isBehind && limited.length > 0;
+      const backlog = needsBacklog ? await readBacklog(this.session.byApp(inside), this.session) : undefined;
+      const graph = this.#waitGraph(inside);
+      return {
+        ...facts,
+        backlog: backlog?.streams,
+        cycles: await findCycles(graph, await graph.blockingParents()),
+        waiting: withStartable(waiting, backlog?.startable ?? [], facts.now),
+        cluster: await this.#cluster(inside, names, someAreDue),
+      };
+    });
+    const limits = hasPausedLimit ? await listLimits(this.session) : [];
+    const pausedLimits = limits.flatMap(({ name, pausedAt, waiting, approximate }) =>
+      pausedAt && waiting > 0 ? [{ limit: name, pausedAt, count: waiting, approximate }] : [],
+    );
+    return { ...found, pausedLimits };
+  }
+
+  async #steps(
+    inside: StoreTransaction,
+    { id, waitingFor, undoing }: JobFacts['job'],
+  ): Promise<StepFacts | undefined> {
+    const waits = waitingFor?.reason === 'step' ? waitingFor.waits : [];
+    if (waits.length === 0 && !undoing) return undefined;
+    const batchId = waits.find((wait) => wait.batchId)?.batchId ?? null;
+    return this.#read(selectStepFacts, [id, waits.map(({ step }) => step), batchId], inside);
+  }
+
+  #waitGraph(inside: StoreTransaction): PostgresWaitGraph {
+    return new PostgresWaitGraph(this.session, this.session.byApp(inside));
+  }
+
+  #cluster(inside: StoreTransaction, names: readonly string[], countJobs = false): Promise<ClusterFacts> {
+    return this.#read(selectClusterFacts, [this.graceMs, names, countJobs], inside);
+  }
+
+  async #read<Facts>(
+    statement: MakeStatement,
+    parameters: readonly unknown[],
+    inside?: StoreTransaction,
+  ): Promise<Facts> {
+    const [row] = await this.session.app(statement, [this.session.offsetMs, ...parameters], inside);
+    return (row && JSON.parse(row['facts'] as string, revive)) as Facts;
+  }
+}
+
+function isDue({ job, now }: Pick<JobFacts, 'job' | 'now'>): boolean {
+  return (job.status === 'waiting' || job.status === 'pending') && job.scheduledAt <= now;
+}
+
+/** Vitals are kept as text, which the server never parses. Under keys that users choose there are no texts. */
+function revive(key: string, value: unknown): unknown {
+  if (typeof value !== 'string') return value;
+  if (key === 'vitals') return JSON.parse(value);
+  return key === 'now' || key.endsWith('At') ? new Date(value) : value;
+}
+
+/** A group is judged by its oldest job. Where a limit holds that job, this adds the oldest job of the group that lacks only a slot. */
+function withStartable(
+  groups: readonly WaitingJobs[],
+  startable: readonly StartableJobs[],
+  now: Date,
+): WaitingJobs[] {
+  const kindOf = ({ name, lane, priority }: WaitingJobs | StartableJobs): string =>
+    [name, lane, priority].join('\0');
+  const oldest = new Map(startable.toReversed().map((jobs) => [kindOf(jobs), jobs]));
+  const hidden = groups.flatMap((group): WaitingJobs[] => {
+    const jobs = group.limited && group.cause !== 'claim' ? oldest.get(kindOf(group)) : undefined;
+    if (!jobs) return [];
+    // The group has counted these jobs already.
+    return [
+      {
+        ...group,
+        count: 0,
+        cause: 'claim',
+        exampleId: jobs.exampleId,
+        dueAt: new Date(now.getTime() - jobs.dueMs),
+      },
+    ];
+  });
+  return [...groups, ...hidden].sort((a, b) => a.dueAt.getTime() - b.dueAt.getTime());
+}

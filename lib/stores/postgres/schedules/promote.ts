@@ -1,0 +1,164 @@
+/** Occurrences that waited for an earlier job of their schedule become jobs. */
+import { describeError } from '../../../errors/describe-error.js';
+import { showValue } from '../../../errors/wording.js';
+import { loggerOf } from '../../../support/logging/line-logger.js';
+import { redactSecrets } from '../../../support/logging/redact-secrets.js';
+import { type FiredJob, MOST_WAITING, type OnHeld } from '../../../store/schedule-store.js';
+import { faultKindOf, mayBeOneRow } from '../../../store/store-fault.js';
+import { realTime, sleep } from '../../../support/timing/clock.js';
+import { type PostgresSession, retriedRollback } from '../session.js';
+import { type MakeStatement, storeClock } from '../sql.js';
+import { promotableSchedules } from './next-due.js';
+import {
+  decodeFiredJob,
+  decodeHeld,
+  isKeyRace,
+  keyHeldBy,
+  occurrenceJobs,
+  SELECT_JOBS,
+  selectOther,
+} from './occurrence-jobs.js';
+import { markParameters, markSchedule } from './write.js';
+
+/** `$1` how many at most: schedules of which an occurrence could become a job. */
+const selectPromotable: MakeStatement = (schema) => ({
+  text: `
+select s.id, s.revision::text as revision from (${promotableSchedules(schema)} limit $1::int) p
+  join ${schema}.schedule s on s.id = any (array[p.schedule_id])`,
+});
+
+/**
+ * `$1` offset, `$2` how many at most, `$3` of these schedules only, or null: the oldest occurrence that waits becomes a job, of each
+ * schedule without a live one. As in fire.ts, a schedule that somebody holds or has changed since the snapshot is left out: `held`
+ * says so, and the next call finds what came of that. Where another job has taken the business key, all that wait are skipped.
+ */
+export const promote: MakeStatement = (schema) => ({
+  name: 'ratchet-schedules-promote',
+  text: `
+with clock as materialized (select ${storeClock('$1')} as now),
+seen as materialized (
+  select s.id, s.revision, s.job_seq, ${keyHeldBy(schema)} as held_by
+    from (select p.schedule_id from (${promotableSchedules(schema)}) p
+           where $3::text[] is null or p.schedule_id = any ($3::text[]) limit $2::int) p
+   cross join lateral (select * from ${schema}.schedule where id = p.schedule_id limit 1) s
+),
+locked as materialized (
+  select n.id, n.held_by from seen n join ${schema}.schedule s on s.id = any (array[n.id])
+   where s.revision = n.revision and s.job_seq = n.job_seq
+     for update of s skip locked
+),
+oldest as materialized (
+  select l.id, o.due_at from locked l cross join lateral (
+    select due_at from ${schema}.occurrence where schedule_id = l.id and outcome = 'waiting' order by due_at limit 1
+  ) o where l.held_by is null
+),
+kept_off as materialized (
+  select l.id, l.held_by, o.due_at from locked l cross join lateral (
+    select due_at from ${schema}.occurrence where schedule_id = l.id and outcome = 'waiting' order by due_at limit ${String(MOST_WAITING)}
+  ) o where l.held_by is not null
+),
+skipped as (
+  update ${schema}.occurrence o set outcome = 'skipped', held_by = x.held_by, job_id = null, payload = null, decided_at = c.now
+    from kept_off x cross join clock c where o.schedule_id = any (array[x.id]) and o.due_at = any (array[x.due_at])
+  returning o.schedule_id, o.due_at, o.held_by, o.missed
+),
+made as (
+  update ${schema}.occurrence o set outcome = 'enqueued', decided_at = c.now
+    from oldest x cross join clock c where o.schedule_id = x.id and o.due_at = x.due_at
+  returning o.schedule_id, o.due_at, o.job_id, o.missed, o.delay_ms, o.payload
+),${occurrenceJobs(
+    schema,
+    'select m.schedule_id, m.due_at, m.job_id, m.missed, m.delay_ms, m.payload, null::timestamptz as previous from made m',
+  )},
+advanced as (
+  update ${schema}.schedule s set last_at = greatest(s.last_at, m.due_at), job_seq = s.job_seq + 1, untold = s.untold + m.untold
+    from (
+      select schedule_id, due_at, 0 as untold from made
+      union all select schedule_id, null, sum(missed) from skipped group by schedule_id
+    ) m where s.id = any (array[m.schedule_id])
+)
+${SELECT_JOBS}
+union all ${selectOther("'skipped'", 'k.schedule_id', 'k.due_at', 'k.held_by')} from skipped k
+union all ${selectOther("'held'", 'null')} where (select count(*) from locked) < (select count(*) from seen)`,
+});
+
+/** Waits in milliseconds for whoever holds a schedule: a firing, which is over in some ten. What is still held then is for the next call. */
+const WAITS_MS = [20, 80, 200];
+/** More lines at once would be noise: the list of schedules shows all. */
+const MOST_LINES = 5;
+
+/**
+ * Occurrences that waited become jobs. A schedule of which none can become one, because the database refuses the job, is marked as
+ * broken: nobody else would hear of it, and it would be tried for ever.
+ */
+export class Promotion {
+  static readonly #logger = loggerOf('RatchetStore');
+
+  constructor(private readonly session: PostgresSession) {}
+
+  async promote(limit: number, onHeld?: OnHeld): Promise<readonly FiredJob[]> {
+    const jobs: FiredJob[] = [];
+    for (let attempt = 0; ; attempt += 1) {
+      const { promoted, held } = await this.#send(limit - jobs.length, null, onHeld);
+      jobs.push(...promoted);
+      const waitMs = WAITS_MS[attempt];
+      if (!held || waitMs === undefined || jobs.length >= limit) return jobs;
+      await sleep(realTime, waitMs);
+    }
+  }
+
+  async #send(
+    limit: number,
+    only: readonly string[] | null,
+    onHeld: OnHeld | undefined,
+  ): Promise<{ readonly promoted: readonly FiredJob[]; readonly held: boolean }> {
+    const { session } = this;
+    try {
+      const rows = await retriedRollback(() => session.service(promote, [session.offsetMs, limit, only]));
+      for (const skipped of rows.flatMap((row) => decodeHeld(row) ?? [])) onHeld?.(skipped);
+      return {
+        promoted: rows.filter((row) => row['tag'] === 'job').map(decodeFiredJob),
+        held: rows.some((row) => row['tag'] === 'held'),
+      };
+    } catch (error) {
+      if (only || !(mayBeOneRow(error) || isKeyRace(error))) throw error;
+      return { promoted: await this.#oneByOne(limit, onHeld), held: false };
+    }
+  }
+
+  async #oneByOne(limit: number, onHeld: OnHeld | undefined): Promise<FiredJob[]> {
+    const { session } = this;
+    const jobs: FiredJob[] = [];
+    let broken = 0;
+    const refusals: unknown[] = [];
+    for (const row of await session.service(selectPromotable, [limit])) {
+      const id = row['id'] as string;
+      try {
+        jobs.push(...(await this.#send(1, [id], onHeld)).promoted);
+      } catch (error) {
+        if (isKeyRace(error)) continue;
+        if (!mayBeOneRow(error)) return jobs;
+        // What a trigger refuses today it may take tomorrow.
+        if (faultKindOf(error) !== 'bad_row') {
+          refusals.push(error);
+          continue;
+        }
+        const fault = `a waiting occurrence cannot become a job: ${describeError(error).message}`;
+        const mark = { kind: 'broken', fault } as const;
+        const marked = await session.service(
+          markSchedule,
+          markParameters(id, row['revision'] as string, mark, session.offsetMs),
+        );
+        if (marked.length > 0 && (broken += 1) <= MOST_LINES) Promotion.#tell(id, fault);
+      }
+    }
+    if (jobs.length === 0 && refusals.length > 0) throw refusals[0];
+    return jobs;
+  }
+
+  static #tell(id: string, fault: string): void {
+    Promotion.#logger.error(
+      `the recurring schedule ${showValue(id)} is broken, and does not run until it is changed (or its node starts again): ${redactSecrets(fault)}`,
+    );
+  }
+}

@@ -1,0 +1,279 @@
+/** Reads schedules and their occurrences, also rows that somebody has damaged by hand. */
+import { showValue } from '../../../errors/wording.js';
+import { type ResolvedBackoff } from '../../../jobs/backoff.js';
+import { MOST_LIVE_COUNTED } from '../../../jobs/job-status.js';
+import { isoText } from '../../../jobs/json-writer.js';
+import { type PriorityRank } from '../../../jobs/priority.js';
+import { type JobTemplate, type Misfire, RECURRENCE_KEYS } from '../../../jobs/recurrence.js';
+import { type StoreTransaction } from '../../../store/job-store.js';
+import {
+  type ListSchedules,
+  type OccurrenceRow,
+  type OccurrencesRequest,
+  type ScheduleRow,
+} from '../../../store/schedule-store.js';
+import { askedAt, viewStatus } from '../query/live-status.js';
+import { type PostgresSession } from '../session.js';
+import { type MakeStatement, type Row, storeClock } from '../sql.js';
+import { isSwitchedOff } from './next-due.js';
+
+/** Milliseconds since the epoch, exact, as a number of JSON. */
+export const epochMs = (time: string): string => `(extract(epoch from ${time}) * 1000)::float8`;
+
+/** The columns of a schedule, `s`, that {@link readSchedule} reads as one JSON object. */
+export const SCHEDULE_COLUMNS = `
+       s.id, s.revision::text as revision, s.name, s.expression, s.time_zone, s.origin, s.owner, s.job_name, s.job_version, s.lane,
+       s.priority, coalesce(s.payload::text, 'null') as payload, s.max_retries, s.backoff, s.timeout_ms, s.tags, s.misfire,
+       s.catch_up, s.overlap, s.jitter_ms, s.scope, s.business_key, s.enabled, s.paused, s.fault, s.untold,
+       ${epochMs('s.anchor_at')} as anchor_at, ${epochMs('s.next_at')} as next_at, ${epochMs('s.last_at')} as last_at,
+       ${epochMs('s.created_at')} as created_at, ${epochMs('s.updated_at')} as updated_at,
+       ${epochMs('s.removed_at')} as removed_at`;
+
+/** Rows of a query for schedules, `s`, each as JSON text. */
+const shown = (schema: string, schedules: string): string => `
+select v.id, to_json(v)::text as row from (
+  select ${SCHEDULE_COLUMNS},
+         (select count(*) from (
+            select from ${schema}.job j where j.metadata ->> '${RECURRENCE_KEYS.schedule}' = s.id limit ${MOST_LIVE_COUNTED}
+          ) l) as live_jobs,
+         (select count(*) from ${schema}.occurrence o where o.schedule_id = s.id and o.outcome = 'waiting') as waiting,
+         case s.scope when 'node' then exists (select from ${schema}.node n where s.id = any (n.schedules))
+                      else exists (select from ${schema}.node n where s.job_name = any (n.handlers)) end as served,
+         ${isSwitchedOff(schema)} as switched_off
+    from (${schedules}) s
+) v`;
+
+/** `$1` offset, `$2` ids. One row more, without an id, has the time. */
+const selectByIds: MakeStatement = (schema) => ({
+  text: `
+${shown(schema, `select * from ${schema}.schedule where id = any ($2::text[])`)}
+union all select null, ${epochMs(`date_trunc('milliseconds', ${storeClock('$1')})`)}::text`,
+});
+
+export async function schedulesByIds(
+  session: PostgresSession,
+  ids: readonly string[],
+  transaction?: StoreTransaction,
+): Promise<{ readonly now: Date; readonly schedules: readonly ScheduleRow[] }> {
+  const rows = await session.app(selectByIds, [session.offsetMs, ids], transaction);
+  const now = rows.find((row) => row['id'] === null);
+  return {
+    now: new Date(Number(now?.['row'])),
+    schedules: rows.filter((row) => row !== now).map(decodeSchedule),
+  };
+}
+
+/** `$1` the id after which they begin, `$2` limit, then tag, business key, origin, each or null, and whether removed ones too. */
+const selectPage: MakeStatement = (schema) => ({
+  text: `
+${shown(
+  schema,
+  `select * from ${schema}.schedule
+    where id > coalesce($1::text, '') and ($3::text is null or $3::text = any (tags))
+      and ($4::text is null or business_key = $4::text) and ($5::text is null or origin = $5::text)
+      and ($6::boolean or removed_at is null)
+    order by id limit $2::int`,
+)} order by v.id`,
+});
+
+export async function listSchedules(
+  session: PostgresSession,
+  request: ListSchedules,
+  transaction?: StoreTransaction,
+): Promise<ScheduleRow[]> {
+  const { after, limit, tag, businessKey, origin, removed = false } = request;
+  const parameters = [after ?? null, limit, tag ?? null, businessKey ?? null, origin ?? null, removed];
+  return (await session.app(selectPage, parameters, transaction)).map(decodeSchedule);
+}
+
+function decodeSchedule(row: Row): ScheduleRow {
+  const text = row['row'] as string;
+  const shown = JSON.parse(text) as {
+    live_jobs: number;
+    waiting: number;
+    served: boolean;
+    switched_off: boolean;
+  };
+  const { live_jobs: liveJobs, waiting, served, switched_off: switchedOff } = shown;
+  return { ...readSchedule(text).schedule, liveJobs, waiting, served, switchedOff };
+}
+
+/**
+ * `$1` schedule, `$2` limit, `$3` planned before, or null, `$4` planned at or after, or null, `$5` offset: newest first. A job ends
+ * after it was made, which spares the days before that.
+ */
+const selectOccurrences: MakeStatement = (schema) => ({
+  text: `
+select json_build_object('scheduledFor', ${epochMs('o.due_at')}, 'through', ${epochMs('o.through_at')}, 'count', o.count,
+         'outcome', o.outcome, 'triggered', o.triggered, 'decidedAt', ${epochMs('o.decided_at')}, 'jobId', o.job_id, 'heldBy', o.held_by,
+         'jobStatus', (select ${viewStatus(schema, 'v', askedAt('$5'))} from ${schema}.jobs v
+                        where v.id = o.job_id and (v.ended_at is null or v.ended_at >= o.decided_at - interval '1 day') limit 1))::text as row
+  from (
+    select due_at, through_at, count, outcome, triggered, decided_at, held_by, case outcome when 'enqueued' then job_id end as job_id
+      from ${schema}.occurrence
+     where schedule_id = $1::text and due_at < coalesce($3::timestamptz, 'infinity') and due_at >= coalesce($4::timestamptz, '-infinity')
+     order by due_at desc limit $2::int
+  ) o order by o.due_at desc`,
+});
+
+export async function listOccurrences(
+  session: PostgresSession,
+  { scheduleId, limit, before, since }: OccurrencesRequest,
+): Promise<OccurrenceRow[]> {
+  const parameters = [scheduleId, limit, before ? isoText(before) : null, since ? isoText(since) : null];
+  return (await session.read(selectOccurrences, [...parameters, session.offsetMs])).map(decodeOccurrence);
+}
+
+type Stored = Omit<
+  OccurrenceRow,
+  'scheduledFor' | 'through' | 'decidedAt' | 'jobId' | 'jobStatus' | 'heldBy'
+> & {
+  readonly scheduledFor: number;
+  readonly through: number;
+  readonly decidedAt: number;
+  readonly jobId: string | null;
+  readonly heldBy: string | null;
+  readonly jobStatus: string | null;
+};
+
+function decodeOccurrence(row: Row): OccurrenceRow {
+  const { heldBy, ...stored } = JSON.parse(row['row'] as string) as Stored;
+  return {
+    ...stored,
+    ...(heldBy === null ? {} : { heldBy }),
+    scheduledFor: new Date(stored.scheduledFor),
+    through: new Date(stored.through),
+    decidedAt: new Date(stored.decidedAt),
+    jobId: stored.jobId ?? undefined,
+    jobStatus: stored.jobStatus ?? undefined,
+  };
+}
+
+/** A schedule as it is stored. */
+type StoredSchedule = Omit<ScheduleRow, 'liveJobs' | 'waiting' | 'served' | 'switchedOff'> & {
+  readonly untold: number;
+};
+
+/** What could be read of a row: in place of what could not there is something harmless, and `unreadable` names it. */
+interface ReadSchedule {
+  readonly schedule: StoredSchedule;
+  readonly unreadable: string | undefined;
+}
+
+const MOST_CAUGHT_UP = 1_000;
+
+/** Reads a row that anybody may have changed by hand. Throws only for what is no JSON object. */
+export function readSchedule(text: string): ReadSchedule {
+  const columns = new Columns(JSON.parse(text) as Record<string, unknown>);
+  const stored: StoredSchedule = {
+    id: columns.text('id'),
+    name: columns.text('name'),
+    expression: columns.text('expression'),
+    timeZone: columns.text('time_zone'),
+    origin: columns.text('origin') as StoredSchedule['origin'],
+    owner: columns.optional('owner', String),
+    template: templateOf(columns),
+    misfire: misfireOf(columns),
+    overlap: columns.text('overlap') as StoredSchedule['overlap'],
+    jitterMs: columns.count('jitter_ms'),
+    scope: columns.text('scope') as StoredSchedule['scope'],
+    enabled: columns.flag('enabled'),
+    businessKey: columns.optional('business_key', String),
+    revision: columns.text('revision'),
+    anchor: columns.date('anchor_at') ?? new Date(0),
+    nextAt: columns.date('next_at'),
+    lastAt: columns.date('last_at'),
+    paused: columns.flag('paused'),
+    removedAt: columns.date('removed_at'),
+    fault: columns.optional('fault', String),
+    createdAt: columns.date('created_at') ?? new Date(0),
+    updatedAt: columns.date('updated_at') ?? new Date(0),
+    untold: columns.count('untold'),
+  };
+  const { unreadable } = columns;
+  return {
+    schedule: unreadable === undefined ? stored : { ...stored, fault: stored.fault ?? unreadable },
+    unreadable,
+  };
+}
+
+function templateOf(columns: Columns): JobTemplate {
+  return {
+    name: columns.text('job_name'),
+    version: columns.count('job_version'),
+    lane: columns.text('lane'),
+    priority: columns.count('priority') as PriorityRank,
+    payload: columns.text('payload'),
+    maxRetries: columns.optional('max_retries', () => columns.count('max_retries')),
+    backoff: columns.optional('backoff', (value) => backoffOf(columns, value)),
+    timeoutMs: columns.optional('timeout_ms', () => columns.count('timeout_ms')),
+    tags: columns.texts('tags'),
+  };
+}
+
+function misfireOf(columns: Columns): Misfire {
+  const misfire = columns.text('misfire');
+  if (misfire !== 'catchUp') return misfire as Misfire;
+  const catchUp = columns.count('catch_up');
+  if (catchUp < 1 || catchUp > MOST_CAUGHT_UP) columns.refuse('catch_up', catchUp, 0);
+  return { catchUp };
+}
+
+function backoffOf(columns: Columns, value: unknown): ResolvedBackoff | undefined {
+  const {
+    type,
+    delayMs,
+    factor = 1,
+    maxDelayMs,
+    jitter,
+  } = value as Partial<Record<keyof ResolvedBackoff, unknown>>;
+  const isOne =
+    ['none', 'fixed', 'exponential'].includes(type as string) &&
+    [delayMs, factor, maxDelayMs, jitter].every((each) => typeof each === 'number' && each >= 0);
+  return isOne ? (value as ResolvedBackoff) : columns.refuse('backoff', value, undefined);
+}
+
+/** Columns by name, each checked for its kind. The first that is wrong is remembered. */
+class Columns {
+  unreadable: string | undefined;
+
+  constructor(private readonly values: Readonly<Record<string, unknown>>) {}
+
+  refuse<T>(column: string, value: unknown, instead: T): T {
+    this.unreadable ??= `column ${column} cannot be ${showValue(value, 80)}`;
+    return instead;
+  }
+
+  text(column: string): string {
+    const value = this.values[column];
+    return typeof value === 'string' && value !== '' ? value : this.refuse(column, value, '');
+  }
+
+  texts(column: string): readonly string[] {
+    const value = this.values[column];
+    const areTexts = Array.isArray(value) && value.every((each) => typeof each === 'string');
+    return areTexts ? value : this.refuse(column, value, []);
+  }
+
+  count(column: string): number {
+    const value = this.values[column];
+    return typeof value === 'number' && value >= 0 ? value : this.refuse(column, value, 0);
+  }
+
+  flag(column: string): boolean {
+    return this.values[column] === true;
+  }
+
+  date(column: string): Date | undefined {
+    const value = this.values[column];
+    if (value === null || value === undefined) return undefined;
+    // A finer time than a millisecond was not written by us: rounded down, as it is compared.
+    const date = new Date(typeof value === 'number' ? Math.floor(value) : Number.NaN);
+    return Number.isNaN(date.getTime()) ? this.refuse(column, value, undefined) : date;
+  }
+
+  optional<T>(column: string, read: (value: unknown) => T): T | undefined {
+    const value = this.values[column];
+    return value === null || value === undefined ? undefined : read(value);
+  }
+}

@@ -1,0 +1,132 @@
+/** An occurrence that is asked for by hand, outside the plan. */
+import { type PriorityRank } from '../../../jobs/priority.js';
+import { MOST_WAITING, type OccurrenceOutcome, type TriggerRequest } from '../../../store/schedule-store.js';
+import { isLockTimeout, StoreError } from '../../../store/store-fault.js';
+import { nodesThatDisable } from '../cluster/lanes.js';
+import { ownTransaction, type PostgresSession } from '../session.js';
+import { type MakeStatement, type Row, storeClock } from '../sql.js';
+import { hasLiveJob, isSwitchedOff } from './next-due.js';
+import {
+  dateOf,
+  decodeFiredJob,
+  decodeHeld,
+  isKeyRace,
+  keyHeldBy,
+  occurrenceJobs,
+  SELECT_JOBS,
+  selectOther,
+} from './occurrence-jobs.js';
+
+/** Other occurrences may have the times from now on: so many milliseconds are tried. */
+const TIMES_TRIED = 1_000;
+
+/**
+ * `$1` offset, `$2` id, `$3` id of the job, `$4` what to do when the schedule is busy, or null for what it says itself, `$5` payload
+ * or null: an occurrence at the first free millisecond from now on. Those that are whole seconds from its next time are left to the plan:
+ * a firing that finds its time taken passes it over. Only `seen` comes back when the row was fired or changed while the statement waited
+ * for it: its snapshot would not show the job that came of that, so it has to be sent again. None is made while the schedule's priority is
+ * switched off in its lane (`off`).
+ */
+export const trigger: MakeStatement = (schema) => ({
+  text: `
+with clock as materialized (
+  select date_trunc('milliseconds', ${storeClock('$1')}) as now
+),
+seen as materialized (
+  select s.id, s.revision, s.job_seq, s.lane, s.priority, ${isSwitchedOff(schema)} as off, date_trunc('milliseconds', s.next_at) as planned_at, ${hasLiveJob(schema, 's.id')} as live,
+         coalesce($4::text, case s.overlap when 'allow' then 'run' when 'queue' then 'wait' else 'skip' end) as if_busy,
+         ${keyHeldBy(schema)} as held_by,
+         (select count(*) from (
+            select from ${schema}.occurrence o where o.schedule_id = s.id and o.outcome = 'waiting' limit ${String(MOST_WAITING)}
+          ) w) as waiting
+    from clock cross join ${schema}.schedule s where s.id = $2::text and s.removed_at is null
+),
+locked as materialized (
+  select n.* from seen n join ${schema}.schedule s on s.id = n.id
+   where s.revision = n.revision and s.job_seq = n.job_seq and not n.off
+     for update of s
+),
+made as (
+  insert into ${schema}.occurrence (schedule_id, due_at, through_at, outcome, triggered, job_id, payload, held_by, decided_at)
+  select x.id, x.at, x.at, x.outcome, true, case when x.outcome <> 'skipped' then $3::uuid end,
+         case when x.outcome = 'waiting' then $5::jsonb end, case when x.outcome = 'skipped' then x.held_by end, x.now
+    from (
+      select l.id, free.at, c.now, l.held_by,
+             case when l.held_by is not null and l.if_busy <> 'run' then 'skipped'
+                  when l.if_busy = 'run' or (not l.live and l.waiting = 0) then 'enqueued'
+                  when l.if_busy = 'wait' and l.waiting < ${String(MOST_WAITING)} then 'waiting' else 'skipped' end as outcome
+        from clock c cross join locked l cross join lateral (
+          select c.now + k * interval '1 millisecond' as at from generate_series(0, ${String(TIMES_TRIED - 1)}) k
+           where not exists (select from ${schema}.occurrence o
+                              where o.schedule_id = l.id and o.due_at = c.now + k * interval '1 millisecond')
+             and coalesce(mod(extract(epoch from c.now + k * interval '1 millisecond' - l.planned_at), 1) <> 0, true) limit 1
+        ) free
+    ) x
+  on conflict do nothing
+  returning schedule_id, due_at, outcome, job_id, held_by
+),${occurrenceJobs(
+    schema,
+    `select m.schedule_id, m.due_at, m.job_id, 0 as missed, 0 as delay_ms, $5::jsonb as payload, null::timestamptz as previous
+       from made m where m.outcome = 'enqueued'`,
+    { waitsForKey: true },
+  )},
+advanced as (
+  update ${schema}.schedule s
+     set job_seq = s.job_seq + 1, last_at = greatest(s.last_at, case m.outcome when 'enqueued' then m.due_at end)
+    from made m where s.id = m.schedule_id
+)
+${SELECT_JOBS}
+union all ${selectOther("'seen'", 'n.id')} from seen n
+union all
+select 'off', n.id, (${nodesThatDisable(schema, 'n.lane', 'n.priority')})::text, n.lane, null, n.priority::text, null, null from seen n where n.off
+union all ${selectOther('m.outcome', 'm.schedule_id', 'm.due_at', 'm.held_by')} from made m where m.outcome in ('skipped', 'waiting')`,
+});
+
+/** `again`: nothing was done, and it has to be sent again. Undefined: there is no such schedule. */
+function decodeTriggered(rows: readonly Row[]): OccurrenceOutcome | 'again' | undefined {
+  const made = rows.find((row) => row['tag'] !== 'seen');
+  if (!made) return rows.length > 0 ? 'again' : undefined;
+  if (made['tag'] === 'off') {
+    return {
+      outcome: 'disabled',
+      lane: made['lane'] as string,
+      priority: Number(made['priority']) as PriorityRank,
+      nodes: JSON.parse(made['occurrence'] as string) as string[],
+    };
+  }
+  const held = decodeHeld(made);
+  if (held) return { outcome: 'skipped', at: held.at, heldBy: held.heldBy };
+  const outcome = made['tag'] as 'job' | 'skipped' | 'waiting';
+  return outcome === 'job'
+    ? { outcome: 'enqueued', job: decodeFiredJob(made) }
+    : { outcome, at: dateOf(made) };
+}
+
+/** One that met a firing, or another trigger, each time: something else is wrong. */
+const TRIES = 10;
+
+/** An occurrence now. Sent again when the schedule was fired or changed, or its business key taken, while the statement waited for it. */
+export async function triggerOccurrence(
+  session: PostgresSession,
+  { id, jobId, ifBusy, payload }: TriggerRequest,
+): Promise<OccurrenceOutcome | undefined> {
+  await session.encoding.require([id], () => [`schedule ${id}`, { payload }], session.byApp());
+  const parameters = [session.offsetMs, id, jobId, ifBusy ?? null, payload ?? null];
+  for (let attempt = 0; attempt < TRIES; attempt += 1) {
+    try {
+      const rows = await ownTransaction(session, (inside) => session.app(trigger, parameters, inside));
+      const answer = decodeTriggered(rows);
+      if (answer !== 'again') return answer;
+    } catch (error) {
+      if (!isKeyRace(error)) throw error;
+      if (!isLockTimeout(error)) continue;
+      const problem = `an open transaction has enqueued a job with the business key of schedule ${id}; trigger it when that has ended`;
+      throw new StoreError('unavailable', `STORE_FAULT: ${problem}`, '55P03', { cause: error });
+    }
+  }
+  throw new StoreError(
+    'rolled_back',
+    `STORE_FAULT: schedule ${id} is fired or changed all the time`,
+    undefined,
+  );
+}

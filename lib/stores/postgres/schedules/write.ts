@@ -1,0 +1,240 @@
+/** Writes schedules, and marks them as paused, resumed or broken: each a compare-and-set on the revision. */
+import { isoText, jsonText } from '../../../jobs/json-writer.js';
+import { type StoreTransaction } from '../../../store/job-store.js';
+import { type ScheduleMark, type ScheduleWrite, type WriteOutcome } from '../../../store/schedule-store.js';
+import { faultKindOf } from '../../../store/store-fault.js';
+import { writeInside } from '../callers-transaction.js';
+import { type PostgresSession, retriedRollback } from '../session.js';
+import { type MakeStatement, quoteLiteral, type Row, storeClock } from '../sql.js';
+
+/** A place in the order of all changes of schedules. */
+export const nextRevision = (schema: string): string =>
+  `nextval(${quoteLiteral(`${schema}.schedule_revision`)})`;
+
+/** What a write sets, of a row of `input`, and the column that it sets. */
+const COLUMNS = [
+  'name',
+  'expression',
+  'time_zone',
+  'origin',
+  'owner',
+  'job_name',
+  'job_version',
+  'lane',
+  'priority',
+  'payload',
+  'max_retries',
+  'backoff',
+  'timeout_ms',
+  'tags',
+  'misfire',
+  'catch_up',
+  'overlap',
+  'jitter_ms',
+  'scope',
+  'business_key',
+  'enabled',
+  'anchor_at',
+] as const;
+
+/**
+ * `$1` offset, `$2` schedules as JSON. Rows are locked, and new ones enter, in the order of their ids, so that nodes that start
+ * together cannot wait for each other. A written schedule is whole again: neither broken nor orphaned nor removed.
+ *
+ * Returns `written` rows, and `held` ones: who has the business key that a schedule asks for.
+ */
+const upsertSchedules: MakeStatement = (schema) => ({
+  text: `
+with clock as materialized (select date_trunc('milliseconds', ${storeClock('$1')}) as now),
+input as materialized (
+  select i.*, c.now
+    from clock c cross join json_to_recordset($2::json) as i (id text, revision bigint, name text, expression text, time_zone text,
+         origin text, owner text, job_name text, job_version integer, lane text, priority smallint, payload jsonb,
+         max_retries integer, backoff jsonb, timeout_ms bigint, tags text[], misfire text, catch_up integer, overlap text,
+         jitter_ms bigint, scope text, business_key text, enabled boolean, anchor_at timestamptz, next_at timestamptz,
+         keeps_next boolean)
+),
+locked as materialized (
+  select i.* from input i join ${schema}.schedule s on s.id = any (array[i.id])
+   where s.revision = i.revision
+     and not exists (select from ${schema}.schedule o where o.business_key = i.business_key and o.id <> i.id)
+   order by s.id for update of s
+),
+updated as (
+  update ${schema}.schedule s
+     set ${COLUMNS.map((column) => `${column} = l.${column}`).join(', ')},
+         next_at = case when l.keeps_next then s.next_at else l.next_at end, revision = ${nextRevision(schema)},
+         updated_at = l.now, fault = null, orphaned_at = null, removed_at = null
+    from locked l where s.id = any (array[l.id])
+  returning s.id
+),
+inserted as (
+  insert into ${schema}.schedule (id, revision, next_at, created_at, updated_at, ${COLUMNS.join(', ')})
+  select i.id, ${nextRevision(schema)}, i.next_at, i.now, i.now, ${COLUMNS.map((column) => `i.${column}`).join(', ')}
+    from input i where i.revision is null order by i.id
+  on conflict do nothing
+  returning id
+)
+select 'written' as tag, id, null as holder from updated
+union all select 'written', id, null from inserted
+union all select 'held', i.id, o.id from input i join ${schema}.schedule o on o.business_key = any (array[i.business_key]) and o.id <> i.id`,
+});
+
+/** The payload is JSON text already. */
+function writeRow({ spec, revision, anchor, nextAt }: ScheduleWrite): string {
+  const { template, misfire } = spec;
+  const row = {
+    id: spec.id,
+    revision,
+    name: spec.name,
+    expression: spec.expression,
+    time_zone: spec.timeZone,
+    origin: spec.origin,
+    owner: spec.owner,
+    job_name: template.name,
+    job_version: template.version,
+    lane: template.lane,
+    priority: template.priority,
+    max_retries: template.maxRetries,
+    backoff: template.backoff,
+    timeout_ms: template.timeoutMs,
+    tags: template.tags,
+    misfire: typeof misfire === 'object' ? 'catchUp' : misfire,
+    catch_up: typeof misfire === 'object' ? misfire.catchUp : undefined,
+    overlap: spec.overlap,
+    jitter_ms: spec.jitterMs,
+    scope: spec.scope,
+    business_key: spec.businessKey,
+    enabled: spec.enabled,
+    anchor_at: anchor,
+    next_at: nextAt === 'keep' ? undefined : nextAt,
+    keeps_next: nextAt === 'keep',
+  };
+  return `${jsonText(row).slice(0, -1)},"payload":${template.payload}}`;
+}
+
+/** In the order of `writes`. */
+function decodeWritten(writes: readonly ScheduleWrite[], rows: readonly Row[]): WriteOutcome[] {
+  const ofTag = (tag: string): Row[] => rows.filter((row) => row['tag'] === tag);
+  const written = new Set(ofTag('written').map((row) => row['id']));
+  const holders = new Map(ofTag('held').map((row) => [row['id'], row['holder'] as string]));
+  return writes.map(({ spec }) => {
+    if (written.has(spec.id)) return 'written';
+    const heldBy = holders.get(spec.id);
+    return heldBy === undefined ? 'conflict' : { heldBy };
+  });
+}
+
+/** When a key changed hands during a write the statement is sent again: it then sees who has it. */
+const KEY_TRIES = 3;
+const UNIQUE_VIOLATION = '23505';
+
+/**
+ * Writes schedules in one statement. Only when two of them want the same business key, or somebody takes one meanwhile, can the
+ * database refuse it for one of them: then they are written one by one.
+ */
+export async function writeSchedules(
+  session: PostgresSession,
+  writes: readonly ScheduleWrite[],
+  transaction?: StoreTransaction,
+): Promise<readonly WriteOutcome[]> {
+  const [first, ...others] = writes;
+  if (!first) return [];
+  await session.encoding.require(
+    writes,
+    ({ spec: { id, name, businessKey, template } }) => [
+      `schedule ${id}`,
+      { id, name, businessKey, payload: template.payload, tags: template.tags.join() },
+    ],
+    session.byApp(transaction),
+  );
+  // What fails there has ended the caller's transaction: nothing can be sent again.
+  if (transaction) return send(session, writes, transaction);
+  try {
+    return await send(session, writes);
+  } catch (error) {
+    if (!isTakenKey(error)) throw error;
+    if (others.length === 0) return [await alone(session, first, error)];
+  }
+  const outcomes: WriteOutcome[] = [];
+  for (const write of writes) outcomes.push(...(await writeSchedules(session, [write])));
+  return outcomes;
+}
+
+async function alone(session: PostgresSession, write: ScheduleWrite, first: unknown): Promise<WriteOutcome> {
+  let last = first;
+  for (let attempt = 1; attempt < KEY_TRIES; attempt += 1) {
+    try {
+      return (await send(session, [write]))[0] as WriteOutcome;
+    } catch (error) {
+      if (!isTakenKey(error)) throw error;
+      last = error;
+    }
+  }
+  throw last;
+}
+
+async function send(
+  session: PostgresSession,
+  writes: readonly ScheduleWrite[],
+  transaction?: StoreTransaction,
+): Promise<WriteOutcome[]> {
+  const parameters = [session.offsetMs, `[${writes.map(writeRow).join(',')}]`];
+  const rows = transaction
+    ? await writeInside(session, upsertSchedules, parameters, 2, transaction)
+    : await retriedRollback(() => session.app(upsertSchedules, parameters));
+  return decodeWritten(writes, rows);
+}
+
+const isTakenKey = (error: unknown): boolean =>
+  faultKindOf(error) === 'bad_row' && (error as { sourceCode?: unknown }).sourceCode === UNIQUE_VIOLATION;
+
+/**
+ * `$1` offset, id, revision, `$4` kind of the mark, `$5` fault, `$6` next time. Nothing but a resume leaves it due. A resumed one counts
+ * as mended.
+ */
+export const markSchedule: MakeStatement = (schema) => ({
+  text: `
+update ${schema}.schedule s
+   set revision = ${nextRevision(schema)}, updated_at = date_trunc('milliseconds', ${storeClock('$1')}),
+       paused = case $4::text when 'paused' then true when 'resumed' then false else s.paused end,
+       fault = case $4::text when 'broken' then $5::text when 'resumed' then null else s.fault end,
+       next_at = case $4::text when 'resumed' then $6::timestamptz end
+ where s.id = $2::text and s.revision = $3::bigint and s.removed_at is null
+returning s.id`,
+});
+
+export async function writeMark(
+  session: PostgresSession,
+  id: string,
+  revision: string,
+  mark: ScheduleMark,
+  transaction?: StoreTransaction,
+): Promise<boolean> {
+  const { encoding, byService, offsetMs } = session;
+  const [said] = mark.kind === 'broken' ? await encoding.clean([{ error: mark.fault }], byService) : [];
+  const parameters = markParameters(
+    id,
+    revision,
+    said ? { kind: 'broken', fault: said.error } : mark,
+    offsetMs,
+  );
+  if (transaction) return (await writeInside(session, markSchedule, parameters, 2, transaction)).length > 0;
+  // Only nodes that fire find one broken: an application that has no connection left must not hold up what is due.
+  const send = (): Promise<readonly unknown[]> =>
+    mark.kind === 'broken'
+      ? session.service(markSchedule, parameters)
+      : session.app(markSchedule, parameters);
+  return (await retriedRollback(send)).length > 0;
+}
+
+export function markParameters(
+  id: string,
+  revision: string,
+  mark: ScheduleMark,
+  offsetMs: number,
+): unknown[] {
+  const fault = mark.kind === 'broken' ? mark.fault : null;
+  const nextAt = mark.kind === 'resumed' && mark.nextAt ? isoText(mark.nextAt) : null;
+  return [offsetMs, id, revision, mark.kind, fault, nextAt];
+}

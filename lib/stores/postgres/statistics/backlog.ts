@@ -1,0 +1,146 @@
+/**
+ * The live jobs by lane and priority. Each range of an index is counted up to a limit, and only those that reach it are estimated
+ * from a sample: a small lane beside a huge one stays exact.
+ * `limited-backlog.ts` then says which of the jobs with limits count as due.
+ */
+import { type DeclaredLimit } from '../../../store/limit-store.js';
+import { type BacklogView } from '../../../store/statistics-store.js';
+import { lanesWithJobs, PAUSED, PENDING, SUSPECT, WAITING } from '../cluster/lanes.js';
+import { type Ask, type PostgresSession } from '../session.js';
+import { ALL_RANKS, type MakeStatement, storeClock } from '../sql.js';
+import { findStartable, type LimitedStream, type StartableJobs } from './limited-backlog.js';
+import { sampledRows, strideOf } from './sample.js';
+
+/** Shared among the streams that have jobs, each of which gets enough for a small lane, unless that would be more than the most. */
+const COUNTED_JOBS = 20_000;
+const SMALL_LANE_JOBS = 500;
+const MOST_COUNTED_JOBS = 50_000;
+const SAMPLED_PAGES = 500;
+
+const NOW = '(select now from clock)';
+const MOST = '(select jobs from most)';
+const RANKS = `unnest('{${ALL_RANKS.join(',')}}'::smallint[]) as p (priority)`;
+/** The fields of a row, and the kind that is counted for each. Jobs at a wait are found among the delayed, and estimated when those are. */
+const KINDS = {
+  due: 'due',
+  limited: 'waiting',
+  atWait: 'at_wait',
+  delayed: 'delayed',
+  running: 'running',
+  paused: 'paused',
+};
+/** The CTEs that list the streams of an index, and its jobs. */
+const STREAMS = { pending: PENDING, waiting: WAITING };
+const DUE = `j.scheduled_at <= ${NOW}`;
+const DELAYED = `j.scheduled_at > ${NOW}`;
+/** Only where it can be true, since the indexes lack that column. */
+const atWait = (kind: string): string => `${kind === 'delayed' ? 'j.waits' : 'false'} as waits`;
+const COUNTS = 'count(*) as jobs, count(*) filter (where r.waits) as at_wait';
+
+/** Here `due` and `oldestDueMs` are of the jobs without limits. */
+type CountedStream = Omit<BacklogView, 'waiting' | 'heldByLimit'> &
+  LimitedStream & { readonly atWait: number };
+
+export interface Backlog {
+  readonly streams: readonly BacklogView[];
+  /** The jobs with limits that count as due. */
+  readonly startable: readonly StartableJobs[];
+}
+
+/**
+ * @param ask - on a connection whose plans go by the indexes.
+ * @param declared - the limits of this process's handlers. They count where no worker has declared the limit yet.
+ */
+export async function readBacklog(
+  ask: Ask,
+  session: PostgresSession,
+  declared: () => readonly DeclaredLimit[] = () => [],
+): Promise<Backlog> {
+  const rows = await ask(session.statement(countStreams), [session.offsetMs]);
+  const counted = rows.map(({ row }) => JSON.parse(row as string) as CountedStream);
+  const found = await findStartable(ask, session, counted, declared);
+  const streams = counted.map(({ limited, ...stream }, index): BacklogView => {
+    const { count = 0, estimated = false, groups = [] } = found[index] ?? {};
+    const ages = [stream.oldestDueMs, groups[0]?.dueMs].filter((ms) => ms !== undefined);
+    return {
+      ...stream,
+      due: stream.due + count,
+      waiting: limited - count + stream.atWait,
+      heldByLimit: limited - count,
+      ...(ages.length > 0 && { oldestDueMs: Math.max(...ages) }),
+      estimated: stream.estimated || estimated,
+    };
+  });
+  return { streams, startable: found.flatMap(({ groups }) => groups) };
+}
+
+/** `$1` offset. Rows of {@link CountedStream}. */
+const countStreams: MakeStatement = (schema) => {
+  const stream = (jobs: string, lane: string, priority: string, when = 'true'): string =>
+    `from ${schema}.job j where ${jobs} and j.lane = ${lane} and j.priority = ${priority} and ${when}
+      order by j.lane, j.priority, j.scheduled_at, j.id`;
+  const streamsOf = (jobs: string): string => `
+  select w.lane, p.priority, f.oldest
+    from lanes w, ${RANKS}, lateral (select j.scheduled_at as oldest ${stream(jobs, 'w.lane', 'p.priority')} limit 1) f`;
+  const ofStreams = (kind: string, streams: keyof typeof STREAMS, when: string): string => `
+  select s.lane, s.priority, '${kind}', c.jobs, c.at_wait, c.jobs = ${MOST}, s.oldest
+    from ${streams} s,
+         lateral (select ${COUNTS} from (select ${atWait(kind)} ${stream(STREAMS[streams], 's.lane', 's.priority', when)} limit ${MOST}) r) c`;
+  // These indexes have no priority: at the limit, every priority of the lane may have more.
+  const ofLanes = (kind: string, jobs: string, order: string): string => `
+  select w.lane, c.* from lanes w, lateral (
+    select priority, '${kind}', coalesce(g.jobs, 0), coalesce(g.at_wait, 0), sum(g.jobs) over () = ${MOST}, g.oldest
+      from ${RANKS} left join (
+        select r.priority, ${COUNTS}, min(r.scheduled_at) as oldest
+          from (select j.priority, j.scheduled_at, ${atWait(kind)} from ${schema}.job j
+                 where ${jobs} and j.lane = w.lane order by j.lane, ${order} limit ${MOST}) r
+         group by 1) g using (priority)) c
+   where (select true from ${schema}.job j where ${jobs} and j.lane = w.lane order by j.lane, ${order} limit 1)`;
+  return {
+    text: `
+with recursive clock as materialized (select ${storeClock('$1')} as now),
+${lanesWithJobs(schema)},
+pending as materialized (${streamsOf(STREAMS.pending)}
+),
+waiting as materialized (${streamsOf(STREAMS.waiting)}
+),
+most as materialized (
+  select greatest(${COUNTED_JOBS} / n, least(${SMALL_LANE_JOBS}, ${MOST_COUNTED_JOBS} / n), 1) as jobs
+    from greatest((select count(*) from pending) + (select count(*) from waiting), (select count(lane) from lanes), 1) as n
+),
+counted (lane, priority, kind, jobs, at_wait, cut, oldest) as materialized (
+  ${ofStreams('due', 'pending', DUE)}
+  union all ${ofStreams('delayed', 'pending', DELAYED)}
+  union all ${ofStreams('waiting', 'waiting', DUE)}
+  union all ${ofStreams('delayed', 'waiting', DELAYED)}
+  union all ${ofLanes('due', `${SUSPECT} and ${DUE}`, 'j.scheduled_at, j.id')}
+  union all ${ofLanes('delayed', `${SUSPECT} and ${DELAYED}`, 'j.scheduled_at, j.id')}
+  union all ${ofLanes('paused', PAUSED, 'j.id')}
+  union all select j.lane, j.priority, 'running', count(*), 0, false, null from ${schema}.job j where j.status = 1 group by 1, 2
+),
+size as materialized (${strideOf(schema, 'live', SAMPLED_PAGES)}),
+sampled as (
+  select j.lane, j.priority,
+         case when ${PAUSED} then 'paused' when ${DELAYED} and j.waits then 'at_wait' when ${DELAYED} then 'delayed'
+              when ${WAITING} then 'waiting' else 'due' end as kind,
+         count(*) * (select stride from size) as jobs
+    from size s, ${sampledRows(schema, 'live')}
+   where j.status <> 1 and exists (select from counted where cut) group by 1, 2, 3
+),
+kinds as (
+  select lane, priority, kind, bool_or(cut) as cut, min(oldest) as oldest,
+         greatest(sum(jobs), case when bool_or(cut) then sum(guess) end) as jobs
+    from (select lane, priority, kind, jobs - at_wait as jobs, cut, oldest, 0 as guess from counted
+          union all select lane, priority, 'at_wait', at_wait, cut, null, 0 from counted where kind = 'delayed'
+          union all select lane, priority, kind, 0, false, null, jobs from sampled) u
+   group by 1, 2, 3
+)
+select json_strip_nulls(json_build_object('lane', lane, 'priority', priority,
+         ${Object.entries(KINDS)
+           .map(([shown, kind]) => `'${shown}', coalesce(sum(jobs) filter (where kind = '${kind}'), 0)`)
+           .join(', ')},
+         'oldestDueMs', round(extract(epoch from ${NOW} - min(oldest) filter (where kind = 'due' and oldest <= ${NOW})) * 1000),
+         'estimated', bool_or(cut) is true and (select stride > 1 from size)))::text as row
+  from kinds group by lane, priority having sum(jobs) > 0 order by lane, priority desc`,
+  };
+};

@@ -1,0 +1,32 @@
+/** The dead letter by job name and error. */
+import { type DeadLetterSummary, MOST_ERROR_GROUPS } from '../../../store/statistics-store.js';
+import { errorGroup, groupedLine, headline } from '../query/error-text.js';
+import { type MakeStatement } from '../sql.js';
+import { ERROR_REACH, IS_ESTIMATED, survey } from './sample.js';
+
+/** One row. Equal lines are gathered first, so that their group is computed once. */
+export const selectDeadLetter: MakeStatement = (schema) => ({
+  text: `
+with ${survey(schema, 'dead', `d.name, d.ended_at, ${groupedLine('d.error')} as line`, ERROR_REACH)},
+lines as (
+  select name, line, sum(weight) as jobs, min(ended_at) as first_at, max(ended_at) as last_at, max(id::text collate "C") as id
+    from surveyed group by 1, 2
+),
+groups as materialized (
+  select name, ${errorGroup('name', 'line')} as "errorGroup", sum(jobs) as count,
+         min(first_at) as "firstAt", max(last_at) as "lastAt", max(id) as "exampleId"
+    from lines group by 1, 2
+),
+largest as (
+  select g.*, (select coalesce(${headline('d.error')}, '') from ${schema}.dead_letter d where d.id = g."exampleId"::uuid) as error
+    from (select * from groups order by count desc, "exampleId" desc limit ${MOST_ERROR_GROUPS}) g
+)
+select json_build_object('total', (select coalesce(sum(count), 0) from groups), 'estimated', ${IS_ESTIMATED},
+         'groups', (select coalesce(json_agg(l order by l.count desc, l."exampleId" desc), '[]') from largest l))::text as row`,
+});
+
+export function decodeDeadLetter(text: string): DeadLetterSummary {
+  return JSON.parse(text, (key, value: unknown) =>
+    key === 'firstAt' || key === 'lastAt' ? new Date(value as string) : value,
+  ) as DeadLetterSummary;
+}

@@ -1,0 +1,268 @@
+/**
+ * Finds out which jobs with limits could start now, for the backlog. It reads the first jobs of a bounded number of lines, and never the
+ * table `line`: only admissions write that table, and the backlog matters most when no worker runs.
+ *
+ * The lines are those of the oldest jobs of each lane and priority, so a small lane is exact beside a huge one. If there are more jobs,
+ * further lines are read in the order of their ids. Ids are hashes, so the first ones are a fair sample of all lines.
+ */
+import { jsonText } from '../../../jobs/json-writer.js';
+import { type PriorityRank } from '../../../jobs/priority.js';
+import { type DeclaredLimit } from '../../../store/limit-store.js';
+import { type ReadyJobs, startableJobs } from '../../../store/startable-jobs.js';
+import { WAITING } from '../cluster/lanes.js';
+import {
+  blockerOf,
+  concurrencyOf,
+  heldUntil,
+  holdTurnOf,
+  limitOfTurn,
+  rateMaxOf,
+  rateMsOf,
+  turnHolders,
+} from '../limits/limit-facts.js';
+import { placeOf, standsInLine } from '../migrations/0010-limits.js';
+import { askedAt } from '../query/live-status.js';
+import { type Ask, type PostgresSession } from '../session.js';
+import { type MakeStatement } from '../sql.js';
+
+/** The oldest jobs that are read, shared among the streams. Each stream gets enough for a small lane, unless that exceeds the maximum. */
+const OLDEST_JOBS = 2_000;
+const SMALL_LANE_JOBS = 500;
+const MAX_OLDEST_JOBS = 20_000;
+const MAX_SAMPLED_LINES = 5_000;
+/** Shared among the lines of which several jobs may run at once. */
+const JOBS_IN_LINES = 20_000;
+
+/** A lane and priority, and how many jobs with limits have reached their time there. */
+export interface LimitedStream {
+  readonly lane: string;
+  readonly priority: PriorityRank;
+  readonly limited: number;
+}
+
+/** Jobs of one name and stream that lack only a slot. */
+export interface StartableJobs extends ReadyJobs {
+  readonly lane: string;
+  readonly name: string;
+  /** The oldest of them. */
+  readonly exampleId: string;
+}
+
+export interface StartableInStream {
+  readonly count: number;
+  readonly estimated: boolean;
+  /** The oldest first. */
+  readonly groups: readonly StartableJobs[];
+}
+
+/** The jobs that were read of one line and have the same name, stream and permits. */
+interface LineFront extends Omit<StartableJobs, 'count'> {
+  readonly line: string;
+  /** How many have reached their time, and how many of those neither order, a pause nor a hold keeps back. */
+  readonly seen: number;
+  readonly ready: number;
+  /** Only the first job of the line may start. */
+  readonly isStrict: boolean;
+  /** The line may have more jobs than were read. */
+  readonly isCut: boolean;
+  /** The line was only found in the sample. */
+  readonly isSampled: boolean;
+}
+
+interface Facts {
+  readonly fronts: readonly LineFront[];
+  /** By permit; null: no limit. */
+  readonly free: Readonly<Record<string, number | null>>;
+  /** Where the sample ended, if there are more lines. */
+  readonly lastLine: string | null;
+}
+
+const NOW = askedAt('$1');
+const ruleOf = (turn: string, field: string, type = 'int'): string =>
+  `((select by_name from rules) -> ${limitOfTurn(turn)} ->> '${field}')::${type}`;
+
+/**
+ * `$1` offset, `$2` streams as JSON, `$3` jobs to read of each, `$4` whether a stream has more, `$5` the rules of limits that no worker
+ * has declared. A permit is `c` and a turn, or `r` and a rate turn. No two large CTEs are joined, because some connections only allow nested loops.
+ */
+const selectFronts: MakeStatement = (schema) => {
+  const firstOfLines = (which: string): string => `
+    select j.line, j.line_order, j.turns[1] as turn from ${schema}.job j where ${standsInLine('j')} and ${which}
+     order by j.line, ${placeOf('j')}, j.id limit 1`;
+  const isStopped = `exists (
+    select from unnest(q.turns, q.rate_turns) as t (turn, rate_turn)
+     where ${ruleOf('t.turn', 'paused', 'boolean')}
+        or ((select has_holds from rules) and ${heldUntil(schema, holdTurnOf('t.turn', 't.rate_turn'), NOW)} is not null))`;
+  return {
+    text: `
+with recursive rules as materialized (
+  select $5::jsonb || coalesce(jsonb_object_agg(r.name, jsonb_build_object(
+           'concurrency', ${concurrencyOf('r')}, 'max', ${rateMaxOf('r')}, 'ms', ${rateMsOf('r')}, 'paused', r.paused_at is not null)), '{}') as by_name,
+         exists (select from ${schema}.limit_hold h where h.until > ${NOW}) as has_holds
+    from ${schema}.limit_rule r
+),
+sample as (
+  select f.*, 1 as hops from (${firstOfLines('$4::boolean')}) f
+  union all
+  select n.*, s.hops + 1 from sample s cross join lateral (${firstOfLines('j.line > s.line')}) n where s.hops < ${MAX_SAMPLED_LINES}
+),
+lines as materialized (
+  -- An ordered job whose limit nobody has declared was enqueued under a limit of 1.
+  select line, sum(old) as oldest_jobs, max(line_order) = 2 as may_be_blocked,
+         bool_or(line_order > 0 and coalesce(${ruleOf('turn', 'concurrency')}, 1) = 1) as is_strict
+    from (select j.*, 1 as old from json_to_recordset($2::json) as s (lane text, priority smallint) cross join lateral (
+            select j.line, j.line_order, j.turns[1] as turn from ${schema}.job j
+             where ${WAITING} and j.lane = s.lane and j.priority = s.priority and j.scheduled_at <= ${NOW}
+             order by j.lane, j.priority, j.scheduled_at, j.id limit $3::int) j
+          union all
+          select line, line_order, turn, 0 from sample) u
+   group by line
+),
+reach as materialized (
+  select l.*, case when l.is_strict then 1 else greatest(l.oldest_jobs, (select ${JOBS_IN_LINES} / greatest(count(*), 1) from lines where not is_strict), 1) end + 1 as max_jobs,
+         case when l.may_be_blocked then ${blockerOf(schema, 'l.line')} is not null else false end as is_blocked
+    from lines l
+),
+fronts as materialized (
+  select l.line, l.is_strict, l.oldest_jobs = 0 as is_sampled, q.*,
+         case when l.is_blocked or ${isStopped} then 0 when l.is_strict then q.has_head::int else q.seen end as ready
+    from reach l cross join lateral (
+      select q.name, q.lane, q.priority, q.turns, coalesce(q.rate_turns, q.turns) as rate_turns, count(*) as seen, bool_or(q.no = 1) as has_head,
+             max(q.jobs) = l.max_jobs as is_cut, (array_agg(q.id order by q.no))[1] as example_id,
+             case when l.is_strict then (array_agg(q.scheduled_at order by q.no))[1] else min(q.scheduled_at) end as due_at
+        from (select q.*, row_number() over () as no, count(*) over () as jobs from (
+                select j.id, j.name, j.lane, j.priority, j.status, j.scheduled_at, j.turns, j.rate_turns from ${schema}.job j
+                 where j.line = l.line and ${standsInLine('j')} and ${placeOf('j')} <= ${NOW}
+                 order by j.line, ${placeOf('j')}, j.id limit l.max_jobs) q) q
+       where q.status = 3 and q.scheduled_at <= ${NOW} group by 1, 2, 3, 4, 5) q
+),
+free (permit, jobs) as (
+  select 'c' || turn, ${ruleOf('turn', 'concurrency')} - sum(taken)
+    from (select unnest(turns) collate "C" as turn, 0 as taken from fronts where ready > 0
+          union all select unnest(j.turns), 1 from (${turnHolders(schema, NOW)}) j) t
+   group by turn having min(taken) = 0
+  union all
+  select 'r' || turn, case when (select true from ${schema}.limit_start s where s.turn = t.turn order by s.turn, s.last_no limit 1)
+                           then (select room from ${schema}.rate_room(turn, max, ${ruleOf('turn', 'ms', 'float8')}, ${NOW})) else max end
+    from (select turn, ${ruleOf('turn', 'max')} as max
+            from (select distinct unnest(rate_turns) collate "C" as turn from fronts where ready > 0) t offset 0) t
+   where max is not null
+)
+select json_build_object(
+  'fronts', (select coalesce(json_agg(f), '[]') from (
+    select line, name, lane, priority, seen, ready, example_id as "exampleId", is_strict as "isStrict", is_cut as "isCut", is_sampled as "isSampled",
+           round(extract(epoch from ${NOW} - due_at) * 1000) as "dueMs",
+           lane = any (array(select name from ${schema}.lane where paused_at is not null)) as "isLanePaused",
+           array(select 'c' || t from unnest(turns) t union all select 'r' || t from unnest(rate_turns) t) as permits
+      from fronts) f),
+  'free', (select coalesce(json_object_agg(permit, jobs), '{}') from free),
+  'lastLine', (select line from sample where hops = ${MAX_SAMPLED_LINES}))::text as facts`,
+  };
+};
+
+/**
+ * @param declared - the limits of this process's handlers. They count where no worker has declared the limit yet.
+ * @returns one entry for each of `streams`, in their order. Sends nothing if no job has limits.
+ */
+export async function findStartable(
+  ask: Ask,
+  session: PostgresSession,
+  streams: readonly LimitedStream[],
+  declared: () => readonly DeclaredLimit[],
+): Promise<StartableInStream[]> {
+  const asked = streams.filter(({ limited }) => limited > 0);
+  if (asked.length === 0) return streams.map(() => ({ count: 0, estimated: false, groups: [] }));
+
+  const smallLaneJobs = Math.min(SMALL_LANE_JOBS, MAX_OLDEST_JOBS / asked.length);
+  const oldestJobs = Math.ceil(Math.max(OLDEST_JOBS / asked.length, smallLaneJobs));
+  const rules = declared().map(({ name, concurrency, rateLimit }): [string, object] => [
+    name,
+    { concurrency, max: rateLimit?.max, ms: rateLimit?.durationMs },
+  ]);
+  const [row] = await ask(session.statement(selectFronts), [
+    session.offsetMs,
+    jsonText(asked.map(({ lane, priority }) => ({ lane, priority }))),
+    oldestJobs,
+    asked.some(({ limited }) => limited > oldestJobs),
+    jsonText(Object.fromEntries(rules)),
+  ]);
+  return judge(JSON.parse(row?.['facts'] as string) as Facts, streams, oldestJobs);
+}
+
+function judge(facts: Facts, streams: readonly LimitedStream[], oldestJobs: number): StartableInStream[] {
+  const sampleWeight =
+    facts.lastLine === null ? 1 : 2 ** 32 / (Number.parseInt(facts.lastLine.slice(0, 8), 16) + 1);
+  const weightOf = ({ isSampled }: LineFront): number => (isSampled ? sampleWeight : 1);
+  const frontsByStream = byStream(facts.fronts);
+
+  const ready = streams.flatMap((stream) => {
+    const fronts = frontsByStream.get(streamOf(stream)) ?? [];
+    // The jobs that were not read are taken to be spread evenly over the lines that were cut.
+    const unread = stream.limited - sum(fronts, (front) => front.seen * weightOf(front));
+    const unreadPerLine = Math.max(0, unread) / sum(fronts, (front) => (front.isCut ? weightOf(front) : 0));
+    return fronts
+      .filter((front) => front.ready > 0)
+      .map((front) => ({
+        ...front,
+        count: (front.ready + (front.isCut && !front.isStrict ? unreadPerLine : 0)) * weightOf(front),
+      }));
+  });
+  const startable = byStream(startableJobs(ready, freePermits(facts, weightOf)));
+
+  return streams.map((stream) => {
+    const fronts = frontsByStream.get(streamOf(stream)) ?? [];
+    const groups = startable.get(streamOf(stream)) ?? [];
+    const isSampled = sampleWeight > 1 && stream.limited > oldestJobs;
+    // Without this rule, the error of the sample would show as jobs that a limit holds.
+    const isAllFree =
+      isSampled &&
+      groups.length > 0 &&
+      groups.length === fronts.length &&
+      groups.every((group) => !group.isCut && group.count >= group.seen * weightOf(group));
+    return {
+      count: isAllFree
+        ? stream.limited
+        : Math.min(stream.limited, Math.round(sum(groups, ({ count }) => count))),
+      estimated: isSampled || groups.some((group) => group.count > group.ready),
+      groups,
+    };
+  });
+}
+
+/** A sampled line stands for many lines with other keys. So the permits of a key that no other line needs are multiplied with it. */
+function freePermits({ fronts, free }: Facts, weightOf: (front: LineFront) => number): Map<string, number> {
+  const users = new Map<string, LineFront | 'several'>();
+  for (const front of fronts) {
+    for (const permit of front.permits) {
+      const user = users.get(permit) ?? front;
+      const hasKey = !permit.endsWith('\t');
+      users.set(permit, hasKey && user !== 'several' && user.line === front.line ? user : 'several');
+    }
+  }
+  return new Map(
+    [...users].map(([permit, user]) => [
+      permit,
+      (free[permit] ?? Infinity) * (user === 'several' ? 1 : weightOf(user)),
+    ]),
+  );
+}
+
+type OfStream = Pick<LimitedStream, 'lane' | 'priority'>;
+
+function streamOf({ lane, priority }: OfStream): string {
+  return `${priority}${lane}`;
+}
+
+function byStream<Item extends OfStream>(items: readonly Item[]): Map<string, Item[]> {
+  const lists = new Map<string, Item[]>();
+  for (const item of items) {
+    const list = lists.get(streamOf(item));
+    if (list) list.push(item);
+    else lists.set(streamOf(item), [item]);
+  }
+  return lists;
+}
+
+function sum<Item>(items: readonly Item[], valueOf: (item: Item) => number): number {
+  return items.reduce((total, item) => total + valueOf(item), 0);
+}

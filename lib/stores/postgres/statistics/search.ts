@@ -1,0 +1,211 @@
+/**
+ * Lists and counts for any filter, with bounded work. Most conditions have no index, since each would slow every job down. So where an
+ * index leaves few rows, those are read; otherwise a list reads a window of ids, and a count reads a sample.
+ */
+import { defined } from '../../../support/collections/defined.js';
+import { ACTS_ON, type JobAction, type JobStatus } from '../../../jobs/job-status.js';
+import { type JobQuery, type PageRequest } from '../../../store/job-control.js';
+import { type JobCount, type SearchedJobs } from '../../../store/statistics-store.js';
+import { PAUSED, PENDING, SUSPECT, WAITING } from '../cluster/lanes.js';
+import { actedOn } from '../control/many-jobs.js';
+import { decodeJob } from '../query/by-id.js';
+import {
+  ALIASES,
+  conditionOn,
+  findJobs,
+  type JobPlace,
+  Parameters,
+  placesOf,
+  tableOf,
+} from '../query/find-jobs.js';
+import { isAtWait } from '../query/live-status.js';
+import { withWaitingFor } from '../query/waiting-jobs.js';
+import { type Ask, type PostgresSession } from '../session.js';
+import { ALL_RANKS } from '../sql.js';
+import { ERROR_REACH, IS_ESTIMATED, type Reach, survey, USUAL_REACH } from './sample.js';
+
+const DAY_MS = 86_400_000;
+/** So many rows are worth fetching one by one, out of the order of ids. */
+const FEW_ROWS = 5_000;
+
+/** How far the clock of who made an id may be ahead of the database's. */
+const CLOCK_SKEW_MS = 60_000;
+
+/** Ids begin with the time of the enqueue. So a search for earlier jobs that finds none among the newest leaps to that time. */
+export async function searchJobs(
+  ask: Ask,
+  session: PostgresSession,
+  query: JobQuery,
+  page: PageRequest,
+): Promise<SearchedJobs> {
+  const found = await searchWindow(ask, session, query, page);
+  const until = query.created?.until ?? query.ended?.until;
+  if (!until || found.before === undefined || found.jobs.length > 0) return found;
+  const time = (until.getTime() + CLOCK_SKEW_MS).toString(16).padStart(12, '0');
+  const before = `${time.slice(0, 8)}-${time.slice(8)}-0000-0000-000000000000`;
+  return before < found.before ? searchWindow(ask, session, query, { ...page, before }) : found;
+}
+
+async function searchWindow(
+  ask: Ask,
+  session: PostgresSession,
+  query: JobQuery,
+  page: PageRequest,
+): Promise<SearchedJobs> {
+  const { schema, offsetMs } = session;
+  const parameters = new Parameters(offsetMs);
+  const windows: string[] = [];
+  for (const place of placesOf(query)) {
+    const few = await fewRows(ask, session, place, query, parameters);
+    windows.push(windowOf(few ?? tableOf(schema, place), place, query, page, parameters));
+  }
+  if (windows.length === 0) return { jobs: [], before: undefined, partial: false };
+  // One snapshot for all tables, so that a job that ends meanwhile is found once.
+  const text = `select u.id::text, hit::text, edge::text from (${windows.join(' union all ')}) u order by u.id desc`;
+  const rows = await ask({ text }, parameters.values);
+  // Below the highest edge one of the tables has not been read.
+  const edge = rows.find((row) => row['edge'] === 'true')?.['id'] as string | undefined;
+  const hits = rows
+    .filter((row) => row['hit'] === 'true')
+    .map((row) => row['id'] as string)
+    .filter((id) => id >= (edge ?? ''));
+  const ids = hits.slice(0, page.limit);
+  const shown = ids.length > 0 ? findJobs(schema, { ids }, page, 'brief', offsetMs) : undefined;
+  const found = shown ? await ask({ text: shown.text }, shown.parameters) : [];
+  const brief = found.map((row) => ({ ...decodeJob(row), payload: undefined }));
+  const jobs = await withWaitingFor(session, brief, ask);
+  if (Number(found[0]?.['found']) > jobs.length) return { jobs, before: jobs.at(-1)?.id, partial: false };
+  if (hits.length > ids.length) return { jobs, before: ids.at(-1), partial: false };
+  return { jobs, before: edge, partial: edge !== undefined && ids.length < page.limit };
+}
+
+/** Rows `(id, hit, edge)`: the first matches, and the last row of the window if it gets that far. It stops when the page is full. */
+function windowOf(
+  source: string,
+  place: JobPlace,
+  query: JobQuery,
+  { limit, before }: PageRequest,
+  parameters: Parameters,
+): string {
+  const id = `${ALIASES[place]}.id`;
+  const { rows } = reachOf(query);
+  return `(
+  select * from (
+    select ${id}, (${conditionOn(place, query, parameters)}) as hit,
+           row_number() over (order by ${id} desc rows unbounded preceding) = ${rows} as edge
+      from ${source}
+     where ${place === 'history' ? conditionOn(place, daysOf(query), parameters) : 'true'}
+           ${before === undefined ? '' : `and ${id} < ${parameters.add(before, 'uuid')}`}
+     order by ${id} desc limit ${rows}
+  ) w where hit or edge limit ${limit + 1})`;
+}
+
+/** The whole days of history that can hold matches. This spares partitions, and makes no scan skip rows uncounted. */
+function daysOf({ ended, created }: JobQuery): JobQuery {
+  const day = (time: Date | undefined, later: number): Date | undefined =>
+    time && new Date((Math.floor(time.getTime() / DAY_MS) + later) * DAY_MS);
+  const lastMoment = ended?.until && new Date(ended.until.getTime() - 1);
+  return {
+    ended: defined({ from: day(ended?.from, 0) ?? day(created?.from, -1), until: day(lastMoment, 1) }),
+  };
+}
+
+export async function estimateCount(
+  ask: Ask,
+  session: PostgresSession,
+  asked: JobQuery,
+  action: JobAction | undefined,
+): Promise<JobCount> {
+  const query = action ? { ...asked, statuses: asked.statuses ?? ACTS_ON[action] } : asked;
+  const total = { count: 0, estimated: false };
+  const places = placesOf(query);
+  const { rows, pages } = reachOf(query);
+  const reach = { rows: Math.ceil(rows / places.length), pages: Math.ceil(pages / places.length) };
+  for (const place of places) {
+    const parameters = new Parameters(session.offsetMs);
+    const hit = `${conditionOn(place, query, parameters)} and ${action ? actedOn(action) : 'true'}`;
+    const few = await fewRows(ask, session, place, query, parameters);
+    const text = few
+      ? `select count(*)::text as count from ${few} where ${hit}`
+      : `with ${survey(session.schema, place, `(${hit}) as hit`, reach)}
+         select coalesce(sum(weight), 0)::text as count, ${IS_ESTIMATED}::text as estimated from surveyed where hit`;
+    const [row] = await ask({ text }, parameters.values);
+    total.count += Number(row?.['count']);
+    total.estimated ||= row?.['estimated'] === 'true';
+  }
+  return total;
+}
+
+function reachOf({ errorGroups }: JobQuery): Reach {
+  return errorGroups ? ERROR_REACH : USUAL_REACH;
+}
+
+/** For FROM, under the table's alias: rows among which all matches are, if indexes narrow them down to few. */
+async function fewRows(
+  ask: Ask,
+  { schema, offsetMs }: PostgresSession,
+  place: JobPlace,
+  query: JobQuery,
+  parameters: Parameters,
+): Promise<string | undefined> {
+  const select = (columns: string, ranges: readonly string[]): string =>
+    ranges
+      .map((range) => `select ${columns} from ${tableOf(schema, place)} where ${range}`)
+      .join(' union all ');
+  // Jobs at a wait lie among those that are due later. What they wait for has a table, which serves as their index.
+  const { ids, businessKeys, statuses = [] } = query;
+  const byWaits =
+    place === 'live' &&
+    !ids &&
+    !businessKeys &&
+    statuses.includes('waiting') &&
+    !statuses.includes('pending');
+  if (!ids) {
+    const probed = new Parameters(offsetMs);
+    const ranges = select('1', indexRanges(place, query, probed));
+    if (ranges === '') return undefined;
+    const waits = byWaits ? ` union all select 1 from ${schema}.step_wait` : '';
+    const beyond = await ask({ text: `${ranges}${waits} offset ${FEW_ROWS} limit 1` }, probed.values);
+    if (beyond.length > 0) return undefined;
+  }
+  const ranges = indexRanges(place, query, parameters);
+  if (byWaits) {
+    ranges.push(`j.id = any (array(select w.job_id from ${schema}.step_wait w))
+      and (${isAtWait('j', parameters.now())} and not (${ranges.join(' or ')})) is true`);
+  }
+  return `(${select('*', ranges)} offset 0) ${ALIASES[place]}`;
+}
+
+/** Conditions that an index serves, and that together cover the query without overlap, but for jobs at a wait. */
+function indexRanges(place: JobPlace, query: JobQuery, parameters: Parameters): string[] {
+  const { ids, businessKeys, ended, statuses, lanes, priorities } = query;
+  const on = (part: JobQuery): string => conditionOn(place, part, parameters);
+  if (ids) return [on({ ids })];
+  if (businessKeys) return [on({ businessKeys })];
+  if (place === 'dead' && ended) return [on({ ended })];
+  const wants = (status: JobStatus): boolean => statuses?.includes(status) ?? true;
+  // What has a turn at a limit is never stored as pending.
+  const wantsPlain = wants('pending') && query.limit === undefined;
+  if (place !== 'live' || (wantsPlain && !lanes)) return [];
+  const inLanes = on(defined({ lanes }));
+  return [
+    ...(wantsPlain
+      ? [`${PENDING} and ${on(defined({ lanes, priorities }))}`, `${SUSPECT} and ${inLanes}`]
+      : []),
+    ...(wants('pending') || wants('waiting') ? [rangeOfWaiting(query, parameters)] : []),
+    ...(wants('paused') ? [`${PAUSED} and ${inLanes}`] : []),
+    // No more than the nodes have room for.
+    ...(wants('running') ? [`j.status = 1 and ${inLanes}`] : []),
+  ];
+}
+
+/** Jobs with limits, which show as pending until they are due. Their index has the time only behind lane and priority. */
+function rangeOfWaiting(
+  { statuses, lanes, priorities = ALL_RANKS }: JobQuery,
+  parameters: Parameters,
+): string {
+  if (!lanes) return WAITING;
+  const streams = `${WAITING} and ${conditionOn('live', { lanes, priorities }, parameters)}`;
+  if (statuses?.includes('pending') === statuses?.includes('waiting')) return streams;
+  return `${streams} and j.scheduled_at ${statuses?.includes('pending') ? '>' : '<='} ${parameters.now()}`;
+}

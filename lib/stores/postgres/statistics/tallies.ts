@@ -1,0 +1,78 @@
+/**
+ * The table `tally`. History has no index by time, and knows nothing of jobs with `history: 'drop'`, so charts are drawn from what
+ * the nodes count. Each count goes to its lane and to the total, in steps of every length: a chart reads two rings at most.
+ */
+import { BACKLOG_SAMPLE_MS, TALLY_SLOTS, TALLY_STEPS_MS } from '../../../store/statistics-store.js';
+import { type MakeStatement, storeClock } from '../sql.js';
+
+/** No lane can have this name. */
+const TOTAL = `''`;
+const SUMS = ['succeeded', 'failed', 'retried', 'started', 'wait_ms', 'timed', 'duration_ms'];
+const PEAKS = ['max_wait_ms', 'backlog'];
+
+const CLOCK = `clock as materialized (select floor(extract(epoch from ${storeClock('$1')}) * 1000)::bigint as ms)`;
+const timeOf = (ms: string): string => `to_timestamp((${ms}) / 1000)`;
+const merged = (column: string, both: string): string =>
+  `${column} = case when t.at = excluded.at then ${both} else excluded.${column} end`;
+
+/**
+ * `$1` offset, `$2` JSON of `LaneTally` or `{ lane, due }`, `$3` whether it is a sample of the backlog. Rows are locked in one order,
+ * so nodes cannot deadlock, and each holds them for one commit: who holds them for a second is no node, and is not waited for.
+ */
+export const addTallies: MakeStatement = (schema) => ({
+  text: `
+with ${CLOCK},
+patience as materialized (select set_config('lock_timeout', '1s', true)),
+given (lane, ${SUMS.join(', ')}, max_wait_ms, due) as (
+  select * from json_to_recordset($2::json) as g (lane text, succeeded bigint, failed bigint, retried bigint, started bigint,
+    "waitMs" float8, timed bigint, "durationMs" float8, "maxWaitMs" float8, due bigint)
+),
+added as (
+  insert into ${schema}.tally as t (step_ms, slot, at, lane, ${[...SUMS, ...PEAKS].join(', ')})
+  select step, c.ms / step % ${TALLY_SLOTS}, ${timeOf('c.ms / step * step')}, g.*
+    from patience, clock c, unnest('{${TALLY_STEPS_MS.join(',')}}'::int[]) as step,
+         (select coalesce(lane, ${TOTAL}) as name, ${SUMS.map((column) => `coalesce(sum(${column}), 0) as ${column}`).join(', ')},
+                 coalesce(max(max_wait_ms), 0) as max_wait_ms, case when $3::boolean then coalesce(sum(due), 0) end as backlog
+            from given group by rollup (lane)) g
+   order by g.name, step
+  on conflict (lane, step_ms, slot) do update set at = excluded.at,
+    ${SUMS.map((column) => merged(column, `t.${column} + excluded.${column}`)).join(',\n    ')},
+    ${PEAKS.map((column) => merged(column, `greatest(t.${column}, excluded.${column})`)).join(',\n    ')}
+)
+select exists (select from ${schema}.tally t, clock c
+                where t.lane = ${TOTAL} and t.step_ms = ${TALLY_STEPS_MS[0]} and t.backlog is not null
+                  and t.at > ${timeOf(`c.ms - ${BACKLOG_SAMPLE_MS}`)} and t.at <= ${timeOf('c.ms')})::text as sampled`,
+});
+
+/** `$1` offset. The ring of a busy lane renews itself; this is for lanes that have gone quiet. */
+export const forgetTallies: MakeStatement = (schema) => ({
+  text: `
+with ${CLOCK}
+delete from ${schema}.tally where ctid = any (array(
+  select t.ctid from ${schema}.tally t, clock c where t.at < ${timeOf(`c.ms - t.step_ms * ${TALLY_SLOTS}`)} for update of t skip locked))`,
+});
+
+/**
+ * `$1` offset, `$2` step of the tallies, `$3` step of the points, `$4` their number, `$5` lane or null. Rows of `SeriesPoint`, with `at`
+ * in milliseconds. A lane that is missing from a sample had nothing due.
+ */
+export const selectSeries: MakeStatement = (schema) => {
+  const ring = (lane: string): string => `from ${schema}.tally where lane = ${lane} and step_ms = $2::int`;
+  const step = `date_part('epoch', at)::bigint * 1000 / $3::bigint`;
+  const nothing = [...SUMS, 'max_wait_ms'].map(() => '0').join(', ');
+  return {
+    text: `
+with ${CLOCK},
+span as (select ms / $3::bigint - $4::int + 1 as first, ms / $3::bigint as last from clock)
+select json_strip_nulls(json_build_object('at', step * $3::bigint,
+         'succeeded', sum(succeeded), 'failed', sum(failed), 'retried', sum(retried),
+         'waitMs', sum(wait_ms) / nullif(sum(started), 0), 'maxWaitMs', max(max_wait_ms) filter (where started > 0),
+         'durationMs', sum(duration_ms) / nullif(sum(timed), 0), 'backlog', max(backlog)))::text as row
+  from span, (
+    select ${step} as step, ${[...SUMS, ...PEAKS].join(', ')} ${ring(`coalesce($5::text, ${TOTAL})`)}
+    union all select ${step}, ${nothing}, 0 ${ring(TOTAL)} and backlog is not null and $5::text is not null
+    union all select generate_series(first, last), ${nothing}, null from span
+  ) u
+ where step between first and last group by step order by step`,
+  };
+};

@@ -1,0 +1,229 @@
+/** Batches. Nothing counts their jobs as they end: a batch has ended when no live job is left in its range of ids. */
+import { isUuid } from '../../../support/input/values.js';
+import { type BatchProgress } from '../../../jobs/batches.js';
+import { type NewJob, type StoreTransaction } from '../../../store/job-store.js';
+import {
+  BATCH_END,
+  type BatchState,
+  type CheckedBatches,
+  type NewBatch,
+  type StepStore,
+} from '../../../store/step-store.js';
+import { isInside } from '../callers-transaction.js';
+import { batchOf, withTail } from '../migrations/0011-steps.js';
+import { type PostgresSession } from '../session.js';
+import { FIRST_ID, type MakeStatement, type MarkableStatement, type Row, storeClock } from '../sql.js';
+
+/** Open batches that one step of the sweep looks at. */
+const SWEEP_PAGE = 500;
+/** A batch without a live parent that got no job for so long, and was never closed, has lost its sender. */
+const ABANDONED_AFTER = `interval '1 hour'`;
+
+/** The row with that id is of a job of the batch `b`. */
+export const isOf = (id: string): string =>
+  `${id} > b.id and ${id} <= ${withTail('b.id', `lpad(to_hex(b.sent), 8, '0')`)}`;
+
+const countOf = (schema: string, table: string, id = 'id'): string =>
+  `(select count(*)::int from ${schema}.${table} x where ${isOf(`x.${id}`)})`;
+
+const STATE = `json_build_object('id', b.id, 'name', b.name, 'parentId', b.parent_id, 'sent', b.sent, 'failed', b.failed, 'canceled', b.canceled,
+         'status', case when b.ended_at is null then case when b.stopped then 'stopping' when b.closed then 'running' else 'sending' end
+                        when b.stopped or b.failed + b.canceled > b.max_failures then 'failed' else 'succeeded' end)::text`;
+
+const markable = (
+  parameter: string,
+  text: (schema: string, inside: string) => string,
+): MarkableStatement => ({
+  plain: (schema) => ({ text: text(schema, 'true') }),
+  marked: (schema) => ({ text: text(schema, isInside(parameter)) }),
+});
+
+/** `$1` offset, then id, name, parent, most failures, whether it fails fast. */
+const insertBatch = markable(
+  '$7',
+  (schema, inside) => `
+with opened as (
+  insert into ${schema}.batch as b (id, name, parent_id, max_failures, fails_fast, sent_at)
+  select $2::uuid, $3::text, $4::uuid, $5::int, $6::boolean, ${storeClock('$1')} where ${inside}
+  on conflict (id) do update set sent_at = excluded.sent_at
+  returning b.id::text as id, ${STATE} as state
+)
+select * from opened union all select null, null where not exists (select from opened)`,
+);
+
+export async function openBatch(
+  session: PostgresSession,
+  batch: NewBatch,
+  transaction?: StoreTransaction,
+): Promise<BatchState> {
+  const { id, name, parentId = null, maxFailures = null, failsFast } = batch;
+  const [row] = await session.write(
+    insertBatch,
+    [session.offsetMs, id, name, parentId, maxFailures, failsFast],
+    transaction,
+  );
+  return decodeState(row as Row);
+}
+
+/** `$1` offset, `$2` id, `$3` how many it had, `$4` how many come. A transaction of our own must not hold the row for ever when its process freezes. */
+const raiseSent = markable(
+  '$5',
+  (schema, inside) => `
+with raised as (
+  update ${schema}.batch b set sent = b.sent + $4::int, sent_at = ${storeClock('$1')}
+   where b.id = $2::uuid and b.sent = $3::int and not b.closed and ${inside}
+  returning b.id::text as id${inside === 'true' ? `, set_config('idle_in_transaction_session_timeout', '30s', true)` : ''}
+)
+select id from raised union all select null where not ${inside}`,
+);
+
+/** In the transaction that inserts these jobs of one batch. False: another sender came first, or the batch was stopped. */
+export async function takePlaces(
+  session: PostgresSession,
+  jobs: readonly NewJob[],
+  transaction: StoreTransaction,
+): Promise<boolean> {
+  const { id, index } = jobs[0]?.batch ?? {};
+  return (await session.write(raiseSent, [session.offsetMs, id, index, jobs.length], transaction)).length > 0;
+}
+
+/** `$1` id, `$2` whether it is stopped. */
+const closeOne = markable(
+  '$3',
+  (schema, inside) => `
+with closed as (update ${schema}.batch b set closed = true, whole = b.whole or not $2::boolean, stopped = b.stopped or $2::boolean
+                 where b.id = $1::uuid and b.ended_at is null and ${inside})
+select null::text as id where not ${inside}`,
+);
+
+export async function closeBatch(
+  session: PostgresSession,
+  id: string,
+  how: 'sent' | 'stopped',
+  transaction?: StoreTransaction,
+): Promise<void> {
+  await session.write(closeOne, [id, how === 'stopped'], transaction);
+  if (how === 'sent' && !transaction) session.recentWrites.closedBatchIds.add(id);
+}
+
+/**
+ * `$1` offset, `$2` as `which` needs it. It looks for a live job from the far end of the range, where one is found at once until the last
+ * have ended. Only rows that it changes are locked, and changed only if they still have the jobs that it has seen.
+ */
+const checkText = (schema: string, which: string): string => `
+with clock as materialized (select ${storeClock('$1')} as now),
+seen as materialized (
+  select b.id, b.sent, b.redrives, b.closed, b.stopped,
+         (select true from ${schema}.job j where ${isOf('j.id')} order by j.id desc limit 1) is null as is_empty,
+         not b.stopped and (
+           (b.fails_fast and ${countOf(schema, 'dead_letter')} + ${countOf(schema, 'batch_canceled', 'job_id')} > b.max_failures)
+           or (not b.closed and b.sent_at < (select now from clock) - ${ABANDONED_AFTER}
+               and (select true from ${schema}.job p where p.id = b.parent_id) is null)) as must_stop
+    from ${schema}.batch b where b.ended_at is null and ${which}
+),
+held as materialized (
+  select s.* from seen s join ${schema}.batch b on b.id = any (array[s.id])
+   where (s.must_stop or (s.closed and s.is_empty)) and b.ended_at is null and b.redrives = s.redrives
+     and (s.must_stop or b.sent = s.sent) for update of b skip locked
+),
+changed as (
+  update ${schema}.batch b
+     set closed = true, stopped = b.stopped or (h.must_stop and not (h.closed and h.is_empty)),
+         (ended_at, failed, canceled) = (
+           select c.now, ${countOf(schema, 'dead_letter')}, ${countOf(schema, 'batch_canceled', 'job_id')}
+             from clock c where h.is_empty and b.sent = h.sent)
+    from held h where b.id = any (array[h.id])
+  returning b.id, b.ended_at is not null as has_ended, b.parent_id
+),
+told as (insert into ${schema}.signal_news (signal, key) select '${BATCH_END}', id::text from changed where has_ended and parent_id is not null)
+select s.id::text as id, case when s.id in (select id from changed where has_ended) then 'ended'
+                              when s.stopped or s.id in (select id from changed) then 'stopping' end as tag
+  from seen s order by s.id`;
+
+const checkGiven: MakeStatement = (schema) => ({
+  name: 'ratchet-check-batches',
+  text: checkText(schema, 'b.id = any ($2::uuid[])'),
+});
+const checkPage: MakeStatement = (schema) => ({
+  name: 'ratchet-sweep-batches',
+  text: checkText(schema, `b.id > $2::uuid order by b.id limit ${SWEEP_PAGE}`),
+});
+
+export async function checkBatches(
+  session: PostgresSession,
+  which: Parameters<StepStore['checkBatches']>[0],
+): Promise<CheckedBatches> {
+  const rows = await ('ids' in which
+    ? session.pinned('service', checkGiven, [session.offsetMs, [...which.ids]])
+    : session.pinned('service', checkPage, [session.offsetMs, which.after ?? FIRST_ID]));
+  const tagged = (wanted: string): string[] =>
+    rows.filter(({ tag }) => tag === wanted).map(({ id }) => id as string);
+  const next = 'after' in which && rows.length === SWEEP_PAGE ? (rows.at(-1)?.['id'] as string) : undefined;
+  return { ended: tagged('ended'), stopping: tagged('stopping'), next };
+}
+
+/** A CTE that notes which of the canceled rows of `source`, which has `id` and `parent_id`, are jobs of a batch. */
+export function notedCancels(schema: string, source: string): string {
+  return `noted_cancels as (
+  insert into ${schema}.batch_canceled (job_id)
+  select c.id from ${source} c
+   where c.parent_id is not null and (select true from ${schema}.batch b where b.id = ${batchOf('c.id')})
+  on conflict do nothing
+)`;
+}
+
+/** `$1` id. */
+const selectState: MakeStatement = (schema) => ({
+  text: `select ${STATE} as state from ${schema}.batch b where b.id = $1::uuid`,
+});
+
+export async function batchState(session: PostgresSession, id: string): Promise<BatchState | undefined> {
+  const [row] = isUuid(id) ? await session.app(selectState, [id]) : [];
+  return row && decodeState(row);
+}
+
+/** `$1` id. One snapshot, so that no job is counted twice or not at all. */
+const selectProgress: MakeStatement = (schema) => ({
+  text: `
+select ${STATE} as state, (case when b.ended_at is null then ${countOf(schema, 'job')} else 0 end)::text as live,
+       coalesce(b.failed, ${countOf(schema, 'dead_letter')})::text as failed,
+       coalesce(b.canceled, ${countOf(schema, 'batch_canceled', 'job_id')})::text as canceled
+  from ${schema}.batch b where b.id = $1::uuid`,
+});
+
+export async function batchProgress(
+  session: PostgresSession,
+  id: string,
+): Promise<BatchProgress | undefined> {
+  const [row] = isUuid(id) ? await session.app(selectProgress, [id]) : [];
+  if (!row) return undefined;
+  const { name, status, parentId, sent: total } = decodeState(row);
+  const [live, failed, canceled] = [Number(row['live']), Number(row['failed']), Number(row['canceled'])];
+  return {
+    id,
+    name,
+    status,
+    parentId,
+    total,
+    live,
+    succeeded: total - live - failed - canceled,
+    failed,
+    canceled,
+  };
+}
+
+function decodeState({ state }: Row): BatchState {
+  const { failed, canceled, parentId, ...batch } = JSON.parse(state as string) as Omit<
+    BatchState,
+    'counts' | 'parentId'
+  > & {
+    failed: number | null;
+    canceled: number;
+    parentId: string | null;
+  };
+  const counts =
+    failed === null
+      ? undefined
+      : { total: batch.sent, succeeded: batch.sent - failed - canceled, failed, canceled };
+  return { ...batch, parentId: parentId ?? undefined, counts };
+}

@@ -1,0 +1,137 @@
+/**
+ * Loads the records of jobs for a replay, in pieces of bounded size. Jobs with a few small records are loaded together on the recorder's
+ * connection, because a woken job waits for that. Everything larger is read on the service connection, where it delays no outcome.
+ *
+ * Every statement is joined to the claim. A node that was frozen must not take a job that has ended since, and lost its records, for a new one.
+ */
+import { type ClaimRef } from '../../../store/job-store.js';
+import { type StepRecord, type StepStore } from '../../../store/step-store.js';
+import { type PostgresSession } from '../session.js';
+import { type MakeStatement, type Row } from '../sql.js';
+import { claimParameters, isHeld, isRolledBack, send } from './records.js';
+
+/** A job is small when it has no more records than this, and none of their values is larger than this. */
+const MAX_SMALL_RECORDS = 64;
+const MAX_SMALL_VALUE_BYTES = 1_000;
+
+const PAGE_RECORDS = 500;
+/** A page leaves larger results out. */
+const MAX_PAGE_RESULT_BYTES = 200;
+
+const recordOf = (schema: string, value: string, unloadedBytes: string): string =>
+  `json_build_array(s.name, s.no, s.kind, s.state, ${value}, s.error, s.tries, s.failures, s.compensates, s.answer_no,
+                    ${isRolledBack(schema)}, s.wrote_rows, date_part('epoch', s.ended_at), ${unloadedBytes})`;
+
+type StoredRecord = [
+  name: string,
+  no: number,
+  kind: StepRecord['kind'],
+  state: StepRecord['state'],
+  value: string | null,
+  error: string | null,
+  tries: number,
+  failures: number,
+  compensates: boolean,
+  answerNo: number | null,
+  isRolledBack: boolean,
+  wroteRows: boolean | null,
+  endedAt: number | null,
+  unloadedBytes: number | null,
+];
+
+/** `$1` ids, `$2` claims. The stored size of a value is known without reading the value. */
+const selectSmallJobs: MakeStatement = (schema) => ({
+  name: 'ratchet-load-steps',
+  text: `
+select g.id, case when not r.is_large then r.records end as records, r.is_large::text as large
+  from unnest($1::uuid[], $2::bigint[]) as g (id, seq) join ${schema}.job j on ${isHeld(schema)}
+ cross join lateral (
+   select count(*) > ${MAX_SMALL_RECORDS} or coalesce(bool_or(s.is_large), false) as is_large,
+          json_agg(${recordOf(schema, 'case when not s.is_large then s.value::text end', 'null')}) as records
+     from (select s.*, coalesce(pg_column_size(s.value) > ${MAX_SMALL_VALUE_BYTES} or pg_column_compression(s.value) is not null, false) as is_large
+             from ${schema}.step s where s.job_id = g.id limit ${MAX_SMALL_RECORDS + 1}) s
+ ) r`,
+});
+
+export async function loadRecords(
+  session: PostgresSession,
+  claims: readonly ClaimRef[],
+): ReturnType<StepStore['load']> {
+  const rows = await send(session, selectSmallJobs, claimParameters(claims));
+  return new Map(
+    rows.map((row) => [row['id'] as string, row['large'] === 'true' ? 'large' : recordsOf(row)]),
+  );
+}
+
+/** `$1` id, `$2` claim, `$3` the last name of the page before. The value of an open wait is only for people, and is left out. */
+const selectPage: MakeStatement = (schema) => {
+  const isLeftOut = `s.bytes > ${MAX_PAGE_RESULT_BYTES} and s.state = 'succeeded' and s.kind in ('step', 'wait')`;
+  const value = `case when not (${isLeftOut}) and not (s.kind = 'wait' and s.state = 'open') then s.value::text end`;
+  return {
+    name: 'ratchet-load-step-page',
+    text: `
+select (select json_agg(${recordOf(schema, value, `case when ${isLeftOut} then s.bytes end`)} order by s.name)
+          from (select s.*, case when pg_column_compression(s.value) is null then pg_column_size(s.value) else octet_length(s.value::text) end as bytes
+                  from ${schema}.step s where s.job_id = g.id and s.name > $3::text order by s.job_id, s.name limit ${PAGE_RECORDS}) s) as records
+  from (select $1::uuid as id, $2::bigint as seq) g join ${schema}.job j on ${isHeld(schema)}`,
+  };
+};
+
+export async function loadPage(
+  session: PostgresSession,
+  { id, claimSeq }: ClaimRef,
+  after = '',
+): ReturnType<StepStore['loadPage']> {
+  const [row] = await session.service(selectPage, [id, claimSeq, after]);
+  if (!row) return undefined;
+  const records = recordsOf(row);
+  return { records, next: records.length === PAGE_RECORDS ? records.at(-1)?.name : undefined };
+}
+
+/** `$1` id, `$2` claim, `$3` names. A claim that is still held gives at least one row. */
+const selectResults: MakeStatement = (schema) => ({
+  name: 'ratchet-load-step-results',
+  text: `
+select s.name, s.value::text as value
+  from (select $1::uuid as id, $2::bigint as seq) g join ${schema}.job j on ${isHeld(schema)}
+  left join lateral (
+    select n.name, (select s.value from ${schema}.step s where s.job_id = g.id and s.name = n.name) as value from unnest($3::text[]) as n (name)
+     where (select s.state from ${schema}.step s where s.job_id = g.id and s.name = n.name) = 'succeeded'
+  ) s on true`,
+});
+
+export async function loadResults(
+  session: PostgresSession,
+  { id, claimSeq }: ClaimRef,
+  names: readonly string[],
+): ReturnType<StepStore['loadResults']> {
+  const rows = await session.service(selectResults, [id, claimSeq, [...names]]);
+  if (rows.length === 0) return undefined;
+  const found = rows.filter(({ name }) => name !== null);
+  return new Map(
+    found.map(({ name, value }) => [name as string, (value ?? undefined) as string | undefined]),
+  );
+}
+
+function recordsOf({ records }: Row): StepRecord[] {
+  return ((records ?? []) as StoredRecord[]).map((stored) => {
+    const [name, no, kind, state, value, error, tries, failures, compensates, ...rest] = stored;
+    const [answerNo, isRolledBack, wroteRows, endedAt, unloadedBytes] = rest;
+    return {
+      name,
+      no,
+      kind,
+      state,
+      value: value ?? undefined,
+      error: error ?? undefined,
+      tries,
+      failures,
+      compensates,
+      answerNo: answerNo ?? undefined,
+      isRolledBack,
+      wroteRows: wroteRows ?? undefined,
+      endedAt: endedAt ?? undefined,
+      unloadedBytes: unloadedBytes ?? undefined,
+    };
+  });
+}

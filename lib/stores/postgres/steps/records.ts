@@ -1,0 +1,346 @@
+/** Writes the records of jobs, and lists them for people. The writes of many jobs travel together, on the recorder's connection. */
+import { isUuid } from '../../../support/input/values.js';
+import { isoText, jsonText } from '../../../jobs/json-writer.js';
+import { HASHED_KEYS_MARK, type StepInfo, STEPS_MARK } from '../../../jobs/steps.js';
+import { type ClaimRef, type StoreTransaction } from '../../../store/job-store.js';
+import { NOTES, type StepRecord, type StepWrite, type Unserved } from '../../../store/step-store.js';
+import { mapInSlices } from '../../../support/timing/slices.js';
+import { isInside } from '../callers-transaction.js';
+import { STANDSTILL_MS } from '../exchange/settle-within.js';
+import { requireGeneration } from '../failover/generation.js';
+import { type PostgresSession } from '../session.js';
+import { type MakeStatement, type MarkableStatement, type Row, storeClock } from '../sql.js';
+
+/** As the fence of settle.ts: in a form that goes by the primary key. */
+const IS_HELD = 'j.id = any (array[g.id]) and j.claim_seq = g.seq and j.status is not distinct from 1';
+
+/** Joins the claims `g (id, seq)` with the rows `j` of the jobs that still hold them. */
+export const isHeld = (schema: string): string => `${IS_HELD} and ${requireGeneration(schema)}`;
+
+/** The claims that are not in the CTE `held (id)`. Costs a count while all are. */
+export const unserved = (schema: string, ids: string, claims: string): string => `
+select g.id::text as id, case when (select true from ${schema}.job j where ${IS_HELD}) then 'skipped' else 'lost' end as tag
+  from unnest(${ids}::uuid[], ${claims}::bigint[]) as g (id, seq)
+ where (select count(*) from held) < cardinality(${ids}::uuid[]) and g.id not in (select id from held)`;
+
+const ms = (number: string): string => `${number} * interval '1 millisecond'`;
+
+/**
+ * True for a record `s` that was written inside a transaction of the app which has not committed. An older
+ * release leaves `needs_commit` in place when it ends an open record, and gives that record no `answer_no`.
+ */
+export const isRolledBack = (schema: string): string =>
+  `(s.needs_commit is not null and (s.state = 'open' or s.answer_no is not null) and (select true from ${schema}.step_commit c
+     where c.job_id = s.job_id and c.name = s.name and c.claim_seq = s.needs_commit) is null)`;
+
+/** What a write says of the undo. */
+const UNDO = { asItWas: 0, owed: 1, none: 2 };
+
+/**
+ * `$1` offset, `$2` records; of their jobs `$3` ids, sorted, `$4` claims, `$5` {@link UNDO} and `$6` whether they advance. Unless it is
+ * `plain`: `$7` branches, `$8` records to forget or unawait, `$9` records that have got a compensation and `$10` jobs that get hashed keys.
+ * The job's row is locked, so that a rescue or a cancel comes before, and this is refused,
+ * or after, and sees it. It is written only where something changes. Rows find their values without a join, as in settle.ts.
+ */
+function writeText(
+  schema: string,
+  { plain, locks, inside }: { plain: boolean; locks: 'skip' | 'within'; inside?: string },
+): string {
+  const standstill =
+    locks === 'within' ? `, set_config('idle_in_transaction_session_timeout', '${STANDSTILL_MS}', true)` : '';
+  const own = (values: string): string => `(${values})[width_bucket(j.id, $3::uuid[])]`;
+  const undo = `case when j.undo = 2 then 2 else case ${own('$5::int[]')} when ${UNDO.asItWas} then j.undo when ${UNDO.owed} then 1 end end`;
+  const advances = own('$6::boolean[]');
+  const waits = plain ? 'false' : 'j.id in (select id from branches)';
+  const getsHashedKeys = plain ? 'false' : `j.id = any ($10::uuid[])`;
+  const version = `case when j.version <= ${HASHED_KEYS_MARK} then j.version + case when ${getsHashedKeys} then ${HASHED_KEYS_MARK} else ${STEPS_MARK} end
+                        when j.version > ${STEPS_MARK} and ${getsHashedKeys} then j.version - ${STEPS_MARK - HASHED_KEYS_MARK} else j.version end`;
+  return `
+with clock as materialized (select ${storeClock('$1')} as now${standstill} ${inside ? `where ${inside}` : ''}),${
+    plain
+      ? ''
+      : `
+branches as materialized (
+  select * from json_to_recordset($7::json) as w (id uuid, step text, branch text, signal text, key text, since float8, delay float8, until timestamptz)
+),`
+  }
+held as materialized (
+  select j.id, j.version <> ${version} or j.undo is distinct from ${undo} or (j.failures + j.crashes > 0 and ${advances})
+               or (${waits} and (j.waits is null or j.woken)) as changes
+    from ${schema}.job j
+   where j.id = any ($3::uuid[]) and j.claim_seq = ${own('$4::bigint[]')} and j.status is not distinct from 1 and ${requireGeneration(schema)}
+     ${locks === 'skip' ? 'for update skip locked' : 'and exists (select from clock) for update of j'}
+),
+marked as (
+  update ${schema}.job j
+     set version = ${version}, undo = ${undo},
+         failures = case when ${advances} then 0 else j.failures end, crashes = case when ${advances} then 0 else j.crashes end,
+         waits = case when ${waits} then false else j.waits end, woken = case when ${waits} then null else j.woken end
+   where j.id = any (array(select id from held where changes))
+),
+recorded as (
+  insert into ${schema}.step as s (job_id, name, no, kind, state, value, error, tries, failures, compensates, answer_no, needs_commit, wrote_rows, began_at, ended_at)
+  select r.id, r.name, r.no, r.kind, r.state, r.value::json, r.error, r.tries, r.failures, r.compensates, r.answer, r.claim, r.wrote,
+         c.now - r.took * interval '1 microsecond', case when r.state <> 'open' then c.now end
+    from clock c cross join json_to_recordset($2::json) as r (id uuid, name text, no int, kind text, state text, value text, error text,
+         tries int, failures int, compensates boolean, took float8, answer int, claim bigint, wrote boolean)
+   where r.id in (select id from held) is true
+  on conflict (job_id, name) do update
+     set (no, state, value, error, tries, failures, answer_no, needs_commit, wrote_rows, ended_at)
+       = (excluded.no, excluded.state, excluded.value, excluded.error, excluded.tries, excluded.failures, excluded.answer_no,
+          excluded.needs_commit, excluded.wrote_rows, excluded.ended_at)
+   where excluded.tries > s.tries or (s.state = 'open' and excluded.tries = s.tries)
+)${
+    plain
+      ? ''
+      : `,
+awaited as (
+  insert into ${schema}.step_wait (job_id, step, branch, signal, key, since, until)
+  select w.id, w.step, w.branch, w.signal, w.key, (select j.created_at from ${schema}.job j where j.id = w.id) - ${ms('w.since')},
+         coalesce(w.until, c.now + ${ms('w.delay')})
+    from clock c cross join branches w
+   where w.id in (select id from held) is true
+  on conflict do nothing
+),
+gone as materialized (select f.* from json_to_recordset($8::json) as f (id uuid, name text, stays boolean) where f.id in (select id from held) is true),
+forgotten as (delete from ${schema}.step s using gone f where s.job_id = any (array[f.id]) and s.name = f.name and s.took is null and not f.stays),
+-- A job gets each signal once, also when a redrive makes it wait anew.
+spent as (
+  update ${schema}.step s set name = '@took ' || s.no, kind = 'note', value = null from gone f
+   where s.job_id = any (array[f.id]) and s.name = f.name and s.took is not null
+),
+compensable as (
+  update ${schema}.step s set compensates = true from json_to_recordset($9::json) as c (id uuid, name text)
+   where s.job_id = any (array[c.id]) and s.name = c.name and c.id in (select id from held) is true
+),
+unawaited as (delete from ${schema}.step_wait w using gone f where w.job_id = any (array[f.id]) and w.step = f.name)`
+  }
+${unserved(schema, '$3', '$4')}${inside ? '\n union all select null, null where not exists (select from clock)' : ''}`;
+}
+
+const writePlain: MakeStatement = (schema) => ({
+  name: 'ratchet-write-steps',
+  text: writeText(schema, { plain: true, locks: 'skip' }),
+});
+const writeAll: MakeStatement = (schema) => ({
+  name: 'ratchet-write-waits',
+  text: writeText(schema, { plain: false, locks: 'skip' }),
+});
+const writeInside = (plain: boolean): MarkableStatement => ({
+  plain: (schema) => ({ text: writeText(schema, { plain, locks: 'within' }) }),
+  marked: (schema) => ({
+    text: writeText(schema, { plain, locks: 'within', inside: isInside(plain ? '$7' : '$11') }),
+  }),
+});
+const writePlainInside = writeInside(true);
+const writeAllInside = writeInside(false);
+
+const isPlain = ({ waits, forget, unawait, compensable, hashesKeys }: StepWrite): boolean =>
+  !waits?.length && !forget?.length && !unawait?.length && !compensable?.length && !hashesKeys;
+
+export async function writeRecords(session: PostgresSession, given: readonly StepWrite[]): Promise<Unserved> {
+  const writes = await storable(session, given);
+  const parameters = recordParameters(session, writes);
+  const { recentWrites } = session;
+  for (const write of writes) recentWrites.writingSteps(write);
+  const unwritten = unservedOf(
+    await (writes.every(isPlain)
+      ? send(session, writePlain, parameters)
+      : send(session, writeAll, [...parameters, ...rareParameters(writes)])),
+  );
+  const unwrittenIds = new Set([...unwritten.lost, ...unwritten.skipped]);
+  for (const write of writes)
+    if (!unwrittenIds.has(write.id)) recentWrites.wroteSteps(write, write.records, write.undo);
+  return unwritten;
+}
+
+/** A plain write reads no record. Under SERIALIZABLE, such a read would conflict with the inserts of other jobs. */
+export async function writeWithin(
+  session: PostgresSession,
+  transaction: StoreTransaction,
+  write: StepWrite,
+): Promise<boolean> {
+  const writes = await storable(session, [write], transaction);
+  const parameters = recordParameters(session, writes);
+  session.recentWrites.writingSteps(write);
+  const unwritten = await (isPlain(write)
+    ? session.write(writePlainInside, parameters, transaction)
+    : session.write(writeAllInside, [...parameters, ...rareParameters(writes)], transaction));
+  return unwritten.length === 0;
+}
+
+const selectReadOnly: MakeStatement = () => ({
+  text: `select current_setting('transaction_read_only') as setting`,
+});
+
+export async function isWritable(session: PostgresSession, transaction: StoreTransaction): Promise<boolean> {
+  return (await session.app(selectReadOnly, [], transaction))[0]?.['setting'] === 'off';
+}
+
+/** `$1` id, `$2` step, `$3` claim; marked: `$4` the mark. `cmin` counts the statements of the transaction that have written. */
+const noteText = (schema: string, inside: string): string => `
+with noted as (
+  insert into ${schema}.step_commit as c (job_id, name, claim_seq) select $1::uuid, $2::text, $3::bigint where ${inside}
+  on conflict (job_id, name, claim_seq) do update set claim_seq = c.claim_seq
+  returning c.job_id::text as id, c.cmin::text as writes
+)
+select * from noted union all select null, null where not ${inside}`;
+
+const insertCommit: MarkableStatement = {
+  plain: (schema) => ({ text: noteText(schema, 'true') }),
+  marked: (schema) => ({ text: noteText(schema, isInside('$4')) }),
+};
+
+export async function noteWithin(
+  session: PostgresSession,
+  transaction: StoreTransaction,
+  { id, claimSeq }: ClaimRef,
+  step: string,
+): Promise<number> {
+  const [row] = await session.write(insertCommit, [id, step, claimSeq], transaction);
+  return Number(row?.['writes']);
+}
+
+/** A handler goes on with a value, so what the database's encoding lacks gets JSON's own escapes, which a column of `json` keeps. */
+async function storable(
+  session: PostgresSession,
+  writes: readonly StepWrite[],
+  transaction?: StoreTransaction,
+): Promise<readonly StepWrite[]> {
+  const { encoding } = session;
+  if (encoding.holdsAll) return writes;
+  const ask = transaction ? session.byApp(transaction) : session.byService;
+  const given = writes.flatMap(({ records }) => records);
+  if (
+    await encoding.holds(
+      given.flatMap(({ value, error }) => [value, error]),
+      ask,
+    )
+  )
+    return writes;
+  const escape = (unit: string): string => `\\u${unit.charCodeAt(0).toString(16).padStart(4, '0')}`;
+  const escaped = given.map((record) => ({
+    ...record,
+    value: record.value?.replace(/[\u0080-\uffff]/g, escape),
+  }));
+  const all = await encoding.clean(escaped, ask);
+  let end = 0;
+  return writes.map((write) => ({ ...write, records: all.slice(end, (end += write.records.length)) }));
+}
+
+function recordParameters(session: PostgresSession, writes: readonly StepWrite[]): unknown[] {
+  const sorted = writes.toSorted((a, b) => (a.id < b.id ? -1 : 1));
+  const rows: string[] = [];
+  for (const write of sorted) for (const record of write.records) rows.push(recordRow(write, record));
+  return [
+    session.offsetMs,
+    `[${rows.join()}]`,
+    sorted.map(({ id }) => id),
+    sorted.map(({ claimSeq }) => claimSeq),
+    sorted.map(({ undo }) => UNDO[undo ?? 'asItWas']),
+    sorted.map(({ advances = false }) => advances),
+  ];
+}
+
+/** By hand, as the rows of an insert are: each step of each job comes by here. */
+function recordRow({ id, claimSeq }: StepWrite, record: StepRecord): string {
+  const { name, no, kind, state, value = null, error = null, tries, failures, compensates } = record;
+  const { answerNo = null, needsCommit, wroteRows = false, tookMs = 0 } = record;
+  return (
+    `{"id":"${id}","name":${JSON.stringify(name)},"no":${no},"kind":"${kind}","state":"${state}","value":${JSON.stringify(value)},` +
+    `"error":${JSON.stringify(error)},"tries":${tries},"failures":${failures},"compensates":${compensates},"took":${Math.round(tookMs * 1_000)},` +
+    `"answer":${answerNo}${needsCommit ? `,"claim":"${claimSeq}","wrote":${wroteRows}` : ''}}`
+  );
+}
+
+function rareParameters(
+  writes: readonly StepWrite[],
+): [branches: string, gone: string, compensable: string, hashed: string[]] {
+  return [
+    jsonText(
+      writes.flatMap(({ id, waits = [] }) =>
+        waits.map(({ sinceMs, delayMs, until, ...wait }) => ({
+          id,
+          ...wait,
+          since: sinceMs,
+          delay: delayMs,
+          until: until && isoText(until),
+        })),
+      ),
+    ),
+    jsonText(
+      writes.flatMap(({ id, forget = [], unawait = [] }) => [
+        ...forget.map((name) => ({ id, name, stays: false })),
+        ...unawait.map((name) => ({ id, name, stays: true })),
+      ]),
+    ),
+    jsonText(writes.flatMap(({ id, compensable = [] }) => compensable.map((name) => ({ id, name })))),
+    writes.filter(({ hashesKeys }) => hashesKeys).map(({ id }) => id),
+  ];
+}
+
+/**
+ * A CTE that writes the note with which an undo begins, for the rows of `source`, which has `id`.
+ *
+ * @param cause - an expression of JSON.
+ */
+export function notedUndo(schema: string, source: string, cause: string, now: string): string {
+  return `noted_undo as (
+  insert into ${schema}.step (job_id, name, no, kind, state, value, began_at, ended_at)
+  select u.id, '${NOTES.undo}', 0, 'note', 'succeeded', ${cause}, ${now}, ${now} from ${source} u on conflict do nothing
+)`;
+}
+
+/** `$1` id, `$2` how many steps come with their result. A step is shown as open until the transaction around it has committed. */
+const selectSteps: MakeStatement = (schema) => ({
+  text: `
+select json_build_object('name', name, 'kind', kind, 'state', case when state = 'succeeded' and ${isRolledBack(schema)} then 'open' else state end,
+         'value', case when has_value then value end, 'error', error,
+         'failures', failures, 'compensates', compensates, 'beganAt', began_at, 'endedAt', ended_at, 'hasValue', has_value)::text as row
+  from (select s.*, value is not null and (kind <> 'step' or $2::int is null
+                 or row_number() over (partition by kind order by began_at desc, no desc) <= $2::int) as has_value
+          from ${schema}.step s where job_id = $1::uuid) s
+ order by began_at, no`,
+});
+
+export async function stepsOf(
+  session: PostgresSession,
+  jobId: string,
+  results?: number,
+): Promise<StepInfo[]> {
+  if (!isUuid(jobId)) return [];
+  type Stored = Omit<StepInfo, 'beganAt' | 'endedAt' | 'error'> & {
+    beganAt: string;
+    endedAt: string | null;
+    error: string | null;
+    hasValue: boolean;
+  };
+  return mapInSlices(await session.app(selectSteps, [jobId, results ?? null]), ({ row }) => {
+    const { hasValue, beganAt, endedAt, ...step } = JSON.parse(row as string) as Stored;
+    return {
+      ...step,
+      value: hasValue ? step.value : undefined,
+      error: step.error ?? undefined,
+      beganAt: new Date(beganAt),
+      endedAt: endedAt === null ? undefined : new Date(endedAt),
+    };
+  });
+}
+
+export function send(
+  session: PostgresSession,
+  make: MakeStatement,
+  parameters: readonly unknown[],
+): Promise<Row[]> {
+  return session.engine.loops.record(() => [{ statement: session.statement(make), parameters }]);
+}
+
+export function claimParameters(claims: readonly ClaimRef[]): [ids: string, claims: string] {
+  return [`{${claims.map(({ id }) => id).join()}}`, `{${claims.map(({ claimSeq }) => claimSeq).join()}}`];
+}
+
+export function unservedOf(rows: readonly Row[]): Unserved {
+  const tagged = (wanted: string): string[] =>
+    rows.filter(({ tag }) => tag === wanted).map(({ id }) => id as string);
+  return { lost: tagged('lost'), skipped: tagged('skipped') };
+}

@@ -1,0 +1,118 @@
+/** Sending a signal, and waking the jobs that wait for it. The two are never one statement: a wake must see what was committed before the signal was. */
+import { type PriorityRank } from '../../../jobs/priority.js';
+import { type StoreTransaction } from '../../../store/job-store.js';
+import { type NewSignal, type Woken } from '../../../store/step-store.js';
+import { isInside } from '../callers-transaction.js';
+import { type PostgresSession } from '../session.js';
+import { FIRST_ID, type MakeStatement, type MarkableStatement, storeClock } from '../sql.js';
+
+/** One wake takes so many signals, and so many jobs of each. */
+const MOST_NEWS = 200;
+const MOST_JOBS = 500;
+
+/** `$1` offset, then name, key, id and payload; marked: `$6` the mark. */
+const insertText = (schema: string, inside: string): string => `
+with sent as (
+  insert into ${schema}.signal (name, key, id, payload, at) select $2::text, $3::text, $4::text, $5::text::json, ${storeClock('$1')} where ${inside}
+  returning name, key
+),
+told as (insert into ${schema}.signal_news (signal, key) select name, key from sent)
+select null::text as id where not exists (select from sent)`;
+
+const insertSignal: MarkableStatement = {
+  plain: (schema) => ({ name: 'ratchet-signal', text: insertText(schema, 'true') }),
+  marked: (schema) => ({ text: insertText(schema, isInside('$6')) }),
+};
+
+export async function sendSignal(
+  session: PostgresSession,
+  signal: NewSignal,
+  transaction?: StoreTransaction,
+): Promise<void> {
+  const { name, key, id, payload } = signal;
+  await session.encoding.require(
+    [signal],
+    () => [name, { name, key, id, payload }],
+    session.byApp(transaction),
+  );
+  await session.write(insertSignal, [session.offsetMs, name, key, id, payload], transaction);
+}
+
+/**
+ * `$1` offset. Takes a job's row whatever its status, since it may be leaving at this moment. One that somebody holds is skipped, and
+ * its news kept. A woken job goes to the head of its stream: it has waited already, and must not queue behind the backlog again.
+ * Its commit does not wait for the disk: a crash of the server that loses the wake brings its news back, and the claim's commit flushes both.
+ */
+const wakeJobs: MakeStatement = (schema) => ({
+  name: 'ratchet-wake',
+  text: `
+with clock as materialized (select ${storeClock('$1')} as now, set_config('synchronous_commit', 'off', true)),
+news as materialized (
+  select n.ctid as place, n.signal, n.key, n.after from ${schema}.signal_news n order by n.at limit ${MOST_NEWS} for update skip locked
+),
+waiting as materialized (
+  select n.place, w.job_id from news n cross join lateral (
+    select w.job_id from ${schema}.step_wait w where w.signal = n.signal and w.key = n.key and w.job_id > coalesce(n.after, '${FIRST_ID}')
+     order by w.signal, w.key, w.job_id limit ${MOST_JOBS}) w
+),
+held as materialized (
+  select j.id, j.status, j.waits and j.scheduled_at > c.now as sleeps, j.lane, j.priority, j.line is null as is_plain
+    from clock c cross join ${schema}.job j where j.id = any (array(select job_id from waiting)) for update of j skip locked
+),
+heads as materialized (
+  select s.lane, s.priority, least(c.now, (
+           select p.scheduled_at from ${schema}.job p where p.status = 0 and p.crashes < 2 and p.lane = s.lane and p.priority = s.priority
+            order by p.lane, p.priority, p.scheduled_at, p.id limit 1)) as at
+    from clock c cross join (select distinct lane, priority from held where status <> 1 and sleeps) s
+),
+marked as (update ${schema}.job j set woken = true where j.id = any (array(select id from held where status = 1))),
+woken as (
+  update ${schema}.job j set waits = false, scheduled_at = (select h.at from heads h where h.lane = j.lane and h.priority = j.priority)
+   where j.id = any (array(select id from held where status <> 1 and sleeps))
+),
+rest as materialized (
+  select w.place, max(w.job_id::text)::uuid as last, bool_or(w.is_held) as is_held
+    from (select w.*, w.job_id not in (select id from held) and (select true from ${schema}.job j where j.id = w.job_id) is true as is_held
+            from waiting w) w
+   group by w.place having count(*) = ${MOST_JOBS} or bool_or(w.is_held)
+),
+kept as (
+  update ${schema}.signal_news n set at = clock_timestamp(), after = case when r.is_held then n.after else r.last end
+    from rest r where n.ctid = r.place
+),
+done as (delete from ${schema}.signal_news n where n.ctid = any (array(select place from news where place not in (select place from rest))))
+select (select json_agg(json_build_object('lane', h.lane, 'priority', h.priority, 'behind', h.at < c.now)) from heads h cross join clock c)::text as streams,
+       case when exists (select from rest where not is_held) then 'now' when exists (select from rest) then 'soon'
+            when (select count(*) from news) = ${MOST_NEWS} then 'now' end as again`,
+});
+
+export async function wake(session: PostgresSession): Promise<Woken> {
+  const [row] = await session.pinned('record', wakeJobs, [session.offsetMs]);
+  const streams = (row?.['streams'] ?? '[]') as string;
+  return {
+    streams: JSON.parse(streams) as { lane: string; priority: PriorityRank; behind: boolean }[],
+    again: (row?.['again'] ?? undefined) as Woken['again'],
+  };
+}
+
+/** `$1` name, `$2` key. */
+const selectAwaited: MakeStatement = (schema) => ({
+  text: `select true from ${schema}.step_wait w where w.signal = $1::text and w.key = $2::text limit 1`,
+});
+
+export async function isAwaited(
+  session: PostgresSession,
+  { name, key }: Pick<NewSignal, 'name' | 'key'>,
+): Promise<boolean> {
+  return (await session.app(selectAwaited, [name, key])).length > 0;
+}
+
+const selectInUse: MakeStatement = (schema) => ({
+  text: `
+select (exists (select from ${schema}.step_wait w where w.signal is not null) or exists (select from ${schema}.signal_news)
+     or exists (select from ${schema}.batch b where b.ended_at is null))::text as used`,
+});
+
+export async function isInUse(session: PostgresSession): Promise<boolean> {
+  return (await session.service(selectInUse))[0]?.['used'] === 'true';
+}

@@ -1,0 +1,104 @@
+/**
+ * Statements with which `nestjs-ratchet/testing` cleans up. They go by the real time: what was decided or made later than now
+ * comes of time travel.
+ */
+import { RECURRENCE_KEYS } from '../../jobs/recurrence.js';
+import { type MakeStatement, storeClock } from './sql.js';
+
+/** `$1` ids, or null for all jobs: leaves nothing of them, of their children, of their keys and of their steps. */
+export const eraseJobs: MakeStatement = (schema) => {
+  const erase = (table: string, id: string): string =>
+    `delete from ${schema}.${table} where $1::uuid[] is null or ${id} in (select id from family)`;
+  return {
+    text: `
+with recursive family (id) as (
+  select unnest($1::uuid[]) union select j.id from ${schema}.jobs j join family f on j.parent_id = f.id
+),
+live as (${erase('job', 'id')}),
+ended as (${erase('job_history', 'id')}),
+failed as (${erase('dead_letter', 'id')}),
+closed as (${erase('execution', 'job_id')}),
+permits as (${erase('kept_permit', 'job_id')}),
+logs as (${erase('job_log', 'job_id')}),
+steps as (${erase('step', 'job_id')}),
+batches as (${erase('batch', 'parent_id')}),
+cancels as (${erase('batch_canceled', 'job_id')}),
+payloads as (${erase('job_payload', 'job_id')})
+${erase('idempotency_key', 'job_id')}`,
+  };
+};
+
+const isSignalOf = (list: string): string =>
+  `(name, key, id) in (select * from json_to_recordset(${list}::json) as g (name text, key text, id text))`;
+
+/** `$1` whether all go; else `$2` signals and `$3` ids of batches. */
+export const eraseSent: MakeStatement = (schema) => ({
+  text: `
+with signals as (delete from ${schema}.signal where $1::boolean or ${isSignalOf('$2')})
+delete from ${schema}.batch where $1::boolean or id = any ($3::uuid[])`,
+});
+
+/** `$1` signals: those that lie in the future were sent now. */
+export const rewindSignals: MakeStatement = (schema) => ({
+  text: `update ${schema}.signal set at = now() where at > now() and ${isSignalOf('$1')}`,
+});
+
+/** `$1` turns, or null for all: forgets their starts and holds, and has the lines looked at again that rest until those are over. */
+export const eraseRates: MakeStatement = (schema) => ({
+  text: `
+with starts as (delete from ${schema}.limit_start where $1::text[] is null or turn = any ($1::text[]) returning 1),
+holds as (delete from ${schema}.limit_hold where $1::text[] is null or turn = any ($1::text[]) returning 1)
+insert into ${schema}.line_change (line) select null where exists (select from starts) or exists (select from holds)`,
+});
+
+/** `$1` offset, `$2` job, `$3` claim, `$4` bucket, `$5` turns, `$6` rate turns, `$7` for how many ms. */
+export const keepPermits: MakeStatement = (schema) => ({
+  text: `
+insert into ${schema}.kept_permit (job_id, claim_seq, bucket, turns, rate_turns, until)
+values ($2::uuid, $3::bigint, $4::uuid, $5::text[], $6::text[], ${storeClock('$1')} + $7::float8 * interval '1 millisecond')
+on conflict do nothing`,
+});
+
+/** `$1` grace in ms. A tester sends no regular heartbeats, and so has no grace of its own. */
+const liveNodes = (schema: string): string => `
+  select id, schedules, grace_ms = 0 as is_tester from ${schema}.node
+   where heartbeat_at > now() - greatest(grace_ms, $1::float8) * interval '1 millisecond'`;
+
+/** `$1` grace, `$2` node, `$3` the schedules that it uses. Returns another live node that has one of them. */
+export const holdSchedules: MakeStatement = (schema) => ({
+  text: `
+with held as (update ${schema}.node set schedules = $3::text[], heartbeat_at = now() where id = $2 and grace_ms = 0)
+select n.id as node, s.id as schedule from (${liveNodes(schema)}) n join unnest($3::text[]) s (id) on s.id = any (n.schedules)
+ where n.id <> $2 limit 1`,
+});
+
+/**
+ * `$1` grace, `$2` plans as JSON, `$3` the caller's jobs: undoes time travel, of schedules that no tester holds. Their real past stays.
+ * Returns their live jobs that are the caller's or come of time travel, to be erased: never one that a live node runs.
+ */
+export const rewindSchedules: MakeStatement = (schema) => ({
+  text: `
+with live as (${liveNodes(schema)}),
+plan as (
+  select p.*, not exists (select from live n where n.is_tester and p.id = any (n.schedules)) as free
+    from json_to_recordset($2::json) as p (id text, next_at timestamptz)
+),
+locked as materialized (
+  select p.* from plan p join ${schema}.schedule s using (id) where p.free order by s.id for update of s
+),
+forgotten as (
+  delete from ${schema}.occurrence o using locked p
+   where o.schedule_id = p.id and o.decided_at > clock_timestamp()
+),
+rewound as (
+  update ${schema}.schedule s
+     set next_at = case when s.next_at > p.next_at then p.next_at else s.next_at end,
+         last_at = case when s.last_at <= clock_timestamp() then s.last_at else (
+           select max(o.due_at) from ${schema}.occurrence o where o.schedule_id = s.id and o.outcome = 'enqueued' and o.due_at <= now()
+         ) end
+    from locked p where s.id = p.id
+)
+select j.id from ${schema}.job j join plan p on j.metadata ->> '${RECURRENCE_KEYS.schedule}' = p.id
+ where (j.id = any ($3::uuid[]) or (p.free and j.created_at > clock_timestamp()))
+   and not exists (select from ${schema}.bucket b join live n on n.id = b.node_id where b.id = j.bucket)`,
+});

@@ -1,0 +1,106 @@
+import { type Client, type ClientConfig } from 'pg';
+import { redactSecrets } from '../../../support/logging/redact-secrets.js';
+import { type EngineEvents } from '../../../events/engine-events.js';
+import { channelOf, notifyOthers, PAYLOAD_BYTES } from './listen.js';
+import { PostgresJobStore } from '../postgres-job-store.js';
+import { type PostgresSession } from '../session.js';
+import { type JobStore } from '../../../store/job-store.js';
+import { realTime } from '../../../support/timing/clock.js';
+import { type ClusterCoordinator, type CoordinatorHealth, NoCoordinator } from '../../../cluster/cluster-coordinator.js';
+import { BroadcastCoordinator } from '../../../cluster/coordinators/broadcast-coordinator.js';
+import { healthToEvents, Hearing, LISTEN_TIMING, type ListenTiming } from '../../../cluster/coordinators/hearing.js';
+import { ListenConnection, SHARED_SESSIONS } from './listen-connection.js';
+
+export interface PostgresCoordinatorOptions {
+  readonly store: PostgresJobStore;
+  /** Others are told only where there is a node beside this one. */
+  readonly nodeId: string;
+  /** A process without a worker tells, but never listens. */
+  readonly worker: boolean;
+  /** Called when the state changes. */
+  readonly onHealth?: (health: CoordinatorHealth) => void;
+  readonly timing?: Partial<ListenTiming>;
+  readonly createClient?: (config: ClientConfig) => Client;
+}
+
+/**
+ * `LISTEN` and `NOTIFY`: no service beside the database. Listens on a connection of its own, opened when the engine begins; tells
+ * on the service connection, outside any transaction (a process without a worker: on the application's side). A notification
+ * within the writers' transactions would make their commits wait for each other.
+ */
+export class PostgresCoordinator extends BroadcastCoordinator {
+  readonly #session: PostgresSession;
+  readonly #options: PostgresCoordinatorOptions;
+  readonly #channel: string;
+  readonly #connection: ListenConnection;
+  readonly #hearing: Hearing;
+
+  constructor(options: PostgresCoordinatorOptions) {
+    super({ maxBytes: PAYLOAD_BYTES });
+    const { session } = options.store;
+    this.#session = session;
+    this.#options = options;
+    this.#channel = channelOf(session.schemaName);
+    this.#hearing = new Hearing(options.onHealth);
+    this.#connection = new ListenConnection({
+      config: session.engineConfig,
+      applicationName: `ratchet/${options.nodeId}`,
+      channel: this.#channel,
+      clock: realTime,
+      timing: { ...LISTEN_TIMING, ...options.timing },
+      onPayload: (payload) => this.receive(payload),
+      elsewhere: (text, parameters) => session.engine.service.query({ text }, parameters),
+      primary: () => session.engine.primary,
+      onUp: () => this.#up(),
+      onDown: (reason) => this.#down(reason),
+      createClient: options.createClient,
+    });
+  }
+
+  override health(): CoordinatorHealth {
+    return this.#hearing.health;
+  }
+
+  protected override connect(): void {
+    if (!this.#options.worker) return;
+    this.#hearing.turn({ state: 'connecting' });
+    this.#session.engine.onServerChange = () => this.#connection.checkNow();
+    this.#connection.start();
+  }
+
+  protected override async broadcast(texts: readonly string[]): Promise<void> {
+    const parameters = [this.#channel, this.#options.nodeId, texts];
+    await (this.#options.worker
+      ? this.#session.service(notifyOthers, parameters)
+      : this.#session.app(notifyOthers, parameters));
+  }
+
+  protected override async disconnect(): Promise<void> {
+    await this.#connection.close();
+    this.#hearing.turn({ state: 'none', detail: 'closed' });
+  }
+
+  #up(): void {
+    this.#hearing.up(`listening on channel ${this.#channel}`);
+    this.caughtUp();
+  }
+
+  #down(reason: string): void {
+    const warning = `not listening on channel ${this.#channel} (${redactSecrets(reason)}): work of other nodes is found by polling; trying again`;
+    // Of the pooler the store has warned.
+    this.#hearing.down(reason, reason === SHARED_SESSIONS ? undefined : warning);
+  }
+}
+
+export interface DefaultCoordinatorParts {
+  readonly store: JobStore;
+  readonly nodeId: string;
+  readonly worker: boolean;
+  readonly events: EngineEvents;
+}
+
+/** The coordinator of a module that names none: the database's own, where the jobs are in PostgreSQL. */
+export function defaultCoordinator({ store, events, ...node }: DefaultCoordinatorParts): ClusterCoordinator {
+  if (!(store instanceof PostgresJobStore)) return new NoCoordinator();
+  return new PostgresCoordinator({ ...node, store, onHealth: healthToEvents(events) });
+}
