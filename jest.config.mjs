@@ -43,6 +43,8 @@ export default {
     '^nestjs-ratchet/health$': '<rootDir>/lib/health/index.ts',
     '^nestjs-ratchet/metric-producer$': '<rootDir>/lib/metrics/metric-producer.ts',
     '^nestjs-ratchet/metrics$': '<rootDir>/lib/metrics/index.ts',
+    '^nestjs-ratchet/(postgres|memory)$': '<rootDir>/lib/stores/$1/index.ts',
+    '^nestjs-ratchet/store$': '<rootDir>/lib/store/index.ts',
     '^nestjs-ratchet/testing$': '<rootDir>/lib/testing/index.ts',
   },
   globalSetup: '<rootDir>/test/support/global-setup.mjs',

@@ -11,19 +11,21 @@ export {
 } from './nest/ratchet.module.js';
 export { DEFAULTS } from './settings/defaults.js';
 export {
-  type EmbeddedDatabaseOptions,
   type LaneOptions,
-  type RatchetConnectionOptions,
   type RatchetDatabase,
   type RatchetOptions,
   type RatchetOptionsFactory,
   type RatchetOptionsInput,
   type RatchetSettings,
 } from './nest/options.js';
+export { type EmbeddedDatabaseOptions, type RatchetConnectionOptions } from './stores/postgres/options.js';
 export { type PortOverride, RATCHET_OPTIONS, type RatchetExtras, type RatchetPorts } from './nest/ports.js';
 
 export { type AnyTransaction } from './stores/postgres/clients/any-client.js';
-export { type HandlerTransactionOptions, type HandlerTransactionSource } from './stores/postgres/clients/client.js';
+export {
+  type HandlerTransactionOptions,
+  type HandlerTransactionSource,
+} from './stores/postgres/clients/client.js';
 export { fromDrizzle } from './stores/postgres/clients/drizzle.js';
 export { fromKnex } from './stores/postgres/clients/knex.js';
 export { fromKysely } from './stores/postgres/clients/kysely.js';
@@ -216,7 +218,12 @@ export {
   RatchetMonitor,
   type RatchetSnapshot,
 } from './events/ratchet-monitor.js';
-export { type Explanation, type Finding, type FindingCode, type Reason } from './client/reasons/explanation.js';
+export {
+  type Explanation,
+  type Finding,
+  type FindingCode,
+  type Reason,
+} from './client/reasons/explanation.js';
 export {
   type ExecutionEvent,
   type FallbackEvent,
@@ -258,7 +265,7 @@ export {
   NoCoordinator,
   type Wakeup,
   type WakeupHint,
-} from './cluster/cluster-coordinator.js';
+} from './store/cluster-coordinator.js';
 export { BroadcastCoordinator, type BroadcastOptions } from './cluster/coordinators/broadcast-coordinator.js';
 export { DefaultNodeIdentity, NodeIdentityProvider } from './cluster/node-identity.js';
 export { type LockAcquisition, type LocksRegistry, RatchetLocks } from './cluster/ratchet-locks.js';

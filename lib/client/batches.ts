@@ -22,7 +22,8 @@ import { type JobDefinition } from '../jobs/job-definition.js';
 import { keptResult } from '../jobs/payload-codec.js';
 import { readStepInput } from '../jobs/steps.js';
 import { type EngineEvents } from '../events/engine-events.js';
-import { type JobStore, type NewJob } from '../store/job-store.js';
+import { type NewJob } from '../store/job-store.js';
+import { type JobRecords } from '../store/job-records.js';
 import { type NewBatch, type StepStore } from '../store/step-store.js';
 import { type WaitGraph } from '../store/wait-graph.js';
 import { realTime, sleep } from '../support/timing/clock.js';
@@ -56,7 +57,7 @@ const SHARED_OPTIONS = [
 
 export interface BatchesParts {
   readonly store: StepStore;
-  readonly jobs: Pick<JobStore, 'find'>;
+  readonly jobs: Pick<JobRecords, 'find'>;
   readonly waitGraph: Pick<WaitGraph, 'queuesOfAncestors'>;
   readonly intake: Pick<Intake, 'submitMany' | 'within'>;
   readonly maker: JobMaker;

@@ -24,7 +24,8 @@ import { ACTS_ON, type JobAction, LIVE_STATUSES, TERMINAL_STATUSES } from '../jo
 import { LIMIT_RULES, readLimitKey } from '../jobs/limits.js';
 import { rankOf } from '../jobs/priority.js';
 import { RECURRING_SUFFIX } from '../jobs/recurrence.js';
-import { type JobQuery, type JobStore, type PageRequest, type TimeRange } from '../store/job-store.js';
+import { type JobQuery, type PageRequest, type TimeRange } from '../store/job-store.js';
+import { type JobRecords } from '../store/job-records.js';
 import { type AboutJob } from './results/lane-waits.js';
 
 const STATUSES = [...LIVE_STATUSES, ...TERMINAL_STATUSES] as const;
@@ -71,7 +72,7 @@ export function readActionFilter(call: string, action: JobAction, filter: unknow
  *
  * @throws InvalidJobFilterError
  */
-export function knownTo(store: Pick<JobStore, 'features'>, call: string, query: JobQuery): JobQuery {
+export function knownTo(store: Pick<JobRecords, 'features'>, call: string, query: JobQuery): JobQuery {
   const { errorGroups, limit, batchId } = query;
   if (errorGroups && !store.features?.errorGroups)
     throw new InvalidJobFilterError(

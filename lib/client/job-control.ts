@@ -1,5 +1,5 @@
 import { setImmediate } from 'node:timers';
-import { type WakeupHint } from '../cluster/cluster-coordinator.js';
+import { type WakeupHint } from '../store/cluster-coordinator.js';
 import { type ClusterMessages } from '../cluster/cluster-messages.js';
 import {
   BulkInterruptedError,
@@ -19,16 +19,16 @@ import {
   type ControlPlace,
   type ControlStep,
   type JobQuery,
-  type JobStore,
   type JobView,
 } from '../store/job-store.js';
+import { type JobRecords } from '../store/job-records.js';
 import { LIMITS_LANE } from '../store/limit-store.js';
 import { isLockTimeout } from '../store/store-fault.js';
 import { knownTo, readActionFilter, readBulkOptions } from './job-arguments.js';
 
 export interface JobControlParts {
   readonly store: Pick<
-    JobStore,
+    JobRecords,
     | 'get'
     | 'cancel'
     | 'redrive'
@@ -202,7 +202,7 @@ export class JobControl {
 
   async #rowHeld(action: ControlAction['kind'], id: string, cause?: unknown): Promise<JobRowHeldError> {
     // Whoever it was may have let go by now, and a look that fails says no more.
-    const holder = await this.#parts.store.holderOf(id).catch(() => undefined);
+    const holder = await this.#parts.store.holderOf?.(id).catch(() => undefined);
     return new JobRowHeldError(action, id, holder, cause === undefined ? undefined : { cause });
   }
 

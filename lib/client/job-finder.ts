@@ -2,7 +2,8 @@
 import { defined } from '../support/collections/defined.js';
 import { type FindOptions, type JobFilter } from '../jobs/job-filter.js';
 import { type JobPriority, priorityOf } from '../jobs/priority.js';
-import { type FoundJobs, type JobQuery, type JobStore, type JobView } from '../store/job-store.js';
+import { type FoundJobs, type JobQuery, type JobView } from '../store/job-store.js';
+import { type JobRecords } from '../store/job-records.js';
 import { cursorBehind, knownTo, readFilter, readPage } from './job-arguments.js';
 
 /** A job as it stands: live, finished, or in the dead letter. */
@@ -26,7 +27,7 @@ export interface JobPage {
 /** Payloads come with the jobs, so a page that nobody asked for by its size is kept small. */
 const ITERATED_AT_A_TIME = 100;
 
-export type JobFinderStore = Pick<JobStore, 'find' | 'count' | 'features'>;
+export type JobFinderStore = Pick<JobRecords, 'find' | 'count' | 'features'>;
 
 /** Answers questions about many jobs. A page is a place in the order of ids, so jobs that move between the tables stay where they are. */
 export class JobFinder {

@@ -31,8 +31,8 @@ import {
 import { type EngineEvents } from '../events/engine-events.js';
 import { diagnose, explain } from './reasons/examiner.js';
 import { type Explanation, type Finding } from './reasons/explanation.js';
-import { type ExecutionView, type JobLogLine, type JobStore, type NewJob } from '../store/job-store.js';
-import { MissingReasonStore } from '../store/missing-stores.js';
+import { type ExecutionView, type JobLogLine, type NewJob } from '../store/job-store.js';
+import { type JobRecords } from '../store/job-records.js';
 import { type ReasonStore } from '../store/reason-store.js';
 import { NOTES } from '../store/step-store.js';
 import { type LogKeeper } from '../worker/execution/log-keeper.js';
@@ -57,12 +57,12 @@ import { type Results } from './results/result-waiter.js';
 export interface JobSchedulerParts {
   readonly intake: Pick<Intake, 'submit' | 'submitMany' | 'submitBuffered' | 'inTransaction'>;
   readonly maker: JobMaker;
-  readonly store: Pick<JobStore, 'get' | 'executions'> & JobFinderStore & JobControlParts['store'];
+  readonly store: Pick<JobRecords, 'get' | 'executions'> & JobFinderStore & JobControlParts['store'];
   readonly messages: Pick<ClusterMessages, 'newWork' | 'signal'>;
   /** Told of what was canceled. */
   readonly events?: EngineEvents | undefined;
   readonly results: Results;
-  readonly reasons?: ReasonStore;
+  readonly reasons: ReasonStore;
   /** Without it no job has logs. */
   readonly logs?: Pick<LogKeeper, 'read'>;
   /** Without it there are no steps, signals or batches. */
@@ -90,7 +90,7 @@ export class JobScheduler {
     this.#parts = parts;
     this.#finder = new JobFinder(parts.store);
     this.#control = new JobControl({ ...parts, onCanceled: (id) => parts.steps?.waker.childEnded(id) });
-    this.#reasons = parts.reasons ?? new MissingReasonStore();
+    this.#reasons = parts.reasons;
   }
 
   /**

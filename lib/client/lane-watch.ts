@@ -6,7 +6,8 @@ import { guardedLogger, type LineLogger } from '../support/logging/line-logger.j
 import { Throttle } from '../support/logging/throttle.js';
 import { lanesOfNode } from '../settings/lanes.js';
 import { type WorkerSettings } from '../settings/worker-settings.js';
-import { type JobStore, type StarvingAnswer, type StarvingStream } from '../store/job-store.js';
+import { type StarvingAnswer, type StarvingStream } from '../store/job-store.js';
+import { type NodeRegistry } from '../store/node-registry.js';
 import { type Clock } from '../support/timing/clock.js';
 
 /** What a look at the nodes has found is good for so long. */
@@ -24,7 +25,7 @@ const SERVE_IT =
   'let a node serve the lane (option "serveLanes" where it has one, else "lanes" or a handler whose definition names it)';
 
 export interface LaneWatchParts {
-  readonly store: Pick<JobStore, 'nodes' | 'unservedLanes'>;
+  readonly store: Pick<NodeRegistry, 'nodes' | 'unservedLanes'>;
   readonly settings: WorkerSettings;
   /** Asked once discovery is done. */
   readonly handlers: Pick<HandlerRegistry, 'all' | 'lanes'>;

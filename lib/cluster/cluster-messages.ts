@@ -9,7 +9,7 @@ import {
   type JobSignal,
   type Wakeup,
   type WakeupHint,
-} from './cluster-coordinator.js';
+} from '../store/cluster-coordinator.js';
 
 /**
  * Tells this process first and the cluster second. Everything that makes work available, or cuts it off, speaks through

@@ -7,9 +7,7 @@ import { Throttle } from '../support/logging/throttle.js';
 import { type EngineEvent, type EngineEventMap, type EngineEvents } from '../events/engine-events.js';
 import { type JobMeter, type MeasuredJob } from '../events/instrumentation.js';
 import { type RatchetSnapshot } from '../events/ratchet-monitor.js';
-import { toStoreError } from '../stores/postgres/connections/classify-fault.js';
-import { PostgresJobStore } from '../stores/postgres/postgres-job-store.js';
-import { type JobStore } from '../store/job-store.js';
+import { type StoreConnection } from '../store/store.js';
 import { type LimitInfo } from '../store/limit-store.js';
 import { faultKindOf, type StoreFaultKind } from '../store/store-fault.js';
 import { type Backlog } from './backlog-reporter.js';
@@ -75,7 +73,7 @@ export class EngineMeter implements JobMeter {
   ) {}
 
   /** For as long as the engine lives. */
-  plugInto(events: EngineEvents, store: JobStore): void {
+  plugInto(events: EngineEvents, store: Pick<StoreConnection, 'watchRequests'>): void {
     events.meter = this;
     this.#hear(events);
     this.#watchDatabase(events, store);
@@ -200,23 +198,23 @@ export class EngineMeter implements JobMeter {
     events.on('buried', (job) => (this.#job(job).dead.value += 1));
   }
 
-  #watchDatabase(events: EngineEvents, store: JobStore): void {
+  #watchDatabase(events: EngineEvents, store: Pick<StoreConnection, 'watchRequests'>): void {
     const { databaseTime, databaseErrors } = this.instruments;
     for (const kind of FAULT_KINDS) databaseErrors.of(kind);
-    if (!(store instanceof PostgresJobStore)) {
+    if (!store.watchRequests) {
       // Of another store only what the worker sees is known.
       events.on('turn', ({ tookMs }) => databaseTime.of('exchange').add(tookMs));
       events.on('fault', ({ kind }) => (databaseErrors.of(kind).value += 1));
       return;
     }
-    store.session.engine.watcher = (use, reply) => {
+    store.watchRequests((use, reply) => {
       const beganMs = performance.now();
       const answered = (): void => databaseTime.of(use).add(performance.now() - beganMs);
       reply.then(answered, (error: unknown) => {
         answered();
-        databaseErrors.of(faultKindOf(toStoreError(error))).value += 1;
+        databaseErrors.of(faultKindOf(error)).value += 1;
       });
-    };
+    });
   }
 
   #job({ name, lane }: MeasuredJob): JobSeries {

@@ -17,10 +17,11 @@ import { RatchetMonitor } from '../events/ratchet-monitor.js';
 import { Redaction } from '../admin/operator/redaction.js';
 import { type ResolvedOptions } from '../nest/resolve-options.js';
 import { RatchetStatistics } from '../admin/statistics/ratchet-statistics.js';
-import { JobStore } from '../store/job-store.js';
+import { OPEN_STORE } from '../nest/ports.js';
+import { type StoreConnection } from '../store/store.js';
 import { LimitStore } from '../store/limit-store.js';
 import { LockStore } from '../store/lock-store.js';
-import { MissingLimitStore } from '../store/missing-stores.js';
+import { unlessMissing } from '../store/missing-part.js';
 import { BacklogReporter } from './backlog-reporter.js';
 import { EngineMeter } from './engine-meter.js';
 import {
@@ -145,7 +146,7 @@ export class Telemetry
       const limits = this.#part(LimitStore);
       this.#reporter = new BacklogReporter({
         statistics,
-        limits: limits instanceof MissingLimitStore ? undefined : limits,
+        limits: unlessMissing(limits),
         locks,
         nodeId: monitor.snapshot().node.id,
         leaseMs,
@@ -159,7 +160,7 @@ export class Telemetry
     };
     if (registry) this.#closers.push(register(registry, collection));
     if (api && openTelemetry?.metrics) this.#observe(api, collection);
-    meter.plugInto(events, this.#part(JobStore));
+    meter.plugInto(events, this.#part<StoreConnection>(OPEN_STORE));
   }
 
   #observe(api: typeof Api, collection: Collection): void {

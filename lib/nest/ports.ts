@@ -8,7 +8,7 @@ import {
   type Type,
   type ValueProvider,
 } from '@nestjs/common';
-import { ClusterCoordinator } from '../cluster/cluster-coordinator.js';
+import { ClusterCoordinator } from '../store/cluster-coordinator.js';
 import { NodeIdentityProvider } from '../cluster/node-identity.js';
 import { StartupCoordinator } from '../cluster/startup-coordinator.js';
 import { OptionSection } from '../support/input/option-section.js';
@@ -150,9 +150,15 @@ export const RATCHET_OPTIONS = Symbol('ratchet: options');
 /** The core module's own tokens. None is exported: what users inject are classes. */
 export const RESOLVED_OPTIONS = Symbol('ratchet: resolved options');
 
-export const DATABASE = Symbol('ratchet: database');
+export const STORE_CONTEXT = Symbol('ratchet: store context');
 
-/** The JobStore once it is open: migrated, so that whatever injects what depends on it can be used from any hook. */
+/** The `StoreConnection` as the store has returned it. */
+export const CONNECTION = Symbol('ratchet: store connection');
+
+/** The `StoreConnection` with the app's own `JobStore`, if it has one. */
+export const STORE = Symbol('ratchet: store');
+
+/** The same connection once it is open and migrated. A provider that injects it can be used from any hook. */
 export const OPEN_STORE = Symbol('ratchet: open store');
 
 export const NODE_ID = Symbol('ratchet: node id');

@@ -6,10 +6,9 @@ import { type Provider } from '@nestjs/common';
 import { DiscoveryService, ExternalContextCreator, ModulesContainer } from '@nestjs/core';
 import { BrokerCoordinator } from '../cluster/brokers/broker-coordinator.js';
 import { LaneWatch } from '../client/lane-watch.js';
-import { ClusterCoordinator } from '../cluster/cluster-coordinator.js';
+import { ClusterCoordinator } from '../store/cluster-coordinator.js';
 import { ClusterMessages } from '../cluster/cluster-messages.js';
 import { healthToEvents } from '../cluster/coordinators/hearing.js';
-import { defaultCoordinator } from '../stores/postgres/wakeups/postgres-coordinator.js';
 import { DefaultNodeIdentity, NodeIdentityProvider } from '../cluster/node-identity.js';
 import { LeaseStartupCoordinator } from '../cluster/startup-coordinator.js';
 import { InvalidOptionError } from '../errors/boot-errors.js';
@@ -31,17 +30,6 @@ import { publishOnChannels, RatchetEvents } from '../events/ratchet-events.js';
 import { Operator } from '../admin/operator/operator.js';
 import { type RatchetOptions } from './options.js';
 import { type ResolvedOptions, resolveOptions } from './resolve-options.js';
-import { PostgresWaitGraph } from '../stores/postgres/limits/postgres-wait-graph.js';
-import { PostgresActionLog } from '../stores/postgres/postgres-action-log.js';
-import { PostgresBucketStore } from '../stores/postgres/postgres-bucket-store.js';
-import { PostgresJobStore } from '../stores/postgres/postgres-job-store.js';
-import { PostgresLimitStore } from '../stores/postgres/postgres-limit-store.js';
-import { PostgresLockStore } from '../stores/postgres/postgres-lock-store.js';
-import { PostgresScheduleStore } from '../stores/postgres/postgres-schedule-store.js';
-import { PostgresStatisticsStore } from '../stores/postgres/postgres-statistics-store.js';
-import { PostgresStepStore } from '../stores/postgres/postgres-step-store.js';
-import { PostgresReasonStore } from '../stores/postgres/reasons/postgres-reason-store.js';
-import { INLINE_PAYLOAD_BYTES } from '../stores/postgres/sql.js';
 import { listedNodes, PortReasonStore } from '../client/reasons/port-reason-store.js';
 import { SchedulerChildIntake } from '../client/child-intake.js';
 import { JobMaker } from '../client/job-maker.js';
@@ -54,15 +42,8 @@ import { StepParts } from '../client/step-parts.js';
 import { NodeTally } from '../worker/node/node-tally.js';
 import { RatchetStatistics } from '../admin/statistics/ratchet-statistics.js';
 import { BucketStore } from '../store/bucket-store.js';
-import { JobStore } from '../store/job-store.js';
-import { declaredLimits, LimitStore } from '../store/limit-store.js';
+import { LimitStore } from '../store/limit-store.js';
 import { LockStore } from '../store/lock-store.js';
-import {
-  MissingBucketStore,
-  MissingLimitStore,
-  MissingScheduleStore,
-  MissingStatisticsStore,
-} from '../store/missing-stores.js';
 import { ReasonStore } from '../store/reason-store.js';
 import { ScheduleStore } from '../store/schedule-store.js';
 import { StatisticsStore } from '../store/statistics-store.js';
@@ -70,17 +51,22 @@ import { Clock, realTime, SystemClock } from '../support/timing/clock.js';
 import { LogKeeper } from '../worker/execution/log-keeper.js';
 import { AppBoot } from '../worker/node/app-boot.js';
 import { guardModuleGraph } from './boot-checks.js';
-import { openDatabase, type RatchetDatabaseLink } from '../stores/postgres/database.js';
 import {
-  DATABASE,
   NODE_ID,
   OPEN_STORE,
   portProvider,
   RATCHET_OPTIONS,
   type RatchetPorts,
   RESOLVED_OPTIONS,
+  STORE,
   made,
 } from './ports.js';
+import { acceptsLimits } from './job-store-adapter.js';
+import { storeProviders } from './store-providers.js';
+import { type StoreConnection } from '../store/store.js';
+import { unlessMissing } from '../store/missing-part.js';
+import { StoreCapabilityError } from '../errors/store-capability-error.js';
+import { type Transactions } from '../store/transactions.js';
 import { StreamEnds } from './stream-ends.js';
 import { workerProviders } from './worker-providers.js';
 
@@ -89,10 +75,11 @@ export function engineProviders(ports: RatchetPorts, core: unknown): Provider[] 
   return [
     made(RESOLVED_OPTIONS, [RATCHET_OPTIONS, ModulesContainer], (raw: RatchetOptions, modules) => {
       guardModuleGraph(modules, core);
-      return resolveOptions(raw);
+      return resolveOptions(raw, ports.jobStore !== undefined);
     }),
     ...portProviders(ports),
-    ...databaseProviders(),
+    made(NODE_ID, [NodeIdentityProvider], checkedNodeId),
+    ...storeProviders(ports),
     ...eventProviders(),
     made(HandlerRegistry, [...HANDLERS_INJECT], discoveredHandlers),
     ...enqueueProviders(),
@@ -106,70 +93,16 @@ export function engineProviders(ports: RatchetPorts, core: unknown): Provider[] 
 function portProviders(ports: RatchetPorts): Provider[] {
   return [
     portProvider(ports, 'clock', { useFactory: () => new SystemClock() }),
-    portProvider(ports, 'coordinator', {
-      inject: [RESOLVED_OPTIONS, JobStore, NODE_ID, EngineEvents],
-      useFactory: ({ engine }: ResolvedOptions, store: JobStore, nodeId: string, events: EngineEvents) =>
-        defaultCoordinator({ store, nodeId, worker: engine.worker !== false, events }),
-    }),
     portProvider(ports, 'retryPolicy', { useFactory: () => new DefaultRetryPolicy() }),
     portProvider(ports, 'nodeIdentity', {
       inject: [RESOLVED_OPTIONS],
       useFactory: ({ nodeId }: ResolvedOptions) => new DefaultNodeIdentity(nodeId),
     }),
-    portProvider(ports, 'jobStore', {
-      inject: [RESOLVED_OPTIONS, DATABASE, NODE_ID],
-      useFactory: postgresJobStore,
-    }),
-    portProvider(ports, 'lockStore', { inject: [JobStore], useFactory: postgresLockStore }),
-    portProvider(ports, 'scheduleStore', { inject: [JobStore], useFactory: postgresScheduleStore }),
-    portProvider(ports, 'bucketStore', { inject: [JobStore], useFactory: postgresBucketStore }),
     portProvider(ports, 'startupCoordinator', {
       // Also the open store: whoever is asked in a factory of the app's needs the table.
       inject: [LockStore, NODE_ID, OPEN_STORE],
       useFactory: (locks: LockStore, nodeId: string) => new LeaseStartupCoordinator(locks, nodeId),
     }),
-  ];
-}
-
-function postgresJobStore(options: ResolvedOptions, database: RatchetDatabaseLink, nodeId: string): JobStore {
-  return new PostgresJobStore({
-    schema: options.schema,
-    migrations: options.migrations,
-    engine: database.engine,
-    client: database.client,
-    exchangeConnections: options.pool.exchange,
-    nodeLabel: nodeId,
-    startup: options.startup,
-    inlinePayloadBytes: INLINE_PAYLOAD_BYTES,
-  });
-}
-
-function postgresLockStore(store: JobStore): LockStore {
-  if (store instanceof PostgresJobStore) return new PostgresLockStore(store);
-  throw new InvalidOptionError([
-    {
-      option: 'lockStore',
-      problem: 'is not given, and the one for PostgreSQL needs its jobStore; give a lockStore too',
-    },
-  ]);
-}
-
-/** An app with a store of its own may have no recurring schedules: it is told when it needs what is missing. */
-function postgresScheduleStore(store: JobStore): ScheduleStore {
-  return store instanceof PostgresJobStore ? new PostgresScheduleStore(store) : new MissingScheduleStore();
-}
-
-/** Likewise: it is needed only by those who use `RatchetBuckets`. */
-function postgresBucketStore(store: JobStore): BucketStore {
-  return store instanceof PostgresJobStore ? new PostgresBucketStore(store) : new MissingBucketStore();
-}
-
-/** The way to the database, the name that this process has there, and the store once it is migrated. */
-function databaseProviders(): Provider[] {
-  return [
-    made(DATABASE, [RESOLVED_OPTIONS, ModulesContainer], openDatabase),
-    made(NODE_ID, [NodeIdentityProvider], checkedNodeId),
-    made(OPEN_STORE, [JobStore, DATABASE], openStore),
   ];
 }
 
@@ -184,18 +117,6 @@ function checkedNodeId(identity: NodeIdentityProvider): string {
   return id as string;
 }
 
-/** Whatever was opened before the failure is closed: Nest calls no shutdown hook of an app that did not come up. */
-async function openStore(store: JobStore, database: RatchetDatabaseLink): Promise<JobStore> {
-  try {
-    await store.open();
-    return store;
-  } catch (error) {
-    await store.close().catch(() => undefined);
-    await database.close().catch(() => undefined);
-    throw error;
-  }
-}
-
 /** How the parts tell each other, the app and other nodes what happens. */
 function eventProviders(): Provider[] {
   return [
@@ -205,7 +126,7 @@ function eventProviders(): Provider[] {
     made(
       LogKeeper,
       [OPEN_STORE, Clock, EngineEvents, NODE_ID, RESOLVED_OPTIONS],
-      (store: JobStore, clock, events, nodeId: string, { engine }: ResolvedOptions) =>
+      ({ jobs: store }: StoreConnection, clock, events, nodeId: string, { engine }: ResolvedOptions) =>
         new LogKeeper({ store, clock, events, nodeId, limits: engine.limits }),
     ),
     made(DebugPoints, [], () => new DebugPoints()),
@@ -296,39 +217,56 @@ function enqueueProviders(): Provider[] {
     made(
       LaneWatch,
       [RESOLVED_OPTIONS, OPEN_STORE, HandlerRegistry, Clock],
-      ({ engine: settings }: ResolvedOptions, store: JobStore, handlers, clock) =>
+      ({ engine: settings }: ResolvedOptions, { nodes: store }: StoreConnection, handlers, clock) =>
         new LaneWatch({ store, settings, handlers, clock, logger: loggerOf('RatchetIntake') }),
     ),
     made(
       Intake,
-      [OPEN_STORE, ClusterMessages, EngineEvents, DATABASE, RESOLVED_OPTIONS, LaneWatch],
+      [OPEN_STORE, ClusterMessages, EngineEvents, RESOLVED_OPTIONS, LaneWatch],
       (
-        store: JobStore,
+        store: StoreConnection,
         messages,
         events,
-        { dataSource }: RatchetDatabaseLink,
         { transaction: ambient, intake: buffer }: ResolvedOptions,
         lanes,
       ) => {
         const logger = loggerOf('RatchetIntake');
-        return new Intake({ store, messages, events, dataSource, ambient, lanes, buffer, logger });
+        const transactions = transactionsOf(store);
+        return new Intake({
+          store: store.jobs,
+          transactions,
+          messages,
+          events,
+          ambient,
+          lanes,
+          buffer,
+          logger,
+        });
       },
     ),
     made(
       JobMaker,
-      [RESOLVED_OPTIONS, HandlerRegistry, JobStore],
-      ({ engine, idempotencyExpiryMs }: ResolvedOptions, handlers, { features }) =>
+      [RESOLVED_OPTIONS, HandlerRegistry, STORE],
+      ({ engine, idempotencyExpiryMs }: ResolvedOptions, handlers, store: StoreConnection) =>
         new JobMaker({
           payloadBytes: engine.limits.payloadBytes,
           idempotencyExpiryMs,
           handlers,
-          refusesLimits: !features?.limits,
+          refusesLimits: !acceptsLimits(store),
         }),
     ),
     made(
       ResultWaiter,
       [OPEN_STORE, Clock, EngineEvents, ClusterMessages, RESOLVED_OPTIONS, HandlerRegistry, AppBoot],
-      (store: JobStore, clock, events, messages, { engine }: ResolvedOptions, handlers, boot) =>
+      (
+        { jobs: store }: StoreConnection,
+        clock,
+        events,
+        messages,
+        { engine }: ResolvedOptions,
+        handlers,
+        boot,
+      ) =>
         // A hook that awaits a result must not wait for claims that wait for the hook.
         new ResultWaiter({
           store,
@@ -340,21 +278,13 @@ function enqueueProviders(): Provider[] {
           onFirstWait: () => boot.end(),
         }),
     ),
-    made(ReasonStore, [OPEN_STORE, BucketStore, DATABASE, Clock, RESOLVED_OPTIONS], reasonStore),
+    made(ReasonStore, [OPEN_STORE, BucketStore, RESOLVED_OPTIONS], reasonStore),
     made(
       StepParts,
       [OPEN_STORE, Intake, JobMaker, ClusterMessages, EngineEvents],
-      (store: JobStore, intake, maker, messages, events) =>
-        store instanceof PostgresJobStore
-          ? new StepParts({
-              store,
-              steps: new PostgresStepStore(store.session),
-              waitGraph: new PostgresWaitGraph(store.session),
-              intake,
-              maker,
-              messages,
-              events,
-            })
+      ({ jobs: store, steps, waitGraph }: StoreConnection, intake, maker, messages, events) =>
+        steps && waitGraph
+          ? new StepParts({ store, steps, waitGraph, intake, maker, messages, events })
           : null,
     ),
     made(
@@ -370,8 +300,17 @@ function enqueueProviders(): Provider[] {
         LogKeeper,
         StepParts,
       ],
-      (intake, maker, store: JobStore, messages, events, results, reasons, logs, steps: StepParts | null) =>
-        new JobScheduler({ intake, maker, store, messages, events, results, reasons, logs, steps }),
+      (
+        intake,
+        maker,
+        { jobs: store }: StoreConnection,
+        messages,
+        events,
+        results,
+        reasons,
+        logs,
+        steps: StepParts | null,
+      ) => new JobScheduler({ intake, maker, store, messages, events, results, reasons, logs, steps }),
     ),
     made(
       RecurringScheduler,
@@ -392,9 +331,6 @@ function enqueueProviders(): Provider[] {
       [BucketStore, ClusterMessages, EngineEvents],
       (store, messages, events) => new RatchetBuckets({ store, messages, events }),
     ),
-    made(LimitStore, [OPEN_STORE], (store: JobStore) =>
-      store instanceof PostgresJobStore ? new PostgresLimitStore(store.session) : new MissingLimitStore(),
-    ),
     made(
       RatchetLimits,
       [LimitStore, ClusterMessages, HandlerRegistry, EngineEvents],
@@ -408,22 +344,34 @@ function enqueueProviders(): Provider[] {
   ];
 }
 
+/** A store without transactions rejects each call that names one. */
+export function transactionsOf({ name, transactions }: StoreConnection): Transactions {
+  return (
+    transactions ?? {
+      isOpen: (handle) => handle !== undefined && handle !== null,
+      join() {
+        throw new StoreCapabilityError(name, 'the option transaction', 'transactions');
+      },
+      close: () => Promise.resolve(),
+    }
+  );
+}
+
 function reasonStore(
-  store: JobStore,
+  { reasons, jobs, nodes, waitGraph }: StoreConnection,
   buckets: BucketStore,
-  { client }: RatchetDatabaseLink,
-  clock: Clock,
   { engine }: ResolvedOptions,
 ): ReasonStore {
-  const { graceMs } = engine.heartbeat;
-  if (store instanceof PostgresJobStore)
-    return new PostgresReasonStore(store.session, client, clock, graceMs);
-  return new PortReasonStore({
-    store,
-    now: () => store.now(),
-    nodes: listedNodes(store, graceMs),
-    buckets,
-  });
+  return (
+    reasons ??
+    new PortReasonStore({
+      store: jobs,
+      now: () => jobs.now(),
+      nodes: listedNodes(nodes, engine.heartbeat.graceMs),
+      buckets: unlessMissing(buckets),
+      waitGraph,
+    })
+  );
 }
 
 /** The `RecurringScheduler` of an application. */
@@ -452,14 +400,9 @@ export function recurringScheduler(
 /** Figures of the cluster, and this node's share in them. Both go by real time, as the database does. */
 function statisticsProviders(): Provider[] {
   return [
-    made(StatisticsStore, [OPEN_STORE, HandlerRegistry], (store: JobStore, handlers: HandlerRegistry) =>
-      store instanceof PostgresJobStore
-        ? new PostgresStatisticsStore(store.session, () => declaredLimits(handlers.all()))
-        : new MissingStatisticsStore(),
-    ),
     made(RatchetStatistics, [StatisticsStore], (store) => new RatchetStatistics(store, realTime)),
-    made(NodeTally, [StatisticsStore, EngineEvents], (store, events) =>
-      store instanceof PostgresStatisticsStore ? new NodeTally(store, realTime, events) : null,
+    made(NodeTally, [OPEN_STORE, EngineEvents], ({ tallies }: StoreConnection, events) =>
+      tallies ? new NodeTally(tallies, realTime, events) : null,
     ),
   ];
 }
@@ -475,12 +418,20 @@ export function operatorProvider(): Provider {
       RatchetLimits,
       RatchetStatistics,
       EngineEvents,
-      JobStore,
+      OPEN_STORE,
       RESOLVED_OPTIONS,
     ],
-    (scheduler, recurring, buckets, limits, statistics, events, store, { redact }: ResolvedOptions) => {
-      const session = store instanceof PostgresJobStore ? store.session : undefined;
-      const [log, steps] = session ? [new PostgresActionLog(session), new PostgresStepStore(session)] : [];
+    (
+      scheduler,
+      recurring,
+      buckets,
+      limits,
+      statistics,
+      events,
+      connection: StoreConnection,
+      { redact }: ResolvedOptions,
+    ) => {
+      const { jobs: store, steps, actions: log } = connection;
       return new Operator({
         scheduler,
         recurring,

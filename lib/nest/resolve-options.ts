@@ -11,7 +11,9 @@ import { readBackoff } from '../jobs/backoff.js';
 import { JOB_LIMITS } from '../jobs/job-rules.js';
 import { readRetry } from '../jobs/retry-option.js';
 import { type Redact, redactSecrets } from '../support/logging/redact-secrets.js';
-import { type DatabaseChoice, readDatabase } from '../stores/postgres/database-choice.js';
+import { type Store } from '../store/store.js';
+import { readDatabase } from '../stores/postgres/database-choice.js';
+import { postgresStoreOn } from '../stores/postgres/postgres-store.js';
 import { DEFAULTS } from '../settings/defaults.js';
 import { defaultBufferSize, readLanes } from '../settings/lanes.js';
 import { type RatchetOptionsInput } from './options.js';
@@ -20,7 +22,8 @@ import { type EnhancerSettings, type WorkerSettings } from '../settings/worker-s
 /** The options with every default filled in: milliseconds, nothing undefined that has a default. */
 export interface ResolvedOptions {
   readonly engine: WorkerSettings;
-  readonly database: DatabaseChoice;
+  /** Undefined: the app has only a `jobStore` of its own. */
+  readonly store: Store | undefined;
   /** Undefined: the node makes up its own. */
   readonly nodeId: string | undefined;
   readonly schema: string;
@@ -60,13 +63,14 @@ const EXTRAS = new Set([
 /**
  * Checks the options and fills in the defaults: the one place where that happens, for `forRoot` and `forRootAsync` alike.
  *
+ * @param hasJobStore - the app names a `jobStore`, so it needs no database.
  * @throws InvalidOptionError with everything that is wrong.
  */
-export function resolveOptions(raw: RatchetOptionsInput): ResolvedOptions {
+export function resolveOptions(raw: RatchetOptionsInput, hasJobStore = false): ResolvedOptions {
   requireOptions(raw);
   return readingOptions(() =>
     OptionSection.collect(raw, (reader) => {
-      const resolved = read(reader);
+      const resolved = read(reader, hasJobStore);
       reader.refuseUnasked((key) =>
         EXTRAS.has(key)
           ? 'a factory of options comes too late for it; give it beside useFactory, useClass or useExisting'
@@ -104,12 +108,12 @@ export function readingOptions<T>(read: () => T): T {
   return readInput(undefined, 'options', refusal, read);
 }
 
-function read(reader: OptionSection): ResolvedOptions {
+function read(reader: OptionSection, hasJobStore: boolean): ResolvedOptions {
   const worker = reader.get('worker', accept.flagOr(['drain'], "true, 'drain' or false")) ?? DEFAULTS.worker;
   const recurring = reader.section('recurring', readRecurring);
   return {
     engine: { ...readEngine(reader, worker), recurring: { convergenceMs: recurring.convergenceMs } },
-    database: readDatabase(reader),
+    store: readStore(reader, hasJobStore),
     nodeId: reader.text(
       'nodeId',
       (value) => value.length <= 64 && /\S/u.test(value) && /^[^\p{Cc}\p{Cs}]+$/u.test(value),
@@ -133,6 +137,37 @@ function read(reader: OptionSection): ResolvedOptions {
     transaction: reader.get('transaction', readTransaction),
     handlerTransactions: readHandlerTransactions(reader),
   };
+}
+
+/** Reads `store`, or one of the three options that are short for the PostgreSQL store. */
+function readStore(reader: OptionSection, hasJobStore: boolean): Store | undefined {
+  const shorthands = ['dataSource', 'connection', 'database'].filter((key) => reader.has(key));
+  if (!reader.has('store')) {
+    // Transactions of `handlerTransactions` need a second connection to their database.
+    const needsDatabase = reader.has('handlerTransactions') || reader.keys().includes('connection');
+    if (hasJobStore && shorthands.length === 0 && !needsDatabase) return undefined;
+    return postgresStoreOn(readDatabase(reader));
+  }
+  if (shorthands.length > 0)
+    reader.refuse('store', `cannot be combined with ${shorthands.join(' or ')}. Remove one of them.`);
+  const store = reader.peek('store');
+  // The value is not shown, because it may be a URL with a password.
+  if (!isStore(store))
+    reader.refuse('store', `must be a Store, such as memoryStore(), but ${storeSlip(store)}`);
+  return store as Store;
+}
+
+/** A database client has a `connect` method too. */
+function isStore(value: unknown): boolean {
+  return hasMethods(value, 'connect') && !['query', 'db'].some((name) => hasMethods(value, name));
+}
+
+function storeSlip(value: unknown): string {
+  if (typeof value === 'function') return 'it is a function. Call it, and pass its result.';
+  if (hasMethods(value, 'then')) return 'it is a promise. Await it in the factory of forRootAsync.';
+  if (typeof value === 'string') return 'it is a string. Pass a URL as the option connection.';
+  if (hasMethods(value, 'exchange')) return 'it is a JobStore. Pass it as the option jobStore.';
+  return 'it is not. See docs/writing-a-store.md.';
 }
 
 function readEngine(

@@ -1,8 +1,7 @@
 /** The providers of the core module that run jobs, and that report on it. providers.ts has the others. */
 import { type Provider } from '@nestjs/common';
-import { ClusterCoordinator } from '../cluster/cluster-coordinator.js';
+import { ClusterCoordinator } from '../store/cluster-coordinator.js';
 import { ClusterMessages } from '../cluster/cluster-messages.js';
-import { PostgresCoordinator } from '../stores/postgres/wakeups/postgres-coordinator.js';
 import { beaterOf } from '../worker/heartbeat/worker-thread-beater.js';
 import { NodeIdentityProvider } from '../cluster/node-identity.js';
 import { Intake } from '../client/intake/intake.js';
@@ -11,18 +10,15 @@ import { RetryPolicy } from '../jobs/retry-policy.js';
 import { DebugPoints, EngineEvents } from '../events/engine-events.js';
 import { type NodeInfo, RatchetMonitor } from '../events/ratchet-monitor.js';
 import { type ResolvedOptions } from './resolve-options.js';
-import { DataSourceTransactions } from '../stores/postgres/transactions/data-source-transactions.js';
-import { LentTransactions } from '../stores/postgres/transactions/lent-transactions.js';
-import { PostgresJobStore } from '../stores/postgres/postgres-job-store.js';
-import { maxConnections } from '../stores/postgres/sql.js';
 import { ResultWaiter } from '../client/results/result-waiter.js';
 import { StepParts } from '../client/step-parts.js';
 import { NodeTally } from '../worker/node/node-tally.js';
 import { BucketStore } from '../store/bucket-store.js';
-import { type JobStore, type NodeView } from '../store/job-store.js';
+import { JobStore, type NodeView } from '../store/job-store.js';
+import { unlessMissing } from '../store/missing-part.js';
+import { type StoreConnection } from '../store/store.js';
 import { LimitStore } from '../store/limit-store.js';
 import { LockStore } from '../store/lock-store.js';
-import { MissingBucketStore, MissingLimitStore } from '../store/missing-stores.js';
 import { ScheduleStore } from '../store/schedule-store.js';
 import { Clock, SystemClock } from '../support/timing/clock.js';
 import { Executor } from '../worker/execution/execution.js';
@@ -34,9 +30,7 @@ import { RatchetRuntime } from '../worker/runtime.js';
 import { nodeSteps } from '../worker/steps/node-steps.js';
 import { PACKAGE_VERSION } from './boot-checks.js';
 import { BootReport } from './boot-report.js';
-import { type RatchetDatabaseLink } from '../stores/postgres/database.js';
 import {
-  DATABASE,
   isMadeHere,
   NODE_ID,
   OPEN_STORE,
@@ -51,20 +45,12 @@ export function workerProviders(ports: RatchetPorts): Provider[] {
   return [
     made(
       HandlerTransactions,
-      [RESOLVED_OPTIONS, OPEN_STORE, DATABASE, HandlerRegistry, EngineEvents, DebugPoints, Intake],
+      [RESOLVED_OPTIONS, OPEN_STORE, JobStore, HandlerRegistry, EngineEvents, DebugPoints],
       handlerTransactions,
     ),
     made(
       BootReport,
-      [
-        RESOLVED_OPTIONS,
-        OPEN_STORE,
-        DATABASE,
-        HandlerRegistry,
-        NODE_ID,
-        ClusterCoordinator,
-        HandlerTransactions,
-      ],
+      [RESOLVED_OPTIONS, OPEN_STORE, HandlerRegistry, NODE_ID, ClusterCoordinator, HandlerTransactions],
       bootReport,
     ),
     workerParts(ports),
@@ -74,19 +60,16 @@ export function workerProviders(ports: RatchetPorts): Provider[] {
 }
 
 function handlerTransactions(
-  { engine, handlerTransactions: source }: ResolvedOptions,
+  { engine }: ResolvedOptions,
+  { transactions }: StoreConnection,
   store: JobStore,
-  { dataSource, client }: RatchetDatabaseLink,
   handlers: HandlerRegistry,
   events: EngineEvents,
   debug: DebugPoints,
-  intake: Intake,
 ): HandlerTransactions {
   return new HandlerTransactions({
     store,
-    source: source
-      ? new LentTransactions({ source, store, beside: client, onEnd: intake.transactions.watch.askNow })
-      : dataSource && new DataSourceTransactions(dataSource),
+    source: transactions?.forHandlers,
     handlers,
     worker: engine.worker === true,
     // Not the port, which stands still in tests: it waits for a database.
@@ -96,40 +79,21 @@ function handlerTransactions(
   });
 }
 
-const CLAIMER_CONNECTIONS = 1;
-/** Probes, reconciles, maintenance, whatever may wait. */
-const SERVICE_CONNECTIONS = 1;
-/** For LISTEN alone. */
-const LISTEN_CONNECTIONS = 1;
-/** Of a thread of its own. */
-const HEARTBEAT_CONNECTIONS = 1;
-
 async function bootReport(
   options: ResolvedOptions,
-  store: JobStore,
-  { client }: RatchetDatabaseLink,
+  store: StoreConnection,
   handlers: HandlerRegistry,
   nodeId: string,
   coordinator: ClusterCoordinator,
   transactions: HandlerTransactions,
 ): Promise<BootReport> {
-  // A line in a log is no reason not to boot.
-  const max =
-    store instanceof PostgresJobStore ? await maxConnections(client).catch(() => undefined) : undefined;
-  const listening = coordinator instanceof PostgresCoordinator ? LISTEN_CONNECTIONS : 0;
-  const engine = options.engine.worker
-    ? CLAIMER_CONNECTIONS + SERVICE_CONNECTIONS + HEARTBEAT_CONNECTIONS + listening
-    : 0;
   return new BootReport({
     options,
     handlers,
     nodeId,
     coordinator: coordinator.constructor.name,
     transactions,
-    connections:
-      max === undefined
-        ? undefined
-        : { engine, underLoad: options.engine.worker === true ? options.pool.exchange : 0, max },
+    connections: await store.countConnections?.(coordinator),
   });
 }
 
@@ -153,7 +117,7 @@ function workerParts(ports: RatchetPorts): Provider {
       Intake,
       ResultWaiter,
       HandlerTransactions,
-      DATABASE,
+      JobStore,
       ScheduleStore,
       BucketStore,
       AppBoot,
@@ -164,7 +128,7 @@ function workerParts(ports: RatchetPorts): Provider {
     ],
     (
       { engine: settings, handlerTransactions }: ResolvedOptions,
-      store: JobStore,
+      connection: StoreConnection,
       locks,
       handlers,
       identity,
@@ -179,7 +143,7 @@ function workerParts(ports: RatchetPorts): Provider {
       intake,
       results,
       transactions,
-      database: RatchetDatabaseLink,
+      store,
       schedules,
       buckets,
       boot,
@@ -189,14 +153,14 @@ function workerParts(ports: RatchetPorts): Provider {
       steps: StepParts | null,
     ): WorkerParts => ({
       waker: steps?.waker,
-      limitStore: limits instanceof MissingLimitStore ? undefined : limits,
+      limitStore: unlessMissing(limits),
       logs,
       boot,
       drainsFirst: handlerTransactions !== undefined,
       settings,
       store,
       schedules,
-      buckets: buckets instanceof MissingBucketStore ? undefined : buckets,
+      buckets: unlessMissing(buckets),
       locks,
       handlers,
       identity,
@@ -209,8 +173,8 @@ function workerParts(ports: RatchetPorts): Provider {
       tally: tally ?? undefined,
       version: PACKAGE_VERSION,
       connections: () => ({
-        pooled: store instanceof PostgresJobStore && store.session.engine.pooled,
-        pool: transactions.exhaustedPool ?? database.client.load?.(),
+        pooled: connection.load?.().pooled ?? false,
+        pool: transactions.exhaustedPool ?? connection.load?.().pool,
         transactional: transactions.limit,
       }),
       transactions,
@@ -238,8 +202,8 @@ function workerParts(ports: RatchetPorts): Provider {
         ...(steps ? [steps.waker] : []),
         ...(tally ? [tally] : []),
         ...(isMadeHere(ports.coordinator) ? [coordinator] : []),
-        store,
-        database,
+        connection,
+        { close: async () => connection.disconnect?.() },
       ],
     }),
   );
@@ -248,13 +212,13 @@ function workerParts(ports: RatchetPorts): Provider {
 /** The monitor of an application: its own engine, and the list of nodes. */
 export function ratchetMonitor(
   runtime: RatchetRuntime,
-  store: JobStore,
+  { nodes }: Pick<StoreConnection, 'nodes'>,
   { engine }: ResolvedOptions,
 ): RatchetMonitor {
   const { graceMs } = engine.heartbeat;
   return new RatchetMonitor({
     snapshot: () => runtime.snapshot(),
-    nodes: async () => (await store.nodes()).map((node) => nodeInfo(node, graceMs)),
+    nodes: async () => (await nodes.nodes()).map((node) => nodeInfo(node, graceMs)),
   });
 }
 

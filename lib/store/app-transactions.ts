@@ -1,5 +1,5 @@
 /** The port to the transactions in which transactional handlers run. */
-import { type StoreTransaction } from './job-store.js';
+import { type StoreTransaction } from './sql-transaction.js';
 
 /** What a transaction of the application is begun with. */
 export interface AppTransactionRequest {

@@ -1,5 +1,5 @@
 /** One call's place in the caller's transaction, whichever client that is of, and how such calls wait for each other. */
-import { type StoreTransaction } from './job-store.js';
+import { type StoreTransaction } from './sql-transaction.js';
 import { type TransactionEnd } from './transaction-end.js';
 
 export interface JoinedCall {

@@ -1,25 +1,25 @@
 import { type FactoryProvider } from '@nestjs/common';
-import { ClusterCoordinator, NoCoordinator } from '../cluster/cluster-coordinator.js';
+import { ClusterCoordinator, NoCoordinator } from '../store/cluster-coordinator.js';
 import { ClusterMessages } from '../cluster/cluster-messages.js';
 import { optionRefusal } from '../support/input/option-section.js';
 import { accept, readInput } from '../support/input/reader.js';
 import { Intake } from '../client/intake/intake.js';
 import { ChildIntake, HandlerRegistry } from '../jobs/handler-registry.js';
 import { RetryPolicy } from '../jobs/retry-policy.js';
-import { type RatchetDatabaseLink } from '../stores/postgres/database.js';
-import { DATABASE, NODE_ID, OPEN_STORE, RESOLVED_OPTIONS, WORKER_PARTS } from '../nest/ports.js';
+import { transactionsOf } from '../nest/providers.js';
+import { LimitsUnsupportedError } from '../errors/limit-errors.js';
+import { missingPart, unlessMissing } from '../store/missing-part.js';
+import { type StoreConnection } from '../store/store.js';
+import { NODE_ID, OPEN_STORE, RESOLVED_OPTIONS, WORKER_PARTS } from '../nest/ports.js';
 import { EngineEvents } from '../events/engine-events.js';
 import { type ResolvedOptions } from '../nest/resolve-options.js';
-import { PostgresWaitGraph } from '../stores/postgres/limits/postgres-wait-graph.js';
 import { PostgresJobStore } from '../stores/postgres/postgres-job-store.js';
 import { loneNode, PortReasonStore } from '../client/reasons/port-reason-store.js';
 import { JobMaker } from '../client/job-maker.js';
 import { ResultWaiter } from '../client/results/result-waiter.js';
 import { StepParts } from '../client/step-parts.js';
 import { BucketStore } from '../store/bucket-store.js';
-import { type JobStore } from '../store/job-store.js';
 import { LimitStore } from '../store/limit-store.js';
-import { MissingLimitStore } from '../store/missing-stores.js';
 import { ReasonStore } from '../store/reason-store.js';
 import { ScheduleStore } from '../store/schedule-store.js';
 import { Clock } from '../support/timing/clock.js';
@@ -72,14 +72,11 @@ export function manualRatchet<Builder extends OverridableBuilder>(
   readInput(jobs, 'manualRatchet.jobs', optionRefusal, accept.oneOf(['own', 'all'], '"own", "all"'));
   override(builder, ClusterCoordinator, [], () => new NoCoordinator());
   override(builder, Clock, [], () => new VirtualClock(Date.now));
-  override(
-    builder,
-    Intake,
-    [OPEN_STORE, ClusterMessages, EngineEvents, DATABASE, RESOLVED_OPTIONS],
-    recordingIntake,
-  );
-  override(builder, LimitStore, [OPEN_STORE], (store: JobStore) =>
-    store instanceof PostgresJobStore ? new RecordingLimitStore(store.session) : new MissingLimitStore(),
+  override(builder, Intake, [OPEN_STORE, ClusterMessages, EngineEvents, RESOLVED_OPTIONS], recordingIntake);
+  override(builder, LimitStore, [OPEN_STORE], ({ jobs: store }: StoreConnection) =>
+    store instanceof PostgresJobStore
+      ? new RecordingLimitStore(store.session)
+      : missingPart(LimitStore, () => new LimitsUnsupportedError('RatchetLimits')),
   );
   override(builder, StepParts, [OPEN_STORE, Intake, JobMaker, ClusterMessages, EngineEvents], recordingSteps);
   override(
@@ -87,7 +84,7 @@ export function manualRatchet<Builder extends OverridableBuilder>(
     ResultWaiter,
     [OPEN_STORE, Clock, EngineEvents, ClusterMessages, RESOLVED_OPTIONS, HandlerRegistry],
     (
-      store: JobStore,
+      { jobs: store }: StoreConnection,
       clock: Clock,
       events: EngineEvents,
       messages: ClusterMessages,
@@ -116,40 +113,51 @@ export function manualRatchet<Builder extends OverridableBuilder>(
     builder,
     ReasonStore,
     [OPEN_STORE, BucketStore, NODE_ID, HandlerRegistry],
-    (store: JobStore, buckets: BucketStore, nodeId: string, handlers: HandlerRegistry) =>
+    (
+      { jobs: store, waitGraph }: StoreConnection,
+      buckets: BucketStore,
+      nodeId: string,
+      handlers: HandlerRegistry,
+    ) =>
       new PortReasonStore({
         store,
-        buckets,
+        buckets: unlessMissing(buckets),
         now: () => store.now(),
         nodes: loneNode(nodeId, handlers),
-        waitGraph: store instanceof PostgresJobStore ? new PostgresWaitGraph(store.session) : undefined,
+        waitGraph,
       }),
   );
   return builder;
 }
 
 function recordingIntake(
-  store: JobStore,
+  store: StoreConnection,
   messages: ClusterMessages,
   events: EngineEvents,
-  { dataSource }: RatchetDatabaseLink,
   { transaction: ambient, intake: buffer }: ResolvedOptions,
 ): RecordingIntake {
-  return new RecordingIntake({ store, messages, events, dataSource, ambient, buffer });
+  return new RecordingIntake({
+    store: store.jobs,
+    transactions: transactionsOf(store),
+    messages,
+    events,
+    ambient,
+    buffer,
+  });
 }
 
 function recordingSteps(
-  store: JobStore,
+  { jobs: store, waitGraph }: StoreConnection,
   intake: Intake,
   maker: JobMaker,
   messages: ClusterMessages,
   events: EngineEvents,
 ): StepParts | null {
-  if (!(store instanceof PostgresJobStore)) return null;
+  if (!(store instanceof PostgresJobStore) || !waitGraph) return null;
   return new StepParts({
     store,
     steps: new RecordingStepStore(store.session),
-    waitGraph: new PostgresWaitGraph(store.session),
+    waitGraph,
     intake,
     maker,
     messages,

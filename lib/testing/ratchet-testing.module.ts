@@ -7,7 +7,7 @@ import {
   type ExternalContextCreator,
   ModulesContainer,
 } from '@nestjs/core';
-import { ClusterCoordinator, NoCoordinator } from '../cluster/cluster-coordinator.js';
+import { ClusterCoordinator, NoCoordinator } from '../store/cluster-coordinator.js';
 import { ClusterMessages } from '../cluster/cluster-messages.js';
 import { DefaultNodeIdentity, NodeIdentityProvider } from '../cluster/node-identity.js';
 import { LoneStartupCoordinator, StartupCoordinator } from '../cluster/startup-coordinator.js';
@@ -19,6 +19,7 @@ import { ChildIntake, HandlerRegistry } from '../jobs/handler-registry.js';
 import { DefaultRetryPolicy, RetryPolicy } from '../jobs/retry-policy.js';
 import { guardModuleGraph, PACKAGE_VERSION } from '../nest/boot-checks.js';
 import {
+  OPEN_STORE,
   PORT_TOKENS,
   portProvider,
   type RatchetExtras,
@@ -142,6 +143,7 @@ const NEED_DATABASE: readonly string[] = [
   'dataSource',
   'connection',
   'database',
+  'store',
   'transaction',
   'jobStore',
   'lockStore',
@@ -194,6 +196,11 @@ function providers(options: TestingOptionsInput): Provider[] {
     },
     { provide: Clock, useFactory: () => new VirtualClock(() => startMs) },
     { provide: JobStore, useFactory: () => refusal<JobStore>('JobStore') },
+    {
+      provide: OPEN_STORE,
+      inject: [JobStore],
+      useFactory: (store: JobStore) => ({ jobs: store, nodes: store }),
+    },
     { provide: LockStore, useFactory: () => refusal<LockStore>('LockStore') },
     { provide: BucketStore, useFactory: () => refusal<BucketStore>('BucketStore') },
     {
@@ -387,7 +394,7 @@ function providers(options: TestingOptionsInput): Provider[] {
     },
     {
       provide: RatchetMonitor,
-      inject: [RatchetRuntime, JobStore, RESOLVED_OPTIONS],
+      inject: [RatchetRuntime, OPEN_STORE, RESOLVED_OPTIONS],
       useFactory: ratchetMonitor,
     },
     {

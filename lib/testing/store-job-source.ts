@@ -30,7 +30,7 @@ import {
   type ProgressReport,
   type Settlement,
 } from '../store/job-store.js';
-import { MissingScheduleStore } from '../store/missing-stores.js';
+import { unlessMissing } from '../store/missing-part.js';
 import { type ScheduleStore } from '../store/schedule-store.js';
 import {
   type ClaimAnswer,
@@ -103,7 +103,7 @@ export class StoreJobSource extends JobSource {
 
   override get schedules(): ScheduleStore | undefined {
     const { schedules } = this.#parts;
-    return schedules instanceof MissingScheduleStore ? undefined : schedules;
+    return unlessMissing(schedules);
   }
 
   override firesFrom(scheduleId: string): Date | undefined {

@@ -17,7 +17,7 @@
 
 import { setImmediate } from 'node:timers';
 import { type Bucket } from './buckets/owned-bucket.js';
-import { type WakeupHint } from '../cluster/cluster-coordinator.js';
+import { type WakeupHint } from '../store/cluster-coordinator.js';
 import { errorText } from '../errors/describe-error.js';
 import { cleanText } from '../errors/wording.js';
 import { rankOf } from '../jobs/priority.js';

@@ -1,6 +1,6 @@
 /** The first of the two loops: it claims jobs. */
 import { setImmediate } from 'node:timers';
-import { type Wakeup, type WakeupHint } from '../cluster/cluster-coordinator.js';
+import { type Wakeup, type WakeupHint } from '../store/cluster-coordinator.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
 import { Throttle } from '../support/logging/throttle.js';
 import {

@@ -1,5 +1,5 @@
 /** What the worker is given by the module, and what the parts of one node share. */
-import { type ClusterCoordinator } from '../cluster/cluster-coordinator.js';
+import { type ClusterCoordinator } from '../store/cluster-coordinator.js';
 import { type ClusterMessages } from '../cluster/cluster-messages.js';
 import { type Beater } from './heartbeat/beater.js';
 import { type NodeIdentityProvider } from '../cluster/node-identity.js';
@@ -39,7 +39,7 @@ export interface WorkerParts {
   readonly settings: WorkerSettings;
   readonly store: JobStore;
   readonly locks: LockStore;
-  /** Without it, or with a `MissingScheduleStore`, nothing recurs. */
+  /** Without it, or with a stand-in, nothing recurs. */
   readonly schedules?: ScheduleStore;
   /** Without it nobody puts right what lanes say of switched-off priorities. */
   readonly buckets?: Pick<BucketStore, 'agreeOnPriorities' | 'lanes'>;

@@ -21,7 +21,11 @@ const { defineJob, Job, NoCoordinator, OnJobFailure, RatchetModule, Unrecoverabl
 );
 /** A file behind the public entry, by its name of today or by its name in an earlier release. */
 const inner = (...names) => import(names.map((name) => new URL(name, library)).findLast(existsSync).href);
-const { DebugPoints } = await inner('events/engine-events.js', 'observability/engine-events.js', 'observability/debug-points.js');
+const { DebugPoints } = await inner(
+  'events/engine-events.js',
+  'observability/engine-events.js',
+  'observability/debug-points.js',
+);
 const { WORKER_PARTS } = await inner('nest/ports.js', 'module/ports.js', 'ratchet.tokens.js');
 const side = new pg.Pool({
   connectionString: sideUrl,

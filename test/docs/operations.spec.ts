@@ -73,7 +73,9 @@ describe('what explain and diagnose can say', () => {
   });
 
   it('has a row for each reason', () => {
-    const types = readPage('lib/client/reasons/explanation.ts').match(/^export interface \w+Data\b[^]*?^}/gm)!;
+    const types = readPage('lib/client/reasons/explanation.ts').match(
+      /^export interface \w+Data\b[^]*?^}/gm,
+    )!;
     const reasons = types.join('\n').match(/(?<=^ {2})\w+(?=:)/gm)!;
     expect(
       readPage('docs/troubleshooting.md')

@@ -9,13 +9,10 @@ import { type JobStore, type StoreTransaction } from '../../lib/store/job-store.
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { TYPEORM_VERSIONS } from './typeorm-versions.js';
 
-const ambientOf = (ambient: () => unknown): unknown =>
-  new CallersTransactions({
-    store: {} as JobStore,
-    dataSource: undefined,
-    ambient,
-    logger: console,
-  }).ambient();
+function ambientOf(ambient: () => unknown): unknown {
+  const handle = ambient();
+  return new CallersTransactions({} as JobStore).isOpen(handle) ? handle : undefined;
+}
 
 describe.each(TYPEORM_VERSIONS)('Enlistment with TypeORM $version', ({ make }) => {
   let database: TestDatabase;

@@ -7,8 +7,9 @@ import { JobScheduler } from '../../lib/client/job-scheduler.js';
 import { JobMaker } from '../../lib/client/job-maker.js';
 import { type Inserted, type JobStore, type NewJob } from '../../lib/store/job-store.js';
 import { StoreError } from '../../lib/store/store-fault.js';
-import { noResults } from '../support/results.js';
+import { noReasons, noResults } from '../support/results.js';
 import { createRatchetDatabase, type RatchetDatabase } from './ratchet-database.js';
+import { CallersTransactions } from '../../lib/stores/postgres/transactions/callers-transactions.js';
 
 const Note = defineJob<{ n: number }>('note');
 const Parent = defineJob('parent');
@@ -142,9 +143,20 @@ describe('Intake on a database', () => {
           return typeof value === 'function' ? (value.bind(target) as unknown) : value;
         },
       }) as JobStore;
-      const intake = new Intake({ store, messages: app.messages, dataSource: app.source });
+      const intake = new Intake({
+        store,
+        messages: app.messages,
+        transactions: new CallersTransactions(store, { dataSource: app.source }),
+      });
       const maker = new JobMaker({ payloadBytes: 1_000_000, idempotencyExpiryMs: 1_000 });
-      return new JobScheduler({ store, intake, maker, messages: app.messages, results: noResults });
+      return new JobScheduler({
+        store,
+        intake,
+        maker,
+        messages: app.messages,
+        results: noResults,
+        reasons: noReasons,
+      });
     };
 
     it.each([{}, { businessKey: 'k' }, { idempotencyKey: 'i' }, { businessKey: 'k', idempotencyKey: 'i' }])(
@@ -194,9 +206,21 @@ describe('Intake on a database', () => {
 
   it('refuses more jobs with keys than may wait, and takes them again when there is room', async () => {
     const { store, messages } = app;
-    const intake = new Intake({ store, messages, limits: { jobs: 20, bytes: 1_000_000 } });
+    const intake = new Intake({
+      store,
+      messages,
+      transactions: new CallersTransactions(store),
+      limits: { jobs: 20, bytes: 1_000_000 },
+    });
     const maker = new JobMaker({ payloadBytes: 1_000, idempotencyExpiryMs: 1_000 });
-    const scheduler = new JobScheduler({ store, intake, maker, messages, results: noResults });
+    const scheduler = new JobScheduler({
+      store,
+      intake,
+      maker,
+      messages,
+      results: noResults,
+      reasons: noReasons,
+    });
     const wave = (): Promise<PromiseSettledResult<JobHandle>[]> =>
       Promise.allSettled(
         Array.from({ length: 30 }, (_, n) =>
@@ -212,7 +236,11 @@ describe('Intake on a database', () => {
 
   it('flushes what is on its way, and takes its subscriber out when it closes', async () => {
     const before = app.source.subscribers.length;
-    const intake = new Intake({ store: app.store, messages: app.messages, dataSource: app.source });
+    const intake = new Intake({
+      store: app.store,
+      messages: app.messages,
+      transactions: new CallersTransactions(app.store, { dataSource: app.source }),
+    });
     const maker = new JobMaker({ payloadBytes: 1_000, idempotencyExpiryMs: 1_000 });
     const scheduler = new JobScheduler({
       store: app.store,
@@ -220,6 +248,7 @@ describe('Intake on a database', () => {
       maker,
       messages: app.messages,
       results: noResults,
+      reasons: noReasons,
     });
     await app.source.transaction((transaction) => scheduler.enqueue(Note, { n: 1 }, { transaction }));
     expect(app.source.subscribers.length).toBe(before + 1);

@@ -1,5 +1,5 @@
 import { type DataSource } from 'typeorm';
-import { NoCoordinator, type Wakeup } from '../../lib/cluster/cluster-coordinator.js';
+import { NoCoordinator, type Wakeup } from '../../lib/store/cluster-coordinator.js';
 import { ClusterMessages } from '../../lib/cluster/cluster-messages.js';
 import { Intake } from '../../lib/client/intake/intake.js';
 import { EngineEvents } from '../../lib/events/engine-events.js';
@@ -10,8 +10,9 @@ import { SchedulerChildIntake } from '../../lib/client/child-intake.js';
 import { JobMaker } from '../../lib/client/job-maker.js';
 import { JobScheduler } from '../../lib/client/job-scheduler.js';
 import { createMigratedDatabase } from '../support/migrated-database.js';
-import { resultWaiter } from '../support/results.js';
+import { noReasons, resultWaiter } from '../support/results.js';
 import { TYPEORM_VERSIONS } from './typeorm-versions.js';
+import { CallersTransactions } from '../../lib/stores/postgres/transactions/callers-transactions.js';
 
 /** The way in of an app: its database, its DataSource, the store, the intake and the scheduler over them. */
 export async function createRatchetDatabase(
@@ -35,7 +36,13 @@ export async function createRatchetDatabase(
   const messages = new ClusterMessages(new NoCoordinator(), 'test');
   messages.onWakeup((wakeup) => wakeups.push(wakeup));
   const events = new EngineEvents();
-  const intake = new Intake({ store, messages, events, dataSource: source, ambient: options.ambient });
+  const intake = new Intake({
+    store,
+    messages,
+    events,
+    transactions: new CallersTransactions(store, { dataSource: source }),
+    ambient: options.ambient,
+  });
   const maker = new JobMaker({ payloadBytes: 1_000_000, idempotencyExpiryMs: 86_400_000 });
   const results = resultWaiter({ store, messages, events });
   return {
@@ -48,7 +55,7 @@ export async function createRatchetDatabase(
     events,
     results,
     children: new SchedulerChildIntake(intake, maker, results),
-    scheduler: new JobScheduler({ intake, maker, store, messages, events, results }),
+    scheduler: new JobScheduler({ intake, maker, store, messages, events, results, reasons: noReasons }),
     /** Ids of live jobs with what tells them apart, in order of id. */
     live: () =>
       database.query<{ id: string; name: string; business_key: string | null }>(

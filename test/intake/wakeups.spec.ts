@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { NoCoordinator, type Wakeup } from '../../lib/cluster/cluster-coordinator.js';
+import { NoCoordinator, type Wakeup } from '../../lib/store/cluster-coordinator.js';
 import { ClusterMessages } from '../../lib/cluster/cluster-messages.js';
 import { wakeLanes } from '../../lib/client/intake/intake.js';
 import { type NewJob } from '../../lib/store/job-store.js';

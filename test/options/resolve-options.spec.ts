@@ -9,6 +9,7 @@ import {
 import { redactSecrets } from '../../lib/support/logging/redact-secrets.js';
 import { type RatchetOptions } from '../../lib/nest/options.js';
 import { type ResolvedOptions, resolveOptions } from '../../lib/nest/resolve-options.js';
+import { databaseOf } from '../support/database-choice.js';
 
 const DATABASE = { dataSource: 'default' };
 
@@ -336,7 +337,7 @@ describe('resolveOptions', () => {
       const token = Symbol('orders');
       const instance = new DataSource({ type: 'postgres' });
       for (const dataSource of ['default', 'orders', token, DataSource, instance]) {
-        expect(resolve({ dataSource }).database).toEqual({ kind: 'dataSource', dataSource });
+        expect(databaseOf({ dataSource })).toEqual({ kind: 'dataSource', dataSource });
       }
       expect(problems({ dataSource: 5 })).toHaveLength(1);
       expect(problems({ dataSource: { type: 'postgres' } })).toHaveLength(1);
@@ -345,7 +346,7 @@ describe('resolveOptions', () => {
     it('takes a URL or its parts as connection', () => {
       const password = () => 'secret';
       const url = 'postgres://me@db:5433/shop';
-      const database = (connection: object | string) => resolveOptions({ connection }).database;
+      const database = (connection: object | string) => databaseOf({ connection });
       expect(database(url)).toEqual({ kind: 'connection', settings: { url } });
       expect(database({ url, ssl: true })).toEqual({
         kind: 'connection',
@@ -378,7 +379,7 @@ describe('resolveOptions', () => {
       try {
         expect(problems({ connection: { url: undefined } }).join()).toContain('is DATABASE_URL set?');
         env.replaceValue({ PGHOST: 'db' });
-        expect(resolveOptions({ connection: { url: undefined } }).database.kind).toBe('connection');
+        expect(databaseOf({ connection: { url: undefined } }).kind).toBe('connection');
       } finally {
         env.restore();
       }
@@ -397,14 +398,12 @@ describe('resolveOptions', () => {
     });
 
     it('takes embedded with a folder and a port', () => {
-      expect(resolveOptions({ database: 'embedded' }).database).toEqual({
+      expect(databaseOf({ database: 'embedded' })).toEqual({
         kind: 'embedded',
         dataDir: '.ratchet/postgres',
         port: undefined,
       });
-      expect(
-        resolveOptions({ database: { embedded: { dataDir: '/data/pg', port: 5499 } } }).database,
-      ).toEqual({
+      expect(databaseOf({ database: { embedded: { dataDir: '/data/pg', port: 5499 } } })).toEqual({
         kind: 'embedded',
         dataDir: '/data/pg',
         port: 5499,

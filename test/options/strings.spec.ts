@@ -5,6 +5,7 @@ import { defineJob, RatchetModule } from '../../lib/index.js';
 import { readMetricsOptions } from '../../lib/metrics/metrics-options.js';
 import { resolveOptions } from '../../lib/nest/resolve-options.js';
 import { RatchetTestingModule } from '../../lib/testing/index.js';
+import { databaseOf } from '../support/database-choice.js';
 
 const resolve = (options: object) => resolveOptions({ connection: 'postgres://db/shop', ...options });
 
@@ -64,7 +65,7 @@ describe('module options that are strings', () => {
 
   it('an empty password is accepted', () => {
     const connection = { host: 'db', password: '' };
-    expect(resolve({ connection }).database).toEqual({ kind: 'connection', settings: connection });
+    expect(databaseOf({ connection })).toEqual({ kind: 'connection', settings: connection });
   });
 
   it('spaces, line ends, letter case and digit separators do not matter', () => {

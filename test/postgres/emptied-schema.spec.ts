@@ -1,7 +1,11 @@
 import { afterEach, beforeEach, describe, expect, it } from '@jest/globals';
 import { DataSource } from 'typeorm';
 import { MIGRATIONS } from '../../lib/stores/postgres/migrations/index.js';
-import { migrationSql, migrationTableSql, stepSql } from '../../lib/stores/postgres/migrations/migration-sql.js';
+import {
+  migrationSql,
+  migrationTableSql,
+  stepSql,
+} from '../../lib/stores/postgres/migrations/migration-sql.js';
 import { type MigrationMode } from '../../lib/stores/postgres/migrations/migrator.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { createStore, newJob, registerTestNode } from '../support/store.js';

@@ -2,7 +2,11 @@ import { afterEach, beforeEach, describe, expect, it } from '@jest/globals';
 import { clientConfigOf } from '../../lib/stores/postgres/connections/connection-config.js';
 import { PoolSqlClient } from '../../lib/stores/postgres/connections/pool-sql-client.js';
 import { MIGRATIONS, SCHEMA_VERSION } from '../../lib/stores/postgres/migrations/index.js';
-import { migrationSql, migrationTableSql, stepSql } from '../../lib/stores/postgres/migrations/migration-sql.js';
+import {
+  migrationSql,
+  migrationTableSql,
+  stepSql,
+} from '../../lib/stores/postgres/migrations/migration-sql.js';
 import { type PostgresJobStore } from '../../lib/stores/postgres/postgres-job-store.js';
 import { type Row, type SqlClient } from '../../lib/stores/postgres/sql.js';
 import { until } from '../chaos/chaos-fixture.js';

@@ -1,4 +1,4 @@
-import { NoCoordinator } from '../../lib/cluster/cluster-coordinator.js';
+import { NoCoordinator } from '../../lib/store/cluster-coordinator.js';
 import { ClusterMessages } from '../../lib/cluster/cluster-messages.js';
 import { DebugPoints, EngineEvents } from '../../lib/events/engine-events.js';
 import { type RecurringParts } from '../../lib/schedules/recurring-parts.js';

@@ -1,5 +1,5 @@
 import { beforeEach, describe, expect, it } from '@jest/globals';
-import { ClusterCoordinator, type Wakeup, type WakeupHint } from '../../lib/cluster/cluster-coordinator.js';
+import { ClusterCoordinator, type Wakeup, type WakeupHint } from '../../lib/store/cluster-coordinator.js';
 import { ClusterMessages } from '../../lib/cluster/cluster-messages.js';
 import { type PriorityRank } from '../../lib/jobs/priority.js';
 import { PostgresScheduleStore } from '../../lib/stores/postgres/postgres-schedule-store.js';

@@ -1,10 +1,10 @@
-import { type ClusterSignal, NoCoordinator, type Wakeup } from '../../lib/cluster/cluster-coordinator.js';
+import { type ClusterSignal, NoCoordinator, type Wakeup } from '../../lib/store/cluster-coordinator.js';
 import { ClusterMessages } from '../../lib/cluster/cluster-messages.js';
 import { type Submitted } from '../../lib/client/intake/intake.js';
 import { JobMaker, type JobMakerOptions } from '../../lib/client/job-maker.js';
 import { JobScheduler, type JobSchedulerParts } from '../../lib/client/job-scheduler.js';
 import { type NewJob } from '../../lib/store/job-store.js';
-import { noResults } from '../support/results.js';
+import { noReasons, noResults } from '../support/results.js';
 
 /** A scheduler whose jobs go into a list. */
 export function listScheduler(
@@ -32,6 +32,7 @@ export function listScheduler(
     maker,
     messages,
     results: noResults,
+    reasons: noReasons,
     intake: {
       async submit(making, transaction) {
         const job = await making;

@@ -1,6 +1,6 @@
 import { hostname } from 'node:os';
 import { Logger, type LoggerService } from '@nestjs/common';
-import { NoCoordinator } from '../../lib/cluster/cluster-coordinator.js';
+import { NoCoordinator } from '../../lib/store/cluster-coordinator.js';
 import { ClusterMessages } from '../../lib/cluster/cluster-messages.js';
 import { MainThreadBeater } from '../../lib/worker/heartbeat/beater.js';
 import { DefaultNodeIdentity } from '../../lib/cluster/node-identity.js';

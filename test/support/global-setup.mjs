@@ -76,7 +76,9 @@ export default async function setup() {
   forgetOldCompilations();
   const library = join(ROOT, '.ratchet', `test-library-${process.pid}`);
   compileFolder(join(ROOT, 'lib'), library);
-  const { startEmbeddedPostgres } = await import(pathToFileURL(join(library, 'embedded', 'index.js')).href);
+  const { startEmbeddedPostgres } = await import(
+    pathToFileURL(join(library, 'stores', 'postgres', 'embedded', 'index.js')).href
+  );
   const folder = await makeDataFolder();
   await chmod(folder, 0o755);
   const dataDir = join(folder, 'data');

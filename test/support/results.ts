@@ -7,6 +7,8 @@ import {
 } from '../../lib/client/results/result-waiter.js';
 import { type JobStore } from '../../lib/store/job-store.js';
 import { testSettings } from './engine-node.js';
+import { missingPart } from '../../lib/store/missing-part.js';
+import { ReasonStore } from '../../lib/store/reason-store.js';
 
 /** As the module would make it, on a clock that passes. Where nobody watches, the store needs `ended` only. */
 export function resultWaiter(
@@ -29,3 +31,6 @@ export const noResults: Results = {
   },
   result: () => Promise.reject(new Error('no result is awaited in this test')),
 };
+
+/** For a `JobScheduler` whose test does not call `explain` or `diagnose`. */
+export const noReasons = missingPart(ReasonStore, (method) => new Error(`${method} was not expected`));

@@ -2,7 +2,10 @@ import type pg from 'pg';
 import { uuidv7 } from 'uuidv7';
 import { clientConfigOf } from '../../lib/stores/postgres/connections/connection-config.js';
 import { PoolSqlClient } from '../../lib/stores/postgres/connections/pool-sql-client.js';
-import { PostgresJobStore, type PostgresJobStoreOptions } from '../../lib/stores/postgres/postgres-job-store.js';
+import {
+  PostgresJobStore,
+  type PostgresJobStoreOptions,
+} from '../../lib/stores/postgres/postgres-job-store.js';
 import { INLINE_PAYLOAD_BYTES } from '../../lib/stores/postgres/sql.js';
 import {
   type BucketRef,

@@ -17,7 +17,7 @@ import { type RatchetBuckets } from '../../client/ratchet-buckets.js';
 import { type RatchetLimits } from '../../client/ratchet-limits.js';
 import { type RecurringScheduler } from '../../client/schedules/recurring-scheduler.js';
 import { type RatchetStatistics } from '../statistics/ratchet-statistics.js';
-import { type JobStore } from '../../store/job-store.js';
+import { type JobRecords } from '../../store/job-records.js';
 import { type StepStore } from '../../store/step-store.js';
 import {
   type Action,
@@ -39,7 +39,7 @@ export interface Services {
   readonly statistics: RatchetStatistics;
   /** None without PostgreSQL. */
   readonly steps: Pick<StepStore, 'isAwaited'> | undefined;
-  readonly store: Pick<JobStore, 'countWorkflows'>;
+  readonly store: Pick<JobRecords, 'countWorkflows'>;
 }
 
 interface Wording {

@@ -1,6 +1,7 @@
 import { performance } from 'node:perf_hooks';
 import { EnqueueConflictError, EnqueueInDoubtError } from '../../errors/enqueue-errors.js';
-import { type Inserted, type JobStore, type NewJob } from '../../store/job-store.js';
+import { type Inserted, type NewJob } from '../../store/job-store.js';
+import { type JobRecords } from '../../store/job-records.js';
 import { faultKindOf, isLockTimeout, StoreError } from '../../store/store-fault.js';
 import { inTime, realTime, sleep } from '../../support/timing/clock.js';
 import { spread } from '../../support/timing/retry.js';
@@ -42,7 +43,7 @@ export interface Persistence {
  */
 export class InsertRetry {
   constructor(
-    private readonly store: Pick<JobStore, 'insert' | 'get'>,
+    private readonly store: Pick<JobRecords, 'insert' | 'get'>,
     private readonly deadlineMs = DEADLINE_MS,
   ) {}
 

@@ -7,15 +7,10 @@ import { priorityOf } from '../../jobs/priority.js';
 import { type LineLogger } from '../../support/logging/line-logger.js';
 import { type EngineEvents } from '../../events/engine-events.js';
 import { type JobEnqueuedEvent } from '../../events/ratchet-event-map.js';
-import {
-  allOrNothing,
-  type Inserted,
-  type JobStore,
-  type NewJob,
-  type StoreTransaction,
-} from '../../store/job-store.js';
+import { allOrNothing, type Inserted, type NewJob, type StoreTransaction } from '../../store/job-store.js';
 import { realTime, within } from '../../support/timing/clock.js';
-import { CallersTransactions } from '../../stores/postgres/transactions/callers-transactions.js';
+import { type JobRecords } from '../../store/job-records.js';
+import { type Transactions } from '../../store/transactions.js';
 import { accepted, type Accepted, Backlog, type BacklogLimits, Gathering, KeyedTurns } from './gathering.js';
 import { enqueueError, InsertRetry } from './insert-retry.js';
 import { type JoinedCall } from '../../store/joined-call.js';
@@ -35,12 +30,11 @@ export interface JobTaker {
 }
 
 export interface IntakeOptions {
-  readonly store: JobStore;
+  readonly store: Pick<JobRecords, 'insert' | 'get'>;
   readonly messages: ClusterMessages;
   /** Told of every commit that is heard of. */
   readonly events?: EngineEvents;
-  /** The app's DataSource, when Ratchet's tables are reached by it. */
-  readonly dataSource?: object;
+  readonly transactions: Transactions;
   /** The module option `transaction`. */
   readonly ambient?: () => unknown;
   /** How many jobs with keys may wait. */
@@ -67,12 +61,12 @@ const SILENT: LineLogger = { log: () => undefined, warn: () => undefined, error:
  */
 export class Intake {
   /** Schedules join them too. */
-  readonly transactions: CallersTransactions;
-  readonly #store: JobStore;
+  readonly transactions: Transactions;
+  readonly #store: IntakeOptions['store'];
   readonly #messages: ClusterMessages;
   readonly #events: EngineEvents | undefined;
   readonly #lanes: IntakeOptions['lanes'];
-  readonly #hasAmbient: boolean;
+  readonly #ambient: IntakeOptions['ambient'];
   readonly #inserts: InsertRetry;
   readonly #gathering: Gathering;
   readonly #report: UnsavedReport;
@@ -83,7 +77,7 @@ export class Intake {
   readonly #outstanding = new Outstanding();
   #taker: JobTaker | undefined;
 
-  constructor({ store, messages, events, dataSource, ambient, limits, ...options }: IntakeOptions) {
+  constructor({ store, messages, events, transactions, ambient, limits, ...options }: IntakeOptions) {
     this.#store = store;
     this.#messages = messages;
     this.#events = events;
@@ -99,13 +93,8 @@ export class Intake {
       limits: options.buffer ?? BUFFER,
       report: this.#report,
     });
-    this.#hasAmbient = ambient !== undefined;
-    this.transactions = new CallersTransactions({
-      store,
-      dataSource,
-      ambient,
-      logger: options.logger ?? SILENT,
-    });
+    this.#ambient = ambient;
+    this.transactions = transactions;
   }
 
   /**
@@ -174,7 +163,9 @@ export class Intake {
 
   /** The transaction that the module option `transaction` finds for the calling code. */
   ambientTransaction(): unknown {
-    return this.#hasAmbient ? this.transactions.ambient() : undefined;
+    if (!this.#ambient) return undefined;
+    const handle = this.#ambient();
+    return this.transactions.isOpen(handle) ? handle : undefined;
   }
 
   /** Jobs of `durability: 'buffered'` that are not saved yet. */
@@ -215,7 +206,7 @@ export class Intake {
   #find(given: unknown, making: Promise<unknown>): JoinedCall | undefined {
     // Awaited later, or never when this throws.
     making.catch(() => undefined);
-    const handle = given ?? (this.#hasAmbient ? this.transactions.ambient() : undefined);
+    const handle = given ?? this.ambientTransaction();
     return handle === undefined ? undefined : this.transactions.join(handle);
   }
 

@@ -4,8 +4,8 @@
  */
 import { type HandlerRegistry } from '../../jobs/handler-registry.js';
 import { type BucketStore } from '../../store/bucket-store.js';
-import { type JobStore } from '../../store/job-store.js';
-import { MissingBucketStore } from '../../store/missing-stores.js';
+import { type JobRecords } from '../../store/job-records.js';
+import { type NodeRegistry } from '../../store/node-registry.js';
 import { type JobFacts, type NodeFacts, ReasonStore, type Work } from '../../store/reason-store.js';
 import { findCycleOf, type WaitGraph } from '../../store/wait-graph.js';
 
@@ -16,10 +16,10 @@ export class PortReasonStore extends ReasonStore {
 
   constructor(
     private readonly parts: {
-      readonly store: Pick<JobStore, 'get' | 'executions'>;
+      readonly store: Pick<JobRecords, 'get' | 'executions'>;
       readonly now: () => Date | Promise<Date>;
       readonly nodes: Nodes;
-      readonly buckets?: BucketStore;
+      readonly buckets?: BucketStore | undefined;
       readonly waitGraph?: WaitGraph | undefined;
     },
   ) {
@@ -31,7 +31,7 @@ export class PortReasonStore extends ReasonStore {
     const job = await store.get(id);
     if (!job) return undefined;
     const now = await this.parts.now();
-    const lanes = !buckets || buckets instanceof MissingBucketStore ? [] : await buckets.lanes();
+    const lanes = (await buckets?.lanes()) ?? [];
     const pausedLanes = lanes.flatMap(({ name, pausedAt }) => (pausedAt ? [{ lane: name, pausedAt }] : []));
     const lastExecution = (await store.executions(id)).at(-1);
     return {
@@ -50,7 +50,7 @@ const serving = (lanes: readonly string[]): Pick<NodeFacts, 'lanes' | 'buckets'>
 });
 
 /** The nodes that a store lists, each taken to serve its lanes. */
-export function listedNodes(store: Pick<JobStore, 'nodes'>, graceMs: number): Nodes {
+export function listedNodes(store: Pick<NodeRegistry, 'nodes'>, graceMs: number): Nodes {
   return async () =>
     (await store.nodes()).map((node) => ({
       ...node,

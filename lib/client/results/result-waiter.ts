@@ -10,7 +10,13 @@ import {
   ResultTimeoutError,
 } from '../../errors/result-errors.js';
 import { accept, type InputRefusal, readInput, type RulesFor } from '../../support/input/reader.js';
-import { abortReason, isAborted, isAbortSignal, isUuid, MAX_DURATION_MS } from '../../support/input/values.js';
+import {
+  abortReason,
+  isAborted,
+  isAbortSignal,
+  isUuid,
+  MAX_DURATION_MS,
+} from '../../support/input/values.js';
 import { type JobArrival } from '../../store/transaction-end.js';
 import { type ResultOptions } from '../../jobs/enqueue-options.js';
 import { type HandlerRegistry } from '../../jobs/handler-registry.js';
@@ -21,7 +27,8 @@ import { Throttle } from '../../support/logging/throttle.js';
 import { type EngineEvents } from '../../events/engine-events.js';
 import { type WorkerSettings } from '../../settings/worker-settings.js';
 import { FaultLog } from '../../store/fault-log.js';
-import { type EndedAnswer, type JobStore, type WatchedAnswer } from '../../store/job-store.js';
+import { type EndedAnswer, type WatchedAnswer } from '../../store/job-store.js';
+import { type JobRecords } from '../../store/job-records.js';
 import { Alarm, type Clock, inOwnContext, within } from '../../support/timing/clock.js';
 import { faultDelayMs } from '../../support/timing/retry.js';
 import { currentJob } from '../../worker/execution/context.js';
@@ -37,7 +44,7 @@ import { JobUpdates, type JobWatch, Watcher, type WatchOptions } from './job-wat
 import { type AboutJob, LaneWaits } from './lane-waits.js';
 
 export interface ResultWaiterParts {
-  readonly store: Pick<JobStore, 'ended' | 'watched'>;
+  readonly store: Pick<JobRecords, 'ended' | 'watched'>;
   /** Of timeouts. */
   readonly clock: Clock;
   /** Of the questions, when that is another one: where the clock stands still, ends have to be noticed all the same. */

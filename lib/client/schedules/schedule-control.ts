@@ -12,7 +12,7 @@ import {
   ScheduleKeyHeldError,
 } from '../../errors/recurring-errors.js';
 import { counted, nearest, showValue } from '../../errors/wording.js';
-import { type CallersTransactions } from '../../stores/postgres/transactions/callers-transactions.js';
+import { type Transactions } from '../../store/transactions.js';
 import { type HandlerRegistry } from '../../jobs/handler-registry.js';
 import { type JobDefinition } from '../../jobs/job-definition.js';
 import { priorityOf } from '../../jobs/priority.js';
@@ -52,7 +52,7 @@ export interface ScheduleControlParts {
   /** Of schedules that do not say one. */
   readonly timeZone: string;
   /** Undefined: there is no database, and a transaction that is given is a stand-in. */
-  readonly transactions?: Pick<CallersTransactions, 'join'> | undefined;
+  readonly transactions?: Pick<Transactions, 'join'> | undefined;
 }
 
 /** Where changes are written, and when they count. */

@@ -1,5 +1,5 @@
 /** What the coordinators over Redis, NATS and AMQP share: one link after the other, until the close. It loads no client. */
-import { type CoordinatorHealth } from '../cluster-coordinator.js';
+import { type CoordinatorHealth } from '../../store/cluster-coordinator.js';
 import { BroadcastCoordinator } from '../coordinators/broadcast-coordinator.js';
 import {
   Hearing,

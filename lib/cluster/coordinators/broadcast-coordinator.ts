@@ -13,7 +13,7 @@ import {
   type CoordinatorHealth,
   type Wakeup,
   type WakeupHint,
-} from '../cluster-coordinator.js';
+} from '../../store/cluster-coordinator.js';
 import { Listeners } from '../cluster-messages.js';
 import {
   type CoordinatorMessage,

@@ -1,7 +1,12 @@
 /** Messages between nodes: their text on the wire, and how those that wait to be sent are merged. */
 import { JOB_LIMITS } from '../../jobs/job-rules.js';
 import { type PriorityRank } from '../../jobs/priority.js';
-import { type ClusterSignal, type JobSignal, type Wakeup, type WakeupHint } from '../cluster-coordinator.js';
+import {
+  type ClusterSignal,
+  type JobSignal,
+  type Wakeup,
+  type WakeupHint,
+} from '../../store/cluster-coordinator.js';
 
 /** What one process tells the others. */
 export type CoordinatorMessage = ({ readonly kind: 'wakeup' } & Wakeup) | ClusterSignal;

@@ -7,7 +7,11 @@ import {
   type JobPolicy,
   type OfferedContext,
 } from '../../jobs/job-definition.js';
-import { failureDefinition, type JobFailureDecorator, type JobFailurePolicy } from '../../jobs/job-failure.js';
+import {
+  failureDefinition,
+  type JobFailureDecorator,
+  type JobFailurePolicy,
+} from '../../jobs/job-failure.js';
 import { type JobOptions, readTransactional, type Transactional } from '../../jobs/transactional.js';
 import { type JobMark, markMethod } from './marks.js';
 

@@ -6,14 +6,15 @@ import { type ClientConfig } from 'pg';
 import { type DataSource } from './clients/typeorm.js';
 import { DataSourceNotFoundError, DataSourceUnfitError } from '../../errors/boot-errors.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
-import { type ResolvedOptions } from '../../nest/resolve-options.js';
+import { type StoreContext } from '../../store/store.js';
+import { type DatabaseChoice } from './database-choice.js';
 import { clientConfigOf, connectionConfigOf } from './connections/connection-config.js';
 import { DataSourceSqlClient } from './connections/data-source-sql-client.js';
 import { PoolSqlClient } from './connections/pool-sql-client.js';
 import { type SqlClient } from './sql.js';
 
 /** The way to the database, whichever of the three the options chose. */
-export interface RatchetDatabaseLink {
+export interface DatabaseLink {
   /** For what the app asks: its own DataSource, or a pool. */
   readonly client: SqlClient;
   /** For the engine's own connections, asked anew for each. */
@@ -25,10 +26,9 @@ export interface RatchetDatabaseLink {
 }
 
 export async function openDatabase(
-  options: ResolvedOptions,
-  modules: ModulesContainer,
-): Promise<RatchetDatabaseLink> {
-  const { database } = options;
+  database: DatabaseChoice,
+  { modules, pool }: Pick<StoreContext, 'modules' | 'pool'>,
+): Promise<DatabaseLink> {
   switch (database.kind) {
     case 'dataSource': {
       const dataSource = await findDataSource(database.dataSource, modules);
@@ -38,23 +38,19 @@ export async function openDatabase(
     case 'connection':
       return pooled(
         clientConfigOf(database.settings, (message) => logger.warn(message)),
-        options,
+        pool.client,
       );
     case 'embedded': {
       // Only here: the package that it needs is an optional peer.
       const { startEmbeddedPostgres } = await import('./embedded/index.js');
       const server = await startEmbeddedPostgres({ dataDir: database.dataDir, port: database.port });
-      return pooled(clientConfigOf(server.url), options, () => server.stop());
+      return pooled(clientConfigOf(server.url), pool.client, () => server.stop());
     }
   }
 }
 
-function pooled(
-  engine: () => Promise<ClientConfig>,
-  options: ResolvedOptions,
-  stop?: () => Promise<void>,
-): RatchetDatabaseLink {
-  const client = new PoolSqlClient(engine, options.pool.client);
+function pooled(engine: () => Promise<ClientConfig>, size: number, stop?: () => Promise<void>): DatabaseLink {
+  const client = new PoolSqlClient(engine, size);
   const close = async (): Promise<void> => {
     await client.close();
     await stop?.();

@@ -44,6 +44,8 @@ export class PostgresSession {
   /** Quoted. */
   readonly schema: string;
   readonly schemaName: string;
+  /** The application's side. */
+  readonly client: SqlClient;
   readonly engine: EngineConnections;
   readonly engineConfig: () => Promise<ClientConfig>;
   readonly roles: HandlerRoles;
@@ -53,7 +55,6 @@ export class PostgresSession {
   readonly recentWrites = new RecentWrites();
   /** Must not throw. */
   onBeat: ((beat: AcknowledgedBeat) => void) | undefined;
-  readonly #client: SqlClient;
   readonly #statements = new Map<MakeStatement, Statement>();
   #generation = '0';
 
@@ -62,7 +63,7 @@ export class PostgresSession {
     this.schemaName = options.schema;
     this.roles = new HandlerRoles(options.schema, this.schema);
     this.encoding = new DatabaseEncoding(this.schema);
-    this.#client = options.client;
+    this.client = options.client;
     this.engineConfig = options.engine;
     this.engine = new EngineConnections(options.engine, options.exchangeConnections, options.nodeLabel);
   }
@@ -108,7 +109,7 @@ export class PostgresSession {
         ? withPlainNames(
             await this.engine.watched('app', this.roles.query(transaction, statement.text, parameters)),
           )
-        : await this.engine.watched('app', this.#client.query(statement, parameters));
+        : await this.engine.watched('app', this.client.query(statement, parameters));
     } catch (error) {
       if (error instanceof TransactionNotActiveError) throw error;
       const fault = toStoreError(error);
@@ -168,7 +169,7 @@ export class PostgresSession {
   /** A transaction of our own on the application's side. */
   async transaction<T>(work: (transaction: StoreTransaction) => Promise<T>): Promise<T> {
     try {
-      return await this.#client.transaction(work);
+      return await this.client.transaction(work);
     } catch (error) {
       throw toStoreError(error);
     }
@@ -196,7 +197,7 @@ export class PostgresSession {
   }
 
   async close(): Promise<void> {
-    await Promise.all([this.engine.close(), this.#client.close()]);
+    await Promise.all([this.engine.close(), this.client.close()]);
   }
 }
 

@@ -6,7 +6,7 @@ import {
   type ClusterSignal,
   type Wakeup,
   type WakeupHint,
-} from '../../cluster/cluster-coordinator.js';
+} from '../../store/cluster-coordinator.js';
 import { type PriorityRank } from '../../jobs/priority.js';
 import { inTime, realTime, sleep } from '../../support/timing/clock.js';
 import { contractRunner, type ContractRunner } from './contract-runner.js';

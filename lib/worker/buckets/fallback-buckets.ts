@@ -1,6 +1,11 @@
 import { type LineLogger } from '../../support/logging/line-logger.js';
 import { type EngineEvents } from '../../events/engine-events.js';
-import { type HandlerFilter, type JobStore, type NodeRef, type StarvingAnswer } from '../../store/job-store.js';
+import {
+  type HandlerFilter,
+  type JobStore,
+  type NodeRef,
+  type StarvingAnswer,
+} from '../../store/job-store.js';
 import { type Clock } from '../../support/timing/clock.js';
 import { PeriodicTask } from '../../support/timing/periodic-task.js';
 import { spread } from '../../support/timing/retry.js';

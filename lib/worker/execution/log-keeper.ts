@@ -16,10 +16,10 @@ import {
   type ClaimedJob,
   type JobLogLevel,
   type JobLogLine,
-  type JobStore,
   type LogLimits,
   type StoredLogLine,
 } from '../../store/job-store.js';
+import { type JobRecords } from '../../store/job-records.js';
 import { isOutage } from '../../store/store-fault.js';
 import { Alarm, type Clock, inOwnContext, realTime, within } from '../../support/timing/clock.js';
 import { faultDelayMs, retry } from '../../support/timing/retry.js';
@@ -28,7 +28,7 @@ import { faultDelayMs, retry } from '../../support/timing/retry.js';
 type Leftovers = Record<'logs' | 'steps', string[]>;
 
 export interface LogKeeperParts {
-  readonly store: Pick<JobStore, 'appendLogs' | 'deleteLogs' | 'deleteSteps' | 'logs'>;
+  readonly store: Pick<JobRecords, 'appendLogs' | 'deleteLogs' | 'deleteSteps' | 'logs'>;
   /** Stamps the lines. Writes go by the real time: this one stands still in tests. */
   readonly clock: Clock;
   readonly events: EngineEvents;

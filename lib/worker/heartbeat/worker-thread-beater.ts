@@ -332,7 +332,8 @@ export class WorkerThreadBeater implements Beater {
 
 /** Not `new URL(…, import.meta.url)`, which bundlers take for an import. A CommonJS bundle has no such URL at all. */
 function scriptPath(): string {
-  if (import.meta.url) return join(dirname(fileURLToPath(import.meta.url)), '../../stores/postgres/cluster/beat-worker.mjs');
+  if (import.meta.url)
+    return join(dirname(fileURLToPath(import.meta.url)), '../../stores/postgres/cluster/beat-worker.mjs');
   throw Object.assign(new Error('beat-worker.mjs is not in the bundle'), { code: 'MODULE_NOT_FOUND' });
 }
 

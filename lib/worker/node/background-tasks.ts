@@ -10,7 +10,7 @@ import { type ServedLane } from '../../settings/lanes.js';
 import { NodeRecurring } from '../../schedules/node-recurring.js';
 import { ScheduleSweep } from '../../schedules/schedule-registration.js';
 import { type NodeRef } from '../../store/job-store.js';
-import { MissingScheduleStore } from '../../store/missing-stores.js';
+import { unlessMissing } from '../../store/missing-part.js';
 import { type ScheduleStore } from '../../store/schedule-store.js';
 import { type NodeParts } from '../parts.js';
 import { BlockedLanes } from './blocked-lanes.js';
@@ -174,7 +174,7 @@ function recurringOf(node: NodeParts): NodeRecurring | undefined {
 
 /** Where the cluster's schedules are, if they are anywhere. */
 function schedulesOf({ schedules }: NodeParts): ScheduleStore | undefined {
-  return schedules instanceof MissingScheduleStore ? undefined : schedules;
+  return unlessMissing(schedules);
 }
 
 /** Whether nodes live that began before this one, all by the database's clock. */

@@ -10,7 +10,10 @@ import {
 } from 'nestjs-ratchet';
 import { RatchetHealthIndicator, RatchetHealthModule } from 'nestjs-ratchet/health';
 import { describeCoordinatorContract } from 'nestjs-ratchet/testing';
-import { type BrokerCoordinator, type BrokerOptions } from '../../../lib/cluster/brokers/broker-coordinator.js';
+import {
+  type BrokerCoordinator,
+  type BrokerOptions,
+} from '../../../lib/cluster/brokers/broker-coordinator.js';
 import { realTime, sleep, Waiters } from '../../../lib/support/timing/clock.js';
 import { coordinatorByUrl } from '../../../sample/coordinator/by-url.js';
 import { ChaosFixture, said } from '../../chaos/chaos-fixture.js';

@@ -1,4 +1,4 @@
-import { NoCoordinator } from '../../../lib/cluster/cluster-coordinator.js';
+import { NoCoordinator } from '../../../lib/store/cluster-coordinator.js';
 import { describeCoordinatorContract } from '../../../lib/testing/contract/coordinator-contract.js';
 import { MemoryCoordinator, MemoryHub } from './memory-coordinator.js';
 import { PostgresFixture } from './postgres-fixture.js';

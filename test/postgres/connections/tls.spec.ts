@@ -3,7 +3,6 @@ import { type AddressInfo, createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { type RatchetConnectionOptions } from 'nestjs-ratchet';
-import { resolveOptions } from '../../../lib/nest/resolve-options.js';
 import { toConnectError } from '../../../lib/stores/postgres/connections/classify-fault.js';
 import { clientConfigOf } from '../../../lib/stores/postgres/connections/connection-config.js';
 import { PoolSqlClient } from '../../../lib/stores/postgres/connections/pool-sql-client.js';
@@ -12,6 +11,7 @@ import { serverUrl } from '../../support/database.js';
 import { HandlerApps } from '../../support/handler-app.js';
 import { createTlsProxy } from '../../support/tls-proxy.js';
 import { until } from '../../support/until.js';
+import { databaseOf } from '../../support/database-choice.js';
 
 const folder = mkdtempSync(join(tmpdir(), 'ratchet-tls-'));
 const servers: { close(): unknown }[] = [];
@@ -145,7 +145,7 @@ describe('the option ssl beside TLS parameters in the URL', () => {
 
 describe('the check of the TLS options at boot', () => {
   const url = 'postgres://app:hunter2@localhost/app';
-  const read = (connection: unknown): unknown => resolveOptions({ connection } as never).database;
+  const read = (connection: unknown): unknown => databaseOf({ connection });
 
   it.each([
     [1, true],

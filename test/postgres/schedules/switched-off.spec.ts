@@ -1,6 +1,6 @@
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from '@jest/globals';
 import { uuidv7 } from 'uuidv7';
-import { NoCoordinator } from '../../../lib/cluster/cluster-coordinator.js';
+import { NoCoordinator } from '../../../lib/store/cluster-coordinator.js';
 import { ClusterMessages } from '../../../lib/cluster/cluster-messages.js';
 import { type Overlap } from '../../../lib/jobs/recurrence.js';
 import { EngineEvents } from '../../../lib/events/engine-events.js';

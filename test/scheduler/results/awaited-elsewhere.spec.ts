@@ -1,5 +1,5 @@
 import { afterEach, describe, expect, it } from '@jest/globals';
-import { type ClusterSignal } from '../../../lib/cluster/cluster-coordinator.js';
+import { type ClusterSignal } from '../../../lib/store/cluster-coordinator.js';
 import { ClusterMessages } from '../../../lib/cluster/cluster-messages.js';
 import { EngineEvents } from '../../../lib/events/engine-events.js';
 import { type JobStore } from '../../../lib/store/job-store.js';

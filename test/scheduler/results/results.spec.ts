@@ -2,7 +2,7 @@ import { getEventListeners } from 'node:events';
 import { afterEach, describe, expect, it } from '@jest/globals';
 import fc from 'fast-check';
 import { uuidv7 } from 'uuidv7';
-import { NoCoordinator } from '../../../lib/cluster/cluster-coordinator.js';
+import { NoCoordinator } from '../../../lib/store/cluster-coordinator.js';
 import { ClusterMessages } from '../../../lib/cluster/cluster-messages.js';
 import { JobFailedError } from '../../../lib/errors/result-errors.js';
 import { TransactionEnd } from '../../../lib/store/transaction-end.js';

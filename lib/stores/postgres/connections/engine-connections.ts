@@ -1,4 +1,5 @@
 /** The engine's own connections: which ones a node has, how one of them works, and how the worker's two loops share theirs. */
+import { type RequestUse } from '../../../store/store.js';
 import { type Writable } from 'node:stream';
 import pg, { type ClientConfig } from 'pg';
 import { StoreClosedError } from '../../../errors/store-errors.js';
@@ -26,9 +27,6 @@ const BEHIND_A_POOLER =
   'statements is planned anew, and in transaction mode the work of other processes is found by polling, unless the option ' +
   'coordinator names Redis, NATS or AMQP. ' +
   'For full speed give Ratchet a direct URL (the option connection, or a second DataSource).';
-
-/** What a request to the database is for. `app`: enqueues and queries, on the application's side. */
-export type RequestUse = 'claim' | 'record' | 'service' | 'heartbeat' | 'app';
 
 /**
  * The connections of a worker node: those of its two loops, and one for everything that may wait (probe, reconcile, rescue,

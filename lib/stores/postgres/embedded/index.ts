@@ -4,4 +4,4 @@
  * @packageDocumentation
  */
 export { type EmbeddedPostgres, startEmbeddedPostgres } from './embedded-postgres.js';
-export { type EmbeddedDatabaseOptions } from '../../../nest/options.js';
+export { type EmbeddedDatabaseOptions } from '../options.js';

@@ -3,7 +3,12 @@ import { isUuid } from '../../../support/input/values.js';
 import { type ExecutionOutcome, type JobStatus, type TerminalJobStatus } from '../../../jobs/job-status.js';
 import { isoText } from '../../../jobs/json-writer.js';
 import { type PriorityRank } from '../../../jobs/priority.js';
-import { type EndedAnswer, type EndedJob, type ExecutionView, type JobView } from '../../../store/job-store.js';
+import {
+  type EndedAnswer,
+  type EndedJob,
+  type ExecutionView,
+  type JobView,
+} from '../../../store/job-store.js';
 import {
   ERROR_HEAD_LENGTH,
   type LiveJob,

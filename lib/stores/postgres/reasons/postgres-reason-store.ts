@@ -49,7 +49,7 @@ export class PostgresReasonStore extends ReasonStore implements Examination {
   constructor(
     private readonly session: PostgresSession,
     private readonly client: SqlClient,
-    private readonly clock: Clock,
+    private readonly clock: Pick<Clock, 'now'>,
     private readonly graceMs: number,
   ) {
     super();

@@ -1,8 +1,14 @@
 /** From what a caller gives as `transaction`, or the module option returns, to a place in that transaction. */
 import { clientOf } from '../clients/any-client.js';
 import { TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
-import { type LineLogger } from '../../../support/logging/line-logger.js';
+import { loggerOf } from '../../../support/logging/line-logger.js';
 import { type JobStore } from '../../../store/job-store.js';
+import { type AppTransactions } from '../../../store/app-transactions.js';
+import { type Transactions } from '../../../store/transactions.js';
+import { type HandlerTransactionSource } from '../clients/client.js';
+import { type DatabaseLink } from '../database.js';
+import { DataSourceTransactions } from './data-source-transactions.js';
+import { LentTransactions } from './lent-transactions.js';
 import { AfterCommit } from './after-commit.js';
 import { ClientCalls } from './client-calls.js';
 import { CommitWatch } from './commit-watch.js';
@@ -10,25 +16,28 @@ import { Enlistment } from './enlistment.js';
 import { type JoinedCall } from '../../../store/joined-call.js';
 import { type JoinedTransaction, JoinedTransactions } from './joined-transactions.js';
 
-export interface CallersTransactionsParts {
-  readonly store: JobStore;
-  readonly dataSource: object | undefined;
-  readonly ambient: (() => unknown) | undefined;
-  readonly logger: LineLogger;
-}
-
-export class CallersTransactions {
+export class CallersTransactions implements Transactions {
   readonly watch: CommitWatch;
-  readonly #ambient: CallersTransactionsParts['ambient'];
+  readonly forHandlers: AppTransactions | undefined;
   readonly #clients: ClientCalls;
   /** These three are TypeORM's way. */
   readonly #enlistment: Enlistment;
   readonly #joined: JoinedTransactions;
   readonly #afterCommit: AfterCommit;
 
-  constructor({ store, dataSource, ambient, logger }: CallersTransactionsParts) {
-    this.watch = new CommitWatch(store, logger);
-    this.#ambient = ambient;
+  /** @param handlerTransactions - the module option. */
+  constructor(
+    store: JobStore,
+    link: Partial<Pick<DatabaseLink, 'client' | 'dataSource'>> = {},
+    handlerTransactions?: unknown,
+  ) {
+    const { dataSource, client } = link;
+    const source = handlerTransactions as HandlerTransactionSource | undefined;
+    this.watch = new CommitWatch(store, loggerOf('RatchetIntake'));
+    this.forHandlers =
+      source && client
+        ? new LentTransactions({ source, store, beside: client, onEnd: this.watch.askNow })
+        : dataSource && new DataSourceTransactions(dataSource);
     this.#clients = new ClientCalls(store, this.watch);
     this.#joined = new JoinedTransactions((transaction) => store.enlist(transaction));
     this.#afterCommit = new AfterCommit(this.#joined);
@@ -39,11 +48,8 @@ export class CallersTransactions {
     });
   }
 
-  /** What the module option returns, if that is inside a transaction: outside of one such functions return the root handle. */
-  ambient(): unknown {
-    const handle = this.#ambient?.();
-    const isInside = clientOf(handle)?.open(handle) ?? this.#enlistment.isInside(handle);
-    return isInside ? handle : undefined;
+  isOpen(handle: unknown): boolean {
+    return Boolean(clientOf(handle)?.open(handle) ?? this.#enlistment.isInside(handle));
   }
 
   /**

@@ -2,13 +2,7 @@
 import { randomUUID } from 'node:crypto';
 import pg from 'pg';
 import { destroySocket, guarded, plainRows, plainTypes } from '../connections/driver.js';
-import {
-  ECHO_TEXT,
-  LISTEN_SETTINGS,
-  LISTENING_TEXT,
-  listenText,
-  SESSION_TEXT,
-} from './listen.js';
+import { ECHO_TEXT, LISTEN_SETTINGS, LISTENING_TEXT, listenText, SESSION_TEXT } from './listen.js';
 import { meetSession } from '../connections/server-session.js';
 import { type Row } from '../sql.js';
 import { type Clock, sleep, within } from '../../../support/timing/clock.js';

@@ -1,14 +1,12 @@
 import { type Client, type ClientConfig } from 'pg';
 import { redactSecrets } from '../../../support/logging/redact-secrets.js';
-import { type EngineEvents } from '../../../events/engine-events.js';
 import { channelOf, notifyOthers, PAYLOAD_BYTES } from './listen.js';
-import { PostgresJobStore } from '../postgres-job-store.js';
+import { type PostgresJobStore } from '../postgres-job-store.js';
 import { type PostgresSession } from '../session.js';
-import { type JobStore } from '../../../store/job-store.js';
 import { realTime } from '../../../support/timing/clock.js';
-import { type ClusterCoordinator, type CoordinatorHealth, NoCoordinator } from '../../../cluster/cluster-coordinator.js';
+import { type CoordinatorHealth } from '../../../store/cluster-coordinator.js';
 import { BroadcastCoordinator } from '../../../cluster/coordinators/broadcast-coordinator.js';
-import { healthToEvents, Hearing, LISTEN_TIMING, type ListenTiming } from '../../../cluster/coordinators/hearing.js';
+import { Hearing, LISTEN_TIMING, type ListenTiming } from '../../../cluster/coordinators/hearing.js';
 import { ListenConnection, SHARED_SESSIONS } from './listen-connection.js';
 
 export interface PostgresCoordinatorOptions {
@@ -90,17 +88,4 @@ export class PostgresCoordinator extends BroadcastCoordinator {
     // Of the pooler the store has warned.
     this.#hearing.down(reason, reason === SHARED_SESSIONS ? undefined : warning);
   }
-}
-
-export interface DefaultCoordinatorParts {
-  readonly store: JobStore;
-  readonly nodeId: string;
-  readonly worker: boolean;
-  readonly events: EngineEvents;
-}
-
-/** The coordinator of a module that names none: the database's own, where the jobs are in PostgreSQL. */
-export function defaultCoordinator({ store, events, ...node }: DefaultCoordinatorParts): ClusterCoordinator {
-  if (!(store instanceof PostgresJobStore)) return new NoCoordinator();
-  return new PostgresCoordinator({ ...node, store, onHealth: healthToEvents(events) });
 }

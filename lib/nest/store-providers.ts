@@ -1,0 +1,142 @@
+/** The providers that connect the app's store, open it, and offer its parts under the tokens that apps can inject or replace. */
+import { type Provider } from '@nestjs/common';
+import { ModuleRef, ModulesContainer } from '@nestjs/core';
+import { InvalidOptionError } from '../errors/boot-errors.js';
+import { LimitsUnsupportedError } from '../errors/limit-errors.js';
+import { StoreCapabilityError } from '../errors/store-capability-error.js';
+import { EngineEvents } from '../events/engine-events.js';
+import { HandlerRegistry } from '../jobs/handler-registry.js';
+import { BucketStore } from '../store/bucket-store.js';
+import { NoCoordinator } from '../store/cluster-coordinator.js';
+import { JobStore } from '../store/job-store.js';
+import { declaredLimits, LimitStore } from '../store/limit-store.js';
+import { missingPart, requirePart } from '../store/missing-part.js';
+import { ScheduleStore } from '../store/schedule-store.js';
+import { StatisticsStore } from '../store/statistics-store.js';
+import { type StoreConnection, type StoreContext } from '../store/store.js';
+import { Clock } from '../support/timing/clock.js';
+import { jobStoreOf, withJobStore } from './job-store-adapter.js';
+import {
+  CONNECTION,
+  made,
+  NODE_ID,
+  OPEN_STORE,
+  portProvider,
+  type RatchetPorts,
+  RESOLVED_OPTIONS,
+  STORE,
+  STORE_CONTEXT,
+} from './ports.js';
+import { type ResolvedOptions } from './resolve-options.js';
+
+const REQUIRED_PARTS = ['jobs', 'queue', 'nodes', 'locks', 'open', 'close'] as const;
+
+export function storeProviders(ports: RatchetPorts): Provider[] {
+  /** The default of a port. The store need not be open yet, because a port of the app's own may be built on this one. */
+  const fromStore = <Port>(useFactory: (store: StoreConnection) => Port) => ({ inject: [STORE], useFactory });
+  return [
+    made(
+      STORE_CONTEXT,
+      [RESOLVED_OPTIONS, NODE_ID, ModulesContainer, ModuleRef, EngineEvents, HandlerRegistry],
+      storeContext,
+    ),
+    made(CONNECTION, [RESOLVED_OPTIONS, STORE_CONTEXT], connect),
+    portProvider(ports, 'jobStore', { inject: [CONNECTION], useFactory: jobStoreOf }),
+    made(STORE, [CONNECTION, JobStore, STORE_CONTEXT], withJobStore),
+    made(OPEN_STORE, [STORE], open),
+    portProvider(ports, 'lockStore', fromStore(requireLocks)),
+    portProvider(
+      ports,
+      'coordinator',
+      fromStore((store) => store.coordinator?.() ?? new NoCoordinator()),
+    ),
+    portProvider(
+      ports,
+      'scheduleStore',
+      fromStore(
+        (store) => store.schedules ?? missing(ScheduleStore, store, 'RecurringScheduler', 'schedules'),
+      ),
+    ),
+    portProvider(
+      ports,
+      'bucketStore',
+      fromStore((store) => store.buckets ?? missing(BucketStore, store, 'RatchetBuckets', 'buckets')),
+    ),
+    made(
+      StatisticsStore,
+      [OPEN_STORE],
+      (store: StoreConnection) =>
+        store.statistics ?? missing(StatisticsStore, store, 'RatchetStatistics', 'statistics'),
+    ),
+    made(
+      LimitStore,
+      [OPEN_STORE],
+      ({ limits }: StoreConnection) =>
+        limits ?? missingPart(LimitStore, () => new LimitsUnsupportedError('RatchetLimits')),
+    ),
+  ];
+}
+
+function storeContext(
+  { engine, schema, migrations, pool, startup, handlerTransactions }: ResolvedOptions,
+  nodeId: string,
+  modules: ModulesContainer,
+  moduleRef: ModuleRef,
+  events: EngineEvents,
+  handlers: HandlerRegistry,
+): StoreContext {
+  return {
+    nodeId,
+    worker: engine.worker,
+    schema,
+    migrations,
+    pool,
+    startup,
+    handlerTransactions,
+    graceMs: engine.heartbeat.graceMs,
+    // The clock is looked up late, because an app's own clock may inject `JobStore`.
+    clock: { now: () => moduleRef.get(Clock).now() },
+    modules,
+    events,
+    declaredLimits: () => declaredLimits(handlers.all()),
+  };
+}
+
+/** Returns `null` for an app that has only a `jobStore` of its own. */
+async function connect({ store }: ResolvedOptions, context: StoreContext): Promise<StoreConnection | null> {
+  if (!store) return null;
+  const connection = (await store.connect(context)) as Partial<StoreConnection> | undefined;
+  const lacking: string[] = REQUIRED_PARTS.filter((part) => !connection?.[part]);
+  if (connection?.steps && !connection.waitGraph) lacking.push('waitGraph');
+  if (lacking.length === 0) return connection as StoreConnection;
+  await connection?.disconnect?.();
+  const problem = `connect() must return an object with ${lacking.join(', ')}. See docs/writing-a-store.md.`;
+  throw new InvalidOptionError([{ option: 'store', problem }]);
+}
+
+/** Closes the store when it cannot be opened, because Nest calls no shutdown hook of an app that did not start. */
+async function open(store: StoreConnection): Promise<StoreConnection> {
+  try {
+    await store.open();
+    return store;
+  } catch (error) {
+    await store.close().catch(() => undefined);
+    await store.disconnect?.().catch(() => undefined);
+    throw error;
+  }
+}
+
+/** The engine cannot run without locks, so an app that lacks them fails at boot. */
+function requireLocks({ locks }: StoreConnection): StoreConnection['locks'] {
+  requirePart(locks);
+  return locks;
+}
+
+function missing<Part extends object>(
+  port: { readonly prototype: Part },
+  { name }: StoreConnection,
+  feature: string,
+  part: string,
+): Part {
+  return missingPart(port, () => new StoreCapabilityError(name, feature, part));
+}

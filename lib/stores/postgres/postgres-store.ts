@@ -1,0 +1,102 @@
+/** The `Store` for PostgreSQL: it opens the way to the database, and names the class behind each part. */
+import { type JobStore } from '../../store/job-store.js';
+import { type Store, type StoreConnection, type StoreContext } from '../../store/store.js';
+import { toStoreError } from './connections/classify-fault.js';
+import { type DatabaseChoice } from './database-choice.js';
+import { type DatabaseLink, openDatabase } from './database.js';
+import { PostgresWaitGraph } from './limits/postgres-wait-graph.js';
+import { PostgresActionLog } from './postgres-action-log.js';
+import { PostgresBucketStore } from './postgres-bucket-store.js';
+import { PostgresJobStore } from './postgres-job-store.js';
+import { PostgresLimitStore } from './postgres-limit-store.js';
+import { PostgresLockStore } from './postgres-lock-store.js';
+import { PostgresScheduleStore } from './postgres-schedule-store.js';
+import { PostgresStatisticsStore } from './postgres-statistics-store.js';
+import { PostgresStepStore } from './postgres-step-store.js';
+import { PostgresReasonStore } from './reasons/postgres-reason-store.js';
+import { INLINE_PAYLOAD_BYTES, maxConnections } from './sql.js';
+import { CallersTransactions } from './transactions/callers-transactions.js';
+import { PostgresCoordinator } from './wakeups/postgres-coordinator.js';
+import { healthToEvents } from '../../cluster/coordinators/hearing.js';
+
+/** A worker keeps one connection for claims, one for heartbeats, and one for everything that may wait. */
+const WORKER_CONNECTIONS = 3;
+
+export interface PostgresConnection extends StoreConnection {
+  readonly link: DatabaseLink;
+}
+
+export function postgresStoreOn(database: DatabaseChoice): Store {
+  return {
+    async connect(context): Promise<PostgresConnection> {
+      const link = await openDatabase(database, context);
+      const jobStore = new PostgresJobStore({
+        schema: context.schema,
+        migrations: context.migrations,
+        engine: link.engine,
+        client: link.client,
+        exchangeConnections: context.pool.exchange,
+        nodeLabel: context.nodeId,
+        startup: context.startup,
+        inlinePayloadBytes: INLINE_PAYLOAD_BYTES,
+      });
+      return {
+        ...partsOf(jobStore, context),
+        link,
+        transactions: new CallersTransactions(jobStore, link, context.handlerTransactions),
+        disconnect: () => link.close(),
+      };
+    },
+  };
+}
+
+/** Returns the other parts of a job store that this store has made, as when an app passes on the `JobStore` of another app. */
+export function siblingsOf(jobStore: JobStore, context: StoreContext): StoreConnection | undefined {
+  return jobStore instanceof PostgresJobStore ? partsOf(jobStore, context) : undefined;
+}
+
+function partsOf(jobStore: PostgresJobStore, context: StoreContext): StoreConnection {
+  const { session } = jobStore;
+  const { nodeId, worker } = context;
+  const statistics = new PostgresStatisticsStore(session, context.declaredLimits);
+  return {
+    name: 'PostgreSQL',
+    jobs: jobStore,
+    queue: jobStore,
+    nodes: jobStore,
+    locks: new PostgresLockStore(jobStore),
+    buckets: new PostgresBucketStore(jobStore),
+    schedules: new PostgresScheduleStore(jobStore),
+    limits: new PostgresLimitStore(session),
+    steps: new PostgresStepStore(session),
+    waitGraph: new PostgresWaitGraph(session),
+    statistics,
+    tallies: statistics,
+    reasons: new PostgresReasonStore(session, session.client, context.clock, context.graceMs),
+    actions: new PostgresActionLog(session),
+    open: () => jobStore.open(),
+    close: () => jobStore.close(),
+    coordinator: () =>
+      new PostgresCoordinator({
+        store: jobStore,
+        nodeId,
+        worker: worker !== false,
+        onHealth: healthToEvents(context.events),
+      }),
+    async countConnections(coordinator) {
+      const max = await maxConnections(session.client).catch(() => undefined);
+      if (max === undefined) return undefined;
+      const listening = coordinator instanceof PostgresCoordinator ? 1 : 0;
+      const engine = worker ? WORKER_CONNECTIONS + listening : 0;
+      return { engine, underLoad: worker === true ? context.pool.exchange : 0, max };
+    },
+    load: () => ({ pooled: session.engine.pooled, pool: session.client.load?.() }),
+    watchRequests(watcher) {
+      session.engine.watcher = (use, reply) =>
+        watcher(
+          use,
+          reply.catch((error: unknown) => Promise.reject(toStoreError(error))),
+        );
+    },
+  };
+}

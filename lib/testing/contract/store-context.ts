@@ -1,0 +1,24 @@
+/** Lets a test connect a store without a Nest app. */
+import { ModulesContainer } from '@nestjs/core';
+import { EngineEvents } from '../../events/engine-events.js';
+import { type StoreContext } from '../../store/store.js';
+import { realTime } from '../../support/timing/clock.js';
+
+/** Returns the context of a worker with the default options. */
+export function testStoreContext(overrides: Partial<StoreContext> = {}): StoreContext {
+  return {
+    nodeId: 'test',
+    worker: true,
+    schema: 'ratchet',
+    migrations: 'auto',
+    pool: { exchange: 1, client: 4 },
+    startup: { onDatabaseDown: 'fail', timeoutMs: 0 },
+    handlerTransactions: undefined,
+    graceMs: 30_000,
+    clock: realTime,
+    modules: new ModulesContainer(),
+    events: new EngineEvents(),
+    declaredLimits: () => [],
+    ...overrides,
+  };
+}
