@@ -13,7 +13,7 @@ import { readRetry } from '../jobs/retry-option.js';
 import { type Redact, redactSecrets } from '../support/logging/redact-secrets.js';
 import { type Store } from '../store/store.js';
 import { readDatabase } from '../stores/postgres/database-choice.js';
-import { postgresStoreOn } from '../stores/postgres/postgres-store.js';
+import { PostgresStore } from '../stores/postgres/postgres-store.js';
 import { DEFAULTS } from '../settings/defaults.js';
 import { defaultBufferSize, readLanes } from '../settings/lanes.js';
 import { type RatchetOptionsInput } from './options.js';
@@ -146,7 +146,7 @@ function readStore(reader: OptionSection, hasJobStore: boolean): Store | undefin
     // Transactions of `handlerTransactions` need a second connection to their database.
     const needsDatabase = reader.has('handlerTransactions') || reader.keys().includes('connection');
     if (hasJobStore && shorthands.length === 0 && !needsDatabase) return undefined;
-    return postgresStoreOn(readDatabase(reader));
+    return new PostgresStore(readDatabase(reader));
   }
   if (shorthands.length > 0)
     reader.refuse('store', `cannot be combined with ${shorthands.join(' or ')}. Remove one of them.`);

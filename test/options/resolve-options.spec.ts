@@ -119,7 +119,7 @@ describe('resolveOptions', () => {
           deadLetterMs: 2_592_000_000,
         },
       },
-      database: { kind: 'dataSource', dataSource: 'default' },
+      store: { database: { kind: 'dataSource', dataSource: 'default' } },
       nodeId: undefined,
       schema: 'ratchet',
       migrations: 'auto',

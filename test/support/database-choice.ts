@@ -1,9 +1,8 @@
 import { resolveOptions } from '../../lib/nest/resolve-options.js';
-import { type DatabaseChoice, readDatabase } from '../../lib/stores/postgres/database-choice.js';
-import { OptionSection } from '../../lib/support/input/option-section.js';
+import { type DatabaseChoice } from '../../lib/stores/postgres/database-choice.js';
+import { type PostgresStore } from '../../lib/stores/postgres/postgres-store.js';
 
 /** Checks module options as a boot does, and returns the way to PostgreSQL that they choose. */
 export function databaseOf(options: object): DatabaseChoice {
-  resolveOptions(options as never);
-  return OptionSection.collect({ ...options }, readDatabase);
+  return (resolveOptions(options as never).store as PostgresStore).database;
 }

@@ -8,7 +8,7 @@ import { OptionSection } from '../../support/input/option-section.js';
 import { type WithStrings } from '../../support/input/with-strings.js';
 import { readDatabase } from './database-choice.js';
 import { type PostgresStoreOptions } from './options.js';
-import { postgresStoreOn } from './postgres-store.js';
+import { PostgresStore } from './postgres-store.js';
 
 export { type PostgresStoreOptions } from './options.js';
 
@@ -25,7 +25,7 @@ export function postgresStore(options: WithStrings<PostgresStoreOptions, 'dataSo
     (reader) => {
       const database = readDatabase(reader);
       reader.refuseUnasked();
-      return postgresStoreOn(database);
+      return new PostgresStore(database);
     },
   );
 }

@@ -26,28 +26,28 @@ export interface PostgresConnection extends StoreConnection {
   readonly link: DatabaseLink;
 }
 
-export function postgresStoreOn(database: DatabaseChoice): Store {
-  return {
-    async connect(context): Promise<PostgresConnection> {
-      const link = await openDatabase(database, context);
-      const jobStore = new PostgresJobStore({
-        schema: context.schema,
-        migrations: context.migrations,
-        engine: link.engine,
-        client: link.client,
-        exchangeConnections: context.pool.exchange,
-        nodeLabel: context.nodeId,
-        startup: context.startup,
-        inlinePayloadBytes: INLINE_PAYLOAD_BYTES,
-      });
-      return {
-        ...partsOf(jobStore, context),
-        link,
-        transactions: new CallersTransactions(jobStore, link, context.handlerTransactions),
-        disconnect: () => link.close(),
-      };
-    },
-  };
+export class PostgresStore implements Store {
+  constructor(readonly database: DatabaseChoice) {}
+
+  async connect(context: StoreContext): Promise<PostgresConnection> {
+    const link = await openDatabase(this.database, context);
+    const jobStore = new PostgresJobStore({
+      schema: context.schema,
+      migrations: context.migrations,
+      engine: link.engine,
+      client: link.client,
+      exchangeConnections: context.pool.exchange,
+      nodeLabel: context.nodeId,
+      startup: context.startup,
+      inlinePayloadBytes: INLINE_PAYLOAD_BYTES,
+    });
+    return {
+      ...partsOf(jobStore, context),
+      link,
+      transactions: new CallersTransactions(jobStore, link, context.handlerTransactions),
+      disconnect: () => link.close(),
+    };
+  }
 }
 
 /** Returns the other parts of a job store that this store has made, as when an app passes on the `JobStore` of another app. */
