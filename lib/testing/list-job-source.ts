@@ -22,9 +22,9 @@ import {
   type Others,
   type Settled,
 } from './job-source.js';
-import { type JobList } from '../stores/memory/job-list.js';
-import { LIST_NODE, type ListedJob } from '../stores/memory/listed-job.js';
-import { ServedLines } from '../stores/memory/served-lines.js';
+import { type JobList } from './list/job-list.js';
+import { LIST_NODE, type ListedJob } from './list/listed-job.js';
+import { ServedLines } from './list/served-lines.js';
 
 /** Jobs out of a list, on a clock that stands still until it is moved. */
 export class ListJobSource extends JobSource {

@@ -9,7 +9,7 @@ import { type HandlerRegistry } from '../../jobs/handler-registry.js';
 import { type WorkflowCounts } from '../../jobs/job-filter.js';
 import { ACTS_ON } from '../../jobs/job-status.js';
 import { type EngineEvents } from '../../events/engine-events.js';
-import { signalsFromMs } from '../postgres/insert/insert-jobs.js';
+import { signalsFromMs } from '../../stores/postgres/insert/insert-jobs.js';
 import {
   type Canceled,
   type ControlAction,

@@ -12,7 +12,7 @@ import {
   LimitStore,
   type LimitUse,
 } from '../../store/limit-store.js';
-import { TestingNeedsDatabaseError } from '../../testing/testing-errors.js';
+import { TestingNeedsDatabaseError } from '../testing-errors.js';
 import { type KeptPermits, LimitStanding, ListedLimit } from './limit-standing.js';
 import { type ListedJob } from './listed-job.js';
 

@@ -18,7 +18,7 @@ import {
   type WaitEndings,
   type Woken,
 } from '../../store/step-store.js';
-import { TestingNeedsDatabaseError } from '../../testing/testing-errors.js';
+import { TestingNeedsDatabaseError } from '../testing-errors.js';
 import { BatchList } from './batch-list.js';
 import { type ListedJob } from './listed-job.js';
 import { type ListedBranch } from './listed-steps.js';

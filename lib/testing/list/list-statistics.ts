@@ -10,7 +10,7 @@ import {
   StatisticsStore,
 } from '../../store/statistics-store.js';
 import { type Clock } from '../../support/timing/clock.js';
-import { TestingNeedsDatabaseError } from '../../testing/testing-errors.js';
+import { TestingNeedsDatabaseError } from '../testing-errors.js';
 import { errorGroupOf, firstLine, type JobList } from './job-list.js';
 
 const LEFT_OUT = { payload: undefined, result: undefined, progress: undefined, metadata: undefined };

@@ -23,7 +23,7 @@ import {
   type TriggerRequest,
   type WriteOutcome,
 } from '../../store/schedule-store.js';
-import { TestingNeedsDatabaseError } from '../../testing/testing-errors.js';
+import { TestingNeedsDatabaseError } from '../testing-errors.js';
 import { type JobList } from './job-list.js';
 import { type DecidedOccurrence, ListedSchedule } from './listed-schedule.js';
 
