@@ -2,11 +2,11 @@ import { describe, expect, it } from '@jest/globals';
 import { defineJob, type JobContext, UnrecoverableError } from 'nestjs-ratchet';
 import { Operator } from '../../lib/admin/operator/operator.js';
 import { Answered, bootFlow, failureOf, hasLeft } from '../steps/support.js';
-import { HandlerApps } from '../support/handler-app.js';
+import { PostgresApps } from '../support/postgres-apps.js';
 import { until } from '../support/until.js';
 import { cli } from './terminal.js';
 
-const apps = new HandlerApps();
+const apps = new PostgresApps();
 const ratchet = (line: string | string[]) => cli(apps.database.url, line);
 const out = async (line: string | string[]) => (await ratchet(line)).out;
 const IN_AN_HOUR = { type: 'fixed', delay: '1h' } as const;

@@ -12,10 +12,10 @@ import {
   defineSignal,
 } from 'nestjs-ratchet';
 import { hasLeft } from '../steps/support.js';
-import { HandlerApps } from '../support/handler-app.js';
+import { PostgresApps } from '../support/postgres-apps.js';
 import { cli } from './terminal.js';
 
-const apps = new HandlerApps();
+const apps = new PostgresApps();
 const ratchet = (line: string | string[]) => cli(apps.database.url, line);
 const ODD = ['A-17 ', ' A-17', '-h', "it's $' `a`,b\\", 'a\u001b\n\r'];
 

@@ -19,7 +19,7 @@ import { degradations } from '../../lib/health/health-rules.js';
 import { resolveOptions } from '../../lib/nest/resolve-options.js';
 import { driverErrorOf } from '../../lib/stores/postgres/connections/client-statements.js';
 import { serverUrl } from '../support/database.js';
-import { HandlerApps } from '../support/handler-app.js';
+import { PostgresApps } from '../support/postgres-apps.js';
 import { until } from '../support/until.js';
 
 /** Never connected. */
@@ -81,7 +81,7 @@ it.each(['connection', 'dataSource'])('asks for the URL, in one line, when %s is
 });
 
 describe('in an app', () => {
-  const apps = new HandlerApps();
+  const apps = new PostgresApps();
   class Jobs {
     @Job('work', { transactional: true, maxRetries: 0 })
     work(): void {}

@@ -1,5 +1,5 @@
 import { createRequire } from 'node:module';
-import { HandlerApps } from '../support/handler-app.js';
+import { PostgresApps } from '../support/postgres-apps.js';
 
 interface Database {
   query(text: string): Promise<unknown>;
@@ -10,7 +10,7 @@ interface Database {
 }
 
 const open = (createRequire(import.meta.url)('pg-promise') as () => (url: string) => Database)();
-const apps = new HandlerApps();
+const apps = new PostgresApps();
 const AWKWARD = `$1 $2:name \${a} 'b' {c,NULL} \\`;
 const NOT_ACTIVE = { code: 'TRANSACTION_NOT_ACTIVE' };
 

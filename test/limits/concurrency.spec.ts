@@ -1,9 +1,9 @@
 import { describe, expect, it } from '@jest/globals';
 import { defineJob, defineLimit, RatchetBuckets, RatchetLimits, UnrecoverableError } from 'nestjs-ratchet';
-import { HandlerApps } from '../support/handler-app.js';
+import { PostgresApps } from '../support/postgres-apps.js';
 import { allEnded, byKey, Witness, type Work, work } from './support.js';
 
-const apps = new HandlerApps();
+const apps = new PostgresApps();
 const SOON = { type: 'fixed', delay: 30, jitter: 0 } as const;
 const LATE = { type: 'fixed', delay: '1h' } as const;
 const ONE_A_KEY = { limit: 1, key: byKey };

@@ -9,11 +9,11 @@ import {
   RatchetBuckets,
   RatchetLimits,
 } from 'nestjs-ratchet';
-import { HandlerApps } from '../support/handler-app.js';
+import { PostgresApps } from '../support/postgres-apps.js';
 import { until } from '../support/until.js';
 import { allEnded, byKey, Witness, type Work, work } from './support.js';
 
-const apps = new HandlerApps();
+const apps = new PostgresApps();
 
 /** Long enough for a node to start a job that nothing holds back. */
 const CHANCE_MS = 300;
@@ -24,7 +24,7 @@ const Call = defineJob<Work>('call', { ...ordered, maxRetries: 0 });
 const outcomeOf = (handle: JobHandle): Promise<unknown> => handle.result().catch((error: unknown) => error);
 
 /** Job a0 has timed out and goes on, and a1 waits behind it. */
-async function timedOut(options: Parameters<HandlerApps['boot']>[1] = {}) {
+async function timedOut(options: Parameters<PostgresApps['boot']>[1] = {}) {
   const seen = new Witness();
   seen.hold('a0');
   const node = await apps.boot({ call: [Call, seen.handler()] }, options);

@@ -12,10 +12,10 @@ import {
 } from 'nestjs-ratchet';
 import { degradations } from '../../lib/health/health-rules.js';
 import { measured, reaches, scrape } from '../metrics/scrape.js';
-import { HandlerApps } from '../support/handler-app.js';
+import { PostgresApps } from '../support/postgres-apps.js';
 import { allEnded, byKey, Witness, type Work, work } from './support.js';
 
-const apps = new HandlerApps();
+const apps = new PostgresApps();
 const Api = defineLimit<Work>('api', { concurrency: { limit: 1, key: byKey } });
 const Call = defineJob<Work>('call', { limits: [Api] });
 

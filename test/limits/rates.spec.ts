@@ -1,10 +1,10 @@
 import { describe, expect, it } from '@jest/globals';
 import { defineJob, defineLimit, fromPg, Job, type JobContext, RatchetLimits } from 'nestjs-ratchet';
 import pg from 'pg';
-import { HandlerApps } from '../support/handler-app.js';
+import { PostgresApps } from '../support/postgres-apps.js';
 import { allEnded, byKey, Witness, type Work, work } from './support.js';
 
-const apps = new HandlerApps();
+const apps = new PostgresApps();
 
 describe('rates', () => {
   it('start no more than max in any window as the handlers see it, on three nodes', async () => {

@@ -9,13 +9,13 @@ import {
 } from 'nestjs-ratchet';
 import { knownTo } from '../../lib/client/job-arguments.js';
 import { orderedLine } from '../../lib/stores/postgres/limits/stored-turns.js';
-import { HandlerApps } from '../support/handler-app.js';
+import { PostgresApps } from '../support/postgres-apps.js';
 import { until } from '../support/until.js';
 import { byKey, Witness, type Work, work } from './support.js';
 
 let seen: Witness;
 afterEach(() => seen.letGo());
-const apps = new HandlerApps();
+const apps = new PostgresApps();
 
 const HOUR_MS = 3_600_000;
 const Api = defineLimit<Work>('api', { concurrency: 2 });

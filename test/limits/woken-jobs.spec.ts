@@ -2,7 +2,7 @@ import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/glob
 import { Injectable } from '@nestjs/common';
 import { defineJob, defineLimit, defineSignal, Job, type JobContext, type JobPolicy } from 'nestjs-ratchet';
 import { hasLeft } from '../steps/support.js';
-import { HandlerApps } from '../support/handler-app.js';
+import { PostgresApps } from '../support/postgres-apps.js';
 import { until } from '../support/until.js';
 import { DatabaseKit, type Kit, ListKit } from '../testing/app.js';
 import { allEnded, Witness, type Work, work as workOf } from './support.js';
@@ -140,7 +140,7 @@ describe.each([new ListKit(), new DatabaseKit()])('a woken job under a limit in 
 });
 
 describe('woken jobs under a limit on real nodes', () => {
-  const apps = new HandlerApps();
+  const apps = new PostgresApps();
 
   it('end before the backlog, and never exceed the limit', async () => {
     const Call = defineJob<Work>('call', { concurrency: 2 });

@@ -19,11 +19,11 @@ import { Gauge, type OpenMetricsContentType, Registry } from 'prom-client';
 import { EngineEvents } from '../../lib/events/engine-events.js';
 import { fastifyAdapter } from '../dashboard/support.js';
 import { readPage } from '../docs/markdown.js';
-import { HandlerApps } from '../support/handler-app.js';
+import { PostgresApps } from '../support/postgres-apps.js';
 import { until } from '../support/until.js';
 import { ALERTS, measured, ODD_LANE, reaches, scrape, valuesOf, workedApp } from './scrape.js';
 
-const apps = new HandlerApps();
+const apps = new PostgresApps();
 const web = (options?: RatchetMetricsOptions) => apps.boot({}, { worker: false }, measured(options));
 const withoutDatabase = async (...imports: ReturnType<typeof measured>['imports']) =>
   (

@@ -7,9 +7,9 @@ import pg from 'pg';
 import { until } from '../chaos/chaos-fixture.js';
 import { deferred } from '../support/engine-node.js';
 import { createFlakyNetwork } from '../support/flaky-network.js';
-import { HandlerApps } from '../support/handler-app.js';
+import { PostgresApps } from '../support/postgres-apps.js';
 
-const apps = new HandlerApps();
+const apps = new PostgresApps();
 const never = (): Promise<never> => new Promise(() => {});
 
 function hook(

@@ -2,10 +2,10 @@ import { describe, expect, it, jest } from '@jest/globals';
 import { defineJob, RatchetEvents, RatchetMonitor, RecurringScheduler } from 'nestjs-ratchet';
 import { until } from '../chaos/chaos-fixture.js';
 import { deferred } from '../support/engine-node.js';
-import { HandlerApps } from '../support/handler-app.js';
+import { PostgresApps } from '../support/postgres-apps.js';
 
 describe('a row that the database refuses', () => {
-  const apps = new HandlerApps();
+  const apps = new PostgresApps();
   const raise = (code: string): string => `raise exception 'not this one' using errcode = '${code}'`;
 
   /** The sequence counts the refusals: no rollback undoes it. */

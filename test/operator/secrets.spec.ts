@@ -13,10 +13,10 @@ import {
 import { Operator } from '../../lib/admin/operator/operator.js';
 import { cli } from '../cli/terminal.js';
 import { Answered, bootFlow, failureOf, hasLeft } from '../steps/support.js';
-import { HandlerApps } from '../support/handler-app.js';
+import { PostgresApps } from '../support/postgres-apps.js';
 import { until } from '../support/until.js';
 
-const apps = new HandlerApps();
+const apps = new PostgresApps();
 
 const hidePayroll: Redact = (value, { name, field }) =>
   name === 'payroll:run' && field !== 'sentence' ? '[private]' : redactSecrets(value);

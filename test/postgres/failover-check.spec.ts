@@ -10,10 +10,10 @@ import { measured, scrape, valuesOf } from '../metrics/scrape.js';
 import { aborted, milestones, outcomesOf } from '../steps/flows.js';
 import { bootFlow } from '../steps/support.js';
 import { bootTenantApp, CLS } from '../steps/tenant-app.js';
-import { HandlerApps } from '../support/handler-app.js';
+import { PostgresApps } from '../support/postgres-apps.js';
 import { until } from '../support/until.js';
 
-const apps = new HandlerApps();
+const apps = new PostgresApps();
 const Child = defineJob('child');
 const DroppedChild = defineJob('dropped', { history: 'drop' });
 const LATER = { delay: '1h' } as const;

@@ -9,7 +9,7 @@ import {
   type Reason,
   SystemClock,
 } from 'nestjs-ratchet';
-import { HandlerApps } from '../support/handler-app.js';
+import { PostgresApps } from '../support/postgres-apps.js';
 import { until } from '../support/until.js';
 
 /** Real time that can leap, and whose waits of a second (vitals) and of ten (blocked lanes) are short. */
@@ -62,11 +62,11 @@ export class Asker {
   }
 }
 
-type Boot = Parameters<HandlerApps['boot']>;
+type Boot = Parameters<PostgresApps['boot']>;
 
 /** Workers, and an app without worker or handlers that asks about them: it shares nothing with them but the database. */
 export class Scene extends Asker {
-  readonly apps: HandlerApps;
+  readonly apps: PostgresApps;
   buckets!: RatchetBuckets;
   store!: JobStore;
   readonly #hanging: (() => void)[] = [];
@@ -75,7 +75,7 @@ export class Scene extends Asker {
   constructor() {
     super();
     afterEach(() => this.release());
-    this.apps = new HandlerApps();
+    this.apps = new PostgresApps();
   }
 
   /** A handler that ignores its signal until {@link release}. */

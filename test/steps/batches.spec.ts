@@ -3,11 +3,11 @@ import { type BatchItems, defineJob, type JobContext, UnrecoverableError } from 
 import { PostgresJobStore } from '../../lib/stores/postgres/postgres-job-store.js';
 import { PostgresStepStore } from '../../lib/stores/postgres/postgres-step-store.js';
 import { StoreError } from '../../lib/store/store-fault.js';
-import { HandlerApps } from '../support/handler-app.js';
+import { PostgresApps } from '../support/postgres-apps.js';
 import { until } from '../support/until.js';
 import { Answered, bootFlow, failureOf, hasLeft } from './support.js';
 
-const apps = new HandlerApps();
+const apps = new PostgresApps();
 const Square = defineJob<number, number>('square');
 
 async function* numbers(count: number): AsyncGenerator<number> {

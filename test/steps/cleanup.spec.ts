@@ -3,7 +3,7 @@ import { setImmediate } from 'node:timers/promises';
 import { describe, expect, it } from '@jest/globals';
 import { type JobContext, type JobPolicy, RatchetRuntime, UnrecoverableError } from 'nestjs-ratchet';
 import { deferred } from '../support/engine-node.js';
-import { HandlerApps } from '../support/handler-app.js';
+import { PostgresApps } from '../support/postgres-apps.js';
 import { until } from '../support/until.js';
 import { DatabaseKit, ListKit } from '../testing/app.js';
 import { aborted, Child, codeOf, type FlowHandler, outcomesOf, startInKit, useKit } from './flows.js';
@@ -12,7 +12,7 @@ import { Answered, hasLeft, bootFlow, failureOf } from './support.js';
 const fail = () => Promise.reject(new UnrecoverableError('no'));
 
 describe('on a node', () => {
-  const apps = new HandlerApps();
+  const apps = new PostgresApps();
   type Flow = Awaited<ReturnType<typeof bootFlow>>;
 
   /** Only the first execution runs the handler, so that a later one adds nothing to what the test observes. */

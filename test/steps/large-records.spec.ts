@@ -8,7 +8,7 @@ import { defineSignal, type JobContext, type JobHandle, UnrecoverableError } fro
 import { compileFolder } from '../support/compile.mjs';
 import { type TestDatabase } from '../support/database.js';
 import { captureLogs } from '../support/engine-node.js';
-import { HandlerApps } from '../support/handler-app.js';
+import { PostgresApps } from '../support/postgres-apps.js';
 import { DatabaseKit, ListKit } from '../testing/app.js';
 import { type FlowHandler, outcomesOf, startInKit, useKit } from './flows.js';
 import { failureOf, hasLeft } from './support.js';
@@ -155,7 +155,7 @@ describe('a job with many records', () => {
 });
 
 describe('a node with a heap of 160 MB', () => {
-  const apps = new HandlerApps();
+  const apps = new PostgresApps();
   const Go = defineSignal('go');
   const ROOT = join(import.meta.dirname, '../..');
 

@@ -1,6 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
 import { defineSignal, type JobContext, type JobScheduler } from 'nestjs-ratchet';
-import { HandlerApps } from '../support/handler-app.js';
+import { PostgresApps } from '../support/postgres-apps.js';
 import { until } from '../support/until.js';
 import { DatabaseKit, ListKit } from '../testing/app.js';
 import { startInKit, useKit } from './flows.js';
@@ -61,7 +61,7 @@ describe.each([new ListKit(), new DatabaseKit()])('the signals of one key in $na
 });
 
 describe('on a node', () => {
-  const apps = new HandlerApps();
+  const apps = new PostgresApps();
 
   it('a signal whose transaction commits late is taken, although later signals were taken before', async () => {
     const { start, scheduler } = await bootFlow(apps, (ctx) => takeTicks(ctx, 4));

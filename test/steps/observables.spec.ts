@@ -18,12 +18,12 @@ import {
 import pg from 'pg';
 import { defer, EMPTY, finalize, mergeMap, NEVER, Observable, of, retry, tap, throwError } from 'rxjs';
 import { realTime } from '../../lib/support/timing/clock.js';
-import { HandlerApps } from '../support/handler-app.js';
+import { PostgresApps } from '../support/postgres-apps.js';
 import { TestHttpServer } from '../support/http-server.js';
 import { until } from '../support/until.js';
 import { AT_ONCE, bootFlow, failureOf, hasLeft } from './support.js';
 
-const apps = new HandlerApps();
+const apps = new PostgresApps();
 const server = new TestHttpServer();
 const http = () => new HttpService(axios.create({ baseURL: server.url, proxy: false }));
 

@@ -1,11 +1,11 @@
 import { describe, expect, it } from '@jest/globals';
 import { defineJob, defineLimit, type JobFilter, JobStore, RatchetStatistics } from 'nestjs-ratchet';
 import { JobFinder } from '../../lib/client/job-finder.js';
-import { HandlerApps } from '../support/handler-app.js';
+import { PostgresApps } from '../support/postgres-apps.js';
 import { until } from '../support/until.js';
 import { Answered, bootFlow, hasLeft } from './support.js';
 
-const apps = new HandlerApps();
+const apps = new PostgresApps();
 const aDate: unknown = expect.any(Date);
 
 describe('a job that has left at a wait', () => {

@@ -1,12 +1,12 @@
 import { describe, expect, it } from '@jest/globals';
 import { defineJob, UnrecoverableError } from 'nestjs-ratchet';
 import { type RetentionRequest } from '../../lib/store/job-store.js';
-import { HandlerApps } from '../support/handler-app.js';
+import { PostgresApps } from '../support/postgres-apps.js';
 import { createStore } from '../support/store.js';
 import { until } from '../support/until.js';
 import { Answered, bootFlow, hasLeft } from './support.js';
 
-const apps = new HandlerApps();
+const apps = new PostgresApps();
 const DAY_MS = 86_400_000;
 
 /** One round, so many days from now. History is kept for 7 days, the dead letter for 30. */

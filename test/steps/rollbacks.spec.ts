@@ -3,13 +3,13 @@ import { setImmediate } from 'node:timers/promises';
 import { describe, expect, it } from '@jest/globals';
 import { UnrecoverableError } from 'nestjs-ratchet';
 import { deferred } from '../support/engine-node.js';
-import { HandlerApps } from '../support/handler-app.js';
+import { PostgresApps } from '../support/postgres-apps.js';
 import { ClsService } from '../support/nestjs-cls.js';
 import { aborted, milestones } from './flows.js';
 import { Answered, failureOf, hasLeft } from './support.js';
 import { bootTenantApp, CLS } from './tenant-app.js';
 
-const apps = new HandlerApps();
+const apps = new PostgresApps();
 const fail = () => Promise.reject(new UnrecoverableError('out of stock'));
 
 describe('the undo of a step that was rolled back', () => {

@@ -4,10 +4,10 @@ import { defineJob, type JobContext, type JobHandle, type JobScheduler } from 'n
 import { PostgresJobStore } from '../../lib/stores/postgres/postgres-job-store.js';
 import { StoreError } from '../../lib/store/store-fault.js';
 import { deferred } from '../support/engine-node.js';
-import { HandlerApps } from '../support/handler-app.js';
+import { PostgresApps } from '../support/postgres-apps.js';
 import { Answered } from './support.js';
 
-const apps = new HandlerApps();
+const apps = new PostgresApps();
 const Listen = defineJob<number, string>('listen');
 const buffered = { durability: 'buffered' } as const;
 

@@ -9,10 +9,10 @@ import {
 import pg from 'pg';
 import { inOwnContext } from '../../lib/support/timing/clock.js';
 import { deferred } from '../support/engine-node.js';
-import { HandlerApps } from '../support/handler-app.js';
+import { PostgresApps } from '../support/postgres-apps.js';
 import { Answered, bootFlow, failureOf, hasLeft } from './support.js';
 
-const apps = new HandlerApps();
+const apps = new PostgresApps();
 
 describe('a step', () => {
   it('runs once, and answers each replay with the same JSON', async () => {

@@ -4,10 +4,10 @@ import { afterEach, describe, expect, it } from '@jest/globals';
 import { Kysely, PostgresDialect, sql } from 'kysely';
 import { type JobContext, UnrecoverableError } from 'nestjs-ratchet';
 import pg from 'pg';
-import { HandlerApps } from '../support/handler-app.js';
+import { PostgresApps } from '../support/postgres-apps.js';
 import { bootFlow, failureOf } from './support.js';
 
-const apps = new HandlerApps();
+const apps = new PostgresApps();
 const pools: pg.Pool[] = [];
 afterEach(() => Promise.all(pools.splice(0).map((pool) => pool.end())));
 

@@ -3,7 +3,7 @@ import { AsyncLocalStorage } from 'node:async_hooks';
 import { Global, Inject, Injectable, Module } from '@nestjs/common';
 import { defineJob, Job, type JobContext, type JobPolicy, JobScheduler, RatchetModule } from 'nestjs-ratchet';
 import { DataSource, type EntityManager } from 'typeorm';
-import { type HandlerApps } from '../support/handler-app.js';
+import { type PostgresApps } from '../support/postgres-apps.js';
 import {
   ClsModule,
   ClsPluginTransactional,
@@ -72,7 +72,7 @@ function handWrittenAmbient(dataSource: DataSource): Ambient {
 }
 
 export async function bootTenantApp(
-  apps: HandlerApps,
+  apps: PostgresApps,
   setup: Setup,
   handler: TenantHandler,
   policy: JobPolicy = {},

@@ -2,7 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { describe, expect, it } from '@jest/globals';
 import { type JobContext, JobScheduler, RatchetRuntime, UnrecoverableError } from 'nestjs-ratchet';
 import { deferred } from '../support/engine-node.js';
-import { HandlerApps } from '../support/handler-app.js';
+import { PostgresApps } from '../support/postgres-apps.js';
 import { DatabaseKit, ListKit } from '../testing/app.js';
 import { Child, type FlowHandler, hasRecord, outcomesOf, startInKit, useKit } from './flows.js';
 import { Answered, bootFlow, failureOf } from './support.js';
@@ -29,7 +29,7 @@ function besideSlowStep(wait: (ctx: JobContext) => Promise<unknown>): FlowHandle
 const WAIT_FIRST = ['wait ended', 'slow step ended'];
 
 describe('on a node', () => {
-  const apps = new HandlerApps();
+  const apps = new PostgresApps();
 
   it('the time for which a replay holds an answer back does not count against the timeout of the job', async () => {
     const { start, scheduler } = await bootFlow(

@@ -2,13 +2,13 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { describe, expect, it } from '@jest/globals';
 import { type JobContext, RatchetRuntime } from 'nestjs-ratchet';
 import { deferred } from '../support/engine-node.js';
-import { HandlerApps } from '../support/handler-app.js';
+import { PostgresApps } from '../support/postgres-apps.js';
 import { until } from '../support/until.js';
 import { aborted, Child, codeOf, outcomesOf } from './flows.js';
 import { Answered, failureOf, hasLeft } from './support.js';
 import { bootTenantApp, CLS, HAND_WRITTEN, type TenantHandler } from './tenant-app.js';
 
-const apps = new HandlerApps();
+const apps = new PostgresApps();
 
 describe('a wait in a handler with @Transactional()', () => {
   it.each<[string, (ctx: JobContext) => Promise<unknown>]>([

@@ -7,13 +7,13 @@ import {
   UnrecoverableError,
 } from 'nestjs-ratchet';
 import pg from 'pg';
-import { HandlerApps } from '../support/handler-app.js';
+import { PostgresApps } from '../support/postgres-apps.js';
 import { createTcpProxy } from '../support/tcp-proxy.js';
 import { until } from '../support/until.js';
 import { type FlowHandler, hasRecord, milestones, outcomesOf } from './flows.js';
 import { bootFlow, failureOf } from './support.js';
 
-const apps = new HandlerApps();
+const apps = new PostgresApps();
 const toClose: (() => Promise<unknown>)[] = [];
 afterEach(async () => {
   for (const close of toClose.splice(0).reverse()) await close();

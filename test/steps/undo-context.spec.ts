@@ -1,12 +1,12 @@
 import { describe, expect, it } from '@jest/globals';
 import { type JobContext, UnrecoverableError } from 'nestjs-ratchet';
 import { deferred } from '../support/engine-node.js';
-import { HandlerApps } from '../support/handler-app.js';
+import { PostgresApps } from '../support/postgres-apps.js';
 import { aborted, Child } from './flows.js';
 import { failureOf, hasLeft } from './support.js';
 import { bootTenantApp, CLS, CLS_WITHOUT_OPTION, HAND_WRITTEN, type Services } from './tenant-app.js';
 
-const apps = new HandlerApps();
+const apps = new PostgresApps();
 
 const fail = () => Promise.reject(new UnrecoverableError('out of stock'));
 

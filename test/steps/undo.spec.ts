@@ -1,11 +1,11 @@
 import { describe, expect, it } from '@jest/globals';
 import { type JobContext, UnrecoverableError } from 'nestjs-ratchet';
 import { deferred } from '../support/engine-node.js';
-import { HandlerApps } from '../support/handler-app.js';
+import { PostgresApps } from '../support/postgres-apps.js';
 import { until } from '../support/until.js';
 import { Answered, bootFlow, failureOf, hasLeft } from './support.js';
 
-const apps = new HandlerApps();
+const apps = new PostgresApps();
 
 const undoable = (ctx: JobContext, did: (what: string) => string, name: string) =>
   ctx.step(name, () => did(name), { compensate: (result) => did(`undo ${result}`) });

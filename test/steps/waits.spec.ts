@@ -1,9 +1,9 @@
 import { describe, expect, it } from '@jest/globals';
 import { defineSignal } from 'nestjs-ratchet';
-import { HandlerApps } from '../support/handler-app.js';
+import { PostgresApps } from '../support/postgres-apps.js';
 import { Answered, bootFlow, hasLeft } from './support.js';
 
-const apps = new HandlerApps();
+const apps = new PostgresApps();
 
 describe('a wait', () => {
   it('holds no slot, and leaves the handler without its catch or finally', async () => {

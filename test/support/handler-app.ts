@@ -9,29 +9,31 @@ import {
   RatchetModule,
   type RatchetModuleOptions,
 } from 'nestjs-ratchet';
-import { type TestDatabase } from './database.js';
-import { createMigratedDatabase } from './migrated-database.js';
 import { captureLogs } from './engine-node.js';
+import { createTestStore, type TestStore } from './test-store.js';
 
 type Handler = (payload: never, context: JobContext) => unknown;
 /** By the name of the job, which is defined in place unless a definition is given. */
 type Handlers = Record<string, Handler | readonly [definition: JobDefinition, handler: Handler]>;
-type Options = Partial<Omit<RatchetModuleOptions, 'dataSource' | 'database'>>;
+export type Options = Partial<Omit<RatchetModuleOptions, 'dataSource' | 'database'>>;
 
-/** Real apps with the given handlers, on a new database for each test, by the public interface alone. Registers its own hooks. */
+/**
+ * Real apps with the given handlers, by the public interface alone. Each test gets a new store of the kind that `RATCHET_TEST_STORE`
+ * names. Registers its own hooks.
+ */
 export class HandlerApps {
-  database!: TestDatabase;
+  testStore!: TestStore;
   #logs: ReturnType<typeof captureLogs> = [];
   readonly #open: INestApplicationContext[] = [];
 
   constructor() {
     beforeEach(async () => {
-      this.database = await createMigratedDatabase();
+      this.testStore = await this.createStore();
       this.#logs = captureLogs();
     });
     afterEach(async () => {
       for (const app of this.#open.splice(0)) await app.close();
-      await this.database.drop();
+      await this.testStore.drop();
     });
   }
 
@@ -52,9 +54,9 @@ export class HandlerApps {
       Object.defineProperty(Jobs.prototype, name, { value });
       ((definition ? Job(definition) : Job(name)) as MethodDecorator)(Jobs.prototype, name, { value });
     }
-    const connection = options.connection ?? this.database.url;
+    const all = { ...this.storeOption(), ...options } as RatchetModuleOptions;
     @Module({
-      imports: [RatchetModule.forRoot({ ...options, connection }), ...(more.imports ?? [])],
+      imports: [RatchetModule.forRoot(all), ...(more.imports ?? [])],
       providers: [Jobs, ...(more.providers ?? [])],
     })
     class App {}
@@ -74,5 +76,13 @@ export class HandlerApps {
     const app = await NestFactory.createApplicationContext(this.module(...given), { abortOnError: false });
     this.#open.push(app);
     return { app, scheduler: app.get(JobScheduler) };
+  }
+
+  protected createStore(): Promise<TestStore> {
+    return createTestStore();
+  }
+
+  protected storeOption(): Options {
+    return { store: this.testStore.store };
   }
 }

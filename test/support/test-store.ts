@@ -1,42 +1,40 @@
 /**
  * The store that behaviour specs run on. `RATCHET_TEST_STORE` chooses it, so the same specs run on every store.
- * A further store is one more entry in `STORES`.
+ * A further store is one more entry in `STORES`, and one file in `stores/`.
  */
-import { postgresStore } from 'nestjs-ratchet/postgres';
-import { type Store, type StoreConnection, type StoreContext } from '../../lib/store/store.js';
+import { describe, it } from '@jest/globals';
+import { type StoreConnection, type StoreContext } from '../../lib/store/store.js';
 import { testStoreContext } from '../../lib/testing/contract/store-context.js';
-import { createMigratedDatabase } from './migrated-database.js';
+import { postgresEntry } from './stores/postgres.js';
+import { type CreatedStore, type StoreEntry } from './stores/store-entry.js';
 
-/** An empty store for one test or one file. */
-export interface TestStore {
-  /** For `RatchetModule.forRoot`. */
-  readonly store: Store;
-  /** Opens a connection without an app. `drop` closes it. */
-  open(context?: Partial<StoreContext>): Promise<StoreConnection>;
-  drop(): Promise<void>;
-}
-
-const STORES: Record<string, () => Promise<Pick<TestStore, 'store' | 'drop'>>> = {
-  async postgres() {
-    const database = await createMigratedDatabase();
-    return { store: postgresStore({ connection: database.url }), drop: () => database.drop() };
-  },
+const STORES: Record<string, StoreEntry> = {
+  postgres: postgresEntry,
 };
 
 export const TEST_STORE = process.env['RATCHET_TEST_STORE'] ?? 'postgres';
 
+export const HAS_TRANSACTIONS = entryOf(TEST_STORE).hasTransactions;
+/** These two skip their tests on a store that has no transactions. */
+export const itWithTransactions: typeof it.skip = HAS_TRANSACTIONS ? it : it.skip;
+export const describeWithTransactions: typeof describe.skip = HAS_TRANSACTIONS ? describe : describe.skip;
+
+/** An empty store for one test or one file. */
+export interface TestStore extends CreatedStore {
+  /** Opens a connection without an app. `drop` closes it. */
+  open(context?: Partial<StoreContext>): Promise<StoreConnection>;
+}
+
 export async function createTestStore(name = TEST_STORE): Promise<TestStore> {
-  const create = STORES[name];
-  if (!create)
-    throw new Error(
-      `RATCHET_TEST_STORE must be one of ${Object.keys(STORES).join(', ')}, but it is "${name}".`,
-    );
-  const made = await create();
+  return withConnections(await entryOf(name).create());
+}
+
+export function withConnections<Created extends CreatedStore>(created: Created): Created & TestStore {
   const connections: StoreConnection[] = [];
   return {
-    ...made,
+    ...created,
     async open(context) {
-      const connection = await made.store.connect(testStoreContext(context));
+      const connection = await created.store.connect(testStoreContext(context));
       connections.push(connection);
       await connection.open();
       return connection;
@@ -46,7 +44,15 @@ export async function createTestStore(name = TEST_STORE): Promise<TestStore> {
         await connection.close();
         await connection.disconnect?.();
       }
-      await made.drop();
+      await created.drop();
     },
   };
+}
+
+function entryOf(name: string): StoreEntry {
+  const entry = STORES[name];
+  if (entry) return entry;
+  throw new Error(
+    `RATCHET_TEST_STORE must be one of ${Object.keys(STORES).join(', ')}, but it is "${name}".`,
+  );
 }

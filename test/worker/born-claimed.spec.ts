@@ -17,15 +17,15 @@ import { DataSource } from 'typeorm';
 import { DebugPoints, EngineEvents } from '../../lib/events/engine-events.js';
 import { StoreError } from '../../lib/store/store-fault.js';
 import { deferred, holdAt } from '../support/engine-node.js';
-import { HandlerApps } from '../support/handler-app.js';
+import { PostgresApps } from '../support/postgres-apps.js';
 import { pollOption } from '../support/poll.js';
 import { newJob } from '../support/store.js';
 
 const Work = defineJob<unknown>('work');
-const apps = new HandlerApps();
+const apps = new PostgresApps();
 
 /** An app with two slots that has looked for work, and found none. */
-async function idleApp(...[handlers = {}, options = {}]: Partial<Parameters<HandlerApps['module']>>) {
+async function idleApp(...[handlers = {}, options = {}]: Partial<Parameters<PostgresApps['module']>>) {
   const ran: string[] = [];
   const work = (payload: unknown, { jobId }: JobContext): unknown => {
     ran.push(jobId);

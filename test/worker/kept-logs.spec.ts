@@ -20,7 +20,7 @@ import { LogKeeper } from '../../lib/worker/execution/log-keeper.js';
 import { Apps, ended, typeOrm } from '../module/app.js';
 import { createTestDatabase } from '../support/database.js';
 import { captureLogs, deferred } from '../support/engine-node.js';
-import { HandlerApps } from '../support/handler-app.js';
+import { PostgresApps } from '../support/postgres-apps.js';
 import { createStore } from '../support/store.js';
 import { until } from '../support/until.js';
 
@@ -28,7 +28,7 @@ const DAY_MS = 86_400_000;
 const Work = defineJob('work', { keepLogs: true, maxRetries: 0 });
 
 describe('kept logs on a running node', () => {
-  const apps = new HandlerApps();
+  const apps = new PostgresApps();
   const others = new Apps();
   const stored = async () =>
     (await apps.database.query<{ message: string }>('select message from ratchet.job_log order by 1')).map(

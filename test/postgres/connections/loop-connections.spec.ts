@@ -2,14 +2,14 @@ import { afterAll, describe, expect, it } from '@jest/globals';
 import { type JobScheduler, type RatchetModuleOptions } from 'nestjs-ratchet';
 import { clientConfigOf } from '../../../lib/stores/postgres/connections/connection-config.js';
 import { EngineConnections } from '../../../lib/stores/postgres/connections/engine-connections.js';
-import { HandlerApps } from '../../support/handler-app.js';
+import { PostgresApps } from '../../support/postgres-apps.js';
 import { createTcpProxy } from '../../support/tcp-proxy.js';
 import { until } from '../../support/until.js';
 
 /** Claimer, service, heartbeat and LISTEN. The pool for the application's calls is apart. */
 const QUIET = 4;
 
-const apps = new HandlerApps();
+const apps = new PostgresApps();
 const ends: (() => Promise<void>)[] = [];
 afterAll(() => Promise.all(ends.map((end) => end())));
 

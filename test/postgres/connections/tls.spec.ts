@@ -8,7 +8,7 @@ import { clientConfigOf } from '../../../lib/stores/postgres/connections/connect
 import { PoolSqlClient } from '../../../lib/stores/postgres/connections/pool-sql-client.js';
 import { loginOf } from '../../../lib/stores/postgres/login.js';
 import { serverUrl } from '../../support/database.js';
-import { HandlerApps } from '../../support/handler-app.js';
+import { PostgresApps } from '../../support/postgres-apps.js';
 import { createTlsProxy } from '../../support/tls-proxy.js';
 import { until } from '../../support/until.js';
 import { databaseOf } from '../../support/database-choice.js';
@@ -50,7 +50,7 @@ async function connect(url: string, ssl?: RatchetConnectionOptions['ssl']): Prom
 const saying = (pattern: RegExp): unknown => expect.stringMatching(pattern);
 
 describe("an app's option ssl beside an sslmode", () => {
-  const apps = new HandlerApps();
+  const apps = new PostgresApps();
 
   it('reaches the pool, the loops, LISTEN and the heartbeat thread', async () => {
     const { url, ca, key } = await tlsServer({ requestCert: true }, apps.database.url);

@@ -7,12 +7,12 @@ import { defineJob, JobScheduler, type JobState, JobStore, RatchetEvents } from 
 import { firstValueFrom, lastValueFrom, map, repeat, toArray } from 'rxjs';
 import { compileLibrary, WorkerProcess } from '../../chaos/worker-process.js';
 import { deferred } from '../../support/engine-node.js';
-import { HandlerApps } from '../../support/handler-app.js';
+import { PostgresApps } from '../../support/postgres-apps.js';
 import { createTcpProxy } from '../../support/tcp-proxy.js';
 import { until } from '../../support/until.js';
 
 const Report = defineJob('report');
-const apps = new HandlerApps();
+const apps = new PostgresApps();
 const web = () => apps.boot({}, { worker: false });
 
 @Controller()
@@ -35,7 +35,7 @@ class Streams {
 @Module({ controllers: [Streams] })
 class StreamsModule {}
 
-async function serve(...[handlers, options]: Parameters<HandlerApps['module']>) {
+async function serve(...[handlers, options]: Parameters<PostgresApps['module']>) {
   const app = (await apps.create(
     apps.module(handlers, options, { imports: [StreamsModule] }),
   )) as INestApplication<Server>;
@@ -173,7 +173,7 @@ describe('scheduler.watch', () => {
     expect(apps.lines(/no error callback: JOB_NOT_FOUND/)).toHaveLength(1);
   });
 
-  it.each<Parameters<HandlerApps['boot']>[0]>([{}, { report() {} }])(
+  it.each<Parameters<PostgresApps['boot']>[0]>([{}, { report() {} }])(
     'takes no deleted job for a success, with the handlers %p',
     async (handlers) => {
       const { scheduler } = await apps.boot(handlers, { worker: false });
