@@ -4,7 +4,7 @@ import { type LaneSettings } from '../../lib/settings/worker-settings.js';
 import { type NewJob } from '../../lib/store/job-store.js';
 import { deferred, type EngineNodeOptions, laneOf } from '../support/engine-node.js';
 import { createStore, newJob, turn } from '../support/store.js';
-import { engineFixture, type Node } from '../worker/engine-fixture.js';
+import { engineFixture, type Node } from '../postgres/engine-fixture.js';
 
 /** Nodes look every 200 ms or so for what has been due for a second. */
 const QUICK = { fallbackAfterMs: 1_000 };

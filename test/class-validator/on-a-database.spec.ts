@@ -6,7 +6,7 @@ import { classSchema } from 'nestjs-ratchet/class-validator';
 import { defineJob } from '../../lib/jobs/define-job.js';
 import { type JobDefinition } from '../../lib/jobs/job-definition.js';
 import { encodePayload } from '../../lib/jobs/payload-codec.js';
-import { engineFixture } from '../worker/engine-fixture.js';
+import { engineFixture } from '../postgres/engine-fixture.js';
 
 class Price {
   @IsInt() @Transform(({ value }) => Number(value) * 100) cents!: number;

@@ -3,7 +3,7 @@ import { Injectable } from '@nestjs/common';
 import { Test } from '@nestjs/testing';
 import { Job, RatchetModule } from 'nestjs-ratchet';
 import { z } from 'zod';
-import { engineFixture, type Node } from '../worker/engine-fixture.js';
+import { engineFixture, type Node } from '../postgres/engine-fixture.js';
 import { deferred, laneOf, type TestHandler } from '../support/engine-node.js';
 
 /** What a `work` job of this version does; retries come at once. */

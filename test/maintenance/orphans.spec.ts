@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { engineFixture } from '../worker/engine-fixture.js';
+import { engineFixture } from '../postgres/engine-fixture.js';
 import { pollEvery } from '../support/poll.js';
 
 describe('claims of a bucket that was deleted', () => {

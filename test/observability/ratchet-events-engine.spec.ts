@@ -4,7 +4,7 @@ import { BRIDGES, RatchetEvents } from '../../lib/events/ratchet-events.js';
 import { currentJob } from '../../lib/worker/execution/context.js';
 import { deferred } from '../support/engine-node.js';
 import { pollEvery } from '../support/poll.js';
-import { engineFixture, type Node } from '../worker/engine-fixture.js';
+import { engineFixture, type Node } from '../postgres/engine-fixture.js';
 
 const ENDS = [
   'job.succeeded',

@@ -5,7 +5,7 @@ import { type Migration } from '../../lib/stores/postgres/migrations/migration.j
 import { deferred, type TestHandlers } from '../support/engine-node.js';
 import { pollEvery } from '../support/poll.js';
 import { createStore, newJob, registerTestNode, turn } from '../support/store.js';
-import { engineFixture, type Node } from '../worker/engine-fixture.js';
+import { engineFixture, type Node } from './engine-fixture.js';
 
 /** What a later version may do to a schema that nodes of this one work with: add. */
 const next: Migration = {

@@ -7,7 +7,7 @@ import { tellSchedule } from '../../lib/schedules/recurring-parts.js';
 import { type ScheduleStore } from '../../lib/store/schedule-store.js';
 import { deferred } from '../support/engine-node.js';
 import { createStore } from '../support/store.js';
-import { type Node } from '../worker/engine-fixture.js';
+import { type Node } from '../postgres/engine-fixture.js';
 import { annotated, recurringFixture } from './recurring-fixture.js';
 import { scheduleSpec } from './schedule-fixture.js';
 

@@ -3,7 +3,7 @@ import { type AnnotatedSchedule, type ScheduleSpec } from '../../lib/jobs/recurr
 import { PostgresScheduleStore } from '../../lib/stores/postgres/postgres-schedule-store.js';
 import { type OccurrenceRow, type ScheduleRow, type ScheduleStore } from '../../lib/store/schedule-store.js';
 import { type EngineNodeOptions, type TestHandler } from '../support/engine-node.js';
-import { engineFixture, type EngineFixture, type Node } from '../worker/engine-fixture.js';
+import { engineFixture, type EngineFixture, type Node } from '../postgres/engine-fixture.js';
 import { jobTemplate, scheduleSpec } from './schedule-fixture.js';
 
 /** What a method was told. */

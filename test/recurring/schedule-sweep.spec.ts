@@ -6,7 +6,7 @@ import { tellSchedule } from '../../lib/schedules/recurring-parts.js';
 import { ScheduleSweep } from '../../lib/schedules/schedule-registration.js';
 import { FakeClock, settled } from '../support/fake-clock.js';
 import { registerTestNode } from '../support/store.js';
-import { type Node } from '../worker/engine-fixture.js';
+import { type Node } from '../postgres/engine-fixture.js';
 import { annotated, recurringFixture } from './recurring-fixture.js';
 import { scheduleSpec } from './schedule-fixture.js';
 

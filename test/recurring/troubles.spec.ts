@@ -3,7 +3,7 @@ import { PostgresScheduleStore } from '../../lib/stores/postgres/postgres-schedu
 import { type ScheduleStore } from '../../lib/store/schedule-store.js';
 import { StoreError } from '../../lib/store/store-fault.js';
 import { createStore } from '../support/store.js';
-import { type Node } from '../worker/engine-fixture.js';
+import { type Node } from '../postgres/engine-fixture.js';
 import { annotated, recurringFixture } from './recurring-fixture.js';
 
 const SECOND_MS = 1_000;

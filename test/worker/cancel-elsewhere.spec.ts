@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { engineFixture } from './engine-fixture.js';
+import { engineFixture } from '../postgres/engine-fixture.js';
 import { pollEvery } from '../support/poll.js';
 
 describe('a job that is canceled through another node, without a coordinator', () => {

@@ -5,7 +5,7 @@ import { StoreError } from '../../lib/store/store-fault.js';
 import { deferred, holdAt, type TestHandler } from '../support/engine-node.js';
 import { settled } from '../support/fake-clock.js';
 import { registerTestNode } from '../support/store.js';
-import { engineFixture, type Node } from './engine-fixture.js';
+import { engineFixture, type Node } from '../postgres/engine-fixture.js';
 import { claimingAhead, many, StoppedClock } from './pace-fixture.js';
 
 const SLOTS = 4;

@@ -5,7 +5,7 @@ import { MOST_UNRECORDED } from '../../lib/worker/outbox.js';
 import { type ExchangeAnswer } from '../../lib/store/job-store.js';
 import { newJob } from '../support/store.js';
 import { deferred, holdAt } from '../support/engine-node.js';
-import { engineFixture } from './engine-fixture.js';
+import { engineFixture } from '../postgres/engine-fixture.js';
 import { claimingAhead, many, StoppedClock } from './pace-fixture.js';
 import { pollEvery } from '../support/poll.js';
 

@@ -1,6 +1,6 @@
 import { afterEach, describe, expect, it, jest } from '@jest/globals';
 import { Logger } from '@nestjs/common';
-import { engineFixture } from './engine-fixture.js';
+import { engineFixture } from '../postgres/engine-fixture.js';
 
 describe('a drain whose timeout is no duration', () => {
   const fixture = engineFixture();

@@ -6,7 +6,7 @@ import { type ExchangeRequest } from '../../lib/store/job-store.js';
 import { StoreError, type StoreFaultKind } from '../../lib/store/store-fault.js';
 import { faultDelayMs } from '../../lib/support/timing/retry.js';
 import { FakeClock } from '../support/fake-clock.js';
-import { engineFixture } from './engine-fixture.js';
+import { engineFixture } from '../postgres/engine-fixture.js';
 import { claimingAhead, many } from './pace-fixture.js';
 
 const KINDS: StoreFaultKind[] = [

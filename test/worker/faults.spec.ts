@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from '@jest/globals';
 import { deferred, laneOf } from '../support/engine-node.js';
 import { createFlakyNetwork, type FlakyNetwork } from '../support/flaky-network.js';
-import { engineFixture } from './engine-fixture.js';
+import { engineFixture } from '../postgres/engine-fixture.js';
 import { pollEvery } from '../support/poll.js';
 import { until } from '../support/until.js';
 

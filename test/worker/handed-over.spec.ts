@@ -1,7 +1,7 @@
 import { describe, expect, it } from '@jest/globals';
 import { NoCoordinator, type WakeupHint } from '../../lib/store/cluster-coordinator.js';
 import { ClusterMessages } from '../../lib/cluster/cluster-messages.js';
-import { engineFixture } from './engine-fixture.js';
+import { engineFixture } from '../postgres/engine-fixture.js';
 
 /** What other nodes would hear. */
 function heardElsewhere() {

@@ -1,6 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
 import { type Beater, type BeatListener } from '../../lib/worker/heartbeat/beater.js';
-import { engineFixture } from './engine-fixture.js';
+import { engineFixture } from '../postgres/engine-fixture.js';
 
 /** Nothing is acknowledged until the test says so. */
 class SilentBeater implements Beater {

@@ -4,7 +4,7 @@ import { type LaneSettings } from '../../lib/settings/worker-settings.js';
 import { deferred, laneOf } from '../support/engine-node.js';
 import { pollEvery } from '../support/poll.js';
 import { newJob } from '../support/store.js';
-import { engineFixture, type Node } from './engine-fixture.js';
+import { engineFixture, type Node } from '../postgres/engine-fixture.js';
 import { many, StoppedClock } from './pace-fixture.js';
 
 const NONE: Record<JobPriority, number> = { lowest: 0, low: 0, normal: 0, high: 0, critical: 0 };

@@ -3,7 +3,7 @@ import { SystemClock } from '../../lib/support/timing/clock.js';
 import { type StoreFaultKind } from '../../lib/store/store-fault.js';
 import { deferred } from '../support/engine-node.js';
 import { newJob, registerTestNode, turn } from '../support/store.js';
-import { engineFixture, type Node } from './engine-fixture.js';
+import { engineFixture, type Node } from '../postgres/engine-fixture.js';
 import { pollEvery } from '../support/poll.js';
 import fc from 'fast-check';
 

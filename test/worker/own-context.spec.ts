@@ -5,7 +5,7 @@ import { SystemClock } from '../../lib/support/timing/clock.js';
 import { currentJob } from '../../lib/worker/execution/context.js';
 import { type TestHandler } from '../support/engine-node.js';
 import { pollEvery } from '../support/poll.js';
-import { engineFixture, type Node } from './engine-fixture.js';
+import { engineFixture, type Node } from '../postgres/engine-fixture.js';
 import { claimingAhead, many, StoppedClock } from './pace-fixture.js';
 
 /** What a request would hold: its tenant, its trace, its open transaction. */

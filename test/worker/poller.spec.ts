@@ -4,7 +4,7 @@ import { ClusterMessages } from '../../lib/cluster/cluster-messages.js';
 import { deferred } from '../support/engine-node.js';
 import { pollEvery } from '../support/poll.js';
 import { newJob } from '../support/store.js';
-import { engineFixture } from './engine-fixture.js';
+import { engineFixture } from '../postgres/engine-fixture.js';
 
 class Transport extends NoCoordinator {
   state: CoordinatorHealth['state'] = 'connected';

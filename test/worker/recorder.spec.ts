@@ -2,7 +2,7 @@ import { describe, expect, it } from '@jest/globals';
 import { StoreError } from '../../lib/store/store-fault.js';
 import { deferred, holdAt } from '../support/engine-node.js';
 import { newJob } from '../support/store.js';
-import { engineFixture } from './engine-fixture.js';
+import { engineFixture } from '../postgres/engine-fixture.js';
 import { claimingAhead, many } from './pace-fixture.js';
 
 describe('the recorder', () => {

@@ -1,6 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
 import { deferred } from '../support/engine-node.js';
-import { engineFixture } from './engine-fixture.js';
+import { engineFixture } from '../postgres/engine-fixture.js';
 
 /** The rules of the exchange that the engine keeps, each by one test (those of the statement are in test/postgres). */
 describe('rules of the exchange', () => {

@@ -3,7 +3,7 @@ import { DRAIN_STEPS } from '../../lib/events/engine-events.js';
 import { createFlakyNetwork } from '../support/flaky-network.js';
 import { createPostgresNode, deferred } from '../support/engine-node.js';
 import { newJob } from '../support/store.js';
-import { engineFixture } from './engine-fixture.js';
+import { engineFixture } from '../postgres/engine-fixture.js';
 
 describe('start and shutdown', () => {
   const fixture = engineFixture();

@@ -2,7 +2,7 @@ import { describe, expect, it } from '@jest/globals';
 import { type JobContext } from '../../lib/jobs/job-definition.js';
 import { deferred } from '../support/engine-node.js';
 import { pollEvery } from '../support/poll.js';
-import { engineFixture } from './engine-fixture.js';
+import { engineFixture } from '../postgres/engine-fixture.js';
 
 describe('signals to running executions', () => {
   const fixture = engineFixture();

@@ -2,7 +2,7 @@ import { describe, expect, it } from '@jest/globals';
 import { SystemClock } from '../../lib/support/timing/clock.js';
 import { type ClaimedJob } from '../../lib/store/job-store.js';
 import { deferred } from '../support/engine-node.js';
-import { engineFixture } from './engine-fixture.js';
+import { engineFixture } from '../postgres/engine-fixture.js';
 import { pollEvery } from '../support/poll.js';
 
 /** Real time, except that the minute between two reconciles is short. */

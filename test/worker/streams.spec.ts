@@ -2,7 +2,7 @@ import { describe, expect, it, jest } from '@jest/globals';
 import { type ProbeAnswer, type StreamPlace } from '../../lib/store/job-store.js';
 import { pollEvery } from '../support/poll.js';
 import { newJob, registerTestNode, turn } from '../support/store.js';
-import { engineFixture } from './engine-fixture.js';
+import { engineFixture } from '../postgres/engine-fixture.js';
 
 describe('what stands at the head of a stream', () => {
   const fixture = engineFixture();

@@ -3,7 +3,7 @@ import { Injectable } from '@nestjs/common';
 import { defineJob, Job, type JobScheduler, TransactionalJobContext } from 'nestjs-ratchet';
 import { HandlerChildren } from '../../lib/worker/execution/handler-children.js';
 import { deferred } from '../support/engine-node.js';
-import { TransactionalFixture } from './transactional-fixture.js';
+import { TransactionalFixture } from '../postgres/worker/transactional-fixture.js';
 
 const fixture = new TransactionalFixture();
 beforeAll(() => fixture.open());

@@ -12,7 +12,7 @@ import { DataSource } from 'typeorm';
 import { DataSource as DataSource03 } from 'typeorm-03';
 import { deferred } from '../support/engine-node.js';
 import { StoppedClock } from './pace-fixture.js';
-import { TransactionalFixture } from './transactional-fixture.js';
+import { TransactionalFixture } from '../postgres/worker/transactional-fixture.js';
 
 const fixture = new TransactionalFixture();
 beforeAll(() => fixture.open());

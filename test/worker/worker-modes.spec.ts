@@ -1,7 +1,7 @@
 import { describe, expect, it } from '@jest/globals';
 import { newJob, registerTestNode, turn } from '../support/store.js';
 import { pollEvery } from '../support/poll.js';
-import { engineFixture } from './engine-fixture.js';
+import { engineFixture } from '../postgres/engine-fixture.js';
 
 describe("a node with worker: 'drain'", () => {
   const fixture = engineFixture();

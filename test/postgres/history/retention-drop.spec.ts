@@ -2,7 +2,7 @@ import { describe, expect, it } from '@jest/globals';
 import { UnrecoverableError } from '../../../lib/errors/execution-errors.js';
 import { type TestHandler } from '../../support/engine-node.js';
 import { pollEvery } from '../../support/poll.js';
-import { engineFixture } from '../../worker/engine-fixture.js';
+import { engineFixture } from '../engine-fixture.js';
 
 const LARGE = JSON.stringify({ text: 'x'.repeat(5_000) });
 

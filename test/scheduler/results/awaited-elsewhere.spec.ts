@@ -8,7 +8,7 @@ import { deferred } from '../../support/engine-node.js';
 import { FakeClock, settled } from '../../support/fake-clock.js';
 import { pollEvery } from '../../support/poll.js';
 import { resultWaiter } from '../../support/results.js';
-import { engineFixture } from '../../worker/engine-fixture.js';
+import { engineFixture } from '../../postgres/engine-fixture.js';
 
 /** A process that awaits results, whose time passes only when the test says so: its rounds never come by themselves. */
 function awaiting(store: JobStore, coordinator: MemoryCoordinator) {

@@ -2,9 +2,9 @@ import { afterAll, afterEach, beforeAll, describe, expect, it, jest } from '@jes
 import { Injectable } from '@nestjs/common';
 import { defineJob, Job, JobContext, StoreError, TransactionalJobContext } from 'nestjs-ratchet';
 import { type EntityManager } from 'typeorm';
-import { PostgresJobStore } from '../../lib/stores/postgres/postgres-job-store.js';
-import { type JobStore } from '../../lib/store/job-store.js';
-import { until } from '../support/until.js';
+import { PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
+import { type JobStore } from '../../../lib/store/job-store.js';
+import { until } from '../../support/until.js';
 import { TransactionalFixture } from './transactional-fixture.js';
 
 /** What keeps a transactional handler from its commit and is not its doing is not charged. */

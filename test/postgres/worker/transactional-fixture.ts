@@ -2,15 +2,15 @@ import { type LoggerService, type Type } from '@nestjs/common';
 import { Test, type TestingModule } from '@nestjs/testing';
 import { JobScheduler, RatchetModule, RatchetRuntime } from 'nestjs-ratchet';
 import { DataSource, type DataSourceOptions } from 'typeorm';
-import { HandlerRegistry } from '../../lib/jobs/handler-registry.js';
-import { DebugPoints, EngineEvents } from '../../lib/events/engine-events.js';
-import { DataSourceTransactions } from '../../lib/stores/postgres/transactions/data-source-transactions.js';
-import { JobStore } from '../../lib/store/job-store.js';
-import { SystemClock } from '../../lib/support/timing/clock.js';
-import { HandlerTransactions } from '../../lib/worker/execution/handler-transactions.js';
-import { ended } from '../module/app.js';
-import { type TestDatabase } from '../support/database.js';
-import { createMigratedDatabase } from '../support/migrated-database.js';
+import { HandlerRegistry } from '../../../lib/jobs/handler-registry.js';
+import { DebugPoints, EngineEvents } from '../../../lib/events/engine-events.js';
+import { DataSourceTransactions } from '../../../lib/stores/postgres/transactions/data-source-transactions.js';
+import { JobStore } from '../../../lib/store/job-store.js';
+import { SystemClock } from '../../../lib/support/timing/clock.js';
+import { HandlerTransactions } from '../../../lib/worker/execution/handler-transactions.js';
+import { ended } from '../../module/app.js';
+import { type TestDatabase } from '../../support/database.js';
+import { createMigratedDatabase } from '../../support/migrated-database.js';
 
 export interface TransactionalApp {
   readonly app: TestingModule;

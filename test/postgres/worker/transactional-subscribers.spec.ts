@@ -5,7 +5,7 @@ import { defineJob, Job, TransactionalJobContext } from 'nestjs-ratchet';
 import { map } from 'rxjs';
 import { DataSource, type EntitySubscriberInterface, type QueryRunner } from 'typeorm';
 import { DataSource as DataSource03 } from 'typeorm-03';
-import { deferred } from '../support/engine-node.js';
+import { deferred } from '../../support/engine-node.js';
 import { TransactionalFixture } from './transactional-fixture.js';
 
 /** What of the app takes part in a transactional handler without being the handler. */

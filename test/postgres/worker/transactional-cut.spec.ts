@@ -4,7 +4,7 @@ import { defineJob, Job, TransactionalJobContext } from 'nestjs-ratchet';
 import type pg from 'pg';
 import { DataSource } from 'typeorm';
 import { DataSource as DataSource03 } from 'typeorm-03';
-import { deferred } from '../support/engine-node.js';
+import { deferred } from '../../support/engine-node.js';
 import { TransactionalFixture } from './transactional-fixture.js';
 
 const fixture = new TransactionalFixture();

@@ -4,7 +4,7 @@ import { Test } from '@nestjs/testing';
 import { defineJob, Job, JobScheduler, RatchetModule, TransactionalJobContext } from 'nestjs-ratchet';
 import { manualRatchet, RatchetTester, RatchetTestingModule } from 'nestjs-ratchet/testing';
 import { DataSource } from 'typeorm';
-import { createTestDatabase, type TestDatabase } from '../support/database.js';
+import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 
 const Write = defineJob('write');
 

@@ -1,11 +1,11 @@
 import { afterEach, describe, expect, it, jest } from '@jest/globals';
-import { type CoordinatorHealth, NoCoordinator } from '../../lib/store/cluster-coordinator.js';
-import { ClusterMessages } from '../../lib/cluster/cluster-messages.js';
-import { type AnnotatedSchedule } from '../../lib/jobs/recurrence.js';
-import { EngineConnection } from '../../lib/stores/postgres/connections/engine-connections.js';
-import { annotated } from '../recurring/recurring-fixture.js';
-import { FakeClock, settled } from '../support/fake-clock.js';
-import { engineFixture } from './engine-fixture.js';
+import { type CoordinatorHealth, NoCoordinator } from '../../../lib/store/cluster-coordinator.js';
+import { ClusterMessages } from '../../../lib/cluster/cluster-messages.js';
+import { type AnnotatedSchedule } from '../../../lib/jobs/recurrence.js';
+import { EngineConnection } from '../../../lib/stores/postgres/connections/engine-connections.js';
+import { annotated } from '../../recurring/recurring-fixture.js';
+import { FakeClock, settled } from '../../support/fake-clock.js';
+import { engineFixture } from '../engine-fixture.js';
 
 class Connected extends NoCoordinator {
   override health(): CoordinatorHealth {

@@ -1,8 +1,8 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
 import { Injectable } from '@nestjs/common';
 import { defineJob, Job, TransactionalJobContext } from 'nestjs-ratchet';
-import { deferred } from '../support/engine-node.js';
-import { createFlakyNetwork, type FlakyNetwork } from '../support/flaky-network.js';
+import { deferred } from '../../support/engine-node.js';
+import { createFlakyNetwork, type FlakyNetwork } from '../../support/flaky-network.js';
 import { TransactionalFixture } from './transactional-fixture.js';
 
 const fixture = new TransactionalFixture();
