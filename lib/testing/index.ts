@@ -24,3 +24,4 @@ export {
   describeScheduleStoreContract,
   type ScheduleStoreSubject,
 } from './contract/schedule-store-contract.js';
+export { describeStoreContract, type StoreCapability, type StoreSubject } from './contract/store-contract.js';

@@ -41,7 +41,7 @@ async function failing(
     deleteBucket: () => Promise.resolve(),
     close: () => Promise.resolve(),
   };
-  describeRescue(new ContractBench(collector, () => subject));
+  describeRescue(new ContractBench(collector, () => subject, { released: () => subject }));
   const failed: string[] = [];
   for (const name of names) await tests.get(name)!().catch(() => failed.push(name));
   await after();

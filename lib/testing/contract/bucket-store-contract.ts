@@ -12,6 +12,7 @@ import {
   type NodeRegistration,
 } from '../../store/job-store.js';
 import { type ContractExpectation, contractRunner, type ContractRunner } from './contract-runner.js';
+import { type JobParts } from './job-store/job-parts.js';
 
 /**
  * What every {@link BucketStore} must do, as tests of the runner whose globals are present (jest, or vitest with
@@ -32,15 +33,19 @@ export function describeBucketStoreContract(name: string, create: () => Promise<
     runner.afterAll(async () => {
       await subject?.close();
     });
-    const bench = new BucketBench(runner, () => {
+    describeBucketCases(runner, () => {
       if (!subject) throw new Error('The factory of the contract suite has failed');
       return subject;
     });
-    runner.describe('lists', () => describeListing(bench));
-    runner.describe('acts', () => describeActs(bench));
-    runner.describe('moves', () => describeMoves(bench));
-    runner.describe('priorities', () => describeAgreement(bench));
   });
+}
+
+export function describeBucketCases(runner: ContractRunner, parts: () => BucketParts): void {
+  const bench = new BucketBench(runner, parts);
+  runner.describe('lists', () => describeListing(bench));
+  runner.describe('acts', () => describeActs(bench));
+  runner.describe('moves', () => describeMoves(bench));
+  runner.describe('priorities', () => describeAgreement(bench));
 }
 
 /** An implementation of {@link BucketStore} to examine, on a database that nothing else uses. */
@@ -52,18 +57,24 @@ export interface BucketStoreSubject {
   close(): Promise<void>;
 }
 
+/** What the cases need of a subject or of a `Store`. */
+interface BucketParts {
+  readonly buckets: BucketStore;
+  readonly jobs: JobParts;
+}
+
 /** Short words for the suite's tests. Every test works in lanes and on nodes of its own. */
 class BucketBench {
   constructor(
     readonly runner: ContractRunner,
-    private readonly current: () => BucketStoreSubject,
+    private readonly current: () => BucketParts,
   ) {}
 
   get store(): BucketStore {
     return this.current().buckets;
   }
 
-  get jobs(): JobStore {
+  get jobs(): JobParts {
     return this.current().jobs;
   }
 

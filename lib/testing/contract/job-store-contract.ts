@@ -31,25 +31,30 @@ export function describeJobStoreContract(name: string, create: () => Promise<Job
     runner.afterAll(async () => {
       await subject?.close();
     });
-    const bench = new ContractBench(runner, () => {
+    const released = (): JobStoreSubject => {
       if (!subject) throw new Error('The factory of the contract suite has failed');
       return subject;
-    });
-    runner.describe('life of a job', () => describeLife(bench));
-    runner.describe('keys and transactions', () => describeKeys(bench));
-    runner.describe('ownership', () => describeOwnership(bench));
-    runner.describe('rescue', () => describeRescue(bench));
-    runner.describe('with the feature claimAhead', () => describeAhead(bench));
-    runner.describe('with the feature concurrentExchanges', () => describeConcurrentExchanges(bench));
-    runner.describe('with the feature outages', () => describeOutages(bench));
-    runner.describe('insertClaimed', () => describeInsertClaimed(bench));
-    runner.describe('control', () => describeControl(bench));
-    runner.describe('ends', () => describeEnded(bench));
-    runner.describe('watched jobs', () => describeWatched(bench));
-    runner.describe('with appendLogs', () => describeLogs(bench));
-    runner.describe('fallback', () => describeFallback(bench));
-    runner.describe('upkeep', () => describeUpkeep(bench));
+    };
+    describeJobCases(new ContractBench(runner, released, { released }));
   });
+}
+
+export function describeJobCases(bench: ContractBench): void {
+  const { runner } = bench;
+  runner.describe('life of a job', () => describeLife(bench));
+  runner.describe('keys and transactions', () => describeKeys(bench));
+  runner.describe('ownership', () => describeOwnership(bench));
+  runner.describe('rescue', () => describeRescue(bench));
+  runner.describe('with the feature claimAhead', () => describeAhead(bench));
+  runner.describe('with the feature concurrentExchanges', () => describeConcurrentExchanges(bench));
+  runner.describe('with the feature outages', () => describeOutages(bench));
+  runner.describe('insertClaimed', () => describeInsertClaimed(bench));
+  runner.describe('control', () => describeControl(bench));
+  runner.describe('ends', () => describeEnded(bench));
+  runner.describe('watched jobs', () => describeWatched(bench));
+  runner.describe('with appendLogs', () => describeLogs(bench));
+  runner.describe('fallback', () => describeFallback(bench));
+  runner.describe('upkeep', () => describeUpkeep(bench));
 }
 
 export { type JobStoreSubject };

@@ -1,8 +1,8 @@
-import { contractRunner } from './contract-runner.js';
+import { contractRunner, type ContractRunner } from './contract-runner.js';
 import { describeFiring } from './schedule-store/firing.js';
 import { describeOverlap } from './schedule-store/overlap.js';
 import { describeRemoval } from './schedule-store/removal.js';
-import { ScheduleBench, type ScheduleStoreSubject } from './schedule-store/subject.js';
+import { ScheduleBench, type ScheduleParts, type ScheduleStoreSubject } from './schedule-store/subject.js';
 import { describeWriting } from './schedule-store/writing.js';
 
 /**
@@ -27,15 +27,19 @@ export function describeScheduleStoreContract(
     runner.afterAll(async () => {
       await subject?.close();
     });
-    const bench = new ScheduleBench(runner, () => {
+    describeScheduleCases(runner, () => {
       if (!subject) throw new Error('The factory of the contract suite has failed');
       return subject;
     });
-    runner.describe('writing', () => describeWriting(bench));
-    runner.describe('firing', () => describeFiring(bench));
-    runner.describe('overlap', () => describeOverlap(bench));
-    runner.describe('removal', () => describeRemoval(bench));
   });
+}
+
+export function describeScheduleCases(runner: ContractRunner, parts: () => ScheduleParts): void {
+  const bench = new ScheduleBench(runner, parts);
+  runner.describe('writing', () => describeWriting(bench));
+  runner.describe('firing', () => describeFiring(bench));
+  runner.describe('overlap', () => describeOverlap(bench));
+  runner.describe('removal', () => describeRemoval(bench));
 }
 
 export { type ScheduleStoreSubject };

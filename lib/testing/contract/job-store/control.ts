@@ -4,9 +4,9 @@ import {
   type ControlledJob,
   type ControlPlace,
   type JobQuery,
-  type JobStore,
   type NewJob,
 } from '../../../store/job-store.js';
+import { type JobParts } from './job-parts.js';
 import { type ContractBench, type ContractNode, noticesOf } from './subject.js';
 
 const HOUR_MS = 3_600_000;
@@ -220,7 +220,7 @@ const actionOf = (kind: ControlAction['kind']): ControlAction =>
 
 /** All steps of an action. */
 async function all(
-  store: JobStore,
+  store: JobParts,
   action: ControlAction,
   query: JobQuery,
   from?: ControlPlace,

@@ -135,20 +135,21 @@ export function describeAhead(bench: ContractBench): void {
     for (const { id, ranMs } of settle) await expectSucceededAfter(id, ranMs);
   });
 
-  it('counts the execution of one that records its outcome in a transaction of the application', async () => {
-    const node = await bench.node();
-    const [job] = await buffered(node, 1);
-    if (!job) throw new Error('nothing was claimed');
-    await bench.transaction(async (transaction) => {
-      const stood = await bench.store.settleWithin(transaction, {
-        ...keyOf(job),
-        outcome: 'succeeded',
-        ranMs: 2_000,
+  if (bench.isReleased)
+    it('counts the execution of one that records its outcome in a transaction of the application', async () => {
+      const node = await bench.node();
+      const [job] = await buffered(node, 1);
+      if (!job) throw new Error('nothing was claimed');
+      await bench.transaction(async (transaction) => {
+        const stood = await bench.sqlStore.settleWithin(transaction, {
+          ...keyOf(job),
+          outcome: 'succeeded',
+          ranMs: 2_000,
+        });
+        bench.expect(stood).toBe(true);
       });
-      bench.expect(stood).toBe(true);
+      await expectSucceededAfter(job.id, 2_000);
     });
-    await expectSucceededAfter(job.id, 2_000);
-  });
 
   it('finds what waits in a buffer that nobody knows as not begun', async () => {
     const node = await bench.node();
@@ -165,15 +166,14 @@ export function describeAhead(bench: ContractBench): void {
 
 /** `insertClaimed` may always decline. What it takes is a claim like any other. */
 export function describeInsertClaimed(bench: ContractBench): void {
-  const { it } = bench.runner;
+  const it = bench.itWithMethod('insertClaimed');
 
   /** All or none. */
   const offer = async (node: ContractNode, jobs: readonly NewJob[]): Promise<readonly ClaimedJob[]> => {
     // A worker has looked for a backlog before it offers anything.
     await node.claim();
     // A store that only implements the port has not inherited the default.
-    const store: Partial<Pick<typeof bench.store, 'insertClaimed'>> = bench.store;
-    const claimed = (await store.insertClaimed?.(node.bucket, jobs)) ?? [];
+    const claimed = (await bench.store.insertClaimed?.(node.bucket, jobs)) ?? [];
     if (claimed.length > 0) bench.expect(idsOf(claimed)).toEqual(idsOf(jobs));
     else for (const { id } of jobs) bench.expect(await bench.store.get(id)).toBe(undefined);
     return claimed;

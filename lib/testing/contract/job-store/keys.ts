@@ -101,13 +101,13 @@ export function describeKeys(bench: ContractBench): void {
     bench.expect(answers.map(({ outcome }) => outcome)).toEqual(['created', 'created', 'created', 'created']);
   });
 
-  it('joins the transaction of the caller, which a refusal leaves usable', async () => {
+  bench.itWithSql('joins the transaction of the caller, which a refusal leaves usable', async () => {
     const node = await bench.node();
     const businessKey = uuidv7();
     const lost = node.job();
     await bench
       .transaction(async (transaction) => {
-        await bench.store.insert([lost], transaction);
+        await bench.sqlStore.insert([lost], transaction);
         throw new Error('rolled back on purpose');
       })
       .catch(() => undefined);
@@ -115,37 +115,42 @@ export function describeKeys(bench: ContractBench): void {
     const holder = await node.inserted({ businessKey });
     const kept = node.job();
     await bench.transaction(async (transaction) => {
-      const answers = await bench.store.insert([node.job({ businessKey }), node.job()], transaction);
+      const answers = await bench.sqlStore.insert([node.job({ businessKey }), node.job()], transaction);
       bench.expect(answers[0]).toEqual({ outcome: 'held', holder: holder.id, running: false });
-      await bench.store.insert([kept], transaction);
+      await bench.sqlStore.insert([kept], transaction);
     });
     bench.expect((await node.claim()).map(({ id }) => id)).toEqual([holder.id, kept.id]);
   });
 
-  it('writes nothing for a transaction that the connection is not in, and leaves the one that it is in usable', async () => {
-    const node = await bench.node();
-    const kept = node.job();
-    await bench.transaction(async (transaction) => {
-      const marked = (mark: string): typeof transaction => ({
-        mark,
-        query: (text, parameters) => transaction.query(text, parameters),
+  bench.itWithSql(
+    'writes nothing for a transaction that the connection is not in, and leaves the one that it is in usable',
+    async () => {
+      const node = await bench.node();
+      const kept = node.job();
+      await bench.transaction(async (transaction) => {
+        const marked = (mark: string): typeof transaction => ({
+          mark,
+          query: (text, parameters) => transaction.query(text, parameters),
+        });
+        const over = marked(uuidv7());
+        const here = marked(uuidv7());
+        await bench.sqlStore.enlist(here);
+        for (const keys of [
+          {},
+          { businessKey: uuidv7() },
+          { idempotencyKey: { key: uuidv7(), expiresInMs: 60_000 } },
+          { businessKey: uuidv7(), idempotencyKey: { key: uuidv7(), expiresInMs: 60_000 } },
+        ]) {
+          const refused = bench.sqlStore.insert([node.job(keys)], over).catch((error: unknown) => error);
+          bench.expect(await refused).toMatchObject({ code: 'TRANSACTION_NOT_ACTIVE' });
+        }
+        bench
+          .expect(await bench.sqlStore.insert([kept], here))
+          .toEqual([{ outcome: 'created', id: kept.id }]);
       });
-      const over = marked(uuidv7());
-      const here = marked(uuidv7());
-      await bench.store.enlist(here);
-      for (const keys of [
-        {},
-        { businessKey: uuidv7() },
-        { idempotencyKey: { key: uuidv7(), expiresInMs: 60_000 } },
-        { businessKey: uuidv7(), idempotencyKey: { key: uuidv7(), expiresInMs: 60_000 } },
-      ]) {
-        const refused = bench.store.insert([node.job(keys)], over).catch((error: unknown) => error);
-        bench.expect(await refused).toMatchObject({ code: 'TRANSACTION_NOT_ACTIVE' });
-      }
-      bench.expect(await bench.store.insert([kept], here)).toEqual([{ outcome: 'created', id: kept.id }]);
-    });
-    bench.expect((await node.claim()).map(({ id }) => id)).toEqual([kept.id]);
-  });
+      bench.expect((await node.claim()).map(({ id }) => id)).toEqual([kept.id]);
+    },
+  );
 
   it('inserts a child only while the claim of its parent stands', async () => {
     const node = await bench.node();

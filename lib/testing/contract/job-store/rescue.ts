@@ -2,12 +2,12 @@ import { uuidv7 } from 'uuidv7';
 import {
   type ClaimedJob,
   type ControlPlace,
-  type JobStore,
   type LostReport,
   type NodeRef,
   type NodeRegistration,
 } from '../../../store/job-store.js';
 import { realTime, sleep } from '../../../support/timing/clock.js';
+import { type JobParts } from './job-parts.js';
 import { type ContractBench, ContractNode } from './subject.js';
 
 /** Longer than the suite takes: by the clock alone, no node of it is ever past the grace. */
@@ -24,6 +24,7 @@ export function describeRescue(bench: ContractBench): void {
 
   // What is left of nodes that are gone would be in the way of those who look for lanes that nobody serves.
   bench.runner.afterAll(async () => {
+    if (!bench.isReleased) return;
     let place: ControlPlace | undefined;
     do {
       ({ next: place } = await bench.store.control({ kind: 'cancel' }, { statuses: ['pending'] }, place));
@@ -31,13 +32,13 @@ export function describeRescue(bench: ContractBench): void {
   });
 
   /** Other tests leave nodes behind that are past the grace as well. */
-  const rescue = (node: NodeRef, budget = 3, store: JobStore = bench.store): Promise<LostReport> =>
+  const rescue = (node: NodeRef, budget = 3, store: JobParts = bench.store): Promise<LostReport> =>
     store.rescueLost({ node, graceMs: GRACE_MS, maxCrashRedeliveries: budget });
   const drainedOf = ({ drained }: LostReport, { bucket }: ContractNode): LostReport['drained'] =>
     drained.filter(({ id }) => id === bucket.id);
   const isDeadIn = ({ dead }: LostReport, { ref }: ContractNode): boolean =>
     dead.some(({ id, epoch }) => id === ref.id && epoch === ref.epoch);
-  const beat = (node: NodeRef): ReturnType<JobStore['beat']> =>
+  const beat = (node: NodeRef): ReturnType<JobParts['beat']> =>
     bench.store.beat({ node, graceMs: GRACE_MS, running: 0, lagMs: 0 });
   const claimed = async (node: ContractNode, count: number): Promise<readonly ClaimedJob[]> => {
     await bench.store.insert(Array.from({ length: count }, () => node.job()));
@@ -53,7 +54,7 @@ export function describeRescue(bench: ContractBench): void {
   const holding = async (job: ClaimedJob, work: () => Promise<void>): Promise<void> => {
     const held = bench.transaction(async (transaction) => {
       const settlement = { id: job.id, claimSeq: job.claimSeq, outcome: 'succeeded' as const };
-      bench.expect(await bench.store.settleWithin(transaction, settlement)).toBe(true);
+      bench.expect(await bench.sqlStore.settleWithin(transaction, settlement)).toBe(true);
       await work();
       throw ROLLBACK;
     });
@@ -219,58 +220,64 @@ export function describeRescue(bench: ContractBench): void {
     });
   });
 
-  it('goes on past a row that a transaction holds; one node comes back for it, after a while', async () => {
-    const node = await bench.node();
-    const jobs = await claimed(node, 4);
-    const [held, ...others] = jobs;
-    if (!held) throw new Error('four jobs were claimed');
-    await holding(held, () =>
-      bench.later(PAST_GRACE_MS, async () => {
-        const [first, second] = [(await bench.node()).ref, (await bench.node()).ref];
-        const drained = drainedOf(await rescue(first), node);
-        bench.expect(drained).toMatchObject([{ recovered: 3, failed: 0, stuck: [held.id] }]);
-        await expectCharged(others);
-        // It was tried a moment ago: nobody is sent there.
-        for (const watcher of [first, second]) {
-          bench.expect((await beat(watcher)).lost).toBe(false);
-          bench.expect(drainedOf(await rescue(watcher), node)).toEqual([]);
-        }
-      }),
-    );
-    bench.expect(await bench.store.get(held.id)).toMatchObject({ status: 'running', crashes: 0 });
-    await bench.later(PAST_GRACE_MS + MINUTE_MS, async () => {
-      const { ref } = await bench.node();
-      bench.expect((await beat(ref)).lost).toBe(true);
-      const drained = drainedOf(await rescue(ref), node);
-      bench.expect(drained).toMatchObject([{ recovered: 1, failed: 0, stuck: [] }]);
-    });
-    await expectCharged(jobs);
-  });
-
-  it('finishes what a drainer left that died in the middle, charging each claim once', async () => {
-    const node = await bench.node();
-    const jobs = await claimed(node, 4);
-    const [held, other] = jobs;
-    if (!held || !other) throw new Error('four jobs were claimed');
-    await bench.withPeer(async (peer) => {
+  bench.itWithSql(
+    'goes on past a row that a transaction holds; one node comes back for it, after a while',
+    async () => {
+      const node = await bench.node();
+      const jobs = await claimed(node, 4);
+      const [held, ...others] = jobs;
+      if (!held) throw new Error('four jobs were claimed');
       await holding(held, () =>
         bench.later(PAST_GRACE_MS, async () => {
-          const draining = rescue((await bench.node()).ref, 3, peer).catch(() => undefined);
-          while ((await bench.store.get(other.id))?.status === 'running') await aMoment();
-          // Before it comes to the row that it waits for.
-          await peer.close();
-          await draining;
-        }, [peer]),
+          const [first, second] = [(await bench.node()).ref, (await bench.node()).ref];
+          const drained = drainedOf(await rescue(first), node);
+          bench.expect(drained).toMatchObject([{ recovered: 3, failed: 0, stuck: [held.id] }]);
+          await expectCharged(others);
+          // It was tried a moment ago: nobody is sent there.
+          for (const watcher of [first, second]) {
+            bench.expect((await beat(watcher)).lost).toBe(false);
+            bench.expect(drainedOf(await rescue(watcher), node)).toEqual([]);
+          }
+        }),
       );
-    });
-    await bench.later(2 * PAST_GRACE_MS, async () => {
-      const { ref } = await bench.node();
-      await rescue(ref);
-      bench.expect((await beat(ref)).lost).toBe(false);
-    });
-    await expectCharged(jobs);
-    bench.expect((await node.exchange({ want: 0 })).owned).toBe(false);
-  });
+      bench.expect(await bench.store.get(held.id)).toMatchObject({ status: 'running', crashes: 0 });
+      await bench.later(PAST_GRACE_MS + MINUTE_MS, async () => {
+        const { ref } = await bench.node();
+        bench.expect((await beat(ref)).lost).toBe(true);
+        const drained = drainedOf(await rescue(ref), node);
+        bench.expect(drained).toMatchObject([{ recovered: 1, failed: 0, stuck: [] }]);
+      });
+      await expectCharged(jobs);
+    },
+  );
+
+  bench.itWithSql(
+    'finishes what a drainer left that died in the middle, charging each claim once',
+    async () => {
+      const node = await bench.node();
+      const jobs = await claimed(node, 4);
+      const [held, other] = jobs;
+      if (!held || !other) throw new Error('four jobs were claimed');
+      await bench.withPeer(async (peer) => {
+        await holding(held, () =>
+          bench.later(PAST_GRACE_MS, async () => {
+            const draining = rescue((await bench.node()).ref, 3, peer).catch(() => undefined);
+            while ((await bench.store.get(other.id))?.status === 'running') await aMoment();
+            // Before it comes to the row that it waits for.
+            await peer.close();
+            await draining;
+          }, [peer]),
+        );
+      });
+      await bench.later(2 * PAST_GRACE_MS, async () => {
+        const { ref } = await bench.node();
+        await rescue(ref);
+        bench.expect((await beat(ref)).lost).toBe(false);
+      });
+      await expectCharged(jobs);
+      bench.expect((await node.exchange({ want: 0 })).owned).toBe(false);
+    },
+  );
 
   it('ends between two steps when it is called off; what is left is found by the next', async () => {
     const node = await bench.node();

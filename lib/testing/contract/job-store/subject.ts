@@ -5,7 +5,6 @@ import {
   type ClaimRef,
   type ExchangeRequest,
   type JobStore,
-  type JobStoreFeatures,
   type NewJob,
   type NodeRef,
   type Notice,
@@ -13,6 +12,7 @@ import {
   type StoreTransaction,
 } from '../../../store/job-store.js';
 import { type ContractRunner } from '../contract-runner.js';
+import { type JobParts } from './job-parts.js';
 
 /** An implementation of {@link JobStore} to examine, opened, on a database that nothing else uses. */
 export interface JobStoreSubject {
@@ -29,19 +29,56 @@ export interface JobStoreSubject {
 
 export const keyOf = ({ id, claimSeq }: ClaimRef): ClaimRef => ({ id, claimSeq });
 
+/** What the cases need of a `JobStore` or of a `Store`. */
+interface JobCaseSubject {
+  readonly store: JobParts;
+  deleteBucket(id: string): Promise<void>;
+  peer(): Promise<JobParts>;
+}
+
+type JobFeature = 'claimAhead' | 'concurrentExchanges' | 'outages';
+/** Every subject of `describeJobStoreContract` has these methods, or a default for them. */
+type JobMethod = 'insertClaimed' | 'probe' | 'foreign' | 'deleteBucket';
+
+/** The suite that runs the cases: `describeJobStoreContract` has a `JobStore`, and `describeStoreContract` knows what its store lacks. */
+type JobCaseSuite =
+  | { readonly released: () => JobStoreSubject }
+  | { readonly has: (capability: JobFeature | JobMethod) => boolean };
+
 /** Short words for the suite's tests. Every test works in a lane and on a node of its own. */
 export class ContractBench {
   constructor(
     readonly runner: ContractRunner,
-    private readonly current: () => JobStoreSubject,
+    private readonly current: () => JobCaseSubject,
+    private readonly suite: JobCaseSuite,
   ) {}
 
-  get store(): JobStore {
+  get store(): JobParts {
     return this.current().store;
   }
 
+  /** Whether the cases run under `describeJobStoreContract`. */
+  get isReleased(): boolean {
+    return 'released' in this.suite;
+  }
+
+  /** The store with its methods for SQL transactions and partitions. */
+  get sqlStore(): JobStore {
+    return this.#released.store;
+  }
+
+  get #released(): JobStoreSubject {
+    if ('has' in this.suite) throw new Error('Only describeJobStoreContract has a JobStore.');
+    return this.suite.released();
+  }
+
+  /** An `it` for cases that need `sqlStore` or `transaction`. */
+  get itWithSql(): ContractRunner['it'] {
+    return this.isReleased ? this.runner.it : () => undefined;
+  }
+
   transaction<T>(work: (transaction: StoreTransaction) => Promise<T>): Promise<T> {
-    return this.current().transaction(work);
+    return this.#released.transaction(work);
   }
 
   deleteBucket(id: string): Promise<void> {
@@ -49,7 +86,7 @@ export class ContractBench {
   }
 
   /** For the time of `work`, which may close it itself. */
-  async withPeer(work: (peer: JobStore) => Promise<void>): Promise<void> {
+  async withPeer(work: (peer: JobParts) => Promise<void>): Promise<void> {
     const peer = await this.current().peer();
     try {
       await work(peer);
@@ -62,12 +99,21 @@ export class ContractBench {
     return this.runner.expect(actual);
   }
 
-  /** An `it` for what only stores that declare a feature must do. The store does not exist yet, so others pass instead of skipping. */
-  itWith(feature: keyof JobStoreFeatures): ContractRunner['it'] {
+  /**
+   * An `it` for what only stores that declare a feature must do. Under `describeJobStoreContract` the store does not exist yet, so other
+   * stores pass instead of skipping.
+   */
+  itWith(feature: JobFeature): ContractRunner['it'] {
+    if ('has' in this.suite) return this.suite.has(feature) ? this.runner.it : () => undefined;
     return (name, body) =>
       this.runner.it(name, async () => {
         if (this.store.features?.[feature]) await body();
       });
+  }
+
+  /** An `it` for a method that a `Store` or its subject may lack. */
+  itWithMethod(method: JobMethod): ContractRunner['it'] {
+    return 'has' in this.suite && !this.suite.has(method) ? () => undefined : this.runner.it;
   }
 
   /** A node with one bucket, in a lane that nobody else uses. */
@@ -88,7 +134,7 @@ export class ContractBench {
   }
 
   /** Moves the store's clock, and those of peers, for the time of `work`. */
-  async later<T>(ms: number, work: () => Promise<T>, peers: readonly JobStore[] = []): Promise<T> {
+  async later<T>(ms: number, work: () => Promise<T>, peers: readonly JobParts[] = []): Promise<T> {
     const stores = [this.store, ...peers];
     for (const store of stores) store.travel(ms);
     try {
@@ -101,7 +147,7 @@ export class ContractBench {
 
 export class ContractNode {
   constructor(
-    readonly store: JobStore,
+    readonly store: JobParts,
     readonly ref: NodeRef,
     readonly bucket: BucketRef,
   ) {}
@@ -127,7 +173,7 @@ export class ContractNode {
     return job;
   }
 
-  exchange(overrides: Partial<ExchangeRequest> = {}): ReturnType<JobStore['exchange']> {
+  exchange(overrides: Partial<ExchangeRequest> = {}): ReturnType<JobParts['exchange']> {
     return this.store.exchange({
       bucket: this.bucket,
       settle: [],
@@ -147,7 +193,7 @@ export class ContractNode {
   }
 
   /** The process dies, and a new one under its id takes back what it held. */
-  async crash(): ReturnType<JobStore['rescueOwn']> {
+  async crash(): ReturnType<JobParts['rescueOwn']> {
     const row = { id: this.ref.id, host: 'contract', pid: 2, version: '1', lanes: [], handlers: [] };
     return this.store.rescueOwn(await this.store.registerNode(row), 3);
   }
@@ -162,12 +208,12 @@ export class ContractNode {
   settle(
     job: Pick<ClaimedJob, 'id' | 'claimSeq'>,
     rest: Omit<Settlement, 'id' | 'claimSeq'>,
-  ): ReturnType<JobStore['exchange']> {
+  ): ReturnType<JobParts['exchange']> {
     return this.exchange({ settle: [{ id: job.id, claimSeq: job.claimSeq, ...rest }], wait: true });
   }
 }
 
 /** What a heartbeat of the node brings it. */
-export async function noticesOf(store: JobStore, node: NodeRef): Promise<readonly Notice[]> {
+export async function noticesOf(store: JobParts, node: NodeRef): Promise<readonly Notice[]> {
   return (await store.beat({ node, graceMs: 3_600_000, running: 0, lagMs: 0 })).notices;
 }

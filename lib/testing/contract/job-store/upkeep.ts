@@ -8,33 +8,36 @@ export function describeUpkeep(bench: ContractBench): void {
   const { it } = bench.runner;
   const handlers = [{ name: 'contract.job', version: 1 }];
 
-  it('finds the oldest runnable job of a stream up to a place', async () => {
+  bench.itWithMethod('probe')('finds the oldest runnable job of a stream up to a place', async () => {
     const node = await bench.node();
     await node.inserted({ name: 'contract.other' });
     const old = await node.inserted();
     const claimed = await node.claimOne({ priority: 4 });
     const streams = [{ priority: 2 as const, upTo: claimed.place }];
-    const answer = await bench.store.probe({ lane: node.bucket.lane, handlers, streams });
-    bench.expect(Object.keys(answer.oldest)).toEqual(['2']);
-    bench.expect(answer.tookMs >= 0).toBe(true);
+    const answer = await bench.store.probe?.({ lane: node.bucket.lane, handlers, streams });
+    bench.expect(Object.keys(answer?.oldest ?? {})).toEqual(['2']);
+    bench.expect((answer?.tookMs ?? -1) >= 0).toBe(true);
     const [job] = await node.claim();
-    bench.expect(job).toMatchObject({ id: old.id, place: answer.oldest[2] });
-    bench.expect((await bench.store.probe({ lane: node.bucket.lane, handlers, streams })).oldest).toEqual({});
+    bench.expect(job).toMatchObject({ id: old.id, place: answer?.oldest[2] });
+    bench
+      .expect((await bench.store.probe?.({ lane: node.bucket.lane, handlers, streams }))?.oldest)
+      .toEqual({});
   });
 
-  it('names the jobs that stand in the way and where to go on', async () => {
+  bench.itWithMethod('foreign')('names the jobs that stand in the way and where to go on', async () => {
     const node = await bench.node();
     await node.inserted({ name: 'contract.other' });
     await node.inserted({ version: 7 });
     const own = await node.inserted();
-    const [stream, ...others] = await bench.store.foreign({ lane: node.bucket.lane, handlers, floors: {} });
+    const [stream, ...others] =
+      (await bench.store.foreign?.({ lane: node.bucket.lane, handlers, floors: {} })) ?? [];
     bench.expect(others).toEqual([]);
     bench.expect(stream).toMatchObject({ priority: 2, foreign: 2, own: true, hidden: 0 });
     bench.expect([...(stream?.names ?? [])].sort()).toEqual(['contract.job', 'contract.other']);
     const { claimed } = await node.exchange({ want: 1, floors: { 2: stream?.resumeAt ?? '' } });
     bench.expect(claimed.map(({ id, place }) => [id, place])).toEqual([[own.id, stream?.resumeAt]]);
     bench
-      .expect(await bench.store.foreign({ lane: node.bucket.lane, handlers, floors: {} }))
+      .expect(await bench.store.foreign?.({ lane: node.bucket.lane, handlers, floors: {} }))
       .toMatchObject([{ foreign: 2, own: false }]);
   });
 
@@ -71,21 +74,21 @@ export function describeUpkeep(bench: ContractBench): void {
     bench.expect((await bench.store.now()).getTime() - before.getTime() < 60_000).toBe(true);
   });
 
-  it('knows its own database behind a transaction, and tells its time there', async () => {
+  bench.itWithSql('knows its own database behind a transaction, and tells its time there', async () => {
     await bench.transaction(async (transaction) => {
-      bench.expect(await bench.store.reachedBy(transaction)).toBe(true);
+      bench.expect(await bench.sqlStore.reachedBy(transaction)).toBe(true);
     });
     const now = Number(await bench.store.now());
     const later = await bench.later(DAY_MS, () => bench.store.now());
     bench.expect(Math.abs(Number(later) - now - DAY_MS) < 60_000).toBe(true);
   });
 
-  it('makes partitions ahead, from many callers at once', async () => {
-    const answers = await Promise.all([20, 20, 20].map((days) => bench.store.ensurePartitions(days)));
+  bench.itWithSql('makes partitions ahead, from many callers at once', async () => {
+    const answers = await Promise.all([20, 20, 20].map((days) => bench.sqlStore.ensurePartitions(days)));
     bench.expect(answers.every((ahead) => ahead >= 20)).toBe(true);
   });
 
-  it('records on a day that nobody prepared, after making it', async () => {
+  bench.itWithSql('records on a day that nobody prepared, after making it', async () => {
     const node = await bench.node();
     await node.inserted();
     await bench.later(200 * DAY_MS, async () => {
@@ -97,7 +100,7 @@ export function describeUpkeep(bench: ContractBench): void {
       );
       if (kind !== 'recorded') {
         bench.expect(kind).toBe('missing_partition');
-        await bench.store.ensurePartitions(0);
+        await bench.sqlStore.ensurePartitions(0);
         bench.expect((await node.settle(job, { outcome: 'succeeded' })).recorded).toEqual([job.id]);
       }
     });
@@ -129,7 +132,7 @@ export function describeUpkeep(bench: ContractBench): void {
       bench.expect(await bench.store.get(failed.id)).toBe(undefined);
     });
     bench.expect((await bench.store.get(live.id))?.payload).toEqual(JSON.parse(large));
-    await bench.store.ensurePartitions(14);
+    if (bench.isReleased) await bench.sqlStore.ensurePartitions(14);
   });
 
   it('forgets the oldest history when there is more than it may take, but none of today', async () => {
@@ -148,6 +151,6 @@ export function describeUpkeep(bench: ContractBench): void {
       bench.expect(await bench.store.get(old.id)).toBe(undefined);
       bench.expect((await bench.store.get(young.id))?.status).toBe('succeeded');
     });
-    await bench.store.ensurePartitions(14);
+    if (bench.isReleased) await bench.sqlStore.ensurePartitions(14);
   });
 }

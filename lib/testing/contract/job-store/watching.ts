@@ -62,12 +62,12 @@ function lineOf(jobId: string, number: number, rest: Partial<StoredLogLine> = {}
 }
 
 export function describeLogs(bench: ContractBench): void {
-  /** With the id of a live job. A store that refuses lines, as the port does by default, passes. */
+  /** With the id of a live job. A `JobStore` that refuses lines, as the port does by default, passes. */
   const it = (name: string, body: (id: string) => Promise<void>): void =>
     bench.runner.it(name, async () => {
       const { id } = await (await bench.node()).inserted();
       await body(id).catch((error: unknown) => {
-        if (!(error instanceof InvalidOptionError)) throw error;
+        if (!bench.isReleased || !(error instanceof InvalidOptionError)) throw error;
       });
     });
 

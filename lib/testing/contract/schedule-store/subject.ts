@@ -12,6 +12,7 @@ import {
   type ScheduleStore,
 } from '../../../store/schedule-store.js';
 import { type ContractExpectation, type ContractRunner } from '../contract-runner.js';
+import { type JobParts } from '../job-store/job-parts.js';
 
 /** An implementation of {@link ScheduleStore} to examine, on a database that nothing else uses. */
 export interface ScheduleStoreSubject {
@@ -20,6 +21,12 @@ export interface ScheduleStoreSubject {
   readonly jobs: JobStore;
   /** Called once at the end; closes the stores too. */
   close(): Promise<void>;
+}
+
+/** What the cases need of a subject or of a `Store`. */
+export interface ScheduleParts {
+  readonly schedules: ScheduleStore;
+  readonly jobs: JobParts;
 }
 
 export const LEASE_MS = 60_000;
@@ -34,7 +41,7 @@ type PartialSpec = Partial<Omit<ScheduleSpec, 'template'>> & { readonly template
 export class ScheduleBench {
   constructor(
     readonly runner: ContractRunner,
-    private readonly current: () => ScheduleStoreSubject,
+    private readonly current: () => ScheduleParts,
   ) {}
 
   it(name: string, body: (each: ScheduleCase) => Promise<void>): void {
@@ -54,14 +61,14 @@ export class ScheduleCase {
 
   private constructor(
     private readonly runner: ContractRunner,
-    private readonly subject: ScheduleStoreSubject,
+    private readonly subject: ScheduleParts,
     readonly node: NodeRef,
     private readonly bucket: BucketRef,
     /** The store's, when the test began. */
     readonly now: Date,
   ) {}
 
-  static async begin(runner: ContractRunner, subject: ScheduleStoreSubject): Promise<ScheduleCase> {
+  static async begin(runner: ContractRunner, subject: ScheduleParts): Promise<ScheduleCase> {
     const lane = `lane-${uuidv7()}`;
     const node = await subject.jobs.registerNode({
       id: `node-${uuidv7()}`,
@@ -79,7 +86,7 @@ export class ScheduleCase {
     return this.subject.schedules;
   }
 
-  get jobs(): JobStore {
+  get jobs(): JobParts {
     return this.subject.jobs;
   }
 
@@ -215,7 +222,7 @@ export class ScheduleCase {
     await this.jobs.removeNode(this.node);
   }
 
-  #exchange(want: number, ended: readonly ClaimedJob[]): ReturnType<JobStore['exchange']> {
+  #exchange(want: number, ended: readonly ClaimedJob[]): ReturnType<JobParts['exchange']> {
     return this.jobs.exchange({
       bucket: this.bucket,
       settle: ended.map(({ id, claimSeq }) => ({ id, claimSeq, outcome: 'succeeded', result: 'null' })),

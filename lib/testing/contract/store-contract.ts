@@ -1,0 +1,45 @@
+/** The contract suite for a whole `Store`. New cases belong here, because the suites of the released ports must not become stricter. */
+import { contractRunner } from './contract-runner.js';
+import { lackedBy, type StoreCapability } from './store/capabilities.js';
+import { describeReleasedCases } from './store/released-cases.js';
+import { type StoreSubject, StoreSuite } from './store/subject.js';
+
+/**
+ * Registers what every `Store` must do, as tests of the runner whose globals are present (jest, or vitest with `globals: true`).
+ * `create` is called for each test, and must return an empty store. Allow each test 30 seconds, and do not run them concurrently.
+ *
+ * @param options - `lacks` lists the optional parts and features that the store does not have. Their cases are left out. One test
+ * fails unless the list is exact, so nothing is left out by accident.
+ *
+ * @example
+ * ```ts
+ * describeStoreContract(
+ *   'MyStore',
+ *   async () => {
+ *     const database = await createEmptyDatabase();
+ *     return { store: myStore(database.url), close: () => database.drop() };
+ *   },
+ *   { lacks: ['transactions', 'deleteBucket'] },
+ * );
+ * ```
+ * @experimental
+ */
+export function describeStoreContract(
+  name: string,
+  create: () => Promise<StoreSubject> | StoreSubject,
+  options: { readonly lacks?: readonly StoreCapability[] } = {},
+): void {
+  const lacks = [...new Set(options.lacks)].sort();
+  const suite = new StoreSuite(contractRunner(), create, lacks);
+  const { describe, expect, it } = suite.runner;
+  describe(`${name} keeps the contract of Store`, () => {
+    it(`has every optional part and feature${lacks.length > 0 ? ` except ${lacks.join(', ')}` : ''}`, () => {
+      const { connection, opened } = suite.current;
+      expect(lackedBy(connection, opened.subject)).toEqual(lacks);
+      return Promise.resolve();
+    });
+    describeReleasedCases(suite);
+  });
+}
+
+export { type StoreCapability, type StoreSubject };

@@ -1,0 +1,41 @@
+/** Names what a store may leave out. The caller of `describeStoreContract` lists what its store lacks, and one case checks that list. */
+import { type StoreConnection } from '../../../store/store.js';
+import { type StoreSubject } from './subject.js';
+
+type Check = (connection: StoreConnection, subject: StoreSubject) => unknown;
+
+const CHECKS = {
+  buckets: (store) => store.buckets,
+  schedules: (store) => store.schedules,
+  limits: (store) => store.limits,
+  steps: (store) => store.steps,
+  statistics: (store) => store.statistics,
+  tallies: (store) => store.tallies,
+  reasons: (store) => store.reasons,
+  actions: (store) => store.actions,
+  transactions: (store) => store.transactions,
+  coordinator: (store) => store.coordinator !== undefined,
+  errorGroups: ({ jobs }) => jobs.features?.errorGroups,
+  claimAhead: ({ queue }) => queue.features?.claimAhead,
+  concurrentExchanges: ({ queue }) => queue.features?.concurrentExchanges,
+  outages: ({ queue }) => queue.features?.outages,
+  insertClaimed: ({ queue }) => queue.insertClaimed !== undefined,
+  probe: ({ queue }) => queue.probe !== undefined,
+  foreign: ({ queue }) => queue.foreign !== undefined,
+  deleteBucket: (_, subject) => subject.deleteBucket !== undefined,
+} satisfies Record<string, Check>;
+
+/**
+ * An optional part, method or feature of a store, or an optional method of a {@link StoreSubject}.
+ *
+ * @experimental
+ */
+export type StoreCapability = keyof typeof CHECKS;
+
+/** Lists what a store does not have, sorted by name. */
+export function lackedBy(connection: StoreConnection, subject: StoreSubject): StoreCapability[] {
+  const checks: Record<StoreCapability, Check> = CHECKS;
+  return (Object.keys(checks) as StoreCapability[])
+    .filter((name) => !checks[name](connection, subject))
+    .sort();
+}

@@ -1,0 +1,4 @@
+import { describeStoreContract } from 'nestjs-ratchet/testing';
+import { postgresSubject } from './postgres-subject.js';
+
+describeStoreContract('The PostgreSQL store', postgresSubject);
