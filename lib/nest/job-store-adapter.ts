@@ -89,6 +89,7 @@ function partsOf(jobStore: JobStore): StoreConnection {
     buckets: missingPart(BucketStore, needed('bucketStore', 'RatchetBuckets needs')),
     schedules: missingPart(ScheduleStore, needed('scheduleStore', 'recurring schedules need')),
     statistics: missingPart(StatisticsStore, lacks('jobStore', noStatistics)),
+    testing: { prepare: () => jobStore.ensurePartitions(1) },
     open: () => jobStore.open(),
     close: () => jobStore.close(),
   };

@@ -23,6 +23,7 @@ import { type ReasonStore } from './reason-store.js';
 import { type ScheduleStore } from './schedule-store.js';
 import { type StatisticsStore, type TallyStore } from './statistics-store.js';
 import { type StepStore } from './step-store.js';
+import { type TestSupport } from './test-support.js';
 import { type Transactions } from './transactions.js';
 import { type WaitGraph } from './wait-graph.js';
 
@@ -71,6 +72,8 @@ export interface StoreConnection {
   readonly actions?: ActionLog | undefined;
   /** For the option `transaction` and for transactional handlers. */
   readonly transactions?: Transactions | undefined;
+  /** Lets `manualRatchet` clean up after a test. */
+  readonly testing?: TestSupport | undefined;
 
   /** Creates or checks the tables, as the option `migrations` says. Many nodes may call it at once. */
   open(): Promise<void>;

@@ -14,7 +14,7 @@ import { type EngineEvents } from '../events/engine-events.js';
 import { type WorkerSettings } from '../settings/worker-settings.js';
 import { PostgresJobStore } from '../stores/postgres/postgres-job-store.js';
 import { type PostgresSession } from '../stores/postgres/session.js';
-import { eraseJobs, holdSchedules, rewindSchedules } from '../stores/postgres/test-statements.js';
+import { eraseJobs, holdSchedules, rewindSchedules } from '../stores/postgres/postgres-test-support.js';
 import { ScheduleRegistration } from '../schedules/schedule-registration.js';
 import { RuleCache } from '../schedules/time/recurrence-rule.js';
 import {

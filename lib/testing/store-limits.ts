@@ -5,7 +5,7 @@ import { type HandlerRegistry } from '../jobs/handler-registry.js';
 import { turnText } from '../stores/postgres/limits/stored-turns.js';
 import { PostgresLimitStore } from '../stores/postgres/postgres-limit-store.js';
 import { type PostgresSession } from '../stores/postgres/session.js';
-import { eraseRates, keepPermits } from '../stores/postgres/test-statements.js';
+import { eraseRates, keepPermits } from '../stores/postgres/postgres-test-support.js';
 import {
   type ClaimedJob,
   type ExchangeRequest,

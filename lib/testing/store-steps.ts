@@ -1,7 +1,7 @@
 import { jsonText } from '../jobs/json-writer.js';
 import { PostgresStepStore } from '../stores/postgres/postgres-step-store.js';
 import { type PostgresSession } from '../stores/postgres/session.js';
-import { eraseSent, rewindSignals } from '../stores/postgres/test-statements.js';
+import { eraseSent, rewindSignals } from '../stores/postgres/postgres-test-support.js';
 import { type StoreTransaction } from '../store/job-store.js';
 import { type BatchState, type NewBatch, type NewSignal } from '../store/step-store.js';
 

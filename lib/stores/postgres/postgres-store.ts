@@ -13,6 +13,7 @@ import { PostgresLockStore } from './postgres-lock-store.js';
 import { PostgresScheduleStore } from './postgres-schedule-store.js';
 import { PostgresStatisticsStore } from './postgres-statistics-store.js';
 import { PostgresStepStore } from './postgres-step-store.js';
+import { postgresTestSupport } from './postgres-test-support.js';
 import { PostgresReasonStore } from './reasons/postgres-reason-store.js';
 import { INLINE_PAYLOAD_BYTES, maxConnections } from './sql.js';
 import { CallersTransactions } from './transactions/callers-transactions.js';
@@ -74,6 +75,7 @@ function partsOf(jobStore: PostgresJobStore, context: StoreContext): StoreConnec
     tallies: statistics,
     reasons: new PostgresReasonStore(session, session.client, context.clock, context.graceMs),
     actions: new PostgresActionLog(session),
+    testing: postgresTestSupport(jobStore, context.graceMs),
     open: () => jobStore.open(),
     close: () => jobStore.close(),
     coordinator: () =>

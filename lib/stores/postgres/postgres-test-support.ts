@@ -1,9 +1,44 @@
-/**
- * Statements with which `nestjs-ratchet/testing` cleans up. They go by the real time: what was decided or made later than now
- * comes of time travel.
- */
+/** `TestSupport` on PostgreSQL. Its statements go by the real time: what was decided or made later than now comes of time travel. */
+import { jsonText } from '../../jobs/json-writer.js';
 import { RECURRENCE_KEYS } from '../../jobs/recurrence.js';
+import { type TestSupport } from '../../store/test-support.js';
+import { turnText } from './limits/stored-turns.js';
+import { type PostgresJobStore } from './postgres-job-store.js';
 import { type MakeStatement, storeClock } from './sql.js';
+
+export function postgresTestSupport(jobStore: PostgresJobStore, graceMs: number): TestSupport {
+  const { session } = jobStore;
+  return {
+    // The partitions of today and tomorrow, because a test may run over midnight.
+    prepare: () => jobStore.ensurePartitions(1),
+    async erase(traces) {
+      const all = traces === 'all';
+      const { jobIds = [], signals = [], batchIds = [], limitKeys = [] } = all ? {} : traces;
+      const turns = limitKeys.map(({ limit, key }) => turnText(limit, key));
+      if (all || jobIds.length > 0) await session.app(eraseJobs, [all ? null : jobIds]);
+      if (all || turns.length > 0) await session.app(eraseRates, [all ? null : turns]);
+      if (all || signals.length + batchIds.length > 0)
+        await session.app(eraseSent, [all, jsonText(signals), batchIds]);
+    },
+    async keepPermits({ id, claimSeq, turns = [] }, bucketId, forMs) {
+      const permits = turns.map(({ limit, key }) => turnText(limit, key));
+      const rates = turns.map(({ limit, rateKey }) => turnText(limit, rateKey));
+      await session.app(keepPermits, [session.offsetMs, id, claimSeq, bucketId, permits, rates, forMs]);
+    },
+    async rewindSignals(signals) {
+      await session.app(rewindSignals, [jsonText(signals)]);
+    },
+    async holdSchedules(node, ids) {
+      const [other] = await session.app(holdSchedules, [graceMs, node.id, ids]);
+      return other && { nodeId: other['node'] as string, scheduleId: other['schedule'] as string };
+    },
+    async rewindSchedules(schedules, ownJobIds) {
+      const plans = schedules.map(({ id, nextAt }) => ({ id, next_at: nextAt }));
+      const left = await session.app(rewindSchedules, [graceMs, jsonText(plans), ownJobIds]);
+      if (left.length > 0) await session.app(eraseJobs, [left.map((job) => job['id'])]);
+    },
+  };
+}
 
 /** `$1` ids, or null for all jobs: leaves nothing of them, of their children, of their keys and of their steps. */
 export const eraseJobs: MakeStatement = (schema) => {
