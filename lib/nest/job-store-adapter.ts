@@ -11,14 +11,14 @@ import { missingPart } from '../store/missing-part.js';
 import { ScheduleStore } from '../store/schedule-store.js';
 import { StatisticsStore } from '../store/statistics-store.js';
 import { type StoreConnection, type StoreContext } from '../store/store.js';
-import { type PostgresConnection, siblingsOf } from '../stores/postgres/postgres-store.js';
+import { type PostgresConnection, siblingsOf, workerSupportOf } from '../stores/postgres/postgres-store.js';
 import { CallersTransactions } from '../stores/postgres/transactions/callers-transactions.js';
 
 /** The name of a connection that was made of an app's own `JobStore`. */
 const ADAPTED = 'jobStore';
 
 /** These methods of `JobStore` are about SQL, so other stores do not have them. */
-const SQL_METHODS = ['enlist', 'reachedBy', 'stands', 'settleWithin', 'fateOf', 'ensurePartitions'];
+const SQL_METHODS = ['enlist', 'reachedBy', 'stands', 'settleWithin', 'fateOf'];
 
 const jobStores = new WeakMap<StoreConnection, JobStore>();
 
@@ -38,6 +38,7 @@ function forwardTo(connection: StoreConnection): JobStore {
     open: () => connection.open(),
     close: () => connection.close(),
     holderOf: async (id: string) => jobs.holderOf?.(id),
+    ensurePartitions: (days: number) => Promise.resolve(days),
   };
   return new Proxy(Object.assign(Object.create(JobStore.prototype) as JobStore, own), {
     get(target, key): unknown {
@@ -90,6 +91,7 @@ function partsOf(jobStore: JobStore): StoreConnection {
     schedules: missingPart(ScheduleStore, needed('scheduleStore', 'recurring schedules need')),
     statistics: missingPart(StatisticsStore, lacks('jobStore', noStatistics)),
     testing: { prepare: () => jobStore.ensurePartitions(1) },
+    ...workerSupportOf(jobStore),
     open: () => jobStore.open(),
     close: () => jobStore.close(),
   };

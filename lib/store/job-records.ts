@@ -17,7 +17,7 @@ import {
 import { type LogLimits, type StoredLogLine } from './job-logs.js';
 import { type Inserted, type NewJob } from './new-job.js';
 import { type StoreTransaction } from './sql-transaction.js';
-import { type RetentionReport, type RetentionRequest } from './upkeep.js';
+import { type RetentionRequest, type RetentionResult } from './upkeep.js';
 import { type WatchedAnswer, type WatchMarks } from './watched-jobs.js';
 
 export interface JobRecords {
@@ -72,7 +72,7 @@ export interface JobRecords {
   deleteSteps(ids: readonly string[]): Promise<void>;
 
   /** Deletes what is older than its retention. When `signal` aborts, it stops soon, and the next call does the rest. */
-  retain(request: RetentionRequest, signal?: AbortSignal): Promise<RetentionReport>;
+  retain(request: RetentionRequest, signal?: AbortSignal): Promise<RetentionResult>;
 
   /** Reads the store's clock. */
   now(): Promise<Date>;

@@ -9,10 +9,12 @@
  */
 import { type ModulesContainer } from '@nestjs/core';
 import { type EngineEvents } from '../events/engine-events.js';
+import { type LineLogger } from '../support/logging/line-logger.js';
 import { type Clock } from '../support/timing/clock.js';
 import { type ActionLog } from './action-log.js';
 import { type BucketStore } from './bucket-store.js';
 import { type ClusterCoordinator } from './cluster-coordinator.js';
+import { type HeartbeatThread, type NoHeartbeatThread } from './heartbeat-thread.js';
 import { type JobQueue } from './job-queue.js';
 import { type JobRecords } from './job-records.js';
 import { type DeclaredLimit, type LimitStore } from './limit-store.js';
@@ -24,6 +26,7 @@ import { type ScheduleStore } from './schedule-store.js';
 import { type StatisticsStore, type TallyStore } from './statistics-store.js';
 import { type StepStore } from './step-store.js';
 import { type TestSupport } from './test-support.js';
+import { type Repair, type StoreUpkeep } from './store-upkeep.js';
 import { type Transactions } from './transactions.js';
 import { type WaitGraph } from './wait-graph.js';
 
@@ -84,6 +87,12 @@ export interface StoreConnection {
 
   /** Creates the coordinator for an app that names none. Without one, nodes find the work of other nodes by polling. */
   coordinator?(): ClusterCoordinator;
+  /** Prepares a worker thread for heartbeats. Without one, the main thread sends them with `nodes.beat`. */
+  heartbeatThread?(): Promise<HeartbeatThread | NoHeartbeatThread | undefined>;
+  /** Creates the store's own periodic work for one worker. */
+  upkeep?(clock: Clock, logger: LineLogger): StoreUpkeep;
+  /** Is asked when outcomes could not be recorded. Returns `undefined` if the store cannot remove the cause of that error. */
+  repairFor?(error: unknown): Repair | undefined;
   /** Counts connections for the log line at boot. Never rejects. */
   countConnections?(coordinator: ClusterCoordinator): Promise<ConnectionCounts | undefined>;
   /** Says how the database is reached at this moment, for `explain` and `diagnose`. */

@@ -37,6 +37,12 @@ export interface RetentionReport {
   readonly failed?: readonly { readonly what: string; readonly error: unknown }[];
 }
 
+/** What every store reports of its retention. */
+export type RetentionResult = Pick<
+  RetentionReport,
+  'deadLettersDeleted' | 'payloadsDeleted' | 'idempotencyKeysDeleted' | 'failed'
+>;
+
 /** Which jobs a node can run. */
 interface Runnable {
   readonly handlers: readonly { readonly name: string; readonly version: number }[];

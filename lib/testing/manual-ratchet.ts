@@ -19,6 +19,7 @@ import { JobMaker } from '../client/job-maker.js';
 import { ResultWaiter } from '../client/results/result-waiter.js';
 import { StepParts } from '../client/step-parts.js';
 import { BucketStore } from '../store/bucket-store.js';
+import { type JobStore } from '../store/job-store.js';
 import { LimitStore } from '../store/limit-store.js';
 import { ReasonStore } from '../store/reason-store.js';
 import { ScheduleStore } from '../store/schedule-store.js';
@@ -181,7 +182,7 @@ function manualRuntime(
   const { store, events, settings, version, handlers, messages, limitStore } = parts;
   const stepStore = steps?.store instanceof RecordingStepStore ? steps.store : undefined;
   const source = new StoreJobSource({
-    store,
+    store: store.jobs as JobStore,
     intake,
     events,
     settings,

@@ -52,6 +52,7 @@ import { ResultWaiter } from '../client/results/result-waiter.js';
 import { StepParts } from '../client/step-parts.js';
 import { RatchetStatistics } from '../admin/statistics/ratchet-statistics.js';
 import { BucketStore } from '../store/bucket-store.js';
+import { type StoreConnection } from '../store/store.js';
 import { JobStore } from '../store/job-store.js';
 import { LimitStore } from '../store/limit-store.js';
 import { LockStore } from '../store/lock-store.js';
@@ -402,7 +403,7 @@ function providers(options: TestingOptionsInput): Provider[] {
       inject: [
         RESOLVED_OPTIONS,
         RatchetTester,
-        JobStore,
+        OPEN_STORE,
         LockStore,
         HandlerRegistry,
         NodeIdentityProvider,
@@ -415,7 +416,7 @@ function providers(options: TestingOptionsInput): Provider[] {
       useFactory: (
         { engine: settings }: ResolvedOptions,
         tester: RatchetTester,
-        store: JobStore,
+        store: StoreConnection,
         locks: LockStore,
         handlers: HandlerRegistry,
         identity: NodeIdentityProvider,

@@ -103,7 +103,7 @@ export class WorkerBucket {
     });
     this.poll = new Poll(node.settings.poll);
     this.places = new StreamPlaces(node, ref, () => this.wake());
-    this.buffer = new JobBuffer(node.clock, node.store.features?.claimAhead ? bufferSize : 0, {
+    this.buffer = new JobBuffer(node.clock, node.store.queue.features?.claimAhead ? bufferSize : 0, {
       onSurplus: (jobs) => this.giveBack(jobs),
       onDoubt: options.claimer.poke,
     });

@@ -92,7 +92,7 @@ export class Claimer extends Loop {
 
   /** See {@link JobTaker}. */
   insertClaimed(jobs: readonly NewJob[]): Promise<boolean> | undefined {
-    const bucket = this.#bucketFor(jobs);
+    const bucket = this.#node.store.queue.insertClaimed && this.#bucketFor(jobs);
     return bucket && inOwnContext(() => this.#insertClaimed(bucket, jobs));
   }
 
@@ -298,7 +298,7 @@ export class Claimer extends Loop {
     let claimed: readonly ClaimedJob[] = [];
     bucket.beginRequest(jobs.length, false);
     try {
-      claimed = await store.insertClaimed(bucket.ref, jobs);
+      claimed = (await store.queue.insertClaimed?.(bucket.ref, jobs)) ?? [];
       return claimed.length > 0;
     } catch (error) {
       const kind = faultKindOf(error);

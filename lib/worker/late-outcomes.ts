@@ -3,7 +3,8 @@ import { loggerOf } from '../support/logging/line-logger.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
 import { Throttle } from '../support/logging/throttle.js';
 import { type EngineEvents } from '../events/engine-events.js';
-import { type JobStore, type LateOutcome, type Settlement } from '../store/job-store.js';
+import { type LateOutcome, type Settlement } from '../store/job-store.js';
+import { type JobQueue } from '../store/job-queue.js';
 import { faultKindOf } from '../store/store-fault.js';
 
 /** Why an outcome is late: its job was canceled, or its claim does not stand any more. Otherwise it timed out, or was given back. */
@@ -24,7 +25,7 @@ export class LateOutcomes {
   #closed = false;
 
   constructor(
-    private readonly store: JobStore,
+    private readonly store: Pick<JobQueue, 'recordLate'>,
     private readonly events: EngineEvents,
   ) {}
 

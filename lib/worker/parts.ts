@@ -11,7 +11,9 @@ import { type DebugPoints, type EngineEvents } from '../events/engine-events.js'
 import { type WorkerSettings } from '../settings/worker-settings.js';
 import { type BucketStore } from '../store/bucket-store.js';
 import { type FaultLog } from '../store/fault-log.js';
-import { type HandlerFilter, type JobStore } from '../store/job-store.js';
+import { type JobQueue } from '../store/job-queue.js';
+import { type StoreConnection } from '../store/store.js';
+import { type HandlerFilter } from '../store/job-store.js';
 import { type LimitStore } from '../store/limit-store.js';
 import { type LockStore } from '../store/lock-store.js';
 import { type NodeVitals, type PoolLoad } from '../store/node-vitals.js';
@@ -37,7 +39,7 @@ export interface ExecutionTally {
 /** What {@link RatchetRuntime} is made of. The core module puts it together. */
 export interface WorkerParts {
   readonly settings: WorkerSettings;
-  readonly store: JobStore;
+  readonly store: StoreConnection;
   readonly locks: LockStore;
   /** Without it, or with a stand-in, nothing recurs. */
   readonly schedules?: ScheduleStore;
@@ -85,7 +87,7 @@ export interface NodeParts extends Omit<WorkerParts, 'executor'> {
   readonly logger: LineLogger;
   readonly faults: FaultLog;
   /** The store's, for two loops that do not wait for each other. */
-  readonly exchanger: Pick<JobStore, 'exchange'>;
+  readonly exchanger: Pick<JobQueue, 'exchange'>;
   /** What the node claims. */
   readonly runnable: readonly HandlerFilter[];
   readonly slots: NodeSlots;
@@ -97,7 +99,7 @@ export interface NodeParts extends Omit<WorkerParts, 'executor'> {
 }
 
 /** For callers who do not wait for each other: a store that does not say that it takes more gets one exchange at a time. */
-export function exchangerOf(store: JobStore): Pick<JobStore, 'exchange'> {
+export function exchangerOf(store: JobQueue): Pick<JobQueue, 'exchange'> {
   if (store.features?.concurrentExchanges) return store;
   let last: Promise<unknown> = Promise.resolve();
   return {

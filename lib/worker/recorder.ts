@@ -1,9 +1,9 @@
 /** The second of the two loops: it records outcomes. */
 import { defined } from '../support/collections/defined.js';
 import { describeError } from '../errors/describe-error.js';
-import { PARTITION_DAYS } from './maintenance/maintenance.js';
 import { type ExchangeAnswer, type Settlement } from '../store/job-store.js';
-import { faultKindOf, isServerFault, mayBeOneRow, type StoreFaultKind } from '../store/store-fault.js';
+import { faultKindOf, isServerFault, mayBeOneRow } from '../store/store-fault.js';
+import { type Repair } from '../store/store-upkeep.js';
 import { Loop } from '../support/timing/loop.js';
 import { type WorkerBucket } from './bucket.js';
 import { outcomeOf } from './execution/outcome.js';
@@ -221,7 +221,7 @@ export class Recorder extends Loop {
     const kind = faultKindOf(error);
     recordFailures.failed('exchange', error, this.#node.clock.monotonicMs(), kind === 'bad_row');
     if (kind === 'unknown') for (const outcome of outcomes) outcome.commit = 'unknown';
-    if (!(await this.#isFaultOfRows(bucket, batch, kind))) return outbox.putBack(batch);
+    if (!(await this.#isFaultOfRows(bucket, batch, error))) return outbox.putBack(batch);
     // Each step brings an outcome nearer to its end, and the others wait meanwhile. Progress is not worth a second try.
     recordFailures.endWait();
     const [only] = outcomes;
@@ -234,14 +234,16 @@ export class Recorder extends Loop {
    * A trigger may raise any SQLSTATE, so the code does not tell a refused row from a database that refuses everything. A statement
    * without rows does. Mends on the way what can be mended.
    */
-  async #isFaultOfRows(bucket: WorkerBucket, batch: Batch, kind: StoreFaultKind): Promise<boolean> {
+  async #isFaultOfRows(bucket: WorkerBucket, batch: Batch, error: unknown): Promise<boolean> {
     const { exchanger, clock } = this.#node;
+    const kind = faultKindOf(error);
     if (kind === 'bad_row') return true;
     if (kind === 'unavailable' && batch.kind === 'locked') {
       bucket.outbox.waitedInVain(clock.monotonicMs());
       return false;
     }
-    if (kind === 'missing_partition' && !(await this.#makePartitions())) return false;
+    const repair = this.#node.store.repairFor?.(error);
+    if (repair && !(await this.#succeeds(repair))) return false;
     if (kind !== 'fatal' && batch.kind !== 'split' && bucket.recordFailures.count < FAILURES_BEFORE_SUSPICION)
       return false;
     try {
@@ -252,12 +254,12 @@ export class Recorder extends Loop {
     }
   }
 
-  async #makePartitions(): Promise<boolean> {
+  async #succeeds(repair: Repair): Promise<boolean> {
     try {
-      await this.#node.store.ensurePartitions(PARTITION_DAYS);
+      await repair.run();
       return true;
     } catch (error) {
-      this.#node.faults.failed('partitions', error);
+      this.#node.faults.failed(repair.name, error);
       return false;
     }
   }

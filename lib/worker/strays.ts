@@ -81,7 +81,7 @@ export async function reconcile(
 ): Promise<ReconcileAnswer> {
   await debug.reach('reconcile.sending', who);
   const known = buckets.flatMap((bucket) => bucket.known());
-  const answer = await store.reconcile({ buckets: buckets.map(({ ref }) => ref), known, unsettled });
+  const answer = await store.queue.reconcile({ buckets: buckets.map(({ ref }) => ref), known, unsettled });
   await debug.reach('reconcile.answered', who);
   for (const bucket of buckets) if (answer.deposed.includes(bucket.ref.id)) bucket.lose();
   return answer;

@@ -350,6 +350,7 @@ export class StreamPlaces {
   }
 
   #planProbe(): void {
+    if (!this.node.store.queue.probe) return;
     const inMs = this.#floors.nextProbeInMs(this.#nowMs());
     if (inMs !== undefined && !this.#stopped) this.#probeAlarm.setIfSooner(inMs, () => void this.#probe());
   }
@@ -357,9 +358,10 @@ export class StreamPlaces {
   async #probe(): Promise<void> {
     const { store, runnable: handlers, events, debug, faults } = this.node;
     const { id: bucket, lane } = this.bucket;
+    if (!store.queue.probe) return;
     const probe = this.#floors.beginProbe();
     try {
-      const answer = await store.probe({ lane, handlers, streams: probe.streams });
+      const answer = await store.queue.probe({ lane, handlers, streams: probe.streams });
       await debug.reach('probe.answered', bucket);
       if (this.#stopped) return;
       const changes = this.#floors.probed(probe, answer, this.#nowMs());
@@ -387,13 +389,14 @@ export class StreamPlaces {
     const { lane, priority } = this.bucket;
     this.#lookAlarm.clear();
     this.#owed = undefined;
+    if (!store.queue.foreign) return;
     this.#looking = true;
     try {
       const beganMs = this.#nowMs();
       const from = this.#passOver.beginLook(beganMs);
       const fromHeads = Object.keys(from).length === 0;
       const floors = { ...this.#floors.inUse().floors, ...from };
-      const streams = await store.foreign({
+      const streams = await store.queue.foreign({
         lane,
         handlers,
         floors,

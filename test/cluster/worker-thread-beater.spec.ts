@@ -1,7 +1,7 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
 import { type BeatState, MainThreadBeater } from '../../lib/worker/heartbeat/beater.js';
 import { WorkerThreadBeater } from '../../lib/worker/heartbeat/worker-thread-beater.js';
-import { type BeatProgram } from '../../lib/stores/postgres/cluster/heartbeat.js';
+import { type HeartbeatThread } from '../../lib/store/heartbeat-thread.js';
 import { clientConfigOf } from '../../lib/stores/postgres/connections/connection-config.js';
 import { type PostgresJobStore } from '../../lib/stores/postgres/postgres-job-store.js';
 import { type BeatAnswer, type NodeRef } from '../../lib/store/membership.js';
@@ -69,7 +69,7 @@ class Subject {
     const used = options.store ?? store;
     const real = (await used.beatProgram())!;
     const { settings, first, stallMs = 60_000, clock = new SystemClock(), script } = options;
-    const program: BeatProgram = settings
+    const program: HeartbeatThread = settings
       ? {
           ...real,
           settings: () => settings(() => real.settings()),
@@ -78,11 +78,10 @@ class Subject {
       : real;
     const fallback = new MainThreadBeater(used, clock);
     const beater = new WorkerThreadBeater({
-      program,
+      program: script ? { ...program, script: () => script } : program,
       clock,
       stallMs,
       fallback,
-      ...(script ? { script } : {}),
       ...(first ? { settings: first } : {}),
     });
     return new Subject(beater, await registerTestNode(store));

@@ -31,7 +31,8 @@ describe('the sweep of every minute', () => {
     const maintenance = new Maintenance({
       lanes: { sweep: async () => {} },
       node,
-      store,
+      jobs: store,
+      nodes: store,
       locks: new PostgresLockStore(store),
       clock: new FakeClock(),
       events,

@@ -76,7 +76,8 @@ describe('failure handlers that no node has any more', () => {
     const maintenance = new Maintenance({
       lanes: { sweep: async () => {} },
       node,
-      store,
+      jobs: store,
+      nodes: store,
       locks: new PostgresLockStore(store),
       clock: new FakeClock(),
       events,

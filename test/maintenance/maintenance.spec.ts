@@ -1,6 +1,7 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import { LeasedTask } from '../../lib/worker/maintenance/leased-task.js';
 import { Maintenance } from '../../lib/worker/maintenance/maintenance.js';
+import { PartitionUpkeep } from '../../lib/stores/postgres/history/partition-upkeep.js';
 import { EngineEvents } from '../../lib/events/engine-events.js';
 import { type PostgresJobStore } from '../../lib/stores/postgres/postgres-job-store.js';
 import { PostgresLockStore } from '../../lib/stores/postgres/postgres-lock-store.js';
@@ -170,7 +171,9 @@ describe('maintenance', () => {
     const day = 86_400_000;
     const maintenance = new Maintenance({
       node: one,
-      store,
+      jobs: store,
+      nodes: store,
+      upkeep: new PartitionUpkeep(store, new FakeClock(), console),
       locks,
       clock,
       events,
@@ -238,7 +241,9 @@ describe('maintenance', () => {
     const maintenance = new Maintenance({
       lanes: { sweep: async () => {} },
       node: one,
-      store,
+      jobs: store,
+      nodes: store,
+      upkeep: new PartitionUpkeep(store, new FakeClock(), console),
       locks,
       clock: new FakeClock(),
       events,

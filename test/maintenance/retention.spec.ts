@@ -1,5 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
 import { Maintenance } from '../../lib/worker/maintenance/maintenance.js';
+import { PartitionUpkeep } from '../../lib/stores/postgres/history/partition-upkeep.js';
 import { EngineEvents } from '../../lib/events/engine-events.js';
 import { type JobStore, type RetentionReport, type RetentionRequest } from '../../lib/store/job-store.js';
 import { type LockStore } from '../../lib/store/lock-store.js';
@@ -43,16 +44,19 @@ function retaining(...reports: Partial<RetentionReport>[]) {
     (level: string) =>
     (line: string): void =>
       void lines.push(`${level} ${line}`);
+  const logger = { log: say('log'), warn: say('warn'), error: say('error') };
   const maintenance = new Maintenance({
     lanes: { sweep: async () => {} },
     node: { id: 'n', epoch: '1' },
-    store,
+    jobs: store,
+    nodes: store,
+    upkeep: new PartitionUpkeep(store, clock, logger),
     locks,
     clock,
     events,
     retention: RETENTION,
     maxCrashRedeliveries: 3,
-    logger: { log: say('log'), warn: say('warn'), error: say('error') },
+    logger,
     onError: () => undefined,
   });
   const round = (): Promise<void> =>

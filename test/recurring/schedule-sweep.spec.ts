@@ -115,7 +115,8 @@ describe('schedules whose annotation is gone', () => {
     const maintenance = new Maintenance({
       lanes: { sweep: async () => {} },
       node,
-      store: two.real,
+      jobs: two.real,
+      nodes: two.real,
       locks: new PostgresLockStore(two.real),
       clock,
       events,

@@ -22,7 +22,8 @@ import { type PostgresJobStore } from '../../lib/stores/postgres/postgres-job-st
 import { PostgresLockStore } from '../../lib/stores/postgres/postgres-lock-store.js';
 import { PostgresScheduleStore } from '../../lib/stores/postgres/postgres-schedule-store.js';
 import { type JobStore, type NewJob } from '../../lib/store/job-store.js';
-import { type LockStore } from '../../lib/store/lock-store.js';
+import { type StoreConnection } from '../../lib/store/store.js';
+import { workerSupportOf } from '../../lib/stores/postgres/postgres-store.js';
 import { SystemClock } from '../../lib/support/timing/clock.js';
 import { Executor } from '../../lib/worker/execution/execution.js';
 import { type WorkerParts } from '../../lib/worker/parts.js';
@@ -116,7 +117,7 @@ export function laneOf(given: Partial<LaneSettings> = {}): LaneSettings {
 /** A runtime with all its parts, as the module would build it, and the levers that tests need. */
 export interface EngineNode {
   readonly id: string;
-  readonly store: JobStore;
+  readonly connection: StoreConnection;
   readonly runtime: RatchetRuntime;
   readonly events: EngineEvents;
   readonly debug: DebugPoints;
@@ -140,11 +141,7 @@ export interface EngineNodeOptions {
   readonly parts?: Partial<WorkerParts>;
 }
 
-export function createEngineNode(
-  store: JobStore,
-  locks: LockStore,
-  options: EngineNodeOptions = {},
-): EngineNode {
+export function createEngineNode(store: StoreConnection, options: EngineNodeOptions = {}): EngineNode {
   const settings = { ...testSettings, ...options.settings };
   const handlers = new TestRegistry(options.handlers ?? {}, options.schedules ?? []);
   const clock = options.parts?.clock ?? new SystemClock();
@@ -158,9 +155,10 @@ export function createEngineNode(
   const runtime = new RatchetRuntime({
     settings,
     store,
-    locks,
+    locks: store.locks,
+    schedules: store.schedules,
     handlers,
-    beater: () => Promise.resolve(new MainThreadBeater(store, clock)),
+    beater: () => Promise.resolve(new MainThreadBeater(store.nodes, clock)),
     executor: () =>
       new Executor({
         nodeId: 'one',
@@ -181,14 +179,14 @@ export function createEngineNode(
   });
   return {
     id: identity.nodeId(),
-    store,
+    connection: store,
     runtime,
     events,
     debug,
     messages,
     async enqueue(...given) {
       const jobs = given.map((job) => newJob({ name: 'work', ...job }));
-      const inserted = await store.insert(jobs);
+      const inserted = await store.jobs.insert(jobs);
       for (const { lane, priority, delayMs } of jobs) {
         messages.newWork(lane, priority, delayMs > 0 ? { dueInMs: delayMs } : {});
       }
@@ -225,13 +223,25 @@ export function captureLogs(): { readonly level: string; readonly line: string }
 export async function createPostgresNode(
   url: string,
   options: EngineNodeOptions = {},
-): Promise<EngineNode & { readonly real: PostgresJobStore; readonly faults: FaultyStore }> {
+): Promise<
+  EngineNode & { readonly store: JobStore; readonly real: PostgresJobStore; readonly faults: FaultyStore }
+> {
   const real = createStore(url);
   await real.open();
   const faults = faultyStore(real);
-  const parts = { schedules: new PostgresScheduleStore(real), ...options.parts };
-  const node = createEngineNode(faults.store, new PostgresLockStore(real), { ...options, parts });
-  return { ...node, real, faults };
+  const { store } = faults;
+  const connection: StoreConnection = {
+    name: 'PostgreSQL',
+    jobs: store,
+    queue: store,
+    nodes: store,
+    locks: new PostgresLockStore(real),
+    schedules: new PostgresScheduleStore(real),
+    ...workerSupportOf(store),
+    open: () => store.open(),
+    close: () => store.close(),
+  };
+  return { ...createEngineNode(connection, options), store, real, faults };
 }
 
 /** A promise with its ends. */

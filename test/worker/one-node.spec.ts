@@ -56,7 +56,11 @@ describe('one node', () => {
     const done = one.events.next('settled', ({ outcome }) => outcome === 'succeeded');
     const [id] = await one.enqueue({});
     await done;
-    expect(await one.store.get(id!)).toMatchObject({ status: 'succeeded', executions: 3, failures: 2 });
+    expect(await one.connection.jobs.get(id!)).toMatchObject({
+      status: 'succeeded',
+      executions: 3,
+      failures: 2,
+    });
   });
 
   it('drains thousands of jobs in batches and never runs more than its slots', async () => {
@@ -92,7 +96,7 @@ describe('one node', () => {
     const done = one.events.next('settled');
     const [foreign] = await one.enqueue({ name: 'other' }, {});
     await done;
-    expect(await one.store.get(foreign!)).toMatchObject({ status: 'pending', executions: 0 });
+    expect(await one.connection.jobs.get(foreign!)).toMatchObject({ status: 'pending', executions: 0 });
   });
 
   it('serves every lane that its definitions name', async () => {

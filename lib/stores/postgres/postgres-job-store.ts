@@ -1,4 +1,5 @@
 /** `JobStore` on PostgreSQL: the table of contents of this room. */
+import { type HeartbeatThread } from '../../store/heartbeat-thread.js';
 import { type RowHolder } from '../../errors/control-errors.js';
 import { TravelRefusedError } from '../../errors/store-errors.js';
 import { type WorkflowCounts } from '../../jobs/job-filter.js';
@@ -61,7 +62,7 @@ import {
 import { enlist, reachedBy, transactionEnds, writerOf } from './callers-transaction.js';
 import { BucketMoves, openBucket } from './cluster/buckets.js';
 import { fallbackNeeded, openFallback, starving } from './cluster/fallback.js';
-import { beatProgram, type BeatProgram, sendBeat } from './cluster/heartbeat.js';
+import { beatProgram, sendBeat } from './cluster/heartbeat.js';
 import { findUnservedLanes } from './cluster/lanes.js';
 import { listNodes, registerNode, removeNode, returnNode, setNodeState } from './cluster/nodes.js';
 import { Rescue } from './cluster/rescue.js';
@@ -163,7 +164,7 @@ export class PostgresJobStore extends JobStore {
   }
 
   /** What a worker thread needs to beat on a connection of its own; undefined where a connection setting cannot be given to one. */
-  beatProgram(): Promise<BeatProgram | undefined> {
+  beatProgram(): Promise<HeartbeatThread | undefined> {
     return beatProgram(this.session);
   }
 

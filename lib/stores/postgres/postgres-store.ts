@@ -4,6 +4,7 @@ import { type Store, type StoreConnection, type StoreContext } from '../../store
 import { toStoreError } from './connections/classify-fault.js';
 import { type DatabaseChoice } from './database-choice.js';
 import { type DatabaseLink, openDatabase } from './database.js';
+import { partitionRepair, PartitionUpkeep } from './history/partition-upkeep.js';
 import { PostgresWaitGraph } from './limits/postgres-wait-graph.js';
 import { PostgresActionLog } from './postgres-action-log.js';
 import { PostgresBucketStore } from './postgres-bucket-store.js';
@@ -56,6 +57,19 @@ export function siblingsOf(jobStore: JobStore, context: StoreContext): StoreConn
   return jobStore instanceof PostgresJobStore ? partsOf(jobStore, context) : undefined;
 }
 
+/** Returns what a worker needs of a `JobStore` beside its three parts. An app's own class has `beatProgram` only if it forwards to ours. */
+export function workerSupportOf(
+  jobStore: JobStore & Partial<Pick<PostgresJobStore, 'beatProgram'>>,
+): Pick<StoreConnection, 'upkeep' | 'repairFor' | 'heartbeatThread'> {
+  const reason =
+    'the connection settings have functions in them (stream, ssl callbacks), which no worker thread can be given';
+  return {
+    upkeep: (clock, logger) => new PartitionUpkeep(jobStore, clock, logger),
+    repairFor: (error) => partitionRepair(jobStore, error),
+    heartbeatThread: async () => jobStore.beatProgram && ((await jobStore.beatProgram()) ?? { reason }),
+  };
+}
+
 function partsOf(jobStore: PostgresJobStore, context: StoreContext): StoreConnection {
   const { session } = jobStore;
   const { nodeId, worker } = context;
@@ -76,6 +90,7 @@ function partsOf(jobStore: PostgresJobStore, context: StoreContext): StoreConnec
     reasons: new PostgresReasonStore(session, session.client, context.clock, context.graceMs),
     actions: new PostgresActionLog(session),
     testing: postgresTestSupport(jobStore, context.graceMs),
+    ...workerSupportOf(jobStore),
     open: () => jobStore.open(),
     close: () => jobStore.close(),
     coordinator: () =>

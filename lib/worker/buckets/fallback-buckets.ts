@@ -1,11 +1,7 @@
 import { type LineLogger } from '../../support/logging/line-logger.js';
 import { type EngineEvents } from '../../events/engine-events.js';
-import {
-  type HandlerFilter,
-  type JobStore,
-  type NodeRef,
-  type StarvingAnswer,
-} from '../../store/job-store.js';
+import { type HandlerFilter, type NodeRef, type StarvingAnswer } from '../../store/job-store.js';
+import { type NodeRegistry } from '../../store/node-registry.js';
 import { type Clock } from '../../support/timing/clock.js';
 import { PeriodicTask } from '../../support/timing/periodic-task.js';
 import { spread } from '../../support/timing/retry.js';
@@ -35,7 +31,7 @@ export interface FallbackHost {
 }
 
 export interface FallbackBucketsParts {
-  readonly store: Pick<JobStore, 'starving' | 'openFallback' | 'fallbackNeeded' | 'setBucketStatus'>;
+  readonly store: Pick<NodeRegistry, 'starving' | 'openFallback' | 'fallbackNeeded' | 'setBucketStatus'>;
   readonly clock: Clock;
   readonly events: EngineEvents;
   readonly host: FallbackHost;

@@ -1,6 +1,7 @@
 import { type EngineEvents } from '../../events/engine-events.js';
 import { mayMove, OWNER_LEAVES } from '../../store/bucket-transitions.js';
-import { type BucketRef, type BucketStatus, type JobStore } from '../../store/job-store.js';
+import { type BucketRef, type BucketStatus } from '../../store/job-store.js';
+import { type NodeRegistry } from '../../store/node-registry.js';
 
 /**
  * A bucket that this node owns: its key in the database and the status that we last gave it. Every move goes through the
@@ -12,7 +13,7 @@ export class Bucket {
 
   constructor(
     readonly ref: BucketRef,
-    private readonly store: Pick<JobStore, 'setBucketStatus'>,
+    private readonly store: Pick<NodeRegistry, 'setBucketStatus'>,
     private readonly events: EngineEvents,
   ) {}
 

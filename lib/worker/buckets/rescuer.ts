@@ -4,15 +4,15 @@ import { Throttle } from '../../support/logging/throttle.js';
 import { type EngineEvents } from '../../events/engine-events.js';
 import {
   type DrainedBucket,
-  type JobStore,
   type LostReport,
   type NodeRef,
   type RescueReport,
 } from '../../store/job-store.js';
+import { type NodeRegistry } from '../../store/node-registry.js';
 import { type Clock } from '../../support/timing/clock.js';
 
 export interface RescuerParts {
-  readonly store: Pick<JobStore, 'rescueLost'>;
+  readonly store: Pick<NodeRegistry, 'rescueLost'>;
   readonly clock: Clock;
   readonly events: EngineEvents;
   readonly graceMs: number;

@@ -1,14 +1,13 @@
 /** Heartbeats from a worker thread, so that a handler that blocks the event loop does not make its node look dead. */
 
-import { dirname, join } from 'node:path';
 import { performance } from 'node:perf_hooks';
-import { fileURLToPath } from 'node:url';
 import { Worker } from 'node:worker_threads';
 import { describeError, type ErrorDescription } from '../../errors/describe-error.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
-import { type BeatProgram } from '../../stores/postgres/cluster/heartbeat.js';
-import { type BeatAnswer, type BeatRequest, type NodeRef } from '../../store/membership.js';
+import { type HeartbeatThread } from '../../store/heartbeat-thread.js';
+import { type NodeRef } from '../../store/membership.js';
+import { type StoreConnection } from '../../store/store.js';
 import { Alarm, type Clock, inOwnContext, within } from '../../support/timing/clock.js';
 import {
   type Beater,
@@ -19,7 +18,7 @@ import {
 } from './beater.js';
 
 export interface WorkerThreadBeaterOptions {
-  readonly program: BeatProgram;
+  readonly program: HeartbeatThread;
   readonly clock: Clock;
   /** For the first connect, if this thread cannot be asked. */
   readonly settings?: object;
@@ -27,11 +26,9 @@ export interface WorkerThreadBeaterOptions {
   readonly stallMs: number;
   /** Takes over when no thread can be started. */
   readonly fallback: Beater;
-  /** @defaultValue beat-worker.mjs */
-  readonly script?: URL;
 }
 
-/** Indexes of the shared memory; beat-worker.mjs has the same. */
+/** Indexes of the shared memory. A store's script has the same. */
 const ALIVE_AT = 0;
 const RUNNING = 1;
 const LAG = 2;
@@ -49,7 +46,7 @@ const RESTART_MS = 1_000;
 const START_MS = 10_000;
 /** After so many starts in a row without life there will be none. */
 const MOST_LIFELESS = 3;
-/** Nor after one of these: the file or `pg` is not there, or threads are forbidden. */
+/** Nor after one of these: the script or its driver is not there, or threads are forbidden. */
 const HOPELESS = /MODULE_NOT_FOUND|ERR_ACCESS_DENIED/;
 /** When the main thread got through so often in a row where the worker did not, it is no outage that has just ended. */
 const COVERED_WORTH_A_LINE = 3;
@@ -58,36 +55,27 @@ const SETTINGS_MS = 60_000;
 
 interface FromWorker {
   readonly type: 'answered' | 'failed' | 'settings?' | 'silent' | 'stopped';
-  readonly row?: Record<string, unknown>;
+  readonly reply?: unknown;
   readonly aliveAgoMs?: number;
   readonly node?: NodeRef;
   readonly error?: { readonly message: string; readonly code?: string };
 }
 
-interface BeatingStore {
-  beat(request: BeatRequest): Promise<BeatAnswer>;
-  beatProgram?(): Promise<BeatProgram | undefined>;
-}
-
-/** In a worker thread where the store has a program for one and its settings can be given to it, else in the main thread. */
-export async function beaterOf(store: BeatingStore, clock: Clock, stallMs: number): Promise<Beater> {
-  const program = await store.beatProgram?.();
-  const fallback = new MainThreadBeater(store, clock);
-  if (program) {
-    // Given its first settings, the thread can connect even if a handler blocks the main thread right away.
-    const settings = await program.settings().catch(() => undefined);
-    return new WorkerThreadBeater({ program, clock, stallMs, fallback, settings });
+/** Beats in a worker thread if the store supplies one, and otherwise in the main thread. */
+export async function beaterOf(store: StoreConnection, clock: Clock, stallMs: number): Promise<Beater> {
+  const program = await store.heartbeatThread?.();
+  const fallback = new MainThreadBeater(store.nodes, clock);
+  if (!program || 'reason' in program) {
+    if (program) loggerOf('RatchetCluster').warn(`${program.reason}: ${MAIN_THREAD_BEATS}`);
+    return fallback;
   }
-  if (store.beatProgram) {
-    loggerOf('RatchetCluster').warn(
-      `the connection settings have functions in them (stream, ssl callbacks), which no worker thread can be given: ${MAIN_THREAD_BEATS}`,
-    );
-  }
-  return fallback;
+  // Given its first settings, the thread can connect even if a handler blocks the main thread right away.
+  const settings = await program.settings().catch(() => undefined);
+  return new WorkerThreadBeater({ program, clock, stallMs, fallback, settings });
 }
 
 /**
- * Beats in a worker thread (beat-worker.mjs). A thread that dies is started again; where none can be started (a bundler left the
+ * Beats in a worker thread, with the store's script. A thread that dies is started again; where none can be started (a bundler left the
  * file out, the permission model forbids threads, the process has too many) the fallback beats. Each beat that fails in
  * the thread is sent again by the main thread: a node that reaches its database must never lose its lease.
  */
@@ -179,14 +167,11 @@ export class WorkerThreadBeater implements Beater {
   }
 
   #spawn(state: BeatState): void {
-    const { program, stallMs, script = scriptPath() } = this.#options;
-    const worker = new Worker(script, {
+    const { program, stallMs } = this.#options;
+    const worker = new Worker(program.script(), {
       workerData: {
+        ...program.data,
         shared: this.#shared.buffer,
-        statement: program.statement,
-        pinned: program.pinned,
-        offsetMs: program.offsetMs,
-        applicationName: program.applicationName,
         graceMs: state.graceMs,
         node: state.node,
         vitals: vitalsOf(state),
@@ -264,7 +249,7 @@ export class WorkerThreadBeater implements Beater {
     if (message.type === 'answered') this.#setCovered(0);
     // The answer to a beat under an epoch that this process has left says nothing of it.
     if (message.type === 'answered' && message.node?.epoch === this.#state?.node.epoch) {
-      this.#listener?.answered(this.#options.program.decode(message.row));
+      this.#listener?.answered(this.#options.program.decode(message.reply));
     }
   }
 
@@ -289,7 +274,7 @@ export class WorkerThreadBeater implements Beater {
     if (this.#covered === COVERED_WORTH_A_LINE) {
       this.#listener?.changed(
         `the worker thread of the heartbeat fails (${redactSecrets(why)}) while the other connections work: until it gets through, ${MAIN_THREAD_BEATS}; ` +
-          'it needs one connection of its own, and sees nothing that the application has patched in pg, dns or tls',
+          `it needs one connection of its own, and sees nothing that the application has patched in ${program.driver}, dns or tls`,
       );
     }
     this.#listener?.answered(answer);
@@ -330,13 +315,6 @@ export class WorkerThreadBeater implements Beater {
   }
 }
 
-/** Not `new URL(…, import.meta.url)`, which bundlers take for an import. A CommonJS bundle has no such URL at all. */
-function scriptPath(): string {
-  if (import.meta.url)
-    return join(dirname(fileURLToPath(import.meta.url)), '../../stores/postgres/cluster/beat-worker.mjs');
-  throw Object.assign(new Error('beat-worker.mjs is not in the bundle'), { code: 'MODULE_NOT_FOUND' });
-}
-
 /** The same in all threads of the process. Not `process.hrtime`, which fake timers stop in this one. */
 function monotonicMs(): number {
   return Math.floor(performance.timeOrigin + performance.now());
@@ -356,7 +334,7 @@ const SWITCH =
 /**
  * Which of the process's flags the heartbeat's thread gets. Node would run every preload in it a second time (an agent, a metrics
  * server on the same port), and refuses to start a thread that is given a flag of the whole process. So it gets only what it needs
- * to find `pg` and the database as the main thread does.
+ * to find the driver and the database as the main thread does.
  */
 function threadFlags(): { execArgv: string[]; env: NodeJS.ProcessEnv } {
   const words = [...wordsOf(process.env['NODE_OPTIONS'] ?? ''), ...process.execArgv];

@@ -1,6 +1,7 @@
 import { type EngineEvents } from '../../events/engine-events.js';
 import { type NodeRef } from '../../store/job-store.js';
 import { type LockStore } from '../../store/lock-store.js';
+import { type UpkeepTask } from '../../store/store-upkeep.js';
 import { type Clock } from '../../support/timing/clock.js';
 import { PeriodicTask } from '../../support/timing/periodic-task.js';
 
@@ -8,17 +9,11 @@ import { PeriodicTask } from '../../support/timing/periodic-task.js';
 const LEASE_MS = 5 * 60_000;
 const RENEW_MS = LEASE_MS / 3;
 
-export interface LeasedTaskParts {
-  readonly name: string;
-  readonly everyMs: number;
-  /** The lease is kept for so long after a round that was done, so that other nodes ask once and pass. Less than `everyMs`. */
-  readonly keepMs?: number;
+export interface LeasedTaskParts extends UpkeepTask {
   readonly node: NodeRef;
   readonly locks: LockStore;
   readonly clock: Clock;
   readonly events: EngineEvents;
-  /** Ends early when the signal is aborted: the lease is lost, or the node stops. */
-  readonly work: (signal: AbortSignal) => Promise<void>;
   readonly onError: (task: string, error: unknown) => void;
 }
 

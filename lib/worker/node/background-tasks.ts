@@ -12,11 +12,11 @@ import { ScheduleSweep } from '../../schedules/schedule-registration.js';
 import { type NodeRef } from '../../store/job-store.js';
 import { unlessMissing } from '../../store/missing-part.js';
 import { type ScheduleStore } from '../../store/schedule-store.js';
+import { type StoreUpkeep } from '../../store/store-upkeep.js';
 import { type NodeParts } from '../parts.js';
 import { BlockedLanes } from './blocked-lanes.js';
 import { type NodeBuckets } from './node-buckets.js';
 
-const DAY_MS = 86_400_000;
 /** Nodes that began within this time of each other know the same. */
 const SAME_START_MS = 1_000;
 
@@ -31,14 +31,15 @@ export class BackgroundTasks {
   readonly #fallback: FallbackBuckets | undefined;
   readonly #blocked: BlockedLanes;
   #maintenance: Maintenance | undefined;
-  #partitions: { readonly days: number; readonly atMs: number } | undefined;
+  readonly #upkeep: StoreUpkeep | undefined;
 
   constructor(node: NodeParts, lanes: readonly ServedLane[], buckets: NodeBuckets) {
     this.#node = node;
     this.recurring = node.settings.worker === true ? recurringOf(node) : undefined;
     this.rescuer = rescuerOf(node);
     this.awaitedEnds = new AwaitedEnds(node);
-    this.#laneWatch = new LaneWatch(node);
+    this.#laneWatch = new LaneWatch({ ...node, store: node.store.nodes });
+    this.#upkeep = node.store.upkeep?.(node.clock, node.logger);
     this.#fallback = node.runnable.length > 0 ? fallbackBucketsOf(node, this.#laneWatch, buckets) : undefined;
     this.#blocked = new BlockedLanes(node, lanes, buckets);
   }
@@ -71,13 +72,7 @@ export class BackgroundTasks {
 
   report(): Pick<RatchetSnapshot, 'partitions' | 'blocked'> {
     const blocked = this.#blocked.report();
-    const report = blocked.length > 0 ? { blocked } : {};
-    if (!this.#partitions) return report;
-    const ageMs = Math.round(this.#node.clock.monotonicMs() - this.#partitions.atMs);
-    return {
-      ...report,
-      partitions: { daysAhead: this.#partitions.days - Math.floor(ageMs / DAY_MS), ageMs },
-    };
+    return { ...(blocked.length > 0 && { blocked }), ...this.#upkeep?.report?.() };
   }
 
   #maintenanceOf(node: NodeRef): Maintenance {
@@ -87,7 +82,9 @@ export class BackgroundTasks {
     const schedules = schedulesOf(this.#node);
     return new Maintenance({
       node,
-      store,
+      jobs: store.jobs,
+      nodes: store.nodes,
+      upkeep: this.#upkeep,
       locks,
       clock,
       events,
@@ -97,7 +94,6 @@ export class BackgroundTasks {
       schedules: schedules && new ScheduleSweep({ store: schedules, convergenceMs, historyMs, logger }),
       retention: { historyMs, historyBytes, executionMs: executionsMs, deadLetterMs },
       maxCrashRedeliveries: settings.maxCrashRedeliveries,
-      onPartitions: (days) => (this.#partitions = { days, atMs: clock.monotonicMs() }),
       onError: (task, error) => void faults.failed(task, error),
     });
   }
@@ -122,7 +118,7 @@ function rescuerOf({
     if (failed > 0) wake(failureHandlersOf(handlers.all()).map(({ lane }) => lane));
   });
   return new Rescuer({
-    store,
+    store: store.nodes,
     clock,
     events,
     logger,
@@ -139,7 +135,7 @@ function fallbackBucketsOf(
   host: FallbackHost,
 ): FallbackBuckets {
   return new FallbackBuckets({
-    store,
+    store: store.nodes,
     clock,
     events,
     logger,
@@ -179,7 +175,7 @@ function schedulesOf({ schedules }: NodeParts): ScheduleStore | undefined {
 
 /** Whether nodes live that began before this one, all by the database's clock. */
 async function othersRun({ store, settings }: NodeParts, ref: NodeRef): Promise<boolean> {
-  const nodes = await store.nodes();
+  const nodes = await store.nodes.nodes();
   const own = nodes.find(({ id }) => id === ref.id);
   return nodes.some(({ id, state, startedAt, heartbeatAgeMs }) => {
     const earlierMs = own ? own.startedAt.getTime() - startedAt.getTime() : 0;

@@ -69,9 +69,9 @@ export class BlockedLanes {
     if ((await buckets?.lanes())?.some((one) => one.name === lane && one.pausedAt)) return false;
 
     const names = handlers.all().map(({ definition }) => definition.name);
-    const scheduled = { until: await store.now() };
+    const scheduled = { until: await store.jobs.now() };
     const due = { lanes: [lane], names, scheduled };
-    if ((await store.find({ ...due, statuses: ['pending'] }, { limit: 1 })).jobs.length > 0) return true;
+    if ((await store.jobs.find({ ...due, statuses: ['pending'] }, { limit: 1 })).jobs.length > 0) return true;
     if (!this.node.limits.isActive) return false;
     // Only those whose limits have room wait for a slot.
     const startable = (await this.node.limitStore?.startableNames(lane)) ?? [];

@@ -178,7 +178,7 @@ export class NodeBuckets implements FallbackHost {
       return;
     }
     if (this.#drainedLine.forget()) logger.log('the node was undrained: it opens buckets again');
-    const row = new Bucket(ref, store, events);
+    const row = new Bucket(ref, store.nodes, events);
     if (this.#state === 'serving') this.#use(row, place);
     else this.#unused.set(row, place);
   }
@@ -195,7 +195,7 @@ export class NodeBuckets implements FallbackHost {
       // One id for all attempts: what one of them has opened whose answer was lost is found by the next.
       const id = uuidv7();
       const open = (): Promise<BucketRef | Refusal> =>
-        this.#node.store.openBucket(node, lane, priority, id).catch(refusalOf);
+        this.#node.store.nodes.openBucket(node, lane, priority, id).catch(refusalOf);
       const answer = await retries.until('opening of a bucket', open, name);
       if ('id' in answer) return answer;
       if (answer.drained) return undefined;

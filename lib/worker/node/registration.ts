@@ -3,7 +3,8 @@ import { hostname } from 'node:os';
 import { NODE_ID_LENGTH } from '../../support/input/values.js';
 import { type LineLogger } from '../../support/logging/line-logger.js';
 import { type EngineEvents } from '../../events/engine-events.js';
-import { type JobStore, type NodeRef, type NodeRegistration } from '../../store/job-store.js';
+import { type NodeRef, type NodeRegistration } from '../../store/job-store.js';
+import { type NodeRegistry } from '../../store/node-registry.js';
 import { type StoreRetries } from '../store-retries.js';
 
 /** The other process, where the database knows it. */
@@ -14,7 +15,7 @@ export interface RegistrationParts {
   readonly row: Omit<NodeRegistration, 'id' | 'host' | 'pid' | 'process' | 'cordoned'>;
   /** Somebody has drained this process by hand: it stays so under another epoch. */
   readonly isDrainedByHand: () => boolean;
-  readonly store: JobStore;
+  readonly store: NodeRegistry;
   readonly retries: StoreRetries;
   readonly events: EngineEvents;
   readonly logger: LineLogger;

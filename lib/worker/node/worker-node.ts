@@ -66,11 +66,11 @@ export class WorkerNode {
       limits,
       logger,
       faults,
-      exchanger: exchangerOf(store),
+      exchanger: exchangerOf(store.queue),
       runnable: own.map(({ definition: { name, version } }) => ({ name, version })),
       slots: new NodeSlots(settings.concurrency, lanes),
       suspects: new Suspects(() => this.#buckets.claimer.wake()),
-      lateOutcomes: new LateOutcomes(store, events),
+      lateOutcomes: new LateOutcomes(store.queue, events),
       passedOver: new Throttle(),
     };
     this.#registration = new Registration({
@@ -93,7 +93,7 @@ export class WorkerNode {
         },
       },
       isDrainedByHand: () => this.#buckets.isDrainedByHand,
-      store,
+      store: store.nodes,
       retries,
       events,
       logger,
@@ -106,7 +106,7 @@ export class WorkerNode {
       beatNow: () => this.#beater?.beatNow(),
     });
     this.#tasks = new BackgroundTasks(this.#parts, lanes, this.#buckets);
-    store.watchFailovers?.({
+    store.queue.watchFailovers?.({
       jobIdsInTransaction: () => given.transactions?.openJobIds() ?? [],
       failedOver: (failover) => this.#failedOver(failover),
     });
@@ -210,7 +210,7 @@ export class WorkerNode {
   async announceDrain(): Promise<void> {
     const { ref } = this;
     if (!ref) return;
-    await this.#quietly(() => this.#parts.store.setNodeState(ref, 'draining'));
+    await this.#quietly(() => this.#parts.store.nodes.setNodeState(ref, 'draining'));
     const active = this.#buckets.all.filter(({ row }) => row.status === 'active');
     await Promise.all(active.map(({ row }) => this.#quietly(() => row.moveTo('completing'))));
   }
@@ -264,7 +264,8 @@ export class WorkerNode {
     // Its thread may take a while to end, on a connection that is away; what it hears from now on counts for nothing.
     void this.#heartbeat?.stop();
     if (this.#state === 'stopped' || !(await this.#buckets.leave())) return false;
-    for (const node of this.#registration.all) await this.#quietly(() => this.#parts.store.removeNode(node));
+    for (const node of this.#registration.all)
+      await this.#quietly(() => this.#parts.store.nodes.removeNode(node));
     return true;
   }
 
@@ -288,7 +289,7 @@ export class WorkerNode {
     await this.#startHeartbeat(node);
     await debug.reach('start.registered', node.id);
     const rescued = await retries.until('rescue of own claims', () =>
-      store.rescueOwn(node, settings.maxCrashRedeliveries),
+      store.nodes.rescueOwn(node, settings.maxCrashRedeliveries),
     );
     await debug.reach('start.rescued', node.id);
     tellRescued(events, rescued);

@@ -102,7 +102,7 @@ async function beat() {
       if (row.alive === 'true') {
         Atomics.store(shared, ACKNOWLEDGED, (BigInt(askedNaming) << TIME_BITS) | BigInt(sentAtMs));
       }
-      parentPort.postMessage({ type: 'answered', row, node: asked });
+      parentPort.postMessage({ type: 'answered', reply: row, node: asked });
     } catch (error) {
       const { message, code, severity, routine, syscall, sent } = error;
       parentPort.postMessage({ type: 'failed', error: { message, code, severity, routine, syscall, sent } });

@@ -1,5 +1,8 @@
 /** The heartbeat's statement, and what a worker thread needs to send it. */
+import { dirname, join } from 'node:path';
+import { fileURLToPath } from 'node:url';
 import pg, { type ClientConfig } from 'pg';
+import { type HeartbeatThread } from '../../../store/heartbeat-thread.js';
 import { type Notice } from '../../../store/job-store.js';
 import { type BeatAnswer, type BeatRequest } from '../../../store/membership.js';
 import { realTime } from '../../../support/timing/clock.js';
@@ -7,7 +10,7 @@ import { type DriverError, toConnectError, toStoreError } from '../connections/c
 import { PINNED, pinnedOptions } from '../connections/driver.js';
 import { nextDueInMs, promotableSchedules } from '../schedules/next-due.js';
 import { type PostgresSession } from '../session.js';
-import { type MakeStatement, type Row, type Statement, storeClock } from '../sql.js';
+import { type MakeStatement, type Row, storeClock } from '../sql.js';
 
 /** Rows that could not be taken back are not tried again sooner, by no node. */
 const STUCK_PAUSE = "interval '5 seconds'";
@@ -103,23 +106,6 @@ function decodeBeat(session: PostgresSession, row: Row | undefined): BeatAnswer 
 const millisecondsOf = (text: unknown): number | undefined =>
   typeof text === 'string' ? Number(text) : undefined;
 
-/** What a worker thread needs to beat on a connection of its own. */
-export interface BeatProgram {
-  readonly statement: Statement;
-  /** The server's settings under which it runs. */
-  readonly pinned?: Readonly<Record<string, string>>;
-  /** Added to the database's clock. */
-  readonly offsetMs: number;
-  readonly applicationName: string;
-  /** The settings for one connect, without functions in them. `givenOptions` are the start-up options without ours. */
-  settings(): Promise<object>;
-  decode(row: Row | undefined): BeatAnswer;
-  /** What a driver's error means, of which only message and code have left the thread. */
-  fault(error: DriverError & { readonly sent?: boolean }): Error;
-  /** Sends one beat from the main thread, in place of one that the worker thread could not. */
-  standIn?(request: BeatRequest): Promise<BeatAnswer>;
-}
-
 /** Where to connect and as whom: what `pg` gathers from the settings, their URL, the environment and `pg.defaults`. */
 const RESOLVED = ['host', 'port', 'user', 'database', 'sslnegotiation', 'client_encoding'] as const;
 
@@ -131,21 +117,33 @@ interface ResolvedClient {
 }
 
 /** The program of a session's heartbeats; undefined when its connection settings have functions that only this thread can call. */
-export async function beatProgram(session: PostgresSession): Promise<BeatProgram | undefined> {
+export async function beatProgram(session: PostgresSession): Promise<HeartbeatThread | undefined> {
   const config = await session.engineConfig();
   if (config.stream || !isCloneable(resolve(config).settings)) return undefined;
   return {
-    statement: session.statement(beat),
-    pinned: PINNED,
-    offsetMs: session.offsetMs,
-    applicationName: `${session.engine.applicationName}/heartbeat`.slice(0, 63),
+    driver: 'pg',
+    data: {
+      statement: session.statement(beat),
+      pinned: PINNED,
+      offsetMs: session.offsetMs,
+      applicationName: `${session.engine.applicationName}/heartbeat`.slice(0, 63),
+    },
+    script: scriptPath,
     settings: async () => settingsOf(await session.engineConfig()),
-    decode: (row) => decodeBeat(session, row),
-    fault: (error) => (error.sent === false ? toConnectError(error) : toStoreError(error)),
+    decode: (row: Row | undefined) => decodeBeat(session, row),
+    fault: (error: DriverError & { readonly sent?: boolean }) =>
+      error.sent === false ? toConnectError(error) : toStoreError(error),
     standIn: (request) => standIn(session, request),
   };
 }
 
+/** Not `new URL(…, import.meta.url)`, which bundlers take for an import. A CommonJS bundle has no such URL at all. */
+function scriptPath(): string {
+  if (import.meta.url) return join(dirname(fileURLToPath(import.meta.url)), 'beat-worker.mjs');
+  throw Object.assign(new Error('beat-worker.mjs is not in the bundle'), { code: 'MODULE_NOT_FOUND' });
+}
+
+/** `givenOptions` are the start-up options without ours. */
 async function settingsOf(config: ClientConfig): Promise<object> {
   const { client, settings } = resolve(config);
   // A password function is called here, for each connect, and as `pg` calls it.
