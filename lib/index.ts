@@ -21,7 +21,7 @@ export {
 export { type EmbeddedDatabaseOptions, type RatchetConnectionOptions } from './stores/postgres/options.js';
 export { type PortOverride, RATCHET_OPTIONS, type RatchetExtras, type RatchetPorts } from './nest/ports.js';
 
-export { type AnyTransaction } from './stores/postgres/clients/any-client.js';
+export { type AnyTransaction, type TransactionHandles } from './jobs/transaction-types.js';
 export {
   type HandlerTransactionOptions,
   type HandlerTransactionSource,

@@ -1,5 +1,5 @@
 import { uuidv7 } from 'uuidv7';
-import { type AnyTransaction } from '../stores/postgres/clients/any-client.js';
+import { type AnyTransaction } from '../jobs/transaction-types.js';
 import { type Intake } from './intake/intake.js';
 import { type ChildEnqueueOptions, type JobHandle } from '../jobs/enqueue-options.js';
 import { ChildIntake, type ParentClaim } from '../jobs/handler-registry.js';

@@ -1,5 +1,5 @@
 import { uuidv7 } from 'uuidv7';
-import { type AnyTransaction } from '../stores/postgres/clients/any-client.js';
+import { type AnyTransaction } from '../jobs/transaction-types.js';
 import { type ClusterMessages } from '../cluster/cluster-messages.js';
 import { isUuid } from '../support/input/values.js';
 import { type Intake } from './intake/intake.js';

@@ -1,5 +1,5 @@
 /** The types of an enqueue: the options that it takes and the handle that it returns. */
-import { type DefaultTransaction } from '../stores/postgres/clients/any-client.js';
+import { type DefaultTransaction } from './transaction-types.js';
 import { type Duration } from '../support/input/values.js';
 import { type Backoff } from './backoff.js';
 import { type JobPriority } from './priority.js';

@@ -1,5 +1,5 @@
 /** What the worker needs of other rooms to run a job: its handler, and a way to enqueue its children. */
-import { type AnyTransaction } from '../stores/postgres/clients/any-client.js';
+import { type AnyTransaction } from './transaction-types.js';
 import { type BatchCounts, type BatchResult } from './batches.js';
 import { type ChildEnqueueOptions, type JobHandle } from './enqueue-options.js';
 import { type JobContext, type JobDefinition } from './job-definition.js';

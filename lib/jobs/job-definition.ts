@@ -1,8 +1,7 @@
 /** The types of a kind of job: its policy, its definition, its handler and the handler's context. */
 import { type LoggerService } from '@nestjs/common';
 import { type StandardSchemaV1 } from '@standard-schema/spec';
-import { type EntityManager } from '../stores/postgres/clients/typeorm.js';
-import { type AnyTransaction } from '../stores/postgres/clients/any-client.js';
+import { type EntityManager, type AnyTransaction } from './transaction-types.js';
 import { LimitNotFoundError } from '../errors/limit-errors.js';
 import { StepsUnsupportedError } from '../errors/step-errors.js';
 import { type Duration } from '../support/input/values.js';

@@ -1,6 +1,6 @@
 /** Steps and waits as a handler sees them, and signals. */
 import { type StandardSchemaV1 } from '@standard-schema/spec';
-import { type EntityManager } from '../stores/postgres/clients/typeorm.js';
+import { type EntityManager } from './transaction-types.js';
 import { InvalidStepError } from '../errors/step-errors.js';
 import { accept, type Input, type InputRule, readInput } from '../support/input/reader.js';
 import { type Duration } from '../support/input/values.js';

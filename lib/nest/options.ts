@@ -1,6 +1,6 @@
 /** The options of `RatchetModule`, as users write them. */
 import { type PostgresStoreOptions } from '../stores/postgres/options.js';
-import { type DefaultAmbient } from '../stores/postgres/clients/any-client.js';
+import { type DefaultAmbient } from '../jobs/transaction-types.js';
 import { type HandlerTransactionSource } from '../stores/postgres/clients/client.js';
 import { type Duration } from '../support/input/values.js';
 import { type WithStrings } from '../support/input/with-strings.js';

@@ -5,7 +5,7 @@ import {
   type DynamicModule,
   Module,
 } from '@nestjs/common';
-import { type AnyTransaction, type DefaultAmbient } from '../stores/postgres/clients/any-client.js';
+import { type AnyTransaction, type DefaultAmbient } from '../jobs/transaction-types.js';
 import { type RatchetOptions, type RatchetOptionsInput } from './options.js';
 import { readingOptions, requireFactory, requireOptions } from './resolve-options.js';
 import { refuseSecondCopy } from './boot-checks.js';

@@ -1,5 +1,6 @@
 /** Turns the module's options into the settings that the engine runs on. Each option is one line: its key, default and bounds. */
-import { at, type HandlerTransactionSource, hasMethods } from '../stores/postgres/clients/client.js';
+import { type HandlerTransactionSource } from '../stores/postgres/clients/client.js';
+import { at, hasMethods } from '../support/input/shapes.js';
 import { InvalidOptionError } from '../errors/boot-errors.js';
 import { describeError } from '../errors/describe-error.js';
 import { InvalidTimeZoneError } from '../errors/recurring-errors.js';

@@ -43,7 +43,7 @@ export function storeProviders(ports: RatchetPorts): Provider[] {
     made(CONNECTION, [RESOLVED_OPTIONS, STORE_CONTEXT], connect),
     portProvider(ports, 'jobStore', { inject: [CONNECTION], useFactory: jobStoreOf }),
     made(STORE, [CONNECTION, JobStore, STORE_CONTEXT], withJobStore),
-    made(OPEN_STORE, [STORE], open),
+    made(OPEN_STORE, [STORE, RESOLVED_OPTIONS], open),
     portProvider(ports, 'lockStore', fromStore(requireLocks)),
     portProvider(
       ports,
@@ -115,8 +115,16 @@ async function connect({ store }: ResolvedOptions, context: StoreContext): Promi
 }
 
 /** Closes the store when it cannot be opened, because Nest calls no shutdown hook of an app that did not start. */
-async function open(store: StoreConnection): Promise<StoreConnection> {
+async function open(store: StoreConnection, options: ResolvedOptions): Promise<StoreConnection> {
   try {
+    if (options.transaction && !store.transactions)
+      throw new StoreCapabilityError(store.name, 'the module option transaction', 'transactions');
+    if (options.handlerTransactions && !store.transactions?.forHandlers)
+      throw new StoreCapabilityError(
+        store.name,
+        'the module option handlerTransactions',
+        'transactions for handlers',
+      );
     await store.open();
     return store;
   } catch (error) {

@@ -45,7 +45,7 @@ export function workerProviders(ports: RatchetPorts): Provider[] {
   return [
     made(
       HandlerTransactions,
-      [RESOLVED_OPTIONS, OPEN_STORE, JobStore, HandlerRegistry, EngineEvents, DebugPoints],
+      [RESOLVED_OPTIONS, OPEN_STORE, HandlerRegistry, EngineEvents, DebugPoints],
       handlerTransactions,
     ),
     made(
@@ -61,15 +61,13 @@ export function workerProviders(ports: RatchetPorts): Provider[] {
 
 function handlerTransactions(
   { engine }: ResolvedOptions,
-  { transactions }: StoreConnection,
-  store: JobStore,
+  store: StoreConnection,
   handlers: HandlerRegistry,
   events: EngineEvents,
   debug: DebugPoints,
 ): HandlerTransactions {
   return new HandlerTransactions({
     store,
-    source: transactions?.forHandlers,
     handlers,
     worker: engine.worker === true,
     // Not the port, which stands still in tests: it waits for a database.

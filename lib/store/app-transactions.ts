@@ -1,35 +1,54 @@
 /** The port to the transactions in which transactional handlers run. */
-import { type StoreTransaction } from './sql-transaction.js';
+import { type TransactionIsolation } from '../jobs/transactional.js';
+import { type EntityManager } from '../jobs/transaction-types.js';
+import { type ClaimRef, type Settlement } from './exchange.js';
 
 /** What a transaction of the application is begun with. */
 export interface AppTransactionRequest {
+  readonly claim: ClaimRef;
   /** Who runs in it: `InvoiceJobs.send`, for errors. */
   readonly owner: string;
-  /** Undefined: as the application's connections have it. */
-  readonly isolation: string | undefined;
-  /** Asked before the transaction; with false there will be none. */
-  readonly wanted: (connection: StoreTransaction) => Promise<boolean>;
+  /** The option of the handler or step. A store may give more isolation. Undefined: as the application's connections have it. */
+  readonly isolation: TransactionIsolation | undefined;
 }
 
-/**
- * Transactions that the engine begins and ends on the application's own connections, and in which a handler works. Who has the
- * manager can end them too, by accident; that is told by their mark (see {@link StoreTransaction}).
- */
-export interface AppTransactions {
-  /** The module option that they come from. */
-  readonly option: 'dataSource' | 'handlerTransactions';
+export type SettlementWithin = Settlement & { readonly outcome: 'succeeded' | 'snoozed' };
+
+/** Transactions that the engine begins and ends on the application's own connections, and in which a handler works. */
+export interface AppTransactions<Tx = unknown> {
+  /** The option that they come from, for messages. */
+  readonly option: string;
   /** Connections of the application's pool. */
   readonly poolSize: number;
   /** How many wait for a connection of a pool that the store does not use, and so cannot see. */
-  readonly waiting?: number;
-  /** Undefined: it was not wanted. Rejects with a {@link StoreError}: of code 25006, after discarding a connection that is read-only. */
-  begin(request: AppTransactionRequest): Promise<AppTransaction | undefined>;
+  readonly waiting?: number | undefined;
+  /** False only when such a transaction is known not to be {@link AppTransaction.isStrict}. */
+  mayBeStrict(isolation: TransactionIsolation | undefined): boolean;
+  /**
+   * Returns `undefined` when the claim is no longer held. The transaction must not lock the job. It rejects with a `StoreError`, whose
+   * reason is `read_only` when the store has discarded a connection that cannot write.
+   */
+  begin(request: AppTransactionRequest): Promise<(Tx & AppTransaction) | undefined>;
+  /**
+   * Records the outcome as the last write of the transaction, and holds the job until the commit. Returns false when the claim is no
+   * longer held. It rejects with a `StoreError`, or with `TransactionNotActiveError` when the handler has ended the transaction.
+   */
+  settle(transaction: Tx, settlement: SettlementWithin): Promise<boolean>;
+  /** The transaction of this outcome has committed. A store can look for the outcome after a failover. */
+  noteCommitted?(settlement: Settlement): void;
+  /** Waits for a transaction whose commit is in doubt, and says what became of its outcome. `standing`: it was rolled back. */
+  fateOf(claim: ClaimRef & { readonly drop?: boolean }): Promise<'standing' | 'recorded' | 'lost'>;
+  /** Whether the server is away, read-only or replaced at this moment. A transaction that failed just now is then not charged. Never rejects. */
+  hasLostServer?(): Promise<boolean>;
 }
 
-export interface AppTransaction extends StoreTransaction {
-  readonly mark: string;
-  /** What the handler works with, called its manager here: TypeORM's EntityManager, or another client's transaction. */
+export interface AppTransaction {
+  /** What the handler gets as `ctx.transaction`, called its manager here. */
   readonly handle: unknown;
+  /** What the handler gets as `ctx.manager`, if the handle is TypeORM's. */
+  readonly manager?: EntityManager;
+  /** It works on a snapshot, so any other write to the job makes its end fail. The engine then holds progress reports back. */
+  readonly isStrict: boolean;
   /**
    * From now on the manager sends nothing more for the handler; resolves when what it has sent is answered. Subscribers of the
    * application that hear of the end may still send, within its call.
@@ -42,7 +61,7 @@ export interface AppTransaction extends StoreTransaction {
    * Commits. `last` is called right before, when nobody else sends anything any more. Rejects when it is rolled back for certain,
    * with what `last` rejected with, too.
    *
-   * @param isThere - asked afterwards, of clients that call a rollback a success. The default: the claim that `wanted` asks for has ended.
+   * @param isThere - asked afterwards, of clients that call a rollback a success. The default: the claim has ended.
    */
   commit(last: () => Promise<boolean>, isThere?: () => Promise<boolean>): Promise<CommitEnd>;
   /**

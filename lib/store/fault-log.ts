@@ -7,7 +7,8 @@ import { type EngineEvents } from '../events/engine-events.js';
 import { type RatchetSnapshot } from '../events/ratchet-monitor.js';
 import { type Clock } from '../support/timing/clock.js';
 import { faultDelayMs } from '../support/timing/retry.js';
-import { faultKindOf, type StoreError, type StoreFaultKind } from './store-fault.js';
+import { meaningOfSqlState } from './sql-states.js';
+import { faultKindOf, faultReasonOf, type StoreFaultKind, type StoreFaultReason } from './store-fault.js';
 
 const LEAST_GAP_MS = 1_000;
 /** So many faults that wait for a person, all different, may be told within one gap. */
@@ -48,7 +49,7 @@ export class FaultLog {
     if (retryInMs > 0) this.#note(where, who);
     // One deadlock is not worth a line: it is mended at once. Counted above.
     if (kind !== 'rolled_back' || retryInMs > 0)
-      this.#say(where, kind, `${redactedMessage(error)}; ${mendOf(kind, sourceCodeOf(error))}`);
+      this.#say(where, kind, `${redactedMessage(error)}; ${adviceFor(error)}`);
     return kind;
   }
 
@@ -113,10 +114,6 @@ export class FaultLog {
   }
 }
 
-function sourceCodeOf(error: unknown): unknown {
-  return (error as Partial<StoreError> | undefined)?.sourceCode;
-}
-
 const BY_KIND: Record<StoreFaultKind, string> = {
   rolled_back: 'it was rolled back and is sent again',
   unknown: 'the reply was lost; claims are compared with the database before going on',
@@ -126,18 +123,21 @@ const BY_KIND: Record<StoreFaultKind, string> = {
   fatal: 'trying again',
 };
 
-/** What the SQLSTATE knows better. What a person must mend is a part of the message already. */
-const BY_STATE: readonly (readonly [RegExp, string])[] = [
-  [/^55P03$/, 'somebody holds a lock that it needs (pg_locks says who); trying again'],
-  [/^57014$/, 'it took longer than it may; trying again'],
-  [/^25006$/, 'the database refuses writes; trying again'],
-  [/^53/, 'the server is short of connections, memory or disk; trying again'],
-];
+/** What a person must fix is a part of the message already. */
+const BY_REASON: Partial<Record<StoreFaultReason, string>> = {
+  locked: 'somebody holds a lock that it needs',
+  timed_out: 'it took longer than it may',
+  read_only: 'the database refuses writes',
+  out_of_resources: 'the server is short of connections, memory or disk',
+};
 
 /** What is done about a failed statement, and what a person can do. */
-function mendOf(kind: StoreFaultKind, sourceCode: unknown): string {
-  const code = typeof sourceCode === 'string' ? sourceCode : '';
-  return BY_STATE.find(([state]) => state.test(code))?.[1] ?? BY_KIND[kind];
+function adviceFor(error: unknown): string {
+  const reason = faultReasonOf(error);
+  const cause = reason && BY_REASON[reason];
+  return cause
+    ? `${cause}${meaningOfSqlState(error)?.hint ?? ''}; trying again`
+    : BY_KIND[faultKindOf(error)];
 }
 
 /** Certain rollbacks are tried again at once, so many times in a row. */

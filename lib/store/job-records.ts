@@ -16,19 +16,19 @@ import {
 } from './job-control.js';
 import { type LogLimits, type StoredLogLine } from './job-logs.js';
 import { type Inserted, type NewJob } from './new-job.js';
-import { type StoreTransaction } from './sql-transaction.js';
 import { type RetentionRequest, type RetentionResult } from './upkeep.js';
 import { type WatchedAnswer, type WatchMarks } from './watched-jobs.js';
 
-export interface JobRecords {
+export interface JobRecords<Tx = unknown> {
   /** The conditions of a `JobQuery` that the store understands: `errorGroups`, `limit` and `batchId`. The engine rejects the others. */
   readonly features?: { readonly errorGroups?: boolean; readonly limits?: boolean; readonly steps?: boolean };
 
   /**
    * Inserts all of the jobs or none. If one job is `held`, `fenced` or `disabled`, nothing is inserted.
    * With `transaction`, the insert happens inside it, and the transaction stays usable when a job is rejected.
+   * An error that is not a `StoreError` reaches the app unchanged, for a driver that retries a transaction only after its own errors.
    */
-  insert(jobs: readonly NewJob[], transaction?: StoreTransaction): Promise<readonly Inserted[]>;
+  insert(jobs: readonly NewJob[], transaction?: Tx): Promise<readonly Inserted[]>;
 
   get(id: string): Promise<JobView | undefined>;
   /** Lists the executions of a job, oldest first. With `last`, all but that many may be left out. */

@@ -72,7 +72,7 @@ export { type LiveJob, type WatchedAnswer, type WatchMarks } from './watched-job
  * with a class that passes `describeJobStoreContract` (nestjs-ratchet/testing). The three interfaces describe its methods.
  * A new store implements `Store` of `nestjs-ratchet/store` instead.
  */
-export abstract class JobStore implements JobRecords, JobQueue, NodeRegistry {
+export abstract class JobStore implements JobRecords<StoreTransaction>, JobQueue, NodeRegistry {
   /** Absent: none. */
   declare readonly features?: JobStoreFeatures;
 

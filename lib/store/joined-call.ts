@@ -1,9 +1,8 @@
 /** One call's place in the caller's transaction, whichever client that is of, and how such calls wait for each other. */
-import { type StoreTransaction } from './sql-transaction.js';
 import { type TransactionEnd } from './transaction-end.js';
 
-export interface JoinedCall {
-  readonly transaction: StoreTransaction;
+export interface JoinedCall<Tx = unknown> {
+  readonly transaction: Tx;
   readonly end: TransactionEnd;
   /** Runs `work` when the earlier calls of that transaction are done. To be called once, and at once; the rest is for `work`. */
   inTurn<T>(work: () => Promise<T>): Promise<T>;
@@ -11,9 +10,9 @@ export interface JoinedCall {
   requireOpen(): Promise<void>;
   /** Never called after a rollback of the whole transaction, and not for certain after a commit. `listener` must not throw. */
   afterCommit(listener: () => void): void;
-  /** Where savepoints are not heard of: no listener is called if this new job is rolled back with one. Costs a statement. */
+  /** Where savepoints are not heard of: no listener is called if this new job is rolled back with one. Costs a request. */
   follow?(jobId: string): Promise<void>;
-  /** A write failed, perhaps because a mark is gone that later calls would rely on. */
+  /** A write has failed, so later calls must not rely on what the store remembers of this transaction. */
   doubt?(): void;
 }
 

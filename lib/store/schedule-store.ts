@@ -26,7 +26,7 @@ export const MOST_WAITING = 1_000;
  * Dates of occurrences have whole milliseconds. A method that fails changes nothing, or rejects with an error for which `StoreError`
  * says that the outcome is unknown; each may then be called again.
  */
-export abstract class ScheduleStore {
+export abstract class ScheduleStore<Tx = StoreTransaction> {
   /** The store's clock, in whole milliseconds, rounded down. */
   abstract now(): Promise<Date>;
 
@@ -47,9 +47,9 @@ export abstract class ScheduleStore {
   /** Deletes schedules with their occurrences, and cancels their jobs that are not running. Says what existed. */
   abstract delete(ids: readonly string[]): Promise<readonly DeletedSchedule[]>;
 
-  /** The same reads and writes inside a caller's transaction, which `JobStore.enlist` has marked. The default refuses. */
+  /** The same reads and writes inside a caller's transaction. The default refuses. */
   // eslint-disable-next-line @typescript-eslint/no-unused-vars
-  within(transaction: StoreTransaction): Promise<SchedulesWithin> {
+  within(transaction: Tx): Promise<SchedulesWithin> {
     const problem = 'cannot join a transaction; implement its within(), or leave the option transaction out';
     return Promise.reject(new InvalidOptionError([{ option: 'scheduleStore', problem }]));
   }

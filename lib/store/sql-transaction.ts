@@ -16,6 +16,8 @@ export interface StoreTransaction {
    * from the first of `spentMarks` to before the second may be forgotten.
    */
   readonly unheard?: { readonly spentMarks: readonly [from: string, before: string] };
+  /** Its client keeps changes in memory until the commit, so the database cannot count them. */
+  readonly defersWrites?: boolean | undefined;
   query(text: string, parameters: readonly unknown[]): Promise<Record<string, unknown>[]>;
   /** The store calls this when the connection cannot write, so that its pool can replace it. Must not throw. */
   onReadOnly?(): void;

@@ -2,7 +2,7 @@
 import { type BatchCounts, type BatchProgress } from '../jobs/batches.js';
 import { type PriorityRank } from '../jobs/priority.js';
 import { type StepInfo, type StepKind, type StepState } from '../jobs/steps.js';
-import { type ClaimRef, type StoreTransaction } from './job-store.js';
+import { type ClaimRef } from './job-store.js';
 
 /** The names of Ratchet's own records that a store writes or reads. */
 export const NOTES = {
@@ -204,7 +204,7 @@ export interface CheckedBatches {
  * No job may wait for what has happened. So the order counts: a wait is written, then looked at, then the job leaves; a signal is
  * committed, then woken for. A wake that finds its job still running marks it, and its settlement then makes it due at once.
  */
-export abstract class StepStore {
+export abstract class StepStore<Tx = unknown> {
   /**
    * The records of the jobs whose claims are still held, by id. It must be a later statement than their claim. A job with many or large
    * records is answered with `'large'`, and is read with {@link StepStore.loadPage}.
@@ -222,16 +222,16 @@ export abstract class StepStore {
   /** Each job once. Values stay what they are, as JSON. */
   abstract write(writes: readonly StepWrite[]): Promise<Unserved>;
   /** As the last statement of a transaction of the application. False: the claim stands no more. */
-  abstract writeWithin(transaction: StoreTransaction, write: StepWrite): Promise<boolean>;
+  abstract writeWithin(transaction: Tx, write: StepWrite): Promise<boolean>;
   /** The transaction of this {@link StepStore.writeWithin} has committed. A store can look for the records after a failover. */
   noteCommitted?(write: StepWrite): void;
   /** Tells whether a transaction of the app may write. Rejects when one of its statements has failed. */
-  abstract isWritable(transaction: StoreTransaction): Promise<boolean>;
+  abstract isWritable(transaction: Tx): Promise<boolean>;
   /**
    * Notes in the app's transaction that the step runs there, and locks nothing that others need. It may be repeated. Returns a counter of the
-   * transaction's writes, which this call itself raises by one.
+   * transaction's writes, which this call itself raises by one, or `undefined` if the store cannot count them.
    */
-  abstract noteWithin(transaction: StoreTransaction, claim: ClaimRef, step: string): Promise<number>;
+  abstract noteWithin(transaction: Tx, claim: ClaimRef, step: string): Promise<number | undefined>;
   /** What has arrived for the open waits of the jobs whose claims are still held, by id. It changes nothing. */
   abstract checkWaits(checks: readonly WaitCheck[]): Promise<ReadonlyMap<string, OpenWaitsState>>;
   /**
@@ -245,7 +245,7 @@ export abstract class StepStore {
   abstract steps(jobId: string, results?: number): Promise<readonly StepInfo[]>;
 
   /** An insert and nothing else. {@link StepStore.wake} must follow its commit, or the sweep does. */
-  abstract signal(signal: NewSignal, transaction?: StoreTransaction): Promise<void>;
+  abstract signal(signal: NewSignal, transaction?: Tx): Promise<void>;
   /** Makes the jobs due that wait for signals, or for ends of batches, that were committed and not woken for. Waits for nobody. */
   abstract wake(): Promise<Woken>;
   /** Whether a job has come to a wait for that signal. */
@@ -254,9 +254,9 @@ export abstract class StepStore {
   abstract isInUse(): Promise<boolean>;
 
   /** Makes it unless it is there, and says how it stands. Its jobs enter by `JobStore.insert`, with `NewJob.batch`. */
-  abstract openBatch(batch: NewBatch, transaction?: StoreTransaction): Promise<BatchState>;
+  abstract openBatch(batch: NewBatch, transaction?: Tx): Promise<BatchState>;
   /** No more jobs come. `stopped`: and it fails, and those that live are to be canceled. Nothing for one that has ended. */
-  abstract closeBatch(id: string, how: 'sent' | 'stopped', transaction?: StoreTransaction): Promise<void>;
+  abstract closeBatch(id: string, how: 'sent' | 'stopped', transaction?: Tx): Promise<void>;
   /** Ends those that are closed and have no live job, and stops those with too many failures: the given ones, or a page of the open ones. */
   abstract checkBatches(
     which: { readonly ids: readonly string[] } | { readonly after: string | undefined },

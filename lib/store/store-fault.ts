@@ -1,9 +1,9 @@
 /** The error of every store, and the questions that callers ask of it. */
 import { RatchetError } from '../errors/ratchet-error.js';
+import { meaningOfSqlState } from './sql-states.js';
 
 /**
- * What a failed statement means for the caller. One classification for the whole project
- * (`stores/postgres/connections/classify-fault.ts` makes it of PostgreSQL and socket errors).
+ * What a failed statement means for the caller. Each store classifies the errors of its own driver.
  */
 export type StoreFaultKind =
   /** Rolled back for certain and worth trying at once: deadlock, serialization failure. */
@@ -19,25 +19,46 @@ export type StoreFaultKind =
   /** Anything else: a bug, a missing grant, a dropped table. */
   | 'fatal';
 
+/** What a store may know beyond the kind of a fault. */
+export type StoreFaultReason =
+  /** Another session has held a lock for longer than the request was to wait. */
+  | 'locked'
+  /** Something that the request needs is in use, or is not ready. */
+  | 'in_use'
+  | 'timed_out'
+  | 'read_only'
+  /** The server lacks disk, memory or connections. */
+  | 'out_of_resources'
+  /** The server has crashed, or its storage has failed. */
+  | 'server_failure'
+  /** An earlier error has ended the app's transaction. */
+  | 'aborted';
+
 /** Rejected by every method of a store whose statement failed. The engine decides by {@link StoreError.kind}. */
 export class StoreError extends RatchetError {
   readonly code = 'STORE_FAULT';
   override readonly retryable: boolean;
   /**
-   * The server itself said no and the session went on: nothing was changed, whatever the SQLSTATE suggests. `set_up`: for want of a
+   * The server itself said no and the session went on: nothing was changed, whatever the code suggests. `set_up`: for want of a
    * grant, a table or a schema; `row`: for what may be one of its rows.
    */
   declare readonly refused?: 'row' | 'set_up';
+  declare readonly reason?: StoreFaultReason;
 
   constructor(
     readonly kind: StoreFaultKind,
     message: string,
-    /** SQLSTATE, or the socket's error code. */
+    /** The code of the database or the socket. A SQLSTATE can take the place of `reason`. */
     readonly sourceCode: string | undefined,
-    options?: { cause?: unknown; refused?: 'row' | 'set_up' | undefined },
+    options?: {
+      cause?: unknown;
+      refused?: 'row' | 'set_up' | undefined;
+      reason?: StoreFaultReason | undefined;
+    },
   ) {
     super(message, options);
     if (options?.refused) this.refused = options.refused;
+    if (options?.reason) this.reason = options.reason;
     this.retryable = kind === 'rolled_back' || kind === 'unavailable' || kind === 'missing_partition';
   }
 }
@@ -49,14 +70,19 @@ export function faultKindOf(error: unknown): StoreFaultKind {
   return code === 'STORE_FAULT' ? (kind as StoreFaultKind) : 'fatal';
 }
 
+export function faultReasonOf(error: unknown): StoreFaultReason | undefined {
+  const { code, reason } = (error ?? {}) as Partial<StoreError>;
+  return (code === 'STORE_FAULT' ? reason : undefined) ?? meaningOfSqlState(error)?.reason;
+}
+
 /** Somebody held a lock for longer than the statement was to wait: nothing was changed. */
 export function isLockTimeout(error: unknown): boolean {
-  return faultKindOf(error) === 'unavailable' && (error as Partial<StoreError>).sourceCode === '55P03';
+  return faultKindOf(error) === 'unavailable' && faultReasonOf(error) === 'locked';
 }
 
 /** The connection leads to a standby, or to a server that is set to read-only, or the transaction is READ ONLY. */
 export function isReadOnlyFault(error: unknown): boolean {
-  return faultKindOf(error) === 'unavailable' && (error as Partial<StoreError>).sourceCode === '25006';
+  return faultKindOf(error) === 'unavailable' && faultReasonOf(error) === 'read_only';
 }
 
 /**
@@ -65,9 +91,9 @@ export function isReadOnlyFault(error: unknown): boolean {
  */
 export function isServerFault(error: unknown): boolean {
   const kind = faultKindOf(error);
-  const code = (error as Partial<StoreError> | undefined)?.sourceCode ?? '';
-  if (kind === 'unavailable') return !/^(55...|57014)$/.test(code);
-  return kind === 'unknown' && /^(5[38]...|57P02)$/.test(code);
+  const reason = faultReasonOf(error);
+  if (kind === 'unavailable') return reason !== 'locked' && reason !== 'in_use' && reason !== 'timed_out';
+  return kind === 'unknown' && (reason === 'out_of_resources' || reason === 'server_failure');
 }
 
 /** Whether one row may be why a statement of many was refused: a trigger raises whatever code its author likes. */

@@ -43,14 +43,15 @@ export interface Store {
 
 /**
  * What one app uses of a store. An optional part that is missing switches its feature off, and an app that uses that feature gets an error.
+ * `Tx` is the store's own type for a transaction of the app: see {@link Transactions}.
  *
  * @experimental
  */
-export interface StoreConnection {
+export interface StoreConnection<Tx = unknown> {
   /** The name in error messages, such as `PostgreSQL`. */
   readonly name: string;
 
-  readonly jobs: JobRecords;
+  readonly jobs: JobRecords<Tx>;
   readonly queue: JobQueue;
   readonly nodes: NodeRegistry;
   readonly locks: LockStore;
@@ -58,11 +59,11 @@ export interface StoreConnection {
   /** For `RatchetBuckets`. */
   readonly buckets?: BucketStore | undefined;
   /** For `@Recurring` and `RecurringScheduler`. */
-  readonly schedules?: ScheduleStore | undefined;
+  readonly schedules?: ScheduleStore<Tx> | undefined;
   /** For `concurrency`, `rateLimit`, `limits` and `RatchetLimits`. */
   readonly limits?: LimitStore | undefined;
   /** For steps, signals and batches. */
-  readonly steps?: StepStore | undefined;
+  readonly steps?: StepStore<Tx> | undefined;
   /** Finds jobs that wait for each other. A store with `steps` needs it. */
   readonly waitGraph?: WaitGraph | undefined;
   /** For `RatchetStatistics`, the dashboard's charts and the backlog metrics. */
@@ -74,7 +75,7 @@ export interface StoreConnection {
   /** Keeps what people did from the command line and the dashboard. */
   readonly actions?: ActionLog | undefined;
   /** For the option `transaction` and for transactional handlers. */
-  readonly transactions?: Transactions | undefined;
+  readonly transactions?: Transactions<Tx> | undefined;
   /** Lets `manualRatchet` clean up after a test. */
   readonly testing?: TestSupport | undefined;
 
@@ -91,7 +92,7 @@ export interface StoreConnection {
   heartbeatThread?(): Promise<HeartbeatThread | NoHeartbeatThread | undefined>;
   /** Creates the store's own periodic work for one worker. */
   upkeep?(clock: Clock, logger: LineLogger): StoreUpkeep;
-  /** Is asked when outcomes could not be recorded. Returns `undefined` if the store cannot remove the cause of that error. */
+  /** Is asked when outcomes could not be recorded, or a transaction has failed. Returns `undefined` if the store cannot remove the cause of that error. */
   repairFor?(error: unknown): Repair | undefined;
   /** Counts connections for the log line at boot. Never rejects. */
   countConnections?(coordinator: ClusterCoordinator): Promise<ConnectionCounts | undefined>;

@@ -28,7 +28,7 @@ describe.each(TYPEORM_VERSIONS)('Enlistment with TypeORM $version', ({ make }) =
   };
 
   const join = (runner: QueryRunnerShape): JoinedTransaction =>
-    new JoinedTransaction(runner, new TransactionEnd(runner));
+    new JoinedTransaction(runner, new TransactionEnd({ owns: () => false }));
   const find = async (given: unknown): Promise<JoinedTransaction | undefined> => {
     const handle = given ?? ambientOf(() => ambient);
     if (handle === undefined) return undefined;

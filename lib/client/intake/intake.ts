@@ -7,7 +7,7 @@ import { priorityOf } from '../../jobs/priority.js';
 import { type LineLogger } from '../../support/logging/line-logger.js';
 import { type EngineEvents } from '../../events/engine-events.js';
 import { type JobEnqueuedEvent } from '../../events/ratchet-event-map.js';
-import { allOrNothing, type Inserted, type NewJob, type StoreTransaction } from '../../store/job-store.js';
+import { allOrNothing, type Inserted, type NewJob } from '../../store/job-store.js';
 import { realTime, within } from '../../support/timing/clock.js';
 import { type JobRecords } from '../../store/job-records.js';
 import { type Transactions } from '../../store/transactions.js';
@@ -135,7 +135,7 @@ export class Intake {
    */
   async within<T>(
     transaction: unknown,
-    work: (inside: StoreTransaction | undefined) => Promise<T>,
+    work: (inside: unknown) => Promise<T>,
     afterCommit?: () => void,
   ): Promise<T> {
     const joined = this.#find(transaction, Promise.resolve());

@@ -1,5 +1,4 @@
 /** `handle.result()` and `scheduler.watch()`: their options, and the one loop that asks the database for both. */
-import { isEntityManager } from '../../stores/postgres/clients/typeorm.js';
 import { type ClusterMessages } from '../../cluster/cluster-messages.js';
 import { describeError } from '../../errors/describe-error.js';
 import {
@@ -20,7 +19,7 @@ import {
 import { type JobArrival } from '../../store/transaction-end.js';
 import { type ResultOptions } from '../../jobs/enqueue-options.js';
 import { type HandlerRegistry } from '../../jobs/handler-registry.js';
-import { type TransactionalJobContext } from '../../jobs/job-definition.js';
+import { type JobContext, type TransactionalJobContext } from '../../jobs/job-definition.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
 import { Throttle } from '../../support/logging/throttle.js';
@@ -123,9 +122,9 @@ export class ResultWaiter {
     const result = new Promise((resolve, reject) => {
       // What throws in here rejects.
       const settings = resultSettings(options);
-      const running = currentJob();
+      const running: (JobContext & Partial<TransactionalJobContext>) | undefined = currentJob();
       if (running?.jobId === job.id) throw new ResultOfItselfError(job.id, running.name);
-      if (running && job.within?.holds(job.id, connectionOf(running)))
+      if (running && job.within?.holds(job.id, running.transaction))
         throw new ResultOfUncommittedError(job.id, running.name);
       if (this.#closed) throw new ResultAbandonedError(job.id);
       if (settings.signal && isAborted(settings.signal)) {
@@ -385,12 +384,6 @@ interface Askers {
   readonly decided: Map<string, readonly Awaiter[]>;
   readonly watchers: Map<string, readonly Watcher[]>;
   readonly marks: Map<string, string | undefined>;
-}
-
-/** Of the transaction that a job runs in. */
-function connectionOf(running: Partial<TransactionalJobContext>): unknown {
-  const { transaction } = running;
-  return isEntityManager(transaction) ? transaction.queryRunner : transaction;
 }
 
 /** The options of `result()`, checked. */

@@ -44,7 +44,7 @@ import { type ReadNewSchedule, type ReadPatch, type ReadTrigger } from './schedu
 type Decided = Exclude<OccurrenceOutcome, { readonly outcome: 'disabled' }>;
 
 export interface ScheduleControlParts {
-  readonly store: ScheduleStore;
+  readonly store: ScheduleStore<unknown>;
   readonly maker: Pick<JobMaker, 'payload'>;
   readonly messages: ClusterMessages;
   readonly events: EngineEvents;

@@ -1,5 +1,5 @@
 /** The types of what the calls of `RecurringScheduler` take. */
-import { type AnyTransaction } from '../../stores/postgres/clients/any-client.js';
+import { type AnyTransaction } from '../../jobs/transaction-types.js';
 import { type Duration } from '../../support/input/values.js';
 import { type Backoff } from '../../jobs/backoff.js';
 import { type JobHandle } from '../../jobs/enqueue-options.js';

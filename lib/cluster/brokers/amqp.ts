@@ -2,7 +2,7 @@
 import { randomUUID } from 'node:crypto';
 import { promisify } from 'node:util';
 import type * as Amqp from 'amqplib';
-import { hasMethods } from '../../stores/postgres/clients/client.js';
+import { hasMethods } from '../../support/input/shapes.js';
 import { describeError } from '../../errors/describe-error.js';
 import { type WithStrings } from '../../support/input/with-strings.js';
 import { BrokerCoordinator, type BrokerOptions } from './broker-coordinator.js';

@@ -3,7 +3,7 @@ import { AsyncLocalStorage } from 'node:async_hooks';
 import { subscribe, unsubscribe } from 'node:diagnostics_channel';
 import { type Socket } from 'node:net';
 import { setImmediate } from 'node:timers/promises';
-import { hasMethods } from '../../stores/postgres/clients/client.js';
+import { hasMethods } from '../../support/input/shapes.js';
 import { type WithStrings } from '../../support/input/with-strings.js';
 import { BrokerCoordinator, type BrokerOptions } from './broker-coordinator.js';
 import { type Broker, ClosedForGood, type Link, type Send } from './link.js';

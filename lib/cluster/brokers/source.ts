@@ -3,7 +3,7 @@
  * was given: there may be a password anywhere in it.
  */
 import { Module } from 'node:module';
-import { hasMethods } from '../../stores/postgres/clients/client.js';
+import { hasMethods } from '../../support/input/shapes.js';
 import { defined } from '../../support/collections/defined.js';
 import { InvalidOptionError } from '../../errors/boot-errors.js';
 import { describeError } from '../../errors/describe-error.js';

@@ -2,7 +2,7 @@
 import { type InjectionToken } from '@nestjs/common';
 import pg from 'pg';
 import { clientOf } from './clients/any-client.js';
-import { type DataSource } from './clients/typeorm.js';
+import { type DataSource } from '../../jobs/transaction-types.js';
 import { defined } from '../../support/collections/defined.js';
 import { type OptionSection } from '../../support/input/option-section.js';
 import { accept, type Input, isPlainObject } from '../../support/input/reader.js';

@@ -3,7 +3,7 @@ import { clearInterval, setInterval } from 'node:timers';
 import { Inject, type InjectionToken } from '@nestjs/common';
 import { ModuleRef, type ModulesContainer } from '@nestjs/core';
 import { type ClientConfig } from 'pg';
-import { type DataSource } from './clients/typeorm.js';
+import { type DataSource } from '../../jobs/transaction-types.js';
 import { DataSourceNotFoundError, DataSourceUnfitError } from '../../errors/boot-errors.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
 import { type StoreContext } from '../../store/store.js';

@@ -21,7 +21,7 @@ import { isWritable, noteWithin, stepsOf, writeRecords, writeWithin } from './st
 import { isAwaited, isInUse, sendSignal, wake } from './steps/signals.js';
 import { checkWaits, endWaits } from './steps/waits.js';
 
-export class PostgresStepStore extends StepStore {
+export class PostgresStepStore extends StepStore<StoreTransaction> {
   constructor(private readonly session: PostgresSession) {
     super();
   }
@@ -58,7 +58,11 @@ export class PostgresStepStore extends StepStore {
     return isWritable(this.session, transaction);
   }
 
-  override noteWithin(transaction: StoreTransaction, claim: ClaimRef, step: string): Promise<number> {
+  override noteWithin(
+    transaction: StoreTransaction,
+    claim: ClaimRef,
+    step: string,
+  ): Promise<number | undefined> {
     return noteWithin(this.session, transaction, claim, step);
   }
 

@@ -4,8 +4,8 @@ import { AsyncLocalStorage, AsyncResource } from 'node:async_hooks';
 import { setMaxListeners } from 'node:events';
 import { setImmediate } from 'node:timers';
 import { type LoggerService } from '@nestjs/common';
-import { type EntityManager, isEntityManager } from '../../stores/postgres/clients/typeorm.js';
-import { type AnyTransaction } from '../../stores/postgres/clients/any-client.js';
+import { type AppTransaction } from '../../store/app-transactions.js';
+import { type EntityManager, type AnyTransaction } from '../../jobs/transaction-types.js';
 import { describeError } from '../../errors/describe-error.js';
 import { InvalidSnoozeError, NodeRunError, NoEntityManagerError } from '../../errors/execution-errors.js';
 import { LimitNotFoundError } from '../../errors/limit-errors.js';
@@ -395,12 +395,12 @@ export class TransactionalExecutionContext extends ExecutionContext implements T
   readonly #children = new HandlerChildren();
 
   /** Once the transaction has begun, before the handler's first line. */
-  enter(transaction: unknown): void {
-    this.transaction = transaction;
+  enter({ handle, manager }: Pick<AppTransaction, 'handle' | 'manager'>): void {
+    this.transaction = handle;
     const refuse = (): never => {
       throw new NoEntityManagerError(this.name);
     };
-    if (isEntityManager(transaction)) this.manager = transaction as EntityManager;
+    if (manager) this.manager = manager;
     else Object.defineProperty(this, 'manager', { get: refuse });
   }
 

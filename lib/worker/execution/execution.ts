@@ -39,7 +39,8 @@ import {
   runInJob,
   TransactionalExecutionContext,
 } from './context.js';
-import { type HandlerTransaction, type SettlementWithin } from './handler-transaction.js';
+import { type SettlementWithin } from '../../store/app-transactions.js';
+import { type HandlerTransaction } from './handler-transaction.js';
 import { type StepTransactionSource } from './handler-transactions.js';
 import { type KeptLog, type LogKeeper } from './log-keeper.js';
 import { ExecutionLog, outcomeOf, SettlementMaker, type ExecutionSettings } from './outcome.js';
@@ -417,8 +418,8 @@ export class Execution {
     const transaction = await this.#begin();
     if (!transaction) return undefined;
     this.#transaction = transaction;
-    context.enter(transaction.handle);
-    if (transaction.isStrict) this.#progress.hold();
+    context.enter(transaction.begun);
+    if (transaction.begun.isStrict) this.#progress.hold();
     this.#bodyBegins();
     const invoked = this.#invoke();
     this.listener.began?.(this);

@@ -5,40 +5,31 @@ import {
   TransactionEndedByHandlerError,
 } from '../../errors/execution-errors.js';
 import { type DebugPoints } from '../../events/engine-events.js';
-import { serverFaultIn } from '../../stores/postgres/connections/client-statements.js';
-import { type AppTransaction, type CommitEnd } from '../../store/app-transactions.js';
 import {
-  type ClaimedJob,
-  type JobStore,
-  type Settlement,
-  type StoreTransaction,
-} from '../../store/job-store.js';
-import { faultKindOf, type StoreError, type StoreFaultKind } from '../../store/store-fault.js';
+  type AppTransaction,
+  type AppTransactions,
+  type CommitEnd,
+  type SettlementWithin,
+} from '../../store/app-transactions.js';
+import { type ClaimedJob, type Settlement } from '../../store/exchange.js';
+import { faultKindOf, faultReasonOf, type StoreFaultKind } from '../../store/store-fault.js';
+import { type StoreConnection } from '../../store/store.js';
+import { type TransactionFault } from '../../store/transactions.js';
 import { type StoreRetries } from '../store-retries.js';
 import { type TransactionTrouble } from './transaction-trouble.js';
 
-/** PostgreSQL's in_failed_sql_transaction: a statement failed before. */
-const IN_FAILED_TRANSACTION = '25P02';
-
-/** What the last statement may meet that is nobody's fault: others wrote to the same rows, a lock was held, a day has no partition yet. */
-const EXCUSED: readonly StoreFaultKind[] = ['rolled_back', 'unavailable', 'missing_partition'];
-
-/** PostgreSQL's serialization_failure, which a COMMIT raises without our wrapping. */
-const SERIALIZATION_FAILURE = '40001';
-
-/** The snapshot of such a transaction is fixed from its first statement on. */
-export const isStrictIsolation = (isolation: string): boolean => !/^read (un)?committed$/i.test(isolation);
+/** What the last write may meet that is nobody's fault: others have written the same data, or a lock was held. */
+const EXCUSED: readonly StoreFaultKind[] = ['rolled_back', 'unavailable'];
 
 /** `excused`: rolled back for a reason that is not the handler's, and not too often yet. */
 export type Completed = 'recorded' | 'lost' | { readonly excused: unknown };
-
-export type SettlementWithin = Settlement & { readonly outcome: 'succeeded' | 'snoozed' };
 
 export interface HandlerTransactionParts {
   readonly job: ClaimedJob;
   readonly owner: string;
   readonly transaction: AppTransaction;
-  readonly store: JobStore;
+  readonly source: AppTransactions;
+  readonly store: Pick<StoreConnection, 'transactions' | 'repairFor'>;
   readonly debug: DebugPoints;
   readonly retries: StoreRetries;
   readonly uncharged: UnchargedTries;
@@ -54,31 +45,14 @@ export interface HandlerTransactionParts {
 export class HandlerTransaction {
   readonly #parts: HandlerTransactionParts;
   #over = false;
-  #isStrict = false;
 
   constructor(parts: HandlerTransactionParts) {
     this.#parts = parts;
   }
 
-  get handle(): unknown {
-    return this.#parts.transaction.handle;
-  }
-
-  /** Its snapshot stands from its first statement on: what others write to the job's row meanwhile makes its end fail. */
-  get isStrict(): boolean {
-    return this.#isStrict;
-  }
-
-  /** Marks it, so that it can be told from whatever the handler makes of the connection. Ends it when that fails. */
-  async enlist(): Promise<void> {
-    const { store, transaction } = this.#parts;
-    try {
-      const { isolation } = await store.enlist(transaction);
-      this.#isStrict = isStrictIsolation(isolation);
-    } catch (error) {
-      await transaction.end();
-      throw error;
-    }
+  /** What the handler works with. */
+  get begun(): Pick<AppTransaction, 'handle' | 'manager' | 'isStrict'> {
+    return this.#parts.transaction;
   }
 
   /** Never rejects. `reason`: what a handler that goes on gets from its manager. */
@@ -117,7 +91,7 @@ export class HandlerTransaction {
     } catch (error) {
       if (
         fault?.error === error &&
-        serverFaultIn(error) !== 'lacks resources' &&
+        this.#faultIn(error) !== 'out_of_resources' &&
         (await this.#excuses(error, EXCUSED))
       )
         return { excused: error };
@@ -132,7 +106,7 @@ export class HandlerTransaction {
    * @throws what kept it from being committed, once it is certain that it is rolled back.
    */
   async commitWith(
-    last: (transaction: StoreTransaction) => Promise<boolean>,
+    last: (transaction: unknown) => Promise<boolean>,
     isThere: () => Promise<boolean>,
   ): Promise<boolean> {
     const { transaction, debug, job } = this.#parts;
@@ -153,15 +127,15 @@ export class HandlerTransaction {
   }
 
   /**
-   * After the rollback: whether what the handler threw is a fault that we mend, and not too often yet. A child that replaces another
-   * writes history too, and may meet a day that has no partition.
+   * After the rollback: whether what the handler threw is a fault that the store repairs, and not too often yet. The handler
+   * can meet such a fault when it enqueues a child.
    */
   async excuses(error: unknown): Promise<boolean> {
     const { uncharged, job } = this.#parts;
     // The transaction was writable when it began. So either the handler has made it READ ONLY, which no waiting fixes, or has written
     // through another connection, which may still lead to an old primary. A few more tries cover the second case.
-    if (serverFaultIn(error) === 'read-only') return uncharged.take(job.id);
-    return this.#excuses(error, ['missing_partition']);
+    if (this.#faultIn(error) === 'read_only') return uncharged.take(job.id);
+    return this.#excuses(error, []);
   }
 
   /**
@@ -169,12 +143,12 @@ export class HandlerTransaction {
    * server went away, because handlers wrap errors, and a handler can also break its own connection.
    */
   async serverFault(error: unknown): Promise<string | undefined> {
-    const { store, trouble } = this.#parts;
-    if (serverFaultIn(error) === 'lacks resources') {
+    const { source, trouble } = this.#parts;
+    if (this.#faultIn(error) === 'out_of_resources') {
       trouble.failed('commit', error);
       return 'the database lacks resources for its transaction';
     }
-    return (await store.hasLostServer?.()) ? 'the database went away during its transaction' : undefined;
+    return (await source.hasLostServer?.()) ? 'the database went away during its transaction' : undefined;
   }
 
   /**
@@ -183,14 +157,14 @@ export class HandlerTransaction {
    * @param hasReturned - the function of the step has returned, so the error comes from the record or the commit.
    */
   async excusesStep(error: unknown, hasReturned: boolean): Promise<boolean> {
-    const kind = faultKindOf(error);
     const { code } = describeError(error);
-    if (kind === 'missing_partition') await this.#parts.store.ensurePartitions(0).catch(() => undefined);
-    if (kind === 'missing_partition' || code === 'ENQUEUE_CONFLICT') return true;
-    if (serverFaultIn(error) === 'read-only') return true;
+    const fault = this.#faultIn(error);
+    const repair = this.#parts.store.repairFor?.(error);
+    await repair?.run().catch(() => undefined);
+    if (repair || code === 'ENQUEUE_CONFLICT' || fault === 'read_only') return true;
     return (
       hasReturned &&
-      (EXCUSED.includes(kind) || code === SERIALIZATION_FAILURE || code === 'TRANSACTION_CUT_OFF')
+      (EXCUSED.includes(faultKindOf(error)) || fault === 'conflict' || code === 'TRANSACTION_CUT_OFF')
     );
   }
 
@@ -199,11 +173,11 @@ export class HandlerTransaction {
     settlementOf: () => SettlementWithin,
     onFault: (error: unknown) => void,
   ): Promise<'recorded' | 'lost'> {
-    const { transaction, store, debug, job } = this.#parts;
+    const { transaction, source, debug, job } = this.#parts;
     let settlement: SettlementWithin;
     const settle = async (): Promise<boolean> => {
       try {
-        if (!(await store.settleWithin(transaction, settlement))) return false;
+        if (!(await source.settle(transaction, settlement))) return false;
       } catch (error) {
         onFault(error);
         throw error;
@@ -222,24 +196,28 @@ export class HandlerTransaction {
       await this.rollBack();
     }
     if (end === 'refused') return 'lost';
-    if (end === 'committed') store.noteCommitted?.(settlement);
+    if (end === 'committed') source.noteCommitted?.(settlement);
     return end === 'committed' ? 'recorded' : this.#fate(settlement, end.inDoubt);
   }
 
   async #excuses(error: unknown, kinds: readonly StoreFaultKind[]): Promise<boolean> {
     const { store, uncharged, job } = this.#parts;
-    const kind = faultKindOf(error);
-    if (!kinds.includes(kind) || !uncharged.take(job.id)) return false;
-    // Only now: it waits for the lock of whoever writes history, as this transaction did.
-    if (kind === 'missing_partition') await store.ensurePartitions(0).catch(() => undefined);
+    const repair = store.repairFor?.(error);
+    if (!(repair || kinds.includes(faultKindOf(error))) || !uncharged.take(job.id)) return false;
+    // The repair comes after the rollback, because it may wait for a lock that this transaction has held.
+    await repair?.run().catch(() => undefined);
     return true;
+  }
+
+  #faultIn(error: unknown): TransactionFault | undefined {
+    return this.#parts.store.transactions?.faultIn?.(error);
   }
 
   /** The commit was not answered. The row's lock tells when it is over, and the rows tell how. */
   async #fate({ id, claimSeq, drop }: Settlement, cause: unknown): Promise<'recorded' | 'lost'> {
-    const { retries, store, owner } = this.#parts;
+    const { retries, source, owner } = this.#parts;
     const claim = { id, claimSeq, ...(drop ? { drop } : {}) };
-    const fate = await retries.until('commit of a handler', () => store.fateOf(claim), `${id}/${claimSeq}`);
+    const fate = await retries.until('commit of a handler', () => source.fateOf(claim), `${id}/${claimSeq}`);
     if (fate === 'standing') throw new TransactionCutOffError(owner, { cause });
     return fate;
   }
@@ -248,8 +226,7 @@ export class HandlerTransaction {
     const { owner } = this.#parts;
     if (describeError(error).code === 'TRANSACTION_NOT_ACTIVE')
       return new TransactionEndedByHandlerError(owner, 'a COMMIT or ROLLBACK of its own');
-    if ((error as Partial<StoreError>).sourceCode === IN_FAILED_TRANSACTION)
-      return new TransactionBrokenError(owner, { cause: error });
+    if (faultReasonOf(error) === 'aborted') return new TransactionBrokenError(owner, { cause: error });
     return faultKindOf(error) === 'unknown' ? new TransactionCutOffError(owner, { cause: error }) : error;
   }
 }

@@ -1,10 +1,7 @@
 import { type OnModuleInit } from '@nestjs/common';
 import { describeError } from '../../errors/describe-error.js';
-import {
-  RatchetAbort,
-  TransactionalNeedsDataSourceError,
-  TransactionalPoolTooSmallError,
-} from '../../errors/execution-errors.js';
+import { RatchetAbort, TransactionalPoolTooSmallError } from '../../errors/execution-errors.js';
+import { StoreCapabilityError } from '../../errors/store-capability-error.js';
 import { type HandlerRegistry, type RegisteredHandler } from '../../jobs/handler-registry.js';
 import { type TransactionSettings } from '../../jobs/transactional.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
@@ -15,12 +12,13 @@ import {
   type AppTransactions,
 } from '../../store/app-transactions.js';
 import { FaultLog } from '../../store/fault-log.js';
-import { type ClaimedJob, type JobStore } from '../../store/job-store.js';
+import { type ClaimedJob } from '../../store/exchange.js';
 import { type PoolLoad } from '../../store/node-vitals.js';
 import { isReadOnlyFault } from '../../store/store-fault.js';
+import { type StoreConnection } from '../../store/store.js';
 import { type Clock } from '../../support/timing/clock.js';
 import { NodeStopping, StoreRetries } from '../store-retries.js';
-import { HandlerTransaction, isStrictIsolation, UnchargedTries } from './handler-transaction.js';
+import { HandlerTransaction, UnchargedTries } from './handler-transaction.js';
 import { TransactionTrouble } from './transaction-trouble.js';
 
 /** Left for what runs beside transactional handlers: with all connections in their hands, two that ask for one more deadlock. */
@@ -34,9 +32,7 @@ export type StepTransactionSource = Pick<HandlerTransactions, 'begin'> &
   Partial<Pick<HandlerTransactions, 'mayBeStrict'>>;
 
 export interface HandlerTransactionsParts {
-  readonly store: JobStore;
-  /** Undefined: the module has neither a DataSource nor `handlerTransactions`. */
-  readonly source: AppTransactions | undefined;
+  readonly store: Pick<StoreConnection, 'name' | 'transactions' | 'repairFor'>;
   readonly handlers: HandlerRegistry;
   /** False: nothing runs here, and nothing is needed for it. */
   readonly worker: boolean;
@@ -52,16 +48,16 @@ export interface HandlerTransactionsParts {
  */
 export class HandlerTransactions implements OnModuleInit {
   readonly #parts: HandlerTransactionsParts;
+  readonly #source: AppTransactions | undefined;
   readonly #retries: StoreRetries;
   readonly #trouble: TransactionTrouble;
   readonly #uncharged = new UnchargedTries();
   readonly #open = new Map<HandlerTransaction, ClaimedJob>();
   #permits: Permits | undefined;
-  /** Whether the app's connections default to more than READ COMMITTED, once a transaction has shown it. */
-  #isStrictByDefault = true;
 
   constructor(parts: HandlerTransactionsParts) {
     this.#parts = parts;
+    this.#source = parts.store.transactions?.forHandlers;
     const { clock, events } = parts;
     const faults = new FaultLog(clock, loggerOf('RatchetTransaction'), events);
     this.#retries = new StoreRetries(clock, faults);
@@ -76,23 +72,24 @@ export class HandlerTransactions implements OnModuleInit {
 
   /** How many run at once; undefined without transactional handlers. */
   get limit(): ({ readonly atOnce: number } & Pick<AppTransactions, 'poolSize' | 'option'>) | undefined {
-    const { source, handlers, worker } = this.#parts;
+    const { handlers, worker } = this.#parts;
+    const source = this.#source;
     if (!worker || !source || transactionalOf(handlers).length === 0) return undefined;
     return { atOnce: atOnceOf(source), poolSize: source.poolSize, option: source.option };
   }
 
   /** Their pool, while some wait for it though their turn has come. */
   get exhaustedPool(): PoolLoad | undefined {
-    const { source } = this.#parts;
+    const source = this.#source;
     return source?.waiting ? { size: source.poolSize, waiting: source.waiting } : undefined;
   }
 
-  /** False only when a transaction with these settings is known to run at READ COMMITTED or below. */
+  /** False only when a transaction with these settings is known not to work on a snapshot. */
   mayBeStrict({ isolation }: TransactionSettings): boolean {
-    return isolation === undefined ? this.#isStrictByDefault : isStrictIsolation(isolation);
+    return this.#source?.mayBeStrict(isolation) ?? false;
   }
 
-  /** @throws TransactionalNeedsDataSourceError, TransactionalPoolTooSmallError */
+  /** @throws TransactionalNeedsDataSourceError, StoreCapabilityError, TransactionalPoolTooSmallError */
   onModuleInit(): void {
     const { handlers, worker } = this.#parts;
     const transactional = worker ? transactionalOf(handlers) : [];
@@ -115,9 +112,9 @@ export class HandlerTransactions implements OnModuleInit {
     await permits.take(signal);
     try {
       const transaction = await this.#beginOnPrimary(source, signal, {
+        claim: job,
         owner,
         isolation: transactional?.isolation,
-        wanted: (connection) => store.stands(job, connection),
       });
       if (!transaction) {
         permits.giveBack();
@@ -127,6 +124,7 @@ export class HandlerTransactions implements OnModuleInit {
         job,
         owner,
         transaction,
+        source,
         store,
         debug,
         retries: this.#retries,
@@ -137,8 +135,6 @@ export class HandlerTransactions implements OnModuleInit {
           permits.giveBack();
         },
       });
-      await begun.enlist();
-      if (transactional?.isolation === undefined) this.#isStrictByDefault = begun.isStrict;
       this.#open.set(begun, job);
       this.#trouble.worked('begin');
       return begun;
@@ -186,8 +182,15 @@ export class HandlerTransactions implements OnModuleInit {
   }
 
   #sourceFor(owners: readonly string[]): AppTransactions {
-    const { source } = this.#parts;
-    if (!source) throw new TransactionalNeedsDataSourceError(owners);
+    const { name, transactions } = this.#parts.store;
+    const source = this.#source;
+    if (!source) {
+      const feature = `the option transactional (${owners.join(', ')})`;
+      throw (
+        transactions?.setUpError?.(owners) ??
+        new StoreCapabilityError(name, feature, 'transactions for handlers')
+      );
+    }
     const { poolSize } = source;
     if (poolSize < LEAST_POOL_SIZE)
       throw new TransactionalPoolTooSmallError(owners, poolSize, LEAST_POOL_SIZE, source.option);

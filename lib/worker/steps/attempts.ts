@@ -187,7 +187,7 @@ export class Attempts {
     calling.then(forget, forget);
   }
 
-  /** A failed statement makes PostgreSQL reject all later ones and turn the commit into a rollback, so the handler must not go on there. */
+  /** After a failed statement the database rejects all later ones and turns the commit into a rollback, so the handler must not go on there. */
   async #failedInTransaction(
     step: Step,
     record: StepRecord,
@@ -202,8 +202,7 @@ export class Attempts {
       (fault: unknown) => (this.#transactionBroke(fault), true),
     );
     // The step that broke the transaction is charged. A step that only ran into it is not.
-    if (isBroken && !isFirstFailure && /transaction is aborted/.test(describeError(error).message))
-      throw new Halt();
+    if (isBroken && !isFirstFailure && this.parts.node.surrounding.isAborted(error)) throw new Halt();
     return this.#failed(step, record, error, forget);
   }
 

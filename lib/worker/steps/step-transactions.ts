@@ -116,7 +116,12 @@ export class StepTransactions {
       if (this.replay.isOver()) throw new Halt();
       const children = new HandlerChildren();
       const { name } = attempt;
-      const record = await attempt.call({ name, transaction: transaction.handle, children, isOver: false });
+      const record = await attempt.call({
+        name,
+        transaction: transaction.begun.handle,
+        children,
+        isOver: false,
+      });
       const missed = await children.missedRefusal();
       if (missed) throw missed.error;
       hasReturned = true;

@@ -4,16 +4,20 @@
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { types } from 'node:util';
-import { clientOf } from '../../stores/postgres/clients/any-client.js';
 import { describeError } from '../../errors/describe-error.js';
-import { type Intake } from '../../client/intake/intake.js';
 import { isObjectLiteral } from '../../jobs/lazy-values.js';
-import { type ClaimRef, type StoreTransaction } from '../../store/job-store.js';
+import { type ClaimRef } from '../../store/exchange.js';
 import { STOPPED, type StepStore } from '../../store/step-store.js';
 import { isReadOnlyFault } from '../../store/store-fault.js';
+import { type Transactions } from '../../store/transactions.js';
 import { realTime, within } from '../../support/timing/clock.js';
 
-export type AmbientIntake = Pick<Intake, 'within'> & Partial<Pick<Intake, 'ambientTransaction'>>;
+/** What steps use of the client's `Intake`. */
+export interface AmbientIntake {
+  readonly transactions?: Pick<Transactions, 'faultIn'>;
+  within<T>(handle: unknown, work: (inside: unknown) => Promise<T>): Promise<T>;
+  ambientTransaction?(): unknown;
+}
 
 /** A step that runs in a transaction of the app. */
 export interface EnteredStep {
@@ -54,18 +58,18 @@ export class SurroundingTransactions {
     claim: ClaimRef,
     step: string,
   ): Promise<EnteredStep | 'needless' | 'impossible'> {
-    const note = (): Promise<number> =>
-      this.#within(handle, (inside) => this.store.noteWithin(inside, claim, step));
+    const note = (): Promise<number | undefined> =>
+      this.intake.within(handle, (inside) => this.store.noteWithin(inside, claim, step));
     let isWritable = false;
     try {
-      isWritable = await this.#within(handle, (inside) => this.store.isWritable(inside));
+      isWritable = await this.intake.within(handle, (inside) => this.store.isWritable(inside));
       if (!isWritable) return 'needless';
       const before = await note();
       const hasWritten = async (): Promise<boolean> => {
         const after = await note().catch((error: unknown) => {
           if (!isOver(error)) throw error;
         });
-        return after !== before + 1 || clientOf(handle)?.defersWrites === true;
+        return before === undefined || after !== before + 1;
       };
       return { hasWritten };
     } catch (error) {
@@ -78,7 +82,7 @@ export class SurroundingTransactions {
 
   /** Makes the commit fail, in case the handler catches the rejection of its step and goes on. Never rejects. */
   async spoil(handle: unknown, claim: ClaimRef): Promise<void> {
-    const spoiling = this.#within(handle, async (inside) => {
+    const spoiling = this.intake.within(handle, async (inside) => {
       if (await this.store.isWritable(inside)) await this.store.noteWithin(inside, claim, STOPPED);
     });
     await within(realTime, MAX_SPOIL_MS, spoiling);
@@ -98,8 +102,9 @@ export class SurroundingTransactions {
     return capture();
   }
 
-  #within<T>(handle: unknown, work: (inside: StoreTransaction) => Promise<T>): Promise<T> {
-    return this.intake.within(handle, (inside) => work(inside as StoreTransaction));
+  /** Whether an error only says that an earlier error has ended the transaction. */
+  isAborted(error: unknown): boolean {
+    return this.intake.transactions?.faultIn?.(error) === 'aborted';
   }
 }
 

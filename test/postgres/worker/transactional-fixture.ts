@@ -5,6 +5,8 @@ import { DataSource, type DataSourceOptions } from 'typeorm';
 import { HandlerRegistry } from '../../../lib/jobs/handler-registry.js';
 import { DebugPoints, EngineEvents } from '../../../lib/events/engine-events.js';
 import { DataSourceTransactions } from '../../../lib/stores/postgres/transactions/data-source-transactions.js';
+import { CallersTransactions } from '../../../lib/stores/postgres/transactions/callers-transactions.js';
+import { SqlAppTransactions } from '../../../lib/stores/postgres/transactions/sql-app-transactions.js';
 import { JobStore } from '../../../lib/store/job-store.js';
 import { SystemClock } from '../../../lib/support/timing/clock.js';
 import { HandlerTransactions } from '../../../lib/worker/execution/handler-transactions.js';
@@ -70,8 +72,12 @@ export class TransactionalFixture {
       testing.overrideProvider(HandlerTransactions).useFactory({
         factory: (store: JobStore, registry: HandlerRegistry, events: EngineEvents, debug: DebugPoints) =>
           new HandlerTransactions({
-            store,
-            source: new DataSourceTransactions(source, guardMs),
+            store: {
+              name: 'PostgreSQL',
+              transactions: Object.assign(new CallersTransactions(store), {
+                forHandlers: new SqlAppTransactions(store, new DataSourceTransactions(source, guardMs)),
+              }),
+            },
             handlers: registry,
             worker: true,
             clock: new SystemClock(),

@@ -279,7 +279,10 @@ describe('awaited results', () => {
     const lines = captureLogs();
     const { results, shelf, pass } = setUp();
     const runner = { isTransactionActive: true, isReleased: false };
-    const within = new TransactionEnd(runner);
+    const within = new TransactionEnd({
+      owns: () => false,
+      isOpen: () => runner.isTransactionActive && !runner.isReleased,
+    });
     const [rolledBack, committed] = [uuidv7(), uuidv7()] as [string, string];
     const ends: unknown[] = [];
     const all = [rolledBack, committed, rolledBack].map((id) => results.result({ id, within }, undefined));

@@ -5,6 +5,7 @@
 import { InvalidOptionError } from '../../../errors/boot-errors.js';
 import { readOption } from '../../../support/input/option-section.js';
 import { accept, type ReadFields, type RulesFor } from '../../../support/input/reader.js';
+import { at } from '../../../support/input/shapes.js';
 import { type WithStrings } from '../../../support/input/with-strings.js';
 
 export type ClientRows = Record<string, unknown>[];
@@ -74,18 +75,6 @@ export interface HandlerTransactionOptions {
 
 /** That of pg, postgres.js and Knex. */
 export const DEFAULT_POOL_SIZE = 10;
-
-/** What is at the end of a path of properties, if anything. */
-export function at(value: unknown, ...path: PropertyKey[]): unknown {
-  return path.reduce(
-    (inner, key) => (inner as Record<PropertyKey, unknown> | null | undefined)?.[key],
-    value,
-  );
-}
-
-export function hasMethods(value: unknown, ...names: string[]): boolean {
-  return names.every((name) => typeof at(value, name) === 'function');
-}
 
 /** The same object with some methods replaced. The others run on the original, which may have private fields. */
 export function withMethods<T extends object>(original: T, methods: Record<string, unknown>): T {

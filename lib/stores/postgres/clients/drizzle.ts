@@ -2,26 +2,20 @@
  * Drizzle, on node-postgres or postgres.js. Statements go to the driver inside: Drizzle's logger and errors would show their
  * parameters, which hold payloads.
  */
+import { type DrizzleHandle } from '../../../jobs/transaction-types.js';
 import { ForeignTransactionError } from '../../../errors/enqueue-errors.js';
 import { type WithStrings } from '../../../support/input/with-strings.js';
 import {
-  at,
   type Client,
   type HandlerTransactionOptions,
   type HandlerTransactionSource,
-  hasMethods,
   poolSizeOf,
   requireRoot,
   withMethods,
 } from './client.js';
+import { at, hasMethods } from '../../../support/input/shapes.js';
 import { guardedQuery, isPgPool, type PgClient, pgTransaction, surviveLoss } from './pg.js';
 import { guardedSql, postgresJs, type Sql, sqlTransaction } from './postgres-js.js';
-
-/** A database or a transaction of Drizzle. */
-export interface DrizzleHandle {
-  readonly _: object;
-  transaction(work: never, config?: never): Promise<unknown>;
-}
 
 interface Drizzle extends DrizzleHandle {
   readonly dialect: { escapeParam(index: number): string };

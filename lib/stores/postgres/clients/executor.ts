@@ -2,14 +2,9 @@
  * Anything with `query(text, parameters)` that sends into one transaction, as `wrapTransaction(tx)` of an executor of
  * @nestjs/store-kit returns it. Only the database can tell whether it does.
  */
-import { at, type Client, type ClientRows, hasMethods } from './client.js';
-
-/** A client of pg, or an executor's transaction. Its answer is the rows, or has them as `rows`. */
-export interface QueryHandle {
-  query(text: string, parameters: never[]): PromiseLike<unknown>;
-  /** A DataSource or a repository of TypeORM is none. */
-  readonly createQueryBuilder?: undefined;
-}
+import { type QueryHandle } from '../../../jobs/transaction-types.js';
+import { type Client, type ClientRows } from './client.js';
+import { at, hasMethods } from '../../../support/input/shapes.js';
 
 export const executor: Client = {
   name: 'executor',

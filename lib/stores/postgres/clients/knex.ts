@@ -1,22 +1,16 @@
 /** Knex: a transaction. Statements go to its connection: `raw()` rewrites their text, and `postProcessResponse` their answers. */
+import { type KnexHandle } from '../../../jobs/transaction-types.js';
 import { ForeignTransactionError, TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
 import { type WithStrings } from '../../../support/input/with-strings.js';
 import {
-  at,
   type Client,
   type HandlerTransactionOptions,
   type HandlerTransactionSource,
-  hasMethods,
   poolSizeOf,
   requireRoot,
 } from './client.js';
+import { at, hasMethods } from '../../../support/input/shapes.js';
 import { type PgClient, whenIdle } from './pg.js';
-
-/** An instance or a transaction of Knex. */
-export interface KnexHandle {
-  readonly isTransaction?: boolean;
-  queryBuilder(): unknown;
-}
 
 interface Knex extends KnexHandle {
   readonly client: {

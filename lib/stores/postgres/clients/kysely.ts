@@ -1,20 +1,15 @@
 /** Kysely: a transaction, controlled or not. Statements pass by the app's plugins, which rename columns and parse texts. */
+import { type KyselyHandle } from '../../../jobs/transaction-types.js';
 import { type WithStrings } from '../../../support/input/with-strings.js';
 import {
   type Client,
   type ClientRows,
   type HandlerTransactionOptions,
   type HandlerTransactionSource,
-  hasMethods,
   poolSizeOf,
   requireRoot,
 } from './client.js';
-
-/** An instance or a transaction of Kysely. */
-export interface KyselyHandle {
-  readonly isTransaction: boolean;
-  withoutPlugins(): unknown;
-}
+import { hasMethods } from '../../../support/input/shapes.js';
 
 interface Kysely extends KyselyHandle {
   getExecutor(): {

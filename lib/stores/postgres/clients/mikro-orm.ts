@@ -1,22 +1,17 @@
 /** MikroORM: an EntityManager inside a transaction, which is one of Knex in version 6 and one of Kysely in version 7. */
+import { type MikroOrmHandle } from '../../../jobs/transaction-types.js';
 import { ForeignTransactionError } from '../../../errors/enqueue-errors.js';
 import { type WithStrings } from '../../../support/input/with-strings.js';
 import {
-  at,
   type Client,
   type HandlerTransactionOptions,
   type HandlerTransactionSource,
-  hasMethods,
   poolSizeOf,
   requireRoot,
 } from './client.js';
+import { at, hasMethods } from '../../../support/input/shapes.js';
 import { knex } from './knex.js';
 import { kysely } from './kysely.js';
-
-/** An EntityManager of MikroORM. */
-export interface MikroOrmHandle {
-  getTransactionContext(): unknown;
-}
 
 interface Manager extends MikroOrmHandle {
   readonly config: { get(key: string): unknown };

@@ -3,17 +3,16 @@ import { type EventEmitter } from 'node:events';
 import { TransactionEndedByHandlerError } from '../../../errors/execution-errors.js';
 import { type WithStrings } from '../../../support/input/with-strings.js';
 import {
-  at,
   type Client,
   type ClientRows,
   type ClientTransaction,
   type HandlerTransactionOptions,
   type HandlerTransactionSource,
-  hasMethods,
   poolSizeOf,
   requireRoot,
   withMethods,
 } from './client.js';
+import { at, hasMethods } from '../../../support/input/shapes.js';
 
 export interface PgClient extends EventEmitter {
   /** Not of pg-native. */

@@ -1,5 +1,6 @@
 /** postgres.js: what `sql.begin()` hands to its callback. Drizzle may have one inside. */
-import { type Client, type ClientRows, type ClientTransaction, hasMethods, withMethods } from './client.js';
+import { type Client, type ClientRows, type ClientTransaction, withMethods } from './client.js';
+import { hasMethods } from '../../../support/input/shapes.js';
 
 export interface Sql {
   unsafe(text: string, ...rest: unknown[]): PromiseLike<ClientRows>;

@@ -1,23 +1,18 @@
 /** Prisma 6 and 7, also with `$extends`: the client of an interactive transaction. It does not tell of its end. */
+import { type PrismaHandle } from '../../../jobs/transaction-types.js';
 import { ForeignTransactionError, TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
 import { accept } from '../../../support/input/reader.js';
 import { type Duration } from '../../../support/input/values.js';
 import { type WithStrings } from '../../../support/input/with-strings.js';
 import {
-  at,
   type Client,
   type ClientRows,
   type HandlerTransactionOptions,
   type HandlerTransactionSource,
-  hasMethods,
   readSourceOptions,
   requireRoot,
 } from './client.js';
-
-/** A client of Prisma, inside a transaction or not. */
-export interface PrismaHandle {
-  $queryRawUnsafe(text: string, ...parameters: unknown[]): PromiseLike<unknown>;
-}
+import { at, hasMethods } from '../../../support/input/shapes.js';
 
 /** The options of {@link fromPrisma}. */
 export interface PrismaTransactionOptions extends HandlerTransactionOptions {

@@ -3,18 +3,6 @@
  * asks `instanceof`.
  */
 
-// In this form the directive reaches the typings, which must compile in apps without TypeORM.
-// eslint-disable-next-line @typescript-eslint/ban-ts-comment
-/** @ts-ignore an optional peer */
-import type * as TypeOrm from 'typeorm';
-
-/** What cannot be imported has every key. */
-export type IfTypeOrm<Installed, Missing> = string extends keyof TypeOrm.QueryRunner ? Missing : Installed;
-
-export type DataSource = IfTypeOrm<TypeOrm.DataSource, never>;
-export type EntityManager = IfTypeOrm<TypeOrm.EntityManager, never>;
-export type QueryRunner = IfTypeOrm<TypeOrm.QueryRunner, never>;
-
 /** A QueryRunner: one connection, perhaps inside a transaction. */
 export interface QueryRunnerShape {
   readonly isTransactionActive: boolean;
@@ -77,6 +65,11 @@ export function isEntityManager(
     !('subscribers' in value) &&
     (!('queryRunner' in value) || value.queryRunner === undefined || isQueryRunner(value.queryRunner))
   );
+}
+
+export function runnerOf(candidate: unknown): QueryRunnerShape | undefined {
+  if (isQueryRunner(candidate)) return candidate;
+  return isEntityManager(candidate) ? candidate.queryRunner : undefined;
 }
 
 export function dataSourceOf(runner: QueryRunnerShape): DataSourceShape | undefined {

@@ -2,9 +2,11 @@
  * Our statements through a client of the app's. Each has its own idea of arrays, JSON, numbers and errors, and all agree on
  * text: so parameters travel as text and are cast by the server, and errors are brought back to the form that pg gives them.
  */
-import { at, type ClientTransaction } from '../clients/client.js';
+import { type ClientTransaction } from '../clients/client.js';
+import { at } from '../../../support/input/shapes.js';
 import { describeError } from '../../../errors/describe-error.js';
 import { TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
+import { type TransactionFault } from '../../../store/transactions.js';
 import { type Row } from '../sql.js';
 import { lacksResources } from './classify-fault.js';
 
@@ -78,15 +80,19 @@ export function driverErrorOf(thrown: unknown): Error & { readonly code?: string
 }
 
 /** Finds a fault of the server behind whatever a handler has thrown, through the wrappers of its client. Never throws. */
-export function serverFaultIn(thrown: unknown): 'lacks resources' | 'read-only' | undefined {
+export function faultIn(thrown: unknown): TransactionFault | undefined {
   try {
     const error = driverErrorOf(thrown);
     // With an engine of its own, Prisma has the code only in its message.
     const code = PRISMA_ENGINE_CODE.exec(error.message)?.[1] ?? at(thrown, 'sourceCode') ?? error.code;
     // Other services number their errors too, and some of those numbers look like a SQLSTATE.
     if (typeof at(thrown, 'code') === 'number') return undefined;
-    if (code === '25006') return 'read-only';
-    return lacksResources({ code, routine: at(error, 'routine') }) ? 'lacks resources' : undefined;
+    if (code === '25006') return 'read_only';
+    if (lacksResources({ code, routine: at(error, 'routine') })) return 'out_of_resources';
+    const described = describeError(thrown);
+    // A COMMIT raises serialization_failure without our wrapping.
+    if (described.code === '40001') return 'conflict';
+    return described.message.includes('transaction is aborted') ? 'aborted' : undefined;
   } catch {
     return undefined;
   }

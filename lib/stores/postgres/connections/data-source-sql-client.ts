@@ -1,7 +1,7 @@
 /** Statements on connections that are borrowed from the application's TypeORM pool. */
 import { type ClientBase } from 'pg';
 import { DEFAULT_POOL_SIZE } from '../clients/client.js';
-import { type DataSource, type QueryRunner } from '../clients/typeorm.js';
+import { type DataSource, type QueryRunner } from '../../../jobs/transaction-types.js';
 import { describeError } from '../../../errors/describe-error.js';
 import { StoreClosedError } from '../../../errors/store-errors.js';
 import { type StoreTransaction } from '../../../store/job-store.js';

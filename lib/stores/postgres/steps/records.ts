@@ -196,9 +196,9 @@ export async function noteWithin(
   transaction: StoreTransaction,
   { id, claimSeq }: ClaimRef,
   step: string,
-): Promise<number> {
+): Promise<number | undefined> {
   const [row] = await session.write(insertCommit, [id, step, claimSeq], transaction);
-  return Number(row?.['writes']);
+  return transaction.defersWrites ? undefined : Number(row?.['writes']);
 }
 
 /** A handler goes on with a value, so what the database's encoding lacks gets JSON's own escapes, which a column of `json` keeps. */

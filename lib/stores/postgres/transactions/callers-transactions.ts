@@ -1,11 +1,12 @@
 /** From what a caller gives as `transaction`, or the module option returns, to a place in that transaction. */
 import { clientOf } from '../clients/any-client.js';
 import { TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
+import { TransactionalNeedsDataSourceError } from '../../../errors/execution-errors.js';
 import { loggerOf } from '../../../support/logging/line-logger.js';
-import { type JobStore } from '../../../store/job-store.js';
-import { type AppTransactions } from '../../../store/app-transactions.js';
+import { type JobStore, type StoreTransaction } from '../../../store/job-store.js';
 import { type Transactions } from '../../../store/transactions.js';
 import { type HandlerTransactionSource } from '../clients/client.js';
+import { faultIn } from '../connections/client-statements.js';
 import { type DatabaseLink } from '../database.js';
 import { DataSourceTransactions } from './data-source-transactions.js';
 import { LentTransactions } from './lent-transactions.js';
@@ -15,10 +16,12 @@ import { CommitWatch } from './commit-watch.js';
 import { Enlistment } from './enlistment.js';
 import { type JoinedCall } from '../../../store/joined-call.js';
 import { type JoinedTransaction, JoinedTransactions } from './joined-transactions.js';
+import { SqlAppTransactions } from './sql-app-transactions.js';
 
-export class CallersTransactions implements Transactions {
+export class CallersTransactions implements Transactions<StoreTransaction> {
   readonly watch: CommitWatch;
-  readonly forHandlers: AppTransactions | undefined;
+  readonly forHandlers: SqlAppTransactions | undefined;
+  readonly faultIn = faultIn;
   readonly #clients: ClientCalls;
   /** These three are TypeORM's way. */
   readonly #enlistment: Enlistment;
@@ -34,10 +37,11 @@ export class CallersTransactions implements Transactions {
     const { dataSource, client } = link;
     const source = handlerTransactions as HandlerTransactionSource | undefined;
     this.watch = new CommitWatch(store, loggerOf('RatchetIntake'));
-    this.forHandlers =
+    const begins =
       source && client
         ? new LentTransactions({ source, store, beside: client, onEnd: this.watch.askNow })
         : dataSource && new DataSourceTransactions(dataSource);
+    this.forHandlers = begins && new SqlAppTransactions(store, begins);
     this.#clients = new ClientCalls(store, this.watch);
     this.#joined = new JoinedTransactions((transaction) => store.enlist(transaction));
     this.#afterCommit = new AfterCommit(this.#joined);
@@ -57,12 +61,16 @@ export class CallersTransactions implements Transactions {
    *
    * @throws TransactionNotActiveError, TransactionReleasedError, ForeignTransactionError
    */
-  join(handle: unknown): JoinedCall {
+  join(handle: unknown): JoinedCall<StoreTransaction> {
     const client = clientOf(handle);
     if (!client) return this.#ofTypeOrm(this.#enlistment.find(handle));
     const opened = client.open(handle);
     if (!opened) throw TransactionNotActiveError.root(client.name, client.wanted);
     return this.#clients.join(client, handle, opened);
+  }
+
+  setUpError(owners: readonly string[]): Error {
+    return new TransactionalNeedsDataSourceError(owners);
   }
 
   /** Takes its listeners out of the app's clients. */
@@ -71,7 +79,7 @@ export class CallersTransactions implements Transactions {
     return this.watch.close();
   }
 
-  #ofTypeOrm(joined: JoinedTransaction): JoinedCall {
+  #ofTypeOrm(joined: JoinedTransaction): JoinedCall<StoreTransaction> {
     return {
       transaction: joined,
       end: joined.end,

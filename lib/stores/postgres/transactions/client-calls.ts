@@ -46,11 +46,11 @@ export class ClientCalls {
     private readonly watch: CommitWatch,
   ) {}
 
-  join(client: Client, handle: unknown, opened: ClientTransaction): JoinedCall {
+  join(client: Client, handle: unknown, opened: ClientTransaction): JoinedCall<StoreTransaction> {
     const marked = this.#onItsWay.get(opened.key) ?? this.#mark(client, opened);
     marked.calls += 1;
     const { transaction } = marked;
-    const end = TransactionEnd.whenTold(handle);
+    const end = new TransactionEnd({ owns: (other) => other === handle });
     const listeners: (() => void)[] = [];
     let writer: string | undefined;
     const watch = (id: string): void => {
@@ -87,12 +87,13 @@ export class ClientCalls {
     };
   }
 
-  #mark({ name }: Client, opened: ClientTransaction): Marked {
+  #mark({ name, defersWrites }: Client, opened: ClientTransaction): Marked {
     const mark = this.#prefix + (this.#count++).toString(16).padStart(12, '0');
     const [oldest] = this.#inUse;
     let known: string | undefined;
     const transaction: StoreTransaction = {
       mark,
+      defersWrites,
       unheard: { spentMarks: [this.#prefix, oldest?.transaction.mark ?? mark] },
       onReadOnly: () => this.#readOnly.discardOnRelease(name, opened),
       query: (text, parameters) => {

@@ -1,7 +1,7 @@
 /** The transactions in which transactional handlers run, on the application's TypeORM DataSource. */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { randomUUID } from 'node:crypto';
-import { type DataSource, type EntityManager, type QueryRunner } from '../clients/typeorm.js';
+import { type DataSource, type EntityManager, type QueryRunner } from '../../../jobs/transaction-types.js';
 import { DEFAULT_POOL_SIZE } from '../clients/client.js';
 import { describeError } from '../../../errors/describe-error.js';
 import {
@@ -13,17 +13,13 @@ import {
 } from '../../../errors/execution-errors.js';
 import { loggerOf } from '../../../support/logging/line-logger.js';
 import { redactedMessage } from '../../../support/logging/redact-error.js';
-import {
-  type AppTransaction,
-  type AppTransactionRequest,
-  type AppTransactions,
-  type CommitEnd,
-} from '../../../store/app-transactions.js';
+import { type CommitEnd } from '../../../store/app-transactions.js';
 import { realTime, within } from '../../../support/timing/clock.js';
 import { READ_ONLY_COLUMN, type Row } from '../sql.js';
 import { isRefusal, readOnlyFault, toStoreError } from '../connections/classify-fault.js';
 import { borrowRunner, giveUp, run } from '../connections/data-source-sql-client.js';
 import { cancelStatement, destroySocket, guarded, STATEMENT_GUARD_MS } from '../connections/driver.js';
+import { type BegunTransaction, type SourceRequest, type TransactionSource } from './sql-app-transactions.js';
 
 /** A rollback that is not answered in this time costs the pool the connection. */
 export const ROLLBACK_MS = 5_000;
@@ -45,7 +41,7 @@ type Runner = Pick<QueryRunner, 'connect' | 'isTransactionActive' | 'manager'> &
 };
 
 /** Transactions on the application's own TypeORM DataSource (0.3 and 1.x). */
-export class DataSourceTransactions implements AppTransactions {
+export class DataSourceTransactions implements TransactionSource {
   readonly option = 'dataSource';
 
   /** @param guardMs - a statement of ours that gets no answer for so long costs the connection. */
@@ -63,7 +59,7 @@ export class DataSourceTransactions implements AppTransactions {
     return known.find((size) => Number.isInteger(size) && size > 0) ?? DEFAULT_POOL_SIZE;
   }
 
-  async begin({ owner, isolation, wanted }: AppTransactionRequest): Promise<AppTransaction | undefined> {
+  async begin({ owner, isolation, wanted }: SourceRequest): Promise<BegunTransaction | undefined> {
     const { runner, client, session } = await borrowRunner(this.dataSource);
     try {
       const guard = <T>(reply: Promise<T>): Promise<T> => guarded(client, this.guardMs, reply);
@@ -79,7 +75,7 @@ export class DataSourceTransactions implements AppTransactions {
         await runner.release();
         return undefined;
       }
-      await guard(runner.startTransaction(isolation as Parameters<QueryRunner['startTransaction']>[0]));
+      await guard(runner.startTransaction(isolation));
       return new DataSourceTransaction(runner as unknown as Runner, owner, this.guardMs);
     } catch (error) {
       await giveUp(runner, error);
@@ -106,9 +102,11 @@ const ending = new AsyncLocalStorage<DataSourceTransaction>();
  * - `committed`, `over`: subscribers hear of it.
  * - `gone`: the connection is another's.
  */
-class DataSourceTransaction implements AppTransaction {
+class DataSourceTransaction implements BegunTransaction {
   readonly mark = randomUUID();
   readonly isForHandler = true;
+  readonly handle: EntityManager;
+  readonly manager: EntityManager;
   readonly #runner: Runner;
   readonly #owner: string;
   /** The runner's own methods. */
@@ -134,6 +132,7 @@ class DataSourceTransaction implements AppTransaction {
 
   constructor(runner: Runner, owner: string, guardMs: number) {
     this.#runner = runner;
+    this.handle = this.manager = runner.manager;
     this.#guardMs = guardMs;
     this.#owner = owner;
     this.#whenEnding = new Promise((resolve) => (this.#tellEnding = resolve));
@@ -158,10 +157,6 @@ class DataSourceTransaction implements AppTransaction {
       // TypeORM releases what is still connected when the application closes its DataSource.
       release: () => this.#ending ?? Promise.reject(new TransactionEndedByHandlerError(owner, 'release()')),
     });
-  }
-
-  get handle(): EntityManager {
-    return this.#runner.manager;
   }
 
   query(text: string, parameters: readonly unknown[]): Promise<Row[]> {

@@ -9,8 +9,8 @@ import {
   dataSourceOf,
   type DataSourceShape,
   isEntityManager,
-  isQueryRunner,
   type QueryRunnerShape,
+  runnerOf,
 } from '../clients/typeorm.js';
 
 export interface EnlistmentOptions {
@@ -67,11 +67,6 @@ export class Enlistment {
     if (!(await this.options.reaches(transaction))) throw new ForeignTransactionError(nameOf(source));
     this.#reaching.add(source);
   }
-}
-
-function runnerOf(candidate: unknown): QueryRunnerShape | undefined {
-  if (isQueryRunner(candidate)) return candidate;
-  return isEntityManager(candidate) ? candidate.queryRunner : undefined;
 }
 
 function describe(candidate: unknown): string {

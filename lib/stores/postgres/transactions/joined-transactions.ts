@@ -1,7 +1,7 @@
 /** The transactions of TypeORM that jobs are written into, from the first enqueue to the commit or rollback. */
 import { randomUUID } from 'node:crypto';
 import { discardOnRelease } from '../clients/pg.js';
-import { type QueryRunnerShape } from '../clients/typeorm.js';
+import { type QueryRunnerShape, runnerOf } from '../clients/typeorm.js';
 import { TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
 import { type StoreTransaction } from '../../../store/job-store.js';
 import { type TransactionBoundaries } from './after-commit.js';
@@ -101,7 +101,10 @@ export class JoinedTransactions implements TransactionBoundaries {
   #endOf(runner: QueryRunnerShape, heard: boolean): TransactionEnd {
     const known = heard ? this.#ends.get(runner) : undefined;
     if (known && !known.isOver) return known;
-    const end = new TransactionEnd(runner);
+    const end = new TransactionEnd({
+      owns: (handle) => runnerOf(handle) === runner,
+      isOpen: () => runner.isTransactionActive && !runner.isReleased,
+    });
     this.#ends.set(runner, end);
     return end;
   }

@@ -14,12 +14,7 @@ import {
 } from '../../../errors/execution-errors.js';
 import { loggerOf } from '../../../support/logging/line-logger.js';
 import { redactedMessage } from '../../../support/logging/redact-error.js';
-import {
-  type AppTransaction,
-  type AppTransactionRequest,
-  type AppTransactions,
-  type CommitEnd,
-} from '../../../store/app-transactions.js';
+import { type CommitEnd } from '../../../store/app-transactions.js';
 import { type JobStore } from '../../../store/job-store.js';
 import { StoreError } from '../../../store/store-fault.js';
 import { inTime, realTime, within } from '../../../support/timing/clock.js';
@@ -29,6 +24,7 @@ import { driverErrorOf, sendThrough } from '../connections/client-statements.js'
 import { ANSWER_MS, ROLLBACK_MS } from './data-source-transactions.js';
 import { STATEMENT_GUARD_MS } from '../connections/driver.js';
 import { ReadOnlyConnections } from '../connections/read-only-connections.js';
+import { type BegunTransaction, type SourceRequest, type TransactionSource } from './sql-app-transactions.js';
 
 const CONNECT_MS = 10_000;
 const DISCARD_MS = 1_000;
@@ -49,7 +45,7 @@ export interface LentTransactionsParts {
   readonly onEnd: () => void;
 }
 
-export class LentTransactions implements AppTransactions {
+export class LentTransactions implements TransactionSource {
   readonly option = 'handlerTransactions';
   readonly #borrowers = new Set<{ readonly sinceMs: number }>();
   readonly #readOnly = new ReadOnlyConnections();
@@ -68,7 +64,7 @@ export class LentTransactions implements AppTransactions {
     return [...this.#borrowers].filter(({ sinceMs }) => nowMs - sinceMs >= QUEUED_AFTER_MS).length;
   }
 
-  async begin({ owner, isolation, wanted }: AppTransactionRequest): Promise<AppTransaction | undefined> {
+  async begin({ owner, isolation, wanted }: SourceRequest): Promise<BegunTransaction | undefined> {
     const { beside, store } = this.parts;
     const stands = (): Promise<boolean> =>
       wanted({ query: (text, parameters) => beside.query({ text }, parameters) });
@@ -150,7 +146,7 @@ async function borrow(source: HandlerTransactionSource, isolation: string | unde
   }
 }
 
-class LentTransaction implements AppTransaction {
+class LentTransaction implements BegunTransaction {
   readonly mark = randomUUID();
   readonly isForHandler = true;
   readonly handle: unknown;
