@@ -1,11 +1,11 @@
 /** The exit codes, and what a person and a script are told of whatever was thrown. */
 import { InvalidActionError, InvalidJobFilterError } from '../errors/control-errors.js';
-import { describeError, errorText } from '../errors/describe-error.js';
+import { errorText } from '../errors/describe-error.js';
 import { RatchetError } from '../errors/ratchet-error.js';
 import { wrongValue } from '../errors/wording.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
 import { redactSecrets } from '../support/logging/redact-secrets.js';
-import { StoreError } from '../store/store-fault.js';
+import { explainRefusal } from '../nest/store-by-url.js';
 import { kebab } from './text.js';
 
 export const EXIT = {
@@ -39,15 +39,6 @@ export class Failure extends Error {
   }
 }
 
-/** What to add to the server's own words, by SQLSTATE. */
-const REFUSALS = new Map([
-  [
-    '42501',
-    'This database role may not do that. To read, it needs USAGE on the schema and SELECT on its tables; to act, also INSERT, UPDATE and DELETE.',
-  ],
-  ['25006', 'This connection is read-only. To act, connect to the primary with a role that may write.'],
-]);
-
 export function failureOf(error: unknown): Failure {
   if (error instanceof Failure) return error;
   if (error instanceof InvalidJobFilterError || error instanceof InvalidActionError) {
@@ -55,9 +46,8 @@ export function failureOf(error: unknown): Failure {
     return new Failure('usage', `${name}: ${wrongValue(error.value, error.allowed)}`);
   }
   if (!(error instanceof RatchetError)) return new Failure('crash', ...errorText(error).split('\n'));
-  const refusal = error instanceof StoreError && REFUSALS.get(error.sourceCode ?? '');
-  if (refusal)
-    return new Failure('database', refusal, `PostgreSQL said: ${describeError(error.cause).message}`);
+  const refusal = explainRefusal(error);
+  if (refusal) return new Failure('database', ...refusal);
   if (error.code === 'BULK_INTERRUPTED')
     return new Failure('database', error.message, ...failureOf(error.cause).lines);
   if (/^(STORE|SCHEMA|DATABASE)_/.test(error.code)) return new Failure('database', error.message);

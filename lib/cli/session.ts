@@ -8,16 +8,13 @@ import { NestFactory } from '@nestjs/core';
 import { InvalidOptionError } from '../errors/boot-errors.js';
 import { shellWord } from '../errors/wording.js';
 import { accept } from '../support/input/reader.js';
+import { migrationsAt } from '../nest/store-by-url.js';
+import { type Login, type Migrations } from '../store/migrations.js';
 import { RatchetModule } from '../nest/ratchet.module.js';
 import { DEFAULTS } from '../settings/defaults.js';
 import { type RatchetOptions } from '../nest/options.js';
 import { resolveOptions } from '../nest/resolve-options.js';
-import { clientConfigOf } from '../stores/postgres/connections/connection-config.js';
-import { PoolSqlClient } from '../stores/postgres/connections/pool-sql-client.js';
-import { type Login, loginOf } from '../stores/postgres/login.js';
-import { SCHEMA_VERSION } from '../stores/postgres/migrations/index.js';
-import { Migrator } from '../stores/postgres/migrations/migrator.js';
-import { PROGRAM } from '../client/reasons/mends.js';
+import { PROGRAM } from '../store/findings/mends.js';
 import { inTime, realTime } from '../support/timing/clock.js';
 import { loadConfig } from './config-file.js';
 import { hasDotEnv } from './env-file.js';
@@ -31,7 +28,9 @@ const TIMEOUT = accept.durationIn(100, 600_000, 'a duration from 100ms to 10m, s
 export interface Database extends Login {
   /** The last migration of the schema; 0 for none. */
   readonly version: number;
-  readonly migrator: Migrator;
+  /** The last migration of this release. */
+  readonly needed: number;
+  readonly migrations: Migrations;
 }
 
 interface AppNeeds {
@@ -63,7 +62,7 @@ export class Session {
   async app({ anySchema = false, connections = 4 }: AppNeeds = {}): Promise<INestApplicationContext> {
     const config = await loadConfig(this.flags.text('config'));
     const database = await this.database();
-    if (database.version < SCHEMA_VERSION && !anySchema)
+    if (database.version < database.needed && !anySchema)
       throw new Failure('database', ...this.describe(database));
     // A role or a crowded server may have no connection to spare.
     await this.close();
@@ -82,15 +81,15 @@ export class Session {
   }
 
   /** Where the schema stands, and what to do if it is behind. */
-  describe({ database, version, schemas }: Database): string[] {
+  describe({ database, version, needed, schemas }: Database): string[] {
     const schema = `Schema "${this.schema}" of database "${database}"`;
-    if (version === SCHEMA_VERSION) return [`${schema} is up to date (migration ${version}).`];
-    if (version > SCHEMA_VERSION)
+    if (version === needed) return [`${schema} is up to date (migration ${version}).`];
+    if (version > needed)
       return [
-        `${schema} is at migration ${version}, ahead of this version (${SCHEMA_VERSION}), which works with it.`,
+        `${schema} is at migration ${version}, ahead of this version (${needed}), which works with it.`,
       ];
     const mend = `Run: ${this.suggest('migrate')}`;
-    if (version > 0) return [`${schema} is behind: at migration ${version} of ${SCHEMA_VERSION}.`, mend];
+    if (version > 0) return [`${schema} is behind: at migration ${version} of ${needed}.`, mend];
     const elsewhere = schemas
       .filter((name) => name !== this.schema)
       .map((name) => `Or did you mean --schema ${shellWord(name)}?`);
@@ -144,15 +143,17 @@ export class Session {
   async #connect(): Promise<Database> {
     const timeoutMs = this.flags.read('timeout', TIMEOUT) ?? TIMEOUT_MS;
     // The pool gives up just after we do, so that the words are ours and closing is quick.
-    const client = new PoolSqlClient(
-      clientConfigOf({ url: this.#url, connectTimeoutMS: timeoutMs + 100 }),
-      1,
-    );
-    this.#opened.push(client);
-    const migrator = new Migrator(client, this.schema, 'auto');
+    const opened = await migrationsAt(this.#url, this.schema, timeoutMs + 100);
+    this.#opened.push(opened);
+    const { migrations } = opened;
     const silence = `The database did not answer within ${timeoutMs / 1_000} s. Check host, port and firewall, or raise --timeout.`;
-    const login = await inTime(realTime, timeoutMs, loginOf(client), () => new Failure('database', silence));
-    return { ...login, migrator, version: await migrator.version() };
+    const login = await inTime(
+      realTime,
+      timeoutMs,
+      migrations.login(),
+      () => new Failure('database', silence),
+    );
+    return { ...login, migrations, needed: migrations.all.length, version: await migrations.version() };
   }
 }
 

@@ -2,7 +2,7 @@
 import { counted, showValue } from '../errors/wording.js';
 import { countsText, MOST_LISTED_WAITS, remarkOn, shownState, stepOf } from '../admin/operator/step-words.js';
 import { type Timeline, type TimelineEntry } from '../admin/operator/timeline.js';
-import { msBetween, span } from '../client/reasons/words.js';
+import { msBetween, span } from '../store/findings/words.js';
 import { type StepWait } from '../store/job-control.js';
 import { headline, jsonCell, table, textOf } from './text.js';
 

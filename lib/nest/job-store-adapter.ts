@@ -11,8 +11,8 @@ import { missingPart } from '../store/missing-part.js';
 import { ScheduleStore } from '../store/schedule-store.js';
 import { StatisticsStore } from '../store/statistics-store.js';
 import { type StoreConnection, type StoreContext } from '../store/store.js';
-import { type PostgresConnection, siblingsOf, workerSupportOf } from '../stores/postgres/postgres-store.js';
-import { CallersTransactions } from '../stores/postgres/transactions/callers-transactions.js';
+import { loadPostgresStore } from '../stores/postgres/lazy-store.js';
+import type { PostgresConnection } from '../stores/postgres/postgres-store.js';
 
 /** The name of a connection that was made of an app's own `JobStore`. */
 const ADAPTED = 'jobStore';
@@ -60,16 +60,17 @@ function forwardTo(connection: StoreConnection): JobStore {
  *
  * @param connection - is `null` when the options name a `jobStore` and no database.
  */
-export function withJobStore(
+export async function withJobStore(
   connection: StoreConnection | null,
   jobStore: JobStore,
   context: StoreContext,
-): StoreConnection {
+): Promise<StoreConnection> {
   if (connection && jobStores.get(connection) === jobStore) return connection;
+  const { CallersTransactions, siblingsOf, workerSupportOf } = await loadPostgresStore();
   const link = (connection as Partial<PostgresConnection> | null)?.link;
   return {
     load: () => ({ pooled: false, pool: link?.client.load?.() }),
-    ...(siblingsOf(jobStore, context) ?? partsOf(jobStore)),
+    ...(siblingsOf(jobStore, context) ?? { ...partsOf(jobStore), ...workerSupportOf(jobStore) }),
     transactions: new CallersTransactions(jobStore, link, context.handlerTransactions),
     disconnect: async () => connection?.disconnect?.(),
   };
@@ -91,7 +92,6 @@ function partsOf(jobStore: JobStore): StoreConnection {
     schedules: missingPart(ScheduleStore, needed('scheduleStore', 'recurring schedules need')),
     statistics: missingPart(StatisticsStore, lacks('jobStore', noStatistics)),
     testing: { prepare: () => jobStore.ensurePartitions(1) },
-    ...workerSupportOf(jobStore),
     open: () => jobStore.open(),
     close: () => jobStore.close(),
   };

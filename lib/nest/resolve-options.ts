@@ -14,7 +14,7 @@ import { readRetry } from '../jobs/retry-option.js';
 import { type Redact, redactSecrets } from '../support/logging/redact-secrets.js';
 import { type Store } from '../store/store.js';
 import { readDatabase } from '../stores/postgres/database-choice.js';
-import { PostgresStore } from '../stores/postgres/postgres-store.js';
+import { PostgresStore } from '../stores/postgres/lazy-store.js';
 import { DEFAULTS } from '../settings/defaults.js';
 import { defaultBufferSize, readLanes } from '../settings/lanes.js';
 import { type RatchetOptionsInput } from './options.js';

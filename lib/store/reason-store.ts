@@ -1,11 +1,12 @@
 /**
- * The port behind `explain` and `diagnose`: facts, without any judgement. Every read is bounded, changes nothing, and may reject.
+ * The port behind `explain` and `diagnose`: facts about nodes and jobs, which the engine judges. Every read is bounded, changes nothing, and may reject.
  * All times are the store's.
  */
 import { type RowHolder } from '../errors/control-errors.js';
 import { type BatchProgress } from '../jobs/batches.js';
 import { type PriorityRank } from '../jobs/priority.js';
 import { type ExecutionView, type JobView, type WaitingForLimit } from './job-control.js';
+import { type Finding } from './findings/finding.js';
 import { type BacklogView } from './statistics-store.js';
 import { type BucketKind, type BucketStatus, type NodeProfile } from './membership.js';
 import { type NodeVitals } from './node-vitals.js';
@@ -20,9 +21,10 @@ export abstract class ReasonStore {
 
 /** One method for each subject of a diagnosis, so that one that fails leaves the others. */
 export interface Examination {
-  schema(): Promise<SchemaFacts>;
-  /** Needs no table of Ratchet's. */
-  server(): Promise<ServerFacts>;
+  /** Judges whether the tables are up to date. After any finding, nodes and jobs are not checked. */
+  schema(): Promise<readonly Finding[]>;
+  /** Judges the server. It needs no table of Ratchet's. */
+  server(): Promise<readonly Finding[]>;
   nodes(): Promise<NodesFacts>;
   jobs(): Promise<JobsFacts>;
 }
@@ -56,6 +58,8 @@ export interface JobFacts {
   readonly orphaned?: boolean;
   /** Who keeps the row of a due job locked. */
   readonly holder?: RowHolder | undefined;
+  /** How to end that lock in this database. */
+  readonly holderAdvice?: string | undefined;
   /** Due jobs without limits of its lane that are more urgent, or as urgent and older, up to {@link MOST_COUNTED}. */
   readonly ahead?: number;
   readonly cluster: ClusterFacts;
@@ -111,6 +115,8 @@ export interface NodeFacts {
   readonly vitals?: NodeVitals | undefined;
   /** When the node took them. */
   readonly vitalsAt?: Date;
+  /** What the store's own coordinator needs in order to work. */
+  readonly coordinatorAdvice?: string;
 }
 
 export interface BucketFacts {
@@ -123,53 +129,6 @@ export interface BucketFacts {
   /** Those of them that were running in two crashes or more. */
   readonly suspects?: number;
 }
-
-export interface SchemaFacts {
-  readonly schema: string;
-  /** 0: none. */
-  readonly found: number;
-  readonly needed: number;
-}
-
-export interface ServerFacts {
-  /** Quoted. */
-  readonly schema: string;
-  /** How far the clock of this process is ahead of the store's, at least. */
-  readonly skewMs: number;
-  readonly readOnly: boolean;
-  /** The limit that is nearest to being reached. */
-  readonly connections: {
-    readonly of: 'server' | 'database' | 'role';
-    readonly used: number;
-    readonly max: number;
-  };
-  /** The oldest that keep dead rows from being removed. */
-  readonly pins: readonly Pin[];
-  /** Of the live table, if there is one. */
-  readonly vacuum?: {
-    readonly enabled: boolean;
-    readonly running: boolean;
-    readonly liveRows: number;
-    readonly deadRows: number;
-    readonly lastAgoMs?: number;
-  };
-}
-
-export type Pin = {
-  /** Absent where the server does not know it, or does not show it to this role. */
-  readonly ageMs?: number;
-  /** How many have begun since. */
-  readonly transactions: number;
-} & (
-  | {
-      readonly kind: 'session';
-      readonly pid: number;
-      readonly application: string;
-      readonly state?: string;
-      readonly query?: string;
-    }
-  | { readonly kind: 'prepared' | 'slot'; readonly name: string }
-);
 
 export interface NodesFacts {
   readonly now: Date;
@@ -186,8 +145,6 @@ export const NO_SLOT_MS = 10_000;
 
 export interface JobsFacts {
   readonly now: Date;
-  /** Quoted. */
-  readonly schema: string;
   readonly cluster: ClusterFacts;
   /** The first pending and waiting jobs of each lane and priority, in groups: what nobody can run gathers there. */
   readonly waiting: readonly WaitingJobs[];
@@ -212,8 +169,8 @@ export interface JobsFacts {
   /** Moved to the dead letter within the last hour, up to {@link MOST_COUNTED}. */
   readonly failed: readonly { readonly name: string; readonly count: number }[];
   readonly brokenSchedules: readonly { readonly id: string; readonly fault: string }[];
-  /** History has partitions for today and the next three days. */
-  readonly hasPartitions: boolean;
+  /** What the store itself has found about the way it keeps jobs. */
+  readonly findings?: readonly Finding[];
 }
 
 export interface WaitingJobs extends Work {

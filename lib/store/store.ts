@@ -19,6 +19,7 @@ import { type JobQueue } from './job-queue.js';
 import { type JobRecords } from './job-records.js';
 import { type DeclaredLimit, type LimitStore } from './limit-store.js';
 import { type LockStore } from './lock-store.js';
+import { type Migrations } from './migrations.js';
 import { type NodeRegistry } from './node-registry.js';
 import { type PoolLoad } from './node-vitals.js';
 import { type ReasonStore } from './reason-store.js';
@@ -74,6 +75,8 @@ export interface StoreConnection<Tx = unknown> {
   readonly reasons?: ReasonStore | undefined;
   /** Keeps what people did from the command line and the dashboard. */
   readonly actions?: ActionLog | undefined;
+  /** For the command line. */
+  readonly migrations?: Migrations | undefined;
   /** For the option `transaction` and for transactional handlers. */
   readonly transactions?: Transactions<Tx> | undefined;
   /** Lets `manualRatchet` clean up after a test. */

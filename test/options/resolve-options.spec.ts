@@ -9,6 +9,7 @@ import {
 import { redactSecrets } from '../../lib/support/logging/redact-secrets.js';
 import { type RatchetOptions } from '../../lib/nest/options.js';
 import { type ResolvedOptions, resolveOptions } from '../../lib/nest/resolve-options.js';
+import { standaloneContext } from '../../lib/store/standalone-context.js';
 import { databaseOf } from '../support/database-choice.js';
 
 const DATABASE = { dataSource: 'default' };
@@ -374,12 +375,16 @@ describe('resolveOptions', () => {
       });
     });
 
-    it('asks for the variable behind a url without a value, unless those of pg say where to go', () => {
+    it('asks for the variable behind a url without a value, unless those of pg say where to go', async () => {
       const env = jest.replaceProperty(process, 'env', {});
       try {
-        expect(problems({ connection: { url: undefined } }).join()).toContain('is DATABASE_URL set?');
+        const { store } = resolveOptions({ connection: { url: undefined } });
+        await expect(store?.connect(standaloneContext())).rejects.toMatchObject({
+          code: 'INVALID_OPTION',
+          message: expect.stringMatching(/connection\.url.*is DATABASE_URL set\?/),
+        });
         env.replaceValue({ PGHOST: 'db' });
-        expect(databaseOf({ connection: { url: undefined } }).kind).toBe('connection');
+        expect(databaseOf({ connection: { url: undefined } })).toEqual({ kind: 'connection', settings: {} });
       } finally {
         env.restore();
       }

@@ -4,7 +4,7 @@
  */
 import { describe, it } from '@jest/globals';
 import { type StoreConnection, type StoreContext } from '../../lib/store/store.js';
-import { testStoreContext } from '../../lib/testing/contract/store-context.js';
+import { standaloneContext } from '../../lib/store/standalone-context.js';
 import { postgresEntry } from './stores/postgres.js';
 import { type CreatedStore, type StoreEntry } from './stores/store-entry.js';
 
@@ -34,7 +34,7 @@ export function withConnections<Created extends CreatedStore>(created: Created):
   return {
     ...created,
     async open(context) {
-      const connection = await created.store.connect(testStoreContext(context));
+      const connection = await created.store.connect(standaloneContext(context));
       connections.push(connection);
       await connection.open();
       return connection;

@@ -16,7 +16,7 @@ import { type Redact } from '../../support/logging/redact-secrets.js';
 import { type EngineEvents } from '../../events/engine-events.js';
 import { type OperatorActedEvent } from '../../events/ratchet-event-map.js';
 import { type Explanation, type Finding } from '../../client/reasons/explanation.js';
-import { firstLine } from '../../client/reasons/words.js';
+import { firstLine } from '../../store/findings/words.js';
 import { readPage } from '../../client/job-arguments.js';
 import { type JobInfo } from '../../client/job-finder.js';
 import {

@@ -12,7 +12,7 @@ import {
   readAction,
 } from '../../admin/operator/action.js';
 import { Operator } from '../../admin/operator/operator.js';
-import { asWord } from '../../client/reasons/mends.js';
+import { asWord } from '../../store/findings/mends.js';
 import { readActionFilter } from '../../client/job-arguments.js';
 import { RatchetBuckets } from '../../client/ratchet-buckets.js';
 import { type Answer, type Call, type Command } from '../command.js';

@@ -5,8 +5,7 @@ import { accept } from '../../support/input/reader.js';
 import { type NodeInfo, RatchetMonitor } from '../../events/ratchet-monitor.js';
 import { statesOf } from '../../admin/operator/limit-words.js';
 import { Operator } from '../../admin/operator/operator.js';
-import { SCHEMA_VERSION } from '../../stores/postgres/migrations/index.js';
-import { span } from '../../client/reasons/words.js';
+import { span } from '../../store/findings/words.js';
 import { type BucketInfo, type LaneInfo, RatchetBuckets } from '../../client/ratchet-buckets.js';
 import { type BacklogInfo, RatchetStatistics } from '../../admin/statistics/ratchet-statistics.js';
 import { type Command } from '../command.js';
@@ -21,12 +20,12 @@ export const status: Command = {
   forms: [['', 'exits 1 when the schema is behind or absent, and for nothing else']],
   async run({ session }) {
     const database = await session.database();
-    const { version } = database;
+    const { version, needed } = database;
     const schema = {
       name: session.schema,
       version,
-      needed: SCHEMA_VERSION,
-      behind: version < SCHEMA_VERSION,
+      needed,
+      behind: version < needed,
     };
     if (schema.behind) return { json: { schema }, lines: session.describe(database), exit: 'behind' };
 

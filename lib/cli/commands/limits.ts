@@ -4,7 +4,7 @@ import { readAction } from '../../admin/operator/action.js';
 import { type LimitActionText } from '../../admin/operator/limit-action.js';
 import { numbersText, rateText, statesOf } from '../../admin/operator/limit-words.js';
 import { Operator } from '../../admin/operator/operator.js';
-import { asWord } from '../../client/reasons/mends.js';
+import { asWord } from '../../store/findings/mends.js';
 import { type LimitInfo, type LimitKeyInfo, type LimitUse } from '../../store/limit-store.js';
 import { type Answer, type Call, type Command } from '../command.js';
 import { type Cell, facts, onlyAlike, paragraphs, section, table } from '../text.js';

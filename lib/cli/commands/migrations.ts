@@ -2,8 +2,7 @@
 import { SchemaPrivilegeError } from '../../errors/store-errors.js';
 import { describeError } from '../../errors/describe-error.js';
 import { accept } from '../../support/input/reader.js';
-import { MIGRATIONS, SCHEMA_VERSION } from '../../stores/postgres/migrations/index.js';
-import { migrationSql } from '../../stores/postgres/migrations/migration-sql.js';
+import { migrationSql, SQL_VERSION } from '../../nest/store-by-url.js';
 import { type Command } from '../command.js';
 import { Failure } from '../failure.js';
 
@@ -12,8 +11,8 @@ export const migrate: Command = {
   forms: [['', 'apply the missing migrations, in one transaction']],
   async run({ session }) {
     const database = await session.database();
-    const { version: from, role, migrator } = database;
-    await migrator.migrate().catch((error: unknown) => {
+    const { version: from, needed, role, migrations } = database;
+    await migrations.migrate().catch((error: unknown) => {
       if (!(error instanceof SchemaPrivilegeError)) throw error;
       throw new Failure(
         'database',
@@ -21,8 +20,8 @@ export const migrate: Command = {
         `Connect as the owner, or give them the output of: ${session.suggest('sql', '--from', String(from))}`,
       );
     });
-    const version = Math.max(from, SCHEMA_VERSION);
-    const applied = MIGRATIONS.slice(from).map((step) => ({ version: step.version, name: step.name }));
+    const version = Math.max(from, needed);
+    const applied = migrations.all.slice(from).map((step) => ({ version: step.version, name: step.name }));
     return {
       json: { schema: session.schema, from, version, applied },
       lines: [
@@ -41,8 +40,8 @@ export const sql: Command = {
   ],
   flags: ['from'],
   run({ flags, session: { schema } }) {
-    const from = flags.read('from', accept.integer(0, SCHEMA_VERSION)) ?? 0;
+    const from = flags.read('from', accept.integer(0, SQL_VERSION)) ?? 0;
     const text = migrationSql(schema, from);
-    return { json: { schema, from, version: SCHEMA_VERSION, sql: text }, lines: text.trimEnd().split('\n') };
+    return { json: { schema, from, version: SQL_VERSION, sql: text }, lines: text.trimEnd().split('\n') };
   },
 };

@@ -7,7 +7,7 @@ import { type JobFacts, type JobsFacts } from '../../store/reason-store.js';
 import { type WaitCycle, type WaitLink } from '../../store/wait-graph.js';
 import { type Because, type Finding } from './explanation.js';
 import { limitNamed } from './limit-reasons.js';
-import { command } from './mends.js';
+import { command } from '../../store/findings/mends.js';
 
 const MAX_LINKS_TOLD = 6;
 

@@ -4,12 +4,11 @@ import { describeError } from '../../errors/describe-error.js';
 import { isUuid } from '../../support/input/values.js';
 import { type Examination, type ReasonStore } from '../../store/reason-store.js';
 import { isLockTimeout, isUnanswered } from '../../store/store-fault.js';
-import { schemaFindings, serverFindings } from './database-findings.js';
 import { type Explanation, type Finding, FINDING_CODES } from './explanation.js';
 import { jobFindings } from './job-findings.js';
 import { nodeFindings } from './node-findings.js';
 import { NOT_FOUND, reasonFor } from './reasons.js';
-import { firstLine } from './words.js';
+import { firstLine } from '../../store/findings/words.js';
 
 const SEVERITIES = ['critical', 'warning', 'info'];
 /** A hundred nodes with the same fault must not bury the other findings. */
@@ -45,9 +44,9 @@ export async function diagnose({ examination }: ReasonStore): Promise<readonly F
       findings.push(failureOf(subject, error));
     }
   };
-  await check('schema', () => examination.schema().then(schemaFindings));
+  await check('schema', () => examination.schema());
   const hasTables = findings.every(({ code }) => code === 'check_failed');
-  await check('server', () => examination.server().then(serverFindings));
+  await check('server', () => examination.server());
   if (hasTables) {
     await check('nodes', () => examination.nodes().then(nodeFindings));
     await check('jobs', () => examination.jobs().then(jobFindings));

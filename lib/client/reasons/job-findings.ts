@@ -5,15 +5,15 @@ import { type BacklogView } from '../../store/statistics-store.js';
 import { cycleFindings } from './cycle-reasons.js';
 import { type Finding } from './explanation.js';
 import { limitFindings } from './limit-reasons.js';
-import { asWord, command, START_A_WORKER } from './mends.js';
+import { asWord, command, START_A_WORKER } from '../../store/findings/mends.js';
 import { candidatesFor, isFull, sum } from './nodes.js';
 import { type Obstacle, obstacleTo, pauseOf } from './reasons.js';
-import { firstLine, jobsCounted, listed, msBetween, quoted, span } from './words.js';
+import { firstLine, jobsCounted, listed, msBetween, quoted, span } from '../../store/findings/words.js';
 
 const OLD_BACKLOG_MS = 15 * 60_000;
 
 export function* jobFindings(facts: JobsFacts): Iterable<Finding> {
-  const { now, schema, cluster, failed, brokenSchedules, hasPartitions, cutAfterLane } = facts;
+  const { now, cluster, failed, brokenSchedules, findings = [], cutAfterLane } = facts;
   yield* cluster.nodes.every(({ silent }) => silent) ? [noNode(facts)] : waitingFindings(facts);
   for (const pause of cluster.pausedLanes) yield findingOf(pauseOf(pause, now), 'info');
   yield* limitFindings(facts);
@@ -38,15 +38,7 @@ export function* jobFindings(facts: JobsFacts): Iterable<Finding> {
       data: { schedule: id, fault },
     };
   }
-  if (!hasPartitions) {
-    yield {
-      code: 'partitions_missing',
-      severity: 'warning',
-      sentence: 'The history lacks a partition for today or one of the next 3 days.',
-      mend: `Run \`select ${schema}.ensure_partitions(14)\`, and read in the nodes' logs why they did not.`,
-      data: {},
-    };
-  }
+  yield* findings;
   if (cutAfterLane !== undefined) {
     yield {
       code: 'check_failed',

@@ -4,8 +4,8 @@ import { isoText } from '../../jobs/json-writer.js';
 import { type WaitingForLimit } from '../../store/job-control.js';
 import { type JobFacts, type JobsFacts } from '../../store/reason-store.js';
 import { type Because, type Finding } from './explanation.js';
-import { command, commandOn } from './mends.js';
-import { msBetween, quoted, span } from './words.js';
+import { command, commandOn } from '../../store/findings/mends.js';
+import { msBetween, quoted, span } from '../../store/findings/words.js';
 
 type LimitAndKey = Pick<WaitingForLimit, 'limit' | 'key'>;
 

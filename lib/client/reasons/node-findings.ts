@@ -2,7 +2,7 @@
 import { counted } from '../../errors/wording.js';
 import { type NodeVitals } from '../../store/node-vitals.js';
 import { type NodeFacts, type NodesFacts } from '../../store/reason-store.js';
-import { clockSkew } from './database-findings.js';
+import { clockSkew } from '../../store/findings/finding.js';
 import { type Finding } from './explanation.js';
 import {
   AWAIT_RESCUE,
@@ -12,9 +12,9 @@ import {
   STOP_AT_SIGNAL,
   undrain,
   UNSTALL,
-} from './mends.js';
+} from '../../store/findings/mends.js';
 import { slotsOf, STALLED_MS, stallOf, sum } from './nodes.js';
-import { firstLine, listed, msBetween, nodesNamed, quoted, span } from './words.js';
+import { firstLine, listed, msBetween, nodesNamed, quoted, span } from '../../store/findings/words.js';
 
 /** `who` begins a sentence. */
 type Check = (who: string, vitals: NodeVitals, node: NodeFacts) => Iterable<Finding>;
@@ -190,7 +190,11 @@ function* pool(
   }
 }
 
-function* wakeups(who: string, { pooled, broker, coordinatorFault: fault }: NodeVitals): Iterable<Finding> {
+function* wakeups(
+  who: string,
+  { pooled, broker, coordinatorFault: fault }: NodeVitals,
+  { coordinatorAdvice: advice = '' }: NodeFacts,
+): Iterable<Finding> {
   if (pooled) {
     yield {
       code: 'pooler',
@@ -207,7 +211,7 @@ function* wakeups(who: string, { pooled, broker, coordinatorFault: fault }: Node
       sentence: `${who} gets no wakeups and finds new jobs by polling (${firstLine(fault)}).`,
       mend: broker
         ? `Restore its connection to ${firstLine(broker)}.`
-        : "Restore the coordinator's connection. LISTEN needs a direct URL, or a pooler in session mode.",
+        : `Restore the coordinator's connection. ${advice}`.trim(),
       data: { fault },
     };
   }

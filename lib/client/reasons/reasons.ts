@@ -18,12 +18,11 @@ import {
   CHECK_TRANSACTIONS,
   ENLARGE_POOL,
   command,
-  endSession,
   START_A_WORKER,
   STOP_AT_SIGNAL,
   undrain,
   UNSTALL,
-} from './mends.js';
+} from '../../store/findings/mends.js';
 import {
   abortedOn,
   type Candidates,
@@ -38,7 +37,15 @@ import {
   versionOn,
 } from './nodes.js';
 import { beingUndone, hasFailedUndo, heldAtStep } from './step-reasons.js';
-import { errorOf, firstLine, jobsCounted, msBetween, nodesNamed, quoted, span } from './words.js';
+import {
+  errorOf,
+  firstLine,
+  jobsCounted,
+  msBetween,
+  nodesNamed,
+  quoted,
+  span,
+} from '../../store/findings/words.js';
 
 type WorkCase = Candidates & { readonly job: Work; readonly cluster: ClusterFacts; readonly now: Date };
 type JobCase = Candidates & JobFacts;
@@ -371,14 +378,14 @@ function noBucket({ job, live, withVersion, claiming }: WorkCase): Obstacle | un
 /** A claim locks the row too, for a moment. */
 const LOCKED_MS = 1_000;
 
-function rowLocked({ holder }: JobCase): Because | undefined {
+function rowLocked({ holder, holderAdvice }: JobCase): Because | undefined {
   if (!holder) return undefined;
   const { pid, application, openForMs } = holder;
   if (openForMs === undefined ? application.startsWith('ratchet/') : openForMs < LOCKED_MS) return undefined;
   return {
     reason: 'row_locked',
     sentence: `Nodes skip it, because a transaction of session ${pid} (${quoted(redactSecrets(application))}) keeps its row locked.`,
-    mend: endSession(pid),
+    mend: holderAdvice ?? 'Commit or roll back that transaction.',
     holder,
   };
 }

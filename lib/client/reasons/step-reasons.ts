@@ -6,8 +6,8 @@ import { type StepWait } from '../../store/job-control.js';
 import { type JobFacts, MOST_COUNTED } from '../../store/reason-store.js';
 import { NOTES } from '../../store/step-store.js';
 import { type Because } from './explanation.js';
-import { command, commandOn } from './mends.js';
-import { errorOf, msBetween, quoted, span } from './words.js';
+import { command, commandOn } from '../../store/findings/mends.js';
+import { errorOf, msBetween, quoted, span } from '../../store/findings/words.js';
 
 type Held = Because<'signal' | 'sleeping' | 'step_retry' | 'batch'>;
 

@@ -1,6 +1,5 @@
 /** Reads the options that say where the database is. A connection URL or password is never shown in an error. */
 import { type InjectionToken } from '@nestjs/common';
-import pg from 'pg';
 import { clientOf } from './clients/any-client.js';
 import { type DataSource } from '../../jobs/transaction-types.js';
 import { defined } from '../../support/collections/defined.js';
@@ -13,8 +12,15 @@ import { DEFAULTS } from '../../settings/defaults.js';
 /** The way to the database, as the options chose it. */
 export type DatabaseChoice =
   | { readonly kind: 'dataSource'; readonly dataSource: DataSource | InjectionToken }
-  | { readonly kind: 'connection'; readonly settings: ConnectionSettings }
+  | {
+      readonly kind: 'connection';
+      readonly settings: ConnectionSettings;
+      /** `connection.url` is undefined, so only `pg.defaults` can say where the database is. */
+      readonly needsDefaults?: true;
+    }
   | { readonly kind: 'embedded'; readonly dataDir: string; readonly port: number | undefined };
+
+type ConnectionChoice = Omit<Extract<DatabaseChoice, { kind: 'connection' }>, 'kind'>;
 
 /** Reads `dataSource`, `connection` or `database`: exactly one must be there. */
 export function readDatabase(reader: OptionSection): DatabaseChoice {
@@ -36,9 +42,10 @@ export function readDatabase(reader: OptionSection): DatabaseChoice {
     return { kind: 'dataSource', dataSource: 'default' };
   }
   if (reader.has('connection')) {
-    const settings = readConnection(reader);
-    for (const problem of findTlsProblems(urlParametersOf(settings))) reader.refuse('connection', problem);
-    return { kind: 'connection', settings };
+    const choice = readConnection(reader);
+    for (const problem of findTlsProblems(urlParametersOf(choice.settings)))
+      reader.refuse('connection', problem);
+    return { kind: 'connection', ...choice };
   }
   if (reader.has('database')) return readEmbedded(reader);
   return { kind: 'dataSource', dataSource: readDataSource(reader) };
@@ -76,12 +83,16 @@ function readUrl(reader: OptionSection, key: string): string {
   const value = reader.peek(key) ?? 'undefined';
   const url = typeof value === 'string' ? value.trim() : undefined;
   if (url === '' || url === 'undefined') {
-    reader.refuse(key, `is ${url || 'empty'}; is DATABASE_URL set? allowed: ${POSTGRES_URL}`);
+    reader.refuse(key, urlIsMissing(url || 'empty'));
   } else if (url === undefined || !isPostgresUrl(url)) {
     // Not shown: it may hold a password.
     reader.refuse(key, `is no PostgreSQL URL${slipIn(url ?? '')}; allowed: ${POSTGRES_URL}`);
   }
   return url ?? '';
+}
+
+export function urlIsMissing(how: string): string {
+  return `is ${how}; is DATABASE_URL set? allowed: ${POSTGRES_URL}`;
 }
 
 function slipIn(url: string): string {
@@ -93,31 +104,27 @@ function slipIn(url: string): string {
 /** A `url` without a value, and nothing else that says where the database is: `pg` would try one on this machine. */
 function lacksUrl(given: OptionSection, parts: object): boolean {
   const inEnvironment = ['PGHOST', 'PGPORT', 'PGDATABASE', 'PGUSER'].some((name) => process.env[name]);
-  const { host, port, database, connectionString } = pg.defaults;
-  const inDefaults = host !== 'localhost' || port !== 5432 || Boolean(database ?? connectionString);
   return (
-    given.keys().includes('url') &&
-    Object.keys(parts).length === 0 &&
-    !given.has('extra') &&
-    !inEnvironment &&
-    !inDefaults
+    given.keys().includes('url') && Object.keys(parts).length === 0 && !given.has('extra') && !inEnvironment
   );
 }
 
-function readConnection(reader: OptionSection): ConnectionSettings {
+function readConnection(reader: OptionSection): ConnectionChoice {
   const value = reader.peek('connection');
-  if (typeof value === 'string' || value === null) return { url: readUrl(reader, 'connection') };
+  if (typeof value === 'string' || value === null)
+    return { settings: { url: readUrl(reader, 'connection') } };
   return reader.section('connection', readConnectionObject);
 }
 
-function readConnectionObject(given: OptionSection): ConnectionSettings {
+function readConnectionObject(given: OptionSection): ConnectionChoice {
   const parts = readParts(given);
   if (given.has('url') && Object.keys(parts).length > 0) {
     given.refuse('url', 'is given beside its parts; give one or the other');
   }
-  const url = given.has('url') || lacksUrl(given, parts) ? readUrl(given, 'url') : undefined;
+  const url = given.has('url') ? readUrl(given, 'url') : undefined;
   const extra = given.get('extra', readExtra);
-  return defined({ ...parts, url, extra, ssl: given.get('ssl', readSsl) });
+  const settings = defined({ ...parts, url, extra, ssl: given.get('ssl', readSsl) });
+  return url === undefined && lacksUrl(given, parts) ? { settings, needsDefaults: true } : { settings };
 }
 
 function readExtra(input: Input): Record<string, unknown> {

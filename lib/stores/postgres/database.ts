@@ -2,12 +2,16 @@
 import { clearInterval, setInterval } from 'node:timers';
 import { Inject, type InjectionToken } from '@nestjs/common';
 import { ModuleRef, type ModulesContainer } from '@nestjs/core';
-import { type ClientConfig } from 'pg';
+import pg, { type ClientConfig } from 'pg';
 import { type DataSource } from '../../jobs/transaction-types.js';
-import { DataSourceNotFoundError, DataSourceUnfitError } from '../../errors/boot-errors.js';
+import {
+  DataSourceNotFoundError,
+  DataSourceUnfitError,
+  InvalidOptionError,
+} from '../../errors/boot-errors.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
 import { type StoreContext } from '../../store/store.js';
-import { type DatabaseChoice } from './database-choice.js';
+import { type DatabaseChoice, urlIsMissing } from './database-choice.js';
 import { clientConfigOf, connectionConfigOf } from './connections/connection-config.js';
 import { DataSourceSqlClient } from './connections/data-source-sql-client.js';
 import { PoolSqlClient } from './connections/pool-sql-client.js';
@@ -36,6 +40,7 @@ export async function openDatabase(
       return { client, engine: connectionConfigOf(dataSource), dataSource, close: () => client.close() };
     }
     case 'connection':
+      if (database.needsDefaults) requireDefaults();
       return pooled(
         clientConfigOf(database.settings, (message) => logger.warn(message)),
         pool.client,
@@ -47,6 +52,13 @@ export async function openDatabase(
       return pooled(clientConfigOf(server.url), pool.client, () => server.stop());
     }
   }
+}
+
+/** This check is not among those of the options, because it needs `pg`. */
+function requireDefaults(): void {
+  const { host, port, database, connectionString } = pg.defaults;
+  if (host !== 'localhost' || port !== 5432 || Boolean(database ?? connectionString)) return;
+  throw new InvalidOptionError([{ option: 'connection.url', problem: urlIsMissing('undefined') }]);
 }
 
 function pooled(engine: () => Promise<ClientConfig>, size: number, stop?: () => Promise<void>): DatabaseLink {

@@ -8,7 +8,7 @@ import { OptionSection } from '../../support/input/option-section.js';
 import { type WithStrings } from '../../support/input/with-strings.js';
 import { readDatabase } from './database-choice.js';
 import { type PostgresStoreOptions } from './options.js';
-import { PostgresStore } from './postgres-store.js';
+import { PostgresStore } from './lazy-store.js';
 
 export { type PostgresStoreOptions } from './options.js';
 

@@ -1,13 +1,7 @@
 /** The first question of the command line, which needs no schema and no grant: who is connected to what? */
+import { type Login } from '../../store/migrations.js';
 import { toStoreError } from './connections/classify-fault.js';
 import { type SqlClient } from './sql.js';
-
-export interface Login {
-  readonly role: string;
-  readonly database: string;
-  /** Some of those that hold Ratchet's tables, for whoever has named the wrong one. */
-  readonly schemas: readonly string[];
-}
 
 const SELECT_LOGIN = `
   select json_build_object('role', session_user, 'database', current_database(), 'schemas', array(

@@ -1,11 +1,14 @@
-/** The `Store` for PostgreSQL: it opens the way to the database, and names the class behind each part. */
+/** Connects to PostgreSQL, and names the class behind each part of the store. `lazy-store.ts` loads this file. */
 import { type JobStore } from '../../store/job-store.js';
-import { type Store, type StoreConnection, type StoreContext } from '../../store/store.js';
+import { type StoreConnection, type StoreContext } from '../../store/store.js';
 import { toStoreError } from './connections/classify-fault.js';
 import { type DatabaseChoice } from './database-choice.js';
 import { type DatabaseLink, openDatabase } from './database.js';
 import { partitionRepair, PartitionUpkeep } from './history/partition-upkeep.js';
 import { PostgresWaitGraph } from './limits/postgres-wait-graph.js';
+import { loginOf } from './login.js';
+import { MIGRATIONS } from './migrations/index.js';
+import { Migrator } from './migrations/migrator.js';
 import { PostgresActionLog } from './postgres-action-log.js';
 import { PostgresBucketStore } from './postgres-bucket-store.js';
 import { PostgresJobStore } from './postgres-job-store.js';
@@ -21,6 +24,8 @@ import { CallersTransactions } from './transactions/callers-transactions.js';
 import { PostgresCoordinator } from './wakeups/postgres-coordinator.js';
 import { healthToEvents } from '../../cluster/coordinators/hearing.js';
 
+export { CallersTransactions };
+
 /** A worker keeps one connection for claims, one for heartbeats, and one for everything that may wait. */
 const WORKER_CONNECTIONS = 3;
 
@@ -28,28 +33,24 @@ export interface PostgresConnection extends StoreConnection {
   readonly link: DatabaseLink;
 }
 
-export class PostgresStore implements Store {
-  constructor(readonly database: DatabaseChoice) {}
-
-  async connect(context: StoreContext): Promise<PostgresConnection> {
-    const link = await openDatabase(this.database, context);
-    const jobStore = new PostgresJobStore({
-      schema: context.schema,
-      migrations: context.migrations,
-      engine: link.engine,
-      client: link.client,
-      exchangeConnections: context.pool.exchange,
-      nodeLabel: context.nodeId,
-      startup: context.startup,
-      inlinePayloadBytes: INLINE_PAYLOAD_BYTES,
-    });
-    return {
-      ...partsOf(jobStore, context),
-      link,
-      transactions: new CallersTransactions(jobStore, link, context.handlerTransactions),
-      disconnect: () => link.close(),
-    };
-  }
+export async function connect(database: DatabaseChoice, context: StoreContext): Promise<PostgresConnection> {
+  const link = await openDatabase(database, context);
+  const jobStore = new PostgresJobStore({
+    schema: context.schema,
+    migrations: context.migrations,
+    engine: link.engine,
+    client: link.client,
+    exchangeConnections: context.pool.exchange,
+    nodeLabel: context.nodeId,
+    startup: context.startup,
+    inlinePayloadBytes: INLINE_PAYLOAD_BYTES,
+  });
+  return {
+    ...partsOf(jobStore, context),
+    link,
+    transactions: new CallersTransactions(jobStore, link, context.handlerTransactions),
+    disconnect: () => link.close(),
+  };
 }
 
 /** Returns the other parts of a job store that this store has made, as when an app passes on the `JobStore` of another app. */
@@ -73,6 +74,7 @@ export function workerSupportOf(
 function partsOf(jobStore: PostgresJobStore, context: StoreContext): StoreConnection {
   const { session } = jobStore;
   const { nodeId, worker } = context;
+  const migrator = new Migrator(session.client, session.schemaName, 'auto');
   const statistics = new PostgresStatisticsStore(session, context.declaredLimits);
   return {
     name: 'PostgreSQL',
@@ -88,6 +90,12 @@ function partsOf(jobStore: PostgresJobStore, context: StoreContext): StoreConnec
     statistics,
     tallies: statistics,
     reasons: new PostgresReasonStore(session, session.client, context.clock, context.graceMs),
+    migrations: {
+      all: MIGRATIONS,
+      login: () => loginOf(session.client),
+      version: () => migrator.version(),
+      migrate: () => migrator.migrate(),
+    },
     actions: new PostgresActionLog(session),
     testing: postgresTestSupport(jobStore, context.graceMs),
     ...workerSupportOf(jobStore),

@@ -1,5 +1,5 @@
 /** Settings for `pg`, from a DataSource, a URL or the option `connection`. */
-import { type ClientConfig } from 'pg';
+import type { ClientConfig } from 'pg';
 import { type DataSource } from '../../../jobs/transaction-types.js';
 import { defined } from '../../../support/collections/defined.js';
 import { DataSourceUnsupportedError } from '../../../errors/store-errors.js';

@@ -9,12 +9,18 @@ import {
   NO_SLOT_MS,
   type NodesFacts,
   ReasonStore,
-  type SchemaFacts,
-  type ServerFacts,
   type StepFacts,
   type WaitingJobs,
 } from '../../../store/reason-store.js';
 import { findCycleOf, findCycles } from '../../../store/wait-graph.js';
+import { type Finding } from '../../../store/findings/finding.js';
+import {
+  endSession,
+  partitionsMissing,
+  schemaFindings,
+  type ServerFacts,
+  serverFindings,
+} from './database-findings.js';
 import { type Clock } from '../../../support/timing/clock.js';
 import { holderOf } from '../control/one-job.js';
 import { PostgresWaitGraph } from '../limits/postgres-wait-graph.js';
@@ -74,10 +80,12 @@ export class PostgresReasonStore extends ReasonStore implements Examination {
         cluster: endedAt ? NO_CLUSTER : await this.#cluster(inside, [name], isDue(found)),
       };
     });
-    return facts && isDue(facts) ? { ...facts, holder: await holderOf(this.session, id) } : facts;
+    if (!facts || !isDue(facts)) return facts;
+    const holder = await holderOf(this.session, id);
+    return { ...facts, holder, holderAdvice: holder && endSession(holder.pid) };
   }
 
-  async schema(): Promise<SchemaFacts> {
+  async schema(): Promise<Finding[]> {
     const { schemaName: schema } = this.session;
     const found = await new Migrator(this.client, schema, 'check').migrate().then(
       () => SCHEMA_VERSION,
@@ -86,10 +94,10 @@ export class PostgresReasonStore extends ReasonStore implements Examination {
         throw error;
       },
     );
-    return { schema, found, needed: SCHEMA_VERSION };
+    return [...schemaFindings({ schema, found, needed: SCHEMA_VERSION })];
   }
 
-  async server(): Promise<ServerFacts> {
+  async server(): Promise<Finding[]> {
     const askedMs = this.clock.now().getTime();
     const { now, ...facts } = await this.#read<Omit<ServerFacts, 'skewMs'> & { now: Date }>(
       selectServerFacts,
@@ -97,23 +105,25 @@ export class PostgresReasonStore extends ReasonStore implements Examination {
     );
     // The server read its clock between question and answer: a slow network is no skew.
     const nearestMs = Math.min(Math.max(now.getTime(), askedMs), this.clock.now().getTime());
-    return { ...facts, skewMs: nearestMs - now.getTime() };
+    return [...serverFindings({ ...facts, skewMs: nearestMs - now.getTime() })];
   }
 
   nodes(): Promise<NodesFacts> {
-    return ownTransaction(this.session, async (inside) => ({
-      cluster: await this.#cluster(inside, []),
-      ...(await this.#read<Omit<NodesFacts, 'cluster'>>(selectNodesFacts, [], inside)),
-    }));
+    return ownTransaction(this.session, async (inside) => {
+      const cluster = await this.#cluster(inside, []);
+      const coordinatorAdvice = 'LISTEN needs a direct URL, or a pooler in session mode.';
+      return {
+        cluster: { ...cluster, nodes: cluster.nodes.map((node) => ({ ...node, coordinatorAdvice })) },
+        ...(await this.#read<Omit<NodesFacts, 'cluster'>>(selectNodesFacts, [], inside)),
+      };
+    });
   }
 
   async jobs(): Promise<JobsFacts> {
-    const { hasPausedLimit, ...found } = await ownTransaction(this.session, async (inside) => {
-      const facts = await this.#read<Omit<JobsFacts, 'cluster'> & { hasPausedLimit: boolean }>(
-        selectJobsFacts,
-        [this.session.schema],
-        inside,
-      );
+    const { hasPausedLimit, hasPartitions, ...found } = await ownTransaction(this.session, async (inside) => {
+      const facts = await this.#read<
+        Omit<JobsFacts, 'cluster'> & Record<'hasPausedLimit' | 'hasPartitions', boolean>
+      >(selectJobsFacts, [this.session.schema], inside);
       const names = [...new Set(facts.waiting.map(({ name }) => name))].slice(0, MOST_NAMES);
       const someAreDue = facts.waiting.some(({ dueAt }) => dueAt <= facts.now);
       const limited = facts.waiting.filter((jobs) => jobs.limited && jobs.dueAt <= facts.now);
@@ -136,7 +146,11 @@ export class PostgresReasonStore extends ReasonStore implements Examination {
     const pausedLimits = limits.flatMap(({ name, pausedAt, waiting, approximate }) =>
       pausedAt && waiting > 0 ? [{ limit: name, pausedAt, count: waiting, approximate }] : [],
     );
-    return { ...found, pausedLimits };
+    return {
+      ...found,
+      pausedLimits,
+      findings: hasPartitions ? [] : [partitionsMissing(this.session.schema)],
+    };
   }
 
   async #steps(

@@ -1,7 +1,7 @@
 /** What `describeStoreContract` examines, and the fixture that gives each case an empty store and closes it afterwards. */
 import { type Store, type StoreConnection, type StoreContext } from '../../../store/store.js';
 import { type ContractRunner } from '../contract-runner.js';
-import { testStoreContext } from '../store-context.js';
+import { standaloneContext } from '../../../store/standalone-context.js';
 import { type StoreCapability } from './capabilities.js';
 
 /**
@@ -33,7 +33,7 @@ export class OpenedSubject {
 
   /** Opens one more connection, as another process does. */
   async connect(context: Partial<StoreContext> = {}): Promise<StoreConnection> {
-    const connection = await this.subject.store.connect(testStoreContext(context));
+    const connection = await this.subject.store.connect(standaloneContext(context));
     this.defer(() => connection.disconnect?.());
     this.defer(() => connection.close());
     this.defer(() => connection.transactions?.close());

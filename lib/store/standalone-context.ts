@@ -1,13 +1,13 @@
-/** Lets a test connect a store without a Nest app. */
+/** Lets the command line or a test connect a store without a Nest app. */
 import { ModulesContainer } from '@nestjs/core';
-import { EngineEvents } from '../../events/engine-events.js';
-import { type StoreContext } from '../../store/store.js';
-import { realTime } from '../../support/timing/clock.js';
+import { EngineEvents } from '../events/engine-events.js';
+import { type StoreContext } from './store.js';
+import { realTime } from '../support/timing/clock.js';
 
 /** Returns the context of a worker with the default options. */
-export function testStoreContext(overrides: Partial<StoreContext> = {}): StoreContext {
+export function standaloneContext(overrides: Partial<StoreContext> = {}): StoreContext {
   return {
-    nodeId: 'test',
+    nodeId: 'standalone',
     worker: true,
     schema: 'ratchet',
     migrations: 'auto',

@@ -2,7 +2,7 @@
 import { counted, escapeControls, showValue } from '../../errors/wording.js';
 import { TIME_UNITS } from '../../support/input/values.js';
 import { redactErrorText } from '../../support/logging/redact-error.js';
-import { MOST_COUNTED } from '../../store/reason-store.js';
+import { MOST_COUNTED } from '../reason-store.js';
 
 const MOST_LISTED = 5;
 const LINE_LENGTH = 200;

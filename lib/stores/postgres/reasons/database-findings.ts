@@ -1,15 +1,59 @@
 /** What can be wrong with the schema and the server. */
-import { defined } from '../../support/collections/defined.js';
-import { escapeControls } from '../../errors/wording.js';
-import { redactSecrets } from '../../support/logging/redact-secrets.js';
-import { quoteLiteral } from '../../stores/postgres/sql.js';
-import { type Pin, type SchemaFacts, type ServerFacts } from '../../store/reason-store.js';
-import { type Finding } from './explanation.js';
-import { command, endSession } from './mends.js';
-import { firstLine, quoted, span } from './words.js';
+import { defined } from '../../../support/collections/defined.js';
+import { escapeControls } from '../../../errors/wording.js';
+import { redactSecrets } from '../../../support/logging/redact-secrets.js';
+import { quoteLiteral } from '../sql.js';
+import { clockSkew, type Finding } from '../../../store/findings/finding.js';
+import { command } from '../../../store/findings/mends.js';
+import { firstLine, quoted, span } from '../../../store/findings/words.js';
 
-/** The longest that a heartbeat may travel: less could be the network. */
-const SKEW_MS = 5_000;
+export interface SchemaFacts {
+  readonly schema: string;
+  /** 0: none. */
+  readonly found: number;
+  readonly needed: number;
+}
+
+export interface ServerFacts {
+  /** Quoted. */
+  readonly schema: string;
+  /** How far the clock of this process is ahead of the store's, at least. */
+  readonly skewMs: number;
+  readonly readOnly: boolean;
+  /** The limit that is nearest to being reached. */
+  readonly connections: {
+    readonly of: 'server' | 'database' | 'role';
+    readonly used: number;
+    readonly max: number;
+  };
+  /** The oldest that keep dead rows from being removed. */
+  readonly pins: readonly Pin[];
+  /** Of the live table, if there is one. */
+  readonly vacuum?: {
+    readonly enabled: boolean;
+    readonly running: boolean;
+    readonly liveRows: number;
+    readonly deadRows: number;
+    readonly lastAgoMs?: number;
+  };
+}
+
+export type Pin = {
+  /** Absent where the server does not know it, or does not show it to this role. */
+  readonly ageMs?: number;
+  /** How many have begun since. */
+  readonly transactions: number;
+} & (
+  | {
+      readonly kind: 'session';
+      readonly pid: number;
+      readonly application: string;
+      readonly state?: string;
+      readonly query?: string;
+    }
+  | { readonly kind: 'prepared' | 'slot'; readonly name: string }
+);
+
 const FULL_PART = 0.9;
 const LONG_TRANSACTION_MS = 60_000;
 /** For what has no age that can be seen. */
@@ -54,17 +98,6 @@ export function* serverFindings(facts: ServerFacts): Iterable<Finding> {
   yield* clockSkew('This process', skewMs);
   yield* pins.filter(isOld).map(longTransaction);
   yield* vacuumFindings(facts);
-}
-
-export function* clockSkew(who: string, skewMs: number): Iterable<Finding> {
-  if (Math.abs(skewMs) <= SKEW_MS) return;
-  yield {
-    code: 'clock_skew',
-    severity: 'warning',
-    sentence: `${who} has a clock that is ${span(Math.abs(skewMs))} ${skewMs > 0 ? 'ahead of' : 'behind'} the database's, which shifts every \`runAt\` that it computes.`,
-    mend: 'Synchronize both hosts with NTP.',
-    data: { skewMs },
-  };
 }
 
 function isOld({ ageMs, transactions }: Pin): boolean {
@@ -120,4 +153,18 @@ function* vacuumFindings({ vacuum, schema }: ServerFacts): Iterable<Finding> {
       data,
     };
   }
+}
+
+export const endSession = (pid: number): string =>
+  `Commit or roll back that transaction, or end it with \`select pg_terminate_backend(${pid})\`.`;
+
+/** @param schema - quoted. */
+export function partitionsMissing(schema: string): Finding {
+  return {
+    code: 'partitions_missing',
+    severity: 'warning',
+    sentence: 'The history lacks a partition for today or one of the next 3 days.',
+    mend: `Run \`select ${schema}.ensure_partitions(14)\`, and read in the nodes' logs why they did not.`,
+    data: {},
+  };
 }

@@ -32,9 +32,6 @@ export const UNSTALL =
 
 export const undrain = (node: string): string => `Run ${command('resume', 'node', ...asWord(node))}.`;
 
-export const endSession = (pid: number): string =>
-  `Commit or roll back that transaction, or end it with \`select pg_terminate_backend(${pid})\`.`;
-
 export const CHECK_TRANSACTIONS =
   'Check that the server has disk and memory, and that the client in `dataSource` or `handlerTransactions` reaches the primary ' +
   'and can run a transaction. With Prisma Accelerate, give `fromPrisma` a `timeout`.';
