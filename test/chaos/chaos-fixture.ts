@@ -33,7 +33,7 @@ export const FULL_BUFFER: Mutation = {
 /** An outcome is recorded for whatever claim of its job stands. */
 export const NO_FENCE: Mutation = {
   file: 'exchange/settle.ts',
-  from: 'j.claim_seq = ${seq} and j.status is not distinct from 1 and j.bucket is not distinct from @bucket::uuid',
+  from: 'j.claim_seq = ${seq} and j.status is not distinct from ${STATUS.running} and j.bucket is not distinct from @bucket::uuid',
   to: 'j.status is not distinct from 1',
 };
 

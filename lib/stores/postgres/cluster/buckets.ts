@@ -10,6 +10,7 @@ import { statusesBefore } from '../../../store/bucket-transitions.js';
 import { type BucketRef, type BucketStatus, type NodeRef } from '../../../store/membership.js';
 import { type PostgresSession } from '../session.js';
 import { type MakeStatement, type Row, storeClock } from '../sql.js';
+import { STATUS } from '../job-codes.js';
 
 /**
  * `$1` offset, then id, node id, node epoch, lane, priority (null: all). One that the node has opened under that id already is its bucket,
@@ -62,7 +63,7 @@ const setBucketStatuses: MakeStatement = (schema) => ({
 update ${schema}.bucket b set status = $5, status_at = case when b.status = $5 then b.status_at else ${storeClock('$1')} end
   from unnest($2::uuid[], $3::int[]) as m (id, epoch)
  where b.id = m.id and b.epoch = m.epoch and b.status in ($4, $5)
-   and ($5 <> 'ready_to_delete' or not exists (select from ${schema}.job j where j.bucket = b.id and j.status = 1))
+   and ($5 <> 'ready_to_delete' or not exists (select from ${schema}.job j where j.bucket = b.id and j.status = ${STATUS.running}))
 returning b.id`,
 });
 
@@ -75,7 +76,7 @@ const deleteBuckets: MakeStatement = (schema) => ({
 with gone as (
   delete from ${schema}.bucket b using unnest($1::uuid[], $2::int[]) as m (id, epoch)
    where b.id = m.id and b.epoch = m.epoch and b.status = 'ready_to_delete'
-     and not exists (select from ${schema}.job j where j.bucket = b.id and j.status = 1)
+     and not exists (select from ${schema}.job j where j.bucket = b.id and j.status = ${STATUS.running})
   returning b.id
 ),
 unmarked as (delete from ${schema}.start_mark m using gone g where m.bucket = g.id)
@@ -100,7 +101,7 @@ export const deleteEmptyBucketsOf: MakeStatement = (schema) => ({
   text: `
 with gone as (
   delete from ${schema}.bucket b where b.node_id = $1 and b.node_epoch = $2::bigint and b.status = 'lost'
-     and not exists (select from ${schema}.job j where j.bucket = b.id and j.status = 1)
+     and not exists (select from ${schema}.job j where j.bucket = b.id and j.status = ${STATUS.running})
   returning b.id
 )
 delete from ${schema}.start_mark m using gone g where m.bucket = g.id`,
@@ -256,14 +257,14 @@ select json_build_object('id', b.id, 'lane', b.lane, 'priority', b.priority, 'ki
   left join ${schema}.lane l on l.name = b.lane
  cross join lateral (
    select count(*) as held, count(*) filter (where j.begun_at is null) as ahead, min(j.begun_at) as oldest
-     from ${schema}.job j where j.bucket = b.id and j.status = 1
+     from ${schema}.job j where j.bucket = b.id and j.status = ${STATUS.running}
  ) h
  cross join lateral (
    select count(*) as begun, min(k.begun_at) as oldest
      from ${schema}.start_mark k cross join lateral unnest(k.ids, k.seqs) as n (id, seq)
     cross join lateral (
       select from ${schema}.job j
-       where j.id = n.id and j.claim_seq = n.seq and j.status = 1 and j.begun_at is null limit 1
+       where j.id = n.id and j.claim_seq = n.seq and j.status = ${STATUS.running} and j.begun_at is null limit 1
     ) j
     where k.bucket = b.id
  ) m

@@ -3,16 +3,17 @@ import { type LaneView } from '../../../store/bucket-store.js';
 import { type UnservedLane } from '../../../store/job-store.js';
 import { type PostgresSession } from '../session.js';
 import { type MakeStatement, type Row, storeClock } from '../sql.js';
+import { STATUS } from '../job-codes.js';
 
 /** Lanes of live jobs that are looked at: nobody reads more. */
 const MOST_LANES = 10_000;
 
 /** Conditions on `j`, one for each index that holds jobs which do not run. Each has the lane first. */
-export const PENDING = 'j.status = 0 and j.crashes < 2';
-export const SUSPECT = 'j.status = 0 and j.crashes >= 2';
-export const PAUSED = 'j.status = 2';
+export const PENDING = `j.status = ${STATUS.pending} and j.crashes < 2`;
+export const SUSPECT = `j.status = ${STATUS.pending} and j.crashes >= 2`;
+export const PAUSED = `j.status = ${STATUS.paused}`;
 /** Those with limits, due or not. Their index has the shape of that of {@link PENDING}. */
-export const WAITING = 'j.status = 3';
+export const WAITING = `j.status = ${STATUS.waiting}`;
 const NOT_RUNNING = [PENDING, SUSPECT, PAUSED, WAITING];
 
 /** `$1` offset, `$2` lane. A row comes back when it was not paused. */

@@ -19,6 +19,7 @@ import { columnsOf, type MakeStatement, storeClock } from '../sql.js';
 import { notedUndo } from '../steps/records.js';
 import { bucketIsUnowned, bucketPauses } from './heartbeat.js';
 import { agreeOnPriorities } from './lanes.js';
+import { STATUS, UNDO } from '../job-codes.js';
 
 /** Claims that one statement gives back. */
 const RESCUE_CHUNK = 1_000;
@@ -334,7 +335,7 @@ const deleteDrainedBucket: MakeStatement = (schema) => ({
   text: `
 with gone as (
   delete from ${schema}.bucket b where b.id = $1::uuid and b.epoch = $2::int and b.status = 'draining'
-     and not exists (select from ${schema}.job j where j.bucket = b.id and j.status = 1)
+     and not exists (select from ${schema}.job j where j.bucket = b.id and j.status = ${STATUS.running})
   returning b.id
 ),
 unmarked as (delete from ${schema}.start_mark m using gone g where m.bucket = g.id)
@@ -349,7 +350,7 @@ select id from gone`,
  */
 export const selectMissingBuckets: MakeStatement = (schema) => {
   const nextBucket = (after: string): string =>
-    `(select j.bucket from ${schema}.job j where j.status = 1 ${after} order by j.bucket limit 1)`;
+    `(select j.bucket from ${schema}.job j where j.status = ${STATUS.running} ${after} order by j.bucket limit 1)`;
   return {
     name: 'ratchet-missing-buckets',
     text: `
@@ -368,7 +369,7 @@ select n.bucket::text as id from named n
 const selectClaims: MakeStatement = (schema) => ({
   text: `
 select j.id::text as id from ${schema}.job j
- where j.bucket = $1::uuid and j.status = 1 and j.id <> all ($2::uuid[]) order by j.id limit $3::int`,
+ where j.bucket = $1::uuid and j.status = ${STATUS.running} and j.id <> all ($2::uuid[]) order by j.id limit $3::int`,
 });
 
 /**
@@ -393,21 +394,21 @@ with clock as materialized (
 ${marksOf(schema, '$2')},
 held as materialized (
   select j.id, j.claim_seq, j.begun_at from clock c cross join ${schema}.job j
-   where j.bucket = $2::uuid and j.status = 1 and j.id = any ($5::uuid[]) order by j.id for update of j ${locking}
+   where j.bucket = $2::uuid and j.status = ${STATUS.running} and j.id = any ($5::uuid[]) order by j.id for update of j ${locking}
 ),
 taken as materialized (
   select h.id, coalesce(h.begun_at, m.begun_at) as begun_at, (h.begun_at is null and m.begun_at is not null)::int as counts
     from held h left join marks m on h.begun_at is null and m.id = h.id and m.seq = h.claim_seq
 ),
 dead as (
-  delete from ${schema}.job j using taken t where j.id = t.id and t.begun_at is not null and j.crashes >= $3::int and j.undo is distinct from 1
+  delete from ${schema}.job j using taken t where j.id = t.id and t.begun_at is not null and j.crashes >= $3::int and j.undo is distinct from ${UNDO.owed}
   returning ${columnsOf('j', KEPT_FOR_REDRIVE)}, j.scheduled_at, j.claim_seq, t.begun_at,
             j.executions + t.counts as executions, j.failures, j.crashes, j.progress, j.undo
 ),
 fallen as (
   select ${columnsOf('d', KEPT_FOR_REDRIVE)}, d.scheduled_at, d.claim_seq, d.begun_at, c.now,
          $4::text as node, d.executions, d.failures, d.crashes + 1 as crashes, d.progress,
-         case when d.undo = 2 then 'undo failed: ' else '' end || ${overBudget('d')} as error
+         case when d.undo = ${UNDO.begun} then 'undo failed: ' else '' end || ${overBudget('d')} as error
     from dead d cross join clock c
 ),
 buried as (
@@ -419,7 +420,7 @@ buried as (
 ),${failureJobs(schema, 'fallen', '(select now from clock)')},
 back as (
   update ${schema}.job j
-     set status = case when j.pause_requested then 2 else 0 end, pause_requested = false,
+     set status = case when j.pause_requested then ${STATUS.paused} else ${STATUS.pending} end, pause_requested = false,
          bucket = null, begun_at = null, claim_seq = j.claim_seq + 1, crashes = j.crashes + 1, last_error = c.error,
          waits = case when j.waits then false else j.waits end,
          scheduled_at = case when j.crashes = 0 then j.scheduled_at
@@ -431,16 +432,16 @@ back as (
 ),
 undoing as (
   update ${schema}.job j
-     set status = case when j.pause_requested then 2 else 0 end, pause_requested = false, bucket = null, begun_at = null,
-         claim_seq = j.claim_seq + 1, undo = 2, failures = 0, crashes = 0, last_error = ${overBudget('j')}, executions = j.executions + t.counts
+     set status = case when j.pause_requested then ${STATUS.paused} else ${STATUS.pending} end, pause_requested = false, bucket = null, begun_at = null,
+         claim_seq = j.claim_seq + 1, undo = ${UNDO.begun}, failures = 0, crashes = 0, last_error = ${overBudget('j')}, executions = j.executions + t.counts
     from taken t cross join clock c
-   where j.id = t.id and t.begun_at is not null and j.crashes >= $3::int and j.undo = 1
+   where j.id = t.id and t.begun_at is not null and j.crashes >= $3::int and j.undo = ${UNDO.owed}
   returning j.id, j.claim_seq - 1 as claim_seq, j.executions, t.begun_at, j.last_error, j.name, j.lane
 ),
 ${notedUndo(schema, 'undoing', `json_build_object('error', u.last_error, 'crashed', true)`, '(select now from clock)')},
 unbegun as (
   update ${schema}.job j
-     set status = case when j.pause_requested then 2 else 0 end, pause_requested = false, bucket = null, claim_seq = j.claim_seq + 1,
+     set status = case when j.pause_requested then ${STATUS.paused} else ${STATUS.pending} end, pause_requested = false, bucket = null, claim_seq = j.claim_seq + 1,
          executions = j.executions + 1
     from taken t where j.id = t.id and t.begun_at is null
   returning j.id, j.claim_seq - 1 as claim_seq, j.executions

@@ -26,6 +26,7 @@ import { type PostgresSession, setForStep } from '../session.js';
 import { FIRST_ID, type Row, storeClock } from '../sql.js';
 import { canceling, marksOf, redriving } from './one-job.js';
 import { sparedByRedrive } from './workflows.js';
+import { STATUS } from '../job-codes.js';
 
 /** Jobs that one step acts on at most: locked for some ten milliseconds. */
 export const CONTROL_CHUNK = 500;
@@ -195,12 +196,12 @@ function effects(schema: string, action: ControlAction, parameters: Parameters):
     case 'pause':
       return changing(
         schema,
-        'status = case j.status when 1 then 1 else 2 end, pause_requested = (j.status = 1)',
+        `status = case j.status when ${STATUS.running} then ${STATUS.running} else ${STATUS.paused} end, pause_requested = (j.status = ${STATUS.running})`,
       );
     case 'resume':
       return changing(
         schema,
-        'status = case j.status when 2 then 0 else j.status end, pause_requested = false',
+        `status = case j.status when ${STATUS.paused} then ${STATUS.pending} else j.status end, pause_requested = false`,
       );
     case 'reschedule': {
       const { runAt, delayMs } = action;
@@ -221,7 +222,7 @@ function changing(schema: string, assignments: string): string {
 changed as (
   update ${schema}.job j set ${assignments}
     from taken t where j.id = any (array[t.id])
-  returning j.id, j.name, j.lane, j.priority, case when j.status = 1 then j.claim_seq end as claim_seq, j.line, false as is_undoing
+  returning j.id, j.name, j.lane, j.priority, case when j.status = ${STATUS.running} then j.claim_seq end as claim_seq, j.line, false as is_undoing
 )`;
 }
 

@@ -21,6 +21,7 @@ import {
   storeClock,
 } from '../sql.js';
 import { notedSuperseded } from './workflows.js';
+import { STATUS, UNDO } from '../job-codes.js';
 
 /**
  * CTEs that move live rows to history as canceled. A running one loses its claim: the execution is closed under that claim,
@@ -39,14 +40,14 @@ export function canceling(schema: string, { abandon = false } = {}): string {
 gone as (delete from ${schema}.job j using taken g where j.id = any (array[g.id]) and ${owes} is null),
 owned as materialized (
   select g.*, ${owes} as owes, c.now, b.node_id, b.node_epoch, w.began, g.executions + (g.begun_at is null and w.began is not null)::int as counted
-    from taken g cross join clock c cross join lateral (select case when g.status = 1 then coalesce(${begunAt(schema, 'g')}, ${firstStep}) end as began) w
+    from taken g cross join clock c cross join lateral (select case when g.status = ${STATUS.running} then coalesce(${begunAt(schema, 'g')}, ${firstStep}) end as began) w
     left join ${schema}.bucket b on b.id = g.bucket
    where ${owes} is distinct from 2
 ),
 undoing as (
   update ${schema}.job j
-     set status = 0, pause_requested = false, bucket = null, begun_at = null, claim_seq = j.claim_seq + (o.status = 1)::int,
-         scheduled_at = least(j.scheduled_at, o.now), undo = 2, failures = 0, crashes = 0, executions = o.counted,
+     set status = ${STATUS.pending}, pause_requested = false, bucket = null, begun_at = null, claim_seq = j.claim_seq + (o.status = ${STATUS.running})::int,
+         scheduled_at = least(j.scheduled_at, o.now), undo = ${UNDO.begun}, failures = 0, crashes = 0, executions = o.counted,
          waits = case when j.waits then false else j.waits end
     from owned o where j.id = any (array[o.id]) and o.owes = 1
   returning j.id
@@ -56,7 +57,7 @@ ${notedCancels(schema, '(select id, parent_id from owned where owes is null)')},
 history as (
   insert into ${schema}.job_history (${KEPT}, outcome, scheduled_at, claim_seq, node, begun_at, ended_at,
          executions, failures, crashes, progress, error)
-  select ${columnsOf('o', KEPT)}, 'canceled', o.scheduled_at, o.claim_seq + (o.status = 1)::int, o.node_id, o.began, o.now,
+  select ${columnsOf('o', KEPT)}, 'canceled', o.scheduled_at, o.claim_seq + (o.status = ${STATUS.running})::int, o.node_id, o.began, o.now,
          o.counted, o.failures, o.crashes, o.progress, o.last_error
     from owned o where o.owes is null
 ),
@@ -67,18 +68,18 @@ closed as (
 noticed as (
   insert into ${schema}.notice (node_id, node_epoch, job_id, claim_seq, reason, created_at)
   select o.node_id, o.node_epoch, o.id, o.claim_seq, 'canceled', o.now from owned o
-   where o.status = 1 and o.node_id is not null
+   where o.status = ${STATUS.running} and o.node_id is not null
   on conflict do nothing
 ),
 kept as (
   insert into ${schema}.kept_permit (job_id, claim_seq, bucket, turns, rate_turns, until)
   select o.id, o.claim_seq, o.bucket, o.turns, o.rate_turns, o.now + (n.profile ->> 'permitGraceMs')::float8 * interval '1 millisecond'
     from owned o join ${schema}.node n on n.id = o.node_id and n.epoch = o.node_epoch
-   where o.status = 1 and o.turns is not null and n.profile ->> 'process' = n.process and (n.profile ->> 'permitGraceMs')::float8 > 0
+   where o.status = ${STATUS.running} and o.turns is not null and n.profile ->> 'process' = n.process and (n.profile ->> 'permitGraceMs')::float8 > 0
   on conflict do nothing
 ),
 changed as (
-  select o.id, o.name, o.lane, o.priority, case when o.status = 1 then o.claim_seq end as claim_seq, o.node_id as node, o.line,
+  select o.id, o.name, o.lane, o.priority, case when o.status = ${STATUS.running} then o.claim_seq end as claim_seq, o.node_id as node, o.line,
          o.owes = 1 as is_undoing
     from owned o
 )`;
@@ -110,7 +111,7 @@ export function redriving(schema: string): string {
 revived as (
   insert into ${schema}.job (${KEPT_FOR_REDRIVE}, scheduled_at, claim_seq, executions, progress, last_error, status)
   select ${columnsOf('d', KEPT_FOR_REDRIVE)}, c.now, d.claim_seq + 1, d.executions, d.progress, d.error,
-         case when d.line is null then 0 else 3 end
+         case when d.line is null then ${STATUS.pending} else ${STATUS.waiting} end
     from taken d cross join clock c
    order by d.business_key, d.id
   on conflict (business_key) where business_key is not null do nothing

@@ -3,6 +3,7 @@ import { MAX_BOOSTS } from '../../../jobs/priority.js';
 import { CHECKED_GENERATION, nextClaimSeq } from '../failover/generation.js';
 import { runnable } from '../sql.js';
 import { claimedJob, claimedJobs, largePayload } from './claimed-job.js';
+import { STATUS } from '../job-codes.js';
 
 /** Index entries that a slice reads beyond what it wants: rows of other nodes' handlers, rows locked by others. */
 export const READ_AHEAD = 300;
@@ -51,7 +52,7 @@ export function claimPart(
                  else least(floor(extract(epoch from ${now} - h.scheduled_at) * 1000 / @boost::bigint), ${MAX_BOOSTS})::int
             end as oldest, h.scheduled_at, h.id
        from ${schema}.job h
-      where h.status = 0 and h.crashes < 2 and h.lane = @lane::text and h.priority = t.p and h.scheduled_at <= ${now}
+      where h.status = ${STATUS.pending} and h.crashes < 2 and h.lane = @lane::text and h.priority = t.p and h.scheduled_at <= ${now}
         and (h.scheduled_at, h.id) >= (coalesce(t.floor, '-infinity'), coalesce(t.floor_id, ${FIRST_ID}))
       order by h.lane, h.priority, h.scheduled_at, h.id limit 1
    ) head
@@ -60,7 +61,7 @@ export function claimPart(
 ),
 suspect as materialized (
   select ${CHOSEN}, true as ran from ${schema}.job j
-   where @suspect::boolean and j.status = 0 and j.crashes >= 2 and j.lane = @lane::text and j.scheduled_at <= ${now}${among('j', only)}
+   where @suspect::boolean and j.status = ${STATUS.pending} and j.crashes >= 2 and j.lane = @lane::text and j.scheduled_at <= ${now}${among('j', only)}
      and j.priority = any (@priorities::smallint[]) and ${runnable('j', '@handlers', '@versions')}
    order by j.lane, j.scheduled_at, j.id limit 1
      for update skip locked
@@ -85,7 +86,7 @@ taken as materialized (
 ),
 claimed as (
   update ${schema}.job j
-     set status = 1, claim_seq = ${nextClaimSeq('j.claim_seq', CHECKED_GENERATION)}, bucket = @bucket::uuid,
+     set status = ${STATUS.running}, claim_seq = ${nextClaimSeq('j.claim_seq', CHECKED_GENERATION)}, bucket = @bucket::uuid,
          begun_at = case when ${begins} then ${now} end, executions = j.executions + ${begins}::int
    where j.ctid = any ((select places from taken)::tid[])
   returning ${claimedJob(largePayload(schema))} as job
@@ -98,7 +99,7 @@ answer as materialized (select count(*) as claimed, ${claimedJobs('job', now)} a
  * lock, and then locks by ctid; the conditions on `j` are the recheck after a lock that had to follow a newer version.
  */
 function lockedSlice(schema: string, bounded: boolean, only: boolean): string {
-  const due = `j.status = 0 and j.crashes < 2 and j.lane = @lane::text and j.priority = o.p and j.scheduled_at <= o.until`;
+  const due = `j.status = ${STATUS.pending} and j.crashes < 2 and j.lane = @lane::text and j.priority = o.p and j.scheduled_at <= o.until`;
   const inSlice = `${due}
                and (j.scheduled_at, j.id) >= (o.since, o.since_id)${among('j', only)}
              order by j.lane, j.priority, j.scheduled_at, j.id`;
@@ -121,12 +122,12 @@ export function nextDue(schema: string, now: string, only?: boolean): string {
            select e.scheduled_at from unnest(@priorities::smallint[]) as t (p)
             cross join lateral (
               select n.scheduled_at from ${schema}.job n
-               where n.status = 0 and n.crashes < 2 and n.lane = @lane::text and n.priority = t.p and n.scheduled_at > ${now}${among('n', only)}
+               where n.status = ${STATUS.pending} and n.crashes < 2 and n.lane = @lane::text and n.priority = t.p and n.scheduled_at > ${now}${among('n', only)}
                order by n.lane, n.priority, n.scheduled_at, n.id limit 1
             ) e
            union all
            (select n.scheduled_at from ${schema}.job n
-             where n.status = 0 and n.crashes >= 2 and n.lane = @lane::text and n.scheduled_at > ${now}${among('n', only)}
+             where n.status = ${STATUS.pending} and n.crashes >= 2 and n.lane = @lane::text and n.scheduled_at > ${now}${among('n', only)}
                and n.priority = any (@priorities::smallint[])
              order by n.lane, n.scheduled_at, n.id limit 1)
          ) d
@@ -138,7 +139,7 @@ export function checkPart(schema: string): string {
   return `may_begin as materialized (
   select c.id, c.seq from bucket_row cross join unnest(@checkIds::uuid[], @checkSeqs::bigint[]) as c (id, seq)
     join ${schema}.job j on j.id = any (array[c.id])
-   where j.claim_seq = c.seq and j.status is not distinct from 1 and j.bucket is not distinct from @bucket::uuid
+   where j.claim_seq = c.seq and j.status is not distinct from ${STATUS.running} and j.bucket is not distinct from @bucket::uuid
      and not j.pause_requested and not bucket_row.paused
 )`;
 }

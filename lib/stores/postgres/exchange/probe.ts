@@ -9,6 +9,7 @@ import {
 import { type PostgresSession } from '../session.js';
 import { ALL_RANKS, type MakeStatement, runnable } from '../sql.js';
 import { READ_AHEAD } from './claim.js';
+import { STATUS } from '../job-codes.js';
 
 /**
  * The oldest pending row of each asked stream, up to a place, that the node could run; and, in a row of its own, how long the
@@ -22,7 +23,7 @@ select t.p as priority, o.scheduled_at::text as place
   from unnest($1::smallint[], $2::timestamptz[]) as t (p, up_to)
  cross join lateral (
    select j.scheduled_at from ${schema}.job j
-    where j.status = 0 and j.crashes < 2 and j.lane = $3::text and j.priority = t.p and j.scheduled_at <= t.up_to
+    where j.status = ${STATUS.pending} and j.crashes < 2 and j.lane = $3::text and j.priority = t.p and j.scheduled_at <= t.up_to
       and ${runnable('j', '$4', '$5')}
     order by j.lane, j.priority, j.scheduled_at, j.id limit 1
  ) o
@@ -61,7 +62,7 @@ const LONGEST_WALK = 500_000;
  */
 const selectForeign: MakeStatement = (schema) => {
   const now = `(now() + $1::float8 * interval '1 millisecond')`;
-  const due = `j.status = 0 and j.crashes < 2 and j.lane = $4::text and j.priority = t.p
+  const due = `j.status = ${STATUS.pending} and j.crashes < 2 and j.lane = $4::text and j.priority = t.p
           and j.scheduled_at >= coalesce(t.floor, '-infinity') and j.scheduled_at <= ${now}`;
   const inOrder = 'order by j.lane, j.priority, j.scheduled_at, j.id';
   const newestFirst = 'order by j.lane desc, j.priority desc, j.scheduled_at desc, j.id desc';

@@ -6,6 +6,7 @@ import { findById } from '../query/by-id.js';
 import { type PostgresSession } from '../session.js';
 import { type MakeStatement, storeClock } from '../sql.js';
 import { claimedJob, claimedJobs, decodeClaimedJobs, largePayload } from './claimed-job.js';
+import { STATUS } from '../job-codes.js';
 
 /**
  * The buckets that are still ours, locked for a moment: a claim whose reply was lost may still run on the server, and
@@ -22,7 +23,7 @@ const selectStrays: MakeStatement = (schema) => ({
   text: `
 select j.bucket, j.lane, ${claimedJobs(claimedJob(largePayload(schema)), 'now()')} as jobs
   from ${schema}.job j
- where j.status = 1 and j.bucket = any ($1::uuid[])
+ where j.status = ${STATUS.running} and j.bucket = any ($1::uuid[])
    and (j.id, j.claim_seq) not in (select * from unnest($2::uuid[], $3::bigint[]))
  group by j.bucket, j.lane`,
 });
@@ -36,7 +37,7 @@ const selectUnsettled: MakeStatement = (schema) => {
   return {
     text: `
 select u.id, case
-         when exists (select from ${schema}.job j where j.id = u.id and j.claim_seq = u.seq and j.status = 1) then 'live'
+         when exists (select from ${schema}.job j where j.id = u.id and j.claim_seq = u.seq and j.status = ${STATUS.running}) then 'live'
          when exists (select from ${schema}.step s where s.job_id = u.id and s.name = '${NOTES.undo}')
           and exists (select from ${schema}.execution e where e.job_id = u.id and e.claim_seq = u.seq and ${recent} and e.outcome = 'failed')
            then 'undoing'

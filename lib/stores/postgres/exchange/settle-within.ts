@@ -7,6 +7,7 @@ import { KEPT } from '../job-columns.js';
 import { type PostgresSession } from '../session.js';
 import { columnsOf, type MakeStatement, type MarkableStatement, storeClock } from '../sql.js';
 import { begunAt } from './start-marks.js';
+import { STATUS } from '../job-codes.js';
 
 /**
  * A transaction that has taken its job's row commits next. When it stands still instead (a frozen process, a connection that
@@ -34,7 +35,7 @@ with clock as materialized (
 locked as materialized (
   select j.id, ${begunAt(schema, 'j', `c.now - $9::float8 * interval '1 millisecond'`)} as begun_at, (j.begun_at is null)::int as counts, c.now, (select b.node_id from ${schema}.bucket b where b.id = j.bucket) as node
     from clock c join ${schema}.job j on j.id = any (array[$2::uuid])
-   where j.claim_seq = $3::bigint and j.status is not distinct from 1 and ${requireGeneration(schema)}
+   where j.claim_seq = $3::bigint and j.status is not distinct from ${STATUS.running} and ${requireGeneration(schema)}
      for update of j
 ),
 ended as (
@@ -54,7 +55,7 @@ dropped_payload as (
 ),
 given_back as (
   update ${schema}.job j
-     set status = case when j.pause_requested then 2 else 0 end, pause_requested = false, bucket = null, begun_at = null,
+     set status = case when j.pause_requested then ${STATUS.paused} else ${STATUS.pending} end, pause_requested = false, bucket = null, begun_at = null,
          scheduled_at = l.now + coalesce($6::float8, 0) * interval '1 millisecond', outage_since = null,
          progress = coalesce($8::text::jsonb, j.progress), executions = j.executions + l.counts
     from locked l where j.id = any (array[l.id]) and not $4::boolean
@@ -75,7 +76,7 @@ select l.id::text as id from locked l${
  */
 const awaitClaim: MakeStatement = (schema) => ({
   text: `
-select j.id::text as id from ${schema}.job j where j.id = $1::uuid and j.claim_seq = $2::bigint and j.status = 1 for update of j`,
+select j.id::text as id from ${schema}.job j where j.id = $1::uuid and j.claim_seq = $2::bigint and j.status = ${STATUS.running} for update of j`,
 });
 
 /**

@@ -16,6 +16,7 @@ import { columnsOf } from '../sql.js';
 import { notedCancels } from '../steps/batches.js';
 import { notedUndo } from '../steps/records.js';
 import { failureJobs } from './failure-jobs.js';
+import { STATUS, UNDO } from '../job-codes.js';
 
 /** How an outcome travels. */
 export const KIND: Record<Settlement['outcome'], number> = {
@@ -45,7 +46,7 @@ export const NEVER_DUE = `'9999-01-01Z'`;
  * the settle by the bucket's index and goes quadratic.
  */
 const fence = (seq: string): string =>
-  `j.claim_seq = ${seq} and j.status is not distinct from 1 and j.bucket is not distinct from @bucket::uuid`;
+  `j.claim_seq = ${seq} and j.status is not distinct from ${STATUS.running} and j.bucket is not distinct from @bucket::uuid`;
 
 /** Of the live row `j`: what its executions may have changed, and a settle passes on. */
 const STATE = 'j.scheduled_at, j.claim_seq, j.failures, j.crashes';
@@ -94,8 +95,8 @@ export function settlePart(
 ),
 locked as materialized (
   select s.id, s.seq, s.result, s.delay_ms, s.dropped, s.progress, s.outage,
-         case when s.kind = ${KIND.failed} and j.undo = 1 then ${TO_UNDO} when s.kind = ${STEPS_KIND.final} then ${KIND.failed} else s.kind end as kind,
-         case when s.kind = ${KIND.failed} and j.undo = 2 then 'undo failed: ' || s.error else s.error end as error,
+         case when s.kind = ${KIND.failed} and j.undo = ${UNDO.owed} then ${TO_UNDO} when s.kind = ${STEPS_KIND.final} then ${KIND.failed} else s.kind end as kind,
+         case when s.kind = ${KIND.failed} and j.undo = ${UNDO.begun} then 'undo failed: ' || s.error else s.error end as error,
          coalesce(j.begun_at, ${now} - s.ran_us * interval '1 microsecond') as begun_at,
          (j.begun_at is null and s.ran_us is not null)::int as counts
     from sent s join ${schema}.job j on j.id = any (array[s.id])
@@ -112,7 +113,7 @@ succeeded as not materialized (select * from ended where kind = ${KIND.succeeded
 ${toHistory(schema, now)},
 ${failing ? buriedJobs(schema, now) : ''}${limits ? sentToWait(schema) : ''}${keeping ? keepingPermits(schema, now) : ''}${steps ? leftJobs(schema, now) : ''}given_back as (
   update ${schema}.job j
-     set status = case when j.pause_requested then 2 else 0 end, pause_requested = false, bucket = null, begun_at = null,
+     set status = case when j.pause_requested then ${STATUS.paused} else ${STATUS.pending} end, pause_requested = false, bucket = null, begun_at = null,
          waits = case when j.waits then false else j.waits end,
          scheduled_at = case when l.delay_ms is null then j.scheduled_at
                              else ${now} + l.delay_ms * interval '1 millisecond' end,
@@ -142,7 +143,7 @@ ${unrecorded(schema, 'locked')}`;
 function sentToWait(schema: string): string {
   return `sent_to_wait as (
   update ${schema}.job j
-     set status = case when j.pause_requested then 2 else 3 end, pause_requested = false, bucket = null, begun_at = null,
+     set status = case when j.pause_requested then ${STATUS.paused} else ${STATUS.waiting} end, pause_requested = false, bucket = null, begun_at = null,
          claim_seq = j.claim_seq + 1, executions = j.executions - (j.begun_at is not null)::int,
          line = t.line, line_order = t.line_order, turns = t.turns, rate_turns = t.rate_turns
     from locked l cross join lateral jsonb_to_record(@turns::jsonb -> l.id::text) as t (${TURN_COLUMNS_TYPED})
@@ -167,7 +168,7 @@ function keepingPermits(schema: string, now: string): string {
 function leftJobs(schema: string, now: string): string {
   return `waiting as (
   update ${schema}.job j
-     set status = case when j.pause_requested then 2 else 0 end, pause_requested = false, bucket = null, begun_at = null,
+     set status = case when j.pause_requested then ${STATUS.paused} else ${STATUS.pending} end, pause_requested = false, bucket = null, begun_at = null,
          waits = true, woken = null, outage_since = null,
          scheduled_at = case when j.woken then ${now}
                              else coalesce((select min(w.until) from ${schema}.step_wait w where w.job_id = j.id), ${NEVER_DUE}) end,
@@ -227,8 +228,8 @@ buried as (
 ),${failureJobs(schema, 'buried', now)},
 undoing as (
   update ${schema}.job j
-     set status = case when j.pause_requested then 2 else 0 end, pause_requested = false, bucket = null, begun_at = null,
-         undo = 2, failures = 0, crashes = 0, last_error = l.error, waits = case when j.waits then false else j.waits end,
+     set status = case when j.pause_requested then ${STATUS.paused} else ${STATUS.pending} end, pause_requested = false, bucket = null, begun_at = null,
+         undo = ${UNDO.begun}, failures = 0, crashes = 0, last_error = l.error, waits = case when j.waits then false else j.waits end,
          progress = coalesce(l.progress::jsonb, j.progress), executions = j.executions + l.counts
     from locked l where j.id = any (array[l.id]) and l.kind = ${TO_UNDO}
   returning j.id, l.seq, j.executions, l.error, l.begun_at

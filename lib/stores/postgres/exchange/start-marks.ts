@@ -1,4 +1,5 @@
 /** SQL that reads and removes start marks, which nodes of earlier releases write. */
+import { STATUS } from '../job-codes.js';
 
 /**
  * When a running row `j` began. Nodes of the last release write start marks for what they claimed ahead; without one, only
@@ -19,7 +20,7 @@ export const begunAt = (
 export const orphanedMarks = (schema: string): string => `
   delete from ${schema}.start_mark m
    where not exists (select from ${schema}.bucket b where b.id = m.bucket)
-     and not exists (select from ${schema}.job j where j.bucket = m.bucket and j.status = 1)
+     and not exists (select from ${schema}.job j where j.bucket = m.bucket and j.status = ${STATUS.running})
 `;
 
 /** CTE `marks (id, seq, begun_at)`: all that the marks of a bucket name. */

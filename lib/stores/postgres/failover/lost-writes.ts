@@ -5,6 +5,7 @@ import { type PostgresSession } from '../session.js';
 import { type MakeStatement, storeClock } from '../sql.js';
 import { isRolledBack } from '../steps/records.js';
 import { type RecentWrites } from './recent-writes.js';
+import { STATUS } from '../job-codes.js';
 
 export interface LostWrites {
   /** A commit that the database had acknowledged is gone. */
@@ -19,7 +20,7 @@ export interface LostWrites {
 const ownJobs = (schema: string): string => `
   select j.id, j.claim_seq, j.undo, b.node_id from ${schema}.bucket b
     join unnest($1::text[], $2::bigint[]) as n (id, epoch) on n.id = b.node_id and n.epoch = b.node_epoch
-    join ${schema}.job j on j.bucket = b.id and j.status = 1`;
+    join ${schema}.job j on j.bucket = b.id and j.status = ${STATUS.running}`;
 
 /**
  * `$3` the recent writes. A loss that another node has found counts too, because handlers here may have lost rows of their own in it. Only a job
@@ -45,7 +46,7 @@ select exists (select from ${schema}.generation g where g.is_only and (g.lost_co
     or exists (select from ${given('outcomes', `${claim}, "leavesRow" boolean`)}
                 where (w."leavesRow" and not ${hasEnded})
                    or exists (select from ${schema}.job j where j.id = w.id
-                                 and (j.claim_seq < w."claimSeq" or (j.claim_seq = w."claimSeq" and j.status = 1))))
+                                 and (j.claim_seq < w."claimSeq" or (j.claim_seq = w."claimSeq" and j.status = ${STATUS.running}))))
     or exists (select from ${given('enqueued', 'id uuid')} where ${isMissing('w.id')})
     or exists (select from ${given('batches', 'id uuid')} where not exists (select from ${schema}.batch b where b.id = w.id and b.closed))
     or exists (select from ${given('undos', claim)} where (w.id, w."claimSeq") in (select id, claim_seq from own where undo is null))
@@ -98,7 +99,7 @@ const releaseClaims: MakeStatement = (schema) => ({
 with own as materialized (${ownJobs(schema)} where $3::uuid[] is null or j.id = any ($3::uuid[]) order by j.id for update of j),
 released as (
   update ${schema}.job j
-     set status = case when j.pause_requested then 2 else 0 end, pause_requested = false, bucket = null, begun_at = null,
+     set status = case when j.pause_requested then ${STATUS.paused} else ${STATUS.pending} end, pause_requested = false, bucket = null, begun_at = null,
          waits = case when j.waits then false else j.waits end,
          claim_seq = j.claim_seq + 1, executions = j.executions + (j.begun_at is null)::int
     from own o where j.id = any (array[o.id])

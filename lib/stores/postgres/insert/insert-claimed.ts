@@ -4,6 +4,7 @@ import { CHECKED_GENERATION, requireGeneration } from '../failover/generation.js
 import { GIVEN, GIVEN_TYPED } from '../job-columns.js';
 import { columnsOf, type MakeStatement } from '../sql.js';
 import { createdAt, parentsStand } from './insert-jobs.js';
+import { STATUS } from '../job-codes.js';
 
 const NOW = `(now() + $1::float8 * interval '1 millisecond')`;
 
@@ -32,7 +33,7 @@ with bucket_row as materialized (
 ),
 claimed as (
   insert into ${schema}.job as j (${GIVEN}, id, lane, scheduled_at, created_at, payload, status, claim_seq, bucket, begun_at, executions)
-  select ${columnsOf('i', GIVEN)}, i.id, b.lane, b.now, ${createdAt('b.now', 'b.now', ['i.called_us'])}, i.payload, 1, ${CHECKED_GENERATION}::bigint + 1, b.id, b.now, 1
+  select ${columnsOf('i', GIVEN)}, i.id, b.lane, b.now, ${createdAt('b.now', 'b.now', ['i.called_us'])}, i.payload, ${STATUS.running}, ${CHECKED_GENERATION}::bigint + 1, b.id, b.now, 1
     from bucket_row b cross join json_to_recordset($2::json) as i (${GIVEN_TYPED}, id uuid, payload jsonb, called_us float8)
   returning ${claimedJob()} as job
 )

@@ -8,6 +8,7 @@ import { GIVEN, GIVEN_TYPED, KEPT, LIMIT_COLUMNS } from '../job-columns.js';
 import { TURN_COLUMNS_TYPED, turnFields } from '../limits/stored-turns.js';
 import { type PostgresSession } from '../session.js';
 import { columnsOf, KEY_LOCK_TIMEOUT, type MakeStatement, storeClock } from '../sql.js';
+import { STATUS } from '../job-codes.js';
 
 /** How the statement deals with keys. */
 export type InsertKind =
@@ -108,7 +109,7 @@ function insertText(schema: string, variant: InsertVariant): string {
   select ${given}, ${runs ? 'unnest(i.ids)' : 'i.id'}, i.lane,
          coalesce(i.run_at, i.now + coalesce(i.delay_ms, 0) * interval '1 millisecond'),
          ${createdAt('i.now', 'i.origin', calls)},
-         ${payload}, i.business_key, i.key${limited ? `, ${columnsOf('i', LIMIT_COLUMNS)}, case when i.line is null then 0 else 3 end` : ''}
+         ${payload}, i.business_key, i.key${limited ? `, ${columnsOf('i', LIMIT_COLUMNS)}, case when i.line is null then ${STATUS.pending} else ${STATUS.waiting} end` : ''}
     from input i
     ${kind === 'idempotent' ? 'join claimed_keys k on k.job_id = i.id' : ''}
     ${kind === 'replace' ? 'left join holders h on h.successor = i.id' : ''}
@@ -175,7 +176,7 @@ function calledUs(job: NewJob, originMs = 0): number | null {
  */
 export function parentsStand(schema: string, ids: string, sequences: string): string {
   return `(select count(*) from unnest(${ids}::uuid[], ${sequences}::bigint[]) p (id, seq)
-      join ${schema}.job j on j.id = any (array[p.id]) and j.claim_seq = p.seq and j.status is not distinct from 1
+      join ${schema}.job j on j.id = any (array[p.id]) and j.claim_seq = p.seq and j.status is not distinct from ${STATUS.running}
      where ${requireGeneration(schema)}
     ) = cardinality(${ids}::uuid[])`;
 }
@@ -194,7 +195,7 @@ export function claimKeys(schema: string): string {
 function supersede(schema: string): string {
   return `holders as (
   delete from ${schema}.job j using input i
-   where j.business_key = i.business_key and j.status <> 1 and j.undo is null
+   where j.business_key = i.business_key and j.status <> ${STATUS.running} and j.undo is null
   returning j.*, i.id as successor, i.now
 ),
 superseded as (

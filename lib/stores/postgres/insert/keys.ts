@@ -2,6 +2,7 @@
 import { isInside } from '../callers-transaction.js';
 import { KEY_LOCK_TIMEOUT, type MakeStatement, type MarkableStatement, storeClock } from '../sql.js';
 import { claimKeys, parentsStand } from './insert-jobs.js';
+import { STATUS } from '../job-codes.js';
 
 /** Bounds the waits of a transaction of our own. */
 export const setKeyLockTimeout: MakeStatement = () => ({
@@ -51,7 +52,7 @@ function pointKeysText(schema: string, inside: string): string {
 
 /** Who holds these business keys now? One that is owed an undo can no more be replaced than one that runs. */
 export const selectHolders: MakeStatement = (schema) => ({
-  text: `select business_key, id::text as id, (status = 1 or undo is not null)::text as running
+  text: `select business_key, id::text as id, (status = ${STATUS.running} or undo is not null)::text as running
            from ${schema}.job where business_key = any ($1::text[])`,
 });
 

@@ -1,6 +1,7 @@
 /** Pieces of SQL that tell how a limit, a turn or a line stands, for those who only look. */
 import { holdsLine, placeOf, standsInLine } from '../migrations/0010-limits.js';
 import { keptPermits } from '../migrations/0014-candidates.js';
+import { STATUS } from '../job-codes.js';
 
 export const limitOfTurn = (turn: string): string => `split_part(${turn}, E'\\t', 1)`;
 
@@ -45,7 +46,7 @@ export const frontOf = (schema: string, line: string, most: string | number, whe
 /** The id of the failed job that holds a line, or else of its head if that is paused; or null. */
 export const blockerOf = (schema: string, line: string): string => `coalesce(
   (select d.id from ${schema}.dead_letter d where d.line = ${line} and ${holdsLine('d')} order by d.line limit 1),
-  (select f.id from (${frontOf(schema, line, 1)}) f where f.status = 2))`;
+  (select f.id from (${frontOf(schema, line, 1)}) f where f.status = ${STATUS.paused}))`;
 
 /**
  * Rows `(id, turns, rate_turns, kept_until)` of the jobs that hold permits: no more than the nodes have room for. `kept_until` is set for
@@ -53,7 +54,7 @@ export const blockerOf = (schema: string, line: string): string => `coalesce(
  */
 export const turnHolders = (schema: string, now: string): string => `
   (select j.id, j.turns, j.rate_turns, null::timestamptz as kept_until from ${schema}.job j
-    where j.status = 1 and j.line is not null order by j.bucket)
+    where j.status = ${STATUS.running} and j.line is not null order by j.bucket)
   union all
   select k.job_id, k.turns, k.rate_turns, k.until from (${keptPermits(now, `${schema}.`)}) k`;
 

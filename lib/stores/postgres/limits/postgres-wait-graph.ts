@@ -7,6 +7,7 @@ import { type Ask, ownTransaction, type PostgresSession } from '../session.js';
 import { isOf } from '../steps/batches.js';
 import { concurrencyOf, frontOf, limitOfTurn } from './limit-facts.js';
 import { LINE_ORDERS, splitTurn } from './stored-turns.js';
+import { LINE_ORDER, STATUS, UNDO } from '../job-codes.js';
 
 const MAX_ANCESTORS = 1_000;
 /** The first live children of a batch that are read. The healthy ones end, so those of a cycle move up. */
@@ -25,7 +26,7 @@ with recursive ancestors as (
   select $1::uuid as id, null::text as turn, 0 as depth
   union all
   select p.id, p.turn, a.depth + 1 from ancestors a cross join lateral (
-    select p.id, case when p.line_order > 0 then p.turns[1] end as turn
+    select p.id, case when p.line_order > ${LINE_ORDER.none} then p.turns[1] end as turn
       from ${schema}.batch b join ${schema}.job p on p.id = any (array[b.parent_id])
      where b.id = ${batchOf('a.id')} and ${isOf('a.id')} and b.ended_at is null
        and (select true from ${schema}.step s where s.job_id = p.id
@@ -37,13 +38,13 @@ select id::text, turn from ancestors where turn is not null order by depth`;
 
 /** The live job `j` has left its handler, and waits for nothing but batches. */
 const awaitsOnlyChildren = (schema: string, j: string): string =>
-  `(${j}.waits and ${j}.status <> 1 and ${j}.scheduled_at > ${NOW}
+  `(${j}.waits and ${j}.status <> ${STATUS.running} and ${j}.scheduled_at > ${NOW}
     and (select bool_and(o.signal is not distinct from '${BATCH_END}') from ${schema}.step_wait o where o.job_id = ${j}.id))`;
 
 /** A query for the first job of the ordered queue of `j`, if that is another job, which waits for its children. */
 const parentAhead = (schema: string, j: string): string => `
   select h.id, h.line_order from (${frontOf(schema, `${j}.line`, 1)}) f join ${schema}.job h on h.id = any (array[f.id])
-   where ${j}.line_order > 0 and ${j}.status = 3 and h.id <> ${j}.id and ${awaitsOnlyChildren(schema, 'h')}
+   where ${j}.line_order > ${LINE_ORDER.none} and ${j}.status = ${STATUS.waiting} and h.id <> ${j}.id and ${awaitsOnlyChildren(schema, 'h')}
      and (select ${concurrencyOf('r')} = 1 from ${schema}.limit_rule r where r.name = ${limitOfTurn(`${j}.turns[1]`)})
    limit 1`;
 
@@ -63,7 +64,7 @@ select a.id::text, c.id::text, null, null from asked a cross join lateral (
    cross join lateral (
      select c.id, c.status, c.waits, c.scheduled_at, c.line, c.line_order, c.turns, c.undo
        from ${schema}.job c where ${isOf('c.id')} order by c.id limit ${MAX_CHILDREN_READ}) c
-   where (not b.stopped or c.undo = 2) and (${awaitsOnlyChildren(schema, 'c')} or (select true from (${parentAhead(schema, 'c')}) h))
+   where (not b.stopped or c.undo = ${UNDO.begun}) and (${awaitsOnlyChildren(schema, 'c')} or (select true from (${parentAhead(schema, 'c')}) h))
    limit ${MAX_CHILDREN_FOLLOWED}
 ) c where ${awaitsOnlyChildren(schema, 'a')}`;
 
@@ -71,7 +72,7 @@ select a.id::text, c.id::text, null, null from asked a cross join lateral (
 const blockingParentsText = (schema: string): string => `
 select j.id::text as id
   from (select w.job_id from ${schema}.step_wait w where w.signal = '${BATCH_END}' order by w.signal, w.key limit ${MAX_BATCH_WAITS}) w
- cross join lateral (select j.id, j.line from ${schema}.job j where j.id = w.job_id and j.line_order > 0 limit 1) j
+ cross join lateral (select j.id, j.line from ${schema}.job j where j.id = w.job_id and j.line_order > ${LINE_ORDER.none} limit 1) j
  where (select count(*) from (${frontOf(schema, 'j.line', 2)}) f) > 1
  limit ${MAX_STARTS}`;
 

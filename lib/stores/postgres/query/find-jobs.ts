@@ -17,6 +17,7 @@ import { decodeJob } from './by-id.js';
 import { errorGroup, groupedLine, headline } from './error-text.js';
 import { askedAt, isAtWait, isWaiting, liveStatus } from './live-status.js';
 import { withWaitingFor } from './waiting-jobs.js';
+import { UNDO } from '../job-codes.js';
 
 /** Where a job can be: each is a table with indexes of its own, so each is asked for itself. */
 export type JobPlace = 'live' | 'history' | 'dead';
@@ -202,7 +203,7 @@ const OTHERS_OF: Readonly<Record<JobPlace, (parameters: Parameters) => string>> 
   live: (
     parameters,
   ) => `${liveStatus('j', parameters.now())}, null::jsonb, j.last_error, null::timestamptz, null::text,
-          j.pause_requested, j.bucket, j.undo = 2`,
+          j.pause_requested, j.bucket, j.undo = ${UNDO.begun}`,
   history: () => `h.outcome, h.result, h.error, h.ended_at, h.node, false, null::uuid, false`,
   dead: () => `'failed', null::jsonb, d.error, d.ended_at, d.node, false, null::uuid, false`,
 };

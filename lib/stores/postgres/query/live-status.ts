@@ -4,6 +4,7 @@
  * signal, a batch or its timer makes it due it shows as `waiting`.
  */
 import { LIVE_STATUSES } from '../../../jobs/job-status.js';
+import { STATUS } from '../job-codes.js';
 
 /** The store's time for a question; `offset` is a parameter. Unlike `storeClock` it is the same for all rows, and can bound an index scan. */
 export const askedAt = (offset: string): string =>
@@ -11,7 +12,7 @@ export const askedAt = (offset: string): string =>
 
 /** The live job `j` has left at a wait that has not ended, and is not paused. Never null. */
 export const isAtWait = (j: string, now: string): string =>
-  `(${j}.waits is true and ${j}.status in (0, 3) and ${j}.scheduled_at > ${now})`;
+  `(${j}.waits is true and ${j}.status in (${STATUS.pending}, ${STATUS.waiting}) and ${j}.scheduled_at > ${now})`;
 
 /** Of a row `j` that is stored as waiting: no limit holds it back yet. Never null. */
 const awaitsItsTime = (j: string, now: string): string =>
@@ -19,13 +20,13 @@ const awaitsItsTime = (j: string, now: string): string =>
 
 /** The live job `j` waits for a limit. */
 export const isWaiting = (j: string, now: string): string =>
-  `(${j}.status = 3 and not ${awaitsItsTime(j, now)})`;
+  `(${j}.status = ${STATUS.waiting} and not ${awaitsItsTime(j, now)})`;
 
 const NAMES = `(array[${LIVE_STATUSES.map((status) => `'${status}'`).join(', ')}])`;
 
 /** The status of the live job `j`, as text. */
 export const liveStatus = (j: string, now: string): string =>
-  `case when ${isAtWait(j, now)} then 'waiting' when ${j}.status = 3 and ${awaitsItsTime(j, now)} then 'pending'
+  `case when ${isAtWait(j, now)} then 'waiting' when ${j}.status = ${STATUS.waiting} and ${awaitsItsTime(j, now)} then 'pending'
         else ${NAMES}[${j}.status + 1] end`;
 
 /** The status of the row `v` of the view `jobs`, which knows neither lines nor the store's clock. */

@@ -23,6 +23,7 @@ import { decodeTurns, LINE_ORDERS } from '../limits/stored-turns.js';
 import { placeOf } from '../migrations/0010-limits.js';
 import { type Ask, ownTransaction, type PostgresSession } from '../session.js';
 import { askedAt, isAtWait } from './live-status.js';
+import { LINE_ORDER } from '../job-codes.js';
 
 const NOW = askedAt('$1');
 
@@ -41,7 +42,7 @@ held as materialized (
 )
 select json_strip_nulls(to_json(f))::text as facts from (
   select a.id, a.line_order, a.turns, a.rate_turns, front.*,
-         case when a.line_order = 2 then ${blockerOf(schema, 'a.line')} end as "blockedBy",
+         case when a.line_order = ${LINE_ORDER.held} then ${blockerOf(schema, 'a.line')} end as "blockedBy",
          (select json_agg((select to_jsonb(s) || coalesce((select turns from held) -> t.turn, '{}') from (
                     select ${concurrencyOf('r')} as concurrency, r.paused_at is not null as paused,
                            ${freeTimes(schema, 'r', ['t.turn', 't.rate_turn'], NOW)}

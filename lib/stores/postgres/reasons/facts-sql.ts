@@ -11,6 +11,7 @@ import { isAtWait, viewStatus } from '../query/live-status.js';
 import { type MakeStatement, storeClock } from '../sql.js';
 import { isOf } from '../steps/batches.js';
 import { hasMark, isInHashedRange, withoutMark } from '../version-marks.js';
+import { STATUS } from '../job-codes.js';
 
 /** Pending and waiting jobs that a diagnosis reads, shared evenly by the lanes and priorities that have any. */
 const MOST_SAMPLED = 5_000;
@@ -54,7 +55,7 @@ select ${NOW} as now,
        case when v.status in ('pending', 'waiting') and v.scheduled_at <= ${NOW} then (select count(*) from (
          select from generate_series(v.priority::int, 4) as p cross join lateral (
            select from ${schema}.job j
-            where j.status = 0 and j.crashes < 2 and j.lane = v.lane and j.priority = p::smallint
+            where j.status = ${STATUS.pending} and j.crashes < 2 and j.lane = v.lane and j.priority = p::smallint
               and (j.scheduled_at, j.id) < (case when p = v.priority then v.scheduled_at else ${NOW} end, v.id)
             order by j.lane, j.priority, j.scheduled_at, j.id limit ${MOST_COUNTED}) s
           limit ${MOST_COUNTED}) a) end as ahead
@@ -94,7 +95,7 @@ select ${all(`
                   select b.lane, b.priority, b.kind, b.status, held.* from ${schema}.bucket b cross join lateral (
                     select count(*) as claimed, count(*) filter (where j.crashes >= 2) as suspects from (
                       select j.crashes from ${schema}.job j
-                       where $4::boolean and n.handlers && $3::text[] and j.status = 1 and j.bucket = b.id
+                       where $4::boolean and n.handlers && $3::text[] and j.status = ${STATUS.running} and j.bucket = b.id
                        limit coalesce((own.profile ->> 'slots')::int, 0)) j) held
                    where b.node_id = n.id and b.node_epoch = n.epoch`)} as buckets
            from ${schema}.node n left join lateral (
@@ -159,7 +160,7 @@ sampled as (
   union
   select ${columns} from ${schema}.job j where j.id = any (array(select head from kinds)) and (${WAITING}) is true
   union all
-  (select ${columns} from ${schema}.job j where j.status = 0 and j.crashes >= 2 order by j.lane, j.scheduled_at, j.id limit ${MOST_COUNTED})
+  (select ${columns} from ${schema}.job j where j.status = ${STATUS.pending} and j.crashes >= 2 order by j.lane, j.scheduled_at, j.id limit ${MOST_COUNTED})
 )
 ${facts(`
 select ${NOW} as now, $2::text as schema,

@@ -8,6 +8,7 @@ import { RETENTION_CHUNK } from '../history/retention.js';
 import { ownTransaction, type PostgresSession, retriedRollback } from '../session.js';
 import { type MakeStatement, type Row, storeClock } from '../sql.js';
 import { nextRevision } from './write.js';
+import { STATUS, UNDO } from '../job-codes.js';
 
 /** Occurrences that one statement deletes at most. */
 const DELETE_CHUNK = 20_000;
@@ -47,11 +48,11 @@ const cancelText = (schema: string, condition: string, locking: string): string 
 with clock as materialized (select ${storeClock('$1')} as now),
 candidates as materialized (
   select j.id from ${schema}.job j
-   where ${ofSchedule} = any ($2::text[]) and j.status <> 1 and j.undo is distinct from 2 ${condition}
+   where ${ofSchedule} = any ($2::text[]) and j.status <> ${STATUS.running} and j.undo is distinct from ${UNDO.begun} ${condition}
    order by ${ofSchedule} limit ${String(CANCEL_CHUNK)}
 ),
 taken as materialized (
-  select j.* from ${schema}.job j where j.id = any (array(select id from candidates)) and j.status <> 1
+  select j.* from ${schema}.job j where j.id = any (array(select id from candidates)) and j.status <> ${STATUS.running}
    order by j.id for update of j ${locking}
 ),${canceling(schema)}
 select o.id::text as id, o.metadata ->> '${RECURRENCE_KEYS.schedule}' as schedule, null as candidates from owned o

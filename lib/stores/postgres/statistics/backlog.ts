@@ -10,6 +10,7 @@ import { type Ask, type PostgresSession } from '../session.js';
 import { ALL_RANKS, type MakeStatement, storeClock } from '../sql.js';
 import { findStartable, type LimitedStream, type StartableJobs } from './limited-backlog.js';
 import { sampledRows, strideOf } from './sample.js';
+import { STATUS } from '../job-codes.js';
 
 /** Shared among the streams that have jobs, each of which gets enough for a small lane, unless that would be more than the most. */
 const COUNTED_JOBS = 20_000;
@@ -116,7 +117,7 @@ counted (lane, priority, kind, jobs, at_wait, cut, oldest) as materialized (
   union all ${ofLanes('due', `${SUSPECT} and ${DUE}`, 'j.scheduled_at, j.id')}
   union all ${ofLanes('delayed', `${SUSPECT} and ${DELAYED}`, 'j.scheduled_at, j.id')}
   union all ${ofLanes('paused', PAUSED, 'j.id')}
-  union all select j.lane, j.priority, 'running', count(*), 0, false, null from ${schema}.job j where j.status = 1 group by 1, 2
+  union all select j.lane, j.priority, 'running', count(*), 0, false, null from ${schema}.job j where j.status = ${STATUS.running} group by 1, 2
 ),
 size as materialized (${strideOf(schema, 'live', SAMPLED_PAGES)}),
 sampled as (
@@ -125,7 +126,7 @@ sampled as (
               when ${WAITING} then 'waiting' else 'due' end as kind,
          count(*) * (select stride from size) as jobs
     from size s, ${sampledRows(schema, 'live')}
-   where j.status <> 1 and exists (select from counted where cut) group by 1, 2, 3
+   where j.status <> ${STATUS.running} and exists (select from counted where cut) group by 1, 2, 3
 ),
 kinds as (
   select lane, priority, kind, bool_or(cut) as cut, min(oldest) as oldest,

@@ -24,6 +24,7 @@ import { placeOf, standsInLine } from '../migrations/0010-limits.js';
 import { askedAt } from '../query/live-status.js';
 import { type Ask, type PostgresSession } from '../session.js';
 import { type MakeStatement } from '../sql.js';
+import { LINE_ORDER, STATUS } from '../job-codes.js';
 
 /** The oldest jobs that are read, shared among the streams. Each stream gets enough for a small lane, unless that exceeds the maximum. */
 const OLDEST_JOBS = 2_000;
@@ -108,8 +109,8 @@ sample as (
 ),
 lines as materialized (
   -- An ordered job whose limit nobody has declared was enqueued under a limit of 1.
-  select line, sum(old) as oldest_jobs, max(line_order) = 2 as may_be_blocked,
-         bool_or(line_order > 0 and coalesce(${ruleOf('turn', 'concurrency')}, 1) = 1) as is_strict
+  select line, sum(old) as oldest_jobs, max(line_order) = ${LINE_ORDER.held} as may_be_blocked,
+         bool_or(line_order > ${LINE_ORDER.none} and coalesce(${ruleOf('turn', 'concurrency')}, 1) = 1) as is_strict
     from (select j.*, 1 as old from json_to_recordset($2::json) as s (lane text, priority smallint) cross join lateral (
             select j.line, j.line_order, j.turns[1] as turn from ${schema}.job j
              where ${WAITING} and j.lane = s.lane and j.priority = s.priority and j.scheduled_at <= ${NOW}
@@ -134,7 +135,7 @@ fronts as materialized (
                 select j.id, j.name, j.lane, j.priority, j.status, j.scheduled_at, j.turns, j.rate_turns from ${schema}.job j
                  where j.line = l.line and ${standsInLine('j')} and ${placeOf('j')} <= ${NOW}
                  order by j.line, ${placeOf('j')}, j.id limit l.max_jobs) q) q
-       where q.status = 3 and q.scheduled_at <= ${NOW} group by 1, 2, 3, 4, 5) q
+       where q.status = ${STATUS.waiting} and q.scheduled_at <= ${NOW} group by 1, 2, 3, 4, 5) q
 ),
 free (permit, jobs) as (
   select 'c' || turn, ${ruleOf('turn', 'concurrency')} - sum(taken)

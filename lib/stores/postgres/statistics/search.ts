@@ -23,6 +23,7 @@ import { withWaitingFor } from '../query/waiting-jobs.js';
 import { type Ask, type PostgresSession } from '../session.js';
 import { ALL_RANKS } from '../sql.js';
 import { ERROR_REACH, IS_ESTIMATED, type Reach, survey, USUAL_REACH } from './sample.js';
+import { STATUS } from '../job-codes.js';
 
 const DAY_MS = 86_400_000;
 /** So many rows are worth fetching one by one, out of the order of ids. */
@@ -195,7 +196,7 @@ function indexRanges(place: JobPlace, query: JobQuery, parameters: Parameters): 
     ...(wants('pending') || wants('waiting') ? [rangeOfWaiting(query, parameters)] : []),
     ...(wants('paused') ? [`${PAUSED} and ${inLanes}`] : []),
     // No more than the nodes have room for.
-    ...(wants('running') ? [`j.status = 1 and ${inLanes}`] : []),
+    ...(wants('running') ? [`j.status = ${STATUS.running} and ${inLanes}`] : []),
   ];
 }
 

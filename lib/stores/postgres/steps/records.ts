@@ -10,9 +10,10 @@ import { STANDSTILL_MS } from '../exchange/settle-within.js';
 import { requireGeneration } from '../failover/generation.js';
 import { type PostgresSession } from '../session.js';
 import { type MakeStatement, type MarkableStatement, type Row, storeClock } from '../sql.js';
+import { STATUS, UNDO } from '../job-codes.js';
 
 /** As the fence of settle.ts: in a form that goes by the primary key. */
-const IS_HELD = 'j.id = any (array[g.id]) and j.claim_seq = g.seq and j.status is not distinct from 1';
+const IS_HELD = `j.id = any (array[g.id]) and j.claim_seq = g.seq and j.status is not distinct from ${STATUS.running}`;
 
 /** Joins the claims `g (id, seq)` with the rows `j` of the jobs that still hold them. */
 export const isHeld = (schema: string): string => `${IS_HELD} and ${requireGeneration(schema)}`;
@@ -34,10 +35,10 @@ export const isRolledBack = (schema: string): string =>
      where c.job_id = s.job_id and c.name = s.name and c.claim_seq = s.needs_commit) is null)`;
 
 /** What a write says of the undo. */
-const UNDO = { asItWas: 0, owed: 1, none: 2 };
+const UNDO_WRITE = { asItWas: 0, owed: 1, none: 2 };
 
 /**
- * `$1` offset, `$2` records; of their jobs `$3` ids, sorted, `$4` claims, `$5` {@link UNDO} and `$6` whether they advance. Unless it is
+ * `$1` offset, `$2` records; of their jobs `$3` ids, sorted, `$4` claims, `$5` {@link UNDO_WRITE} and `$6` whether they advance. Unless it is
  * `plain`: `$7` branches, `$8` records to forget or unawait, `$9` records that have got a compensation and `$10` jobs that get hashed keys.
  * The job's row is locked, so that a rescue or a cancel comes before, and this is refused,
  * or after, and sees it. It is written only where something changes. Rows find their values without a join, as in settle.ts.
@@ -49,7 +50,7 @@ function writeText(
   const standstill =
     locks === 'within' ? `, set_config('idle_in_transaction_session_timeout', '${STANDSTILL_MS}', true)` : '';
   const own = (values: string): string => `(${values})[width_bucket(j.id, $3::uuid[])]`;
-  const undo = `case when j.undo = 2 then 2 else case ${own('$5::int[]')} when ${UNDO.asItWas} then j.undo when ${UNDO.owed} then 1 end end`;
+  const undo = `case when j.undo = ${UNDO.begun} then ${UNDO.begun} else case ${own('$5::int[]')} when ${UNDO_WRITE.asItWas} then j.undo when ${UNDO_WRITE.owed} then ${UNDO.owed} end end`;
   const advances = own('$6::boolean[]');
   const waits = plain ? 'false' : 'j.id in (select id from branches)';
   const getsHashedKeys = plain ? 'false' : `j.id = any ($10::uuid[])`;
@@ -68,7 +69,7 @@ held as materialized (
   select j.id, j.version <> ${version} or j.undo is distinct from ${undo} or (j.failures + j.crashes > 0 and ${advances})
                or (${waits} and (j.waits is null or j.woken)) as changes
     from ${schema}.job j
-   where j.id = any ($3::uuid[]) and j.claim_seq = ${own('$4::bigint[]')} and j.status is not distinct from 1 and ${requireGeneration(schema)}
+   where j.id = any ($3::uuid[]) and j.claim_seq = ${own('$4::bigint[]')} and j.status is not distinct from ${STATUS.running} and ${requireGeneration(schema)}
      ${locks === 'skip' ? 'for update skip locked' : 'and exists (select from clock) for update of j'}
 ),
 marked as (
@@ -237,7 +238,7 @@ function recordParameters(session: PostgresSession, writes: readonly StepWrite[]
     `[${rows.join()}]`,
     sorted.map(({ id }) => id),
     sorted.map(({ claimSeq }) => claimSeq),
-    sorted.map(({ undo }) => UNDO[undo ?? 'asItWas']),
+    sorted.map(({ undo }) => UNDO_WRITE[undo ?? 'asItWas']),
     sorted.map(({ advances = false }) => advances),
   ];
 }

@@ -5,6 +5,7 @@ import { type NewSignal, type Woken } from '../../../store/step-store.js';
 import { isInside } from '../callers-transaction.js';
 import { type PostgresSession } from '../session.js';
 import { FIRST_ID, type MakeStatement, type MarkableStatement, storeClock } from '../sql.js';
+import { STATUS } from '../job-codes.js';
 
 /** One wake takes so many signals, and so many jobs of each. */
 const MOST_NEWS = 200;
@@ -61,14 +62,14 @@ held as materialized (
 ),
 heads as materialized (
   select s.lane, s.priority, least(c.now, (
-           select p.scheduled_at from ${schema}.job p where p.status = 0 and p.crashes < 2 and p.lane = s.lane and p.priority = s.priority
+           select p.scheduled_at from ${schema}.job p where p.status = ${STATUS.pending} and p.crashes < 2 and p.lane = s.lane and p.priority = s.priority
             order by p.lane, p.priority, p.scheduled_at, p.id limit 1)) as at
-    from clock c cross join (select distinct lane, priority from held where status <> 1 and sleeps) s
+    from clock c cross join (select distinct lane, priority from held where status <> ${STATUS.running} and sleeps) s
 ),
-marked as (update ${schema}.job j set woken = true where j.id = any (array(select id from held where status = 1))),
+marked as (update ${schema}.job j set woken = true where j.id = any (array(select id from held where status = ${STATUS.running}))),
 woken as (
   update ${schema}.job j set waits = false, scheduled_at = (select h.at from heads h where h.lane = j.lane and h.priority = j.priority)
-   where j.id = any (array(select id from held where status <> 1 and sleeps))
+   where j.id = any (array(select id from held where status <> ${STATUS.running} and sleeps))
 ),
 rest as materialized (
   select w.place, max(w.job_id::text)::uuid as last, bool_or(w.is_held) as is_held
