@@ -2,6 +2,7 @@
 import { type DefaultTransaction } from './transaction-types.js';
 import { type Duration } from '../support/input/values.js';
 import { type Backoff } from './backoff.js';
+import { type PlainAttributes } from './job-attributes.js';
 import { type JobPriority } from './priority.js';
 import { type WithRetry } from './retry-option.js';
 
@@ -21,15 +22,13 @@ export type EnqueueWhen =
   | { delay?: undefined; /** A time in the past is now. */ runAt?: Date | undefined };
 
 /** What one job may say that its definition does not, or says otherwise. */
-export interface EnqueueOverrides extends WithRetry {
+export interface EnqueueOverrides extends PlainAttributes, WithRetry {
   /** @defaultValue the definition's */
   priority?: JobPriority | undefined;
   /** @defaultValue the definition's */
   lane?: string | undefined;
   /** At most 20, each 1 to 100 characters. */
   tags?: readonly string[] | undefined;
-  /** Failures that are followed by another execution, for this job. @defaultValue the definition's, at the time of the failure */
-  maxRetries?: number | undefined;
   /** @defaultValue the definition's, at the time of the failure */
   backoff?: Backoff | undefined;
   /** The longest that one execution may run. @defaultValue the definition's, at the time of the execution */

@@ -319,7 +319,7 @@ export class JsonWriter {
 }
 
 /** For Ratchet's own objects and arrays, in place of `JSON.stringify`, which obeys any `toJSON` that the app has put on a prototype. */
-export function jsonText(value: object): string {
+export function jsonText(value: object | string | number | boolean | null): string {
   return new JsonWriter('clean', 'value', Number.POSITIVE_INFINITY).write(value);
 }
 

@@ -1,6 +1,6 @@
 /** What a worker asks for a bucket and what it hears, and what keeps it right: parts of the port `JobStore`. */
 
-import { type ResolvedBackoff } from '../jobs/backoff.js';
+import { type JobAttributes } from '../jobs/job-attributes.js';
 import { type ExecutionOutcome } from '../jobs/job-status.js';
 import { type PriorityRank } from '../jobs/priority.js';
 import { type JobTurns, type Turn } from '../jobs/turns.js';
@@ -135,7 +135,7 @@ export interface ExchangeAnswer {
 }
 
 /** A job that this node may run now. */
-export interface ClaimedJob {
+export interface ClaimedJob extends JobAttributes {
   readonly id: string;
   readonly name: string;
   /** As in its row: above that of its handler when it has recorded steps (`STEPS_MARK`). */
@@ -157,16 +157,8 @@ export interface ClaimedJob {
   readonly executions: number;
   readonly failures: number;
   readonly crashes: number;
-  readonly maxRetries: number | undefined;
-  readonly backoff: ResolvedBackoff | undefined;
-  readonly timeoutMs: number | undefined;
-  readonly businessKey: string | undefined;
-  readonly idempotencyKey?: string | undefined;
-  readonly tags: readonly string[];
-  readonly metadata: unknown;
   /** As it was enqueued. The job of a failure handler has that of the failed job. */
   readonly trace?: string | undefined;
-  readonly parentId: string | undefined;
   readonly lastError: string | undefined;
   /** Since the first of the outcomes in a row that had `outage`. */
   readonly outageMs?: number | undefined;

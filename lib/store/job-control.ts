@@ -1,9 +1,10 @@
 /** Questions about jobs, what is done to jobs, and what comes of it: parts of the port `JobStore`. */
+import { type ShownAttributes } from '../jobs/job-attributes.js';
 import { type ExecutionOutcome, type JobStatus, type TerminalJobStatus } from '../jobs/job-status.js';
 import { type PriorityRank } from '../jobs/priority.js';
 
 /** A job as people ask for it: live, finished, or in the dead letter. */
-export interface JobView {
+export interface JobView extends ShownAttributes {
   readonly id: string;
   readonly name: string;
   readonly version: number;
@@ -25,11 +26,6 @@ export interface JobView {
   readonly failures: number;
   readonly crashes: number;
   readonly claimSeq: string;
-  readonly maxRetries: number | undefined;
-  readonly businessKey: string | undefined;
-  readonly tags: readonly string[];
-  readonly metadata: unknown;
-  readonly parentId: string | undefined;
   /** It runs, and is paused when this execution ends without ending the job. */
   readonly pauseRequested: boolean;
   /** Of a job that is `waiting`, unless it has ended while it was being read. */

@@ -27,6 +27,7 @@ import { type Recurrence, recurrenceOf } from '../../jobs/recurrence.js';
 import { type TimerWait } from '../../jobs/steps.js';
 import { redactedHeadline, redactedMessage } from '../../support/logging/redact-error.js';
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
+import { type ContextAttribute } from '../../jobs/job-attributes.js';
 import { type ClaimedJob } from '../../store/job-store.js';
 import { Alarm, type Clock, inOwnContext } from '../../support/timing/clock.js';
 import { type JobSteps, type WaitResult } from '../steps/job-steps.js';
@@ -79,13 +80,16 @@ export function runInJob<T>(context: JobContext, work: () => T): T {
   );
 }
 
+/** Makes the compiler ask for each attribute of a job, in `JobContext` and as a getter here. */
+type AttributeGetters = Pick<JobContext, ContextAttribute> & Record<ContextAttribute, unknown>;
+
 /**
  * The context of one execution: a `JobContext`, which is a `RecurringContext` when it stands for an occurrence. Cheap to make:
  * signal and logger come into being when a handler asks for them.
  */
 export class ExecutionContext
   extends JobContext
-  implements RecurringContext, StepsContext, StepsAwareContext
+  implements RecurringContext, StepsContext, StepsAwareContext, AttributeGetters
 {
   /** Set once the payload has been decoded, before the handler's first line. */
   override payload: unknown = undefined;

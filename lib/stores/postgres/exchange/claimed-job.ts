@@ -3,9 +3,9 @@
  * two dozen columns for each would cost the server and the driver more than the rest of the worker does.
  */
 
-import { type ResolvedBackoff } from '../../../jobs/backoff.js';
 import { claimOrder, type PriorityRank } from '../../../jobs/priority.js';
 import { type ClaimedJob } from '../../../store/job-store.js';
+import { ATTRIBUTE_COLUMNS } from '../job-columns.js';
 import { decodeTurns } from '../limits/stored-turns.js';
 
 type Usual = [
@@ -27,14 +27,7 @@ type Usual = [
 type Rare = [
   failures: number,
   crashes: number,
-  maxRetries: number | null,
-  backoff: ResolvedBackoff | null,
-  timeoutMs: number | null,
-  businessKey: string | null,
-  idempotencyKey: string | null,
-  tags: string[] | null,
-  metadata: unknown,
-  parentId: string | null,
+  ...attributes: unknown[],
   lastError: string | null,
   outageSinceUs: number | null,
   limitKey: string | null,
@@ -44,10 +37,9 @@ type Rare = [
 /** `date_part`, since `extract` reckons in `numeric`. */
 const micros = (time: string): string => `(date_part('epoch', ${time}) * 1000000)::bigint`;
 
-/** The columns of {@link Rare} after its two counters. These lists agree by position: add to the end of each. */
-const RARE = `j.max_retries, j.backoff, j.timeout_ms, j.business_key, j.idempotency_key, j.tags, j.metadata, j.parent_id, j.last_error,
+/** The columns of {@link Rare} after its two counters. */
+const RARE = `${ATTRIBUTE_COLUMNS.map(({ column }) => `j.${column}`).join(', ')}, j.last_error,
                    ${micros('j.outage_since')}, j.limit_key, j.rate_turns`;
-const NOTHING_RARE: Rare = [0, 0, null, null, null, null, null, null, null, null, null, null, null, null];
 
 /** The payload of the live row `j`, where it is not inline. */
 export const largePayload = (schema: string): string =>
@@ -95,7 +87,7 @@ function decodeClaimedJob(row: Usual, lane: string, nowUs: number): ClaimedJob {
     payload,
     ...more
   ] = row;
-  let rare = NOTHING_RARE;
+  let rare: Rare | undefined;
   let trace: string | undefined;
   let turns: string[] | undefined;
   for (const part of more) {
@@ -103,23 +95,7 @@ function decodeClaimedJob(row: Usual, lane: string, nowUs: number): ClaimedJob {
     else if (Array.isArray(part)) rare = part;
     else ({ turns } = part);
   }
-  const [
-    failures,
-    crashes,
-    maxRetries,
-    backoff,
-    timeoutMs,
-    businessKey,
-    idempotencyKey,
-    tags,
-    metadata,
-    parentId,
-    lastError,
-    outageSinceUs,
-    limitKey,
-    rateTurns,
-  ] = rare;
-  return {
+  const job: ClaimedJob = {
     id,
     name,
     version,
@@ -134,20 +110,36 @@ function decodeClaimedJob(row: Usual, lane: string, nowUs: number): ClaimedJob {
     // One that was claimed ahead is counted when its outcome is recorded.
     executions: begun ? executions : executions + 1,
     begun: begun === 1,
-    failures,
-    crashes,
-    maxRetries: maxRetries ?? undefined,
-    backoff: backoff ?? undefined,
-    timeoutMs: timeoutMs ?? undefined,
-    businessKey: businessKey ?? undefined,
-    idempotencyKey: idempotencyKey ?? undefined,
-    tags: tags ?? [],
-    metadata: metadata ?? undefined,
+    failures: 0,
+    crashes: 0,
+    maxRetries: undefined,
+    backoff: undefined,
+    timeoutMs: undefined,
+    businessKey: undefined,
+    idempotencyKey: undefined,
+    tags: [],
+    metadata: undefined,
     trace,
-    parentId: parentId ?? undefined,
-    lastError: lastError ?? undefined,
-    outageMs: outageSinceUs === null ? undefined : (nowUs - outageSinceUs) / 1000,
-    limitKey: limitKey ?? undefined,
-    turns: turns ? decodeTurns(turns, rateTurns) : undefined,
+    parentId: undefined,
+    lastError: undefined,
+    outageMs: undefined,
+    limitKey: undefined,
+    turns: turns && decodeTurns(turns, (rare?.at(-1) ?? null) as string[] | null),
   };
+  if (rare) fillRare(job, rare, nowUs);
+  return job;
+}
+
+function fillRare(job: Partial<Record<keyof ClaimedJob, unknown>>, rare: Rare, nowUs: number): void {
+  let index = 0;
+  job.failures = rare[index++];
+  job.crashes = rare[index++];
+  for (const { name } of ATTRIBUTE_COLUMNS) {
+    const value = rare[index++];
+    if (value !== null) job[name] = value;
+  }
+  job.lastError = rare[index++] ?? undefined;
+  const outageSinceUs = rare[index++] as number | null;
+  if (outageSinceUs !== null) job.outageMs = (nowUs - outageSinceUs) / 1000;
+  job.limitKey = rare[index] ?? undefined;
 }

@@ -4,7 +4,8 @@ import { isoText, jsonText } from '../../../jobs/json-writer.js';
 import { type NewJob, type StoreTransaction } from '../../../store/job-store.js';
 import { isInside } from '../callers-transaction.js';
 import { requireGeneration } from '../failover/generation.js';
-import { GIVEN, GIVEN_TYPED, KEPT, LIMIT_COLUMNS } from '../job-columns.js';
+import { PLAIN_ATTRIBUTES } from '../../../jobs/job-attributes.js';
+import { columnOf, GIVEN, GIVEN_TYPED, KEPT, LIMIT_COLUMNS } from '../job-columns.js';
 import { TURN_COLUMNS_TYPED, turnFields } from '../limits/stored-turns.js';
 import { type PostgresSession } from '../session.js';
 import { columnsOf, KEY_LOCK_TIMEOUT, type MakeStatement, storeClock } from '../sql.js';
@@ -265,7 +266,7 @@ function areAlike(a: NewJob, b: NewJob): boolean {
     a.priority === b.priority &&
     a.delayMs === b.delayMs &&
     a.runAt === b.runAt &&
-    a.maxRetries === b.maxRetries &&
+    PLAIN_ATTRIBUTES.every((name) => a[name] === b[name]) &&
     a.backoff === b.backoff &&
     a.timeoutMs === b.timeoutMs &&
     a.metadata === b.metadata &&
@@ -289,7 +290,9 @@ function fieldsOf(job: NewJob, payload: string, called: number | null): string {
   else if (job.delayMs > 0) row += `,"delay_ms":${String(job.delayMs)}`;
 
   if (called !== null) row += `,"called_us":${String(called)}`;
-  if (job.maxRetries !== undefined) row += `,"max_retries":${String(job.maxRetries)}`;
+  for (const name of PLAIN_ATTRIBUTES) {
+    if (job[name] !== undefined) row += `,"${columnOf(name)}":${jsonText(job[name])}`;
+  }
   if (job.backoff) row += `,"backoff":${jsonText(job.backoff)}`;
   if (job.timeoutMs !== undefined) row += `,"timeout_ms":${String(job.timeoutMs)}`;
   if (job.businessKey !== undefined) row += `,"business_key":${text(job.businessKey)}`;
@@ -315,13 +318,14 @@ export function requireStorable(
 ): Promise<void> {
   return session.encoding.require(
     jobs,
-    ({ name, lane, payload, metadata, tags, businessKey, idempotencyKey, limits, limitKey }) => [
+    ({ name, lane, payload, metadata, tags, businessKey, idempotencyKey, limits, limitKey, ...job }) => [
       name,
       {
         name,
         lane,
         payload,
         metadata,
+        ...Object.fromEntries(PLAIN_ATTRIBUTES.map((one) => [one, jsonText(job[one] ?? null)])),
         tags: tags.join(),
         businessKey,
         idempotencyKey: idempotencyKey?.key,

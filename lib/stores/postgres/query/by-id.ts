@@ -15,7 +15,8 @@ import {
   type WatchedAnswer,
   type WatchMarks,
 } from '../../../store/watched-jobs.js';
-import { SHOWN } from '../job-columns.js';
+import { type ShownAttributes } from '../../../jobs/job-attributes.js';
+import { ATTRIBUTE_COLUMNS, SHOWN } from '../job-columns.js';
 import { type PostgresSession } from '../session.js';
 import { type MakeStatement, type Row, storedWeight } from '../sql.js';
 import { askedAt, liveStatus, viewStatus } from './live-status.js';
@@ -151,14 +152,16 @@ export function decodeJob(row: Row): JobView {
     failures: v['failures'] as number,
     crashes: v['crashes'] as number,
     claimSeq: v['claim_seq'] as string,
-    maxRetries: optional(v['max_retries']),
-    businessKey: optional(v['business_key']),
-    tags: (v['tags'] as string[] | null) ?? [],
-    metadata: optional(v['metadata']),
-    parentId: optional(v['parent_id']),
+    ...decodeAttributes(v),
     pauseRequested: v['pause_requested'] as boolean,
     ...(v['undoing'] === true && { undoing: true }),
   };
+}
+
+function decodeAttributes(v: Json): ShownAttributes {
+  const shown = ATTRIBUTE_COLUMNS.filter(({ isShown }) => isShown);
+  const attributes = Object.fromEntries(shown.map(({ name, column }) => [name, v[column] ?? undefined]));
+  return { ...attributes, tags: v['tags'] ?? [] } as ShownAttributes;
 }
 
 function decodeExecution(row: Row): ExecutionView {
