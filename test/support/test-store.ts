@@ -5,11 +5,13 @@
 import { describe, it } from '@jest/globals';
 import { type StoreConnection, type StoreContext } from '../../lib/store/store.js';
 import { standaloneContext } from '../../lib/store/standalone-context.js';
+import { memoryEntry } from './stores/memory.js';
 import { postgresEntry } from './stores/postgres.js';
 import { type CreatedStore, type StoreEntry } from './stores/store-entry.js';
 
 const STORES: Record<string, StoreEntry> = {
   postgres: postgresEntry,
+  memory: memoryEntry,
 };
 
 export const TEST_STORE = process.env['RATCHET_TEST_STORE'] ?? 'postgres';

@@ -1,0 +1,85 @@
+/** The rules of a claim: which job comes first, what the claim changes, and what the worker is told. */
+import { claimOrder, type PriorityRank } from '../../jobs/priority.js';
+import { type ClaimedJob, type HandlerFilter } from '../exchange.js';
+import { type BucketRef } from '../membership.js';
+import { type JobAttributes, type JobState, started } from './job-state.js';
+
+export interface QueuedJob {
+  readonly id: string;
+  readonly priority: PriorityRank;
+  readonly scheduledAt: Date;
+}
+
+/** Orders jobs by their due times, and then by their ids. Among jobs of one priority, this is the claim order. */
+export function compareDue(one: QueuedJob, other: QueuedJob): number {
+  return one.scheduledAt.getTime() - other.scheduledAt.getTime() || compareIds(one, other);
+}
+
+export function compareIds(one: { readonly id: string }, other: { readonly id: string }): number {
+  return one.id < other.id ? -1 : Number(one.id > other.id);
+}
+
+/** Returns the comparison that orders due jobs for a claim. A job rises by one priority for each `boostMs` that it has been due. */
+export function byClaimOrder(now: Date, boostMs: number): (one: QueuedJob, other: QueuedJob) => number {
+  const levelOf = ({ priority, scheduledAt }: QueuedJob): number =>
+    claimOrder(priority, now.getTime() - scheduledAt.getTime(), boostMs);
+  return (one, other) => levelOf(other) - levelOf(one) || compareDue(one, other);
+}
+
+/** A job that was running in two crashes may be their cause. A claim takes at most one such job, and only if the node asks for it. */
+export function isSuspect({ crashes }: JobState): boolean {
+  return crashes >= 2;
+}
+
+export function canRun(handlers: readonly HandlerFilter[], job: HandlerFilter): boolean {
+  return handlers.some(({ name, version }) => name === job.name && version >= job.version);
+}
+
+/** @param begunAt - is `undefined` for a job that is claimed ahead. */
+export function afterClaim(job: JobState, bucket: BucketRef, begunAt: Date | undefined): JobState {
+  const claimSeq = job.claimSeq + 1;
+  return started({ ...job, status: 'running', claimSeq, bucketId: bucket.id, node: bucket.node.id }, begunAt);
+}
+
+/** Describes a running job to its worker. The result shares no object with the store. */
+export function claimedJobOf(job: JobAttributes, state: JobState, now: Date): ClaimedJob {
+  return {
+    id: job.id,
+    name: job.name,
+    version: job.version + state.versionMark,
+    lane: state.lane,
+    priority: job.priority,
+    claimSeq: String(state.claimSeq),
+    payload: parsed(job.payload),
+    scheduledAt: new Date(state.scheduledAt),
+    place: state.scheduledAt.toISOString(),
+    createdAt: new Date(job.createdAt),
+    begun: state.begunAt !== undefined,
+    waitedMs: now.getTime() - state.scheduledAt.getTime(),
+    executions: state.executions + (state.begunAt ? 0 : 1),
+    failures: state.failures,
+    crashes: state.crashes,
+    maxRetries: job.maxRetries,
+    backoff: job.backoff && { ...job.backoff },
+    timeoutMs: job.timeoutMs,
+    businessKey: job.businessKey,
+    idempotencyKey: job.idempotencyKey?.key,
+    tags: [...job.tags],
+    metadata: parsed(job.metadata),
+    trace: job.trace,
+    parentId: parentIdOf(job),
+    lastError: state.error,
+    outageMs: state.outageSince && now.getTime() - state.outageSince.getTime(),
+    turns: state.limits?.turns.map((turn) => ({ ...turn })),
+    limitKey: job.limitKey,
+  };
+}
+
+/** The jobs of a batch that no job has sent have the batch as their parent. */
+export function parentIdOf({ parent, batch }: JobAttributes): string | undefined {
+  return (parent ?? batch)?.id;
+}
+
+export function parsed(json: string | undefined): unknown {
+  return json === undefined ? undefined : JSON.parse(json);
+}

@@ -1,0 +1,55 @@
+/** The job of an `@OnJobFailure` handler. A store inserts it in the same write that moves the failed job to the dead letter. */
+import { FAILURE_SUFFIX } from '../../jobs/define-job.js';
+import { type StoredFailure } from '../../jobs/job-failure.js';
+import { isoText, jsonText } from '../../jobs/json-writer.js';
+import { RECURRENCE_KEYS } from '../../jobs/recurrence.js';
+import { type NewJob } from '../new-job.js';
+import { parsed } from './claims.js';
+import { type JobAttributes, type JobState } from './job-state.js';
+
+/** @param lane - is the one that a node has registered for the failure handler. */
+export function failureJobOf(job: JobAttributes, failed: JobState, id: string, lane: string): NewJob {
+  const metadata = parsed(job.metadata) ?? null;
+  const failure: StoredFailure = {
+    payload: parsed(job.payload),
+    error: failed.error ?? '',
+    job: {
+      id: job.id,
+      name: job.name,
+      version: job.version,
+      lane: failed.lane,
+      priority: job.priority,
+      node: failed.node ?? null,
+      createdAt: isoText(job.createdAt),
+      failedAt: isoText(failed.endedAt ?? job.createdAt),
+      executions: failed.executions,
+      failures: failed.failures,
+      crashes: failed.crashes,
+      businessKey: job.businessKey ?? null,
+      tags: job.tags.length === 0 ? null : job.tags,
+      metadata,
+    },
+  };
+  const isOccurrence =
+    typeof metadata === 'object' && metadata !== null && RECURRENCE_KEYS.schedule in metadata;
+  return {
+    id,
+    name: job.name + FAILURE_SUFFIX,
+    version: 1,
+    lane,
+    priority: job.priority,
+    payload: jsonText(failure),
+    delayMs: 0,
+    tags: [],
+    metadata: isOccurrence ? withoutOccurrence(metadata) : job.metadata,
+    trace: job.trace,
+    parent: { id: job.id, claimSeq: String(failed.claimSeq) },
+  };
+}
+
+/** The failure handler's job is not an occurrence of the schedule, and must not keep the next one from running. */
+function withoutOccurrence(metadata: object): string | undefined {
+  const keys: readonly string[] = Object.values(RECURRENCE_KEYS);
+  const left = Object.entries(metadata).filter(([key]) => !keys.includes(key));
+  return left.length === 0 ? undefined : jsonText(Object.fromEntries(left));
+}

@@ -1,0 +1,43 @@
+/** The rules for the idempotency keys and business keys of new jobs. */
+import { type Inserted, type NewJob } from '../new-job.js';
+import { ended, type JobState } from './job-state.js';
+
+/** What the store knows about the keys before the insert. */
+export interface KnownKeys {
+  /** Returns the live job that holds a business key. */
+  holderOf(businessKey: string): { readonly id: string; readonly state: JobState } | undefined;
+  /** Returns the job of an idempotency key that has not expired. */
+  ownerOf(idempotencyKey: string): string | undefined;
+}
+
+/** Answers for each job of one insert, as if the earlier jobs of the call were stored. If one is `held`, the store inserts none. */
+export function judgeKeys(jobs: readonly NewJob[], known: KnownKeys): Inserted[] {
+  const holders = new Map<string, string>();
+  const owners = new Map<string, string>();
+  return jobs.map((job) => {
+    const key = job.idempotencyKey?.key;
+    const owner = key === undefined ? undefined : (owners.get(key) ?? known.ownerOf(key));
+    if (owner !== undefined) return { outcome: 'existing', id: owner };
+    const inserted = judgeBusinessKey(job, holders, known);
+    if (key !== undefined && 'id' in inserted) owners.set(key, inserted.id);
+    return inserted;
+  });
+}
+
+function judgeBusinessKey(job: NewJob, holders: Map<string, string>, known: KnownKeys): Inserted {
+  const { id, businessKey, onConflict } = job;
+  if (businessKey === undefined) return { outcome: 'created', id };
+  const stored = holders.has(businessKey) ? undefined : known.holderOf(businessKey);
+  const holder = holders.get(businessKey) ?? stored?.id;
+  // A job that is owed an undo can no more be replaced than a job that is running.
+  const running = stored?.state.status === 'running' || stored?.state.undo !== undefined;
+  if (holder === undefined || (stored && onConflict === 'replace' && !running)) {
+    holders.set(businessKey, id);
+    return { outcome: 'created', id, ...(stored && { replaced: stored.id }) };
+  }
+  return onConflict === 'return' ? { outcome: 'existing', id: holder } : { outcome: 'held', holder, running };
+}
+
+export function afterReplacement(job: JobState, successorId: string, now: Date): JobState {
+  return { ...ended(job, 'canceled', now), error: `superseded by ${successorId}` };
+}

@@ -1,0 +1,92 @@
+/** The rules for the outcome of an execution. PostgreSQL has them in `exchange/settle.ts` and `exchange/settle-within.ts`. */
+import { type Settlement } from '../exchange.js';
+import {
+  dueAt,
+  ended,
+  type Execution,
+  executionOf,
+  type JobChange,
+  type JobState,
+  released,
+  started,
+  undoing,
+} from './job-state.js';
+
+/** The due time of a job that waits without a timer. */
+const NEVER_DUE = new Date('9999-01-01T00:00:00Z');
+
+/**
+ * Decides what becomes of a running job whose claim is still held. The store then deletes a job that has succeeded with `drop`, and
+ * inserts the failure handler's job for one that has failed.
+ *
+ * @param firstTimer - is the earliest timer of the job's open waits.
+ */
+export function afterOutcome(
+  before: JobState,
+  settlement: Settlement,
+  now: Date,
+  firstTimer?: Date,
+): JobChange {
+  const { outcome, steps, limits, ranMs, result, progress = before.progress } = settlement;
+  if (limits) {
+    // No handler was called, so the execution that the claim counted is taken back.
+    const executions = before.executions - (before.begunAt ? 1 : 0);
+    return { state: { ...released(before), claimSeq: before.claimSeq + 1, executions, limits } };
+  }
+  const begunAt = ranMs === undefined ? undefined : new Date(now.getTime() - ranMs);
+  const job = started({ ...before, progress }, begunAt);
+  if (steps === 'waits') {
+    const scheduledAt = job.woken ? now : (firstTimer ?? NEVER_DUE);
+    const state = { ...released(job), scheduledAt, waits: true, woken: false, outageSince: undefined };
+    return { state, execution: executionOf(job, 'waited', now) };
+  }
+  if (steps === 'canceled') {
+    const state = { ...ended(job, 'canceled', now), error: undefined };
+    return { state, execution: executionOf(job, 'undone', now) };
+  }
+  if (outcome === 'succeeded') {
+    const state = { ...ended(job, outcome, now), result, error: undefined };
+    return { state, execution: executionOf(job, outcome, now) };
+  }
+  return outcome === 'failed' ? afterFailure(job, settlement, now) : afterSetback(job, settlement, now);
+}
+
+function afterFailure(job: JobState, { steps, error: given = '' }: Settlement, now: Date): JobChange {
+  const undo = steps === 'final' ? undefined : job.undo;
+  const error = undo === 'begun' ? `undo failed: ${given}` : given;
+  const execution = executionOf(job, 'failed', now, error);
+  if (undo === 'owed')
+    return {
+      state: { ...undoing(job), error, waits: false },
+      execution,
+      undoCause: JSON.stringify({ error }),
+    };
+  return { state: { ...ended(job, 'failed', now), error, failures: job.failures + 1 }, execution };
+}
+
+/** Handles a retry, a snooze and a release, after which the job runs again. */
+function afterSetback(job: JobState, { outcome, error, delayMs, outage }: Settlement, now: Date): JobChange {
+  // A release says nothing about the service, so it does not end an outage.
+  const outageSoFar = outage || outcome === 'released' ? job.outageSince : undefined;
+  const state = {
+    ...released(job),
+    scheduledAt: delayMs === undefined ? job.scheduledAt : dueAt({ delayMs }, now),
+    failures: job.failures + (outcome === 'retried' ? 1 : 0),
+    // The handler of a released job may still be running, and must be fenced off.
+    claimSeq: job.claimSeq + (outcome === 'released' ? 1 : 0),
+    error: outcome === 'retried' || outage ? error : job.error,
+    outageSince: outageSoFar ?? (outage ? now : undefined),
+    waits: false,
+  };
+  return { state, execution: job.begunAt && executionOf(job, outcome, now, error) };
+}
+
+/** Whether the handler may have gone on after this execution was closed, so that a late outcome can be added to it. */
+export function acceptsLateOutcome({ outcome }: Execution): boolean {
+  return ['crashed', 'released', 'canceled', 'retried', 'failed'].includes(outcome);
+}
+
+/** Whether the execution was closed by its own worker's outcome, and not by a rescue or cancel. */
+export function wasSettled({ outcome, beganAt }: Execution): boolean {
+  return outcome !== 'crashed' && outcome !== 'canceled' && beganAt !== undefined;
+}

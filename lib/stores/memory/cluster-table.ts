@@ -1,0 +1,82 @@
+/** The nodes, buckets and paused lanes of one schema. There are few of them, so they need no indexes. */
+import { type PriorityRank } from '../../jobs/priority.js';
+import {
+  type BeatRequest,
+  type BucketRef,
+  type BucketStatus,
+  type NodeRef,
+  type NodeRegistration,
+  type Notice,
+} from '../../store/membership.js';
+
+export interface MemoryNode extends NodeRef {
+  readonly registration: NodeRegistration;
+  readonly startedAt: Date;
+  state: 'running' | 'draining';
+  /** When someone drained the node by hand. */
+  drainedAt: Date | undefined;
+  heartbeatAt: Date;
+  lastBeat: BeatRequest | undefined;
+  readonly notices: Notice[];
+}
+
+export interface MemoryBucket {
+  readonly ref: BucketRef;
+  readonly createdAt: Date;
+  status: BucketStatus;
+  statusAt: Date;
+}
+
+export class ClusterTable {
+  /** Both maps are in the order of creation. */
+  readonly nodes = new Map<string, MemoryNode>();
+  readonly buckets = new Map<string, MemoryBucket>();
+  /** Has the time at which each lane was paused. */
+  readonly pausedLanes = new Map<string, Date>();
+  /** By the name of the job whose failures they handle. They outlive their nodes, until `forgetFailureHandlers`. */
+  readonly failureHandlers = new Map<string, { readonly lane: string; seenAt: Date }>();
+  lastEpoch = 0;
+
+  /** Returns the node if it is still registered under this epoch. */
+  node({ id, epoch }: NodeRef): MemoryNode | undefined {
+    const node = this.nodes.get(id);
+    return node?.epoch === epoch ? node : undefined;
+  }
+
+  /** Returns the bucket if it still belongs to its owner. */
+  bucket({ id, epoch }: BucketRef): MemoryBucket | undefined {
+    const bucket = this.buckets.get(id);
+    return bucket?.ref.epoch === epoch && bucket.status !== 'lost' ? bucket : undefined;
+  }
+
+  bucketsWhere(test: (ref: BucketRef, bucket: MemoryBucket) => boolean): MemoryBucket[] {
+    return [...this.buckets.values()].filter((bucket) => test(bucket.ref, bucket));
+  }
+
+  /** Says whether a bucket may claim, as the answer of an exchange does. */
+  standingOf(ref: BucketRef): { owned: boolean; completing: boolean; paused: boolean; mayClaim: boolean } {
+    const status = this.bucket(ref)?.status;
+    const [isActive, completing] = [status === 'active', status === 'completing'];
+    const paused = isActive && this.pausedLanes.has(ref.lane);
+    return { owned: isActive || completing, completing, paused, mayClaim: isActive && !paused };
+  }
+
+  nodesOf(lane: string): MemoryNode[] {
+    return [...this.nodes.values()].filter(({ registration }) => registration.lanes.includes(lane));
+  }
+
+  /** Returns the ids of a lane's running nodes if all of them have switched the priority off, and otherwise no ids. */
+  disabledBy(lane: string, priority: PriorityRank): string[] {
+    const running = this.nodesOf(lane).filter(({ state }) => state === 'running');
+    const isOff = running.every(({ registration }) => registration.disabled?.[lane]?.includes(priority));
+    return isOff ? running.map(({ id }) => id).sort() : [];
+  }
+}
+
+export function isSameNode(one: NodeRef, other: NodeRef): boolean {
+  return one.id === other.id && one.epoch === other.epoch;
+}
+
+export function ageMs(time: Date, now: Date): number {
+  return Math.max(0, now.getTime() - time.getTime());
+}

@@ -1,0 +1,65 @@
+/** Inserts jobs into the memory store, and applies actions to them. The functions are synchronous, so other parts can build on them. */
+import { type ControlAction, type ControlledJob } from '../../store/job-control.js';
+import { allOrNothing, type Inserted, type NewJob } from '../../store/new-job.js';
+import { afterAction } from '../../store/rules/actions.js';
+import { afterReplacement, judgeKeys } from '../../store/rules/keys.js';
+import { type MemoryJob } from './memory-job.js';
+import { type MemoryData } from './memory-session.js';
+
+export function insertJobs(data: MemoryData, given: readonly NewJob[], now: Date): readonly Inserted[] {
+  const { jobs, cluster } = data;
+  if (given.some(({ parent }) => parent && !jobs.held(parent)))
+    return given.map(() => ({ outcome: 'fenced' }));
+  const ownerOf = (key: string): string | undefined => {
+    const known = jobs.idempotencyKeys.get(key);
+    return known && known.expiresAtMs > now.getTime() ? known.id : undefined;
+  };
+  const answers = judgeKeys(given, { holderOf: (key) => jobs.holderOf(key), ownerOf });
+  const refusals = given.map(({ lane, priority }, index): Inserted => {
+    const nodes = answers[index]?.outcome === 'created' ? cluster.disabledBy(lane, priority) : [];
+    return nodes.length > 0 ? { outcome: 'disabled', nodes } : { outcome: 'left_out' };
+  });
+  if (refusals.some(({ outcome }) => outcome === 'disabled')) return refusals;
+  if (answers.some(({ outcome }) => outcome === 'held')) return allOrNothing(answers);
+
+  for (const [index, job] of given.entries()) {
+    const [answer, key] = [answers[index], job.idempotencyKey];
+    if (!answer || !('id' in answer)) continue;
+    if (key && ownerOf(key.key) === undefined)
+      jobs.idempotencyKeys.set(key.key, { id: answer.id, expiresAtMs: now.getTime() + key.expiresInMs });
+    if (answer.outcome !== 'created') continue;
+    const replaced = answer.replaced && jobs.get(answer.replaced);
+    if (replaced) jobs.apply(replaced, { state: afterReplacement(replaced.state, job.id, now) });
+    jobs.add(job, now);
+  }
+  return answers;
+}
+
+/** Returns `undefined` if the job was left alone. The node of a canceled claim gets a notice with its next heartbeat. */
+export function actOn(
+  data: MemoryData,
+  job: MemoryJob,
+  action: ControlAction,
+  now: Date,
+): ControlledJob | undefined {
+  const { jobs, cluster } = data;
+  const { id, name, priority, businessKey } = job.job;
+  const { lane, limits, bucketId } = job.state;
+  if (action.kind === 'redrive' && businessKey !== undefined && jobs.holderOf(businessKey)) return undefined;
+  const change = afterAction(job.state, action, now);
+  if (!change) return undefined;
+  const claimSeq = String(job.state.claimSeq);
+  const bucket = bucketId === undefined ? undefined : cluster.buckets.get(bucketId);
+  const owner = action.kind === 'cancel' && bucket ? cluster.node(bucket.ref.node) : undefined;
+  owner?.notices.push({ jobId: id, claimSeq, reason: 'canceled' });
+  jobs.apply(job, change);
+  return {
+    id,
+    name,
+    lane,
+    priority,
+    ...(bucket && { claimSeq }),
+    ...(limits && { limited: true }),
+    ...(change.undoCause !== undefined && { undoing: true }),
+  };
+}

@@ -1,0 +1,77 @@
+/** Finds the jobs that a `JobQuery` means. A query by ids, by batch or for live jobs reads only those jobs. */
+import { createHash } from 'node:crypto';
+import { batchIdOf, childId, MOST_BATCH_JOBS } from '../../jobs/batches.js';
+import { ERROR_GROUP } from '../../jobs/error-group.js';
+import { type JobStatus, LIVE_STATUSES } from '../../jobs/job-status.js';
+import { type JobQuery, type TimeRange } from '../../store/job-control.js';
+import { compareIds, parentIdOf } from '../../store/rules/claims.js';
+import { type JobTable } from './job-table.js';
+import { type MemoryJob } from './memory-job.js';
+
+/** Yields the matching jobs whose ids are below `before`, newest first. No job may change until the iteration is over. */
+export function* matchingJobs(
+  jobs: JobTable,
+  query: JobQuery,
+  now: Date,
+  before?: string,
+): Generator<MemoryJob> {
+  const { ids, batchId, statuses } = query;
+  const lastId = batchId && childId(batchId, MOST_BATCH_JOBS - 1);
+  const isTooNew = ({ id }: MemoryJob): boolean =>
+    (before !== undefined && id >= before) || (lastId !== undefined && id > lastId);
+  const isLiveOnly = statuses?.every((status) => isOneOf<JobStatus>(status, LIVE_STATUSES));
+  const candidates = ids
+    ? [...new Set(ids.flatMap((id) => jobs.get(id) ?? []))]
+        .filter((job) => !isTooNew(job))
+        .sort((one, other) => compareIds(other, one))
+    : (isLiveOnly ? jobs.live : jobs.all).before(isTooNew);
+  for (const job of candidates) {
+    if (batchId !== undefined && job.id <= batchId) return;
+    if (matches(job, query, now)) yield job;
+  }
+}
+
+function matches(stored: MemoryJob, query: JobQuery, now: Date): boolean {
+  const { job, state } = stored;
+  const { tags = [], parentId, batchId, errorGroups, limit, limitKey } = query;
+  const turn = state.limits?.turns.find((one) => one.limit === limit);
+  return (
+    isOneOf(stored.statusAt(now), query.statuses) &&
+    isOneOf(job.name, query.names) &&
+    isOneOf(state.lane, query.lanes) &&
+    isOneOf(job.priority, query.priorities) &&
+    isOneOf(job.businessKey, query.businessKeys) &&
+    tags.every((tag) => job.tags.includes(tag)) &&
+    (parentId === undefined || parentIdOf(job) === parentId.toLowerCase()) &&
+    (batchId === undefined || batchIdOf(job.id) === batchId) &&
+    (!errorGroups ||
+      (state.status === 'failed' && errorGroups.includes(errorGroupOf(job.name, state.error)))) &&
+    (limit === undefined || (turn !== undefined && [undefined, turn.key, turn.rateKey].includes(limitKey))) &&
+    isWithin(job.createdAt, query.created) &&
+    isWithin(state.scheduledAt, query.scheduled) &&
+    isWithin(state.endedAt, query.ended)
+  );
+}
+
+export function firstLine(error = ''): string {
+  return error.split('\n', 1).join();
+}
+
+/** The groups are the same as in PostgreSQL, but their hashes differ. */
+export function errorGroupOf(name: string, error: string | undefined): string {
+  const { readLength, varying, comparedLength, hashLength } = ERROR_GROUP;
+  const line = firstLine(error).slice(0, readLength).replace(new RegExp(varying, 'g'), '#');
+  return createHash('sha256')
+    .update(`${name}\n${line.slice(0, comparedLength)}`)
+    .digest('hex')
+    .slice(0, hashLength);
+}
+
+function isOneOf<T>(value: T | undefined, allowed: readonly T[] | undefined): boolean {
+  return allowed === undefined || (value !== undefined && allowed.includes(value));
+}
+
+function isWithin(time: Date | undefined, { from, until }: TimeRange = {}): boolean {
+  if (!time) return !from && !until;
+  return (!from || time >= from) && (!until || time < until);
+}

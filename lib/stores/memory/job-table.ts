@@ -1,0 +1,187 @@
+/**
+ * The jobs of one schema, with the indexes that keep claims, outcomes and key checks from scanning them.
+ * Every change of a job's state goes through this class. Other parts keep indexes of their own with `watch`.
+ */
+import { uuidv7 } from 'uuidv7';
+import { type PriorityRank } from '../../jobs/priority.js';
+import { type ClaimedJob, type ClaimRef } from '../../store/exchange.js';
+import { type BucketRef } from '../../store/membership.js';
+import { type NewJob } from '../../store/new-job.js';
+import { afterClaim, claimedJobOf, compareDue, compareIds, isSuspect } from '../../store/rules/claims.js';
+import { failureJobOf } from '../../store/rules/failure-job.js';
+import { isHeld, type JobChange, type JobState } from '../../store/rules/job-state.js';
+import { SortedList } from '../../support/collections/sorted-list.js';
+import { MemoryJob } from './memory-job.js';
+
+/** Jobs of one lane that are live and not running, and that differ only in their due times as far as a claim is concerned. */
+export interface Stream {
+  /** A claim takes `plain` and `suspect` jobs. `limited` jobs start by an admission. */
+  readonly kind: 'plain' | 'suspect' | 'limited' | 'paused';
+  readonly name: string;
+  readonly version: number;
+  readonly priority: PriorityRank;
+  /** Is never empty. */
+  readonly jobs: SortedList<MemoryJob>;
+}
+
+/** Is called after each change. `before` is `undefined` for a new job, and `change` is `undefined` for a job that was deleted. */
+export type JobWatcher = (
+  job: MemoryJob,
+  before: JobState | undefined,
+  change: JobChange | undefined,
+) => void;
+
+export class JobTable {
+  /** Both lists are in the order of the ids. */
+  readonly all = new SortedList<MemoryJob>(compareIds);
+  readonly live = new SortedList<MemoryJob>(compareIds);
+  readonly idempotencyKeys = new Map<string, { readonly id: string; readonly expiresAtMs: number }>();
+  readonly #byId = new Map<string, MemoryJob>();
+  readonly #byBusinessKey = new Map<string, MemoryJob>();
+  readonly #byBucket = new Map<string, Map<string, MemoryJob>>();
+  readonly #byLane = new Map<string, Map<string, Stream>>();
+  readonly #watchers: JobWatcher[] = [];
+
+  /** @param failureHandlers - by the name of the job whose failures they handle. */
+  constructor(private readonly failureHandlers: ReadonlyMap<string, { readonly lane: string }>) {}
+
+  /** A UUID may be written in either case. */
+  get(id: string): MemoryJob | undefined {
+    return this.#byId.get(id.toLowerCase());
+  }
+
+  /** Returns the job of a claim that is still held. */
+  held({ id, claimSeq }: ClaimRef): MemoryJob | undefined {
+    const job = this.#byId.get(id);
+    return job && isHeld(job.state, claimSeq) ? job : undefined;
+  }
+
+  /** Returns the live job that holds a business key. */
+  holderOf(businessKey: string): MemoryJob | undefined {
+    return this.#byBusinessKey.get(businessKey);
+  }
+
+  runningIn(bucketId: string): MemoryJob[] {
+    return [...(this.#byBucket.get(bucketId)?.values() ?? [])];
+  }
+
+  /** Lists the lanes that have streams. */
+  lanes(): string[] {
+    return [...this.#byLane.keys()].sort();
+  }
+
+  streams(lane: string, priority?: PriorityRank): Stream[] {
+    const streams = [...(this.#byLane.get(lane)?.values() ?? [])];
+    return priority === undefined ? streams : streams.filter((stream) => stream.priority === priority);
+  }
+
+  watch(watcher: JobWatcher): void {
+    this.#watchers.push(watcher);
+  }
+
+  /** Adds a job without checking its keys. */
+  add(given: NewJob, now: Date): MemoryJob {
+    const job = new MemoryJob(given, now);
+    this.#byId.set(job.id, job);
+    this.all.add(job);
+    this.#enter(job);
+    this.#enqueue(job);
+    for (const watcher of this.#watchers) watcher(job, undefined, { state: job.state });
+    return job;
+  }
+
+  update(job: MemoryJob, fields: Partial<JobState>): void {
+    this.apply(job, { state: { ...job.state, ...fields } });
+  }
+
+  /** Writes what a rule has decided. Returns the failure handler's job, if the change has created one. */
+  apply(job: MemoryJob, change: JobChange): MemoryJob | undefined {
+    const { state: before, isLive: wasLive } = job;
+    const { state, execution, undoCause } = change;
+    this.#dequeue(job);
+    job.state = state;
+    this.#enqueue(job);
+    if (wasLive && !job.isLive) this.#leave(job);
+    if (!wasLive && job.isLive) this.#enter(job);
+    if (execution) job.executions.push(undoCause ? { ...execution, beganUndo: true } : execution);
+    for (const watcher of this.#watchers) watcher(job, before, change);
+    const handler = wasLive && state.status === 'failed' && this.failureHandlers.get(job.job.name);
+    if (!handler || !state.endedAt) return undefined;
+    return this.add(failureJobOf(job.job, state, uuidv7(), handler.lane), state.endedAt);
+  }
+
+  claim(job: MemoryJob, bucket: BucketRef, now: Date, { isAhead = false } = {}): ClaimedJob {
+    this.apply(job, { state: afterClaim(job.state, bucket, isAhead ? undefined : now) });
+    return claimedJobOf(job.job, job.state, now);
+  }
+
+  /** Deletes a job with its executions and logs. */
+  delete(job: MemoryJob): void {
+    this.#dequeue(job);
+    if (job.isLive) this.#leave(job);
+    this.#byId.delete(job.id);
+    this.all.delete(job);
+    for (const watcher of this.#watchers) watcher(job, job.state, undefined);
+  }
+
+  #enter(job: MemoryJob): void {
+    this.live.add(job);
+    if (job.job.businessKey !== undefined) this.#byBusinessKey.set(job.job.businessKey, job);
+  }
+
+  #leave(job: MemoryJob): void {
+    this.live.delete(job);
+    if (job.job.businessKey !== undefined) this.#byBusinessKey.delete(job.job.businessKey);
+  }
+
+  /** Puts a live job into its bucket or its stream. */
+  #enqueue(job: MemoryJob): void {
+    const { bucketId, lane } = job.state;
+    if (bucketId !== undefined) setNested(this.#byBucket, bucketId, job.id, job);
+    else if (job.isLive) {
+      const key = streamKeyOf(job);
+      const stream = this.#byLane.get(lane)?.get(key) ?? newStream(job);
+      stream.jobs.add(job);
+      setNested(this.#byLane, lane, key, stream);
+    }
+  }
+
+  #dequeue(job: MemoryJob): void {
+    const { bucketId, lane } = job.state;
+    if (bucketId !== undefined) deleteNested(this.#byBucket, bucketId, job.id);
+    else if (job.isLive) {
+      const key = streamKeyOf(job);
+      const stream = this.#byLane.get(lane)?.get(key);
+      stream?.jobs.delete(job);
+      if (stream?.jobs.size === 0) deleteNested(this.#byLane, lane, key);
+    }
+  }
+}
+
+function kindOf(state: JobState): Stream['kind'] {
+  if (state.status === 'paused') return 'paused';
+  if (state.limits) return 'limited';
+  return isSuspect(state) ? 'suspect' : 'plain';
+}
+
+function streamKeyOf({ job, state }: MemoryJob): string {
+  return `${kindOf(state)} ${job.priority} ${job.version} ${job.name}`;
+}
+
+function newStream({ job: { name, version, priority }, state }: MemoryJob): Stream {
+  return { kind: kindOf(state), name, version, priority, jobs: new SortedList<MemoryJob>(compareDue) };
+}
+
+function setNested<Value>(
+  maps: Map<string, Map<string, Value>>,
+  outer: string,
+  inner: string,
+  value: Value,
+): void {
+  maps.set(outer, (maps.get(outer) ?? new Map<string, Value>()).set(inner, value));
+}
+
+function deleteNested(maps: Map<string, Map<string, unknown>>, outer: string, inner: string): void {
+  const map = maps.get(outer);
+  if (map?.delete(inner) && map.size === 0) maps.delete(outer);
+}

@@ -1,0 +1,143 @@
+/** The part of the memory store behind `RatchetBuckets`: it lists, pauses and drains buckets, lanes and nodes. */
+import { JOB_PRIORITIES, rankOf } from '../../jobs/priority.js';
+import {
+  BucketStore,
+  type BucketView,
+  type Drained,
+  type DrainedNode,
+  type LaneMove,
+  type LaneView,
+  type MoveStep,
+  type SwitchedOff,
+} from '../../store/bucket-store.js';
+import { type BucketRef } from '../../store/membership.js';
+import { defined } from '../../support/collections/defined.js';
+import { ageMs, type ClusterTable, isSameNode } from './cluster-table.js';
+import { type JobTable } from './job-table.js';
+import { type MemorySession } from './memory-session.js';
+
+const RANKS = JOB_PRIORITIES.map(rankOf);
+const MAX_MOVED = 1_000;
+
+export class MemoryBuckets extends BucketStore {
+  readonly #cluster: ClusterTable;
+  readonly #jobs: JobTable;
+
+  constructor(private readonly session: MemorySession) {
+    super();
+    this.#cluster = session.data.cluster;
+    this.#jobs = session.data.jobs;
+  }
+
+  override buckets(): Promise<readonly BucketView[]> {
+    return this.session.run((now) =>
+      [...this.#cluster.buckets.values()]
+        .sort((one, other) => one.ref.lane.localeCompare(other.ref.lane))
+        .map(({ ref: { id, lane, priority, kind = 'standard', node }, status, createdAt, statusAt }) => {
+          const running = this.#jobs.runningIn(id);
+          const begunMs = running.flatMap(({ state }) => (state.begunAt ? ageMs(state.begunAt, now) : []));
+          return defined({
+            ...{ id, lane, priority, kind, status, node: { id: node.id, epoch: node.epoch } },
+            createdAt: new Date(createdAt),
+            statusAt: new Date(statusAt),
+            ageMs: ageMs(createdAt, now),
+            statusAgeMs: ageMs(statusAt, now),
+            begun: begunMs.length,
+            buffered: running.length - begunMs.length,
+            oldestBegunMs: begunMs.sort((one, other) => other - one)[0],
+            lanePaused: this.#cluster.pausedLanes.has(lane),
+          });
+        }),
+    );
+  }
+
+  override lanes(): Promise<readonly LaneView[]> {
+    const cluster = this.#cluster;
+    return this.session.run(() => {
+      const served = [...cluster.nodes.values()].flatMap(({ registration }) => registration.lanes);
+      const ofBuckets = [...cluster.buckets.values()].map(({ ref }) => ref.lane);
+      const names = new Set([...this.#jobs.lanes(), ...served, ...ofBuckets, ...cluster.pausedLanes.keys()]);
+      return [...names].sort().map((name) => {
+        const pausedAt = cluster.pausedLanes.get(name);
+        const nodes = cluster.nodesOf(name).map(({ id }) => id);
+        return {
+          name,
+          ...(pausedAt && { pausedAt: new Date(pausedAt) }),
+          disabled: RANKS.filter((priority) => cluster.disabledBy(name, priority).length > 0),
+          nodes: nodes.sort(),
+          buckets: ofBuckets.filter((lane) => lane === name).length,
+        };
+      });
+    });
+  }
+
+  override pauseLane(lane: string): Promise<boolean> {
+    return this.session.run((now) => {
+      if (this.#cluster.pausedLanes.has(lane)) return false;
+      this.#cluster.pausedLanes.set(lane, now);
+      return true;
+    });
+  }
+
+  override resumeLane(lane: string): Promise<boolean> {
+    return this.session.run(() => this.#cluster.pausedLanes.delete(lane));
+  }
+
+  override drainBucket(given: string): Promise<Drained | undefined> {
+    const id = given.toLowerCase();
+    return this.session.run(
+      (now) => this.#cluster.buckets.get(id) && this.#drain((ref) => ref.id === id, now),
+    );
+  }
+
+  override drainLane(lane: string): Promise<Drained> {
+    return this.session.run((now) => this.#drain((ref) => ref.lane === lane, now));
+  }
+
+  override drainNode(id: string): Promise<DrainedNode | undefined> {
+    return this.session.run((now) => {
+      const marked = this.#markDrained(id, now);
+      return marked && { ...marked, ...this.#drain((ref) => isSameNode(ref.node, marked.node), now) };
+    });
+  }
+
+  override undrainNode(id: string): Promise<DrainedNode | undefined> {
+    return this.session.run(() => this.#markDrained(id, undefined));
+  }
+
+  override moveObstacles({ from, to, priority: asked }: LaneMove): Promise<readonly SwitchedOff[]> {
+    return this.session.run(() =>
+      (asked === undefined ? RANKS.filter((rank) => this.#jobs.streams(from, rank).length > 0) : [asked])
+        .map((priority) => ({ priority, nodes: this.#cluster.disabledBy(to, priority) }))
+        .filter(({ nodes }) => nodes.length > 0),
+    );
+  }
+
+  override move({ from, to, priority }: LaneMove): Promise<MoveStep> {
+    return this.session.run(() => {
+      let moved = 0;
+      for (const { jobs } of this.#jobs.streams(from, priority))
+        for (; jobs.first && moved < MAX_MOVED; moved += 1) this.#jobs.update(jobs.first, { lane: to });
+      return { moved, more: moved === MAX_MOVED };
+    });
+  }
+
+  /** Has nothing to write, because the priorities that are switched off are always read from the nodes. */
+  override agreeOnPriorities(): Promise<void> {
+    return Promise.resolve();
+  }
+
+  #drain(isMeant: (ref: BucketRef) => boolean, now: Date): Drained {
+    const buckets = this.#cluster.bucketsWhere((ref, { status }) => status === 'active' && isMeant(ref));
+    for (const bucket of buckets) Object.assign(bucket, { status: 'completing', statusAt: now });
+    return { moved: buckets.map(({ ref: { id, lane, node } }) => ({ id, lane, node: { ...node } })) };
+  }
+
+  #markDrained(id: string, drainedAt: Date | undefined): DrainedNode | undefined {
+    const node = this.#cluster.nodes.get(id);
+    if (!node) return undefined;
+    const changed = !node.drainedAt !== !drainedAt;
+    if (changed) node.drainedAt = drainedAt;
+    return { node: { id, epoch: node.epoch }, lanes: [...node.registration.lanes], changed, moved: [] };
+  }
+}

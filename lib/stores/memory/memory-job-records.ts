@@ -1,0 +1,198 @@
+/** The part of the memory store that inserts jobs, reads them and changes them by hand. */
+import { TravelRefusedError } from '../../errors/store-errors.js';
+import { ACTS_ON } from '../../jobs/job-status.js';
+import { LogTail } from '../../jobs/log-tail.js';
+import {
+  type Canceled,
+  type ControlAction,
+  type ControlStep,
+  type EndedAnswer,
+  type EndedJob,
+  type ExecutionView,
+  type FoundJobs,
+  type JobQuery,
+  type JobView,
+  type PageRequest,
+  type Redriven,
+} from '../../store/job-control.js';
+import { type LogLimits, type StoredLogLine } from '../../store/job-logs.js';
+import { type JobRecords } from '../../store/job-records.js';
+import { type Inserted, type NewJob } from '../../store/new-job.js';
+import { isControllable } from '../../store/rules/actions.js';
+import { parsed } from '../../store/rules/claims.js';
+import { type RetentionReport, type RetentionRequest } from '../../store/upkeep.js';
+import { type WatchedAnswer, type WatchMarks, withFoundStates } from '../../store/watched-jobs.js';
+import { actOn, insertJobs } from './job-actions.js';
+import { matchingJobs } from './job-queries.js';
+import { type JobTable } from './job-table.js';
+import { type MemoryJob } from './memory-job.js';
+import { type MemorySession } from './memory-session.js';
+import { retain } from './retention.js';
+
+export class MemoryJobRecords implements JobRecords {
+  readonly features = { errorGroups: true };
+  readonly #jobs: JobTable;
+
+  constructor(private readonly session: MemorySession) {
+    this.#jobs = session.data.jobs;
+  }
+
+  insert(jobs: readonly NewJob[]): Promise<readonly Inserted[]> {
+    return this.session.run((now) => insertJobs(this.session.data, jobs, now));
+  }
+
+  get(id: string): Promise<JobView | undefined> {
+    return this.session.run((now) => {
+      const job = this.#jobs.get(id);
+      return job && this.#view(job, now);
+    });
+  }
+
+  executions(id: string): Promise<readonly ExecutionView[]> {
+    return this.session.run(() => this.#jobs.get(id)?.executionViews() ?? []);
+  }
+
+  find(query: JobQuery, { limit, before }: PageRequest): Promise<FoundJobs> {
+    return this.session.run((now) => {
+      const jobs: JobView[] = [];
+      for (const job of matchingJobs(this.#jobs, query, now, before)) {
+        if (jobs.length === limit) return { jobs, more: true };
+        jobs.push(this.#view(job, now));
+      }
+      return { jobs, more: false };
+    });
+  }
+
+  count(query: JobQuery): Promise<number> {
+    return this.session.run((now) => [...matchingJobs(this.#jobs, query, now)].length);
+  }
+
+  ended(ids: readonly string[]): Promise<EndedAnswer> {
+    return this.session.run(() => ({
+      ended: ids.flatMap((id) => endedJobOf(this.#jobs.get(id)) ?? []),
+      absent: ids.filter((id) => !this.#jobs.get(id)),
+      postponed: [],
+    }));
+  }
+
+  async watched(ids: readonly string[], _everywhere: boolean, marks: WatchMarks): Promise<WatchedAnswer> {
+    return withFoundStates(this, await this.ended(ids), marks);
+  }
+
+  cancel(id: string): Promise<Canceled> {
+    return this.session.run((now): Canceled => {
+      const job = this.#jobs.get(id);
+      if (!job) return { outcome: 'not_found' };
+      const { node } = job.state;
+      const changed = actOn(this.session.data, job, { kind: 'cancel' }, now);
+      if (!changed) return { outcome: 'ended', status: job.statusAt(now) };
+      const { lane, name, claimSeq, limited, undoing } = changed;
+      const canceled = { lane, name, ...(limited && { limited }), ...(undoing && { undoing }) };
+      if (claimSeq === undefined) return { outcome: 'canceled', ...canceled };
+      return { outcome: 'canceled_running', ...canceled, claimSeq, node };
+    });
+  }
+
+  redrive(id: string): Promise<Redriven> {
+    return this.session.run((now): Redriven => {
+      const job = this.#jobs.get(id);
+      if (!job) return { outcome: 'not_found' };
+      if (job.state.status !== 'failed') return { outcome: 'not_failed', status: job.statusAt(now) };
+      const { businessKey = '', priority } = job.job;
+      return actOn(this.session.data, job, { kind: 'redrive' }, now)
+        ? { outcome: 'redriven', lane: job.state.lane, priority }
+        : { outcome: 'held', holder: this.#jobs.holderOf(businessKey)?.id, businessKey };
+    });
+  }
+
+  /** Does everything in one step, because no job is ever locked. */
+  control(action: ControlAction, query: JobQuery): Promise<ControlStep> {
+    return this.session.run((now) => {
+      const matched = this.#controllable(action.kind, query, now);
+      const changed = matched.flatMap((job) => actOn(this.session.data, job, action, now) ?? []);
+      return { matched: matched.length, changed, next: undefined };
+    });
+  }
+
+  countControllable(action: ControlAction['kind'], query: JobQuery): Promise<number> {
+    return this.session.run((now) => this.#controllable(action, query, now).length);
+  }
+
+  appendLogs(lines: readonly StoredLogLine[], { logLines, logBytes }: LogLimits): Promise<void> {
+    return this.session.run(() => {
+      for (const line of lines) {
+        const job = this.#jobs.get(line.jobId);
+        if (!job) continue;
+        const known = job.log?.lines ?? [];
+        const index = known.findLastIndex((one) => compareLines(one, line) <= 0);
+        if (known[index] && compareLines(known[index], line) === 0) continue;
+        // A superseded worker can send its lines after those of the next claim. The log is then rebuilt in order.
+        const isLast = index === known.length - 1;
+        const log = (job.log = (isLast && job.log) || new LogTail());
+        const copy = { ...line, at: new Date(line.at) };
+        for (const one of isLast ? [copy] : known.toSpliced(index + 1, 0, copy))
+          log.add(one, logLines, logBytes);
+      }
+    });
+  }
+
+  logs(id: string): Promise<readonly StoredLogLine[]> {
+    return this.session.run(
+      () => this.#jobs.get(id)?.log?.lines.map((line) => ({ ...line, at: new Date(line.at) })) ?? [],
+    );
+  }
+
+  deleteLogs(ids: readonly string[]): Promise<void> {
+    return this.session.run(() => {
+      for (const job of ids.flatMap((id) => this.#jobs.get(id) ?? [])) job.log = undefined;
+    });
+  }
+
+  /** Step records are deleted with their job. */
+  deleteSteps(): Promise<void> {
+    return Promise.resolve();
+  }
+
+  retain(request: RetentionRequest): Promise<RetentionReport> {
+    return this.session.run((now) => retain(this.session.data, request, now));
+  }
+
+  now(): Promise<Date> {
+    return this.session.run((now) => now);
+  }
+
+  travel(offsetMs: number): void {
+    if (process.env['NODE_ENV'] === 'production') throw new TravelRefusedError();
+    this.session.offsetMs = offsetMs;
+  }
+
+  #view(job: MemoryJob, now: Date): JobView {
+    return job.view(now);
+  }
+
+  /** Returns the oldest job first, so that of two failed jobs with one business key the older is redriven. */
+  #controllable(action: ControlAction['kind'], query: JobQuery, now: Date): MemoryJob[] {
+    const found = matchingJobs(this.#jobs, { ...query, statuses: query.statuses ?? ACTS_ON[action] }, now);
+    return [...found].filter(({ state }) => isControllable(state, action)).reverse();
+  }
+}
+
+function endedJobOf(job: MemoryJob | undefined): EndedJob | undefined {
+  if (!job || job.isLive) return undefined;
+  const { result, error, executions, failures, crashes } = job.state;
+  const status = job.state.status as EndedJob['status'];
+  return {
+    id: job.id,
+    name: job.job.name,
+    status,
+    result: parsed(result),
+    error,
+    executions,
+    failures,
+    crashes,
+  };
+}
+
+function compareLines(one: StoredLogLine, other: StoredLogLine): number {
+  return Number(one.claimSeq) - Number(other.claimSeq) || one.number - other.number;
+}

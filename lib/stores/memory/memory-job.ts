@@ -1,0 +1,106 @@
+/** One job of the memory store, from its enqueue until retention deletes it. Values are kept as JSON text, and views are copies. */
+import { type JobStatus } from '../../jobs/job-status.js';
+import { type LogTail } from '../../jobs/log-tail.js';
+import { type PriorityRank } from '../../jobs/priority.js';
+import { type ExecutionView, type JobView } from '../../store/job-control.js';
+import { type StoredLogLine } from '../../store/job-logs.js';
+import { type NewJob } from '../../store/new-job.js';
+import { parentIdOf, parsed } from '../../store/rules/claims.js';
+import {
+  type Execution,
+  executionOf,
+  isLive,
+  type JobAttributes,
+  type JobState,
+  newJobState,
+  statusAt,
+} from '../../store/rules/job-state.js';
+
+export interface StoredExecution extends Execution {
+  late?: { readonly outcome: string; readonly error: string | undefined; readonly at: Date };
+  /** The job's undo began when this execution ended. */
+  readonly beganUndo?: boolean;
+}
+
+export class MemoryJob {
+  readonly id: string;
+  readonly priority: PriorityRank;
+  readonly job: JobAttributes;
+  /** Only `JobTable` replaces the state, because its indexes depend on it. */
+  state: JobState;
+  /** The executions that have ended, oldest first. */
+  executions: StoredExecution[] = [];
+  log: LogTail<StoredLogLine> | undefined;
+
+  constructor(job: NewJob, now: Date) {
+    this.id = job.id;
+    this.priority = job.priority;
+    this.job = { ...job, tags: [...job.tags], backoff: job.backoff && { ...job.backoff }, createdAt: now };
+    this.state = newJobState(job, now);
+  }
+
+  get createdAt(): Date {
+    return this.job.createdAt;
+  }
+
+  get scheduledAt(): Date {
+    return this.state.scheduledAt;
+  }
+
+  get isLive(): boolean {
+    return isLive(this.state);
+  }
+
+  statusAt(now: Date): JobStatus {
+    return statusAt(this.state, now);
+  }
+
+  view(now: Date): JobView {
+    const { job, state } = this;
+    return {
+      id: job.id,
+      name: job.name,
+      version: job.version,
+      status: statusAt(state, now),
+      lane: state.lane,
+      priority: job.priority,
+      payload: parsed(job.payload),
+      result: parsed(state.result) ?? undefined,
+      error: state.error,
+      progress: parsed(state.progress) ?? undefined,
+      scheduledAt: new Date(state.scheduledAt),
+      createdAt: new Date(job.createdAt),
+      begunAt: copyOf(state.begunAt),
+      endedAt: copyOf(state.endedAt),
+      node: state.node,
+      executions: state.executions,
+      failures: state.failures,
+      crashes: state.crashes,
+      claimSeq: String(state.claimSeq),
+      maxRetries: job.maxRetries,
+      businessKey: job.businessKey,
+      tags: [...job.tags],
+      metadata: parsed(job.metadata),
+      parentId: parentIdOf(job),
+      pauseRequested: state.pauseRequested,
+      ...(state.undo === 'begun' && { undoing: true }),
+    };
+  }
+
+  /** Includes the execution that is running. */
+  executionViews(): ExecutionView[] {
+    const { state } = this;
+    const running =
+      state.status === 'running' && state.begunAt ? [executionOf(state, 'running', undefined)] : [];
+    return [...this.executions, ...running].map((execution: StoredExecution) => {
+      const { claimSeq, number, node, outcome, error, beganAt, endedAt, late } = execution;
+      const times = { beganAt: copyOf(beganAt), endedAt: copyOf(endedAt), lateAt: copyOf(late?.at) };
+      const lateOutcome = { lateOutcome: late?.outcome, lateError: late?.error };
+      return { jobId: this.id, claimSeq, number, node, outcome, error, ...times, ...lateOutcome };
+    });
+  }
+}
+
+function copyOf(time: Date | undefined): Date | undefined {
+  return time && new Date(time);
+}

@@ -1,0 +1,354 @@
+/** The part of the memory store that knows the nodes and their buckets, and rescues the jobs of nodes that have stopped. */
+import { uuidv7 } from 'uuidv7';
+import { NodeCordonedError } from '../../errors/control-errors.js';
+import { NodeDeposedError } from '../../errors/store-errors.js';
+import { FAILURE_SUFFIX } from '../../jobs/define-job.js';
+import { JOB_PRIORITIES, type PriorityRank, rankOf } from '../../jobs/priority.js';
+import {
+  type BeatAnswer,
+  type BeatRequest,
+  type BucketRef,
+  type BucketStatus,
+  type BuriedJob,
+  type DrainedBucket,
+  type LostReport,
+  type NodeRef,
+  type NodeRegistration,
+  type NodeView,
+  type RescueReport,
+  type RescueRequest,
+} from '../../store/membership.js';
+import { type NodeRegistry } from '../../store/node-registry.js';
+import { canRun } from '../../store/rules/claims.js';
+import { afterCrash } from '../../store/rules/crashes.js';
+import {
+  type FallbackNeed,
+  type FallbackNeedRequest,
+  type FallbackRequest,
+  type StarvingAnswer,
+  type StarvingRequest,
+  type UnservedLane,
+} from '../../store/upkeep.js';
+import { defined } from '../../support/collections/defined.js';
+import { ageMs, type ClusterTable, isSameNode, type MemoryBucket, type MemoryNode } from './cluster-table.js';
+import { type JobTable, type Stream } from './job-table.js';
+import { type MemorySession } from './memory-session.js';
+
+/** The reports about lanes that are not served count this many jobs of each stream, and give this many names. */
+const MAX_COUNTED = 1_000;
+const MAX_NAMES = 10;
+
+export class MemoryNodes implements NodeRegistry {
+  readonly #cluster: ClusterTable;
+  readonly #jobs: JobTable;
+
+  constructor(private readonly session: MemorySession) {
+    this.#cluster = session.data.cluster;
+    this.#jobs = session.data.jobs;
+  }
+
+  registerNode(node: NodeRegistration): Promise<NodeRef> {
+    return this.session.run((now) => this.#register(node, now));
+  }
+
+  returnNode(node: NodeRegistration): Promise<NodeRef | undefined> {
+    return this.session.run((now) => {
+      const known = this.#cluster.nodes.get(node.id);
+      if (!known) return this.#register(node, now);
+      if (node.process === undefined || known.registration.process !== node.process) return undefined;
+      known.heartbeatAt = now;
+      return { id: known.id, epoch: known.epoch };
+    });
+  }
+
+  beat(request: BeatRequest): Promise<BeatAnswer> {
+    return this.session.run((now) => {
+      const node = this.#cluster.node(request.node);
+      if (node) Object.assign(node, { heartbeatAt: now, lastBeat: request });
+      const others = [...this.#cluster.nodes.values()].filter(({ id }) => id !== request.node.id);
+      return {
+        alive: node !== undefined,
+        nodes: this.#cluster.nodes.size,
+        lost: others.some((one) => isStale(one, request.graceMs, now)) || this.#unowned().length > 0,
+        notices: node?.notices.splice(0) ?? [],
+        scheduleInMs: undefined,
+        cordoned: node?.drainedAt !== undefined,
+        buffersElsewhere: others.some(({ registration }) => registration.buffers),
+      };
+    });
+  }
+
+  nodes(): Promise<readonly NodeView[]> {
+    return this.session.run((now) => [...this.#cluster.nodes.values()].map((node) => nodeViewOf(node, now)));
+  }
+
+  setNodeState(ref: NodeRef, state: 'running' | 'draining'): Promise<void> {
+    return this.session.run(() => {
+      const node = this.#cluster.node(ref);
+      if (node) node.state = state;
+    });
+  }
+
+  removeNode(node: NodeRef): Promise<void> {
+    return this.session.run((now) => {
+      if (this.#cluster.node(node)) this.#cluster.nodes.delete(node.id);
+      for (const bucket of this.#cluster.bucketsWhere((ref) => isSameNode(ref.node, node))) {
+        Object.assign(bucket, { status: 'lost', statusAt: now });
+        this.#deleteIfEmpty(bucket.ref);
+      }
+    });
+  }
+
+  forgetFailureHandlers(maxAgeMs: number): Promise<readonly string[]> {
+    return this.session.run((now) => {
+      const { nodes, failureHandlers } = this.#cluster;
+      const served = new Set([...nodes.values()].flatMap(({ registration }) => registration.handlers));
+      const forgotten: string[] = [];
+      for (const [name, handler] of failureHandlers) {
+        if (served.has(name + FAILURE_SUFFIX)) handler.seenAt = now;
+        else if (ageMs(handler.seenAt, now) > maxAgeMs) forgotten.push(name);
+      }
+      for (const name of forgotten) failureHandlers.delete(name);
+      return forgotten;
+    });
+  }
+
+  openBucket(node: NodeRef, lane: string, priority?: PriorityRank, id = uuidv7()): Promise<BucketRef> {
+    return this.session.run((now) => {
+      const owner = this.#cluster.nodes.get(node.id);
+      if (owner?.epoch !== node.epoch)
+        throw new NodeDeposedError(
+          node.id,
+          owner && { host: owner.registration.host, pid: owner.registration.pid },
+        );
+      const known = this.#cluster.buckets.get(id);
+      if (known) return { ...known.ref };
+      if (owner.drainedAt) throw new NodeCordonedError(node.id);
+      return this.#open(defined({ id, epoch: 1, lane, node, priority }), now);
+    });
+  }
+
+  setBucketStatus(ref: BucketRef, from: BucketStatus, to: BucketStatus): Promise<boolean> {
+    return this.session.run((now) => {
+      if (!this.#cluster.buckets.has(ref.id)) return to === 'ready_to_delete';
+      const bucket = this.#cluster.bucket(ref);
+      if (bucket?.status !== from) return bucket?.status === to;
+      if (to === 'ready_to_delete') return this.#deleteIfEmpty(ref);
+      Object.assign(bucket, { status: to, statusAt: now });
+      return true;
+    });
+  }
+
+  unservedLanes(): Promise<readonly UnservedLane[]> {
+    return this.session.run((now) =>
+      this.#jobs
+        .lanes()
+        .filter(
+          (lane) => !this.#cluster.nodesOf(lane).some((node) => node.state === 'running' && !node.drainedAt),
+        )
+        .map((lane) => ({ lane, ...backlogOf(this.#pending(lane), 0, now) }))
+        .filter(({ due }) => due > 0),
+    );
+  }
+
+  starving({ node, afterMs, known, handlers }: StarvingRequest): Promise<StarvingAnswer> {
+    return this.session.run((now) => {
+      const streams = this.#jobs.lanes().flatMap((lane) => {
+        const fallback = this.#fallbackOf(lane);
+        if (this.#cluster.pausedLanes.has(lane) || (fallback && !isUnknownTo(fallback, node, known)))
+          return [];
+        return JOB_PRIORITIES.map(rankOf)
+          .reverse()
+          .filter((priority) => !this.#isServed(lane, priority))
+          .map((priority) => {
+            const runnable = this.#pending(lane, priority).filter((stream) => canRun(handlers, stream));
+            return { lane, priority, ...backlogOf(runnable, afterMs, now) };
+          })
+          .filter(({ due }) => due > 0);
+      });
+      return { streams, served: [...new Set(this.#serving().map(({ lane }) => lane))] };
+    });
+  }
+
+  openFallback({ node, lane, known }: FallbackRequest): Promise<BucketRef | undefined> {
+    return this.session.run((now) => {
+      const owner = this.#cluster.node(node);
+      if (owner?.state !== 'running' || owner.drainedAt) return undefined;
+      const fallback = this.#fallbackOf(lane);
+      if (fallback) return isUnknownTo(fallback, node, known) ? { ...fallback } : undefined;
+      return this.#open({ id: uuidv7(), epoch: 1, lane, kind: 'fallback', node }, now);
+    });
+  }
+
+  fallbackNeeded({ bucket: { lane }, handlers }: FallbackNeedRequest): Promise<FallbackNeed> {
+    return this.session.run(() => {
+      const runnable = this.#pending(lane).filter((stream) => canRun(handlers, stream));
+      if (runnable.length === 0) return 'idle';
+      return runnable.every(({ priority }) => this.#isServed(lane, priority)) ? 'served' : 'starving';
+    });
+  }
+
+  rescueOwn(node: NodeRef, maxCrashRedeliveries: number): Promise<RescueReport> {
+    return this.session.run((now) => {
+      const own = this.#cluster.node(node)
+        ? this.#unowned().filter(({ ref }) => ref.node.id === node.id)
+        : [];
+      return { buckets: own.length, ...this.#rescue(own, maxCrashRedeliveries, now) };
+    });
+  }
+
+  rescueLost({ node, maxCrashRedeliveries, graceMs = Infinity }: RescueRequest): Promise<LostReport> {
+    return this.session.run((now) => {
+      const { nodes } = this.#cluster;
+      const dead = [...nodes.values()]
+        .filter((one) => one.id !== node.id && isStale(one, graceMs, now))
+        .map((one) => nodeViewOf(one, now))
+        .map(({ id, epoch, host, pid, heartbeatAgeMs }) => ({ id, epoch, host, pid, heartbeatAgeMs }));
+      for (const { id } of dead) nodes.delete(id);
+      // A node that was itself declared dead takes over no bucket.
+      const drained = (this.#cluster.node(node) ? this.#unowned() : []).map((bucket): DrainedBucket => {
+        const { ref, status: was } = bucket;
+        const rescued = this.#rescue([bucket], maxCrashRedeliveries, now);
+        return {
+          id: ref.id,
+          lane: ref.lane,
+          node: ref.node,
+          ...(was !== 'lost' && { was }),
+          ...rescued,
+          stuck: [],
+        };
+      });
+      return { dead, drained, faults: [] };
+    });
+  }
+
+  /** Finds none, because this store deletes a bucket only when it holds no job. */
+  rescueOrphans(): Promise<RescueReport> {
+    return this.session.run(() => ({ buckets: 0, recovered: 0, failed: 0 }));
+  }
+
+  #register(registration: NodeRegistration, now: Date): NodeRef {
+    const cluster = this.#cluster;
+    const ref = { id: registration.id, epoch: String((cluster.lastEpoch += 1)) };
+    for (const { jobName, lane } of registration.failureHandlers ?? [])
+      cluster.failureHandlers.set(jobName, { lane, seenAt: now });
+    // A node that registers again goes to the end of the list.
+    cluster.nodes.delete(ref.id);
+    cluster.nodes.set(ref.id, {
+      ...ref,
+      registration,
+      startedAt: now,
+      state: 'running',
+      drainedAt: registration.cordoned ? now : undefined,
+      heartbeatAt: now,
+      lastBeat: undefined,
+      notices: [],
+    });
+    return ref;
+  }
+
+  #open(ref: BucketRef, now: Date): BucketRef {
+    this.#cluster.buckets.set(ref.id, { ref: { ...ref }, createdAt: now, status: 'active', statusAt: now });
+    return ref;
+  }
+
+  #deleteIfEmpty({ id }: BucketRef): boolean {
+    return this.#jobs.runningIn(id).length === 0 && this.#cluster.buckets.delete(id);
+  }
+
+  #unowned(): MemoryBucket[] {
+    return this.#cluster.bucketsWhere(({ node }) => !this.#cluster.node(node));
+  }
+
+  /** Takes back the jobs of these buckets, and deletes the buckets. */
+  #rescue(
+    buckets: readonly MemoryBucket[],
+    maxCrashRedeliveries: number,
+    now: Date,
+  ): Omit<RescueReport, 'buckets'> {
+    const counts = { recovered: 0, failed: 0, unbegun: 0 };
+    const buried: BuriedJob[] = [];
+    for (const job of buckets.flatMap(({ ref }) => this.#jobs.runningIn(ref.id))) {
+      const { begunAt, claimSeq, node = null } = job.state;
+      const change = afterCrash(job.state, maxCrashRedeliveries, now);
+      this.#jobs.apply(job, change);
+      const { status, lane, error = '', executions, failures, crashes } = change.state;
+      counts[status === 'failed' ? status : begunAt ? 'recovered' : 'unbegun'] += 1;
+      if (status !== 'failed' && !change.undoCause) continue;
+      const claim = { id: job.id, name: job.job.name, lane, claimSeq: String(claimSeq), node };
+      buried.push({ ...claim, error, executions, failures, crashes, ...(job.isLive && { undoing: true }) });
+    }
+    for (const { ref } of buckets) this.#cluster.buckets.delete(ref.id);
+    const { unbegun, ...others } = counts;
+    return { ...others, ...(unbegun > 0 && { unbegun }), ...(buried.length > 0 && { buried }) };
+  }
+
+  #pending(lane: string, priority?: PriorityRank): Stream[] {
+    return this.#jobs.streams(lane, priority).filter(({ kind }) => kind !== 'paused');
+  }
+
+  /** Lists the active standard buckets of running nodes. */
+  #serving(): BucketRef[] {
+    return this.#cluster
+      .bucketsWhere(({ kind }, { status }) => kind !== 'fallback' && status === 'active')
+      .flatMap(({ ref }) => (this.#cluster.node(ref.node)?.state === 'running' ? ref : []));
+  }
+
+  #isServed(lane: string, priority: PriorityRank): boolean {
+    return this.#serving().some((ref) => ref.lane === lane && (ref.priority ?? priority) === priority);
+  }
+
+  #fallbackOf(lane: string): BucketRef | undefined {
+    return this.#cluster.bucketsWhere(
+      (ref, { status }) => ref.lane === lane && ref.kind === 'fallback' && status === 'active',
+    )[0]?.ref;
+  }
+}
+
+function isStale({ heartbeatAt, registration }: MemoryNode, graceMs: number, now: Date): boolean {
+  return ageMs(heartbeatAt, now) > Math.max(graceMs, registration.graceMs ?? 0);
+}
+
+/** Whether the node owns the bucket without knowing it, because the reply was lost. */
+function isUnknownTo(bucket: BucketRef, node: NodeRef, known: readonly string[]): boolean {
+  return isSameNode(bucket.node, node) && !known.includes(bucket.id);
+}
+
+export function nodeViewOf(node: MemoryNode, now: Date): NodeView {
+  const { id, host, pid, version, lanes, handlers, schedules = [], graceMs = 0 } = node.registration;
+  return {
+    id,
+    epoch: node.epoch,
+    host,
+    pid,
+    version,
+    lanes: [...lanes],
+    handlers: [...handlers],
+    schedules: schedules.toSorted(),
+    state: node.state,
+    ...(node.drainedAt && { drainedAt: new Date(node.drainedAt) }),
+    startedAt: new Date(node.startedAt),
+    heartbeatAt: new Date(node.heartbeatAt),
+    heartbeatAgeMs: ageMs(node.heartbeatAt, now),
+    graceMs,
+    running: node.lastBeat?.running ?? 0,
+    lagMs: Math.round(node.lastBeat?.lagMs ?? 0),
+  };
+}
+
+/** Describes the jobs of these streams that have been due for at least `afterMs`. */
+function backlogOf(streams: readonly Stream[], afterMs: number, now: Date): Omit<UnservedLane, 'lane'> {
+  const names = new Set<string>();
+  let [due, oldestMs] = [0, 0];
+  for (const { name, jobs } of streams) {
+    const enough = due + MAX_COUNTED;
+    for (const { scheduledAt } of jobs) {
+      const dueMs = now.getTime() - scheduledAt.getTime();
+      if (dueMs < afterMs || due === enough) break;
+      names.add(name);
+      due += 1;
+      oldestMs = Math.max(oldestMs, dueMs);
+    }
+  }
+  return { due, oldestMs, names: [...names].sort().slice(0, MAX_NAMES) };
+}

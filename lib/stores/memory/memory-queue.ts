@@ -1,0 +1,175 @@
+/** Claims and outcomes in the memory store. A claim reads only the streams that it can run, so it needs no cursors and ignores `floors`. */
+import { setImmediate } from 'node:timers/promises';
+import {
+  type ClaimedJob,
+  type ClaimRef,
+  type ExchangeAnswer,
+  type ExchangeRequest,
+  type ReconcileAnswer,
+  type ReconcileRequest,
+} from '../../store/exchange.js';
+import { type JobQueue, type LateOutcome } from '../../store/job-queue.js';
+import { type BucketRef } from '../../store/membership.js';
+import { type NewJob } from '../../store/new-job.js';
+import { byClaimOrder, canRun, claimedJobOf, compareDue, parentIdOf } from '../../store/rules/claims.js';
+import { acceptsLateOutcome, afterOutcome, wasSettled } from '../../store/rules/outcomes.js';
+import { type JobTable, type Stream } from './job-table.js';
+import { type MemoryJob } from './memory-job.js';
+import { type MemorySession } from './memory-session.js';
+
+type ClaimRequest = Pick<ExchangeRequest, 'bucket' | 'handlers' | 'only' | 'suspect' | 'priorityBoostMs'>;
+
+export class MemoryQueue implements JobQueue {
+  readonly features = { concurrentExchanges: true, claimAhead: true, outages: true };
+
+  constructor(private readonly session: MemorySession) {}
+
+  async exchange(request: ExchangeRequest): Promise<ExchangeAnswer> {
+    // Without this, a worker with a backlog would run on promises alone, and keep timers and requests waiting.
+    await setImmediate();
+    return this.session.run((now) => {
+      const { bucket, check = [] } = request;
+      const { cluster } = this.session.data;
+      const { mayClaim, ...standing } = cluster.standingOf(bucket);
+      const mayBegin = standing.owned && !cluster.pausedLanes.has(bucket.lane);
+      const gone = check.filter(
+        (claim) => !mayBegin || this.#held(claim, bucket)?.state.pauseRequested !== false,
+      );
+      // The claim comes first, because it must not see the retries of the same request.
+      const claimed = this.#claim(request, mayClaim, now);
+      return { ...standing, gone: gone.map(({ id }) => id), ...claimed, ...this.#settle(request, now) };
+    });
+  }
+
+  insertClaimed(bucket: BucketRef, given: readonly NewJob[]): Promise<readonly ClaimedJob[]> {
+    return this.session.run((now) => {
+      const { cluster, jobs } = this.session.data;
+      if (!cluster.standingOf(bucket).mayClaim || given.some(({ parent }) => parent && !jobs.held(parent)))
+        return [];
+      return given.map((job) => jobs.claim(jobs.add(job, now), bucket, now));
+    });
+  }
+
+  reconcile({ buckets, known, unsettled }: ReconcileRequest): Promise<ReconcileAnswer> {
+    return this.session.run((now) => {
+      const { cluster, jobs } = this.session.data;
+      const deposed = buckets.filter((ref) => !cluster.bucket(ref)).map(({ id }) => id);
+      const knownJobs = new Set(known.map((claim) => jobs.held(claim)));
+      const strays = buckets
+        .filter((ref) => cluster.bucket(ref))
+        .flatMap(({ id: bucketId }) =>
+          jobs
+            .runningIn(bucketId)
+            .filter((job) => !knownJobs.has(job))
+            .map(({ job, state }) => ({ bucketId, job: claimedJobOf(job, state, now) })),
+        );
+      const [recorded, undoing, lost]: [string[], string[], string[]] = [[], [], []];
+      for (const { id, claimSeq, drop } of unsettled.filter((claim) => !jobs.held(claim))) {
+        const job = jobs.get(id);
+        const execution = job?.executions.findLast((one) => one.claimSeq === claimSeq && wasSettled(one));
+        const wasDropped = !job && drop && deposed.length === 0;
+        (execution || wasDropped ? recorded : lost).push(id);
+        if (execution?.beganUndo) undoing.push(id);
+      }
+      return { strays, recorded, lost, deposed, ...(undoing.length > 0 && { undoing }) };
+    });
+  }
+
+  recordLate({ jobId, claimSeq, outcome, error }: LateOutcome): Promise<boolean> {
+    return this.session.run((at) => {
+      const execution = this.session.data.jobs
+        .get(jobId)
+        ?.executions.findLast((one) => one.claimSeq === claimSeq);
+      if (!execution || execution.late || !acceptsLateOutcome(execution)) return false;
+      execution.late = { outcome, error, at };
+      return true;
+    });
+  }
+
+  #held(claim: ClaimRef, bucket: BucketRef): MemoryJob | undefined {
+    const job = this.session.data.jobs.held(claim);
+    return job?.state.bucketId === bucket.id ? job : undefined;
+  }
+
+  #claim(
+    request: ExchangeRequest,
+    mayClaim: boolean,
+    now: Date,
+  ): Pick<ExchangeAnswer, 'claimed' | 'nextDueInMs'> {
+    const { bucket, want, wantAhead = 0 } = request;
+    const { jobs } = this.session.data;
+    if (want + wantAhead === 0) return { claimed: [], nextDueInMs: undefined };
+    const due = mayClaim ? dueJobs(jobs, request, want + wantAhead, now) : [];
+    // A job that has run before is never claimed ahead, so that a crash during its next execution counts.
+    const needsSlot = due.findIndex(({ state }, index) => index >= want && state.executions > 0);
+    const order = byClaimOrder(now, request.priorityBoostMs);
+    const claimed = (needsSlot < 0 ? due : due.slice(0, needsSlot))
+      .map((job, index) => jobs.claim(job, bucket, now, { isAhead: index >= want }))
+      .sort(order);
+    if (needsSlot >= 0) return { claimed, nextDueInMs: 0 };
+    return {
+      claimed,
+      nextDueInMs: due.length < want + wantAhead ? nextDueInMs(jobs, request, now) : undefined,
+    };
+  }
+
+  #settle({ bucket, settle, progress }: ExchangeRequest, now: Date) {
+    const { jobs } = this.session.data;
+    const [recorded, undoing, lost]: [string[], string[], string[]] = [[], [], []];
+    const spawned: ExchangeAnswer['spawned'][number][] = [];
+    const settled = new Set(settle.map(({ id }) => id));
+    for (const report of progress.filter(({ id }) => !settled.has(id))) {
+      const job = this.#held(report, bucket);
+      if (job) jobs.update(job, { progress: report.value });
+      else lost.push(report.id);
+    }
+    for (const settlement of settle) {
+      const job = this.#held(settlement, bucket);
+      (job ? recorded : lost).push(settlement.id);
+      if (!job) continue;
+      const change = afterOutcome(job.state, settlement, now);
+      const failureJob = jobs.apply(job, change);
+      if (failureJob) spawned.push({ lane: failureJob.state.lane, priority: failureJob.priority });
+      if (change.undoCause) undoing.push(job.id);
+      if (settlement.drop && change.state.status === 'succeeded') jobs.delete(job);
+    }
+    return { recorded, skipped: [], lost, spawned, ...(undoing.length > 0 && { undoing }) };
+  }
+}
+
+/** Returns the first due jobs without limits that a bucket would claim, and claims none. A suspect job comes before the others. */
+export function dueJobs(jobs: JobTable, request: ClaimRequest, count: number, now: Date): MemoryJob[] {
+  const { bucket, handlers, suspect, priorityBoostMs } = request;
+  const streams = jobs.streams(bucket.lane, bucket.priority).filter((stream) => canRun(handlers, stream));
+  const firstOf = (kind: Stream['kind'], most: number): MemoryJob[] =>
+    streams
+      .filter((stream) => stream.kind === kind)
+      .flatMap((stream) => {
+        const due: MemoryJob[] = [];
+        for (const job of stream.jobs) {
+          if (due.length === most || job.scheduledAt > now) break;
+          if (isAmong(job, request)) due.push(job);
+        }
+        return due;
+      });
+  const suspects = suspect ? firstOf('suspect', 1).sort(compareDue).slice(0, 1) : [];
+  return [...suspects, ...firstOf('plain', count).sort(byClaimOrder(now, priorityBoostMs))].slice(0, count);
+}
+
+function nextDueInMs(jobs: JobTable, request: ClaimRequest, now: Date): number | undefined {
+  let nextMs = Infinity;
+  for (const stream of jobs.streams(request.bucket.lane, request.bucket.priority)) {
+    if (stream.kind !== 'plain' && stream.kind !== 'suspect') continue;
+    for (const job of stream.jobs.from(({ scheduledAt }) => scheduledAt > now)) {
+      if (!isAmong(job, request)) continue;
+      nextMs = Math.min(nextMs, job.scheduledAt.getTime());
+      break;
+    }
+  }
+  return nextMs === Infinity ? undefined : nextMs - now.getTime();
+}
+
+/** Whether the request's `only`, if it has one, names the job or its parent. */
+export function isAmong({ job }: MemoryJob, { only }: Pick<ClaimRequest, 'only'>): boolean {
+  return !only || only.includes(job.id) || only.includes(parentIdOf(job) ?? '');
+}

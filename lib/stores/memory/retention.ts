@@ -1,0 +1,61 @@
+/** Deletes the memory store's jobs, executions, idempotency keys and locks that are past their retention. */
+import { type RetentionReport, type RetentionRequest } from '../../store/upkeep.js';
+import { ageMs } from './cluster-table.js';
+import { type MemoryJob } from './memory-job.js';
+import { type MemoryData } from './memory-session.js';
+
+/** Roughly what a job takes in memory, apart from its payload and result. */
+const JOB_BYTES = 1_000;
+
+export function retain(data: MemoryData, request: RetentionRequest, now: Date): RetentionReport {
+  const { jobs } = data;
+  const isOlder = (time: Date | undefined, ms: number): boolean =>
+    time !== undefined && ageMs(time, now) > ms;
+  const history: MemoryJob[] = [];
+  let deadLettersDeleted = 0;
+  for (const job of [...jobs.all]) {
+    const { status, endedAt, claimSeq } = job.state;
+    if (isOlder(endedAt, status === 'failed' ? request.deadLetterMs : request.historyMs)) {
+      jobs.delete(job);
+      if (status === 'failed') deadLettersDeleted += 1;
+      continue;
+    }
+    if (endedAt && status !== 'failed') history.push(job);
+    // The execution that ended a job stays as long as the job.
+    job.executions = job.executions.filter(
+      (one) => !isOlder(one.endedAt, request.executionMs) || (endedAt && one.claimSeq === String(claimSeq)),
+    );
+  }
+  const droppedForSize = daysBeyond(request.historyBytes ?? Infinity, history, now);
+  for (const job of history) if (droppedForSize.includes(dayOf(job.state.endedAt))) jobs.delete(job);
+  const expired = [...jobs.idempotencyKeys].filter(([, { expiresAtMs }]) => expiresAtMs <= now.getTime());
+  for (const [key] of expired) jobs.idempotencyKeys.delete(key);
+  data.appLocks.deleteExpired(now);
+  return {
+    partitionsDropped: droppedForSize,
+    droppedForSize,
+    deadLettersDeleted,
+    payloadsDeleted: 0,
+    idempotencyKeysDeleted: expired.length,
+    refused: [],
+  };
+}
+
+/** Returns the oldest days of the history that must go for the rest to fit. Today always stays. */
+function daysBeyond(maxBytes: number, history: readonly MemoryJob[], now: Date): string[] {
+  const bytesByDay = new Map<string, number>();
+  for (const { job, state } of history) {
+    const day = dayOf(state.endedAt);
+    bytesByDay.set(
+      day,
+      (bytesByDay.get(day) ?? 0) + JOB_BYTES + job.payload.length + (state.result?.length ?? 0),
+    );
+  }
+  let total = 0;
+  const newestFirst = [...bytesByDay.keys()].sort().reverse();
+  return newestFirst.filter((day) => (total += bytesByDay.get(day) ?? 0) > maxBytes && day < dayOf(now));
+}
+
+function dayOf(time: Date | undefined): string {
+  return time?.toISOString().slice(0, 10) ?? '';
+}
