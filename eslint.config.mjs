@@ -1,45 +1,45 @@
 import js from '@eslint/js';
 import ts from 'typescript-eslint';
 
-/** The rooms of `lib/`, lowest layer first; a room imports from lower layers only (docs/architecture.md). */
+/** The folders of `lib/`, lowest layer first. A folder imports only from lower layers (docs/architecture.md). */
 const layers = [
-  ['errors', 'collections', 'timing'],
-  ['input', 'logging'],
-  ['clients'],
-  ['jobs', 'observability'],
-  ['store'],
-  ['postgres'],
-  ['options', 'cluster'],
-  ['intake', 'buckets', 'recurring', 'embedded', 'brokers'],
-  ['handlers', 'maintenance', 'reasons'],
-  ['worker'],
-  ['scheduler'],
-  ['statistics'],
-  ['operator'],
-  ['module', 'dashboard'],
-  ['testing', 'health', 'metrics', 'class-validator'],
-  ['cli'],
+  ['errors', 'support'],
+  ['jobs', 'events'],
+  ['store', 'settings'],
+  ['cluster', 'schedules'],
+  ['client', 'worker', 'stores/postgres', 'stores/memory'],
+  ['admin'],
+  ['nest'],
+  ['cli', 'dashboard', 'testing', 'health', 'metrics', 'class-validator'],
 ];
+/** The imports within a layer. */
+const alsoImports = { support: ['errors'], schedules: ['cluster'], cli: ['dashboard'] };
+/** The only folders that may import a store. */
+const importsStores = { nest: ['stores/postgres'], testing: ['stores/memory'] };
 
-/** By the depth of a file in its room, since a folder inside a room may have the name of another room. */
-const layerRules = layers.flatMap((rooms, index) =>
-  rooms.flatMap((room) =>
-    [0, 1, 2].map((depth) => ({
-      files: [`lib/${room}/${'*/'.repeat(depth)}*.ts`],
-      rules: {
-        'no-restricted-imports': [
-          'error',
-          {
-            patterns: [
-              {
-                regex: `^(\\.\\./){${depth + 1}}(${layers.slice(index).flat().join('|')})/`,
-                message: `lib/${room} may only import from the layers below it (docs/architecture.md).`,
-              },
-            ],
-          },
-        ],
-      },
-    })),
+function forbiddenFor(folder, layer) {
+  const allowed = [folder, ...(alsoImports[folder] ?? []), ...(importsStores[folder] ?? [])];
+  const stores = layers.flat().filter((other) => other.startsWith('stores/'));
+  return [...new Set([...layers.slice(layer).flat(), ...stores])].filter((other) => !allowed.includes(other));
+}
+
+/** The rules go by the depth of a file, because a subfolder may have the name of a top folder. */
+const layerRules = layers.flatMap((folders, layer) =>
+  folders.flatMap((folder) =>
+    [0, 1, 2].map((depth) => {
+      const isStore = folder.startsWith('stores/');
+      const toLib = `^(\\.\\./){${depth + folder.split('/').length}}`;
+      const message = `lib/${folder} may only import from the layers below it, and only lib/nest knows PostgreSQL (docs/architecture.md).`;
+      const patterns = [
+        `${toLib}(${forbiddenFor(folder, layer).join('|')})/`,
+        ...(isStore ? [`^(\\.\\./){${depth + 1}}(postgres|memory)/`] : []),
+        ...(folder === 'stores/postgres' ? [] : ['^pg$']),
+      ].map((regex) => ({ regex, message }));
+      return {
+        files: [`lib/${folder}/${'*/'.repeat(depth)}*.ts`],
+        rules: { 'no-restricted-imports': ['error', { patterns }] },
+      };
+    }),
   ),
 );
 

@@ -271,14 +271,167 @@ export { DefaultNodeIdentity, NodeIdentityProvider } from './cluster/node-identi
 export { type LockAcquisition, type LocksRegistry, RatchetLocks } from './cluster/ratchet-locks.js';
 export { StartupCoordinator } from './cluster/startup-coordinator.js';
 export { DefaultRetryPolicy, type FailedExecution, RetryPolicy } from './jobs/retry-policy.js';
-export * from './store/job-store.js';
-export * from './store/bucket-store.js';
-export { type FencedLeases, LockStore } from './store/lock-store.js';
-export * from './store/schedule-store.js';
+export { LockStore } from './store/lock-store.js';
+export { BucketStore } from './store/bucket-store.js';
+export {
+  type ExecutionView,
+  type StepWait,
+  type WaitingAtStep,
+  type WaitingFor,
+  type WaitingForLimit,
+} from './store/job-control.js';
+export { type JobLogLevel, type JobLogLine } from './store/job-logs.js';
+export { JobStore } from './store/job-store.js';
+export { type BucketKind, type BucketStatus } from './store/membership.js';
+export { ScheduleStore } from './store/schedule-store.js';
 export { StoreError, type StoreFaultKind } from './store/store-fault.js';
 export { migrationSql } from './stores/postgres/migrations/migration-sql.js';
 
-export * from './errors/index.js';
+// Errors. Compare their `code`.
+export { type RatchetErrorCode } from './errors/error-code.js';
+export {
+  DataSourceNotFoundError,
+  DataSourceUnfitError,
+  InvalidOptionError,
+  InvalidStartupActionError,
+  ModuleImportedTwiceError,
+  type OptionProblem,
+  PackageLoadedTwiceError,
+  PortOutsideModuleError,
+} from './errors/boot-errors.js';
+export {
+  BucketNotFoundError,
+  BulkInterruptedError,
+  InvalidActionError,
+  InvalidBucketArgumentError,
+  InvalidJobFilterError,
+  InvalidListenerError,
+  JobNotFailedError,
+  JobNotFoundError,
+  JobRowHeldError,
+  NodeCordonedError,
+  NodeNotFoundError,
+  PriorityDisabledError,
+  type RowHolder,
+  UnknownEventError,
+} from './errors/control-errors.js';
+export {
+  BusinessKeyHeldError,
+  EnqueueAbandonedError,
+  EnqueueConflictError,
+  EnqueueInDoubtError,
+  ForeignTransactionError,
+  IntakeFullError,
+  InvalidEnqueueOptionError,
+  PayloadInvalidError,
+  type PayloadIssue,
+  PayloadNotJsonError,
+  PayloadTooLargeError,
+  PayloadUpcastError,
+  TransactionNotActiveError,
+  TransactionReleasedError,
+} from './errors/enqueue-errors.js';
+export {
+  type AbortKind,
+  ClaimLostError,
+  GuardRefusedError,
+  InvalidSnoozeError,
+  JobTimeoutError,
+  NestedTransactionOpenError,
+  NodeRunError,
+  NoEntityManagerError,
+  RatchetAbort,
+  TransactionalNeedsDataSourceError,
+  TransactionalPoolTooSmallError,
+  TransactionBrokenError,
+  TransactionCutOffError,
+  TransactionEndedByHandlerError,
+  TransactionOverError,
+  UnrecoverableError,
+} from './errors/execution-errors.js';
+export {
+  CronNotAdoptableError,
+  CronStillLocalError,
+  DuplicateHandlerError,
+  EnhancerUnreachableError,
+  HandlerHiddenError,
+  InvalidJobDefinitionError,
+  JobDecoratorMisplacedError,
+  TransientHandlerError,
+} from './errors/handler-errors.js';
+export {
+  DuplicateLimitError,
+  InvalidLimitError,
+  InvalidLimitKeyError,
+  LimitNotFoundError,
+  LimitsUnsupportedError,
+} from './errors/limit-errors.js';
+export { FencingUnsupportedError, InvalidLockArgumentError } from './errors/lock-errors.js';
+export { RatchetError } from './errors/ratchet-error.js';
+export {
+  AnnotatedScheduleError,
+  DuplicateScheduleError,
+  InvalidRecurrenceError,
+  InvalidRecurringOptionError,
+  InvalidTimeZoneError,
+  NodeScheduleError,
+  RecurringPayloadError,
+  RecurringScheduleExistsError,
+  RecurringScheduleNotFoundError,
+  ScheduleContendedError,
+  ScheduleIdTakenError,
+  ScheduleKeyHeldError,
+  ScheduleRegistrationError,
+} from './errors/recurring-errors.js';
+export {
+  InvalidJobIdError,
+  InvalidResultOptionError,
+  JobCanceledError,
+  JobFailedError,
+  type JobFailureFacts,
+  ResultAbandonedError,
+  ResultNotKeptError,
+  ResultOfItselfError,
+  ResultOfOtherJobError,
+  ResultOfUncommittedError,
+  ResultTimeoutError,
+} from './errors/result-errors.js';
+export {
+  BatchFailedError,
+  BatchNotFoundError,
+  InvalidStepError,
+  StepFailedError,
+  StepsChangedError,
+  StepsUnsupportedError,
+  UndoFailedError,
+} from './errors/step-errors.js';
+export {
+  DatabaseUnavailableError,
+  DatabaseVersionError,
+  DataSourceUnsupportedError,
+  NodeDeposedError,
+  SchemaNameError,
+  SchemaNewerError,
+  SchemaOlderError,
+  SchemaPrivilegeError,
+  StoreClosedError,
+  TravelRefusedError,
+} from './errors/store-errors.js';
+export {
+  BrokerPackageMissingError,
+  ClassSchemaPackageMissingError,
+  DashboardListenError,
+  DashboardUnguardedError,
+  DashboardWithoutEngineError,
+  EmbeddedFolderError,
+  EmbeddedInProductionError,
+  EmbeddedMissingError,
+  EmbeddedStartError,
+  EmbeddedVersionError,
+  HealthPackageMissingError,
+  InvalidClassSchemaError,
+  MetricsPackageMissingError,
+} from './errors/subpath-errors.js';
 
 // Figures of the whole cluster.
 export type { JobAction } from './jobs/job-status.js';
@@ -290,3 +443,134 @@ export {
   type SeriesOptions,
 } from './admin/statistics/ratchet-statistics.js';
 export type { DeadLetterGroup, DeadLetterSummary, JobCount, SeriesPoint } from './store/statistics-store.js';
+
+// Internals that were exported before `nestjs-ratchet/store` existed.
+export { /** @deprecated This is an internal helper. */ slowBranchMend } from './errors/step-errors.js';
+export {
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type JobTemplate,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type ScheduleSpec,
+} from './jobs/recurrence.js';
+export {
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type BucketView,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type Drained,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type DrainedByHand,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type DrainedNode,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type LaneMove,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type LaneView,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type MoveStep,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type SwitchedOff,
+} from './store/bucket-store.js';
+export {
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type ClaimedJob,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type ClaimRef,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type ExchangeAnswer,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type ExchangeRequest,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type ForeignRequest,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type ForeignStream,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type HandlerFilter,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type ProbeAnswer,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type ProbeRequest,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type ProgressReport,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type ReconcileAnswer,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type ReconcileRequest,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type Settlement,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type StreamPlace,
+} from './store/exchange.js';
+export {
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type Canceled,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type ControlAction,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type ControlledJob,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type ControlPlace,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type ControlStep,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type EndedAnswer,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type EndedJob,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type FoundJobs,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type JobQuery,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type JobView,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type PageRequest,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type Redriven,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type TimeRange,
+} from './store/job-control.js';
+export {
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type LogLimits,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type StoredLogLine,
+} from './store/job-logs.js';
+export {
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type Failover,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type FailoverWatcher,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type LateOutcome,
+} from './store/job-queue.js';
+export {
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type EndedTransaction,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type JobStoreFeatures,
+} from './store/job-store.js';
+export {
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type FencedLeases,
+} from './store/lock-store.js';
+export {
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type BeatAnswer,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type BeatRequest,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type BeatVitals,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type BucketRef,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type BuriedJob,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type DeadNode,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type DrainedBucket,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type LostReport,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type NodeProfile,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type NodeRef,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type NodeRegistration,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type NodeView,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type Notice,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type RescueReport,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type RescueRequest,
+} from './store/membership.js';
+export {
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ allOrNothing,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type Inserted,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type NewJob,
+} from './store/new-job.js';
+export {
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type BrokenSchedule,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type DeletedSchedule,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type DueAnswer,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type DueRequest,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type DueSchedule,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type FiredJob,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type Firing,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type FiringOutcome,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type HeldOccurrence,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type ListSchedules,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type MissedRange,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ MOST_WAITING,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type OccurrenceOutcome,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type OccurrenceRow,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type OccurrencesRequest,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type OnHeld,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type PlannedRun,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ RECURRING_LEASE,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type ScheduleMark,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type ScheduleRow,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type SchedulesWithin,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type ScheduleWrite,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type TriggerRequest,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type WriteOutcome,
+} from './store/schedule-store.js';
+export {
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type StoreTransaction,
+} from './store/sql-transaction.js';
+export {
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type FallbackNeed,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type FallbackNeedRequest,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type FallbackRequest,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type RetentionReport,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type RetentionRequest,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type StarvingAnswer,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type StarvingRequest,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type StarvingStream,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type UnservedLane,
+} from './store/upkeep.js';
+export {
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type LiveJob,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type WatchedAnswer,
+  /** @deprecated Import it from `nestjs-ratchet/store`. */ type WatchMarks,
+} from './store/watched-jobs.js';

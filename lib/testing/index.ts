@@ -14,7 +14,13 @@ export {
   type FireOptions,
 } from './ratchet-tester.js';
 export { RatchetTestingModule, type RatchetTestingOptions } from './ratchet-testing.module.js';
-export * from './testing-errors.js';
+export {
+  TestingNeedsDatabaseError,
+  NothingDueError,
+  EndlessDrainError,
+  InvalidTravelError,
+  NoTesterError,
+} from './testing-errors.js';
 
 export { describeBucketStoreContract, type BucketStoreSubject } from './contract/bucket-store-contract.js';
 export { describeCoordinatorContract, type CoordinatorSubject } from './contract/coordinator-contract.js';

@@ -1,13 +1,13 @@
 import { describe, expect, it } from '@jest/globals';
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import * as errors from '../../lib/errors/index.js';
+import * as errors from 'nestjs-ratchet';
 
 const folder = join(import.meta.dirname, '../../lib/errors');
 const sources = readdirSync(folder)
   .filter((file) => file.endsWith('-errors.ts'))
-  .map((file) => ({ file, text: readFileSync(join(folder, file), 'utf8') }));
-const declared = sources.flatMap(({ text }) =>
+  .map((file) => readFileSync(join(folder, file), 'utf8'));
+const declared = sources.flatMap((text) =>
   [...text.matchAll(/class (\w+) extends RatchetError[^]*?readonly code = '([^']*)'/g)].map(
     ([, name, code]) => ({
       name: name!,
@@ -17,13 +17,10 @@ const declared = sources.flatMap(({ text }) =>
 );
 
 describe('the errors', () => {
-  it('are all listed by lib/errors/index.ts', () => {
+  it('are all exported by the main entry', () => {
     const listed: Record<string, unknown> = { ...errors };
     expect(declared.length).toBeGreaterThan(15);
     for (const { name } of declared) expect([name, typeof listed[name]]).toEqual([name, 'function']);
-    for (const { file } of sources) {
-      expect(readFileSync(join(folder, 'index.ts'), 'utf8')).toContain(`./${file.replace(/\.ts$/, '.js')}`);
-    }
   });
 
   it('have codes of their own, in one form', () => {

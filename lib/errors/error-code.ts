@@ -1,0 +1,56 @@
+/** Collects the codes of all errors in one type. A test compares it with docs/errors.md. */
+import type * as boot from './boot-errors.js';
+import type * as control from './control-errors.js';
+import type * as enqueue from './enqueue-errors.js';
+import type * as execution from './execution-errors.js';
+import type * as handler from './handler-errors.js';
+import type * as limit from './limit-errors.js';
+import type * as lock from './lock-errors.js';
+import type * as recurring from './recurring-errors.js';
+import type * as result from './result-errors.js';
+import type * as step from './step-errors.js';
+import type * as store from './store-errors.js';
+import type * as subpath from './subpath-errors.js';
+
+/**
+ * The `code` of every error that Ratchet throws. Later releases add codes, so a `switch` over it needs a `default`.
+ *
+ * @example
+ * const TAKEN: RatchetErrorCode = 'BUSINESS_KEY_HELD';
+ */
+export type RatchetErrorCode =
+  | CodesIn<
+      typeof boot &
+        typeof control &
+        typeof enqueue &
+        typeof execution &
+        typeof handler &
+        typeof limit &
+        typeof lock &
+        typeof recurring &
+        typeof result &
+        typeof step &
+        typeof store &
+        typeof subpath
+    >
+  // The classes of these codes are in other folders.
+  | 'EXECUTION_ENDED'
+  | 'LAZY_VALUE'
+  | 'STEPS_TOO_LARGE'
+  | 'STORE_FAULT'
+  | 'STORE_UNSUPPORTED'
+  | 'WAIT_IN_TRANSACTION'
+  | `TESTING_${'ENDLESS_DRAIN' | 'INVALID_TRAVEL' | 'NEEDS_DATABASE' | 'NO_TESTER' | 'NOTHING_DUE'}`;
+
+type CodesIn<Exports> = {
+  [Name in keyof Exports]: Exports[Name] extends { readonly prototype: infer Instance }
+    ? CodeOf<Instance>
+    : never;
+}[keyof Exports];
+
+/** The prototype of a plain function is `any`, which has no code of its own. */
+type CodeOf<Instance> = Instance extends { readonly code: infer Code }
+  ? string extends Code
+    ? never
+    : Code
+  : never;

@@ -1,0 +1,210 @@
+/**
+ * The interface between Ratchet and a database, for authors of stores: see docs/writing-a-store.md. Start at {@link Store}.
+ * It is experimental, and may change in any release until a second database has passed its contract.
+ *
+ * @experimental
+ * @packageDocumentation
+ */
+export type { ConnectionCounts, RequestUse, Store, StoreConnection, StoreContext } from './store.js';
+export type { JobTemplate, ScheduleSpec } from '../jobs/recurrence.js';
+export type { ActionLog, LoggedAction } from './action-log.js';
+export type {
+  AppTransaction,
+  AppTransactionRequest,
+  AppTransactions,
+  CommitEnd,
+  SettlementWithin,
+} from './app-transactions.js';
+export {
+  BucketStore,
+  type BucketView,
+  type Drained,
+  type DrainedByHand,
+  type DrainedNode,
+  type LaneMove,
+  type LaneView,
+  type MoveStep,
+  type SwitchedOff,
+} from './bucket-store.js';
+export {
+  ClusterCoordinator,
+  type ClusterSignal,
+  type CoordinatorHealth,
+  type HungrySignal,
+  type JobSignal,
+  type Wakeup,
+  type WakeupHint,
+} from './cluster-coordinator.js';
+export type {
+  ClaimedJob,
+  ClaimRef,
+  ExchangeAnswer,
+  ExchangeRequest,
+  ForeignRequest,
+  ForeignStream,
+  HandlerFilter,
+  ProbeAnswer,
+  ProbeRequest,
+  ProgressReport,
+  ReconcileAnswer,
+  ReconcileRequest,
+  Settlement,
+  StreamPlace,
+} from './exchange.js';
+export { type Finding, FINDING_CODES, type FindingCode } from './findings/finding.js';
+export type { HeartbeatThread, NoHeartbeatThread } from './heartbeat-thread.js';
+export type {
+  Canceled,
+  ControlAction,
+  ControlledJob,
+  ControlPlace,
+  ControlStep,
+  EndedAnswer,
+  EndedJob,
+  ExecutionView,
+  FoundJobs,
+  JobQuery,
+  JobView,
+  PageRequest,
+  Redriven,
+  StepWait,
+  TimeRange,
+  WaitingAtStep,
+  WaitingFor,
+  WaitingForLimit,
+} from './job-control.js';
+export type { JobLogLevel, JobLogLine, LogLimits, StoredLogLine } from './job-logs.js';
+export type { Failover, FailoverWatcher, JobQueue, LateOutcome, QueueFeatures } from './job-queue.js';
+export type { JobRecords } from './job-records.js';
+export type { EndedTransaction, JobStoreFeatures } from './job-store.js';
+export type { JoinedCall } from './joined-call.js';
+export {
+  type AdmissionAnswer,
+  type AdmissionRequest,
+  type DeclaredLimit,
+  type LimitChange,
+  type LimitInfo,
+  type LimitKeyInfo,
+  type LimitNumbers,
+  LimitStore,
+  type LimitUse,
+} from './limit-store.js';
+export { type FencedLeases, LockStore } from './lock-store.js';
+export type {
+  BeatAnswer,
+  BeatRequest,
+  BeatVitals,
+  BucketKind,
+  BucketRef,
+  BucketStatus,
+  BuriedJob,
+  DeadNode,
+  DrainedBucket,
+  LostReport,
+  NodeProfile,
+  NodeRef,
+  NodeRegistration,
+  NodeView,
+  Notice,
+  RescueReport,
+  RescueRequest,
+} from './membership.js';
+export type { Login, Migrations } from './migrations.js';
+export { allOrNothing, type Inserted, type NewJob } from './new-job.js';
+export type { NodeRegistry } from './node-registry.js';
+export type { NodeVitals, PoolLoad } from './node-vitals.js';
+export {
+  type BucketFacts,
+  type ClusterFacts,
+  type Departure,
+  type Examination,
+  type JobFacts,
+  type JobsFacts,
+  type NodeFacts,
+  type NodesFacts,
+  ReasonStore,
+  type StepFacts,
+  type WaitingJobs,
+  type Work,
+} from './reason-store.js';
+export {
+  type BrokenSchedule,
+  type DeletedSchedule,
+  type DueAnswer,
+  type DueRequest,
+  type DueSchedule,
+  type FiredJob,
+  type Firing,
+  type FiringOutcome,
+  type HeldOccurrence,
+  type ListSchedules,
+  type MissedRange,
+  MOST_WAITING,
+  type OccurrenceOutcome,
+  type OccurrenceRow,
+  type OccurrencesRequest,
+  type OnHeld,
+  type PlannedRun,
+  RECURRING_LEASE,
+  type ScheduleMark,
+  type ScheduleRow,
+  ScheduleStore,
+  type SchedulesWithin,
+  type ScheduleWrite,
+  type TriggerRequest,
+  type WriteOutcome,
+} from './schedule-store.js';
+export type { StoreTransaction } from './sql-transaction.js';
+export { standaloneContext } from './standalone-context.js';
+export {
+  type BacklogView,
+  type DeadLetterGroup,
+  type DeadLetterSummary,
+  type JobCount,
+  type LaneTally,
+  type SearchedJobs,
+  type SeriesPoint,
+  type SeriesRequest,
+  StatisticsStore,
+  type TallyStore,
+} from './statistics-store.js';
+export {
+  type BatchState,
+  type CheckedBatches,
+  type Moment,
+  type NewBatch,
+  type NewSignal,
+  type OpenBranch,
+  type OpenWaitsState,
+  type RecordPage,
+  type SentSignal,
+  type SourceSignals,
+  type StepRecord,
+  StepStore,
+  type StepWrite,
+  type Unserved,
+  type WaitBranch,
+  type WaitCheck,
+  type WaitEnding,
+  type WaitEndings,
+  type Woken,
+} from './step-store.js';
+export { StoreError, type StoreFaultKind } from './store-fault.js';
+export type { Repair, StoreUpkeep, UpkeepTask } from './store-upkeep.js';
+export type { SignalRef, TestSupport, TestTraces } from './test-support.js';
+export { type JobArrival, TransactionEnd, type TransactionView } from './transaction-end.js';
+export type { TransactionFault, Transactions } from './transactions.js';
+export type {
+  FallbackNeed,
+  FallbackNeedRequest,
+  FallbackRequest,
+  RetentionReport,
+  RetentionRequest,
+  RetentionResult,
+  StarvingAnswer,
+  StarvingRequest,
+  StarvingStream,
+  UnservedLane,
+} from './upkeep.js';
+export type { HeldQueue, WaitCycle, WaitGraph, WaitLink } from './wait-graph.js';
+export type { LiveJob, WatchedAnswer, WatchMarks } from './watched-jobs.js';

@@ -1,0 +1,53 @@
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { beforeAll, describe, expect, it } from '@jest/globals';
+import ts from 'typescript';
+import { readPage, ROOT, tableRows } from '../docs/markdown.js';
+
+const MAIN = join(ROOT, 'lib/index.ts');
+const STORE = join(ROOT, 'lib/store/index.ts');
+
+describe('the public surface', () => {
+  let program: ts.Program;
+
+  beforeAll(() => {
+    const options = { module: ts.ModuleKind.NodeNext, strict: true, skipLibCheck: true, types: [] };
+    program = ts.createProgram([MAIN, STORE], options);
+  });
+
+  function exportsOf(file: string): ts.Symbol[] {
+    const checker = program.getTypeChecker();
+    return checker.getExportsOfModule(checker.getSymbolAtLocation(program.getSourceFile(file)!)!);
+  }
+
+  it('no entry publishes whatever a file exports', () => {
+    const { exports } = JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8')) as {
+      exports: Record<string, { types?: string }>;
+    };
+    const entries = Object.values(exports).flatMap(({ types }) =>
+      types ? [types.replace('./dist/', 'lib/').replace('.d.ts', '.ts')] : [],
+    );
+    expect(entries).toContain('lib/index.ts');
+    const hasStar = (file: string) => /^export (type )?\*/m.test(readFileSync(join(ROOT, file), 'utf8'));
+    expect(entries.filter(hasStar)).toEqual([]);
+  });
+
+  it('nestjs-ratchet/store has every export for which the main entry names it', () => {
+    const moved = exportsOf(MAIN).filter(({ declarations = [] }) =>
+      declarations.some((node) => ts.getJSDocDeprecatedTag(node)?.getText().includes('nestjs-ratchet/store')),
+    );
+    expect(moved.map(({ name }) => name)).toContain('ExchangeRequest');
+    const offered = new Set(exportsOf(STORE).map(({ name }) => name));
+    expect(moved.map(({ name }) => name).filter((name) => !offered.has(name))).toEqual([]);
+  });
+
+  it('RatchetErrorCode has exactly the codes of docs/errors.md', () => {
+    const checker = program.getTypeChecker();
+    const symbol = exportsOf(MAIN).find(({ name }) => name === 'RatchetErrorCode')!;
+    const union = checker.getDeclaredTypeOfSymbol(checker.getAliasedSymbol(symbol)) as ts.UnionType;
+    const documented = tableRows(readPage('docs/errors.md')).flatMap(
+      ([cell = '']) => /`([A-Z_]+)`/.exec(cell)?.[1] ?? [],
+    );
+    expect(union.types.map((type) => (type as ts.StringLiteralType).value).sort()).toEqual(documented.sort());
+  });
+});
