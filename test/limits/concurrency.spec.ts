@@ -1,9 +1,10 @@
 import { describe, expect, it } from '@jest/globals';
 import { defineJob, defineLimit, RatchetBuckets, RatchetLimits, UnrecoverableError } from 'nestjs-ratchet';
-import { PostgresApps } from '../support/postgres-apps.js';
+import { HandlerApps } from '../support/handler-app.js';
+import { itWithTransactions } from '../support/test-store.js';
 import { allEnded, byKey, Witness, type Work, work } from './support.js';
 
-const apps = new PostgresApps();
+const apps = new HandlerApps();
 const SOON = { type: 'fixed', delay: 30, jitter: 0 } as const;
 const LATE = { type: 'fixed', delay: '1h' } as const;
 const ONE_A_KEY = { limit: 1, key: byKey };
@@ -263,39 +264,22 @@ describe('concurrency for the whole cluster', () => {
     await handles[2]!.result();
   });
 
-  it('is held up by no transaction that has enqueued under the same key, and never starts what is rolled back', async () => {
-    const Charge = defineJob<Work>('charge', { concurrency: ONE_A_KEY });
-    const seen = new Witness();
-    const { scheduler } = await apps.boot({ charge: [Charge, seen.handler()] });
-    const [kept, undone] = [await apps.database.connect(), await apps.database.connect()];
-    await Promise.all([kept.query('begin'), undone.query('begin')]);
-    const late = await scheduler.enqueue(Charge, { key: 'a', no: 0 }, { transaction: kept });
-    await scheduler.enqueue(Charge, { key: 'a', no: 1 }, { transaction: undone });
-    await (await scheduler.enqueue(Charge, { key: 'a', no: 2 })).result();
-    await Promise.all([undone.query('rollback'), kept.query('commit')]);
-    await late.result();
-    expect(seen.started).toEqual(['a2', 'a0']);
-  });
-
-  it('passes a waiting job whose row somebody holds, unless it is the head of an ordered line', async () => {
-    const Call = defineJob<Work>('call', { concurrency: { ...ONE_A_KEY, ordered: false } });
-    const Charge = defineJob<Work>('charge', { concurrency: ONE_A_KEY });
-    const seen = new Witness();
-    const { scheduler } = await apps.boot({}, { worker: false });
-    const charges = await scheduler.enqueueMany(Charge, work('a', 2));
-    const calls = await scheduler.enqueueMany(Call, work('b', 2));
-    const holder = await apps.database.connect();
-    await holder.query('begin');
-    await holder.query('select from ratchet.job where id = any ($1) for update', [
-      [charges[0]!.id, calls[0]!.id],
-    ]);
-    await apps.boot({ call: [Call, seen.handler()], charge: [Charge, seen.handler()] }, { concurrency: 1 });
-    await calls[1]!.result();
-    expect(seen.started).toEqual(['b1']);
-    await holder.query('rollback');
-    await allEnded([...charges, ...calls]);
-    expect(seen.of('a')).toEqual(['a0', 'a1']);
-  });
+  itWithTransactions(
+    'is held up by no transaction that has enqueued under the same key, and never starts what is rolled back',
+    async () => {
+      const Charge = defineJob<Work>('charge', { concurrency: ONE_A_KEY });
+      const seen = new Witness();
+      const { scheduler } = await apps.boot({ charge: [Charge, seen.handler()] });
+      const data = await apps.testStore.appData();
+      const [kept, undone] = [await data.begin(), await data.begin()];
+      const late = await scheduler.enqueue(Charge, { key: 'a', no: 0 }, { transaction: kept.handle });
+      await scheduler.enqueue(Charge, { key: 'a', no: 1 }, { transaction: undone.handle });
+      await (await scheduler.enqueue(Charge, { key: 'a', no: 2 })).result();
+      await Promise.all([undone.rollback(), kept.commit()]);
+      await late.result();
+      expect(seen.started).toEqual(['a2', 'a0']);
+    },
+  );
 
   it('hands large payloads and odd keys through', async () => {
     const Big = defineJob<{ key: string; text: string }, number>('big', {

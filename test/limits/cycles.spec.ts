@@ -1,7 +1,8 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
 import { Injectable } from '@nestjs/common';
 import { defineJob, defineLimit, defineSignal, Job, type JobContext, RatchetLimits } from 'nestjs-ratchet';
-import { DatabaseKit, type Kit, ListKit } from '../testing/app.js';
+import { StoreKit } from '../support/store-kit.js';
+import { type Kit, ListKit } from '../testing/app.js';
 
 /** A job in the queue `key`, or in none, which waits for its children. */
 interface Tree {
@@ -66,7 +67,7 @@ async function boot(kit: Kit) {
   return { limits: app.get(RatchetLimits), scheduler, start, drain, childOf, statuses, ring };
 }
 
-describe.each([new ListKit(), new DatabaseKit()])('cycles through ordered queues in $name', (kit) => {
+describe.each([new ListKit(), new StoreKit()])('cycles through ordered queues in $name', (kit) => {
   beforeAll(() => kit.open());
   afterEach(() => kit.clear());
   afterAll(() => kit.close());

@@ -1,7 +1,8 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it, jest } from '@jest/globals';
 import { Logger } from '@nestjs/common';
 import { defineJob, defineLimit, type HoldOptions, type JobContext, RatchetLimits } from 'nestjs-ratchet';
-import { DatabaseKit, ListKit } from '../testing/app.js';
+import { StoreKit } from '../support/store-kit.js';
+import { ListKit } from '../testing/app.js';
 import { Stage } from '../testing/limited-jobs.js';
 import { byKey, type Work } from './support.js';
 
@@ -34,7 +35,7 @@ const JOBS = {
 };
 const DAY_MS = 86_400_000;
 
-describe.each([new ListKit(), new DatabaseKit()])('ctx.limit().hold() with $name', (kit) => {
+describe.each([new ListKit(), new StoreKit()])('ctx.limit().hold() with $name', (kit) => {
   beforeAll(() => kit.open());
   afterEach(() => kit.clear());
   afterEach(() => void jest.restoreAllMocks());

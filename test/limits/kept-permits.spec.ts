@@ -1,19 +1,12 @@
 import { describe, expect, it } from '@jest/globals';
 import { setTimeout as sleep } from 'node:timers/promises';
-import pg from 'pg';
-import {
-  defineJob,
-  fromPg,
-  type JobContext,
-  type JobHandle,
-  RatchetBuckets,
-  RatchetLimits,
-} from 'nestjs-ratchet';
-import { PostgresApps } from '../support/postgres-apps.js';
+import { defineJob, type JobContext, type JobHandle, RatchetBuckets, RatchetLimits } from 'nestjs-ratchet';
+import { HandlerApps } from '../support/handler-app.js';
+import { itWithTransactions } from '../support/test-store.js';
 import { until } from '../support/until.js';
 import { allEnded, byKey, Witness, type Work, work } from './support.js';
 
-const apps = new PostgresApps();
+const apps = new HandlerApps();
 
 /** Long enough for a node to start a job that nothing holds back. */
 const CHANCE_MS = 300;
@@ -24,7 +17,7 @@ const Call = defineJob<Work>('call', { ...ordered, maxRetries: 0 });
 const outcomeOf = (handle: JobHandle): Promise<unknown> => handle.result().catch((error: unknown) => error);
 
 /** Job a0 has timed out and goes on, and a1 waits behind it. */
-async function timedOut(options: Parameters<PostgresApps['boot']>[1] = {}) {
+async function timedOut(options: Parameters<HandlerApps['boot']>[1] = {}) {
   const seen = new Witness();
   seen.hold('a0');
   const node = await apps.boot({ call: [Call, seen.handler()] }, options);
@@ -87,28 +80,30 @@ describe('a handler that ignores its signal', () => {
     expect(seen.most['a']).toBe(1);
   });
 
-  it.each([false, true])(
-    'keeps its permit while a step goes on (transactional: %s)',
-    async (transactional) => {
-      const seen = new Witness();
-      const body = seen.handler(({ no }) => no === 0 && sleep(500 + CHANCE_MS));
-      const handler = (payload: Work, ctx: JobContext) =>
-        transactional
-          ? ctx.step('slow', () => body(payload, ctx), { transactional })
-          : ctx.step('slow', () => body(payload, ctx));
-      const pool = new pg.Pool({ connectionString: apps.database.url });
-      const { scheduler, app } = await apps.boot(
-        { call: [Call, handler] },
-        { handlerTransactions: fromPg(pool) },
-      );
-      await scheduler.enqueue(Call, { key: 'a', no: 0 }, { timeout: 500 });
-      await (await scheduler.enqueue(Call, { key: 'a', no: 1 })).result();
-      await app.close();
-      await pool.end();
+  async function expectPermitKeptInStep(transactional: boolean): Promise<void> {
+    const seen = new Witness();
+    const body = seen.handler(({ no }) => no === 0 && sleep(500 + CHANCE_MS));
+    const handler = (payload: Work, ctx: JobContext) =>
+      transactional
+        ? ctx.step('slow', () => body(payload, ctx), { transactional })
+        : ctx.step('slow', () => body(payload, ctx));
+    const data = transactional ? await apps.testStore.appData() : undefined;
+    const { scheduler, app } = await apps.boot(
+      { call: [Call, handler] },
+      { handlerTransactions: data?.handlerTransactions },
+    );
+    await scheduler.enqueue(Call, { key: 'a', no: 0 }, { timeout: 500 });
+    await (await scheduler.enqueue(Call, { key: 'a', no: 1 })).result();
+    await app.close();
 
-      expect(seen.started).toEqual(['a0', 'a1']);
-      expect(seen.most['a']).toBe(1);
-    },
+    expect(seen.started).toEqual(['a0', 'a1']);
+    expect(seen.most['a']).toBe(1);
+  }
+
+  it('keeps its permit while a step goes on (transactional: false)', () => expectPermitKeptInStep(false));
+
+  itWithTransactions('keeps its permit while a step goes on (transactional: true)', () =>
+    expectPermitKeptInStep(true),
   );
 
   it.each([0, 300])('loses its permit after a permitGrace of %d ms', async (permitGrace) => {

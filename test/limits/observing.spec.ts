@@ -1,4 +1,4 @@
-import { describe, expect, it } from '@jest/globals';
+import { describe, expect, it, jest } from '@jest/globals';
 import {
   defineJob,
   defineLimit,
@@ -12,10 +12,10 @@ import {
 } from 'nestjs-ratchet';
 import { degradations } from '../../lib/health/health-rules.js';
 import { measured, reaches, scrape } from '../metrics/scrape.js';
-import { PostgresApps } from '../support/postgres-apps.js';
+import { connectionOf, HandlerApps } from '../support/handler-app.js';
 import { allEnded, byKey, Witness, type Work, work } from './support.js';
 
-const apps = new PostgresApps();
+const apps = new HandlerApps();
 const Api = defineLimit<Work>('api', { concurrency: { limit: 1, key: byKey } });
 const Call = defineJob<Work>('call', { limits: [Api] });
 
@@ -72,7 +72,8 @@ describe('jobs with limits, in a lane that nobody serves', () => {
   it('are not moved to where their priority is switched off', async () => {
     const { app, scheduler } = await apps.boot({}, { worker: false });
     await scheduler.enqueueMany(Call, astray());
-    await apps.database.query(`insert into ratchet.lane (name, disabled) values ('picky', '{2}')`);
+    const picky = { id: 'other', host: 'test', pid: 1, version: '0', lanes: ['picky'], handlers: [] };
+    await connectionOf(app).nodes.registerNode({ ...picky, disabled: { picky: [2] } });
     await expect(app.get(RatchetBuckets).moveLane('astray', 'picky')).rejects.toThrow(/normal/);
   });
 
@@ -125,7 +126,7 @@ describe('limits, in metrics', () => {
 
   it('do not cost the backlog when they cannot be read', async () => {
     const { app } = await apps.boot({}, { worker: false }, measured());
-    await apps.database.query('alter table ratchet.limit_rule rename to gone');
+    jest.spyOn(connectionOf(app).limits!, 'names').mockRejectedValue(new Error('The limits are gone.'));
     await reaches(app, 'backlog_reporter', 1);
     expect(apps.lines(/left out of the metrics/)).toEqual([expect.stringMatching(/^the limits are/)]);
   });

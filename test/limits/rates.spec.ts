@@ -1,10 +1,11 @@
+import { setTimeout as sleep } from 'node:timers/promises';
 import { describe, expect, it } from '@jest/globals';
-import { defineJob, defineLimit, fromPg, Job, type JobContext, RatchetLimits } from 'nestjs-ratchet';
-import pg from 'pg';
-import { PostgresApps } from '../support/postgres-apps.js';
+import { defineJob, defineLimit, Job, type JobContext, RatchetLimits } from 'nestjs-ratchet';
+import { HandlerApps } from '../support/handler-app.js';
+import { itWithTransactions } from '../support/test-store.js';
 import { allEnded, byKey, Witness, type Work, work } from './support.js';
 
-const apps = new PostgresApps();
+const apps = new HandlerApps();
 
 describe('rates', () => {
   it('start no more than max in any window as the handlers see it, on three nodes', async () => {
@@ -21,33 +22,34 @@ describe('rates', () => {
     expect(seen.mostWithin(200)).toBe(5);
   });
 
-  it('count the starts of transactional handlers from when they have a connection', async () => {
-    const Call = defineJob<Work>('call', { rateLimit: { max: 1, duration: 50 } });
-    const Clock = defineJob<Work>('clock', { rateLimit: { max: 1, duration: 50 } });
-    const seen = new Witness();
-    const handler = seen.handler();
-    class Calls {
-      @Job(Call, { transactional: true })
-      call(payload: Work, context: JobContext) {
-        return handler(payload, context);
+  itWithTransactions(
+    'count the starts of transactional handlers from when they have a connection',
+    async () => {
+      const Call = defineJob<Work>('call', { rateLimit: { max: 1, duration: 50 } });
+      const Clock = defineJob<Work>('clock', { rateLimit: { max: 1, duration: 50 } });
+      const seen = new Witness();
+      const handler = seen.handler();
+      class Calls {
+        @Job(Call, { transactional: true })
+        call(payload: Work, context: JobContext) {
+          return handler(payload, context);
+        }
       }
-    }
-    const pool = new pg.Pool({ connectionString: apps.database.url, max: 4 });
-    const { app, scheduler } = await apps.boot(
-      {},
-      { handlerTransactions: fromPg(pool) },
-      { providers: [Calls] },
-    );
-    await apps.boot({ clock: [Clock, () => undefined] });
-    const taken = await Promise.all([1, 2, 3, 4].map(() => pool.connect()));
-    const calls = await scheduler.enqueueMany(Call, work('a', 4));
-    await allEnded(await scheduler.enqueueMany(Clock, work('t', 6)));
-    for (const client of taken) client.release();
-    await allEnded(calls);
-    expect(seen.mostWithin(50)).toBe(1);
-    await app.close();
-    await pool.end();
-  });
+      const data = await apps.testStore.appData({ connections: 4 });
+      const { scheduler } = await apps.boot(
+        {},
+        { handlerTransactions: data.handlerTransactions },
+        { providers: [Calls] },
+      );
+      await apps.boot({ clock: [Clock, () => undefined] });
+      const freePool = await data.exhaustPool();
+      const calls = await scheduler.enqueueMany(Call, work('a', 4));
+      await allEnded(await scheduler.enqueueMany(Clock, work('t', 6)));
+      freePool();
+      await allEnded(calls);
+      expect(seen.mostWithin(50)).toBe(1);
+    },
+  );
 
   it('let max start at once, and each key has its own', async () => {
     const Call = defineJob<Work>('call', { rateLimit: { max: 3, duration: '1h', key: byKey } });
@@ -66,15 +68,19 @@ describe('rates', () => {
     const Plain = defineJob<Work>('plain');
     const [seen, plain] = [new Witness(), new Witness()];
     plain.hold('p0', 'p1', 'p2', 'p3');
-    const { scheduler } = await apps.boot(
+    const { app, scheduler } = await apps.boot(
       { call: [Call, seen.handler()], plain: [Plain, plain.handler()] },
       { concurrency: 4 },
     );
     await scheduler.enqueueMany(Plain, work('p', 4));
     await plain.starts('p0', 'p1', 'p2', 'p3');
     const calls = await scheduler.enqueueMany(Call, work('a', 8));
-    await apps.database.query('select pg_sleep(0.3)');
-    expect(await apps.database.query('select from ratchet.limit_start')).toEqual([]);
+    await sleep(300);
+    // Under this rate, a single counted start would put the next one off.
+    const limits = app.get(RatchetLimits);
+    await limits.set(Call, { rateLimit: { max: 1, duration: '1h' } });
+    expect(await limits.list()).toMatchObject([{ running: 0, waiting: 8, nextFreeAt: undefined }]);
+    await limits.clear(Call);
     plain.letGo();
     await allEnded(calls);
     expect(seen.mostWithin(100)).toBe(2);

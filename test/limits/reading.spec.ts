@@ -8,14 +8,13 @@ import {
   RatchetLimits,
 } from 'nestjs-ratchet';
 import { knownTo } from '../../lib/client/job-arguments.js';
-import { orderedLine } from '../../lib/stores/postgres/limits/stored-turns.js';
-import { PostgresApps } from '../support/postgres-apps.js';
+import { HandlerApps } from '../support/handler-app.js';
 import { until } from '../support/until.js';
 import { byKey, Witness, type Work, work } from './support.js';
 
 let seen: Witness;
 afterEach(() => seen.letGo());
-const apps = new PostgresApps();
+const apps = new HandlerApps();
 
 const HOUR_MS = 3_600_000;
 const Api = defineLimit<Work>('api', { concurrency: 2 });
@@ -198,26 +197,4 @@ describe('RatchetLimits', () => {
       { waiting: 1, heldUntil: undefined, nextFreeAt: expect.any(Date) },
     ]);
   });
-
-  it('estimates a long line, and counts a short one beside it exactly', async () => {
-    const { scheduler, limits, enqueue } = await boot(false);
-    await enqueue(Charge, 'few', 7);
-    await enqueue(Mail, 'm', 3);
-    await apps.database.query(
-      `insert into ratchet.job (id, name, version, lane, priority, scheduled_at, created_at, status, line, line_order, turns)
-       select md5(n::text)::uuid, 'charge', 1, 'default', 2, now(), now(), 3, $1, 2, array[E'charge\\tmany', E'api\\t']
-         from generate_series(1, 60000) n`,
-      [orderedLine('charge', 'many')],
-    );
-    const [api, , mail] = await limits.list();
-    expect(api!.approximate).toBe(true);
-    expect(Math.abs(api!.waiting - 60_007)).toBeLessThan(3_000);
-    expect(mail).toMatchObject({ waiting: 3, approximate: false });
-    expect(await limits.keys('charge')).toMatchObject([
-      { key: 'many', approximate: true },
-      { key: 'few', waiting: 7, approximate: false },
-    ]);
-    const { jobs } = await scheduler.find({ limit: 'charge', limitKey: 'many' }, { limit: 1 });
-    expect(jobs[0]?.waitingFor?.behind).toHaveLength(5);
-  }, 60_000);
 });

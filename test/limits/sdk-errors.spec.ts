@@ -1,6 +1,7 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
 import { defineJob, UnrecoverableError } from 'nestjs-ratchet';
-import { DatabaseKit, ListKit } from '../testing/app.js';
+import { StoreKit } from '../support/store-kit.js';
+import { ListKit } from '../testing/app.js';
 import { fail, Stage } from '../testing/limited-jobs.js';
 import { type Work } from './support.js';
 
@@ -32,7 +33,7 @@ const slack = SDK_ERRORS['@slack/web-api'];
 
 const Call = defineJob<Work>('call', { maxRetries: 0, backoff: { delay: '1m', jitter: 0 } });
 
-describe.each([new ListKit(), new DatabaseKit()])('an error with retryAfter, with $name', (kit) => {
+describe.each([new ListKit(), new StoreKit()])('an error with retryAfter, with $name', (kit) => {
   beforeAll(() => kit.open());
   afterEach(() => kit.clear());
   afterAll(() => kit.close());

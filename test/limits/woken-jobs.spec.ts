@@ -2,9 +2,10 @@ import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/glob
 import { Injectable } from '@nestjs/common';
 import { defineJob, defineLimit, defineSignal, Job, type JobContext, type JobPolicy } from 'nestjs-ratchet';
 import { hasLeft } from '../steps/support.js';
-import { PostgresApps } from '../support/postgres-apps.js';
+import { HandlerApps } from '../support/handler-app.js';
+import { StoreKit } from '../support/store-kit.js';
 import { until } from '../support/until.js';
-import { DatabaseKit, type Kit, ListKit } from '../testing/app.js';
+import { type Kit, ListKit } from '../testing/app.js';
 import { allEnded, Witness, type Work, work as workOf } from './support.js';
 
 interface Order {
@@ -75,7 +76,7 @@ const WAKES: Record<
   ],
 };
 
-describe.each([new ListKit(), new DatabaseKit()])('a woken job under a limit in $name', (kit) => {
+describe.each([new ListKit(), new StoreKit()])('a woken job under a limit in $name', (kit) => {
   beforeAll(() => kit.open());
   afterEach(() => kit.clear());
   afterAll(() => kit.close());
@@ -140,7 +141,7 @@ describe.each([new ListKit(), new DatabaseKit()])('a woken job under a limit in 
 });
 
 describe('woken jobs under a limit on real nodes', () => {
-  const apps = new PostgresApps();
+  const apps = new HandlerApps();
 
   it('end before the backlog, and never exceed the limit', async () => {
     const Call = defineJob<Work>('call', { concurrency: 2 });
@@ -160,7 +161,8 @@ describe('woken jobs under a limit on real nodes', () => {
     const backlog = await scheduler.enqueueMany(Call, workOf('new', 20));
     await seen.starts('new0', 'new1');
     await scheduler.signal(Paid, undefined);
-    await until(async () => (await apps.database.query('select from ratchet.job where waits')).length === 0);
+    for (const { id } of woken)
+      await until(async () => (await scheduler.get(id))?.waitingFor?.reason !== 'step');
     seen.letGo('new0');
     await allEnded(woken);
     seen.letGo();

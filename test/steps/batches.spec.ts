@@ -1,13 +1,12 @@
 import { describe, expect, it, jest } from '@jest/globals';
 import { type BatchItems, defineJob, type JobContext, UnrecoverableError } from 'nestjs-ratchet';
-import { PostgresJobStore } from '../../lib/stores/postgres/postgres-job-store.js';
-import { PostgresStepStore } from '../../lib/stores/postgres/postgres-step-store.js';
 import { StoreError } from '../../lib/store/store-fault.js';
-import { PostgresApps } from '../support/postgres-apps.js';
+import { connectionOf, HandlerApps } from '../support/handler-app.js';
+import { itWithTransactions } from '../support/test-store.js';
 import { until } from '../support/until.js';
 import { Answered, bootFlow, failureOf, hasLeft } from './support.js';
 
-const apps = new PostgresApps();
+const apps = new HandlerApps();
 const Square = defineJob<number, number>('square');
 
 async function* numbers(count: number): AsyncGenerator<number> {
@@ -125,17 +124,17 @@ describe('ctx.all', () => {
   });
 
   it.each([
-    ['cannot be opened', PostgresStepStore.prototype, 'openBatch', 'unavailable'],
-    ['loses the reply to its jobs', PostgresJobStore.prototype, 'insert', 'unknown'],
-  ] as const)('comes back uncharged when the batch %s', async (_, store, method, kind) => {
+    ['cannot be opened', 'steps', 'openBatch', 'unavailable'],
+    ['loses the reply to its jobs', 'jobs', 'insert', 'unknown'],
+  ] as const)('comes back uncharged when the batch %s', async (_, part, method, kind) => {
     const outage = new StoreError(kind, 'STORE_FAULT: cut off', undefined);
     let spy: { mockRestore(): void } | undefined;
-    const { start, scheduler } = await bootFlow(
+    const { app, start, scheduler } = await bootFlow(
       apps,
       async (ctx) => {
         spy?.mockRestore();
         spy ??= jest
-          .spyOn(store as unknown as Record<string, () => Promise<unknown>>, method)
+          .spyOn(connectionOf(app)[part] as unknown as Record<string, () => Promise<unknown>>, method)
           .mockRejectedValue(outage);
         return (await ctx.all('squares', Square, [2])).succeeded;
       },
@@ -186,7 +185,7 @@ describe('ctx.all', () => {
     );
     const job = await start();
     await hasLeft(scheduler, job);
-    await until(async () => (await apps.database.query(`select from ratchet.job where waits`)).length === 2);
+    await until(async () => (await scheduler.count({ status: 'waiting' })) === 2);
     await scheduler.cancel(job.id);
     await expect(job.result()).rejects.toThrow('JOB_CANCELED');
     expect(undone).toEqual([10_000, 0]);
@@ -267,16 +266,16 @@ describe('enqueueBatch', () => {
     expect(await resultsOf(await batch.result())).toEqual([9, 16]);
   });
 
-  it('is committed with a transaction, or not at all', async () => {
+  itWithTransactions('is committed with a transaction, or not at all', async () => {
     const { scheduler } = await boot();
-    const transaction = await apps.database.connect();
-    await transaction.query('begin');
-    const undone = await scheduler.enqueueBatch(Square, numbers(1_100), { transaction });
-    await transaction.query('rollback');
+    const data = await apps.testStore.appData();
+    const first = await data.begin();
+    const undone = await scheduler.enqueueBatch(Square, numbers(1_100), { transaction: first.handle });
+    await first.rollback();
     await expect(undone.progress()).rejects.toThrow('BATCH_NOT_FOUND');
-    await transaction.query('begin');
-    const kept = await scheduler.enqueueBatch(Square, numbers(3), { transaction });
-    await transaction.query('commit');
+    const second = await data.begin();
+    const kept = await scheduler.enqueueBatch(Square, numbers(3), { transaction: second.handle });
+    await second.commit();
     expect(await resultsOf(await kept.result())).toEqual([0, 1, 4]);
     expect(await scheduler.count()).toBe(3);
   });

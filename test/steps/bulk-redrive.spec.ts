@@ -1,16 +1,15 @@
-/** What only PostgreSQL shows of a bulk redrive: pages, and parents that are gone. test/testing/workflows.spec.ts has the rules. */
+/** What only a real store shows of a bulk redrive: pages, and parents that are gone. test/testing/workflows.spec.ts has the rules. */
 import { afterEach, describe, expect, it, jest } from '@jest/globals';
 import { defineJob, type JobContext, type JobPolicy, UnrecoverableError } from 'nestjs-ratchet';
-import { CONTROL_CHUNK } from '../../lib/stores/postgres/control/many-jobs.js';
-import { PostgresJobStore } from '../../lib/stores/postgres/postgres-job-store.js';
-import { HandlerApps } from '../support/handler-app.js';
+import { connectionOf, HandlerApps } from '../support/handler-app.js';
+import { STORE_ENTRY } from '../support/test-store.js';
 import { until } from '../support/until.js';
 import { bootFlow, failureOf } from './support.js';
 
 const apps = new HandlerApps();
 const Middle = defineJob<number>('middle');
 const Leaf = defineJob<number>('leaf');
-const LEAVES = Array.from({ length: CONTROL_CHUNK + 10 }, (_, index) => index);
+const LEAVES = Array.from({ length: (STORE_ENTRY.controlPageSize ?? 0) + 10 }, (_, index) => index);
 
 afterEach(() => void jest.restoreAllMocks());
 
@@ -23,7 +22,7 @@ async function bootFailedTree({ isUndone, policy }: { isUndone: boolean; policy?
     shipped.push(index);
   };
   const middle = async (_: number, ctx: JobContext) => (await ctx.all('leaves', Leaf, LEAVES)).total;
-  const { scheduler, start } = await bootFlow(
+  const { app, scheduler, start } = await bootFlow(
     apps,
     async (ctx) => {
       if (isUndone) await ctx.step('charge', () => 1, { compensate: () => undefined });
@@ -37,13 +36,10 @@ async function bootFailedTree({ isUndone, policy }: { isUndone: boolean; policy?
 
   const idle = () =>
     until(async () => (await scheduler.count({ status: ['pending', 'running', 'waiting'] })) === 0);
-  // eslint-disable-next-line @typescript-eslint/unbound-method
-  const { control } = PostgresJobStore.prototype;
-  jest.spyOn(PostgresJobStore.prototype, 'control').mockImplementation(async function (
-    this: PostgresJobStore,
-    ...given
-  ) {
-    const step = await control.apply(this, given);
+  const { jobs } = connectionOf(app);
+  const control = jobs.control.bind(jobs);
+  jest.spyOn(jobs, 'control').mockImplementation(async (...given) => {
+    const step = await control(...given);
     await idle();
     return step;
   });

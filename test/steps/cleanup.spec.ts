@@ -3,16 +3,17 @@ import { setImmediate } from 'node:timers/promises';
 import { describe, expect, it } from '@jest/globals';
 import { type JobContext, type JobPolicy, RatchetRuntime, UnrecoverableError } from 'nestjs-ratchet';
 import { deferred } from '../support/engine-node.js';
-import { PostgresApps } from '../support/postgres-apps.js';
+import { HandlerApps } from '../support/handler-app.js';
+import { StoreKit } from '../support/store-kit.js';
 import { until } from '../support/until.js';
-import { DatabaseKit, ListKit } from '../testing/app.js';
+import { ListKit } from '../testing/app.js';
 import { aborted, Child, codeOf, type FlowHandler, outcomesOf, startInKit, useKit } from './flows.js';
 import { Answered, hasLeft, bootFlow, failureOf } from './support.js';
 
 const fail = () => Promise.reject(new UnrecoverableError('no'));
 
 describe('on a node', () => {
-  const apps = new PostgresApps();
+  const apps = new HandlerApps();
   type Flow = Awaited<ReturnType<typeof bootFlow>>;
 
   /** Only the first execution runs the handler, so that a later one adds nothing to what the test observes. */
@@ -72,15 +73,18 @@ describe('on a node', () => {
 
   it('the pending step rejects with the abort reason when its record finds that the claim is lost', async () => {
     const caught = deferred<{ error: unknown; signal: AbortSignal }>();
+    // A cancel in the store itself takes the claim away, and sends no message to the node.
+    const other = await apps.testStore.open();
     const { start } = await bootOnce((ctx) =>
       ctx
-        .step('call', () => apps.database.query('update ratchet.job set claim_seq = claim_seq + 1'))
+        .step('call', async () => void (await other.jobs.cancel(ctx.jobId)))
         .catch((error: unknown) => caught.resolve({ error, signal: ctx.signal })),
     );
     await start();
     const { error, signal } = await caught.promise;
     expect(signal.aborted).toBe(true);
     expect(error).toBe(signal.reason);
+    expect(error).toMatchObject({ reason: 'lost' });
   });
 
   /** Starts the job, and cancels it when its handler calls `untilCanceled`. */
@@ -119,7 +123,7 @@ describe('on a node', () => {
     expect(await ended.promise).toEqual(Array(7).fill(true));
     expect(done).toEqual([]);
     expect((await scheduler.steps(job.id)).map(({ name }) => name)).toEqual(['first']);
-    expect(await apps.database.query(`select from ratchet.job where name = 'child'`)).toEqual([]);
+    expect(await scheduler.count({ name: 'child' })).toBe(0);
   });
 
   it('a loop that catches every error stops after a cancel, and its slot is freed', async () => {
@@ -327,7 +331,7 @@ describe('on a node', () => {
   });
 });
 
-describe.each([new ListKit(), new DatabaseKit()])('ctx.defer in $name', (kit) => {
+describe.each([new ListKit(), new StoreKit()])('ctx.defer in $name', (kit) => {
   useKit(kit);
 
   const failsOnce = ({ attempt }: { attempt: number }) =>

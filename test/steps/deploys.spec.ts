@@ -1,10 +1,11 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { describe, expect, it } from '@jest/globals';
 import { UnrecoverableError } from 'nestjs-ratchet';
-import { DatabaseKit, ListKit } from '../testing/app.js';
+import { StoreKit } from '../support/store-kit.js';
+import { ListKit } from '../testing/app.js';
 import { type FlowHandler, startInKit, useKit } from './flows.js';
 
-describe.each([new ListKit(), new DatabaseKit()])('deploys in $name', (kit) => {
+describe.each([new ListKit(), new StoreKit()])('deploys in $name', (kit) => {
   useKit(kit);
 
   /** The job runs `before` up to its first wait, and then meets `after`. */

@@ -41,9 +41,10 @@ export async function startInKit(
     }
   }
 
-  const { tester, scheduler } = await kit.boot([Jobs], settings);
+  const { app, tester, scheduler } = await kit.boot([Jobs], settings);
   const { id } = await scheduler.enqueue(Flow);
   return {
+    app,
     tester,
     scheduler,
     id,
@@ -90,4 +91,39 @@ export async function outcomesOf(scheduler: JobScheduler, id: string): Promise<s
 
 export function hasRecord(scheduler: JobScheduler, id: string, name: string): Promise<void> {
   return until(async () => (await scheduler.steps(id)).some((step) => step.name === name));
+}
+
+/** Runs the steps `a` and `b` in parallel so that `b` ends first. Returns their results in the order of arrival. */
+export function arrivals(): (ctx: JobContext) => Promise<string[]> {
+  const { mark, after } = milestones();
+  return async (ctx) => {
+    const list: string[] = [];
+    await Promise.all(
+      ['a', 'b'].map(async (id) => {
+        list.push(await ctx.step(id, () => (id === 'a' ? after('b').then(() => id) : id)));
+        mark(id);
+      }),
+    );
+    return list;
+  };
+}
+
+/** Each payment is followed by a replay, so a list that changes its order pays the wrong entry. */
+export async function payEach(ctx: JobContext, did: (what: string) => string, list: string[]): Promise<void> {
+  for (const [index, entry] of list.entries()) {
+    await ctx.step(`pay ${index}`, () => did(`pay ${entry}`));
+    await ctx.sleep(`pause ${index}`, '1m');
+  }
+}
+
+/** Awaits the end of a job, and spares it the pause after each release. */
+export async function hurry(scheduler: JobScheduler, id: string) {
+  await until(async () => {
+    const job = await scheduler.get(id);
+    if (job?.endedAt) return true;
+    if (job && job.status !== 'running' && job.scheduledAt.getTime() > Date.now())
+      await scheduler.reschedule(id, { delay: 0 });
+    return false;
+  });
+  return scheduler.get(id);
 }

@@ -1,8 +1,8 @@
 import { validateHeaderValue } from 'node:http';
 import { describe, expect, it } from '@jest/globals';
 import { type JobContext, type StepContext, UnrecoverableError } from 'nestjs-ratchet';
-import { HASHED_KEYS_MARK, STEPS_MARK } from '../../lib/jobs/steps.js';
-import { DatabaseKit, ListKit } from '../testing/app.js';
+import { StoreKit } from '../support/store-kit.js';
+import { ListKit } from '../testing/app.js';
 import { startInKit, useKit } from './flows.js';
 
 const SAFE_NAMES = [
@@ -42,7 +42,7 @@ async function keysOf(ctx: JobContext, names: string[]): Promise<string[]> {
   return keys;
 }
 
-describe.each([new ListKit(), new DatabaseKit()])('idempotency keys in $name', (kit) => {
+describe.each([new ListKit(), new StoreKit()])('idempotency keys in $name', (kit) => {
   useKit(kit);
 
   it('stay the job id and the name where that is safe in a header', async () => {
@@ -118,70 +118,5 @@ describe.each([new ListKit(), new DatabaseKit()])('idempotency keys in $name', (
     expect(done).toHaveLength(names.length * 2 * 3);
     expect(new Set(done).size).toBe(done.length);
     for (const key of done.slice(names.length * 2)) expectAsciiHeader(key);
-  });
-});
-
-describe('idempotency keys beside nodes of an older release', () => {
-  const kit = new DatabaseKit();
-  useKit(kit);
-
-  const storedVersion = async (): Promise<number | undefined> =>
-    (await kit.database.query<{ version: number }>('select version from ratchet.job'))[0]?.version;
-
-  it('mark the job before the first step with a key in the new format runs, and keep the mark', async () => {
-    const { finish } = await startInKit(
-      kit,
-      async (ctx) => {
-        await ctx.step('first', () => 1);
-        const versions = [await ctx.step('safe', storedVersion), await ctx.step('Łódź', storedVersion)];
-        await ctx.sleep('pause', '1m');
-        return [...versions, await ctx.step('later', storedVersion)];
-      },
-      { policy: { version: 3 } },
-    );
-    expect(await finish()).toMatchObject({
-      version: 3,
-      result: [3 + STEPS_MARK, 3 + HASHED_KEYS_MARK, 3 + HASHED_KEYS_MARK],
-    });
-  });
-
-  it('mark the job before its very first step runs', async () => {
-    const { finish } = await startInKit(kit, (ctx) => ctx.step('Łódź', storedVersion));
-    expect(await finish()).toMatchObject({ result: 1 + HASHED_KEYS_MARK });
-  });
-
-  it('mark the job before a step runs again after an undo and a redrive', async () => {
-    const versions: unknown[] = [];
-    const { finish, scheduler, id } = await startInKit(kit, async (ctx) => {
-      await ctx.step('charge', async () => versions.push(await storedVersion()), { compensate: () => 1 });
-      throw new UnrecoverableError('no');
-    });
-    await finish();
-    await scheduler.redrive(id);
-    await finish();
-    expect(versions).toEqual([1 + STEPS_MARK, 1 + HASHED_KEYS_MARK]);
-  });
-
-  /** Leaves a job as the older release does when `name` has failed once, after `restarts` redrives that followed an undo. */
-  async function begunByOldRelease(name: string, restarts: number) {
-    const flow = await startInKit(kit, (ctx) => ctx.sleep('pause', '1m'));
-    await flow.tester.drain();
-    const insert = `insert into ratchet.step (job_id, name, no, kind, state, value, tries, failures, began_at)
-                    values ($1, $2, $3, $4, 'open', $5, $6, $6, now())`;
-    await kit.database.query(insert, [flow.id, name, 3, 'step', null, 1]);
-    if (restarts > 0)
-      await kit.database.query(insert, [flow.id, '@round', 2, 'note', { restarts, optional: [] }, 0]);
-    flow.deploy(async (ctx) => (await Promise.all([ctx.step(name, keyOf), ctx.sleep('pause', '1m')]))[0]);
-    return flow;
-  }
-
-  it('stay as they were for a step that the older release had begun', async () => {
-    const { finish, id } = await begunByOldRelease('charge Łódź', 0);
-    expect(await finish()).toMatchObject({ result: `${id}:charge Łódź` });
-  });
-
-  it('stay as they were for a step that the older release had begun after a redrive', async () => {
-    const { finish, id } = await begunByOldRelease('charge', 1);
-    expect(await finish()).toMatchObject({ result: `${id}:charge:1` });
   });
 });

@@ -1,35 +1,39 @@
-import { fork } from 'node:child_process';
-import { once } from 'node:events';
-import { rmSync } from 'node:fs';
-import { join } from 'node:path';
-import { pathToFileURL } from 'node:url';
 import { describe, expect, it } from '@jest/globals';
-import { defineSignal, type JobContext, type JobHandle, UnrecoverableError } from 'nestjs-ratchet';
-import { compileFolder } from '../support/compile.mjs';
-import { type TestDatabase } from '../support/database.js';
+import { type JobContext, UnrecoverableError } from 'nestjs-ratchet';
+import { type StepRecord, type StepStore } from '../../lib/store/step-store.js';
 import { captureLogs } from '../support/engine-node.js';
-import { PostgresApps } from '../support/postgres-apps.js';
-import { DatabaseKit, ListKit } from '../testing/app.js';
+import { connectionOf } from '../support/handler-app.js';
+import { StoreKit } from '../support/store-kit.js';
+import { ListKit } from '../testing/app.js';
 import { type FlowHandler, outcomesOf, startInKit, useKit } from './flows.js';
-import { failureOf, hasLeft } from './support.js';
 
 const PAGE_BYTES = 250_000;
+const BYTES_PER_WRITE = 5_000_000;
 
-/** Gives a waiting job the records of the steps `page 0`, `page 1` and so on. That is much quicker than running the steps. */
-async function addPages(database: TestDatabase, jobId: string, count: number, bytes: number): Promise<void> {
-  await database.query(
-    `insert into ratchet.step (job_id, name, no, kind, state, value, began_at, ended_at)
-     select $1, 'page ' || n, n + 2, 'step', 'succeeded', ('"' || repeat('x', $3) || '"')::json, now(), now()
-       from generate_series(0, $2 - 1) n`,
-    [jobId, count, bytes],
-  );
+/** Gives a running job the records of the steps `page 0`, `page 1` and so on. That is much quicker than running the steps. */
+async function addPages(store: StepStore, ctx: JobContext, count: number, bytes: number): Promise<void> {
+  const value = JSON.stringify('x'.repeat(bytes));
+  const records = Array.from({ length: count }, (_, index): StepRecord => ({
+    name: `page ${index}`,
+    no: index + 2,
+    kind: 'step',
+    state: 'succeeded',
+    value,
+    tries: 0,
+    failures: 0,
+    compensates: false,
+  }));
+  while (records.length > 0)
+    await store.write([
+      { id: ctx.jobId, claimSeq: ctx.claimSeq, records: records.splice(0, BYTES_PER_WRITE / bytes) },
+    ]);
 }
 
 async function pages(ctx: JobContext, count: number, run: (name: string) => string): Promise<void> {
   for (let index = 0; index < count; index++) await ctx.step(`page ${index}`, () => run(`page ${index}`));
 }
 
-describe.each([new ListKit(), new DatabaseKit()])('limits.stepBytes in $name', (kit) => {
+describe.each([new ListKit(), new StoreKit()])('limits.stepBytes in $name', (kit) => {
   useKit(kit);
 
   /** Two results of 10 kB are below this limit, and three are above it. */
@@ -108,14 +112,17 @@ describe.each([new ListKit(), new DatabaseKit()])('limits.stepBytes in $name', (
 });
 
 describe('a job with many records', () => {
-  const kit = new DatabaseKit();
+  const kit = new StoreKit();
   useKit(kit);
 
   /** Starts a job that has `count` recorded pages and a sleep behind it, and goes on with `rest`. */
   async function startAfterPages(count: number, bytes: number, rest: FlowHandler) {
-    const flow = await startInKit(kit, (ctx) => ctx.sleep('pause', '1m'), { policy: { maxRetries: 0 } });
+    const first: FlowHandler = async (ctx) => {
+      await addPages(connectionOf(flow.app).steps!, ctx, count, bytes);
+      await ctx.sleep('pause', '1m');
+    };
+    const flow = await startInKit(kit, first, { policy: { maxRetries: 0 } });
     await flow.tester.drain();
-    await addPages(kit.database, flow.id, count, bytes);
     flow.deploy(async (ctx, did) => {
       await pages(ctx, count, did);
       await ctx.sleep('pause', '1m');
@@ -152,61 +159,4 @@ describe('a job with many records', () => {
     expect(await finish()).toMatchObject({ status: 'succeeded' });
     expect(warningCounts).toEqual([0, 1]);
   });
-});
-
-describe('a node with a heap of 160 MB', () => {
-  const apps = new PostgresApps();
-  const Go = defineSignal('go');
-  const ROOT = join(import.meta.dirname, '../..');
-
-  it('replays more records than fit its heap, runs plain jobs meanwhile, and fails only a job that keeps them all', async () => {
-    const library = join(ROOT, '.ratchet', `small-heap-${process.pid}`);
-    compileFolder(join(ROOT, 'lib'), library);
-    const node = fork(
-      join(import.meta.dirname, 'small-heap-node.mjs'),
-      [pathToFileURL(join(library, 'index.js')).href, apps.database.url],
-      { execArgv: ['--max-old-space-size=160'], env: { ...process.env, NODE_OPTIONS: '' }, stdio: 'ignore' },
-    );
-    const exited = once(node, 'exit');
-    const { scheduler } = await apps.boot({}, { worker: false });
-
-    async function prepare(steps: number, keepsResults: boolean): Promise<JobHandle> {
-      const job = await scheduler.enqueueNamed('large', { steps, keepsResults });
-      await hasLeft(scheduler, job);
-      await addPages(apps.database, job.id, steps, PAGE_BYTES);
-      return job;
-    }
-    const wake = ({ id }: JobHandle) => scheduler.signal(Go, undefined, { key: id });
-    const runPlain = async () => (await scheduler.enqueueNamed('plain')).result();
-
-    async function run(): Promise<void> {
-      // Each of these fits the heap, but all of them together do not.
-      const ten = await Promise.all(Array.from({ length: 10 }, () => prepare(70, true)));
-      await Promise.all(ten.map(wake));
-      expect(await Promise.all(ten.map((job) => job.result()))).toEqual(
-        Array(10).fill({ characters: 70 * PAGE_BYTES, kept: 70 }),
-      );
-
-      const forgetful = await prepare(800, false);
-      await wake(forgetful);
-      expect(await Promise.race([runPlain(), forgetful.result()])).toBe('ran');
-      expect(await forgetful.result()).toEqual({ characters: 800 * PAGE_BYTES, kept: 0 });
-
-      const hoarding = await prepare(800, true);
-      await wake(hoarding);
-      expect(await failureOf(scheduler, hoarding)).toContain('STEPS_TOO_LARGE');
-      expect(await runPlain()).toBe('ran');
-    }
-
-    try {
-      await Promise.race([
-        run(),
-        exited.then((how) => Promise.reject(new Error(`The node died: ${how.join(' ')}`))),
-      ]);
-    } finally {
-      node.kill('SIGKILL');
-      await exited;
-      rmSync(library, { recursive: true, force: true });
-    }
-  }, 90_000);
 });

@@ -1,10 +1,11 @@
 import { describe, expect, it } from '@jest/globals';
 import { UnrecoverableError } from 'nestjs-ratchet';
 import { captureLogs } from '../support/engine-node.js';
-import { DatabaseKit, ListKit } from '../testing/app.js';
+import { StoreKit } from '../support/store-kit.js';
+import { ListKit } from '../testing/app.js';
 import { type FlowHandler, startInKit, useKit } from './flows.js';
 
-describe.each([new ListKit(), new DatabaseKit()])('ctx.logger in $name', (kit) => {
+describe.each([new ListKit(), new StoreKit()])('ctx.logger in $name', (kit) => {
   useKit(kit);
 
   /** Runs a job to its end. The app's logger and the job's kept lines must both have exactly these lines. */

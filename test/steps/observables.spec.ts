@@ -8,22 +8,21 @@ import { ClientProxyFactory, EventPattern, MessagePattern, Transport } from '@ne
 import axios from 'axios';
 import {
   defineJob,
-  fromPg,
   Job,
   type JobContext,
   type JobPolicy,
   type JobTransactionContext,
   UnrecoverableError,
 } from 'nestjs-ratchet';
-import pg from 'pg';
 import { defer, EMPTY, finalize, mergeMap, NEVER, Observable, of, retry, tap, throwError } from 'rxjs';
 import { realTime } from '../../lib/support/timing/clock.js';
-import { PostgresApps } from '../support/postgres-apps.js';
+import { HandlerApps } from '../support/handler-app.js';
 import { TestHttpServer } from '../support/http-server.js';
+import { itWithTransactions } from '../support/test-store.js';
 import { until } from '../support/until.js';
 import { AT_ONCE, bootFlow, failureOf, hasLeft } from './support.js';
 
-const apps = new PostgresApps();
+const apps = new HandlerApps();
 const server = new TestHttpServer();
 const http = () => new HttpService(axios.create({ baseURL: server.url, proxy: false }));
 
@@ -143,31 +142,25 @@ describe('an Observable in a workflow', () => {
     expect(apps.lines(/Step "listen" returned an Observable that is still open after 60 s/)).toHaveLength(1);
   });
 
-  it('of a transactional handler runs inside the transaction', async () => {
-    const pool = new pg.Pool({ connectionString: apps.database.url });
+  itWithTransactions('of a transactional handler runs inside the transaction', async () => {
+    const data = await apps.testStore.appData();
     const Insert = defineJob('insert', { backoff: AT_ONCE });
     @Injectable()
     class Jobs {
       @Job(Insert, { transactional: true })
-      insert(_: unknown, ctx: JobTransactionContext<pg.PoolClient>) {
-        return defer(() => ctx.transaction.query('insert into rows values ($1)', [ctx.execution])).pipe(
+      insert(_: unknown, ctx: JobTransactionContext<unknown>) {
+        return defer(() => data.write(ctx.transaction, `execution ${ctx.execution}`)).pipe(
           mergeMap(() => (ctx.execution === 1 ? throwError(() => new Error('no')) : EMPTY)),
         );
       }
     }
-    await apps.database.query('create table rows (execution int)');
-    const { app, scheduler } = await apps.boot(
+    const { scheduler } = await apps.boot(
       {},
-      { handlerTransactions: fromPg(pool) },
+      { handlerTransactions: data.handlerTransactions },
       { providers: [Jobs] },
     );
-    try {
-      await (await scheduler.enqueue(Insert)).result();
-      expect(await apps.database.query('select * from rows')).toEqual([{ execution: 2 }]);
-    } finally {
-      await app.close();
-      await pool.end();
-    }
+    await (await scheduler.enqueue(Insert)).result();
+    expect(await data.committed()).toEqual(['execution 2']);
   });
 
   it('fails its step without a retry when it is a generator instead', async () => {

@@ -1,35 +1,13 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { describe, expect, it } from '@jest/globals';
-import { defineSignal, type JobContext, type StepFailedError, UnrecoverableError } from 'nestjs-ratchet';
-import { DatabaseKit, ListKit } from '../testing/app.js';
-import { Child, type FlowHandler, milestones, startInKit, useKit } from './flows.js';
+import { defineSignal, type StepFailedError, UnrecoverableError } from 'nestjs-ratchet';
+import { StoreKit } from '../support/store-kit.js';
+import { ListKit } from '../testing/app.js';
+import { arrivals, Child, milestones, payEach, startInKit, useKit } from './flows.js';
 
 const Ready = defineSignal('ready');
 
-/** Runs the steps `a` and `b` in parallel so that `b` ends first. Returns their results in the order of arrival. */
-function arrivals(): (ctx: JobContext) => Promise<string[]> {
-  const { mark, after } = milestones();
-  return async (ctx) => {
-    const list: string[] = [];
-    await Promise.all(
-      ['a', 'b'].map(async (id) => {
-        list.push(await ctx.step(id, () => (id === 'a' ? after('b').then(() => id) : id)));
-        mark(id);
-      }),
-    );
-    return list;
-  };
-}
-
-/** Each payment is followed by a replay, so a list that changes its order pays the wrong entry. */
-async function payEach(ctx: JobContext, did: (what: string) => string, list: string[]): Promise<void> {
-  for (const [index, entry] of list.entries()) {
-    await ctx.step(`pay ${index}`, () => did(`pay ${entry}`));
-    await ctx.sleep(`pause ${index}`, '1m');
-  }
-}
-
-describe.each([new ListKit(), new DatabaseKit()])('the order of answers in $name', (kit) => {
+describe.each([new ListKit(), new StoreKit()])('the order of answers in $name', (kit) => {
   useKit(kit);
 
   it('pays each entry once when the list is in the order in which parallel steps ended', async () => {
@@ -250,52 +228,5 @@ describe.each([new ListKit(), new DatabaseKit()])('the order of answers in $name
     isBroken = false;
     await scheduler.redrive(id);
     expect(await finish()).toMatchObject({ status: 'succeeded', result: ['b', 'a'] });
-  });
-});
-
-describe('records of a release that stored no order', () => {
-  const kit = new DatabaseKit();
-  useKit(kit);
-
-  async function startWithOldRecords(handler: FlowHandler) {
-    const flow = await startInKit(kit, handler);
-    await flow.tester.drain();
-    await kit.database.query('update ratchet.step set answer_no = null');
-    return flow;
-  }
-
-  it('are replayed in the order of the calls', async () => {
-    const collect = arrivals();
-    const { finish } = await startWithOldRecords(async (ctx) => {
-      const list = await collect(ctx);
-      await ctx.sleep('pause', '1m');
-      return list;
-    });
-    expect(await finish()).toMatchObject({ status: 'succeeded', result: ['a', 'b'] });
-  });
-
-  it('are not put before an earlier record of the new release', async () => {
-    const { finish, tester } = await startInKit(kit, async (ctx) => {
-      const list: string[] = [];
-      await Promise.all(['a', 'b'].map(async (id) => list.push(await ctx.step(id, () => id))));
-      await ctx.sleep('pause', '1m');
-      return list;
-    });
-    await tester.drain();
-    await kit.database.query(
-      `update ratchet.step set answer_no = null, ended_at = ended_at + interval '1 ms' where name = 'b'`,
-    );
-    expect(await finish()).toMatchObject({ status: 'succeeded', result: ['a', 'b'] });
-  });
-
-  it('do not keep the later steps of the job from being replayed in their order', async () => {
-    const collect = arrivals();
-    const { finish, done } = await startWithOldRecords(async (ctx, did) => {
-      await ctx.step('old', () => 1);
-      await ctx.sleep('upgrade', '1m');
-      await payEach(ctx, did, await collect(ctx));
-    });
-    expect(await finish()).toMatchObject({ status: 'succeeded' });
-    expect(done).toEqual(['pay b', 'pay a']);
   });
 });

@@ -1,11 +1,11 @@
 import { describe, expect, it } from '@jest/globals';
 import { defineJob, defineLimit, type JobFilter, JobStore, RatchetStatistics } from 'nestjs-ratchet';
 import { JobFinder } from '../../lib/client/job-finder.js';
-import { PostgresApps } from '../support/postgres-apps.js';
+import { HandlerApps } from '../support/handler-app.js';
 import { until } from '../support/until.js';
 import { Answered, bootFlow, hasLeft } from './support.js';
 
-const apps = new PostgresApps();
+const apps = new HandlerApps();
 const aDate: unknown = expect.any(Date);
 
 describe('a job that has left at a wait', () => {
@@ -56,9 +56,6 @@ describe('a job that has left at a wait', () => {
     expect(await app.get(RatchetStatistics).backlog()).toMatchObject([
       { due: 0, waiting: 1, atWait: 1, heldByLimit: 0, delayed: 1 },
     ]);
-    expect(
-      await apps.database.query('select status, version from ratchet.jobs where id = $1', [job.id]),
-    ).toEqual([{ status: 'waiting', version: 1 }]);
 
     expect(await scheduler.cancel({ status: 'pending' })).toMatchObject({ changed: 1 });
     expect(await scheduler.pause({ status: 'waiting' })).toMatchObject({ changed: 1 });
@@ -118,9 +115,9 @@ describe('a job whose undo is under way', () => {
     expect((await scheduler.find()).jobs).toMatchObject([{ undoing: true }]);
     end?.();
     await expect(job.result()).rejects.toThrow('JOB_CANCELED');
-    expect(await apps.database.query('select version, undoing from ratchet.jobs')).toEqual([
-      { version: 1, undoing: false },
-    ]);
+    const ended = await scheduler.get(job.id);
+    expect(ended).toMatchObject({ version: 1 });
+    expect(ended).not.toHaveProperty('undoing');
   });
 });
 

@@ -1,18 +1,19 @@
 /** What becomes of steps when the transaction around them breaks or rolls back, with nestjs-cls. */
-import { setImmediate } from 'node:timers/promises';
-import { describe, expect, it } from '@jest/globals';
+import { setImmediate, setTimeout as sleep } from 'node:timers/promises';
+import { expect, it } from '@jest/globals';
 import { UnrecoverableError } from 'nestjs-ratchet';
 import { deferred } from '../support/engine-node.js';
-import { PostgresApps } from '../support/postgres-apps.js';
+import { HandlerApps } from '../support/handler-app.js';
 import { ClsService } from '../support/nestjs-cls.js';
+import { describeWithTransactions, itWithTransactions } from '../support/test-store.js';
 import { aborted, milestones } from './flows.js';
 import { Answered, failureOf, hasLeft } from './support.js';
 import { bootTenantApp, CLS } from './tenant-app.js';
 
-const apps = new PostgresApps();
+const apps = new HandlerApps();
 const fail = () => Promise.reject(new UnrecoverableError('out of stock'));
 
-describe('the undo of a step that was rolled back', () => {
+describeWithTransactions('the undo of a step that was rolled back', () => {
   it('compensates the recorded result of a step that wrote no rows, and does not run that step again', async () => {
     const { startWrapped, scheduler, done } = await bootTenantApp(apps, CLS, async (ctx, { did }) => {
       await ctx.step('reserve', () => did(`seat ${ctx.execution}`), {
@@ -25,14 +26,12 @@ describe('the undo of a step that was rolled back', () => {
   });
 
   it('does not take back rows that the rollback has taken back already', async () => {
-    const { startWrapped, scheduler } = await bootTenantApp(apps, CLS, async (ctx, { manager }) => {
-      const add = (count: number) => manager().query('update stock set count = count + $1', [count]);
-      await ctx.step('reserve', () => add(-1), { compensate: () => add(1) });
+    const { startWrapped, scheduler, rows } = await bootTenantApp(apps, CLS, async (ctx, { insert }) => {
+      await ctx.step('reserve', () => insert('reserve'), { compensate: () => insert('release') });
       await fail();
     });
-    await apps.database.query('create table stock as select 10 as count');
     await failureOf(scheduler, await startWrapped());
-    expect(await apps.database.query('select count from stock')).toEqual([{ count: 10 }]);
+    expect(await rows()).toEqual([]);
   });
 
   it('refunds every charge when a step fails in its second run', async () => {
@@ -48,7 +47,7 @@ describe('the undo of a step that was rolled back', () => {
   });
 });
 
-describe('steps that run again after a rollback', () => {
+describeWithTransactions('steps that run again after a rollback', () => {
   it('give their answers in the order of their first run', async () => {
     const [first, second] = [milestones(), milestones()];
     const { startWrapped } = await bootTenantApp(apps, CLS, async (ctx) => {
@@ -81,24 +80,26 @@ describe('steps that run again after a rollback', () => {
   });
 });
 
-describe('a transaction around the handler commits each row once', () => {
+describeWithTransactions('a transaction around the handler commits each row once', () => {
   it('when the handler catches the failure of a step whose statement broke the transaction', async () => {
-    const { startWrapped, rows } = await bootTenantApp(apps, CLS, async (ctx, { insert, manager }) => {
-      await ctx.step('order', () => insert('order'));
-      await ctx
-        .step('optional', () => manager().query('select 1/0'), { maxRetries: 0 })
-        .catch(() => undefined);
-    });
+    const { startWrapped, rows } = await bootTenantApp(
+      apps,
+      CLS,
+      async (ctx, { insert, breakTransaction }) => {
+        await ctx.step('order', () => insert('order'));
+        await ctx.step('optional', () => breakTransaction(), { maxRetries: 0 }).catch(() => undefined);
+      },
+    );
     await (await startWrapped()).result();
     expect(await rows()).toEqual(['order']);
   });
 
   it('when a step breaks the transaction under a parallel step, which is not charged', async () => {
     const [began, broken] = [deferred(), deferred()];
-    const { startWrapped, rows } = await bootTenantApp(apps, CLS, (ctx, { insert, manager }) => {
+    const { startWrapped, rows } = await bootTenantApp(apps, CLS, (ctx, { insert, breakTransaction }) => {
       const flaky = async (): Promise<void> => {
         await began.promise;
-        if (ctx.execution === 1) await manager().query('select 1/0').finally(broken.resolve);
+        if (ctx.execution === 1) await breakTransaction().finally(broken.resolve);
       };
       const good = async (): Promise<void> => {
         began.resolve();
@@ -180,51 +181,29 @@ describe('a transaction around the handler commits each row once', () => {
     await (await startWrapped()).result();
     expect(await rows()).toEqual(['order']);
   });
+});
 
-  it('when a node of the last release has finished a step that a new node had started', async () => {
-    const { start, scheduler, rows } = await bootTenantApp(apps, CLS, (ctx, { inTransaction, insert }) =>
-      inTransaction(() =>
-        ctx.step(
-          'order',
-          ({ attempt }) => (attempt === 1 ? Promise.reject(new Error('once')) : insert('order')),
-          {
-            backoff: { type: 'fixed', delay: '1h' },
-          },
-        ),
-      ),
-    );
+itWithTransactions(
+  'a branch reaches its next step after a commit, although a parallel branch is at a wait',
+  async () => {
+    const { start, scheduler } = await bootTenantApp(apps, CLS, (ctx, { insert, inTransaction }) => {
+      const saving = deferred();
+      const ask = async (): Promise<void> => {
+        await inTransaction(async () => {
+          await ctx.step('save', () => (saving.resolve(), insert('request')));
+          await sleep(50);
+        });
+        await ctx.step('ask', () => undefined);
+      };
+      return Promise.all([saving.promise.then(() => ctx.waitForSignal('answer', Answered)), ask()]);
+    });
     const job = await start();
     await hasLeft(scheduler, job);
-    // The last release writes these columns and no others.
-    await apps.database.query(`
-      insert into entry (what) values ('order');
-      update ratchet.step set state = 'succeeded', ended_at = now() where name = 'order';
-      delete from ratchet.step where name like '@retry%';
-      delete from ratchet.step_wait`);
-    await scheduler.reschedule(job.id, { delay: 0 });
-    await job.result();
-    expect(await rows()).toEqual(['order']);
-  });
-});
+    expect((await scheduler.steps(job.id)).map(({ name }) => name)).toContain('ask');
+  },
+);
 
-it('a branch reaches its next step after a commit, although a parallel branch is at a wait', async () => {
-  const { start, scheduler } = await bootTenantApp(apps, CLS, (ctx, { insert, inTransaction, manager }) => {
-    const saving = deferred();
-    const ask = async (): Promise<void> => {
-      await inTransaction(async () => {
-        await ctx.step('save', () => (saving.resolve(), insert('request')));
-        await manager().query('select pg_sleep(0.05)');
-      });
-      await ctx.step('ask', () => undefined);
-    };
-    return Promise.all([saving.promise.then(() => ctx.waitForSignal('answer', Answered)), ask()]);
-  });
-  const job = await start();
-  await hasLeft(scheduler, job);
-  expect((await scheduler.steps(job.id)).map(({ name }) => name)).toContain('ask');
-});
-
-it('each compensation sees the tenant that cls.set had set for its step', async () => {
+itWithTransactions('each compensation sees the tenant that cls.set had set for its step', async () => {
   const booted = await bootTenantApp(apps, CLS, (ctx, { asTenant, tenant, did }) =>
     asTenant('none', async () => {
       for (const name of ['acme', 'globex']) {

@@ -1,18 +1,13 @@
+import { setTimeout as sleep } from 'node:timers/promises';
 import { describe, expect, it } from '@jest/globals';
-import {
-  currentJob,
-  fromPg,
-  type JobContext,
-  type StepFailedError,
-  UnrecoverableError,
-} from 'nestjs-ratchet';
-import pg from 'pg';
+import { currentJob, type JobContext, type StepFailedError, UnrecoverableError } from 'nestjs-ratchet';
 import { inOwnContext } from '../../lib/support/timing/clock.js';
 import { deferred } from '../support/engine-node.js';
-import { PostgresApps } from '../support/postgres-apps.js';
+import { HandlerApps } from '../support/handler-app.js';
+import { itWithTransactions } from '../support/test-store.js';
 import { Answered, bootFlow, failureOf, hasLeft } from './support.js';
 
-const apps = new PostgresApps();
+const apps = new HandlerApps();
 
 describe('a step', () => {
   it('runs once, and answers each replay with the same JSON', async () => {
@@ -240,40 +235,39 @@ describe('a transactional step', () => {
     expect(done).toEqual(['charge']);
   });
 
-  it('commits its rows with its record, and rolls them back with a failed attempt', async () => {
-    await apps.database.query('create table stock (attempt int)');
-    const pool = new pg.Pool({ connectionString: apps.database.url });
-    pool.on('error', () => undefined);
-    const { start, app } = await bootFlow(
-      apps,
-      async (ctx) => {
-        await ctx.step<number, pg.PoolClient>(
-          'reserve',
-          async ({ transaction, attempt }) => {
-            await transaction.query('insert into stock values ($1)', [attempt]);
-            if (attempt === 1) throw new Error('after the insert');
-            return attempt;
-          },
-          {
-            transactional: true,
-            compensate: (_, { transaction }) => transaction.query('insert into stock values (-1)'),
-          },
-        );
-        throw ctx.execution === 1 ? new Error('once more') : new UnrecoverableError('no');
-      },
-      { options: { handlerTransactions: fromPg(pool) } },
-    );
-    await expect((await start()).result()).rejects.toThrow('JOB_FAILED');
-    expect(await apps.database.query('select attempt from stock')).toEqual([{ attempt: 2 }, { attempt: -1 }]);
-    await app.close();
-    await pool.end();
-  });
+  itWithTransactions(
+    'commits its rows with its record, and rolls them back with a failed attempt',
+    async () => {
+      const data = await apps.testStore.appData();
+      const { start } = await bootFlow(
+        apps,
+        async (ctx) => {
+          await ctx.step(
+            'reserve',
+            async ({ transaction, attempt }) => {
+              await data.write(transaction, `attempt ${attempt}`);
+              if (attempt === 1) throw new Error('after the insert');
+              return attempt;
+            },
+            {
+              transactional: true,
+              compensate: (_, { transaction }) => data.write(transaction, 'undo'),
+            },
+          );
+          throw ctx.execution === 1 ? new Error('once more') : new UnrecoverableError('no');
+        },
+        { options: { handlerTransactions: data.handlerTransactions } },
+      );
+      await expect((await start()).result()).rejects.toThrow('JOB_FAILED');
+      expect(await data.committed()).toEqual(['attempt 2', 'undo']);
+    },
+  );
 });
 
 describe('a deploy', () => {
   it('is not suspected by a job that is woken while a parallel branch is still on its way', async () => {
     const { start, scheduler } = await bootFlow(apps, async (ctx) => {
-      const slow = apps.database.query('select 1').then(() => ctx.step('beside', () => 1));
+      const slow = sleep(1).then(() => ctx.step('beside', () => 1));
       if (ctx.execution === 1) await slow;
       await ctx.waitForSignal('answer', Answered);
       return ctx.changed('mail');

@@ -1,17 +1,24 @@
-/** A multi-tenant TypeORM app whose tenant and transaction travel in async context, in the ways in which apps set that up. */
+/** A multi-tenant app whose tenant and transaction travel in async context, in the ways in which apps set that up. */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { Global, Inject, Injectable, Module } from '@nestjs/common';
-import { defineJob, Job, type JobContext, type JobPolicy, JobScheduler, RatchetModule } from 'nestjs-ratchet';
-import { DataSource, type EntityManager } from 'typeorm';
-import { type PostgresApps } from '../support/postgres-apps.js';
+import {
+  defineJob,
+  Job,
+  type JobContext,
+  type JobPolicy,
+  JobScheduler,
+  RatchetModule,
+  type RatchetOptions,
+} from 'nestjs-ratchet';
+import { type HandlerApps } from '../support/handler-app.js';
 import {
   ClsModule,
   ClsPluginTransactional,
   ClsService,
   Transactional,
-  TransactionalAdapterTypeOrm,
   TransactionHost,
 } from '../support/nestjs-cls.js';
+import { type AppOrm } from '../support/stores/store-entry.js';
 import { Child } from './flows.js';
 import { AT_ONCE } from './support.js';
 
@@ -21,11 +28,11 @@ export const CLS_WITHOUT_OPTION = 'nestjs-cls without the option transaction';
 export type Setup = typeof CLS | typeof HAND_WRITTEN | typeof CLS_WITHOUT_OPTION;
 
 type Cls = InstanceType<typeof ClsService<{ tenant?: string }>>;
-type Host = InstanceType<typeof TransactionHost<InstanceType<typeof TransactionalAdapterTypeOrm>>>;
+type Host = InstanceType<typeof TransactionHost<AppOrm['clsAdapter']>>;
 
 interface Ambient {
-  /** The open transaction, or the root manager. */
-  manager: () => EntityManager;
+  /** The handle of the open transaction, or the root handle. */
+  handle: () => unknown;
   tenant: () => string | undefined;
   asTenant: <T>(tenant: string, work: () => Promise<T>) => Promise<T>;
   /** Joins the open transaction, or begins one. */
@@ -33,8 +40,11 @@ interface Ambient {
 }
 
 export interface Services extends Ambient {
-  /** Inserts a row for the current tenant, in the current transaction. */
-  insert: (what: string) => Promise<void>;
+  /** Inserts a row for the current tenant, in the given transaction or else in the current one. */
+  insert: (what: string, transaction?: unknown) => Promise<void>;
+  /** These two do to the current transaction what `AppOrm` says. */
+  breakTransaction: () => Promise<unknown>;
+  failCommit: () => Promise<unknown>;
   did: (what: string) => string;
 }
 
@@ -47,7 +57,7 @@ class ClsAmbient implements Ambient {
     @Inject(TransactionHost) private readonly txHost: Host,
   ) {}
 
-  manager = () => this.txHost.tx;
+  handle = () => this.txHost.tx;
   tenant = () => this.cls.get('tenant');
   asTenant = <T>(tenant: string, work: () => Promise<T>) =>
     this.cls.run(() => (this.cls.set('tenant', tenant), work()));
@@ -59,28 +69,26 @@ class ClsAmbient implements Ambient {
   }
 }
 
-function handWrittenAmbient(dataSource: DataSource): Ambient {
+function handWrittenAmbient(orm: AppOrm): Ambient {
   const tenants = new AsyncLocalStorage<string>();
-  const transactions = new AsyncLocalStorage<EntityManager>();
+  const transactions = new AsyncLocalStorage<unknown>();
   return {
-    manager: () => transactions.getStore() ?? dataSource.manager,
+    handle: () => transactions.getStore() ?? orm.root,
     tenant: () => tenants.getStore(),
     asTenant: (tenant, work) => tenants.run(tenant, work),
     inTransaction: (work) =>
-      transactions.getStore() ? work() : dataSource.transaction((manager) => transactions.run(manager, work)),
+      transactions.getStore() ? work() : orm.transaction((handle) => transactions.run(handle, work)),
   };
 }
 
 export async function bootTenantApp(
-  apps: PostgresApps,
+  apps: HandlerApps,
   setup: Setup,
   handler: TenantHandler,
   policy: JobPolicy = {},
 ) {
-  const { database } = apps;
-  await database.query('create table entry (no serial, what text, tenant text)');
-  const dataSource = await new DataSource({ type: 'postgres', url: database.url }).initialize();
-  const handWritten = setup === HAND_WRITTEN ? handWrittenAmbient(dataSource) : undefined;
+  const orm = await apps.testStore.appOrm();
+  const handWritten = setup === HAND_WRITTEN ? handWrittenAmbient(orm) : undefined;
   const Flow = defineJob('flow', { backoff: AT_ONCE, ...policy });
   const Wrapped = defineJob('wrapped', { backoff: AT_ONCE, ...policy });
   const done: string[] = [];
@@ -90,16 +98,17 @@ export async function bootTenantApp(
     readonly #services: Services;
 
     constructor(cls: ClsAmbient) {
-      const { manager, tenant, asTenant, inTransaction } = handWritten ?? cls;
+      const { handle, tenant, asTenant, inTransaction } = handWritten ?? cls;
       this.#services = {
-        manager,
+        handle,
         tenant,
         asTenant,
         inTransaction,
         did: (what) => (done.push(what), what),
-        async insert(what) {
-          await manager().query('insert into entry (what, tenant) values ($1, $2)', [what, tenant()]);
-        },
+        insert: (what, transaction = handle()) =>
+          orm.write(transaction, tenant() ? `${what} for ${tenant()}` : what),
+        breakTransaction: () => orm.breakTransaction(handle()),
+        failCommit: () => orm.failCommit(handle()),
       };
     }
 
@@ -121,24 +130,21 @@ export async function bootTenantApp(
   }
 
   @Global()
-  @Module({ providers: [{ provide: DataSource, useValue: dataSource }], exports: [DataSource] })
-  class DatabaseModule {
-    onApplicationShutdown(): Promise<void> {
-      return dataSource.destroy();
-    }
-  }
+  @Module({ providers: [orm.client], exports: [orm.client.provide] })
+  class DatabaseModule {}
 
-  const adapter = new TransactionalAdapterTypeOrm({ dataSourceToken: DataSource });
   @Module({
     imports: [
       DatabaseModule,
-      ClsModule.forRoot({ global: true, plugins: [new ClsPluginTransactional({ adapter })] }),
+      ClsModule.forRoot({ global: true, plugins: [new ClsPluginTransactional({ adapter: orm.clsAdapter })] }),
       RatchetModule.forRootAsync({
         inject: [TransactionHost],
-        useFactory: (txHost: Host) => ({
-          dataSource,
-          transaction: setup === CLS_WITHOUT_OPTION ? undefined : (handWritten?.manager ?? (() => txHost.tx)),
-        }),
+        useFactory: (txHost: Host) =>
+          ({
+            ...orm.options,
+            transaction:
+              setup === CLS_WITHOUT_OPTION ? undefined : (handWritten?.handle ?? (() => txHost.tx)),
+          }) as RatchetOptions,
       }),
     ],
     providers: [ClsAmbient, Jobs],
@@ -150,25 +156,13 @@ export async function bootTenantApp(
   return {
     app,
     scheduler,
-    dataSource,
+    orm,
     done,
     start: () => scheduler.enqueue(Flow),
     /** Runs the handler in a method with both `@Job` and `@Transactional()`. Only for the setups with nestjs-cls. */
     startWrapped: () => scheduler.enqueue(Wrapped),
     /** The committed rows. */
-    rows: async (): Promise<string[]> => {
-      const all = await database.query<{ row: string }>(
-        `select concat_ws(' for ', what, tenant) as row from entry order by no`,
-      );
-      return all.map(({ row }) => row);
-    },
-    /** How many connections of the app's pool are inside a transaction. */
-    openTransactions: async (): Promise<number> => {
-      const open = await database.query(
-        `select from pg_stat_activity
-          where datname = current_database() and state like 'idle in transaction%' and application_name = ''`,
-      );
-      return open.length;
-    },
+    rows: () => orm.committed(),
+    openTransactions: () => orm.openTransactions(),
   };
 }

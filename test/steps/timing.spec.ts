@@ -2,8 +2,10 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { describe, expect, it } from '@jest/globals';
 import { type JobContext, JobScheduler, RatchetRuntime, UnrecoverableError } from 'nestjs-ratchet';
 import { deferred } from '../support/engine-node.js';
-import { PostgresApps } from '../support/postgres-apps.js';
-import { DatabaseKit, ListKit } from '../testing/app.js';
+import { HandlerApps } from '../support/handler-app.js';
+import { StoreKit } from '../support/store-kit.js';
+import { itWithTransactions } from '../support/test-store.js';
+import { ListKit } from '../testing/app.js';
 import { Child, type FlowHandler, hasRecord, outcomesOf, startInKit, useKit } from './flows.js';
 import { Answered, bootFlow, failureOf } from './support.js';
 
@@ -29,7 +31,7 @@ function besideSlowStep(wait: (ctx: JobContext) => Promise<unknown>): FlowHandle
 const WAIT_FIRST = ['wait ended', 'slow step ended'];
 
 describe('on a node', () => {
-  const apps = new PostgresApps();
+  const apps = new HandlerApps();
 
   it('the time for which a replay holds an answer back does not count against the timeout of the job', async () => {
     const { start, scheduler } = await bootFlow(
@@ -79,25 +81,35 @@ describe('on a node', () => {
       expect(tookMs).toBeGreaterThanOrEqual(minMs - 5);
     });
 
-    it.each(['the same process', 'another process', 'a transaction'])(
-      'a signal from %s arrives',
-      async (from) => {
-        const { start, done, scheduler } = await bootFlow(
-          apps,
-          besideSlowStep((ctx) => ctx.waitForSignal('answer', Answered)),
-        );
-        const sender =
-          from === 'the same process' ? scheduler : (await apps.boot({}, { worker: false })).scheduler;
-        const job = await start();
-        await hasRecord(scheduler, job.id, 'answer');
-        const transaction = from === 'a transaction' ? await apps.database.connect() : undefined;
-        await transaction?.query('begin');
+    async function expectArrival(send: (own: JobScheduler) => Promise<unknown>): Promise<void> {
+      const { start, done, scheduler } = await bootFlow(
+        apps,
+        besideSlowStep((ctx) => ctx.waitForSignal('answer', Answered)),
+      );
+      const job = await start();
+      await hasRecord(scheduler, job.id, 'answer');
+      await send(scheduler);
+      expect(await job.result()).toEqual({ by: 'Ann' });
+      expect(done).toEqual(WAIT_FIRST);
+    }
+    const bootSender = async () => (await apps.boot({}, { worker: false })).scheduler;
+
+    it('a signal from the same process arrives', () =>
+      expectArrival((own) => own.signal(Answered, { by: 'Ann' })));
+
+    it('a signal from another process arrives', async () => {
+      const sender = await bootSender();
+      await expectArrival(() => sender.signal(Answered, { by: 'Ann' }));
+    });
+
+    itWithTransactions('a signal from a transaction arrives', async () => {
+      const [sender, data] = [await bootSender(), await apps.testStore.appData()];
+      await expectArrival(async () => {
+        const { handle: transaction, commit } = await data.begin();
         await sender.signal(Answered, { by: 'Ann' }, { transaction });
-        await transaction?.query('commit');
-        expect(await job.result()).toEqual({ by: 'Ann' });
-        expect(done).toEqual(WAIT_FIRST);
-      },
-    );
+        await commit();
+      });
+    });
   });
 
   describe('a drain', () => {
@@ -163,7 +175,7 @@ describe('on a node', () => {
   });
 });
 
-describe.each([new ListKit(), new DatabaseKit()])('beside a step that still runs in $name', (kit) => {
+describe.each([new ListKit(), new StoreKit()])('beside a step that still runs in $name', (kit) => {
   useKit(kit);
 
   it('a signal arrives', async () => {

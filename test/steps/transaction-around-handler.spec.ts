@@ -1,16 +1,17 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { describe, expect, it } from '@jest/globals';
+import { expect, it } from '@jest/globals';
 import { type JobContext, RatchetRuntime } from 'nestjs-ratchet';
 import { deferred } from '../support/engine-node.js';
-import { PostgresApps } from '../support/postgres-apps.js';
+import { HandlerApps } from '../support/handler-app.js';
+import { describeWithTransactions } from '../support/test-store.js';
 import { until } from '../support/until.js';
 import { aborted, Child, codeOf, outcomesOf } from './flows.js';
 import { Answered, failureOf, hasLeft } from './support.js';
 import { bootTenantApp, CLS, HAND_WRITTEN, type TenantHandler } from './tenant-app.js';
 
-const apps = new PostgresApps();
+const apps = new HandlerApps();
 
-describe('a wait in a handler with @Transactional()', () => {
+describeWithTransactions('a wait in a handler with @Transactional()', () => {
   it.each<[string, (ctx: JobContext) => Promise<unknown>]>([
     ['ctx.sleep', (ctx) => ctx.sleep('pause', 50)],
     ['ctx.waitForSignal', (ctx) => ctx.waitForSignal('answer', Answered, { timeout: 50 })],
@@ -58,122 +59,125 @@ describe('a wait in a handler with @Transactional()', () => {
     });
     for (let count = 0; count < 12; count++)
       expect(await failureOf(app.scheduler, await app.startWrapped())).toContain('WAIT_IN_TRANSACTION');
-    expect(await app.dataSource.query('select 1 as one')).toEqual([{ one: 1 }]);
+    await app.orm.write(app.orm.root, 'usable');
+    expect(await app.rows()).toEqual(['usable']);
   });
 });
 
-describe.each([CLS, HAND_WRITTEN] as const)('steps inside a transaction, with %s', (setup) => {
-  it('are written once when a handler that has timed out commits after its retry has succeeded', async () => {
-    const [retried, lateCommit] = [deferred(), deferred<unknown>()];
-    const { start, rows } = await bootTenantApp(
-      apps,
-      setup,
-      async (ctx, { inTransaction, insert }) => {
-        const committing = inTransaction(async () => {
-          await ctx.step('order', () => insert('order'));
-          if (ctx.execution === 1) await retried.promise;
-        });
-        if (ctx.execution === 1) committing.then(() => lateCommit.resolve('committed'), lateCommit.resolve);
-        await committing;
-      },
-      { timeout: '2s' },
-    );
-    await (await start()).result();
-    retried.resolve();
-    expect(String(await lateCommit.promise)).toContain('CLAIM_LOST');
-    expect(await rows()).toHaveLength(1);
-  });
-
-  it('run again in a retry when the transaction was rolled back', async () => {
-    const { start, rows, done } = await bootTenantApp(
-      apps,
-      setup,
-      async (ctx, { inTransaction, insert, did }) => {
-        await ctx.step('outside', () => did('outside'));
-        await inTransaction(async () => {
-          await ctx.step('order', () => insert('order'));
-          await ctx.step('invoice', () => insert('invoice'));
-          if (ctx.execution === 1) throw new Error('once');
-        });
-      },
-    );
-    await (await start()).result();
-    expect(await rows()).toEqual(['order', 'invoice']);
-    expect(done).toEqual(['outside']);
-  });
-
-  it('run again under the same key when the commit itself failed', async () => {
-    await apps.database.query('create table once (id int unique deferrable initially deferred)');
-    const { start, rows, done } = await bootTenantApp(apps, setup, (ctx, services) =>
-      services.inTransaction(async () => {
-        await ctx.step(
-          'order',
-          ({ idempotencyKey }) => (services.did(idempotencyKey), services.insert('order')),
-        );
-        if (ctx.execution === 1) await services.manager().query('insert into once values (1), (1)');
-      }),
-    );
-    const job = await start();
-    await job.result();
-    expect(await rows()).toEqual(['order']);
-    expect(done).toEqual([`${job.id}:order`, `${job.id}:order`]);
-  });
-
-  it('do not run again when the transaction committed, and a wait after it works', async () => {
-    const { start, rows } = await bootTenantApp(apps, setup, async (ctx, { inTransaction, insert }) => {
-      await inTransaction(() => ctx.step('order', () => insert('order')));
-      if (ctx.execution === 1) throw new Error('once');
-      await ctx.sleep('pause', 50);
-      await inTransaction(() => ctx.step('invoice', () => insert('invoice')));
+describeWithTransactions.each([CLS, HAND_WRITTEN] as const)(
+  'steps inside a transaction, with %s',
+  (setup) => {
+    it('are written once when a handler that has timed out commits after its retry has succeeded', async () => {
+      const [retried, lateCommit] = [deferred(), deferred<unknown>()];
+      const { start, rows } = await bootTenantApp(
+        apps,
+        setup,
+        async (ctx, { inTransaction, insert }) => {
+          const committing = inTransaction(async () => {
+            await ctx.step('order', () => insert('order'));
+            if (ctx.execution === 1) await retried.promise;
+          });
+          if (ctx.execution === 1) committing.then(() => lateCommit.resolve('committed'), lateCommit.resolve);
+          await committing;
+        },
+        { timeout: '2s' },
+      );
+      await (await start()).result();
+      retried.resolve();
+      expect(String(await lateCommit.promise)).toContain('CLAIM_LOST');
+      expect(await rows()).toHaveLength(1);
     });
-    await (await start()).result();
-    expect(await rows()).toEqual(['order', 'invoice']);
-  });
 
-  it('run again after a redrive of a job that failed at a wait, once the handler is fixed', async () => {
-    let isFixed = false;
-    const { start, rows, scheduler } = await bootTenantApp(
-      apps,
-      setup,
-      async (ctx, { inTransaction, insert }) => {
-        await inTransaction(async () => {
-          await ctx.step('order', () => insert('order'));
-          if (!isFixed) await ctx.sleep('too early', 50);
-        });
+    it('run again in a retry when the transaction was rolled back', async () => {
+      const { start, rows, done } = await bootTenantApp(
+        apps,
+        setup,
+        async (ctx, { inTransaction, insert, did }) => {
+          await ctx.step('outside', () => did('outside'));
+          await inTransaction(async () => {
+            await ctx.step('order', () => insert('order'));
+            await ctx.step('invoice', () => insert('invoice'));
+            if (ctx.execution === 1) throw new Error('once');
+          });
+        },
+      );
+      await (await start()).result();
+      expect(await rows()).toEqual(['order', 'invoice']);
+      expect(done).toEqual(['outside']);
+    });
+
+    it('run again under the same key when the commit itself failed', async () => {
+      const { start, rows, done } = await bootTenantApp(apps, setup, (ctx, services) =>
+        services.inTransaction(async () => {
+          await ctx.step(
+            'order',
+            ({ idempotencyKey }) => (services.did(idempotencyKey), services.insert('order')),
+          );
+          if (ctx.execution === 1) await services.failCommit();
+        }),
+      );
+      const job = await start();
+      await job.result();
+      expect(await rows()).toEqual(['order']);
+      expect(done).toEqual([`${job.id}:order`, `${job.id}:order`]);
+    });
+
+    it('do not run again when the transaction committed, and a wait after it works', async () => {
+      const { start, rows } = await bootTenantApp(apps, setup, async (ctx, { inTransaction, insert }) => {
+        await inTransaction(() => ctx.step('order', () => insert('order')));
+        if (ctx.execution === 1) throw new Error('once');
         await ctx.sleep('pause', 50);
-      },
-    );
-    const job = await start();
-    expect(await failureOf(scheduler, job)).toContain('WAIT_IN_TRANSACTION');
-    isFixed = true;
-    await scheduler.redrive(job.id);
-    await scheduler.handle(job.id).result();
-    expect(await rows()).toEqual(['order']);
-  });
+        await inTransaction(() => ctx.step('invoice', () => insert('invoice')));
+      });
+      await (await start()).result();
+      expect(await rows()).toEqual(['order', 'invoice']);
+    });
 
-  it('roll back for a long retry, hold no connection meanwhile, and write their rows once', async () => {
-    const app = await bootTenantApp(apps, setup, (ctx, { inTransaction, insert }) =>
-      inTransaction(async () => {
-        await ctx.step('order', () => insert('order'));
-        await ctx.step(
-          'call',
-          ({ attempt }) => (attempt === 1 ? Promise.reject(new Error('once')) : attempt),
-          {
-            backoff: { type: 'fixed', delay: '1h' },
-          },
-        );
-      }),
-    );
-    const job = await app.start();
-    await until(async () => (await outcomesOf(app.scheduler, job.id)).length > 0);
-    expect(await app.openTransactions()).toBe(0);
-    await app.scheduler.reschedule(job.id, { delay: 0 });
-    await job.result();
-    expect(await app.rows()).toEqual(['order']);
-  });
-});
+    it('run again after a redrive of a job that failed at a wait, once the handler is fixed', async () => {
+      let isFixed = false;
+      const { start, rows, scheduler } = await bootTenantApp(
+        apps,
+        setup,
+        async (ctx, { inTransaction, insert }) => {
+          await inTransaction(async () => {
+            await ctx.step('order', () => insert('order'));
+            if (!isFixed) await ctx.sleep('too early', 50);
+          });
+          await ctx.sleep('pause', 50);
+        },
+      );
+      const job = await start();
+      expect(await failureOf(scheduler, job)).toContain('WAIT_IN_TRANSACTION');
+      isFixed = true;
+      await scheduler.redrive(job.id);
+      await scheduler.handle(job.id).result();
+      expect(await rows()).toEqual(['order']);
+    });
 
-describe('a transaction around steps', () => {
+    it('roll back for a long retry, hold no connection meanwhile, and write their rows once', async () => {
+      const app = await bootTenantApp(apps, setup, (ctx, { inTransaction, insert }) =>
+        inTransaction(async () => {
+          await ctx.step('order', () => insert('order'));
+          await ctx.step(
+            'call',
+            ({ attempt }) => (attempt === 1 ? Promise.reject(new Error('once')) : attempt),
+            {
+              backoff: { type: 'fixed', delay: '1h' },
+            },
+          );
+        }),
+      );
+      const job = await app.start();
+      await until(async () => (await outcomesOf(app.scheduler, job.id)).length > 0);
+      expect(await app.openTransactions()).toBe(0);
+      await app.scheduler.reschedule(job.id, { delay: 0 });
+      await job.result();
+      expect(await app.rows()).toEqual(['order']);
+    });
+  },
+);
+
+describeWithTransactions('a transaction around steps', () => {
   it('that always rolls back lets the job run out of retries', async () => {
     const { startWrapped, scheduler, done } = await bootTenantApp(
       apps,
@@ -229,7 +233,7 @@ describe('a transaction around steps', () => {
   });
 });
 
-describe('a transaction that is opened inside a step', () => {
+describeWithTransactions('a transaction that is opened inside a step', () => {
   it('commits once, also while a parallel branch begins a wait', async () => {
     const [isOpen, isWaiting] = [deferred(), deferred()];
     const { start, rows, scheduler } = await bootTenantApp(

@@ -1,79 +1,34 @@
-import { afterEach, describe, expect, it } from '@jest/globals';
-import {
-  fromPg,
-  type JobContext,
-  type JobPolicy,
-  type JobScheduler,
-  UnrecoverableError,
-} from 'nestjs-ratchet';
-import pg from 'pg';
-import { PostgresApps } from '../support/postgres-apps.js';
-import { createTcpProxy } from '../support/tcp-proxy.js';
+import { expect, it } from '@jest/globals';
+import { UnrecoverableError } from 'nestjs-ratchet';
+import { HandlerApps } from '../support/handler-app.js';
+import { type AppData } from '../support/stores/store-entry.js';
+import { describeWithTransactions } from '../support/test-store.js';
 import { until } from '../support/until.js';
-import { type FlowHandler, hasRecord, milestones, outcomesOf } from './flows.js';
-import { bootFlow, failureOf } from './support.js';
+import { type FlowHandler, hurry, outcomesOf } from './flows.js';
+import { bootFlow } from './support.js';
 
-const apps = new PostgresApps();
-const toClose: (() => Promise<unknown>)[] = [];
-afterEach(async () => {
-  for (const close of toClose.splice(0).reverse()) await close();
-});
+const apps = new HandlerApps();
 
-type Isolation = 'REPEATABLE READ' | 'SERIALIZABLE';
-
-async function boot(handler: FlowHandler, policy: JobPolicy, config: pg.PoolConfig = {}) {
-  await apps.database.query('create table entry (what text)');
-  const pool = new pg.Pool({ connectionString: apps.database.url, ...config });
-  pool.on('error', () => undefined);
-  toClose.push(() => pool.end());
-  const options = { handlerTransactions: fromPg(pool), concurrency: 16 };
-  return { ...(await bootFlow(apps, handler, { policy, options })), pool };
-}
-
-/** A transactional step that inserts its name, and then does `more` in its transaction. */
-function insertStep(
-  ctx: JobContext,
-  name: string,
-  isolation?: Isolation,
-  more?: (transaction: pg.PoolClient) => Promise<unknown>,
-) {
-  return ctx.step<unknown, pg.PoolClient>(
-    name,
-    async ({ transaction }) => {
-      await transaction.query('insert into entry values ($1)', [name]);
-      await more?.(transaction);
-    },
-    { transactional: isolation ? { isolation } : true },
-  );
-}
-
-const rows = async (): Promise<string[]> =>
-  (await apps.database.query<{ what: string }>('select what from entry')).map(({ what }) => what);
-
-/** Awaits the end of a job, and spares it the pause after each release. */
-async function hurry(scheduler: JobScheduler, id: string) {
-  await until(async () => {
-    const job = await scheduler.get(id);
-    if (job?.endedAt) return true;
-    if (job && job.status !== 'running' && job.scheduledAt.getTime() > Date.now())
-      await scheduler.reschedule(id, { delay: 0 });
-    return false;
+function boot({ handlerTransactions }: AppData, handler: FlowHandler) {
+  return bootFlow(apps, handler, {
+    policy: { maxRetries: 0 },
+    options: { handlerTransactions, concurrency: 16 },
   });
-  return scheduler.get(id);
 }
 
-describe('a transactional step whose transaction cannot begin', () => {
-  const order: FlowHandler = async (ctx, did) => {
-    await ctx.step('charge', () => did('charge'), { compensate: () => did('refund') });
-    await insertStep(ctx, 'reserve');
-  };
-
-  /** Runs the job into the outage, ends the outage, and expects that it has cost the job nothing. */
+describeWithTransactions('a transactional step whose transaction cannot begin', () => {
+  /** Runs a job into the outage, ends the outage, and expects that it has cost the job nothing. */
   async function expectNoCharge(
-    flow: Awaited<ReturnType<typeof boot>>,
-    endOutage: () => void,
+    data: AppData,
+    beginOutage: () => (() => void) | Promise<() => void>,
   ): Promise<void> {
-    const { scheduler, start, done } = flow;
+    const { scheduler, start, done } = await boot(data, async (ctx, did) => {
+      await ctx.step('charge', () => did('charge'), { compensate: () => did('refund') });
+      await ctx.step('reserve', ({ transaction }) => data.write(transaction, 'reserve'), {
+        transactional: true,
+      });
+    });
+    const endOutage = await beginOutage();
     const { id } = await start();
     await until(async () => (await outcomesOf(scheduler, id)).length > 0);
     endOutage();
@@ -82,139 +37,31 @@ describe('a transactional step whose transaction cannot begin', () => {
       expect.objectContaining({ name: 'reserve', failures: 0 }),
     );
     expect(done).toEqual(['charge']);
-    expect(await rows()).toEqual(['reserve']);
+    expect(await data.committed()).toEqual(['reserve']);
   }
 
   it("is not charged while the app's pool is busy", async () => {
-    const flow = await boot(order, { maxRetries: 0 }, { max: 3, connectionTimeoutMillis: 500 });
-    const held = await Promise.all([1, 2, 3].map(() => flow.pool.connect()));
-    await expectNoCharge(flow, () => held.forEach((client) => client.release()));
+    const data = await apps.testStore.appData({ connections: 3, connectTimeoutMs: 500 });
+    await expectNoCharge(data, () => data.exhaustPool());
   });
 
   it('is not charged while the database refuses connections', async () => {
-    const proxy = await createTcpProxy(apps.database.url);
-    toClose.push(() => proxy.close());
-    const flow = await boot(order, { maxRetries: 0 }, { connectionString: proxy.url });
-    proxy.refuse(true);
-    await expectNoCharge(flow, () => proxy.refuse(false));
+    const data = await apps.testStore.appData({ canBeCutOff: true });
+    await expectNoCharge(data, () => data.cutOff());
   });
 
   it('does not fail the undo when the step is a compensation', async () => {
-    const proxy = await createTcpProxy(apps.database.url);
-    toClose.push(() => proxy.close());
-    const { start, scheduler, done } = await boot(
-      async (ctx, did) => {
-        await ctx.step('reserve', () => 1, { transactional: true, compensate: () => did('release') });
-        if (ctx.execution === 1) {
-          proxy.refuse(true);
-          proxy.cut();
-        }
-        throw new UnrecoverableError('out of stock');
-      },
-      { maxRetries: 0 },
-      { connectionString: proxy.url },
-    );
+    const data = await apps.testStore.appData({ canBeCutOff: true });
+    let endOutage!: () => void;
+    const { start, scheduler, done } = await boot(data, async (ctx, did) => {
+      await ctx.step('reserve', () => 1, { transactional: true, compensate: () => did('release') });
+      if (ctx.execution === 1) endOutage = data.cutOff();
+      throw new UnrecoverableError('out of stock');
+    });
     const { id } = await start();
     await until(async () => (await outcomesOf(scheduler, id)).length > 1);
-    proxy.refuse(false);
+    endOutage();
     expect((await hurry(scheduler, id))?.error).not.toContain('UNDO_FAILED');
     expect(done).toEqual(['release']);
-  });
-});
-
-describe('transactional steps under strict isolation', () => {
-  it('let unrelated jobs with insert-only SERIALIZABLE steps all succeed', async () => {
-    const { start, scheduler } = await boot(async (ctx) => {
-      for (let index = 0; index < 5; index++) await insertStep(ctx, `step ${index}`, 'SERIALIZABLE');
-    }, {});
-    const jobs = await Promise.all(Array.from({ length: 16 }, start));
-    const ended = await Promise.all(jobs.map(({ id }) => hurry(scheduler, id)));
-    expect(ended.map((job) => job?.status)).toEqual(Array(16).fill('succeeded'));
-    expect(await rows()).toHaveLength(80);
-  });
-
-  it.each<[string, Isolation | undefined, pg.PoolConfig]>([
-    ['REPEATABLE READ', 'REPEATABLE READ', {}],
-    ['SERIALIZABLE', 'SERIALIZABLE', {}],
-    [
-      "the pool's own REPEATABLE READ",
-      undefined,
-      { options: '-c default_transaction_isolation=repeatable\\ read' },
-    ],
-  ])('may call ctx.progress under %s', async (_, isolation, config) => {
-    const { start, scheduler, done } = await boot(
-      (ctx, did) =>
-        insertStep(ctx, 'import', isolation, (transaction) => {
-          ctx.progress(did('half'));
-          // Long enough for a write of the progress to reach the job's row.
-          return transaction.query('select pg_sleep(0.3)');
-        }),
-      { maxRetries: 0 },
-      config,
-    );
-    expect(await hurry(scheduler, (await start()).id)).toMatchObject({
-      status: 'succeeded',
-      progress: 'half',
-    });
-    expect(done).toEqual(['half']);
-  });
-
-  it("are not charged when the record of a parallel step changes the job's row", async () => {
-    const { mark, after } = milestones();
-    const { start, scheduler } = await boot(
-      (ctx) =>
-        Promise.all([
-          insertStep(ctx, 'strict', 'REPEATABLE READ', () => {
-            mark('snapshot');
-            return hasRecord(scheduler, ctx.jobId, 'plain');
-          }),
-          ctx.step('plain', () => after('snapshot')),
-        ]),
-      { maxRetries: 0 },
-    );
-    expect(await hurry(scheduler, (await start()).id)).toMatchObject({ status: 'succeeded' });
-    expect(await rows()).toEqual(['strict']);
-  });
-
-  /** The statement that records a step as succeeded meets a serialization failure so many times. */
-  const refuseRecords = (times: number) =>
-    apps.database.query(`
-      create sequence conflicts;
-      create function conflict() returns trigger language plpgsql as $$ begin
-        if nextval('public.conflicts') <= ${times} then raise serialization_failure; end if;
-        return new;
-      end $$;
-      create trigger conflict before insert on ratchet.step
-        for each row when (new.name = 'reserve' and new.state = 'succeeded') execute function conflict()`);
-
-  it('are not charged for three conflicts in a row of the statement that records them', async () => {
-    await refuseRecords(3);
-    const { start, scheduler } = await boot((ctx) => insertStep(ctx, 'reserve', 'SERIALIZABLE'), {
-      maxRetries: 0,
-    });
-    expect(await hurry(scheduler, (await start()).id)).toMatchObject({ status: 'succeeded' });
-    expect(await rows()).toEqual(['reserve']);
-  });
-
-  it('fail in the end when that statement always conflicts', async () => {
-    await refuseRecords(1_000_000);
-    const { start, scheduler } = await boot((ctx) => insertStep(ctx, 'reserve', 'SERIALIZABLE'), {
-      maxRetries: 0,
-    });
-    expect(await hurry(scheduler, (await start()).id)).toMatchObject({ status: 'failed' });
-    expect(await rows()).toEqual([]);
-  });
-
-  it('are charged for a conflict of their own statements', async () => {
-    const { start, scheduler, done } = await boot(
-      (ctx, did) =>
-        insertStep(ctx, 'reserve', 'SERIALIZABLE', (transaction) => {
-          did('ran');
-          return transaction.query('do $$ begin raise serialization_failure; end $$');
-        }),
-      { maxRetries: 1 },
-    );
-    expect(await failureOf(scheduler, await start())).toContain('after 2 attempts');
-    expect(done).toEqual(['ran', 'ran']);
   });
 });

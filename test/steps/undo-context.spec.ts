@@ -1,12 +1,13 @@
-import { describe, expect, it } from '@jest/globals';
+import { expect, it } from '@jest/globals';
 import { type JobContext, UnrecoverableError } from 'nestjs-ratchet';
 import { deferred } from '../support/engine-node.js';
-import { PostgresApps } from '../support/postgres-apps.js';
+import { HandlerApps } from '../support/handler-app.js';
+import { describeWithTransactions, itWithTransactions } from '../support/test-store.js';
 import { aborted, Child } from './flows.js';
 import { failureOf, hasLeft } from './support.js';
 import { bootTenantApp, CLS, CLS_WITHOUT_OPTION, HAND_WRITTEN, type Services } from './tenant-app.js';
 
-const apps = new PostgresApps();
+const apps = new HandlerApps();
 
 const fail = () => Promise.reject(new UnrecoverableError('out of stock'));
 
@@ -14,7 +15,7 @@ const fail = () => Promise.reject(new UnrecoverableError('out of stock'));
 const charge = (ctx: JobContext, { insert }: Services) =>
   ctx.step('charge', () => 'payment', { compensate: (payment) => insert(`refund ${payment}`) });
 
-describe.each([CLS, HAND_WRITTEN] as const)('the tenant in an undo, with %s', (setup) => {
+describeWithTransactions.each([CLS, HAND_WRITTEN] as const)('the tenant in an undo, with %s', (setup) => {
   it('is the tenant of the ctx.step call for each compensation', async () => {
     const { start, scheduler, rows } = await bootTenantApp(apps, setup, async (ctx, { asTenant, insert }) => {
       const step = (name: string) => ctx.step(name, () => 1, { compensate: () => insert(`undo ${name}`) });
@@ -66,12 +67,11 @@ describe.each([CLS, HAND_WRITTEN] as const)('the tenant in an undo, with %s', (s
   });
 
   it('is there for the compensation of a transactional step', async () => {
-    const { start, scheduler, rows } = await bootTenantApp(apps, setup, (ctx, { asTenant, tenant }) =>
+    const { start, scheduler, rows } = await bootTenantApp(apps, setup, (ctx, { asTenant, insert }) =>
       asTenant('acme', async () => {
         await ctx.step('reserve', () => 1, {
           transactional: true,
-          compensate: (_, { transaction }) =>
-            transaction.query(`insert into entry (what, tenant) values ('release', $1)`, [tenant()]),
+          compensate: (_, { transaction }) => insert('release', transaction),
         });
         await fail();
       }),
@@ -81,7 +81,7 @@ describe.each([CLS, HAND_WRITTEN] as const)('the tenant in an undo, with %s', (s
   });
 });
 
-describe.each([CLS, HAND_WRITTEN, CLS_WITHOUT_OPTION] as const)(
+describeWithTransactions.each([CLS, HAND_WRITTEN, CLS_WITHOUT_OPTION] as const)(
   'a compensation under a tenant and a transaction around the handler, with %s',
   (setup) => {
     /** The job runs `work` for the tenant acme inside a transaction. */
@@ -146,16 +146,21 @@ describe.each([CLS, HAND_WRITTEN, CLS_WITHOUT_OPTION] as const)(
   },
 );
 
-it('a compensation in a handler with @Transactional() commits its rows and its jobs', async () => {
-  const { startWrapped, scheduler, rows } = await bootTenantApp(apps, CLS, (ctx, { asTenant, insert }) =>
-    asTenant('acme', async () => {
-      await ctx.step('charge', () => 1, {
-        compensate: () => Promise.all([insert('refund'), scheduler.enqueue(Child, 1, { delay: '1h' })]),
-      });
-      await fail();
-    }),
-  );
-  await failureOf(scheduler, await startWrapped());
-  expect(await rows()).toEqual(['refund for acme']);
-  expect(await apps.database.query(`select name from ratchet.job`)).toEqual([{ name: 'child' }]);
-});
+itWithTransactions(
+  'a compensation in a handler with @Transactional() commits its rows and its jobs',
+  async () => {
+    const { startWrapped, scheduler, rows } = await bootTenantApp(apps, CLS, (ctx, { asTenant, insert }) =>
+      asTenant('acme', async () => {
+        await ctx.step('charge', () => 1, {
+          compensate: () => Promise.all([insert('refund'), scheduler.enqueue(Child, 1, { delay: '1h' })]),
+        });
+        await fail();
+      }),
+    );
+    await failureOf(scheduler, await startWrapped());
+    expect(await rows()).toEqual(['refund for acme']);
+    expect((await scheduler.find()).jobs.filter(({ endedAt }) => !endedAt)).toMatchObject([
+      { name: 'child' },
+    ]);
+  },
+);

@@ -1,11 +1,11 @@
 import { describe, expect, it } from '@jest/globals';
 import { type JobContext, UnrecoverableError } from 'nestjs-ratchet';
 import { deferred } from '../support/engine-node.js';
-import { PostgresApps } from '../support/postgres-apps.js';
+import { connectionOf, HandlerApps } from '../support/handler-app.js';
 import { until } from '../support/until.js';
 import { Answered, bootFlow, failureOf, hasLeft } from './support.js';
 
-const apps = new PostgresApps();
+const apps = new HandlerApps();
 
 const undoable = (ctx: JobContext, did: (what: string) => string, name: string) =>
   ctx.step(name, () => did(name), { compensate: (result) => did(`undo ${result}`) });
@@ -101,16 +101,18 @@ describe('the undo', () => {
   });
 
   it('is not needed where nothing is owed: such a job is canceled at once', async () => {
-    const { start, scheduler } = await bootFlow(apps, async (ctx, did) => {
+    const { app, start, scheduler } = await bootFlow(apps, async (ctx, did) => {
       await undoable(ctx, did, 'a');
       await ctx.commit('kept');
-      await ctx.sleep('long', '1d');
+      await ctx.waitForSignal('long', Answered, { timeout: '1d' });
     });
+    const isAwaited = () => connectionOf(app).steps!.isAwaited({ name: 'answered', key: '' });
     const job = await start();
     await hasLeft(scheduler, job);
+    expect(await isAwaited()).toBe(true);
     await scheduler.cancel(job.id);
     expect(await scheduler.get(job.id)).toMatchObject({ status: 'canceled' });
-    expect(await apps.database.query('select from ratchet.step_wait')).toEqual([]);
+    expect(await isAwaited()).toBe(false);
   });
 
   it('first runs a step again that had begun, under its key, so that its compensation gets a result', async () => {

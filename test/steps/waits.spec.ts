@@ -1,9 +1,11 @@
 import { describe, expect, it } from '@jest/globals';
 import { defineSignal } from 'nestjs-ratchet';
-import { PostgresApps } from '../support/postgres-apps.js';
+import { connectionOf, HandlerApps } from '../support/handler-app.js';
+import { itWithTransactions } from '../support/test-store.js';
+import { until } from '../support/until.js';
 import { Answered, bootFlow, hasLeft } from './support.js';
 
-const apps = new PostgresApps();
+const apps = new HandlerApps();
 
 describe('a wait', () => {
   it('holds no slot, and leaves the handler without its catch or finally', async () => {
@@ -28,16 +30,16 @@ describe('a wait', () => {
   });
 
   it('answers with what came first, however late the job looks', async () => {
-    const { start, scheduler } = await bootFlow(apps, (ctx) =>
+    const { app, start, scheduler } = await bootFlow(apps, (ctx) =>
       ctx.waitForAny('end', { answered: Answered.for(ctx.jobId), late: ctx.timer(600) }),
     );
     const [early, late] = [await start(), await start()];
     await Promise.all([hasLeft(scheduler, early), hasLeft(scheduler, late)]);
+    const storeMs = async () => (await connectionOf(app).jobs.now()).getTime();
+    const timersEndMs = (await storeMs()) + 600;
     await scheduler.pause({ id: [early.id, late.id] });
     await scheduler.signal(Answered, { by: 'early' }, { key: early.id });
-    await apps.database.query(
-      'select pg_sleep(extract(epoch from max(until) - clock_timestamp())) from ratchet.step_wait',
-    );
+    await until(async () => (await storeMs()) > timersEndMs);
     await scheduler.signal(Answered, { by: 'late' }, { key: late.id });
     await scheduler.resume({ id: [early.id, late.id] });
     expect(await early.result()).toEqual({ key: 'answered', value: { by: 'early' } });
@@ -82,18 +84,18 @@ describe('a signal', () => {
     expect(await (await start()).result()).toEqual({ by: 'a webhook' });
   });
 
-  it('is sent with its transaction or not at all, and holds up no other sender', async () => {
+  itWithTransactions('is sent with its transaction or not at all, and holds up no other sender', async () => {
     const { start, scheduler } = await bootFlow(apps, three);
     const job = await start();
-    const [kept, undone] = [await apps.database.connect(), await apps.database.connect()];
-    await Promise.all([kept.query('begin'), undone.query('begin')]);
-    await scheduler.signal(Answered, { by: 'late' }, { key: 'k', transaction: kept });
-    await scheduler.signal(Answered, { by: 'never' }, { key: 'k', id: 'same', transaction: undone });
+    const data = await apps.testStore.appData();
+    const [kept, undone] = [await data.begin(), await data.begin()];
+    await scheduler.signal(Answered, { by: 'late' }, { key: 'k', transaction: kept.handle });
+    await scheduler.signal(Answered, { by: 'never' }, { key: 'k', id: 'same', transaction: undone.handle });
     await scheduler.signal(Answered, { by: 'a' }, { key: 'k', id: 'same' });
     await scheduler.signal(Answered, { by: 'b' }, { key: 'k' });
     await hasLeft(scheduler, job);
-    await undone.query('rollback');
-    await kept.query('commit');
+    await undone.rollback();
+    await kept.commit();
     expect(((await job.result()) as string[]).toSorted()).toEqual(['a', 'b', 'late']);
   });
 
@@ -101,10 +103,9 @@ describe('a signal', () => {
     const { start, scheduler } = await bootFlow(apps, (ctx) => ctx.waitForSignal('answer', Answered));
     const job = await start();
     await hasLeft(scheduler, job);
-    await apps.database.query(`
-      insert into ratchet.signal (name, key, id, payload, at) values ('answered', '', 'x', '{"by":"sql"}', now());
-      insert into ratchet.signal_news (signal, key) values ('answered', '')`);
-    expect(await job.result()).toEqual({ by: 'sql' });
+    const sender = await apps.testStore.open();
+    await sender.steps!.signal({ name: 'answered', key: '', id: 'x', payload: '{"by":"the dead"}' });
+    expect(await job.result()).toEqual({ by: 'the dead' });
   });
 
   it('wakes more jobs than one statement takes', async () => {
@@ -118,7 +119,7 @@ describe('a signal', () => {
   });
 
   it('is lost by no job, when it comes just as that leaves', async () => {
-    const { start, scheduler } = await bootFlow(apps, async (ctx) => {
+    const { app, start, scheduler } = await bootFlow(apps, async (ctx) => {
       for (let no = 0; no < 10; no += 1) {
         await ctx.step(
           `ask ${no}`,
@@ -130,6 +131,7 @@ describe('a signal', () => {
     });
     const jobs = await Promise.all(Array.from({ length: 30 }, start));
     await Promise.all(jobs.map((job) => job.result()));
-    expect(await apps.database.query('select from ratchet.step_wait')).toEqual([]);
+    for (const { id } of jobs)
+      expect(await connectionOf(app).steps!.isAwaited({ name: 'answered', key: id })).toBe(false);
   });
 });

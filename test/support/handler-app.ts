@@ -9,6 +9,8 @@ import {
   RatchetModule,
   type RatchetModuleOptions,
 } from 'nestjs-ratchet';
+import { OPEN_STORE } from '../../lib/nest/ports.js';
+import { type StoreConnection } from '../../lib/store/store.js';
 import { captureLogs } from './engine-node.js';
 import { createTestStore, type TestStore } from './test-store.js';
 
@@ -85,4 +87,9 @@ export class HandlerApps {
   protected storeOption(): Options {
     return { store: this.testStore.store };
   }
+}
+
+/** Returns the connection that an app runs on. A test can spy on its parts. */
+export function connectionOf(app: INestApplicationContext): StoreConnection {
+  return app.get<StoreConnection>(OPEN_STORE);
 }

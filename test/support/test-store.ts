@@ -16,7 +16,8 @@ const STORES: Record<string, StoreEntry> = {
 
 export const TEST_STORE = process.env['RATCHET_TEST_STORE'] ?? 'postgres';
 
-export const HAS_TRANSACTIONS = entryOf(TEST_STORE).hasTransactions;
+export const STORE_ENTRY = entryOf(TEST_STORE);
+export const HAS_TRANSACTIONS = STORE_ENTRY.hasTransactions;
 /** These two skip their tests on a store that has no transactions. */
 export const itWithTransactions: typeof it.skip = HAS_TRANSACTIONS ? it : it.skip;
 export const describeWithTransactions: typeof describe.skip = HAS_TRANSACTIONS ? describe : describe.skip;

@@ -24,7 +24,7 @@ export interface Kit {
   close(): Promise<void>;
 }
 
-abstract class TestKit implements Kit {
+export abstract class TestKit implements Kit {
   abstract readonly name: string;
   readonly #apps: TestingModule[] = [];
 

@@ -27,6 +27,7 @@ const SUITES = {
     'test/limits/(sharing|woken-jobs)',
     'test/postgres/.*plan\\.spec',
     'test/postgres/history/retention-bytes',
+    'test/postgres/steps/small-heap',
     'test/reasons/dying-nodes',
     'test/steps/large-records',
     'test/tools/run-specs',

@@ -1,9 +1,15 @@
 /** What a store must offer, beyond its interface, to run the behaviour specs. `test-store.ts` lists the entries. */
+import type { TransactionalAdapter } from '@nestjs-cls/transactional';
+import { type InjectionToken } from '@nestjs/common';
 import { type AnyTransaction, type RatchetModuleOptions } from 'nestjs-ratchet';
 import { type Store } from '../../../lib/store/store.js';
 
 export interface StoreEntry {
+  /** The name in the titles of tests. */
+  readonly name: string;
   readonly hasTransactions: boolean;
+  /** How many jobs one call of `JobRecords.control` changes at most. A store that changes all of them at once leaves it out. */
+  readonly controlPageSize?: number;
   create(): Promise<CreatedStore>;
 }
 
@@ -11,8 +17,23 @@ export interface CreatedStore {
   /** For `RatchetModule.forRoot`. */
   readonly store: Store;
   /** Creates the app's own data beside the jobs. Call it once, and only in `itWithTransactions`. `drop` ends it. */
-  appData(options?: { connections?: number }): Promise<AppData>;
+  appData(options?: AppDataOptions): Promise<AppData>;
+  /** Does the same for an app that gives Ratchet its own client, and begins transactions around steps with it. */
+  appOrm(): Promise<AppOrm>;
+  /** Lists the live jobs of an ordered limit that has one key, in the order in which they will start. */
+  orderedJobIds(limit: string): Promise<string[]>;
+  /** Deletes the jobs, schedules and limits. Only a store for which that is quicker than to create a new one needs it. */
+  clear?(): Promise<void>;
   drop(): Promise<void>;
+}
+
+export interface AppDataOptions {
+  /** The size of the client's pool. */
+  readonly connections?: number;
+  /** How long the client waits for a connection. By default it waits for ever. */
+  readonly connectTimeoutMs?: number;
+  /** Allows `cutOff`. */
+  readonly canBeCutOff?: boolean;
 }
 
 /** A list of strings that belongs to the app, in the database of the jobs, and the app's client for that database. */
@@ -25,11 +46,34 @@ export interface AppData {
   write(transaction: unknown, what: string): Promise<void>;
   /** Returns the committed strings, in the order in which they were written. */
   committed(): Promise<string[]>;
+  /** Takes every connection of the client's pool, until the returned function is called. */
+  exhaustPool(): Promise<() => void>;
+  /** Ends the client's connections and refuses new ones, until the returned function is called. Ratchet keeps its own connections. */
+  cutOff(): () => void;
 }
 
 export interface AppTransaction {
   /** For the option `transaction` of `enqueue` and `signal`. */
   readonly handle: AnyTransaction;
-  commit(): Promise<void>;
-  rollback(): Promise<void>;
+  readonly commit: () => Promise<void>;
+  readonly rollback: () => Promise<void>;
+}
+
+/** An app's list of strings, behind a client that nestjs-cls has an adapter for. A handle is `root`, or that of a transaction. */
+export interface AppOrm extends Pick<AppData, 'write' | 'committed'> {
+  /** The module options that put Ratchet on this client. They take the place of `TestStore.store`. */
+  readonly options: Partial<RatchetModuleOptions>;
+  /** What the app provides for the adapter. */
+  readonly client: { readonly provide: InjectionToken; readonly useValue: unknown };
+  readonly clsAdapter: TransactionalAdapter<unknown, unknown, object>;
+  /** The handle outside of any transaction. */
+  readonly root: unknown;
+  /** Commits when `work` resolves, and rolls back when it rejects. */
+  transaction<T>(work: (handle: unknown) => Promise<T>): Promise<T>;
+  /** Sends a request that fails, after which the transaction can only be rolled back. Rejects with the error of that request. */
+  breakTransaction(handle: unknown): Promise<unknown>;
+  /** Lets the transaction go on, and makes its commit fail. */
+  failCommit(handle: unknown): Promise<unknown>;
+  /** Counts the transactions that the client has open. */
+  openTransactions(): Promise<number>;
 }

@@ -1,5 +1,5 @@
 /**
- * A worker for large-records.spec.ts, which starts it with a small heap. Its arguments are the compiled library and the database.
+ * A worker for small-heap.spec.ts, which starts it with a small heap. Its arguments are the compiled library and the database.
  * A job `large` first waits, so that the test can give it records. It replays those when the signal comes.
  */
 import 'reflect-metadata';

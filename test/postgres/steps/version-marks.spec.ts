@@ -1,8 +1,8 @@
 import { beforeEach, describe, expect, it } from '@jest/globals';
 import { defineJob, type JobContext, OnJobFailure, UnrecoverableError } from 'nestjs-ratchet';
-import { HASHED_KEYS_MARK } from '../../lib/jobs/steps.js';
-import { saying, Scene } from '../reasons/scene.js';
-import { deferred } from '../support/engine-node.js';
+import { HASHED_KEYS_MARK } from '../../../lib/jobs/steps.js';
+import { saying, Scene } from '../../reasons/scene.js';
+import { deferred } from '../../support/engine-node.js';
 
 describe('the mark of hashed keys in the version of a job', () => {
   const scene = new Scene();

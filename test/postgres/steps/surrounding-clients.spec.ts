@@ -4,8 +4,8 @@ import { afterEach, describe, expect, it } from '@jest/globals';
 import { Kysely, PostgresDialect, sql } from 'kysely';
 import { type JobContext, UnrecoverableError } from 'nestjs-ratchet';
 import pg from 'pg';
-import { PostgresApps } from '../support/postgres-apps.js';
-import { bootFlow, failureOf } from './support.js';
+import { PostgresApps } from '../../support/postgres-apps.js';
+import { bootFlow, failureOf } from '../../steps/support.js';
 
 const apps = new PostgresApps();
 const pools: pg.Pool[] = [];

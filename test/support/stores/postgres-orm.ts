@@ -1,0 +1,41 @@
+/** The `AppOrm` for PostgreSQL: TypeORM, whose `DataSource` Ratchet shares. */
+import { DataSource, type EntityManager } from 'typeorm';
+import { type TestDatabase } from '../database.js';
+import { TransactionalAdapterTypeOrm } from '../nestjs-cls.js';
+import { type OnDrop } from './postgres.js';
+import { type AppOrm } from './store-entry.js';
+
+const query = (handle: unknown, text: string, parameters?: unknown[]): Promise<unknown> =>
+  (handle as EntityManager).query(text, parameters);
+
+export async function createAppOrm(database: TestDatabase, onDrop: OnDrop): Promise<AppOrm> {
+  await database.query('create table entry (no serial, what text)');
+  const dataSource = await new DataSource({ type: 'postgres', url: database.url }).initialize();
+  onDrop(() => dataSource.destroy());
+  return {
+    options: { dataSource },
+    client: { provide: DataSource, useValue: dataSource },
+    clsAdapter: new TransactionalAdapterTypeOrm({ dataSourceToken: DataSource }) as AppOrm['clsAdapter'],
+    root: dataSource.manager,
+    transaction: (work) => dataSource.transaction(work),
+    async write(handle, what) {
+      await query(handle, 'insert into entry (what) values ($1)', [what]);
+    },
+    async committed() {
+      const rows = await database.query<{ what: string }>('select what from entry order by no');
+      return rows.map(({ what }) => what);
+    },
+    breakTransaction: (handle) => query(handle, 'select 1/0'),
+    async failCommit(handle) {
+      await database.query('create table if not exists once (id int unique deferrable initially deferred)');
+      return query(handle, 'insert into once values (1), (1)');
+    },
+    async openTransactions() {
+      const open = await database.query(
+        `select from pg_stat_activity
+          where datname = current_database() and state like 'idle in transaction%' and application_name = ''`,
+      );
+      return open.length;
+    },
+  };
+}
