@@ -14,7 +14,7 @@ import { ResultWaiter } from '../client/results/result-waiter.js';
 import { StepParts } from '../client/step-parts.js';
 import { NodeTally } from '../worker/node/node-tally.js';
 import { BucketStore } from '../store/bucket-store.js';
-import { JobStore, type NodeView } from '../store/job-store.js';
+import { type NodeView } from '../store/job-store.js';
 import { unlessMissing } from '../store/missing-part.js';
 import { type StoreConnection } from '../store/store.js';
 import { LimitStore } from '../store/limit-store.js';
