@@ -59,7 +59,7 @@ export interface BatchesParts {
   readonly store: StepStore;
   readonly jobs: Pick<JobRecords, 'find'>;
   readonly waitGraph: Pick<WaitGraph, 'queuesOfAncestors'>;
-  readonly intake: Pick<Intake, 'submitMany' | 'within'>;
+  readonly intake: Pick<Intake, 'submitMany' | 'within'> & Partial<Pick<Intake, 'pin'>>;
   readonly maker: JobMaker;
   readonly waker: Pick<Waker, 'check'>;
   readonly events?: EngineEvents | undefined;
@@ -82,7 +82,11 @@ export class Batches implements ChildBatches {
 
   /** A batch whose sending fails is stopped, so that none is left half sent. */
   async enqueue(definition: JobDefinition, payloads: unknown, options: unknown): Promise<BatchHandle> {
-    const sending = readSending('enqueueBatch', definition, payloads, options, ['transaction']);
+    const given = readSending('enqueueBatch', definition, payloads, options, ['transaction']);
+    const sending = {
+      ...given,
+      transaction: this.parts.intake.pin?.(given.transaction) ?? given.transaction,
+    };
     const id = newBatchId();
     try {
       await this.#send(id, sending, undefined, () => false);

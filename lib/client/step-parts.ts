@@ -12,7 +12,8 @@ export interface StepPartsGiven extends JobControlParts {
   readonly store: JobControlParts['store'] & JobFinderStore;
   readonly steps: StepStore;
   readonly waitGraph: WaitGraph;
-  readonly intake: Pick<Intake, 'submitMany' | 'within'> & Partial<Pick<Intake, 'ambientTransaction'>>;
+  readonly intake: Pick<Intake, 'submitMany' | 'within'> &
+    Partial<Pick<Intake, 'ambientTransaction' | 'pin'>>;
   readonly maker: JobMaker;
 }
 

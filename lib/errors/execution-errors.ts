@@ -131,14 +131,15 @@ export class TransactionalPoolTooSmallError extends RatchetError {
   }
 }
 
-/** A statement of a transactional handler failed, the handler went on, and PostgreSQL has given its transaction up. */
+/** A statement of a transactional handler failed, the handler went on, and the database has given its transaction up. */
 export class TransactionBrokenError extends RatchetError {
   override readonly code = 'TRANSACTION_BROKEN';
 
   constructor(owner: string, options?: { cause?: unknown }) {
+    const { sourceCode = '25P02' } = (options?.cause ?? {}) as { sourceCode?: string };
     super(
       `TRANSACTION_BROKEN: ${owner}: a statement failed within the handler's transaction and the handler went on, so that nothing of it ` +
-        'can be committed (25P02); let the error out, or run what may fail in a nested transaction: manager.transaction(…)',
+        `can be committed (${sourceCode}); let the error out, or run what may fail in a nested transaction: manager.transaction(…)`,
       options,
     );
   }

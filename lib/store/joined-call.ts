@@ -4,7 +4,10 @@ import { type TransactionEnd } from './transaction-end.js';
 export interface JoinedCall<Tx = unknown> {
   readonly transaction: Tx;
   readonly end: TransactionEnd;
-  /** Runs `work` when the earlier calls of that transaction are done. To be called once, and at once; the rest is for `work`. */
+  /**
+   * Runs `work` when the earlier calls of that transaction are done. To be called once, and at once; the rest is for `work`.
+   * The store must keep the writes of `work` inside this transaction: it delays the commit and the rollback, or rejects a late write.
+   */
   inTurn<T>(work: () => Promise<T>): Promise<T>;
   /** Before the first write. @throws TransactionNotActiveError, ForeignTransactionError */
   requireOpen(): Promise<void>;

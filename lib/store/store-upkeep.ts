@@ -26,5 +26,6 @@ export interface UpkeepTask {
 export interface Repair {
   /** Names the repair in the log if it fails. */
   readonly name: string;
-  run(): Promise<unknown>;
+  /** With `minimal`, a handler is waiting, so the store does only what the failed write needs. */
+  run(extent?: 'minimal'): Promise<unknown>;
 }

@@ -14,6 +14,11 @@ export interface Transactions<Tx = unknown> {
    * @throws TransactionNotActiveError, TransactionReleasedError, ForeignTransactionError
    */
   join(handle: unknown): JoinedCall<Tx>;
+  /**
+   * Returns a handle for `join` that stands only for the transaction that `handle` is in now. A batch joins many times. Where a driver
+   * retries a transaction with the same handle, the rest of the batch would otherwise be written into the retry.
+   */
+  pin?(handle: unknown): unknown;
   /** Begins the transactions of transactional handlers and steps. */
   readonly forHandlers?: AppTransactions<Tx> | undefined;
   /** Makes the error for these handlers when `forHandlers` is missing only because the app has left an option out. */

@@ -1,7 +1,7 @@
 import { describe, expect, it } from '@jest/globals';
 import { FaultLog } from '../../lib/store/fault-log.js';
 import { EngineEvents } from '../../lib/events/engine-events.js';
-import { StoreError } from '../../lib/store/store-fault.js';
+import { faultReasonOf, isServerFault, StoreError } from '../../lib/store/store-fault.js';
 import { FakeClock } from '../support/fake-clock.js';
 
 const AWAY = new StoreError('unavailable', 'no route', undefined);
@@ -57,5 +57,25 @@ describe('FaultLog', () => {
     faults.forget('new');
     faults.worked('exchange', 'newest');
     expect(lines.at(-1)).toBe('log the database works again (exchange)');
+  });
+});
+
+describe('the reason of a StoreError', () => {
+  it.each([
+    ['55P03', 'locked', false, 'somebody holds a lock that it needs (pg_locks says who)'],
+    ['55006', 'in_use', false, 'the database is away'],
+    ['57014', 'timed_out', false, 'it took longer than it may'],
+    ['25006', 'read_only', true, 'the database refuses writes'],
+    ['53100', 'out_of_resources', true, 'the server is short of connections, memory or disk'],
+  ] as const)('may be given as the SQLSTATE %s or as %s', (sqlState, reason, blamesServer, advice) => {
+    const released = new StoreError('unavailable', 'no', sqlState);
+    const other = new StoreError('unavailable', 'no', 'CodeOfAnotherDatabase', { reason });
+    for (const error of [released, other]) {
+      expect([faultReasonOf(error), isServerFault(error)]).toEqual([reason, blamesServer]);
+      const { faults, lines } = faultLines();
+      faults.failed('exchange', error, 100);
+      const expected = error === released ? advice : advice.replace(' (pg_locks says who)', '');
+      expect(lines).toEqual([`warn exchange failed: no; ${expected}; trying again`]);
+    }
   });
 });

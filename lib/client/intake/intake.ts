@@ -152,6 +152,13 @@ export class Intake {
     });
   }
 
+  /** For a call that writes several times: returns the `transaction` to give each time. See {@link Transactions.pin}. */
+  pin(transaction: unknown): unknown {
+    if (!this.transactions.pin) return transaction;
+    const handle = transaction ?? this.ambientTransaction();
+    return handle === undefined ? undefined : this.transactions.pin(handle);
+  }
+
   offerTo(taker: JobTaker): void {
     this.#taker = taker;
   }

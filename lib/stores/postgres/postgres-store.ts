@@ -1,5 +1,5 @@
 /** Connects to PostgreSQL, and names the class behind each part of the store. `lazy-store.ts` loads this file. */
-import { type JobStore } from '../../store/job-store.js';
+import { type JobStore, type StoreTransaction } from '../../store/job-store.js';
 import { type StoreConnection, type StoreContext } from '../../store/store.js';
 import { toStoreError } from './connections/classify-fault.js';
 import { type DatabaseChoice } from './database-choice.js';
@@ -29,7 +29,7 @@ export { CallersTransactions };
 /** A worker keeps one connection for claims, one for heartbeats, and one for everything that may wait. */
 const WORKER_CONNECTIONS = 3;
 
-export interface PostgresConnection extends StoreConnection {
+export interface PostgresConnection extends StoreConnection<StoreTransaction> {
   readonly link: DatabaseLink;
 }
 
@@ -71,7 +71,7 @@ export function workerSupportOf(
   };
 }
 
-function partsOf(jobStore: PostgresJobStore, context: StoreContext): StoreConnection {
+function partsOf(jobStore: PostgresJobStore, context: StoreContext): StoreConnection<StoreTransaction> {
   const { session } = jobStore;
   const { nodeId, worker } = context;
   const migrator = new Migrator(session.client, session.schemaName, 'auto');

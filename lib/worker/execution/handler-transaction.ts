@@ -160,7 +160,7 @@ export class HandlerTransaction {
     const { code } = describeError(error);
     const fault = this.#faultIn(error);
     const repair = this.#parts.store.repairFor?.(error);
-    await repair?.run().catch(() => undefined);
+    await repair?.run('minimal').catch(() => undefined);
     if (repair || code === 'ENQUEUE_CONFLICT' || fault === 'read_only') return true;
     return (
       hasReturned &&
@@ -205,7 +205,7 @@ export class HandlerTransaction {
     const repair = store.repairFor?.(error);
     if (!(repair || kinds.includes(faultKindOf(error))) || !uncharged.take(job.id)) return false;
     // The repair comes after the rollback, because it may wait for a lock that this transaction has held.
-    await repair?.run().catch(() => undefined);
+    await repair?.run('minimal').catch(() => undefined);
     return true;
   }
 

@@ -64,5 +64,5 @@ export class PartitionUpkeep implements StoreUpkeep {
 
 export function partitionRepair(store: Partitions, error: unknown): Repair | undefined {
   if (faultKindOf(error) !== 'missing_partition') return undefined;
-  return { name: 'partitions', run: () => store.ensurePartitions(PARTITION_DAYS) };
+  return { name: 'partitions', run: (extent) => store.ensurePartitions(extent ? 0 : PARTITION_DAYS) };
 }
