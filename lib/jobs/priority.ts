@@ -7,6 +7,8 @@ export type JobPriority = (typeof JOB_PRIORITIES)[number];
 /** A priority as the database keeps it: 0 (`lowest`) to 4 (`critical`). */
 export type PriorityRank = 0 | 1 | 2 | 3 | 4;
 
+export const PRIORITY_RANKS: readonly PriorityRank[] = [0, 1, 2, 3, 4];
+
 /** The rank that the database keeps for a priority. */
 export function rankOf(priority: JobPriority): PriorityRank {
   return JOB_PRIORITIES.indexOf(priority) as PriorityRank;

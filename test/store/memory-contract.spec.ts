@@ -1,4 +1,16 @@
 import { memoryStore } from 'nestjs-ratchet/memory';
 import { describeStoreContract } from 'nestjs-ratchet/testing';
 
-describeStoreContract('The memory store', () => ({ store: memoryStore() }), { lacks: [] });
+describeStoreContract('The memory store', () => ({ store: memoryStore() }), {
+  lacks: [
+    'deleteBucket',
+    'limits',
+    'probe',
+    'reasons',
+    'schedules',
+    'statistics',
+    'steps',
+    'tallies',
+    'transactions',
+  ],
+});

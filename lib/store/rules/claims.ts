@@ -1,8 +1,9 @@
 /** The rules of a claim: which job comes first, what the claim changes, and what the worker is told. */
+import { PLAIN_ATTRIBUTES, type PlainAttributes, type ShownAttributes } from '../../jobs/job-attributes.js';
 import { claimOrder, type PriorityRank } from '../../jobs/priority.js';
 import { type ClaimedJob, type HandlerFilter } from '../exchange.js';
 import { type BucketRef } from '../membership.js';
-import { type JobAttributes, type JobState, started } from './job-state.js';
+import { type EnqueuedJob, type JobState, started } from './job-state.js';
 
 export interface QueuedJob {
   readonly id: string;
@@ -42,7 +43,7 @@ export function afterClaim(job: JobState, bucket: BucketRef, begunAt: Date | und
 }
 
 /** Describes a running job to its worker. The result shares no object with the store. */
-export function claimedJobOf(job: JobAttributes, state: JobState, now: Date): ClaimedJob {
+export function claimedJobOf(job: EnqueuedJob, state: JobState, now: Date): ClaimedJob {
   return {
     id: job.id,
     name: job.name,
@@ -59,15 +60,11 @@ export function claimedJobOf(job: JobAttributes, state: JobState, now: Date): Cl
     executions: state.executions + (state.begunAt ? 0 : 1),
     failures: state.failures,
     crashes: state.crashes,
-    maxRetries: job.maxRetries,
+    ...shownAttributesOf(job),
     backoff: job.backoff && { ...job.backoff },
     timeoutMs: job.timeoutMs,
-    businessKey: job.businessKey,
     idempotencyKey: job.idempotencyKey?.key,
-    tags: [...job.tags],
-    metadata: parsed(job.metadata),
     trace: job.trace,
-    parentId: parentIdOf(job),
     lastError: state.error,
     outageMs: state.outageSince && now.getTime() - state.outageSince.getTime(),
     turns: state.limits?.turns.map((turn) => ({ ...turn })),
@@ -75,8 +72,21 @@ export function claimedJobOf(job: JobAttributes, state: JobState, now: Date): Cl
   };
 }
 
+export function shownAttributesOf(job: EnqueuedJob): ShownAttributes {
+  const { maxRetries, businessKey, tags, metadata } = job;
+  const copies = { tags: [...tags], metadata: parsed(metadata) };
+  return { maxRetries, ...plainAttributesOf(job), businessKey, ...copies, parentId: parentIdOf(job) };
+}
+
+/** Returns copies of the attributes. */
+export function plainAttributesOf(job: PlainAttributes): PlainAttributes {
+  return parsed(
+    JSON.stringify(Object.fromEntries(PLAIN_ATTRIBUTES.map((name) => [name, job[name]]))),
+  ) as PlainAttributes;
+}
+
 /** The jobs of a batch that no job has sent have the batch as their parent. */
-export function parentIdOf({ parent, batch }: JobAttributes): string | undefined {
+export function parentIdOf({ parent, batch }: EnqueuedJob): string | undefined {
   return (parent ?? batch)?.id;
 }
 

@@ -5,10 +5,10 @@ import { isoText, jsonText } from '../../jobs/json-writer.js';
 import { RECURRENCE_KEYS } from '../../jobs/recurrence.js';
 import { type NewJob } from '../new-job.js';
 import { parsed } from './claims.js';
-import { type JobAttributes, type JobState } from './job-state.js';
+import { type EnqueuedJob, type JobState } from './job-state.js';
 
 /** @param lane - is the one that a node has registered for the failure handler. */
-export function failureJobOf(job: JobAttributes, failed: JobState, id: string, lane: string): NewJob {
+export function failureJobOf(job: EnqueuedJob, failed: JobState, id: string, lane: string): NewJob {
   const metadata = parsed(job.metadata) ?? null;
   const failure: StoredFailure = {
     payload: parsed(job.payload),

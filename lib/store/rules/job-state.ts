@@ -43,8 +43,8 @@ export interface JobState {
   readonly undo?: 'owed' | 'begun' | undefined;
 }
 
-/** The attributes of a job that stay as they were enqueued. */
-export interface JobAttributes extends Omit<NewJob, 'lane' | 'limits' | 'delayMs' | 'runAt'> {
+/** The part of a job that stays as it was enqueued. */
+export interface EnqueuedJob extends Omit<NewJob, 'lane' | 'limits' | 'delayMs' | 'runAt'> {
   readonly createdAt: Date;
 }
 

@@ -1,5 +1,5 @@
 /** The nodes, buckets and paused lanes of one schema. There are few of them, so they need no indexes. */
-import { type PriorityRank } from '../../jobs/priority.js';
+import { type PriorityRank, rankOf } from '../../jobs/priority.js';
 import {
   type BeatRequest,
   type BucketRef,
@@ -67,6 +67,8 @@ export class ClusterTable {
 
   /** Returns the ids of a lane's running nodes if all of them have switched the priority off, and otherwise no ids. */
   disabledBy(lane: string, priority: PriorityRank): string[] {
+    // `normal` is never off, because it is the priority of every job that names none.
+    if (priority === rankOf('normal')) return [];
     const running = this.nodesOf(lane).filter(({ state }) => state === 'running');
     const isOff = running.every(({ registration }) => registration.disabled?.[lane]?.includes(priority));
     return isOff ? running.map(({ id }) => id).sort() : [];

@@ -31,7 +31,8 @@ export function* matchingJobs(
   }
 }
 
-function matches(stored: MemoryJob, query: JobQuery, now: Date): boolean {
+/** Checks every condition except `ids`. */
+export function matches(stored: MemoryJob, query: JobQuery, now: Date): boolean {
   const { job, state } = stored;
   const { tags = [], parentId, batchId, errorGroups, limit, limitKey } = query;
   const turn = state.limits?.turns.find((one) => one.limit === limit);

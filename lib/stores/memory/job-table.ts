@@ -10,8 +10,13 @@ import { type NewJob } from '../../store/new-job.js';
 import { afterClaim, claimedJobOf, compareDue, compareIds, isSuspect } from '../../store/rules/claims.js';
 import { failureJobOf } from '../../store/rules/failure-job.js';
 import { isHeld, type JobChange, type JobState } from '../../store/rules/job-state.js';
+import { type UnservedLane } from '../../store/upkeep.js';
 import { SortedList } from '../../support/collections/sorted-list.js';
 import { MemoryJob } from './memory-job.js';
+
+/** {@link backlogOf} counts this many jobs of each stream, and gives this many names. */
+const MAX_COUNTED = 1_000;
+const MAX_NAMES = 10;
 
 /** Jobs of one lane that are live and not running, and that differ only in their due times as far as a claim is concerned. */
 export interface Stream {
@@ -156,6 +161,27 @@ export class JobTable {
       if (stream?.jobs.size === 0) deleteNested(this.#byLane, lane, key);
     }
   }
+}
+
+/** Describes the jobs of these streams that have been due for at least `afterMs`. */
+export function backlogOf(
+  streams: readonly Stream[],
+  afterMs: number,
+  now: Date,
+): Omit<UnservedLane, 'lane'> {
+  const names = new Set<string>();
+  let [due, oldestMs] = [0, 0];
+  for (const { name, jobs } of streams) {
+    const enough = due + MAX_COUNTED;
+    for (const { scheduledAt } of jobs) {
+      const dueMs = now.getTime() - scheduledAt.getTime();
+      if (dueMs < afterMs || due === enough) break;
+      names.add(name);
+      due += 1;
+      oldestMs = Math.max(oldestMs, dueMs);
+    }
+  }
+  return { due, oldestMs, names: [...names].sort().slice(0, MAX_NAMES) };
 }
 
 function kindOf(state: JobState): Stream['kind'] {

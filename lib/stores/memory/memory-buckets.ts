@@ -1,5 +1,5 @@
 /** The part of the memory store behind `RatchetBuckets`: it lists, pauses and drains buckets, lanes and nodes. */
-import { JOB_PRIORITIES, rankOf } from '../../jobs/priority.js';
+import { PRIORITY_RANKS } from '../../jobs/priority.js';
 import {
   BucketStore,
   type BucketView,
@@ -16,7 +16,6 @@ import { ageMs, type ClusterTable, isSameNode } from './cluster-table.js';
 import { type JobTable } from './job-table.js';
 import { type MemorySession } from './memory-session.js';
 
-const RANKS = JOB_PRIORITIES.map(rankOf);
 const MAX_MOVED = 1_000;
 
 export class MemoryBuckets extends BucketStore {
@@ -63,7 +62,7 @@ export class MemoryBuckets extends BucketStore {
         return {
           name,
           ...(pausedAt && { pausedAt: new Date(pausedAt) }),
-          disabled: RANKS.filter((priority) => cluster.disabledBy(name, priority).length > 0),
+          disabled: PRIORITY_RANKS.filter((priority) => cluster.disabledBy(name, priority).length > 0),
           nodes: nodes.sort(),
           buckets: ofBuckets.filter((lane) => lane === name).length,
         };
@@ -107,7 +106,10 @@ export class MemoryBuckets extends BucketStore {
 
   override moveObstacles({ from, to, priority: asked }: LaneMove): Promise<readonly SwitchedOff[]> {
     return this.session.run(() =>
-      (asked === undefined ? RANKS.filter((rank) => this.#jobs.streams(from, rank).length > 0) : [asked])
+      (asked === undefined
+        ? PRIORITY_RANKS.filter((rank) => this.#jobs.streams(from, rank).length > 0)
+        : [asked]
+      )
         .map((priority) => ({ priority, nodes: this.#cluster.disabledBy(to, priority) }))
         .filter(({ nodes }) => nodes.length > 0),
     );

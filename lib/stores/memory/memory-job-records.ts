@@ -1,10 +1,12 @@
 /** The part of the memory store that inserts jobs, reads them and changes them by hand. */
 import { TravelRefusedError } from '../../errors/store-errors.js';
+import { childId, MOST_BATCH_JOBS } from '../../jobs/batches.js';
 import { ACTS_ON } from '../../jobs/job-status.js';
 import { LogTail } from '../../jobs/log-tail.js';
 import {
   type Canceled,
   type ControlAction,
+  type ControlPlace,
   type ControlStep,
   type EndedAnswer,
   type EndedJob,
@@ -20,14 +22,17 @@ import { type JobRecords } from '../../store/job-records.js';
 import { type Inserted, type NewJob } from '../../store/new-job.js';
 import { isControllable } from '../../store/rules/actions.js';
 import { parsed } from '../../store/rules/claims.js';
-import { type RetentionReport, type RetentionRequest } from '../../store/upkeep.js';
+import { type RetentionResult, type RetentionRequest } from '../../store/upkeep.js';
 import { type WatchedAnswer, type WatchMarks, withFoundStates } from '../../store/watched-jobs.js';
 import { actOn, insertJobs } from './job-actions.js';
-import { matchingJobs } from './job-queries.js';
+import { matches, matchingJobs } from './job-queries.js';
 import { type JobTable } from './job-table.js';
 import { type MemoryJob } from './memory-job.js';
 import { type MemorySession } from './memory-session.js';
 import { retain } from './retention.js';
+
+/** One step of a bulk action changes at most this many jobs. */
+const CONTROL_CHUNK = 500;
 
 export class MemoryJobRecords implements JobRecords {
   readonly features = { errorGroups: true };
@@ -105,12 +110,15 @@ export class MemoryJobRecords implements JobRecords {
     });
   }
 
-  /** Does everything in one step, because no job is ever locked. */
-  control(action: ControlAction, query: JobQuery): Promise<ControlStep> {
+  control(action: ControlAction, query: JobQuery, place?: ControlPlace): Promise<ControlStep> {
     return this.session.run((now) => {
-      const matched = this.#controllable(action.kind, query, now);
+      // A redrive takes one step, so that no parent runs again before its children are back.
+      const { matched, next } =
+        query.ids || action.kind === 'redrive'
+          ? { matched: this.#controllable(action.kind, query, now), next: undefined }
+          : this.#nextChunk(action.kind, query, place, now);
       const changed = matched.flatMap((job) => actOn(this.session.data, job, action, now) ?? []);
-      return { matched: matched.length, changed, next: undefined };
+      return { matched: matched.length, changed, next };
     });
   }
 
@@ -153,7 +161,7 @@ export class MemoryJobRecords implements JobRecords {
     return Promise.resolve();
   }
 
-  retain(request: RetentionRequest): Promise<RetentionReport> {
+  retain(request: RetentionRequest): Promise<RetentionResult> {
     return this.session.run((now) => retain(this.session.data, request, now));
   }
 
@@ -168,6 +176,23 @@ export class MemoryJobRecords implements JobRecords {
 
   #view(job: MemoryJob, now: Date): JobView {
     return job.view(now);
+  }
+
+  /** `asOf` is the newest id when the action began. Jobs that come later are left alone, so that the action ends. */
+  #nextChunk(action: ControlAction['kind'], query: JobQuery, place: ControlPlace | undefined, now: Date) {
+    const { live } = this.#jobs;
+    const { batchId } = query;
+    const { after, asOf } = place ?? {
+      after: batchId ?? '',
+      asOf: batchId ? childId(batchId, MOST_BATCH_JOBS - 1) : (live.last?.id ?? ''),
+    };
+    const matched: MemoryJob[] = [];
+    for (const job of live.from(({ id }) => id > after)) {
+      if (job.id > asOf) break;
+      if (isControllable(job.state, action) && matches(job, query, now)) matched.push(job);
+      if (matched.length === CONTROL_CHUNK) return { matched, next: { after: job.id, asOf } };
+    }
+    return { matched, next: undefined };
   }
 
   /** Returns the oldest job first, so that of two failed jobs with one business key the older is redriven. */

@@ -5,12 +5,12 @@ import { type PriorityRank } from '../../jobs/priority.js';
 import { type ExecutionView, type JobView } from '../../store/job-control.js';
 import { type StoredLogLine } from '../../store/job-logs.js';
 import { type NewJob } from '../../store/new-job.js';
-import { parentIdOf, parsed } from '../../store/rules/claims.js';
+import { parsed, plainAttributesOf, shownAttributesOf } from '../../store/rules/claims.js';
 import {
   type Execution,
   executionOf,
   isLive,
-  type JobAttributes,
+  type EnqueuedJob,
   type JobState,
   newJobState,
   statusAt,
@@ -25,7 +25,7 @@ export interface StoredExecution extends Execution {
 export class MemoryJob {
   readonly id: string;
   readonly priority: PriorityRank;
-  readonly job: JobAttributes;
+  readonly job: EnqueuedJob;
   /** Only `JobTable` replaces the state, because its indexes depend on it. */
   state: JobState;
   /** The executions that have ended, oldest first. */
@@ -35,7 +35,12 @@ export class MemoryJob {
   constructor(job: NewJob, now: Date) {
     this.id = job.id;
     this.priority = job.priority;
-    this.job = { ...job, tags: [...job.tags], backoff: job.backoff && { ...job.backoff }, createdAt: now };
+    const copies = {
+      ...plainAttributesOf(job),
+      tags: [...job.tags],
+      backoff: job.backoff && { ...job.backoff },
+    };
+    this.job = { ...job, ...copies, createdAt: now };
     this.state = newJobState(job, now);
   }
 
@@ -77,11 +82,7 @@ export class MemoryJob {
       failures: state.failures,
       crashes: state.crashes,
       claimSeq: String(state.claimSeq),
-      maxRetries: job.maxRetries,
-      businessKey: job.businessKey,
-      tags: [...job.tags],
-      metadata: parsed(job.metadata),
-      parentId: parentIdOf(job),
+      ...shownAttributesOf(job),
       pauseRequested: state.pauseRequested,
       ...(state.undo === 'begun' && { undoing: true }),
     };

@@ -3,7 +3,7 @@ import { uuidv7 } from 'uuidv7';
 import { NodeCordonedError } from '../../errors/control-errors.js';
 import { NodeDeposedError } from '../../errors/store-errors.js';
 import { FAILURE_SUFFIX } from '../../jobs/define-job.js';
-import { JOB_PRIORITIES, type PriorityRank, rankOf } from '../../jobs/priority.js';
+import { PRIORITY_RANKS, type PriorityRank } from '../../jobs/priority.js';
 import {
   type BeatAnswer,
   type BeatRequest,
@@ -31,12 +31,8 @@ import {
 } from '../../store/upkeep.js';
 import { defined } from '../../support/collections/defined.js';
 import { ageMs, type ClusterTable, isSameNode, type MemoryBucket, type MemoryNode } from './cluster-table.js';
-import { type JobTable, type Stream } from './job-table.js';
+import { backlogOf, type JobTable, type Stream } from './job-table.js';
 import { type MemorySession } from './memory-session.js';
-
-/** The reports about lanes that are not served count this many jobs of each stream, and give this many names. */
-const MAX_COUNTED = 1_000;
-const MAX_NAMES = 10;
 
 export class MemoryNodes implements NodeRegistry {
   readonly #cluster: ClusterTable;
@@ -116,12 +112,12 @@ export class MemoryNodes implements NodeRegistry {
   openBucket(node: NodeRef, lane: string, priority?: PriorityRank, id = uuidv7()): Promise<BucketRef> {
     return this.session.run((now) => {
       const owner = this.#cluster.nodes.get(node.id);
-      if (owner?.epoch !== node.epoch)
+      const known = this.#cluster.buckets.get(id);
+      if (owner?.epoch !== node.epoch || (known && !isSameNode(known.ref.node, node)))
         throw new NodeDeposedError(
           node.id,
           owner && { host: owner.registration.host, pid: owner.registration.pid },
         );
-      const known = this.#cluster.buckets.get(id);
       if (known) return { ...known.ref };
       if (owner.drainedAt) throw new NodeCordonedError(node.id);
       return this.#open(defined({ id, epoch: 1, lane, node, priority }), now);
@@ -157,8 +153,7 @@ export class MemoryNodes implements NodeRegistry {
         const fallback = this.#fallbackOf(lane);
         if (this.#cluster.pausedLanes.has(lane) || (fallback && !isUnknownTo(fallback, node, known)))
           return [];
-        return JOB_PRIORITIES.map(rankOf)
-          .reverse()
+        return PRIORITY_RANKS.toReversed()
           .filter((priority) => !this.#isServed(lane, priority))
           .map((priority) => {
             const runnable = this.#pending(lane, priority).filter((stream) => canRun(handlers, stream));
@@ -197,8 +192,12 @@ export class MemoryNodes implements NodeRegistry {
     });
   }
 
-  rescueLost({ node, maxCrashRedeliveries, graceMs = Infinity }: RescueRequest): Promise<LostReport> {
+  rescueLost(
+    { node, maxCrashRedeliveries, graceMs = Infinity }: RescueRequest,
+    signal?: AbortSignal,
+  ): Promise<LostReport> {
     return this.session.run((now) => {
+      signal?.throwIfAborted();
       const { nodes } = this.#cluster;
       const dead = [...nodes.values()]
         .filter((one) => one.id !== node.id && isStale(one, graceMs, now))
@@ -334,21 +333,4 @@ export function nodeViewOf(node: MemoryNode, now: Date): NodeView {
     running: node.lastBeat?.running ?? 0,
     lagMs: Math.round(node.lastBeat?.lagMs ?? 0),
   };
-}
-
-/** Describes the jobs of these streams that have been due for at least `afterMs`. */
-function backlogOf(streams: readonly Stream[], afterMs: number, now: Date): Omit<UnservedLane, 'lane'> {
-  const names = new Set<string>();
-  let [due, oldestMs] = [0, 0];
-  for (const { name, jobs } of streams) {
-    const enough = due + MAX_COUNTED;
-    for (const { scheduledAt } of jobs) {
-      const dueMs = now.getTime() - scheduledAt.getTime();
-      if (dueMs < afterMs || due === enough) break;
-      names.add(name);
-      due += 1;
-      oldestMs = Math.max(oldestMs, dueMs);
-    }
-  }
-  return { due, oldestMs, names: [...names].sort().slice(0, MAX_NAMES) };
 }

@@ -1,10 +1,13 @@
 /** Claims and outcomes in the memory store. A claim reads only the streams that it can run, so it needs no cursors and ignores `floors`. */
 import { setImmediate } from 'node:timers/promises';
+import { PRIORITY_RANKS } from '../../jobs/priority.js';
 import {
   type ClaimedJob,
   type ClaimRef,
   type ExchangeAnswer,
   type ExchangeRequest,
+  type ForeignRequest,
+  type ForeignStream,
   type ReconcileAnswer,
   type ReconcileRequest,
 } from '../../store/exchange.js';
@@ -13,7 +16,7 @@ import { type BucketRef } from '../../store/membership.js';
 import { type NewJob } from '../../store/new-job.js';
 import { byClaimOrder, canRun, claimedJobOf, compareDue, parentIdOf } from '../../store/rules/claims.js';
 import { acceptsLateOutcome, afterOutcome, wasSettled } from '../../store/rules/outcomes.js';
-import { type JobTable, type Stream } from './job-table.js';
+import { backlogOf, type JobTable, type Stream } from './job-table.js';
 import { type MemoryJob } from './memory-job.js';
 import { type MemorySession } from './memory-session.js';
 
@@ -48,6 +51,28 @@ export class MemoryQueue implements JobQueue {
         return [];
       return given.map((job) => jobs.claim(jobs.add(job, now), bucket, now));
     });
+  }
+
+  /** Such jobs never slow a claim down here. The worker still warns about them. */
+  foreign({ lane, priority: only, handlers }: ForeignRequest): Promise<readonly ForeignStream[]> {
+    return this.session.run((now) =>
+      (only === undefined ? PRIORITY_RANKS : [only]).flatMap((priority) => {
+        const streams = this.session.data.jobs.streams(lane, priority).filter(({ kind }) => kind === 'plain');
+        const { due: foreign, names } = backlogOf(
+          streams.filter((one) => !canRun(handlers, one)),
+          0,
+          now,
+        );
+        if (foreign === 0) return [];
+        const own = backlogOf(
+          streams.filter((one) => canRun(handlers, one)),
+          0,
+          now,
+        );
+        const resumeAt = new Date(now.getTime() - own.oldestMs).toISOString();
+        return { priority, foreign, names, own: own.due > 0, resumeAt, hidden: 0 };
+      }),
+    );
   }
 
   reconcile({ buckets, known, unsettled }: ReconcileRequest): Promise<ReconcileAnswer> {

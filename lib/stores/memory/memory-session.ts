@@ -1,5 +1,6 @@
 /** What the parts of the memory store work on: the data of a schema, which apps share, and the session of one app. */
 import { StoreClosedError } from '../../errors/store-errors.js';
+import { type LoggedAction } from '../../store/action-log.js';
 import { type StoreContext } from '../../store/store.js';
 import { type Clock } from '../../support/timing/clock.js';
 import { ClusterTable } from './cluster-table.js';
@@ -9,6 +10,8 @@ import { LeaseTable } from './memory-locks.js';
 export class MemoryData {
   readonly cluster = new ClusterTable();
   readonly jobs = new JobTable(this.cluster.failureHandlers);
+  /** By id, oldest first. */
+  readonly actions = new Map<string, LoggedAction>();
   /** The engine's leases and the app's locks have separate names. */
   readonly leases = new LeaseTable();
   readonly appLocks = new LeaseTable();

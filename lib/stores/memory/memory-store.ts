@@ -1,6 +1,7 @@
 /** The `Store` in memory. It keeps the data of each schema, and gives every app its own session and parts. */
 import { type Store, type StoreConnection, type StoreContext } from '../../store/store.js';
 import { type Clock } from '../../support/timing/clock.js';
+import { MemoryActionLog } from './memory-action-log.js';
 import { MemoryBuckets } from './memory-buckets.js';
 import { MemoryCoordinator } from './memory-coordinator.js';
 import { MemoryJobRecords } from './memory-job-records.js';
@@ -26,6 +27,7 @@ export class MemoryStore implements Store {
       jobs: new MemoryJobRecords(session),
       queue: new MemoryQueue(session),
       nodes: new MemoryNodes(session),
+      actions: new MemoryActionLog(session),
       locks: new MemoryLocks(session),
       buckets: new MemoryBuckets(session),
       open: () => Promise.resolve(),

@@ -1,5 +1,5 @@
 /** Deletes the memory store's jobs, executions, idempotency keys and locks that are past their retention. */
-import { type RetentionReport, type RetentionRequest } from '../../store/upkeep.js';
+import { type RetentionResult, type RetentionRequest } from '../../store/upkeep.js';
 import { ageMs } from './cluster-table.js';
 import { type MemoryJob } from './memory-job.js';
 import { type MemoryData } from './memory-session.js';
@@ -7,7 +7,7 @@ import { type MemoryData } from './memory-session.js';
 /** Roughly what a job takes in memory, apart from its payload and result. */
 const JOB_BYTES = 1_000;
 
-export function retain(data: MemoryData, request: RetentionRequest, now: Date): RetentionReport {
+export function retain(data: MemoryData, request: RetentionRequest, now: Date): RetentionResult {
   const { jobs } = data;
   const isOlder = (time: Date | undefined, ms: number): boolean =>
     time !== undefined && ageMs(time, now) > ms;
@@ -26,18 +26,15 @@ export function retain(data: MemoryData, request: RetentionRequest, now: Date): 
       (one) => !isOlder(one.endedAt, request.executionMs) || (endedAt && one.claimSeq === String(claimSeq)),
     );
   }
-  const droppedForSize = daysBeyond(request.historyBytes ?? Infinity, history, now);
-  for (const job of history) if (droppedForSize.includes(dayOf(job.state.endedAt))) jobs.delete(job);
+  const oldestDays = daysBeyond(request.historyBytes ?? Infinity, history, now);
+  for (const job of history) if (oldestDays.includes(dayOf(job.state.endedAt))) jobs.delete(job);
   const expired = [...jobs.idempotencyKeys].filter(([, { expiresAtMs }]) => expiresAtMs <= now.getTime());
   for (const [key] of expired) jobs.idempotencyKeys.delete(key);
   data.appLocks.deleteExpired(now);
   return {
-    partitionsDropped: droppedForSize,
-    droppedForSize,
     deadLettersDeleted,
     payloadsDeleted: 0,
     idempotencyKeysDeleted: expired.length,
-    refused: [],
   };
 }
 

@@ -20,6 +20,10 @@ export class SortedList<Item> implements Iterable<Item> {
     return this.#chunks[0]?.[0];
   }
 
+  get last(): Item | undefined {
+    return this.#chunks.at(-1)?.at(-1);
+  }
+
   add(item: Item): void {
     const [at, index] = this.#find((other) => this.compare(other, item) > 0);
     const chunk = (this.#chunks[at] ??= []);

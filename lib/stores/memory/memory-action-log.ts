@@ -1,0 +1,23 @@
+/** What people did from the dashboard, in the memory store. */
+import { type OperatorActedEvent } from '../../events/ratchet-event-map.js';
+import { type ActionLog, type LoggedAction } from '../../store/action-log.js';
+import { type MemorySession } from './memory-session.js';
+
+export class MemoryActionLog implements ActionLog {
+  constructor(private readonly session: MemorySession) {}
+
+  record(id: string, { via, kind, actor, sentence }: OperatorActedEvent): Promise<void> {
+    const { actions } = this.session.data;
+    return this.session.run((at) => {
+      actions.delete(id);
+      actions.set(id, { at, via, kind, actor, sentence });
+    });
+  }
+
+  latest(limit: number): Promise<readonly LoggedAction[]> {
+    return this.session.run(() => {
+      const latest = [...this.session.data.actions.values()].reverse().slice(0, limit);
+      return latest.map((action) => ({ ...action, at: new Date(action.at) }));
+    });
+  }
+}
