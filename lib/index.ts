@@ -203,7 +203,7 @@ export {
 } from './client/ratchet-buckets.js';
 export { type LimitName, type LimitOverride, RatchetLimits } from './client/ratchet-limits.js';
 export type { LimitInfo, LimitKeyInfo, LimitNumbers, LimitUse } from './store/limit-store.js';
-export { currentJob } from './worker/execution/context.js';
+export { currentJob } from './jobs/current-job.js';
 export { type DrainOptions, RatchetRuntime, type RuntimeState } from './worker/runtime.js';
 
 export { type RatchetEventListener, RatchetEvents } from './events/ratchet-events.js';

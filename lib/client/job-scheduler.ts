@@ -35,7 +35,6 @@ import { type ExecutionView, type JobLogLine, type NewJob } from '../store/job-s
 import { type JobRecords } from '../store/job-records.js';
 import { type ReasonStore } from '../store/reason-store.js';
 import { NOTES } from '../store/step-store.js';
-import { type LogKeeper } from '../worker/execution/log-keeper.js';
 import { handleTarget, isOne, readJobId, readLast, readWhen, readBatchId } from './job-arguments.js';
 import { JobControl, type JobControlParts } from './job-control.js';
 import { JobFinder, type JobFinderStore, type JobInfo, jobInfo, type JobPage } from './job-finder.js';
@@ -64,7 +63,7 @@ export interface JobSchedulerParts {
   readonly results: Results;
   readonly reasons: ReasonStore;
   /** Without it no job has logs. */
-  readonly logs?: Pick<LogKeeper, 'read'>;
+  readonly logs?: { read(id: string): Promise<readonly JobLogLine[]> };
   /** Without it there are no steps, signals or batches. */
   readonly steps?: StepParts | null;
 }

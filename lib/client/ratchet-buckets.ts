@@ -1,4 +1,4 @@
-import { misspeltLane } from './lane-watch.js';
+import { misspeltLane } from '../cluster/lane-watch.js';
 import { type ClusterMessages } from '../cluster/cluster-messages.js';
 import { defined } from '../support/collections/defined.js';
 import {

@@ -176,3 +176,15 @@ export function made<T, Parts extends unknown[]>(
 ): FactoryProvider<T> {
   return { provide, inject: [...inject], useFactory };
 }
+
+/** A factory provider that gets what it injects by name, for more tokens than a reader can match by position. */
+export function madeByName<T, Given extends object>(
+  provide: Token<T>,
+  inject: { [Name in keyof Given]: Token<Given[Name]> },
+  useFactory: (given: Given) => T,
+): FactoryProvider<T> {
+  const names = Object.keys(inject);
+  const named = (values: unknown[]) =>
+    Object.fromEntries(names.map((name, at) => [name, values[at]])) as Given;
+  return { provide, inject: Object.values(inject), useFactory: (...values) => useFactory(named(values)) };
+}

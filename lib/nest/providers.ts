@@ -5,7 +5,7 @@
 import { type Provider } from '@nestjs/common';
 import { DiscoveryService, ExternalContextCreator, ModulesContainer } from '@nestjs/core';
 import { BrokerCoordinator } from '../cluster/brokers/broker-coordinator.js';
-import { LaneWatch } from '../client/lane-watch.js';
+import { LaneWatch } from '../cluster/lane-watch.js';
 import { ClusterCoordinator } from '../store/cluster-coordinator.js';
 import { ClusterMessages } from '../cluster/cluster-messages.js';
 import { healthToEvents } from '../cluster/coordinators/hearing.js';
@@ -39,7 +39,6 @@ import { RatchetLimits } from '../client/ratchet-limits.js';
 import { RecurringScheduler } from '../client/schedules/recurring-scheduler.js';
 import { ResultWaiter } from '../client/results/result-waiter.js';
 import { StepParts } from '../client/step-parts.js';
-import { NodeTally } from '../worker/node/node-tally.js';
 import { RatchetStatistics } from '../admin/statistics/ratchet-statistics.js';
 import { BucketStore } from '../store/bucket-store.js';
 import { LimitStore } from '../store/limit-store.js';
@@ -397,14 +396,9 @@ export function recurringScheduler(
   });
 }
 
-/** Figures of the cluster, and this node's share in them. Both go by real time, as the database does. */
+/** Figures of the cluster. They go by real time, as the database does. */
 function statisticsProviders(): Provider[] {
-  return [
-    made(RatchetStatistics, [StatisticsStore], (store) => new RatchetStatistics(store, realTime)),
-    made(NodeTally, [OPEN_STORE, EngineEvents], ({ tallies }: StoreConnection, events) =>
-      tallies ? new NodeTally(tallies, realTime, events) : null,
-    ),
-  ];
+  return [made(RatchetStatistics, [StatisticsStore], (store) => new RatchetStatistics(store, realTime))];
 }
 
 /** What the dashboard and the command line read and act through. */

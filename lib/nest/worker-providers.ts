@@ -15,18 +15,18 @@ import { StepParts } from '../client/step-parts.js';
 import { NodeTally } from '../worker/node/node-tally.js';
 import { BucketStore } from '../store/bucket-store.js';
 import { type NodeView } from '../store/job-store.js';
-import { unlessMissing } from '../store/missing-part.js';
 import { type StoreConnection } from '../store/store.js';
 import { LimitStore } from '../store/limit-store.js';
 import { LockStore } from '../store/lock-store.js';
 import { ScheduleStore } from '../store/schedule-store.js';
-import { Clock, SystemClock } from '../support/timing/clock.js';
+import { loggerOf } from '../support/logging/line-logger.js';
+import { Clock, realTime, SystemClock } from '../support/timing/clock.js';
 import { Executor } from '../worker/execution/execution.js';
 import { HandlerTransactions } from '../worker/execution/handler-transactions.js';
 import { LogKeeper } from '../worker/execution/log-keeper.js';
 import { AppBoot } from '../worker/node/app-boot.js';
-import { type WorkerParts } from '../worker/parts.js';
-import { RatchetRuntime } from '../worker/runtime.js';
+import { assembleWorker } from '../worker/assemble-worker.js';
+import { RatchetRuntime, type WorkerParts } from '../worker/runtime.js';
 import { nodeSteps } from '../worker/steps/node-steps.js';
 import { PACKAGE_VERSION } from './boot-checks.js';
 import { BootReport } from './boot-report.js';
@@ -38,7 +38,44 @@ import {
   RESOLVED_OPTIONS,
   WORKER_PARTS,
   made,
+  madeByName,
 } from './ports.js';
+
+/** The ports, and the services that the worker shares with the rest of the app. */
+const WORKER_TOKENS = {
+  options: RESOLVED_OPTIONS,
+  connection: OPEN_STORE,
+  locks: LockStore,
+  schedules: ScheduleStore,
+  buckets: BucketStore,
+  limits: LimitStore,
+  coordinator: ClusterCoordinator,
+  identity: NodeIdentityProvider,
+  retryPolicy: RetryPolicy,
+  clock: Clock,
+  nodeId: NODE_ID,
+  handlers: HandlerRegistry,
+  messages: ClusterMessages,
+  events: EngineEvents,
+  debug: DebugPoints,
+  boot: AppBoot,
+  intake: Intake,
+  children: ChildIntake,
+  results: ResultWaiter,
+  transactions: HandlerTransactions,
+  logs: LogKeeper,
+  steps: StepParts,
+};
+
+type Injected = Omit<Instances<typeof WORKER_TOKENS>, 'steps'> & {
+  readonly options: ResolvedOptions;
+  readonly connection: StoreConnection;
+  readonly nodeId: string;
+  readonly steps: StepParts | null;
+};
+type Instances<Tokens> = {
+  [Name in keyof Tokens]: Tokens[Name] extends { prototype: infer T } ? T : unknown;
+};
 
 /** The runtime starts and stops everything else. */
 export function workerProviders(ports: RatchetPorts): Provider[] {
@@ -53,8 +90,8 @@ export function workerProviders(ports: RatchetPorts): Provider[] {
       [RESOLVED_OPTIONS, OPEN_STORE, HandlerRegistry, NODE_ID, ClusterCoordinator, HandlerTransactions],
       bootReport,
     ),
-    workerParts(ports),
-    made(RatchetRuntime, [WORKER_PARTS], (parts: WorkerParts) => new RatchetRuntime(parts)),
+    madeByName(WORKER_PARTS, WORKER_TOKENS, (injected: Injected) => workerParts(injected, ports)),
+    made(RatchetRuntime, [WORKER_PARTS], ratchetRuntime),
     made(RatchetMonitor, [RatchetRuntime, OPEN_STORE, RESOLVED_OPTIONS], ratchetMonitor),
   ];
 }
@@ -95,114 +132,56 @@ async function bootReport(
   });
 }
 
-function workerParts(ports: RatchetPorts): Provider {
-  return made(
-    WORKER_PARTS,
-    [
-      RESOLVED_OPTIONS,
-      OPEN_STORE,
-      LockStore,
-      HandlerRegistry,
-      NodeIdentityProvider,
-      RetryPolicy,
-      ChildIntake,
-      ClusterMessages,
-      ClusterCoordinator,
-      Clock,
-      EngineEvents,
-      DebugPoints,
-      NodeTally,
-      Intake,
-      ResultWaiter,
-      HandlerTransactions,
-      ScheduleStore,
-      BucketStore,
-      AppBoot,
-      LogKeeper,
-      NODE_ID,
-      LimitStore,
-      StepParts,
-    ],
-    (
-      { engine: settings, handlerTransactions }: ResolvedOptions,
-      connection: StoreConnection,
-      locks,
-      handlers,
-      identity,
-      retryPolicy,
-      children,
-      messages,
-      coordinator,
-      clock,
-      events,
-      debug,
-      tally: NodeTally | null,
-      intake,
-      results,
-      transactions,
-      schedules,
-      buckets,
-      boot,
-      logs,
-      nodeId: string,
-      limits,
-      steps: StepParts | null,
-    ): WorkerParts => ({
-      waker: steps?.waker,
-      limitStore: unlessMissing(limits),
-      logs,
-      boot,
-      drainsFirst: handlerTransactions !== undefined,
-      settings,
-      store: connection,
-      schedules,
-      buckets: unlessMissing(buckets),
-      locks,
-      handlers,
-      identity,
-      messages,
-      intake,
-      coordinator,
-      clock,
-      events,
-      debug,
-      tally: tally ?? undefined,
-      version: PACKAGE_VERSION,
-      connections: () => ({
-        pooled: connection.load?.().pooled ?? false,
-        pool: transactions.exhaustedPool ?? connection.load?.().pool,
-        transactional: transactions.limit,
-      }),
-      transactions,
-      beater: () => beaterOf(connection, clock, settings.heartbeat.stallMs),
-      executor: (holdLimit) =>
-        new Executor({
-          holdLimit,
-          steps: steps ? nodeSteps(steps) : undefined,
-          outages: connection.queue.features?.outages,
-          settings,
-          handlers,
-          retryPolicy,
-          clock,
-          children,
-          transactions,
-          nodeId,
-          logs,
-          events,
-        }),
-      resources: [
-        logs,
-        results,
-        transactions,
-        intake,
-        ...(steps ? [steps.waker] : []),
-        ...(tally ? [tally] : []),
-        ...(isMadeHere(ports.coordinator) ? [coordinator] : []),
-        connection,
-        { close: async () => connection.disconnect?.() },
-      ],
-    }),
-  );
+function workerParts(injected: Injected, ports: RatchetPorts): WorkerParts {
+  const { options, connection, steps, results, retryPolicy, children, nodeId, ...services } = injected;
+  const { clock, events, logs, transactions, intake, coordinator, handlers } = services;
+  const settings = options.engine;
+  // The counts go by real time, as the database does.
+  const tally = connection.tallies && new NodeTally(connection.tallies, realTime, events);
+  const ownCoordinator = isMadeHere(ports.coordinator) ? coordinator : undefined;
+  const disconnect = { close: async () => connection.disconnect?.() };
+  const resources = [
+    logs,
+    results,
+    transactions,
+    intake,
+    steps?.waker,
+    tally,
+    ownCoordinator,
+    connection,
+    disconnect,
+  ];
+  const outages = connection.queue.features?.outages;
+  const execution = {
+    settings,
+    handlers,
+    retryPolicy,
+    clock,
+    children,
+    transactions,
+    nodeId,
+    logs,
+    events,
+    outages,
+  };
+  return assembleWorker({
+    ...services,
+    settings,
+    store: connection,
+    tally,
+    waker: steps?.waker,
+    version: PACKAGE_VERSION,
+    drainsFirst: options.handlerTransactions !== undefined,
+    resources: resources.filter((resource) => resource !== undefined),
+    createBeater: () => beaterOf(connection, clock, settings.heartbeat.stallMs),
+    createExecutor: (holdLimit) =>
+      new Executor({ ...execution, holdLimit, steps: steps ? nodeSteps(steps) : undefined }),
+  });
+}
+
+function ratchetRuntime(parts: WorkerParts): RatchetRuntime {
+  if (parts.settings.worker) parts.boot.expectInit(parts.clock, parts.events, loggerOf('RatchetRuntime'));
+  return new RatchetRuntime(parts);
 }
 
 /** The monitor of an application: its own engine, and the list of nodes. */

@@ -1,5 +1,6 @@
 import { type AnnotatedSchedule } from '../jobs/recurrence.js';
 import { type ClaimedJob, type NodeRef } from '../store/job-store.js';
+import { type NodeRegistry } from '../store/node-registry.js';
 import { LEASE_MS } from './due-round.js';
 import { type NodeRun } from './node-schedule.js';
 import { NodeScopeRunner } from './node-scope-runner.js';
@@ -12,12 +13,14 @@ export interface NodeRecurringParts extends RecurringParts {
   readonly annotated: readonly AnnotatedSchedule[];
   /** Runs an occurrence of scope `node`. */
   readonly run: (job: ClaimedJob) => NodeRun;
-  /** Whether other nodes run that may see to what became due before this one came. */
-  readonly othersRun?: (node: NodeRef) => Promise<boolean>;
+  readonly nodes: Pick<NodeRegistry, 'nodes'>;
+  readonly graceMs: number;
 }
 
 /** Longer than the lease of a node that was just killed. */
 const NEWCOMER_YIELDS_MS = LEASE_MS + 500;
+/** Nodes that began within this time of each other know the same. */
+const SAME_START_MS = 1_000;
 
 /**
  * The recurring schedules of one node, for the engine: registers those of its methods, fires what is due in the cluster, and
@@ -44,10 +47,10 @@ export class NodeRecurring {
 
   /** Before the node serves. @throws as {@link ScheduleRegistration.register} */
   async register(until: ScheduleRegistrationParts['until'], node: NodeRef): Promise<void> {
-    const { annotated, othersRun } = this.#parts;
+    const { annotated } = this.#parts;
     await new ScheduleRegistration({ ...this.#parts, rules: this.#rules, until }).register(annotated);
     // To a newcomer what was due before it came is missed; those who were there know better, and go first.
-    if (await othersRun?.(node).catch(() => false)) this.#yieldMs = NEWCOMER_YIELDS_MS;
+    if (await this.#olderNodesRun(node).catch(() => false)) this.#yieldMs = NEWCOMER_YIELDS_MS;
   }
 
   /** When the node has registered again. @throws as {@link ScheduleRegistration.restore} */
@@ -101,5 +104,16 @@ export class NodeRecurring {
   /** The node stops: bodies of scope `node` are told. */
   abort(): void {
     this.#ofNode?.abort();
+  }
+
+  /** Whether nodes live that began before this one, all by the database's clock. */
+  async #olderNodesRun(ref: NodeRef): Promise<boolean> {
+    const nodes = await this.#parts.nodes.nodes();
+    const own = nodes.find(({ id }) => id === ref.id);
+    return nodes.some(({ id, state, startedAt, heartbeatAgeMs }) => {
+      const earlierMs = own ? own.startedAt.getTime() - startedAt.getTime() : 0;
+      const alive = state === 'running' && heartbeatAgeMs < this.#parts.graceMs;
+      return id !== ref.id && alive && earlierMs > SAME_START_MS;
+    });
   }
 }

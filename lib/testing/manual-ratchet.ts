@@ -25,7 +25,8 @@ import { ReasonStore } from '../store/reason-store.js';
 import { ScheduleStore } from '../store/schedule-store.js';
 import { Clock } from '../support/timing/clock.js';
 import { HandlerTransactions } from '../worker/execution/handler-transactions.js';
-import { type WorkerParts } from '../worker/parts.js';
+import { type WorkerInput } from '../worker/assemble-worker.js';
+import { type LogKeeper } from '../worker/execution/log-keeper.js';
 import { RatchetRuntime } from '../worker/runtime.js';
 import { ManualRuntime, testResults } from './manual-runtime.js';
 import { RatchetTester } from './ratchet-tester.js';
@@ -168,7 +169,7 @@ function recordingSteps(
 
 function manualRuntime(
   ownOnly: boolean,
-  parts: WorkerParts,
+  parts: WorkerInput & { logs: LogKeeper },
   intake: RecordingIntake,
   nodeId: string,
   clock: VirtualClock,
@@ -179,7 +180,7 @@ function manualRuntime(
   results: ResultWaiter,
   steps: StepParts | null,
 ): ManualRuntime {
-  const { store, events, settings, version, handlers, messages, limitStore } = parts;
+  const { store, events, settings, version, handlers, messages, limits: limitStore } = parts;
   const stepStore = steps?.store instanceof RecordingStepStore ? steps.store : undefined;
   const source = new StoreJobSource({
     store: store.jobs as JobStore,

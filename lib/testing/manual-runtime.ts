@@ -3,12 +3,11 @@
 import { DebugPoints } from '../events/engine-events.js';
 import { ResultWaiter, type ResultWaiterParts } from '../client/results/result-waiter.js';
 import { SystemClock } from '../support/timing/clock.js';
-import { type WorkerParts } from '../worker/parts.js';
-import { RatchetRuntime } from '../worker/runtime.js';
+import { RatchetRuntime, type WorkerParts } from '../worker/runtime.js';
 import { type RatchetTester } from './ratchet-tester.js';
 
-/** A runtime without a worker makes no executor, and its clock only bounds the shutdown, in real time. */
-export type ManualRuntimeParts = Omit<WorkerParts, 'executor' | 'beater' | 'clock' | 'debug'>;
+/** A runtime without a worker makes no node, and its clock only bounds the shutdown, in real time. */
+export type ManualRuntimeParts = Omit<WorkerParts, 'createNode' | 'clock' | 'debug'>;
 
 /** The runtime of an application under test: it starts nothing, and its jobs run when the tester says so. */
 export class ManualRuntime extends RatchetRuntime {
@@ -21,8 +20,7 @@ export class ManualRuntime extends RatchetRuntime {
       settings: { ...parts.settings, worker: false, shutdownSignals: false },
       clock: new SystemClock(),
       debug: new DebugPoints(),
-      beater: () => Promise.reject(new TypeError('a runtime that runs nothing has no heartbeat')),
-      executor: () => {
+      createNode: () => {
         throw new TypeError('the tester runs the jobs, not the runtime');
       },
     });

@@ -17,7 +17,7 @@ import { accept, isDate } from '../support/input/reader.js';
 import { type WithStrings } from '../support/input/with-strings.js';
 import { ChildIntake, HandlerRegistry } from '../jobs/handler-registry.js';
 import { DefaultRetryPolicy, RetryPolicy } from '../jobs/retry-policy.js';
-import { guardModuleGraph, PACKAGE_VERSION } from '../nest/boot-checks.js';
+import { guardModuleGraph } from '../nest/boot-checks.js';
 import {
   OPEN_STORE,
   PORT_TOKENS,
@@ -59,6 +59,7 @@ import { LockStore } from '../store/lock-store.js';
 import { ReasonStore } from '../store/reason-store.js';
 import { ScheduleStore } from '../store/schedule-store.js';
 import { Clock } from '../support/timing/clock.js';
+import { AppBoot } from '../worker/node/app-boot.js';
 import { LogKeeper } from '../worker/execution/log-keeper.js';
 import { RatchetRuntime } from '../worker/runtime.js';
 import { JobList } from './list/job-list.js';
@@ -426,9 +427,14 @@ function providers(options: TestingOptionsInput): Provider[] {
         results: ResultWaiter,
         { waker }: StepParts,
       ) => {
+        const nothing = (): Promise<void> => Promise.resolve();
+        const idle = {
+          logs: { flush: nothing },
+          intake: { flush: nothing, abandon: () => {}, offerTo: () => {} },
+        };
         const engine = { settings, store, locks, handlers, identity, messages, coordinator, events };
         return new ManualRuntime(
-          { ...engine, version: PACKAGE_VERSION, resources: [results, waker] },
+          { ...engine, ...idle, boot: new AppBoot(), drainsFirst: false, resources: [results, waker] },
           tester,
         );
       },

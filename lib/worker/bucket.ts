@@ -16,12 +16,17 @@
  */
 
 import { setImmediate } from 'node:timers';
+import { type ClusterMessages } from '../cluster/cluster-messages.js';
+import { type EngineEvents } from '../events/engine-events.js';
+import { type WorkerSettings } from '../settings/worker-settings.js';
+import { type HandlerFilter } from '../store/exchange.js';
+import { type JobQueue } from '../store/job-queue.js';
 import { type Bucket } from './buckets/owned-bucket.js';
 import { type WakeupHint } from '../store/cluster-coordinator.js';
 import { errorText } from '../errors/describe-error.js';
 import { cleanText } from '../errors/wording.js';
 import { rankOf } from '../jobs/priority.js';
-import { FailureStreak } from '../store/fault-log.js';
+import { FailureStreak, type FaultLog } from '../store/fault-log.js';
 import {
   type BucketRef,
   type ClaimedJob,
@@ -29,27 +34,41 @@ import {
   type ExchangeAnswer,
   type ExchangeRequest,
 } from '../store/job-store.js';
-import { inOwnContext, Waiters } from '../support/timing/clock.js';
+import { inOwnContext, Waiters, type Clock } from '../support/timing/clock.js';
 import { type Loop } from '../support/timing/loop.js';
 import { JobBuffer } from './buffer.js';
+import { type NodeLimits } from './node-limits.js';
 import { Outbox } from './outbox.js';
-import { type NodeParts } from './parts.js';
 import { Poll, type PollSituation } from './poll.js';
-import { releaseOf, RunningJobs } from './running.js';
-import { type BucketSlots } from './slots.js';
-import { StreamPlaces } from './stream-places.js';
+import { releaseOf, RunningJobs, type RunningParts } from './running.js';
+import { type BucketSlots, type NodeSlots } from './slots.js';
+import { StreamPlaces, type StreamPlacesParts } from './stream-places.js';
 
 export type BucketState = 'serving' | 'held' | 'finishing' | 'lost';
 
 /** Jobs start one from the end of the other for no longer than this; then the rest of the process has its turn. */
 const TIME_SLICE_MS = 5;
 
+export interface BucketParts {
+  readonly settings: WorkerSettings;
+  readonly queue: Pick<JobQueue, 'features'>;
+  readonly runnable: readonly HandlerFilter[];
+  readonly slots: NodeSlots;
+  readonly limits: NodeLimits;
+  readonly claimer: Pick<Loop, 'poke'>;
+  readonly recorder: Pick<Loop, 'poke'>;
+  readonly running: RunningParts;
+  readonly places: StreamPlacesParts;
+  readonly messages: ClusterMessages;
+  readonly clock: Clock;
+  readonly events: EngineEvents;
+  readonly faults: FaultLog;
+}
+
 export interface BucketOptions {
   readonly row: Bucket;
   readonly isFallback: boolean;
   readonly bufferSize: number;
-  readonly claimer: Pick<Loop, 'poke'>;
-  readonly recorder: Pick<Loop, 'poke'>;
   /** Somebody else has ended its serving. */
   readonly onEnded: (how: 'lost' | 'drained') => void;
 }
@@ -76,10 +95,8 @@ export class WorkerBucket {
   countedStarts = false;
   /** Its last admission left slots to jobs without limits that could not be had. */
   yieldedInVain = false;
-  readonly #node: NodeParts;
   /** Claims whose turns are being found. */
   readonly #lackingTurns = new Set<ClaimedJob>();
-  readonly #options: BucketOptions;
   readonly #idleWaiters = new Waiters();
   readonly #recordedWaiters = new Waiters();
   #state: BucketState = 'serving';
@@ -88,33 +105,34 @@ export class WorkerBucket {
   /** The claimer's request that is on its way, with the cancels that have overtaken its answer. */
   #request: { slots: number; readonly canceled: Map<string, string | undefined> } | undefined;
 
-  constructor(node: NodeParts, options: BucketOptions) {
-    const { row, bufferSize, recorder } = options;
+  constructor(
+    private readonly parts: BucketParts,
+    private readonly options: BucketOptions,
+  ) {
+    const { row, bufferSize } = options;
     const { ref } = row;
-    this.#node = node;
-    this.#options = options;
     this.row = row;
     this.isFallback = options.isFallback;
     this.ref = ref;
     // A fallback bucket comes first: nobody else runs what waits there.
-    this.slots = node.slots.of(ref.lane, {
+    this.slots = parts.slots.of(ref.lane, {
       first: options.isFallback, // Told in the midst of another bucket's step: it goes on in the next turn of the event loop.
       onRoom: () => this.#beginTimeSlice(),
     });
-    this.poll = new Poll(node.settings.poll);
-    this.places = new StreamPlaces(node, ref, () => this.wake());
-    this.buffer = new JobBuffer(node.clock, node.store.queue.features?.claimAhead ? bufferSize : 0, {
+    this.poll = new Poll(parts.settings.poll);
+    this.places = new StreamPlaces(parts.places, ref, () => this.wake());
+    this.buffer = new JobBuffer(parts.clock, parts.queue.features?.claimAhead ? bufferSize : 0, {
       onSurplus: (jobs) => this.giveBack(jobs),
-      onDoubt: options.claimer.poke,
+      onDoubt: parts.claimer.poke,
     });
-    this.running = new RunningJobs(node, ref, this.slots, this.outbox, {
-      onReport: recorder.poke,
+    this.running = new RunningJobs(parts.running, ref, this.slots, this.outbox, {
+      onReport: parts.recorder.poke,
       onLateStart: () => this.countedStarts && this.wake(),
       onSlotFree: (tookMs, nowMs) => this.#slotFree(tookMs, nowMs),
       onDueIn: (delayMs) => this.dueAgain(delayMs),
     });
-    this.claimFailures = new FailureStreak(node.faults, `claims of ${ref.id}`);
-    this.recordFailures = new FailureStreak(node.faults, `outcomes of ${ref.id}`);
+    this.claimFailures = new FailureStreak(parts.faults, `claims of ${ref.id}`);
+    this.recordFailures = new FailureStreak(parts.faults, `outcomes of ${ref.id}`);
   }
 
   get state(): BucketState {
@@ -152,7 +170,7 @@ export class WorkerBucket {
       claiming: this.#state === 'serving',
       // Only one that wants to claim is told of room: what other buckets have taken must not keep it from looking.
       freeSlots: this.poll.mayHaveWork ? this.freeSlots : Infinity,
-      wakeupsExpected: this.#node.messages.connected,
+      wakeupsExpected: this.parts.messages.connected,
     };
   }
 
@@ -188,7 +206,7 @@ export class WorkerBucket {
     const {
       runnable: handlers,
       settings: { priorityBoostMs },
-    } = this.#node;
+    } = this.parts;
     return {
       bucket: this.ref,
       handlers,
@@ -205,7 +223,7 @@ export class WorkerBucket {
 
   /** Keeps so many slots for what it brings, until {@link WorkerBucket.endRequest}. */
   beginRequest(slots: number, mayFillBuffer: boolean): void {
-    if (mayFillBuffer) this.buffer.expect(this.#node.clock.monotonicMs());
+    if (mayFillBuffer) this.buffer.expect(this.parts.clock.monotonicMs());
     this.#request = { slots: this.slots.reserve(slots), canceled: new Map() };
   }
 
@@ -223,9 +241,9 @@ export class WorkerBucket {
     else if (answer.completing && !this.hasEnded) {
       this.finish();
       this.row.completesByHand();
-      this.#options.onEnded('drained');
+      this.options.onEnded('drained');
     } else if (answer.paused) this.giveBack(this.buffer.takeAll());
-    this.#node.events.emit('turn', {
+    this.parts.events.emit('turn', {
       bucket: this.ref.id,
       lane: this.ref.lane,
       sent: request.settle.length,
@@ -245,8 +263,8 @@ export class WorkerBucket {
 
   /** New claims: what has begun by its claim starts now, the rest waits. */
   accept(jobs: readonly ClaimedJob[]): void {
-    const nowMs = this.#node.clock.monotonicMs();
-    const { limits } = this.#node;
+    const nowMs = this.parts.clock.monotonicMs();
+    const { limits } = this.parts;
     const canceled = this.#request?.canceled;
     for (const job of jobs) {
       if (canceled?.has(job.id) && (canceled.get(job.id) ?? job.claimSeq) === job.claimSeq)
@@ -261,15 +279,15 @@ export class WorkerBucket {
   /** Claims whose handlers were never called go back, uncharged. */
   giveBack(jobs: readonly ClaimedJob[]): void {
     for (const job of jobs) this.outbox.add(job, releaseOf(job, this.ref));
-    this.#options.recorder.poke();
+    this.parts.recorder.poke();
   }
 
   /** There may be work: now, later, or behind the floors. */
   wake({ dueInMs = 0, behind }: WakeupHint = {}): void {
     if (behind) this.places.behind();
-    if (dueInMs > 0) this.poll.dueIn(this.#node.clock.monotonicMs(), dueInMs);
+    if (dueInMs > 0) this.poll.dueIn(this.parts.clock.monotonicMs(), dueInMs);
     else this.poll.wake();
-    this.#options.claimer.poke();
+    this.parts.claimer.poke();
   }
 
   /** A job that it had is pending again: after a delay or, released, in its old place. */
@@ -314,9 +332,9 @@ export class WorkerBucket {
     this.places.stop();
     this.giveBack(this.buffer.takeAll());
     this.slots.wants(false);
-    this.#options.claimer.poke();
+    this.parts.claimer.poke();
     // It may have been the only one who knew.
-    const dueInMs = this.poll.dueInMs(this.#node.clock.monotonicMs());
+    const dueInMs = this.poll.dueInMs(this.parts.clock.monotonicMs());
     if (dueInMs < Infinity) this.#tellOthers({ dueInMs });
   }
 
@@ -327,14 +345,14 @@ export class WorkerBucket {
     this.finish();
     this.#state = 'lost';
     this.running.abort('lost');
-    this.#node.events.emit('deposed', { bucket: this.ref.id, lane: this.ref.lane });
-    this.#options.onEnded('lost');
+    this.parts.events.emit('deposed', { bucket: this.ref.id, lane: this.ref.lane });
+    this.options.onEnded('lost');
   }
 
   /** The last step of `finishing`: gives back what still runs, and what the database refuses to record. Returns how many ran. */
   release(): number {
     this.outbox.beginLastFlush();
-    this.#options.recorder.poke();
+    this.parts.recorder.poke();
     return this.running.release();
   }
 
@@ -343,7 +361,7 @@ export class WorkerBucket {
     this.finish();
     this.claimFailures.forget();
     this.recordFailures.forget();
-    this.#node.faults.forget(this.ref.id);
+    this.parts.faults.forget(this.ref.id);
   }
 
   /** A loop has worked an answer in, or a failure. */
@@ -354,7 +372,7 @@ export class WorkerBucket {
 
   /** Starts what can start, and asks for the slots that it lacks. */
   advance(): void {
-    const nowMs = this.#node.clock.monotonicMs();
+    const nowMs = this.parts.clock.monotonicMs();
     this.#startBuffered(nowMs);
     const mayClaim = this.poll.mayHaveWork && !this.isAsking && this.claimFailures.waitMs(nowMs) === 0;
     this.slots.wants(this.#mayStart() && (mayClaim || this.buffer.size > 0));
@@ -362,7 +380,7 @@ export class WorkerBucket {
 
   /** The claimer has nothing to ask for it. Returns for how many milliseconds. */
   rest(nowMs: number): number {
-    const { events } = this.#node;
+    const { events } = this.parts;
     const { id, lane } = this.ref;
     const situation = this.pollSituation;
     const pace = this.poll.newPace(situation);
@@ -376,7 +394,7 @@ export class WorkerBucket {
 
   /** Gives a claim back, to wait for its limits. A job for which no key can be found fails. Never rejects. */
   async #sendToWait(job: ClaimedJob): Promise<void> {
-    const { limits, settings } = this.#node;
+    const { limits, settings } = this.parts;
     const { id, claimSeq, name, version, lane, priority } = job;
     this.#lackingTurns.add(job);
     try {
@@ -393,12 +411,12 @@ export class WorkerBucket {
       });
     }
     this.#lackingTurns.delete(job);
-    this.#options.recorder.poke();
+    this.parts.recorder.poke();
   }
 
   /** The cancel has kept the permits of the claim, because the database cannot know that its handler was never called. */
   #dropCanceled(job: ClaimedJob): void {
-    if (job.turns) this.#node.limits.releaseKept(job);
+    if (job.turns) this.parts.limits.releaseKept(job);
   }
 
   #slotFree(tookMs: number, nowMs: number): void {
@@ -422,7 +440,7 @@ export class WorkerBucket {
       const { job, sinceMs } = this.buffer.next();
       this.running.start(job, nowMs - sinceMs);
       // Its handler may have blocked the process.
-      nowMs = this.#node.clock.monotonicMs();
+      nowMs = this.parts.clock.monotonicMs();
     }
   }
 
@@ -433,19 +451,19 @@ export class WorkerBucket {
       this.#sliceEndsMs = undefined;
       inOwnContext(() => this.advance());
     });
-    this.#options.claimer.poke();
-    return (this.#sliceEndsMs = this.#node.clock.monotonicMs() + TIME_SLICE_MS);
+    this.parts.claimer.poke();
+    return (this.#sliceEndsMs = this.parts.clock.monotonicMs() + TIME_SLICE_MS);
   }
 
   #tellWaiters(): void {
     this.#toldIdle = false;
-    this.#options.claimer.poke();
+    this.parts.claimer.poke();
     if (!this.isRecorded) return;
     this.#recordedWaiters.tell();
     if (this.isIdle) this.#idleWaiters.tell();
   }
 
   #tellOthers(hint: WakeupHint): void {
-    this.#node.messages.newWorkElsewhere(this.ref.lane, rankOf('normal'), hint);
+    this.parts.messages.newWorkElsewhere(this.ref.lane, rankOf('normal'), hint);
   }
 }

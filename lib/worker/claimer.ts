@@ -1,6 +1,12 @@
 /** The first of the two loops: it claims jobs. */
 import { setImmediate } from 'node:timers';
+import { type ClusterMessages } from '../cluster/cluster-messages.js';
+import { type DebugPoints, type EngineEvents } from '../events/engine-events.js';
+import { type HandlerRegistry } from '../jobs/handler-registry.js';
 import { type Wakeup, type WakeupHint } from '../store/cluster-coordinator.js';
+import { type FaultLog } from '../store/fault-log.js';
+import { type JobQueue } from '../store/job-queue.js';
+import { type LineLogger } from '../support/logging/line-logger.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
 import { Throttle } from '../support/logging/throttle.js';
 import {
@@ -11,18 +17,33 @@ import {
 } from '../store/job-store.js';
 import { type AdmissionAnswer, LIMITS_LANE } from '../store/limit-store.js';
 import { faultKindOf, mayBeOneRow } from '../store/store-fault.js';
-import { inOwnContext } from '../support/timing/clock.js';
+import { inOwnContext, type Clock } from '../support/timing/clock.js';
 import { Loop } from '../support/timing/loop.js';
 import { type WorkerBucket } from './bucket.js';
-import { type NodeParts } from './parts.js';
+import { type NodeLimits } from './node-limits.js';
 import { Suspects } from './slots.js';
-import { adoptStrays } from './strays.js';
+import { type Strays } from './strays.js';
 
 /** One claim takes no more, however many slots are free: its reply must arrive in time, and the next one leaves at once. */
 export const MOST_CLAIMS = 1_000;
 
 /** The database counts a start for a rate 5 s beyond its window. A node that hears of it later, as after a freeze, must not make it. */
 const COUNTED_FOR_MS = 4_500;
+
+export interface ClaimerParts {
+  readonly queue: Pick<JobQueue, 'insertClaimed'>;
+  readonly exchanger: Pick<JobQueue, 'exchange'>;
+  readonly handlers: HandlerRegistry;
+  readonly limits: NodeLimits;
+  readonly suspects: Suspects;
+  readonly strays: Strays;
+  readonly messages: ClusterMessages;
+  readonly clock: Clock;
+  readonly events: EngineEvents;
+  readonly debug: DebugPoints;
+  readonly logger: LineLogger;
+  readonly faults: FaultLog;
+}
 
 /**
  * The loop that keeps a node supplied. In each round every bucket that may have work, and has room for it, sends one claim; they
@@ -31,30 +52,29 @@ const COUNTED_FOR_MS = 4_500;
  * It must never claim for a bucket whose last claim has an unknown commit: a blind retry would strand what the lost reply had claimed.
  */
 export class Claimer extends Loop {
-  readonly #node: NodeParts;
-  readonly #buckets: ReadonlySet<WorkerBucket>;
   #unregister: (() => void)[] = [];
   #rounds = 0;
   /** Rises when a limit may have been paused, held or lowered. */
   #limitChanges = 0;
   readonly #insertFault = new Throttle();
   readonly #exchange = (request: ExchangeRequest): Promise<ExchangeAnswer> =>
-    this.#node.exchanger.exchange(request);
+    this.parts.exchanger.exchange(request);
 
-  constructor(node: NodeParts, buckets: ReadonlySet<WorkerBucket>) {
-    super(node.clock, (error) => void node.faults.failed('turn', error));
-    this.#node = node;
-    this.#buckets = buckets;
+  constructor(
+    private readonly parts: ClaimerParts,
+    private readonly buckets: ReadonlySet<WorkerBucket>,
+  ) {
+    super(parts.clock, (error) => void parts.faults.failed('turn', error));
   }
 
   /** Hears of work and of cancels, in this process and the cluster. */
   listen(): void {
-    const { messages, events } = this.#node;
+    const { messages, events } = this.parts;
     this.#unregister = [
       messages.onWakeup((wakeup) => {
         events.meter?.woken();
         this.wake(wakeup, wakeup.lane);
-        if (this.#node.limits.isActive) this.#wakeForLimits(wakeup);
+        if (this.parts.limits.isActive) this.#wakeForLimits(wakeup);
       }),
       messages.onCatchUp(() => this.wake({ behind: true })),
       messages.onSignal((signal) => {
@@ -71,7 +91,7 @@ export class Claimer extends Loop {
 
   /** The buckets of one lane, or all. */
   wake(hint: WakeupHint = {}, lane?: string): void {
-    for (const bucket of this.#buckets) {
+    for (const bucket of this.buckets) {
       if (lane !== undefined && bucket.ref.lane !== lane) continue;
       // Whoever pauses or drains something says `behind`.
       if (hint.behind) bucket.buffer.doubt();
@@ -82,17 +102,17 @@ export class Claimer extends Loop {
   /** Returns whether the job was running or buffered on this node. */
   cancel(jobId: string, claimSeq: string | undefined): boolean {
     let wasHere = false;
-    for (const bucket of this.#buckets) {
+    for (const bucket of this.buckets) {
       if (!bucket.cancel(jobId, claimSeq)) continue;
       wasHere = true;
-      this.#node.events.emit('canceled', { jobId, claimSeq: claimSeq ?? '' });
+      this.parts.events.emit('canceled', { jobId, claimSeq: claimSeq ?? '' });
     }
     return wasHere;
   }
 
-  /** See {@link JobTaker}. */
+  /** Takes new jobs of this process as its own claims, if it can start them now. `JobTaker` of the intake describes the result. */
   insertClaimed(jobs: readonly NewJob[]): Promise<boolean> | undefined {
-    const bucket = this.#node.store.queue.insertClaimed && this.#bucketFor(jobs);
+    const bucket = this.parts.queue.insertClaimed && this.#bucketFor(jobs);
     return bucket && inOwnContext(() => this.#insertClaimed(bucket, jobs));
   }
 
@@ -101,7 +121,7 @@ export class Claimer extends Loop {
     if (lane !== LIMITS_LANE && !behind) return;
     const hasChanged = lane === LIMITS_LANE && behind;
     if (hasChanged) this.#limitChanges += 1;
-    for (const bucket of this.#buckets) {
+    for (const bucket of this.buckets) {
       // What was admitted and has not begun gives its turns back.
       if (hasChanged) bucket.giveBack(bucket.buffer.takeAll(({ turns }) => turns !== undefined));
       bucket.wake();
@@ -109,7 +129,7 @@ export class Claimer extends Loop {
   }
 
   protected override round(): Promise<unknown> | number {
-    const buckets = [...this.#buckets];
+    const buckets = [...this.buckets];
     const requests: Promise<void>[] = [];
     let restMs = Infinity;
     // They take turns at being the first, who finds the free slots and may ask for a suspect.
@@ -126,14 +146,14 @@ export class Claimer extends Loop {
   /** Sends what the bucket needs most, or says in how many milliseconds it will need something. */
   #serve(bucket: WorkerBucket): Promise<void> | number {
     const { poll, buffer, outbox, claimFailures } = bucket;
-    const nowMs = this.#node.clock.monotonicMs();
+    const nowMs = this.parts.clock.monotonicMs();
     if (!poll.mayHaveWork && !bucket.isAsking) poll.wakeIfDue(nowMs, bucket.pollSituation);
     bucket.advance();
     if (bucket.isAsking) return Infinity;
     if (claimFailures.waitMs(nowMs) > 0) return claimFailures.waitMs(nowMs);
     if (bucket.unsure) {
       // On the service connection, for which the other buckets need not wait.
-      void adoptStrays(this.#node, bucket);
+      void this.parts.strays.adopt(bucket);
       return Infinity;
     }
     if (bucket.state !== 'serving') return bucket.rest(nowMs);
@@ -152,11 +172,11 @@ export class Claimer extends Loop {
 
   /** On a node with limits an admission goes first. It leaves the slots free that belong to jobs without limits, by claim order. */
   async #claim(bucket: WorkerBucket, want: number, wantAhead: number): Promise<void> {
-    const { suspects, limits, clock } = this.#node;
+    const { suspects, limits, clock } = this.parts;
     const { poll, places, buffer } = bucket;
     const { generation, ...from } = places.inUse();
     bucket.beginRequest(want, wantAhead > 0);
-    const suspect = ![...this.#buckets].some(({ outbox }) => outbox.hasSuspect) && suspects.ask();
+    const suspect = ![...this.buckets].some(({ outbox }) => outbox.hasSuspect) && suspects.ask();
     const asked = { want, wantAhead, suspect, ...from };
     const learn = (count: number, isCutOff: boolean, nextDueInMs: number | undefined): void => {
       const how = count === want + wantAhead ? 'full' : isCutOff ? 'cut_off' : 'short';
@@ -194,8 +214,8 @@ export class Claimer extends Loop {
 
   /** Undefined: it failed. */
   #admit(bucket: WorkerBucket, asked: Partial<ExchangeRequest>): Promise<AdmissionAnswer | undefined> {
-    const admit = (request: ExchangeRequest) => this.#node.limits.admit(request, bucket.yieldedInVain);
-    const sentMs = this.#node.clock.monotonicMs();
+    const admit = (request: ExchangeRequest) => this.parts.limits.admit(request, bucket.yieldedInVain);
+    const sentMs = this.parts.clock.monotonicMs();
     const changes = this.#limitChanges;
     return this.#ask(bucket, asked, admit, ({ claimed, counted }, nowMs) => {
       const isStale = ({ begun }: ClaimedJob): boolean =>
@@ -232,7 +252,7 @@ export class Claimer extends Loop {
     send: (request: ExchangeRequest) => Promise<Answer>,
     workIn: (answer: Answer, nowMs: number) => void,
   ): Promise<Answer | undefined> {
-    const { clock, debug } = this.#node;
+    const { clock, debug } = this.parts;
     const request = bucket.request(asked);
     let answer: Answer | undefined;
 
@@ -256,9 +276,9 @@ export class Claimer extends Loop {
 
   /** One that could start all of them now, without passing a job that this node knows to be waiting, or a poll that is due. */
   #bucketFor(jobs: readonly NewJob[]): WorkerBucket | undefined {
-    const { handlers, clock } = this.#node;
+    const { handlers, clock } = this.parts;
     const nowMs = clock.monotonicMs();
-    const ofLane = [...this.#buckets].filter(
+    const ofLane = [...this.buckets].filter(
       ({ ref, state }) => ref.lane === jobs[0]?.lane && state === 'serving',
     );
     if (
@@ -294,11 +314,11 @@ export class Claimer extends Loop {
   }
 
   async #insertClaimed(bucket: WorkerBucket, jobs: readonly NewJob[]): Promise<boolean> {
-    const { store, clock, logger } = this.#node;
+    const { queue, clock, logger } = this.parts;
     let claimed: readonly ClaimedJob[] = [];
     bucket.beginRequest(jobs.length, false);
     try {
-      claimed = (await store.queue.insertClaimed?.(bucket.ref, jobs)) ?? [];
+      claimed = (await queue.insertClaimed?.(bucket.ref, jobs)) ?? [];
       return claimed.length > 0;
     } catch (error) {
       const kind = faultKindOf(error);

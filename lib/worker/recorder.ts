@@ -1,17 +1,25 @@
 /** The second of the two loops: it records outcomes. */
+import { type ClusterMessages } from '../cluster/cluster-messages.js';
+import { type DebugPoints, type EngineEvents } from '../events/engine-events.js';
+import { type WorkerSettings } from '../settings/worker-settings.js';
+import { type FaultLog } from '../store/fault-log.js';
+import { type JobQueue } from '../store/job-queue.js';
+import { type StoreConnection } from '../store/store.js';
 import { defined } from '../support/collections/defined.js';
 import { describeError } from '../errors/describe-error.js';
 import { type ExchangeAnswer, type Settlement } from '../store/job-store.js';
 import { faultKindOf, isServerFault, mayBeOneRow } from '../store/store-fault.js';
 import { type Repair } from '../store/store-upkeep.js';
+import { type Clock } from '../support/timing/clock.js';
 import { Loop } from '../support/timing/loop.js';
 import { type WorkerBucket } from './bucket.js';
 import { outcomeOf } from './execution/outcome.js';
-import { lateOf } from './late-outcomes.js';
+import { lateOf, type LateOutcomes } from './late-outcomes.js';
+import { type NodeLimits } from './node-limits.js';
+import { type NodeTally } from './node/node-tally.js';
 import { type Batch, type Outcome, PARKED_MS } from './outbox.js';
-import { type NodeParts } from './parts.js';
-import { tellLost, tellSettled } from './running.js';
-import { reconcile } from './strays.js';
+import { tellLost, tellSettled, type ParentWaker } from './running.js';
+import { type Strays } from './strays.js';
 
 /** After so many failures in a row the rows are suspected, whatever the fault says of itself. */
 const FAILURES_BEFORE_SUSPICION = 4;
@@ -20,6 +28,22 @@ const SLOW_STATEMENT_MS = 100;
 /** The fault that stands while an outcome is refused in every form. */
 const STUCK = 'recording of an outcome';
 
+export interface RecorderParts {
+  readonly store: Pick<StoreConnection, 'repairFor'>;
+  readonly exchanger: Pick<JobQueue, 'exchange'>;
+  readonly settings: WorkerSettings;
+  readonly limits: NodeLimits;
+  readonly lateOutcomes: LateOutcomes;
+  readonly strays: Strays;
+  readonly tally: NodeTally | undefined;
+  readonly waker: ParentWaker | undefined;
+  readonly messages: ClusterMessages;
+  readonly clock: Clock;
+  readonly events: EngineEvents;
+  readonly debug: DebugPoints;
+  readonly faults: FaultLog;
+}
+
 /**
  * The loop that writes outcomes and progress. In each round every bucket sends all that has come since the last one, and the batches
  * travel together: they grow with the load, and a lone outcome waits for nothing. There is no timer for batching.
@@ -27,22 +51,21 @@ const STUCK = 'recording of an outcome';
  * It must never drop an outcome for which the database has not answered, nor let one that is refused hold up the others.
  */
 export class Recorder extends Loop {
-  readonly #node: NodeParts;
-  readonly #buckets: ReadonlySet<WorkerBucket>;
   /** Those whose batch is on the service connection, and comes before their next. */
   readonly #away = new Set<WorkerBucket>();
 
-  constructor(node: NodeParts, buckets: ReadonlySet<WorkerBucket>) {
-    super(node.clock, (error) => void node.faults.failed('turn', error));
-    this.#node = node;
-    this.#buckets = buckets;
+  constructor(
+    private readonly parts: RecorderParts,
+    private readonly buckets: ReadonlySet<WorkerBucket>,
+  ) {
+    super(parts.clock, (error) => void parts.faults.failed('turn', error));
   }
 
   protected override round(): Promise<unknown> | number {
-    const nowMs = this.#node.clock.monotonicMs();
+    const nowMs = this.parts.clock.monotonicMs();
     const writes: Promise<void>[] = [];
     let restMs = Infinity;
-    for (const bucket of this.#buckets) {
+    for (const bucket of this.buckets) {
       if (this.#away.has(bucket)) continue;
       const waitMs = bucket.recordFailures.waitMs(nowMs);
       const batch = waitMs > 0 ? undefined : bucket.outbox.take(nowMs);
@@ -69,14 +92,14 @@ export class Recorder extends Loop {
     const had = { stuck: outbox.hasStuck, suspect: outbox.hasSuspect };
     const unknown = batch.outcomes.filter(({ commit }) => commit === 'unknown');
     await (unknown.length > 0 ? this.#lookUp(bucket, batch, unknown) : this.#write(bucket, batch));
-    if (had.stuck && !outbox.hasStuck) this.#node.faults.worked(STUCK, ref.id);
-    if (had.suspect && !outbox.hasSuspect) for (const each of this.#buckets) each.wake();
+    if (had.stuck && !outbox.hasStuck) this.parts.faults.worked(STUCK, ref.id);
+    if (had.suspect && !outbox.hasSuspect) for (const each of this.buckets) each.wake();
     outbox.landed(batch);
     bucket.changed();
   }
 
   async #write(bucket: WorkerBucket, batch: Batch): Promise<void> {
-    const { exchanger, clock, debug } = this.#node;
+    const { exchanger, clock, debug } = this.parts;
     try {
       await debug.reach('record.sending', bucket.ref.id);
       const sentMs = clock.monotonicMs();
@@ -99,7 +122,7 @@ export class Recorder extends Loop {
 
   /** A handler that stops at its signal has usually ended by now, and then its outcome frees its permits without a further statement. */
   #keepingPermits(outcome: Outcome, settlement: Settlement): Settlement {
-    const keepPermitsMs = this.#node.settings.permitGraceMs;
+    const keepPermitsMs = this.parts.settings.permitGraceMs;
     if (!outcome.isHandlerRunning || !outcome.job.turns || keepPermitsMs === 0) return settlement;
     outcome.mayKeepPermits = true;
     return { ...settlement, keepPermitsMs };
@@ -131,13 +154,13 @@ export class Recorder extends Loop {
 
   /** After a lost reply: finds out which outcomes were committed. The rest of the batch goes with the next round. */
   async #lookUp(bucket: WorkerBucket, batch: Batch, unknown: readonly Outcome[]): Promise<void> {
-    const { events, clock } = this.#node;
+    const { events, clock } = this.parts;
     const { outbox, recordFailures, ref } = bucket;
     try {
       const unsettled = unknown.map(({ settlement: { id, claimSeq, drop } }) =>
         defined({ id, claimSeq, drop }),
       );
-      const answer = await reconcile(this.#node, [bucket], ref.id, unsettled);
+      const answer = await this.parts.strays.reconcile([bucket], ref.id, unsettled);
       const recorded = new Set(answer.recorded);
       const lost = new Set(answer.lost);
       for (const outcome of unknown) {
@@ -164,16 +187,16 @@ export class Recorder extends Loop {
   }
 
   #recorded(bucket: WorkerBucket, outcome: Outcome, { undoing }: Pick<ExchangeAnswer, 'undoing'>): void {
-    const { events, lateOutcomes } = this.#node;
+    const { events, lateOutcomes } = this.parts;
     const { settlement, late } = outcome;
     bucket.outbox.remove(outcome);
     if (outcome.mayKeepPermits) this.#releaseKept(outcome);
-    if (outcome.job.turns) this.#node.limits.freed(outcome.job.turns);
+    if (outcome.job.turns) this.parts.limits.freed(outcome.job.turns);
     // It was only sent to wait: nothing has happened to it that anybody would want to hear of.
     if (settlement.limits) return;
-    if (outcome.job.parentId) this.#node.waker?.childEnded(outcome.job.id);
+    if (outcome.job.parentId) this.parts.waker?.childEnded(outcome.job.id);
     const beginsUndo = undoing?.includes(outcome.job.id);
-    this.#node.tally?.settled(
+    this.parts.tally?.settled(
       outcome.job.lane,
       beginsUndo ? 'undoing' : outcomeOf(settlement),
       outcome.tookMs,
@@ -187,7 +210,7 @@ export class Recorder extends Loop {
   }
 
   #lost(bucket: WorkerBucket, outcome: Outcome): void {
-    const { events, lateOutcomes } = this.#node;
+    const { events, lateOutcomes } = this.parts;
     const { job, settlement, beganMs, late } = outcome;
     bucket.outbox.remove(outcome);
     // A cancel may have taken the claim, and has then kept its permits.
@@ -199,7 +222,7 @@ export class Recorder extends Loop {
   }
 
   #releaseKept({ job, isHandlerRunning }: Outcome): void {
-    if (job.turns && !isHandlerRunning) this.#node.limits.releaseKept(job);
+    if (job.turns && !isHandlerRunning) this.parts.limits.releaseKept(job);
   }
 
   /** Once for a batch. Also of those that count as lost: a release of what never began leaves no trace to look up. */
@@ -212,14 +235,14 @@ export class Recorder extends Loop {
   #wakeFailureHandlers(jobs: ExchangeAnswer['spawned'], tookMs: number): void {
     const streams = new Map(jobs.map((job) => [`${job.priority}${job.lane}`, job]));
     const hint = tookMs > SLOW_STATEMENT_MS ? { behind: true } : {};
-    for (const { lane, priority } of streams.values()) this.#node.messages.newWork(lane, priority, hint);
+    for (const { lane, priority } of streams.values()) this.parts.messages.newWork(lane, priority, hint);
   }
 
   async #failed(bucket: WorkerBucket, batch: Batch, error: unknown): Promise<void> {
     const { outbox, recordFailures } = bucket;
     const { outcomes, progress } = batch;
     const kind = faultKindOf(error);
-    recordFailures.failed('exchange', error, this.#node.clock.monotonicMs(), kind === 'bad_row');
+    recordFailures.failed('exchange', error, this.parts.clock.monotonicMs(), kind === 'bad_row');
     if (kind === 'unknown') for (const outcome of outcomes) outcome.commit = 'unknown';
     if (!(await this.#isFaultOfRows(bucket, batch, error))) return outbox.putBack(batch);
     // Each step brings an outcome nearer to its end, and the others wait meanwhile. Progress is not worth a second try.
@@ -235,14 +258,14 @@ export class Recorder extends Loop {
    * without rows does. Mends on the way what can be mended.
    */
   async #isFaultOfRows(bucket: WorkerBucket, batch: Batch, error: unknown): Promise<boolean> {
-    const { exchanger, clock } = this.#node;
+    const { exchanger, clock } = this.parts;
     const kind = faultKindOf(error);
     if (kind === 'bad_row') return true;
     if (kind === 'unavailable' && batch.kind === 'locked') {
       bucket.outbox.waitedInVain(clock.monotonicMs());
       return false;
     }
-    const repair = this.#node.store.repairFor?.(error);
+    const repair = this.parts.store.repairFor?.(error);
     if (repair && !(await this.#succeeds(repair))) return false;
     if (kind !== 'fatal' && batch.kind !== 'split' && bucket.recordFailures.count < FAILURES_BEFORE_SUSPICION)
       return false;
@@ -259,13 +282,13 @@ export class Recorder extends Loop {
       await repair.run();
       return true;
     } catch (error) {
-      this.#node.faults.failed(repair.name, error);
+      this.parts.faults.failed(repair.name, error);
       return false;
     }
   }
 
   #refusedAlone({ outbox, ref }: WorkerBucket, outcome: Outcome, error: unknown): void {
-    const { clock, faults } = this.#node;
+    const { clock, faults } = this.parts;
     const nowMs = clock.monotonicMs();
     // On a full disk a smaller outcome may still fit, so the success of a neighbour proves nothing against this one.
     if (isServerFault(error)) return outbox.waitForServer(outcome, nowMs);

@@ -11,12 +11,13 @@ import {
   type ProgressReport,
   type Settlement,
 } from '../store/job-store.js';
-import { Waiters } from '../support/timing/clock.js';
-import { type Execution, type ExecutionListener } from './execution/execution.js';
+import { Waiters, type Clock } from '../support/timing/clock.js';
+import { type Execution, type ExecutionListener, type Executor } from './execution/execution.js';
 import { logFailure, outcomeOf } from './execution/outcome.js';
-import { type LateCause, lateOf } from './late-outcomes.js';
+import { type LateCause, lateOf, type LateOutcomes } from './late-outcomes.js';
+import { type NodeLimits } from './node-limits.js';
+import { type NodeTally } from './node/node-tally.js';
 import { type JobFacts, type Outbox, type Outcome } from './outbox.js';
-import { type NodeParts } from './parts.js';
 import { type BucketSlots, Suspects } from './slots.js';
 
 /** An execution whose handler has not ended. */
@@ -26,6 +27,22 @@ export interface SlotHolder {
   /** It was canceled, timed out or lost, and goes on. */
   readonly aborted: boolean;
   readonly awaitsTransaction: boolean;
+}
+
+/** Wakes a job that waits for its children. */
+export interface ParentWaker {
+  childEnded(jobId: string): void;
+}
+
+export interface RunningParts {
+  readonly executor: Executor;
+  readonly suspects: Suspects;
+  readonly limits: NodeLimits;
+  readonly lateOutcomes: LateOutcomes;
+  readonly tally: NodeTally | undefined;
+  readonly waker: ParentWaker | undefined;
+  readonly clock: Clock;
+  readonly events: EngineEvents;
 }
 
 export interface RunningListener {
@@ -47,7 +64,7 @@ export class RunningJobs implements ExecutionListener {
   readonly #emptyWaiters = new Waiters();
 
   constructor(
-    private readonly node: NodeParts,
+    private readonly parts: RunningParts,
     private readonly bucket: BucketRef,
     private readonly slots: BucketSlots,
     private readonly outbox: Outbox,
@@ -72,7 +89,7 @@ export class RunningJobs implements ExecutionListener {
   }
 
   holders(): SlotHolder[] {
-    const nowMs = this.node.clock.monotonicMs();
+    const nowMs = this.parts.clock.monotonicMs();
     return [...this.#claims.keys()].map((execution) => ({
       job: execution.job,
       ageMs: nowMs - execution.beganMs,
@@ -92,11 +109,11 @@ export class RunningJobs implements ExecutionListener {
 
   /** Calls the handler before it returns. */
   start(job: ClaimedJob, bufferedMs: number): void {
-    const { executor, events, suspects } = this.node;
+    const { executor, events, suspects } = this.parts;
     const execution = executor.prepare(job, this);
     this.#claims.set(execution, 'stands');
     this.slots.take();
-    this.node.tally?.started(job.lane, job.waitedMs + bufferedMs);
+    this.parts.tally?.started(job.lane, job.waitedMs + bufferedMs);
     if (Suspects.is(job)) suspects.began();
     tellStarted(events, job, job.waitedMs + bufferedMs, this.bucket);
     execution.run();
@@ -134,13 +151,13 @@ export class RunningJobs implements ExecutionListener {
 
   decided(execution: Execution, settlement: Settlement): void {
     const { job, beganMs } = execution;
-    const tookMs = this.node.clock.monotonicMs() - beganMs;
+    const tookMs = this.parts.clock.monotonicMs() - beganMs;
     if (execution.commit === 'done') {
       this.#claims.set(execution, 'committed');
-      this.node.tally?.settled(job.lane, settlement.outcome, tookMs);
-      tellSettled(this.node.events, { job, beganMs, tookMs }, settlement, this.bucket);
-      if (job.parentId) this.node.waker?.childEnded(job.id);
-      if (job.turns) this.node.limits.freed(job.turns);
+      this.parts.tally?.settled(job.lane, settlement.outcome, tookMs);
+      tellSettled(this.parts.events, { job, beganMs, tookMs }, settlement, this.bucket);
+      if (job.parentId) this.parts.waker?.childEnded(job.id);
+      if (job.turns) this.parts.limits.freed(job.turns);
       if (settlement.delayMs !== undefined) this.listener.onDueIn(settlement.delayMs);
     } else if (this.#stands(execution)) {
       const outcome = this.outbox.add(job, settlement, beganMs, tookMs);
@@ -157,8 +174,8 @@ export class RunningJobs implements ExecutionListener {
     this.#handlerEnded(execution);
     this.#claims.delete(execution);
     this.slots.giveBack();
-    if (Suspects.is(execution.job)) this.node.suspects.ended();
-    const nowMs = this.node.clock.monotonicMs();
+    if (Suspects.is(execution.job)) this.parts.suspects.ended();
+    const nowMs = this.parts.clock.monotonicMs();
     this.listener.onSlotFree(nowMs - execution.beganMs, nowMs);
     if (this.size === 0) this.#emptyWaiters.tell();
   }
@@ -168,7 +185,7 @@ export class RunningJobs implements ExecutionListener {
     const state = this.#claims.get(execution);
     if (typeof state === 'object') state.isHandlerRunning = false;
     const mayHaveKept = typeof state === 'object' ? state.commit === 'answered' : state !== 'committed';
-    if (mayHaveKept && execution.job.turns) this.node.limits.releaseKept(execution.job);
+    if (mayHaveKept && execution.job.turns) this.parts.limits.releaseKept(execution.job);
   }
 
   #stands(execution: Execution): boolean {
@@ -182,13 +199,13 @@ export class RunningJobs implements ExecutionListener {
 
   #lose(execution: Execution, cause: LateCause): void {
     this.#claims.set(execution, cause);
-    tellLost(this.node.events, execution.job, cause === 'canceled' ? cause : 'claim', this.bucket);
+    tellLost(this.parts.events, execution.job, cause === 'canceled' ? cause : 'claim', this.bucket);
   }
 
   #late(execution: Execution, late: LateOutcome): void {
     const state = this.#claims.get(execution);
     if (typeof state === 'object' && state.commit !== 'answered') state.late ??= late;
-    else this.node.lateOutcomes.record(late, state === 'canceled' || state === 'lost' ? state : undefined);
+    else this.parts.lateOutcomes.record(late, state === 'canceled' || state === 'lost' ? state : undefined);
   }
 }
 

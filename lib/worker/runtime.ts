@@ -4,20 +4,24 @@ import {
   type OnModuleDestroy,
   type OnModuleInit,
 } from '@nestjs/common';
+import { type NodeIdentityProvider } from '../cluster/node-identity.js';
 import { describeError } from '../errors/describe-error.js';
 import { counted, showValue } from '../errors/wording.js';
+import { type HandlerRegistry } from '../jobs/handler-registry.js';
+import { type WorkerSettings } from '../settings/worker-settings.js';
+import { type ClusterCoordinator } from '../store/cluster-coordinator.js';
 import { type Duration, durationMs } from '../support/input/values.js';
-import { loggerOf } from '../support/logging/line-logger.js';
+import { loggerOf, type LineLogger } from '../support/logging/line-logger.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
-import { type DrainStep } from '../events/engine-events.js';
+import { type DrainStep, type DebugPoints, type EngineEvents } from '../events/engine-events.js';
 import { type RatchetSnapshot } from '../events/ratchet-monitor.js';
-import { Waiters, within } from '../support/timing/clock.js';
+import { Waiters, within, type Clock } from '../support/timing/clock.js';
+import { type LogKeeper } from './execution/log-keeper.js';
 import { watchRejections } from './execution/rejections.js';
-import { AppBoot } from './node/app-boot.js';
+import { type AppBoot } from './node/app-boot.js';
 import { DrainDeadline, DrainSignals, onUnheardSignal, type StepLimit } from './node/shutdown.js';
 import { snapshotOf } from './node/snapshot.js';
-import { WorkerNode } from './node/worker-node.js';
-import { type WorkerParts } from './parts.js';
+import { type WorkerNode, type WorkerIntake } from './node/worker-node.js';
 import { NodeStopping } from './store-retries.js';
 
 /** What a {@link RatchetRuntime} is doing. `draining` begins at once and never goes back. */
@@ -26,6 +30,27 @@ export type RuntimeState = 'idle' | 'starting' | 'running' | 'draining' | 'drain
 export interface DrainOptions {
   /** How long running jobs may take to finish. @defaultValue the module option `drainTimeout` */
   readonly timeout?: Duration;
+}
+
+export interface WorkerParts {
+  readonly settings: WorkerSettings;
+  readonly handlers: HandlerRegistry;
+  readonly identity: NodeIdentityProvider;
+  readonly coordinator: ClusterCoordinator;
+  /** It is flushed first at a drain. */
+  readonly intake: WorkerIntake;
+  /** It is flushed last at a drain. */
+  readonly logs: Pick<LogKeeper, 'flush'>;
+  /** Claims wait for its end. */
+  readonly boot: AppBoot;
+  /** Handlers run on a client that the app closes in a hook of its own, so the drain must end before any of those. */
+  readonly drainsFirst: boolean;
+  /** They are closed last, in this order, and each within a bounded time. */
+  readonly resources: readonly { close(): Promise<void> }[];
+  readonly createNode: (logger: LineLogger) => WorkerNode;
+  readonly clock: Clock;
+  readonly events: EngineEvents;
+  readonly debug: DebugPoints;
 }
 
 /** All is over within 2 s after the timeout, whatever the database does. Most of that is for giving jobs back. */
@@ -57,7 +82,6 @@ export class RatchetRuntime
 {
   readonly #logger = loggerOf('RatchetRuntime');
   readonly #parts: WorkerParts;
-  readonly #boot: AppBoot;
   #state: RuntimeState = 'idle';
   #node: WorkerNode | undefined;
   #opening: Promise<void> = Promise.resolve();
@@ -77,11 +101,8 @@ export class RatchetRuntime
 
   constructor(parts: WorkerParts) {
     this.#parts = parts;
-
-    this.#boot = parts.boot ?? new AppBoot();
-    if (parts.settings.worker) parts.boot?.expectInit(parts.clock, parts.events, this.#logger);
     if (parts.drainsFirst) {
-      this.#boot.beforeShutdown = () => {
+      parts.boot.beforeShutdown = () => {
         this.onModuleDestroy();
         return this.drained();
       };
@@ -99,8 +120,14 @@ export class RatchetRuntime
 
   /** What {@link RatchetMonitor.snapshot} returns. Asks nobody and never throws. */
   snapshot(): RatchetSnapshot {
-    const { state, running } = this;
-    return snapshotOf(this.#parts, { state, running, startFault: this.#startFault }, this.#node?.report());
+    const { identity, coordinator, settings } = this.#parts;
+    const own = {
+      state: this.state,
+      running: this.running,
+      worker: settings.worker,
+      startFault: this.#startFault,
+    };
+    return snapshotOf(identity, coordinator, own, this.#node?.report());
   }
 
   /** Resolves when a drain, whoever began it, is over. */
@@ -109,7 +136,7 @@ export class RatchetRuntime
   }
 
   onModuleInit(): void {
-    this.#boot.forgetReminders();
+    this.#parts.boot.forgetReminders();
   }
 
   /** Registers the node. It claims when the hooks of all other modules have ended. */
@@ -149,7 +176,7 @@ export class RatchetRuntime
    * @throws what the database says when no waiting mends it (a missing grant, a dropped table).
    */
   start(): Promise<void> {
-    this.#boot.end();
+    this.#parts.boot.end();
     return this.#startOnce();
   }
 
@@ -158,7 +185,7 @@ export class RatchetRuntime
     if (this.#state !== 'idle' && this.#state !== 'starting' && this.#state !== 'running') return;
     this.#state = 'draining';
     const node = this.#node;
-    this.#boot.forgetReminders();
+    this.#parts.boot.forgetReminders();
     if (!node) return;
     node.stopClaims();
     this.#step('claims', 0);
@@ -210,7 +237,7 @@ export class RatchetRuntime
   }
 
   async #start(): Promise<void> {
-    this.#boot.forgetReminders();
+    this.#parts.boot.forgetReminders();
     if (this.#parts.settings.shutdownSignals)
       this.#unwatchSignals = onUnheardSignal((signal) => this.#shutDown(signal));
     if (!this.#parts.settings.worker) {
@@ -219,7 +246,7 @@ export class RatchetRuntime
     }
     this.#state = 'starting';
     this.#unwatchRejections = watchRejections(this.#logger);
-    const node = new WorkerNode(this.#parts, this.#logger);
+    const node = this.#parts.createNode(this.#logger);
     this.#node = node;
     const opening = node
       .open()
@@ -242,7 +269,7 @@ export class RatchetRuntime
     if (this.#state !== 'starting') return;
     this.#state = 'running';
     this.#bootWaitMs = 0;
-    this.#boot.whenOver(() => node.serve(), this.#parts.clock, this.#logger);
+    this.#parts.boot.whenOver(() => node.serve(), this.#parts.clock, this.#logger);
     const lanes = node.lanes.map(({ lane }) => lane);
     if (this.#parts.settings.worker === 'drain') {
       this.#logger.log(
@@ -296,7 +323,7 @@ export class RatchetRuntime
     void node.stopTimers();
     this.#step('timers', beganMs);
     // First of all: what is only in memory is lost with the process.
-    this.#step('intake', beganMs, await deadline.wait(this.#flush(), LIMITS.wait));
+    this.#step('intake', beganMs, await deadline.wait(this.#parts.intake.flush(), LIMITS.wait));
     // The overtime counts from now: a handler that blocked the event loop must not have used it up.
     if (!(await deadline.wait(node.whenIdle(), LIMITS.wait))) deadline.moveTo(0);
     this.#step('wait', beganMs);
@@ -314,19 +341,14 @@ export class RatchetRuntime
       // Handlers may have enqueued since.
       this.#saveOrAbandon(deadline, LIMITS.leave),
       deadline.wait(node.whenLateOutcomesNoted(), LIMITS.leave),
-      logs && deadline.wait(logs.flush(), LIMITS.leave),
+      deadline.wait(logs.flush(), LIMITS.leave),
     ]);
     this.#step('deregister', beganMs, left);
   }
 
-  /** Saves what enqueues have left in memory. */
-  async #flush(): Promise<void> {
-    await this.#parts.intake?.flush();
-  }
-
   /** Nothing is given up while the database takes it: requests that are still served go on enqueueing. */
   async #saveOrAbandon(deadline: DrainDeadline, limit: StepLimit): Promise<void> {
-    if (!(await deadline.wait(this.#flush(), limit))) this.#parts.intake?.abandon();
+    if (!(await deadline.wait(this.#parts.intake.flush(), limit))) this.#parts.intake.abandon();
   }
 
   #release(node: WorkerNode, beganMs: number, signal: string | undefined): void {
@@ -367,7 +389,7 @@ export class RatchetRuntime
   }
 
   async #close(): Promise<void> {
-    const { clock, resources, coordinator, store, settings } = this.#parts;
+    const { clock, resources, settings } = this.#parts;
     const drainedBefore = this.#state === 'drained';
     await this.drain();
     const deadline = this.#deadline as DrainDeadline;
@@ -380,7 +402,7 @@ export class RatchetRuntime
       // What the last requests enqueued after the drain.
       this.#saveOrAbandon(deadline, { ...LIMITS.release, mostMs: Number.POSITIVE_INFINITY }),
     ]);
-    for (const resource of resources ?? [coordinator, store]) {
+    for (const resource of resources) {
       await deadline.wait(this.#closeOne(resource), LIMITS.close);
     }
     this.#state = 'closed';

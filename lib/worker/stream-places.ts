@@ -5,7 +5,11 @@
  */
 
 import { isDeepStrictEqual } from 'node:util';
+import { type DebugPoints, type EngineEvents } from '../events/engine-events.js';
 import { type PriorityRank } from '../jobs/priority.js';
+import { type HandlerFilter } from '../store/exchange.js';
+import { type FaultLog } from '../store/fault-log.js';
+import { type JobQueue } from '../store/job-queue.js';
 import {
   type BucketRef,
   type ClaimedJob,
@@ -14,8 +18,9 @@ import {
   type ProbeAnswer,
   type StreamPlace,
 } from '../store/job-store.js';
-import { Alarm } from '../support/timing/clock.js';
-import { type NodeParts } from './parts.js';
+import { type LineLogger } from '../support/logging/line-logger.js';
+import { type Throttle } from '../support/logging/throttle.js';
+import { Alarm, type Clock } from '../support/timing/clock.js';
 import { Suspects } from './slots.js';
 
 /** A probe that takes less found nothing pinned. */
@@ -280,6 +285,18 @@ export class PassOver {
   }
 }
 
+export interface StreamPlacesParts {
+  readonly queue: Pick<JobQueue, 'probe' | 'foreign'>;
+  readonly runnable: readonly HandlerFilter[];
+  /** Is shared by all buckets, so that each name without a handler is logged once. */
+  readonly passedOver: Throttle;
+  readonly clock: Clock;
+  readonly events: EngineEvents;
+  readonly debug: DebugPoints;
+  readonly logger: LineLogger;
+  readonly faults: FaultLog;
+}
+
 export class StreamPlaces {
   readonly #floors = new Floors();
   readonly #passOver = new PassOver();
@@ -296,12 +313,12 @@ export class StreamPlaces {
 
   /** @param onChange - claims start elsewhere now, so that another is worth it. */
   constructor(
-    private readonly node: NodeParts,
+    private readonly parts: StreamPlacesParts,
     private readonly bucket: BucketRef,
     private readonly onChange: () => void,
   ) {
-    this.#probeAlarm = new Alarm(node.clock);
-    this.#lookAlarm = new Alarm(node.clock);
+    this.#probeAlarm = new Alarm(parts.clock);
+    this.#lookAlarm = new Alarm(parts.clock);
   }
 
   /** Where the next claim starts, and how many rows it may have to read past. */
@@ -346,22 +363,22 @@ export class StreamPlaces {
   }
 
   #nowMs(): number {
-    return this.node.clock.monotonicMs();
+    return this.parts.clock.monotonicMs();
   }
 
   #planProbe(): void {
-    if (!this.node.store.queue.probe) return;
+    if (!this.parts.queue.probe) return;
     const inMs = this.#floors.nextProbeInMs(this.#nowMs());
     if (inMs !== undefined && !this.#stopped) this.#probeAlarm.setIfSooner(inMs, () => void this.#probe());
   }
 
   async #probe(): Promise<void> {
-    const { store, runnable: handlers, events, debug, faults } = this.node;
+    const { queue, runnable: handlers, events, debug, faults } = this.parts;
     const { id: bucket, lane } = this.bucket;
-    if (!store.queue.probe) return;
+    if (!queue.probe) return;
     const probe = this.#floors.beginProbe();
     try {
-      const answer = await store.queue.probe({ lane, handlers, streams: probe.streams });
+      const answer = await queue.probe({ lane, handlers, streams: probe.streams });
       await debug.reach('probe.answered', bucket);
       if (this.#stopped) return;
       const changes = this.#floors.probed(probe, answer, this.#nowMs());
@@ -385,18 +402,18 @@ export class StreamPlaces {
   }
 
   async #look(): Promise<void> {
-    const { store, runnable: handlers, faults } = this.node;
+    const { queue, runnable: handlers, faults } = this.parts;
     const { lane, priority } = this.bucket;
     this.#lookAlarm.clear();
     this.#owed = undefined;
-    if (!store.queue.foreign) return;
+    if (!queue.foreign) return;
     this.#looking = true;
     try {
       const beganMs = this.#nowMs();
       const from = this.#passOver.beginLook(beganMs);
       const fromHeads = Object.keys(from).length === 0;
       const floors = { ...this.#floors.inUse().floors, ...from };
-      const streams = await store.queue.foreign({
+      const streams = await queue.foreign({
         lane,
         handlers,
         floors,
@@ -415,7 +432,7 @@ export class StreamPlaces {
   }
 
   #tellPassedOver(streams: readonly ForeignStream[]): void {
-    const { events, logger, passedOver } = this.node;
+    const { events, logger, passedOver } = this.parts;
     const { lane } = this.bucket;
     const names = [...new Set(streams.flatMap((stream) => stream.names))];
     const jobs = streams.reduce((sum, stream) => sum + stream.foreign, 0);

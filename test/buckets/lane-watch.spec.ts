@@ -1,5 +1,5 @@
 import { beforeEach, describe, expect, it } from '@jest/globals';
-import { LaneWatch } from '../../lib/client/lane-watch.js';
+import { LaneWatch } from '../../lib/cluster/lane-watch.js';
 import { resolveOptions } from '../../lib/nest/resolve-options.js';
 import { FakeClock } from '../support/fake-clock.js';
 

@@ -2,7 +2,7 @@ import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from
 import { Injectable, type LoggerService } from '@nestjs/common';
 import { type TestingModule } from '@nestjs/testing';
 import { defineJob, Job, JobScheduler, RatchetBuckets, RatchetModule } from 'nestjs-ratchet';
-import { LaneWatch } from '../../lib/client/lane-watch.js';
+import { LaneWatch } from '../../lib/cluster/lane-watch.js';
 import { EngineEvents } from '../../lib/events/engine-events.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { Apps, ended } from './app.js';

@@ -1,7 +1,7 @@
 import { describe, expect, it } from '@jest/globals';
 import { type RatchetEventName } from '../../lib/events/ratchet-event-map.js';
 import { BRIDGES, RatchetEvents } from '../../lib/events/ratchet-events.js';
-import { currentJob } from '../../lib/worker/execution/context.js';
+import { currentJob } from '../../lib/jobs/current-job.js';
 import { deferred } from '../support/engine-node.js';
 import { pollEvery } from '../support/poll.js';
 import { engineFixture, type Node } from '../postgres/engine-fixture.js';

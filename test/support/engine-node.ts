@@ -26,7 +26,8 @@ import { type StoreConnection } from '../../lib/store/store.js';
 import { workerSupportOf } from '../../lib/stores/postgres/postgres-store.js';
 import { SystemClock } from '../../lib/support/timing/clock.js';
 import { Executor } from '../../lib/worker/execution/execution.js';
-import { type WorkerParts } from '../../lib/worker/parts.js';
+import { assembleWorker, type WorkerInput } from '../../lib/worker/assemble-worker.js';
+import { AppBoot } from '../../lib/worker/node/app-boot.js';
 import { RatchetRuntime } from '../../lib/worker/runtime.js';
 import { faultyStore, type FaultyStore } from './faulty-store.js';
 import { pollEvery } from './poll.js';
@@ -138,7 +139,7 @@ export interface EngineNodeOptions {
   readonly schedules?: readonly AnnotatedSchedule[];
   readonly settings?: Partial<WorkerSettings>;
   readonly nodeId?: string;
-  readonly parts?: Partial<WorkerParts>;
+  readonly parts?: Partial<WorkerInput> & { readonly beater?: WorkerInput['createBeater'] };
 }
 
 export function createEngineNode(store: StoreConnection, options: EngineNodeOptions = {}): EngineNode {
@@ -152,14 +153,31 @@ export function createEngineNode(store: StoreConnection, options: EngineNodeOpti
   );
   const coordinator = new NoCoordinator();
   const messages = options.parts?.messages ?? new ClusterMessages(coordinator, identity.nodeId());
-  const runtime = new RatchetRuntime({
+  const parts = assembleWorker({
     settings,
     store,
     locks: store.locks,
     schedules: store.schedules,
     handlers,
-    beater: () => Promise.resolve(new MainThreadBeater(store.nodes, clock)),
-    executor: () =>
+    buckets: store.buckets,
+    limits: store.limits,
+    waker: undefined,
+    tally: undefined,
+    boot: new AppBoot(),
+    drainsFirst: false,
+    resources: [options.parts?.coordinator ?? coordinator, store],
+    // These nodes enqueue straight into the store, keep no log lines and have no transactional handlers.
+    intake: { offerTo: () => {}, flush: async () => {}, abandon: () => {} },
+    logs: { flush: async () => {} },
+    transactions: {
+      fault: undefined,
+      exhaustedPool: undefined,
+      limit: undefined,
+      openJobIds: () => [],
+      abandonAll: () => {},
+    },
+    createBeater: options.parts?.beater ?? (() => Promise.resolve(new MainThreadBeater(store.nodes, clock))),
+    createExecutor: () =>
       new Executor({
         nodeId: 'one',
         settings,
@@ -177,6 +195,7 @@ export function createEngineNode(store: StoreConnection, options: EngineNodeOpti
     debug,
     ...options.parts,
   });
+  const runtime = new RatchetRuntime(parts);
   return {
     id: identity.nodeId(),
     connection: store,

@@ -1,4 +1,4 @@
-import { LaneWatch, type LaneWatchParts } from '../../lib/client/lane-watch.js';
+import { LaneWatch, type LaneWatchParts } from '../../lib/cluster/lane-watch.js';
 import { resolveOptions } from '../../lib/nest/resolve-options.js';
 import { FakeClock } from './fake-clock.js';
 

@@ -7,7 +7,7 @@ import { UnrecoverableError } from '../../lib/errors/execution-errors.js';
 import { defineJob } from '../../lib/jobs/define-job.js';
 import { type JobContext, type JobDefinition } from '../../lib/jobs/job-definition.js';
 import { RetryPolicy } from '../../lib/jobs/retry-policy.js';
-import { currentJob } from '../../lib/worker/execution/context.js';
+import { currentJob } from '../../lib/jobs/current-job.js';
 import { settled } from '../support/fake-clock.js';
 import { ExecutorFixture } from './executor-fixture.js';
 

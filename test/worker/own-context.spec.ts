@@ -2,7 +2,7 @@ import { AsyncLocalStorage } from 'node:async_hooks';
 import { describe, expect, it } from '@jest/globals';
 import { type JobContext } from '../../lib/jobs/job-definition.js';
 import { SystemClock } from '../../lib/support/timing/clock.js';
-import { currentJob } from '../../lib/worker/execution/context.js';
+import { currentJob } from '../../lib/jobs/current-job.js';
 import { type TestHandler } from '../support/engine-node.js';
 import { pollEvery } from '../support/poll.js';
 import { engineFixture, type Node } from '../postgres/engine-fixture.js';

@@ -30,7 +30,7 @@ import { type EndedAnswer, type WatchedAnswer } from '../../store/job-store.js';
 import { type JobRecords } from '../../store/job-records.js';
 import { Alarm, type Clock, inOwnContext, within } from '../../support/timing/clock.js';
 import { faultDelayMs } from '../../support/timing/retry.js';
-import { currentJob } from '../../worker/execution/context.js';
+import { currentJob } from '../../jobs/current-job.js';
 import {
   AwaitAnnouncer,
   AwaitedJobs,

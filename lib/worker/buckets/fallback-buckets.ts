@@ -5,7 +5,7 @@ import { type NodeRegistry } from '../../store/node-registry.js';
 import { type Clock } from '../../support/timing/clock.js';
 import { PeriodicTask } from '../../support/timing/periodic-task.js';
 import { spread } from '../../support/timing/retry.js';
-import { type LaneWatch } from '../../client/lane-watch.js';
+import { type LaneWatch } from '../../cluster/lane-watch.js';
 import { Bucket } from './owned-bucket.js';
 
 /** A node looks at least this often, and five times while a job comes to be due for long. */

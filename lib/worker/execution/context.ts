@@ -1,6 +1,6 @@
 /** What a handler is given, and how the code that it calls finds it. */
 
-import { AsyncLocalStorage, AsyncResource } from 'node:async_hooks';
+import { AsyncResource } from 'node:async_hooks';
 import { setMaxListeners } from 'node:events';
 import { setImmediate } from 'node:timers';
 import { type LoggerService } from '@nestjs/common';
@@ -12,6 +12,7 @@ import { LimitNotFoundError } from '../../errors/limit-errors.js';
 import { InvalidStepError } from '../../errors/step-errors.js';
 import { type Duration, DURATION_WORDS, durationMs } from '../../support/input/values.js';
 import { type BatchResult } from '../../jobs/batches.js';
+import { jobStorage } from '../../jobs/current-job.js';
 import { type ChildEnqueueOptions, type EnqueueArgs, type JobHandle } from '../../jobs/enqueue-options.js';
 import { type ChildIntake, type ParentClaim, type StepsAwareContext } from '../../jobs/handler-registry.js';
 import {
@@ -59,23 +60,12 @@ interface StepsOwner extends HoldFallback {
   readonly steps: JobSteps | undefined;
 }
 
-/** One for jobs and their steps: up to Node 22 each promise of the process pays for every storage that is in use. */
-const storage = new AsyncLocalStorage<{ readonly job: JobContext; readonly step: StepScope | undefined }>();
-
-/**
- * The job that the calling code runs for, however deep it is called; `undefined` outside of jobs. For log lines and traces:
- * work that needs the context takes it as a parameter.
- */
-export function currentJob(): JobContext | undefined {
-  return storage.getStore()?.job;
-}
-
 /** Runs `work` and all that it starts as part of a job, and of nothing else: whoever woke the worker is no part of it. */
 export function runInJob<T>(context: JobContext, work: () => T): T {
   // A resource of its own: what a handler enters with `enterWith` must not stay behind for the next one.
   return inOwnContext(() =>
     new AsyncResource('RatchetJob').runInAsyncScope(() =>
-      storage.run({ job: context, step: undefined }, work),
+      jobStorage.run({ job: context, step: undefined }, work),
     ),
   );
 }
@@ -317,13 +307,13 @@ export class ExecutionContext
   }
 
   currentStep(): StepScope | undefined {
-    const scope = storage.getStore();
-    return scope?.job === this ? scope.step : undefined;
+    const scope = jobStorage.getStore();
+    return scope?.job === this ? (scope.step as StepScope | undefined) : undefined;
   }
 
   async runInStep<T>(step: StepScope, work: () => T): Promise<Awaited<T>> {
     try {
-      return await storage.run({ job: this, step }, work);
+      return await jobStorage.run({ job: this, step }, work);
     } finally {
       step.isOver = true;
     }

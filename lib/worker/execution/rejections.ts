@@ -3,7 +3,7 @@ import { describeError, errorText } from '../../errors/describe-error.js';
 import { type JobContext } from '../../jobs/job-definition.js';
 import { type LineLogger } from '../../support/logging/line-logger.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
-import { currentJob } from './context.js';
+import { currentJob } from '../../jobs/current-job.js';
 
 /** Cannot throw: here that would end the process. */
 type RejectionLogger = Pick<LineLogger, 'error'>;

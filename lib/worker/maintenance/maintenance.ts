@@ -1,4 +1,4 @@
-import { type LaneWatch } from '../../client/lane-watch.js';
+import { type LaneWatch } from '../../cluster/lane-watch.js';
 import { taken, tellRescued } from '../buckets/rescuer.js';
 import { counted } from '../../errors/wording.js';
 import { type LineLogger } from '../../support/logging/line-logger.js';

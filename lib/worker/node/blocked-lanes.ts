@@ -1,14 +1,38 @@
 import { tally } from '../../errors/wording.js';
+import { type EngineEvents } from '../../events/engine-events.js';
 import { type LaneBlockedEvent } from '../../events/ratchet-event-map.js';
+import { type HandlerRegistry } from '../../jobs/handler-registry.js';
+import { type WorkerSettings } from '../../settings/worker-settings.js';
+import { type BucketStore } from '../../store/bucket-store.js';
+import { type FaultLog } from '../../store/fault-log.js';
+import { type JobRecords } from '../../store/job-records.js';
+import { type LimitStore } from '../../store/limit-store.js';
+import { type LineLogger } from '../../support/logging/line-logger.js';
+import { type Clock } from '../../support/timing/clock.js';
 import { PeriodicTask } from '../../support/timing/periodic-task.js';
 import { type WorkerBucket } from '../bucket.js';
-import { type NodeParts } from '../parts.js';
+import { type NodeLimits } from '../node-limits.js';
 import { type SlotHolder } from '../running.js';
 import { type LaneSlots } from '../slots.js';
 
 /** A lane is blocked when none of its slots has come free for this long while work is due. */
 const BLOCKED_AFTER_MS = 5 * 60_000;
 const LOOK_EVERY_MS = 10_000;
+
+export interface BlockedLanesParts {
+  readonly jobs: Pick<JobRecords, 'now' | 'find'>;
+  readonly bucketStore: Pick<BucketStore, 'lanes'> | undefined;
+  readonly limitStore: Pick<LimitStore, 'startableNames'> | undefined;
+  readonly lanes: readonly LaneSlots[];
+  readonly buckets: { readonly all: readonly WorkerBucket[] };
+  readonly settings: WorkerSettings;
+  readonly handlers: HandlerRegistry;
+  readonly limits: NodeLimits;
+  readonly clock: Clock;
+  readonly events: EngineEvents;
+  readonly logger: LineLogger;
+  readonly faults: FaultLog;
+}
 
 /**
  * Notices lanes whose due jobs cannot start because handlers that do not end hold every slot. It only tells: nobody can stop a
@@ -19,16 +43,12 @@ export class BlockedLanes {
   /** As of the last look. */
   readonly #blocked = new Set<LaneSlots>();
 
-  constructor(
-    private readonly node: NodeParts,
-    private readonly lanes: readonly LaneSlots[],
-    private readonly buckets: { readonly all: readonly WorkerBucket[] },
-  ) {
+  constructor(private readonly parts: BlockedLanesParts) {
     this.task = new PeriodicTask({
-      clock: node.clock,
+      clock: parts.clock,
       everyMs: LOOK_EVERY_MS,
       run: () => this.#look(),
-      onError: (error) => void node.faults.failed('the look for blocked lanes', error),
+      onError: (error) => void parts.faults.failed('the look for blocked lanes', error),
     });
   }
 
@@ -41,7 +61,7 @@ export class BlockedLanes {
   }
 
   async #look(): Promise<void> {
-    for (const lane of this.lanes) {
+    for (const lane of this.parts.lanes) {
       const holders = this.#blockers(lane);
       if (holders.length === 0 || !(await this.#hasDueWork(lane))) this.#blocked.delete(lane);
       else if (!this.#blocked.has(lane)) this.#tell(lane, holders);
@@ -50,36 +70,36 @@ export class BlockedLanes {
 
   /** The old executions that by themselves leave the lane no slot; none when they leave one. */
   #blockers({ lane, concurrency }: LaneSlots): readonly SlotHolder[] {
-    const old = this.buckets.all
+    const old = this.parts.buckets.all
       .flatMap(({ running }) => running.holders())
       .filter(({ ageMs }) => ageMs >= BLOCKED_AFTER_MS);
     const of = (name: string): SlotHolder[] => old.filter(({ job }) => job.lane === name);
     if (of(lane).length >= concurrency) return of(lane);
-    const keptForOthers = this.lanes
+    const keptForOthers = this.parts.lanes
       .filter((other) => other.lane !== lane)
       .reduce((sum, other) => sum + Math.max(0, other.reserved - of(other.lane).length), 0);
-    return old.length + keptForOthers >= this.node.settings.concurrency ? old : [];
+    return old.length + keptForOthers >= this.parts.settings.concurrency ? old : [];
   }
 
   async #hasDueWork({ lane }: LaneSlots): Promise<boolean> {
-    const { store, buckets, handlers } = this.node;
+    const { jobs, bucketStore, buckets, handlers } = this.parts;
     // Drained by hand, or paused: it would not start with a free slot either.
-    const active = this.buckets.all.filter(({ ref, row }) => ref.lane === lane && row.status === 'active');
+    const active = buckets.all.filter(({ ref, row }) => ref.lane === lane && row.status === 'active');
     if (active.length === 0) return false;
-    if ((await buckets?.lanes())?.some((one) => one.name === lane && one.pausedAt)) return false;
+    if ((await bucketStore?.lanes())?.some((one) => one.name === lane && one.pausedAt)) return false;
 
     const names = handlers.all().map(({ definition }) => definition.name);
-    const scheduled = { until: await store.jobs.now() };
+    const scheduled = { until: await jobs.now() };
     const due = { lanes: [lane], names, scheduled };
-    if ((await store.jobs.find({ ...due, statuses: ['pending'] }, { limit: 1 })).jobs.length > 0) return true;
-    if (!this.node.limits.isActive) return false;
+    if ((await jobs.find({ ...due, statuses: ['pending'] }, { limit: 1 })).jobs.length > 0) return true;
+    if (!this.parts.limits.isActive) return false;
     // Only those whose limits have room wait for a slot.
-    const startable = (await this.node.limitStore?.startableNames(lane)) ?? [];
+    const startable = (await this.parts.limitStore?.startableNames(lane)) ?? [];
     return startable.some((name) => names.includes(name));
   }
 
   #tell(lane: LaneSlots, holders: readonly SlotHolder[]): void {
-    const { events, logger } = this.node;
+    const { events, logger } = this.parts;
     const blocked = eventOf(lane, holders);
     this.#blocked.add(lane);
     events.emit('lane_blocked', blocked);

@@ -1,29 +1,42 @@
 import { uuidv7 } from 'uuidv7';
+import { type ClusterMessages } from '../../cluster/cluster-messages.js';
+import { type EngineEvents } from '../../events/engine-events.js';
+import { type FaultLog } from '../../store/fault-log.js';
+import { type NodeRegistry } from '../../store/node-registry.js';
+import { type LineLogger } from '../../support/logging/line-logger.js';
 import { type FallbackHost } from '../buckets/fallback-buckets.js';
 import { Bucket } from '../buckets/owned-bucket.js';
 import { describeError } from '../../errors/describe-error.js';
 import { Throttle } from '../../support/logging/throttle.js';
 import { type PlannedBucket, type ServedLane } from '../../settings/lanes.js';
 import { type BucketRef, type NodeRef } from '../../store/job-store.js';
-import { Alarm, Waiters } from '../../support/timing/clock.js';
-import { type PeriodicTask } from '../../support/timing/periodic-task.js';
-import { WorkerBucket } from '../bucket.js';
-import { Claimer } from '../claimer.js';
-import { type NodeParts } from '../parts.js';
-import { Recorder } from '../recorder.js';
+import { Alarm, Waiters, type Clock } from '../../support/timing/clock.js';
+import { WorkerBucket, type BucketParts } from '../bucket.js';
+import { type Claimer } from '../claimer.js';
+import { type Recorder } from '../recorder.js';
 import { type StoreRetries } from '../store-retries.js';
-import { strayWatch } from '../strays.js';
+import { type Strays } from '../strays.js';
 import { type OtherProcess, type Registration } from './registration.js';
 
 /** A node that is drained by hand asks so often at most whether it still is. */
 const ASK_EVERY_MS = 1_000;
 
-export interface NodeBucketsOptions {
+export interface NodeBucketsParts {
+  readonly nodes: Pick<NodeRegistry, 'openBucket' | 'setBucketStatus'>;
   readonly lanes: readonly ServedLane[];
   readonly registration: Registration;
   readonly retries: StoreRetries;
+  readonly claimer: Claimer;
+  readonly recorder: Recorder;
+  readonly strays: Strays;
+  readonly bucketParts: BucketParts;
   /** Its answer says whether the node is drained by hand. */
   readonly beatNow: () => void;
+  readonly messages: ClusterMessages;
+  readonly clock: Clock;
+  readonly events: EngineEvents;
+  readonly logger: LineLogger;
+  readonly faults: FaultLog;
 }
 
 /** A place in the plan of a node. It has one bucket after the other. */
@@ -37,13 +50,6 @@ interface Place extends PlannedBucket {
  * taken away or drained by hand; fallback buckets come and go beside them. A bucket that has ended is removed once it is idle.
  */
 export class NodeBuckets implements FallbackHost {
-  readonly claimer: Claimer;
-  readonly strayWatch: PeriodicTask;
-  readonly #recorder: Recorder;
-  readonly #node: NodeParts;
-  readonly #options: NodeBucketsOptions;
-  /** Those that serve, and those that have ended and are not idle yet. */
-  readonly #all = new Set<WorkerBucket>();
   /** Opened, and not claimed into: the app still boots, or the node leaves. */
   readonly #unused = new Map<Bucket, Place>();
   /** Those that have ended, until their rows are gone. */
@@ -59,17 +65,16 @@ export class NodeBuckets implements FallbackHost {
   #held = false;
   #state: 'opening' | 'serving' | 'leaving' | 'stopped' = 'opening';
 
-  constructor(node: NodeParts, options: NodeBucketsOptions) {
-    this.#node = node;
-    this.#options = options;
-    this.#askAlarm = new Alarm(node.clock);
-    this.claimer = new Claimer(node, this.#all);
-    this.#recorder = new Recorder(node, this.#all);
-    this.strayWatch = strayWatch(node, this.#all);
+  /** @param members - is shared with the loops. It holds the buckets that serve, and those that have ended and are not idle yet. */
+  constructor(
+    private readonly parts: NodeBucketsParts,
+    private readonly members: Set<WorkerBucket>,
+  ) {
+    this.#askAlarm = new Alarm(parts.clock);
   }
 
   get all(): readonly WorkerBucket[] {
-    return [...this.#all];
+    return [...this.members];
   }
 
   /** As far as this process knows. The node opens no bucket until somebody undrains it. */
@@ -79,7 +84,7 @@ export class NodeBuckets implements FallbackHost {
 
   /** Each place has its bucket, or waits by itself until the node is undrained. Rejects as {@link StoreRetries} do. */
   async openAll(): Promise<void> {
-    for (const { lane, planned, bufferSize } of this.#options.lanes) {
+    for (const { lane, planned, bufferSize } of this.parts.lanes) {
       for (const [index, bucket] of planned.entries())
         await this.#fill({ ...bucket, bufferSize, name: `${lane} ${index}` });
     }
@@ -89,14 +94,14 @@ export class NodeBuckets implements FallbackHost {
     this.#state = 'serving';
     for (const [row, place] of this.#unused) this.#use(row, place);
     this.#unused.clear();
-    this.claimer.listen();
-    this.strayWatch.start();
+    this.parts.claimer.listen();
+    this.parts.strays.watch.start();
   }
 
   /** While no heartbeat of the node is acknowledged. */
   hold(held: boolean): void {
     this.#held = held;
-    for (const bucket of this.#all) bucket.hold(held);
+    for (const bucket of this.members) bucket.hold(held);
   }
 
   /** What a heartbeat was answered. */
@@ -108,8 +113,13 @@ export class NodeBuckets implements FallbackHost {
   /** No further claim and no further bucket. */
   stopClaims(): void {
     this.#state = 'leaving';
-    for (const bucket of this.#all) bucket.finish();
+    for (const bucket of this.members) bucket.finish();
     this.#endWaitForUndrain();
+  }
+
+  /** Stops the periodic search for strays. */
+  stopWatch(): Promise<void> {
+    return this.parts.strays.watch.stop();
   }
 
   /** Removes the rows. False: what some bucket holds could not be recorded, and waits for whoever rescues it. */
@@ -142,7 +152,7 @@ export class NodeBuckets implements FallbackHost {
   }
 
   get known(): readonly string[] {
-    return [...new Set([...this.#all, ...this.#retiring])].flatMap(({ ref, isFallback }) =>
+    return [...new Set([...this.members, ...this.#retiring])].flatMap(({ ref, isFallback }) =>
       isFallback ? [ref.id] : [],
     );
   }
@@ -156,7 +166,7 @@ export class NodeBuckets implements FallbackHost {
   }
 
   retire(row: Bucket): void {
-    const { retries } = this.#options;
+    const { retries } = this.parts;
     const bucket = this.all.find((one) => one.row === row);
     if (!bucket || bucket.hasEnded) return;
     bucket.finish();
@@ -170,7 +180,7 @@ export class NodeBuckets implements FallbackHost {
   }
 
   async #fill(place: Place): Promise<void> {
-    const { store, events, logger } = this.#node;
+    const { nodes, events, logger } = this.parts;
     const ref = await this.#track(this.#openRow(place));
     this.#drainedByHand = ref === undefined;
     if (!ref) {
@@ -178,24 +188,24 @@ export class NodeBuckets implements FallbackHost {
       return;
     }
     if (this.#drainedLine.forget()) logger.log('the node was undrained: it opens buckets again');
-    const row = new Bucket(ref, store.nodes, events);
+    const row = new Bucket(ref, nodes, events);
     if (this.#state === 'serving') this.#use(row, place);
     else this.#unused.set(row, place);
   }
 
   #fillInBackground(place: Place): void {
-    void this.#track(this.#options.retries.logged('opening of a bucket', this.#fill(place)));
+    void this.#track(this.parts.retries.logged('opening of a bucket', this.#fill(place)));
   }
 
   /** Under a new id of the node, if the old one is somebody else's by now. Undefined: the node is drained by hand. */
   async #openRow({ lane, priority, name }: Place): Promise<BucketRef | undefined> {
-    const { retries, registration } = this.#options;
+    const { retries, registration } = this.parts;
     for (let renames = 0; ; renames += 1) {
       const node = registration.node as NodeRef;
       // One id for all attempts: what one of them has opened whose answer was lost is found by the next.
       const id = uuidv7();
       const open = (): Promise<BucketRef | Refusal> =>
-        this.#node.store.nodes.openBucket(node, lane, priority, id).catch(refusalOf);
+        this.parts.nodes.openBucket(node, lane, priority, id).catch(refusalOf);
       const answer = await retries.until('opening of a bucket', open, name);
       if ('id' in answer) return answer;
       if (answer.drained) return undefined;
@@ -207,21 +217,19 @@ export class NodeBuckets implements FallbackHost {
 
   /** Without a place it is a fallback bucket, which claims nothing ahead and has no successor. */
   #use(row: Bucket, place: Place | undefined): void {
-    const bucket: WorkerBucket = new WorkerBucket(this.#node, {
+    const bucket: WorkerBucket = new WorkerBucket(this.parts.bucketParts, {
       row,
       isFallback: !place,
       bufferSize: place?.bufferSize ?? 0,
-      claimer: this.claimer,
-      recorder: this.#recorder,
       onEnded: (how) => this.#ended(bucket, how, place),
     });
-    this.#all.add(bucket);
+    this.members.add(bucket);
     if (this.#state === 'serving') bucket.hold(this.#held);
     else bucket.finish();
   }
 
   #ended(bucket: WorkerBucket, how: 'lost' | 'drained', place: Place | undefined): void {
-    if (this.#retiring.has(bucket) || !this.#all.has(bucket)) return;
+    if (this.#retiring.has(bucket) || !this.members.has(bucket)) return;
     void this.#removeWhenIdle(bucket);
     if (this.#state !== 'serving') return;
     const { id, lane, node } = bucket.ref;
@@ -229,7 +237,7 @@ export class NodeBuckets implements FallbackHost {
       how === 'lost'
         ? `taken away from node ${node.id}; its executions were told`
         : 'drained by hand; it finishes what runs';
-    this.#node.logger.warn(
+    this.parts.logger.warn(
       `bucket ${id} of lane "${lane}" was ${what}${place ? ', a new bucket follows' : ''}`,
     );
     if (place) this.#fillInBackground(place);
@@ -247,12 +255,12 @@ export class NodeBuckets implements FallbackHost {
       await bucket.whenRecorded();
     }
     bucket.close();
-    this.#all.delete(bucket);
+    this.members.delete(bucket);
     // Whoever took a bucket removes it. One of our own is not left behind for a fault that passes.
     const removal =
       bucket.state === 'lost'
         ? this.#removeOnce(row)
-        : this.#options.retries
+        : this.parts.retries
             .until('removal of a bucket', () => row.remove(), row.ref.id)
             .catch(() => this.#removeOnce(row));
     await this.#track(removal);
@@ -263,15 +271,14 @@ export class NodeBuckets implements FallbackHost {
     if (this.#state === 'stopped') return false;
     return row.remove().catch((error: unknown) => {
       // One whose connections were closed over it is no news: the bucket stays, and is said to.
-      if (this.#state !== 'stopped') this.#node.faults.failed('drain', error);
+      if (this.#state !== 'stopped') this.parts.faults.failed('drain', error);
       return false;
     });
   }
 
   /** Or when the node leaves. Whoever undrains a node sends wakeups for its lanes; a heartbeat tells whether one meant that. */
   #whenUndrained(): Promise<void> {
-    const { messages, logger, clock } = this.#node;
-    const { lanes, registration, beatNow } = this.#options;
+    const { messages, logger, clock, lanes, registration, beatNow } = this.parts;
     if (this.#state === 'leaving' || this.#state === 'stopped') return Promise.resolve();
     if (this.#drainedLine.allows()) {
       logger.warn(
@@ -296,8 +303,8 @@ export class NodeBuckets implements FallbackHost {
   }
 
   #stopLoops(): void {
-    this.claimer.stop();
-    this.#recorder.stop();
+    this.parts.claimer.stop();
+    this.parts.recorder.stop();
   }
 
   #track<T>(work: Promise<T>): Promise<T> {

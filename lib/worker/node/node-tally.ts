@@ -9,13 +9,13 @@ import { type EngineEvents } from '../../events/engine-events.js';
 import { type LaneTally, TALLY_STEPS_MS, type TallyStore } from '../../store/statistics-store.js';
 import { isLockTimeout, isUnanswered } from '../../store/store-fault.js';
 import { Alarm, type Clock, within } from '../../support/timing/clock.js';
-import { type ExecutionTally } from '../parts.js';
 
 const [STEP_MS] = TALLY_STEPS_MS;
 const HOUR_MS = 3_600_000;
 const CLOSE_MS = 250;
 
-export class NodeTally implements ExecutionTally {
+/** It is called directly, since events would cost each job two objects. */
+export class NodeTally {
   readonly #logger = loggerOf('RatchetStatistics');
   readonly #lanes = new Map<string, LaneTally>();
   readonly #alarm: Alarm;
@@ -47,6 +47,7 @@ export class NodeTally implements ExecutionTally {
     if (waitedMs > tally.maxWaitMs) tally.maxWaitMs = waitedMs;
   }
 
+  /** Is called once the outcome is durable. */
   settled(lane: string, outcome: string, tookMs: number | undefined): void {
     const tally = this.#lanes.get(lane) ?? this.#open(lane);
     if (outcome === 'succeeded' || outcome === 'failed' || outcome === 'retried') tally[outcome] += 1;

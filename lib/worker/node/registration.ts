@@ -1,5 +1,10 @@
 import { randomBytes, randomUUID } from 'node:crypto';
 import { hostname } from 'node:os';
+import { type RegisteredHandler } from '../../jobs/handler-registry.js';
+import { failureHandlersOf } from '../../jobs/job-failure.js';
+import { type AnnotatedSchedule } from '../../jobs/recurrence.js';
+import { disabledPriorities, type ServedLane } from '../../settings/lanes.js';
+import { type WorkerSettings } from '../../settings/worker-settings.js';
 import { NODE_ID_LENGTH } from '../../support/input/values.js';
 import { type LineLogger } from '../../support/logging/line-logger.js';
 import { type EngineEvents } from '../../events/engine-events.js';
@@ -10,9 +15,11 @@ import { type StoreRetries } from '../store-retries.js';
 /** The other process, where the database knows it. */
 export type OtherProcess = { readonly host: string; readonly pid: number } | undefined;
 
+type NodeDescription = Omit<NodeRegistration, 'id' | 'host' | 'pid' | 'process' | 'cordoned'>;
+
 export interface RegistrationParts {
   readonly id: string;
-  readonly row: Omit<NodeRegistration, 'id' | 'host' | 'pid' | 'process' | 'cordoned'>;
+  readonly description: NodeDescription;
   /** Somebody has drained this process by hand: it stays so under another epoch. */
   readonly isDrainedByHand: () => boolean;
   readonly store: NodeRegistry;
@@ -85,7 +92,9 @@ export class Registration {
 
   async #register(id: string): Promise<NodeRef> {
     const { store, retries } = this.#parts;
-    return this.#registered(await retries.until('registration', () => store.registerNode(this.#rowOf(id))));
+    return this.#registered(
+      await retries.until('registration', () => store.registerNode(this.#registrationOf(id))),
+    );
   }
 
   /** For a line of the log, so that a failure costs no more than that. */
@@ -97,18 +106,18 @@ export class Registration {
   /** Under the same id, while no other process has it. */
   async #return(id: string): Promise<NodeRef | undefined> {
     const { store, retries } = this.#parts;
-    const node = await retries.until('registration', () => store.returnNode(this.#rowOf(id)));
+    const node = await retries.until('registration', () => store.returnNode(this.#registrationOf(id)));
     return node && this.#registered(node);
   }
 
-  #rowOf(id: string): NodeRegistration {
-    const { row, isDrainedByHand } = this.#parts;
+  #registrationOf(id: string): NodeRegistration {
+    const { description, isDrainedByHand } = this.#parts;
     return {
       id,
       host: hostname(),
       pid: process.pid,
       process: this.#process,
-      ...row,
+      ...description,
       cordoned: isDrainedByHand(),
     };
   }
@@ -117,6 +126,33 @@ export class Registration {
     this.#parts.events.emit('registered', { node: node.id, epoch: node.epoch });
     return node;
   }
+}
+
+/** Returns what a node tells the cluster about the work that it can do. */
+export function describeNode(
+  version: string,
+  settings: WorkerSettings,
+  lanes: readonly ServedLane[],
+  handlers: readonly RegisteredHandler[],
+  schedules: readonly AnnotatedSchedule[],
+): NodeDescription {
+  return {
+    version,
+    lanes: lanes.map(({ lane }) => lane),
+    handlers: handlers.map(({ definition }) => definition.name),
+    failureHandlers: failureHandlersOf(handlers),
+    schedules: schedules.map(({ spec }) => spec.id),
+    disabled: disabledPriorities(lanes),
+    graceMs: settings.heartbeat.graceMs,
+    profile: {
+      steps: true,
+      hashedKeys: true,
+      permitGraceMs: settings.permitGraceMs,
+      versions: handlers.map(({ definition }) => definition.version),
+      slots: settings.concurrency,
+      lanes: lanes.map(({ lane, concurrency, reserved }) => ({ lane, concurrency, reserved })),
+    },
+  };
 }
 
 function ownId(id: string): string {

@@ -1,5 +1,6 @@
 /** Builds what `RatchetMonitor.snapshot()` returns from the state of a node, its lanes and its buckets. */
 
+import { type NodeIdentityProvider } from '../../cluster/node-identity.js';
 import { describeError } from '../../errors/describe-error.js';
 import { priorityOf } from '../../jobs/priority.js';
 import {
@@ -8,8 +9,8 @@ import {
   type RatchetSnapshot,
 } from '../../events/ratchet-monitor.js';
 import { type ServedLane } from '../../settings/lanes.js';
+import { type ClusterCoordinator } from '../../store/cluster-coordinator.js';
 import { type WorkerBucket } from '../bucket.js';
-import { type WorkerParts } from '../parts.js';
 
 /** The parts of a snapshot that a node knows. */
 export type NodeReport = Pick<
@@ -21,18 +22,20 @@ const NOTHING: NodeReport = { node: undefined, lanes: [], buckets: [], faults: {
 
 /** Puts a snapshot together. Nothing that was given to us (an identity, a coordinator) may break it. */
 export function snapshotOf(
-  { settings, identity, coordinator }: WorkerParts,
+  identity: NodeIdentityProvider,
+  coordinator: ClusterCoordinator,
   {
     state,
     startFault,
+    worker,
     running,
-  }: Pick<RatchetSnapshot, 'state' | 'running'> & { startFault: string | undefined },
+  }: Pick<RatchetSnapshot, 'state' | 'worker' | 'running'> & { startFault: string | undefined },
   report: NodeReport = NOTHING,
 ): RatchetSnapshot {
   return {
     state,
     ...(startFault === undefined ? {} : { startFault }),
-    worker: settings.worker,
+    worker,
     running,
     ...report,
     node: report.node ?? {
@@ -45,7 +48,7 @@ export function snapshotOf(
   };
 }
 
-export function coordinatorHealth(coordinator: WorkerParts['coordinator']): RatchetSnapshot['coordinator'] {
+export function coordinatorHealth(coordinator: ClusterCoordinator): RatchetSnapshot['coordinator'] {
   return attempt(
     () => coordinator.health(),
     (message) => ({ state: 'down', detail: `health() threw: ${message}` }) as const,

@@ -1,11 +1,15 @@
 /** Takes the vitals of a node for its next heartbeat, about once a second. It asks nobody, and adds nothing to the path of a job. */
 import { describeError } from '../../errors/describe-error.js';
 import { jsonText } from '../../jobs/json-writer.js';
+import { type WorkerSettings } from '../../settings/worker-settings.js';
+import { type ClusterCoordinator } from '../../store/cluster-coordinator.js';
+import { type StoreConnection } from '../../store/store.js';
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
 import { type BeatVitals } from '../../store/membership.js';
 import { type NodeVitals, type PoolLoad } from '../../store/node-vitals.js';
-import { realTime } from '../../support/timing/clock.js';
-import { type NodeParts } from '../parts.js';
+import { realTime, type Clock } from '../../support/timing/clock.js';
+import { type Executor } from '../execution/execution.js';
+import { type HandlerTransactions } from '../execution/handler-transactions.js';
 import { type SlotHolder } from '../running.js';
 import { appHears } from './shutdown.js';
 import { coordinatorHealth, type NodeReport } from './snapshot.js';
@@ -18,13 +22,22 @@ const EXHAUSTED_AFTER_MS = 3_000;
 const SLOW_BOOT_MS = 10_000;
 const MOST_FAULT_LENGTH = 1_000;
 
+export interface VitalsParts {
+  readonly store: Pick<StoreConnection, 'load'>;
+  readonly transactions: Pick<HandlerTransactions, 'exhaustedPool' | 'limit'>;
+  readonly settings: WorkerSettings;
+  readonly coordinator: ClusterCoordinator;
+  readonly executor: Executor;
+  readonly clock: Clock;
+}
+
 export class Vitals {
   readonly #beganMs: number;
   #poolFreeMs: number;
   #news: string | undefined;
 
-  constructor(private readonly node: NodeParts) {
-    this.#beganMs = this.#poolFreeMs = node.clock.monotonicMs();
+  constructor(private readonly parts: VitalsParts) {
+    this.#beganMs = this.#poolFreeMs = parts.clock.monotonicMs();
   }
 
   /** `urgent`: a trouble has begun or ended, which should not wait for the next regular beat. */
@@ -33,14 +46,15 @@ export class Vitals {
     holders: readonly SlotHolder[],
     booting: boolean,
   ): { vitals: BeatVitals; urgent: boolean } {
-    const { clock, executor, settings, coordinator, connections } = this.node;
-    const { pool, ...link } = connections?.() ?? {};
+    const { clock, executor, settings, coordinator, store, transactions } = this.parts;
+    const load = store.load?.();
     const { state, broker, detail = 'no reason given' } = coordinatorHealth(coordinator);
     const long = (counts: (holder: SlotHolder) => boolean): SlotHolder[] =>
       holders.filter((one) => one.ageMs >= LONG_MS && counts(one)).slice(0, MOST_LONG_JOBS);
     const upMs = Math.round(clock.monotonicMs() - this.#beganMs);
     const vitals: NodeVitals = {
-      ...link,
+      pooled: load?.pooled ?? false,
+      transactional: transactions.limit,
       clockMs: clock.now().getTime(),
       runningMs: Object.fromEntries(
         long(({ job }) => !job.begun).map((one) => [keyOf(one), Math.round(one.ageMs)]),
@@ -55,7 +69,7 @@ export class Vitals {
       bootingMs: booting && upMs >= SLOW_BOOT_MS ? upMs : undefined,
       coordinatorFault: state === 'down' ? textOf(detail) : undefined,
       broker: broker && textOf(broker),
-      exhaustedPool: this.#exhausted(pool),
+      exhaustedPool: this.#exhausted(transactions.exhaustedPool ?? load?.pool),
       diesOnSignal: !settings.shutdownSignals && !appHears('SIGTERM'),
     };
     return {
@@ -65,7 +79,7 @@ export class Vitals {
   }
 
   #exhausted(pool: PoolLoad | undefined): PoolLoad | undefined {
-    const nowMs = this.node.clock.monotonicMs();
+    const nowMs = this.parts.clock.monotonicMs();
     if (!pool?.waiting) this.#poolFreeMs = nowMs;
     return nowMs - this.#poolFreeMs >= EXHAUSTED_AFTER_MS ? pool : undefined;
   }

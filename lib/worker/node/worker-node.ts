@@ -1,26 +1,67 @@
-import { NO_DRAIN_CAUSES, rescuedLine, taken, tellRescued } from '../buckets/rescuer.js';
+import { type AwaitedEnds } from '../../cluster/awaited-ends.js';
+import { type ClusterMessages } from '../../cluster/cluster-messages.js';
+import { type DebugPoints, type EngineEvents } from '../../events/engine-events.js';
+import { type NodeRecurring } from '../../schedules/node-recurring.js';
+import { type WorkerSettings } from '../../settings/worker-settings.js';
+import { type NodeRegistry } from '../../store/node-registry.js';
+import { type Clock } from '../../support/timing/clock.js';
+import { NO_DRAIN_CAUSES, rescuedLine, taken, tellRescued, type Rescuer } from '../buckets/rescuer.js';
+import { type Claimer } from '../claimer.js';
+import { type Executor } from '../execution/execution.js';
+import { type HandlerTransactions } from '../execution/handler-transactions.js';
 import { type Beater } from '../heartbeat/beater.js';
 import { Heartbeat } from '../heartbeat/heartbeat.js';
-import { failureHandlersOf } from '../../jobs/job-failure.js';
 import { type LineLogger } from '../../support/logging/line-logger.js';
-import { Throttle } from '../../support/logging/throttle.js';
-import { disabledPriorities, lanesOfNode, type ServedLane } from '../../settings/lanes.js';
-import { FaultLog } from '../../store/fault-log.js';
+import { type ServedLane } from '../../settings/lanes.js';
+import { type FaultLog } from '../../store/fault-log.js';
 import { type Failover, type NodeRef } from '../../store/job-store.js';
 import { type WorkerBucket } from '../bucket.js';
-import { LateOutcomes } from '../late-outcomes.js';
-import { NodeLimits } from '../node-limits.js';
-import { exchangerOf, type NodeParts, type WorkerParts } from '../parts.js';
-import { NodeSlots, Suspects } from '../slots.js';
-import { NodeStopping, StoreRetries } from '../store-retries.js';
-import { BackgroundTasks } from './background-tasks.js';
-import { NodeBuckets } from './node-buckets.js';
-import { Registration } from './registration.js';
+import { type LateOutcomes } from '../late-outcomes.js';
+import { type NodeLimits } from '../node-limits.js';
+import { NodeStopping, type StoreRetries } from '../store-retries.js';
+import { type BackgroundTasks } from './background-tasks.js';
+import { type NodeBuckets } from './node-buckets.js';
+import { type Registration } from './registration.js';
 import { bucketSnapshot, laneSnapshot, type NodeReport } from './snapshot.js';
-import { Vitals } from './vitals.js';
+import { type Vitals } from './vitals.js';
 
 /** A bucket whose last claim came back full counts as so much backlog, which hastens the heartbeat. */
 const FULL_CLAIM_BACKLOG = 200;
+
+/** What a worker needs of the enqueues of its own process. */
+export interface WorkerIntake {
+  offerTo(taker: Pick<Claimer, 'insertClaimed'>): void;
+  flush(): Promise<void>;
+  abandon(): void;
+}
+
+export interface WorkerNodeParts {
+  readonly nodes: Pick<NodeRegistry, 'rescueOwn' | 'setNodeState' | 'removeNode'>;
+  readonly settings: WorkerSettings;
+  readonly lanes: readonly ServedLane[];
+  readonly registration: Registration;
+  readonly retries: StoreRetries;
+  readonly buckets: NodeBuckets;
+  readonly claimer: Claimer;
+  readonly executor: Executor;
+  readonly limits: NodeLimits;
+  readonly lateOutcomes: LateOutcomes;
+  readonly tasks: BackgroundTasks;
+  /** Is `undefined` on a node that runs no jobs, or whose store has no schedules. */
+  readonly recurring: NodeRecurring | undefined;
+  readonly rescuer: Rescuer;
+  readonly awaitedEnds: AwaitedEnds;
+  readonly intake: WorkerIntake;
+  readonly transactions: Pick<HandlerTransactions, 'fault' | 'abandonAll'>;
+  readonly createBeater: () => Promise<Beater>;
+  readonly createVitals: () => Vitals;
+  readonly messages: ClusterMessages;
+  readonly clock: Clock;
+  readonly events: EngineEvents;
+  readonly debug: DebugPoints;
+  readonly logger: LineLogger;
+  readonly faults: FaultLog;
+}
 
 /**
  * One node: it registers, says that it lives, has buckets, and takes back the work of nodes that stopped. It is `opening` until it has
@@ -29,87 +70,15 @@ const FULL_CLAIM_BACKLOG = 200;
  */
 export class WorkerNode {
   readonly lanes: readonly ServedLane[];
-  readonly #parts: NodeParts;
-  readonly #retries: StoreRetries;
-  readonly #registration: Registration;
-  readonly #buckets: NodeBuckets;
-  readonly #tasks: BackgroundTasks;
   #beater: Beater | undefined;
   #heartbeat: Heartbeat | undefined;
   #unregister: (() => void) | undefined;
   #ranAtLastLook: readonly string[] = [];
   #state: 'opening' | 'ready' | 'serving' | 'leaving' | 'stopped' = 'opening';
 
-  constructor(given: WorkerParts, logger: LineLogger) {
-    const { store, clock, events, settings, handlers } = given;
-    // One that only drains tells nobody of its handlers.
-    const runs = settings.worker === true;
-    const own = runs ? handlers.all() : [];
-    const lanes = lanesOfNode(settings, runs ? handlers.lanes() : []);
-    const faults = new FaultLog(clock, logger, events);
-    const retries = new StoreRetries(clock, faults);
-    const limits = new NodeLimits({
-      store: given.limitStore,
-      handlers: own,
-      messages: given.messages,
-      clock,
-      logger,
-      faults,
-      events,
-      wake: () => this.#buckets.claimer.wake(),
-    });
-    this.lanes = lanes;
-    this.#retries = retries;
-    this.#parts = {
-      ...given,
-      executor: given.executor((name, key, forMs) => limits.hold(name, key, forMs)),
-      limits,
-      logger,
-      faults,
-      exchanger: exchangerOf(store.queue),
-      runnable: own.map(({ definition: { name, version } }) => ({ name, version })),
-      slots: new NodeSlots(settings.concurrency, lanes),
-      suspects: new Suspects(() => this.#buckets.claimer.wake()),
-      lateOutcomes: new LateOutcomes(store.queue, events),
-      passedOver: new Throttle(),
-    };
-    this.#registration = new Registration({
-      id: given.identity.nodeId(),
-      row: {
-        version: given.version,
-        lanes: lanes.map(({ lane }) => lane),
-        handlers: own.map(({ definition }) => definition.name),
-        failureHandlers: failureHandlersOf(own),
-        schedules: runs ? handlers.schedules().map(({ spec }) => spec.id) : [],
-        disabled: disabledPriorities(lanes),
-        graceMs: settings.heartbeat.graceMs,
-        profile: {
-          steps: true,
-          hashedKeys: true,
-          permitGraceMs: settings.permitGraceMs,
-          versions: own.map(({ definition }) => definition.version),
-          slots: settings.concurrency,
-          lanes: lanes.map(({ lane, concurrency, reserved }) => ({ lane, concurrency, reserved })),
-        },
-      },
-      isDrainedByHand: () => this.#buckets.isDrainedByHand,
-      store: store.nodes,
-      retries,
-      events,
-      logger,
-      onRenamed: (node) => this.#renamed(node),
-    });
-    this.#buckets = new NodeBuckets(this.#parts, {
-      lanes,
-      retries,
-      registration: this.#registration,
-      beatNow: () => this.#beater?.beatNow(),
-    });
-    this.#tasks = new BackgroundTasks(this.#parts, lanes, this.#buckets);
-    store.queue.watchFailovers?.({
-      jobIdsInTransaction: () => given.transactions?.openJobIds() ?? [],
-      failedOver: (failover) => this.#failedOver(failover),
-    });
+  constructor(private readonly parts: WorkerNodeParts) {
+    const { events, logger } = parts;
+    this.lanes = parts.lanes;
     events.on('bucket', ({ bucket, lane, from, to }) =>
       logger.debug?.(`bucket ${bucket} of lane "${lane}": ${from} to ${to}`),
     );
@@ -117,12 +86,12 @@ export class WorkerNode {
 
   /** Undefined until registered. */
   get ref(): NodeRef | undefined {
-    return this.#registration.node;
+    return this.parts.registration.node;
   }
 
   /** Handlers that have not ended. */
   get running(): number {
-    return this.#sum(({ running }) => running.size) + (this.#tasks.recurring?.running ?? 0);
+    return this.#sum(({ running }) => running.size) + (this.parts.recurring?.running ?? 0);
   }
 
   /** Outcomes that the database refused, each although it stood alone. */
@@ -132,19 +101,19 @@ export class WorkerNode {
 
   /** The database may still have claims of this node: some are not recorded, or an answer is missing. */
   get holdsClaims(): boolean {
-    return this.#buckets.all.some(
+    return this.parts.buckets.all.some(
       ({ state, isRecorded, outbox }) => state !== 'lost' && (!isRecorded || outbox.size > 0),
     );
   }
 
   /** What it knows of itself; asks nobody. */
   report(): NodeReport {
-    const { settings, faults, executor } = this.#parts;
+    const { settings, faults, executor } = this.parts;
     const { ref } = this;
     const heartbeat = this.#heartbeat;
-    const buckets = this.#buckets.all.map(bucketSnapshot);
+    const buckets = this.parts.buckets.all.map(bucketSnapshot);
     const hung = executor.stragglers.report();
-    const transactions = this.#parts.transactions?.fault;
+    const transactions = this.parts.transactions.fault;
     return {
       node: ref && { id: ref.id, epoch: ref.epoch },
       slots: settings.concurrency,
@@ -156,13 +125,13 @@ export class WorkerNode {
         heartbeat: heartbeat.report(),
         eventLoop: { ...heartbeat.eventLoop(), stallLimitMs: settings.heartbeat.stallMs },
       }),
-      ...this.#tasks.report(),
+      ...this.parts.tasks.report(),
     };
   }
 
   /** {@link WorkerNode.open} had to wait: from now on it throws nothing that waiting may mend. */
   whenInBackground(): Promise<void> {
-    return this.#retries.whenInBackground();
+    return this.parts.retries.whenInBackground();
   }
 
   /**
@@ -185,45 +154,45 @@ export class WorkerNode {
   /** Begins to claim and to fire schedules. */
   serve(): void {
     if (this.#state !== 'ready' || !this.ref) return;
-    const { intake, messages } = this.#parts;
+    const { intake, messages } = this.parts;
     this.#state = 'serving';
-    this.#buckets.serve();
-    intake?.offerTo(this.#buckets.claimer);
+    this.parts.buckets.serve();
+    intake.offerTo(this.parts.claimer);
     // Cancels that were missed come with the heartbeat.
-    this.#unregister = messages.onCatchUp(() => this.#beater?.beatNow());
-    this.#tasks.start(this.ref);
+    this.#unregister = messages.onCatchUp(() => this.beatNow());
+    this.parts.tasks.start(this.ref);
   }
 
   /** No further claim; also ends the waits of {@link WorkerNode.open}. Synchronous. */
   stopClaims(): void {
     this.#state = 'leaving';
-    this.#retries.stop();
-    this.#buckets.stopClaims();
+    this.parts.retries.stop();
+    this.parts.buckets.stopClaims();
   }
 
   /** Jobs start no new step once half of the time until this deadline is over. */
   drainsUntil(deadline: { readonly isHalfOver: boolean }): void {
-    this.#parts.executor.drainsUntil(deadline);
+    this.parts.executor.drainsUntil(deadline);
   }
 
   /** Tells the database that this node only finishes. Best effort. */
   async announceDrain(): Promise<void> {
     const { ref } = this;
     if (!ref) return;
-    await this.#quietly(() => this.#parts.store.nodes.setNodeState(ref, 'draining'));
-    const active = this.#buckets.all.filter(({ row }) => row.status === 'active');
+    await this.#quietly(() => this.parts.nodes.setNodeState(ref, 'draining'));
+    const active = this.parts.buckets.all.filter(({ row }) => row.status === 'active');
     await Promise.all(active.map(({ row }) => this.#quietly(() => row.moveTo('completing'))));
   }
 
   /** Stops what acts by itself. The heartbeat goes on, and cancels are still heard, so that a canceled job does not hold up the drain. */
   async stopTimers(): Promise<void> {
-    await Promise.all([this.#buckets.strayWatch.stop(), this.#tasks.stop()]);
+    await Promise.all([this.parts.buckets.stopWatch(), this.parts.tasks.stop()]);
   }
 
   async whenIdle(): Promise<void> {
     await Promise.all([
-      ...this.#buckets.all.map((bucket) => bucket.whenIdle()),
-      this.#tasks.recurring?.whenIdle(),
+      ...this.parts.buckets.all.map((bucket) => bucket.whenIdle()),
+      this.parts.recurring?.whenIdle(),
     ]);
   }
 
@@ -233,29 +202,29 @@ export class WorkerNode {
   }
 
   async whenRecorded(): Promise<void> {
-    await Promise.all(this.#buckets.all.map((bucket) => bucket.whenRecorded()));
+    await Promise.all(this.parts.buckets.all.map((bucket) => bucket.whenRecorded()));
   }
 
   abort(): void {
-    for (const { running } of this.#buckets.all) running.abort('shutdown');
-    this.#tasks.recurring?.abort();
+    for (const { running } of this.parts.buckets.all) running.abort('shutdown');
+    this.parts.recurring?.abort();
   }
 
   /** The handlers that obey their signal have ended. */
   async whenEnded(): Promise<void> {
     await Promise.all([
-      ...this.#buckets.all.map(({ running }) => running.whenEmpty()),
-      this.#tasks.recurring?.whenIdle(),
+      ...this.parts.buckets.all.map(({ running }) => running.whenEmpty()),
+      this.parts.recurring?.whenIdle(),
     ]);
   }
 
   /** What they said then is noted. */
   whenLateOutcomesNoted(): Promise<void> {
-    return this.#parts.lateOutcomes.settled();
+    return this.parts.lateOutcomes.settled();
   }
 
   stopListening(): void {
-    this.#buckets.claimer.stopListening();
+    this.parts.claimer.stopListening();
     this.#unregister?.();
   }
 
@@ -263,33 +232,68 @@ export class WorkerNode {
   async leave(): Promise<boolean> {
     // Its thread may take a while to end, on a connection that is away; what it hears from now on counts for nothing.
     void this.#heartbeat?.stop();
-    if (this.#state === 'stopped' || !(await this.#buckets.leave())) return false;
-    for (const node of this.#registration.all)
-      await this.#quietly(() => this.#parts.store.nodes.removeNode(node));
+    if (this.#state === 'stopped' || !(await this.parts.buckets.leave())) return false;
+    for (const node of this.parts.registration.all)
+      await this.#quietly(() => this.parts.nodes.removeNode(node));
     return true;
   }
 
   /** Nothing is asked of the database from now on. Resolves when the heartbeat's connection is closed. */
   async stop(): Promise<void> {
     this.#state = 'stopped';
-    this.#buckets.stop();
-    this.#parts.lateOutcomes.close();
-    this.#parts.limits.stop();
-    this.#tasks.awaitedEnds.stop();
-    await Promise.all([this.#tasks.rescuer.stop(), this.#heartbeat?.stop()]);
+    this.parts.buckets.stop();
+    this.parts.lateOutcomes.close();
+    this.parts.limits.stop();
+    this.parts.awaitedEnds.stop();
+    await Promise.all([this.parts.rescuer.stop(), this.#heartbeat?.stop()]);
+  }
+
+  beatNow(): void {
+    this.#beater?.beatNow();
+  }
+
+  /** The database has crashed or failed over. */
+  failedOver({ wentBackInTime, released }: Failover): void {
+    const { events, limits, recurring, retries } = this.parts;
+    const releasedSeqs = new Map(released.map(({ id, claimSeq }) => [id, claimSeq]));
+    for (const bucket of this.parts.buckets.all)
+      bucket.afterFailover(({ id, claimSeq }) => wentBackInTime || releasedSeqs.get(id) === claimSeq);
+    this.parts.transactions.abandonAll();
+    events.emit('failover', { wentBackInTime, released: released.length });
+    if (!wentBackInTime || this.#state !== 'serving') return;
+    // What the node declared at its boot may be among the lost commits.
+    void retries.logged(
+      'declaration of limits',
+      retries.until('declaration of limits', () => limits.declare()),
+    );
+    if (recurring) void retries.logged('registration of schedules', recurring.restore(retries.until));
+  }
+
+  /** The node has another id or epoch from now on. */
+  renamed(node: NodeRef): void {
+    const { recurring } = this.parts;
+    this.#heartbeat?.rename(node);
+    if (this.#state === 'serving') this.parts.tasks.start(node);
+    else if (this.#state !== 'ready') return;
+    if (recurring)
+      void this.parts.retries.logged(
+        'registration of schedules',
+        recurring.restore(this.parts.retries.until),
+      );
+    // They have no owner any more: whoever looks first takes them back.
+    for (const bucket of this.parts.buckets.all) if (bucket.ref.node.epoch !== node.epoch) bucket.lose();
   }
 
   async #open(): Promise<void> {
-    const { debug, store, settings, events, logger } = this.#parts;
-    const retries = this.#retries;
-    const node = await this.#registration.first();
+    const { debug, nodes, settings, events, logger, retries } = this.parts;
+    const node = await this.parts.registration.first();
     // A shutdown may have given up waiting for the answer: no heartbeat must outlive it.
     retries.throwIfStopped();
     // From the registration on: what follows may take longer than the grace.
     await this.#startHeartbeat(node);
     await debug.reach('start.registered', node.id);
     const rescued = await retries.until('rescue of own claims', () =>
-      store.nodes.rescueOwn(node, settings.maxCrashRedeliveries),
+      nodes.rescueOwn(node, settings.maxCrashRedeliveries),
     );
     await debug.reach('start.rescued', node.id);
     tellRescued(events, rescued);
@@ -298,21 +302,19 @@ export class WorkerNode {
         `an earlier process of node ${node.id} stopped without a drain: ${rescuedLine(rescued)}; ${NO_DRAIN_CAUSES}`,
       );
     }
-    await retries.until('declaration of limits', () => this.#parts.limits.declare());
-    await this.#tasks.recurring?.register(retries.until, node);
-    await this.#buckets.openAll();
+    await retries.until('declaration of limits', () => this.parts.limits.declare());
+    await this.parts.recurring?.register(retries.until, node);
+    await this.parts.buckets.openAll();
     retries.throwIfStopped();
     retries.moveToBackground();
     this.#state = 'ready';
   }
 
   async #startHeartbeat(node: NodeRef): Promise<void> {
-    const { settings, clock, events, logger, faults } = this.#parts;
+    const { settings, clock, events, logger, faults, rescuer, recurring, buckets } = this.parts;
     const { baseMs, graceMs } = settings.heartbeat;
-    const { rescuer, recurring } = this.#tasks;
-    const buckets = this.#buckets;
-    const vitals = new Vitals(this.#parts);
-    this.#beater = await this.#parts.beater();
+    const vitals = this.parts.createVitals();
+    this.#beater = await this.parts.createBeater();
     this.#heartbeat = new Heartbeat(node, {
       beater: this.#beater,
       clock,
@@ -336,7 +338,7 @@ export class WorkerNode {
         noticed: (notices) => {
           for (const { jobId: id, claimSeq } of notices) {
             // The node may never have known the claim, if the reply that brought it was lost.
-            if (!buckets.claimer.cancel(id, claimSeq)) this.#parts.limits.releaseKept({ id, claimSeq });
+            if (!this.parts.claimer.cancel(id, claimSeq)) this.parts.limits.releaseKept({ id, claimSeq });
           }
         },
         cordoned: (drained) => buckets.heardDrained(drained),
@@ -354,63 +356,34 @@ export class WorkerNode {
 
   /** For the report of a blocked event loop. Those that ran at the last look are among them: the culprit may have ended since. */
   #recentHandlers(): readonly string[] {
-    const running = this.#buckets.all.flatMap((bucket) =>
+    const running = this.parts.buckets.all.flatMap((bucket) =>
       bucket.running.holders().map(({ job }) => job.name),
     );
-    const names = new Set([...this.#ranAtLastLook, ...this.#parts.executor.takeStarted(), ...running]);
+    const names = new Set([...this.#ranAtLastLook, ...this.parts.executor.takeStarted(), ...running]);
     this.#ranAtLastLook = running;
     return [...names];
   }
 
   #declaredDead(node: NodeRef): void {
-    const { events, logger } = this.#parts;
+    const { events, logger } = this.parts;
     events.emit('declared_dead', { node: node.id, epoch: node.epoch });
     logger.error(
       `node ${node.id}: others declared it dead, because its heartbeats did not arrive within the grace, and take its jobs back: ` +
         'its executions are told (reason "lost") and it registers again',
     );
-    for (const bucket of this.#buckets.all) bucket.lose();
-    void this.#retries.logged('registration', this.#registration.instead(node, undefined));
-  }
-
-  #failedOver({ wentBackInTime, released }: Failover): void {
-    const { events, limits } = this.#parts;
-    const { recurring } = this.#tasks;
-    const releasedSeqs = new Map(released.map(({ id, claimSeq }) => [id, claimSeq]));
-    for (const bucket of this.#buckets.all)
-      bucket.afterFailover(({ id, claimSeq }) => wentBackInTime || releasedSeqs.get(id) === claimSeq);
-    this.#parts.transactions?.abandonAll();
-    events.emit('failover', { wentBackInTime, released: released.length });
-    if (!wentBackInTime || this.#state !== 'serving') return;
-    // What the node declared at its boot may be among the lost commits.
-    const retries = this.#retries;
-    void retries.logged(
-      'declaration of limits',
-      retries.until('declaration of limits', () => limits.declare()),
-    );
-    if (recurring) void retries.logged('registration of schedules', recurring.restore(retries.until));
-  }
-
-  #renamed(node: NodeRef): void {
-    const { recurring } = this.#tasks;
-    this.#heartbeat?.rename(node);
-    if (this.#state === 'serving') this.#tasks.start(node);
-    else if (this.#state !== 'ready') return;
-    if (recurring)
-      void this.#retries.logged('registration of schedules', recurring.restore(this.#retries.until));
-    // They have no owner any more: whoever looks first takes them back.
-    for (const bucket of this.#buckets.all) if (bucket.ref.node.epoch !== node.epoch) bucket.lose();
+    for (const bucket of this.parts.buckets.all) bucket.lose();
+    void this.parts.retries.logged('registration', this.parts.registration.instead(node, undefined));
   }
 
   #sum(count: (bucket: WorkerBucket) => number): number {
-    return this.#buckets.all.reduce((sum, bucket) => sum + count(bucket), 0);
+    return this.parts.buckets.all.reduce((sum, bucket) => sum + count(bucket), 0);
   }
 
   /** Not at all once the node has stopped: the store may be closed. */
   async #quietly(work: () => Promise<unknown>): Promise<void> {
     if (this.#state === 'stopped') return;
     await work().catch((error: unknown) => {
-      if (this.#state !== 'stopped') this.#parts.faults.failed('drain', error);
+      if (this.#state !== 'stopped') this.parts.faults.failed('drain', error);
     });
   }
 }

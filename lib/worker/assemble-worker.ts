@@ -1,0 +1,253 @@
+/**
+ * Builds a worker from the app's ports and services. It is the only file that knows all pieces of a node, and it gives each piece
+ * what its constructor names. The core module calls it once. Nothing is started here: the runtime and the node do that, in order.
+ */
+import { AwaitedEnds } from '../cluster/awaited-ends.js';
+import { type ClusterMessages } from '../cluster/cluster-messages.js';
+import { LaneWatch } from '../cluster/lane-watch.js';
+import { failureHandlersOf } from '../jobs/job-failure.js';
+import { rankOf } from '../jobs/priority.js';
+import { NodeRecurring } from '../schedules/node-recurring.js';
+import { ScheduleSweep } from '../schedules/schedule-registration.js';
+import { lanesOfNode } from '../settings/lanes.js';
+import { type BucketStore } from '../store/bucket-store.js';
+import { FaultLog } from '../store/fault-log.js';
+import { type JobQueue } from '../store/job-queue.js';
+import { type LimitStore } from '../store/limit-store.js';
+import { type LockStore } from '../store/lock-store.js';
+import { unlessMissing } from '../store/missing-part.js';
+import { type ScheduleStore } from '../store/schedule-store.js';
+import { type StoreConnection } from '../store/store.js';
+import { type LineLogger } from '../support/logging/line-logger.js';
+import { Throttle } from '../support/logging/throttle.js';
+import { type PeriodicTask } from '../support/timing/periodic-task.js';
+import { WorkerBucket } from './bucket.js';
+import { FallbackBuckets } from './buckets/fallback-buckets.js';
+import { Rescuer } from './buckets/rescuer.js';
+import { Claimer } from './claimer.js';
+import { type HoldLimit } from './execution/context.js';
+import { type Executor } from './execution/execution.js';
+import { type HandlerTransactions } from './execution/handler-transactions.js';
+import { type Beater } from './heartbeat/beater.js';
+import { LateOutcomes } from './late-outcomes.js';
+import { Maintenance } from './maintenance/maintenance.js';
+import { NodeLimits } from './node-limits.js';
+import { BackgroundTasks } from './node/background-tasks.js';
+import { BlockedLanes } from './node/blocked-lanes.js';
+import { NodeBuckets } from './node/node-buckets.js';
+import { type NodeTally } from './node/node-tally.js';
+import { describeNode, Registration } from './node/registration.js';
+import { Vitals } from './node/vitals.js';
+import { WorkerNode } from './node/worker-node.js';
+import { Recorder } from './recorder.js';
+import { type ParentWaker } from './running.js';
+import { type WorkerParts } from './runtime.js';
+import { NodeSlots, Suspects } from './slots.js';
+import { StoreRetries } from './store-retries.js';
+import { Strays } from './strays.js';
+
+/** What the app supplies: the runtime's own parts, and what its node needs beyond them. */
+export interface WorkerInput extends Omit<WorkerParts, 'createNode'> {
+  readonly store: StoreConnection;
+  /** An app can replace these four parts of the store. */
+  readonly locks: LockStore;
+  readonly schedules: ScheduleStore | undefined;
+  readonly buckets: BucketStore | undefined;
+  readonly limits: LimitStore | undefined;
+  readonly messages: ClusterMessages;
+  readonly transactions: Pick<
+    HandlerTransactions,
+    'fault' | 'openJobIds' | 'abandonAll' | 'exhaustedPool' | 'limit'
+  >;
+  /** Is `undefined` if the store has no steps. */
+  readonly waker: (ParentWaker & { readonly sweep: PeriodicTask }) | undefined;
+  /** Is `undefined` if the store keeps no tallies. */
+  readonly tally: NodeTally | undefined;
+  /** The version of this package. */
+  readonly version: string;
+  readonly createExecutor: (holdLimit: HoldLimit) => Executor;
+  readonly createBeater: () => Promise<Beater>;
+}
+
+/** The node is built when the runtime starts, because discovery has found the handlers only by then. */
+export function assembleWorker(input: WorkerInput): WorkerParts {
+  return { ...input, createNode: (logger) => assembleNode(input, logger) };
+}
+
+function assembleNode(input: WorkerInput, logger: LineLogger): WorkerNode {
+  const { store, locks, settings, handlers, messages, clock, events, debug, transactions, waker, tally } =
+    input;
+  const { jobs, queue, nodes } = store;
+  const { maxCrashRedeliveries } = settings;
+  const { graceMs } = settings.heartbeat;
+  const limitStore = unlessMissing(input.limits);
+  const bucketStore = unlessMissing(input.buckets);
+  // A node that only drains announces no handlers.
+  const runsJobs = settings.worker === true;
+  const own = runsJobs ? handlers.all() : [];
+  const annotated = runsJobs ? handlers.schedules() : [];
+  const lanes = lanesOfNode(settings, runsJobs ? handlers.lanes() : []);
+  const runnable = own.map(({ definition: { name, version } }) => ({ name, version }));
+  const faults = new FaultLog(clock, logger, events);
+  const retries = new StoreRetries(clock, faults);
+  const basics = { clock, events, debug, logger, faults, messages };
+
+  // The path of a job: the claimer fills the buckets, and the recorder empties them.
+  const wake = (): void => claimer.wake();
+  const limits = new NodeLimits({ ...basics, store: limitStore, handlers: own, wake });
+  const executor = input.createExecutor((name, key, forMs) => limits.hold(name, key, forMs));
+  const slots = new NodeSlots(settings.concurrency, lanes);
+  const suspects = new Suspects(wake);
+  const lateOutcomes = new LateOutcomes(queue, events);
+  const exchanger = exchangerOf(queue);
+  const all = new Set<WorkerBucket>();
+  const strays = new Strays({ ...basics, queue }, all);
+  const claimer = new Claimer({ ...basics, queue, exchanger, handlers, limits, suspects, strays }, all);
+  const outcomes = { limits, lateOutcomes, tally, waker };
+  const recorder = new Recorder({ ...basics, ...outcomes, store, exchanger, strays, settings }, all);
+  const running = { clock, events, ...outcomes, executor, suspects };
+  const places = { ...basics, queue, runnable, passedOver: new Throttle() };
+  const bucketParts = {
+    ...basics,
+    settings,
+    queue,
+    runnable,
+    slots,
+    limits,
+    claimer,
+    recorder,
+    running,
+    places,
+  };
+
+  // Who the node is, and which buckets it has.
+  const registration = new Registration({
+    ...basics,
+    store: nodes,
+    retries,
+    id: input.identity.nodeId(),
+    description: describeNode(input.version, settings, lanes, own, annotated),
+    isDrainedByHand: (): boolean => buckets.isDrainedByHand,
+    onRenamed: (ref): void => node.renamed(ref),
+  });
+  const beatNow = (): void => node.beatNow();
+  const buckets = new NodeBuckets(
+    { ...basics, nodes, lanes, registration, retries, claimer, recorder, strays, bucketParts, beatNow },
+    all,
+  );
+
+  // What the node does beside its jobs.
+  const scheduleStore = unlessMissing(input.schedules);
+  // If the store lacks schedules, a node with annotated ones gets the stand-in's error when it registers them.
+  const firedFrom = annotated.length > 0 ? input.schedules : scheduleStore;
+  const recurring =
+    runsJobs && firedFrom
+      ? new NodeRecurring({
+          ...basics,
+          store: firedFrom,
+          nodes,
+          locks,
+          graceMs,
+          annotated,
+          run: (job) => executor.start(job),
+        })
+      : undefined;
+  const failureLanes = failureHandlersOf(handlers.all()).map(({ lane }) => lane);
+  // One wakeup for each lane wakes every stream of it.
+  const wakeLanes = (names: readonly string[]): void => {
+    for (const lane of new Set(names)) messages.newWork(lane, rankOf('normal'), { behind: true });
+  };
+  const rescuer = new Rescuer({
+    ...basics,
+    store: nodes,
+    graceMs,
+    maxCrashRedeliveries,
+    onWork: wakeLanes,
+    onFault: (error) => void faults.failed('rescue', error),
+  });
+  // A rescue does not say which jobs of failure handlers it has inserted.
+  events.on('rescued', ({ failed }) => {
+    if (failed > 0) wakeLanes(failureLanes);
+  });
+  const laneWatch = new LaneWatch({ store: nodes, settings, handlers, clock, logger });
+  const fallback = new FallbackBuckets({
+    ...basics,
+    store: nodes,
+    host: buckets,
+    handlers: runnable,
+    lanes: laneWatch,
+    afterMs: settings.fallbackAfterMs,
+    onFault: (error) => void faults.failed('the look for lanes that nobody serves', error),
+  });
+  const awaitedEnds = new AwaitedEnds(basics);
+  const upkeep = store.upkeep?.(clock, logger);
+  const { historyMs, historyBytes, executionsMs, deadLetterMs } = settings.retention;
+  const tasks = new BackgroundTasks({
+    recurring,
+    rescuer,
+    upkeep,
+    awaitedEnds,
+    fallback: runnable.length > 0 ? fallback : undefined,
+    blocked: new BlockedLanes({
+      ...basics,
+      jobs,
+      bucketStore,
+      limitStore,
+      settings,
+      handlers,
+      limits,
+      lanes,
+      buckets,
+    }),
+    periodic: waker ? [limits.task, waker.sweep] : [limits.task],
+    createMaintenance: (ref) =>
+      new Maintenance({
+        ...basics,
+        node: ref,
+        jobs,
+        nodes,
+        locks,
+        upkeep,
+        buckets: bucketStore,
+        lanes: laneWatch,
+        schedules:
+          scheduleStore &&
+          new ScheduleSweep({ store: scheduleStore, ...settings.recurring, historyMs, logger }),
+        retention: { historyMs, historyBytes, executionMs: executionsMs, deadLetterMs },
+        maxCrashRedeliveries,
+        onError: (task, error) => void faults.failed(task, error),
+      }),
+  });
+
+  const { intake, coordinator, createBeater } = input;
+  const createVitals = (): Vitals =>
+    new Vitals({ clock, store, settings, coordinator, executor, transactions });
+  const pieces = { executor, limits, lateOutcomes, retries, registration, buckets, claimer, tasks };
+  const given = { settings, nodes, lanes, intake, transactions, createBeater, createVitals };
+  const node: WorkerNode = new WorkerNode({
+    ...basics,
+    ...pieces,
+    ...given,
+    recurring,
+    rescuer,
+    awaitedEnds,
+  });
+  queue.watchFailovers?.({
+    jobIdsInTransaction: () => transactions.openJobIds(),
+    failedOver: (failover) => node.failedOver(failover),
+  });
+  return node;
+}
+
+/** The claimer and the recorder do not wait for each other. A queue without `concurrentExchanges` gets their exchanges one at a time. */
+function exchangerOf(queue: JobQueue): Pick<JobQueue, 'exchange'> {
+  if (queue.features?.concurrentExchanges) return queue;
+  let last: Promise<unknown> = Promise.resolve();
+  return {
+    exchange(request) {
+      const answer = last.then(() => queue.exchange(request));
+      last = answer.catch(() => undefined);
+      return answer;
+    },
+  };
+}
