@@ -91,7 +91,7 @@ export class BacklogReporter {
       limits && this.#figures.backlog && (await this.#attempt('the limits are', () => this.#list(limits)));
   }
 
-  /** An app without limits pays one look into an empty table. */
+  /** An app without limits pays one read that finds nothing. */
   #list(limits: Pick<LimitStore, 'names' | 'list'>): Promise<readonly LimitInfo[]> {
     return this.#shared.get('limits', async () => ((await limits.names()).length > 0 ? limits.list() : []));
   }

@@ -150,7 +150,7 @@ export class EngineMeter implements JobMeter {
       const age = oldest.of(label, stream.priority);
       age.value = Math.max(age.value, seconds(stream.oldestDueMs) ?? 0);
     }
-    // An empty lane has no row, and must read 0 also on a process that has just taken over.
+    // An empty lane is not listed, and must read 0 also on a process that has just taken over.
     for (const { label } of this.#lanes.values()) {
       for (const priority of JOB_PRIORITIES) {
         oldest.of(label, priority);

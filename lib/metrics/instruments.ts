@@ -9,8 +9,6 @@ const OF_STREAM = ['lane', 'priority'];
 /** Never its keys, which have no bound. */
 const OF_LIMIT = ['limit'];
 
-export type Instruments = ReturnType<typeof makeInstruments>;
-
 export function makeInstruments() {
   return {
     enqueued: new Counter({

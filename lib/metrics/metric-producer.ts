@@ -1,5 +1,5 @@
 /**
- * An entry of its own that imports nothing: it is needed where the OpenTelemetry SDK is set up, before Nest and `pg` may be loaded.
+ * An entry of its own that imports nothing: it is needed where the OpenTelemetry SDK is set up, before Nest and the database driver may be loaded.
  * The shapes are those of `@opentelemetry/sdk-metrics`, which is no peer.
  *
  * @packageDocumentation

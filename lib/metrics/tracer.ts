@@ -1,6 +1,6 @@
 /**
  * Spans for enqueues and executions, and the context that a job carries from one to the other. A context comes from the caller's
- * own async context or from the job's own row, never from what is active in a loop. Of a trace that is not sampled only the ids
+ * own async context or from the stored job, never from what is active in a loop. Of a trace that is not sampled only the ids
  * are passed on, so that what the handler calls stays unsampled: the SDK is not asked for a span.
  */
 import type * as Api from '@opentelemetry/api';

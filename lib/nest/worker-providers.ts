@@ -140,30 +140,11 @@ function workerParts(injected: Injected, ports: RatchetPorts): WorkerParts {
   const tally = connection.tallies && new NodeTally(connection.tallies, realTime, events);
   const ownCoordinator = isMadeHere(ports.coordinator) ? coordinator : undefined;
   const disconnect = { close: async () => connection.disconnect?.() };
-  const resources = [
-    logs,
-    results,
-    transactions,
-    intake,
-    steps?.waker,
-    tally,
-    ownCoordinator,
-    connection,
-    disconnect,
-  ];
+  // The services may still write to the store while they close.
+  const writers = [logs, results, transactions, intake, steps?.waker, tally];
+  const resources = [...writers, ownCoordinator, connection, disconnect];
   const outages = connection.queue.features?.outages;
-  const execution = {
-    settings,
-    handlers,
-    retryPolicy,
-    clock,
-    children,
-    transactions,
-    nodeId,
-    logs,
-    events,
-    outages,
-  };
+  const execution = { settings, handlers, retryPolicy, clock, children, transactions, logs, events };
   return assembleWorker({
     ...services,
     settings,
@@ -175,7 +156,7 @@ function workerParts(injected: Injected, ports: RatchetPorts): WorkerParts {
     resources: resources.filter((resource) => resource !== undefined),
     createBeater: () => beaterOf(connection, clock, settings.heartbeat.stallMs),
     createExecutor: (holdLimit) =>
-      new Executor({ ...execution, holdLimit, steps: steps ? nodeSteps(steps) : undefined }),
+      new Executor({ ...execution, nodeId, outages, holdLimit, steps: steps ? nodeSteps(steps) : undefined }),
   });
 }
 

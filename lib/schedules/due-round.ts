@@ -29,7 +29,7 @@ export const LEASE_MS = 3_000;
 const STAND_BY_MS = 50;
 /** Schedules of one round: reading them, and writing their firings, are steps that hold the event loop. */
 const LIMIT = 250;
-/** Runs of one statement: a schedule may have a thousand to catch up on. */
+/** Runs of one request: a schedule may have a thousand to catch up on. */
 const MOST_RUNS = 1_000;
 /** After so long what was planned is fired first: many counts of middling length make nobody late. */
 const PLAN_MS = 500;
@@ -100,7 +100,7 @@ export class DueRound {
     this.#counts = new LongCounts({ ...parts, onEnded: parts.lookAgain });
   }
 
-  /** Rejects when the database did not carry out all of it; what it did is told. `signal` ends it between two statements. */
+  /** Rejects when the database did not carry out all of it; what it did is told. `signal` ends it between two requests. */
   async run(node: NodeRef, signal: AbortSignal): Promise<RoundResult> {
     const { store, clock, events, broken } = this.#parts;
     const answer = await store.due({
@@ -236,13 +236,13 @@ export class DueRound {
   }
 }
 
-/** Nothing else than a change of the schedule mends it. What a trigger refuses today it may take tomorrow. */
+/** Nothing else than a change of the schedule mends it. What the database refuses today it may take tomorrow. */
 function isOwnFault(error: unknown): boolean {
   const kind = faultKindOf(error);
   return kind === 'bad_row' || (kind === 'fatal' && !mayBeOneRow(error));
 }
 
-/** Splits firings into batches that keep a statement small. */
+/** Splits firings into batches that keep a request small. */
 function batchesOf(firings: readonly Firing[]): readonly (readonly Firing[])[] {
   const batches: Firing[][] = [];
   let room = 0;

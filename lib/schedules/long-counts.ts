@@ -18,7 +18,7 @@ export interface LongCountsParts {
   readonly planner: Pick<FiringPlanner, 'count'>;
   /** Ends all counts. */
   readonly signal: AbortSignal;
-  /** A look is worth its statement: a count has ended, or there is a place for another one. */
+  /** A look is worth its request: a count has ended, or there is a place for another one. */
   readonly onEnded: () => void;
 }
 

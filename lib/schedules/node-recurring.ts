@@ -88,7 +88,7 @@ export class NodeRecurring {
     this.#runner?.hold(held);
   }
 
-  /** No further firing and no further run. Resolves when no statement is under way. */
+  /** No further firing and no further run. Resolves when no request is under way. */
   async stop(): Promise<void> {
     this.#stopped = true;
     this.#unregister();

@@ -121,7 +121,7 @@ export class NodeSchedule {
   }
 }
 
-/** What an executor runs for an occurrence of scope `node`. It is in no table, and has no retries. */
+/** What an executor runs for an occurrence of scope `node`. It is not stored, and has no retries. */
 function nodeJob({ spec: { template }, jobName }: AnnotatedSchedule, recurrence: Recurrence): ClaimedJob {
   return {
     id: uuidv7(),

@@ -29,7 +29,7 @@ export function tellSchedule(messages: ClusterMessages, dueInMs = 0): void {
   messages.newWork(RECURRING_LANE, rankOf('normal'), dueInMs > 0 ? { dueInMs } : {});
 }
 
-/** Timers of Node may ring up to a millisecond early, and a look that comes too early is a statement for nothing. */
+/** Timers of Node may ring up to a millisecond early, and a look that comes too early is a request for nothing. */
 const LATE_MS = 1;
 
 /**

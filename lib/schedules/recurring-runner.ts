@@ -10,7 +10,7 @@ import { BrokenSchedules, OccurrenceReport } from './schedule-reports.js';
 import { type RuleCache } from './time/recurrence-rule.js';
 
 const WHERE = 'recurring schedules';
-/** So many contended rounds in a row are repeated at once. Beyond that somebody holds a row for long, and the runner backs off. */
+/** So many contended rounds in a row are repeated at once. Beyond that somebody locks a schedule for long, and the runner backs off. */
 const CONTENDED_AT_ONCE = 5;
 
 /**
@@ -188,7 +188,7 @@ export class RecurringRunner {
   }
 }
 
-/** Occurrences that one statement promotes. */
+/** Occurrences that one request promotes. */
 const MOST_PROMOTED = 500;
 /** After an answer that found none: many jobs of schedules that never wait may be ending. */
 const REST_MS = 20;
@@ -199,7 +199,7 @@ type PromoterParts = Pick<RecurringParts, 'store' | 'clock' | 'events' | 'faults
 
 /**
  * Makes jobs of occurrences that waited for a job of their schedule to end (`overlap: 'queue'`). It is woken: by the end of such a
- * job on this node, and by the database, which says when one could be made. One statement at a time; what comes meanwhile is
+ * job on this node, and by the database, which says when one could be made. One request at a time; what comes meanwhile is
  * worth one more. After one in vain it rests for a moment, since most jobs of schedules have nobody who waits for their end.
  */
 export class OccurrencePromoter {

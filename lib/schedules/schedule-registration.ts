@@ -1,4 +1,4 @@
-/** The rows of annotated schedules: written when a node starts, and swept away when no node has the annotation any more. */
+/** The records of annotated schedules: written when a node starts, and swept away when no node has the annotation any more. */
 
 import { isDeepStrictEqual } from 'node:util';
 import { ScheduleIdTakenError, ScheduleRegistrationError } from '../errors/recurring-errors.js';
@@ -26,7 +26,7 @@ export interface ScheduleRegistrationParts {
 
 /**
  * Brings what the methods of this process are annotated with to the database, before the node serves: by id, in place, and only
- * what is new or says something else. Twenty nodes that start at once come to one row each; every write says what it has seen.
+ * what is new or says something else. Twenty nodes that start at once come to one record each; every write says what it has seen.
  * It never touches schedules that were created in code.
  */
 export class ScheduleRegistration {
@@ -55,7 +55,7 @@ export class ScheduleRegistration {
   }
 
   /**
-   * After the row of the node was gone for a while: what nobody had meanwhile may be removed, and begins afresh. All others are left
+   * After the node was unregistered for a while: what nobody had meanwhile may be removed, and begins afresh. All others are left
    * alone: nodes of a newer version may have changed them.
    *
    * @throws as {@link ScheduleRegistration.register}.
@@ -133,7 +133,7 @@ function shownIds(ids: readonly string[]): string {
 }
 
 /**
- * What registering an annotation writes over the row that stands; undefined: nothing, it says the same. Pure.
+ * What registering an annotation writes over the stored schedule; undefined: nothing, it says the same. Pure.
  *
  * When it is due next is left as it is unless its times are others: what a deploy or an outage passed over is seen by whoever
  * fires next, and nothing runs because of a deploy. What did not run for a while (removed, disabled, broken) begins afresh.

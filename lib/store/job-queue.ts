@@ -34,7 +34,7 @@ export interface JobQueue {
   insertClaimed?(bucket: BucketRef, jobs: readonly NewJob[]): Promise<readonly ClaimedJob[]>;
   /** Finds the oldest job that a node could claim, so that its claims can start at a cursor. It is only for speed. */
   probe?(request: ProbeRequest): Promise<ProbeAnswer>;
-  /** Finds due jobs at the front of a lane that the node has no handler for. */
+  /** Finds due jobs at the front of a lane that the node has no handler for. Without it, a claim must skip any number of them. */
   foreign?(request: ForeignRequest): Promise<readonly ForeignStream[]>;
   /** Sets who is notified when the database has crashed or failed over. A store that cannot lose commits does not need it. */
   watchFailovers?(watcher: FailoverWatcher): void;

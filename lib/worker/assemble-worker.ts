@@ -15,13 +15,14 @@ import { FaultLog } from '../store/fault-log.js';
 import { type JobQueue } from '../store/job-queue.js';
 import { type LimitStore } from '../store/limit-store.js';
 import { type LockStore } from '../store/lock-store.js';
+import { type NodeRef } from '../store/membership.js';
 import { unlessMissing } from '../store/missing-part.js';
 import { type ScheduleStore } from '../store/schedule-store.js';
 import { type StoreConnection } from '../store/store.js';
 import { type LineLogger } from '../support/logging/line-logger.js';
 import { Throttle } from '../support/logging/throttle.js';
 import { type PeriodicTask } from '../support/timing/periodic-task.js';
-import { WorkerBucket } from './bucket.js';
+import { WorkerBucket, type BucketOptions } from './bucket.js';
 import { FallbackBuckets } from './buckets/fallback-buckets.js';
 import { Rescuer } from './buckets/rescuer.js';
 import { Claimer } from './claimer.js';
@@ -32,7 +33,6 @@ import { type Beater } from './heartbeat/beater.js';
 import { LateOutcomes } from './late-outcomes.js';
 import { Maintenance } from './maintenance/maintenance.js';
 import { NodeLimits } from './node-limits.js';
-import { BackgroundTasks } from './node/background-tasks.js';
 import { BlockedLanes } from './node/blocked-lanes.js';
 import { NodeBuckets } from './node/node-buckets.js';
 import { type NodeTally } from './node/node-tally.js';
@@ -105,20 +105,11 @@ function assembleNode(input: WorkerInput, logger: LineLogger): WorkerNode {
   const claimer = new Claimer({ ...basics, queue, exchanger, handlers, limits, suspects, strays }, all);
   const outcomes = { limits, lateOutcomes, tally, waker };
   const recorder = new Recorder({ ...basics, ...outcomes, store, exchanger, strays, settings }, all);
+  const bucketParts = { ...basics, settings, queue, runnable, slots, limits, claimer, recorder };
   const running = { clock, events, ...outcomes, executor, suspects };
   const places = { ...basics, queue, runnable, passedOver: new Throttle() };
-  const bucketParts = {
-    ...basics,
-    settings,
-    queue,
-    runnable,
-    slots,
-    limits,
-    claimer,
-    recorder,
-    running,
-    places,
-  };
+  const createBucket = (options: BucketOptions) =>
+    new WorkerBucket({ ...bucketParts, running, places }, options);
 
   // Who the node is, and which buckets it has.
   const registration = new Registration({
@@ -132,7 +123,7 @@ function assembleNode(input: WorkerInput, logger: LineLogger): WorkerNode {
   });
   const beatNow = (): void => node.beatNow();
   const buckets = new NodeBuckets(
-    { ...basics, nodes, lanes, registration, retries, claimer, recorder, strays, bucketParts, beatNow },
+    { ...basics, nodes, lanes, registration, retries, claimer, recorder, createBucket, beatNow },
     all,
   );
 
@@ -179,58 +170,41 @@ function assembleNode(input: WorkerInput, logger: LineLogger): WorkerNode {
     afterMs: settings.fallbackAfterMs,
     onFault: (error) => void faults.failed('the look for lanes that nobody serves', error),
   });
-  const awaitedEnds = new AwaitedEnds(basics);
+  const watched = { jobs, bucketStore, limitStore, settings, handlers, limits, lanes, buckets };
   const upkeep = store.upkeep?.(clock, logger);
   const { historyMs, historyBytes, executionsMs, deadLetterMs } = settings.retention;
-  const tasks = new BackgroundTasks({
-    recurring,
-    rescuer,
-    upkeep,
-    awaitedEnds,
-    fallback: runnable.length > 0 ? fallback : undefined,
-    blocked: new BlockedLanes({
+  const createMaintenance = (ref: NodeRef): Maintenance =>
+    new Maintenance({
       ...basics,
+      node: ref,
       jobs,
-      bucketStore,
-      limitStore,
-      settings,
-      handlers,
-      limits,
-      lanes,
-      buckets,
-    }),
-    periodic: waker ? [limits.task, waker.sweep] : [limits.task],
-    createMaintenance: (ref) =>
-      new Maintenance({
-        ...basics,
-        node: ref,
-        jobs,
-        nodes,
-        locks,
-        upkeep,
-        buckets: bucketStore,
-        lanes: laneWatch,
-        schedules:
-          scheduleStore &&
-          new ScheduleSweep({ store: scheduleStore, ...settings.recurring, historyMs, logger }),
-        retention: { historyMs, historyBytes, executionMs: executionsMs, deadLetterMs },
-        maxCrashRedeliveries,
-        onError: (task, error) => void faults.failed(task, error),
-      }),
-  });
+      nodes,
+      locks,
+      upkeep,
+      buckets: bucketStore,
+      lanes: laneWatch,
+      schedules:
+        scheduleStore &&
+        new ScheduleSweep({ store: scheduleStore, ...settings.recurring, historyMs, logger }),
+      retention: { historyMs, historyBytes, executionMs: executionsMs, deadLetterMs },
+      maxCrashRedeliveries,
+      onError: (task, error) => void faults.failed(task, error),
+    });
 
   const { intake, coordinator, createBeater } = input;
-  const createVitals = (): Vitals =>
-    new Vitals({ clock, store, settings, coordinator, executor, transactions });
-  const pieces = { executor, limits, lateOutcomes, retries, registration, buckets, claimer, tasks };
-  const given = { settings, nodes, lanes, intake, transactions, createBeater, createVitals };
+  const membership = { nodes, settings, lanes, registration, retries, buckets, createBeater };
+  const work = { claimer, executor, limits, lateOutcomes, intake, transactions };
+  const background = { recurring, rescuer, upkeep, createMaintenance, sweep: waker?.sweep };
   const node: WorkerNode = new WorkerNode({
     ...basics,
-    ...pieces,
-    ...given,
-    recurring,
-    rescuer,
-    awaitedEnds,
+    ...membership,
+    ...work,
+    ...background,
+    strayWatch: strays.watch,
+    fallback: runnable.length > 0 ? fallback : undefined,
+    awaitedEnds: new AwaitedEnds(basics),
+    blocked: new BlockedLanes({ ...basics, ...watched }),
+    createVitals: () => new Vitals({ clock, store, settings, coordinator, executor, transactions }),
   });
   queue.watchFailovers?.({
     jobIdsInTransaction: () => transactions.openJobIds(),

@@ -3,7 +3,7 @@
  *
  *     claimer → buffer → running → outbox → recorder
  *
- * Its states, in memory (its row says `active` in the first two, and `completing` or later in the third):
+ * Its states, in memory (the store says `active` in the first two, and `completing` or later in the third):
  *
  * - `serving`: it is claimed into, and a slot that comes free starts the next job of its buffer.
  * - `held`: no heartbeat of the node was acknowledged within the grace. Nothing is claimed, or started from the buffer, until one is;
@@ -75,7 +75,7 @@ export interface BucketOptions {
 
 export class WorkerBucket {
   readonly ref: BucketRef;
-  /** Its row in the database, and the status that this node gave it. */
+  /** Its record in the store, and the status that this node gave it. */
   readonly row: Bucket;
   readonly isFallback: boolean;
   readonly slots: BucketSlots;

@@ -152,7 +152,7 @@ export class Claimer extends Loop {
     if (bucket.isAsking) return Infinity;
     if (claimFailures.waitMs(nowMs) > 0) return claimFailures.waitMs(nowMs);
     if (bucket.unsure) {
-      // On the service connection, for which the other buckets need not wait.
+      // Not awaited, because the other buckets need not wait for it.
       void this.parts.strays.adopt(bucket);
       return Infinity;
     }

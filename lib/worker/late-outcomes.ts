@@ -15,7 +15,7 @@ export function lateOf({ id, claimSeq, outcome, error }: Settlement): LateOutcom
 }
 
 /**
- * Notes what a handler said after its claim was closed without it: in its own execution row and nothing else. Best effort, away from
+ * Notes what a handler said after its claim was closed without it: in its own execution and nothing else. Best effort, away from
  * the hot path; the job's truth is recorded already. One at a time, so that hundreds of them keep nothing else waiting for the connection.
  */
 export class LateOutcomes {

@@ -2,8 +2,8 @@
  * What has ended in a bucket and is not durable yet, and the last progress of what runs. An outcome leaves only by an answer of the
  * database: recorded, or lost to a newer claim. Nearly all go with the next batch, and that is it. The others:
  *
- * - *Skipped*: somebody holds its row. It travels again; after five times it goes apart, in a statement that waits.
- * - *Refused*: its batch failed for one of its rows, and is halved until that row stands alone. If the fault may pass, the outcome
+ * - *Skipped*: somebody has locked its job. It travels again; after five times it goes apart, in a request that waits.
+ * - *Refused*: its batch failed for one of its outcomes, and is halved until that outcome stands alone. If the fault may pass, the outcome
  *   *rests* between further tries. Then it becomes a failure that says why. If even that is refused it is *parked*, and tried every minute.
  *   An outcome for which the server lacks resources rests for as long as that lasts, and never becomes a failure.
  *
@@ -29,12 +29,12 @@ const MOST_PARKED = 1_000;
 /** A batch carries at most so much of results, errors and progress, unless a single one is larger. */
 export const MOST_SENT_BYTES = 1_000_000;
 export const SKIPS_BEFORE_WAITING = 5;
-/** A wait for locked rows that was in vain is not repeated before this; meanwhile they are tried at this pace. */
+/** A wait for locked jobs that was in vain is not repeated before this; meanwhile they are tried at this pace. */
 const WAIT_AGAIN_MS = 30_000;
 const WHILE_HELD: RetryPace = { firstMs: 20, mostMs: 1_000, jitter: 0 };
 /** How often an outcome is sent alone, and refused by a fault that may pass, before it counts as unrecordable. */
 const TRIES_ALONE = 5;
-/** How long it is tried while the fault may be everybody's: a locked partition, a broken trigger. */
+/** How long it is tried while the fault may be everybody's: a lock on all history, or a broken rule of the database. */
 const WITHOUT_PROOF_MS = 5 * 60_000;
 /** With the result, then without it, then without the reason. */
 const REFUSALS_BEFORE_PARKING = 2;
@@ -90,7 +90,7 @@ interface Refusals {
 }
 
 export interface Batch {
-  /** `split`: a part of one that failed for one of its rows. `locked`: skipped too often. */
+  /** `split`: a part of one that failed for one of its outcomes. `locked`: skipped too often. */
   readonly kind: 'usual' | 'split' | 'locked';
   /** Each job once, because answers are by job id. */
   readonly outcomes: readonly Outcome[];
@@ -219,18 +219,18 @@ export class Outbox {
     if (!outcome.refused || !this.#stuck.delete(outcome)) this.#discount(outcome);
   }
 
-  /** A statement with these outcomes went through. */
+  /** A request with these outcomes went through. */
   passed(outcomes: readonly Outcome[]): void {
     if (this.#apart.length === 0 && this.#resting.size === 0) return;
     this.#passed += 1;
     for (const { settlement } of outcomes) this.#passedAt.set(sortOf(settlement), this.#passed);
   }
 
-  /** Somebody held their rows. */
+  /** Somebody had locked their jobs. */
   skipped(outcomes: readonly Outcome[], nowMs: number): void {
     if (outcomes.length === 0) return;
     const locked: Outcome[] = [];
-    // One wait at a time: each keeps the service connection for seconds.
+    // One wait at a time: each keeps a connection for seconds.
     const mayWait =
       nowMs >= this.#waitAgainMs && ![...this.#apart, ...this.#sent].some(({ kind }) => kind === 'locked');
     for (const outcome of outcomes) {
@@ -247,7 +247,7 @@ export class Outbox {
     this.#waitAgainMs = nowMs + WAIT_AGAIN_MS;
   }
 
-  /** It failed for no fault of its rows. */
+  /** It failed for no fault of its outcomes. */
   putBack({ kind, outcomes, progress }: Batch): void {
     if (kind === 'split') this.#sendApart(outcomes);
     else this.#fresh = [...outcomes, ...this.#fresh];
@@ -263,7 +263,7 @@ export class Outbox {
   }
 
   /**
-   * It was refused alone, by a fault that may pass. False: its tries are used up. A fault that `mayBeGeneral` counts as the row's own
+   * It was refused alone, by a fault that may pass. False: its tries are used up. A fault that `mayBeGeneral` counts as the outcome's own
    * once an outcome of the same sort has been recorded beside it.
    */
   rest(outcome: Outcome, mayBeGeneral: boolean, nowMs: number): boolean {
@@ -281,7 +281,7 @@ export class Outbox {
   waitForServer(outcome: Outcome, nowMs: number): void {
     const refused = this.#refusalsOf(outcome);
     refused.serverFaults += 1;
-    // The time of the server's trouble must not count against the row when another fault follows.
+    // The time of the server's trouble must not count against the outcome when another fault follows.
     refused.tries = 0;
     refused.firstTryMs = undefined;
     this.#restUntil(outcome, nowMs + faultDelayMs(refused.serverFaults));
@@ -305,7 +305,7 @@ export class Outbox {
     return false;
   }
 
-  /** The bucket goes: locked rows are waited for, and a job whose outcome is refused is given back, to run again elsewhere. */
+  /** The bucket goes: locked jobs are waited for, and a job whose outcome is refused is given back, to run again elsewhere. */
   beginLastFlush(): void {
     this.#lastFlush = true;
     for (const outcome of this.#parked.keys()) outcome.settlement = givenBack(outcome.job);
@@ -374,7 +374,7 @@ export class Outbox {
   }
 }
 
-/** Outcomes of one sort are written to the same tables. */
+/** Outcomes of one sort are written to the same places. */
 function sortOf({ outcome, drop }: Settlement): string {
   return drop ? 'dropped' : outcome;
 }

@@ -21,10 +21,10 @@ import { type Batch, type Outcome, PARKED_MS } from './outbox.js';
 import { tellLost, tellSettled, type ParentWaker } from './running.js';
 import { type Strays } from './strays.js';
 
-/** After so many failures in a row the rows are suspected, whatever the fault says of itself. */
+/** After so many failures in a row the outcomes are suspected, whatever the fault says of itself. */
 const FAILURES_BEFORE_SUSPICION = 4;
-/** A statement that took this long may have inserted jobs behind a claim that has passed their due time. */
-const SLOW_STATEMENT_MS = 100;
+/** A request that took this long may have inserted jobs behind a claim that has passed their due time. */
+const SLOW_EXCHANGE_MS = 100;
 /** The fault that stands while an outcome is refused in every form. */
 const STUCK = 'recording of an outcome';
 
@@ -51,7 +51,7 @@ export interface RecorderParts {
  * It must never drop an outcome for which the database has not answered, nor let one that is refused hold up the others.
  */
 export class Recorder extends Loop {
-  /** Those whose batch is on the service connection, and comes before their next. */
+  /** Those whose batch is sent beside the rounds, and comes before their next. */
   readonly #away = new Set<WorkerBucket>();
 
   constructor(
@@ -120,7 +120,7 @@ export class Recorder extends Loop {
     }
   }
 
-  /** A handler that stops at its signal has usually ended by now, and then its outcome frees its permits without a further statement. */
+  /** A handler that stops at its signal has usually ended by now, and then its outcome frees its permits without a further request. */
   #keepingPermits(outcome: Outcome, settlement: Settlement): Settlement {
     const keepPermitsMs = this.parts.settings.permitGraceMs;
     if (!outcome.isHandlerRunning || !outcome.job.turns || keepPermitsMs === 0) return settlement;
@@ -140,7 +140,7 @@ export class Recorder extends Loop {
       else if (!lost.has(id)) this.#recorded(bucket, outcome, answer);
       else if (outcome.commit !== 'looked_up') this.#lost(bucket, outcome);
       else {
-        // It may have lost to itself: the statement whose reply was lost may have been committed after the look.
+        // It may have lost to itself: the request whose reply was lost may have been committed after the look.
         outcome.commit = 'unknown';
         again.push(outcome);
       }
@@ -231,10 +231,10 @@ export class Recorder extends Loop {
       bucket.dueAgain(undefined);
   }
 
-  /** Their jobs are inserted by the statement that buries a job, so that no intake tells of them. */
+  /** Their jobs are inserted by the request that buries a job, so that no intake tells of them. */
   #wakeFailureHandlers(jobs: ExchangeAnswer['spawned'], tookMs: number): void {
     const streams = new Map(jobs.map((job) => [`${job.priority}${job.lane}`, job]));
-    const hint = tookMs > SLOW_STATEMENT_MS ? { behind: true } : {};
+    const hint = tookMs > SLOW_EXCHANGE_MS ? { behind: true } : {};
     for (const { lane, priority } of streams.values()) this.parts.messages.newWork(lane, priority, hint);
   }
 
@@ -244,7 +244,7 @@ export class Recorder extends Loop {
     const kind = faultKindOf(error);
     recordFailures.failed('exchange', error, this.parts.clock.monotonicMs(), kind === 'bad_row');
     if (kind === 'unknown') for (const outcome of outcomes) outcome.commit = 'unknown';
-    if (!(await this.#isFaultOfRows(bucket, batch, error))) return outbox.putBack(batch);
+    if (!(await this.#isFaultOfOutcomes(bucket, batch, error))) return outbox.putBack(batch);
     // Each step brings an outcome nearer to its end, and the others wait meanwhile. Progress is not worth a second try.
     recordFailures.endWait();
     const [only] = outcomes;
@@ -254,10 +254,10 @@ export class Recorder extends Loop {
   }
 
   /**
-   * A trigger may raise any SQLSTATE, so the code does not tell a refused row from a database that refuses everything. A statement
-   * without rows does. Mends on the way what can be mended.
+   * A database's own rules may raise any error, so the error does not say whether one outcome or everything is refused. An empty
+   * exchange does. The store first repairs what it can.
    */
-  async #isFaultOfRows(bucket: WorkerBucket, batch: Batch, error: unknown): Promise<boolean> {
+  async #isFaultOfOutcomes(bucket: WorkerBucket, batch: Batch, error: unknown): Promise<boolean> {
     const { exchanger, clock } = this.parts;
     const kind = faultKindOf(error);
     if (kind === 'bad_row') return true;
@@ -308,7 +308,7 @@ function settlementOf({ settlement, job, beganMs }: Outcome, nowMs: number): Set
   return job.begun || beganMs === undefined ? settlement : { ranMs: nowMs - beganMs, ...settlement };
 }
 
-/** To wait for locked rows, or to look up an unknown commit. */
+/** To wait for locked jobs, or to look up an unknown commit. */
 function needsService({ outbox }: WorkerBucket, { kind, outcomes }: Batch): boolean {
   return kind === 'locked' || outbox.isLastFlush || outcomes.some(({ commit }) => commit === 'unknown');
 }

@@ -74,7 +74,7 @@ const NOT_CLOSED_MS = 5_000;
  * `onModuleDestroy`.
  *
  * Shutdown, in order, each step logged: no further claims; own timers stop; enqueued jobs are saved; running executions may
- * finish within the timeout; what is left is given back uncharged; then its signals are aborted; the node's rows are removed;
+ * finish within the timeout; what is left is given back uncharged; then its signals are aborted; the node is unregistered;
  * connections close. Every method tolerates being called twice, too early, or during another.
  */
 export class RatchetRuntime
@@ -173,7 +173,7 @@ export class RatchetRuntime
    * nothing. When the database is away it returns after the first failed try and goes on in the background: the application
    * must be able to boot and to say so. Called in an `onApplicationBootstrap` hook, it lets jobs run before the other hooks have ended.
    *
-   * @throws what the database says when no waiting mends it (a missing grant, a dropped table).
+   * @throws what the database says when no waiting mends it (such as a missing permission).
    */
   start(): Promise<void> {
     this.#parts.boot.end();

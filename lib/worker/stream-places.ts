@@ -1,7 +1,7 @@
 /**
  * Where in its streams the claims of a bucket start. As a rule at their heads; but two things may lie there that each claim would have
  * to walk over: dead index entries ({@link Floors}), and jobs for other nodes ({@link PassOver}). Those two only reckon;
- * {@link StreamPlaces} asks the database for them, on the service connection, away from the hot path.
+ * {@link StreamPlaces} asks the database for them, away from the hot path.
  */
 
 import { isDeepStrictEqual } from 'node:util';
@@ -67,7 +67,7 @@ interface Stream {
  * - `quiet`: no floor. After claims that found work, a probe reads up to the last claimed place; fast means that nothing is pinned.
  * - `slow`: one slow probe.
  * - `floored`: two slow probes. Claims start at the floor and take it along; probes go on, idle or not, and lower the floor
- *   to any row that they find behind it. Only a fast probe drops the floor: the hot path never does, because under a
+ *   to any job that they find behind it. Only a fast probe drops the floor: the hot path never does, because under a
  *   trickle every answer is short and dropping it would bring the long walk back at each claim.
  */
 export class Floors {
@@ -97,7 +97,7 @@ export class Floors {
         this.#streams.set(priority, { noted: place, floor: undefined, high: undefined, slowInRow: 0 });
       else {
         stream.noted = place;
-        // A claim that left before the floor was lowered has not seen the row for which it was lowered.
+        // A claim that left before the floor was lowered has not seen the job for which it was lowered.
         if (stream.floor !== undefined && used.generation === this.#generation) stream.floor = place;
       }
     }
@@ -229,7 +229,7 @@ export class PassOver {
     return this.#places;
   }
 
-  /** Rows that a claim must read, beyond what it wants, to come to ours. */
+  /** Jobs that a claim must read, beyond what it wants, to come to ours. */
   get hidden(): number {
     return this.#hidden;
   }
@@ -321,13 +321,13 @@ export class StreamPlaces {
     this.#lookAlarm = new Alarm(parts.clock);
   }
 
-  /** Where the next claim starts, and how many rows it may have to read past. */
+  /** Where the next claim starts, and how many jobs it may have to read past. */
   inUse(): FloorsInUse & Pick<ExchangeRequest, 'floorIds' | 'readPast' | 'readAll'> {
     const { floors: own, generation } = this.#floors.inUse();
     const floors = { ...own, ...this.#passOver.places(this.#nowMs()) };
     const floorIds: Partial<Record<PriorityRank, string>> = {};
     for (const [priority, last] of this.#lastClaimed) {
-      // Until a probe has found a row behind the floor.
+      // Until a probe has found a job behind the floor.
       if (this.#isClear && last.place === own[priority] && last.generation === generation)
         floorIds[priority] = last.id;
     }
@@ -384,7 +384,7 @@ export class StreamPlaces {
       const changes = this.#floors.probed(probe, answer, this.#nowMs());
       events.emit('probe', { bucket, lane, streams: probe.streams.length, tookMs: answer.tookMs });
       for (const change of changes) events.emit('floor', { bucket, lane, ...change });
-      // A row may also lie behind a floor by its id alone.
+      // A job may also lie behind a floor by its id alone.
       const behind = Object.keys(answer.oldest).some((priority) => priority in this.#floors.inUse().floors);
       if (behind || changes.some(({ change }) => change !== 'raised')) this.onChange();
     } catch (error) {

@@ -159,7 +159,7 @@ class IntervalRule implements RecurrenceRule {
   }
 }
 
-/** Below it a loop in the handler is the better tool: each occurrence is a row. */
+/** Below it a loop in the handler is the better tool: each occurrence is a stored job. */
 const MIN_EVERY_MS = 1_000;
 /** Ten years of 365 days. */
 const MAX_EVERY_MS = 10 * 365 * 86_400_000;

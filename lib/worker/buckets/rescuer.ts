@@ -33,7 +33,7 @@ const STUCK_LINE_EVERY_MS = 60_000;
 
 /**
  * Takes back the work of nodes that stopped, when a heartbeat has seen that there is some. One round at a time; a call during
- * one asks for another. Every healthy node may do it at once: the store gives each bucket to one of them, and leaves one with rows
+ * one asks for another. Every healthy node may do it at once: the store gives each bucket to one of them, and leaves one with jobs
  * that could not be taken back alone for a while.
  */
 export class Rescuer {
@@ -60,7 +60,7 @@ export class Rescuer {
     return this.#round;
   }
 
-  /** Ends a round between two statements. What is left is for the next node. */
+  /** Ends a round between two requests. What is left is for the next node. */
   async stop(): Promise<void> {
     this.#stopping.abort();
     await this.#round;

@@ -470,8 +470,8 @@ export class ExecutionProgress {
   }
 
   /**
-   * Stops the reports until the returned function is called. Above READ COMMITTED, a report changes the job's row under the transaction of
-   * the handler or step, and makes its last statement fail.
+   * Stops the reports until the returned function is called. A report changes the job, so a handler's or step's transaction that
+   * reads from a snapshot would fail at its last write.
    */
   hold(): () => void {
     this.#holdCount += 1;

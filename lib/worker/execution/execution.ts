@@ -181,8 +181,8 @@ type BodyEnd = { readonly result: unknown } | { readonly error: unknown };
  *
  * Whatever the body does once it is no longer `open` is a late outcome. The slot is free when the body ends, not before.
  *
- * In a transaction a success is settled by the transaction's own last statement: while that may be under way (`commit` is
- * `pending`) nothing cuts the execution off any more, and the row's lock decides. Until then the body counts as running, since what
+ * In a transaction a success is settled by the transaction's own last write: while that may be under way (`commit` is
+ * `pending`) nothing cuts the execution off any more, and the job's lock decides. Until then the body counts as running, since what
  * it left behind is waited for. Everything else rolls back first, and is then settled as ever; what is aborted or timed out is
  * rolled back at once, however long its body goes on: it must not keep its locks from the next execution.
  */
@@ -585,7 +585,7 @@ export class Execution {
       : this.#outcome.failed(error);
   }
 
-  /** For the closed execution row; the job is past it, so nobody is asked for a retry. */
+  /** For the closed execution; the job is past it, so nobody is asked for a retry. */
   #late(end: BodyEnd): LateOutcome {
     const { job } = this;
     const claim = { jobId: job.id, claimSeq: job.claimSeq };

@@ -1,5 +1,5 @@
 /**
- * The children that a transactional handler enqueues. They are committed with its rows, so one that is refused must not be
+ * The children that a transactional handler enqueues. They are committed with its writes, so one that is refused must not be
  * missed: unless the handler itself looks for the refusal (it awaits the promise, or catches on it), its execution fails.
  */
 export class HandlerChildren {

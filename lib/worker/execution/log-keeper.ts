@@ -49,7 +49,7 @@ const PATIENCE_MS = { read: 2_000, close: 250 };
 const LONGEST_LINE_BYTES = 16_000;
 /** What a line weighs beside its message, about. */
 const LINE_BYTES = 250;
-/** One statement. */
+/** One request. */
 const BATCH = { executions: 250, bytes: 1_000_000 };
 /** Beyond `tight` an execution keeps its last line only; beyond `full` none is taken. */
 const MEMORY_BYTES = { tight: 16_000_000, full: 32_000_000 };
@@ -160,7 +160,7 @@ export class LogKeeper {
     return true;
   }
 
-  /** Not in the statement that records the success: jobs without logs and steps would pay for it. */
+  /** Not in the request that records the success: jobs without logs and steps would pay for it. */
   deleteAfterSuccess(jobName: string, what: keyof Leftovers): void {
     if (this.#dropping.size === 0) {
       this.parts.events.on('settled', ({ jobId, name, outcome }) => {

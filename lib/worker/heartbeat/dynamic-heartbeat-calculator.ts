@@ -13,7 +13,7 @@ export interface HeartbeatLimits {
   readonly graceMs: number;
 }
 
-/** The shortest wait that is worth a statement, unless the grace is short. */
+/** The shortest wait that is worth a request, unless the grace is short. */
 const SHORTEST_MS = 5_000;
 /** The shortest grace that the options accept. */
 const LEAST_GRACE_MS = 1_000;

@@ -98,7 +98,7 @@ export class Maintenance {
     }
   }
 
-  /** No statement of ours removes a bucket that holds jobs, and no other look would ever find them. */
+  /** No request of ours removes a bucket that holds jobs, and no other look would ever find them. */
   async #orphans(signal: AbortSignal): Promise<void> {
     const { nodes, events, logger, maxCrashRedeliveries } = this.#parts;
     const report = await nodes.rescueOrphans(maxCrashRedeliveries, signal);

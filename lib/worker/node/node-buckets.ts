@@ -11,11 +11,10 @@ import { Throttle } from '../../support/logging/throttle.js';
 import { type PlannedBucket, type ServedLane } from '../../settings/lanes.js';
 import { type BucketRef, type NodeRef } from '../../store/job-store.js';
 import { Alarm, Waiters, type Clock } from '../../support/timing/clock.js';
-import { WorkerBucket, type BucketParts } from '../bucket.js';
+import { type WorkerBucket, type BucketOptions } from '../bucket.js';
 import { type Claimer } from '../claimer.js';
 import { type Recorder } from '../recorder.js';
 import { type StoreRetries } from '../store-retries.js';
-import { type Strays } from '../strays.js';
 import { type OtherProcess, type Registration } from './registration.js';
 
 /** A node that is drained by hand asks so often at most whether it still is. */
@@ -28,8 +27,7 @@ export interface NodeBucketsParts {
   readonly retries: StoreRetries;
   readonly claimer: Claimer;
   readonly recorder: Recorder;
-  readonly strays: Strays;
-  readonly bucketParts: BucketParts;
+  readonly createBucket: (options: BucketOptions) => WorkerBucket;
   /** Its answer says whether the node is drained by hand. */
   readonly beatNow: () => void;
   readonly messages: ClusterMessages;
@@ -52,7 +50,7 @@ interface Place extends PlannedBucket {
 export class NodeBuckets implements FallbackHost {
   /** Opened, and not claimed into: the app still boots, or the node leaves. */
   readonly #unused = new Map<Bucket, Place>();
-  /** Those that have ended, until their rows are gone. */
+  /** Those that have ended, until the store has removed them. */
   readonly #retiring = new Set<WorkerBucket>();
   /** Openings, moves and removals that a leave waits for. */
   readonly #pending = new Set<Promise<unknown>>();
@@ -95,7 +93,6 @@ export class NodeBuckets implements FallbackHost {
     for (const [row, place] of this.#unused) this.#use(row, place);
     this.#unused.clear();
     this.parts.claimer.listen();
-    this.parts.strays.watch.start();
   }
 
   /** While no heartbeat of the node is acknowledged. */
@@ -117,12 +114,7 @@ export class NodeBuckets implements FallbackHost {
     this.#endWaitForUndrain();
   }
 
-  /** Stops the periodic search for strays. */
-  stopWatch(): Promise<void> {
-    return this.parts.strays.watch.stop();
-  }
-
-  /** Removes the rows. False: what some bucket holds could not be recorded, and waits for whoever rescues it. */
+  /** Removes the buckets from the store. False: what some bucket holds could not be recorded, and waits for whoever rescues it. */
   async leave(): Promise<boolean> {
     await Promise.allSettled(this.#pending);
     this.#stopLoops();
@@ -170,7 +162,7 @@ export class NodeBuckets implements FallbackHost {
     const bucket = this.all.find((one) => one.row === row);
     if (!bucket || bucket.hasEnded) return;
     bucket.finish();
-    // While its row says `active`, nobody else makes a bucket for what it serves.
+    // While the store says `active`, nobody else makes a bucket for what it serves.
     const complete = async (): Promise<unknown> => row.status !== 'active' || row.moveTo('completing');
     const completed = retries.logged(
       'end of a bucket',
@@ -217,7 +209,7 @@ export class NodeBuckets implements FallbackHost {
 
   /** Without a place it is a fallback bucket, which claims nothing ahead and has no successor. */
   #use(row: Bucket, place: Place | undefined): void {
-    const bucket: WorkerBucket = new WorkerBucket(this.parts.bucketParts, {
+    const bucket: WorkerBucket = this.parts.createBucket({
       row,
       isFallback: !place,
       bufferSize: place?.bufferSize ?? 0,

@@ -4,7 +4,10 @@ import { type DebugPoints, type EngineEvents } from '../../events/engine-events.
 import { type NodeRecurring } from '../../schedules/node-recurring.js';
 import { type WorkerSettings } from '../../settings/worker-settings.js';
 import { type NodeRegistry } from '../../store/node-registry.js';
+import { type StoreUpkeep } from '../../store/store-upkeep.js';
 import { type Clock } from '../../support/timing/clock.js';
+import { type PeriodicTask } from '../../support/timing/periodic-task.js';
+import { type FallbackBuckets } from '../buckets/fallback-buckets.js';
 import { NO_DRAIN_CAUSES, rescuedLine, taken, tellRescued, type Rescuer } from '../buckets/rescuer.js';
 import { type Claimer } from '../claimer.js';
 import { type Executor } from '../execution/execution.js';
@@ -17,9 +20,10 @@ import { type FaultLog } from '../../store/fault-log.js';
 import { type Failover, type NodeRef } from '../../store/job-store.js';
 import { type WorkerBucket } from '../bucket.js';
 import { type LateOutcomes } from '../late-outcomes.js';
+import { type Maintenance } from '../maintenance/maintenance.js';
 import { type NodeLimits } from '../node-limits.js';
 import { NodeStopping, type StoreRetries } from '../store-retries.js';
-import { type BackgroundTasks } from './background-tasks.js';
+import { type BlockedLanes } from './blocked-lanes.js';
 import { type NodeBuckets } from './node-buckets.js';
 import { type Registration } from './registration.js';
 import { bucketSnapshot, laneSnapshot, type NodeReport } from './snapshot.js';
@@ -43,14 +47,21 @@ export interface WorkerNodeParts {
   readonly retries: StoreRetries;
   readonly buckets: NodeBuckets;
   readonly claimer: Claimer;
+  readonly strayWatch: PeriodicTask;
   readonly executor: Executor;
   readonly limits: NodeLimits;
   readonly lateOutcomes: LateOutcomes;
-  readonly tasks: BackgroundTasks;
   /** Is `undefined` on a node that runs no jobs, or whose store has no schedules. */
   readonly recurring: NodeRecurring | undefined;
   readonly rescuer: Rescuer;
   readonly awaitedEnds: AwaitedEnds;
+  readonly blocked: BlockedLanes;
+  /** Is `undefined` on a node without handlers. */
+  readonly fallback: FallbackBuckets | undefined;
+  readonly upkeep: StoreUpkeep | undefined;
+  /** Wakes jobs whose signal or batch nobody has announced. Is `undefined` if the store has no steps. */
+  readonly sweep: PeriodicTask | undefined;
+  readonly createMaintenance: (node: NodeRef) => Maintenance;
   readonly intake: WorkerIntake;
   readonly transactions: Pick<HandlerTransactions, 'fault' | 'abandonAll'>;
   readonly createBeater: () => Promise<Beater>;
@@ -70,6 +81,7 @@ export interface WorkerNodeParts {
  */
 export class WorkerNode {
   readonly lanes: readonly ServedLane[];
+  #maintenance: Maintenance | undefined;
   #beater: Beater | undefined;
   #heartbeat: Heartbeat | undefined;
   #unregister: (() => void) | undefined;
@@ -113,6 +125,7 @@ export class WorkerNode {
     const heartbeat = this.#heartbeat;
     const buckets = this.parts.buckets.all.map(bucketSnapshot);
     const hung = executor.stragglers.report();
+    const blocked = this.parts.blocked.report();
     const transactions = this.parts.transactions.fault;
     return {
       node: ref && { id: ref.id, epoch: ref.epoch },
@@ -125,7 +138,8 @@ export class WorkerNode {
         heartbeat: heartbeat.report(),
         eventLoop: { ...heartbeat.eventLoop(), stallLimitMs: settings.heartbeat.stallMs },
       }),
-      ...this.parts.tasks.report(),
+      ...(blocked.length > 0 && { blocked }),
+      ...this.parts.upkeep?.report?.(),
     };
   }
 
@@ -157,10 +171,11 @@ export class WorkerNode {
     const { intake, messages } = this.parts;
     this.#state = 'serving';
     this.parts.buckets.serve();
+    this.parts.strayWatch.start();
     intake.offerTo(this.parts.claimer);
     // Cancels that were missed come with the heartbeat.
     this.#unregister = messages.onCatchUp(() => this.beatNow());
-    this.parts.tasks.start(this.ref);
+    this.#startTimers(this.ref);
   }
 
   /** No further claim; also ends the waits of {@link WorkerNode.open}. Synchronous. */
@@ -186,7 +201,18 @@ export class WorkerNode {
 
   /** Stops what acts by itself. The heartbeat goes on, and cancels are still heard, so that a canceled job does not hold up the drain. */
   async stopTimers(): Promise<void> {
-    await Promise.all([this.parts.buckets.stopWatch(), this.parts.tasks.stop()]);
+    const { strayWatch, recurring, fallback, blocked, limits, sweep, rescuer } = this.parts;
+    const tasks = [
+      strayWatch,
+      this.#maintenance,
+      recurring,
+      fallback,
+      blocked.task,
+      limits.task,
+      sweep,
+      rescuer,
+    ];
+    await Promise.all(tasks.map(async (task) => task?.stop()));
   }
 
   async whenIdle(): Promise<void> {
@@ -273,7 +299,7 @@ export class WorkerNode {
   renamed(node: NodeRef): void {
     const { recurring } = this.parts;
     this.#heartbeat?.rename(node);
-    if (this.#state === 'serving') this.parts.tasks.start(node);
+    if (this.#state === 'serving') this.#startTimers(node);
     else if (this.#state !== 'ready') return;
     if (recurring)
       void this.parts.retries.logged(
@@ -308,6 +334,20 @@ export class WorkerNode {
     retries.throwIfStopped();
     retries.moveToBackground();
     this.#state = 'ready';
+  }
+
+  /** Starts what the node does beside its jobs, or lets it go on under another name. */
+  #startTimers(ref: NodeRef): void {
+    const { createMaintenance, recurring, fallback, awaitedEnds, blocked, limits, sweep } = this.parts;
+    void this.#maintenance?.stop();
+    this.#maintenance = createMaintenance(ref);
+    this.#maintenance.start();
+    recurring?.attend(ref);
+    fallback?.attend(ref);
+    awaitedEnds.start();
+    blocked.task.start();
+    limits.task.startNow();
+    sweep?.startNow();
   }
 
   async #startHeartbeat(node: NodeRef): Promise<void> {

@@ -19,13 +19,13 @@ import { type Clock, realTime } from '../../support/timing/clock.js';
 import { Loop } from '../../support/timing/loop.js';
 import { faultDelayMs } from '../../support/timing/retry.js';
 
-/** One statement carries at most so much, unless a single write is larger. */
+/** One round trip carries at most so much, unless a single write is larger. */
 const MOST_BYTES = 1_000_000;
-/** What a request counts against that limit, where the size of its row or its reply is not known beforehand. */
+/** What a request counts against that limit, where the size of its record or its reply is not known beforehand. */
 const RECORD_BYTES = 200;
 const WAIT_BYTES = 2_000;
 const LOAD_BYTES = 5_000;
-/** Between two tries for a row that somebody holds: a wake or a cancel does for a moment. */
+/** Between two tries for a job that somebody has locked: a wake or a cancel does for a moment. */
 const WHILE_HELD_MS = [1, 2, 5, 20, 100];
 /** After so many faults of the server a request goes alone, because a large neighbour may be all that does not fit. */
 const SERVER_FAULTS_TOGETHER = 4;
@@ -46,7 +46,7 @@ interface Request<Asked extends ClaimRef, Answer> {
   readonly reject: (error: unknown) => void;
   tries: number;
   notBeforeMs: number;
-  /** Its statement was refused, perhaps for another one's row. */
+  /** Its round trip was refused, perhaps for another one's record. */
   goesAlone: boolean;
   /** Its last try failed because of the server's state. */
   awaitsServer?: boolean;
@@ -59,7 +59,7 @@ interface SharedStatement<Asked> {
 
 interface QueueOptions<Asked> {
   readonly bytesOf: (asked: Asked) => number;
-  /** Requests of one job share a statement when they touch different records. Without this function they never do. */
+  /** Requests of one job share a round trip when they touch different records. Without this function they never do. */
   readonly namesOf?: (asked: Asked) => readonly string[];
 }
 
@@ -92,7 +92,7 @@ class Queue<Asked extends ClaimRef, Answer> {
     if (this.#waiting.length === 0) return Infinity;
     const taken: Request<Asked, Answer>[] = [];
     const left: Request<Asked, Answer>[] = [];
-    /** For each job, its requests in this statement; or null, once one of its requests has to wait. */
+    /** For each job, its requests in this round trip; or null, once one of its requests has to wait. */
     const jobs = new Map<string, SharedStatement<Asked> | null>();
     let bytes = 0;
     let restMs = Infinity;

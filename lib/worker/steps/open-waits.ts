@@ -187,7 +187,7 @@ export class OpenWaits {
     this.replay.end({ left: 'waiting' });
   }
 
-  /** All jobs of the node poll at the same moments, so that their checks share a statement. */
+  /** All jobs of the node poll at the same moments, so that their checks share a request. */
   #pollLater(branches: readonly OpenBranch[], tookMs: number): void {
     const everyMs = Math.min(POLL_MS * Math.max(1, Math.ceil((tookMs * 5) / POLL_MS)), MAX_POLL_MS);
     const pollMs = everyMs - (realTime.monotonicMs() % POLL_MS);

@@ -53,7 +53,7 @@ export class Records {
       const { answerNo = 0, endedAt = Infinity, isRolledBack, wroteRows, state, no } = record;
       this.#lastAnswerNo = Math.max(this.#lastAnswerNo, answerNo);
       if (endedAt < unorderedUntil) record = { ...record, answerNo: undefined };
-      // The handler caught this rollback and went on to a wait. A step that lost no rows must not repeat its effect after every wait.
+      // The handler caught this rollback and went on to a wait. A step that lost no writes must not repeat its effect after every wait.
       if (isRolledBack && !wroteRows && state === 'succeeded' && no < lastWaitNo)
         record = { ...record, isRolledBack: false };
       this.put(record);
@@ -213,7 +213,7 @@ export class Records {
     const { round } = this;
     const lastNo = this.#lastNo;
     const undoGoesOn = this.#all.has(NOTES.undo) && !this.#all.has(NOTES.undone);
-    // Their branches went with the live row.
+    // Their branches went with the live job.
     const gone = [NOTES.redriven, ...this.#names(({ kind, state }) => kind === 'wait' && state === 'open')];
     const records: StepRecord[] = [];
     if (undoGoesOn)

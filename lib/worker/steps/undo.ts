@@ -156,7 +156,7 @@ export class Undo {
   async #compensateAll(): Promise<ReplayEnd | undefined> {
     const { records } = this.replay;
     const owed = records.owed();
-    // A step whose rows were rolled back runs again first, because its compensation would otherwise take back what is not there. A step that
+    // A step whose writes were rolled back runs again first, because its compensation would otherwise take back what is not there. A step that
     // was cut off runs again under its key, so that there is a result to undo.
     const rolledBack = owed.filter(
       ({ state, isRolledBack, wroteRows }) => state !== 'failed' && isRolledBack && wroteRows,
