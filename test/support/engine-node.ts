@@ -247,19 +247,18 @@ export async function createPostgresNode(
 > {
   const real = createStore(url);
   await real.open();
-  const faults = faultyStore(real);
-  const { store } = faults;
-  const connection: StoreConnection = {
+  const faults = faultyStore({
     name: 'PostgreSQL',
-    jobs: store,
-    queue: store,
-    nodes: store,
+    jobs: real,
+    queue: real,
+    nodes: real,
     locks: new PostgresLockStore(real),
     schedules: new PostgresScheduleStore(real),
-    ...workerSupportOf(store),
-    open: () => store.open(),
-    close: () => store.close(),
-  };
+    open: () => real.open(),
+    close: () => real.close(),
+  });
+  const store = faults.store.jobs as JobStore;
+  const connection = { ...faults.store, ...workerSupportOf(store) };
   return { ...createEngineNode(connection, options), store, real, faults };
 }
 

@@ -50,7 +50,7 @@ export function createPlainStore(url: string): PostgresJobStore {
 let nodes = 0;
 
 export async function registerTestNode(
-  store: PostgresJobStore,
+  store: Pick<JobStore, 'registerNode'>,
   id = `node-${String((nodes += 1))}`,
 ): Promise<NodeRef> {
   return store.registerNode({ id, host: 'test', pid: 1, version: '0', lanes: [], handlers: [] });

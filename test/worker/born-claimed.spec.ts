@@ -1,6 +1,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { describe, expect, it, jest } from '@jest/globals';
 import {
+  type AnyTransaction,
   ClaimLostError,
   Clock,
   ClusterCoordinator,
@@ -13,19 +14,21 @@ import {
   RatchetEvents,
   RatchetRuntime,
 } from 'nestjs-ratchet';
-import { DataSource } from 'typeorm';
 import { DebugPoints, EngineEvents } from '../../lib/events/engine-events.js';
+import { type JobQueue } from '../../lib/store/job-queue.js';
 import { StoreError } from '../../lib/store/store-fault.js';
 import { deferred, holdAt } from '../support/engine-node.js';
-import { PostgresApps } from '../support/postgres-apps.js';
+import { connectionOf, HandlerApps } from '../support/handler-app.js';
 import { pollOption } from '../support/poll.js';
 import { newJob } from '../support/store.js';
+import { itWithTransactions } from '../support/test-store.js';
+import { LIVE, OtherProcess } from './other-process.js';
 
 const Work = defineJob<unknown>('work');
-const apps = new PostgresApps();
+const apps = new HandlerApps();
 
 /** An app with two slots that has looked for work, and found none. */
-async function idleApp(...[handlers = {}, options = {}]: Partial<Parameters<PostgresApps['module']>>) {
+async function idleApp(...[handlers = {}, options = {}]: Partial<Parameters<HandlerApps['module']>>) {
   const ran: string[] = [];
   const work = (payload: unknown, { jobId }: JobContext): unknown => {
     ran.push(jobId);
@@ -38,7 +41,8 @@ async function idleApp(...[handlers = {}, options = {}]: Partial<Parameters<Post
   );
   const engine = app.get(EngineEvents);
   await engine.next('idle');
-  const store = app.get(JobStore);
+  const connection = connectionOf(app);
+  const store = connection.queue as Required<JobQueue>;
   const insertClaimed = store.insertClaimed.bind(store);
   const born: string[] = [];
   const offers = jest.spyOn(store, 'insertClaimed').mockImplementation(async (...given) => {
@@ -46,7 +50,7 @@ async function idleApp(...[handlers = {}, options = {}]: Partial<Parameters<Post
     born.push(...claimed.map(({ id }) => id));
     return claimed;
   });
-  return { app, scheduler, engine, ran, born, offers, insertClaimed };
+  return { app, scheduler, engine, ran, born, offers, insertClaimed, other: new OtherProcess(connection) };
 }
 
 describe('a job that is born claimed', () => {
@@ -70,10 +74,13 @@ describe('a job that is born claimed', () => {
   it('begins after its commit, its event and its caller’s handle, in no async context of the caller', async () => {
     const request = new AsyncLocalStorage<string>();
     const order: string[] = [];
-    const { app, scheduler, engine, born } = await idleApp({
-      work: () => {
+    const { app, scheduler, engine, born, other } = await idleApp({
+      work: async (): Promise<unknown> => {
         order.push(`handler for ${request.getStore() ?? 'nobody'}`);
-        return apps.database.query('select executions, begun_at is not null as begun from ratchet.job');
+        return (await other.jobs(LIVE)).map(({ executions, begunAt }) => ({
+          executions,
+          begun: begunAt !== undefined,
+        }));
       },
     });
     for (const name of ['job.enqueued', 'job.started', 'job.succeeded'] as const)
@@ -89,7 +96,7 @@ describe('a job that is born claimed', () => {
   it('gives way to a poll that is due, however closely such jobs follow each other', async () => {
     const { app, scheduler, engine, ran, born } = await idleApp({}, { poll: pollOption('10s') });
     const untold = newJob({ name: 'work' });
-    await app.get(JobStore).insert([untold]);
+    await connectionOf(app).jobs.insert([untold]);
     const enqueue = () => Promise.all([scheduler.enqueue(Work, 1), engine.next('idle')]);
     while (born.length < 3) await enqueue();
     expect(ran).not.toContain(untold.id);
@@ -126,12 +133,10 @@ describe('a job that is born claimed', () => {
   });
 
   it('is the claim of a bucket of its priority', async () => {
-    const { scheduler, engine, born } = await idleApp(
+    const { scheduler, engine, born, other } = await idleApp(
       {
-        work: () =>
-          apps.database.query(
-            'select b.priority from ratchet.job j join ratchet.bucket b on b.id = j.bucket',
-          ),
+        work: async (): Promise<unknown> =>
+          (await other.buckets()).filter(({ begun }) => begun > 0).map(({ priority }) => ({ priority })),
       },
       { lanes: { default: { buckets: { lowest: 1, low: 1, normal: 1, high: 1, critical: 1 } } } },
     );
@@ -147,10 +152,10 @@ describe('a job that is born claimed', () => {
 
   it('may be a child, unless its parent’s claim is gone', async () => {
     const second = deferred<unknown>();
-    const { scheduler, born, ran, offers } = await idleApp({
-      parent: async (_, context) => {
+    const { scheduler, born, ran, offers, other } = await idleApp({
+      parent: async (_, context): Promise<void> => {
         await (await context.enqueue(Work, 1)).result();
-        await apps.database.query('update ratchet.job set claim_seq = claim_seq + 1');
+        await other.takeOver(context.jobId);
         await context.enqueue(Work, 2).then(second.resolve, second.resolve);
       },
     });
@@ -159,7 +164,7 @@ describe('a job that is born claimed', () => {
     expect(offers).toHaveBeenCalledTimes(3);
     expect(born).toEqual([parent.id, ran[0]]);
     expect(await scheduler.get(ran[0]!)).toMatchObject({ parentId: parent.id });
-    expect(await apps.database.query('select id from ratchet.job')).toEqual([{ id: parent.id }]);
+    expect(await other.jobs(LIVE)).toMatchObject([{ id: parent.id }]);
   });
 
   it.each([
@@ -181,7 +186,7 @@ describe('a job that is born claimed', () => {
   });
 
   it('goes back, uncharged, when a drain begins while it is inserted', async () => {
-    const { app, scheduler, ran, offers, insertClaimed } = await idleApp();
+    const { app, scheduler, ran, offers, insertClaimed, other } = await idleApp();
     const runtime = app.get(RatchetRuntime);
     offers.mockImplementationOnce(async (...given) => {
       const claimed = await insertClaimed(...given);
@@ -192,7 +197,7 @@ describe('a job that is born claimed', () => {
     await runtime.drained();
     expect(ran).toEqual([]);
     expect(await scheduler.get(job.id)).toMatchObject({ status: 'pending', failures: 0, crashes: 0 });
-    expect(await apps.database.query('select 1 from ratchet.bucket')).toEqual([]);
+    expect(await other.buckets()).toEqual([]);
   });
 });
 
@@ -223,12 +228,12 @@ describe('a job is not born claimed', () => {
     }
   });
 
-  it('in a transaction', async () => {
+  itWithTransactions('in a transaction', async () => {
     const { scheduler, born } = await idleApp();
-    const source = await new DataSource({ type: 'postgres', url: apps.database.url }).initialize();
-    const job = await source
-      .transaction((transaction) => scheduler.enqueue(Work, 1, { transaction }))
-      .finally(() => source.destroy());
+    const orm = await apps.testStore.appOrm();
+    const job = await orm.transaction((transaction) =>
+      scheduler.enqueue(Work, 1, { transaction: transaction as AnyTransaction }),
+    );
     expect(await job.result()).toBe(1);
     expect(born).toEqual([]);
   });
@@ -264,19 +269,9 @@ describe('a job is not born claimed', () => {
     expect(await scheduler.get(job.id)).toMatchObject({ status: 'pending', executions: 0 });
   });
 
-  it('in a bucket that is being taken away, for which the caller does not wait', async () => {
-    const { scheduler, born } = await idleApp();
-    const taker = await apps.database.connect();
-    await taker.query(`begin; update ratchet.bucket set status = 'lost', epoch = epoch + 1`);
-    const job = await scheduler.enqueue(Work, 1);
-    await taker.query('commit');
-    expect(await job.result()).toBe(1);
-    expect(born).toEqual([]);
-  });
-
   it('in a bucket that was taken away', async () => {
-    const { scheduler, born } = await idleApp();
-    await apps.database.query(`update ratchet.bucket set status = 'lost', epoch = epoch + 1`);
+    const { scheduler, born, other } = await idleApp();
+    await apps.testStore.loseBuckets((await other.buckets()).map(({ id }) => id));
     expect(await (await scheduler.enqueue(Work, 1)).result()).toBe(1);
     expect(born).toEqual([]);
   });

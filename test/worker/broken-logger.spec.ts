@@ -1,9 +1,9 @@
 import { Logger } from '@nestjs/common';
 import { afterEach, describe, expect, it } from '@jest/globals';
-import { engineFixture } from '../postgres/engine-fixture.js';
+import { WorkerFixture } from './worker-fixture.js';
 
 describe('a logger that throws', () => {
-  const fixture = engineFixture();
+  const fixture = new WorkerFixture();
   afterEach(() => void Logger.overrideLogger(false));
 
   it('stops neither a bucket nor a drain', async () => {
@@ -23,7 +23,7 @@ describe('a logger that throws', () => {
       await one.enqueue({});
       await settled;
     }
-    await fixture.database.query(`update ratchet.bucket set status = 'lost', epoch = epoch + 1`);
+    await fixture.loseBuckets();
     const settled = one.events.next('settled');
     await one.enqueue({});
     await settled;

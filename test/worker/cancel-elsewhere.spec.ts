@@ -1,9 +1,9 @@
 import { describe, expect, it } from '@jest/globals';
-import { engineFixture } from '../postgres/engine-fixture.js';
 import { pollEvery } from '../support/poll.js';
+import { WorkerFixture } from './worker-fixture.js';
 
 describe('a job that is canceled through another node, without a coordinator', () => {
-  const fixture = engineFixture();
+  const fixture = new WorkerFixture();
   const settings = { ...pollEvery(3_600_000), heartbeat: { baseMs: 200, graceMs: 1_000, stallMs: 300_000 } };
 
   it('is told at the next heartbeat of its own node', async () => {
@@ -30,14 +30,14 @@ describe('a job that is canceled through another node, without a coordinator', (
     const beats = owner.count('beat', 2);
     const canceled = owner.events.next('canceled');
     const told = Promise.race([canceled, beats.then(() => 'two heartbeats went by')]);
-    expect(await other.store.cancel(id as string)).toMatchObject({
+    expect(await other.jobs.cancel(id as string)).toMatchObject({
       outcome: 'canceled_running',
       node: owner.id,
       claimSeq,
     });
     expect(await told).toEqual({ jobId: id, claimSeq });
     expect(await reason).toMatchObject({ code: 'JOB_ABORTED', reason: 'canceled' });
-    expect(await other.store.get(id as string)).toMatchObject({ status: 'canceled' });
-    expect(await fixture.database.query('select 1 from ratchet.notice')).toEqual([]);
+    expect(await other.jobs.get(id as string)).toMatchObject({ status: 'canceled' });
+    expect(await fixture.other.takeNotices(owner.opened[0]!.node)).toEqual([]);
   });
 });

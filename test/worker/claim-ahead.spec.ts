@@ -1,17 +1,18 @@
-import { describe, expect, it } from '@jest/globals';
+import { setTimeout } from 'node:timers/promises';
+import { describe, expect, it, jest } from '@jest/globals';
 import { type PriorityRank } from '../../lib/jobs/priority.js';
-import { PostgresBucketStore } from '../../lib/stores/postgres/postgres-bucket-store.js';
 import { StoreError } from '../../lib/store/store-fault.js';
 import { deferred, holdAt, type TestHandler } from '../support/engine-node.js';
 import { settled } from '../support/fake-clock.js';
 import { registerTestNode } from '../support/store.js';
-import { engineFixture, type Node } from '../postgres/engine-fixture.js';
 import { claimingAhead, many, StoppedClock } from './pace-fixture.js';
+import { type Node, WorkerFixture } from './worker-fixture.js';
+import { LIVE } from './other-process.js';
 
 const SLOTS = 4;
 const BUFFER = 20;
 
-const fixture = engineFixture();
+const fixture = new WorkerFixture();
 
 type PacedNode = Node & {
   readonly clock: StoppedClock;
@@ -81,30 +82,32 @@ describe('a bucket that claims ahead', () => {
       running -= 1;
     });
     const ids = await node.enqueue(...many(400));
+    const exchange = jest.spyOn(node.queue, 'exchange');
     await workOff(node, 400);
     expect([...node.ran].sort()).toEqual([...ids].sort());
     expect(most).toBe(SLOTS);
+    const jobs = await fixture.other.jobs();
+    expect(jobs).toHaveLength(400);
     expect(
-      await fixture.database.query(
-        'select id from ratchet.job_history where executions <> 1 or begun_at is null or begun_at > ended_at',
-      ),
+      jobs.filter(({ executions, begunAt, endedAt }) => executions !== 1 || !begunAt || begunAt > endedAt!),
     ).toEqual([]);
-    expect(await fixture.database.query('select 1 from ratchet.start_mark')).toEqual([]);
+    // Only such a request writes start marks.
+    expect(exchange.mock.calls.filter(([request]) => 'ahead' in request)).toEqual([]);
   });
 
   it('keeps the exact order, also of jobs that ran before, which begin by their claim', async () => {
     const node = await pacedNode(settled);
-    const ids = await node.enqueue(...many(300).map((_, n) => ({ priority: (1 + (n % 3)) as PriorityRank })));
-    const retried = ids.filter((_, n) => n % 37 < 2);
-    await fixture.database.query('update ratchet.job set executions = 1, failures = 1 where id = any($1)', [
-      retried,
-    ]);
-    const order = await fixture.database.query<{ id: string }>(
-      'select id from ratchet.job order by priority desc, scheduled_at, id',
+    const runAt = await node.jobs.now();
+    const ids = await node.enqueue(
+      ...many(300).map((_, n) => ({ runAt, priority: (1 + (n % 3)) as PriorityRank })),
     );
+    const retried = ids.filter((_, n) => n % 37 < 2);
+    await fixture.other.runOnce(retried, 'retried');
+    // All jobs have one due time, so the ids decide within a priority.
+    const order = (await fixture.other.jobs()).sort((a, b) => b.priority - a.priority);
     const ahead: string[] = [];
-    const exchange = node.real.exchange.bind(node.real);
-    node.real.exchange = async (request) => {
+    const exchange = node.queue.exchange.bind(node.queue);
+    node.queue.exchange = async (request) => {
       const answer = await exchange(request);
       for (const { id, begun } of answer.claimed) if (!begun) ahead.push(id);
       return answer;
@@ -116,27 +119,25 @@ describe('a bucket that claims ahead', () => {
   });
 
   it.each([
-    ['is retried', 'executions = 1, failures = 1'],
-    ['may be a poison pill', 'executions = 2, crashes = 2'],
-  ])('a job that %s does not starve behind a buffer that is never empty', async (_, past) => {
+    ['is retried', (id: string) => fixture.other.runOnce([id], 'retried')],
+    ['may be a poison pill', (id: string) => fixture.other.makeSuspect(id)],
+  ])('a job that %s does not starve behind a buffer that is never empty', async (_, givePast) => {
     // Slower than claims are, so that the buffer is filled again before it runs dry.
-    const node = await pacedNode(() => fixture.database.query('select pg_sleep(0.003)').then(() => {}));
-    const ids = await node.enqueue(...many(200));
+    const node = await pacedNode(() => setTimeout(4));
+    const ids = await node.enqueue(...many(200, { runAt: await node.jobs.now() }));
     const id = ids[80]!;
-    await fixture.database.query(`update ratchet.job set ${past} where id = $1`, [id]);
+    await givePast(id);
     await workOff(node, 200);
     expect(node.ran.indexOf(id)).toBeLessThanOrEqual(80);
   });
 
   it('a job that becomes a suspect while the buffer is full runs before the backlog ends', async () => {
-    const node = await pacedNode(() => fixture.database.query('select pg_sleep(0.003)').then(() => {}));
-    const [id] = await node.enqueue({ delayMs: 3_600_000 }, ...many(300));
+    const node = await pacedNode(() => setTimeout(4));
+    const [id] = await node.enqueue({ lane: 'aside', runAt: new Date(Date.now() - 1_000) }, ...many(300));
+    await fixture.other.makeSuspect(id!);
     const done = workOff(node, 301);
     await node.count('claimed', 50);
-    await fixture.database.query(
-      `update ratchet.job set executions = 2, crashes = 2, scheduled_at = now() - interval '1 s' where id = $1`,
-      [id],
-    );
+    await node.connection.buckets!.move({ from: 'aside', to: 'default' });
     const before = node.ran.length;
     await done;
     expect(node.ran.indexOf(id!)).toBeLessThanOrEqual(before + 2 * (SLOTS + BUFFER));
@@ -161,11 +162,11 @@ describe('a bucket that claims ahead', () => {
     const node = await pacedNode();
     node.clock.go();
     const [paused, other] = (await node.enqueue({}, {})) as [string, string];
-    const exchange = node.real.exchange.bind(node.real);
-    node.real.exchange = async (request) => {
-      node.real.exchange = exchange;
+    const exchange = node.queue.exchange.bind(node.queue);
+    node.queue.exchange = async (request) => {
+      node.queue.exchange = exchange;
       await exchange({ ...request, want: 0, wantAhead: 2 });
-      await node.store.control({ kind: 'pause' }, { ids: [paused] });
+      await node.jobs.control({ kind: 'pause' }, { ids: [paused] });
       throw new StoreError('unknown', 'the connection was cut', undefined);
     };
     const [reconciled] = await Promise.all([
@@ -175,7 +176,7 @@ describe('a bucket that claims ahead', () => {
     ]);
     expect(reconciled).toMatchObject({ strays: 2 });
     expect(node.ran).toEqual([other]);
-    expect(await node.store.get(paused)).toMatchObject({ status: 'paused', executions: 0 });
+    expect(await node.jobs.get(paused)).toMatchObject({ status: 'paused', executions: 0 });
   });
 
   it('lets the event loop turn between handlers that never wait', async () => {
@@ -244,15 +245,15 @@ describe('a full buffer', () => {
     ids: readonly string[],
     state: Record<string, unknown>,
   ): Promise<void> {
-    for (const id of ids) expect(await node.store.get(id)).toMatchObject(state);
+    for (const id of ids) expect(await node.jobs.get(id)).toMatchObject(state);
   }
 
   const UNTOUCHED = { status: 'pending', executions: 0, failures: 0, crashes: 0 };
 
   it('a crash is charged to what runs and not to what waits', async () => {
     const { node, running, waiting, finish } = await full();
-    const next = await registerTestNode(node.real, node.id);
-    expect(await node.real.rescueOwn(next, 3)).toMatchObject({
+    const next = await registerTestNode(node.nodes, node.id);
+    expect(await node.nodes.rescueOwn(next, 3)).toMatchObject({
       recovered: SLOTS,
       failed: 0,
       unbegun: BUFFER,
@@ -260,7 +261,7 @@ describe('a full buffer', () => {
     await expectJobs(node, running, { ...UNTOUCHED, executions: 1, crashes: 1 });
     // Nobody knows whether they had begun.
     await expectJobs(node, waiting, { ...UNTOUCHED, executions: 1 });
-    expect(await node.store.executions(waiting[0]!)).toMatchObject([{ outcome: 'released' }]);
+    expect(await node.jobs.executions(waiting[0]!)).toMatchObject([{ outcome: 'released' }]);
     finish();
   });
 
@@ -273,7 +274,7 @@ describe('a full buffer', () => {
     expect(node.ran).toEqual(running);
     await expectJobs(node, running, { status: 'succeeded', executions: 1 });
     await expectJobs(node, waiting, UNTOUCHED);
-    expect(await fixture.database.query('select 1 from ratchet.bucket')).toEqual([]);
+    expect(await fixture.other.buckets()).toEqual([]);
   });
 
   it('a drain with a full outbox beside it records all that has ended, and gives the rest back', async () => {
@@ -289,15 +290,13 @@ describe('a full buffer', () => {
     const steps: string[] = [];
     node.events.on('drain', ({ step }) => steps.push(step));
     const drained = node.runtime.drain({ timeout: '1m' });
-    expect(await fixture.database.query('select 1 from ratchet.job')).toHaveLength(SLOTS + 100);
+    expect(await fixture.other.jobs(LIVE)).toHaveLength(SLOTS + 100);
     expect(node.runtime.running).toBe(0);
     expect(steps).not.toContain('wait');
     recorder.goOn();
     await drained;
     expect(node.ran).toEqual(ran);
-    expect(
-      await fixture.database.query(`select 1 from ratchet.job_history where name = 'work'`),
-    ).toHaveLength(ran.length);
+    expect(await fixture.other.count({ names: ['work'], statuses: ['succeeded'] })).toBe(ran.length);
     await expectJobs(node, waiting.slice(ran.length - SLOTS), UNTOUCHED);
   });
 
@@ -331,9 +330,9 @@ describe('a full buffer', () => {
   it('a job that is canceled or paused while it waits does not run', async () => {
     const { node, running, waiting, finish } = await full();
     const [canceled, paused, ...others] = waiting as [string, string, ...string[]];
-    await node.store.cancel(canceled);
+    await node.jobs.cancel(canceled);
     node.messages.signal({ kind: 'cancel', jobId: canceled, claimSeq: '1' });
-    await node.store.control({ kind: 'pause' }, { ids: [paused] });
+    await node.jobs.control({ kind: 'pause' }, { ids: [paused] });
     node.messages.newWork('default', 2, { behind: true });
     finish();
     await node.events.next('idle');
@@ -345,7 +344,7 @@ describe('a full buffer', () => {
   it('of two jobs that are paused one right after the other, neither runs', async () => {
     const { node, running, waiting, finish } = await full();
     const pause = async (id: string): Promise<void> => {
-      await node.store.control({ kind: 'pause' }, { ids: [id] });
+      await node.jobs.control({ kind: 'pause' }, { ids: [id] });
       node.messages.newWork('default', 2, { behind: true });
     };
     const check = holdAt(node.debug, 'claim.answered');
@@ -362,7 +361,7 @@ describe('a full buffer', () => {
   it('the outcome of a job whose cancel was not heard counts for nothing', async () => {
     const { node, waiting, finish } = await full();
     const [jobId] = waiting;
-    await node.store.cancel(jobId!);
+    await node.jobs.cancel(jobId!);
     finish();
     expect(await node.events.next('lost')).toMatchObject({ jobId, reason: 'claim' });
     await expectJobs(node, [jobId!], { status: 'canceled' });
@@ -370,7 +369,7 @@ describe('a full buffer', () => {
 
   it('goes back when its lane is paused, with every slot taken, and runs when it is resumed', async () => {
     const { node, running, waiting, finish } = await full();
-    const lanes = new PostgresBucketStore(node.real);
+    const lanes = node.connection.buckets!;
     await lanes.pauseLane('default');
     node.messages.newWork('default', 2, { behind: true });
     await recorded(node, BUFFER, 'released');
@@ -386,7 +385,7 @@ describe('a full buffer', () => {
 
   it('goes back when its bucket is drained by hand, with every slot taken', async () => {
     const { node, running, finish } = await full();
-    await fixture.database.query(`update ratchet.bucket set status = 'completing'`);
+    await node.connection.buckets!.drainLane('default');
     node.messages.newWork('default', 2, { behind: true });
     await recorded(node, BUFFER, 'released');
     expect(node.ran).toEqual(running);
@@ -397,20 +396,20 @@ describe('a full buffer', () => {
     it('starts nothing that was canceled, paused or taken by another meanwhile', async () => {
       const { node, running, waiting, finish } = await full();
       const [canceled, paused, taken, ...others] = waiting as [string, string, string, ...string[]];
-      await node.store.cancel(canceled);
-      await node.store.control({ kind: 'pause' }, { ids: [paused] });
-      await fixture.database.query('update ratchet.job set claim_seq = claim_seq + 1 where id = $1', [taken]);
+      await node.jobs.cancel(canceled);
+      await node.jobs.control({ kind: 'pause' }, { ids: [paused] });
+      const { claimSeq } = await fixture.other.takeOver(taken, node.opened[0]);
       node.clock.block(200);
       finish();
       await node.events.next('idle');
       expect(node.ran).toEqual([...running, ...others]);
       await expectJobs(node, [paused], { status: 'paused', executions: 0 });
-      await expectJobs(node, [taken], { claimSeq: '2' });
+      await expectJobs(node, [taken], { claimSeq });
     });
 
     it('starts nothing when the lane was paused meanwhile', async () => {
       const { node, running, waiting, finish } = await full();
-      await new PostgresBucketStore(node.real).pauseLane('default');
+      await node.connection.buckets!.pauseLane('default');
       node.clock.block(200);
       finish();
       await node.events.next('idle');
@@ -420,7 +419,7 @@ describe('a full buffer', () => {
 
     it('drops what waits when the bucket was taken away meanwhile', async () => {
       const { node, running, finish } = await full();
-      await fixture.database.query(`update ratchet.bucket set status = 'lost', epoch = epoch + 1`);
+      await fixture.loseBuckets();
       node.clock.block(200);
       finish();
       await node.events.next('deposed');
@@ -434,7 +433,7 @@ describe('a full buffer', () => {
       node.clock.block(200);
       finish();
       await check.reached;
-      await node.store.cancel(waiting[0]!);
+      await node.jobs.cancel(waiting[0]!);
       node.clock.block(200);
       check.goOn();
       await node.events.next('idle');

@@ -1,3 +1,4 @@
+import { setImmediate as nextTurn } from 'node:timers/promises';
 import { describe, expect, it } from '@jest/globals';
 import { SystemClock } from '../../lib/support/timing/clock.js';
 import { MOST_CLAIMS } from '../../lib/worker/claimer.js';
@@ -5,9 +6,10 @@ import { MOST_UNRECORDED } from '../../lib/worker/outbox.js';
 import { type ExchangeAnswer } from '../../lib/store/job-store.js';
 import { newJob } from '../support/store.js';
 import { deferred, holdAt } from '../support/engine-node.js';
-import { engineFixture } from '../postgres/engine-fixture.js';
 import { claimingAhead, many, StoppedClock } from './pace-fixture.js';
 import { pollEvery } from '../support/poll.js';
+import { WorkerFixture } from './worker-fixture.js';
+import { ENDED } from './other-process.js';
 
 /** Breaks once, when a test says so. */
 class BrittleClock extends SystemClock {
@@ -42,7 +44,7 @@ class EarlyClock extends SystemClock {
 }
 
 describe('the claimer', () => {
-  const fixture = engineFixture();
+  const fixture = new WorkerFixture();
   const settings = { ...pollEvery(59_000) };
 
   it('a job told as delayed during a claim runs when it is due, although that claim’s answer knows nothing of it', async () => {
@@ -80,10 +82,10 @@ describe('the claimer', () => {
     const ran: string[] = [];
     const one = await fixture.node({ settings, handlers: { work: (_, { jobId }) => void ran.push(jobId) } });
     const [canceled, other] = (await one.enqueue({}, {})) as [string, string];
-    await fixture.database.query('update ratchet.job set claim_seq = 1 where id = $1', [other]);
+    await fixture.other.runOnce([other], 'released');
     const claim = holdAt(one.debug, 'claim.answered');
     await Promise.all([claim.reached, one.runtime.start()]);
-    await one.store.cancel(canceled);
+    await one.jobs.cancel(canceled);
     for (const jobId of [canceled, other]) one.messages.signal({ kind: 'cancel', jobId, claimSeq: '1' });
     claim.goOn();
     await one.events.next('idle');
@@ -93,12 +95,12 @@ describe('the claimer', () => {
   it('a fault of our own in a round does not end the bucket', async () => {
     const clock = new BrittleClock();
     const one = await fixture.node({ settings, parts: { clock }, handlers: { work: () => {} } });
-    one.real.foreign = () => Promise.resolve([]);
+    one.queue.foreign = () => Promise.resolve([]);
     await one.runtime.start();
     await one.events.next('idle');
     const fault = one.events.next('fault');
     const settled = one.events.next('settled');
-    await one.store.insert([newJob({ name: 'work' })]);
+    await one.jobs.insert([newJob({ name: 'work' })]);
     // Right before the round, so that no timer reads the clock first.
     setImmediate(() => (clock.broken = true));
     one.messages.newWork('default', 2);
@@ -110,10 +112,10 @@ describe('the claimer', () => {
     const one = await fixture.node({ settings, handlers: { work: () => {} } });
     await one.runtime.start();
     await one.events.next('idle');
-    const exchange = one.real.exchange.bind(one.real);
-    one.real.exchange = async (request): Promise<ExchangeAnswer> => {
+    const exchange = one.queue.exchange.bind(one.queue);
+    one.queue.exchange = async (request): Promise<ExchangeAnswer> => {
       const answer = await exchange(request);
-      one.real.exchange = exchange;
+      one.queue.exchange = exchange;
       return { ...answer, lost: undefined as never, claimed: undefined as never };
     };
     const reconciled = one.events.next('reconciled');
@@ -133,7 +135,7 @@ describe('the claimer', () => {
     const jobs = 40;
     const filling = Array.from({ length: 30_000 }, (_, n) => Math.sin(n));
     for (let n = 0; n < jobs; n += 1) {
-      await one.store.insert([newJob({ name: 'work', payload: JSON.stringify({ n, filling }) })]);
+      await one.jobs.insert([newJob({ name: 'work', payload: JSON.stringify({ n, filling }) })]);
     }
     const claims: number[] = [];
     one.events.on('turn', ({ claimed }) => {
@@ -153,7 +155,7 @@ describe('the claimer', () => {
       settings: { ...settings, concurrency: 2_000 },
       handlers: { work: () => {} },
     });
-    await one.store.insert(Array.from({ length: 1_200 }, () => newJob({ name: 'work' })));
+    await one.jobs.insert(Array.from({ length: 1_200 }, () => newJob({ name: 'work' })));
     const claims: number[] = [];
     one.events.on('turn', ({ claimed }) => void claims.push(claimed));
     const settled = one.count('settled', 1_200);
@@ -192,7 +194,8 @@ describe('the claimer', () => {
     one.events.on('turn', () => (claiming = false));
     for (let before = 0; before < ran || claiming;) {
       before = ran;
-      expect(await fixture.database.query('select 1 from ratchet.job_history')).toEqual([]);
+      await nextTurn();
+      expect(await fixture.other.jobs(ENDED)).toEqual([]);
     }
     expect(ran).toBeLessThanOrEqual(MOST_UNRECORDED);
     recorder.goOn();

@@ -1,9 +1,9 @@
 import { afterEach, describe, expect, it, jest } from '@jest/globals';
 import { Logger } from '@nestjs/common';
-import { engineFixture } from '../postgres/engine-fixture.js';
+import { WorkerFixture } from './worker-fixture.js';
 
 describe('a drain whose timeout is no duration', () => {
-  const fixture = engineFixture();
+  const fixture = new WorkerFixture();
   afterEach(() => {
     jest.restoreAllMocks();
   });

@@ -6,8 +6,8 @@ import { type ExchangeRequest } from '../../lib/store/job-store.js';
 import { StoreError, type StoreFaultKind } from '../../lib/store/store-fault.js';
 import { faultDelayMs } from '../../lib/support/timing/retry.js';
 import { FakeClock } from '../support/fake-clock.js';
-import { engineFixture } from '../postgres/engine-fixture.js';
 import { claimingAhead, many } from './pace-fixture.js';
+import { WorkerFixture } from './worker-fixture.js';
 
 const KINDS: StoreFaultKind[] = [
   'rolled_back',
@@ -18,7 +18,7 @@ const KINDS: StoreFaultKind[] = [
   'fatal',
 ];
 
-const fixture = engineFixture();
+const fixture = new WorkerFixture();
 
 describe('the exchanges of a node', () => {
   /** Works off two lanes, with a failure on the way. */
@@ -27,12 +27,12 @@ describe('the exchanges of a node', () => {
       settings: claimingAhead({ concurrency: 8, bufferSize: 20 }, ['default', 'mail']),
       handlers: { work: () => {}, mail: { policy: { lane: 'mail' }, run: () => {} } },
     });
-    if (store !== 'ours') Object.defineProperty(node.real, 'features', { value: undefined });
-    const exchange = node.real.exchange.bind(node.real);
+    if (store !== 'ours') Object.defineProperty(node.queue, 'features', { value: undefined });
+    const exchange = node.queue.exchange.bind(node.queue);
     const requests: ExchangeRequest[] = [];
     let open = 0;
     let mostAtOnce = 0;
-    node.real.exchange = (request) => {
+    node.queue.exchange = (request) => {
       if (requests.push(request) === 5)
         return Promise.reject(new StoreError('rolled_back', 'deadlock', '40P01'));
       mostAtOnce = Math.max(mostAtOnce, (open += 1));

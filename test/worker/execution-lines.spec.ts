@@ -1,9 +1,9 @@
 import { describe, expect, it } from '@jest/globals';
 import { deferred } from '../support/engine-node.js';
-import { engineFixture } from '../postgres/engine-fixture.js';
+import { WorkerFixture } from './worker-fixture.js';
 
 describe('the lines about an execution', () => {
-  const fixture = engineFixture();
+  const fixture = new WorkerFixture();
   const told = (pattern: RegExp): string[] =>
     fixture.logs.map(({ line }) => line).filter((line) => pattern.test(line));
   it('"failed for good" is said when it is durable, not before', async () => {
@@ -53,9 +53,9 @@ describe('the lines about an execution', () => {
       },
     });
     await one.runtime.start();
-    await one.enqueue({});
+    const [id] = await one.enqueue({});
     await begin.promise;
-    await fixture.database.query('update ratchet.job set claim_seq = claim_seq + 1');
+    await fixture.other.takeOver(id!, one.opened[0]);
     const lost = one.events.next('lost');
     end.resolve();
     await lost;

@@ -1,4 +1,4 @@
-import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
+import { afterAll, beforeEach, describe, expect, it } from '@jest/globals';
 import { Injectable, Logger, Scope, type Type } from '@nestjs/common';
 import { type TestingModule } from '@nestjs/testing';
 import {
@@ -16,11 +16,14 @@ import {
 } from 'nestjs-ratchet';
 import { z } from 'zod';
 import { DebugPoints, EngineEvents } from '../../lib/events/engine-events.js';
+import { type JobStatus } from '../../lib/jobs/job-status.js';
+import { type JobQuery, type JobView } from '../../lib/store/job-control.js';
 import { Apps, ended } from '../module/app.js';
-import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { captureLogs, deferred } from '../support/engine-node.js';
 import { pollOption } from '../support/poll.js';
-import { createStore, newJob, turn } from '../support/store.js';
+import { newJob, turn } from '../support/store.js';
+import { LIVE } from './other-process.js';
+import { StoreFixture } from './store-fixture.js';
 
 interface Told {
   readonly payload: unknown;
@@ -86,46 +89,38 @@ class Failures {
 
 describe('@OnJobFailure', () => {
   const apps = new Apps();
-  let database: TestDatabase;
+  const fixture = new StoreFixture();
 
-  beforeAll(async () => {
-    database = await createTestDatabase();
-  });
-  afterEach(async () => {
-    await apps.closeAll();
-    await database.query(
-      'truncate ratchet.job, ratchet.job_history, ratchet.dead_letter, ratchet.execution, ratchet.bucket, ratchet.node, ' +
-        'ratchet.failure_handler, ratchet.job_payload',
-    );
+  beforeEach(() => {
+    fixture.afterTest(() => apps.closeAll());
     told.length = 0;
     waiting = [];
     act = () => undefined;
     SendJobs.act = () => undefined;
   });
-  afterAll(async () => {
-    await database.drop();
-    Logger.overrideLogger(false);
-  });
+  afterAll(() => void Logger.overrideLogger(false));
 
   function boot(providers: Type[], settings: RatchetSettings = {}): Promise<TestingModule> {
     // Long enough that only wakeups explain what happens at once.
-    const ratchet = RatchetModule.forRoot({ connection: database.url, poll: pollOption('1h'), ...settings });
+    const ratchet = RatchetModule.forRoot({
+      store: fixture.testStore.store,
+      poll: pollOption('1h'),
+      ...settings,
+    });
     return apps.boot({ imports: [ratchet], providers });
   }
-  async function failureJobs(
-    status = 'succeeded',
-  ): Promise<{ id: string; lane: string; parent_id: string }[]> {
-    return database.query(
-      `select id, lane, parent_id, status from ratchet.jobs where name like '%#failed' and status = $1`,
-      [status],
-    );
+  function failureQuery(status: JobStatus = 'succeeded'): JobQuery {
+    return { names: ['send#failed', 'strict#failed', 'hung#failed'], statuses: [status] };
+  }
+  function failureJobs(status?: JobStatus): Promise<JobView[]> {
+    return fixture.other.jobs(failureQuery(status));
   }
   /** The jobs are recorded, by whichever of these. */
   async function settled(by: TestingModule | readonly TestingModule[], count: number): Promise<void> {
     const all = [by].flat().map((app) => app.get(EngineEvents, { strict: false }));
     for (;;) {
       const next = Promise.race(all.map((events) => events.next('settled')));
-      if ((await failureJobs()).length >= count) return;
+      if ((await fixture.other.count(failureQuery())) >= count) return;
       await next;
     }
   }
@@ -172,7 +167,7 @@ describe('@OnJobFailure', () => {
     expect(context.payload.job.createdAt.getTime()).toBe(job?.createdAt.getTime());
     expect(context.payload.job.failedAt.getTime()).toBe(job?.endedAt?.getTime());
     await settled(app, 1);
-    expect(await failureJobs()).toMatchObject([{ parent_id: id, lane: 'default' }]);
+    expect(await failureJobs()).toMatchObject([{ parentId: id, lane: 'default' }]);
     expect(told).toHaveLength(1);
   });
 
@@ -206,9 +201,8 @@ describe('@OnJobFailure', () => {
   it('is called for a job over its crash budget, rescued by a node that has neither handler', async () => {
     const app = await boot([Failures], { poll: pollOption('100ms') });
     // A process that claimed and died.
-    const store = createStore(database.url);
-    await store.open();
-    const node = await store.registerNode({
+    const { jobs, queue, nodes } = fixture.other.connection;
+    const node = await nodes.registerNode({
       id: 'dead',
       host: 'test',
       pid: 1,
@@ -216,10 +210,10 @@ describe('@OnJobFailure', () => {
       lanes: ['default'],
       handlers: ['send'],
     });
-    const bucket = await store.openBucket(node, 'default');
+    const bucket = await nodes.openBucket(node, 'default');
     const job = newJob({ name: 'send', payload: '{"orderId":"9"}' });
-    await store.insert([job]);
-    await store.exchange(turn(bucket, { handlers: [{ name: 'send', version: 1 }] }));
+    await jobs.insert([job]);
+    await queue.exchange(turn(bucket, { handlers: [{ name: 'send', version: 1 }] }));
     @Injectable()
     class Others {
       @Job('other')
@@ -230,14 +224,12 @@ describe('@OnJobFailure', () => {
     expect(call?.payload).toEqual({ orderId: '9' });
     expect(call?.error).toMatchObject({ jobId: job.id, crashes: 1, failures: 0 });
     await settled(app, 1);
-    await store.close();
   });
 
   it('a rescue wakes the node that does it', async () => {
     await boot([Failures]).then((app) => app.close());
-    const store = createStore(database.url);
-    await store.open();
-    const node = await store.registerNode({
+    const { jobs, queue, nodes } = fixture.other.connection;
+    const node = await nodes.registerNode({
       id: 'again',
       host: 'test',
       pid: 1,
@@ -245,10 +237,9 @@ describe('@OnJobFailure', () => {
       lanes: ['default'],
       handlers: ['strict'],
     });
-    const bucket = await store.openBucket(node, 'default');
-    await store.insert([newJob({ name: 'strict', version: 2, payload: '{"at":"2026-01-01"}' })]);
-    await store.exchange(turn(bucket, { handlers: [{ name: 'strict', version: 2 }] }));
-    await store.close();
+    const bucket = await nodes.openBucket(node, 'default');
+    await jobs.insert([newJob({ name: 'strict', version: 2, payload: '{"at":"2026-01-01"}' })]);
+    await queue.exchange(turn(bucket, { handlers: [{ name: 'strict', version: 2 }] }));
     await boot([Failures], { nodeId: 'again', maxCrashRedeliveries: 0 });
     expect((await toldOf(1))[0]?.payload).toEqual({ at: new Date('2026-01-01') });
   });
@@ -265,7 +256,7 @@ describe('@OnJobFailure', () => {
     };
     let isHeld = false;
     debug.at('record.answered', async () => {
-      if (isHeld || (await database.query('select 1 from ratchet.dead_letter')).length === 0) return;
+      if (isHeld || (await fixture.other.count({ statuses: ['failed'] })) === 0) return;
       isHeld = true;
       buried.resolve();
       await never.promise;
@@ -357,8 +348,8 @@ describe('@OnJobFailure', () => {
     })();
     expect(await app.get(JobScheduler).get(failed!.id)).toMatchObject({ executions: 2, failures: 2 });
     expect(told.map(({ context }) => context.execution)).toEqual([1, 2]);
-    const names = await database.query('select distinct name from ratchet.jobs order by name');
-    expect(names).toEqual([{ name: 'send' }, { name: 'send#failed' }]);
+    const names = new Set((await fixture.other.jobs()).map(({ name }) => name));
+    expect(names).toEqual(new Set(['send', 'send#failed']));
   });
 
   it('is called again when a redriven job fails again, and not for one that was canceled', async () => {
@@ -386,7 +377,7 @@ describe('@OnJobFailure', () => {
     const before = await boot([SendJobs]);
     const earlier = await before.get(JobScheduler).enqueue(Send, { orderId: 'earlier' });
     await ended(before, earlier.id);
-    expect(await database.query(`select 1 from ratchet.job`)).toEqual([]);
+    expect(await fixture.other.jobs(LIVE)).toEqual([]);
     const app = await boot([SendJobs, Failures]);
     await app.get(JobScheduler).enqueue(Send, { orderId: 'later' });
     await settled(app, 1);

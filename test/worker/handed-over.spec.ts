@@ -1,7 +1,7 @@
 import { describe, expect, it } from '@jest/globals';
 import { NoCoordinator, type WakeupHint } from '../../lib/store/cluster-coordinator.js';
 import { ClusterMessages } from '../../lib/cluster/cluster-messages.js';
-import { engineFixture } from '../postgres/engine-fixture.js';
+import { WorkerFixture } from './worker-fixture.js';
 
 /** What other nodes would hear. */
 function heardElsewhere() {
@@ -14,7 +14,7 @@ function heardElsewhere() {
 }
 
 describe('a node that leaves', () => {
-  const fixture = engineFixture();
+  const fixture = new WorkerFixture();
 
   it('tells the others of the jobs that it gives back', async () => {
     const { heard, messages } = heardElsewhere();

@@ -1,6 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
 import { type Beater, type BeatListener } from '../../lib/worker/heartbeat/beater.js';
-import { engineFixture } from '../postgres/engine-fixture.js';
+import { WorkerFixture } from './worker-fixture.js';
 
 /** Nothing is acknowledged until the test says so. */
 class SilentBeater implements Beater {
@@ -28,7 +28,7 @@ class SilentBeater implements Beater {
 }
 
 describe('a node as a member', () => {
-  const fixture = engineFixture();
+  const fixture = new WorkerFixture();
 
   it('claims nothing in buckets that are opened while its lease is lost', async () => {
     const beater = new SilentBeater();
@@ -46,12 +46,12 @@ describe('a node as a member', () => {
     let claimed = 0;
     one.events.on('claimed', () => (claimed += 1));
     const [id] = await one.enqueue({});
-    for (let looks = 0; looks < 30; looks += 1) expect((await one.store.get(id!))!.status).toBe('pending');
+    for (let looks = 0; looks < 30; looks += 1) expect((await one.jobs.get(id!))!.status).toBe('pending');
     expect(claimed).toBe(0);
     const settled = one.count('settled', 1);
     beater.acknowledge();
     await settled;
-    expect(await one.store.get(id!)).toMatchObject({ status: 'succeeded' });
+    expect(await one.jobs.get(id!)).toMatchObject({ status: 'succeeded' });
   });
 
   it.each(['rescueOwn', 'openBucket'] as const)(
@@ -65,8 +65,8 @@ describe('a node as a member', () => {
       void one.faults.fail(method, { kind: 'fatal', when: 'before' });
       await expect(one.runtime.start()).rejects.toThrow('made by a test');
       expect(beater.stopped).toBe(true);
-      expect(await fixture.database.query('select 1 from ratchet.node')).toEqual([]);
-      expect(await fixture.database.query('select 1 from ratchet.bucket')).toEqual([]);
+      expect(await fixture.other.nodes()).toEqual([]);
+      expect(await fixture.other.buckets()).toEqual([]);
     },
   );
 });

@@ -1,24 +1,33 @@
 import { describe, expect, it } from '@jest/globals';
 import { type JobPriority } from '../../lib/jobs/priority.js';
 import { type LaneSettings } from '../../lib/settings/worker-settings.js';
+import { type BucketStore } from '../../lib/store/bucket-store.js';
 import { deferred, laneOf } from '../support/engine-node.js';
 import { pollEvery } from '../support/poll.js';
 import { newJob } from '../support/store.js';
-import { engineFixture, type Node } from '../postgres/engine-fixture.js';
 import { many, StoppedClock } from './pace-fixture.js';
+import { type Node, WorkerFixture } from './worker-fixture.js';
 
 const NONE: Record<JobPriority, number> = { lowest: 0, low: 0, normal: 0, high: 0, critical: 0 };
 /** So that a beat comes three times a second. */
 const heartbeat = { baseMs: 100, graceMs: 900, stallMs: 300_000 };
 
 describe('the buckets of a node', () => {
-  const fixture = engineFixture();
+  const fixture = new WorkerFixture();
 
   const lanes = (given: Record<string, Partial<LaneSettings>>): ReadonlyMap<string, LaneSettings> =>
     new Map(Object.entries(given).map(([lane, settings]) => [lane, laneOf(settings)]));
 
-  const buckets = (): Promise<Record<string, unknown>[]> =>
-    fixture.database.query('select lane, priority, status from ratchet.bucket order by lane, priority');
+  const buckets = async (): Promise<Record<string, unknown>[]> =>
+    (await fixture.other.buckets())
+      .toSorted((a, b) => a.lane.localeCompare(b.lane) || (a.priority ?? 0) - (b.priority ?? 0))
+      .map(({ lane, priority = null, status }) => ({ lane, priority, status }));
+
+  const activeBuckets = async (): Promise<unknown[]> =>
+    (await buckets()).filter(({ status }) => status === 'active');
+
+  const operator = (): BucketStore => fixture.other.connection.buckets!;
+  const drainBuckets = (): Promise<unknown> => operator().drainLane('default');
 
   it('are opened as planned, and the priorities that are switched off are written down', async () => {
     const one = await fixture.node({
@@ -36,8 +45,10 @@ describe('the buckets of a node', () => {
       { lane: 'video', priority: null, status: 'active' },
       { lane: 'video', priority: null, status: 'active' },
     ]);
-    expect(await fixture.database.query('select disabled from ratchet.node')).toEqual([
-      { disabled: { mail: [0, 1, 3] } },
+    expect((await operator().lanes()).map(({ name, disabled }) => [name, disabled])).toEqual([
+      ['default', []],
+      ['mail', [0, 1, 3]],
+      ['video', []],
     ]);
     const snapshot = one.runtime.snapshot();
     expect(snapshot.slots).toBe(10);
@@ -70,7 +81,7 @@ describe('the buckets of a node', () => {
     );
     await one.runtime.start();
     await done;
-    expect(await one.store.get(low!)).toMatchObject({ status: 'pending', executions: 0 });
+    expect(await one.jobs.get(low!)).toMatchObject({ status: 'pending', executions: 0 });
   });
 
   it('share the slots by need: a lane that comes later gets the next one that is free', async () => {
@@ -139,7 +150,7 @@ describe('the buckets of a node', () => {
     await begun;
     // No wakeup tells of it, and there is no room when the bucket looks.
     const mailed = one.count('settled', 1, ({ lane }) => lane === 'mail');
-    await one.store.insert([newJob({ name: 'mail', lane: 'mail' })]);
+    await one.jobs.insert([newJob({ name: 'mail', lane: 'mail' })]);
     await waits;
     hold.resolve();
     await mailed;
@@ -185,8 +196,7 @@ describe('the buckets of a node', () => {
       const struck = one.faults.fail('openBucket', lost);
       const started = one.runtime.start();
       await struck;
-      await fixture.database.query('update ratchet.node set cordoned_at = now()');
-      await fixture.database.query(`update ratchet.bucket set status = 'completing'`);
+      await operator().drainNode(one.id);
       await started;
       await gone;
       expect(await buckets()).toEqual([]);
@@ -197,7 +207,7 @@ describe('the buckets of a node', () => {
       await one.runtime.start();
       const struck = one.faults.fail('setBucketStatus', lost, lost, lost);
       const gone = one.count('bucket', 1, ({ to }) => to === 'ready_to_delete');
-      await fixture.database.query(`update ratchet.bucket set status = 'completing'`);
+      await drainBuckets();
       await struck;
       await gone;
       expect(await buckets()).toEqual([{ lane: 'default', priority: null, status: 'active' }]);
@@ -208,8 +218,7 @@ describe('the buckets of a node', () => {
     const one = await fixture.node({ handlers: { work: () => {} } });
     await one.runtime.start();
     await one.events.next('idle');
-    await fixture.database.query('update ratchet.node set cordoned_at = now()');
-    await fixture.database.query(`update ratchet.bucket set status = 'completing'`);
+    await operator().drainNode(one.id);
     const steps: string[] = [];
     one.events.on('bucket', ({ from, to }) => steps.push(`${from} ${to}`));
     await one.runtime.close();
@@ -229,7 +238,7 @@ describe('the buckets of a node', () => {
       const begun = one.count('claimed', 1);
       const [id] = await one.enqueue({});
       await begun;
-      await fixture.database.query(`update ratchet.bucket set status = 'completing'`);
+      await drainBuckets();
       const quick = one.count('settled', 1);
       await one.enqueue({ name: 'quick' });
       await quick;
@@ -248,7 +257,7 @@ describe('the buckets of a node', () => {
         'ready_to_drain draining',
         'draining ready_to_delete',
       ]);
-      expect(await one.store.get(id!)).toMatchObject({ status: 'succeeded' });
+      expect(await one.jobs.get(id!)).toMatchObject({ status: 'succeeded' });
       expect(await buckets()).toEqual([{ lane: 'default', priority: null, status: 'active' }]);
       expect(
         fixture.logs.filter(({ line }) => line.includes('was drained by hand; it finishes')),
@@ -260,7 +269,7 @@ describe('the buckets of a node', () => {
       await one.runtime.start();
       const struck = one.faults.fail('setBucketStatus', { kind: 'unavailable', when: 'before' });
       const gone = one.count('bucket', 1, ({ to }) => to === 'ready_to_delete');
-      await fixture.database.query(`update ratchet.bucket set status = 'completing'`);
+      await drainBuckets();
       await struck;
       await gone;
       const opened = await buckets();
@@ -270,27 +279,17 @@ describe('the buckets of a node', () => {
     it('what the database refuses to record is given back, and the bucket is removed all the same', async () => {
       const one = await fixture.node({ settings: { ...pollEvery(20) }, handlers: { work: () => {} } });
       await one.runtime.start();
-      const { database } = fixture;
-      await database.query('alter table ratchet.job_history add constraint refused check (false) not valid');
-      await database.query('alter table ratchet.dead_letter add constraint refused check (false) not valid');
-      try {
-        const parked = one.count('fault', 3, ({ kind }) => kind === 'bad_row');
-        const [id] = await one.enqueue({});
-        await parked;
-        // Else the next bucket would claim it again.
-        await database.query(
-          "insert into ratchet.lane (name, paused_at) values ('default', now()) on conflict (name) do update set paused_at = now()",
-        );
-        const gone = one.count('bucket', 1, ({ to }) => to === 'ready_to_delete');
-        await database.query(`update ratchet.bucket set status = 'completing'`);
-        await gone;
-        expect(await one.store.get(id!)).toMatchObject({ status: 'pending' });
-        expect(await one.store.executions(id!)).toMatchObject([{ outcome: 'released' }]);
-      } finally {
-        await database.query('alter table ratchet.job_history drop constraint refused');
-        await database.query('alter table ratchet.dead_letter drop constraint refused');
-        await database.query('delete from ratchet.lane');
-      }
+      one.faults.refuseOutcomes(({ outcome }) => outcome !== 'released');
+      const parked = one.count('fault', 3, ({ kind }) => kind === 'bad_row');
+      const [id] = await one.enqueue({});
+      await parked;
+      // Else the next bucket would claim it again.
+      await operator().pauseLane('default');
+      const gone = one.count('bucket', 1, ({ to }) => to === 'ready_to_delete');
+      await drainBuckets();
+      await gone;
+      expect(await one.jobs.get(id!)).toMatchObject({ status: 'pending' });
+      expect(await one.jobs.executions(id!)).toMatchObject([{ outcome: 'released' }]);
       await one.runtime.close();
       expect(await buckets()).toEqual([]);
     });
@@ -305,34 +304,24 @@ describe('the buckets of a node', () => {
       const begun = one.count('claimed', 1);
       await one.enqueue({});
       await begun;
-      const followed = fixture.database.query(`update ratchet.bucket set status = 'completing'`);
+      const followed = drainBuckets();
       const more = one.count('claimed', 1);
       await followed;
       await one.enqueue({});
       await more;
       const deposed = one.count('deposed', 1);
-      await fixture.database.query(
-        `update ratchet.bucket set status = 'lost', epoch = epoch + 1 where status = 'completing'`,
-      );
+      await fixture.loseBuckets(({ status }) => status === 'completing');
       hold.resolve();
       await deposed;
       await one.count('beat', 1);
-      expect(
-        await fixture.database.query(`select 1 from ratchet.bucket where status = 'active'`),
-      ).toHaveLength(1);
+      expect(await activeBuckets()).toHaveLength(1);
     });
   });
 
   describe('while the node is drained by hand', () => {
     async function cordon(one: Node, yes: boolean): Promise<void> {
-      await fixture.database.query(
-        `update ratchet.node set cordoned_at = ${yes ? 'now()' : 'null'} where id = $1`,
-        [one.id],
-      );
+      await (yes ? operator().drainNode(one.id) : operator().undrainNode(one.id));
     }
-
-    const takeAll = (): Promise<unknown> =>
-      fixture.database.query(`update ratchet.bucket set status = 'lost', epoch = epoch + 1`);
 
     const told = (part: string): number => fixture.logs.filter(({ line }) => line.includes(part)).length;
 
@@ -342,14 +331,17 @@ describe('the buckets of a node', () => {
         handlers: { work: () => {} },
       });
       await one.runtime.start();
-      await cordon(one, true);
+      // The node loses its buckets, and is drained before it can replace them.
+      const drained = deferred();
+      const openBucket = one.nodes.openBucket.bind(one.nodes);
+      one.nodes.openBucket = (...given) => drained.promise.then(() => openBucket(...given));
       const deposed = one.count('deposed', 4);
-      await takeAll();
+      await fixture.loseBuckets();
+      await cordon(one, true);
+      drained.resolve();
       await deposed;
       await one.count('beat', 3);
-      expect(await fixture.database.query(`select 1 from ratchet.bucket where status = 'active'`)).toEqual(
-        [],
-      );
+      expect(await activeBuckets()).toEqual([]);
       expect(told('was drained by hand: it opens no bucket')).toBe(1);
       expect(one.runtime.snapshot().lanes.map(({ bucket }) => bucket)).toEqual([undefined, undefined]);
       const done = one.count('settled', 1);
@@ -386,12 +378,10 @@ describe('the buckets of a node', () => {
       await cordon(one, true);
       await one.count('beat', 2);
       const again = one.count('registered', 1);
-      await fixture.database.query('delete from ratchet.node');
+      await fixture.other.connection.nodes.removeNode(one.opened[0]!.node);
       await again;
       await one.count('beat', 2);
-      expect(
-        await fixture.database.query('select cordoned_at is not null as cordoned from ratchet.node'),
-      ).toEqual([{ cordoned: true }]);
+      expect(await fixture.other.nodes()).toMatchObject([{ drainedAt: expect.anything() }]);
       expect(told('was drained by hand: it opens no bucket')).toBe(1);
     });
 
@@ -401,7 +391,7 @@ describe('the buckets of a node', () => {
       await one.runtime.start();
       expect(one.runtime.state).toBe('running');
       await one.runtime.close();
-      expect(await fixture.database.query('select 1 from ratchet.node')).toEqual([]);
+      expect(await fixture.other.nodes()).toEqual([]);
     });
   });
 });

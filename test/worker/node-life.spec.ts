@@ -1,11 +1,14 @@
 import { describe, expect, it } from '@jest/globals';
 import { SystemClock } from '../../lib/support/timing/clock.js';
+import { type BucketView } from '../../lib/store/bucket-store.js';
+import { type NodeRef } from '../../lib/store/membership.js';
 import { type StoreFaultKind } from '../../lib/store/store-fault.js';
 import { deferred } from '../support/engine-node.js';
 import { newJob, registerTestNode, turn } from '../support/store.js';
-import { engineFixture, type Node } from '../postgres/engine-fixture.js';
 import { pollEvery } from '../support/poll.js';
 import fc from 'fast-check';
+import { type Node, WorkerFixture } from './worker-fixture.js';
+import { LIVE } from './other-process.js';
 
 /** Real time, except that the waits after a fault, which are no whole milliseconds because of their jitter, are short. */
 class EagerClock extends SystemClock {
@@ -18,7 +21,7 @@ const LANES = ['default', 'mail'];
 const KINDS: StoreFaultKind[] = ['unavailable', 'unknown', 'rolled_back', 'fatal'];
 
 describe('the life of a node', () => {
-  const fixture = engineFixture();
+  const fixture = new WorkerFixture();
   let ids = 0;
 
   function node(nodeId: string, mail: () => unknown = () => {}): Promise<Node> {
@@ -45,49 +48,44 @@ describe('the life of a node', () => {
 
   /** As another node does that takes buckets over: they are lost first, then emptied, then gone. Returns their ids. */
   async function takeBuckets(lanes: readonly string[]): Promise<string[]> {
-    const lost = await fixture.database.query(
-      `update ratchet.bucket set status = 'lost', epoch = epoch + 1 where lane = any ($1) and status = 'active' returning id`,
-      [lanes],
-    );
-    await fixture.database.query(
-      `update ratchet.job j set status = 0, bucket = null, begun_at = null, claim_seq = claim_seq + 1
-         from ratchet.bucket b where b.id = j.bucket and b.status = 'lost' and j.status = 1`,
-    );
-    await fixture.database.query(`delete from ratchet.bucket where status = 'lost'`);
-    return lost.map(({ id }) => id as string);
+    const lost = await fixture.loseBuckets(({ lane, status }) => lanes.includes(lane) && status === 'active');
+    await fixture.testStore.removeLostBuckets();
+    return lost;
   }
 
   /** Another process registers the id, and does no more. */
-  async function takeId(id: string): Promise<void> {
-    await fixture.database.query(
-      `update ratchet.node set epoch = nextval('ratchet.node_epoch'), host = 'elsewhere', pid = 4711, process = 'another' where id = $1`,
-      [id],
-    );
+  function takeId(id: string): Promise<NodeRef> {
+    const elsewhere = { host: 'elsewhere', pid: 4711, process: 'another' };
+    return fixture.other.connection.nodes.registerNode({
+      id,
+      ...elsewhere,
+      version: '0',
+      lanes: [],
+      handlers: [],
+    });
   }
 
   /** Another process registers the id and rescues what it finds. Returns the buckets that it takes. */
   async function takeOver(other: Node, id: string): Promise<string[]> {
     const registration = { host: 'elsewhere', pid: 1, version: '0', lanes: [], handlers: [] };
-    const epoch = await other.real.registerNode({ id, ...registration });
+    const epoch = await other.nodes.registerNode({ id, ...registration });
     // From here on no bucket is opened under the id but by the other process.
-    const theirs = await fixture.database.query('select id from ratchet.bucket where node_id = $1', [id]);
-    await other.real.rescueOwn(epoch, 100);
-    return theirs.map((row) => row['id'] as string);
+    const theirs = (await fixture.other.buckets()).filter((bucket) => bucket.node.id === id);
+    await other.nodes.rescueOwn(epoch, 100);
+    return theirs.map((bucket) => bucket.id);
   }
 
-  function active(): Promise<Record<string, unknown>[]> {
-    return fixture.database.query(
-      `select b.lane, b.node_id from ratchet.bucket b where b.status = 'active' order by b.lane`,
-    );
+  async function active(): Promise<BucketView[]> {
+    return (await fixture.other.buckets()).filter(({ status }) => status === 'active');
   }
 
   it('says at its start what an earlier process of its id had only claimed ahead', async () => {
     const name = `n${(ids += 1)}`;
     const one = await node(name);
-    const earlier = await registerTestNode(one.real, name);
-    const bucket = await one.real.openBucket(earlier, 'elsewhere');
-    await one.real.insert([newJob({ lane: 'elsewhere' }), newJob({ lane: 'elsewhere' })]);
-    expect((await one.real.exchange(turn(bucket, { want: 0, wantAhead: 2 }))).claimed).toHaveLength(2);
+    const earlier = await registerTestNode(one.nodes, name);
+    const bucket = await one.nodes.openBucket(earlier, 'elsewhere');
+    await one.jobs.insert([newJob({ lane: 'elsewhere' }), newJob({ lane: 'elsewhere' })]);
+    expect((await one.queue.exchange(turn(bucket, { want: 0, wantAhead: 2 }))).claimed).toHaveLength(2);
     const rescued = one.events.next('rescued');
     await one.runtime.start();
     expect(await rescued).toMatchObject({ recovered: 0, failed: 0, unbegun: 2 });
@@ -113,7 +111,7 @@ describe('the life of a node', () => {
     }
     await Promise.all(all.map((one) => one.runtime.start()));
     expect(all.map(({ runtime }) => runtime.state)).toEqual(['running', 'running', 'running']);
-    const names = (await fixture.database.query('select id from ratchet.node')).map(({ id }) => id as string);
+    const names = (await fixture.other.nodes()).map(({ id }) => id);
     expect(names.filter((name) => /^triplet~[0-9a-f]{8}$/.test(name))).toHaveLength(2);
     expect(names).toContain('triplet');
     const lines = (): typeof fixture.logs =>
@@ -123,13 +121,13 @@ describe('the life of a node', () => {
     const said = lines();
     expect(said).toHaveLength(2);
     expect(said[0]?.line).toContain(`pid ${process.pid})`);
-    expect((await active()).map(({ node_id }) => node_id).sort()).toEqual(names.sort());
+    expect((await active()).map((bucket) => bucket.node.id).sort()).toEqual(names.sort());
     const settled = all.map((one) => one.events.next('settled'));
     for (const [at, one] of all.entries()) await one.enqueue({ name: ['a', 'b', 'c'][at]! });
     await Promise.all(settled);
     await Promise.all(all.map((one) => one.runtime.close()));
-    expect(await fixture.database.query('select 1 from ratchet.bucket')).toEqual([]);
-    expect(await fixture.database.query('select 1 from ratchet.node')).toEqual([]);
+    expect(await fixture.other.buckets()).toEqual([]);
+    expect(await fixture.other.nodes()).toEqual([]);
   });
 
   it('a boot that was let through goes on, whatever the next statements say, and says what a person must mend', async () => {
@@ -146,9 +144,9 @@ describe('the life of a node', () => {
         expect(one.runtime.state).toBe('running');
         const errors = fixture.logs.filter(({ level }) => level === 'error');
         if (kind === 'fatal') expect(errors[0]?.line).toMatch(/made by a test.*trying again/);
-        await one.runtime.close();
-        expect(await fixture.database.query('select 1 from ratchet.bucket')).toEqual([]);
-        expect(await fixture.database.query('select 1 from ratchet.node')).toEqual([]);
+        await one.close();
+        expect(await fixture.other.buckets()).toEqual([]);
+        expect(await fixture.other.nodes()).toEqual([]);
       }
     }
   });
@@ -182,7 +180,7 @@ describe('the life of a node', () => {
         const deposed: string[] = [];
         one.events.on('deposed', ({ lane }) => deposed.push(lane));
         void one.faults.fail(method, { kind, when: 'before' }, { kind, when: 'after' });
-        await takeId(id);
+        const taker = await takeId(id);
         await takeBuckets(['default']);
         const settled = one.events.next('settled');
         await one.enqueue({});
@@ -195,10 +193,10 @@ describe('the life of a node', () => {
         expect(fixture.logs.some(({ line }) => line.includes('(host elsewhere, pid 4711)'))).toBe(true);
         fixture.logs.length = 0;
         await works(one);
-        await one.runtime.close();
-        expect(await fixture.database.query('select 1 from ratchet.bucket')).toEqual([]);
-        expect(await fixture.database.query('select id from ratchet.node')).toEqual([{ id }]);
-        await fixture.database.query('truncate ratchet.node');
+        await one.close();
+        expect(await fixture.other.buckets()).toEqual([]);
+        expect(await fixture.other.nodes()).toMatchObject([{ id }]);
+        await fixture.other.connection.nodes.removeNode(taker);
       }
     }
   });
@@ -221,8 +219,8 @@ describe('the life of a node', () => {
     const one = await node('leaves');
     const opening = deferred();
     const goOn = deferred();
-    const open = one.real.openBucket.bind(one.real);
-    one.real.openBucket = async (...given) => {
+    const open = one.nodes.openBucket.bind(one.nodes);
+    one.nodes.openBucket = async (...given) => {
       opening.resolve();
       await goOn.promise;
       return open(...given);
@@ -232,8 +230,8 @@ describe('the life of a node', () => {
     const closed = one.runtime.close();
     goOn.resolve();
     await Promise.all([started, closed]);
-    expect(await fixture.database.query('select 1 from ratchet.bucket')).toEqual([]);
-    expect(await fixture.database.query('select 1 from ratchet.node')).toEqual([]);
+    expect(await fixture.other.buckets()).toEqual([]);
+    expect(await fixture.other.nodes()).toEqual([]);
   });
 
   const fault = fc.record({
@@ -294,7 +292,7 @@ describe('the life of a node', () => {
                 break;
               case 'enqueue': {
                 const job = newJob({ name: event.lane === 'mail' ? 'mail' : 'work', lane: event.lane });
-                await other.real.insert([job]);
+                await other.jobs.insert([job]);
                 jobs.push(job.id);
               }
             }
@@ -302,14 +300,12 @@ describe('the life of a node', () => {
           const last = await one.enqueue({}, { name: 'mail', lane: 'mail' });
           while (![...jobs, ...last].every((job) => ended.has(job))) await one.events.next('settled');
         } finally {
-          await one.runtime.close();
+          await one.close();
         }
         if (!idTaken) expect(taken).toEqual(expect.arrayContaining(deposed));
-        expect(await fixture.database.query('select 1 from ratchet.bucket')).toEqual([]);
-        expect(await fixture.database.query('select 1 from ratchet.job')).toEqual([]);
-        expect(await fixture.database.query(`select id from ratchet.node where host <> 'elsewhere'`)).toEqual(
-          [],
-        );
+        expect(await fixture.other.buckets()).toEqual([]);
+        expect(await fixture.other.jobs(LIVE)).toEqual([]);
+        expect((await fixture.other.nodes()).filter(({ host }) => host !== 'elsewhere')).toEqual([]);
       }),
       { numRuns: 25 },
     );

@@ -1,34 +1,13 @@
-import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
-import {
-  createPostgresNode,
-  deferred,
-  type EngineNode,
-  type EngineNodeOptions,
-} from '../support/engine-node.js';
-import { createTestDatabase, type TestDatabase } from '../support/database.js';
+import { describe, expect, it } from '@jest/globals';
+import { deferred } from '../support/engine-node.js';
+import { WorkerFixture } from './worker-fixture.js';
 
 describe('one node', () => {
-  let database: TestDatabase;
-  const nodes: EngineNode[] = [];
-
-  beforeAll(async () => {
-    database = await createTestDatabase();
-  });
-  afterEach(async () => {
-    await Promise.all(nodes.splice(0).map((node) => node.runtime.close()));
-    await database.query('truncate ratchet.job, ratchet.job_history, ratchet.dead_letter, ratchet.execution');
-  });
-  afterAll(() => database.drop());
-
-  async function node(options: EngineNodeOptions): Promise<EngineNode> {
-    const made = await createPostgresNode(database.url, options);
-    nodes.push(made);
-    return made;
-  }
+  const fixture = new WorkerFixture();
 
   it('runs a job that waited for it, and one that comes later without a poll', async () => {
     const ran: unknown[] = [];
-    const one = await node({ handlers: { work: (payload) => ran.push(payload) } });
+    const one = await fixture.node({ handlers: { work: (payload) => ran.push(payload) } });
     await one.enqueue({ payload: '{"n":1}' });
     const first = one.events.next('settled');
     await one.runtime.start();
@@ -41,7 +20,7 @@ describe('one node', () => {
 
   it('retries without a poll, when its own retry is due', async () => {
     let runs = 0;
-    const one = await node({
+    const one = await fixture.node({
       handlers: {
         work: {
           policy: { backoff: { type: 'fixed', delay: 30 } },
@@ -56,17 +35,13 @@ describe('one node', () => {
     const done = one.events.next('settled', ({ outcome }) => outcome === 'succeeded');
     const [id] = await one.enqueue({});
     await done;
-    expect(await one.connection.jobs.get(id!)).toMatchObject({
-      status: 'succeeded',
-      executions: 3,
-      failures: 2,
-    });
+    expect(await one.jobs.get(id!)).toMatchObject({ status: 'succeeded', executions: 3, failures: 2 });
   });
 
   it('drains thousands of jobs in batches and never runs more than its slots', async () => {
     let running = 0;
     let most = 0;
-    const one = await node({
+    const one = await fixture.node({
       settings: { concurrency: 24 },
       handlers: {
         work: async () => {
@@ -88,20 +63,20 @@ describe('one node', () => {
   });
 
   it('leaves work with no handler here alone, and claims nothing without handlers', async () => {
-    const none = await node({ handlers: {} });
+    const none = await fixture.node({ handlers: {} });
     await none.runtime.start();
-    expect(await database.query('select 1 from ratchet.bucket')).toHaveLength(0);
-    const one = await node({ handlers: { work: () => {} } });
+    expect(await fixture.other.buckets()).toHaveLength(0);
+    const one = await fixture.node({ handlers: { work: () => {} } });
     await one.runtime.start();
     const done = one.events.next('settled');
     const [foreign] = await one.enqueue({ name: 'other' }, {});
     await done;
-    expect(await one.connection.jobs.get(foreign!)).toMatchObject({ status: 'pending', executions: 0 });
+    expect(await one.jobs.get(foreign!)).toMatchObject({ status: 'pending', executions: 0 });
   });
 
   it('serves every lane that its definitions name', async () => {
     const hold = deferred();
-    const one = await node({
+    const one = await fixture.node({
       settings: { concurrency: 2 },
       handlers: { work: () => hold.promise, mail: { policy: { lane: 'mail' }, run: () => {} } },
     });
@@ -113,7 +88,6 @@ describe('one node', () => {
     await one.enqueue({ name: 'mail', lane: 'mail' });
     await mailed;
     hold.resolve();
-    const lanes = await database.query('select lane from ratchet.bucket order by lane');
-    expect(lanes).toEqual([{ lane: 'default' }, { lane: 'mail' }]);
+    expect(await fixture.other.buckets()).toMatchObject([{ lane: 'default' }, { lane: 'mail' }]);
   });
 });

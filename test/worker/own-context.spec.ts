@@ -5,8 +5,8 @@ import { SystemClock } from '../../lib/support/timing/clock.js';
 import { currentJob } from '../../lib/jobs/current-job.js';
 import { type TestHandler } from '../support/engine-node.js';
 import { pollEvery } from '../support/poll.js';
-import { engineFixture, type Node } from '../postgres/engine-fixture.js';
 import { claimingAhead, many, StoppedClock } from './pace-fixture.js';
+import { type Node, WorkerFixture } from './worker-fixture.js';
 
 /** What a request would hold: its tenant, its trace, its open transaction. */
 const request = new AsyncLocalStorage<string>();
@@ -19,7 +19,7 @@ class HastyClock extends SystemClock {
 }
 
 describe('the async context of jobs', () => {
-  const fixture = engineFixture();
+  const fixture = new WorkerFixture();
 
   /** A node that notes, for each execution, what it finds of a request before and after an await, and the job's own context. */
   async function node(clock = new SystemClock()): Promise<Node & { readonly seen: unknown[] }> {
@@ -42,8 +42,8 @@ describe('the async context of jobs', () => {
 
   it('is nobody else’s: not of the caller who enqueued, nor of the one beside it', async () => {
     const one = await node();
-    const exchange = one.real.exchange.bind(one.real);
-    one.real.exchange = (given) => {
+    const exchange = one.queue.exchange.bind(one.queue);
+    one.queue.exchange = (given) => {
       statements.push(request.getStore());
       return exchange(given);
     };
@@ -84,11 +84,7 @@ describe('the async context of jobs', () => {
     await settled;
     settled = one.events.next('settled');
     const [id] = await one.enqueue({ delayMs: 3_600_000 });
-    await fixture.database.query(
-      `update ratchet.job set status = 1, claim_seq = 7, begun_at = now(), executions = 1,
-              bucket = (select id from ratchet.bucket) where id = $1`,
-      [id],
-    );
+    await fixture.other.claimFor(one.opened[0]!, id!);
     await settled;
     expect(one.seen).toEqual(['own', 'own', 'own', 'own']);
   });
@@ -136,7 +132,7 @@ describe('the async context of jobs', () => {
     const [id] = await one.enqueue({});
     const { claimSeq } = await begun;
     const late = one.events.next('late');
-    await one.store.cancel(id!);
+    await one.jobs.cancel(id!);
     request.run('a', () => one.messages.signal({ kind: 'cancel', jobId: id!, claimSeq }));
     await late;
     expect(seen).toEqual([undefined, true]);

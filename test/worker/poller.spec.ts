@@ -4,7 +4,7 @@ import { ClusterMessages } from '../../lib/cluster/cluster-messages.js';
 import { deferred } from '../support/engine-node.js';
 import { pollEvery } from '../support/poll.js';
 import { newJob } from '../support/store.js';
-import { engineFixture } from '../postgres/engine-fixture.js';
+import { WorkerFixture } from './worker-fixture.js';
 
 class Transport extends NoCoordinator {
   state: CoordinatorHealth['state'] = 'connected';
@@ -15,7 +15,7 @@ class Transport extends NoCoordinator {
 }
 
 describe('the poller of a node', () => {
-  const fixture = engineFixture();
+  const fixture = new WorkerFixture();
   const poll = { burstMs: 10, minMs: 20, maxMs: 30, deepIdleMs: 3_600_000, deepIdleAfterMs: 200 };
 
   it('goes from burst over idle into deep idle, and leaves it when messages no longer arrive', async () => {
@@ -41,7 +41,7 @@ describe('the poller of a node', () => {
 
     // Inserted without a word: only a poll finds it.
     const settled = one.count('settled', 1);
-    await one.real.insert([newJob({ name: 'work' })]);
+    await one.jobs.insert([newJob({ name: 'work' })]);
     await settled;
   });
 
@@ -54,7 +54,7 @@ describe('the poller of a node', () => {
     await one.runtime.start();
     await turns;
     const settled = one.count('settled', 1);
-    await one.real.insert([newJob({ name: 'work' })]);
+    await one.jobs.insert([newJob({ name: 'work' })]);
     await settled;
     expect([...states]).toEqual(['burst', 'idle']);
   });

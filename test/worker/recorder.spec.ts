@@ -2,11 +2,11 @@ import { describe, expect, it } from '@jest/globals';
 import { StoreError } from '../../lib/store/store-fault.js';
 import { deferred, holdAt } from '../support/engine-node.js';
 import { newJob } from '../support/store.js';
-import { engineFixture } from '../postgres/engine-fixture.js';
 import { claimingAhead, many } from './pace-fixture.js';
+import { WorkerFixture } from './worker-fixture.js';
 
 describe('the recorder', () => {
-  const fixture = engineFixture();
+  const fixture = new WorkerFixture();
 
   it('goes on while the claimer is held', async () => {
     const hold = deferred();
@@ -18,7 +18,7 @@ describe('the recorder', () => {
     await claim.reached;
     hold.resolve();
     await one.events.next('settled');
-    expect(await one.store.get(id!)).toMatchObject({ status: 'succeeded' });
+    expect(await one.jobs.get(id!)).toMatchObject({ status: 'succeeded' });
     claim.goOn();
     await one.events.next('settled');
   });
@@ -44,10 +44,10 @@ describe('the recorder', () => {
       };
       const policy = { maxRetries: outcome === 'retried' ? 1 : 0, backoff: { type: 'fixed', delay: '1h' } };
       const one = await fixture.node({ handlers: { work: { policy, run } } });
-      const exchange = one.real.exchange.bind(one.real);
-      one.real.exchange = (request) => {
+      const exchange = one.queue.exchange.bind(one.queue);
+      one.queue.exchange = (request) => {
         if (request.settle.length === 0) return exchange(request);
-        one.real.exchange = exchange;
+        one.queue.exchange = exchange;
         const off = one.debug.at('reconcile.answered', async () => {
           off();
           await exchange(request);
@@ -62,7 +62,7 @@ describe('the recorder', () => {
       await Promise.all([one.events.next('idle'), one.runtime.start()]);
       await one.runtime.drain();
       expect(told).toEqual([outcome]);
-      expect(await one.store.executions(id!)).toHaveLength(1);
+      expect(await one.jobs.executions(id!)).toHaveLength(1);
     },
   );
 
@@ -71,10 +71,10 @@ describe('the recorder', () => {
       settings: claimingAhead({ concurrency: 2, bufferSize: 0 }, ['default', 'mail']),
       handlers: { work: () => {}, mail: { policy: { lane: 'mail' }, run: () => {} } },
     });
-    const exchange = one.real.exchange.bind(one.real);
-    one.real.exchange = (request) => {
+    const exchange = one.queue.exchange.bind(one.queue);
+    one.queue.exchange = (request) => {
       if (request.settle.length === 0) return exchange(request);
-      one.real.exchange = exchange;
+      one.queue.exchange = exchange;
       return Promise.reject(new StoreError('unknown', 'the connection was cut', undefined));
     };
     const lookUp = holdAt(one.debug, 'reconcile.sending');
@@ -89,13 +89,11 @@ describe('the recorder', () => {
   it('lets the next suspect be claimed when the outcome of the last one is parked', async () => {
     const one = await fixture.node({ handlers: { work: () => {} } });
     const [parked, next] = await one.enqueue({}, {});
-    await fixture.database.query(`
-    update ratchet.job set executions = 2, crashes = 2;
-    alter table ratchet.job_history add check (id <> '${parked}');
-    alter table ratchet.dead_letter add check (id <> '${parked}')`);
+    for (const id of [parked!, next!]) await fixture.other.makeSuspect(id);
+    one.faults.refuseOutcomes(({ id, outcome }) => id === parked && outcome !== 'released');
     const [settled] = await Promise.all([one.events.next('settled'), one.runtime.start()]);
     expect(settled).toMatchObject({ jobId: next, outcome: 'succeeded' });
-    expect(await one.store.get(parked!)).toMatchObject({ status: 'running' });
+    expect(await one.jobs.get(parked!)).toMatchObject({ status: 'running' });
   });
 
   it('tells of a running job that a drain gives back in vain as lost', async () => {
@@ -103,7 +101,7 @@ describe('the recorder', () => {
     const one = await fixture.node({ handlers: { work: () => hold.promise } });
     const [jobId] = await one.enqueue({});
     await Promise.all([one.events.next('claimed'), one.runtime.start()]);
-    await fixture.database.query('update ratchet.job set claim_seq = claim_seq + 1');
+    await fixture.other.takeOver(jobId!, one.opened[0]);
     const drained = one.runtime.drain({ timeout: 0 });
     expect(await one.events.next('lost')).toMatchObject({ jobId, reason: 'claim' });
     hold.resolve();
@@ -122,15 +120,15 @@ describe('the recorder', () => {
     });
     const goOn = deferred();
     const sent: number[] = [];
-    const exchange = one.real.exchange.bind(one.real);
+    const exchange = one.queue.exchange.bind(one.queue);
     const all = deferred();
-    one.real.exchange = async (request) => {
+    one.queue.exchange = async (request) => {
       sent.push(request.progress.length);
       const answer = await exchange(request);
       if (sent.reduce((sum, count) => sum + count, 0) === 100) all.resolve();
       return answer;
     };
-    await one.store.insert(Array.from({ length: 100 }, () => newJob({ name: 'work' })));
+    await one.jobs.insert(Array.from({ length: 100 }, () => newJob({ name: 'work' })));
     await one.runtime.start();
     await all.promise;
     goOn.resolve();

@@ -1,11 +1,11 @@
 import { describe, expect, it } from '@jest/globals';
 import { deferred } from '../support/engine-node.js';
-import { engineFixture } from '../postgres/engine-fixture.js';
+import { WorkerFixture } from './worker-fixture.js';
+import { ENDED } from './other-process.js';
 
 /** The rules of the exchange that the engine keeps, each by one test (those of the statement are in test/postgres). */
 describe('rules of the exchange', () => {
-  const fixture = engineFixture();
-  const raise = 'update ratchet.job set claim_seq = claim_seq + 1 where id = $1';
+  const fixture = new WorkerFixture();
 
   it('1: an outcome counts only under its own claim; the late worker is told and nothing of the job changes', async () => {
     const hold = deferred();
@@ -14,55 +14,29 @@ describe('rules of the exchange', () => {
     const begun = one.events.next('claimed');
     const [id] = await one.enqueue({});
     await begun;
-    await fixture.database.query(raise, [id]);
+    const { claimSeq } = await fixture.other.takeOver(id!, one.opened[0]);
     const lost = one.events.next('lost');
     hold.resolve();
     expect(await lost).toMatchObject({ jobId: id, claimSeq: '1' });
-    expect(await one.store.get(id!)).toMatchObject({ status: 'running', claimSeq: '2' });
-    expect(await fixture.database.query('select 1 from ratchet.job_history')).toHaveLength(0);
+    expect(await one.jobs.get(id!)).toMatchObject({ status: 'running', claimSeq });
+    expect(await fixture.other.jobs(ENDED)).toHaveLength(0);
   });
 
   it('1, negative control: with the fence taken out of the exchange, the late outcome stands', async () => {
     const hold = deferred();
     const one = await fixture.node({ handlers: { work: () => hold.promise } });
-    const real = one.real.exchange.bind(one.real);
-    one.real.exchange = (request) =>
-      real({ ...request, settle: request.settle.map((settlement) => ({ ...settlement, claimSeq: '2' })) });
+    const real = one.queue.exchange.bind(one.queue);
+    one.queue.exchange = (request) =>
+      real({ ...request, settle: request.settle.map((settlement) => ({ ...settlement, claimSeq })) });
     await one.runtime.start();
     const begun = one.events.next('claimed');
     const [id] = await one.enqueue({});
     await begun;
-    await fixture.database.query(raise, [id]);
+    const { claimSeq } = await fixture.other.takeOver(id!, one.opened[0]);
     const settled = one.events.next('settled');
     hold.resolve();
     await settled;
-    expect(await one.store.get(id!)).toMatchObject({ status: 'succeeded' });
-  });
-
-  it('2: a row that somebody holds is skipped, sent again, waited for after five turns, and recorded', async () => {
-    const hold = deferred();
-    const one = await fixture.node({ handlers: { work: () => hold.promise } });
-    await one.runtime.start();
-    const begun = one.events.next('claimed');
-    const [id] = await one.enqueue({});
-    await begun;
-    const holder = await fixture.database.connect();
-    await holder.query('begin');
-    await holder.query('select 1 from ratchet.job where id = $1 for update', [id]);
-    const waits = deferred();
-    const real = one.real.exchange.bind(one.real);
-    one.real.exchange = (request) => {
-      if (request.wait) waits.resolve();
-      return real(request);
-    };
-    let skips = 0;
-    one.events.on('turn', ({ skipped }) => (skips += skipped));
-    hold.resolve();
-    await waits.promise;
-    expect(skips).toBe(5);
-    const recorded = one.events.next('settled');
-    await holder.query('commit');
-    expect(await recorded).toMatchObject({ jobId: id, outcome: 'succeeded' });
+    expect(await one.jobs.get(id!)).toMatchObject({ status: 'succeeded' });
   });
 
   it('3: a bucket that was taken away claims nothing more; its executions are told and a new bucket follows', async () => {
@@ -85,17 +59,18 @@ describe('rules of the exchange', () => {
     const [held] = await one.enqueue({});
     await begun;
     const deposed = one.events.next('deposed');
-    await fixture.database.query(`update ratchet.bucket set epoch = epoch + 1, status = 'lost'`);
+    await fixture.loseBuckets();
     const done = one.events.next('settled', ({ jobId }) => jobId !== held);
     await one.enqueue({});
     await deposed;
     expect(await aborted.promise).toMatchObject({ reason: 'lost' });
     await done;
-    const buckets = await fixture.database.query('select status, epoch from ratchet.bucket order by epoch');
-    expect(buckets).toEqual([
-      { status: 'active', epoch: 1 },
-      { status: 'lost', epoch: 2 },
+    const [lost, following] = one.opened;
+    expect(await fixture.other.buckets()).toMatchObject([
+      { id: lost!.id, status: 'lost' },
+      { id: following!.id, status: 'active' },
     ]);
+    expect(following!.epoch).toBe(lost!.epoch);
     expect(fixture.logs.some(({ line }) => line.includes('was taken away'))).toBe(true);
   });
 
@@ -115,10 +90,8 @@ describe('rules of the exchange', () => {
     await one.runtime.start();
     await Promise.all([faults, reconciled, settled]);
     expect(runs.sort()).toEqual([...ids].sort());
-    const history = await fixture.database.query<{ claim_seq: string }>(
-      'select claim_seq from ratchet.job_history',
-    );
-    expect(history.map((row) => row.claim_seq)).toEqual(Array.from({ length: 20 }, () => '1'));
+    const history = await fixture.other.jobs({ statuses: ['succeeded'] });
+    expect(history.map((job) => job.claimSeq)).toEqual(Array.from({ length: 20 }, () => '1'));
     expect(one.runtime.running).toBe(0);
   });
 
@@ -132,7 +105,7 @@ describe('rules of the exchange', () => {
       .then(() => one.faults.fail('exchange', { kind: 'unknown', when: 'before' }));
     const [id] = await one.enqueue({});
     await settled;
-    expect(await one.store.get(id!)).toMatchObject({ status: 'succeeded', result: 'done', executions: 1 });
+    expect(await one.jobs.get(id!)).toMatchObject({ status: 'succeeded', result: 'done', executions: 1 });
   });
 
   it('4: with history "drop" a success that left no trace counts as recorded, not as lost', async () => {
@@ -192,45 +165,6 @@ describe('rules of the exchange', () => {
     await one.enqueue({});
     await done;
     expect(runs).toBe(4);
-  });
-
-  it('7: a row that cannot be recorded is singled out and recorded as failed with the reason', async () => {
-    const one = await fixture.node({ settings: { concurrency: 16 }, handlers: { work: () => {} } });
-    const real = one.real.exchange.bind(one.real);
-    one.real.exchange = (request) =>
-      real({
-        ...request,
-        settle: request.settle.map((settlement) =>
-          settlement.id === poisoned && settlement.outcome === 'succeeded'
-            ? { ...settlement, result: '"\\u0000"' }
-            : settlement,
-        ),
-      });
-    const ids = await one.enqueue(...Array.from({ length: 16 }, () => ({})));
-    const poisoned = ids[5];
-    const settled = one.count('settled', 16);
-    await one.runtime.start();
-    await settled;
-    for (const id of ids) {
-      const job = await one.store.get(id);
-      expect(job?.status).toBe(id === poisoned ? 'failed' : 'succeeded');
-      if (id === poisoned) expect(job?.error).toMatch(/could not be recorded: .*Unicode/);
-    }
-  });
-
-  it('a missing partition is made and the same exchange is sent again, not split', async () => {
-    const one = await fixture.node({ handlers: { work: () => {} } });
-    await one.runtime.start();
-    await one.events.next('idle');
-    const parts = await fixture.database.query<{ part: string }>(
-      `select inhrelid::regclass::text as part from pg_inherits where inhparent = 'ratchet.job_history'::regclass`,
-    );
-    for (const { part } of parts) await fixture.database.query(`drop table ${part}`);
-    const fault = one.events.next('fault');
-    const settled = one.events.next('settled');
-    await one.enqueue({});
-    expect(await fault).toMatchObject({ where: 'exchange', kind: 'missing_partition' });
-    expect(await settled).toMatchObject({ outcome: 'succeeded' });
   });
 
   it('a deadlock is retried at once and costs no line of log', async () => {

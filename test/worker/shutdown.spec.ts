@@ -1,12 +1,12 @@
 import { describe, expect, it } from '@jest/globals';
 import { DRAIN_STEPS } from '../../lib/events/engine-events.js';
-import { createFlakyNetwork } from '../support/flaky-network.js';
-import { createPostgresNode, deferred } from '../support/engine-node.js';
+import { deferred } from '../support/engine-node.js';
 import { newJob } from '../support/store.js';
-import { engineFixture } from '../postgres/engine-fixture.js';
+import { OTHER_PROCESS } from './store-fixture.js';
+import { WorkerFixture } from './worker-fixture.js';
 
 describe('start and shutdown', () => {
-  const fixture = engineFixture();
+  const fixture = new WorkerFixture();
 
   it('waits for running executions, which may enqueue meanwhile, and claims nothing more', async () => {
     const hold = deferred();
@@ -14,7 +14,7 @@ describe('start and shutdown', () => {
       handlers: {
         work: async () => {
           await hold.promise;
-          await one.store.insert(Array.from({ length: 50 }, () => newJob({ name: 'later' })));
+          await one.jobs.insert(Array.from({ length: 50 }, () => newJob({ name: 'later' })));
           one.messages.newWork('default', 2);
         },
         later: () => {},
@@ -32,10 +32,10 @@ describe('start and shutdown', () => {
     await one.enqueue({ name: 'later' });
     hold.resolve();
     await drained;
-    expect(await one.store.get(id!)).toMatchObject({ status: 'succeeded' });
-    expect(await fixture.database.query(`select 1 from ratchet.job where status = 0`)).toHaveLength(51);
-    expect(await fixture.database.query('select 1 from ratchet.bucket')).toHaveLength(0);
-    expect(await fixture.database.query('select 1 from ratchet.node')).toHaveLength(0);
+    expect(await one.jobs.get(id!)).toMatchObject({ status: 'succeeded' });
+    expect(await fixture.other.count({ statuses: ['pending'] })).toBe(51);
+    expect(await fixture.other.buckets()).toHaveLength(0);
+    expect(await fixture.other.nodes()).toHaveLength(0);
     await one.runtime.close();
     expect(steps).toEqual(DRAIN_STEPS);
     expect(one.runtime.state).toBe('closed');
@@ -58,8 +58,8 @@ describe('start and shutdown', () => {
     const late = one.events.next('late');
     await one.runtime.drain();
     expect(await late).toMatchObject({ recorded: true });
-    expect(await one.store.get(id!)).toMatchObject({ status: 'pending', failures: 0, crashes: 0 });
-    expect(await one.store.executions(id!)).toMatchObject([
+    expect(await one.jobs.get(id!)).toMatchObject({ status: 'pending', failures: 0, crashes: 0 });
+    expect(await one.jobs.executions(id!)).toMatchObject([
       {
         outcome: 'released',
         error: `node ${one.id} shut down; job released`,
@@ -82,11 +82,7 @@ describe('start and shutdown', () => {
     await one.runtime.close();
     expect(performance.now() - beganMs).toBeLessThanOrEqual(20 + 2_000);
     hold.resolve();
-    const rows = await fixture.database.query(
-      `select status, claim_seq::text from ratchet.job where id = $1`,
-      [id],
-    );
-    expect(rows).toEqual([{ status: 0, claim_seq: '2' }]);
+    expect(await fixture.other.jobs()).toMatchObject([{ id, status: 'pending', claimSeq: '2' }]);
   });
 
   it('a claim that was in flight when the drain began is given back unbegun', async () => {
@@ -106,45 +102,13 @@ describe('start and shutdown', () => {
     goOn.resolve();
     await drained;
     expect(runs).toBe(0);
-    expect(await one.store.get(id!)).toMatchObject({ status: 'pending' });
-  });
-
-  it('the last flush waits for a row that somebody holds', async () => {
-    const hold = deferred();
-    const one = await fixture.node({
-      settings: { drainTimeoutMs: 100 },
-      handlers: { work: () => hold.promise },
-    });
-    await one.runtime.start();
-    const begun = one.events.next('claimed');
-    const [id] = await one.enqueue({});
-    await begun;
-    const holder = await fixture.database.connect();
-    await holder.query('begin');
-    await holder.query('select 1 from ratchet.job where id = $1 for update', [id]);
-    const releasing = deferred();
-    one.debug.at('drain.releasing', () => {
-      releasing.resolve();
-      return undefined;
-    });
-    const waits = deferred();
-    const real = one.real.exchange.bind(one.real);
-    one.real.exchange = (request) => {
-      if (request.wait) waits.resolve();
-      return real(request);
-    };
-    const drained = one.runtime.drain();
-    await Promise.all([releasing.promise, waits.promise]);
-    await holder.query('commit');
-    await drained;
-    expect(await one.store.get(id!)).toMatchObject({ status: 'pending' });
-    hold.resolve();
+    expect(await one.jobs.get(id!)).toMatchObject({ status: 'pending' });
   });
 
   it('leaves and closes while a heartbeat gets no answer, and asks nothing of a closed store', async () => {
     const one = await fixture.node({ handlers: { work: () => {} } });
     const answer = deferred();
-    one.real.beat = async () => {
+    one.nodes.beat = async () => {
       await answer.promise;
       return { alive: true, nodes: 1, lost: false, notices: [], scheduleInMs: undefined };
     };
@@ -152,14 +116,14 @@ describe('start and shutdown', () => {
     one.events.on('fault', ({ where, message }) => faults.push(`${where} ${message}`));
     await one.runtime.start();
     await one.runtime.close();
-    expect(await fixture.database.query('select 1 from ratchet.node')).toEqual([]);
+    expect(await fixture.other.nodes()).toEqual([]);
     answer.resolve();
     expect(faults).toEqual([]);
   });
 
   it('what an earlier process of the same id held runs again, with one crash charged', async () => {
     const hold = deferred();
-    const first = await createPostgresNode(fixture.database.url, {
+    const first = await fixture.node({
       nodeId: 'pod-0',
       settings: { drainTimeoutMs: 10 },
       handlers: { work: () => hold.promise },
@@ -169,12 +133,12 @@ describe('start and shutdown', () => {
     const [id] = await first.enqueue({});
     await begun;
     // As by SIGKILL: nothing is said to the database any more.
-    await first.real.close();
+    await first.connection.close();
     const second = await fixture.node({ nodeId: 'pod-0', handlers: { work: () => {} } });
     const settled = second.events.next('settled');
     await second.runtime.start();
     await settled;
-    expect(await second.store.get(id!)).toMatchObject({ status: 'succeeded', crashes: 1, executions: 2 });
+    expect(await second.jobs.get(id!)).toMatchObject({ status: 'succeeded', crashes: 1, executions: 2 });
     hold.resolve();
     await first.runtime.close();
   });
@@ -196,8 +160,7 @@ describe('start and shutdown', () => {
   });
 
   it('a database that is away at start does not hold up the boot; the node begins when it is back', async () => {
-    const network = await createFlakyNetwork(fixture.database.url);
-    const one = await fixture.node({ handlers: { work: () => {} } }, network.url);
+    const { node: one, network } = await fixture.nodeBehindNetwork({ handlers: { work: () => {} } });
     network.refuse();
     await one.runtime.start();
     expect(one.runtime.state).toBe('starting');
@@ -207,8 +170,6 @@ describe('start and shutdown', () => {
     const settled = one.events.next('settled');
     await one.enqueue({});
     await settled;
-    await one.runtime.close();
-    await network.close();
   });
 
   it.each([
@@ -216,14 +177,11 @@ describe('start and shutdown', () => {
     ['is silent', 'hangs'],
     ['refuses connections', 'ends'],
     ['refuses connections', 'hangs'],
-    ['has the job locked', 'hangs'],
   ])(
     'drains and closes within 2 s of the timeout while the database %s and the handler %s',
     async (fault, handler) => {
-      const network = await createFlakyNetwork(fixture.database.url);
-      const locker = await fixture.database.connect();
       const hold = deferred();
-      const one = await createPostgresNode(network.url, {
+      const { node: one, network } = await fixture.nodeBehindNetwork({
         settings: { drainTimeoutMs: 200 },
         handlers: { work: () => hold.promise },
       });
@@ -232,8 +190,7 @@ describe('start and shutdown', () => {
       await one.enqueue({});
       await begun;
       if (fault === 'is silent') network.swallow();
-      else if (fault === 'refuses connections') network.refuse();
-      else await locker.query('begin; select from ratchet.job for update');
+      else network.refuse();
       if (handler === 'ends') hold.resolve();
 
       const beganMs = performance.now();
@@ -241,7 +198,7 @@ describe('start and shutdown', () => {
       const tookMs = performance.now() - beganMs;
 
       hold.resolve();
-      await Promise.all([network.close(), locker.end()]);
+      await network.close();
       expect(tookMs).toBeLessThanOrEqual(200 + 2_000);
     },
   );
@@ -271,7 +228,7 @@ describe('start and shutdown', () => {
     goOn.resolve();
     await Promise.all([started, closed]);
     expect(during.runtime.state).toBe('closed');
-    expect(await fixture.database.query('select 1 from ratchet.bucket')).toHaveLength(0);
+    expect(await fixture.other.buckets()).toHaveLength(0);
   });
 
   it('a fault at start that no waiting mends fails the boot, and can still be closed', async () => {
@@ -280,42 +237,37 @@ describe('start and shutdown', () => {
     await expect(one.runtime.start()).rejects.toMatchObject({ code: 'STORE_FAULT', kind: 'fatal' });
     await one.runtime.close();
     expect(one.runtime.state).toBe('closed');
-    expect(await fixture.database.query('select 1 from ratchet.node')).toHaveLength(0);
+    expect(await fixture.other.nodes()).toHaveLength(0);
   });
 
   it('a job whose outcome the database refuses is given back by the drain, and it is said', async () => {
     const one = await fixture.node({ handlers: { work: () => {} } });
     await one.runtime.start();
     await one.events.next('idle');
-    await refusing(['job_history', 'dead_letter'], async () => {
-      const parked = one.count('fault', 3, ({ kind }) => kind === 'bad_row');
-      const [id] = await one.enqueue({});
-      await parked;
-      await one.runtime.drain();
-      expect(await one.store.get(id!)).toMatchObject({ status: 'pending' });
-      expect(await one.store.executions(id!)).toMatchObject([{ outcome: 'released' }]);
-    });
+    one.faults.refuseOutcomes(({ outcome }) => outcome !== 'released');
+    const parked = one.count('fault', 3, ({ kind }) => kind === 'bad_row');
+    const [id] = await one.enqueue({});
+    await parked;
+    await one.runtime.drain();
+    expect(await one.jobs.get(id!)).toMatchObject({ status: 'pending' });
+    expect(await one.jobs.executions(id!)).toMatchObject([{ outcome: 'released' }]);
     const lines = fixture.logs.filter(({ level }) => level === 'error').map(({ line }) => line);
     expect(lines).toContainEqual(expect.stringMatching(/refuses to record 1 outcome /));
-    expect(await fixture.database.query('select 1 from ratchet.bucket')).toEqual([]);
-    expect(await fixture.database.query('select 1 from ratchet.node')).toEqual([]);
+    expect(await fixture.other.buckets()).toEqual([]);
+    expect(await fixture.other.nodes()).toEqual([]);
   });
 
   it('one that cannot even be given back waits, with its node, for the next process of that id', async () => {
     const first = await fixture.node({ nodeId: 'stuck', handlers: { work: () => {} } });
     await first.runtime.start();
     await first.events.next('idle');
-    const [id] = await refusing(['job_history', 'dead_letter', 'execution'], async () => {
-      const parked = first.count('fault', 3, ({ kind }) => kind === 'bad_row');
-      const jobs = await first.enqueue({});
-      await parked;
-      await first.runtime.close();
-      return jobs;
-    });
+    first.faults.refuseOutcomes(() => true);
+    const parked = first.count('fault', 3, ({ kind }) => kind === 'bad_row');
+    const [id] = await first.enqueue({});
+    await parked;
+    await first.runtime.close();
     expect(fixture.logs.some(({ line }) => line.includes('not everything of node stuck'))).toBe(true);
-    expect(await fixture.database.query('select status from ratchet.bucket')).not.toContainEqual({
-      status: 'ready_to_delete',
-    });
+    expect((await fixture.other.buckets()).map(({ status }) => status)).not.toContain('ready_to_delete');
     const second = await fixture.node({ nodeId: 'stuck', handlers: { work: () => {} } });
     const settled = second.events.next('settled');
     await second.runtime.start();
@@ -346,51 +298,32 @@ describe('start and shutdown', () => {
     expect(fixture.logs.filter(({ line }) => /the user made this one|and that one/.test(line))).toHaveLength(
       2,
     );
-    await one.real.close();
   });
-
-  /** Meanwhile these tables take no row. */
-  async function refusing<T>(tables: readonly string[], work: () => Promise<T>): Promise<T> {
-    for (const table of tables) {
-      await fixture.database.query(
-        `alter table ratchet.${table} add constraint refused check (false) not valid`,
-      );
-    }
-    try {
-      return await work();
-    } finally {
-      for (const table of tables) {
-        await fixture.database.query(`alter table ratchet.${table} drop constraint refused`);
-      }
-    }
-  }
 
   it('worker: false registers nothing and runs nothing', async () => {
     const one = await fixture.node({ settings: { worker: false }, handlers: { work: () => {} } });
     await one.runtime.start();
     expect(one.runtime.state).toBe('running');
-    expect(await fixture.database.query('select 1 from ratchet.node')).toHaveLength(0);
+    expect(await fixture.other.nodes()).toHaveLength(0);
     expect(one.faults.calls('exchange')).toBe(0);
     await one.runtime.close();
   });
 
   it('thirty rounds of start and close leave no connection, no row and no timer behind', async () => {
-    const one = await createPostgresNode(fixture.database.url, { handlers: { work: () => {} } });
-    await one.runtime.close();
+    const one = await fixture.node({ handlers: { work: () => {} } });
+    await one.close();
     const timers = process.getActiveResourcesInfo().filter((kind) => kind === 'Timeout').length;
     for (let round = 0; round < 30; round += 1) {
-      const node = await createPostgresNode(fixture.database.url, { handlers: { work: () => {} } });
+      const node = await fixture.node({ handlers: { work: () => {} } });
       const settled = node.events.next('settled');
       await node.runtime.start();
       await node.enqueue({});
       await settled;
       await node.runtime.close();
+      await node.connection.disconnect?.();
     }
-    const left = await fixture.database.query(
-      `select application_name from pg_stat_activity where datname = current_database() and application_name like 'ratchet/%'`,
-    );
-    expect(left).toEqual([]);
-    expect(await fixture.database.query('select 1 from ratchet.node')).toHaveLength(0);
+    expect(await fixture.testStore.listConnections(OTHER_PROCESS)).toEqual([]);
+    expect(await fixture.other.nodes()).toHaveLength(0);
     expect(process.getActiveResourcesInfo().filter((kind) => kind === 'Timeout').length).toBeLessThanOrEqual(
       timers + 2,
     );

@@ -2,10 +2,10 @@ import { describe, expect, it } from '@jest/globals';
 import { type JobContext } from '../../lib/jobs/job-definition.js';
 import { deferred } from '../support/engine-node.js';
 import { pollEvery } from '../support/poll.js';
-import { engineFixture } from '../postgres/engine-fixture.js';
+import { WorkerFixture } from './worker-fixture.js';
 
 describe('signals to running executions', () => {
-  const fixture = engineFixture();
+  const fixture = new WorkerFixture();
   /** Notices come with heartbeats. */
   const heartbeat = { baseMs: 500, graceMs: 3_000, stallMs: 300_000 };
   /** Runs until its signal is aborted, and answers with the reason. */
@@ -40,11 +40,11 @@ describe('signals to running executions', () => {
       const [id] = await one.enqueue({});
       const { claimSeq } = await begun;
       const late = one.events.next('late');
-      expect(await one.store.cancel(id!)).toMatchObject({ outcome: 'canceled_running', claimSeq });
+      expect(await one.jobs.cancel(id!)).toMatchObject({ outcome: 'canceled_running', claimSeq });
       if (way === 'signal') one.messages.signal({ kind: 'cancel', jobId: id!, claimSeq });
       expect(await reason).toMatchObject({ reason: 'canceled' });
       await late;
-      expect(await one.store.get(id!)).toMatchObject({ status: 'canceled' });
+      expect(await one.jobs.get(id!)).toMatchObject({ status: 'canceled' });
       expect(one.runtime.running).toBe(0);
     },
   );
@@ -65,7 +65,7 @@ describe('signals to running executions', () => {
       const late = one.events.next('late');
       hold.resolve();
       expect(await late).toMatchObject({ outcome: 'succeeded', recorded: true });
-      expect(await one.store.executions(id!)).toMatchObject([{ outcome, lateOutcome: 'succeeded' }]);
+      expect(await one.jobs.executions(id!)).toMatchObject([{ outcome, lateOutcome: 'succeeded' }]);
     },
   );
 
@@ -77,21 +77,18 @@ describe('signals to running executions', () => {
     const [id] = await one.enqueue({});
     const { claimSeq } = await begun;
     const late = one.events.next('late');
-    await one.store.cancel(id!);
+    await one.jobs.cancel(id!);
     one.messages.signal({ kind: 'cancel', jobId: id!, claimSeq });
     await late;
-    const notices = (): Promise<unknown[]> => fixture.database.query('select 1 from ratchet.notice');
-    while ((await notices()).length > 0);
-    const { node_id, node_epoch } = (
-      await fixture.database.query<{ node_id: string; node_epoch: string }>(
-        'select node_id, node_epoch from ratchet.bucket',
-      )
-    )[0]!;
-    await fixture.database.query(
-      `insert into ratchet.notice values ('${node_id}', ${node_epoch}, '${id!}', 99, 'canceled')`,
-    );
+    // The first heartbeat may have been sent before the cancel.
+    await one.count('beat', 2);
+    const bucket = one.opened[0]!;
+    expect(await fixture.other.takeNotices(bucket.node)).toEqual([]);
+    const [unknown] = await one.enqueue({ delayMs: 3_600_000 });
+    await fixture.other.claimFor(bucket, unknown!);
+    expect(await one.jobs.cancel(unknown!)).toMatchObject({ outcome: 'canceled_running', node: one.id });
     await one.runtime.drain();
-    expect(await notices()).toEqual([]);
+    expect(await fixture.other.takeNotices(bucket.node)).toEqual([]);
   });
 
   it('a cancel of another claim of the job is not heard', async () => {
@@ -135,8 +132,8 @@ describe('signals to running executions', () => {
     const [id] = await one.enqueue({});
     await begun;
     await reported;
-    expect(await one.store.get(id!)).toMatchObject({ status: 'running', progress: { done: 1 } });
-    await fixture.database.query('update ratchet.job set claim_seq = claim_seq + 1 where id = $1', [id]);
+    expect(await one.jobs.get(id!)).toMatchObject({ status: 'running', progress: { done: 1 } });
+    await fixture.other.takeOver(id!, one.opened[0]);
     goOn.resolve();
     expect(await reason).toMatchObject({ reason: 'lost' });
   });

@@ -2,8 +2,8 @@ import { describe, expect, it } from '@jest/globals';
 import { SystemClock } from '../../lib/support/timing/clock.js';
 import { type ClaimedJob } from '../../lib/store/job-store.js';
 import { deferred } from '../support/engine-node.js';
-import { engineFixture } from '../postgres/engine-fixture.js';
 import { pollEvery } from '../support/poll.js';
+import { WorkerFixture } from './worker-fixture.js';
 
 /** Real time, except that the minute between two reconciles is short. */
 class HastyClock extends SystemClock {
@@ -13,7 +13,7 @@ class HastyClock extends SystemClock {
 }
 
 describe('the reconcile of every minute', () => {
-  const fixture = engineFixture();
+  const fixture = new WorkerFixture();
   const settings = { ...pollEvery(59_000) };
 
   it('finds a claim that nobody knows, runs it, and shouts', async () => {
@@ -26,12 +26,8 @@ describe('the reconcile of every minute', () => {
     await one.events.next('idle');
     const settled = one.events.next('settled');
     const [id] = await one.enqueue({ delayMs: 3_600_000 });
-    await fixture.database.query(
-      `update ratchet.job set status = 1, claim_seq = 7, begun_at = now(), executions = 1,
-              bucket = (select id from ratchet.bucket) where id = $1`,
-      [id],
-    );
-    expect(await settled).toMatchObject({ jobId: id, claimSeq: '7', outcome: 'succeeded' });
+    const { claimSeq } = await fixture.other.claimFor(one.opened[0]!, id!);
+    expect(await settled).toMatchObject({ jobId: id, claimSeq, outcome: 'succeeded' });
     expect(fixture.logs.filter(({ level }) => level === 'error')).toHaveLength(1);
   });
 
@@ -84,9 +80,9 @@ describe('the reconcile of every minute', () => {
     const held = deferred();
     const goOn = deferred();
     // Looks first (by hand, while the claim stands), is answered last.
-    const real = one.real.reconcile.bind(one.real);
-    one.real.reconcile = async (request) => {
-      one.real.reconcile = real;
+    const real = one.queue.reconcile.bind(one.queue);
+    one.queue.reconcile = async (request) => {
+      one.queue.reconcile = real;
       held.resolve();
       await goOn.promise;
       return {
@@ -95,8 +91,8 @@ describe('the reconcile of every minute', () => {
       };
     };
     let stray: ClaimedJob | undefined;
-    const exchange = one.real.exchange.bind(one.real);
-    one.real.exchange = async (request) => {
+    const exchange = one.queue.exchange.bind(one.queue);
+    one.queue.exchange = async (request) => {
       const answer = await exchange(request);
       stray ??= answer.claimed[0];
       return answer;

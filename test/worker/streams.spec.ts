@@ -2,15 +2,18 @@ import { describe, expect, it, jest } from '@jest/globals';
 import { type ProbeAnswer, type StreamPlace } from '../../lib/store/job-store.js';
 import { pollEvery } from '../support/poll.js';
 import { newJob, registerTestNode, turn } from '../support/store.js';
-import { engineFixture } from '../postgres/engine-fixture.js';
+import { STORE_ENTRY } from '../support/test-store.js';
+import { WorkerFixture } from './worker-fixture.js';
+
+const itWithProbe = STORE_ENTRY.hasProbe ? it : it.skip;
 
 describe('what stands at the head of a stream', () => {
-  const fixture = engineFixture();
+  const fixture = new WorkerFixture();
 
   it('due jobs of other nodes are passed over, told once with their names, and looked at again after a wakeup from behind', async () => {
     const one = await fixture.node({ handlers: { work: () => {} } });
     for (let batch = 0; batch < 10; batch += 1) {
-      await one.store.insert(
+      await one.jobs.insert(
         Array.from({ length: 100 }, () => newJob({ name: batch % 2 ? 'mail' : 'video' })),
       );
     }
@@ -23,7 +26,7 @@ describe('what stands at the head of a stream', () => {
     await one.events.next('idle');
     // A row of ours before the passed-over ones.
     const again = one.events.next('settled');
-    await one.store.insert([newJob({ name: 'work', runAt: new Date(Date.now() - 3_600_000) })]);
+    await one.jobs.insert([newJob({ name: 'work', runAt: new Date(Date.now() - 3_600_000) })]);
     one.messages.newWork('default', 2, { behind: true });
     await again;
     const warnings = fixture.logs.filter(({ line }) => line.includes('passed over'));
@@ -34,75 +37,81 @@ describe('what stands at the head of a stream', () => {
   it('due jobs of other nodes that share one due time are read past', async () => {
     const one = await fixture.node({ handlers: { work: () => {} } });
     const runAt = new Date(Date.now() - 60_000);
-    await one.store.insert(Array.from({ length: 900 }, () => newJob({ name: 'other', runAt })));
+    await one.jobs.insert(Array.from({ length: 900 }, () => newJob({ name: 'other', runAt })));
     const settled = one.events.next('settled');
     await one.enqueue({ runAt });
     await one.runtime.start();
     await settled;
   });
 
-  it('behind a floor: a row that comes there is found at once by its wakeup, and without one by the next probe', async () => {
-    const one = await fixture.node({ handlers: { work: () => {} } });
-    const probe = one.real.probe.bind(one.real);
-    // As if a pinned snapshot kept a million dead entries before the floor.
-    one.real.probe = async (request): Promise<ProbeAnswer> => ({ ...(await probe(request)), tookMs: 5 });
-    const floorsSent: (StreamPlace | undefined)[] = [];
-    const exchange = one.real.exchange.bind(one.real);
-    one.real.exchange = (request) => {
-      if (request.want > 0) floorsSent.push(request.floors[2]);
-      return exchange(request);
-    };
-    await one.runtime.start();
-    const raised = one.events.next('floor', ({ change }) => change === 'raised');
-    const probed = one.events.next('probe');
-    await one.enqueue({});
-    await probed;
-    await one.enqueue({});
-    await raised;
-    const claimed = one.events.next('settled');
-    await one.enqueue({});
-    await claimed;
-    expect(floorsSent.at(-1)).toBeDefined();
-    for (const hint of [{ behind: true }, undefined]) {
-      const settled = one.events.next('settled');
-      const [hidden] = await one.store.insert([
-        newJob({ name: 'work', runAt: new Date(Date.now() - 3_600_000) }),
-      ]);
-      if (hint) one.messages.newWork('default', 2, hint);
-      expect(await settled).toMatchObject({ jobId: (hidden as { id: string }).id });
-    }
-    const dropped = one.events.next('floor', ({ change }) => change === 'dropped');
-    one.real.probe = async (request): Promise<ProbeAnswer> => ({ ...(await probe(request)), tookMs: 0.1 });
-    expect(await dropped).toMatchObject({ place: undefined });
-  });
+  itWithProbe(
+    'behind a floor: a row that comes there is found at once by its wakeup, and without one by the next probe',
+    async () => {
+      const one = await fixture.node({ handlers: { work: () => {} } });
+      const probe = one.queue.probe!.bind(one.queue);
+      // As if a pinned snapshot kept a million dead entries before the floor.
+      one.queue.probe = async (request): Promise<ProbeAnswer> => ({ ...(await probe(request)), tookMs: 5 });
+      const floorsSent: (StreamPlace | undefined)[] = [];
+      const exchange = one.queue.exchange.bind(one.queue);
+      one.queue.exchange = (request) => {
+        if (request.want > 0) floorsSent.push(request.floors[2]);
+        return exchange(request);
+      };
+      await one.runtime.start();
+      const raised = one.events.next('floor', ({ change }) => change === 'raised');
+      const probed = one.events.next('probe');
+      await one.enqueue({});
+      await probed;
+      await one.enqueue({});
+      await raised;
+      const claimed = one.events.next('settled');
+      await one.enqueue({});
+      await claimed;
+      expect(floorsSent.at(-1)).toBeDefined();
+      for (const hint of [{ behind: true }, undefined]) {
+        const settled = one.events.next('settled');
+        const [hidden] = await one.jobs.insert([
+          newJob({ name: 'work', runAt: new Date(Date.now() - 3_600_000) }),
+        ]);
+        if (hint) one.messages.newWork('default', 2, hint);
+        expect(await settled).toMatchObject({ jobId: (hidden as { id: string }).id });
+      }
+      const dropped = one.events.next('floor', ({ change }) => change === 'dropped');
+      one.queue.probe = async (request): Promise<ProbeAnswer> => ({ ...(await probe(request)), tookMs: 0.1 });
+      expect(await dropped).toMatchObject({ place: undefined });
+    },
+  );
 
-  it('a floor among jobs of one due time has an id, and a job that is released behind it is found', async () => {
-    const one = await fixture.node({ handlers: { work: () => {} } });
-    const probe = one.real.probe.bind(one.real);
-    one.real.probe = async (request): Promise<ProbeAnswer> => ({ ...(await probe(request)), tookMs: 5 });
-    const requests = jest.spyOn(one.real, 'exchange');
-    const runAt = new Date(Date.now() - 60_000);
-    const [released] = await one.enqueue({ runAt });
-    const elsewhere = await one.real.openBucket(await registerTestNode(one.real), 'default');
-    await one.real.exchange(turn(elsewhere, { handlers: [{ name: 'work', version: 1 }] }));
-    await one.runtime.start();
-    for (const event of ['probe', 'floor'] as const)
-      await Promise.all([one.events.next(event), one.events.next('settled'), one.enqueue({ runAt })]);
-    const [[last]] = await Promise.all([one.enqueue({ runAt }), one.events.next('settled')]);
-    await Promise.all([one.enqueue({ runAt }), one.events.next('settled')]);
-    expect(requests).toHaveBeenCalledWith(expect.objectContaining({ floorIds: { 2: last } }));
-    const settled = one.events.next('settled');
-    await one.real.exchange(
-      turn(elsewhere, { want: 0, settle: [{ id: released!, claimSeq: '1', outcome: 'released' }] }),
-    );
-    one.messages.newWork('default', 2, { behind: true });
-    expect(await settled).toMatchObject({ jobId: released });
-  });
+  itWithProbe(
+    'a floor among jobs of one due time has an id, and a job that is released behind it is found',
+    async () => {
+      const one = await fixture.node({ handlers: { work: () => {} } });
+      const probe = one.queue.probe!.bind(one.queue);
+      one.queue.probe = async (request): Promise<ProbeAnswer> => ({ ...(await probe(request)), tookMs: 5 });
+      const requests = jest.spyOn(one.queue, 'exchange');
+      const runAt = new Date(Date.now() - 60_000);
+      const [released] = await one.enqueue({ runAt });
+      const elsewhere = await one.nodes.openBucket(await registerTestNode(one.nodes), 'default');
+      await one.queue.exchange(turn(elsewhere, { handlers: [{ name: 'work', version: 1 }] }));
+      await one.runtime.start();
+      for (const event of ['probe', 'floor'] as const)
+        await Promise.all([one.events.next(event), one.events.next('settled'), one.enqueue({ runAt })]);
+      const [[last]] = await Promise.all([one.enqueue({ runAt }), one.events.next('settled')]);
+      await Promise.all([one.enqueue({ runAt }), one.events.next('settled')]);
+      expect(requests).toHaveBeenCalledWith(expect.objectContaining({ floorIds: { 2: last } }));
+      const settled = one.events.next('settled');
+      await one.queue.exchange(
+        turn(elsewhere, { want: 0, settle: [{ id: released!, claimSeq: '1', outcome: 'released' }] }),
+      );
+      one.messages.newWork('default', 2, { behind: true });
+      expect(await settled).toMatchObject({ jobId: released });
+    },
+  );
 
   it('a suspect, which is taken from anywhere in its stream, moves no floor past what nobody claimed', async () => {
     const one = await fixture.node({ settings: { ...pollEvery(59_000) }, handlers: { work: () => {} } });
     // As if a pinned snapshot kept a million dead entries before the floor.
-    one.real.probe = (): Promise<ProbeAnswer> => Promise.resolve({ oldest: {}, tookMs: 5 });
+    one.queue.probe = (): Promise<ProbeAnswer> => Promise.resolve({ oldest: {}, tookMs: 5 });
     await one.runtime.start();
     const raised = one.events.next('floor', ({ change }) => change === 'raised');
     const probed = one.events.next('probe');
@@ -110,14 +119,15 @@ describe('what stands at the head of a stream', () => {
     await probed;
     await one.enqueue({});
     await raised;
-    await one.store.insert([newJob({ name: 'work' })]);
-    await one.store.insert([newJob({ name: 'work' })]);
-    await fixture.database.query(
-      `update ratchet.job set crashes = 2 where id = (select id from ratchet.job order by id desc limit 1)`,
-    );
+    // The node must not claim the jobs before they are ready, and does not serve this lane.
+    await one.jobs.insert([newJob({ name: 'work', lane: 'aside' })]);
+    const suspect = newJob({ name: 'work', lane: 'aside' });
+    await one.jobs.insert([suspect]);
+    await fixture.other.makeSuspect(suspect.id);
+    await one.connection.buckets!.move({ from: 'aside', to: 'default' });
     // Only the suspect is wanted: it stands behind the other.
-    const exchange = one.real.exchange.bind(one.real);
-    one.real.exchange = (request) => exchange(request.want > 0 ? { ...request, want: 1 } : request);
+    const exchange = one.queue.exchange.bind(one.queue);
+    one.queue.exchange = (request) => exchange(request.want > 0 ? { ...request, want: 1 } : request);
     const settled = one.count('settled', 2);
     one.messages.newWork('default', 2);
     await settled;

@@ -1,14 +1,18 @@
-import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
+import { describe, expect, it } from '@jest/globals';
 import { Injectable } from '@nestjs/common';
-import { defineJob, Job, type JobScheduler, TransactionalJobContext } from 'nestjs-ratchet';
+import {
+  type AnyTransaction,
+  defineJob,
+  Job,
+  type JobScheduler,
+  TransactionalJobContext,
+} from 'nestjs-ratchet';
 import { HandlerChildren } from '../../lib/worker/execution/handler-children.js';
 import { deferred } from '../support/engine-node.js';
-import { TransactionalFixture } from '../postgres/worker/transactional-fixture.js';
+import { describeWithTransactions } from '../support/test-store.js';
+import { TransactionalApps } from './transactional-apps.js';
 
-const fixture = new TransactionalFixture();
-beforeAll(() => fixture.open());
-afterEach(() => fixture.clear());
-afterAll(() => fixture.close());
+const fixture = new TransactionalApps();
 
 const Work = defineJob('work', { maxRetries: 0 });
 const Child = defineJob('child', { lane: 'children' });
@@ -20,7 +24,7 @@ let ended: (id: string) => Promise<unknown>;
 class Works {
   @Job(Work, { transactional: true })
   async work(_payload: unknown, ctx: TransactionalJobContext): Promise<unknown> {
-    await ctx.manager.query(`insert into note values ('written')`);
+    await fixture.write(ctx, 'written');
     return body(ctx);
   }
 }
@@ -36,7 +40,7 @@ async function run(given: typeof body): Promise<unknown> {
 const held = (ctx: TransactionalJobContext): Promise<unknown> =>
   ctx.enqueue(Child, undefined, { businessKey: 'held' });
 
-describe('a child that is refused', () => {
+describeWithTransactions('a child that is refused', () => {
   it.each<[string, typeof body]>([
     ['is not awaited', (ctx) => void held(ctx)],
     [
@@ -86,18 +90,14 @@ describe('a child that is asked for after its handler has ended', () => {
   });
 });
 
-describe('the result of a child', () => {
+describeWithTransactions('the result of a child', () => {
   const REFUSED = { code: 'RESULT_OF_UNCOMMITTED' };
 
   it.each<[string, (ctx: TransactionalJobContext) => Promise<{ result(): Promise<unknown> }>]>([
     ['that ctx.enqueue made', (ctx) => ctx.enqueue(Child)],
     [
       'that the scheduler made in the same transaction',
-      (ctx) => scheduler.enqueue(Child, undefined, { transaction: ctx.manager }),
-    ],
-    [
-      'of a nested transaction',
-      (ctx) => ctx.manager.transaction((nested) => ctx.enqueue(Child, undefined, { transaction: nested })),
+      (ctx) => scheduler.enqueue(Child, undefined, { transaction: ctx.transaction as AnyTransaction }),
     ],
     [
       'that was found by its key',
@@ -120,8 +120,8 @@ describe('the result of a child', () => {
     const given = deferred<{ result(): Promise<unknown> }>();
     const ended = given.promise.then((handle) => handle.result());
     await run(async (ctx) => given.resolve(await ctx.enqueue(Child)));
-    const [child] = await fixture.database.query<{ id: string }>(
-      `select id from ratchet.job where name = 'child' and parent_id is not null`,
+    const child = (await fixture.other.jobs({ names: ['child'] })).find(
+      ({ parentId }) => parentId !== undefined,
     );
     await scheduler.cancel(child!.id);
     await expect(ended).rejects.toMatchObject({ code: 'JOB_CANCELED' });

@@ -1,23 +1,24 @@
-import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
-import { Injectable, Scope } from '@nestjs/common';
+import { expect, it, jest } from '@jest/globals';
+import { type CallHandler, Injectable, Scope } from '@nestjs/common';
+import { APP_GUARD, APP_INTERCEPTOR } from '@nestjs/core';
 import {
+  type AnyTransaction,
   defineJob,
   Job,
+  JobContext,
   JobScheduler,
   StoreError,
   TransactionalJobContext,
-  type TransactionIsolation,
 } from 'nestjs-ratchet';
-import { DataSource } from 'typeorm';
-import { DataSource as DataSource03 } from 'typeorm-03';
+import { map } from 'rxjs';
 import { deferred } from '../support/engine-node.js';
+import { describeWithTransactions, STORE_ENTRY } from '../support/test-store.js';
+import { LIVE } from './other-process.js';
 import { StoppedClock } from './pace-fixture.js';
-import { TransactionalFixture } from '../postgres/worker/transactional-fixture.js';
+import { TransactionalApps } from './transactional-apps.js';
 
-const fixture = new TransactionalFixture();
-beforeAll(() => fixture.open());
-afterEach(() => fixture.clear());
-afterAll(() => fixture.close());
+const fixture = new TransactionalApps();
+const clients = [...(STORE_ENTRY.appClients ?? ['the default client'])];
 
 const Work = defineJob<{ text: string }>('work', {});
 const Child = defineJob<{ text: string }>('child', { lane: 'children' });
@@ -25,10 +26,10 @@ const Child = defineJob<{ text: string }>('child', { lane: 'children' });
 type Body = (ctx: TransactionalJobContext<{ text: string }>) => unknown;
 
 /** A provider with one transactional handler that does `body`. */
-function handlerOf(body: Body, isolation?: TransactionIsolation) {
+function handlerOf(body: Body) {
   @Injectable()
   class Works {
-    @Job(Work, { transactional: isolation ? { isolation } : true })
+    @Job(Work, { transactional: true })
     async work(_payload: { text: string }, ctx: TransactionalJobContext<{ text: string }>): Promise<unknown> {
       return body(ctx);
     }
@@ -37,25 +38,23 @@ function handlerOf(body: Body, isolation?: TransactionIsolation) {
 }
 
 const write = (ctx: TransactionalJobContext<{ text: string }>, text = ctx.payload.text): Promise<unknown> =>
-  ctx.manager.query('insert into note values ($1)', [text]);
+  fixture.write(ctx, text);
 
-describe.each([
-  { version: '1.x', make: (options: object) => new DataSource(options as never) },
-  {
-    version: '0.3',
-    make: (options: object) => new DataSource03(options as never) as unknown as DataSource,
-  },
-])('a transactional handler, with TypeORM $version', ({ make }) => {
+const children = (): Promise<unknown[]> => fixture.other.jobs({ ...LIVE, names: ['child'] });
+
+describeWithTransactions.each(clients)('a transactional handler, with %s', (client) => {
   it('commits its rows, its children and its completion together', async () => {
     let seen: unknown;
     const { app, scheduler, ended, debug } = await fixture.boot(
       handlerOf(async (ctx) => {
         await write(ctx);
         await ctx.enqueue(Child, { text: 'of the transaction' });
-        await app.get(JobScheduler).enqueue(Child, { text: 'too' }, { transaction: ctx.manager });
+        await app
+          .get(JobScheduler)
+          .enqueue(Child, { text: 'too' }, { transaction: ctx.transaction as AnyTransaction });
         return { done: true };
       }),
-      { make },
+      { client },
     );
     debug.at('transaction.committing', async (id) => {
       seen = { notes: await fixture.notes(), children: await children(), job: await scheduler.get(id) };
@@ -74,113 +73,18 @@ describe.each([
         await ctx.enqueue(Child, { text: 'x' });
         if (ctx.execution === 1) throw new Error('the first');
       }),
-      { make },
+      { client },
     );
     const { id } = await scheduler.enqueue(Work, { text: 'one' });
     expect(await ended(id)).toMatchObject({ status: 'succeeded', failures: 1 });
     expect(await fixture.notes()).toEqual(['execution 2']);
     expect(await children()).toHaveLength(1);
   });
-
-  it('is never recorded as succeeded when a statement failed and it went on', async () => {
-    const { scheduler, ended } = await fixture.boot(
-      handlerOf(async (ctx) => {
-        await write(ctx);
-        await ctx.manager.query('select 1/0').catch(() => undefined);
-      }),
-      { make, options: { maxRetries: 0 } },
-    );
-    const { id } = await scheduler.enqueue(Work, { text: 'one' });
-    expect(await ended(id)).toMatchObject({
-      status: 'failed',
-      error: expect.stringContaining('TRANSACTION_BROKEN'),
-    });
-    expect(await fixture.notes()).toEqual([]);
-  });
-
-  it('may let what may fail fail in a nested transaction', async () => {
-    const { scheduler, ended } = await fixture.boot(
-      handlerOf(async (ctx) => {
-        await write(ctx);
-        await ctx.manager
-          .transaction(async (nested) => {
-            await nested.query(`insert into note values ('undone')`);
-            await nested.query('select 1/0');
-          })
-          .catch(() => undefined);
-        await ctx.manager.transaction((nested) => nested.query(`insert into note values ('nested')`));
-      }),
-      { make },
-    );
-    const { id } = await scheduler.enqueue(Work, { text: 'one' });
-    expect(await ended(id)).toMatchObject({ status: 'succeeded' });
-    expect(await fixture.notes()).toEqual(['nested', 'one']);
-  });
-
-  it.each([
-    ['commitTransaction()', (ctx: TransactionalJobContext) => ctx.manager.queryRunner!.commitTransaction()],
-    [
-      'rollbackTransaction()',
-      (ctx: TransactionalJobContext) => ctx.manager.queryRunner!.rollbackTransaction(),
-    ],
-    ['release()', (ctx: TransactionalJobContext) => ctx.manager.queryRunner!.release()],
-  ])('is refused %s, and nothing of it is kept', async (call, end) => {
-    const { scheduler, ended } = await fixture.boot(
-      handlerOf(async (ctx) => {
-        await write(ctx);
-        await end(ctx);
-      }),
-      { make, options: { maxRetries: 0 } },
-    );
-    const { id } = await scheduler.enqueue(Work, { text: 'one' });
-    expect(await ended(id)).toMatchObject({
-      status: 'failed',
-      error: expect.stringMatching(
-        new RegExp(`TRANSACTION_ENDED_BY_HANDLER: Works.work: ${call.replace(/[()]/g, '\\$&')}`),
-      ),
-    });
-    expect(await fixture.notes()).toEqual([]);
-  });
-
-  it.each(['commit', 'rollback', 'commit and chain', 'rollback; begin'])(
-    'is not recorded as succeeded when it sends %s itself',
-    async (text) => {
-      const { scheduler, ended } = await fixture.boot(
-        handlerOf((ctx) => ctx.manager.query(text)),
-        { make, options: { maxRetries: 0 } },
-      );
-      const { id } = await scheduler.enqueue(Work, { text: 'one' });
-      expect(await ended(id)).toMatchObject({
-        status: 'failed',
-        error: expect.stringContaining('TRANSACTION_ENDED_BY_HANDLER'),
-      });
-    },
-  );
-
-  it.each(['READ COMMITTED', 'REPEATABLE READ', 'SERIALIZABLE'] as const)('runs in %s', async (isolation) => {
-    const { scheduler, ended } = await fixture.boot(
-      handlerOf(async (ctx) => {
-        ctx.progress('half');
-        const [row] = await ctx.manager.query<[{ level: string }]>(
-          `select current_setting('transaction_isolation') as level`,
-        );
-        return row.level;
-      }, isolation),
-      { make },
-    );
-    const { id } = await scheduler.enqueue(Work, { text: 'one' });
-    expect(await ended(id)).toMatchObject({
-      status: 'succeeded',
-      failures: 0,
-      result: isolation.toLowerCase(),
-      progress: 'half',
-    });
-  });
 });
 
-describe('a transactional handler', () => {
+describeWithTransactions('a transactional handler', () => {
   it('commits its rows with a snooze, and is due again after it', async () => {
-    const { scheduler, ended, store } = await fixture.boot(
+    const { scheduler, ended } = await fixture.boot(
       handlerOf(async (ctx) => {
         await write(ctx, `execution ${ctx.execution}`);
         if (ctx.execution === 1) ctx.snooze(20);
@@ -189,13 +93,16 @@ describe('a transactional handler', () => {
     const { id } = await scheduler.enqueue(Work, { text: 'one' });
     expect(await ended(id)).toMatchObject({ status: 'succeeded', failures: 0, executions: 2 });
     expect(await fixture.notes()).toEqual(['execution 1', 'execution 2']);
-    expect((await store.executions(id)).map(({ outcome }) => outcome)).toEqual(['snoozed', 'succeeded']);
+    expect((await fixture.other.connection.jobs.executions(id)).map(({ outcome }) => outcome)).toEqual([
+      'snoozed',
+      'succeeded',
+    ]);
   });
 
   it('rolls back when its claim was taken away meanwhile, and says so', async () => {
     const held = deferred();
     const begun = deferred();
-    const { scheduler, events, store } = await fixture.boot(
+    const { scheduler, events } = await fixture.boot(
       handlerOf(async (ctx) => {
         await write(ctx);
         begun.resolve();
@@ -205,15 +112,12 @@ describe('a transactional handler', () => {
     const { id } = await scheduler.enqueue(Work, { text: 'one' });
     await begun.promise;
     // As another node's rescue does it: nobody here is told.
-    await fixture.database.query(
-      `update ratchet.job set status = 2, bucket = null, begun_at = null, claim_seq = claim_seq + 1 where id = $1`,
-      [id],
-    );
+    await fixture.other.revokeClaim(id);
     const lost = events.next('lost', ({ jobId }) => jobId === id);
     held.resolve();
     await lost;
     expect(await fixture.notes()).toEqual([]);
-    expect(await store.get(id)).toMatchObject({ status: 'paused' });
+    expect(await fixture.other.connection.jobs.get(id)).toMatchObject({ status: 'paused' });
   });
 
   it('does not begin when its claim is gone before its turn comes', async () => {
@@ -227,15 +131,12 @@ describe('a transactional handler', () => {
         await held.promise;
       }),
       // One at once: the second waits for the first.
-      { source: { poolSize: 3 } },
+      { connections: 3 },
     );
     const both = await scheduler.enqueueMany(Work, [{ payload: { text: '1' } }, { payload: { text: '2' } }]);
     const running = await first.promise;
     const waiting = both.map(({ id }) => id).find((id) => id !== running)!;
-    await fixture.database.query(
-      `update ratchet.job set status = 2, bucket = null, begun_at = null, claim_seq = claim_seq + 1 where id = $1`,
-      [waiting],
-    );
+    await fixture.other.revokeClaim(waiting);
     const lost = events.next('lost', ({ jobId }) => jobId === waiting);
     held.resolve();
     await lost;
@@ -250,7 +151,7 @@ describe('a transactional handler', () => {
         class Slow {
           @Job('slow', { timeout: 100, maxRetries: 0, transactional: true })
           async slow(_payload: unknown, ctx: TransactionalJobContext): Promise<void> {
-            await ctx.manager.query(`insert into note values ('late')`);
+            await fixture.write(ctx, 'late');
             await held.promise;
           }
         }
@@ -315,62 +216,11 @@ describe('a transactional handler', () => {
     expect(await children()).toHaveLength(1);
   });
 
-  it('fails when it leaves a nested transaction open', async () => {
-    const { scheduler, ended } = await fixture.boot(
-      handlerOf((ctx) => ctx.manager.queryRunner!.startTransaction()),
-      { options: { maxRetries: 0 } },
-    );
-    const { id } = await scheduler.enqueue(Work, { text: 'one' });
-    expect(await ended(id)).toMatchObject({
-      status: 'failed',
-      error: expect.stringContaining('NESTED_TRANSACTION_OPEN'),
-    });
-  });
-
-  it('fails by a deferred constraint, and is tried again', async () => {
-    await fixture.database.query(
-      'create table if not exists one (n int, constraint once unique (n) deferrable initially deferred)',
-    );
-    const { scheduler, ended } = await fixture.boot(
-      handlerOf(async (ctx) => {
-        await write(ctx);
-        await ctx.manager.query('insert into one values (1)');
-        if (ctx.execution === 1) await ctx.manager.query('insert into one values (1)');
-      }),
-    );
-    const { id } = await scheduler.enqueue(Work, { text: 'one' });
-    expect(await ended(id)).toMatchObject({ status: 'succeeded', failures: 1 });
-    expect(await fixture.notes()).toEqual(['one']);
-  });
-
-  it('is tried again after a serialization failure', async () => {
-    const { scheduler, ended } = await fixture.boot(
-      handlerOf(async (ctx) => {
-        const [{ count }] = await ctx.manager.query<[{ count: number }]>(
-          'select count(*)::int as count from note',
-        );
-        if (ctx.execution === 1) {
-          const other = await fixture.database.connect();
-          await other.query('begin isolation level serializable');
-          await other.query('select count(*) from note');
-          await other.query(`insert into note values ('other')`);
-          await other.query('commit');
-        }
-        await write(ctx, `count ${count}`);
-      }, 'SERIALIZABLE'),
-    );
-    const { id } = await scheduler.enqueue(Work, { text: 'one' });
-    expect(await ended(id)).toMatchObject({ status: 'succeeded', failures: 1 });
-    expect(await fixture.notes()).toEqual(['count 1', 'other']);
-  });
-
   it('is given back, uncharged, when its transaction cannot begin', async () => {
-    const { scheduler, events, store } = await fixture.boot(handlerOf(() => undefined));
-    const stands = store.stands.bind(store);
-    store.stands = async () => {
-      store.stands = stands;
-      throw new StoreError('unavailable', 'STORE_FAULT: made by a test', '53300');
-    };
+    const { scheduler, events, connection } = await fixture.boot(handlerOf(() => undefined));
+    jest
+      .spyOn(connection.transactions!.forHandlers!, 'begin')
+      .mockRejectedValueOnce(new StoreError('unavailable', 'STORE_FAULT: made by a test', '53300'));
     const settled = events.next('settled');
     const { id } = await scheduler.enqueue(Work, { text: 'one' });
     expect(await settled).toMatchObject({ outcome: 'snoozed', delayMs: 5_000 });
@@ -382,7 +232,7 @@ describe('a transactional handler', () => {
     class Scoped {
       @Job(Work, { transactional: true })
       async work({ text }: { text: string }, ctx: TransactionalJobContext): Promise<void> {
-        await ctx.manager.query('insert into note values ($1)', [text]);
+        await fixture.write(ctx, text);
       }
     }
     const { scheduler, ended } = await fixture.boot(Scoped);
@@ -397,29 +247,142 @@ describe('a transactional handler', () => {
     class Drops {
       @Job(Dropped, { transactional: true })
       async work(_payload: unknown, ctx: TransactionalJobContext): Promise<void> {
-        await ctx.manager.query(`insert into note values ('dropped')`);
+        await fixture.write(ctx, 'dropped');
       }
     }
-    const { scheduler, events, store } = await fixture.boot(Drops);
+    const { scheduler, events } = await fixture.boot(Drops);
     const settled = events.next('settled');
     const { id } = await scheduler.enqueue(Dropped);
     expect(await settled).toMatchObject({ jobId: id, outcome: 'succeeded' });
-    expect(await store.get(id)).toBeUndefined();
+    expect(await fixture.other.connection.jobs.get(id)).toBeUndefined();
     expect(await fixture.notes()).toEqual(['dropped']);
   });
 });
 
-describe('a transactional job that was claimed ahead', () => {
+describeWithTransactions('a drain', () => {
+  it('gives back what runs, uncharged, and nothing of it is committed', async () => {
+    const held = deferred();
+    const begun = deferred();
+    const Writes = handlerOf(async (ctx) => {
+      await write(ctx);
+      begun.resolve();
+      await held.promise;
+    });
+    const { scheduler, runtime, events } = await fixture.boot(Writes, { options: { drainTimeout: 0 } });
+    const { id } = await scheduler.enqueue(Work, { text: 'one' });
+    await begun.promise;
+    const released = events.next('drain', ({ step }) => step === 'release');
+    const drained = runtime.drain();
+    await released;
+    held.resolve();
+    await drained;
+    expect(await scheduler.get(id)).toMatchObject({ status: 'pending' });
+    expect(await fixture.notes()).toEqual([]);
+  });
+
+  it('does not give back what is being committed', async () => {
+    const held = deferred();
+    const committing = deferred();
+    const Writes = handlerOf((ctx) => write(ctx, `execution ${ctx.execution}`));
+    const { scheduler, runtime, events, debug } = await fixture.boot(Writes, {
+      options: { drainTimeout: 0 },
+    });
+    debug.at('transaction.committing', () => {
+      committing.resolve();
+      return held.promise;
+    });
+    const { id } = await scheduler.enqueue(Work, { text: 'one' });
+    await committing.promise;
+    const waited = events.next('drain', ({ step }) => step === 'wait');
+    const drained = runtime.drain();
+    await waited;
+    held.resolve();
+    await drained;
+    expect(await scheduler.get(id)).toMatchObject({ status: 'succeeded' });
+    expect(await fixture.notes()).toEqual(['execution 1']);
+  });
+});
+
+describeWithTransactions('ctx.progress()', () => {
+  it('is seen while the handler works under READ COMMITTED', async () => {
+    @Injectable()
+    class Others {
+      @Job('other')
+      other(): void {}
+    }
+    let seen: unknown;
+    const Works = handlerOf(async (ctx) => {
+      await write(ctx);
+      ctx.progress('half');
+      // The exchange that claims the other job takes the report along.
+      await ended((await scheduler.enqueueNamed('other')).id);
+      seen = (await scheduler.get(ctx.jobId))?.progress;
+    });
+    const { scheduler, ended } = await fixture.boot([Works, Others]);
+    const { id } = await scheduler.enqueue(Work, { text: 'one' });
+    expect(await ended(id)).toMatchObject({ status: 'succeeded', executions: 1 });
+    expect(seen).toBe('half');
+  });
+});
+
+describeWithTransactions('guards and interceptors', () => {
+  let mode: 'pass' | 'refuse' | 'throw' = 'pass';
+  const providers = [
+    { provide: APP_GUARD, useValue: { canActivate: () => mode !== 'refuse' } },
+    {
+      provide: APP_INTERCEPTOR,
+      useValue: {
+        intercept: (context: { getArgs(): [unknown, TransactionalJobContext] }, next: CallHandler) => {
+          const [, ctx] = context.getArgs();
+          return next.handle().pipe(
+            map(async (result: unknown) => {
+              await fixture.write(ctx, 'interceptor');
+              if (mode === 'throw') throw new Error('the interceptor says no');
+              return { wrapped: result };
+            }),
+          );
+        },
+      },
+    },
+  ];
+
+  it('work inside of the transaction', async () => {
+    const Works = handlerOf((ctx) => write(ctx).then(() => 'result'));
+    const { scheduler, ended } = await fixture.boot([Works, ...providers], {
+      options: { maxRetries: 0, enhancers: { guards: true, interceptors: true } },
+    });
+    mode = 'pass';
+    expect(await ended((await scheduler.enqueue(Work, { text: 'handler' })).id)).toMatchObject({
+      status: 'succeeded',
+      result: { wrapped: 'result' },
+    });
+    expect(await fixture.notes()).toEqual(['handler', 'interceptor']);
+    mode = 'throw';
+    expect(await ended((await scheduler.enqueue(Work, { text: 'handler' })).id)).toMatchObject({
+      status: 'failed',
+      error: expect.stringContaining('the interceptor says no'),
+    });
+    mode = 'refuse';
+    expect(await ended((await scheduler.enqueue(Work, { text: 'handler' })).id)).toMatchObject({
+      status: 'failed',
+      error: expect.stringContaining('GUARD_REFUSED'),
+    });
+    expect(await fixture.notes()).toEqual(['handler', 'interceptor']);
+  });
+});
+
+describeWithTransactions('a transactional job that was claimed ahead', () => {
   it('tells how long it ran, and one that began with its claim does not', async () => {
-    const { scheduler, ended, store } = await fixture.boot(
+    const { scheduler, ended, connection } = await fixture.boot(
       handlerOf(() => Promise.resolve()),
       { options: { clock: StoppedClock, lanes: { default: { concurrency: 1, bufferSize: 5 } } } },
     );
     // As many are claimed ahead as have just run.
     for (const text of ['x', 'y']) await ended((await scheduler.enqueue(Work, { text })).id);
     const told = new Map<string, number | undefined>();
-    const settle = store.settleWithin.bind(store);
-    store.settleWithin = (transaction, settlement) => {
+    const transactions = connection.transactions!.forHandlers!;
+    const settle = transactions.settle.bind(transactions);
+    transactions.settle = (transaction, settlement) => {
       told.set(settlement.id, settlement.ranMs);
       return settle(transaction, settlement);
     };
@@ -434,30 +397,33 @@ describe('a transactional job that was claimed ahead', () => {
   });
 });
 
-describe('how many run at once', () => {
-  it('leaves two connections of the pool to others, so that they cannot deadlock', async () => {
-    let running = 0;
-    let most = 0;
-    const { scheduler, ended, source } = await fixture.boot(
-      handlerOf(async (ctx) => {
-        running += 1;
-        most = Math.max(most, running);
-        await ctx.manager.query('select pg_sleep(0.02)');
-        // Beside the transaction: it needs one more connection of the same pool.
-        await source.query('select 1');
-        running -= 1;
-      }),
-      { source: { poolSize: 4 } },
-    );
-    const handles = await scheduler.enqueueMany(
-      Work,
-      Array.from({ length: 30 }, (_, n) => ({ payload: { text: String(n) } })),
-    );
-    await Promise.all(handles.map(({ id }) => ended(id)));
-    expect(most).toBe(2);
-  });
-});
+describeWithTransactions('a claim check that is wrong, as on an old primary', () => {
+  const Plain = defineJob('plain', { maxRetries: 0 });
+  const Stepped = defineJob('stepped', { maxRetries: 0 });
 
-async function children(): Promise<unknown[]> {
-  return fixture.database.query(`select from ratchet.job where name = 'child'`);
-}
+  @Injectable()
+  class Works {
+    @Job(Plain, { transactional: true })
+    plain(_payload: unknown, ctx: TransactionalJobContext): Promise<void> {
+      return fixture.write(ctx, 'plain');
+    }
+
+    @Job(Stepped)
+    stepped(_payload: unknown, ctx: JobContext): Promise<void> {
+      return ctx.step('one', () => Promise.resolve(), { transactional: true });
+    }
+  }
+
+  it.each([Plain, Stepped])(
+    'releases the job $name, with growing pauses, and uses no retry',
+    async (definition) => {
+      const { scheduler, connection, ended } = await fixture.boot(Works);
+      const begin = jest.spyOn(connection.transactions!.forHandlers!, 'begin');
+      for (let times = 0; times < 3; times += 1) begin.mockResolvedValueOnce(undefined);
+      const { id } = await scheduler.enqueue(definition);
+      expect(await ended(id)).toMatchObject({ status: 'succeeded', failures: 0 });
+      const outcomes = (await connection.jobs.executions(id)).map(({ outcome }) => outcome);
+      expect(outcomes).toEqual(['released', 'snoozed', 'snoozed', 'succeeded']);
+    },
+  );
+});

@@ -1,10 +1,10 @@
 import { describe, expect, it } from '@jest/globals';
 import { newJob, registerTestNode, turn } from '../support/store.js';
 import { pollEvery } from '../support/poll.js';
-import { engineFixture } from '../postgres/engine-fixture.js';
+import { WorkerFixture } from './worker-fixture.js';
 
 describe("a node with worker: 'drain'", () => {
-  const fixture = engineFixture();
+  const fixture = new WorkerFixture();
   const settings = {
     worker: 'drain' as const,
     heartbeat: { baseMs: 100, graceMs: 900, stallMs: 300_000 },
@@ -25,32 +25,32 @@ describe("a node with worker: 'drain'", () => {
     const looked: unknown[] = [];
     drainer.events.on('schedules_looked', (look) => looked.push(look));
 
-    const dead = await registerTestNode(drainer.real);
-    const bucket = await drainer.real.openBucket(dead, 'default');
+    const dead = await registerTestNode(drainer.nodes);
+    const bucket = await drainer.nodes.openBucket(dead, 'default');
     const job = newJob({ name: 'work' });
-    await drainer.real.insert([job]);
+    await drainer.jobs.insert([job]);
     const handlers = [{ name: 'work', version: 1 }];
-    const answer = await drainer.real.exchange(turn(bucket, { want: 1, handlers }));
+    const answer = await drainer.queue.exchange(turn(bucket, { want: 1, handlers }));
     expect(answer.claimed.map(({ id }) => id)).toEqual([job.id]);
 
     const rescued = drainer.count('rescued', 1, ({ recovered }) => recovered === 1);
     const kept = drainer.count('maintenance', 1, ({ outcome }) => outcome === 'done');
     await drainer.runtime.start();
-    await fixture.database.query(
-      `update ratchet.node set heartbeat_at = now() - interval '1 hour' where id = $1`,
-      [dead.id],
-    );
+    // The last heartbeat of the dead node is dated an hour ago.
+    const { jobs, nodes } = fixture.other.connection;
+    jobs.travel(-3_600_000);
+    await nodes.beat({ node: dead, graceMs: 900, running: 1, lagMs: 0 });
+    jobs.travel(0);
     await rescued;
     await kept;
     await drainer.enqueue({}, { name: 'mail', lane: 'mail' });
     await drainer.count('beat', 2);
-    expect(await drainer.store.get(job.id)).toMatchObject({ status: 'pending', crashes: 1 });
+    expect(await drainer.jobs.get(job.id)).toMatchObject({ status: 'pending', crashes: 1 });
     expect([claimed, ran, looked]).toEqual([[], [], []]);
-    expect(
-      await fixture.database.query(
-        'select lanes, handlers, schedules, state, (select count(*)::int from ratchet.bucket) as buckets from ratchet.node',
-      ),
-    ).toEqual([{ lanes: [], handlers: [], schedules: [], state: 'running', buckets: 0 }]);
+    expect(await fixture.other.nodes()).toMatchObject([
+      { lanes: [], handlers: [], schedules: [], state: 'running' },
+    ]);
+    expect(await fixture.other.buckets()).toEqual([]);
     expect(drainer.runtime.snapshot()).toMatchObject({
       worker: 'drain',
       state: 'running',
@@ -66,7 +66,7 @@ describe("a node with worker: 'drain'", () => {
     const drainer = await fixture.node({ settings, handlers: { work: () => {} } });
     await drainer.runtime.start();
     await drainer.runtime.close();
-    expect(await fixture.database.query('select 1 from ratchet.node')).toEqual([]);
+    expect(await fixture.other.nodes()).toEqual([]);
     expect(fixture.logs.filter(({ level }) => level === 'warn' || level === 'error')).toEqual([]);
   });
 });

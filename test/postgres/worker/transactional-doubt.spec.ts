@@ -146,48 +146,6 @@ describe('a connection that is lost', () => {
   });
 });
 
-describe('a drain', () => {
-  it('gives back what runs, uncharged, and nothing of it is committed', async () => {
-    const held = deferred();
-    const begun = deferred();
-    body = async () => {
-      begun.resolve();
-      await held.promise;
-    };
-    const { scheduler, runtime, events } = await fixture.boot(Writes, { options: { drainTimeout: 0 } });
-    const { id } = await scheduler.enqueue(Write);
-    await begun.promise;
-    const released = events.next('drain', ({ step }) => step === 'release');
-    const drained = runtime.drain();
-    await released;
-    held.resolve();
-    await drained;
-    expect(await statusOf(id)).toBe('pending');
-    expect(await fixture.notes()).toEqual([]);
-  });
-
-  it('does not give back what is being committed', async () => {
-    const held = deferred();
-    const committing = deferred();
-    const { scheduler, runtime, events, debug } = await fixture.boot(Writes, {
-      options: { drainTimeout: 0 },
-    });
-    debug.at('transaction.committing', () => {
-      committing.resolve();
-      return held.promise;
-    });
-    const { id } = await scheduler.enqueue(Write);
-    await committing.promise;
-    const waited = events.next('drain', ({ step }) => step === 'wait');
-    const drained = runtime.drain();
-    await waited;
-    held.resolve();
-    await drained;
-    expect(await statusOf(id)).toBe('succeeded');
-    expect(await fixture.notes()).toEqual(['execution 1']);
-  });
-});
-
 describe('a reconcile', () => {
   it('neither adopts nor gives back what is being committed', async () => {
     const held = deferred();

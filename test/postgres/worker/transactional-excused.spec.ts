@@ -110,19 +110,6 @@ describe('ctx.progress()', () => {
     const { id } = await scheduler.enqueue(definition);
     expect(await ended(id)).toMatchObject({ status: 'succeeded', executions: 1, progress: 'half' });
   });
-
-  it('is seen while the handler works under READ COMMITTED', async () => {
-    const { scheduler, ended, store } = await fixture.boot(Works);
-    let seen: unknown;
-    body = async (ctx) => {
-      ctx.progress('half');
-      await ended((await scheduler.enqueue(Other)).id);
-      seen = (await store.get(ctx.jobId))?.progress;
-    };
-    const { id } = await scheduler.enqueue(Plain);
-    expect(await ended(id)).toMatchObject({ status: 'succeeded', executions: 1 });
-    expect(seen).toBe('half');
-  });
 });
 
 describe('conflicts without end', () => {
@@ -154,22 +141,6 @@ describe('conflicts without end', () => {
     const { id } = await scheduler.enqueue(Plain);
     expect(await ended(id)).toMatchObject({ status: 'failed', executions: 1, failures: 1 });
   });
-});
-
-describe('a claim check that is wrong, as on an old primary', () => {
-  it.each([Plain, Stepped])(
-    'releases the job $name, with growing pauses, and uses no retry',
-    async (definition) => {
-      const { scheduler, store, ended } = await fixture.boot(Works);
-      stepBody = () => Promise.resolve();
-      const stands = jest.spyOn(store, 'stands');
-      for (let times = 0; times < 3; times += 1) stands.mockResolvedValueOnce(false);
-      const { id } = await scheduler.enqueue(definition);
-      expect(await ended(id)).toMatchObject({ status: 'succeeded', failures: 0 });
-      const outcomes = (await store.executions(id)).map(({ outcome }) => outcome);
-      expect(outcomes).toEqual(['released', 'snoozed', 'snoozed', 'succeeded']);
-    },
-  );
 });
 
 describe('a full disk', () => {

@@ -1,8 +1,6 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it, jest } from '@jest/globals';
-import { type CallHandler, Injectable, Logger } from '@nestjs/common';
-import { APP_GUARD, APP_INTERCEPTOR } from '@nestjs/core';
+import { Injectable, Logger } from '@nestjs/common';
 import { defineJob, Job, TransactionalJobContext } from 'nestjs-ratchet';
-import { map } from 'rxjs';
 import { DataSource, type EntitySubscriberInterface, type QueryRunner } from 'typeorm';
 import { DataSource as DataSource03 } from 'typeorm-03';
 import { deferred } from '../../support/engine-node.js';
@@ -134,51 +132,5 @@ describe.each([
       error: expect.stringContaining('NESTED_TRANSACTION_OPEN'),
     });
     expect(await fixture.notes()).toEqual([]);
-  });
-});
-
-describe('guards and interceptors', () => {
-  let mode: 'pass' | 'refuse' | 'throw' = 'pass';
-  const providers = [
-    { provide: APP_GUARD, useValue: { canActivate: () => mode !== 'refuse' } },
-    {
-      provide: APP_INTERCEPTOR,
-      useValue: {
-        intercept: (context: { getArgs(): [unknown, TransactionalJobContext] }, next: CallHandler) => {
-          const [, ctx] = context.getArgs();
-          return next.handle().pipe(
-            map(async (result: unknown) => {
-              await ctx.manager.query(`insert into note values ('interceptor')`);
-              if (mode === 'throw') throw new Error('the interceptor says no');
-              return { wrapped: result };
-            }),
-          );
-        },
-      },
-    },
-  ];
-
-  it('work inside of the transaction', async () => {
-    body = () => 'result';
-    const { scheduler, ended } = await fixture.boot([Works, ...providers] as never, {
-      options: { enhancers: { guards: true, interceptors: true } },
-    });
-    mode = 'pass';
-    expect(await ended((await scheduler.enqueue(Work)).id)).toMatchObject({
-      status: 'succeeded',
-      result: { wrapped: 'result' },
-    });
-    expect(await fixture.notes()).toEqual(['handler', 'interceptor']);
-    mode = 'throw';
-    expect(await ended((await scheduler.enqueue(Work)).id)).toMatchObject({
-      status: 'failed',
-      error: expect.stringContaining('the interceptor says no'),
-    });
-    mode = 'refuse';
-    expect(await ended((await scheduler.enqueue(Work)).id)).toMatchObject({
-      status: 'failed',
-      error: expect.stringContaining('GUARD_REFUSED'),
-    });
-    expect(await fixture.notes()).toEqual(['handler', 'interceptor']);
   });
 });

@@ -14,7 +14,7 @@ const SUITES = {
     'test/module/(boot-and-close|unknown-jobs)',
     'test/recurring/(firing|nodes|time/missed)',
     'test/steps/timing',
-    'test/worker/shutdown',
+    'test/(postgres/)?worker/shutdown',
   ],
   /** These specs kill and freeze real processes, and stop servers. */
   chaos: ['test/chaos/'],

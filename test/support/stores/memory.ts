@@ -1,6 +1,8 @@
 /** The entry of the memory store. */
 import { memoryStore } from 'nestjs-ratchet/memory';
+import { afterOutcome } from '../../../lib/store/rules/outcomes.js';
 import { standaloneContext } from '../../../lib/store/standalone-context.js';
+import { type MemorySession } from '../../../lib/stores/memory/memory-session.js';
 import { type StoreEntry } from './store-entry.js';
 
 const noTransactions = () =>
@@ -9,9 +11,12 @@ const noTransactions = () =>
 export const memoryEntry: StoreEntry = {
   name: 'memory',
   hasTransactions: false,
-  create() {
+  hasProbe: false,
+  async create() {
     const store = memoryStore();
-    return Promise.resolve({
+    const { queue } = await store.connect(standaloneContext());
+    const { cluster, jobs: table } = (queue as unknown as { session: MemorySession }).session.data;
+    return {
       store,
       appData: noTransactions,
       appOrm: noTransactions,
@@ -23,7 +28,25 @@ export const memoryEntry: StoreEntry = {
         const byId = jobs.toReversed();
         return byId.toSorted((a, b) => a.createdAt.getTime() - b.createdAt.getTime()).map(({ id }) => id);
       },
+      async loseBuckets(ids) {
+        for (const bucket of cluster.bucketsWhere(({ id }) => ids.includes(id))) {
+          const ref = { ...bucket.ref, epoch: bucket.ref.epoch + 1 };
+          cluster.buckets.set(ref.id, { ...bucket, ref, status: 'lost' });
+        }
+      },
+      async removeLostBuckets() {
+        for (const { ref } of cluster.bucketsWhere((_, { status }) => status === 'lost')) {
+          for (const job of table.runningIn(ref.id)) {
+            const claim = { id: job.id, claimSeq: String(job.state.claimSeq) };
+            table.apply(job, afterOutcome(job.state, { ...claim, outcome: 'released' }, new Date()));
+          }
+          cluster.buckets.delete(ref.id);
+        }
+      },
+      listLogMessages: async () =>
+        [...table.all].flatMap(({ log }) => log?.lines ?? []).map(({ message }) => message),
+      listConnections: async () => [],
       drop: () => Promise.resolve(),
-    });
+    };
   },
 };

@@ -3,14 +3,26 @@ import { DataSource, type EntityManager } from 'typeorm';
 import { type TestDatabase } from '../database.js';
 import { TransactionalAdapterTypeOrm } from '../nestjs-cls.js';
 import { type OnDrop } from './postgres.js';
-import { type AppOrm } from './store-entry.js';
+import { type AppOrm, type AppOrmOptions } from './store-entry.js';
 
 const query = (handle: unknown, text: string, parameters?: unknown[]): Promise<unknown> =>
   (handle as EntityManager).query(text, parameters);
 
-export async function createAppOrm(database: TestDatabase, onDrop: OnDrop): Promise<AppOrm> {
+export async function createAppOrm(
+  database: TestDatabase,
+  { client, connections = 10 }: AppOrmOptions,
+  onDrop: OnDrop,
+): Promise<AppOrm> {
   await database.query('create table entry (no serial, what text)');
-  const dataSource = await new DataSource({ type: 'postgres', url: database.url }).initialize();
+  const Source =
+    client === 'TypeORM 0.3'
+      ? ((await import('typeorm-03')).DataSource as unknown as typeof DataSource)
+      : DataSource;
+  const dataSource = await new Source({
+    type: 'postgres',
+    url: database.url,
+    poolSize: connections,
+  }).initialize();
   onDrop(() => dataSource.destroy());
   return {
     options: { dataSource },

@@ -3,7 +3,9 @@ import { fromPg } from 'nestjs-ratchet';
 import { postgresStore } from 'nestjs-ratchet/postgres';
 import pg from 'pg';
 import { CONTROL_CHUNK } from '../../../lib/stores/postgres/control/many-jobs.js';
+import { STATUS } from '../../../lib/stores/postgres/job-codes.js';
 import { type TestDatabase } from '../database.js';
+import { createFlakyNetwork } from '../flaky-network.js';
 import { createMigratedDatabase } from '../migrated-database.js';
 import { createTcpProxy } from '../tcp-proxy.js';
 import { type AppData, type AppDataOptions, type CreatedStore, type StoreEntry } from './store-entry.js';
@@ -11,6 +13,8 @@ import { type AppData, type AppDataOptions, type CreatedStore, type StoreEntry }
 export const postgresEntry: StoreEntry = {
   name: 'PostgreSQL',
   hasTransactions: true,
+  hasProbe: true,
+  appClients: ['TypeORM 1.x', 'TypeORM 0.3'],
   controlPageSize: CONTROL_CHUNK,
   create: createPostgresStore,
 };
@@ -22,12 +26,16 @@ export async function createPostgresStore(): Promise<CreatedStore & { readonly d
   const database = await createMigratedDatabase();
   const toEnd: Parameters<OnDrop>[0][] = [];
   const onDrop: OnDrop = (end) => toEnd.unshift(end);
+  const endClients = async (): Promise<void> => {
+    for (const end of toEnd.splice(0)) await end();
+  };
   return {
     database,
     store: postgresStore({ connection: database.url }),
     appData: (options = {}) => createAppData(database, options, onDrop),
     // TypeORM is slow to load, and few specs need it.
-    appOrm: async () => (await import('./postgres-orm.js')).createAppOrm(database, onDrop),
+    appOrm: async (options = {}) =>
+      (await import('./postgres-orm.js')).createAppOrm(database, options, onDrop),
     async orderedJobIds(limit) {
       const rows = await database.query<{ id: string }>(
         `select id from ratchet.job where line_order > 0 and starts_with(turns[1], $1) order by created_at, id`,
@@ -35,14 +43,46 @@ export async function createPostgresStore(): Promise<CreatedStore & { readonly d
       );
       return rows.map(({ id }) => id);
     },
-    async clear() {
+    async loseBuckets(ids) {
       await database.query(
-        `truncate ratchet.job, ratchet.job_history, ratchet.dead_letter, ratchet.idempotency_key, ratchet.schedule, ratchet.occurrence,
-                  ratchet.limit_rule, ratchet.line, ratchet.line_change`,
+        `update ratchet.bucket set status = 'lost', epoch = epoch + 1 where id = any ($1)`,
+        [ids],
+      );
+    },
+    async removeLostBuckets() {
+      await database.query(
+        `update ratchet.job j set status = ${STATUS.pending}, bucket = null, begun_at = null, claim_seq = claim_seq + 1
+           from ratchet.bucket b where b.id = j.bucket and b.status = 'lost' and j.status = ${STATUS.running}`,
+      );
+      await database.query(`delete from ratchet.bucket where status = 'lost'`);
+    },
+    async listLogMessages() {
+      const rows = await database.query<{ message: string }>('select message from ratchet.job_log');
+      return rows.map(({ message }) => message);
+    },
+    async listConnections(exceptNodeId) {
+      const rows = await database.query<{ name: string }>(
+        `select application_name as name from pg_stat_activity
+          where datname = current_database() and application_name like 'ratchet/%' and application_name not like $1`,
+        [`ratchet/${exceptNodeId}%`],
+      );
+      return rows.map(({ name }) => name);
+    },
+    async createNetwork() {
+      const network = await createFlakyNetwork(database.url);
+      return { ...network, store: postgresStore({ connection: network.url }) };
+    },
+    async clear() {
+      await endClients();
+      await database.query(
+        `drop table if exists app_data, entry;
+         truncate ratchet.job, ratchet.job_payload, ratchet.job_history, ratchet.dead_letter, ratchet.execution, ratchet.idempotency_key,
+                  ratchet.bucket, ratchet.node, ratchet.notice, ratchet.failure_handler, ratchet.lease, ratchet.lane,
+                  ratchet.schedule, ratchet.occurrence, ratchet.limit_rule, ratchet.line, ratchet.line_change`,
       );
     },
     async drop() {
-      for (const end of toEnd.splice(0)) await end();
+      await endClients();
       await database.drop();
     },
   };

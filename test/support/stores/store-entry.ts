@@ -10,6 +10,10 @@ export interface StoreEntry {
   readonly hasTransactions: boolean;
   /** How many jobs one call of `JobRecords.control` changes at most. A store that changes all of them at once leaves it out. */
   readonly controlPageSize?: number;
+  /** Its queue has `probe`, and starts a claim at the cursors that the worker sends. */
+  readonly hasProbe: boolean;
+  /** The names of the clients that `appOrm` offers. The tests of a commit run with each of them. */
+  readonly appClients?: readonly string[];
   create(): Promise<CreatedStore>;
 }
 
@@ -19,12 +23,38 @@ export interface CreatedStore {
   /** Creates the app's own data beside the jobs. Call it once, and only in `itWithTransactions`. `drop` ends it. */
   appData(options?: AppDataOptions): Promise<AppData>;
   /** Does the same for an app that gives Ratchet its own client, and begins transactions around steps with it. */
-  appOrm(): Promise<AppOrm>;
+  appOrm(options?: AppOrmOptions): Promise<AppOrm>;
   /** Lists the live jobs of an ordered limit that has one key, in the order in which they will start. */
   orderedJobIds(limit: string): Promise<string[]>;
-  /** Deletes the jobs, schedules and limits. Only a store for which that is quicker than to create a new one needs it. */
+  /** Marks buckets as `lost` and raises their epochs, although their owners are still registered. Their jobs stay claimed. */
+  loseBuckets(ids: readonly string[]): Promise<void>;
+  /** Deletes the lost buckets. Their running jobs become pending and get the next `claimSeq`. That counts as no crash. */
+  removeLostBuckets(): Promise<void>;
+  /** Lists the messages of all stored log lines, also of jobs that are gone. */
+  listLogMessages(): Promise<string[]>;
+  /** Names the open connections of all nodes but one. */
+  listConnections(exceptNodeId: string): Promise<string[]>;
+  /** Creates a second way to the same jobs, which a test can block. Without it, the specs make the calls of a node fail instead. */
+  createNetwork?(): Promise<Network & { readonly store: Store }>;
+  /** Empties the store, and ends `appData` and `appOrm`. Only a store for which that is quicker than to create a new one needs it. */
   clear?(): Promise<void>;
   drop(): Promise<void>;
+}
+
+export interface Network {
+  /** Cuts all connections and refuses new ones, as a stopped server does. */
+  refuse(): void;
+  /** Keeps the connections open, and lets nothing through. */
+  swallow(): void;
+  restore(): void;
+  close(): Promise<void>;
+}
+
+export interface AppOrmOptions {
+  /** One of `appClients`. The default is the first. */
+  readonly client?: string | undefined;
+  /** The size of the client's pool. */
+  readonly connections?: number;
 }
 
 export interface AppDataOptions {

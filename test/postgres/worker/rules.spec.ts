@@ -1,0 +1,73 @@
+import { describe, expect, it } from '@jest/globals';
+import { deferred } from '../../support/engine-node.js';
+import { engineFixture } from '../engine-fixture.js';
+
+/** The rules that need row locks, partitions or a value that PostgreSQL rejects. The other rules are in test/worker. */
+describe('rules of the exchange', () => {
+  const fixture = engineFixture();
+
+  it('2: a row that somebody holds is skipped, sent again, waited for after five turns, and recorded', async () => {
+    const hold = deferred();
+    const one = await fixture.node({ handlers: { work: () => hold.promise } });
+    await one.runtime.start();
+    const begun = one.events.next('claimed');
+    const [id] = await one.enqueue({});
+    await begun;
+    const holder = await fixture.database.connect();
+    await holder.query('begin');
+    await holder.query('select 1 from ratchet.job where id = $1 for update', [id]);
+    const waits = deferred();
+    const real = one.real.exchange.bind(one.real);
+    one.real.exchange = (request) => {
+      if (request.wait) waits.resolve();
+      return real(request);
+    };
+    let skips = 0;
+    one.events.on('turn', ({ skipped }) => (skips += skipped));
+    hold.resolve();
+    await waits.promise;
+    expect(skips).toBe(5);
+    const recorded = one.events.next('settled');
+    await holder.query('commit');
+    expect(await recorded).toMatchObject({ jobId: id, outcome: 'succeeded' });
+  });
+
+  it('7: a row that cannot be recorded is singled out and recorded as failed with the reason', async () => {
+    const one = await fixture.node({ settings: { concurrency: 16 }, handlers: { work: () => {} } });
+    const real = one.real.exchange.bind(one.real);
+    one.real.exchange = (request) =>
+      real({
+        ...request,
+        settle: request.settle.map((settlement) =>
+          settlement.id === poisoned && settlement.outcome === 'succeeded'
+            ? { ...settlement, result: '"\\u0000"' }
+            : settlement,
+        ),
+      });
+    const ids = await one.enqueue(...Array.from({ length: 16 }, () => ({})));
+    const poisoned = ids[5];
+    const settled = one.count('settled', 16);
+    await one.runtime.start();
+    await settled;
+    for (const id of ids) {
+      const job = await one.store.get(id);
+      expect(job?.status).toBe(id === poisoned ? 'failed' : 'succeeded');
+      if (id === poisoned) expect(job?.error).toMatch(/could not be recorded: .*Unicode/);
+    }
+  });
+
+  it('a missing partition is made and the same exchange is sent again, not split', async () => {
+    const one = await fixture.node({ handlers: { work: () => {} } });
+    await one.runtime.start();
+    await one.events.next('idle');
+    const parts = await fixture.database.query<{ part: string }>(
+      `select inhrelid::regclass::text as part from pg_inherits where inhparent = 'ratchet.job_history'::regclass`,
+    );
+    for (const { part } of parts) await fixture.database.query(`drop table ${part}`);
+    const fault = one.events.next('fault');
+    const settled = one.events.next('settled');
+    await one.enqueue({});
+    expect(await fault).toMatchObject({ where: 'exchange', kind: 'missing_partition' });
+    expect(await settled).toMatchObject({ outcome: 'succeeded' });
+  });
+});
