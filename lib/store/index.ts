@@ -8,13 +8,6 @@
 export type { ConnectionCounts, RequestUse, Store, StoreConnection, StoreContext } from './store.js';
 export type { JobTemplate, ScheduleSpec } from '../jobs/recurrence.js';
 export type { ActionLog, LoggedAction } from './action-log.js';
-export type {
-  AppTransaction,
-  AppTransactionRequest,
-  AppTransactions,
-  CommitEnd,
-  SettlementWithin,
-} from './app-transactions.js';
 export {
   BucketStore,
   type BucketView,
@@ -77,7 +70,6 @@ export type { JobLogLevel, JobLogLine, LogLimits, StoredLogLine } from './job-lo
 export type { Failover, FailoverWatcher, JobQueue, LateOutcome, QueueFeatures } from './job-queue.js';
 export type { JobRecords } from './job-records.js';
 export type { EndedTransaction, JobStoreFeatures } from './job-store.js';
-export type { JoinedCall } from './joined-call.js';
 export {
   type AdmissionAnswer,
   type AdmissionRequest,
@@ -189,11 +181,21 @@ export {
   type WaitEndings,
   type Woken,
 } from './step-store.js';
-export { StoreError, type StoreFaultKind } from './store-fault.js';
+export { StoreError, type StoreFaultKind, type StoreFaultReason } from './store-fault.js';
 export type { Repair, StoreUpkeep, UpkeepTask } from './store-upkeep.js';
 export type { SignalRef, TestSupport, TestTraces } from './test-support.js';
 export { type JobArrival, TransactionEnd, type TransactionView } from './transaction-end.js';
-export type { TransactionFault, Transactions } from './transactions.js';
+export type {
+  AppTransaction,
+  AppTransactionRequest,
+  AppTransactions,
+  CommitEnd,
+  JoinedCall,
+  SettlementWithin,
+  TransactionFault,
+  TransactionPool,
+  Transactions,
+} from './transactions.js';
 export type {
   FallbackNeed,
   FallbackNeedRequest,

@@ -10,10 +10,9 @@ import { type JobEnqueuedEvent } from '../../events/ratchet-event-map.js';
 import { allOrNothing, type Inserted, type NewJob } from '../../store/job-store.js';
 import { realTime, within } from '../../support/timing/clock.js';
 import { type JobRecords } from '../../store/job-records.js';
-import { type Transactions } from '../../store/transactions.js';
 import { accepted, type Accepted, Backlog, type BacklogLimits, Gathering, KeyedTurns } from './gathering.js';
 import { enqueueError, InsertRetry } from './insert-retry.js';
-import { type JoinedCall } from '../../store/joined-call.js';
+import { type JoinedCall, type Transactions } from '../../store/transactions.js';
 import { type Buffered, SaveBuffer, UnsavedReport } from './save-buffer.js';
 import { type TransactionEnd } from '../../store/transaction-end.js';
 

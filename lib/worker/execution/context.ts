@@ -4,7 +4,7 @@ import { AsyncResource } from 'node:async_hooks';
 import { setMaxListeners } from 'node:events';
 import { setImmediate } from 'node:timers';
 import { type LoggerService } from '@nestjs/common';
-import { type AppTransaction } from '../../store/app-transactions.js';
+import { type AppTransaction } from '../../store/transactions.js';
 import { type EntityManager, type AnyTransaction } from '../../jobs/transaction-types.js';
 import { describeError } from '../../errors/describe-error.js';
 import { InvalidSnoozeError, NodeRunError, NoEntityManagerError } from '../../errors/execution-errors.js';

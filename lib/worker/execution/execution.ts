@@ -39,7 +39,7 @@ import {
   runInJob,
   TransactionalExecutionContext,
 } from './context.js';
-import { type SettlementWithin } from '../../store/app-transactions.js';
+import { type SettlementWithin } from '../../store/transactions.js';
 import { type HandlerTransaction } from './handler-transaction.js';
 import { type StepTransactionSource } from './handler-transactions.js';
 import { type KeptLog, type LogKeeper } from './log-keeper.js';

@@ -5,16 +5,16 @@ import {
   TransactionEndedByHandlerError,
 } from '../../errors/execution-errors.js';
 import { type DebugPoints } from '../../events/engine-events.js';
+import { type ClaimedJob, type Settlement } from '../../store/exchange.js';
+import { faultKindOf, faultReasonOf, type StoreFaultKind } from '../../store/store-fault.js';
+import { type StoreConnection } from '../../store/store.js';
 import {
   type AppTransaction,
   type AppTransactions,
   type CommitEnd,
   type SettlementWithin,
-} from '../../store/app-transactions.js';
-import { type ClaimedJob, type Settlement } from '../../store/exchange.js';
-import { faultKindOf, faultReasonOf, type StoreFaultKind } from '../../store/store-fault.js';
-import { type StoreConnection } from '../../store/store.js';
-import { type TransactionFault } from '../../store/transactions.js';
+  type TransactionFault,
+} from '../../store/transactions.js';
 import { type StoreRetries } from '../store-retries.js';
 import { type TransactionTrouble } from './transaction-trouble.js';
 

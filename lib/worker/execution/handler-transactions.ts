@@ -10,7 +10,8 @@ import {
   type AppTransaction,
   type AppTransactionRequest,
   type AppTransactions,
-} from '../../store/app-transactions.js';
+  type TransactionPool,
+} from '../../store/transactions.js';
 import { FaultLog } from '../../store/fault-log.js';
 import { type ClaimedJob } from '../../store/exchange.js';
 import { type PoolLoad } from '../../store/node-vitals.js';
@@ -71,17 +72,17 @@ export class HandlerTransactions implements OnModuleInit {
   }
 
   /** How many run at once; undefined without transactional handlers. */
-  get limit(): ({ readonly atOnce: number } & Pick<AppTransactions, 'poolSize' | 'option'>) | undefined {
+  get limit(): ({ readonly atOnce: number } & TransactionPool) | undefined {
     const { handlers, worker } = this.#parts;
-    const source = this.#source;
-    if (!worker || !source || transactionalOf(handlers).length === 0) return undefined;
-    return { atOnce: atOnceOf(source), poolSize: source.poolSize, option: source.option };
+    const pool = this.#source?.pool;
+    if (!worker || !pool || transactionalOf(handlers).length === 0) return undefined;
+    return { atOnce: atOnceOf(pool), poolSize: pool.poolSize, option: pool.option };
   }
 
   /** Their pool, while some wait for it though their turn has come. */
   get exhaustedPool(): PoolLoad | undefined {
-    const source = this.#source;
-    return source?.waiting ? { size: source.poolSize, waiting: source.waiting } : undefined;
+    const pool = this.#source?.pool;
+    return pool?.waiting ? { size: pool.poolSize, waiting: pool.waiting } : undefined;
   }
 
   /** False only when a transaction with these settings is known not to work on a snapshot. */
@@ -108,7 +109,7 @@ export class HandlerTransactions implements OnModuleInit {
   ): Promise<HandlerTransaction | undefined> {
     const { store, debug } = this.#parts;
     const source = this.#sourceFor([owner]);
-    const permits = (this.#permits ??= new Permits(atOnceOf(source)));
+    const permits = (this.#permits ??= new Permits(atOnceOf(source.pool)));
     await permits.take(signal);
     try {
       const transaction = await this.#beginOnPrimary(source, signal, {
@@ -151,7 +152,7 @@ export class HandlerTransactions implements OnModuleInit {
     signal: AbortSignal,
     request: AppTransactionRequest,
   ): Promise<AppTransaction | undefined> {
-    for (let triesLeft = source.poolSize; ; triesLeft -= 1) {
+    for (let triesLeft = source.pool.poolSize; ; triesLeft -= 1) {
       try {
         return await source.begin(request);
       } catch (error) {
@@ -191,14 +192,14 @@ export class HandlerTransactions implements OnModuleInit {
         new StoreCapabilityError(name, feature, 'transactions for handlers')
       );
     }
-    const { poolSize } = source;
+    const { poolSize, option } = source.pool;
     if (poolSize < LEAST_POOL_SIZE)
-      throw new TransactionalPoolTooSmallError(owners, poolSize, LEAST_POOL_SIZE, source.option);
+      throw new TransactionalPoolTooSmallError(owners, poolSize, LEAST_POOL_SIZE, option);
     return source;
   }
 }
 
-function atOnceOf({ poolSize }: AppTransactions): number {
+function atOnceOf({ poolSize }: TransactionPool): number {
   return Math.max(1, poolSize - LEFT_TO_OTHERS);
 }
 
@@ -213,10 +214,6 @@ export class Permits {
 
   constructor(count: number) {
     this.#free = count;
-  }
-
-  get waiting(): number {
-    return this.#waiting.size;
   }
 
   /** Rejects with the signal's reason when it is aborted first. */

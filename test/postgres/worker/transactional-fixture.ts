@@ -6,7 +6,7 @@ import { HandlerRegistry } from '../../../lib/jobs/handler-registry.js';
 import { DebugPoints, EngineEvents } from '../../../lib/events/engine-events.js';
 import { DataSourceTransactions } from '../../../lib/stores/postgres/transactions/data-source-transactions.js';
 import { CallersTransactions } from '../../../lib/stores/postgres/transactions/callers-transactions.js';
-import { SqlAppTransactions } from '../../../lib/stores/postgres/transactions/sql-app-transactions.js';
+import { sqlAppTransactions } from '../../../lib/stores/postgres/transactions/sql-app-transactions.js';
 import { JobStore } from '../../../lib/store/job-store.js';
 import { SystemClock } from '../../../lib/support/timing/clock.js';
 import { HandlerTransactions } from '../../../lib/worker/execution/handler-transactions.js';
@@ -75,7 +75,7 @@ export class TransactionalFixture {
             store: {
               name: 'PostgreSQL',
               transactions: Object.assign(new CallersTransactions(store), {
-                forHandlers: new SqlAppTransactions(store, new DataSourceTransactions(source, guardMs)),
+                forHandlers: sqlAppTransactions(store, new DataSourceTransactions(source, guardMs)),
               }),
             },
             handlers: registry,

@@ -4,7 +4,6 @@ import { TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
 import { TransactionalNeedsDataSourceError } from '../../../errors/execution-errors.js';
 import { loggerOf } from '../../../support/logging/line-logger.js';
 import { type JobStore, type StoreTransaction } from '../../../store/job-store.js';
-import { type Transactions } from '../../../store/transactions.js';
 import { type HandlerTransactionSource } from '../clients/client.js';
 import { faultIn } from '../connections/client-statements.js';
 import { type DatabaseLink } from '../database.js';
@@ -14,13 +13,13 @@ import { AfterCommit } from './after-commit.js';
 import { ClientCalls } from './client-calls.js';
 import { CommitWatch } from './commit-watch.js';
 import { Enlistment } from './enlistment.js';
-import { type JoinedCall } from '../../../store/joined-call.js';
+import { type AppTransactions, type JoinedCall, type Transactions } from '../../../store/transactions.js';
 import { type JoinedTransaction, JoinedTransactions } from './joined-transactions.js';
-import { SqlAppTransactions } from './sql-app-transactions.js';
+import { sqlAppTransactions } from './sql-app-transactions.js';
 
 export class CallersTransactions implements Transactions<StoreTransaction> {
   readonly watch: CommitWatch;
-  readonly forHandlers: SqlAppTransactions | undefined;
+  readonly forHandlers: AppTransactions<StoreTransaction> | undefined;
   readonly faultIn = faultIn;
   readonly #clients: ClientCalls;
   /** These three are TypeORM's way. */
@@ -41,7 +40,7 @@ export class CallersTransactions implements Transactions<StoreTransaction> {
       source && client
         ? new LentTransactions({ source, store, beside: client, onEnd: this.watch.askNow })
         : dataSource && new DataSourceTransactions(dataSource);
-    this.forHandlers = begins && new SqlAppTransactions(store, begins);
+    this.forHandlers = begins && sqlAppTransactions(store, begins);
     this.#clients = new ClientCalls(store, this.watch);
     this.#joined = new JoinedTransactions((transaction) => store.enlist(transaction));
     this.#afterCommit = new AfterCommit(this.#joined);

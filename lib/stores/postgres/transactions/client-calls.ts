@@ -13,7 +13,8 @@ import { ReadOnlyConnections } from '../connections/read-only-connections.js';
 import { type JobStore, type StoreTransaction } from '../../../store/job-store.js';
 import { inTime, realTime, within } from '../../../support/timing/clock.js';
 import { type CommitWatch } from './commit-watch.js';
-import { Turns, type JoinedCall } from '../../../store/joined-call.js';
+import { Turns } from '../../../support/timing/turns.js';
+import { type JoinedCall } from '../../../store/transactions.js';
 import { TransactionEnd } from '../../../store/transaction-end.js';
 
 /** An answer that is on its way has arrived by then. */

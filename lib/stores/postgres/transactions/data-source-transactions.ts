@@ -13,7 +13,7 @@ import {
 } from '../../../errors/execution-errors.js';
 import { loggerOf } from '../../../support/logging/line-logger.js';
 import { redactedMessage } from '../../../support/logging/redact-error.js';
-import { type CommitEnd } from '../../../store/app-transactions.js';
+import { type CommitEnd } from '../../../store/transactions.js';
 import { realTime, within } from '../../../support/timing/clock.js';
 import { READ_ONLY_COLUMN, type Row } from '../sql.js';
 import { isRefusal, readOnlyFault, toStoreError } from '../connections/classify-fault.js';

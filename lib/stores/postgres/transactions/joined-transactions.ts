@@ -5,7 +5,7 @@ import { type QueryRunnerShape, runnerOf } from '../clients/typeorm.js';
 import { TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
 import { type StoreTransaction } from '../../../store/job-store.js';
 import { type TransactionBoundaries } from './after-commit.js';
-import { Turns } from '../../../store/joined-call.js';
+import { Turns } from '../../../support/timing/turns.js';
 import { TransactionEnd } from '../../../store/transaction-end.js';
 
 /** A boundary that is sent as text, perhaps. Wrong guesses cost a statement. */

@@ -14,7 +14,7 @@ import {
 } from '../../../errors/execution-errors.js';
 import { loggerOf } from '../../../support/logging/line-logger.js';
 import { redactedMessage } from '../../../support/logging/redact-error.js';
-import { type CommitEnd } from '../../../store/app-transactions.js';
+import { type CommitEnd } from '../../../store/transactions.js';
 import { type JobStore } from '../../../store/job-store.js';
 import { StoreError } from '../../../store/store-fault.js';
 import { inTime, realTime, within } from '../../../support/timing/clock.js';

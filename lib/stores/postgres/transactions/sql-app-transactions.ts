@@ -1,14 +1,13 @@
 /** The transactions of handlers on a SQL store. A source begins them on the app's client, and the methods of `JobStore` work inside them. */
-import { type TransactionIsolation } from '../../../jobs/transactional.js';
 import {
   type AppTransaction,
   type AppTransactionRequest,
   type AppTransactions,
-  type SettlementWithin,
-} from '../../../store/app-transactions.js';
+  type TransactionPool,
+} from '../../../store/transactions.js';
 import { type JobStore, type StoreTransaction } from '../../../store/job-store.js';
 
-export interface TransactionSource extends Pick<AppTransactions, 'option' | 'poolSize' | 'waiting'> {
+export interface TransactionSource extends TransactionPool {
   begin(request: SourceRequest): Promise<BegunTransaction | undefined>;
 }
 
@@ -20,51 +19,32 @@ export interface SourceRequest extends AppTransactionRequest {
 /** The handler can end it by accident. Its mark shows that. */
 export type BegunTransaction = StoreTransaction & Omit<AppTransaction, 'isStrict'>;
 
-export class SqlAppTransactions implements AppTransactions<StoreTransaction> {
+export function sqlAppTransactions(
+  store: JobStore,
+  source: TransactionSource,
+): AppTransactions<StoreTransaction> {
   /** Whether the app's connections default to more than READ COMMITTED, once a transaction has shown it. */
-  #isStrictByDefault = true;
-
-  constructor(
-    private readonly store: JobStore,
-    private readonly source: TransactionSource,
-  ) {}
-
-  get option(): string {
-    return this.source.option;
-  }
-
-  get poolSize(): number {
-    return this.source.poolSize;
-  }
-
-  get waiting(): number | undefined {
-    return this.source.waiting;
-  }
-
-  mayBeStrict(isolation: TransactionIsolation | undefined): boolean {
-    return isolation === undefined ? this.#isStrictByDefault : isStrictIsolation(isolation);
-  }
-
-  async begin(request: AppTransactionRequest): Promise<(StoreTransaction & AppTransaction) | undefined> {
-    const { store, source } = this;
-    const transaction = await source.begin({ ...request, wanted: (on) => store.stands(request.claim, on) });
-    if (!transaction) return undefined;
-    try {
-      const isStrict = isStrictIsolation((await store.enlist(transaction)).isolation);
-      if (request.isolation === undefined) this.#isStrictByDefault = isStrict;
-      return Object.assign(transaction, { isStrict });
-    } catch (error) {
-      await transaction.end();
-      throw error;
-    }
-  }
-
-  readonly settle = (transaction: StoreTransaction, settlement: SettlementWithin) =>
-    this.store.settleWithin(transaction, settlement);
-  readonly noteCommitted: AppTransactions['noteCommitted'] = (settlement) =>
-    this.store.noteCommitted?.(settlement);
-  readonly fateOf: AppTransactions['fateOf'] = (claim) => this.store.fateOf(claim);
-  readonly hasLostServer = async () => (await this.store.hasLostServer?.()) ?? false;
+  let isStrictByDefault = true;
+  return {
+    pool: source,
+    mayBeStrict: (isolation) => (isolation === undefined ? isStrictByDefault : isStrictIsolation(isolation)),
+    async begin(request) {
+      const transaction = await source.begin({ ...request, wanted: (on) => store.stands(request.claim, on) });
+      if (!transaction) return undefined;
+      try {
+        const isStrict = isStrictIsolation((await store.enlist(transaction)).isolation);
+        if (request.isolation === undefined) isStrictByDefault = isStrict;
+        return Object.assign(transaction, { isStrict });
+      } catch (error) {
+        await transaction.end();
+        throw error;
+      }
+    },
+    settle: (transaction, settlement) => store.settleWithin(transaction, settlement),
+    noteCommitted: (settlement) => store.noteCommitted?.(settlement),
+    fateOf: (claim) => store.fateOf(claim),
+    hasLostServer: async () => (await store.hasLostServer?.()) ?? false,
+  };
 }
 
 /** The snapshot of such a transaction is fixed from its first statement on. */
