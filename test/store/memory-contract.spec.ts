@@ -2,15 +2,5 @@ import { memoryStore } from 'nestjs-ratchet/memory';
 import { describeStoreContract } from 'nestjs-ratchet/testing';
 
 describeStoreContract('The memory store', () => ({ store: memoryStore() }), {
-  lacks: [
-    'deleteBucket',
-    'limits',
-    'probe',
-    'reasons',
-    'schedules',
-    'statistics',
-    'steps',
-    'tallies',
-    'transactions',
-  ],
+  lacks: ['deleteBucket', 'probe', 'transactions'],
 });

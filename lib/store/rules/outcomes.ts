@@ -13,7 +13,7 @@ import {
 } from './job-state.js';
 
 /** The due time of a job that waits without a timer. */
-const NEVER_DUE = new Date('9999-01-01T00:00:00Z');
+export const NEVER_DUE = new Date('9999-01-01T00:00:00Z');
 
 /**
  * Decides what becomes of a running job whose claim is still held. The store then deletes a job that has succeeded with `drop`, and

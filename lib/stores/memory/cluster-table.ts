@@ -8,6 +8,8 @@ import {
   type NodeRegistration,
   type Notice,
 } from '../../store/membership.js';
+import { type Departure, MOST_COUNTED } from '../../store/reason-store.js';
+import { type Contender } from './limits/admission.js';
 
 export interface MemoryNode extends NodeRef {
   readonly registration: NodeRegistration;
@@ -25,6 +27,7 @@ export interface MemoryBucket {
   readonly createdAt: Date;
   status: BucketStatus;
   statusAt: Date;
+  contender?: Contender;
 }
 
 export class ClusterTable {
@@ -35,7 +38,23 @@ export class ClusterTable {
   readonly pausedLanes = new Map<string, Date>();
   /** By the name of the job whose failures they handle. They outlive their nodes, until `forgetFailureHandlers`. */
   readonly failureHandlers = new Map<string, { readonly lane: string; seenAt: Date }>();
+  /** The last nodes that have left, the latest first. */
+  departures: (Departure & { handlers: readonly string[]; crashed: boolean; draining: boolean })[] = [];
   lastEpoch = 0;
+
+  /** A node that still has buckets has crashed. */
+  deleteNode(id: string, now: Date): void {
+    const node = this.nodes.get(id);
+    if (!node) return;
+    const crashed = this.bucketsWhere((ref) => isSameNode(ref.node, node)).length > 0;
+    const [draining, { handlers }] = [node.state === 'draining', node.registration];
+    const seenAt = draining && !crashed ? now : node.heartbeatAt;
+    this.departures = [{ node: id, seenAt, handlers, crashed, draining }, ...this.departures].slice(
+      0,
+      MOST_COUNTED,
+    );
+    this.nodes.delete(id);
+  }
 
   /** Returns the node if it is still registered under this epoch. */
   node({ id, epoch }: NodeRef): MemoryNode | undefined {

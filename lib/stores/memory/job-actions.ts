@@ -5,10 +5,11 @@ import { afterAction } from '../../store/rules/actions.js';
 import { afterReplacement, judgeKeys } from '../../store/rules/keys.js';
 import { type MemoryJob } from './memory-job.js';
 import { type MemoryData } from './memory-session.js';
+import { noteSupersededBatches } from './steps/workflows.js';
 
 export function insertJobs(data: MemoryData, given: readonly NewJob[], now: Date): readonly Inserted[] {
   const { jobs, cluster } = data;
-  if (given.some(({ parent }) => parent && !jobs.held(parent)))
+  if (given.some(({ parent }) => parent && !jobs.held(parent)) || !data.batches.accepts(given))
     return given.map(() => ({ outcome: 'fenced' }));
   const ownerOf = (key: string): string | undefined => {
     const known = jobs.idempotencyKeys.get(key);
@@ -46,13 +47,16 @@ export function actOn(
   const { id, name, priority, businessKey } = job.job;
   const { lane, limits, bucketId } = job.state;
   if (action.kind === 'redrive' && businessKey !== undefined && jobs.holderOf(businessKey)) return undefined;
-  const change = afterAction(job.state, action, now);
+  const change = afterAction(job.state, action, now, job.steps?.firstStepAt);
   if (!change) return undefined;
   const claimSeq = String(job.state.claimSeq);
   const bucket = bucketId === undefined ? undefined : cluster.buckets.get(bucketId);
   const owner = action.kind === 'cancel' && bucket ? cluster.node(bucket.ref.node) : undefined;
   owner?.notices.push({ jobId: id, claimSeq, reason: 'canceled' });
+  data.limits.keepPermits(job, owner?.registration.profile?.permitGraceMs, now);
   jobs.apply(job, change);
+  data.steps.actedOn(job, action.kind, now);
+  if (action.kind === 'redrive') noteSupersededBatches(data, job);
   return {
     id,
     name,

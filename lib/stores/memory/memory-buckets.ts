@@ -132,6 +132,8 @@ export class MemoryBuckets extends BucketStore {
   #drain(isMeant: (ref: BucketRef) => boolean, now: Date): Drained {
     const buckets = this.#cluster.bucketsWhere((ref, { status }) => status === 'active' && isMeant(ref));
     for (const bucket of buckets) Object.assign(bucket, { status: 'completing', statusAt: now });
+    const { limits } = this.session.data;
+    limits.kept = limits.kept.filter(({ bucketId }) => !buckets.some(({ ref }) => ref.id === bucketId));
     return { moved: buckets.map(({ ref: { id, lane, node } }) => ({ id, lane, node: { ...node } })) };
   }
 

@@ -1,6 +1,7 @@
 /** The part of the memory store that inserts jobs, reads them and changes them by hand. */
 import { TravelRefusedError } from '../../errors/store-errors.js';
 import { childId, MOST_BATCH_JOBS } from '../../jobs/batches.js';
+import { type WorkflowCounts } from '../../jobs/job-filter.js';
 import { ACTS_ON } from '../../jobs/job-status.js';
 import { LogTail } from '../../jobs/log-tail.js';
 import {
@@ -28,14 +29,15 @@ import { actOn, insertJobs } from './job-actions.js';
 import { matches, matchingJobs } from './job-queries.js';
 import { type JobTable } from './job-table.js';
 import { type MemoryJob } from './memory-job.js';
-import { type MemorySession } from './memory-session.js';
+import { type MemorySession, viewOf } from './memory-session.js';
 import { retain } from './retention.js';
+import { countWorkflows, isLeftOut } from './steps/workflows.js';
 
 /** One step of a bulk action changes at most this many jobs. */
 const CONTROL_CHUNK = 500;
 
 export class MemoryJobRecords implements JobRecords {
-  readonly features = { errorGroups: true };
+  readonly features = { errorGroups: true, limits: true, steps: true };
   readonly #jobs: JobTable;
 
   constructor(private readonly session: MemorySession) {
@@ -49,7 +51,7 @@ export class MemoryJobRecords implements JobRecords {
   get(id: string): Promise<JobView | undefined> {
     return this.session.run((now) => {
       const job = this.#jobs.get(id);
-      return job && this.#view(job, now);
+      return job && viewOf(this.session.data, job, now);
     });
   }
 
@@ -62,7 +64,7 @@ export class MemoryJobRecords implements JobRecords {
       const jobs: JobView[] = [];
       for (const job of matchingJobs(this.#jobs, query, now, before)) {
         if (jobs.length === limit) return { jobs, more: true };
-        jobs.push(this.#view(job, now));
+        jobs.push(viewOf(this.session.data, job, now));
       }
       return { jobs, more: false };
     });
@@ -117,13 +119,21 @@ export class MemoryJobRecords implements JobRecords {
         query.ids || action.kind === 'redrive'
           ? { matched: this.#controllable(action.kind, query, now), next: undefined }
           : this.#nextChunk(action.kind, query, place, now);
-      const changed = matched.flatMap((job) => actOn(this.session.data, job, action, now) ?? []);
-      return { matched: matched.length, changed, next };
+      const taken = matched.filter((job) => action.kind !== 'redrive' || !isLeftOut(this.session.data, job));
+      const leftOut = matched.length - taken.length;
+      const changed = taken.flatMap((job) => actOn(this.session.data, job, action, now) ?? []);
+      return { matched: matched.length, changed, next, ...(leftOut > 0 && { leftOut }) };
     });
   }
 
   countControllable(action: ControlAction['kind'], query: JobQuery): Promise<number> {
     return this.session.run((now) => this.#controllable(action, query, now).length);
+  }
+
+  countWorkflows(action: 'cancel' | 'redrive', query: JobQuery): Promise<WorkflowCounts> {
+    return this.session.run((now) =>
+      countWorkflows(this.session.data, action, this.#controllable(action, query, now)),
+    );
   }
 
   appendLogs(lines: readonly StoredLogLine[], { logLines, logBytes }: LogLimits): Promise<void> {
@@ -172,10 +182,6 @@ export class MemoryJobRecords implements JobRecords {
   travel(offsetMs: number): void {
     if (process.env['NODE_ENV'] === 'production') throw new TravelRefusedError();
     this.session.offsetMs = offsetMs;
-  }
-
-  #view(job: MemoryJob, now: Date): JobView {
-    return job.view(now);
   }
 
   /** `asOf` is the newest id when the action began. Jobs that come later are left alone, so that the action ends. */

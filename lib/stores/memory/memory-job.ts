@@ -1,4 +1,5 @@
 /** One job of the memory store, from its enqueue until retention deletes it. Values are kept as JSON text, and views are copies. */
+import { performance } from 'node:perf_hooks';
 import { type JobStatus } from '../../jobs/job-status.js';
 import { type LogTail } from '../../jobs/log-tail.js';
 import { type PriorityRank } from '../../jobs/priority.js';
@@ -15,6 +16,7 @@ import {
   newJobState,
   statusAt,
 } from '../../store/rules/job-state.js';
+import { type JobSteps } from './steps/job-steps.js';
 
 export interface StoredExecution extends Execution {
   late?: { readonly outcome: string; readonly error: string | undefined; readonly at: Date };
@@ -31,9 +33,13 @@ export class MemoryJob {
   /** The executions that have ended, oldest first. */
   executions: StoredExecution[] = [];
   log: LogTail<StoredLogLine> | undefined;
+  steps: JobSteps | undefined;
+  /** The monotonic time of its enqueue. Signals count from then. */
+  readonly calledAtMs: number;
 
   constructor(job: NewJob, now: Date) {
     this.id = job.id;
+    this.calledAtMs = job.calledAtMs ?? performance.now();
     this.priority = job.priority;
     const copies = {
       ...plainAttributesOf(job),

@@ -44,6 +44,10 @@ export class LeaseTable {
     return lease && lease.expiresAtMs > now.getTime() ? lease.owner : undefined;
   }
 
+  leftMs(name: string, now: Date): number {
+    return Math.max(0, (this.#leases.get(name)?.expiresAtMs ?? 0) - now.getTime());
+  }
+
   /** Takes a lease that is free, or that the owner already holds. */
   take(name: string, owner: string, ttlMs: number, now: Date): boolean {
     if ((this.holderOf(name, now) ?? owner) !== owner) return false;

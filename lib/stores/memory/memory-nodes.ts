@@ -59,6 +59,7 @@ export class MemoryNodes implements NodeRegistry {
 
   beat(request: BeatRequest): Promise<BeatAnswer> {
     return this.session.run((now) => {
+      const { schedules } = this.session.data;
       const node = this.#cluster.node(request.node);
       if (node) Object.assign(node, { heartbeatAt: now, lastBeat: request });
       const others = [...this.#cluster.nodes.values()].filter(({ id }) => id !== request.node.id);
@@ -67,7 +68,7 @@ export class MemoryNodes implements NodeRegistry {
         nodes: this.#cluster.nodes.size,
         lost: others.some((one) => isStale(one, request.graceMs, now)) || this.#unowned().length > 0,
         notices: node?.notices.splice(0) ?? [],
-        scheduleInMs: undefined,
+        scheduleInMs: schedules.promotable().length > 0 ? 0 : schedules.nextInMs(now),
         cordoned: node?.drainedAt !== undefined,
         buffersElsewhere: others.some(({ registration }) => registration.buffers),
       };
@@ -87,7 +88,7 @@ export class MemoryNodes implements NodeRegistry {
 
   removeNode(node: NodeRef): Promise<void> {
     return this.session.run((now) => {
-      if (this.#cluster.node(node)) this.#cluster.nodes.delete(node.id);
+      if (this.#cluster.node(node)) this.#cluster.deleteNode(node.id, now);
       for (const bucket of this.#cluster.bucketsWhere((ref) => isSameNode(ref.node, node))) {
         Object.assign(bucket, { status: 'lost', statusAt: now });
         this.#deleteIfEmpty(bucket.ref);
@@ -203,7 +204,7 @@ export class MemoryNodes implements NodeRegistry {
         .filter((one) => one.id !== node.id && isStale(one, graceMs, now))
         .map((one) => nodeViewOf(one, now))
         .map(({ id, epoch, host, pid, heartbeatAgeMs }) => ({ id, epoch, host, pid, heartbeatAgeMs }));
-      for (const { id } of dead) nodes.delete(id);
+      for (const { id } of dead) this.#cluster.deleteNode(id, now);
       // A node that was itself declared dead takes over no bucket.
       const drained = (this.#cluster.node(node) ? this.#unowned() : []).map((bucket): DrainedBucket => {
         const { ref, status: was } = bucket;
@@ -231,8 +232,12 @@ export class MemoryNodes implements NodeRegistry {
     const ref = { id: registration.id, epoch: String((cluster.lastEpoch += 1)) };
     for (const { jobName, lane } of registration.failureHandlers ?? [])
       cluster.failureHandlers.set(jobName, { lane, seenAt: now });
+    for (const schedule of registration.schedules?.flatMap(
+      (id) => this.session.data.schedules.byId.get(id) ?? [],
+    ) ?? [])
+      schedule.orphanedAt = undefined;
     // A node that registers again goes to the end of the list.
-    cluster.nodes.delete(ref.id);
+    cluster.deleteNode(ref.id, now);
     cluster.nodes.set(ref.id, {
       ...ref,
       registration,

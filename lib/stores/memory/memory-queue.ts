@@ -152,7 +152,9 @@ export class MemoryQueue implements JobQueue {
       const job = this.#held(settlement, bucket);
       (job ? recorded : lost).push(settlement.id);
       if (!job) continue;
-      const change = afterOutcome(job.state, settlement, now);
+      const firstTimer = settlement.steps === 'waits' ? job.steps?.firstTimer : undefined;
+      const change = afterOutcome(job.state, settlement, now, firstTimer);
+      this.session.data.limits.keepPermits(job, settlement.keepPermitsMs, now);
       const failureJob = jobs.apply(job, change);
       if (failureJob) spawned.push({ lane: failureJob.state.lane, priority: failureJob.priority });
       if (change.undoCause) undoing.push(job.id);

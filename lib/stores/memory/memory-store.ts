@@ -1,6 +1,7 @@
 /** The `Store` in memory. It keeps the data of each schema, and gives every app its own session and parts. */
 import { type Store, type StoreConnection, type StoreContext } from '../../store/store.js';
 import { type Clock } from '../../support/timing/clock.js';
+import { MemoryLimits } from './limits/memory-limits.js';
 import { MemoryActionLog } from './memory-action-log.js';
 import { MemoryBuckets } from './memory-buckets.js';
 import { MemoryCoordinator } from './memory-coordinator.js';
@@ -8,7 +9,12 @@ import { MemoryJobRecords } from './memory-job-records.js';
 import { MemoryLocks } from './memory-locks.js';
 import { MemoryNodes } from './memory-nodes.js';
 import { MemoryQueue } from './memory-queue.js';
+import { MemoryReasons } from './memory-reasons.js';
 import { MemoryData, MemorySession } from './memory-session.js';
+import { MemoryStatistics } from './memory-statistics.js';
+import { MemorySchedules } from './schedules/memory-schedules.js';
+import { MemorySteps } from './steps/memory-steps.js';
+import { MemoryWaitGraph } from './steps/memory-wait-graph.js';
 
 /** Fake timers replace `Date` later. The store's clock must go on under them, like that of a database. */
 const realNowMs = Date.now;
@@ -22,14 +28,25 @@ export class MemoryStore implements Store {
     const data = this.#schemas.get(context.schema) ?? new MemoryData();
     this.#schemas.set(context.schema, data);
     const session = new MemorySession(data, this.clock, context);
+    const jobs = new MemoryJobRecords(session);
+    const limits = new MemoryLimits(session);
+    const waitGraph = new MemoryWaitGraph(session);
+    const statistics = new MemoryStatistics(session, jobs);
     return {
       name: 'memory',
-      jobs: new MemoryJobRecords(session),
+      jobs,
       queue: new MemoryQueue(session),
       nodes: new MemoryNodes(session),
       actions: new MemoryActionLog(session),
       locks: new MemoryLocks(session),
       buckets: new MemoryBuckets(session),
+      schedules: new MemorySchedules(session),
+      limits,
+      steps: new MemorySteps(session),
+      waitGraph,
+      statistics,
+      tallies: statistics,
+      reasons: new MemoryReasons(session, waitGraph, limits),
       open: () => Promise.resolve(),
       close: () => session.close(),
       coordinator: () => new MemoryCoordinator(data.listeners),

@@ -1,4 +1,4 @@
-/** Deletes the memory store's jobs, executions, idempotency keys and locks that are past their retention. */
+/** Deletes the memory store's jobs, executions, signals, batches, idempotency keys and locks that are past their retention. */
 import { type RetentionResult, type RetentionRequest } from '../../store/upkeep.js';
 import { ageMs } from './cluster-table.js';
 import { type MemoryJob } from './memory-job.js';
@@ -15,7 +15,9 @@ export function retain(data: MemoryData, request: RetentionRequest, now: Date): 
   let deadLettersDeleted = 0;
   for (const job of [...jobs.all]) {
     const { status, endedAt, claimSeq } = job.state;
-    if (isOlder(endedAt, status === 'failed' ? request.deadLetterMs : request.historyMs)) {
+    // A batch counts its failed jobs when it ends.
+    const isCounted = status === 'failed' && data.batches.openIds.has(job.job.batch?.id ?? '');
+    if (!isCounted && isOlder(endedAt, status === 'failed' ? request.deadLetterMs : request.historyMs)) {
       jobs.delete(job);
       if (status === 'failed') deadLettersDeleted += 1;
       continue;
@@ -31,6 +33,8 @@ export function retain(data: MemoryData, request: RetentionRequest, now: Date): 
   const expired = [...jobs.idempotencyKeys].filter(([, { expiresAtMs }]) => expiresAtMs <= now.getTime());
   for (const [key] of expired) jobs.idempotencyKeys.delete(key);
   data.appLocks.deleteExpired(now);
+  data.steps.retain(now);
+  data.batches.retain(request.historyMs, now);
   return {
     deadLettersDeleted,
     payloadsDeleted: 0,

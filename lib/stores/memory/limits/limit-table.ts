@@ -1,0 +1,199 @@
+/** The limits of one schema: their numbers, their holds, the starts that count for their rates, and who holds their permits. */
+import { holdKeyOf, type Turn } from '../../../jobs/turns.js';
+import { type ClaimRef } from '../../../store/exchange.js';
+import { type WaitingForLimit } from '../../../store/job-control.js';
+import { type DeclaredLimit, type LimitNumbers, type LimitUse } from '../../../store/limit-store.js';
+import { type Permit, permitsOf, type Start, UNCONFIRMED_MS } from '../../../store/rules/admission.js';
+import { NEVER_DUE } from '../../../store/rules/outcomes.js';
+import { startableJobs } from '../../../store/startable-jobs.js';
+import { MOST_BEHIND, waitingForOf } from '../../../store/waiting-for.js';
+import { ageMs } from '../cluster-table.js';
+import { type MemoryJob } from '../memory-job.js';
+import { type MemoryData } from '../memory-session.js';
+import { blockerOf, KeyQueues, turnId } from './key-queues.js';
+
+export interface MemoryLimit {
+  /** As the node that declared it last has it. */
+  readonly declared: DeclaredLimit;
+  readonly jobNames: readonly string[];
+  readonly seenAt: Date;
+  changed?: LimitNumbers | undefined;
+  pausedAt?: Date | undefined;
+}
+
+/** The permits of a handler that goes on after its timeout or cancel. They end with its bucket. */
+export interface KeptPermits extends ClaimRef {
+  readonly turns: readonly Turn[];
+  readonly bucketId: string;
+  readonly until: Date;
+}
+
+export class LimitTable {
+  readonly byName = new Map<string, MemoryLimit>();
+  readonly queues: KeyQueues;
+  /** These two are by {@link turnId}. A hold on the empty key is a hold on all keys. */
+  readonly holdsMs = new Map<string, number>();
+  readonly starts = new Map<string, { readonly list: Start[]; readonly keepMs: number }>();
+  /** For each limit, the number of starts of woken jobs since the last start from the backlog. */
+  readonly wokenInARow = new Map<string, number>();
+  kept: KeptPermits[] = [];
+  readonly #holders = new Map<string, Set<string>>();
+
+  constructor(private readonly data: Pick<MemoryData, 'jobs' | 'cluster'>) {
+    this.queues = new KeyQueues(data.jobs, (name) => this.isStrict(name));
+    data.jobs.watch(({ id }, before, change) => {
+      for (const { limit, key } of (before?.status === 'running' && before.limits?.turns) || []) {
+        const holders = this.#holders.get(turnId(limit, key));
+        if (holders?.delete(id) && holders.size === 0) this.#holders.delete(turnId(limit, key));
+      }
+      for (const { limit, key } of (change?.state.status === 'running' && change.state.limits?.turns) || [])
+        this.#holders.set(
+          turnId(limit, key),
+          (this.#holders.get(turnId(limit, key)) ?? new Set<string>()).add(id),
+        );
+    });
+  }
+
+  /** Returns the numbers in force: what was set at run time beats the code. */
+  numbersOf(declared: DeclaredLimit): LimitNumbers {
+    const { concurrency = declared.concurrency, rateLimit = declared.rateLimit } =
+      this.byName.get(declared.name)?.changed ?? {};
+    return { concurrency, rateLimit };
+  }
+
+  /** An ordered job whose limit nobody has declared was enqueued under a limit of 1. */
+  isStrict(name: string): boolean {
+    const declared = this.byName.get(name)?.declared;
+    return !declared || this.numbersOf(declared).concurrency === 1;
+  }
+
+  /** Lists what a job needs of one limit. A limit that is not declared holds no job back. */
+  permits(turn: Turn, declared: DeclaredLimit | undefined, now: Date): Permit[] {
+    if (!declared) return [];
+    const { limit, key, rateKey } = turn;
+    const standing = {
+      ...this.numbersOf(declared),
+      isPaused: this.byName.get(limit)?.pausedAt !== undefined,
+      running: (this.#holders.get(turnId(limit, key))?.size ?? 0) + this.#keptOf(turn, now).length,
+      starts: this.starts.get(turnId(limit, rateKey))?.list ?? [],
+      allHeldUntilMs: this.holdsMs.get(turnId(limit, '')) ?? 0,
+      keyHeldUntilMs: this.holdsMs.get(turnId(limit, holdKeyOf(turn))) ?? 0,
+    };
+    return permitsOf(turn, standing, now.getTime());
+  }
+
+  /** Counts a start for the rate in force, and returns whether there is a rate. The rate of the code may count again later. */
+  countStart({ limit, rateKey }: Turn, declared: DeclaredLimit | undefined, start: Start): boolean {
+    const rate = declared && this.numbersOf(declared).rateLimit;
+    if (!rate) return false;
+    const keepMs = Math.max(rate.durationMs, declared.rateLimit?.durationMs ?? 0) + UNCONFIRMED_MS;
+    const list = this.starts.get(turnId(limit, rateKey))?.list ?? [];
+    list.push(start);
+    list.splice(
+      0,
+      list.findIndex(({ atMs }) => atMs + keepMs > start.atMs),
+    );
+    this.starts.set(turnId(limit, rateKey), { list, keepMs });
+    return true;
+  }
+
+  /** Lets a running job's claim keep its permits after the claim has ended. */
+  keepPermits(
+    { id, state: { claimSeq, limits, bucketId } }: MemoryJob,
+    forMs: number | undefined,
+    now: Date,
+  ): void {
+    if (!limits || !forMs || bucketId === undefined) return;
+    const until = new Date(now.getTime() + forMs);
+    this.kept = [
+      ...this.stillKept(now),
+      { id, claimSeq: String(claimSeq), turns: limits.turns, bucketId, until },
+    ];
+  }
+
+  stillKept(now: Date): KeptPermits[] {
+    const statusOf = (bucketId: string): string => this.data.cluster.buckets.get(bucketId)?.status ?? '';
+    return this.kept.filter(
+      ({ until, bucketId }) => until > now && ['active', 'completing'].includes(statusOf(bucketId)),
+    );
+  }
+
+  /** Says until when holds, and holds or the rate, keep the jobs of a turn back. */
+  timesOf(turn: Turn, now: Date): Pick<LimitUse, 'heldUntil' | 'nextFreeAt'> {
+    const permits = this.permits(turn, this.byName.get(turn.limit)?.declared, now);
+    const latest = (some: readonly Permit[]): Date | undefined => {
+      const ms = Math.max(0, ...some.map(({ freeAtMs = 0 }) => freeAtMs));
+      return ms > 0 ? new Date(ms) : undefined;
+    };
+    return { heldUntil: latest(permits.filter(({ kind }) => kind === 'hold')), nextFreeAt: latest(permits) };
+  }
+
+  waitingFor(job: MemoryJob, now: Date): WaitingForLimit | undefined {
+    const [{ limits }, queue] = [job.state, this.queues.of(job)];
+    if (!limits || !queue) return undefined;
+    const ahead: MemoryJob[] = [];
+    for (const entry of queue.jobs) if (entry.job === job || ahead.push(entry.job) === MOST_BEHIND) break;
+    const headDueAt = ahead[0]?.scheduledAt;
+    return waitingForOf({
+      order: limits.order,
+      ahead: ahead.map(({ id }) => id),
+      headDueAt: headDueAt && headDueAt > now && headDueAt < NEVER_DUE ? new Date(headDueAt) : undefined,
+      blockedBy: limits.order === 'held' ? blockerOf(queue)?.id : undefined,
+      turns: limits.turns.map((turn) => {
+        const limit = this.byName.get(turn.limit);
+        if (!limit) return turn;
+        const kept = this.#keptOf(turn, now).sort(
+          (one, other) => one.until.getTime() - other.until.getTime(),
+        );
+        const keptBy = kept.map(({ id }) => id).sort();
+        const holders = [...(this.#holders.get(turnId(turn.limit, turn.key)) ?? []), ...keptBy].sort();
+        return {
+          ...{ ...turn, ...this.numbersOf(limit.declared), ...this.timesOf(turn, now) },
+          ...{
+            paused: limit.pausedAt !== undefined,
+            running: holders.length,
+            holders,
+            keptBy,
+            keptUntil: kept[0]?.until,
+          },
+        };
+      }),
+    });
+  }
+
+  /**
+   * Returns the due jobs with limits that could all start now, if there were slots. They are in the order in which they would start.
+   *
+   * @param own - the limits of this process's handlers. They count where no worker has declared the limit yet.
+   */
+  startable(now: Date, own: readonly DeclaredLimit[] = []): MemoryJob[] {
+    const declaredOf = (name: string) =>
+      this.byName.get(name)?.declared ?? own.find((limit) => limit.name === name);
+    const free = new Map<string, number>();
+    const ready = [...this.queues.byId.values()].flatMap(({ listed, jobs }) => {
+      const { turns: [first] = [], order } = listed?.head.state.limits ?? {};
+      if (!listed || !first) return [];
+      const queued =
+        order !== 'none' && this.isStrict(first.limit) ? [listed.head] : [...jobs].map(({ job }) => job);
+      return queued
+        .filter(({ state }) => state.status === 'pending' && state.scheduledAt <= now)
+        .map((job) => {
+          const { limits, lane, scheduledAt } = job.state;
+          const permits = (limits?.turns ?? []).flatMap((turn) =>
+            this.permits(turn, declaredOf(turn.limit), now),
+          );
+          for (const { id, room } of permits) free.set(id, room);
+          const isLanePaused = this.data.cluster.pausedLanes.has(lane);
+          const needs = { count: 1, permits: permits.map(({ id }) => id) };
+          return { job, ...needs, priority: job.priority, dueMs: ageMs(scheduledAt, now), isLanePaused };
+        });
+    });
+    return startableJobs(ready, free).map(({ job }) => job);
+  }
+
+  #keptOf({ limit, key }: Turn, now: Date): KeptPermits[] {
+    return this.stillKept(now).filter(({ turns }) =>
+      turns.some((turn) => turn.limit === limit && turn.key === key),
+    );
+  }
+}

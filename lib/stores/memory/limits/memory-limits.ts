@@ -1,0 +1,208 @@
+/** The limits of the memory store, as workers and `RatchetLimits` use them. All counts are exact. */
+import { setImmediate } from 'node:timers/promises';
+import { isDeepStrictEqual } from 'node:util';
+import { type Turn } from '../../../jobs/turns.js';
+import { type ClaimRef } from '../../../store/exchange.js';
+import {
+  type AdmissionAnswer,
+  type AdmissionRequest,
+  type DeclaredLimit,
+  type LimitChange,
+  type LimitInfo,
+  type LimitKeyInfo,
+  LimitStore,
+} from '../../../store/limit-store.js';
+import { ageMs } from '../cluster-table.js';
+import { type MemorySession } from '../memory-session.js';
+import { admit } from './admission.js';
+import { blockerOf, turnId } from './key-queues.js';
+import { type LimitTable, type MemoryLimit } from './limit-table.js';
+
+/** A limit that no node has declared for so long, and that nobody has changed, is no longer listed. */
+const FORGET_AFTER_MS = 7 * 86_400_000;
+
+export class MemoryLimits extends LimitStore {
+  readonly #table: LimitTable;
+
+  constructor(private readonly session: MemorySession) {
+    super();
+    this.#table = session.data.limits;
+  }
+
+  override async admit(request: AdmissionRequest): Promise<AdmissionAnswer> {
+    // Without this, a worker with a backlog would run on promises alone, and keep timers and requests waiting.
+    await setImmediate();
+    return this.session.run((now) => admit(this.session.data, request, now));
+  }
+
+  override releasePermits(claims: readonly ClaimRef[]): Promise<boolean> {
+    return this.session.run(() => {
+      const { kept } = this.#table;
+      this.#table.kept = kept.filter(
+        (one) => !claims.some(({ id, claimSeq }) => id === one.id && claimSeq === one.claimSeq),
+      );
+      return this.#table.kept.length < kept.length;
+    });
+  }
+
+  /** Nodes with other handlers have other jobs under the same limit, so their names add up. This also deletes what has expired. */
+  override declare(limits: readonly DeclaredLimit[]): Promise<void> {
+    return this.session.run((now) => {
+      const { byName, holdsMs, starts, queues } = this.#table;
+      const served = [...this.session.data.cluster.nodes.values()].flatMap(
+        ({ registration }) => registration.handlers,
+      );
+      let hasChanged = false;
+      for (const declared of limits) {
+        const known = byName.get(declared.name);
+        const others = known?.jobNames.filter((name) => served.includes(name)) ?? [];
+        const jobNames = [...new Set([...others, ...declared.jobs.map(({ name }) => name)])].sort();
+        hasChanged ||= !isDeepStrictEqual({ ...known?.declared, jobs: [] }, { ...declared, jobs: [] });
+        byName.set(declared.name, { ...known, declared, jobNames, seenAt: now });
+      }
+      for (const [name, { seenAt, changed, pausedAt }] of byName)
+        if (!changed && !pausedAt && ageMs(seenAt, now) > FORGET_AFTER_MS) byName.delete(name);
+      for (const [turn, untilMs] of holdsMs) if (untilMs < now.getTime()) holdsMs.delete(turn);
+      for (const [turn, { list, keepMs }] of starts)
+        if ((list.at(-1)?.atMs ?? 0) + keepMs < now.getTime()) starts.delete(turn);
+      if (hasChanged) queues.relistAll();
+    });
+  }
+
+  override waitingNames(names: readonly string[]): Promise<readonly string[]> {
+    return this.session.run(() => {
+      const streams = [...this.#table.queues.streams.values()];
+      const waiting = names.filter((name) => streams.some(({ of }) => of.name === name));
+      // Their queues may be parked for a limit that is gone.
+      if (waiting.length > 0) this.#table.queues.relistAll();
+      return waiting;
+    });
+  }
+
+  override startableNames(lane: string): Promise<readonly string[]> {
+    return this.session.run((now) => {
+      const jobs = this.#table.startable(now).filter(({ state }) => state.lane === lane);
+      return [...new Set(jobs.map(({ job }) => job.name))];
+    });
+  }
+
+  override hold(name: string, key: string, forMs: number): Promise<void> {
+    return this.session.run((now) => {
+      const { holdsMs } = this.#table;
+      holdsMs.set(turnId(name, key), Math.max(now.getTime() + forMs, holdsMs.get(turnId(name, key)) ?? 0));
+    });
+  }
+
+  override names(): Promise<readonly string[]> {
+    return this.session.run(() => [...this.#table.byName.keys()].sort());
+  }
+
+  override list(name?: string): Promise<readonly LimitInfo[]> {
+    return this.session.run((now) => {
+      const counts = this.#count(now, ({ limit }) => [limit]);
+      return [...this.#table.byName.values()]
+        .filter(({ declared }) => name === undefined || declared.name === name)
+        .map(({ declared, jobNames, changed, pausedAt }) => ({
+          ...{ name: declared.name, jobs: [...jobNames], keyed: declared.keyed, changed, pausedAt },
+          ...this.#table.numbersOf(declared),
+          declared: { concurrency: declared.concurrency, rateLimit: declared.rateLimit },
+          ...{ running: 0, waiting: 0, approximate: false, ...counts.get(declared.name) },
+          ...this.#table.timesOf({ limit: declared.name, key: '', rateKey: '' }, now),
+        }))
+        .sort((one, other) => (one.name < other.name ? -1 : 1));
+    });
+  }
+
+  override keys(
+    limit: string,
+    which: { readonly most: number; readonly key?: string },
+  ): Promise<readonly LimitKeyInfo[]> {
+    return this.session.run((now) => {
+      const { byName, queues, holdsMs } = this.#table;
+      // A job counts under the key of its concurrency, and under that of its rate unless all jobs share the rate.
+      const counts = this.#count(now, (turn) =>
+        turn.limit === limit ? [turn.key, turn.rateKey || turn.key] : [],
+      );
+      const prefix = turnId(limit, '');
+      const stopped = [
+        ...[...holdsMs].flatMap(([turn, untilMs]) =>
+          untilMs > now.getTime() && turn !== prefix ? turn : [],
+        ),
+        ...[...queues.byId.values()].flatMap(({ id, failed }) => (failed.size > 0 ? id : [])),
+      ].flatMap((turn) => (turn.startsWith(prefix) ? [turn.slice(prefix.length)] : []));
+      const keyed = byName.get(limit)?.declared.keyed;
+      return [...new Set(which.key === undefined ? [...counts.keys(), ...stopped] : [which.key])]
+        .map((key) => ({ key, running: 0, waiting: 0, approximate: false, ...counts.get(key) }))
+        .sort((a, b) => b.running + b.waiting - a.running - a.waiting || (a.key < b.key ? -1 : 1))
+        .slice(0, which.most)
+        .map((use) => {
+          const [{ key }, queue] = [use, queues.ordered(limit, use.key)];
+          const rateKey = keyed?.concurrency && !keyed.rateLimit ? '' : key;
+          return {
+            ...use,
+            ...this.#table.timesOf({ limit, key, rateKey }, now),
+            heldBy: queue && blockerOf(queue)?.id,
+          };
+        });
+    });
+  }
+
+  override change(name: string, change: LimitChange): Promise<boolean> {
+    return this.session.run((now) => {
+      const { byName, queues } = this.#table;
+      if (change.kind === 'unblock') {
+        const queue = queues.ordered(name, change.key);
+        if (!queue?.failed.size) return false;
+        queue.failed.clear();
+        queues.relist(queue);
+        return true;
+      }
+      const limit = byName.get(name);
+      const hasChanged = !!limit && this.#change(limit, change, now);
+      if (hasChanged) queues.relistAll();
+      return hasChanged;
+    });
+  }
+
+  #change(limit: MemoryLimit, change: Exclude<LimitChange, { kind: 'unblock' }>, now: Date): boolean {
+    const { pausedAt, changed } = limit;
+    switch (change.kind) {
+      case 'pause':
+        limit.pausedAt ??= now;
+        return !pausedAt;
+      case 'resume': {
+        const { holdsMs } = this.#table;
+        const id = turnId(limit.declared.name, change.key ?? '');
+        const ended = [...holdsMs].filter(([turn]) => (change.key ? turn === id : turn.startsWith(id)));
+        for (const [turn] of ended) holdsMs.delete(turn);
+        if (!change.key) limit.pausedAt = undefined;
+        return limit.pausedAt !== pausedAt || ended.some(([, untilMs]) => untilMs > now.getTime());
+      }
+      case 'set': {
+        const { concurrency = changed?.concurrency, rateLimit = changed?.rateLimit } = change.numbers;
+        limit.changed = concurrency || rateLimit ? { concurrency, rateLimit } : undefined;
+        return !isDeepStrictEqual(limit.changed, changed);
+      }
+      case 'clear':
+        limit.changed = undefined;
+        return changed !== undefined;
+    }
+  }
+
+  /** Counts the jobs and handlers that hold a permit, and the due jobs that wait for one, under the subjects of their turns. */
+  #count(now: Date, subjectsOf: (turn: Turn) => string[]): Map<string, { running: number; waiting: number }> {
+    const counts = new Map<string, { running: number; waiting: number }>();
+    const add = (turns: readonly Turn[] = [], kind: 'running' | 'waiting'): void => {
+      for (const subject of new Set(turns.flatMap(subjectsOf))) {
+        const count = counts.get(subject) ?? { running: 0, waiting: 0 };
+        counts.set(subject, { ...count, [kind]: count[kind] + 1 });
+      }
+    };
+    for (const { turns } of this.#table.stillKept(now)) add(turns, 'running');
+    for (const { state } of this.session.data.jobs.live) {
+      if (state.status === 'running') add(state.limits?.turns, 'running');
+      if (state.status === 'pending' && state.scheduledAt <= now) add(state.limits?.turns, 'waiting');
+    }
+    return counts;
+  }
+}

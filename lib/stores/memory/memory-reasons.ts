@@ -1,0 +1,237 @@
+/** The facts of the memory store behind `explain` and `diagnose`. It has no schema and no server that could be at fault. */
+import { HASHED_KEYS_MARK } from '../../jobs/steps.js';
+import { type JobView } from '../../store/job-control.js';
+import { type LimitStore } from '../../store/limit-store.js';
+import { type NodeVitals } from '../../store/node-vitals.js';
+import {
+  type ClusterFacts,
+  type Examination,
+  type JobFacts,
+  type JobsFacts,
+  MOST_COUNTED,
+  type NodeFacts,
+  type NodesFacts,
+  ReasonStore,
+  type StepFacts,
+  type WaitingJobs,
+  type Work,
+} from '../../store/reason-store.js';
+import { compareDue, isSuspect, parsed } from '../../store/rules/claims.js';
+import { isAtWait } from '../../store/rules/job-state.js';
+import { NOTES } from '../../store/step-store.js';
+import { findCycleOf, findCycles, type WaitGraph } from '../../store/wait-graph.js';
+import { defined } from '../../support/collections/defined.js';
+import { realTime } from '../../support/timing/clock.js';
+import { ageMs, isSameNode, type MemoryNode } from './cluster-table.js';
+import { matchingJobs } from './job-queries.js';
+import { type MemoryJob } from './memory-job.js';
+import { type MemoryData, type MemorySession, viewOf } from './memory-session.js';
+import { countBacklog } from './memory-statistics.js';
+import { awaitsOnlyChildren } from './steps/memory-wait-graph.js';
+
+const RECENTLY_MS = 3_600_000;
+/** A lost bucket is reported when no rescue has deleted it within this time. */
+const LOST_FOR_MS = 60_000;
+
+export class MemoryReasons extends ReasonStore implements Examination {
+  override readonly examination: Examination = this;
+  readonly schema = () => Promise.resolve([]);
+  readonly server = () => Promise.resolve([]);
+  readonly #data: MemoryData;
+
+  constructor(
+    private readonly session: MemorySession,
+    private readonly waitGraph: WaitGraph,
+    private readonly limits: Pick<LimitStore, 'list'>,
+  ) {
+    super();
+    this.#data = session.data;
+  }
+
+  override async job(id: string): Promise<JobFacts | undefined> {
+    const facts = await this.session.run((now): JobFacts | undefined => {
+      const { jobs, cluster } = this.#data;
+      const job = jobs.get(id);
+      if (!job) return undefined;
+      const [view, { status, bucketId, outageSince: outageAt }] = [viewOf(this.#data, job, now), job.state];
+      const owner = cluster.buckets.get(bucketId ?? '')?.ref.node;
+      return defined({
+        now,
+        job: { ...view, ...workOf(job) },
+        isUndone: job.steps?.stored.has(NOTES.undone),
+        steps: this.#stepFacts(job, view),
+        lastExecution: view.status === 'pending' ? job.executions.at(-1) : undefined,
+        outageAt,
+        orphaned: status === 'running' && !(owner && cluster.node(owner)),
+        ahead: status === 'pending' && job.scheduledAt <= now ? this.#countAhead(job, now) : undefined,
+        cluster: this.#cluster([job.job.name], now),
+      });
+    });
+    return facts && { ...facts, cycle: await findCycleOf(this.waitGraph, facts.job) };
+  }
+
+  nodes(): Promise<NodesFacts> {
+    return this.session.run((now) => ({
+      now,
+      cluster: this.#cluster([], now),
+      crashed: this.#data.cluster.departures
+        .filter(({ crashed, seenAt }) => crashed && ageMs(seenAt, now) < RECENTLY_MS)
+        .map(({ node, seenAt, draining }) => ({ node, seenAt, draining })),
+      lostBuckets: this.#data.cluster
+        .bucketsWhere((_, { status, statusAt }) => status === 'lost' && ageMs(statusAt, now) > LOST_FOR_MS)
+        .map(({ ref: { id, lane, node } }) => ({ id, lane, node: node.id })),
+    }));
+  }
+
+  async jobs(): Promise<JobsFacts> {
+    const { jobs, limits, schedules } = this.#data;
+    const { parentIds, ...facts } = await this.session.run((now) => {
+      const waiting = this.#waiting(now);
+      const failed = new Map<string, number>();
+      const recently = { from: new Date(now.getTime() - RECENTLY_MS) };
+      for (const { job } of [...matchingJobs(jobs, { statuses: ['failed'], ended: recently }, now)].slice(
+        0,
+        MOST_COUNTED,
+      ))
+        failed.set(job.name, (failed.get(job.name) ?? 0) + 1);
+      const queues = [...limits.queues.byId.values()];
+      return {
+        now,
+        waiting,
+        cluster: this.#cluster([...new Set(waiting.map(({ name }) => name))], now),
+        backlog: waiting.some(({ limited, dueAt }) => limited && dueAt <= now)
+          ? countBacklog(this.#data, now)
+          : undefined,
+        blockedLines: queues.flatMap(({ failed: [job], jobs: { size } }) => {
+          const [turn] = job?.state.limits?.turns ?? [];
+          if (!job || !turn || size === 0) return [];
+          return {
+            limit: turn.limit,
+            key: turn.key || undefined,
+            jobId: job.id,
+            failedAt: job.state.endedAt ?? now,
+          };
+        }),
+        failed: [...failed]
+          .map(([name, count]) => ({ name, count }))
+          .sort((one, other) => other.count - one.count),
+        brokenSchedules: [...schedules.byId].flatMap(([id, { fault, removedAt }]) =>
+          fault && !removedAt ? { id, fault } : [],
+        ),
+        // Every cycle has a job that waits for its children while other jobs stand behind it.
+        parentIds: queues.flatMap(({ jobs: { first, size } }) =>
+          size > 1 && first && awaitsOnlyChildren(first.job, now) ? first.id : [],
+        ),
+      };
+    });
+    const pausedLimits = (await this.limits.list()).flatMap(({ name, pausedAt, waiting }) =>
+      pausedAt && waiting > 0 ? { limit: name, pausedAt, count: waiting, approximate: false } : [],
+    );
+    return { ...facts, pausedLimits, cycles: await findCycles(this.waitGraph, parentIds) };
+  }
+
+  /** Groups the pending jobs. Where a limit holds the oldest job of a group, the oldest job that lacks only a slot is added. */
+  #waiting(now: Date): WaitingJobs[] {
+    const { jobs, limits } = this.#data;
+    const startable = new Set(limits.startable(now));
+    const groups = jobs.lanes().flatMap((lane) =>
+      jobs.streams(lane).flatMap((stream): WaitingJobs[] => {
+        const pending = [...stream.jobs].filter(
+          ({ state }) => state.status === 'pending' && !isAtWait(state, now),
+        );
+        const groupOf = (job: MemoryJob, count: number): WaitingJobs => ({
+          ...{
+            ...workOf(job),
+            count,
+            exampleId: job.id,
+            dueAt: job.scheduledAt,
+            limited: stream.kind === 'limited',
+          },
+          cause: job.scheduledAt <= now ? limits.waitingFor(job, now)?.cause : undefined,
+        });
+        const [oldest, hidden] = [
+          pending[0] && groupOf(pending[0], pending.length),
+          pending.find((job) => startable.has(job)),
+        ];
+        if (!oldest) return [];
+        return hidden && oldest.cause !== 'claim' ? [oldest, groupOf(hidden, 0)] : [oldest];
+      }),
+    );
+    return groups.sort((one, other) => one.dueAt.getTime() - other.dueAt.getTime());
+  }
+
+  #countAhead(job: MemoryJob, now: Date): number {
+    let count = 0;
+    for (const { kind, priority, jobs } of this.#data.jobs.streams(job.state.lane)) {
+      for (const other of kind === 'plain' && priority >= job.priority ? jobs : []) {
+        if (
+          count === MOST_COUNTED ||
+          (priority === job.priority ? compareDue(other, job) >= 0 : other.scheduledAt > now)
+        )
+          break;
+        count += 1;
+      }
+    }
+    return count;
+  }
+
+  #stepFacts({ steps, createdAt }: MemoryJob, { waitingFor, undoing }: JobView): StepFacts | undefined {
+    const waits = waitingFor?.reason === 'step' ? waitingFor.waits : [];
+    if (!steps || (waits.length === 0 && !undoing)) return undefined;
+    const undo = steps.stored.get(NOTES.undo);
+    const batch = this.#data.batches.progress(waits.find(({ batchId }) => batchId)?.batchId ?? '');
+    const [example] = batch ? this.#data.batches.jobsOf(batch.id, 'live') : [];
+    return defined({
+      records: [...new Set(waits.flatMap(({ step }) => steps.stored.get(step) ?? []))].map(
+        ({ record, beganAt }) => {
+          const { name, error, failures } = record;
+          const sinceMs = (steps.waits.get(name) ?? []).flatMap((branch) => branch.sinceMs ?? []);
+          const countsFromAt =
+            sinceMs.length > 0 ? new Date(createdAt.getTime() - Math.max(...sinceMs)) : undefined;
+          return defined({ name, beganAt, error, failures, countsFromAt });
+        },
+      ),
+      undo:
+        undo &&
+        defined({ beganAt: undo.beganAt, error: (parsed(undo.record.value) as { error?: string }).error }),
+      batch: batch && defined({ ...batch, exampleId: example?.id }),
+    });
+  }
+
+  #cluster(names: readonly string[], now: Date): ClusterFacts {
+    const { nodes, pausedLanes, departures } = this.#data.cluster;
+    return {
+      nodes: [...nodes.values()]
+        .map((node) => this.#node(node, now))
+        .sort((one, other) => (one.id < other.id ? -1 : 1)),
+      pausedLanes: [...pausedLanes].map(([lane, pausedAt]) => ({ lane, pausedAt })),
+      lastHandlers: names.flatMap((name) => {
+        const last = departures.find(({ handlers }) => handlers.includes(name));
+        return last ? { name, node: last.node, seenAt: last.seenAt } : [];
+      }),
+    };
+  }
+
+  #node(node: MemoryNode, now: Date): NodeFacts {
+    const { id, state, drainedAt, heartbeatAt, registration } = node;
+    const { lanes, handlers, disabled, profile, graceMs } = registration;
+    const { vitals } = node.lastBeat ?? {};
+    const buckets = this.#data.cluster.bucketsWhere((ref) => isSameNode(ref.node, node));
+    return defined({
+      ...{ id, state, drainedAt, heartbeatAt, lanes, handlers, disabled, profile },
+      silent: ageMs(heartbeatAt, now) > (graceMs || this.session.context.graceMs),
+      vitals: parsed(vitals?.text) as NodeVitals | undefined,
+      vitalsAt: vitals && new Date(now.getTime() - (realTime.monotonicMs() - vitals.takenMs)),
+      buckets: buckets.map(({ ref: { id: bucketId, lane, priority, kind = 'standard' }, status }) => {
+        const claimed = this.#data.jobs.runningIn(bucketId).slice(0, profile?.slots ?? 0);
+        const suspects = claimed.filter((job) => isSuspect(job.state)).length;
+        return defined({ lane, priority, kind, status, claimed: claimed.length, suspects });
+      }),
+    });
+  }
+}
+
+function workOf({ job: { name, version, priority }, state: { lane, versionMark } }: MemoryJob): Work {
+  const hashedVersion = versionMark === HASHED_KEYS_MARK ? version + versionMark : undefined;
+  return defined({ name, version, lane, priority, hasSteps: versionMark > 0, hashedVersion });
+}

@@ -1,0 +1,208 @@
+/** The statistics of the memory store, and the counts that workers report for its charts. All numbers are exact. */
+import { type JobAction } from '../../jobs/job-status.js';
+import { type JobQuery, type PageRequest } from '../../store/job-control.js';
+import { type JobRecords } from '../../store/job-records.js';
+import { type DeclaredLimit } from '../../store/limit-store.js';
+import { isAtWait } from '../../store/rules/job-state.js';
+import {
+  BACKLOG_SAMPLE_MS,
+  type BacklogView,
+  type DeadLetterGroup,
+  type DeadLetterSummary,
+  type JobCount,
+  type LaneTally,
+  MOST_ERROR_GROUPS,
+  type SearchedJobs,
+  type SeriesPoint,
+  type SeriesRequest,
+  StatisticsStore,
+  TALLY_SLOTS,
+  TALLY_STEPS_MS,
+  type TallyStore,
+} from '../../store/statistics-store.js';
+import { defined } from '../../support/collections/defined.js';
+import { ageMs } from './cluster-table.js';
+import { errorGroupOf, firstLine, matchingJobs } from './job-queries.js';
+import { type MemoryData, type MemorySession } from './memory-session.js';
+
+const SUMS = ['succeeded', 'failed', 'retried', 'started', 'waitMs', 'timed', 'durationMs'] as const;
+const NOTHING = {
+  succeeded: 0,
+  failed: 0,
+  retried: 0,
+  started: 0,
+  waitMs: 0,
+  maxWaitMs: 0,
+  timed: 0,
+  durationMs: 0,
+};
+const LEFT_OUT = { payload: undefined, result: undefined, progress: undefined, metadata: undefined };
+
+/** What was counted within one step. */
+export interface TallyStep {
+  readonly stepMs: number;
+  readonly atMs: number;
+  readonly lanes: Map<string, LaneTally>;
+  /** The most due jobs that a sample has found in each lane. The empty name stands for all lanes. */
+  readonly backlogs: Map<string, number>;
+}
+
+export class MemoryStatistics extends StatisticsStore implements TallyStore {
+  constructor(
+    private readonly session: MemorySession,
+    private readonly jobs: JobRecords,
+  ) {
+    super();
+  }
+
+  override backlog(): Promise<readonly BacklogView[]> {
+    return this.session.run((now) => this.#sample(now, this.session.context.declaredLimits()));
+  }
+
+  override series({ tallyStepMs, stepMs, points, lane }: SeriesRequest): Promise<readonly SeriesPoint[]> {
+    return this.session.run((now) => {
+      const all = [...this.session.data.tallies.values()].filter((step) => step.stepMs === tallyStepMs);
+      return Array.from({ length: points }, (_, index) => {
+        const fromMs = (Math.floor(now.getTime() / stepMs) - points + 1 + index) * stepMs;
+        const steps = all.filter(({ atMs }) => atMs >= fromMs && atMs < fromMs + stepMs);
+        const { succeeded, failed, retried, started, timed, ...sums } = steps
+          .flatMap(({ lanes }) =>
+            [...lanes.values()].filter((tally) => lane === undefined || tally.lane === lane),
+          )
+          .reduce(merged, NOTHING);
+        const samples = steps.flatMap(({ backlogs }) =>
+          backlogs.size > 0 ? (backlogs.get(lane ?? '') ?? 0) : [],
+        );
+        return {
+          ...{ at: new Date(fromMs), succeeded, failed, retried },
+          ...(started > 0 && { waitMs: sums.waitMs / started, maxWaitMs: sums.maxWaitMs }),
+          ...(timed > 0 && { durationMs: sums.durationMs / timed }),
+          ...(samples.length > 0 && { backlog: Math.max(...samples) }),
+        };
+      });
+    });
+  }
+
+  override deadLetter(): Promise<DeadLetterSummary> {
+    return this.session.run((now) => {
+      const groups = new Map<string, DeadLetterGroup>();
+      for (const { id, job, state } of matchingJobs(this.session.data.jobs, { statuses: ['failed'] }, now)) {
+        const [errorGroup, endedMs] = [errorGroupOf(job.name, state.error), Number(state.endedAt)];
+        const known = groups.get(errorGroup);
+        groups.set(errorGroup, {
+          ...(known ?? { name: job.name, errorGroup, error: firstLine(state.error), exampleId: id }),
+          count: (known?.count ?? 0) + 1,
+          firstAt: new Date(Math.min(endedMs, known?.firstAt.getTime() ?? endedMs)),
+          lastAt: new Date(Math.max(endedMs, known?.lastAt.getTime() ?? endedMs)),
+        });
+      }
+      const all = [...groups.values()].sort((one, other) => other.count - one.count);
+      const total = all.reduce((sum, { count }) => sum + count, 0);
+      return { total, estimated: false, groups: all.slice(0, MOST_ERROR_GROUPS) };
+    });
+  }
+
+  override async search(query: JobQuery, page: PageRequest): Promise<SearchedJobs> {
+    const { jobs, more } = await this.jobs.find(query, page);
+    return {
+      jobs: jobs.map((job) => ({ ...job, ...LEFT_OUT, error: job.error && firstLine(job.error) })),
+      before: more ? jobs.at(-1)?.id : undefined,
+      partial: false,
+    };
+  }
+
+  override async count(query: JobQuery, action?: JobAction): Promise<JobCount> {
+    const count = await (action ? this.jobs.countControllable(action, query) : this.jobs.count(query));
+    return { count, estimated: false };
+  }
+
+  add(tallies: readonly LaneTally[]): Promise<{ readonly sampled: boolean }> {
+    return this.session.run((now) => {
+      for (const { lanes } of this.#currentSteps(now))
+        for (const tally of tallies)
+          lanes.set(tally.lane, merged({ ...tally }, lanes.get(tally.lane) ?? NOTHING));
+      const isRecent = ({ stepMs, atMs }: TallyStep): boolean =>
+        stepMs === TALLY_STEPS_MS[0] && atMs > now.getTime() - BACKLOG_SAMPLE_MS && atMs <= now.getTime();
+      return {
+        sampled: [...this.session.data.tallies.values()].some(
+          (step) => isRecent(step) && step.backlogs.size > 0,
+        ),
+      };
+    });
+  }
+
+  sample(): Promise<boolean> {
+    return this.session.run((now) => this.#sample(now).some(({ due }) => due > 0));
+  }
+
+  async forget(): Promise<void> {
+    await this.session.run((now) => this.#currentSteps(now));
+  }
+
+  #sample(now: Date, own?: readonly DeclaredLimit[]): BacklogView[] {
+    const backlog = countBacklog(this.session.data, now, own);
+    const dueByLane = new Map([['', 0]]);
+    for (const { lane, due } of backlog)
+      for (const name of [lane, '']) dueByLane.set(name, (dueByLane.get(name) ?? 0) + due);
+    for (const { backlogs } of this.#currentSteps(now))
+      for (const [lane, due] of dueByLane) backlogs.set(lane, Math.max(due, backlogs.get(lane) ?? 0));
+    return backlog;
+  }
+
+  /** Returns the current step of each length, and deletes the steps that no series shows any more. */
+  #currentSteps(now: Date): TallyStep[] {
+    const { tallies } = this.session.data;
+    for (const [key, { stepMs, atMs }] of tallies)
+      if (atMs < now.getTime() - stepMs * TALLY_SLOTS) tallies.delete(key);
+    return TALLY_STEPS_MS.map((stepMs) => {
+      const atMs = Math.floor(now.getTime() / stepMs) * stepMs;
+      const step = tallies.get(`${stepMs} ${atMs}`) ?? {
+        stepMs,
+        atMs,
+        lanes: new Map(),
+        backlogs: new Map(),
+      };
+      tallies.set(`${stepMs} ${atMs}`, step);
+      return step;
+    });
+  }
+}
+
+/** @param own - the limits of this process's handlers. They count where no worker has declared the limit yet. */
+export function countBacklog(
+  { jobs, limits }: MemoryData,
+  now: Date,
+  own?: readonly DeclaredLimit[],
+): BacklogView[] {
+  const startable = new Set(limits.startable(now, own));
+  const none = { due: 0, heldByLimit: 0, atWait: 0, delayed: 0, running: 0, paused: 0, oldestDueMs: 0 };
+  const streams = new Map<string, typeof none & Pick<BacklogView, 'lane' | 'priority'>>();
+  for (const job of jobs.live) {
+    const { state, priority } = job;
+    const { lane, status, scheduledAt } = state;
+    const stream = streams.get(`${priority}${lane}`) ?? { ...none, lane, priority };
+    streams.set(`${priority}${lane}`, stream);
+    if (status === 'running' || status === 'paused') stream[status] += 1;
+    else if (scheduledAt > now) stream[isAtWait(state, now) ? 'atWait' : 'delayed'] += 1;
+    else if (state.limits && !startable.has(job)) stream.heldByLimit += 1;
+    else
+      Object.assign(stream, {
+        due: stream.due + 1,
+        oldestDueMs: Math.max(stream.oldestDueMs, ageMs(scheduledAt, now)),
+      });
+  }
+  return [...streams.values()]
+    .sort((one, other) => one.lane.localeCompare(other.lane) || other.priority - one.priority)
+    .map(({ oldestDueMs, ...stream }) => ({
+      ...stream,
+      waiting: stream.heldByLimit + stream.atWait,
+      ...defined({ oldestDueMs: stream.due > 0 ? oldestDueMs : undefined }),
+      estimated: false,
+    }));
+}
+
+function merged<Tally extends typeof NOTHING>(one: Tally, other: typeof NOTHING): Tally {
+  const sum = { ...one, maxWaitMs: Math.max(one.maxWaitMs, other.maxWaitMs) };
+  for (const field of SUMS) (sum as typeof NOTHING)[field] += other[field];
+  return sum;
+}

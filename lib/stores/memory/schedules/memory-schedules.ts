@@ -1,0 +1,374 @@
+/** Recurring schedules in the memory store. `store/rules/occurrences.ts` decides what becomes of an occurrence. */
+import { MOST_LIVE_COUNTED } from '../../../jobs/job-status.js';
+import { recurrenceMetadata } from '../../../jobs/recurrence.js';
+import { compareIds } from '../../../store/rules/claims.js';
+import {
+  decideOccurrences,
+  decidePromotion,
+  IF_BUSY,
+  jobKeyOf,
+  type OccurrenceFate,
+  triggerTimeMs,
+} from '../../../store/rules/occurrences.js';
+import {
+  type DeletedSchedule,
+  type DueAnswer,
+  type DueRequest,
+  type FiredJob,
+  type Firing,
+  type FiringOutcome,
+  type ListSchedules,
+  type OccurrenceOutcome,
+  type OccurrenceRow,
+  type OccurrencesRequest,
+  type OnHeld,
+  RECURRING_LEASE,
+  type ScheduleMark,
+  type ScheduleRow,
+  ScheduleStore,
+  type ScheduleWrite,
+  type TriggerRequest,
+  type WriteOutcome,
+} from '../../../store/schedule-store.js';
+import { ageMs } from '../cluster-table.js';
+import { actOn } from '../job-actions.js';
+import { ownerOf } from '../memory-locks.js';
+import { type MemorySession } from '../memory-session.js';
+import { type MemorySchedule, type Run, type ScheduleTable } from './schedule-table.js';
+
+export class MemorySchedules extends ScheduleStore<unknown> {
+  readonly #table: ScheduleTable;
+
+  constructor(private readonly session: MemorySession) {
+    super();
+    this.#table = session.data.schedules;
+  }
+
+  override now(): Promise<Date> {
+    return this.session.run((now) => now);
+  }
+
+  override byIds(ids: readonly string[]): ReturnType<ScheduleStore['byIds']> {
+    return this.session.run((now) => ({ now, schedules: this.#found(ids).map((one) => this.#row(one)) }));
+  }
+
+  override list({
+    after = '',
+    limit,
+    tag,
+    businessKey,
+    origin,
+    removed,
+  }: ListSchedules): Promise<readonly ScheduleRow[]> {
+    return this.session.run(() =>
+      [...this.#table.byId.values()]
+        .filter(
+          ({ spec, removedAt }) =>
+            spec.id > after &&
+            (removed || !removedAt) &&
+            (tag === undefined || spec.template.tags.includes(tag)) &&
+            (businessKey === undefined || spec.businessKey === businessKey) &&
+            (origin === undefined || spec.origin === origin),
+        )
+        .sort((one, other) => compareIds(one.spec, other.spec))
+        .slice(0, limit)
+        .map((one) => this.#row(one)),
+    );
+  }
+
+  override write(writes: readonly ScheduleWrite[]): Promise<readonly WriteOutcome[]> {
+    return this.session.run((now) => writes.map((write) => this.#write(write, now)));
+  }
+
+  override mark(id: string, revision: string, mark: ScheduleMark): Promise<boolean> {
+    return this.session.run((now) => {
+      const schedule = this.#table.byId.get(id);
+      if (schedule?.revision !== revision || schedule.removedAt) return false;
+      if (mark.kind !== 'broken') schedule.paused = mark.kind === 'paused';
+      if (mark.kind !== 'paused') schedule.fault = mark.kind === 'broken' ? mark.fault : undefined;
+      Object.assign(schedule, this.#revised(now), {
+        nextAt: mark.kind === 'resumed' ? mark.nextAt : undefined,
+      });
+      return true;
+    });
+  }
+
+  override delete(ids: readonly string[]): Promise<readonly DeletedSchedule[]> {
+    return this.session.run((now) =>
+      this.#found(ids).map((schedule) => {
+        this.#table.byId.delete(schedule.spec.id);
+        return { id: schedule.spec.id, canceled: this.#cancelJobs(schedule, now) };
+      }),
+    );
+  }
+
+  override due({ node, leaseMs, limit, except = [] }: DueRequest): Promise<DueAnswer> {
+    return this.session.run((now) => {
+      const { leases } = this.session.data;
+      const all = [...this.#table.byId.values()].flatMap(
+        ({ spec, revision, anchor, nextAt, lastAt, untold }) =>
+          nextAt && nextAt <= now ? { ...spec, revision, anchor, nextAt, lastAt, untold } : [],
+      );
+      const isHeld = all.length > 0 && !leases.take(RECURRING_LEASE, ownerOf(node), leaseMs, now);
+      const due = isHeld ? [] : all.filter(({ id }) => !except.includes(id));
+      due.sort((one, other) => one.nextAt.getTime() - other.nextAt.getTime() || compareIds(one, other));
+      return {
+        now,
+        heldForMs: isHeld ? leases.leftMs(RECURRING_LEASE, now) : undefined,
+        due: due.slice(0, limit),
+        broken: [],
+        more: due.length > limit,
+        promotable: this.#table.promotable().length > 0,
+        nextInMs: this.#table.nextInMs(now, now.getTime()),
+      };
+    });
+  }
+
+  override fire(firings: readonly Firing[]): Promise<readonly FiringOutcome[]> {
+    return this.session.run((now) => firings.map((firing) => this.#fire(firing, now)));
+  }
+
+  override promote(limit: number, onHeld?: OnHeld): Promise<readonly FiredJob[]> {
+    return this.session.run((now) =>
+      this.#table
+        .promotable()
+        .slice(0, limit)
+        .flatMap((schedule) => {
+          const standing = this.#table.standingOf(schedule);
+          if (decidePromotion(standing) === 'enqueued')
+            return schedule.waiting.splice(0, 1).map((run) => this.#enqueue(schedule, run, now));
+          const { heldBy = '' } = standing;
+          for (const run of schedule.waiting.splice(0)) {
+            note(schedule, run, 'held', now, heldBy);
+            schedule.untold += run.missed;
+            onHeld?.({ scheduleId: schedule.spec.id, at: run.at, heldBy });
+          }
+          return [];
+        }),
+    );
+  }
+
+  override trigger({ id, jobId, ifBusy, payload }: TriggerRequest): Promise<OccurrenceOutcome | undefined> {
+    return this.session.run((now): OccurrenceOutcome | undefined => {
+      const schedule = this.#table.byId.get(id);
+      if (!schedule || schedule.removedAt) return undefined;
+      const { lane, priority } = schedule.spec.template;
+      const nodes = this.session.data.cluster.disabledBy(lane, priority);
+      if (nodes.length > 0) return { outcome: 'disabled', lane, priority, nodes };
+      const at = new Date(
+        triggerTimeMs(now.getTime(), schedule.nextAt, (ms) => schedule.occurrences.has(ms)),
+      );
+      // The job is due at once, also on a clock that stands still.
+      const delayMs = now.getTime() - at.getTime();
+      const run = {
+        at,
+        jobId,
+        delayMs,
+        missed: 0,
+        ifBusy: ifBusy ?? IF_BUSY[schedule.spec.overlap],
+        trigger: { payload },
+      };
+      const {
+        jobs: [job],
+        waiting,
+        held: [held] = [],
+      } = this.#decide(schedule, [run], now);
+      if (job) return { outcome: 'enqueued', job };
+      return {
+        outcome: waiting.length > 0 ? 'waiting' : 'skipped',
+        at,
+        ...(held && { heldBy: held.heldBy }),
+      };
+    });
+  }
+
+  override occurrences({
+    scheduleId,
+    limit,
+    before,
+    since,
+  }: OccurrencesRequest): Promise<readonly OccurrenceRow[]> {
+    return this.session.run((now) =>
+      [...(this.#table.byId.get(scheduleId)?.occurrences.values() ?? [])]
+        .filter(({ scheduledFor: at }) => (!before || at < before) && (!since || at >= since))
+        .sort((one, other) => other.scheduledFor.getTime() - one.scheduledFor.getTime())
+        .slice(0, limit)
+        .map((one) => ({ ...one, jobStatus: this.session.data.jobs.get(one.jobId ?? '')?.statusAt(now) })),
+    );
+  }
+
+  override sweep(windowMs: number): Promise<readonly string[]> {
+    return this.session.run((now) => {
+      const annotated = new Set(this.#nodes().flatMap(({ schedules = [] }) => schedules));
+      const removed: string[] = [];
+      for (const [id, schedule] of this.#table.byId) {
+        const { spec, orphanedAt, removedAt } = schedule;
+        if (spec.origin !== 'annotation' || removedAt) continue;
+        schedule.orphanedAt = annotated.has(id) ? undefined : (orphanedAt ?? now);
+        if (annotated.has(id) || !orphanedAt || ageMs(orphanedAt, now) < windowMs) continue;
+        Object.assign(schedule, this.#revised(schedule.updatedAt), { removedAt: now, nextAt: undefined });
+        this.#cancelJobs(schedule, now);
+        for (const run of schedule.waiting.splice(0)) note(schedule, run, 'skipped', now);
+        removed.push(id);
+      }
+      return removed;
+    });
+  }
+
+  override forget(maxAgeMs: number, signal?: AbortSignal): Promise<number> {
+    return this.session.run((now) => {
+      signal?.throwIfAborted();
+      let deleted = 0;
+      for (const [id, { occurrences, removedAt }] of this.#table.byId) {
+        for (const [ms, { outcome, decidedAt }] of occurrences)
+          if (outcome !== 'waiting' && ageMs(decidedAt, now) > maxAgeMs && occurrences.delete(ms))
+            deleted += 1;
+        if (removedAt && ageMs(removedAt, now) > maxAgeMs) this.#table.byId.delete(id);
+      }
+      return deleted;
+    });
+  }
+
+  #write({ spec, revision, anchor, nextAt }: ScheduleWrite, now: Date): WriteOutcome {
+    const { byId } = this.#table;
+    for (const [id, other] of spec.businessKey === undefined ? [] : byId)
+      if (other.spec.businessKey === spec.businessKey && id !== spec.id) return { heldBy: id };
+    const known = byId.get(spec.id);
+    if (known?.revision !== revision) return 'conflict';
+    byId.set(spec.id, {
+      ...(known ?? {
+        createdAt: now,
+        occurrences: new Map(),
+        waiting: [],
+        lastAt: undefined,
+        paused: false,
+        untold: 0,
+      }),
+      ...this.#revised(now),
+      spec,
+      anchor,
+      nextAt: nextAt === 'keep' ? known?.nextAt : nextAt,
+      fault: undefined,
+      orphanedAt: undefined,
+      removedAt: undefined,
+    });
+    return 'written';
+  }
+
+  #fire({ id, revision, nextAt, advanceTo, runs, missed }: Firing, now: Date): FiringOutcome {
+    const schedule = this.#table.byId.get(id);
+    if (schedule?.revision !== revision || schedule.nextAt?.getTime() !== nextAt.getTime())
+      return { id, outcome: 'superseded' };
+    schedule.nextAt = advanceTo;
+    const decided = this.#decide(schedule, runs, now);
+    for (const { from: scheduledFor, to: through, count } of missed) {
+      const row = { scheduledFor, through, count, triggered: false, decidedAt: now, jobId: undefined };
+      if (!schedule.occurrences.has(scheduledFor.getTime()))
+        schedule.occurrences.set(scheduledFor.getTime(), { ...row, outcome: 'missed' });
+      schedule.untold += count;
+    }
+    if (decided.jobs.length + decided.waiting.length > 0) schedule.untold = 0;
+    return decided;
+  }
+
+  /** Leaves out the runs whose time has an occurrence already, so that no time becomes two jobs. */
+  #decide(
+    schedule: MemorySchedule,
+    runs: readonly Run[],
+    now: Date,
+  ): Extract<FiringOutcome, { outcome: 'fired' }> {
+    const { id } = schedule.spec;
+    const { heldBy = '', ...standing } = this.#table.standingOf(schedule);
+    const jobs: FiredJob[] = [];
+    const times = { waiting: [] as Date[], skipped: [] as Date[], held: [] as Date[], refused: [] as Date[] };
+    for (const [run, fate] of decideOccurrences(runs, standing)) {
+      if (schedule.occurrences.has(run.at.getTime())) continue;
+      if (fate === 'enqueued') {
+        jobs.push(this.#enqueue(schedule, run, now));
+        continue;
+      }
+      note(schedule, run, fate, now, heldBy);
+      times[fate].push(run.at);
+      if (fate === 'waiting')
+        schedule.waiting.splice(schedule.waiting.findLastIndex(({ at }) => at < run.at) + 1, 0, run);
+    }
+    const { waiting, skipped, held, refused } = times;
+    return {
+      ...{ id, outcome: 'fired', jobs, waiting, skipped },
+      ...(held.length > 0 && { held: held.map((at) => ({ scheduleId: id, at, heldBy })) }),
+      ...(standing.isSwitchedOff && { refused }),
+    };
+  }
+
+  #enqueue(schedule: MemorySchedule, run: Run, now: Date): FiredJob {
+    const { jobs } = this.session.data;
+    const { spec, lastAt: previous } = schedule;
+    const { at, jobId, missed } = run;
+    const key = jobKeyOf(spec);
+    const { scheduledAt } = jobs.add(
+      {
+        ...spec.template,
+        id: jobId,
+        payload: run.trigger?.payload ?? spec.template.payload,
+        delayMs: 0,
+        runAt: new Date(at.getTime() + run.delayMs),
+        metadata: recurrenceMetadata({ scheduleId: spec.id, scheduledFor: at, previous, missed }),
+        businessKey: key === undefined || jobs.holderOf(key) ? undefined : key,
+      },
+      now,
+    );
+    note(schedule, run, 'enqueued', now);
+    if (!previous || previous < at) schedule.lastAt = at;
+    const { name, lane, priority } = spec.template;
+    return { scheduleId: spec.id, at, jobId, lane, priority, name, missed, dueInMs: ageMs(now, scheduledAt) };
+  }
+
+  /** Cancels the schedule's jobs that are not running, and returns their ids. */
+  #cancelJobs(schedule: MemorySchedule, now: Date): string[] {
+    return [...this.#table.liveJobs(schedule)]
+      .filter(({ state }) => state.status !== 'running')
+      .flatMap((job) => actOn(this.session.data, job, { kind: 'cancel' }, now)?.id ?? []);
+  }
+
+  #found(ids: readonly string[]): MemorySchedule[] {
+    return [...new Set(ids)].flatMap((id) => this.#table.byId.get(id) ?? []);
+  }
+
+  #revised(updatedAt: Date): Pick<MemorySchedule, 'revision' | 'updatedAt'> {
+    return { revision: String((this.#table.lastRevision += 1)), updatedAt };
+  }
+
+  #nodes() {
+    return [...this.session.data.cluster.nodes.values()].map(({ registration }) => registration);
+  }
+
+  #row(schedule: MemorySchedule): ScheduleRow {
+    const { spec, revision, anchor, nextAt, lastAt, paused, fault, createdAt, updatedAt, removedAt } =
+      schedule;
+    const { waiting, isSwitchedOff: switchedOff } = this.#table.standingOf(schedule);
+    return {
+      ...{ ...spec, revision, anchor, nextAt, lastAt, paused, fault, createdAt, updatedAt, removedAt },
+      liveJobs: Math.min(this.#table.liveJobs(schedule).size, MOST_LIVE_COUNTED),
+      waiting,
+      switchedOff,
+      served: this.#nodes().some(({ schedules = [], handlers }) =>
+        spec.scope === 'node' ? schedules.includes(spec.id) : handlers.includes(spec.template.name),
+      ),
+    };
+  }
+}
+
+function note(
+  { occurrences }: MemorySchedule,
+  run: Run,
+  fate: OccurrenceFate,
+  decidedAt: Date,
+  heldBy = '',
+): void {
+  occurrences.set(run.at.getTime(), {
+    ...{ scheduledFor: run.at, through: run.at, count: 1, triggered: !!run.trigger, decidedAt },
+    outcome: fate === 'held' || fate === 'refused' ? 'skipped' : fate,
+    jobId: fate === 'enqueued' ? run.jobId : undefined,
+    ...(fate === 'held' && { heldBy }),
+  });
+}

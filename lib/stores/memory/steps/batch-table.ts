@@ -1,0 +1,85 @@
+/** The batches of one schema. Their jobs are counted as they change, so a check reads no job. */
+import { batchIdOf, type BatchProgress } from '../../../jobs/batches.js';
+import { type NewJob } from '../../../store/new-job.js';
+import { isLive, type JobState } from '../../../store/rules/job-state.js';
+import { batchAfterRedrive, batchStateOf, countBatch, type StoredBatch } from '../../../store/rules/waits.js';
+import { ageMs } from '../cluster-table.js';
+import { type MemoryJob } from '../memory-job.js';
+import { type MemoryData } from '../memory-session.js';
+
+export interface MemoryBatch {
+  state: StoredBatch;
+  readonly jobs: { live: number; failed: number; canceled: number };
+  /** Its parent was redriven, and sends it again. */
+  isSuperseded?: boolean;
+}
+
+export class BatchTable {
+  readonly byId = new Map<string, MemoryBatch>();
+  /** The ids of the batches that have not ended. */
+  readonly openIds = new Set<string>();
+
+  constructor(private readonly data: Pick<MemoryData, 'jobs' | 'now'>) {
+    data.jobs.watch(({ job }, before, change) => {
+      const batch = job.batch && this.byId.get(job.batch.id);
+      if (!batch) return;
+      // A canceled job still counts when its history is deleted.
+      if (before && before.status !== 'canceled') count(batch, before, -1);
+      if (change) count(batch, change.state, 1);
+      if (!before) this.set(batch, { ...batch.state, sent: batch.state.sent + 1, sentAt: data.now });
+      if (before?.status === 'failed' && change) this.set(batch, batchAfterRedrive(batch.state));
+    });
+  }
+
+  set(batch: MemoryBatch, state: StoredBatch): void {
+    batch.state = state;
+    this.byId.set(state.id, batch);
+    if (state.end) this.openIds.delete(state.id);
+    else this.openIds.add(state.id);
+  }
+
+  /** Whether these jobs, if they belong to a batch, are its next ones. */
+  accepts([first]: readonly NewJob[]): boolean {
+    if (!first?.batch) return true;
+    const state = this.byId.get(first.batch.id)?.state;
+    return state?.sent === first.batch.index && !state.isClosed;
+  }
+
+  progress(id: string): BatchProgress | undefined {
+    const batch = this.byId.get(id.toLowerCase());
+    if (!batch) return undefined;
+    const { name, status, parentId, counts } = batchStateOf(batch.state);
+    const known = { id, name, status, parentId };
+    return counts
+      ? { ...known, live: 0, ...counts }
+      : { ...known, live: batch.jobs.live, ...countBatch(batch.state, batch.jobs) };
+  }
+
+  /** Yields the jobs of a batch in their order. They have the ids that follow the id of the batch. */
+  *jobsOf(id: string, which: 'live' | 'all'): Generator<MemoryJob> {
+    for (const job of this.data.jobs[which].from((one) => one.id > id)) {
+      if (batchIdOf(job.id) !== id) return;
+      yield job;
+    }
+  }
+
+  /** Deletes the old batches that nobody can ask for any more. A failed parent may be redriven, and its replay reads its batch. */
+  retain(historyMs: number, now: Date): void {
+    for (const [id, { state }] of this.byId) {
+      const parent = this.data.jobs.get(state.parentId ?? '');
+      if (
+        !state.end ||
+        ageMs(state.end.at, now) <= historyMs ||
+        parent?.isLive ||
+        parent?.state.status === 'failed'
+      )
+        continue;
+      if (this.jobsOf(id, 'all').next().done) this.byId.delete(id);
+    }
+  }
+}
+
+function count({ jobs }: MemoryBatch, state: JobState, by: number): void {
+  if (isLive(state)) jobs.live += by;
+  else if (state.status === 'failed' || state.status === 'canceled') jobs[state.status] += by;
+}

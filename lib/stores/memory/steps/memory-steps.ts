@@ -1,0 +1,257 @@
+/** Steps, waits, signals and batches in the memory store. `store/rules/waits.ts` decides which signals count and when a batch ends. */
+import { type BatchProgress } from '../../../jobs/batches.js';
+import { HASHED_KEYS_MARK, type StepInfo, STEPS_MARK } from '../../../jobs/steps.js';
+import { type ClaimRef } from '../../../store/exchange.js';
+import { parsed } from '../../../store/rules/claims.js';
+import { isAtWait } from '../../../store/rules/job-state.js';
+import { batchAfterCheck, batchAfterClose, batchStateOf, signalsToTake } from '../../../store/rules/waits.js';
+import {
+  BATCH_END,
+  type BatchState,
+  type CheckedBatches,
+  type Moment,
+  type NewBatch,
+  type NewSignal,
+  type OpenBranch,
+  type OpenWaitsState,
+  type SourceSignals,
+  StepStore,
+  type StepWrite,
+  type Unserved,
+  type WaitCheck,
+  type WaitEndings,
+  type Woken,
+} from '../../../store/step-store.js';
+import { type MemoryJob } from '../memory-job.js';
+import { type MemoryData, type MemorySession } from '../memory-session.js';
+import { JobSteps, type StoredBranch } from './job-steps.js';
+import { topicOf } from './step-table.js';
+
+/** The engine gets a transaction only from `StoreConnection.transactions`, which this store does not have. */
+const refuseTransaction = (): Promise<never> =>
+  Promise.reject(new TypeError('The memory store has no transactions.'));
+
+export class MemorySteps extends StepStore {
+  override readonly writeWithin = refuseTransaction;
+  override readonly isWritable = refuseTransaction;
+  override readonly noteWithin = refuseTransaction;
+  readonly #data: MemoryData;
+
+  constructor(private readonly session: MemorySession) {
+    super();
+    this.#data = session.data;
+  }
+
+  /** No job is too large, because its records are in the heap already. */
+  override load(claims: readonly ClaimRef[]): ReturnType<StepStore['load']> {
+    return this.session.run(() => this.#forHeld(claims, ({ steps }) => steps?.records ?? []).values);
+  }
+
+  override async loadPage(claim: ClaimRef, after = ''): ReturnType<StepStore['loadPage']> {
+    const all = (await this.load([claim])).get(claim.id);
+    if (all === undefined || all === 'large') return undefined;
+    const records = all
+      .filter(({ name }) => name > after)
+      .sort((one, other) => (one.name < other.name ? -1 : 1));
+    return { records, next: undefined };
+  }
+
+  override loadResults(claim: ClaimRef, names: readonly string[]): ReturnType<StepStore['loadResults']> {
+    return this.session.run(() => {
+      const job = this.#data.jobs.held(claim);
+      const records = names.flatMap((name) => job?.steps?.stored.get(name)?.record ?? []);
+      return (
+        job &&
+        new Map(records.filter(({ state }) => state === 'succeeded').map(({ name, value }) => [name, value]))
+      );
+    });
+  }
+
+  override requireStorable(): Promise<void> {
+    return Promise.resolve();
+  }
+
+  override write(writes: readonly StepWrite[]): Promise<Unserved> {
+    return this.session.run((now) => {
+      const { lost, skipped } = this.#forHeld(writes, (job, write) => this.#write(job, write, now));
+      return { lost, skipped };
+    });
+  }
+
+  override checkWaits(checks: readonly WaitCheck[]): ReturnType<StepStore['checkWaits']> {
+    return this.session.run(
+      (now) => this.#forHeld(checks, (job, check) => this.#waitsOf(job, check, now)).values,
+    );
+  }
+
+  override endWaits(jobs: readonly WaitEndings[]): ReturnType<StepStore['endWaits']> {
+    return this.session.run((now) =>
+      this.#forHeld(jobs, (job, { endings }) => {
+        const values = new Map<string, string>();
+        for (const { step, branch, signalRef, answerNo } of endings) {
+          const signal = this.#data.steps.payloads.get(signalRef ?? '');
+          if (signalRef !== undefined && !signal) continue;
+          const value = `{"key":${JSON.stringify(branch)},"value":${signal?.payload ?? 'null'}}`;
+          job.steps?.amend(step, { state: 'succeeded', value, answerNo }, now);
+          if (signal) job.steps?.taken.add(signal.identity);
+          this.#data.steps.unawait(job, step);
+          if (!step.startsWith('@')) this.#data.jobs.update(job, { failures: 0, crashes: 0 });
+          values.set(step, value);
+        }
+        return values;
+      }),
+    );
+  }
+
+  override steps(jobId: string): Promise<readonly StepInfo[]> {
+    return this.session.run(() =>
+      [...(this.#data.jobs.get(jobId)?.steps?.stored.values() ?? [])].map(({ record, beganAt, endedAt }) => {
+        const { name, kind, state, error, failures, compensates } = record;
+        const times = { beganAt: new Date(beganAt), endedAt: endedAt && new Date(endedAt) };
+        return { name, kind, state, value: parsed(record.value), error, failures, compensates, ...times };
+      }),
+    );
+  }
+
+  override signal(signal: NewSignal): Promise<void> {
+    return this.session.run((now) => this.#data.steps.send(signal, now));
+  }
+
+  override wake(): Promise<Woken> {
+    return this.session.run((now) => {
+      const { jobs, steps } = this.#data;
+      const heads = new Map<string, Woken['streams'][number] & { readonly at: Date }>();
+      for (const job of [...steps.news].flatMap((topic) => [...(steps.waiting.get(topic)?.keys() ?? [])])) {
+        if (job.state.status === 'running') jobs.update(job, { woken: true });
+        if (!isAtWait(job.state, now)) continue;
+        // A woken job goes to the head of its lane and priority, because it has waited there once already.
+        const [{ lane }, { priority }] = [job.state, job];
+        const firsts = jobs
+          .streams(lane, priority)
+          .flatMap((stream) => (stream.kind === 'plain' && stream.jobs.first) || []);
+        const at =
+          heads.get(`${priority}${lane}`)?.at ??
+          new Date(Math.min(+now, ...firsts.map((one) => +one.scheduledAt)));
+        heads.set(`${priority}${lane}`, { lane, priority, behind: at < now, at });
+        jobs.update(job, { waits: false, scheduledAt: at });
+      }
+      steps.news.clear();
+      return {
+        streams: [...heads.values()].map(({ lane, priority, behind }) => ({ lane, priority, behind })),
+        again: undefined,
+      };
+    });
+  }
+
+  override isAwaited({ name, key }: Pick<NewSignal, 'name' | 'key'>): Promise<boolean> {
+    return this.session.run(() => this.#data.steps.waiting.has(topicOf(name, key)));
+  }
+
+  override isInUse(): Promise<boolean> {
+    const { steps, batches } = this.#data;
+    return this.session.run(() => steps.waiting.size + steps.news.size + batches.openIds.size > 0);
+  }
+
+  override openBatch(given: NewBatch): Promise<BatchState> {
+    return this.session.run((sentAt) => {
+      const { batches } = this.#data;
+      const batch = batches.byId.get(given.id) ?? {
+        state: { ...given, sent: 0, sentAt },
+        jobs: { live: 0, failed: 0, canceled: 0 },
+      };
+      batches.set(batch, { ...batch.state, sentAt });
+      return batchStateOf(batch.state);
+    });
+  }
+
+  override closeBatch(id: string, how: 'sent' | 'stopped'): Promise<void> {
+    return this.session.run(() => {
+      const batch = this.#data.batches.byId.get(id);
+      if (batch) this.#data.batches.set(batch, batchAfterClose(batch.state, how));
+    });
+  }
+
+  override checkBatches(which: Parameters<StepStore['checkBatches']>[0]): Promise<CheckedBatches> {
+    return this.session.run((now) => {
+      const { batches, jobs, steps } = this.#data;
+      const [ended, stopping]: [string[], string[]] = [[], []];
+      const ids = 'ids' in which ? which.ids : [...batches.openIds].filter((id) => id > (which.after ?? ''));
+      for (const id of ids.toSorted()) {
+        const batch = batches.byId.get(id);
+        if (!batch || !batches.openIds.has(id)) continue;
+        const { parentId } = batch.state;
+        const state = batchAfterCheck(batch.state, batch.jobs, !!jobs.get(parentId ?? '')?.isLive, now);
+        batches.set(batch, state);
+        if (state.end || state.isStopped) (state.end ? ended : stopping).push(id);
+        if (state.end && parentId) steps.news.add(topicOf(BATCH_END, id));
+      }
+      return { ended, stopping, next: undefined };
+    });
+  }
+
+  override batch(id: string): Promise<BatchState | undefined> {
+    return this.session.run(() => {
+      const batch = this.#data.batches.byId.get(id.toLowerCase());
+      return batch && batchStateOf(batch.state);
+    });
+  }
+
+  override batchProgress(id: string): Promise<BatchProgress | undefined> {
+    return this.session.run(() => this.#data.batches.progress(id));
+  }
+
+  /** Does the work for the claims that are still held, and returns its results by job. */
+  #forHeld<Claim extends ClaimRef, Value>(
+    claims: readonly Claim[],
+    work: (job: MemoryJob, claim: Claim) => Value,
+  ): Unserved & { readonly values: Map<string, Value> } {
+    const values = new Map<string, Value>();
+    for (const claim of claims) {
+      const job = this.#data.jobs.held(claim);
+      if (job) values.set(job.id, work(job, claim));
+    }
+    return { values, lost: claims.map(({ id }) => id).filter((id) => !values.has(id)), skipped: [] };
+  }
+
+  #write(job: MemoryJob, write: StepWrite, now: Date): void {
+    const { records, waits = [], forget = [], unawait = [], compensable = [], undo } = write;
+    const steps = (job.steps ??= new JobSteps());
+    for (const record of records) steps.put(record, now);
+    for (const name of compensable) steps.amend(name, { compensates: true });
+    for (const name of forget) steps.stored.delete(name);
+    for (const name of [...forget, ...unawait]) this.#data.steps.unawait(job, name);
+    this.#data.steps.await(job, steps, waits, now);
+    this.#data.jobs.update(job, {
+      versionMark: write.hashesKeys ? HASHED_KEYS_MARK : job.state.versionMark || STEPS_MARK,
+      ...(undo && job.state.undo !== 'begun' && { undo: undo === 'owed' ? undo : undefined }),
+      ...(write.advances && { failures: 0, crashes: 0 }),
+      ...(waits.length > 0 && { waits: false, woken: false }),
+    });
+  }
+
+  #waitsOf(job: MemoryJob, { signalsAhead }: WaitCheck, now: Date): OpenWaitsState {
+    const wanted = new Map<string, { readonly branch: StoredBranch; readonly count: number }>();
+    const branches = (job.steps?.branches ?? []).map((stored): OpenBranch => {
+      const { step, branch, signal, key = '', sinceMs, until, rank } = stored;
+      if (signal !== undefined && signal !== BATCH_END) {
+        const source = `${topicOf(signal, key)} ${sinceMs ?? 0}`;
+        wanted.set(source, { branch: stored, count: (wanted.get(source)?.count ?? 0) + 1 });
+        return { step, branch, source };
+      }
+      if (until && until > now) return { step, branch, dueInMs: until.getTime() - now.getTime() };
+      const at = until ?? this.#data.batches.byId.get(key)?.state.end?.at;
+      return { step, branch, came: at && { at: at.getTime(), rank } };
+    });
+    const sources = new Map<string, SourceSignals>();
+    for (const [source, { branch, count }] of signalsAhead === undefined ? [] : wanted) {
+      const { signal = '', key, sinceMs = 0 } = branch;
+      // The store's clock may stand still, so the monotonic time says whether a signal was sent after the enqueue.
+      const isInTime = ({ at, rank }: Moment): boolean =>
+        rank > job.calledAtMs || (sinceMs > 0 && at >= job.createdAt.getTime() - sinceMs);
+      const sent = this.#data.steps.signals.get(topicOf(signal, key)) ?? [];
+      const found = signalsToTake(sent, isInTime, job.steps?.taken ?? new Set(), count + (signalsAhead ?? 0));
+      if (found.signals.length > 0) sources.set(source, found);
+    }
+    return { branches, sources };
+  }
+}

@@ -1,0 +1,76 @@
+/** Who waits for whom in the memory store, through batches and ordered queues. */
+import { isAtWait } from '../../../store/rules/job-state.js';
+import { BATCH_END } from '../../../store/step-store.js';
+import { type HeldQueue, type WaitGraph, type WaitLink } from '../../../store/wait-graph.js';
+import { type MemoryJob } from '../memory-job.js';
+import { type MemorySession } from '../memory-session.js';
+import { openBatchesOf } from './workflows.js';
+
+export class MemoryWaitGraph implements WaitGraph {
+  constructor(private readonly session: MemorySession) {}
+
+  queuesOfAncestors(jobId: string): Promise<HeldQueue[]> {
+    return this.session.run(() => {
+      const queues: HeldQueue[] = [];
+      for (let job = this.#waitingParent(jobId); job; job = this.#waitingParent(job.id)) {
+        const { turns: [first] = [], order } = job.state.limits ?? {};
+        if (first && order !== 'none') queues.push({ jobId: job.id, limit: first.limit, key: first.key });
+      }
+      return queues;
+    });
+  }
+
+  linksFrom(jobIds: readonly string[]): Promise<WaitLink[]> {
+    return this.session.run((now) =>
+      jobIds
+        .flatMap((id) => this.session.data.jobs.get(id) ?? [])
+        .flatMap((job) => [...this.#linkToHead(job, now), ...this.#linksToChildren(job, now)]),
+    );
+  }
+
+  #waitingParent(jobId: string): MemoryJob | undefined {
+    const { jobs, batches } = this.session.data;
+    const batch = batches.byId.get(jobs.get(jobId)?.job.batch?.id ?? '')?.state;
+    const parent = batch && !batch.end ? jobs.get(batch.parentId ?? '') : undefined;
+    return batch && parent?.isLive && openBatchesOf(parent).includes(batch.id) ? parent : undefined;
+  }
+
+  /** A first job that does not wait for its children will end, so the link to it is left out. */
+  #linkToHead(job: MemoryJob, now: Date): WaitLink[] {
+    const { limits } = this.session.data;
+    const head = limits.queues.of(job)?.jobs.first?.job;
+    const [turn] = job.state.limits?.turns ?? [];
+    if (!head || !turn || head === job || job.state.status !== 'pending') return [];
+    if (job.state.limits?.order === 'none' || !limits.isStrict(turn.limit) || !awaitsOnlyChildren(head, now))
+      return [];
+    const holds = head.state.limits?.order === 'held';
+    const { limit, key } = turn;
+    return [
+      {
+        jobId: job.id,
+        waitsFor: head.id,
+        limit,
+        ...(key && { key }),
+        ...(holds && { holdsWhenPaused: holds }),
+      },
+    ];
+  }
+
+  /** The children of a stopped batch are being canceled, and only those with an undo need a permit for that. */
+  #linksToChildren(parent: MemoryJob, now: Date): WaitLink[] {
+    const { batches } = this.session.data;
+    if (!awaitsOnlyChildren(parent, now)) return [];
+    return (parent.steps?.branches ?? [])
+      .flatMap(({ key: id = '' }) =>
+        [...batches.jobsOf(id, 'live')].filter(
+          ({ state }) => !batches.byId.get(id)?.state.isStopped || state.undo === 'begun',
+        ),
+      )
+      .filter((child) => awaitsOnlyChildren(child, now) || this.#linkToHead(child, now).length > 0)
+      .map(({ id }) => ({ jobId: parent.id, waitsFor: id }));
+  }
+}
+
+export function awaitsOnlyChildren({ state, steps }: MemoryJob, now: Date): boolean {
+  return isAtWait(state, now) && !!steps?.branches.every(({ signal }) => signal === BATCH_END);
+}

@@ -1,0 +1,114 @@
+/** The signals of one schema, and an index of the jobs that wait for each. It also keeps a job's steps right when the job changes. */
+import { performance } from 'node:perf_hooks';
+import { SIGNAL_RETENTION_MS } from '../../../jobs/steps.js';
+import { type ControlAction } from '../../../store/job-control.js';
+import { type StoredSignal } from '../../../store/rules/waits.js';
+import { type NewSignal, NOTES, RETRY_WAIT, type WaitBranch } from '../../../store/step-store.js';
+import { type MemoryJob } from '../memory-job.js';
+import { type MemoryData } from '../memory-session.js';
+import { JobSteps } from './job-steps.js';
+
+/** What a wait listens to: the signals of one name and key, or the end of one batch. */
+export const topicOf = (name: string, key = ''): string => JSON.stringify([name, key]);
+
+export const identityOf = ({ name, key, id }: Omit<NewSignal, 'payload'>): string =>
+  JSON.stringify([name, key, id]);
+
+export class StepTable {
+  /** By topic, the earliest first. */
+  readonly signals = new Map<string, StoredSignal[]>();
+  /** The payloads and identities of the signals, by their `ref`. */
+  readonly payloads = new Map<string, { readonly payload: string; readonly identity: string }>();
+  /** By topic: the jobs that wait, each with the number of its branches. */
+  readonly waiting = new Map<string, Map<MemoryJob, number>>();
+  /** The topics whose jobs have not been woken yet. */
+  readonly news = new Set<string>();
+  readonly #originals = new Map<string, StoredSignal['first']>();
+  #lastRef = 0;
+
+  constructor(private readonly data: Pick<MemoryData, 'jobs' | 'now'>) {
+    data.jobs.watch((job, _before, change) => {
+      if (change?.undoCause) (job.steps ??= new JobSteps()).note(NOTES.undo, change.undoCause, data.now);
+      if (!job.steps || (change && job.isLive)) return;
+      for (const step of job.steps.waits.keys()) this.unawait(job, step);
+      job.steps.hasWaited = false;
+    });
+  }
+
+  send(signal: NewSignal, now: Date): void {
+    const [topic, identity, ref] = [
+      topicOf(signal.name, signal.key),
+      identityOf(signal),
+      String((this.#lastRef += 1)),
+    ];
+    const moment = { at: now.getTime(), rank: performance.now() };
+    const first = this.#originals.get(identity) ?? moment;
+    const sent = this.signals.get(topic) ?? [];
+    sent.push({ ...moment, ref, identity, first });
+    this.signals.set(topic, sent);
+    this.#originals.set(identity, first);
+    this.payloads.set(ref, { payload: signal.payload, identity });
+    this.news.add(topic);
+  }
+
+  deleteSignals(isMeant: (signal: StoredSignal) => boolean): void {
+    for (const [topic, sent] of this.signals) {
+      for (const { ref, identity } of sent.filter(isMeant)) {
+        this.payloads.delete(ref);
+        this.#originals.delete(identity);
+      }
+      const left = sent.filter(({ ref }) => this.payloads.has(ref));
+      if (left.length > 0) this.signals.set(topic, left);
+      else this.signals.delete(topic);
+    }
+  }
+
+  retain(now: Date): void {
+    this.deleteSignals(({ at }) => at < now.getTime() - SIGNAL_RETENTION_MS);
+  }
+
+  /** Opens the branches of waits. Those that are open already stay as they are. */
+  await(job: MemoryJob, steps: JobSteps, branches: readonly WaitBranch[], now: Date): void {
+    const names = new Set(branches.map(({ step }) => step));
+    for (const step of names) this.#count(job, step, -1);
+    steps.open(branches, now);
+    for (const step of names) this.#count(job, step, 1);
+  }
+
+  unawait(job: MemoryJob, step: string): void {
+    this.#count(job, step, -1);
+    job.steps?.waits.delete(step);
+  }
+
+  /** Is called after an action has changed a job. */
+  actedOn(job: MemoryJob, action: ControlAction['kind'], now: Date): void {
+    const { steps, scheduledAt: until } = job;
+    if (!steps) return;
+    if (action === 'reschedule') {
+      for (const [step, branches] of steps.waits)
+        if (step.startsWith(RETRY_WAIT))
+          steps.waits.set(
+            step,
+            branches.map((branch) => ({ ...branch, until })),
+          );
+    }
+    if (action !== 'redrive') return;
+    steps.note(NOTES.redriven, undefined, now);
+    if (steps.stored.has(NOTES.undone)) return;
+    const isOwed = steps.records.some(({ compensates, kind }) => compensates || kind === 'batch');
+    this.data.jobs.update(job, {
+      undo: steps.stored.has(NOTES.undo) ? 'begun' : isOwed ? 'owed' : undefined,
+    });
+  }
+
+  #count(job: MemoryJob, step: string, by: number): void {
+    for (const { signal, key } of job.steps?.waits.get(step) ?? []) {
+      if (signal === undefined) continue;
+      const topic = topicOf(signal, key);
+      const jobs = this.waiting.get(topic) ?? new Map<MemoryJob, number>();
+      const count = (jobs.get(job) ?? 0) + by;
+      if (count > 0) this.waiting.set(topic, jobs.set(job, count));
+      else if (jobs.delete(job) && jobs.size === 0) this.waiting.delete(topic);
+    }
+  }
+}

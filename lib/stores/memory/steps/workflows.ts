@@ -1,0 +1,91 @@
+/** What a redrive or a cancel means for jobs with steps, by the rules of `stores/postgres/control/workflows.ts`. */
+import { batchIdOf } from '../../../jobs/batches.js';
+import { type WorkflowCounts } from '../../../jobs/job-filter.js';
+import { NOTES, type StepRecord } from '../../../store/step-store.js';
+import { defined } from '../../../support/collections/defined.js';
+import { type MemoryJob } from '../memory-job.js';
+import { type MemoryData } from '../memory-session.js';
+
+/** Marks the batches that a redriven job will send again. Its next execution forgets their records. */
+export function noteSupersededBatches({ batches }: MemoryData, job: MemoryJob): void {
+  for (const batch of batchesToSendAgain(job).flatMap((id) => batches.byId.get(id) ?? []))
+    batch.isSuperseded = true;
+}
+
+/** Whether a bulk redrive leaves a failed job out, because its parent or an ancestor was undone. */
+export function isLeftOut(data: MemoryData, job: MemoryJob): boolean {
+  return !hasUnfinishedUndo(job) && isBelowSuperseded(data, job.id);
+}
+
+export function countWorkflows(
+  data: MemoryData,
+  action: 'cancel' | 'redrive',
+  matched: readonly MemoryJob[],
+): WorkflowCounts {
+  const count = (jobs: Iterable<MemoryJob>, test: (job: MemoryJob) => boolean): number | undefined =>
+    [...jobs].filter(test).length || undefined;
+  if (action === 'redrive') {
+    const redriven = matched.filter((job) => !isLeftOut(data, job));
+    return defined({
+      leftOut: matched.length - redriven.length || undefined,
+      startOver: count(redriven, (job) => hasNote(job, NOTES.undone) && hasWorkToUndo(job)),
+      toUndo: count(redriven, hasUnfinishedUndo),
+    });
+  }
+  const canceled = new Set(matched.filter(({ state }) => state.undo === 'owed'));
+  // The loop also visits the children that it adds.
+  for (const job of canceled) {
+    for (const id of openBatchesOf(job))
+      for (const child of data.batches.jobsOf(id, 'live'))
+        if (child.state.undo === 'owed') canceled.add(child);
+  }
+  return defined({ toUndo: count(canceled, hasWorkToUndo) });
+}
+
+export function openBatchesOf(job: MemoryJob): string[] {
+  return batchesOf(job, ({ state }) => state === 'open');
+}
+
+function isBelowSuperseded(data: MemoryData, jobId: string): boolean {
+  const batch = data.batches.byId.get(batchIdOf(jobId) ?? '');
+  if (!batch?.state.parentId) return false;
+  const parent = data.jobs.get(batch.state.parentId);
+  if (batch.isSuperseded || (parent && batchesToSendAgain(parent).includes(batch.state.id))) return true;
+  return isBelowSuperseded(data, batch.state.parentId);
+}
+
+function batchesToSendAgain(job: MemoryJob): string[] {
+  if (!hasNote(job, NOTES.undo)) return [];
+  const first = firstCompensated(job);
+  return batchesOf(job, ({ state, no }) => state === 'open' || no > first);
+}
+
+/** The number of the earliest step that an undo compensates, or Infinity. */
+function firstCompensated({ steps }: MemoryJob): number {
+  const records = steps?.records ?? [];
+  const lastCommit = records.reduce(
+    (last, { kind, no }) => (kind === 'commit' ? Math.max(last, no) : last),
+    0,
+  );
+  return records
+    .filter(({ compensates, state, no }) => compensates && state !== 'failed' && no > lastCommit)
+    .reduce((first, { no }) => Math.min(first, no), Infinity);
+}
+
+function hasWorkToUndo(job: MemoryJob): boolean {
+  return firstCompensated(job) < Infinity || openBatchesOf(job).length > 0;
+}
+
+function hasUnfinishedUndo(job: MemoryJob): boolean {
+  return hasNote(job, NOTES.undo) && !hasNote(job, NOTES.undone);
+}
+
+function hasNote({ steps }: MemoryJob, note: string): boolean {
+  return !!steps?.stored.has(note);
+}
+
+function batchesOf({ steps }: MemoryJob, test: (record: StepRecord) => boolean): string[] {
+  return (steps?.records ?? [])
+    .filter((record) => record.kind === 'batch' && test(record))
+    .map(({ value = '{}' }) => (JSON.parse(value) as { batchId: string }).batchId);
+}
