@@ -95,7 +95,7 @@ export interface StoreConnection<Tx = unknown> {
   heartbeatThread?(): Promise<HeartbeatThread | NoHeartbeatThread | undefined>;
   /** Creates the store's own periodic work for one worker. */
   upkeep?(clock: Clock, logger: LineLogger): StoreUpkeep;
-  /** Is asked when outcomes could not be recorded, or a transaction has failed. Returns `undefined` if the store cannot remove the cause of that error. */
+  /** Is asked when outcomes could not be recorded, or a transaction has failed. Returns `undefined` if the store cannot remove the cause of that error. Never throws. */
   repairFor?(error: unknown): Repair | undefined;
   /** Counts connections for the log line at boot. Never rejects. */
   countConnections?(coordinator: ClusterCoordinator): Promise<ConnectionCounts | undefined>;
