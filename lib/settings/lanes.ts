@@ -5,7 +5,6 @@ import { isPlainObject, textFault } from '../support/input/reader.js';
 import { parseInteger } from '../support/input/values.js';
 import { JOB_LIMITS } from '../jobs/job-rules.js';
 import { JOB_PRIORITIES, type JobPriority, type PriorityRank, rankOf } from '../jobs/priority.js';
-import { type NodeRegistration } from '../store/membership.js';
 import { DEFAULTS } from './defaults.js';
 import { type LaneSettings, type WorkerSettings } from './worker-settings.js';
 
@@ -177,7 +176,7 @@ function plannedBuckets(lane: string, buckets: LaneSettings['buckets']): readonl
 /** The priorities that a node has switched off, by lane. */
 export function disabledPriorities(
   lanes: readonly Pick<ServedLane, 'lane' | 'buckets'>[],
-): NonNullable<NodeRegistration['disabled']> {
+): Readonly<Record<string, readonly PriorityRank[]>> {
   const disabled: Record<string, readonly PriorityRank[]> = {};
   for (const { lane, buckets } of lanes) {
     if (typeof buckets === 'number') continue;

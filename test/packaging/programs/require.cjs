@@ -3,7 +3,10 @@ const ratchet = require('nestjs-ratchet');
 const classes = require('nestjs-ratchet/class-validator');
 const embedded = require('nestjs-ratchet/embedded');
 const health = require('nestjs-ratchet/health');
+const memory = require('nestjs-ratchet/memory');
 const metrics = require('nestjs-ratchet/metrics');
+const postgres = require('nestjs-ratchet/postgres');
+const store = require('nestjs-ratchet/store');
 const producer = require('nestjs-ratchet/metric-producer');
 const testing = require('nestjs-ratchet/testing');
 const { version } = require('nestjs-ratchet/package.json');
@@ -15,6 +18,9 @@ import('nestjs-ratchet').then((imported) => {
     classes.classSchema,
     embedded.startEmbeddedPostgres,
     health.RatchetHealthModule,
+    memory.memoryStore,
+    postgres.postgresStore,
+    store.StoreError,
     metrics.RatchetMetricsModule,
     producer.RatchetMetricProducer,
     testing.RatchetTestingModule,
