@@ -382,7 +382,7 @@ export function recurringScheduler(
   handlers: HandlerRegistry,
   results: ResultWaiter,
   { recurringTimeZone: timeZone }: ResolvedOptions,
-  intake: Intake | undefined,
+  intake?: Intake,
 ): RecurringScheduler {
   return new RecurringScheduler({
     store,

@@ -44,6 +44,20 @@ class RatchetBootModule implements OnApplicationBootstrap, OnModuleDestroy {
   }
 }
 
+/** What an app can inject. */
+export const CORE_EXPORTS = [
+  JobScheduler,
+  RecurringScheduler,
+  RatchetBuckets,
+  RatchetLimits,
+  Operator,
+  RatchetEvents,
+  RatchetMonitor,
+  RatchetStatistics,
+  RatchetRuntime,
+  ...Object.values(PORT_TOKENS),
+];
+
 /**
  * Holds the engine's providers. Not global, so that Nest stops it by its place in the graph, before the database of a
  * TypeOrmModule that was imported later. Users import `RatchetModule`, which imports and exports it.
@@ -66,18 +80,7 @@ export class RatchetCoreModule {
         ...(extras.extraProviders ?? []),
         ...engineProviders(extras, RatchetCoreModule),
       ],
-      exports: [
-        JobScheduler,
-        RecurringScheduler,
-        RatchetBuckets,
-        RatchetLimits,
-        Operator,
-        RatchetEvents,
-        RatchetMonitor,
-        RatchetStatistics,
-        RatchetRuntime,
-        ...Object.values(PORT_TOKENS),
-      ],
+      exports: [...CORE_EXPORTS],
     };
   }
 }

@@ -1,13 +1,12 @@
-/** The runtime and the result waiter of an application under test, with or without a database. */
+/** The runtime of an application under test, with or without a database. */
 
 import { DebugPoints } from '../events/engine-events.js';
-import { ResultWaiter, type ResultWaiterParts } from '../client/results/result-waiter.js';
 import { SystemClock } from '../support/timing/clock.js';
 import { RatchetRuntime, type WorkerParts } from '../worker/runtime.js';
 import { type RatchetTester } from './ratchet-tester.js';
 
 /** A runtime without a worker makes no node, and its clock only bounds the shutdown, in real time. */
-export type ManualRuntimeParts = Omit<WorkerParts, 'createNode' | 'clock' | 'debug'>;
+type ManualRuntimeParts = Omit<WorkerParts, 'createNode' | 'clock' | 'debug'>;
 
 /** The runtime of an application under test: it starts nothing, and its jobs run when the tester says so. */
 export class ManualRuntime extends RatchetRuntime {
@@ -44,12 +43,4 @@ export class ManualRuntime extends RatchetRuntime {
     await this.tester.close();
     await super.close();
   }
-}
-
-/**
- * For an application under test, whose clock stands still: timeouts of `result()` pass when the tester moves it, and ends are
- * noticed all the same.
- */
-export function testResults(parts: Omit<ResultWaiterParts, 'pacing'>): ResultWaiter {
-  return new ResultWaiter({ ...parts, pacing: new SystemClock() });
 }

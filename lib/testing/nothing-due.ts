@@ -5,7 +5,7 @@ import { TIME_UNITS } from '../support/input/values.js';
 import { type HandlerRegistry } from '../jobs/handler-registry.js';
 import { LIVE_STATUSES } from '../jobs/job-status.js';
 import { type JobView, type StepWait, type WaitingForLimit } from '../store/job-store.js';
-import { type Others } from './job-source.js';
+import { type Others } from './shared-store.js';
 import { NothingDueError } from './testing-errors.js';
 
 /** What decides whether a job can be run now. */
@@ -70,7 +70,7 @@ export function nothingDue(
   jobs: readonly JobView[],
   facts: RunnerFacts,
   name: string | undefined,
-  { takers, found }: Others,
+  { takers, found }: Others = { takers: new Map(), found: [] },
 ): NothingDueError {
   const live = jobs.filter(({ status }) => LIVE_STATUSES.some((one) => one === status));
   const lines = live.map(

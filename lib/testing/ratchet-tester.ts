@@ -2,11 +2,8 @@ import { defined } from '../support/collections/defined.js';
 import { accept, type InputRefusal, readInput } from '../support/input/reader.js';
 import { type Duration } from '../support/input/values.js';
 import { type JobDefinition } from '../jobs/job-definition.js';
-import { lanesOfNode } from '../settings/lanes.js';
 import { jobInfo } from '../client/job-finder.js';
-import { type HandlerFilter } from '../store/job-store.js';
 import { RatchetRuntime } from '../worker/runtime.js';
-import { type ClaimRequest } from './job-source.js';
 import { isToRun, nothingDue, obstacleOf, type RunnerFacts } from './nothing-due.js';
 import {
   type EnqueuedJob,
@@ -51,7 +48,7 @@ export interface DrainJobsOptions {
 
 /**
  * Runs the jobs of an application under test: one at a time, and only when it is told to. The same for
- * `RatchetTestingModule` (a list of jobs, no database) and `manualRatchet` (the app's real database).
+ * `RatchetTestingModule` (jobs in memory, no database) and `manualRatchet` (the app's real database).
  *
  * The executor, the payload codec and the retry policy are the engine's own. Timeouts and delays pass when
  * {@link RatchetTester.advance} moves the clock. Lanes do not run side by side: the default lane goes first, then the
@@ -85,7 +82,7 @@ export class RatchetTester {
       // By `RecurringScheduler`. Where the database fails, the test hears it from its next call.
       parts.events.on(
         'schedule_used',
-        () => void this.#turn(() => parts.source.holdSchedules(this.#served())).catch(() => {}),
+        () => void this.#turn(() => parts.source.holdSchedules()).catch(() => {}),
       ),
     ];
   }
@@ -142,7 +139,7 @@ export class RatchetTester {
     if (started.ran) return (await started.ran) as RanJob<In, Result>;
     const { source } = this.#parts;
     const jobs = await source.jobs();
-    throw nothingDue(jobs, await this.#facts(), definition?.name, await source.others(jobs));
+    throw nothingDue(jobs, await this.#facts(), definition?.name, await source.shared?.others(jobs));
   }
 
   /**
@@ -233,7 +230,7 @@ export class RatchetTester {
 
   /** The time by which jobs are due: it moves with {@link RatchetTester.advance}; on a database it also passes. */
   async now(): Promise<Date> {
-    return this.#parts.source.now();
+    return this.#parts.source.store.jobs.now();
   }
 
   /**
@@ -253,7 +250,7 @@ export class RatchetTester {
 
   /** Brings the annotated schedules of the application to where its schedules are. `app.init()` calls it. */
   async register(): Promise<void> {
-    await this.#turn(() => this.#schedules.register());
+    await this.#turn(() => this.#parts.source.register());
   }
 
   /** Gives back what still runs and aborts it. `app.close()` calls it. */
@@ -273,7 +270,7 @@ export class RatchetTester {
     return this.#turn(async () => {
       await this.#schedules.promote();
       for (let isSwept = false; ;) {
-        const { job, nextDueInMs } = await this.#parts.source.claim(this.#served(name));
+        const { job, nextDueInMs } = await this.#parts.source.claim(name);
         if (!job && !isSwept && (await this.#parts.steps?.sweep())) {
           isSwept = true;
           continue;
@@ -288,32 +285,13 @@ export class RatchetTester {
     });
   }
 
-  #served(name?: string): ClaimRequest {
-    const { handlers: registry } = this.#parts;
-    const ofNode = registry.schedules().flatMap(({ jobName }) => registry.find(jobName) ?? []);
-    const names = new Map(
-      [...registry.all(), ...ofNode].map(({ definition }) => [definition.name, definition]),
-    );
-    const handlers: HandlerFilter[] = [...names.values()]
-      .map(({ name: known, version }) => ({ name: known, version }))
-      .filter((handler) => name === undefined || handler.name === name);
-    return { lanes: this.#lanes(), handlers };
-  }
-
-  #lanes(): string[] {
-    const { handlers, settings } = this.#parts;
-    // Those of scope `node` have no lane to be served in, and here their runs are jobs as well.
-    const ofNode = handlers.schedules().map(({ spec }) => spec.template.lane);
-    return lanesOfNode(settings, [...handlers.lanes(), ...ofNode]).map(({ lane }) => lane);
-  }
-
   async #isAnyDue(): Promise<boolean> {
     const facts = await this.#facts();
     return (await this.#parts.source.jobs()).some((job) => obstacleOf(job, facts) === undefined);
   }
 
   async #facts(): Promise<RunnerFacts> {
-    return { now: await this.now(), lanes: this.#lanes(), handlers: this.#parts.handlers };
+    return { now: await this.now(), lanes: this.#parts.source.lanes, handlers: this.#parts.handlers };
   }
 
   /** From occurrence to occurrence of recurring schedules. */
@@ -333,7 +311,7 @@ export class RatchetTester {
   async #move(ms: number): Promise<void> {
     await eventLoopTurns();
     await this.#turn(async () => {
-      await this.#parts.source.travel(ms);
+      await this.#parts.source.shared?.travel(ms);
       this.#parts.clock.advance(ms);
     });
     await eventLoopTurns();
@@ -345,8 +323,8 @@ export class RatchetTester {
 
   #scheduleTurn<T>(work: () => Promise<T>): Promise<T> {
     return this.#turn(async () => {
-      await this.#schedules.register();
-      await this.#parts.source.holdSchedules(this.#served());
+      await this.#parts.source.register();
+      await this.#parts.source.holdSchedules();
       return work();
     });
   }
@@ -356,8 +334,8 @@ export class RatchetTester {
     const { results, steps } = this.#parts;
     const watched = async (): Promise<T> => {
       await steps?.whenIdle();
-      await results?.catchUp();
-      return work().finally(() => results?.catchUp());
+      await results.catchUp();
+      return work().finally(() => results.catchUp());
     };
     const turn = this.#tail.then(watched, watched);
     this.#tail = turn;

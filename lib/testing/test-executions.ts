@@ -12,9 +12,11 @@ import { ownVersion } from '../jobs/steps.js';
 import { coversLimits, turnsOfStored } from '../jobs/turns.js';
 import { type EngineEvents } from '../events/engine-events.js';
 import { type WorkerSettings } from '../settings/worker-settings.js';
+import { type Intake } from '../client/intake/intake.js';
 import { type JobInfo } from '../client/job-finder.js';
 import { type ResultWaiter } from '../client/results/result-waiter.js';
 import { type ClaimedJob, type Settlement } from '../store/job-store.js';
+import { type ScheduleStore } from '../store/schedule-store.js';
 import { realTime, within } from '../support/timing/clock.js';
 import { Executor, type RunningExecution } from '../worker/execution/execution.js';
 import { type HandlerTransactions } from '../worker/execution/handler-transactions.js';
@@ -71,12 +73,15 @@ export interface RatchetTesterParts {
   readonly handlers: HandlerRegistry;
   readonly retryPolicy: RetryPolicy;
   readonly children: ChildIntake;
+  readonly intake: Pick<Intake, 'submit'>;
+  /** Undefined: the store knows no schedules. */
+  readonly schedules: ScheduleStore | undefined;
   /** Undefined: there is no database. */
-  readonly transactions?: HandlerTransactions;
+  readonly transactions: HandlerTransactions | undefined;
   /** Undefined: the store knows no steps. */
-  readonly steps?: TestSteps | undefined;
-  readonly logs?: LogKeeper;
-  readonly results?: Pick<ResultWaiter, 'catchUp'>;
+  readonly steps: TestSteps | undefined;
+  readonly logs: LogKeeper;
+  readonly results: Pick<ResultWaiter, 'catchUp'>;
   readonly messages: ClusterMessages;
   readonly events: EngineEvents;
   /** The node that events name. */
@@ -177,8 +182,8 @@ export class TestExecutions {
       events: this.parts.events,
       transactions: transactions ?? noTransactions,
       steps: this.parts.steps?.node,
-      outages: source.outages,
-      holdLimit: (name, key, forMs) => this.turn(() => source.holdLimit(name, key, forMs)),
+      outages: source.store.queue.features?.outages,
+      holdLimit: (name, key, forMs) => this.turn(async () => source.store.limits?.hold(name, key, forMs)),
     });
     tellStarted(this.parts.events, job, job.waitedMs, this.#holder);
     const execution = executor.start(job, progressed);
@@ -294,11 +299,12 @@ export class TestExecutions {
   async #ended(execution: RunningExecution): Promise<void> {
     const late = await execution.ended;
     const { job } = execution;
+    const { store } = this.parts.source;
     this.#running.delete(keyOf(job.id, job.claimSeq));
     // The source may be closed by now, and then nobody asks.
     if (this.#keeping.delete(job))
-      await this.turn(() => this.parts.source.releasePermits(job)).catch(() => undefined);
-    if (late) await this.turn(() => this.parts.source.late(late)).catch(() => undefined);
+      await this.turn(async () => store.limits?.releasePermits([job])).catch(() => undefined);
+    if (late) await this.turn(() => store.queue.recordLate(late)).catch(() => undefined);
   }
 
   #tellEnd(job: ClaimedJob, settlement: Settlement, tookMs: number | undefined, beginsUndo = false): void {

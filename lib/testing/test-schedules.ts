@@ -1,11 +1,8 @@
 import { uuidv7 } from 'uuidv7';
-import { type ClusterMessages } from '../cluster/cluster-messages.js';
 import { defined } from '../support/collections/defined.js';
 import { RecurringScheduleNotFoundError } from '../errors/recurring-errors.js';
 import { nearest } from '../errors/wording.js';
-import { type HandlerRegistry } from '../jobs/handler-registry.js';
 import { type Recurrence, recurrenceMetadata } from '../jobs/recurrence.js';
-import { type EngineEvents } from '../events/engine-events.js';
 import { jitterOf } from '../schedules/occurrence-planner.js';
 import { OccurrenceReport } from '../schedules/schedule-reports.js';
 import { RuleCache } from '../schedules/time/recurrence-rule.js';
@@ -16,18 +13,10 @@ import {
   type ScheduleRow,
   type ScheduleStore,
 } from '../store/schedule-store.js';
-import { type JobSource } from './job-source.js';
+import { type RatchetTesterParts } from './test-executions.js';
 
 /** A schedule that is due at some time. */
 type Timed = ScheduleRow & { readonly nextAt: Date };
-
-export interface TestSchedulesParts {
-  readonly source: JobSource;
-  readonly handlers: HandlerRegistry;
-  readonly messages: ClusterMessages;
-  readonly events: EngineEvents;
-  readonly settings: { readonly serveLanes?: readonly string[] };
-}
 
 /** Runs of one firing; what is due beyond them is of the next. */
 const MOST_RUNS = 1_000;
@@ -40,29 +29,21 @@ const IF_BUSY = { allow: 'run', queue: 'wait', skip: 'skip' } as const;
  * time, so that none is ever missed. What other applications have left in a database that is shared stays as it is.
  */
 export class TestSchedules {
-  readonly #parts: TestSchedulesParts;
+  readonly #parts: RatchetTesterParts;
   readonly #rules = new RuleCache();
   readonly #report: OccurrenceReport;
   #hasFired = false;
-  #registering: Promise<void> | undefined;
 
-  constructor(parts: TestSchedulesParts) {
+  constructor(parts: RatchetTesterParts) {
     this.#parts = parts;
     this.#report = new OccurrenceReport(parts);
     parts.events.on('schedule_fired', () => (this.#hasFired = true));
   }
 
-  /** Annotated ones, as a node does when it starts. Once. */
-  register(): Promise<void> {
-    this.#registering ??= this.#parts.source.register();
-    return this.#registering;
-  }
-
   /** Fires what is due, and says how long it is until something else is; undefined: nothing will be. */
   async look(): Promise<{ readonly fired: boolean; readonly nextInMs?: number }> {
-    const { schedules: store } = this.#parts.source;
+    const { schedules: store } = this.#parts;
     if (!store) return { fired: false };
-    await this.register();
     for (let fired = false; ; fired = true) {
       const { now, schedules } = await this.#own(store);
       const due = schedules.filter(({ nextAt }) => nextAt <= now);
@@ -85,16 +66,14 @@ export class TestSchedules {
   /** Occurrences that waited for a job that has ended by now become jobs. */
   async promote(): Promise<void> {
     const jobs = this.#waits
-      ? await this.#parts.source.schedules?.promote(LIMIT, (held) => this.#report.held(held))
+      ? await this.#parts.schedules?.promote(LIMIT, (held) => this.#report.held(held))
       : [];
     if (jobs) this.#report.fired(jobs);
   }
 
   /** An occurrence now, whatever the plan says. Returns the id of its job. */
   async fire(id: string, said: Partial<Omit<Recurrence, 'scheduleId'>>): Promise<string> {
-    const { source } = this.#parts;
-    const { schedules: store } = source;
-    await this.register();
+    const { source, schedules: store, intake } = this.#parts;
     const row = (await store?.byIds([id]))?.schedules[0];
     if (!store || !row || row.removedAt) throw await this.#notFound(id);
     this.#parts.events.emit('schedule_used', { scheduleId: id });
@@ -106,10 +85,10 @@ export class TestSchedules {
         return fired.job.jobId;
       }
     }
-    const job = occurrenceJob(row, { previous: row.lastAt, ...said }, await source.now());
+    const job = occurrenceJob(row, { previous: row.lastAt, ...said }, await source.store.jobs.now());
     // A node runs those of scope `node` whatever lanes it serves.
     const lane = (row.scope === 'node' ? this.#parts.settings.serveLanes?.[0] : undefined) ?? job.lane;
-    await source.enqueue({ ...job, lane });
+    await intake.submit(Promise.resolve({ ...job, lane }));
     return job.id;
   }
 
@@ -118,12 +97,13 @@ export class TestSchedules {
    * by this journey's clock, beyond the time of whoever comes after it.
    */
   async #own(store: ScheduleStore): Promise<{ readonly now: Date; readonly schedules: readonly Timed[] }> {
+    const { shared } = this.#parts.source;
     const ids = this.#parts.handlers.schedules().map(({ spec }) => spec.id);
     const { now, schedules } = await store.byIds(ids);
     const own = schedules.filter(({ origin }) => origin === 'annotation');
     for (let after: string | undefined; ;) {
       const page = await store.list({ after, limit: LIMIT, origin: 'api' });
-      own.push(...page.filter(({ id }) => this.#parts.source.firesFrom(id)));
+      own.push(...page.filter(({ id }) => !shared || shared.firesFrom(id)));
       after = page.at(-1)?.id;
       if (page.length < LIMIT) break;
     }
@@ -135,7 +115,7 @@ export class TestSchedules {
     const rule = this.#rules.of(schedule);
     const runs: PlannedRun[] = [];
     // What has come due since an earlier run of the tests is passed over.
-    const from = this.#parts.source.firesFrom(id) ?? nextAt;
+    const from = this.#parts.source.shared?.firesFrom(id) ?? nextAt;
     let at = nextAt < from ? rule.next(from, anchor) : this.#rules.dueAt(schedule, nextAt);
     while (at && at <= now && runs.length < MOST_RUNS) {
       const delayMs = jitterOf(id, at, jitterMs);
@@ -155,8 +135,8 @@ export class TestSchedules {
   }
 
   async #notFound(id: string): Promise<RecurringScheduleNotFoundError> {
-    const { source, handlers } = this.#parts;
-    const rows = (await source.schedules?.list({ limit: MOST_RUNS })) ?? [];
+    const { schedules, handlers } = this.#parts;
+    const rows = (await schedules?.list({ limit: MOST_RUNS })) ?? [];
     const ids = [...rows.map((row) => row.id), ...handlers.schedules().map(({ spec }) => spec.id)];
     return new RecurringScheduleNotFoundError('fire', id, nearest(id, ids));
   }

@@ -15,7 +15,7 @@ export class TestSteps {
   /** @param batches - the ids of those whose closing the waker may not have been told of. */
   constructor(
     private readonly parts: StepParts,
-    private readonly batches: () => Iterable<string> = () => [],
+    private readonly batches: () => Iterable<string>,
   ) {
     this.node = nodeSteps(parts, PACE);
   }

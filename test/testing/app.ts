@@ -1,6 +1,7 @@
 import { type ModuleMetadata } from '@nestjs/common';
 import { Test, type TestingModule } from '@nestjs/testing';
 import { JobScheduler, RatchetModule, type RatchetSettings } from 'nestjs-ratchet';
+import { memoryStore } from 'nestjs-ratchet/memory';
 import { manualRatchet, RatchetTester, RatchetTestingModule } from 'nestjs-ratchet/testing';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 
@@ -69,6 +70,29 @@ export class ListKit extends TestKit {
       imports: [RatchetTestingModule.forRoot(settings)],
       providers,
     }).compile();
+  }
+}
+
+/** Its apps share one store until `clear()`. */
+export class MemoryKit extends TestKit {
+  override readonly name = 'manualRatchet (memory)';
+  #store = memoryStore();
+
+  override open(): Promise<void> {
+    return Promise.resolve();
+  }
+
+  override async clear(): Promise<void> {
+    await super.clear();
+    this.#store = memoryStore();
+  }
+
+  protected override compile(
+    providers: NonNullable<ModuleMetadata['providers']>,
+    settings: Settings,
+  ): Promise<TestingModule> {
+    const ratchet = RatchetModule.forRoot({ store: this.#store, ...settings });
+    return manualRatchet(Test.createTestingModule({ imports: [ratchet], providers })).compile();
   }
 }
 

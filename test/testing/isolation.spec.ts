@@ -4,7 +4,7 @@ import { Test } from '@nestjs/testing';
 import { JobScheduler, RatchetModule, Recurring, RecurringScheduler } from 'nestjs-ratchet';
 import { manualRatchet, RatchetTester } from 'nestjs-ratchet/testing';
 import { Apps, ended } from '../module/app.js';
-import { DatabaseKit, ListKit } from './app.js';
+import { DatabaseKit, ListKit, MemoryKit } from './app.js';
 import { Failures, Family, Greet, Jobs, Script, Slow } from './jobs.js';
 
 const PROVIDERS = [Jobs, Failures, Script];
@@ -171,7 +171,7 @@ describe('manualRatchet on a database that others use too', () => {
   });
 });
 
-describe.each([new ListKit(), new DatabaseKit()])('clear(), with $name', (kit) => {
+describe.each([new ListKit(), new MemoryKit(), new DatabaseKit()])('clear(), with $name', (kit) => {
   beforeAll(() => kit.open());
   afterAll(() => kit.close());
 

@@ -13,7 +13,7 @@ import {
 import { manualRatchet, RatchetTester } from 'nestjs-ratchet/testing';
 import { byKey, type Work } from '../limits/support.js';
 import { deferred } from '../support/engine-node.js';
-import { DatabaseKit, type Kit, ListKit } from './app.js';
+import { DatabaseKit, type Kit, ListKit, MemoryKit } from './app.js';
 import { fail, serviceDown, Stage } from './limited-jobs.js';
 
 const backoff = { type: 'fixed', delay: '1m', jitter: 0 } as const;
@@ -53,7 +53,7 @@ async function boot(kit: Kit, definitions: readonly JobDefinition<Work>[] = ALL)
   return { app, tester, scheduler, stage, enqueue, drain, limits: app.get(RatchetLimits) };
 }
 
-describe.each([new ListKit(), new DatabaseKit()])('limits with $name', (kit) => {
+describe.each([new ListKit(), new MemoryKit(), new DatabaseKit()])('limits with $name', (kit) => {
   beforeAll(() => kit.open());
   afterEach(() => kit.clear());
   afterAll(() => kit.close());

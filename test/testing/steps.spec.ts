@@ -10,7 +10,7 @@ import {
 } from 'nestjs-ratchet';
 import { type DrainJobsOptions } from 'nestjs-ratchet/testing';
 import pg from 'pg';
-import { DatabaseKit, type Kit, ListKit } from './app.js';
+import { DatabaseKit, type Kit, ListKit, MemoryKit } from './app.js';
 
 const backoff = { type: 'fixed', delay: '1m', jitter: 0 } as const;
 const Flow = defineJob('flow', { backoff, maxRetries: 1 });
@@ -67,7 +67,7 @@ const sum: Body = async (ctx) => {
   return total;
 };
 
-describe.each([new ListKit(), new DatabaseKit()])('steps in $name', (kit) => {
+describe.each([new ListKit(), new MemoryKit(), new DatabaseKit()])('steps in $name', (kit) => {
   beforeAll(() => kit.open());
   afterEach(() => kit.clear());
   afterAll(() => kit.close());

@@ -1,5 +1,4 @@
 /** Claims and outcomes in the memory store. A claim reads only the streams that it can run, so it needs no cursors and ignores `floors`. */
-import { setImmediate } from 'node:timers/promises';
 import { PRIORITY_RANKS } from '../../jobs/priority.js';
 import {
   type ClaimedJob,
@@ -28,8 +27,7 @@ export class MemoryQueue implements JobQueue {
   constructor(private readonly session: MemorySession) {}
 
   async exchange(request: ExchangeRequest): Promise<ExchangeAnswer> {
-    // Without this, a worker with a backlog would run on promises alone, and keep timers and requests waiting.
-    await setImmediate();
+    await this.session.yield();
     return this.session.run((now) => {
       const { bucket, check = [] } = request;
       const { cluster } = this.session.data;

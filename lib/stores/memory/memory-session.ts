@@ -1,4 +1,5 @@
 /** What the parts of the memory store work on: the data of a schema, which apps share, and the session of one app. */
+import { setImmediate } from 'node:timers/promises';
 import { StoreClosedError } from '../../errors/store-errors.js';
 import { type LoggedAction } from '../../store/action-log.js';
 import { type JobView } from '../../store/job-control.js';
@@ -44,6 +45,7 @@ export class MemorySession {
     readonly data: MemoryData,
     private readonly clock: Pick<Clock, 'now'>,
     readonly context: StoreContext,
+    private readonly yields: boolean,
   ) {}
 
   get now(): Date {
@@ -56,6 +58,11 @@ export class MemorySession {
       if (this.#isClosed) throw new StoreClosedError();
       resolve(work((this.data.now = this.now)));
     });
+  }
+
+  /** Gives the event loop a turn. Otherwise a worker with a backlog would run on promises alone, and keep timers and requests waiting. */
+  async yield(): Promise<void> {
+    if (this.yields) await setImmediate();
   }
 
   close(): Promise<void> {

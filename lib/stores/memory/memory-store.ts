@@ -12,6 +12,7 @@ import { MemoryQueue } from './memory-queue.js';
 import { MemoryReasons } from './memory-reasons.js';
 import { MemoryData, MemorySession } from './memory-session.js';
 import { MemoryStatistics } from './memory-statistics.js';
+import { memoryTestSupport } from './memory-test-support.js';
 import { MemorySchedules } from './schedules/memory-schedules.js';
 import { MemorySteps } from './steps/memory-steps.js';
 import { MemoryWaitGraph } from './steps/memory-wait-graph.js';
@@ -22,12 +23,16 @@ const realNowMs = Date.now;
 export class MemoryStore implements Store {
   readonly #schemas = new Map<string, MemoryData>();
 
-  constructor(private readonly clock: Pick<Clock, 'now'> = { now: () => new Date(realNowMs()) }) {}
+  /** @param options - `yields: false` is for the test kit, whose jobs start within the turn of the event loop that asks for them. */
+  constructor(
+    private readonly clock: Pick<Clock, 'now'> = { now: () => new Date(realNowMs()) },
+    private readonly options = { yields: true },
+  ) {}
 
   connect(context: StoreContext): StoreConnection {
     const data = this.#schemas.get(context.schema) ?? new MemoryData();
     this.#schemas.set(context.schema, data);
-    const session = new MemorySession(data, this.clock, context);
+    const session = new MemorySession(data, this.clock, context, this.options.yields);
     const jobs = new MemoryJobRecords(session);
     const limits = new MemoryLimits(session);
     const waitGraph = new MemoryWaitGraph(session);
@@ -47,6 +52,7 @@ export class MemoryStore implements Store {
       statistics,
       tallies: statistics,
       reasons: new MemoryReasons(session, waitGraph, limits),
+      testing: memoryTestSupport(session),
       open: () => Promise.resolve(),
       close: () => session.close(),
       coordinator: () => new MemoryCoordinator(data.listeners),

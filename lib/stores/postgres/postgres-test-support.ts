@@ -41,7 +41,7 @@ export function postgresTestSupport(jobStore: PostgresJobStore, graceMs: number)
 }
 
 /** `$1` ids, or null for all jobs: leaves nothing of them, of their children, of their keys and of their steps. */
-export const eraseJobs: MakeStatement = (schema) => {
+const eraseJobs: MakeStatement = (schema) => {
   const erase = (table: string, id: string): string =>
     `delete from ${schema}.${table} where $1::uuid[] is null or ${id} in (select id from family)`;
   return {
@@ -67,19 +67,19 @@ const isSignalOf = (list: string): string =>
   `(name, key, id) in (select * from json_to_recordset(${list}::json) as g (name text, key text, id text))`;
 
 /** `$1` whether all go; else `$2` signals and `$3` ids of batches. */
-export const eraseSent: MakeStatement = (schema) => ({
+const eraseSent: MakeStatement = (schema) => ({
   text: `
 with signals as (delete from ${schema}.signal where $1::boolean or ${isSignalOf('$2')})
 delete from ${schema}.batch where $1::boolean or id = any ($3::uuid[])`,
 });
 
 /** `$1` signals: those that lie in the future were sent now. */
-export const rewindSignals: MakeStatement = (schema) => ({
+const rewindSignals: MakeStatement = (schema) => ({
   text: `update ${schema}.signal set at = now() where at > now() and ${isSignalOf('$1')}`,
 });
 
 /** `$1` turns, or null for all: forgets their starts and holds, and has the lines looked at again that rest until those are over. */
-export const eraseRates: MakeStatement = (schema) => ({
+const eraseRates: MakeStatement = (schema) => ({
   text: `
 with starts as (delete from ${schema}.limit_start where $1::text[] is null or turn = any ($1::text[]) returning 1),
 holds as (delete from ${schema}.limit_hold where $1::text[] is null or turn = any ($1::text[]) returning 1)
@@ -87,7 +87,7 @@ insert into ${schema}.line_change (line) select null where exists (select from s
 });
 
 /** `$1` offset, `$2` job, `$3` claim, `$4` bucket, `$5` turns, `$6` rate turns, `$7` for how many ms. */
-export const keepPermits: MakeStatement = (schema) => ({
+const keepPermits: MakeStatement = (schema) => ({
   text: `
 insert into ${schema}.kept_permit (job_id, claim_seq, bucket, turns, rate_turns, until)
 values ($2::uuid, $3::bigint, $4::uuid, $5::text[], $6::text[], ${storeClock('$1')} + $7::float8 * interval '1 millisecond')
@@ -100,7 +100,7 @@ const liveNodes = (schema: string): string => `
    where heartbeat_at > now() - greatest(grace_ms, $1::float8) * interval '1 millisecond'`;
 
 /** `$1` grace, `$2` node, `$3` the schedules that it uses. Returns another live node that has one of them. */
-export const holdSchedules: MakeStatement = (schema) => ({
+const holdSchedules: MakeStatement = (schema) => ({
   text: `
 with held as (update ${schema}.node set schedules = $3::text[], heartbeat_at = now() where id = $2 and grace_ms = 0)
 select n.id as node, s.id as schedule from (${liveNodes(schema)}) n join unnest($3::text[]) s (id) on s.id = any (n.schedules)
@@ -111,7 +111,7 @@ select n.id as node, s.id as schedule from (${liveNodes(schema)}) n join unnest(
  * `$1` grace, `$2` plans as JSON, `$3` the caller's jobs: undoes time travel, of schedules that no tester holds. Their real past stays.
  * Returns their live jobs that are the caller's or come of time travel, to be erased: never one that a live node runs.
  */
-export const rewindSchedules: MakeStatement = (schema) => ({
+const rewindSchedules: MakeStatement = (schema) => ({
   text: `
 with live as (${liveNodes(schema)}),
 plan as (

@@ -1,5 +1,4 @@
 /** The limits of the memory store, as workers and `RatchetLimits` use them. All counts are exact. */
-import { setImmediate } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
 import { type Turn } from '../../../jobs/turns.js';
 import { type ClaimRef } from '../../../store/exchange.js';
@@ -30,8 +29,7 @@ export class MemoryLimits extends LimitStore {
   }
 
   override async admit(request: AdmissionRequest): Promise<AdmissionAnswer> {
-    // Without this, a worker with a backlog would run on promises alone, and keep timers and requests waiting.
-    await setImmediate();
+    await this.session.yield();
     return this.session.run((now) => admit(this.session.data, request, now));
   }
 

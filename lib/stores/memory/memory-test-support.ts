@@ -1,0 +1,101 @@
+/** `TestSupport` in memory. It goes by the time without the session's offset: whatever is later than that comes of time travel. */
+import { parentIdOf } from '../../store/rules/claims.js';
+import { type TestSupport, type TestTraces } from '../../store/test-support.js';
+import { ageMs, type MemoryNode } from './cluster-table.js';
+import { turnId } from './limits/key-queues.js';
+import { type MemoryData, type MemorySession } from './memory-session.js';
+import { identityOf } from './steps/step-table.js';
+
+export function memoryTestSupport(session: MemorySession): TestSupport {
+  const { data } = session;
+  const run = <Answer>(work: (now: Date) => Answer): Promise<Answer> =>
+    session.run((travelled) => work(new Date(travelled.getTime() - session.offsetMs)));
+  const isTester = ({ registration }: MemoryNode): boolean => !registration.graceMs;
+  const liveNodes = (now: Date): MemoryNode[] =>
+    [...data.cluster.nodes.values()].filter(
+      ({ heartbeatAt, registration: { graceMs = 0 } }) =>
+        ageMs(heartbeatAt, now) < Math.max(graceMs, session.context.graceMs),
+    );
+  return {
+    erase: (traces) => run(() => erase(data, traces)),
+    keepPermits: ({ id, claimSeq, turns = [] }, bucketId, forMs) =>
+      session.run((now) => {
+        const kept = data.limits.stillKept(now);
+        if (kept.some((one) => one.id === id && one.claimSeq === claimSeq)) return;
+        data.limits.kept = [
+          ...kept,
+          { id, claimSeq, turns, bucketId, until: new Date(now.getTime() + forMs) },
+        ];
+      }),
+    rewindSignals: (signals) =>
+      run((now) => {
+        const identities = new Set(signals.map(identityOf));
+        const sent = [...data.steps.signals.values()]
+          .flat()
+          .filter(({ identity }) => identities.has(identity));
+        for (const moment of sent.flatMap((signal) => [signal, signal.first]))
+          if (moment.at > now.getTime()) Object.assign(moment, { at: now.getTime() });
+      }),
+    holdSchedules: (ref, ids) =>
+      run((now) => {
+        const own = data.cluster.node(ref);
+        if (own)
+          Object.assign(own, { heartbeatAt: now, registration: { ...own.registration, schedules: ids } });
+        for (const { id: nodeId, registration } of liveNodes(now)) {
+          const scheduleId = registration.schedules?.find((id) => ids.includes(id));
+          if (scheduleId !== undefined && nodeId !== ref.id) return { nodeId, scheduleId };
+        }
+        return undefined;
+      }),
+    rewindSchedules: (plans, ownJobIds) =>
+      run((now) => {
+        const live = liveNodes(now);
+        for (const { id, nextAt } of plans) {
+          const schedule = data.schedules.byId.get(id);
+          if (!schedule) continue;
+          const isFree = !live.some((node) => isTester(node) && node.registration.schedules?.includes(id));
+          const left = [...data.schedules.liveJobs(schedule)]
+            .filter((job) => ownJobIds.includes(job.id) || (isFree && job.createdAt > now))
+            .filter(
+              ({ state }) => state.status !== 'running' || !live.some((node) => node.id === state.node),
+            );
+          erase(data, { jobIds: left.map((job) => job.id) });
+          if (!isFree) continue;
+          const { occurrences, waiting } = schedule;
+          for (const [atMs, { decidedAt }] of occurrences) if (decidedAt > now) occurrences.delete(atMs);
+          waiting.splice(0, Infinity, ...waiting.filter(({ at }) => occurrences.has(at.getTime())));
+          if (nextAt && schedule.nextAt && schedule.nextAt > nextAt) schedule.nextAt = nextAt;
+          if (!schedule.lastAt || schedule.lastAt <= now) continue;
+          const ranMs = [...occurrences].filter(
+            ([atMs, one]) => one.outcome === 'enqueued' && atMs <= now.getTime(),
+          );
+          schedule.lastAt = ranMs.sort(([one], [other]) => one - other).at(-1)?.[1].scheduledFor;
+        }
+      }),
+  };
+}
+
+function erase({ jobs, steps, batches, limits }: MemoryData, traces: Partial<TestTraces> | 'all'): void {
+  const all = traces === 'all';
+  const { jobIds = [], signals = [], batchIds = [], limitKeys = [] } = all ? {} : traces;
+  const family = new Set(jobIds);
+  const isMeant = (jobId = ''): boolean => all || family.has(jobId);
+  for (let known = 0; known < family.size;) {
+    known = family.size;
+    for (const { job } of jobs.all) if (isMeant(parentIdOf(job))) family.add(job.id);
+  }
+  for (const job of [...jobs.all]) if (isMeant(job.id)) jobs.delete(job);
+  for (const [key, { id }] of jobs.idempotencyKeys) if (isMeant(id)) jobs.idempotencyKeys.delete(key);
+  for (const [id, { state }] of batches.byId) {
+    if (!isMeant(state.parentId) && !batchIds.includes(id)) continue;
+    batches.byId.delete(id);
+    batches.openIds.delete(id);
+  }
+  const identities = new Set(signals.map(identityOf));
+  steps.deleteSignals(({ identity }) => all || identities.has(identity));
+  limits.kept = limits.kept.filter(({ id }) => !isMeant(id));
+  const turns = new Set(limitKeys.map(({ limit, key }) => turnId(limit, key)));
+  for (const byTurn of [limits.starts, limits.holdsMs])
+    for (const turn of byTurn.keys()) if (all || turns.has(turn)) byTurn.delete(turn);
+  limits.queues.relistAll();
+}
