@@ -21,7 +21,7 @@ import { deferred, holdAt } from '../support/engine-node.js';
 import { connectionOf, HandlerApps } from '../support/handler-app.js';
 import { pollOption } from '../support/poll.js';
 import { newJob } from '../support/store.js';
-import { itWithTransactions } from '../support/test-store.js';
+import { itWithTransactions, STORE_ENTRY } from '../support/test-store.js';
 import { LIVE, OtherProcess } from './other-process.js';
 
 const Work = defineJob<unknown>('work');
@@ -209,12 +209,12 @@ describe('a job is not born claimed', () => {
       ['work', 1, { idempotencyKey: 'a' }],
       ['work', 1, { delay: '1h' }],
       ['work', 1, { runAt: new Date(Date.now() + 3_600_000) }],
-      ['work', 'x'.repeat(200_000), {}],
       ['work', 1, { durability: 'buffered' }],
       ['work', 1, { version: 2 }],
       ['unknown', 1, {}],
       ['work', 1, { lane: 'elsewhere' }],
     ];
+    if (STORE_ENTRY.boundsPayloads) cases.push(['work', 'x'.repeat(200_000), {}]);
     for (const [name, payload, options] of cases) {
       const job = await scheduler.enqueueNamed(name, payload, options);
       await job.saved;

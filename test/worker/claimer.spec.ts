@@ -8,8 +8,11 @@ import { newJob } from '../support/store.js';
 import { deferred, holdAt } from '../support/engine-node.js';
 import { claimingAhead, many, StoppedClock } from './pace-fixture.js';
 import { pollEvery } from '../support/poll.js';
+import { STORE_ENTRY } from '../support/test-store.js';
 import { WorkerFixture } from './worker-fixture.js';
 import { ENDED } from './other-process.js';
+
+const itWithBoundedAnswers = STORE_ENTRY.boundsPayloads ? it : it.skip;
 
 /** Breaks once, when a test says so. */
 class BrittleClock extends SystemClock {
@@ -125,30 +128,35 @@ describe('the claimer', () => {
     await settled;
   });
 
-  it('large payloads come in several answers, one right after the other, and wait for no poll', async () => {
-    const beganMs = performance.now();
-    const ran = new Set<unknown>();
-    const one = await fixture.node({
-      settings: { ...settings, concurrency: 1_000 },
-      handlers: { work: (payload) => void ran.add((payload as { n: number }).n) },
-    });
-    const jobs = 40;
-    const filling = Array.from({ length: 30_000 }, (_, n) => Math.sin(n));
-    for (let n = 0; n < jobs; n += 1) {
-      await one.jobs.insert([newJob({ name: 'work', payload: JSON.stringify({ n, filling }) })]);
-    }
-    const claims: number[] = [];
-    one.events.on('turn', ({ claimed }) => {
-      if (claimed > 0) claims.push(claimed);
-    });
-    const settled = one.count('settled', jobs);
-    await one.runtime.start();
-    await settled;
-    expect(ran.size).toBe(jobs);
-    expect(claims.length).toBeGreaterThan(1);
-    // One look a second, however many claims.
-    expect(one.faults.calls('foreign')).toBeLessThanOrEqual(Math.ceil((performance.now() - beganMs) / 1_000));
-  });
+  itWithBoundedAnswers(
+    'large payloads come in several answers, one right after the other, and wait for no poll',
+    async () => {
+      const beganMs = performance.now();
+      const ran = new Set<unknown>();
+      const one = await fixture.node({
+        settings: { ...settings, concurrency: 1_000 },
+        handlers: { work: (payload) => void ran.add((payload as { n: number }).n) },
+      });
+      const jobs = 40;
+      const filling = Array.from({ length: 30_000 }, (_, n) => Math.sin(n));
+      for (let n = 0; n < jobs; n += 1) {
+        await one.jobs.insert([newJob({ name: 'work', payload: JSON.stringify({ n, filling }) })]);
+      }
+      const claims: number[] = [];
+      one.events.on('turn', ({ claimed }) => {
+        if (claimed > 0) claims.push(claimed);
+      });
+      const settled = one.count('settled', jobs);
+      await one.runtime.start();
+      await settled;
+      expect(ran.size).toBe(jobs);
+      expect(claims.length).toBeGreaterThan(1);
+      // One look a second, however many claims.
+      expect(one.faults.calls('foreign')).toBeLessThanOrEqual(
+        Math.ceil((performance.now() - beganMs) / 1_000),
+      );
+    },
+  );
 
   it('thousands of free slots are filled by claims of a bounded size', async () => {
     const one = await fixture.node({

@@ -86,6 +86,8 @@ describe('the life of a node', () => {
     const bucket = await one.nodes.openBucket(earlier, 'elsewhere');
     await one.jobs.insert([newJob({ lane: 'elsewhere' }), newJob({ lane: 'elsewhere' })]);
     expect((await one.queue.exchange(turn(bucket, { want: 0, wantAhead: 2 }))).claimed).toHaveLength(2);
+    // The first heartbeat sees the lost bucket too. On a quick store, its rescue would come first and log another line.
+    one.nodes.rescueLost = () => Promise.resolve({ dead: [], drained: [], faults: [] });
     const rescued = one.events.next('rescued');
     await one.runtime.start();
     expect(await rescued).toMatchObject({ recovered: 0, failed: 0, unbegun: 2 });

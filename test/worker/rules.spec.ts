@@ -3,7 +3,7 @@ import { deferred } from '../support/engine-node.js';
 import { WorkerFixture } from './worker-fixture.js';
 import { ENDED } from './other-process.js';
 
-/** The rules of the exchange that the engine keeps, each by one test (those of the statement are in test/postgres). */
+/** The rules of the exchange that the engine keeps, each by one test (those of the statement, and rules 2 and 7, are in test/postgres). */
 describe('rules of the exchange', () => {
   const fixture = new WorkerFixture();
 

@@ -12,6 +12,7 @@ export const memoryEntry: StoreEntry = {
   name: 'memory',
   hasTransactions: false,
   hasProbe: false,
+  boundsPayloads: false,
   async create() {
     const store = memoryStore();
     const { queue } = await store.connect(standaloneContext());

@@ -14,6 +14,7 @@ export const postgresEntry: StoreEntry = {
   name: 'PostgreSQL',
   hasTransactions: true,
   hasProbe: true,
+  boundsPayloads: true,
   appClients: ['TypeORM 1.x', 'TypeORM 0.3'],
   controlPageSize: CONTROL_CHUNK,
   create: createPostgresStore,

@@ -12,6 +12,8 @@ export interface StoreEntry {
   readonly controlPageSize?: number;
   /** Its queue has `probe`, and starts a claim at the cursors that the worker sends. */
   readonly hasProbe: boolean;
+  /** It puts at most about 8 MB of payloads into one answer, and declines `insertClaimed` for a payload of 200 kB. */
+  readonly boundsPayloads: boolean;
   /** The names of the clients that `appOrm` offers. The tests of a commit run with each of them. */
   readonly appClients?: readonly string[];
   create(): Promise<CreatedStore>;
