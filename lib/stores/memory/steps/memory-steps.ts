@@ -103,14 +103,27 @@ export class MemorySteps extends StepStore {
     );
   }
 
-  override steps(jobId: string): Promise<readonly StepInfo[]> {
-    return this.session.run(() =>
-      [...(this.#data.jobs.get(jobId)?.steps?.stored.values() ?? [])].map(({ record, beganAt, endedAt }) => {
-        const { name, kind, state, error, failures, compensates } = record;
-        const times = { beganAt: new Date(beganAt), endedAt: endedAt && new Date(endedAt) };
-        return { name, kind, state, value: parsed(record.value), error, failures, compensates, ...times };
-      }),
-    );
+  override steps(jobId: string, results = Infinity): Promise<readonly StepInfo[]> {
+    return this.session.run(() => {
+      const all = [...(this.#data.jobs.get(jobId)?.steps?.stored.values() ?? [])];
+      let toLeaveOut = all.filter(({ record }) => record.kind === 'step').length - results;
+      return all.map(
+        ({ record: { name, kind, state, value, error, failures, compensates }, beganAt, endedAt }) => {
+          const isLeftOut = kind === 'step' && (toLeaveOut -= 1) >= 0;
+          const times = { beganAt: new Date(beganAt), endedAt: endedAt && new Date(endedAt) };
+          return {
+            name,
+            kind,
+            state,
+            value: isLeftOut ? undefined : parsed(value),
+            error,
+            failures,
+            compensates,
+            ...times,
+          };
+        },
+      );
+    });
   }
 
   override signal(signal: NewSignal): Promise<void> {
