@@ -29,6 +29,7 @@ import { Executor } from '../../lib/worker/execution/execution.js';
 import { assembleWorker, type WorkerInput } from '../../lib/worker/assemble-worker.js';
 import { AppBoot } from '../../lib/worker/node/app-boot.js';
 import { RatchetRuntime } from '../../lib/worker/runtime.js';
+import { plainExecutorParts } from './executor-parts.js';
 import { faultyStore, type FaultyStore } from './faulty-store.js';
 import { pollEvery } from './poll.js';
 import { createStore, newJob } from './store.js';
@@ -177,8 +178,10 @@ export function createEngineNode(store: StoreConnection, options: EngineNodeOpti
       abandonAll: () => {},
     },
     createBeater: options.parts?.beater ?? (() => Promise.resolve(new MainThreadBeater(store.nodes, clock))),
-    createExecutor: () =>
+    createExecutor: (holdLimit) =>
       new Executor({
+        ...plainExecutorParts(),
+        holdLimit,
         nodeId: 'one',
         settings,
         handlers,

@@ -12,6 +12,7 @@ import { DefaultRetryPolicy } from '../../lib/jobs/retry-policy.js';
 import { type ClaimedJob, type ProgressReport } from '../../lib/store/job-store.js';
 import { Executor, type ExecutorParts, type RunningExecution } from '../../lib/worker/execution/execution.js';
 import { FakeClock } from '../support/fake-clock.js';
+import { plainExecutorParts } from '../support/executor-parts.js';
 
 type Body = (payload: unknown, context: JobContext) => unknown;
 
@@ -122,7 +123,7 @@ export class ExecutorFixture {
       retryPolicy: new DefaultRetryPolicy(() => 0.5),
       clock: this.clock,
       children: this.children,
-
+      ...plainExecutorParts(),
       ...parts,
     });
   }

@@ -49,7 +49,7 @@ export type HoldLimit = (name: string, key: string, forMs: number) => Promise<vo
 interface ContextParts {
   readonly children: ChildIntake;
   readonly nodeId: string;
-  readonly holdLimit?: HoldLimit;
+  readonly holdLimit: HoldLimit;
 }
 
 /** The execution that a context belongs to. */
@@ -229,8 +229,8 @@ export class ExecutionContext
     return {
       hold: (duration, options) => {
         const { call, ...hold } = readHold(turn, turns, duration, options, this.#log, this.#owner);
-        const holding = inOwnContext(() => this.#parts.holdLimit?.(hold.limit, hold.key, hold.forMs));
-        return Promise.resolve(holding).catch((error: unknown) =>
+        const holding = inOwnContext(() => this.#parts.holdLimit(hold.limit, hold.key, hold.forMs));
+        return holding.catch((error: unknown) =>
           this.#log.warn(`${call} was not written, so other jobs go on starting: ${redactedMessage(error)}`),
         );
       },

@@ -4,7 +4,6 @@ import {
   ClaimLostError,
   JobTimeoutError,
   RatchetAbort,
-  TransactionalNeedsDataSourceError,
 } from '../../errors/execution-errors.js';
 import { StepsUnsupportedError } from '../../errors/step-errors.js';
 import { makeDefinition } from '../../jobs/define-job.js';
@@ -62,17 +61,15 @@ export interface ExecutorParts {
   readonly clock: Clock;
   readonly children: ChildIntake;
   readonly nodeId: string;
-  /** Without it no lines are kept. */
-  readonly logs?: Pick<LogKeeper, 'open' | 'deleteAfterSuccess'>;
-  readonly events?: EngineEvents;
+  readonly logs: Pick<LogKeeper, 'open' | 'deleteAfterSuccess'>;
+  readonly events: EngineEvents;
   /** The store keeps count of outages, so that errors with `retryAfter` may snooze. */
   readonly outages?: boolean;
   /** Without it handlers have no steps. */
   readonly steps?: NodeSteps | undefined;
   /** For `ctx.limit()`. */
-  readonly holdLimit?: HoldLimit;
-  /** For transactional handlers; without it they fail. */
-  readonly transactions?: StepTransactionSource;
+  readonly holdLimit: HoldLimit;
+  readonly transactions: StepTransactionSource;
 }
 
 /** What an execution tells its owner. None of it may throw. */
@@ -230,7 +227,7 @@ export class Execution {
         : ExecutionContext;
     this.beganMs = clock.monotonicMs();
     if ((definition.keepLogs ?? settings.keepLogs) && !handler.ofNode)
-      this.#kept = parts.logs?.open(job, definition);
+      this.#kept = parts.logs.open(job, definition);
     this.#context = new Context(job, parts, progress, log, this.#kept, this);
     this.#progress = progress;
     this.#outcome = new SettlementMaker(job, definition, settings, retryPolicy, log);
@@ -258,7 +255,7 @@ export class Execution {
   /** Its end is told later, never within this call, and in the async context of this call. */
   run(): void {
     const context = this.#context;
-    this.#trace = this.parts.events?.tracer?.execute(this.job);
+    this.#trace = this.parts.events.tracer?.execute(this.job);
     context.traceId = this.#trace?.traceId;
     if (context instanceof TransactionalExecutionContext) {
       void this.#inJob(() => this.#runWithin(context))
@@ -284,7 +281,7 @@ export class Execution {
     if (handler.ofNode) refuse("needs a job, and a schedule of scope 'node' makes none");
     if (ownVersion(job.version, handler.definition.version) > MOST_STEPS_VERSION)
       refuse(`needs a version of at most ${MOST_STEPS_VERSION}`);
-    if (handler.definition.history === 'drop') this.parts.logs?.deleteAfterSuccess(job.name, 'steps');
+    if (handler.definition.history === 'drop') this.parts.logs.deleteAfterSuccess(job.name, 'steps');
     this.#steps = new JobSteps({
       node: node ?? refuse(),
       job,
@@ -301,8 +298,8 @@ export class Execution {
       onAdvance: () => (this.#outcome.hasAdvanced = true),
       onEnded: ({ name: step, state, error, tookMs = 0 }) => {
         const failed = state === 'failed';
-        events?.meter?.stepEnded(job, failed);
-        if (events?.heard('step'))
+        events.meter?.stepEnded(job, failed);
+        if (events.heard('step'))
           events.emit('step', { jobId: job.id, name: job.name, lane: job.lane, step, failed, error, tookMs });
       },
       onEnd: (end) => this.#end(end),
@@ -435,7 +432,6 @@ export class Execution {
   async #begin(): Promise<HandlerTransaction | undefined> {
     const { transactions } = this.parts;
     try {
-      if (!transactions) throw new TransactionalNeedsDataSourceError([this.handler.owner]);
       const transaction = await transactions.begin(this.job, this.handler, this.#context.signal);
       if (transaction && this.#state === 'open') return transaction;
       await transaction?.rollBack();

@@ -3,7 +3,6 @@
  * its function did. A transaction that cannot start releases the job, and a conflict of Ratchet's own statements repeats the attempt.
  */
 import { describeError } from '../../errors/describe-error.js';
-import { TransactionalNeedsDataSourceError } from '../../errors/execution-errors.js';
 import { type TransactionSettings } from '../../jobs/transactional.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
 import { type ClaimedJob } from '../../store/job-store.js';
@@ -24,7 +23,7 @@ export interface StepTransactionParts {
   readonly job: ClaimedJob;
   readonly owner: string;
   readonly node: { readonly store: Pick<StepStore, 'writeWithin' | 'noteCommitted' | 'loadResults'> };
-  readonly transactions: StepTransactionSource | undefined;
+  readonly transactions: StepTransactionSource;
   readonly outcome: Pick<SettlementMaker, 'errorOf'>;
   readonly log: ExecutionLog;
   readonly context: StepsContext;
@@ -61,7 +60,7 @@ export class StepTransactions {
    */
   async run(attempt: TransactionalAttempt): Promise<StepRecord> {
     const { transactions, context, job } = this.parts;
-    if (!transactions?.mayBeStrict?.(attempt.settings)) return this.#untilCharged(attempt);
+    if (!transactions.mayBeStrict?.(attempt.settings)) return this.#untilCharged(attempt);
     // Above READ COMMITTED, any change to the job's row during the transaction makes the write of the record fail. Under SERIALIZABLE, a
     // change by the transaction itself conflicts with other jobs. So the row is changed before and after, and progress reports wait.
     const { undo, forget = [], advances } = attempt.write;
@@ -147,7 +146,6 @@ export class StepTransactions {
     const owner = `${this.parts.owner}, step "${name}"`;
     this.waitingCount += 1;
     try {
-      if (!transactions) throw new TransactionalNeedsDataSourceError([owner]);
       return (
         (await transactions.begin(job, { owner, transactional: settings }, context.signal)) ?? replay.lose()
       );
