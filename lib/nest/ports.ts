@@ -166,7 +166,7 @@ export const NODE_ID = Symbol('ratchet: node id');
 /** What the runtime is made of: the test kit makes another one of it. */
 export const WORKER_PARTS = Symbol('ratchet: engine parts');
 
-type Token<T> = symbol | (abstract new (...parameters: never[]) => T);
+export type Token<T> = symbol | (abstract new (...parameters: never[]) => T);
 
 /** A factory provider whose parameters are checked against what it injects. */
 export function made<T, Parts extends unknown[]>(
@@ -175,16 +175,4 @@ export function made<T, Parts extends unknown[]>(
   useFactory: (...parts: Parts) => T | Promise<T>,
 ): FactoryProvider<T> {
   return { provide, inject: [...inject], useFactory };
-}
-
-/** A factory provider that gets what it injects by name, for more tokens than a reader can match by position. */
-export function madeByName<T, Given extends object>(
-  provide: Token<T>,
-  inject: { [Name in keyof Given]: Token<Given[Name]> },
-  useFactory: (given: Given) => T,
-): FactoryProvider<T> {
-  const names = Object.keys(inject);
-  const named = (values: unknown[]) =>
-    Object.fromEntries(names.map((name, at) => [name, values[at]])) as Given;
-  return { provide, inject: Object.values(inject), useFactory: (...values) => useFactory(named(values)) };
 }

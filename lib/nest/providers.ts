@@ -2,7 +2,7 @@
  * How Ratchet is put together: the providers of the core module, from the options to the running worker (worker-providers.ts). `engineProviders` is
  * the table of contents, and the rest of the file follows its order.
  */
-import { type Provider } from '@nestjs/common';
+import { type FactoryProvider, type Provider } from '@nestjs/common';
 import { DiscoveryService, ExternalContextCreator, ModulesContainer } from '@nestjs/core';
 import { BrokerCoordinator } from '../cluster/brokers/broker-coordinator.js';
 import { LaneWatch } from '../cluster/lane-watch.js';
@@ -19,7 +19,7 @@ import { DiscoveredHandlers } from './handlers/invoker.js';
 import { explorerOf } from './handlers/job.explorer.js';
 import { textFault } from '../support/input/reader.js';
 import { NODE_ID_LENGTH } from '../support/input/values.js';
-import { Intake } from '../client/intake/intake.js';
+import { Intake, type IntakeOptions } from '../client/intake/intake.js';
 import { ChildIntake, HandlerRegistry } from '../jobs/handler-registry.js';
 import { DefaultRetryPolicy } from '../jobs/retry-policy.js';
 import { loggerOf } from '../support/logging/line-logger.js';
@@ -44,11 +44,10 @@ import { BucketStore } from '../store/bucket-store.js';
 import { LimitStore } from '../store/limit-store.js';
 import { LockStore } from '../store/lock-store.js';
 import { ReasonStore } from '../store/reason-store.js';
-import { ScheduleStore } from '../store/schedule-store.js';
 import { StatisticsStore } from '../store/statistics-store.js';
-import { Clock, realTime, SystemClock } from '../support/timing/clock.js';
+import { type StepStore } from '../store/step-store.js';
+import { type Clock, realTime, SystemClock } from '../support/timing/clock.js';
 import { LogKeeper } from '../worker/execution/log-keeper.js';
-import { AppBoot } from '../worker/node/app-boot.js';
 import { guardModuleGraph } from './boot-checks.js';
 import {
   NODE_ID,
@@ -61,6 +60,7 @@ import {
   made,
 } from './ports.js';
 import { acceptsLimits } from './job-store-adapter.js';
+import { madeOf, type Services } from './services.js';
 import { storeProviders } from './store-providers.js';
 import { type StoreConnection } from '../store/store.js';
 import { unlessMissing } from '../store/missing-part.js';
@@ -80,9 +80,10 @@ export function engineProviders(ports: RatchetPorts, core: unknown): Provider[] 
     made(NODE_ID, [NodeIdentityProvider], checkedNodeId),
     ...storeProviders(ports),
     ...eventProviders(),
-    made(HandlerRegistry, [...HANDLERS_INJECT], discoveredHandlers),
+    handlersProvider(),
     ...enqueueProviders(),
-    ...statisticsProviders(),
+    // The figures of the cluster go by real time, as the database does.
+    made(RatchetStatistics, [StatisticsStore], (store) => new RatchetStatistics(store, realTime)),
     ...workerProviders(ports),
     operatorProvider(),
   ];
@@ -122,11 +123,11 @@ function eventProviders(): Provider[] {
     made(EngineEvents, [], engineEvents),
     made(RatchetEvents, [EngineEvents], ratchetEvents),
     StreamEnds,
-    made(
+    madeOf(
       LogKeeper,
-      [OPEN_STORE, Clock, EngineEvents, NODE_ID, RESOLVED_OPTIONS],
-      ({ jobs: store }: StoreConnection, clock, events, nodeId: string, { engine }: ResolvedOptions) =>
-        new LogKeeper({ store, clock, events, nodeId, limits: engine.limits }),
+      ['store', 'options', 'clock', 'events', 'nodeId'],
+      ({ store, options, ...rest }) =>
+        new LogKeeper({ ...rest, store: store.jobs, limits: options.engine.limits }),
     ),
     made(DebugPoints, [], () => new DebugPoints()),
     made(ClusterMessages, [ClusterCoordinator, NODE_ID, RESOLVED_OPTIONS, EngineEvents], clusterMessages),
@@ -175,73 +176,35 @@ export function ratchetEvents(engine: EngineEvents, clock: Clock = realTime): Ra
   return new RatchetEvents(engine, report, (error) => report('events$', error));
 }
 
-/** What {@link discoveredHandlers} is given. */
-export const HANDLERS_INJECT = [
-  DiscoveryService,
-  ExternalContextCreator,
-  ModulesContainer,
-  RESOLVED_OPTIONS,
-] as const;
-
-/** The handlers of an application, by its own options. */
-function discoveredHandlers(
-  discovery: DiscoveryService,
-  creator: ExternalContextCreator,
-  modules: ModulesContainer,
-  options: ResolvedOptions,
-): DiscoveredHandlers {
-  return new DiscoveredHandlers(...handlerParts(discovery, creator, modules, options));
-}
-
-/** What {@link DiscoveredHandlers} is made of. */
-export function handlerParts(
-  discovery: DiscoveryService,
-  creator: ExternalContextCreator,
-  modules: ModulesContainer,
-  { enhancers, recurringTimeZone: timeZone, engine, adoptCron }: ResolvedOptions,
-): ConstructorParameters<typeof DiscoveredHandlers> {
-  const defaults = { timeZone, payloadBytes: engine.limits.payloadBytes };
-  const explorer = explorerOf(discovery, creator, modules, enhancers, defaults, adoptCron);
-  return [
-    explorer,
-    () => {
-      if (adoptCron) refuseLocalCron(modules);
+/** @param Registry - the test kit has a class of its own. */
+export function handlersProvider(Registry = DiscoveredHandlers): FactoryProvider {
+  return made(
+    HandlerRegistry,
+    [DiscoveryService, ExternalContextCreator, ModulesContainer, RESOLVED_OPTIONS],
+    (discovery, creator, modules, options: ResolvedOptions) => {
+      const { enhancers, recurringTimeZone: timeZone, engine, adoptCron } = options;
+      const defaults = { timeZone, payloadBytes: engine.limits.payloadBytes };
+      return new Registry(explorerOf(discovery, creator, modules, enhancers, defaults, adoptCron), () => {
+        if (adoptCron) refuseLocalCron(modules);
+      });
     },
-  ];
+  );
 }
 
 /** What every process has: the way of a job into the store, the wait for its result, and what apps inject for both. */
 function enqueueProviders(): Provider[] {
+  const logger = loggerOf('RatchetIntake');
   return [
-    made(
+    madeOf(
       LaneWatch,
-      [RESOLVED_OPTIONS, OPEN_STORE, HandlerRegistry, Clock],
-      ({ engine: settings }: ResolvedOptions, { nodes: store }: StoreConnection, handlers, clock) =>
-        new LaneWatch({ store, settings, handlers, clock, logger: loggerOf('RatchetIntake') }),
+      ['store', 'options', 'handlers', 'clock'],
+      ({ store, options, ...rest }) =>
+        new LaneWatch({ ...rest, store: store.nodes, settings: options.engine, logger }),
     ),
-    made(
+    madeOf(
       Intake,
-      [OPEN_STORE, ClusterMessages, EngineEvents, RESOLVED_OPTIONS, LaneWatch],
-      (
-        store: StoreConnection,
-        messages,
-        events,
-        { transaction: ambient, intake: buffer }: ResolvedOptions,
-        lanes,
-      ) => {
-        const logger = loggerOf('RatchetIntake');
-        const transactions = transactionsOf(store);
-        return new Intake({
-          store: store.jobs,
-          transactions,
-          messages,
-          events,
-          ambient,
-          lanes,
-          buffer,
-          logger,
-        });
-      },
+      [...INTAKE_SERVICES, 'lanes'],
+      (given) => new Intake({ ...intakeOptions(given), lanes: given.lanes, logger }),
     ),
     made(
       JobMaker,
@@ -254,76 +217,27 @@ function enqueueProviders(): Provider[] {
           refusesLimits: !acceptsLimits(store),
         }),
     ),
-    made(
+    madeOf(
       ResultWaiter,
-      [OPEN_STORE, Clock, EngineEvents, ClusterMessages, RESOLVED_OPTIONS, HandlerRegistry, AppBoot],
-      (
-        { jobs: store }: StoreConnection,
-        clock,
-        events,
-        messages,
-        { engine }: ResolvedOptions,
-        handlers,
-        boot,
-      ) =>
+      [...RESULT_SERVICES, 'boot'],
+      ({ store, options, boot, ...rest }) =>
         // A hook that awaits a result must not wait for claims that wait for the hook.
         new ResultWaiter({
-          store,
-          clock,
-          events,
-          messages,
-          settings: engine,
-          handlers,
+          ...rest,
+          store: store.jobs,
+          settings: options.engine,
           onFirstWait: () => boot.end(),
         }),
     ),
     made(ReasonStore, [OPEN_STORE, BucketStore, RESOLVED_OPTIONS], reasonStore),
-    made(
-      StepParts,
-      [OPEN_STORE, Intake, JobMaker, ClusterMessages, EngineEvents],
-      ({ jobs: store, steps, waitGraph }: StoreConnection, intake, maker, messages, events) =>
-        steps && waitGraph
-          ? new StepParts({ store, steps, waitGraph, intake, maker, messages, events })
-          : null,
-    ),
-    made(
+    madeOf(StepParts, STEP_SERVICES, (given) => stepParts(given, given.store.steps)),
+    madeOf(
       JobScheduler,
-      [
-        Intake,
-        JobMaker,
-        OPEN_STORE,
-        ClusterMessages,
-        EngineEvents,
-        ResultWaiter,
-        ReasonStore,
-        LogKeeper,
-        StepParts,
-      ],
-      (
-        intake,
-        maker,
-        { jobs: store }: StoreConnection,
-        messages,
-        events,
-        results,
-        reasons,
-        logs,
-        steps: StepParts | null,
-      ) => new JobScheduler({ intake, maker, store, messages, events, results, reasons, logs, steps }),
+      ['store', 'intake', 'maker', 'messages', 'events', 'results', 'reasons', 'logs', 'steps'],
+      (given) => new JobScheduler({ ...given, store: given.store.jobs }),
     ),
-    made(
-      RecurringScheduler,
-      [
-        ScheduleStore,
-        JobMaker,
-        ClusterMessages,
-        EngineEvents,
-        HandlerRegistry,
-        ResultWaiter,
-        RESOLVED_OPTIONS,
-        Intake,
-      ],
-      recurringScheduler,
+    madeOf(RecurringScheduler, [...RECURRING_SERVICES, 'intake'], (given) =>
+      recurringScheduler(given, given.intake.transactions),
     ),
     made(
       RatchetBuckets,
@@ -343,8 +257,46 @@ function enqueueProviders(): Provider[] {
   ];
 }
 
+// The test kit makes its own versions of these four services, with the same lists and functions.
+export const INTAKE_SERVICES = ['store', 'options', 'messages', 'events'] as const;
+export const RESULT_SERVICES = ['store', 'options', 'clock', 'events', 'messages', 'handlers'] as const;
+export const STEP_SERVICES = ['store', 'intake', 'maker', 'messages', 'events'] as const;
+export const RECURRING_SERVICES = [
+  'schedules',
+  'options',
+  'maker',
+  'messages',
+  'events',
+  'handlers',
+  'results',
+] as const;
+
+export function intakeOptions({
+  store,
+  options,
+  messages,
+  events,
+}: Services<typeof INTAKE_SERVICES>): IntakeOptions {
+  const { transaction: ambient, intake: buffer } = options;
+  return { store: store.jobs, transactions: transactionsOf(store), messages, events, ambient, buffer };
+}
+
+export function stepParts(
+  { store: { jobs, waitGraph }, ...rest }: Services<typeof STEP_SERVICES>,
+  steps: StepStore | undefined,
+): StepParts | null {
+  return steps && waitGraph ? new StepParts({ ...rest, store: jobs, steps, waitGraph }) : null;
+}
+
+export function recurringScheduler(
+  { schedules: store, options, ...rest }: Services<typeof RECURRING_SERVICES>,
+  transactions?: Transactions,
+): RecurringScheduler {
+  return new RecurringScheduler({ ...rest, store, timeZone: options.recurringTimeZone, transactions });
+}
+
 /** A store without transactions rejects each call that names one. */
-export function transactionsOf({ name, transactions }: StoreConnection): Transactions {
+function transactionsOf({ name, transactions }: StoreConnection): Transactions {
   return (
     transactions ?? {
       isOpen: (handle) => handle !== undefined && handle !== null,
@@ -373,36 +325,8 @@ function reasonStore(
   );
 }
 
-/** The `RecurringScheduler` of an application. */
-export function recurringScheduler(
-  store: ScheduleStore,
-  maker: JobMaker,
-  messages: ClusterMessages,
-  events: EngineEvents,
-  handlers: HandlerRegistry,
-  results: ResultWaiter,
-  { recurringTimeZone: timeZone }: ResolvedOptions,
-  intake?: Intake,
-): RecurringScheduler {
-  return new RecurringScheduler({
-    store,
-    maker,
-    messages,
-    events,
-    handlers,
-    results,
-    timeZone,
-    transactions: intake?.transactions,
-  });
-}
-
-/** Figures of the cluster. They go by real time, as the database does. */
-function statisticsProviders(): Provider[] {
-  return [made(RatchetStatistics, [StatisticsStore], (store) => new RatchetStatistics(store, realTime))];
-}
-
 /** What the dashboard and the command line read and act through. */
-export function operatorProvider(): Provider {
+function operatorProvider(): Provider {
   return made(
     Operator,
     [

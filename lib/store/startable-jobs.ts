@@ -1,6 +1,6 @@
 /**
  * Decides how many of the jobs with limits could start now, if there were slots for all of them. The backlog counts those as due.
- * The PostgreSQL store and the test kit both gather the facts and call this. No I/O.
+ * Each store gathers the facts and calls this. No I/O.
  */
 import { type PriorityRank } from '../jobs/priority.js';
 

@@ -4,10 +4,8 @@ import { type DynamicModule, type FactoryProvider, Module, type Provider } from 
 import { DiscoveryModule, ModulesContainer } from '@nestjs/core';
 import { RatchetStatistics } from '../admin/statistics/ratchet-statistics.js';
 import { Intake } from '../client/intake/intake.js';
-import { JobMaker } from '../client/job-maker.js';
 import { LaneWatch } from '../cluster/lane-watch.js';
 import { RatchetLimits } from '../client/ratchet-limits.js';
-import { ResultWaiter } from '../client/results/result-waiter.js';
 import { RecurringScheduler } from '../client/schedules/recurring-scheduler.js';
 import { ClusterMessages } from '../cluster/cluster-messages.js';
 import { DefaultNodeIdentity, NodeIdentityProvider } from '../cluster/node-identity.js';
@@ -21,32 +19,30 @@ import { type RatchetSettings } from '../nest/options.js';
 import {
   CONNECTION,
   made,
-  madeByName,
   NODE_ID,
   type RatchetExtras,
   readExtras,
   RESOLVED_OPTIONS,
   STORE,
-  OPEN_STORE,
   WORKER_PARTS,
 } from '../nest/ports.js';
 import {
   engineProviders,
-  handlerParts,
-  HANDLERS_INJECT,
+  handlersProvider,
+  INTAKE_SERVICES,
+  intakeOptions,
+  RECURRING_SERVICES,
   recurringScheduler,
-  transactionsOf,
 } from '../nest/providers.js';
 import { CORE_EXPORTS } from '../nest/ratchet-core.module.js';
 import { type ResolvedOptions, resolveOptions } from '../nest/resolve-options.js';
+import { madeOf } from '../nest/services.js';
 import { BucketStore } from '../store/bucket-store.js';
 import { JobStore } from '../store/job-store.js';
 import { LimitStore } from '../store/limit-store.js';
 import { LockStore } from '../store/lock-store.js';
 import { missingPart } from '../store/missing-part.js';
-import { ScheduleStore } from '../store/schedule-store.js';
 import { StatisticsStore } from '../store/statistics-store.js';
-import { type StoreConnection } from '../store/store.js';
 import { MemoryStore } from '../stores/memory/memory-store.js';
 import { readOption } from '../support/input/option-section.js';
 import { accept, isDate } from '../support/input/reader.js';
@@ -54,7 +50,7 @@ import { type WithStrings } from '../support/input/with-strings.js';
 import { Clock } from '../support/timing/clock.js';
 import { AppBoot } from '../worker/node/app-boot.js';
 import { RatchetRuntime, type WorkerParts } from '../worker/runtime.js';
-import { APP_TOKENS, type AppParts, manualProviders, testerOf } from './manual-providers.js';
+import { manualProviders, TESTER_SERVICES, testerOf } from './manual-providers.js';
 import { ManualRuntime } from './manual-runtime.js';
 import { ImmediateIntake, privateConnection } from './private-store.js';
 import { RatchetTester } from './ratchet-tester.js';
@@ -181,39 +177,16 @@ function ownProviders(options: TestingOptionsInput): FactoryProvider[] {
     made(NODE_ID, [], () => TESTING_NODE),
     made(NodeIdentityProvider, [], () => new DefaultNodeIdentity(TESTING_NODE)),
     made(StartupCoordinator, [], () => new LoneStartupCoordinator()),
-    made(
-      HandlerRegistry,
-      [...HANDLERS_INJECT],
-      (...parts: Parameters<typeof handlerParts>) => new HandlersUnderTest(...handlerParts(...parts)),
-    ),
+    handlersProvider(HandlersUnderTest),
     ...[JobStore, LockStore, BucketStore].map(needsDatabase),
     made(STORE, [CONNECTION, HandlerRegistry, EngineEvents], privateConnection),
-    made(
+    madeOf(
       Intake,
-      [OPEN_STORE, Clock, ClusterMessages, EngineEvents],
-      (store: StoreConnection, clock, messages, events) =>
-        new ImmediateIntake({
-          store: store.jobs,
-          transactions: transactionsOf(store),
-          clock,
-          messages,
-          events,
-        }),
+      [...INTAKE_SERVICES, 'clock'],
+      (given) => new ImmediateIntake({ ...intakeOptions(given), clock: given.clock }),
     ),
-    // Without the intake, a change of a schedule ignores the transaction that it names.
-    made(
-      RecurringScheduler,
-      [
-        ScheduleStore,
-        JobMaker,
-        ClusterMessages,
-        EngineEvents,
-        HandlerRegistry,
-        ResultWaiter,
-        RESOLVED_OPTIONS,
-      ],
-      recurringScheduler,
-    ),
+    // Without the intake's transactions, a change of a schedule ignores the transaction that it names.
+    madeOf(RecurringScheduler, RECURRING_SERVICES, recurringScheduler),
     // Without the events of the app, a pause or hold that a test sets up is not among the events that it asserts.
     made(
       RatchetLimits,
@@ -222,7 +195,7 @@ function ownProviders(options: TestingOptionsInput): FactoryProvider[] {
     ),
     // Answers are reused for some seconds, which must pass on the tester's clock.
     made(RatchetStatistics, [StatisticsStore, Clock], (store, clock) => new RatchetStatistics(store, clock)),
-    madeByName(RatchetTester, APP_TOKENS, (app: AppParts) => testerOf({ ...app, transactions: undefined })),
+    madeOf(RatchetTester, TESTER_SERVICES, testerOf),
     made(
       RatchetRuntime,
       [WORKER_PARTS, RatchetTester],

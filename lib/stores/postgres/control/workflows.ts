@@ -1,6 +1,6 @@
 /**
  * What a redrive or a cancel means for jobs with steps and for the jobs of their batches. Bulk actions and their previews use this.
- * The rules must predict what `Records.takeRedrive` does, and the test kit has them again in testing/list/workflow-list.ts.
+ * The rules must predict what `Records.takeRedrive` does, and the memory store has them again in stores/memory/steps/workflows.ts.
  */
 import { defined } from '../../../support/collections/defined.js';
 import { type WorkflowCounts } from '../../../jobs/job-filter.js';

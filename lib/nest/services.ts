@@ -1,0 +1,79 @@
+/** The services of the core module by name, so that a provider lists what it injects once, and need not match tokens to parameters. */
+import { type FactoryProvider } from '@nestjs/common';
+import { Intake } from '../client/intake/intake.js';
+import { JobMaker } from '../client/job-maker.js';
+import { ResultWaiter } from '../client/results/result-waiter.js';
+import { StepParts } from '../client/step-parts.js';
+import { ClusterMessages } from '../cluster/cluster-messages.js';
+import { LaneWatch } from '../cluster/lane-watch.js';
+import { NodeIdentityProvider } from '../cluster/node-identity.js';
+import { DebugPoints, EngineEvents } from '../events/engine-events.js';
+import { ChildIntake, HandlerRegistry } from '../jobs/handler-registry.js';
+import { RetryPolicy } from '../jobs/retry-policy.js';
+import { BucketStore } from '../store/bucket-store.js';
+import { ClusterCoordinator } from '../store/cluster-coordinator.js';
+import { LimitStore } from '../store/limit-store.js';
+import { LockStore } from '../store/lock-store.js';
+import { ReasonStore } from '../store/reason-store.js';
+import { ScheduleStore } from '../store/schedule-store.js';
+import { type StoreConnection } from '../store/store.js';
+import { Clock } from '../support/timing/clock.js';
+import { HandlerTransactions } from '../worker/execution/handler-transactions.js';
+import { LogKeeper } from '../worker/execution/log-keeper.js';
+import { AppBoot } from '../worker/node/app-boot.js';
+import { type WorkerParts } from '../worker/runtime.js';
+import { NODE_ID, OPEN_STORE, RESOLVED_OPTIONS, type Token, WORKER_PARTS } from './ports.js';
+import { type ResolvedOptions } from './resolve-options.js';
+
+const TOKENS = {
+  options: RESOLVED_OPTIONS as Token<ResolvedOptions>,
+  nodeId: NODE_ID as Token<string>,
+  store: OPEN_STORE as Token<StoreConnection>,
+  locks: LockStore,
+  schedules: ScheduleStore,
+  buckets: BucketStore,
+  limits: LimitStore,
+  reasons: ReasonStore,
+  coordinator: ClusterCoordinator,
+  identity: NodeIdentityProvider,
+  retryPolicy: RetryPolicy,
+  clock: Clock,
+  handlers: HandlerRegistry,
+  messages: ClusterMessages,
+  events: EngineEvents,
+  debug: DebugPoints,
+  boot: AppBoot,
+  lanes: LaneWatch,
+  intake: Intake,
+  maker: JobMaker,
+  children: ChildIntake,
+  results: ResultWaiter,
+  transactions: HandlerTransactions,
+  logs: LogKeeper,
+  /** Is `null` when the store has no steps. */
+  steps: StepParts as Token<StepParts | null>,
+  worker: WORKER_PARTS as Token<WorkerParts>,
+};
+
+type Instance<Class> = Class extends abstract new (...parameters: never[]) => infer Service ? Service : never;
+type Names = readonly (keyof typeof TOKENS)[];
+
+/** The services that a list names. */
+export type Services<List extends Names> = {
+  readonly [Key in List[number]]: Instance<(typeof TOKENS)[Key]>;
+};
+
+/** A factory provider that gets the named services as one object. */
+export function madeOf<T, const List extends Names>(
+  provide: Token<T>,
+  names: List,
+  factory: (services: Services<NoInfer<List>>) => T | Promise<T>,
+): FactoryProvider<T> {
+  const named = (values: unknown[]) =>
+    Object.fromEntries(names.map((name, at) => [name, values[at]])) as Services<List>;
+  return {
+    provide,
+    inject: names.map((name) => TOKENS[name]),
+    useFactory: (...values) => factory(named(values)),
+  };
+}
