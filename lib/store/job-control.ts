@@ -170,7 +170,7 @@ export interface FoundJobs {
   readonly more: boolean;
 }
 
-/** What may be done to many jobs. Each acts on the statuses from which the table of transitions allows it, and on no other. */
+/** What may be done to many jobs. `ACTS_ON` lists the statuses that each action applies to. */
 export type ControlAction =
   /** `abandon`: they end at once, also those that are owed an undo or are in one. */
   | { readonly kind: 'cancel'; readonly abandon?: boolean }

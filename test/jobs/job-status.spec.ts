@@ -1,13 +1,7 @@
 import { describe, expect, it } from '@jest/globals';
 import fc from 'fast-check';
-import {
-  type JobStatus,
-  type JobTransition,
-  LIVE_STATUSES,
-  statusAfter,
-  TERMINAL_STATUSES,
-  TRANSITIONS,
-} from '../../lib/jobs/job-status.js';
+import { type JobTransition, statusAfter, TRANSITIONS } from '../support/job-transitions.js';
+import { type JobStatus, LIVE_STATUSES, TERMINAL_STATUSES } from '../../lib/jobs/job-status.js';
 
 const transitions = Object.keys(TRANSITIONS) as JobTransition[];
 const statuses: readonly JobStatus[] = [...LIVE_STATUSES, ...TERMINAL_STATUSES];

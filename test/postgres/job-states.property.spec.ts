@@ -1,13 +1,7 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import fc from 'fast-check';
-import {
-  type JobStatus,
-  type JobTransition,
-  LIVE_STATUSES,
-  statusAfter,
-  TERMINAL_STATUSES,
-  TRANSITIONS,
-} from '../../lib/jobs/job-status.js';
+import { type JobTransition, statusAfter, TRANSITIONS } from '../support/job-transitions.js';
+import { type JobStatus, LIVE_STATUSES, TERMINAL_STATUSES } from '../../lib/jobs/job-status.js';
 import { type PostgresJobStore } from '../../lib/stores/postgres/postgres-job-store.js';
 import {
   type BucketRef,

@@ -1,7 +1,7 @@
 /** The rules of a claim: which job comes first, what the claim changes, and what the worker is told. */
 import { PLAIN_ATTRIBUTES, type PlainAttributes, type ShownAttributes } from '../../jobs/job-attributes.js';
 import { claimOrder, type PriorityRank } from '../../jobs/priority.js';
-import { type ClaimedJob, type HandlerFilter } from '../exchange.js';
+import { type ClaimedJob, type ExchangeRequest, type HandlerFilter } from '../exchange.js';
 import { type BucketRef } from '../membership.js';
 import { type EnqueuedJob, type JobState, started } from './job-state.js';
 
@@ -30,6 +30,26 @@ export function byClaimOrder(now: Date, boostMs: number): (one: QueuedJob, other
 /** A job that was running in two crashes may be their cause. A claim takes at most one such job, and only if the node asks for it. */
 export function isSuspect({ crashes }: JobState): boolean {
   return crashes >= 2;
+}
+
+/** Puts due jobs in the order in which a claim takes them. The oldest suspect job comes first, and the other suspects are left out. */
+export function inClaimOrder<Job extends QueuedJob & { readonly state: JobState }>(
+  due: readonly Job[],
+  { suspect, priorityBoostMs }: Pick<ExchangeRequest, 'suspect' | 'priorityBoostMs'>,
+  now: Date,
+): Job[] {
+  const suspects = suspect ? due.filter(({ state }) => isSuspect(state)).sort(compareDue) : [];
+  const others = due.filter(({ state }) => !isSuspect(state)).sort(byClaimOrder(now, priorityBoostMs));
+  return [...suspects.slice(0, 1), ...others];
+}
+
+/** A claim ends before a job that has run before and finds no free slot. If that job were claimed ahead, its crash would not count. */
+export function claimable<Job extends { readonly state: JobState }>(
+  inOrder: readonly Job[],
+  freeSlots: number,
+): readonly Job[] {
+  const end = inOrder.findIndex(({ state }, index) => index >= freeSlots && state.executions > 0);
+  return end < 0 ? inOrder : inOrder.slice(0, end);
 }
 
 export function canRun(handlers: readonly HandlerFilter[], job: HandlerFilter): boolean {

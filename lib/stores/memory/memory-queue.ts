@@ -13,7 +13,14 @@ import {
 import { type JobQueue, type LateOutcome } from '../../store/job-queue.js';
 import { type BucketRef } from '../../store/membership.js';
 import { type NewJob } from '../../store/new-job.js';
-import { byClaimOrder, canRun, claimedJobOf, compareDue, parentIdOf } from '../../store/rules/claims.js';
+import {
+  byClaimOrder,
+  canRun,
+  claimable,
+  claimedJobOf,
+  inClaimOrder,
+  parentIdOf,
+} from '../../store/rules/claims.js';
 import { acceptsLateOutcome, afterOutcome, wasSettled } from '../../store/rules/outcomes.js';
 import { backlogOf, type JobTable, type Stream } from './job-table.js';
 import { type MemoryJob } from './memory-job.js';
@@ -123,13 +130,10 @@ export class MemoryQueue implements JobQueue {
     const { jobs } = this.session.data;
     if (want + wantAhead === 0) return { claimed: [], nextDueInMs: undefined };
     const due = mayClaim ? dueJobs(jobs, request, want + wantAhead, now) : [];
-    // A job that has run before is never claimed ahead, so that a crash during its next execution counts.
-    const needsSlot = due.findIndex(({ state }, index) => index >= want && state.executions > 0);
-    const order = byClaimOrder(now, request.priorityBoostMs);
-    const claimed = (needsSlot < 0 ? due : due.slice(0, needsSlot))
+    const claimed = claimable(due, want)
       .map((job, index) => jobs.claim(job, bucket, now, { isAhead: index >= want }))
-      .sort(order);
-    if (needsSlot >= 0) return { claimed, nextDueInMs: 0 };
+      .sort(byClaimOrder(now, request.priorityBoostMs));
+    if (claimed.length < due.length) return { claimed, nextDueInMs: 0 };
     return {
       claimed,
       nextDueInMs: due.length < want + wantAhead ? nextDueInMs(jobs, request, now) : undefined,
@@ -162,29 +166,26 @@ export class MemoryQueue implements JobQueue {
   }
 }
 
-/** Returns the first due jobs without limits that a bucket would claim, and claims none. A suspect job comes before the others. */
+/** Returns the first due jobs without limits that a bucket would claim, and claims none. */
 export function dueJobs(jobs: JobTable, request: ClaimRequest, count: number, now: Date): MemoryJob[] {
-  const { bucket, handlers, suspect, priorityBoostMs } = request;
-  const streams = jobs.streams(bucket.lane, bucket.priority).filter((stream) => canRun(handlers, stream));
-  const firstOf = (kind: Stream['kind'], most: number): MemoryJob[] =>
-    streams
-      .filter((stream) => stream.kind === kind)
-      .flatMap((stream) => {
-        const due: MemoryJob[] = [];
-        for (const job of stream.jobs) {
-          if (due.length === most || job.scheduledAt > now) break;
-          if (isAmong(job, request)) due.push(job);
-        }
-        return due;
-      });
-  const suspects = suspect ? firstOf('suspect', 1).sort(compareDue).slice(0, 1) : [];
-  return [...suspects, ...firstOf('plain', count).sort(byClaimOrder(now, priorityBoostMs))].slice(0, count);
+  const due: MemoryJob[] = [];
+  for (const stream of claimedStreams(jobs, request.bucket).filter((one) => canRun(request.handlers, one))) {
+    const enough = due.length + count;
+    for (const job of stream.jobs) {
+      if (due.length === enough || job.scheduledAt > now) break;
+      if (isAmong(job, request)) due.push(job);
+    }
+  }
+  return inClaimOrder(due, request, now).slice(0, count);
+}
+
+function claimedStreams(jobs: JobTable, { lane, priority }: BucketRef): Stream[] {
+  return jobs.streams(lane, priority).filter(({ kind }) => kind === 'plain' || kind === 'suspect');
 }
 
 function nextDueInMs(jobs: JobTable, request: ClaimRequest, now: Date): number | undefined {
   let nextMs = Infinity;
-  for (const stream of jobs.streams(request.bucket.lane, request.bucket.priority)) {
-    if (stream.kind !== 'plain' && stream.kind !== 'suspect') continue;
+  for (const stream of claimedStreams(jobs, request.bucket)) {
     for (const job of stream.jobs.from(({ scheduledAt }) => scheduledAt > now)) {
       if (!isAmong(job, request)) continue;
       nextMs = Math.min(nextMs, job.scheduledAt.getTime());
