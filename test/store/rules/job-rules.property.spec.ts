@@ -44,7 +44,6 @@ import { withConnections } from '../../support/test-store.js';
 const HOUR_MS = 3_600_000;
 /** Time moves by this before each step. No multiple of it is near a full hour, where a job becomes due or rises in priority. */
 const STEP_MS = 1_013_000;
-const MAX_STEPS = 30;
 
 let postgres: ReturnType<typeof withConnections<Awaited<ReturnType<typeof createPostgresStore>>>>;
 let store: StoreConnection;
@@ -73,68 +72,61 @@ const inserts = fc.record({
   ),
 });
 
-const outcomes = fc.oneof<fc.Arbitrary<Omit<Settlement, 'id' | 'claimSeq'>>[]>(
+/** `needsLimits` stands for the release of a job whose turns its node has just found. */
+type Outcome = Omit<Settlement, 'id' | 'claimSeq'> & {
+  readonly needsLimits?: boolean;
+  readonly hasRun?: boolean;
+};
+
+const endings = fc.oneof<fc.Arbitrary<Outcome>[]>(
   fc.record({ outcome: fc.constant('succeeded'), result: maybe(fc.constant('{"sum":3}')) }),
-  fc.record({ outcome: fc.constant('failed'), error: fc.constant('fatal') }),
   fc.record({
     outcome: fc.constant('failed'),
     error: fc.constant('final'),
     steps: fc.constantFrom('final', 'canceled'),
   }),
-  fc.record({ outcome: fc.constant('retried'), error: fc.constant('again'), delayMs, outage }),
-  fc.record({ outcome: fc.constant('snoozed'), error: fc.constant('later'), delayMs, outage }),
-  fc.record({ outcome: fc.constant('snoozed'), steps: fc.constant('waits') }),
-  fc.record({ outcome: fc.constant('released'), error: fc.constant('drain') }),
+  fc.constant({ outcome: 'snoozed', steps: 'waits' }),
+  fc.constant({ outcome: 'released', needsLimits: true, hasRun: false }),
 );
+const outcomes = fc
+  .tuple(
+    fc.oneof<fc.Arbitrary<Outcome>[]>(
+      endings,
+      fc.constant({ outcome: 'failed', error: 'fatal' }),
+      fc.record({ outcome: fc.constant('retried'), error: fc.constant('again'), delayMs, outage }),
+      fc.record({ outcome: fc.constant('snoozed'), error: fc.constant('later'), delayMs, outage }),
+      fc.record({ outcome: fc.constant('released'), error: fc.constant('drain'), hasRun: fc.boolean() }),
+    ),
+    maybe(fc.nat(9).map(String)),
+  )
+  .map(([outcome, progress]) => ({ ...outcome, progress }));
 
 const actions = fc.oneof<fc.Arbitrary<ControlAction>[]>(
   fc.record({ kind: fc.constant('cancel'), abandon: fc.boolean() }),
-  fc.record({ kind: fc.constantFrom('pause', 'resume', 'redrive') }),
-  fc.record({ kind: fc.constant('redrive') }),
+  fc.record({ kind: fc.constantFrom('pause', 'resume') }),
   fc.record({ kind: fc.constant('reschedule'), delayMs }),
 );
 
-type Step = (run: Run) => Promise<void>;
+const someJobs = fc.subarray([0, 1, 2, 3, 4], { minLength: 1 });
 
-/** The values stay beside the function, so that a counterexample can be read. */
-function step<Given>(
-  weight: number,
-  name: string,
-  given: fc.Arbitrary<Given>,
-  apply: (run: Run, given: Given) => Promise<void>,
-) {
-  const arbitrary = given.map((values): Step => {
-    const toString = (): string => `${name} ${JSON.stringify(values)}`;
-    return Object.assign((run: Run) => apply(run, values), { [fc.toStringMethod]: toString });
-  });
-  return { weight, arbitrary };
-}
-
-const pick = fc.nat(9);
-const steps = fc.oneof(
-  step(2, 'insert', inserts, (run, job) => run.insert(job)),
-  step(
-    8,
-    'claim',
-    fc.record({ want: fc.nat(3), wantAhead: fc.nat(2), suspect: fc.boolean(), priorityBoostMs: delayMs }),
-    (run, request) => run.claim(request),
+/** Every round claims first, so that few steps find nothing to work on. */
+const rounds = fc.record({
+  insert: maybe(inserts),
+  claim: fc.record({
+    want: fc.nat(5),
+    wantAhead: fc.nat(2),
+    suspect: fc.boolean(),
+    priorityBoostMs: delayMs,
+  }),
+  oweUndo: maybe(someJobs),
+  action: maybe(fc.tuple(actions, fc.subarray([0, 1, 2, 3, 4], { minLength: 1, maxLength: 2 }))),
+  /** A number is the crash budget of a rescue. */
+  end: fc.oneof(
+    { weight: 2, arbitrary: fc.array(outcomes, { minLength: 2, maxLength: 6, size: 'max' }) },
+    { weight: 1, arbitrary: fc.constantFrom(0, 1, 3, 3) },
   ),
-  step(
-    6,
-    'settle',
-    fc.tuple(pick, outcomes, maybe(fc.nat(9).map(String))),
-    (run, [index, outcome, progress]) => run.settle(index, { ...outcome, progress }),
-  ),
-  step(1, 'wait for limits', fc.tuple(pick, fc.nat(2)), (run, [index, chance]) =>
-    // Such a job is never claimed again here, so it must be rare.
-    chance === 0 ? run.settle(index, { outcome: 'released' }, true) : Promise.resolve(),
-  ),
-  step(3, 'owe an undo', pick, (run, index) => run.oweUndo(index)),
-  step(3, 'crash', fc.constantFrom(0, 1, 3, 3), (run, budget) => run.crash(budget)),
-  step(5, 'act', fc.tuple(actions, fc.subarray([0, 1, 2, 3, 4], { minLength: 1 })), (run, given) =>
-    run.act(...given),
-  ),
-);
+  redrives: fc.boolean(),
+});
 
 interface ModelJob {
   readonly id: string;
@@ -156,10 +148,10 @@ class Run {
   /** The jobs that have failed in this step. */
   #failed: ModelJob[] = [];
 
-  async take(apply: Step): Promise<void> {
+  async take(apply: () => Promise<void>): Promise<void> {
     store.jobs.travel((this.#offsetMs += STEP_MS));
     this.#now = await store.jobs.now();
-    await apply(this);
+    await apply();
     await this.#compare();
   }
 
@@ -224,41 +216,43 @@ class Run {
     );
   }
 
-  async settle(
-    index: number,
-    outcome: Omit<Settlement, 'id' | 'claimSeq'>,
-    needsLimits = false,
-  ): Promise<void> {
-    const job = this.#running().at(index % this.#running().length);
-    if (!job) return;
-    const { id, state, priority } = job;
-    const turns = [{ limit: 'limit', key: '', rateKey: '' }];
-    const limits = {
-      name: this.#name,
-      version: 1,
-      lane: this.#name,
-      priority,
-      turns,
-      order: 'none',
-    } as const;
-    const hasRun = !needsLimits && (outcome.outcome !== 'released' || index % 2 === 0);
-    const settlement: Settlement = {
-      ...{ ...outcome, id, claimSeq: String(state.claimSeq) },
-      ...(needsLimits && { limits }),
-      ...(hasRun && !state.begunAt && { ranMs: 60_000 }),
-    };
-    const answer = await store.queue.exchange(turn(this.#bucket, { settle: [settlement], want: 0 }));
-    expect(answer.recorded).toEqual([id]);
-    this.#apply(job, afterOutcome(state, settlement, this.#now));
+  async settle(outcomes: readonly Outcome[]): Promise<void> {
+    const settle: Settlement[] = [];
+    for (const [index, job] of this.#running().entries()) {
+      const given = outcomes[index];
+      if (!given) break;
+      const { needsLimits, hasRun = true, ...outcome } = given;
+      const { id, state, priority } = job;
+      const turns = [{ limit: 'limit', key: '', rateKey: '' }];
+      const limits = {
+        name: this.#name,
+        version: 1,
+        lane: this.#name,
+        priority,
+        turns,
+        order: 'none',
+      } as const;
+      const settlement: Settlement = {
+        ...{ ...outcome, id, claimSeq: String(state.claimSeq) },
+        ...(needsLimits && { limits }),
+        ...(hasRun && !state.begunAt && { ranMs: 60_000 }),
+      };
+      settle.push(settlement);
+      this.#apply(job, afterOutcome(state, settlement, this.#now));
+    }
+    expect(await store.queue.exchange(turn(this.#bucket, { settle, want: 0 }))).toMatchObject({
+      skipped: [],
+      lost: [],
+    });
   }
 
-  async oweUndo(index: number): Promise<void> {
-    const job = this.#running().at(index % this.#running().length);
-    if (!job) return;
-    await store.steps?.write([
-      { id: job.id, claimSeq: String(job.state.claimSeq), records: [], undo: 'owed' },
-    ]);
-    job.state = { ...job.state, undo: job.state.undo ?? 'owed', versionMark: STEPS_MARK };
+  async oweUndo(indexes: readonly number[]): Promise<void> {
+    const jobs = this.#running().filter((_, index) => indexes.includes(index));
+    if (jobs.length === 0) return;
+    const claims = jobs.map(({ id, state }) => ({ id, claimSeq: String(state.claimSeq) }));
+    await store.steps?.write(claims.map((claim) => ({ ...claim, records: [], undo: 'owed' })));
+    for (const job of jobs)
+      job.state = { ...job.state, undo: job.state.undo ?? 'owed', versionMark: STEPS_MARK };
   }
 
   async act(action: ControlAction, indexes: readonly number[]): Promise<void> {
@@ -322,6 +316,20 @@ class Run {
         undoing: state.undo === 'begun',
       });
     }
+    const hidden = await postgres.database.query(
+      `select id, undo, waits is true as waits, outage_since is not null as outage from ratchet.job where name = $1 order by id`,
+      [this.#name],
+    );
+    expect(hidden).toEqual(
+      this.#jobs
+        .filter(({ state }) => isLive(state))
+        .map(({ id, state: { undo, waits, outageSince } }) => ({
+          id,
+          undo: undo ? UNDO[undo] : null,
+          waits,
+          outage: outageSince !== undefined,
+        })),
+    );
     for (const job of this.#failed.splice(0)) await this.#compareFailureJob(job);
   }
 
@@ -339,26 +347,22 @@ class Run {
     expect(withDates(JSON.stringify(stored?.payload))).toEqual(withDates(payload));
   }
 
-  /** Compares what only grows, and what no view shows. */
+  /** Compares what only grows: the executions, and the cause of an undo. */
   async finish(): Promise<void> {
     const inSteps = (time: Date | undefined) => time && Math.round((+time - +this.#now) / STEP_MS + 0.25);
     const comparable = ({ claimSeq, number, node, outcome, error, beganAt, endedAt }: Execution) => ({
       ...{ claimSeq, number, node, outcome, error },
       times: [inSteps(beganAt), inSteps(endedAt)],
     });
-    for (const { id, state, executions, undoCause } of this.#jobs) {
+    for (const { id, executions, undoCause } of this.#jobs) {
       const closed = (await store.jobs.executions(id)).filter(({ outcome }) => outcome !== 'running');
       expect(closed.map(comparable)).toEqual(executions.map(comparable));
-      const [row] = await postgres.database.query(
-        `select (select undo from ratchet.job where id = $1) as undo, (select waits from ratchet.job where id = $1) is true as waits,
-                (select value from ratchet.step where job_id = $1 and name = $2) as cause`,
+      if (!undoCause) continue;
+      const note = await postgres.database.query(
+        'select value from ratchet.step where job_id = $1 and name = $2',
         [id, NOTES.undo],
       );
-      expect(row).toEqual({
-        undo: state.undo ? UNDO[state.undo] : null,
-        waits: state.waits,
-        cause: parsed(undoCause) ?? null,
-      });
+      expect(note).toEqual([{ value: parsed(undoCause) }]);
     }
   }
 }
@@ -366,17 +370,25 @@ class Run {
 const seen = new Set<string>();
 
 it('the rules make the same of a job as PostgreSQL does, whatever happens to it', async () => {
-  const start = fc.array(inserts, { minLength: 2, maxLength: 4 });
-  const sequence = fc.array(steps, { minLength: 10, maxLength: MAX_STEPS - 5, size: 'max' });
+  const start = fc.array(inserts, { minLength: 4, maxLength: 6 });
   await fc.assert(
-    fc.asyncProperty(start, sequence, async (jobs, applies) => {
+    fc.asyncProperty(start, fc.array(rounds, { minLength: 8, maxLength: 10 }), async (jobs, sequence) => {
       const run = new Run();
       await run.take(() => run.crash(0));
-      for (const job of jobs) await run.take(() => run.insert(job));
-      for (const apply of applies) await run.take(apply);
+      await run.take(async () => {
+        for (const job of jobs) await run.insert(job);
+      });
+      for (const { insert, claim, oweUndo, action, end, redrives } of sequence) {
+        if (insert) await run.take(() => run.insert(insert));
+        await run.take(() => run.claim(claim));
+        if (oweUndo) await run.oweUndo(oweUndo);
+        if (action) await run.take(() => run.act(...action));
+        await run.take(() => (typeof end === 'number' ? run.crash(end) : run.settle(end)));
+        if (redrives) await run.take(() => run.act({ kind: 'redrive' }, [0, 1, 2, 3, 4]));
+      }
       await run.finish();
     }),
-    { numRuns: Number(process.env['RATCHET_PROPERTY_RUNS'] ?? 30), endOnFailure: true },
+    { numRuns: Number(process.env['RATCHET_PROPERTY_RUNS'] ?? 16), endOnFailure: true, unbiased: true },
   );
   // The sequences must reach the rare rules, or the comparison proves little.
   const rare = [
@@ -386,5 +398,5 @@ it('the rules make the same of a job as PostgreSQL does, whatever happens to it'
     'crashed -> failed',
     'waited -> pending',
   ];
-  expect([...seen]).toEqual(expect.arrayContaining(rare));
+  expect(rare.filter((change) => !seen.has(change))).toEqual([]);
 }, 120_000);
