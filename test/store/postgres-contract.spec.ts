@@ -1,4 +1,4 @@
 import { describeStoreContract } from 'nestjs-ratchet/testing';
-import { postgresSubject } from './postgres-subject.js';
+import { usePostgresSubject } from './postgres-subject.js';
 
-describeStoreContract('The PostgreSQL store', postgresSubject);
+describeStoreContract('The PostgreSQL store', usePostgresSubject());

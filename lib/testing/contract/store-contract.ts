@@ -1,8 +1,16 @@
 /** The contract suite for a whole `Store`. New cases belong here, because the suites of the released ports must not become stricter. */
 import { contractRunner } from './contract-runner.js';
 import { lackedBy, type StoreCapability } from './store/capabilities.js';
+import { describeConcurrency, describeOrder, describeRates } from './store/limits/admission.js';
+import { describeChanges, describeKeptPermits, describeListing } from './store/limits/control.js';
 import { describeReleasedCases } from './store/released-cases.js';
+import { describeCases } from './store/scene.js';
+import { describeBatches } from './store/steps/batches.js';
+import { describeRecords } from './store/steps/records.js';
+import { describeUndo } from './store/steps/undo.js';
+import { describeSignals, describeWaits } from './store/steps/waits.js';
 import { type StoreSubject, StoreSuite } from './store/subject.js';
+import { describeWaitGraph } from './store/wait-graph.js';
 
 /**
  * Registers what every `Store` must do, as tests of the runner whose globals are present (jest, or vitest with `globals: true`).
@@ -39,6 +47,18 @@ export function describeStoreContract(
       return Promise.resolve();
     });
     describeReleasedCases(suite);
+    describeCases(suite, 'steps: records', ['steps'], describeRecords);
+    describeCases(suite, 'steps: waits', ['steps'], describeWaits);
+    describeCases(suite, 'steps: signals', ['steps'], describeSignals);
+    describeCases(suite, 'steps: batches', ['steps'], describeBatches);
+    describeCases(suite, 'steps: undo', ['steps'], describeUndo);
+    describeCases(suite, 'steps: wait graph', ['steps'], describeWaitGraph);
+    describeCases(suite, 'limits: concurrency', ['limits'], describeConcurrency);
+    describeCases(suite, 'limits: order', ['limits'], describeOrder);
+    describeCases(suite, 'limits: rates', ['limits'], describeRates);
+    describeCases(suite, 'limits: holds and changes', ['limits'], describeChanges);
+    describeCases(suite, 'limits: kept permits', ['limits'], describeKeptPermits);
+    describeCases(suite, 'limits: listing', ['limits'], describeListing);
   });
 }
 

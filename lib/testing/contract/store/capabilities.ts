@@ -16,6 +16,7 @@ const CHECKS = {
   transactions: (store) => store.transactions,
   coordinator: (store) => store.coordinator !== undefined,
   errorGroups: ({ jobs }) => jobs.features?.errorGroups,
+  countWorkflows: ({ jobs }) => jobs.countWorkflows !== undefined,
   claimAhead: ({ queue }) => queue.features?.claimAhead,
   concurrentExchanges: ({ queue }) => queue.features?.concurrentExchanges,
   outages: ({ queue }) => queue.features?.outages,

@@ -1,0 +1,363 @@
+/** Cases for admissions: which jobs start under a concurrency, a key, an order or a rate, and which wait. */
+import { type ClaimedJob } from '../../../../store/exchange.js';
+import { keyOf } from '../../job-store/subject.js';
+import { type Cases, HOUR_MS, idsOf, isAbout, JOB_NAME, LANE, MINUTE_MS } from '../scene.js';
+import { leave, openWait, PAID, paid } from '../steps/helpers.js';
+import { LIMIT, Limited } from './helpers.js';
+
+const SUCCEEDED = { outcome: 'succeeded' } as const;
+const FAILED = { outcome: 'failed', error: 'no' } as const;
+
+export function describeConcurrency({ it, itWith, expect }: Cases): void {
+  it('a job with limits is claimed by admit and not by exchange, with its turns and its payload', async (scene) => {
+    const limited = await Limited.declare(scene, { concurrency: 1, isKeyed: true });
+    const payload = { text: 'x'.repeat(5_000) };
+    const [id] = await limited.insert(1, 'a', { limitKey: 'a', payload: JSON.stringify(payload) });
+    expect(await scene.node.claim()).toEqual([]);
+    const job = await limited.admitOne();
+    const { turns } = limited.turns('a');
+    expect(job).toMatchObject({ id, begun: true, executions: 1, payload, turns, limitKey: 'a' });
+    expect((await scene.node.settle(job, SUCCEEDED)).recorded).toEqual([id]);
+    const { nextDueInMs, pendingInMs, ...answer } = await limited.admit();
+    expect(answer).toMatchObject({
+      owned: true,
+      completing: false,
+      paused: false,
+      claimed: [],
+      counted: false,
+    });
+    expect([nextDueInMs, pendingInMs]).toEqual([undefined, undefined]);
+  });
+
+  it('admit starts the oldest jobs up to the concurrency, and no more than it is asked for', async (scene) => {
+    const limited = await Limited.declare(scene, { concurrency: 3 });
+    const ids = await limited.insert(5);
+    expect((await limited.admit({ want: 0 })).claimed).toEqual([]);
+    expect(idsOf((await limited.admit({ want: 1 })).claimed)).toEqual(ids.slice(0, 1));
+    expect(await limited.admitIds()).toEqual(ids.slice(1, 3));
+    const waitingFor = { reason: 'limit', limit: LIMIT, cause: 'concurrency', behind: ids.slice(0, 3) };
+    expect(await scene.jobs.get(ids[3] ?? '')).toMatchObject({ status: 'waiting', waitingFor });
+  });
+
+  it('simultaneous admissions of several nodes never exceed the concurrency, and start each job once', async (scene) => {
+    const limited = await Limited.declare(scene, { concurrency: 3 });
+    const scenes = [scene, await scene.peer(), await scene.peer()];
+    const ids = await limited.insert(15);
+    const started: string[] = [];
+    for (let round = 0; round < 5; round += 1) {
+      const admitted = await Promise.all(scenes.map((each) => limited.on(each).admitAll({ want: 2 })));
+      expect(admitted.flat().length).toBe(3);
+      started.push(...idsOf(admitted.flat()));
+      for (const [index, { node }] of scenes.entries())
+        for (const job of admitted[index] ?? []) await node.settle(job, SUCCEEDED);
+    }
+    expect(started.sort()).toEqual(ids);
+  });
+
+  it('every end of a claim frees its permit', async (scene) => {
+    const limited = await Limited.declare(scene, { concurrency: 1 });
+    const { node, jobs } = scene;
+    const ends: ((job: ClaimedJob) => Promise<unknown>)[] = [
+      (job) => node.settle(job, SUCCEEDED),
+      (job) => node.settle(job, FAILED),
+      (job) => node.settle(job, { outcome: 'retried', error: 'no', delayMs: HOUR_MS }),
+      (job) => node.settle(job, { outcome: 'snoozed', delayMs: HOUR_MS }),
+      async ({ id }) => expect(await jobs.cancel(id)).toMatchObject({ limited: true }),
+    ];
+    const ids = await limited.insert(ends.length + 1);
+    for (const end of ends) await end(await limited.admitOne());
+    expect(await limited.admitIds()).toEqual(ids.slice(-1));
+  });
+
+  it('a job that is rescued or redriven waits for its limits again', async (scene) => {
+    const limited = await Limited.declare(scene, { concurrency: 1 });
+    const ids = await limited.insert(1);
+    await limited.admitOne();
+    await scene.node.crash();
+    const peer = await scene.peer();
+    expect(await peer.node.claim()).toEqual([]);
+    const job = await limited.on(peer).admitOne();
+    await peer.node.settle(job, FAILED);
+    await peer.jobs.redrive(job.id);
+    expect(await peer.node.claim()).toEqual([]);
+    expect(await limited.on(peer).admitIds()).toEqual(ids);
+  });
+
+  it('each key has the concurrency to itself', async (scene) => {
+    const limited = await Limited.declare(scene, { concurrency: 2, isKeyed: true });
+    const [a, b] = [await limited.insert(3, 'a'), await limited.insert(3, `A.$"\t\u{1F427}`)];
+    expect(await limited.admitIds()).toEqual([...a.slice(0, 2), ...b.slice(0, 2)]);
+  });
+
+  it('a key with a long queue does not starve the other keys', async (scene) => {
+    const limited = await Limited.declare(scene, { concurrency: 1, isKeyed: true });
+    await limited.insert(20, 'busy');
+    const [quiet] = await limited.insert(1, 'quiet');
+    const started: string[] = [];
+    for (let round = 0; round < 2; round += 1) {
+      scene.travel(MINUTE_MS);
+      const { claimed } = await limited.admit({ want: 1 });
+      for (const job of claimed) await scene.node.settle(job, SUCCEEDED);
+      started.push(...idsOf(claimed));
+    }
+    expect(started[1]).toBe(quiet);
+  });
+
+  it('a job under two limits takes both permits or none', async (scene) => {
+    const perUser = { name: 'user', concurrency: 1, isKeyed: true };
+    const limited = await Limited.declare(scene, perUser, { concurrency: 2 });
+    const [a, b] = [await limited.insert(2, 'a'), await limited.insert(1, 'b')];
+    await limited.insert(1, 'c');
+    expect(await limited.admitIds()).toEqual([a[0], b[0]]);
+    expect(await scene.limits.keys('user', { most: 1, key: 'c' })).toMatchObject([
+      { running: 0, waiting: 1 },
+    ]);
+  });
+
+  it('a limit that is not in the request holds no job back', async (scene) => {
+    const limited = await Limited.declare(scene, { concurrency: 1 });
+    const ids = await limited.insert(3);
+    expect(await limited.admitIds({ limits: [] })).toEqual(ids);
+  });
+
+  it('admit goes by priority, and leaves jobs that are not due, of other lanes, or without a handler', async (scene) => {
+    const limited = await Limited.declare(scene, { concurrency: 10 });
+    for (const overrides of [{ lane: 'other' }, { name: 'other' }, { version: 2 }])
+      await limited.insert(1, '', overrides);
+    const delayed = await limited.insert(1, '', { delayMs: HOUR_MS });
+    const [low, high] = [
+      await limited.insert(1, '', { priority: 1 }),
+      await limited.insert(1, '', { priority: 3 }),
+    ];
+    expect(idsOf(await limited.admitAll({ want: 1 }))).toEqual([...high, ...low]);
+    const { nextDueInMs = Infinity } = await limited.admit();
+    expect(nextDueInMs <= HOUR_MS).toBe(true);
+    scene.travel(HOUR_MS);
+    expect(await limited.admitIds()).toEqual(delayed);
+  });
+
+  it('admit takes only the jobs in "only"', async (scene) => {
+    const limited = await Limited.declare(scene, { concurrency: 1, isKeyed: true });
+    await limited.insert(1, 'a');
+    const only = await limited.insert(1, 'b');
+    expect(await limited.admitIds({ only })).toEqual(only);
+  });
+
+  it('admit leaves a slot to a more urgent job without limits, unless it is asked alone', async (scene) => {
+    const limited = await Limited.declare(scene, { concurrency: 5 });
+    const ids = await limited.insert(1);
+    await scene.node.inserted({ priority: 4 });
+    const { claimed, pendingInMs = Infinity } = await limited.admit({ want: 1 });
+    expect([claimed, pendingInMs <= 0]).toEqual([[], true]);
+    expect(await limited.admitIds({ want: 1, alone: true })).toEqual(ids);
+  });
+
+  it('admit claims nothing for a bucket that is completing or gone', async (scene) => {
+    const limited = await Limited.declare(scene, { concurrency: 1 });
+    await limited.insert(1);
+    const { nodes } = scene.connection;
+    await nodes.setBucketStatus(scene.node.bucket, 'active', 'completing');
+    expect(await limited.admit()).toMatchObject({ owned: true, completing: true, claimed: [] });
+    await nodes.setBucketStatus(scene.node.bucket, 'completing', 'ready_to_delete');
+    expect(await limited.admit()).toMatchObject({ owned: false, claimed: [] });
+  });
+
+  itWith('buckets')('admit claims nothing in a paused lane', async (scene) => {
+    const limited = await Limited.declare(scene, { concurrency: 1 });
+    await limited.insert(1);
+    await scene.connection.buckets?.pauseLane(LANE);
+    expect(await limited.admit()).toMatchObject({ owned: true, paused: true, claimed: [] });
+  });
+
+  itWith('claimAhead')(
+    'admit claims ahead under a limit by key, but not under a shared limit',
+    async (scene) => {
+      const keyed = await Limited.declare(scene, { name: 'user', concurrency: 1, isKeyed: true });
+      for (const key of ['a', 'b']) await keyed.insert(2, key);
+      const { claimed } = await keyed.admit({ want: 1, wantAhead: 5 });
+      expect(claimed.map(({ begun }) => begun).sort()).toEqual([false, true]);
+      await scene.jobs.control({ kind: 'cancel' }, {});
+      const shared = await Limited.declare(scene, { concurrency: 5 });
+      await shared.insert(3);
+      expect((await shared.admit({ want: 1, wantAhead: 5 })).claimed).toMatchObject([{ begun: true }]);
+    },
+  );
+
+  it('a claim that is released with limits counts no execution, and waits for an admission', async (scene) => {
+    const limited = await Limited.declare(scene, { concurrency: 1 });
+    const job = await scene.node.claimOne();
+    const limits = { ...limited.turns(), name: JOB_NAME, version: 1, lane: LANE, priority: job.priority };
+    await scene.node.settle(job, { outcome: 'released', limits });
+    expect(await scene.node.claim()).toEqual([]);
+    expect(await limited.admitOne()).toMatchObject({ id: job.id, executions: 1 });
+  });
+}
+
+export function describeOrder({ it, itWith, expect }: Cases): void {
+  const ORDERED = { concurrency: 1, isKeyed: true, order: 'kept' } as const;
+  const HELD = { ...ORDERED, order: 'held' } as const;
+
+  it('the jobs of an ordered key start in the order of their enqueue, whatever their priority', async (scene) => {
+    const limited = await Limited.declare(scene, ORDERED);
+    const ids: string[] = [];
+    for (const priority of [0, 4, 2] as const) ids.push(...(await limited.insert(1, 'a', { priority })));
+    for (const id of ids) {
+      const job = await limited.admitOne();
+      expect(job.id).toBe(id);
+      await scene.node.settle(job, SUCCEEDED);
+    }
+  });
+
+  it('an ordered job keeps its place while it waits for its retry', async (scene) => {
+    const limited = await Limited.declare(scene, ORDERED);
+    const [first, second = ''] = await limited.insert(2, 'a');
+    await scene.node.settle(await limited.admitOne(), { outcome: 'retried', error: 'no', delayMs: HOUR_MS });
+    expect(await limited.admitIds()).toEqual([]);
+    expect((await scene.jobs.get(second))?.waitingFor).toMatchObject({
+      cause: 'order',
+      key: 'a',
+      behind: [first],
+    });
+    scene.travel(HOUR_MS);
+    expect(await limited.admitIds()).toEqual([first]);
+  });
+
+  it('with the order "kept", the next job starts after a failed or paused one', async (scene) => {
+    const limited = await Limited.declare(scene, ORDERED);
+    const ids = await limited.insert(3, 'a');
+    await scene.node.settle(await limited.admitOne(), FAILED);
+    await scene.jobs.control({ kind: 'pause' }, { ids: ids.slice(1, 2) });
+    expect(await limited.admitIds()).toEqual(ids.slice(2));
+  });
+
+  it('with the order "held", a failed job blocks its key until it is redriven, and then goes first', async (scene) => {
+    const limited = await Limited.declare(scene, HELD);
+    const [first = '', second = ''] = await limited.insert(2, 'a');
+    await scene.node.settle(await limited.admitOne(), FAILED);
+    const other = await limited.insert(1, 'b');
+    expect(await limited.admitIds()).toEqual(other);
+    expect((await scene.jobs.get(second))?.waitingFor).toMatchObject({ cause: 'blocked', behind: [first] });
+    expect(await scene.limits.keys(LIMIT, { most: 1, key: 'a' })).toMatchObject([{ heldBy: first }]);
+    await scene.jobs.redrive(first);
+    expect(await limited.admitIds()).toEqual([first]);
+  });
+
+  it('with the order "held", a paused job blocks its key until it is resumed', async (scene) => {
+    const limited = await Limited.declare(scene, HELD);
+    const ids = (await limited.insert(2, 'a')).slice(0, 1);
+    await scene.jobs.control({ kind: 'pause' }, { ids });
+    expect(await limited.admitIds()).toEqual([]);
+    await scene.jobs.control({ kind: 'resume' }, { ids });
+    expect(await limited.admitIds()).toEqual(ids);
+  });
+
+  it('unblock lets the jobs behind a failed one start, and says whether anything blocked them', async (scene) => {
+    const limited = await Limited.declare(scene, HELD);
+    const ids = await limited.insert(2, 'a');
+    await scene.node.settle(await limited.admitOne(), FAILED);
+    expect(await limited.admitIds()).toEqual([]);
+    const unblock = (key: string) => scene.limits.change(LIMIT, { kind: 'unblock', key });
+    expect([await unblock('b'), await unblock('a'), await unblock('a')]).toEqual([false, true, false]);
+    expect(await limited.admitIds()).toEqual(ids.slice(1));
+  });
+
+  itWith('steps')(
+    'an ordered job keeps its place at a wait, and goes on first when it is woken',
+    async (scene) => {
+      const limited = await Limited.declare(scene, ORDERED);
+      await limited.insert(2, 'a');
+      const job = await limited.admitOne();
+      await openWait(scene, job, [PAID]);
+      await leave(scene, job);
+      expect(await limited.admitIds()).toEqual([]);
+      await scene.steps.signal(paid());
+      await scene.steps.wake();
+      expect(await limited.admitIds()).toEqual([job.id]);
+    },
+  );
+
+  itWith('steps')(
+    'a job without an order frees its permit at a wait, and passes the backlog when it is woken',
+    async (scene) => {
+      const limited = await Limited.declare(scene, { concurrency: 1 });
+      await limited.insert(5);
+      const job = await limited.admitOne();
+      await openWait(scene, job, [PAID]);
+      await leave(scene, job);
+      const next = await limited.admitOne();
+      await scene.steps.signal(paid());
+      await scene.steps.wake();
+      expect(await limited.admitIds()).toEqual([]);
+      await scene.node.settle(next, SUCCEEDED);
+      expect(await limited.admitIds()).toEqual([job.id]);
+    },
+  );
+}
+
+export function describeRates({ it, expect }: Cases): void {
+  const rateLimit = { max: 2, durationMs: HOUR_MS };
+
+  it('admit starts at most "max" jobs in a window, also when they have ended, and says when it has room again', async (scene) => {
+    const limited = await Limited.declare(scene, { rateLimit });
+    const ids = await limited.insert(5);
+    const { claimed, counted } = await limited.admit();
+    expect([idsOf(claimed), counted]).toEqual([ids.slice(0, 2), true]);
+    await scene.node.exchange({ settle: claimed.map((job) => ({ ...keyOf(job), ...SUCCEEDED })) });
+    expect(await limited.admitIds()).toEqual([]);
+    expect(isAbout((await limited.admit()).nextDueInMs, HOUR_MS)).toBe(true);
+    expect(await scene.isIn((await scene.limits.list(LIMIT))[0]?.nextFreeAt, HOUR_MS)).toBe(true);
+    expect((await scene.jobs.get(ids[2] ?? ''))?.waitingFor).toMatchObject({ cause: 'rate' });
+    scene.travel(HOUR_MS + MINUTE_MS);
+    expect(await limited.admitIds()).toEqual(ids.slice(2, 4));
+  });
+
+  it('the window of a rate slides: each start counts for its own duration', async (scene) => {
+    const limited = await Limited.declare(scene, { rateLimit });
+    await limited.insert(1);
+    await limited.admitOne();
+    scene.travel(40 * MINUTE_MS);
+    const ids = await limited.insert(4);
+    const admittedAfter = (minutes: number): Promise<string[]> => {
+      scene.travel(minutes * MINUTE_MS);
+      return limited.admitIds();
+    };
+    const admitted = [
+      await admittedAfter(0),
+      await admittedAfter(25),
+      await admittedAfter(25),
+      await admittedAfter(15),
+    ];
+    expect(admitted).toEqual([[ids[0]], [ids[1]], [], [ids[2]]]);
+  });
+
+  it('a retry counts as a start', async (scene) => {
+    const limited = await Limited.declare(scene, { rateLimit });
+    await limited.insert(1);
+    for (let start = 0; start < rateLimit.max; start += 1)
+      await scene.node.settle(await limited.admitOne(), { outcome: 'retried', error: 'no', delayMs: 0 });
+    expect(await limited.admitIds()).toEqual([]);
+  });
+
+  it('each key has the rate to itself', async (scene) => {
+    const limited = await Limited.declare(scene, { rateLimit, isKeyed: true });
+    const [a, b] = [await limited.insert(3, 'a'), await limited.insert(3, 'b')];
+    expect(await limited.admitIds()).toEqual([...a.slice(0, 2), ...b.slice(0, 2)]);
+  });
+
+  it('a start counts under its rateKey, where that differs from the key of its concurrency', async (scene) => {
+    const limited = await Limited.declare(scene, { concurrency: 1, rateLimit, isKeyed: true });
+    for (const key of ['a', 'b', 'c'])
+      await limited.insert(1, key, {
+        limits: { turns: [{ limit: LIMIT, key, rateKey: 'tenant' }], order: 'none' },
+      });
+    expect((await limited.admitAll()).length).toBe(rateLimit.max);
+  });
+
+  it('simultaneous admissions of several nodes never exceed the rate', async (scene) => {
+    const limited = await Limited.declare(scene, { rateLimit: { max: 5, durationMs: HOUR_MS } });
+    const scenes = [scene, await scene.peer(), await scene.peer()];
+    await limited.insert(20);
+    const admitted = await Promise.all(scenes.map((each) => limited.on(each).admitAll({ want: 2 })));
+    expect(admitted.flat().length).toBe(5);
+  });
+}

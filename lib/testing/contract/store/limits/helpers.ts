@@ -1,0 +1,117 @@
+/** Builds the limits of the cases, and admits jobs under them as a worker does. */
+import { type LimitOrder } from '../../../../jobs/limits.js';
+import { type JobTurns } from '../../../../jobs/turns.js';
+import { type ClaimedJob } from '../../../../store/exchange.js';
+import {
+  type AdmissionAnswer,
+  type AdmissionRequest,
+  type DeclaredLimit,
+  type LimitNumbers,
+} from '../../../../store/limit-store.js';
+import { type NewJob } from '../../../../store/new-job.js';
+import { JOB_NAME, type Scene } from '../scene.js';
+import { required } from '../subject.js';
+
+export const LIMIT = 'mail';
+
+/** A store may say "ask again now" this often in a row without admitting a job. */
+const MAX_EMPTY_ADMISSIONS = 5;
+
+export interface LimitShape extends LimitNumbers {
+  readonly name?: string;
+  readonly isKeyed?: boolean;
+  readonly order?: LimitOrder;
+}
+
+export function limitOf({
+  name = LIMIT,
+  isKeyed = false,
+  concurrency,
+  rateLimit,
+}: LimitShape): DeclaredLimit {
+  const keyed = { concurrency: isKeyed, rateLimit: isKeyed };
+  return {
+    name,
+    concurrency,
+    rateLimit,
+    keyed,
+    jobs: [{ name: JOB_NAME, shared: { key: !isKeyed, rateKey: !isKeyed } }],
+  };
+}
+
+/** One node whose jobs are all under the same limits. */
+export class Limited {
+  readonly #limits: readonly DeclaredLimit[];
+
+  constructor(
+    private readonly scene: Scene,
+    private readonly shapes: readonly LimitShape[],
+  ) {
+    this.#limits = shapes.map(limitOf);
+  }
+
+  static async declare(scene: Scene, ...shapes: LimitShape[]): Promise<Limited> {
+    await scene.limits.declare(shapes.map(limitOf));
+    return new Limited(scene, shapes);
+  }
+
+  /** The same limits on another node. */
+  on(scene: Scene): Limited {
+    return new Limited(scene, this.shapes);
+  }
+
+  turns(key = ''): JobTurns {
+    const turns = this.shapes.map(({ name = LIMIT, isKeyed }) => {
+      const own = isKeyed ? key : '';
+      return { limit: name, key: own, rateKey: own };
+    });
+    return { turns, order: this.shapes[0]?.order ?? 'none' };
+  }
+
+  async insert(count: number, key = '', overrides: Partial<NewJob> = {}): Promise<string[]> {
+    const jobs = Array.from({ length: count }, () =>
+      this.scene.node.job({ limits: this.turns(key), ...overrides }),
+    );
+    await this.scene.jobs.insert(jobs);
+    return jobs.map(({ id }) => id);
+  }
+
+  admit(overrides: Partial<AdmissionRequest> = {}): Promise<AdmissionAnswer> {
+    return this.scene.limits.admit({
+      bucket: this.scene.node.bucket,
+      want: 10,
+      wantAhead: 0,
+      handlers: [{ name: JOB_NAME, version: 1 }],
+      limits: this.#limits,
+      floors: {},
+      suspect: true,
+      priorityBoostMs: 0,
+      ...overrides,
+    });
+  }
+
+  /** Admits all that the limits allow now. One admission need not find every such job. */
+  async admitAll(overrides: Partial<AdmissionRequest> = {}): Promise<ClaimedJob[]> {
+    const admitted: ClaimedJob[] = [];
+    for (let empty = 0; empty < MAX_EMPTY_ADMISSIONS;) {
+      const { claimed, nextDueInMs } = await this.admit(overrides);
+      admitted.push(...claimed);
+      if (claimed.length > 0) continue;
+      if (nextDueInMs !== 0) break;
+      empty += 1;
+    }
+    return admitted;
+  }
+
+  async admitIds(overrides: Partial<AdmissionRequest> = {}): Promise<string[]> {
+    return (await this.admitAll(overrides)).map(({ id }) => id).sort();
+  }
+
+  /** Admits the one job that the case expects to be allowed. */
+  async admitOne(): Promise<ClaimedJob> {
+    const [job, ...others] = await this.admitAll();
+    if (others.length > 0)
+      throw new Error(`The limits allow one job, but ${others.length + 1} were admitted.`);
+    return required(job, 'an admitted job');
+  }
+}

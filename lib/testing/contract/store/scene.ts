@@ -1,0 +1,168 @@
+/** What a case of `describeStoreContract` starts with: one connection to an empty store, and one node with a bucket in `LANE`. */
+import { type ClaimedJob } from '../../../store/exchange.js';
+import { type JobView } from '../../../store/job-control.js';
+import { type NodeRegistration } from '../../../store/membership.js';
+import { type NewJob } from '../../../store/new-job.js';
+import { type StoreConnection } from '../../../store/store.js';
+import { type ContractRunner } from '../contract-runner.js';
+import { jobPartsOf } from '../job-store/job-parts.js';
+import { ContractNode } from '../job-store/subject.js';
+import { type StoreCapability } from './capabilities.js';
+import { type OpenedSubject, required, type StoreSuite } from './subject.js';
+
+export const LANE = 'contract';
+export const JOB_NAME = 'contract.job';
+export const MINUTE_MS = 60_000;
+export const HOUR_MS = 60 * MINUTE_MS;
+export const DAY_MS = 24 * HOUR_MS;
+
+/** The longest that a case may take in real time. A store's clock goes on during a case, so times are compared within this margin. */
+const MARGIN_MS = 30_000;
+
+export interface Cases {
+  readonly it: (title: string, body: (scene: Scene) => Promise<void>) => void;
+  /** An `it` for cases that need more than their group does. */
+  readonly itWith: (...needs: StoreCapability[]) => Cases['it'];
+  readonly expect: ContractRunner['expect'];
+}
+
+/** Registers a group of cases, unless the store was declared to lack one of `needs`. */
+export function describeCases(
+  suite: StoreSuite,
+  title: string,
+  needs: readonly StoreCapability[],
+  define: (cases: Cases) => void,
+): void {
+  if (!suite.has(...needs)) return;
+  const { describe, expect, it } = suite.runner;
+  const itWith: Cases['itWith'] =
+    (...more) =>
+    (name, body) => {
+      if (!suite.has(...more)) return;
+      it(name, async () => {
+        const { opened, connection } = suite.current;
+        await body(await Scene.begin({ opened, connections: [], offsetMs: 0 }, connection, { id: 'first' }));
+      });
+    };
+  describe(title, () => define({ it: itWith(), itWith, expect }));
+}
+
+/** What the scenes of one case share. */
+interface Cluster {
+  readonly opened: OpenedSubject;
+  readonly connections: StoreConnection[];
+  offsetMs: number;
+}
+
+/** The functions are properties, so that a case can take them out of its parameter. */
+export class Scene {
+  private constructor(
+    private readonly cluster: Cluster,
+    readonly connection: StoreConnection,
+    readonly node: ContractNode,
+  ) {}
+
+  static async begin(
+    cluster: Cluster,
+    connection: StoreConnection,
+    registration: Partial<NodeRegistration>,
+  ): Promise<Scene> {
+    cluster.connections.push(connection);
+    connection.jobs.travel(cluster.offsetMs);
+    const { nodes } = connection;
+    const ref = await nodes.registerNode(registrationOf(registration));
+    const node = new ContractNode(jobPartsOf(connection), ref, await nodes.openBucket(ref, LANE));
+    return new Scene(cluster, connection, node);
+  }
+
+  get opened(): OpenedSubject {
+    return this.cluster.opened;
+  }
+
+  get jobs(): StoreConnection['jobs'] {
+    return this.connection.jobs;
+  }
+
+  get steps(): NonNullable<StoreConnection['steps']> {
+    return required(this.connection.steps, 'steps');
+  }
+
+  get waitGraph(): NonNullable<StoreConnection['waitGraph']> {
+    return required(this.connection.waitGraph, 'waitGraph');
+  }
+
+  get limits(): NonNullable<StoreConnection['limits']> {
+    return required(this.connection.limits, 'limits');
+  }
+
+  get statistics(): NonNullable<StoreConnection['statistics']> {
+    return required(this.connection.statistics, 'statistics');
+  }
+
+  get tallies(): NonNullable<StoreConnection['tallies']> {
+    return required(this.connection.tallies, 'tallies');
+  }
+
+  get reasons(): NonNullable<StoreConnection['reasons']> {
+    return required(this.connection.reasons, 'reasons');
+  }
+
+  /** Starts another process: a connection, and a node with a bucket in the same lane. */
+  readonly peer = async (registration: Partial<NodeRegistration> = {}): Promise<Scene> => {
+    const id = registration.id ?? `peer-${this.cluster.connections.length}`;
+    return Scene.begin(this.cluster, await this.opened.connect({ nodeId: id }), { ...registration, id });
+  };
+
+  /** Moves the clock of all connections forward for the rest of the case. */
+  readonly travel = (ms: number): void => {
+    this.cluster.offsetMs += ms;
+    for (const { jobs } of this.cluster.connections) jobs.travel(this.cluster.offsetMs);
+  };
+
+  readonly view = async (job: { readonly id: string }): Promise<JobView> =>
+    required(await this.jobs.get(job.id), `the job ${job.id}`);
+
+  /** Claims the one job that the case expects to be due. */
+  readonly claimNext = async (): Promise<ClaimedJob> => required((await this.node.claim(1))[0], 'a due job');
+
+  /** Inserts a job and moves it to the dead letter. No other job may be due. */
+  readonly failOne = async (error = 'broken', overrides: Partial<NewJob> = {}): Promise<ClaimedJob> => {
+    const job = await this.node.claimOne(overrides);
+    await this.node.settle(job, { outcome: 'failed', error });
+    return job;
+  };
+
+  /** Says whether a time is `ms` after the store's present. */
+  readonly isIn = async (time: Date | undefined, ms: number): Promise<boolean> =>
+    isAbout(time && time.getTime() - (await this.jobs.now()).getTime(), ms);
+}
+
+export function registrationOf(overrides: Partial<NodeRegistration>): NodeRegistration {
+  return {
+    id: 'node',
+    host: 'contract',
+    pid: 1,
+    version: '1',
+    lanes: [LANE],
+    handlers: [JOB_NAME],
+    ...overrides,
+  };
+}
+
+export function isAbout(actualMs: number | undefined, expectedMs: number): boolean {
+  return actualMs !== undefined && Math.abs(actualMs - expectedMs) < MARGIN_MS;
+}
+
+export function idsOf(jobs: readonly { readonly id: string }[]): string[] {
+  return jobs.map(({ id }) => id);
+}
+
+/** Returns what a call rejects with or throws, or `undefined` if it succeeds. */
+export async function errorOf(call: () => unknown): Promise<unknown> {
+  try {
+    await call();
+    return undefined;
+  } catch (error) {
+    return error;
+  }
+}

@@ -1,0 +1,175 @@
+/** Builds the records, waits, signals and batches of the cases about steps, as a worker would write them. */
+import { uuidv7 } from 'uuidv7';
+import { childId, newBatchId } from '../../../../jobs/batches.js';
+import { type ClaimedJob, type ClaimRef } from '../../../../store/exchange.js';
+import { type NewJob } from '../../../../store/new-job.js';
+import {
+  BATCH_END,
+  type NewBatch,
+  type NewSignal,
+  type OpenWaitsState,
+  type SentSignal,
+  type StepRecord,
+  type StepWrite,
+  type Unserved,
+  type WaitBranch,
+} from '../../../../store/step-store.js';
+import { keyOf } from '../../job-store/subject.js';
+import { JOB_NAME, type Scene } from '../scene.js';
+import { required } from '../subject.js';
+
+export const ALL_SERVED: Unserved = { lost: [], skipped: [] };
+
+/** A step that has succeeded. */
+export function step(name: string, no: number, overrides: Partial<StepRecord> = {}): StepRecord {
+  return {
+    name,
+    no,
+    kind: 'step',
+    state: 'succeeded',
+    tries: 0,
+    failures: 0,
+    compensates: false,
+    ...overrides,
+  };
+}
+
+export function write({ steps }: Scene, job: ClaimRef, parts: Partial<StepWrite>): Promise<Unserved> {
+  return steps.write([{ ...keyOf(job), records: [], ...parts }]);
+}
+
+/** Loads the records of a job as a worker does, sorted by name. */
+export async function recordsOf({ steps }: Scene, job: ClaimRef): Promise<readonly StepRecord[]> {
+  const loaded = required((await steps.load([keyOf(job)])).get(job.id), 'a claim that is held');
+  const records = loaded === 'large' ? await pagesOf({ steps }, job) : loaded;
+  return records.toSorted((a, b) => (a.name < b.name ? -1 : 1));
+}
+
+export async function pagesOf({ steps }: Pick<Scene, 'steps'>, job: ClaimRef): Promise<StepRecord[]> {
+  const records: StepRecord[] = [];
+  let after: string | undefined;
+  do {
+    const page = required(await steps.loadPage(keyOf(job), after), 'a claim that is held');
+    records.push(...page.records);
+    after = page.next;
+  } while (after !== undefined);
+  return records;
+}
+
+/** Releases a claim and claims the job again, so that the first claim is stale. */
+export async function reclaim(scene: Scene, job: ClaimRef): Promise<ClaimedJob> {
+  await scene.node.settle(job, { outcome: 'released' });
+  return scene.claimNext();
+}
+
+type Branch = Omit<WaitBranch, 'step'>;
+
+export const PAID: Branch = { branch: 'paid', signal: 'paid', key: 'order-1', sinceMs: 0 };
+
+/** A signal that the branch `PAID` waits for. */
+export function paid(overrides: Partial<NewSignal> = {}): NewSignal {
+  return { name: 'paid', key: 'order-1', id: uuidv7(), payload: '{"cents":5}', ...overrides };
+}
+
+export function openWait(
+  scene: Scene,
+  job: ClaimRef,
+  branches: readonly Branch[],
+  name = 'wait',
+  no = 1,
+): Promise<Unserved> {
+  return write(scene, job, {
+    records: [step(name, no, { kind: 'wait', state: 'open' })],
+    waits: branches.map((branch) => ({ step: name, ...branch })),
+  });
+}
+
+/** Settles as a handler does that leaves at a wait. */
+export async function leave({ node }: Scene, job: ClaimRef): Promise<void> {
+  await node.settle(job, { outcome: 'snoozed', steps: 'waits' });
+}
+
+/** Inserts a job that then leaves at a wait. No other job may be due. */
+export async function jobAtWait(scene: Scene, ...branches: Branch[]): Promise<ClaimedJob> {
+  const job = await scene.node.claimOne();
+  await openWait(scene, job, branches);
+  await leave(scene, job);
+  return job;
+}
+
+export async function waitsOf({ steps }: Scene, job: ClaimRef, signalsAhead = 10): Promise<OpenWaitsState> {
+  return required(
+    (await steps.checkWaits([{ ...keyOf(job), signalsAhead }])).get(job.id),
+    'a claim that is held',
+  );
+}
+
+/** The signals that have arrived for a job with one open wait. */
+export async function signalsOf(scene: Scene, job: ClaimRef): Promise<readonly SentSignal[]> {
+  const { branches, sources } = await waitsOf(scene, job);
+  const source = branches.find((branch) => branch.source !== undefined)?.source;
+  return sources.get(required(source, 'a branch with a source'))?.signals ?? [];
+}
+
+/** Ends a wait with a signal, and returns the parsed value of its record. */
+export async function take(
+  { steps }: Scene,
+  job: ClaimRef,
+  signal: SentSignal | undefined,
+  name = 'wait',
+): Promise<unknown> {
+  const ending = { step: name, branch: PAID.branch, signalRef: required(signal, 'a signal').ref };
+  const { values } = await steps.endWaits([{ ...keyOf(job), endings: [ending] }]);
+  return parsed(values.get(job.id)?.get(name));
+}
+
+/** A store may change the spaces in JSON, so the cases compare parsed values. */
+export function parsed(text: string | undefined): unknown {
+  return text === undefined ? undefined : JSON.parse(text);
+}
+
+export function newBatch(overrides: Partial<NewBatch> = {}): NewBatch {
+  return {
+    id: newBatchId(),
+    name: JOB_NAME,
+    parentId: undefined,
+    maxFailures: 0,
+    failsFast: false,
+    ...overrides,
+  };
+}
+
+export function batchJobs(
+  { node }: Scene,
+  id: string,
+  from: number,
+  count: number,
+  overrides: Partial<NewJob> = {},
+): NewJob[] {
+  return Array.from({ length: count }, (_, at) =>
+    node.job({ id: childId(id, from + at), batch: { id, index: from + at }, ...overrides }),
+  );
+}
+
+/** Sends the children of a running job as `ctx.all` does, and lets the job leave to wait for them. */
+export async function awaitChildren(
+  scene: Scene,
+  parent: ClaimRef,
+  count: number,
+  overrides: Partial<NewJob> = {},
+): Promise<{ readonly batchId: string; readonly children: readonly NewJob[] }> {
+  const batch = newBatch({ parentId: parent.id });
+  const record = step('all', 1, {
+    kind: 'batch',
+    state: 'open',
+    value: JSON.stringify({ batchId: batch.id }),
+  });
+  await write(scene, parent, { records: [record], undo: 'owed' });
+  await scene.steps.openBatch(batch);
+  const children = batchJobs(scene, batch.id, 0, count, { parent: keyOf(parent), ...overrides });
+  await scene.jobs.insert(children);
+  await scene.steps.closeBatch(batch.id, 'sent');
+  await openWait(scene, parent, [{ branch: 'batch', signal: BATCH_END, key: batch.id }], '@end all', 2);
+  await leave(scene, parent);
+  return { batchId: batch.id, children };
+}

@@ -1,0 +1,152 @@
+/** Cases for jobs that are owed an undo. A failure, a cancel or too many crashes keep such a job live until a worker has undone it. */
+import { type ClaimedJob } from '../../../../store/exchange.js';
+import { NOTES } from '../../../../store/step-store.js';
+import { keyOf } from '../../job-store/subject.js';
+import { type Cases, idsOf, registrationOf, type Scene } from '../scene.js';
+import { awaitChildren, leave, openWait, PAID, parsed, recordsOf, step, write } from './helpers.js';
+
+const FAILED = { outcome: 'failed', error: 'no' } as const;
+
+/** Returns a running job with a step that has a compensation. */
+async function owingJob(scene: Scene): Promise<ClaimedJob> {
+  const job = await scene.node.claimOne();
+  await write(scene, job, { records: [step('charge', 1, { compensates: true })], undo: 'owed' });
+  return job;
+}
+
+/** Lets a running job fail, completes its undo, and leaves it in the dead letter. */
+async function failAndUndo(scene: Scene, job: ClaimedJob): Promise<void> {
+  await scene.node.settle(job, FAILED);
+  const undoing = await scene.claimNext();
+  await write(scene, undoing, { records: [step(NOTES.undone, 9, { kind: 'note' })] });
+  await scene.node.settle(undoing, { ...FAILED, steps: 'final' });
+}
+
+async function causeOfUndo(scene: Scene, job: ClaimedJob): Promise<unknown> {
+  return parsed((await recordsOf(scene, job)).find(({ name }) => name === NOTES.undo)?.value);
+}
+
+export function describeUndo({ it, itWith, expect }: Cases): void {
+  it('a failure makes the job due again for its undo, and records the error as the cause', async (scene) => {
+    const job = await owingJob(scene);
+    expect(await scene.node.settle(job, FAILED)).toMatchObject({ recorded: [job.id], undoing: [job.id] });
+    expect(await scene.view(job)).toMatchObject({ status: 'pending', undoing: true, failures: 0 });
+    const undoing = await scene.claimNext();
+    expect(await causeOfUndo(scene, undoing)).toEqual({ error: 'no' });
+    await scene.node.settle(undoing, { ...FAILED, steps: 'final' });
+    expect(await scene.view(job)).toMatchObject({ status: 'failed', error: 'no' });
+  });
+
+  it('reconcile reports a failure that began an undo as recorded', async (scene) => {
+    const claim = keyOf(await owingJob(scene));
+    await scene.node.settle(claim, FAILED);
+    const request = { buckets: [scene.node.bucket], known: [claim], unsettled: [claim] };
+    expect(await scene.connection.queue.reconcile(request)).toMatchObject({
+      recorded: [claim.id],
+      undoing: [claim.id],
+      lost: [],
+    });
+  });
+
+  it('a write without undo keeps the undo owed, and one with "none" takes it back', async (scene) => {
+    const [kept, freed] = [await owingJob(scene), await owingJob(scene)];
+    await write(scene, kept, { records: [step('b', 2)] });
+    await write(scene, freed, { undo: 'none' });
+    for (const job of [kept, freed]) await scene.node.settle(job, FAILED);
+    expect([(await scene.view(kept)).status, (await scene.view(freed)).status]).toEqual([
+      'pending',
+      'failed',
+    ]);
+  });
+
+  it('a cancel ends the claim, and the job ends as canceled only after its undo', async (scene) => {
+    const job = await owingJob(scene);
+    expect(await scene.jobs.cancel(job.id)).toMatchObject({ outcome: 'canceled_running', undoing: true });
+    expect((await scene.node.settle(job, { outcome: 'succeeded' })).lost).toEqual([job.id]);
+    const undoing = await scene.claimNext();
+    expect(await causeOfUndo(scene, undoing)).toEqual({ canceled: true });
+    await scene.node.settle(undoing, { ...FAILED, steps: 'canceled' });
+    expect(await scene.view(job)).toMatchObject({ status: 'canceled' });
+    expect(await scene.jobs.executions(job.id)).toMatchObject([
+      { outcome: 'canceled' },
+      { outcome: 'undone' },
+    ]);
+  });
+
+  it('a cancel makes a job at a wait due for its undo', async (scene) => {
+    const job = await owingJob(scene);
+    await openWait(scene, job, [PAID], 'wait', 2);
+    await leave(scene, job);
+    expect(await scene.jobs.cancel(job.id)).toMatchObject({ outcome: 'canceled', undoing: true });
+    expect(idsOf(await scene.node.claim())).toEqual([job.id]);
+  });
+
+  it('neither a second cancel nor a write ends an undo that has begun', async (scene) => {
+    const { id } = await owingJob(scene);
+    await scene.jobs.cancel(id);
+    const undoing = await scene.claimNext();
+    await scene.jobs.cancel(id);
+    expect((await write(scene, undoing, { undo: 'none' })).lost).toEqual([]);
+    expect(await scene.view(undoing)).toMatchObject({ status: 'running', undoing: true });
+  });
+
+  it('a cancel with abandon ends the job at once', async (scene) => {
+    const job = await owingJob(scene);
+    await scene.jobs.control({ kind: 'cancel', abandon: true }, { ids: [job.id] });
+    expect(await scene.view(job)).toMatchObject({ status: 'canceled' });
+  });
+
+  it('a failure of the undo moves the job to the dead letter, and a redrive continues the undo', async (scene) => {
+    const job = await owingJob(scene);
+    await scene.node.settle(job, FAILED);
+    await scene.node.settle(await scene.claimNext(), { outcome: 'failed', error: 'no refund' });
+    expect(await scene.view(job)).toMatchObject({ status: 'failed', error: 'undo failed: no refund' });
+    await scene.jobs.redrive(job.id);
+    const names = (await recordsOf(scene, await scene.claimNext())).map(({ name }) => name);
+    expect(names).toEqual([NOTES.redriven, NOTES.undo, 'charge']);
+  });
+
+  it('a job over the crash budget is undone before it goes to the dead letter', async (scene) => {
+    const job = await owingJob(scene);
+    const { nodes } = scene.connection;
+    const report = await nodes.rescueOwn(
+      await nodes.registerNode(registrationOf({ id: scene.node.ref.id })),
+      0,
+    );
+    expect(report).toMatchObject({ recovered: 1, failed: 0, buried: [{ id: job.id, undoing: true }] });
+    expect(await scene.view(job)).toMatchObject({ status: 'pending', undoing: true, crashes: 0 });
+  });
+
+  itWith('countWorkflows')('countWorkflows counts the jobs that a cancel would undo', async (scene) => {
+    await owingJob(scene);
+    const plain = await scene.node.claimOne();
+    expect(await scene.jobs.countWorkflows?.('cancel', {})).toEqual({ toUndo: 1 });
+    expect(await scene.jobs.countWorkflows?.('cancel', { ids: [plain.id] })).toEqual({});
+  });
+
+  itWith('countWorkflows')(
+    'countWorkflows counts the jobs that a redrive would start over or go on undoing',
+    async (scene) => {
+      await failAndUndo(scene, await owingJob(scene));
+      await scene.node.settle(await owingJob(scene), FAILED);
+      await scene.node.settle(await scene.claimNext(), FAILED);
+      await scene.failOne();
+      expect(await scene.jobs.countWorkflows?.('redrive', {})).toEqual({ startOver: 1, toUndo: 1 });
+    },
+  );
+
+  it('a bulk redrive leaves out the failed children of a parent that was undone', async (scene) => {
+    const parent = await scene.node.claimOne();
+    const { batchId } = await awaitChildren(scene, parent, 1);
+    const child = await scene.claimNext();
+    await scene.node.settle(child, FAILED);
+    await scene.steps.checkBatches({ ids: [batchId] });
+    await scene.steps.wake();
+    await failAndUndo(scene, await scene.claimNext());
+    expect(await scene.jobs.control({ kind: 'redrive' }, {})).toMatchObject({
+      changed: [{ id: parent.id }],
+      leftOut: 1,
+    });
+    expect(await scene.view(child)).toMatchObject({ status: 'failed' });
+  });
+}

@@ -1,0 +1,311 @@
+/** Cases for waits and signals. The rule behind most of them: no job may wait for something that has already happened. */
+import { keyOf } from '../../job-store/subject.js';
+import { type Cases, DAY_MS, HOUR_MS, idsOf, isAbout, LANE, MINUTE_MS } from '../scene.js';
+import {
+  ALL_SERVED,
+  jobAtWait,
+  leave,
+  openWait,
+  PAID,
+  paid,
+  parsed,
+  reclaim,
+  recordsOf,
+  signalsOf,
+  take,
+  waitsOf,
+  write,
+} from './helpers.js';
+
+const TIMER = { branch: 'timer', delayMs: HOUR_MS };
+
+export function describeWaits({ it, expect }: Cases): void {
+  it('checkWaits gives the time that a timer has left, and then the moment of its end', async (scene) => {
+    const job = await scene.node.claimOne();
+    await openWait(scene, job, [TIMER]);
+    const [running] = (await waitsOf(scene, job)).branches;
+    expect([running?.step, running?.branch, running?.came]).toEqual(['wait', 'timer', undefined]);
+    expect(isAbout(running?.dueInMs, HOUR_MS)).toBe(true);
+    scene.travel(HOUR_MS);
+    const [expired] = (await waitsOf(scene, job)).branches;
+    expect([expired?.came !== undefined, expired?.dueInMs]).toEqual([true, undefined]);
+  });
+
+  it('a timer counts from the first write of its branch, when the write is repeated', async (scene) => {
+    const job = await scene.node.claimOne();
+    await openWait(scene, job, [TIMER]);
+    scene.travel(HOUR_MS / 2);
+    await openWait(scene, job, [TIMER]);
+    const { branches } = await waitsOf(scene, job);
+    expect(branches.map(({ dueInMs }) => isAbout(dueInMs, HOUR_MS / 2))).toEqual([true]);
+  });
+
+  it('a job that leaves at a wait is due at its first timer, and is charged no failure', async (scene) => {
+    const until = new Date((await scene.jobs.now()).getTime() + 2 * HOUR_MS);
+    const job = await jobAtWait(scene, { branch: 'date', until }, TIMER);
+    expect(await scene.jobs.executions(job.id)).toMatchObject([{ outcome: 'waited' }]);
+    expect(isAbout((await scene.node.exchange({ want: 1 })).nextDueInMs, HOUR_MS)).toBe(true);
+    scene.travel(HOUR_MS);
+    expect(await scene.node.claim()).toMatchObject([{ id: job.id, failures: 0, executions: 2 }]);
+  });
+
+  it('a job that waits for a signal alone is never due, and shows what it waits for', async (scene) => {
+    const job = await jobAtWait(scene, PAID);
+    scene.travel(10 * DAY_MS);
+    expect(await scene.node.claim()).toEqual([]);
+    const waitingFor = { reason: 'step', waits: [{ step: 'wait', signal: 'paid', key: 'order-1' }] };
+    expect(await scene.view(job)).toMatchObject({ status: 'waiting', waitingFor });
+    expect(await scene.jobs.count({ statuses: ['waiting'] })).toBe(1);
+    expect(await scene.jobs.count({ statuses: ['pending'] })).toBe(0);
+  });
+
+  it('endWaits records the branch that ended a wait, and removes all of its branches', async (scene) => {
+    const job = await scene.node.claimOne();
+    await openWait(scene, job, [TIMER, PAID]);
+    scene.travel(HOUR_MS);
+    const endings = [{ step: 'wait', branch: 'timer', answerNo: 7 }];
+    const { values, ...unserved } = await scene.steps.endWaits([{ ...keyOf(job), endings }]);
+    expect(unserved).toEqual(ALL_SERVED);
+    expect(parsed(values.get(job.id)?.get('wait'))).toMatchObject({ key: 'timer' });
+    const [record] = await recordsOf(scene, job);
+    expect(record).toMatchObject({ state: 'succeeded', answerNo: 7 });
+    expect(parsed(record?.value)).toMatchObject({ key: 'timer' });
+    expect((await waitsOf(scene, job)).branches).toEqual([]);
+    expect(await scene.steps.isAwaited(paid())).toBe(false);
+  });
+
+  it('endWaits resets the failures of the job, unless the wait is one of Ratchet', async (scene) => {
+    await scene.node.settle(await scene.node.claimOne(), { outcome: 'retried', error: 'no', delayMs: 0 });
+    const job = await scene.claimNext();
+    const failuresAfter = async (name: string, no: number): Promise<number> => {
+      await openWait(scene, job, [{ branch: 'timer', delayMs: 0 }], name, no);
+      await scene.steps.endWaits([{ ...keyOf(job), endings: [{ step: name, branch: 'timer' }] }]);
+      return (await scene.view(job)).failures;
+    };
+    expect([await failuresAfter('@retry 1 a', 1), await failuresAfter('sleep', 2)]).toEqual([1, 0]);
+  });
+
+  it('checkWaits and endWaits reject a stale claim', async (scene) => {
+    const stale = keyOf(await scene.node.claimOne());
+    await openWait(scene, stale, [{ branch: 'timer', delayMs: 0 }]);
+    const current = await reclaim(scene, stale);
+    expect((await scene.steps.checkWaits([{ ...stale, signalsAhead: 0 }])).size).toBe(0);
+    const answer = await scene.steps.endWaits([{ ...stale, endings: [{ step: 'wait', branch: 'timer' }] }]);
+    expect(answer.lost).toEqual([stale.id]);
+    expect(await recordsOf(scene, current)).toMatchObject([{ state: 'open' }]);
+  });
+
+  it('unawait removes the branches of a wait and keeps its record, and forget removes both', async (scene) => {
+    const job = await scene.node.claimOne();
+    for (const [index, name] of ['a', 'b', 'c'].entries())
+      await openWait(scene, job, [TIMER], name, index + 1);
+    await write(scene, job, { unawait: ['a'], forget: ['b'] });
+    expect((await waitsOf(scene, job)).branches).toMatchObject([{ step: 'c' }]);
+    expect(await recordsOf(scene, job)).toMatchObject([{ name: 'a' }, { name: 'c' }]);
+  });
+
+  it('isAwaited and isInUse are true only while a live job waits for a signal', async (scene) => {
+    const { steps } = scene;
+    expect([await steps.isAwaited(paid()), await steps.isInUse()]).toEqual([false, false]);
+    const job = await jobAtWait(scene, PAID);
+    expect([await steps.isAwaited(paid()), await steps.isInUse()]).toEqual([true, true]);
+    expect(await steps.isAwaited(paid({ key: 'order-2' }))).toBe(false);
+    await scene.jobs.cancel(job.id);
+    expect([await steps.isAwaited(paid()), await steps.isInUse()]).toEqual([false, false]);
+  });
+}
+
+export function describeSignals({ it, expect }: Cases): void {
+  it('a wait finds a signal that was sent and woken for before the wait was written', async (scene) => {
+    const job = await scene.node.claimOne();
+    await scene.steps.signal(paid());
+    await scene.steps.wake();
+    await openWait(scene, job, [PAID]);
+    const [signal] = await signalsOf(scene, job);
+    expect(await take(scene, job, signal)).toEqual({ key: 'paid', value: { cents: 5 } });
+  });
+
+  it('wake makes every job due that has left to wait for a signal, also on another connection', async (scene) => {
+    const waiting = [await jobAtWait(scene, PAID), await jobAtWait(scene, PAID, TIMER)];
+    await scene.steps.signal(paid());
+    const { steps } = await scene.peer();
+    const woken = await steps.wake();
+    expect(woken.streams).toMatchObject([{ lane: LANE, priority: 2 }]);
+    expect(woken.again).toBe(undefined);
+    const claimed = await scene.node.claim();
+    expect(idsOf(claimed).sort()).toEqual(idsOf(waiting));
+    for (const job of claimed)
+      expect(await take(scene, job, (await signalsOf(scene, job))[0])).toEqual({
+        key: 'paid',
+        value: { cents: 5 },
+      });
+  });
+
+  it('a job that is woken between its check and its settlement is due at once', async (scene) => {
+    const job = await scene.node.claimOne();
+    await openWait(scene, job, [PAID]);
+    expect(await signalsOf(scene, job)).toEqual([]);
+    await scene.steps.signal(paid());
+    await scene.steps.wake();
+    await leave(scene, job);
+    expect(idsOf(await scene.node.claim())).toEqual([job.id]);
+  });
+
+  it('no signal is lost when senders race with jobs that leave at their waits', async (scene) => {
+    const sender = await scene.peer();
+    await scene.jobs.insert(Array.from({ length: 20 }, () => scene.node.job()));
+    const served: string[] = [];
+    for (const job of await scene.node.claim(20)) {
+      const wait = async (): Promise<void> => {
+        while ((await openWait(scene, job, [{ ...PAID, key: job.id }])).skipped.length > 0);
+        if ((await signalsOf(scene, job)).length > 0) served.push(job.id);
+        else await leave(scene, job);
+      };
+      const send = async (): Promise<void> => {
+        await sender.steps.signal(paid({ key: job.id }));
+        while ((await sender.steps.wake()).again);
+      };
+      await Promise.all([wait(), send()]);
+    }
+    expect(served.length + (await scene.node.claim(20)).length).toBe(20);
+  });
+
+  it('a signal of another name or key wakes nobody, and no wait finds it', async (scene) => {
+    await jobAtWait(scene, PAID);
+    const running = await scene.node.claimOne();
+    await openWait(scene, running, [PAID]);
+    await scene.steps.signal(paid({ name: 'shipped' }));
+    await scene.steps.signal(paid({ key: 'order-2' }));
+    expect((await scene.steps.wake()).streams).toEqual([]);
+    expect(await scene.node.claim()).toEqual([]);
+    expect(await signalsOf(scene, running)).toEqual([]);
+  });
+
+  it('a woken job goes before the backlog of its priority', async (scene) => {
+    const job = await jobAtWait(scene, PAID);
+    await scene.node.inserted();
+    scene.travel(MINUTE_MS);
+    await scene.steps.signal(paid());
+    expect((await scene.steps.wake()).streams).toEqual([{ lane: LANE, priority: 2, behind: true }]);
+    expect((await scene.claimNext()).id).toBe(job.id);
+  });
+
+  it('a paused job stays paused when it is woken, and is due when it is resumed', async (scene) => {
+    const job = await jobAtWait(scene, PAID);
+    await scene.jobs.control({ kind: 'pause' }, { ids: [job.id] });
+    await scene.steps.signal(paid());
+    await scene.steps.wake();
+    expect(await scene.node.claim()).toEqual([]);
+    await scene.jobs.control({ kind: 'resume' }, { ids: [job.id] });
+    expect(idsOf(await scene.node.claim())).toEqual([job.id]);
+  });
+
+  it('wake reaches hundreds of jobs of one signal, if it is called again while it says so', async (scene) => {
+    const { node, steps } = scene;
+    const count = 520;
+    await scene.jobs.insert(Array.from({ length: count }, () => node.job()));
+    const claims = (await node.claim(count)).map(keyOf);
+    const record = {
+      name: 'wait',
+      no: 1,
+      kind: 'wait',
+      state: 'open',
+      tries: 0,
+      failures: 0,
+      compensates: false,
+    } as const;
+    await steps.write(
+      claims.map((claim) => ({ ...claim, records: [record], waits: [{ step: 'wait', ...PAID }] })),
+    );
+    await node.exchange({
+      settle: claims.map((claim) => ({ ...claim, outcome: 'snoozed', steps: 'waits' })),
+    });
+    expect(await scene.jobs.count({ statuses: ['waiting'] })).toBe(count);
+    await steps.signal(paid());
+    while ((await steps.wake()).again);
+    expect(await scene.jobs.count({ statuses: ['pending'] })).toBe(count);
+  });
+
+  it('a signal from before the enqueue of a job counts only within sinceMs', async (scene) => {
+    await scene.steps.signal(paid());
+    scene.travel(10 * MINUTE_MS);
+    const foundWith = async (sinceMs: number): Promise<number> => {
+      const job = await scene.node.claimOne();
+      await openWait(scene, job, [{ ...PAID, sinceMs }]);
+      return (await signalsOf(scene, job)).length;
+    };
+    expect([await foundWith(0), await foundWith(5 * MINUTE_MS), await foundWith(HOUR_MS)]).toEqual([0, 0, 1]);
+  });
+
+  it('a job gets signals in the order in which they were sent, and each of them once', async (scene) => {
+    const job = await scene.node.claimOne();
+    for (const payload of ['1', '2']) await scene.steps.signal(paid({ payload }));
+    for (const no of [1, 2]) {
+      await openWait(scene, job, [PAID], `wait ${no}`, no);
+      const [signal] = await signalsOf(scene, job);
+      expect(await take(scene, job, signal, `wait ${no}`)).toEqual({ key: 'paid', value: no });
+    }
+    await openWait(scene, job, [PAID], 'wait 3', 3);
+    expect(await signalsOf(scene, job)).toEqual([]);
+  });
+
+  it('a job that has taken a signal gets neither its repeats nor the signal itself after forgetting the wait', async (scene) => {
+    const job = await scene.node.claimOne();
+    const signal = paid();
+    await scene.steps.signal(signal);
+    await scene.steps.signal(signal);
+    await openWait(scene, job, [PAID]);
+    const found = await signalsOf(scene, job);
+    expect(new Set(found.map(({ identity }) => identity)).size).toBe(1);
+    await take(scene, job, found[0]);
+    await write(scene, job, { forget: ['wait'] });
+    await scene.steps.signal(signal);
+    await openWait(scene, job, [PAID], 'wait', 2);
+    expect(await signalsOf(scene, job)).toEqual([]);
+  });
+
+  it('endWaits gives the same value when it is repeated', async (scene) => {
+    const job = await scene.node.claimOne();
+    await openWait(scene, job, [PAID]);
+    await scene.steps.signal(paid({ payload: '"$value"' }));
+    const [signal] = await signalsOf(scene, job);
+    const value = { key: 'paid', value: '$value' };
+    expect([await take(scene, job, signal), await take(scene, job, signal)]).toEqual([value, value]);
+  });
+
+  it('checkWaits reads one signal for each branch and signalsAhead more, and says when it has cut the list', async (scene) => {
+    const job = await scene.node.claimOne();
+    await openWait(scene, job, [PAID], 'a', 1);
+    await openWait(scene, job, [PAID], 'b', 2);
+    for (let sent = 0; sent < 4; sent += 1) await scene.steps.signal(paid());
+    const read = async (signalsAhead: number | undefined): Promise<unknown> => {
+      const state = (await scene.steps.checkWaits([{ ...keyOf(job), signalsAhead }])).get(job.id);
+      return state && [...state.sources.values()].map(({ signals, isCut }) => [signals.length, isCut]);
+    };
+    expect([await read(undefined), await read(1), await read(5)]).toEqual([[], [[3, true]], [[4, false]]]);
+  });
+
+  it('the moments of signals and timers say which came first', async (scene) => {
+    const job = await scene.node.claimOne();
+    await openWait(scene, job, [PAID, TIMER]);
+    await scene.steps.signal(paid());
+    scene.travel(2 * HOUR_MS);
+    await scene.steps.signal(paid());
+    const timer = (await waitsOf(scene, job)).branches.find(({ came }) => came)?.came;
+    expect((await signalsOf(scene, job)).map(({ at }) => at < (timer?.at ?? NaN))).toEqual([true, false]);
+  });
+
+  it('retain deletes old signals, but not one that a waiting job has yet to take', async (scene) => {
+    const job = await jobAtWait(scene, PAID);
+    await scene.steps.signal(paid());
+    await scene.steps.signal(paid({ key: 'unawaited' }));
+    await scene.steps.wake();
+    scene.travel(4 * DAY_MS);
+    await scene.jobs.retain({ historyMs: DAY_MS, executionMs: DAY_MS, deadLetterMs: DAY_MS });
+    const again = await scene.claimNext();
+    expect([again.id, (await signalsOf(scene, again)).length]).toEqual([job.id, 1]);
+    const late = await scene.node.claimOne();
+    await openWait(scene, late, [{ ...PAID, key: 'unawaited', sinceMs: 10 * DAY_MS }]);
+    expect(await signalsOf(scene, late)).toEqual([]);
+  });
+}

@@ -1,0 +1,67 @@
+/** Cases for the graph of jobs that wait for each other, through batches and ordered queues. */
+import { uuidv7 } from 'uuidv7';
+import { LIMIT, Limited } from './limits/helpers.js';
+import { type Cases, HOUR_MS, type Scene } from './scene.js';
+import { awaitChildren, leave, openWait } from './steps/helpers.js';
+import { required } from './subject.js';
+
+const ORDERED = { concurrency: 1, isKeyed: true, order: 'kept' } as const;
+
+/** Makes a parent that waits for a child, which stands behind that parent in the ordered queue `a`. */
+export async function makeCycle(
+  scene: Scene,
+): Promise<{ readonly parentId: string; readonly childId: string }> {
+  const limited = await Limited.declare(scene, ORDERED);
+  await limited.insert(1, 'a');
+  const parent = await limited.admitOne();
+  const { children } = await awaitChildren(scene, parent, 1, { limits: limited.turns('a') });
+  return { parentId: parent.id, childId: required(children[0], 'a child').id };
+}
+
+export function describeWaitGraph({ it, itWith, expect }: Cases): void {
+  it('a job that waits for nothing has no links and no queues, and neither has an unknown job', async ({
+    node,
+    waitGraph,
+  }) => {
+    for (const id of [(await node.inserted()).id, uuidv7()])
+      expect([await waitGraph.linksFrom([id]), await waitGraph.queuesOfAncestors(id)]).toEqual([[], []]);
+  });
+
+  itWith('limits')('queuesOfAncestors finds the ordered queue of a grandparent that waits', async (scene) => {
+    const limited = await Limited.declare(scene, ORDERED);
+    await limited.insert(1, 'a');
+    const grandparent = await limited.admitOne();
+    await awaitChildren(scene, grandparent, 1);
+    await awaitChildren(scene, await scene.claimNext(), 1);
+    const { id } = await scene.claimNext();
+    expect(await scene.waitGraph.queuesOfAncestors(id)).toEqual([
+      { jobId: grandparent.id, limit: LIMIT, key: 'a' },
+    ]);
+  });
+
+  itWith('limits')(
+    'linksFrom links a parent to its child, and the child to the first job of its queue',
+    async (scene) => {
+      const { parentId, childId } = await makeCycle(scene);
+      expect(await scene.waitGraph.linksFrom([parentId])).toEqual([{ jobId: parentId, waitsFor: childId }]);
+      expect(await scene.waitGraph.linksFrom([childId])).toEqual([
+        { jobId: childId, waitsFor: parentId, limit: LIMIT, key: 'a' },
+      ]);
+    },
+  );
+
+  itWith('limits')('a queue whose limit is no longer 1 has no links', async (scene) => {
+    const { childId } = await makeCycle(scene);
+    await scene.limits.change(LIMIT, { kind: 'set', numbers: { concurrency: 2 } });
+    expect(await scene.waitGraph.linksFrom([childId])).toEqual([]);
+  });
+
+  itWith('limits')('a parent that also waits for a timer has no links to its children', async (scene) => {
+    const { parentId } = await makeCycle(scene);
+    await scene.jobs.control({ kind: 'reschedule', delayMs: 0 }, { ids: [parentId] });
+    const parent = await new Limited(scene, [ORDERED]).admitOne();
+    await openWait(scene, parent, [{ branch: 'timer', delayMs: HOUR_MS }], 'sleep', 3);
+    await leave(scene, parent);
+    expect(await scene.waitGraph.linksFrom([parentId])).toEqual([]);
+  });
+}
