@@ -1,15 +1,21 @@
 /** The contract suite for a whole `Store`. New cases belong here, because the suites of the released ports must not become stricter. */
 import { contractRunner } from './contract-runner.js';
 import { lackedBy, type StoreCapability } from './store/capabilities.js';
+import { describeLifeCycle, describeWorkerSupport } from './store/connection.js';
+import { describeFencedLeases, describeJobs } from './store/jobs.js';
 import { describeConcurrency, describeOrder, describeRates } from './store/limits/admission.js';
 import { describeChanges, describeKeptPermits, describeListing } from './store/limits/control.js';
+import { describeExamination, describeJobFacts } from './store/reasons.js';
 import { describeReleasedCases } from './store/released-cases.js';
 import { describeCases } from './store/scene.js';
+import { describeActions, describeStatistics, describeTallies } from './store/statistics.js';
 import { describeBatches } from './store/steps/batches.js';
 import { describeRecords } from './store/steps/records.js';
 import { describeUndo } from './store/steps/undo.js';
 import { describeSignals, describeWaits } from './store/steps/waits.js';
 import { type StoreSubject, StoreSuite } from './store/subject.js';
+import { describeTestSupport } from './store/test-support.js';
+import { describeHandlerTransactions, describeJoining } from './store/transactions.js';
 import { describeWaitGraph } from './store/wait-graph.js';
 
 /**
@@ -27,7 +33,7 @@ import { describeWaitGraph } from './store/wait-graph.js';
  *     const database = await createEmptyDatabase();
  *     return { store: myStore(database.url), close: () => database.drop() };
  *   },
- *   { lacks: ['transactions', 'deleteBucket'] },
+ *   { lacks: ['deleteBucket', 'heartbeatThread', 'probe'] },
  * );
  * ```
  * @experimental
@@ -46,7 +52,11 @@ export function describeStoreContract(
       expect(lackedBy(connection, opened.subject)).toEqual(lacks);
       return Promise.resolve();
     });
+    describeCases(suite, 'life cycle', [], describeLifeCycle);
     describeReleasedCases(suite);
+    describeCases(suite, 'more about jobs and nodes', [], describeJobs);
+    describeCases(suite, 'fenced leases', ['fencedLeases'], describeFencedLeases);
+    describeCases(suite, 'support for a worker', [], describeWorkerSupport);
     describeCases(suite, 'steps: records', ['steps'], describeRecords);
     describeCases(suite, 'steps: waits', ['steps'], describeWaits);
     describeCases(suite, 'steps: signals', ['steps'], describeSignals);
@@ -59,6 +69,19 @@ export function describeStoreContract(
     describeCases(suite, 'limits: holds and changes', ['limits'], describeChanges);
     describeCases(suite, 'limits: kept permits', ['limits'], describeKeptPermits);
     describeCases(suite, 'limits: listing', ['limits'], describeListing);
+    describeCases(suite, 'statistics', ['statistics'], describeStatistics);
+    describeCases(suite, 'tallies', ['statistics', 'tallies'], describeTallies);
+    describeCases(suite, 'actions', ['actions'], describeActions);
+    describeCases(suite, 'reasons: one job', ['reasons'], describeJobFacts);
+    describeCases(suite, 'reasons: examination', ['reasons', 'examination'], describeExamination);
+    describeCases(suite, 'transactions of the app', ['transactions'], describeJoining);
+    describeCases(
+      suite,
+      'transactions for handlers',
+      ['transactions', 'handlerTransactions'],
+      describeHandlerTransactions,
+    );
+    describeCases(suite, 'test support', [], describeTestSupport);
   });
 }
 

@@ -101,26 +101,29 @@ export function describeKeys(bench: ContractBench): void {
     bench.expect(answers.map(({ outcome }) => outcome)).toEqual(['created', 'created', 'created', 'created']);
   });
 
-  bench.itWithSql('joins the transaction of the caller, which a refusal leaves usable', async () => {
-    const node = await bench.node();
-    const businessKey = uuidv7();
-    const lost = node.job();
-    await bench
-      .transaction(async (transaction) => {
-        await bench.sqlStore.insert([lost], transaction);
-        throw new Error('rolled back on purpose');
-      })
-      .catch(() => undefined);
-    bench.expect(await bench.store.get(lost.id)).toBe(undefined);
-    const holder = await node.inserted({ businessKey });
-    const kept = node.job();
-    await bench.transaction(async (transaction) => {
-      const answers = await bench.sqlStore.insert([node.job({ businessKey }), node.job()], transaction);
-      bench.expect(answers[0]).toEqual({ outcome: 'held', holder: holder.id, running: false });
-      await bench.sqlStore.insert([kept], transaction);
-    });
-    bench.expect((await node.claim()).map(({ id }) => id)).toEqual([holder.id, kept.id]);
-  });
+  bench.itWithMethod('transactions')(
+    'joins the transaction of the caller, which a refusal leaves usable',
+    async () => {
+      const node = await bench.node();
+      const businessKey = uuidv7();
+      const lost = node.job();
+      await bench
+        .opaqueTransaction(async (transaction) => {
+          await bench.store.insert([lost], transaction);
+          throw new Error('rolled back on purpose');
+        })
+        .catch(() => undefined);
+      bench.expect(await bench.store.get(lost.id)).toBe(undefined);
+      const holder = await node.inserted({ businessKey });
+      const kept = node.job();
+      await bench.opaqueTransaction(async (transaction) => {
+        const answers = await bench.store.insert([node.job({ businessKey }), node.job()], transaction);
+        bench.expect(answers[0]).toEqual({ outcome: 'held', holder: holder.id, running: false });
+        await bench.store.insert([kept], transaction);
+      });
+      bench.expect((await node.claim()).map(({ id }) => id)).toEqual([holder.id, kept.id]);
+    },
+  );
 
   bench.itWithSql(
     'writes nothing for a transaction that the connection is not in, and leaves the one that it is in usable',

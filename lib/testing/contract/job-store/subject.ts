@@ -32,13 +32,14 @@ export const keyOf = ({ id, claimSeq }: ClaimRef): ClaimRef => ({ id, claimSeq }
 /** What the cases need of a `JobStore` or of a `Store`. */
 interface JobCaseSubject {
   readonly store: JobParts;
+  transaction<T>(work: (transaction: unknown) => Promise<T>): Promise<T>;
   deleteBucket(id: string): Promise<void>;
   peer(): Promise<JobParts>;
 }
 
 type JobFeature = 'claimAhead' | 'concurrentExchanges' | 'outages';
 /** Every subject of `describeJobStoreContract` has these methods, or a default for them. */
-type JobMethod = 'insertClaimed' | 'probe' | 'foreign' | 'deleteBucket';
+type JobMethod = 'insertClaimed' | 'probe' | 'foreign' | 'deleteBucket' | 'transactions';
 
 /** The suite that runs the cases: `describeJobStoreContract` has a `JobStore`, and `describeStoreContract` knows what its store lacks. */
 type JobCaseSuite =
@@ -79,6 +80,11 @@ export class ContractBench {
 
   transaction<T>(work: (transaction: StoreTransaction) => Promise<T>): Promise<T> {
     return this.#released.transaction(work);
+  }
+
+  /** As `transaction`, for any store: the case may only pass the transaction on. */
+  opaqueTransaction<T>(work: (transaction: unknown) => Promise<T>): Promise<T> {
+    return this.current().transaction(work);
   }
 
   deleteBucket(id: string): Promise<void> {

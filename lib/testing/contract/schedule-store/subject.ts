@@ -110,33 +110,7 @@ export class ScheduleCase {
   }
 
   spec(overrides: PartialSpec = {}): ScheduleSpec {
-    return {
-      id: overrides.id ?? this.id(),
-      name: 'Contract',
-      expression: '* * * * *',
-      timeZone: 'UTC',
-      origin: 'api',
-      owner: undefined,
-      misfire: 'once',
-      overlap: 'skip',
-      jitterMs: 0,
-      scope: 'cluster',
-      enabled: true,
-      businessKey: undefined,
-      ...overrides,
-      template: {
-        name: 'contract.job',
-        version: 1,
-        lane: this.lane,
-        priority: 2,
-        payload: '{"contract":true}',
-        maxRetries: undefined,
-        backoff: undefined,
-        timeoutMs: undefined,
-        tags: [],
-        ...overrides.template,
-      },
-    };
+    return specOf(overrides.id ?? this.id(), this.lane, overrides);
   }
 
   /** A schedule that is due since the beginning of the test, unless `nextAt` says something else. */
@@ -235,4 +209,34 @@ export class ScheduleCase {
       priorityBoostMs: 0,
     });
   }
+}
+
+export function specOf(id: string, lane: string, overrides: PartialSpec = {}): ScheduleSpec {
+  return {
+    id,
+    name: 'Contract',
+    expression: '* * * * *',
+    timeZone: 'UTC',
+    origin: 'api',
+    owner: undefined,
+    misfire: 'once',
+    overlap: 'skip',
+    jitterMs: 0,
+    scope: 'cluster',
+    enabled: true,
+    businessKey: undefined,
+    ...overrides,
+    template: {
+      name: 'contract.job',
+      version: 1,
+      lane,
+      priority: 2,
+      payload: '{"contract":true}',
+      maxRetries: undefined,
+      backoff: undefined,
+      timeoutMs: undefined,
+      tags: [],
+      ...overrides.template,
+    },
+  };
 }

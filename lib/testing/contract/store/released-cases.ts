@@ -16,6 +16,8 @@ export function describeReleasedCases(suite: StoreSuite): void {
   runner.describe('jobs, queue and nodes', () => {
     const subject = () => ({
       store: jobs(),
+      transaction: <T>(work: (transaction: unknown) => Promise<T>) =>
+        suite.current.opened.inJoinedTransaction(suite.current.connection, work),
       peer: async () => jobPartsOf(await suite.current.opened.connect()),
       deleteBucket: (id: string) => required(suite.current.opened.subject.deleteBucket?.(id), 'deleteBucket'),
     });

@@ -3,10 +3,12 @@ import { type ClaimedJob } from '../../../store/exchange.js';
 import { type JobView } from '../../../store/job-control.js';
 import { type NodeRegistration } from '../../../store/membership.js';
 import { type NewJob } from '../../../store/new-job.js';
+import { type ScheduleRow } from '../../../store/schedule-store.js';
 import { type StoreConnection } from '../../../store/store.js';
 import { type ContractRunner } from '../contract-runner.js';
 import { jobPartsOf } from '../job-store/job-parts.js';
 import { ContractNode } from '../job-store/subject.js';
+import { specOf } from '../schedule-store/subject.js';
 import { type StoreCapability } from './capabilities.js';
 import { type OpenedSubject, required, type StoreSuite } from './subject.js';
 
@@ -23,6 +25,8 @@ export interface Cases {
   readonly it: (title: string, body: (scene: Scene) => Promise<void>) => void;
   /** An `it` for cases that need more than their group does. */
   readonly itWith: (...needs: StoreCapability[]) => Cases['it'];
+  /** An `it` for what a store must do in place of a capability. */
+  readonly itWithout: (lacked: StoreCapability) => Cases['it'];
   readonly expect: ContractRunner['expect'];
 }
 
@@ -44,7 +48,8 @@ export function describeCases(
         await body(await Scene.begin({ opened, connections: [], offsetMs: 0 }, connection, { id: 'first' }));
       });
     };
-  describe(title, () => define({ it: itWith(), itWith, expect }));
+  const itWithout: Cases['itWithout'] = (lacked) => (suite.has(lacked) ? () => undefined : itWith());
+  describe(title, () => define({ it: itWith(), itWith, itWithout, expect }));
 }
 
 /** What the scenes of one case share. */
@@ -130,6 +135,15 @@ export class Scene {
     const job = await this.node.claimOne(overrides);
     await this.node.settle(job, { outcome: 'failed', error });
     return job;
+  };
+
+  /** Writes a schedule that is next due after `inMs`. */
+  readonly addSchedule = async (id: string, inMs: number): Promise<ScheduleRow> => {
+    const schedules = required(this.connection.schedules, 'schedules');
+    const anchor = await schedules.now();
+    const nextAt = new Date(anchor.getTime() + inMs);
+    await schedules.write([{ spec: specOf(id, LANE), revision: undefined, anchor, nextAt }]);
+    return required((await schedules.byIds([id])).schedules[0], `the schedule ${id}`);
   };
 
   /** Says whether a time is `ms` after the store's present. */

@@ -1,4 +1,5 @@
 /** What `describeStoreContract` examines, and the fixture that gives each case an empty store and closes it afterwards. */
+import { type JoinedCall } from '../../../store/joined-call.js';
 import { type Store, type StoreConnection, type StoreContext } from '../../../store/store.js';
 import { type ContractRunner } from '../contract-runner.js';
 import { standaloneContext } from '../../../store/standalone-context.js';
@@ -17,6 +18,8 @@ export interface StoreSubject {
    * when `work` resolves, and rolls back when `work` rejects. A store with `transactions` needs it.
    */
   transaction?<T>(work: (handle: unknown) => Promise<T>): Promise<T>;
+  /** The value of the module option of this name, if the store needs it to begin the transactions of handlers. */
+  readonly handlerTransactions?: unknown;
   /** Deletes a bucket directly in the database and leaves its jobs running. No method of a store can cause that state. */
   deleteBucket?(id: string): Promise<void>;
   /** Is called after the case, when all of its connections are closed. */
@@ -33,12 +36,37 @@ export class OpenedSubject {
 
   /** Opens one more connection, as another process does. */
   async connect(context: Partial<StoreContext> = {}): Promise<StoreConnection> {
-    const connection = await this.subject.store.connect(standaloneContext(context));
+    const connection = await this.connectOnly(context);
+    await connection.open();
+    return connection;
+  }
+
+  /** Returns a connection that is not opened. */
+  async connectOnly(context: Partial<StoreContext> = {}): Promise<StoreConnection> {
+    const { store, handlerTransactions } = this.subject;
+    const connection = await store.connect(standaloneContext({ handlerTransactions, ...context }));
     this.defer(() => connection.disconnect?.());
     this.defer(() => connection.close());
     this.defer(() => connection.transactions?.close());
-    await connection.open();
     return connection;
+  }
+
+  inTransaction<T>(work: (handle: unknown) => Promise<T>): Promise<T> {
+    return required(this.subject.transaction?.(work), 'the method "transaction" of its subject');
+  }
+
+  /** Joins a transaction of the app in the way that an enqueue does. */
+  inJoinedTransaction<T>(
+    { transactions }: StoreConnection,
+    work: (transaction: unknown, call: JoinedCall) => Promise<T>,
+  ): Promise<T> {
+    return this.inTransaction((handle) => {
+      const call = required(transactions, 'transactions').join(handle);
+      return call.inTurn(async () => {
+        await call.requireOpen();
+        return work(call.transaction, call);
+      });
+    });
   }
 
   /** Runs `cleanup` after the case. Cleanups run in reverse order. */

@@ -1,6 +1,8 @@
 /** Cases for waits and signals. The rule behind most of them: no job may wait for something that has already happened. */
+import { SIGNAL_RETENTION_MS } from '../../../../jobs/steps.js';
+import { type SentSignal, type Unserved } from '../../../../store/step-store.js';
 import { keyOf } from '../../job-store/subject.js';
-import { type Cases, DAY_MS, HOUR_MS, idsOf, isAbout, LANE, MINUTE_MS } from '../scene.js';
+import { type Cases, DAY_MS, HOUR_MS, idsOf, isAbout, LANE, MINUTE_MS, type Scene } from '../scene.js';
 import {
   ALL_SERVED,
   jobAtWait,
@@ -18,6 +20,10 @@ import {
 } from './helpers.js';
 
 const TIMER = { branch: 'timer', delayMs: HOUR_MS };
+
+async function wakeAll(scene: Scene): Promise<void> {
+  if ((await scene.steps.wake()).again) await wakeAll(scene);
+}
 
 export function describeWaits({ it, expect }: Cases): void {
   it('checkWaits gives the time that a timer has left, and then the moment of its end', async (scene) => {
@@ -155,17 +161,24 @@ export function describeSignals({ it, expect }: Cases): void {
     const sender = await scene.peer();
     await scene.jobs.insert(Array.from({ length: 20 }, () => scene.node.job()));
     const served: string[] = [];
-    for (const job of await scene.node.claim(20)) {
-      const wait = async (): Promise<void> => {
-        while ((await openWait(scene, job, [{ ...PAID, key: job.id }])).skipped.length > 0);
-        if ((await signalsOf(scene, job)).length > 0) served.push(job.id);
-        else await leave(scene, job);
+    for (const [index, job] of (await scene.node.claim(20)).entries()) {
+      let sending: Promise<void> | undefined;
+      /** The sender starts together with another one of the job's three requests each time. */
+      const sendAt = (request: number): void => {
+        if (index % 3 !== request) return;
+        sending = sender.steps.signal(paid({ key: job.id })).then(() => wakeAll(sender));
+        sending.catch(() => undefined);
       };
-      const send = async (): Promise<void> => {
-        await sender.steps.signal(paid({ key: job.id }));
-        while ((await sender.steps.wake()).again);
-      };
-      await Promise.all([wait(), send()]);
+      sendAt(0);
+      let unserved: Unserved;
+      do unserved = await openWait(scene, job, [{ ...PAID, key: job.id }]);
+      while (unserved.skipped.length > 0);
+      sendAt(1);
+      const hasArrived = (await signalsOf(scene, job)).length > 0;
+      sendAt(2);
+      if (hasArrived) served.push(job.id);
+      else await leave(scene, job);
+      await sending;
     }
     expect(served.length + (await scene.node.claim(20)).length).toBe(20);
   });
@@ -222,7 +235,7 @@ export function describeSignals({ it, expect }: Cases): void {
     });
     expect(await scene.jobs.count({ statuses: ['waiting'] })).toBe(count);
     await steps.signal(paid());
-    while ((await steps.wake()).again);
+    await wakeAll(scene);
     expect(await scene.jobs.count({ statuses: ['pending'] })).toBe(count);
   });
 
@@ -295,17 +308,18 @@ export function describeSignals({ it, expect }: Cases): void {
     expect((await signalsOf(scene, job)).map(({ at }) => at < (timer?.at ?? NaN))).toEqual([true, false]);
   });
 
-  it('retain deletes old signals, but not one that a waiting job has yet to take', async (scene) => {
-    const job = await jobAtWait(scene, PAID);
+  it('retain deletes a signal only when it is older than SIGNAL_RETENTION_MS', async (scene) => {
+    const job = await scene.node.claimOne();
+    await openWait(scene, job, [PAID]);
     await scene.steps.signal(paid());
-    await scene.steps.signal(paid({ key: 'unawaited' }));
-    await scene.steps.wake();
-    scene.travel(4 * DAY_MS);
-    await scene.jobs.retain({ historyMs: DAY_MS, executionMs: DAY_MS, deadLetterMs: DAY_MS });
-    const again = await scene.claimNext();
-    expect([again.id, (await signalsOf(scene, again)).length]).toEqual([job.id, 1]);
-    const late = await scene.node.claimOne();
-    await openWait(scene, late, [{ ...PAID, key: 'unawaited', sinceMs: 10 * DAY_MS }]);
-    expect(await signalsOf(scene, late)).toEqual([]);
+    const foundAfter = async (ms: number): Promise<readonly SentSignal[]> => {
+      scene.travel(ms);
+      await scene.jobs.retain({ historyMs: DAY_MS, executionMs: DAY_MS, deadLetterMs: DAY_MS });
+      return signalsOf(scene, job);
+    };
+    const kept = await foundAfter(SIGNAL_RETENTION_MS - HOUR_MS);
+    expect([kept.length, await foundAfter(2 * HOUR_MS)]).toEqual([1, []]);
+    expect(await take(scene, job, kept[0])).toBe(undefined);
+    expect(await recordsOf(scene, job)).toMatchObject([{ state: 'open' }]);
   });
 }

@@ -1,0 +1,269 @@
+/** Cases for jobs, the queue, nodes and locks that the released suites do not have. */
+import { uuidv7 } from 'uuidv7';
+import { FAILURE_SUFFIX } from '../../../jobs/define-job.js';
+import { keyOf } from '../job-store/subject.js';
+import {
+  type Cases,
+  DAY_MS,
+  HOUR_MS,
+  idsOf,
+  isAbout,
+  JOB_NAME,
+  LANE,
+  MINUTE_MS,
+  registrationOf,
+  type Scene,
+} from './scene.js';
+import { required } from './subject.js';
+
+const HANDLES_FAILURES = {
+  handlers: [JOB_NAME + FAILURE_SUFFIX],
+  failureHandlers: [{ jobName: JOB_NAME, lane: 'failures' }],
+};
+
+export function describeJobs({ it, itWith, itWithout, expect }: Cases): void {
+  it('a claim has every attribute of the enqueue, also after a redrive', async ({
+    node,
+    jobs,
+    claimNext,
+  }) => {
+    const attributes = {
+      maxRetries: 0,
+      timeoutMs: 9_000,
+      businessKey: 'order-1',
+      tags: ['$a', 'b.c'],
+      trace: '00-ab-cd-01',
+    };
+    const backoff = { type: 'fixed', delayMs: 5, maxDelayMs: 5, jitter: 0 } as const;
+    const job = await node.claimOne({
+      ...attributes,
+      backoff,
+      metadata: '{"$tenant":{"a.b":1}}',
+      payload: '"$payload"',
+    });
+    const expected = { ...attributes, backoff, metadata: { $tenant: { 'a.b': 1 } }, payload: '$payload' };
+    expect(job).toMatchObject(expected);
+    await node.settle(job, { outcome: 'failed', error: '$payload' });
+    expect(await jobs.get(job.id)).toMatchObject({ error: '$payload' });
+    await jobs.redrive(job.id);
+    expect(await claimNext()).toMatchObject(expected);
+  });
+
+  it('an exchange matches each id with its own claim, and not with that of another job', async (scene) => {
+    const { node } = scene;
+    const stale = await node.claimOne();
+    await node.settle(stale, { outcome: 'retried', error: 'no', delayMs: 0 });
+    const [again, other] = [await scene.claimNext(), await node.claimOne()];
+    const settle = [keyOf(stale), { id: other.id, claimSeq: again.claimSeq }];
+    const answer = await node.exchange({
+      settle: settle.map((claim) => ({ ...claim, outcome: 'succeeded' })),
+    });
+    expect([answer.recorded, answer.lost.toSorted()]).toEqual([[], [stale.id, other.id]]);
+  });
+
+  it('an exchange with "only" claims those jobs and their children, and no others', async ({ node }) => {
+    const parent = await node.claimOne();
+    await node.inserted();
+    const [named, child] = [await node.inserted(), await node.inserted({ parent: keyOf(parent) })];
+    const { claimed } = await node.exchange({ want: 10, only: [parent.id, named.id] });
+    expect(idsOf(claimed)).toEqual([named.id, child.id]);
+  });
+
+  it('a bucket of one priority claims no other', async ({ node, connection }) => {
+    await node.inserted({ priority: 4 });
+    const low = await node.inserted({ priority: 1 });
+    const bucket = await connection.nodes.openBucket(node.ref, LANE, 1);
+    expect(idsOf((await node.exchange({ bucket, want: 10 })).claimed)).toEqual([low.id]);
+  });
+
+  itWithout('foreign')(
+    'without foreign, a claim finds its job behind any number of jobs of other handlers',
+    async ({ node, jobs }) => {
+      await jobs.insert(Array.from({ length: 5_000 }, () => node.job({ name: 'other' })));
+      const own = await node.inserted();
+      expect(idsOf(await node.claim(1))).toEqual([own.id]);
+    },
+  );
+
+  itWith('buckets')(
+    'an exchange in a paused lane records outcomes, and claims nothing',
+    async ({ node, connection }) => {
+      const job = await node.claimOne();
+      await node.inserted();
+      await connection.buckets?.pauseLane(LANE);
+      const answer = await node.exchange({ want: 1, settle: [{ ...keyOf(job), outcome: 'succeeded' }] });
+      expect(answer).toMatchObject({ paused: true, claimed: [], recorded: [job.id] });
+    },
+  );
+
+  it('insert rejects a whole call for a priority that every node of the lane has switched off', async ({
+    node,
+    jobs,
+    connection,
+  }) => {
+    await connection.nodes.registerNode(
+      registrationOf({ id: 'picky', lanes: ['other'], disabled: { other: [0] } }),
+    );
+    const answers = await jobs.insert([node.job(), node.job({ lane: 'other', priority: 0 })]);
+    expect(answers).toEqual([{ outcome: 'left_out' }, { outcome: 'disabled', nodes: ['picky'] }]);
+    expect(await jobs.count({})).toBe(0);
+  });
+
+  it('a failure inserts the job of its failure handler once, in the lane of that handler', async ({
+    node,
+    jobs,
+    connection,
+  }) => {
+    await connection.nodes.registerNode(registrationOf(HANDLES_FAILURES));
+    const job = await node.claimOne();
+    const fail = () => node.settle(job, { outcome: 'failed', error: 'no' });
+    expect([(await fail()).spawned, (await fail()).spawned]).toEqual([
+      [{ lane: 'failures', priority: 2 }],
+      [],
+    ]);
+    const found = await jobs.find({ parentId: job.id }, { limit: 10 });
+    expect(found.jobs).toMatchObject([
+      { name: JOB_NAME + FAILURE_SUFFIX, lane: 'failures', status: 'pending' },
+    ]);
+  });
+
+  it('forgetFailureHandlers forgets a handler only after no node has had it for so long', async (scene) => {
+    const { nodes } = scene.connection;
+    const ref = await nodes.registerNode(registrationOf(HANDLES_FAILURES));
+    scene.travel(2 * DAY_MS);
+    expect(await nodes.forgetFailureHandlers(DAY_MS)).toEqual([]);
+    await nodes.removeNode(ref);
+    expect(await nodes.forgetFailureHandlers(DAY_MS)).toEqual([]);
+    scene.travel(2 * DAY_MS);
+    expect([await nodes.forgetFailureHandlers(DAY_MS), await nodes.forgetFailureHandlers(DAY_MS)]).toEqual([
+      [JOB_NAME],
+      [],
+    ]);
+    expect(await scene.jobs.count({ parentId: (await scene.failOne()).id })).toBe(0);
+  });
+
+  it('get, cancel and redrive find nothing for an unknown id, or for a string that is not an id', async ({
+    jobs,
+  }) => {
+    for (const id of [uuidv7(), 'not an id']) {
+      expect([await jobs.get(id), await jobs.executions(id)]).toEqual([undefined, []]);
+      expect([await jobs.cancel(id), await jobs.redrive(id)]).toEqual([
+        { outcome: 'not_found' },
+        { outcome: 'not_found' },
+      ]);
+    }
+  });
+
+  it('nodes lists what each node has registered and last reported, oldest first', async ({
+    connection: { nodes },
+    node,
+    travel,
+  }) => {
+    travel(MINUTE_MS);
+    const registration = registrationOf({
+      id: 'a',
+      pid: 7,
+      version: '2',
+      schedules: ['nightly'],
+      graceMs: HOUR_MS,
+    });
+    const ref = await nodes.registerNode(registration);
+    const answer = await nodes.beat({ node: ref, graceMs: DAY_MS, running: 3, lagMs: 40 });
+    expect(answer).toMatchObject({ alive: true, nodes: 2, lost: false, notices: [] });
+    await nodes.setNodeState(ref, 'draining');
+    travel(HOUR_MS);
+    const views = await nodes.nodes();
+    expect(views).toMatchObject([
+      node.ref,
+      { ...registration, ...ref, state: 'draining', running: 3, lagMs: 40 },
+    ]);
+    expect(isAbout(views[1]?.heartbeatAgeMs, HOUR_MS)).toBe(true);
+  });
+
+  it('setNodeState and removeNode ignore an earlier epoch of the id', async ({
+    connection: { nodes },
+    node,
+  }) => {
+    const ref = await nodes.registerNode(registrationOf({ id: node.ref.id }));
+    await nodes.setNodeState(node.ref, 'draining');
+    await nodes.removeNode(node.ref);
+    expect(await nodes.nodes()).toMatchObject([{ ...ref, state: 'running' }]);
+  });
+
+  it('rescueOrphans leaves a running job alone while its bucket exists', async ({
+    connection,
+    node,
+    view,
+  }) => {
+    const job = await node.claimOne();
+    expect(await connection.nodes.rescueOrphans(3)).toEqual({ buckets: 0, recovered: 0, failed: 0 });
+    expect(await view(job)).toMatchObject({ status: 'running', claimSeq: job.claimSeq });
+  });
+
+  itWith('schedules')(
+    'beat says when the next schedule is due',
+    async ({ connection, node, addSchedule }) => {
+      const beat = () => connection.nodes.beat({ node: node.ref, graceMs: DAY_MS, running: 0, lagMs: 0 });
+      expect((await beat()).scheduleInMs).toBe(undefined);
+      await addSchedule('hourly', HOUR_MS);
+      expect(isAbout((await beat()).scheduleInMs, HOUR_MS)).toBe(true);
+    },
+  );
+}
+
+export function describeFencedLeases({ it, expect }: Cases): void {
+  const leasesOf = (scene: Scene) => required(scene.connection.locks.fencedLeases?.(), 'fencedLeases');
+
+  it('acquire takes a free key only, also for the owner that holds it', async (scene) => {
+    const leases = leasesOf(scene);
+    expect(Number.isSafeInteger(await leases.acquire('key', 'a', HOUR_MS))).toBe(true);
+    expect([await leases.acquire('key', 'a', HOUR_MS), await leases.acquire('key', 'b', HOUR_MS)]).toEqual([
+      undefined,
+      undefined,
+    ]);
+  });
+
+  it('the token rises after a release and after an expiry, on any connection', async (scene) => {
+    const [leases, others] = [leasesOf(scene), leasesOf(await scene.peer())];
+    const first = (await leases.acquire('key', 'a', HOUR_MS)) ?? NaN;
+    await leases.release('key', 'a');
+    const second = (await others.acquire('key', 'b', HOUR_MS)) ?? NaN;
+    scene.travel(HOUR_MS);
+    const third = (await leases.acquire('key', 'a', HOUR_MS)) ?? NaN;
+    expect([first < second, second < third]).toEqual([true, true]);
+  });
+
+  it('one of many simultaneous callers acquires a key', async (scene) => {
+    const all = [leasesOf(scene), leasesOf(await scene.peer())];
+    const tokens = await Promise.all(
+      all.flatMap((leases) => [1, 2, 3, 4].map(() => leases.acquire('key', uuidv7(), HOUR_MS))),
+    );
+    expect(tokens.filter((token) => token !== undefined).length).toBe(1);
+  });
+
+  it('renew and release work only for the owner, and only before the expiry', async (scene) => {
+    const leases = leasesOf(scene);
+    await leases.acquire('key', 'a', HOUR_MS);
+    expect([await leases.renew('key', 'b', DAY_MS), await leases.release('key', 'b')]).toEqual([
+      false,
+      false,
+    ]);
+    expect(await leases.renew('key', 'a', 2 * HOUR_MS)).toBe(true);
+    scene.travel(HOUR_MS);
+    expect(await leases.acquire('key', 'b', HOUR_MS)).toBe(undefined);
+    scene.travel(HOUR_MS);
+    expect([await leases.renew('key', 'a', HOUR_MS), await leases.release('key', 'a')]).toEqual([
+      false,
+      false,
+    ]);
+    await leases.acquire('key', 'b', HOUR_MS);
+    expect([await leases.release('key', 'b'), await leases.release('key', 'b')]).toEqual([true, false]);
+  });
+
+  it('keys are any strings, compared exactly, and apart from the leases of the engine', async (scene) => {
+    await scene.connection.locks.tryLock('key', HOUR_MS, scene.node.ref);
+    const long = 'x'.repeat(10_000);
+    for (const key of ['key', 'KEY', 'key ', '$key.\0', '\uD800', '\uD801', `${long}a`, `${long}b`])
+      expect(typeof (await leasesOf(scene).acquire(key, key, HOUR_MS))).toBe('number');
+  });
+}

@@ -1,0 +1,290 @@
+/** Cases for the figures and lists that people watch, and for the log of what people did. With so few jobs, nothing is estimated. */
+import { uuidv7 } from 'uuidv7';
+import {
+  BACKLOG_SAMPLE_MS,
+  type LaneTally,
+  type SeriesPoint,
+  TALLY_STEPS_MS,
+} from '../../../store/statistics-store.js';
+import { Limited } from './limits/helpers.js';
+import {
+  type Cases,
+  DAY_MS,
+  HOUR_MS,
+  idsOf,
+  isAbout,
+  JOB_NAME,
+  LANE,
+  MINUTE_MS,
+  type Scene,
+} from './scene.js';
+import { jobAtWait, PAID } from './steps/helpers.js';
+import { required } from './subject.js';
+
+export function describeStatistics({ it, itWith, expect }: Cases): void {
+  it('an empty store has no backlog, no dead letter and no jobs', async ({ statistics }) => {
+    expect(await statistics.backlog()).toEqual([]);
+    expect(await statistics.deadLetter()).toEqual({ total: 0, estimated: false, groups: [] });
+    expect(await statistics.search({}, { limit: 10 })).toEqual({ jobs: [], partial: false });
+    expect(await statistics.count({})).toEqual({ count: 0, estimated: false });
+  });
+
+  it('backlog counts live jobs by their state, and gives the age of the oldest due one', async (scene) => {
+    const { node } = scene;
+    await scene.failOne();
+    await node.claimOne();
+    await scene.jobs.control({ kind: 'pause' }, { ids: [(await node.inserted()).id] });
+    await scene.jobs.insert([node.job(), node.job({ delayMs: MINUTE_MS }), node.job({ delayMs: DAY_MS })]);
+    scene.travel(HOUR_MS);
+    const [{ oldestDueMs, ...counts } = { oldestDueMs: undefined }, ...others] =
+      await scene.statistics.backlog();
+    const none = { waiting: 0, heldByLimit: 0, atWait: 0, estimated: false };
+    expect([counts, others]).toEqual([
+      { lane: LANE, priority: 2, due: 2, delayed: 1, running: 1, paused: 1, ...none },
+      [],
+    ]);
+    expect(isAbout(oldestDueMs, HOUR_MS)).toBe(true);
+  });
+
+  it('backlog is sorted by lane, and then has the most urgent first', async ({ node, jobs, statistics }) => {
+    const streams = [
+      { lane: 'a', priority: 4 },
+      { lane: 'a', priority: 0 },
+      { lane: 'b', priority: 2 },
+    ] as const;
+    await jobs.insert(streams.toReversed().map((stream) => node.job(stream)));
+    expect(await statistics.backlog()).toMatchObject(streams);
+  });
+
+  itWith('limits')(
+    'backlog counts as due only as many jobs as their limit would let start',
+    async (scene) => {
+      const limited = await Limited.declare(scene, { concurrency: 2 });
+      await limited.insert(5);
+      await limited.admit({ want: 1 });
+      expect(await scene.statistics.backlog()).toMatchObject([
+        { running: 1, due: 1, waiting: 3, heldByLimit: 3 },
+      ]);
+    },
+  );
+
+  itWith('steps')('backlog counts a job at a wait as waiting, and not as delayed', async (scene) => {
+    await jobAtWait(scene, PAID);
+    await jobAtWait(scene, { branch: 'timer', delayMs: HOUR_MS });
+    expect(await scene.statistics.backlog()).toMatchObject([{ due: 0, delayed: 0, waiting: 2, atWait: 2 }]);
+  });
+
+  it('deadLetter groups errors that differ only in numbers, with the largest group first', async (scene) => {
+    const other = await scene.failOne('Error: timeout');
+    scene.travel(HOUR_MS);
+    await scene.failOne('Error: no order 17');
+    scene.travel(HOUR_MS);
+    const last = await scene.failOne('Error: no order 4711\n    at somewhere');
+    const summary = await scene.statistics.deadLetter();
+    const groups = [
+      { name: JOB_NAME, count: 2, exampleId: last.id, error: 'Error: no order 4711' },
+      { name: JOB_NAME, count: 1, exampleId: other.id, error: 'Error: timeout' },
+    ];
+    expect(summary).toMatchObject({ total: 3, estimated: false, groups });
+    const { firstAt, lastAt } = required(summary.groups[0], 'a group');
+    expect([await scene.isIn(firstAt, -HOUR_MS), await scene.isIn(lastAt, 0)]).toEqual([true, true]);
+  });
+
+  itWith('errorGroups')('the errorGroup of a group selects its jobs in a query', async (scene) => {
+    const ids = idsOf([await scene.failOne('no order 1'), await scene.failOne('no order 2')]);
+    await scene.failOne('timeout');
+    const errorGroups = [required((await scene.statistics.deadLetter()).groups[0], 'a group').errorGroup];
+    expect(idsOf((await scene.jobs.find({ errorGroups }, { limit: 10 })).jobs)).toEqual(ids.toReversed());
+    expect((await scene.statistics.count({ errorGroups })).count).toBe(2);
+  });
+
+  it('search pages through the matching jobs, newest first', async (scene) => {
+    const tags = ['wanted'];
+    const ids = idsOf([
+      await scene.failOne('no', { tags }),
+      await scene.node.claimOne({ tags }),
+      await scene.node.inserted({ tags }),
+    ]);
+    await scene.node.inserted();
+    const first = await scene.statistics.search({ tags }, { limit: 2 });
+    const second = await scene.statistics.search(
+      { tags },
+      { limit: 2, before: required(first.before, 'a second page') },
+    );
+    expect([idsOf(first.jobs), idsOf(second.jobs), second.before]).toEqual([
+      [ids[2], ids[1]],
+      [ids[0]],
+      undefined,
+    ]);
+  });
+
+  it('search leaves out payload, result, progress and metadata, and all but the first line of an error', async (scene) => {
+    const succeeded = await scene.node.claimOne({ metadata: '{"m":1}' });
+    await scene.node.settle(succeeded, { outcome: 'succeeded', result: '1', progress: '2' });
+    await scene.failOne('first\nsecond');
+    const { jobs } = await scene.statistics.search({}, { limit: 10 });
+    const values = jobs.flatMap(({ payload, result, progress, metadata }) => [
+      payload,
+      result,
+      progress,
+      metadata,
+    ]);
+    expect(values.filter((value) => value !== undefined)).toEqual([]);
+    expect(jobs).toMatchObject([{ status: 'failed', error: 'first' }, { status: 'succeeded' }]);
+  });
+
+  it('count counts the matching jobs, or those of them that an action would change', async (scene) => {
+    const { node, statistics } = scene;
+    await scene.failOne();
+    await scene.jobs.insert([node.job(), node.job(), node.job({ lane: 'other' })]);
+    const actions = [undefined, 'cancel', 'redrive', 'resume'] as const;
+    const counts = await Promise.all(actions.map((action) => statistics.count({ lanes: [LANE] }, action)));
+    expect(counts).toEqual([3, 2, 1, 0].map((count) => ({ count, estimated: false })));
+  });
+
+  it('series has every step up to the present one, oldest first, also when nothing has happened', async (scene) => {
+    const nowMs = await travelIntoStep(scene);
+    const beginMs = nowMs - (nowMs % STEP_MS);
+    const idle = (stepsAgo: number) => ({
+      at: new Date(beginMs - stepsAgo * STEP_MS),
+      succeeded: 0,
+      failed: 0,
+      retried: 0,
+    });
+    expect(await seriesOf(scene, 3)).toEqual([idle(2), idle(1), idle(0)]);
+  });
+}
+
+const STEP_MS = TALLY_STEPS_MS[2];
+
+/** Moves to the second minute of a step, so that the step does not end during the case. Returns that time. */
+async function travelIntoStep({ jobs, travel }: Scene): Promise<number> {
+  travel(STEP_MS - (Number(await jobs.now()) % STEP_MS) + MINUTE_MS);
+  return Number(await jobs.now());
+}
+
+function seriesOf({ statistics }: Scene, points: number, lane?: string): Promise<readonly SeriesPoint[]> {
+  return statistics.series({ tallyStepMs: STEP_MS, stepMs: STEP_MS, points, lane });
+}
+
+function tally(counts: Partial<LaneTally>): LaneTally {
+  return {
+    lane: LANE,
+    succeeded: 0,
+    failed: 0,
+    retried: 0,
+    started: 0,
+    waitMs: 0,
+    maxWaitMs: 0,
+    timed: 0,
+    durationMs: 0,
+    ...counts,
+  };
+}
+
+export function describeTallies({ it, expect }: Cases): void {
+  it('series sums what all nodes have added in a step, with means and the longest wait', async (scene) => {
+    const peer = await scene.peer();
+    await travelIntoStep(scene);
+    await Promise.all([
+      scene.tallies.add([
+        tally({ succeeded: 1, failed: 2, started: 1, waitMs: 70, maxWaitMs: 70, timed: 1, durationMs: 10 }),
+      ]),
+      peer.tallies.add([
+        tally({ succeeded: 4, retried: 3, started: 3, waitMs: 30, maxWaitMs: 20, timed: 1, durationMs: 30 }),
+      ]),
+    ]);
+    expect(await seriesOf(scene, 1)).toMatchObject([
+      { succeeded: 5, failed: 2, retried: 3, waitMs: 25, maxWaitMs: 70, durationMs: 20 },
+    ]);
+  });
+
+  it('series shows one lane or all, each count in the step in which it was added', async (scene) => {
+    await travelIntoStep(scene);
+    await scene.tallies.add([tally({ succeeded: 1 }), tally({ lane: 'other', succeeded: 2 })]);
+    scene.travel(STEP_MS);
+    await scene.tallies.add([tally({ succeeded: 4 })]);
+    const succeeded = async (lane?: string) =>
+      (await seriesOf(scene, 2, lane)).map((point) => point.succeeded);
+    expect([await succeeded(), await succeeded(LANE), await succeeded('other')]).toEqual([
+      [3, 4],
+      [1, 4],
+      [2, 0],
+    ]);
+  });
+
+  it('series joins short steps into longer points', async (scene) => {
+    await travelIntoStep(scene);
+    for (const succeeded of [1, 2]) {
+      await scene.tallies.add([tally({ succeeded })]);
+      scene.travel(MINUTE_MS);
+    }
+    for (const tallyStepMs of TALLY_STEPS_MS)
+      expect(await scene.statistics.series({ tallyStepMs, stepMs: STEP_MS, points: 1 })).toMatchObject([
+        { succeeded: 3 },
+      ]);
+  });
+
+  it('sample says whether jobs are due, and series shows the most that were counted in a step', async (scene) => {
+    await travelIntoStep(scene);
+    await scene.jobs.insert([scene.node.job(), scene.node.job()]);
+    expect(await scene.tallies.sample()).toBe(true);
+    await scene.node.claim();
+    expect(await scene.tallies.sample()).toBe(false);
+    const backlogs = async (lane?: string) => (await seriesOf(scene, 2, lane)).map(({ backlog }) => backlog);
+    expect([await backlogs(), await backlogs('other')]).toEqual([
+      [undefined, 2],
+      [undefined, 0],
+    ]);
+  });
+
+  it('add says whether the backlog was counted of late, by sample or by backlog', async ({
+    tallies,
+    statistics,
+    travel,
+  }) => {
+    for (const count of [() => tallies.sample(), () => statistics.backlog()]) {
+      expect(await tallies.add([tally({})])).toEqual({ sampled: false });
+      await count();
+      expect(await tallies.add([tally({})])).toEqual({ sampled: true });
+      travel(2 * BACKLOG_SAMPLE_MS);
+    }
+  });
+
+  it('forget keeps the steps that a series still shows, and deletes older ones', async (scene) => {
+    await travelIntoStep(scene);
+    await scene.tallies.add([tally({ succeeded: 1 })]);
+    const succeededAfter = async (ms: number): Promise<unknown> => {
+      scene.travel(ms);
+      await scene.tallies.forget();
+      scene.travel(-ms);
+      return (await seriesOf(scene, 1))[0]?.succeeded;
+    };
+    expect([await succeededAfter(DAY_MS), await succeededAfter(10 * DAY_MS)]).toEqual([1, 0]);
+  });
+}
+
+export function describeActions({ it, expect }: Cases): void {
+  const act = (sentence: string) => ({ actor: 'Zoë', via: 'cli', kind: 'cancel', sentence }) as const;
+
+  it('latest lists as many actions as it is asked for, newest first, with the time of the store', async (scene) => {
+    const actions = required(scene.connection.actions, 'actions');
+    expect(await actions.latest(10)).toEqual([]);
+    for (const sentence of ['first', 'second', 'third']) {
+      scene.travel(HOUR_MS);
+      await actions.record(uuidv7(), act(sentence));
+    }
+    const latest = await actions.latest(2);
+    expect(latest).toMatchObject([act('third'), act('second')]);
+    expect(await scene.isIn(latest[1]?.at, -HOUR_MS)).toBe(true);
+  });
+
+  it('a second record under an id replaces the first', async ({ connection, travel }) => {
+    const actions = required(connection.actions, 'actions');
+    const id = uuidv7();
+    await actions.record(id, act('has begun'));
+    travel(HOUR_MS);
+    await actions.record(id, act('has ended'));
+    expect(await actions.latest(10)).toMatchObject([act('has ended')]);
+  });
+}

@@ -1,0 +1,351 @@
+/** Cases for writes inside the app's own transactions, and for the transactions that a store begins for handlers and steps. */
+import { type AppTransaction, type AppTransactions } from '../../../store/app-transactions.js';
+import { type ClaimRef } from '../../../store/exchange.js';
+import { type JoinedCall } from '../../../store/joined-call.js';
+import { STOPPED } from '../../../store/step-store.js';
+import { type Transactions } from '../../../store/transactions.js';
+import { keyOf } from '../job-store/subject.js';
+import { type Cases, errorOf, HOUR_MS, idsOf, type Scene } from './scene.js';
+import {
+  batchJobs,
+  newBatch,
+  openWait,
+  PAID,
+  paid,
+  reclaim,
+  recordsOf,
+  signalsOf,
+  step,
+  write,
+} from './steps/helpers.js';
+import { required } from './subject.js';
+
+const ROLLBACK = new Error('The contract suite rolls this transaction back.');
+
+function transactionsOf({ connection }: Scene): Transactions {
+  return required(connection.transactions, 'transactions');
+}
+
+/** Runs `work` in a transaction of the app, which then ends as `end` says. */
+async function joined(
+  { opened, connection }: Scene,
+  end: 'commit' | 'rollback',
+  work: (transaction: unknown, call: JoinedCall) => Promise<unknown>,
+): Promise<void> {
+  const error = await errorOf(() =>
+    opened.inJoinedTransaction(connection, async (transaction, call) => {
+      await work(transaction, call);
+      if (end === 'rollback') throw ROLLBACK;
+    }),
+  );
+  if (error !== (end === 'rollback' ? ROLLBACK : undefined))
+    throw new Error(`The transaction did not end with a ${end}.`, { cause: error });
+}
+
+export function describeJoining({ it, itWith, expect }: Cases): void {
+  it('isOpen is true for the handle of an open transaction, and false for other values', async (scene) => {
+    const transactions = transactionsOf(scene);
+    expect(await scene.opened.inTransaction((handle) => Promise.resolve(transactions.isOpen(handle)))).toBe(
+      true,
+    );
+    expect([undefined, null, 'text', {}].filter((value) => transactions.isOpen(value))).toEqual([]);
+  });
+
+  it('join throws for a value that is not a handle', async (scene) => {
+    const error = await errorOf(() => transactionsOf(scene).join({}));
+    expect(typeof (error as { code?: unknown } | undefined)?.code).toBe('string');
+  });
+
+  it('nobody sees or claims a job before its transaction commits, and the claims of others go on', async (scene) => {
+    const job = scene.node.job();
+    await joined(scene, 'commit', async (transaction) => {
+      await scene.jobs.insert([job], transaction);
+      const other = await scene.node.inserted();
+      expect([await scene.jobs.get(job.id), idsOf(await scene.node.claim())]).toEqual([
+        undefined,
+        [other.id],
+      ]);
+    });
+    expect(idsOf(await scene.node.claim())).toEqual([job.id]);
+  });
+
+  it('a rollback frees the keys of its jobs, and restores a job that it had replaced', async (scene) => {
+    const { node, jobs } = scene;
+    const holder = await node.inserted({ businessKey: 'replaced' });
+    const keys = { businessKey: 'new', idempotencyKey: { key: 'new', expiresInMs: HOUR_MS } };
+    await joined(scene, 'rollback', (transaction) =>
+      jobs.insert(
+        [node.job(keys), node.job({ businessKey: 'replaced', onConflict: 'replace' })],
+        transaction,
+      ),
+    );
+    expect(await scene.view(holder)).toMatchObject({ status: 'pending' });
+    expect(await jobs.insert([node.job(keys)])).toMatchObject([{ outcome: 'created' }]);
+  });
+
+  it('a call writes nothing after its transaction has ended', async (scene) => {
+    for (const end of ['commit', 'rollback'] as const) {
+      let ended: unknown;
+      await joined(scene, end, (transaction) => Promise.resolve((ended = transaction)).then(() => undefined));
+      expect((await errorOf(() => scene.jobs.insert([scene.node.job()], ended))) !== undefined).toBe(true);
+    }
+    expect(await scene.jobs.count({})).toBe(0);
+  });
+
+  it('inTurn runs the calls of one transaction one after another', async (scene) => {
+    const events: string[] = [];
+    await scene.opened.inTransaction((handle) =>
+      Promise.all(
+        ['a', 'b'].map((name) => {
+          const call = transactionsOf(scene).join(handle);
+          return call.inTurn(async () => {
+            events.push(`${name} begins`);
+            await call.requireOpen();
+            await scene.jobs.insert([scene.node.job()], call.transaction);
+            events.push(`${name} ends`);
+          });
+        }),
+      ),
+    );
+    expect(events).toEqual(['a begins', 'a ends', 'b begins', 'b ends']);
+  });
+
+  it('afterCommit calls its listener once the job is visible, and never after a rollback', async (scene) => {
+    let wasCalledAfterRollback = false;
+    await joined(scene, 'rollback', (transaction, call) => {
+      call.afterCommit(() => void (wasCalledAfterRollback = true));
+      return scene.jobs.insert([scene.node.job()], transaction);
+    });
+    let onCommit = (): void => undefined;
+    const counted = new Promise<void>((resolve) => (onCommit = resolve)).then(() => scene.jobs.count({}));
+    await joined(scene, 'commit', async (transaction, call) => {
+      const job = scene.node.job();
+      call.afterCommit(onCommit);
+      await scene.jobs.insert([job], transaction);
+      await call.follow?.(job.id);
+      expect(call.end.isOver).toBe(false);
+    });
+    expect([await counted, wasCalledAfterRollback]).toEqual([1, false]);
+  });
+
+  it('faultIn recognises nothing in what did not come from the database', (scene) => {
+    const thrown = [undefined, null, 'text', new Error('of the app')];
+    expect(thrown.map((value) => transactionsOf(scene).faultIn?.(value))).toEqual(
+      thrown.map(() => undefined),
+    );
+    return Promise.resolve();
+  });
+
+  itWith('schedules')(
+    'a schedule that is deleted within a transaction is gone only after a commit',
+    async (scene) => {
+      const schedules = required(scene.connection.schedules, 'schedules');
+      const ids = [(await scene.addSchedule('hourly', HOUR_MS)).id];
+      for (const end of ['rollback', 'commit'] as const) {
+        await joined(scene, end, async (transaction) => {
+          const within = await schedules.within(transaction);
+          await within.delete(ids);
+          expect((await within.byIds(ids)).schedules).toEqual([]);
+        });
+        expect(idsOf((await schedules.byIds(ids)).schedules)).toEqual(end === 'commit' ? [] : ids);
+      }
+    },
+  );
+
+  itWith('steps')('a signal counts only after the commit of its transaction', async (scene) => {
+    const job = await scene.node.claimOne();
+    await openWait(scene, job, [PAID]);
+    for (const end of ['rollback', 'commit'] as const)
+      await joined(scene, end, async (transaction) => {
+        await scene.steps.signal(paid(), transaction);
+        expect(await signalsOf(scene, job)).toEqual([]);
+      });
+    expect((await signalsOf(scene, job)).length).toBe(1);
+  });
+
+  itWith('steps')('a batch exists with its jobs only after the commit of its transaction', async (scene) => {
+    const batch = newBatch();
+    for (const end of ['rollback', 'commit'] as const) {
+      expect(await scene.steps.batch(batch.id)).toBe(undefined);
+      await joined(scene, end, async (transaction) => {
+        await scene.steps.openBatch(batch, transaction);
+        await scene.jobs.insert(batchJobs(scene, batch.id, 0, 2), transaction);
+        await scene.steps.closeBatch(batch.id, 'sent', transaction);
+      });
+    }
+    expect(await scene.steps.batchProgress(batch.id)).toMatchObject({ status: 'running', total: 2, live: 2 });
+  });
+
+  itWith('steps')(
+    'a record that needs a commit is rolled back unless its noteWithin was committed',
+    async (scene) => {
+      const job = keyOf(await scene.node.claimOne());
+      for (const [index, end] of (['commit', 'rollback'] as const).entries())
+        await joined(scene, end, async (transaction) => {
+          expect(await scene.steps.isWritable(transaction)).toBe(true);
+          const before = await scene.steps.noteWithin(transaction, job, end);
+          expect(await scene.steps.noteWithin(transaction, job, end)).toBe(
+            before === undefined ? undefined : before + 1,
+          );
+          const record = step(end, index + 1, { needsCommit: true, answerNo: index + 1 });
+          expect((await write(scene, job, { records: [record] })).skipped).toEqual([]);
+        });
+      expect((await recordsOf(scene, job)).map(({ isRolledBack = false }) => isRolledBack)).toEqual([
+        false,
+        true,
+      ]);
+      expect(await scene.steps.steps(job.id)).toMatchObject([{ state: 'succeeded' }, { state: 'open' }]);
+    },
+  );
+
+  itWith('steps')(
+    'a transaction cannot commit with the note STOPPED, or with a note of a claim that has ended',
+    async (scene) => {
+      const job = keyOf(await scene.node.claimOne());
+      const commitWith = (name: string, meanwhile?: () => Promise<unknown>) =>
+        errorOf(() =>
+          joined(scene, 'commit', async (transaction) => {
+            await scene.jobs.insert([scene.node.job({ lane: 'written' })], transaction);
+            await scene.steps.noteWithin(transaction, job, name);
+            await meanwhile?.();
+          }),
+        );
+      await commitWith('kept');
+      await commitWith(STOPPED);
+      await commitWith('late', () => scene.jobs.cancel(job.id));
+      expect(await scene.jobs.count({ lanes: ['written'] })).toBe(1);
+    },
+  );
+}
+
+function sourceOf(scene: Scene): AppTransactions {
+  return required(transactionsOf(scene).forHandlers, 'transactions for handlers');
+}
+
+/** Begins the transaction of a handler, in which the handler enqueues one job in the lane `written`. */
+async function beginAndWrite(scene: Scene, claim: ClaimRef): Promise<AppTransaction> {
+  const request = { claim: keyOf(claim), owner: 'Contract.handle', isolation: undefined };
+  const transaction = required(await sourceOf(scene).begin(request), 'a transaction');
+  scene.opened.defer(() => transaction.end());
+  const call = transactionsOf(scene).join(transaction.handle);
+  await call.inTurn(async () => {
+    await call.requireOpen();
+    await scene.jobs.insert([scene.node.job({ lane: 'written' })], call.transaction);
+  });
+  await transaction.close();
+  return transaction;
+}
+
+export function describeHandlerTransactions({ it, itWith, expect }: Cases): void {
+  const written = ({ jobs }: Scene): Promise<number> => jobs.count({ lanes: ['written'] });
+  const success = (job: ClaimRef) => ({ ...keyOf(job), outcome: 'succeeded', result: '7' }) as const;
+
+  it('a commit records the outcome together with what the handler wrote', async (scene) => {
+    const source = sourceOf(scene);
+    const job = await scene.node.claimOne();
+    const transaction = await beginAndWrite(scene, job);
+    expect(await transaction.commit(() => source.settle(transaction, success(job)))).toBe('committed');
+    await transaction.end();
+    source.noteCommitted?.(success(job));
+    expect(await scene.view(job)).toMatchObject({ status: 'succeeded', result: 7 });
+    expect([await written(scene), await source.fateOf(keyOf(job))]).toEqual([1, 'recorded']);
+  });
+
+  it('a commit whose last step rejects keeps neither the outcome nor what the handler wrote', async (scene) => {
+    const source = sourceOf(scene);
+    const job = await scene.node.claimOne();
+    const transaction = await beginAndWrite(scene, job);
+    const last = () => source.settle(transaction, success(job)).then(() => Promise.reject(ROLLBACK));
+    expect(await errorOf(() => transaction.commit(last))).toBe(ROLLBACK);
+    await transaction.end();
+    expect([await written(scene), await source.fateOf(keyOf(job))]).toEqual([0, 'standing']);
+    expect((await scene.node.settle(job, { outcome: 'succeeded' })).recorded).toEqual([job.id]);
+  });
+
+  it('an open transaction does not block a cancel of its job, and cannot commit afterwards', async (scene) => {
+    const source = sourceOf(scene);
+    const job = await scene.node.claimOne();
+    const transaction = await beginAndWrite(scene, job);
+    expect(await scene.jobs.cancel(job.id)).toMatchObject({ outcome: 'canceled_running' });
+    // A transaction on a snapshot meets the cancel as a conflict.
+    const end = await transaction
+      .commit(() => source.settle(transaction, success(job)))
+      .catch((error: unknown) => {
+        if (!transaction.isStrict) throw error;
+        return 'refused';
+      });
+    await transaction.end();
+    expect([end, await written(scene), await source.fateOf(keyOf(job))]).toEqual(['refused', 0, 'lost']);
+  });
+
+  it('begin returns nothing for a stale claim', async (scene) => {
+    const claim = keyOf(await scene.node.claimOne());
+    await reclaim(scene, claim);
+    const transaction = await sourceOf(scene).begin({
+      claim,
+      owner: 'Contract.handle',
+      isolation: undefined,
+    });
+    await transaction?.end();
+    expect(transaction).toBe(undefined);
+  });
+
+  it('end and abandon roll back, can be repeated, and return the connection to the pool', async (scene) => {
+    const job = await scene.node.claimOne();
+    for (let round = 0; round <= sourceOf(scene).poolSize; round += 1) {
+      const transaction = await beginAndWrite(scene, job);
+      await (round === 0 ? transaction.abandon(ROLLBACK) : transaction.end());
+      await transaction.end();
+    }
+    expect(await written(scene)).toBe(0);
+    expect((await sourceOf(scene).hasLostServer?.()) ?? false).toBe(false);
+  });
+
+  it('mayBeStrict is true for an isolation whose transactions are strict', async (scene) => {
+    const source = sourceOf(scene);
+    const claim = keyOf(await scene.node.claimOne());
+    const transaction = await source.begin({ claim, owner: 'Contract.handle', isolation: 'SERIALIZABLE' });
+    await transaction?.end();
+    expect([transaction?.isStrict, source.mayBeStrict('SERIALIZABLE')]).toEqual([true, true]);
+  });
+
+  itWith('holderOf')('holderOf names a session only while a transaction holds the job', async (scene) => {
+    const job = await scene.node.claimOne();
+    const transaction = await beginAndWrite(scene, job);
+    expect(await scene.jobs.holderOf?.(job.id)).toBe(undefined);
+    await transaction.commit(async () => {
+      await sourceOf(scene).settle(transaction, success(job));
+      expect(typeof (await scene.jobs.holderOf?.(job.id))?.pid).toBe('number');
+      return true;
+    });
+    await transaction.end();
+    expect(await scene.jobs.holderOf?.(job.id)).toBe(undefined);
+  });
+
+  itWith('steps')('writeWithin commits a record together with what the step wrote', async (scene) => {
+    const job = await scene.node.claimOne();
+    const transaction = await beginAndWrite(scene, job);
+    const record = { ...keyOf(job), records: [step('a', 1)] };
+    const last = async (): Promise<boolean> => {
+      const isWritten = await scene.steps.writeWithin(transaction, record);
+      expect(await recordsOf(scene, job)).toEqual([]);
+      return isWritten;
+    };
+    expect(await transaction.commit(last, async () => (await recordsOf(scene, job)).length > 0)).toBe(
+      'committed',
+    );
+    await transaction.end();
+    scene.steps.noteCommitted?.(record);
+    expect([await recordsOf(scene, job), await written(scene)]).toMatchObject([[{ name: 'a' }], 1]);
+  });
+
+  itWith('steps')('writeWithin rejects a stale claim', async (scene) => {
+    const stale = keyOf(await scene.node.claimOne());
+    const current = await reclaim(scene, stale);
+    const transaction = await beginAndWrite(scene, current);
+    const last = () => scene.steps.writeWithin(transaction, { ...stale, records: [step('a', 1)] });
+    expect(await transaction.commit(last)).toBe('refused');
+    await transaction.end();
+    expect([await recordsOf(scene, current), await written(scene)]).toEqual([[], 0]);
+  });
+}
