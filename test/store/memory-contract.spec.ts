@@ -1,6 +1,5 @@
 import { memoryStore } from 'nestjs-ratchet/memory';
 import { describeStoreContract } from 'nestjs-ratchet/testing';
+import { MEMORY_LACKS } from './memory-lacks.js';
 
-describeStoreContract('The memory store', () => ({ store: memoryStore() }), {
-  lacks: ['deleteBucket', 'probe', 'transactions'],
-});
+describeStoreContract('The memory store', () => ({ store: memoryStore() }), { lacks: MEMORY_LACKS });

@@ -1,4 +1,19 @@
+import { describe, expect, it } from '@jest/globals';
 import { describeStoreContract } from 'nestjs-ratchet/testing';
+import { CalledMethods } from './called-methods.js';
 import { usePostgresSubject } from './postgres-subject.js';
 
-describeStoreContract('The PostgreSQL store', usePostgresSubject());
+const createSubject = usePostgresSubject();
+const calls = new CalledMethods();
+
+describeStoreContract('The PostgreSQL store', async () => {
+  const subject = await createSubject();
+  return { ...subject, store: calls.record(subject.store) };
+});
+
+// PostgreSQL has every part, so the cases of every part have run.
+describe('after all cases of this file', () => {
+  it('every method of every part of a store has been called', () => {
+    expect(calls.missing()).toEqual([]);
+  });
+});

@@ -10,7 +10,7 @@ import { INLINE_PAYLOAD_BYTES } from '../../lib/stores/postgres/sql.js';
 import {
   type BucketRef,
   type ExchangeRequest,
-  JobStore,
+  type JobStore,
   type NewJob,
   type NodeRef,
   type StoreTransaction,
@@ -30,21 +30,6 @@ export function createStore(url: string, options: Partial<PostgresJobStoreOption
     inlinePayloadBytes: INLINE_PAYLOAD_BYTES,
     ...options,
   });
-}
-
-/** One that does only what every store must, and refuses to be asked for more. */
-export function createPlainStore(url: string): PostgresJobStore {
-  const store = createStore(url);
-  const exchange = store.exchange.bind(store);
-  Reflect.deleteProperty(store, 'features');
-  store.insertClaimed = JobStore.prototype.insertClaimed.bind(store);
-  store.watched = JobStore.prototype.watched.bind(store);
-  store.appendLogs = JobStore.prototype.appendLogs.bind(store);
-  store.exchange = (request) =>
-    request.wantAhead || request.check || 'ahead' in request
-      ? Promise.reject(new Error('this store claims nothing ahead'))
-      : exchange(request);
-  return store;
 }
 
 let nodes = 0;

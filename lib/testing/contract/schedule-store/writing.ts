@@ -133,7 +133,8 @@ export function describeWriting(bench: ScheduleBench): void {
 
   bench.it('pauses, resumes, and marks as broken, each time under another revision', async (each) => {
     const row = await each.written();
-    each.expect(await each.store.mark(row.id, `${row.revision}1`, { kind: 'paused' })).toBe(false);
+    const otherRevision = row.revision === '1' ? '2' : '1';
+    each.expect(await each.store.mark(row.id, otherRevision, { kind: 'paused' })).toBe(false);
     each.expect(await each.store.mark(row.id, row.revision, { kind: 'paused' })).toBe(true);
     const paused = await each.row(row.id);
     each.expect(paused).toMatchObject({ paused: true, nextAt: undefined });

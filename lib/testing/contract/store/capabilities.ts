@@ -17,6 +17,8 @@ const CHECKS = {
   migrations: (store) => store.migrations,
   examination: (store) => store.reasons?.examination,
   handlerTransactions: (store) => store.transactions?.forHandlers,
+  setUpError: (store) => store.transactions?.setUpError !== undefined,
+  faultIn: (store) => store.transactions?.faultIn !== undefined,
   fencedLeases: (store) => store.locks.fencedLeases !== undefined,
   heartbeatThread: (store) => store.heartbeatThread !== undefined,
   upkeep: (store) => store.upkeep !== undefined,

@@ -134,6 +134,13 @@ export function describeWorkerSupport({ it, itWith, expect }: Cases): void {
     expect(message.includes('the line is down')).toBe(true);
   });
 
+  itWith('heartbeatThread')('the main thread can send a heartbeat in place of the thread', async (scene) => {
+    const { nodes } = scene.connection;
+    const request = { node: scene.node.ref, graceMs: HOUR_MS, running: 3, lagMs: 0 };
+    const answer = await ((await threadOf(scene)).standIn?.(request) ?? nodes.beat(request));
+    expect([answer, await nodes.nodes()]).toMatchObject([{ alive: true }, [{ running: 3 }]]);
+  });
+
   itWith('watchFailovers')(
     'watchFailovers reports nothing while the database stays up',
     async ({ connection, node }) => {

@@ -200,6 +200,24 @@ export function describeJobs({ it, itWith, itWithout, expect }: Cases): void {
     expect(await view(job)).toMatchObject({ status: 'running', claimSeq: job.claimSeq });
   });
 
+  itWith('buckets')(
+    'agreeOnPriorities leaves off only what every node of a lane has switched off',
+    async ({ connection }) => {
+      for (const [id, off] of [
+        ['a', [0, 1]],
+        ['b', [1, 4]],
+      ] as const)
+        await connection.nodes.registerNode(
+          registrationOf({ id, lanes: ['other'], disabled: { other: off } }),
+        );
+      await connection.buckets?.agreeOnPriorities();
+      expect(await connection.buckets?.lanes()).toMatchObject([
+        { name: LANE, disabled: [] },
+        { name: 'other', disabled: [1] },
+      ]);
+    },
+  );
+
   itWith('schedules')(
     'beat says when the next schedule is due',
     async ({ connection, node, addSchedule }) => {

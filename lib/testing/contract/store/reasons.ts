@@ -3,7 +3,7 @@ import { performance } from 'node:perf_hooks';
 import { uuidv7 } from 'uuidv7';
 import { type Examination, type JobFacts } from '../../../store/reason-store.js';
 import { LIMIT, Limited } from './limits/helpers.js';
-import { type Cases, DAY_MS, HOUR_MS, JOB_NAME, LANE, type Scene } from './scene.js';
+import { type Cases, DAY_MS, HOUR_MS, JOB_NAME, LANE, registrationOf, type Scene } from './scene.js';
 import { awaitChildren, jobAtWait, PAID, step, write } from './steps/helpers.js';
 import { required } from './subject.js';
 import { makeCycle } from './wait-graph.js';
@@ -124,9 +124,11 @@ export function describeExamination({ it, itWith, expect }: Cases): void {
     expect((await examine(scene).server()).filter(({ severity }) => severity === 'critical')).toEqual([]);
   });
 
-  it('nodes lists a node that was declared dead as crashed for an hour, and never one that has left', async (scene) => {
+  it('nodes lists a node that was declared dead as crashed for an hour, and never one that has finished its drain', async (scene) => {
     const { nodes } = scene.connection;
-    await nodes.removeNode((await scene.peer()).node.ref);
+    const drained = await nodes.registerNode(registrationOf({ id: 'drained' }));
+    await nodes.setNodeState(drained, 'draining');
+    await nodes.removeNode(drained);
     scene.travel(HOUR_MS / 2);
     const { node } = await scene.peer({ id: 'heir' });
     await nodes.rescueLost({ node: node.ref, graceMs: HOUR_MS / 4, maxCrashRedeliveries: 3 });

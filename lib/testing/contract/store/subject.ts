@@ -1,6 +1,6 @@
 /** What `describeStoreContract` examines, and the fixture that gives each case an empty store and closes it afterwards. */
-import { type JoinedCall } from '../../../store/joined-call.js';
 import { type Store, type StoreConnection, type StoreContext } from '../../../store/store.js';
+import { type JoinedCall } from '../../../store/transactions.js';
 import { type ContractRunner } from '../contract-runner.js';
 import { standaloneContext } from '../../../store/standalone-context.js';
 import { type StoreCapability } from './capabilities.js';

@@ -1,9 +1,12 @@
 /** Cases for writes inside the app's own transactions, and for the transactions that a store begins for handlers and steps. */
-import { type AppTransaction, type AppTransactions } from '../../../store/app-transactions.js';
 import { type ClaimRef } from '../../../store/exchange.js';
-import { type JoinedCall } from '../../../store/joined-call.js';
 import { STOPPED } from '../../../store/step-store.js';
-import { type Transactions } from '../../../store/transactions.js';
+import {
+  type AppTransaction,
+  type AppTransactions,
+  type JoinedCall,
+  type Transactions,
+} from '../../../store/transactions.js';
 import { keyOf } from '../job-store/subject.js';
 import { type Cases, errorOf, HOUR_MS, idsOf, type Scene } from './scene.js';
 import {
@@ -128,7 +131,29 @@ export function describeJoining({ it, itWith, expect }: Cases): void {
     expect([await counted, wasCalledAfterRollback]).toEqual([1, false]);
   });
 
-  it('faultIn recognises nothing in what did not come from the database', (scene) => {
+  it('a pinned handle joins its own transaction, and cannot write after that has ended', async (scene) => {
+    const transactions = transactionsOf(scene);
+    const insertWith = async (handle: unknown): Promise<void> => {
+      const call = transactions.join(handle);
+      await call.inTurn(() =>
+        call.requireOpen().then(() => scene.jobs.insert([scene.node.job()], call.transaction)),
+      );
+    };
+    const pinned = await scene.opened.inTransaction(async (handle) => {
+      const own = transactions.pin?.(handle) ?? handle;
+      await insertWith(own);
+      return own;
+    });
+    expect(await errorOf(() => insertWith(pinned))).toMatchObject({ code: 'TRANSACTION_NOT_ACTIVE' });
+    expect(await scene.jobs.count({})).toBe(1);
+  });
+
+  itWith('setUpError')('setUpError names the handlers that need a transaction', async ({ opened }) => {
+    const { transactions } = await opened.connect({ handlerTransactions: undefined });
+    expect(transactions?.setUpError?.(['Billing.charge']).message.includes('Billing.charge')).toBe(true);
+  });
+
+  itWith('faultIn')('faultIn recognises nothing in what did not come from the database', (scene) => {
     const thrown = [undefined, null, 'text', new Error('of the app')];
     expect(thrown.map((value) => transactionsOf(scene).faultIn?.(value))).toEqual(
       thrown.map(() => undefined),
@@ -199,7 +224,7 @@ export function describeJoining({ it, itWith, expect }: Cases): void {
   );
 
   itWith('steps')(
-    'a transaction cannot commit with the note STOPPED, or with a note of a claim that has ended',
+    'a transaction cannot commit with the note STOPPED, or with a note of a job that was claimed again',
     async (scene) => {
       const job = keyOf(await scene.node.claimOne());
       const commitWith = (name: string, meanwhile?: () => Promise<unknown>) =>
@@ -212,7 +237,7 @@ export function describeJoining({ it, itWith, expect }: Cases): void {
         );
       await commitWith('kept');
       await commitWith(STOPPED);
-      await commitWith('late', () => scene.jobs.cancel(job.id));
+      await commitWith('late', () => reclaim(scene, job));
       expect(await scene.jobs.count({ lanes: ['written'] })).toBe(1);
     },
   );
@@ -277,6 +302,19 @@ export function describeHandlerTransactions({ it, itWith, expect }: Cases): void
     await transaction.end();
     expect([end, await written(scene), await source.fateOf(keyOf(job))]).toEqual(['refused', 0, 'lost']);
   });
+
+  itWith('claimAhead')(
+    'a commit counts the execution of a job that was claimed ahead, from when it began',
+    async (scene) => {
+      await scene.node.inserted();
+      const job = required((await scene.node.exchange({ wantAhead: 1 })).claimed[0], 'a due job');
+      const transaction = await beginAndWrite(scene, job);
+      await transaction.commit(() => sourceOf(scene).settle(transaction, { ...success(job), ranMs: 2_000 }));
+      await transaction.end();
+      const { status, executions, begunAt, endedAt } = await scene.view(job);
+      expect([status, executions, Number(endedAt) - Number(begunAt)]).toEqual(['succeeded', 1, 2_000]);
+    },
+  );
 
   it('begin returns nothing for a stale claim', async (scene) => {
     const claim = keyOf(await scene.node.claimOne());

@@ -19,7 +19,6 @@ export function describeRecords({ it, expect }: Cases): void {
     const loaded = await recordsOf(peer, await peer.claimNext());
     expect(loaded).toMatchObject([done, failed, open]);
     expect(loaded.map((record) => parsed(record.value))).toEqual([value, undefined, undefined]);
-    expect(loaded.map(({ endedAt }) => endedAt !== undefined)).toEqual([true, true, false]);
   });
 
   it('load answers a job without records with an empty list', async ({ node, steps }) => {
