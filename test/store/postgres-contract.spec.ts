@@ -2,7 +2,9 @@ import { describe, expect, it } from '@jest/globals';
 import { describeStoreContract } from 'nestjs-ratchet/testing';
 import { CalledMethods } from './called-methods.js';
 import { usePostgresSubject } from './postgres-subject.js';
+import { requireAssertions } from './require-assertions.js';
 
+requireAssertions();
 const createSubject = usePostgresSubject();
 const calls = new CalledMethods();
 

@@ -1,11 +1,8 @@
 import { describe, expect, it } from '@jest/globals';
 import { type ClusterCoordinator, NoCoordinator } from 'nestjs-ratchet';
 import { contractRunner } from '../../lib/testing/contract/contract-runner.js';
-import {
-  CoordinatorBench,
-  describeManners,
-  describeMessages,
-} from '../../lib/testing/contract/coordinator-contract.js';
+import { describeManners, describeMessages } from '../../lib/testing/contract/coordinator-contract.js';
+import { CoordinatorBench } from '../../lib/testing/contract/coordinator/subject.js';
 import { MemoryCoordinator, MemoryHub } from '../cluster/coordinators/memory-coordinator.js';
 
 /** Runs a part of the suite outside the runner, and returns the names of the tests that fail. */

@@ -1,7 +1,8 @@
 /** Runs the cases of the released suites on the parts of a `Store`. Cases that need the SQL methods of `JobStore` are left out. */
 import { uuidv7 } from 'uuidv7';
 import { describeBucketCases } from '../bucket-store-contract.js';
-import { CoordinatorBench, describeManners, describeMessages } from '../coordinator-contract.js';
+import { describeManners, describeMessages } from '../coordinator-contract.js';
+import { CoordinatorBench } from '../coordinator/subject.js';
 import { describeJobCases } from '../job-store-contract.js';
 import { jobPartsOf } from '../job-store/job-parts.js';
 import { ContractBench } from '../job-store/subject.js';

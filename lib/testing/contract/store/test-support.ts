@@ -71,16 +71,19 @@ export function describeTestSupport({ itWith, expect }: Cases): void {
   );
 
   itWith('testing.rewindSignals', 'steps')(
-    'rewindSignals keeps a signal of the future from counting for later jobs',
+    'rewindSignals moves a signal of the future to the present',
     async (scene) => {
       const { name, key, id } = paid();
       scene.travel(DAY_MS);
-      for (const signal of [paid({ id }), paid()]) await scene.steps.signal(signal);
+      await scene.steps.signal(paid({ id }));
       await scene.connection.testing?.rewindSignals?.([{ name, key, id }]);
       scene.travel(HOUR_MS - DAY_MS);
-      const job = await scene.node.claimOne();
-      await openWait(scene, job, [PAID]);
-      expect((await signalsOf(scene, job)).length).toBe(1);
+      const foundWith = async (sinceMs: number): Promise<number> => {
+        const job = await scene.node.claimOne();
+        await openWait(scene, job, [{ ...PAID, sinceMs }]);
+        return (await signalsOf(scene, job)).length;
+      };
+      expect([await foundWith(HOUR_MS / 2), await foundWith(2 * HOUR_MS)]).toEqual([0, 1]);
     },
   );
 

@@ -330,7 +330,7 @@ export function describeHandlerTransactions({ it, itWith, expect }: Cases): void
 
   it('end and abandon roll back, can be repeated, and return the connection to the pool', async (scene) => {
     const job = await scene.node.claimOne();
-    for (let round = 0; round <= sourceOf(scene).poolSize; round += 1) {
+    for (let round = 0; round <= sourceOf(scene).pool.poolSize; round += 1) {
       const transaction = await beginAndWrite(scene, job);
       await (round === 0 ? transaction.abandon(ROLLBACK) : transaction.end());
       await transaction.end();
