@@ -10,6 +10,7 @@ import { type HandlerRegistry } from '../jobs/handler-registry.js';
 import { declaredLimits } from '../store/limit-store.js';
 import { type NewJob } from '../store/new-job.js';
 import { type ScheduleRow, type ScheduleStore } from '../store/schedule-store.js';
+import { type StepWrite } from '../store/step-store.js';
 import { type StoreConnection } from '../store/store.js';
 import { type Clock } from '../support/timing/clock.js';
 import { registerSchedules } from './job-source.js';
@@ -41,7 +42,7 @@ export function privateConnection(
     locks,
     limits: limits && after(declare, limits),
     schedules: schedules && after(register, servedHere(schedules, handlers)),
-    steps,
+    steps: steps && withMethods(steps, { write: (writes) => steps.write(writes.map(withoutDurations)) }),
     waitGraph,
     testing,
     open: () => store.open(),
@@ -66,6 +67,11 @@ function after<Part extends object>(setUp: () => Promise<void>, part: Part): Par
       };
     },
   });
+}
+
+/** A step's duration is real time, and the store would subtract it from the tester's time to find when the step began. */
+function withoutDurations(write: StepWrite): StepWrite {
+  return { ...write, records: write.records.map((record) => ({ ...record, tookMs: 0 })) };
 }
 
 /** The tester serves every schedule whose job has a handler, also before it has registered as a node. */

@@ -56,7 +56,7 @@ export abstract class TestKit implements Kit {
 }
 
 export class ListKit extends TestKit {
-  override readonly name = 'RatchetTestingModule (a list)';
+  override readonly name = 'RatchetTestingModule';
 
   override open(): Promise<void> {
     return Promise.resolve();

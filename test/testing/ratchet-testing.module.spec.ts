@@ -12,8 +12,11 @@ import {
   LockStore,
   type PayloadOf,
   RatchetBuckets,
+  RatchetLimits,
   RatchetModule,
   RatchetRuntime,
+  Recurring,
+  RecurringScheduler,
   RetryPolicy,
 } from 'nestjs-ratchet';
 import { RatchetTester, RatchetTestingModule, type RatchetTestingOptions } from 'nestjs-ratchet/testing';
@@ -61,6 +64,42 @@ describe('RatchetTestingModule', () => {
     } finally {
       jest.useRealTimers();
     }
+  });
+
+  it('runs a job within the turn of the event loop that asks for it', async () => {
+    const app = await compile();
+    await app.get(JobScheduler).enqueue(Greet, { name: 'Ana' });
+    const run = RatchetTester.of(app).runNext();
+    await new Promise(setImmediate);
+    expect(app.get(Script).log).toEqual(['greet Ana #1']);
+    await run;
+  });
+
+  it('lets no real time into the times of a step', async () => {
+    const startAt = new Date('2026-03-29T00:30:00Z');
+    const app = await compile({ startAt });
+    app.get(Script).act = (ctx) =>
+      ctx.step('slow', () => {
+        for (const untilMs = performance.now() + 2; performance.now() < untilMs;);
+      });
+    const { id } = await app.get(JobScheduler).enqueue(Greet, { name: 'Ana' });
+    await RatchetTester.of(app).runNext();
+    expect(await app.get(JobScheduler).steps(id)).toMatchObject([{ beganAt: startAt, endedAt: startAt }]);
+  });
+
+  it('knows the limits and schedules of its handlers without init()', async () => {
+    const Rated = defineJob('rated', { rateLimit: { max: 1, duration: '1m' } });
+    @Injectable()
+    class Annotated {
+      @Job(Rated)
+      rated(): void {}
+
+      @Recurring('@daily', { id: 'daily' })
+      daily(): void {}
+    }
+    const app = await compile({}, { providers: [Annotated] });
+    expect(await app.get(RatchetLimits).list()).toMatchObject([{ name: 'rated' }]);
+    expect(await app.get(RecurringScheduler).get('daily')).toMatchObject({ handlerMissing: false });
   });
 
   it('leaves nothing open', async () => {
