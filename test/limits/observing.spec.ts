@@ -71,10 +71,10 @@ describe('jobs with limits, in a lane that nobody serves', () => {
 
   it('are not moved to where their priority is switched off', async () => {
     const { app, scheduler } = await apps.boot({}, { worker: false });
-    await scheduler.enqueueMany(Call, astray());
+    await scheduler.enqueue(Call, { key: 'a', no: 0 }, { lane: 'astray', priority: 'low' });
     const picky = { id: 'other', host: 'test', pid: 1, version: '0', lanes: ['picky'], handlers: [] };
-    await connectionOf(app).nodes.registerNode({ ...picky, disabled: { picky: [2] } });
-    await expect(app.get(RatchetBuckets).moveLane('astray', 'picky')).rejects.toThrow(/normal/);
+    await connectionOf(app).nodes.registerNode({ ...picky, disabled: { picky: [3] } });
+    await expect(app.get(RatchetBuckets).moveLane('astray', 'picky')).rejects.toThrow(/\blow\b/);
   });
 
   it('run in a fallback bucket, under their limit', async () => {
