@@ -73,7 +73,7 @@ describe('jobs with limits, in a lane that nobody serves', () => {
     const { app, scheduler } = await apps.boot({}, { worker: false });
     await scheduler.enqueue(Call, { key: 'a', no: 0 }, { lane: 'astray', priority: 'low' });
     const picky = { id: 'other', host: 'test', pid: 1, version: '0', lanes: ['picky'], handlers: [] };
-    await connectionOf(app).nodes.registerNode({ ...picky, disabled: { picky: [3] } });
+    await connectionOf(app).nodes.registerNode({ ...picky, disabled: { picky: [1] } });
     await expect(app.get(RatchetBuckets).moveLane('astray', 'picky')).rejects.toThrow(/\blow\b/);
   });
 

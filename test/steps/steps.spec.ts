@@ -4,7 +4,7 @@ import { currentJob, type JobContext, type StepFailedError, UnrecoverableError }
 import { inOwnContext } from '../../lib/support/timing/clock.js';
 import { deferred } from '../support/engine-node.js';
 import { HandlerApps } from '../support/handler-app.js';
-import { itWithTransactions } from '../support/test-store.js';
+import { HAS_TRANSACTIONS, itWithTransactions } from '../support/test-store.js';
 import { Answered, bootFlow, failureOf, hasLeft } from './support.js';
 
 const apps = new HandlerApps();
@@ -229,9 +229,8 @@ describe('a transactional step', () => {
       await ctx.step('charge', () => did('charge'), { compensate: () => did('refund') });
       await ctx.step('reserve', () => did('reserve'), { transactional: true });
     });
-    expect(await failureOf(scheduler, await start())).toMatch(
-      /^\S+ TRANSACTIONAL_NEEDS_DATA_SOURCE: .*step "reserve"/,
-    );
+    const code = HAS_TRANSACTIONS ? 'TRANSACTIONAL_NEEDS_DATA_SOURCE' : 'STORE_UNSUPPORTED';
+    expect(await failureOf(scheduler, await start())).toMatch(new RegExp(`^\\S+ ${code}: .*step "reserve"`));
     expect(done).toEqual(['charge']);
   });
 
