@@ -57,6 +57,8 @@ export class Play {
   }
 
   async settle(settlement: Settlement): Promise<void> {
+    // The memory store counts whole milliseconds, so two retries could otherwise become due at the same time.
+    this.advance(1);
     await this.store.queue.exchange(this.request({ settle: [settlement] }));
   }
 

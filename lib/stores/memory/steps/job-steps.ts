@@ -16,7 +16,7 @@ export interface StoredBranch extends WaitBranch {
 }
 
 export class JobSteps {
-  /** Both maps are by the name of the record, in the order in which the records began. */
+  /** Both maps are by the name of the record, in the order of the first writes. */
   readonly stored = new Map<string, StoredRecord>();
   readonly waits = new Map<string, StoredBranch[]>();
   /** The identities of the signals that have ended its waits. */
@@ -40,12 +40,14 @@ export class JobSteps {
     return earliest([...this.stored.values()].map(({ beganAt }) => beganAt));
   }
 
-  put({ tookMs = 0, ...record }: StepRecord, now: Date): void {
+  /** @param executionBeganAt - bounds the start of a step, whose duration is real time even if the store's clock stands still. */
+  put({ tookMs = 0, ...record }: StepRecord, now: Date, executionBeganAt?: Date): void {
     const known = this.stored.get(record.name);
     if (known && !replacesRecord(record, known.record)) return;
+    const beganMs = Math.max(now.getTime() - Math.floor(tookMs), executionBeganAt?.getTime() ?? 0);
     this.stored.set(record.name, {
-      record,
-      beganAt: known?.beganAt ?? new Date(now.getTime() - Math.floor(tookMs)),
+      record: known ? { ...record, compensates: known.record.compensates } : record,
+      beganAt: known?.beganAt ?? new Date(beganMs),
       endedAt: record.state === 'open' ? undefined : now,
     });
   }
@@ -76,7 +78,7 @@ export class JobSteps {
       if (known.some((one) => one.branch === branch.branch)) continue;
       const until =
         branch.until ?? (branch.delayMs === undefined ? undefined : new Date(now.getTime() + branch.delayMs));
-      this.waits.set(branch.step, [...known, { ...branch, until, rank }]);
+      this.waits.set(branch.step, [...known, { ...branch, until, rank }].sort(compareBranches));
       this.hasWaited = true;
     }
   }
@@ -84,4 +86,9 @@ export class JobSteps {
 
 function earliest(times: Date[]): Date | undefined {
   return times.sort((one, other) => one.getTime() - other.getTime())[0];
+}
+
+/** Signals are listed before timers. */
+function compareBranches(one: WaitBranch, other: WaitBranch): number {
+  return Number(one.until ?? 0) - Number(other.until ?? 0) || (one.branch < other.branch ? -1 : 1);
 }

@@ -106,6 +106,7 @@ export class MemorySteps extends StepStore {
   override steps(jobId: string, results = Infinity): Promise<readonly StepInfo[]> {
     return this.session.run(() => {
       const all = [...(this.#data.jobs.get(jobId)?.steps?.stored.values() ?? [])];
+      all.sort((one, other) => one.beganAt.getTime() - other.beganAt.getTime());
       let toLeaveOut = all.filter(({ record }) => record.kind === 'step').length - results;
       return all.map(
         ({ record: { name, kind, state, value, error, failures, compensates }, beganAt, endedAt }) => {
@@ -229,7 +230,7 @@ export class MemorySteps extends StepStore {
   #write(job: MemoryJob, write: StepWrite, now: Date): void {
     const { records, waits = [], forget = [], unawait = [], compensable = [], undo } = write;
     const steps = (job.steps ??= new JobSteps());
-    for (const record of records) steps.put(record, now);
+    for (const record of records) steps.put(record, now, job.state.begunAt);
     for (const name of compensable) steps.amend(name, { compensates: true });
     for (const name of forget) steps.stored.delete(name);
     for (const name of [...forget, ...unawait]) this.#data.steps.unawait(job, name);
