@@ -16,7 +16,6 @@ export async function openStore(url) {
     exchangeConnections: 1,
     nodeLabel: 'bench',
     startup: { onDatabaseDown: 'fail', timeoutMs: 10_000 },
-    inlinePayloadBytes: 1_000,
   });
   await store.open();
   const node = await store.registerNode({

@@ -59,8 +59,3 @@ export const OWNER_LEAVES: readonly BucketStatus[] = [
   'draining',
   'ready_to_delete',
 ];
-
-/** The statuses from which `by` may move a bucket to `to`. */
-export function statusesBefore(to: BucketStatus, by: BucketActor): readonly BucketStatus[] {
-  return BUCKET_TRANSITIONS.filter((step) => step.to === to && step.by === by).map((step) => step.from);
-}

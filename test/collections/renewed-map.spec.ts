@@ -15,10 +15,9 @@ describe('a renewed map', () => {
             map.set(key, value);
           } else expect(renewed.delete(key)).toBe(map.delete(key));
           expect(renewed.get(key)).toBe(map.get(key));
-          expect(renewed.has(key)).toBe(map.has(key));
           expect(renewed.size).toBe(map.size);
         }
-        expect([...renewed.values()]).toEqual([...map.values()]);
+        expect([...renewed.keys()]).toEqual([...map.keys()]);
       }),
     );
   });
@@ -27,9 +26,9 @@ describe('a renewed map', () => {
     const renewed = new RenewedMap<number, number>();
     for (let n = 0; n < 1_000; n += 1) renewed.set(n, n);
     const seen: number[] = [];
-    for (const value of renewed.values()) {
-      seen.push(value);
-      renewed.delete(value);
+    for (const key of renewed.keys()) {
+      seen.push(key);
+      renewed.delete(key);
     }
     expect(seen).toHaveLength(1_000);
     expect(renewed.size).toBe(0);

@@ -29,7 +29,6 @@ export async function createRatchetDatabase(
     exchangeConnections: 1,
     nodeLabel: 'test',
     startup: { onDatabaseDown: 'fail', timeoutMs: 10_000 },
-    inlinePayloadBytes: 1_000,
   });
   await store.open();
   const wakeups: Wakeup[] = [];

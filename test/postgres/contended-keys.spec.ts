@@ -13,7 +13,7 @@ function restless(): JobInserter {
     app: () => Promise.resolve([]),
     transaction: (work: (transaction: object) => Promise<unknown>) => work({}),
   };
-  return new JobInserter(session as unknown as PostgresSession, 1_000);
+  return new JobInserter(session as unknown as PostgresSession);
 }
 
 const insert = (jobs: readonly Partial<NewJob>[]) => restless().insert(jobs.map((job) => newJob(job)));

@@ -16,12 +16,7 @@ async function countingStore(database: TestDatabase) {
     transaction: (work) => work(inside),
     close: () => Promise.resolve(),
   };
-  const store = new PostgresReasonStore(
-    createStore(database.url, { client }).session,
-    client,
-    realTime,
-    30_000,
-  );
+  const store = new PostgresReasonStore(createStore(database.url, { client }).session, realTime, 30_000);
   const readSoFar = async (): Promise<number> => {
     const [row] = await inside.query(
       `select sum(pg_stat_get_xact_tuples_returned(oid)) from pg_class where relnamespace = 'ratchet'::regnamespace`,

@@ -6,7 +6,6 @@ import {
   PostgresJobStore,
   type PostgresJobStoreOptions,
 } from '../../lib/stores/postgres/postgres-job-store.js';
-import { INLINE_PAYLOAD_BYTES } from '../../lib/stores/postgres/sql.js';
 import {
   type BucketRef,
   type ExchangeRequest,
@@ -27,7 +26,6 @@ export function createStore(url: string, options: Partial<PostgresJobStoreOption
     exchangeConnections: 1,
     nodeLabel: 'test',
     startup: { onDatabaseDown: 'fail', timeoutMs: 0 },
-    inlinePayloadBytes: INLINE_PAYLOAD_BYTES,
     ...options,
   });
 }

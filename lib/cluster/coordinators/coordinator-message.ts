@@ -7,6 +7,7 @@ import {
   type Wakeup,
   type WakeupHint,
 } from '../../store/cluster-coordinator.js';
+import { splitBySize } from '../../support/collections/split-by-size.js';
 
 /** What one process tells the others. */
 export type CoordinatorMessage = ({ readonly kind: 'wakeup' } & Wakeup) | ClusterSignal;
@@ -30,25 +31,12 @@ export function encode({ from, messages }: Envelope, maxBytes: number): string[]
   const head = `{"v":${String(VERSION)},"from":${JSON.stringify(from)},"messages":[`;
   const tail = ']}';
   const room = maxBytes - Buffer.byteLength(head) - tail.length;
-  const texts: string[] = [];
-  let parts: string[] = [];
-  let bytes = 0;
-  const close = (): void => {
-    if (parts.length > 0) texts.push(head + parts.join(',') + tail);
-    parts = [];
-    bytes = 0;
-  };
-  for (const message of messages) {
+  const bytesWithComma = (part: string): number => Buffer.byteLength(part) + 1;
+  const parts = messages
     // Flat, and without a prototype, on which the application may have put a toJSON.
-    const part = JSON.stringify({ __proto__: null, ...message });
-    const length = Buffer.byteLength(part) + 1;
-    if (length > room) continue;
-    if (bytes + length > room) close();
-    parts.push(part);
-    bytes += length;
-  }
-  close();
-  return texts;
+    .map((message) => JSON.stringify({ __proto__: null, ...message }))
+    .filter((part) => bytesWithComma(part) <= room);
+  return splitBySize(parts, bytesWithComma, room).map((some) => head + some.join(',') + tail);
 }
 
 /**
@@ -160,11 +148,7 @@ function keyOf(signal: ClusterSignal): string {
 function put<Value>(into: Map<string, Value>, key: string, value: Value): void {
   into.delete(key);
   into.set(key, value);
-  if (into.size <= MOST) return;
-  for (const oldest of into.keys()) {
-    into.delete(oldest);
-    return;
-  }
+  if (into.size > MOST) into.delete(into.keys().next().value as string);
 }
 
 function pendingOf(

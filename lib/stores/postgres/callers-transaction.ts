@@ -5,7 +5,13 @@ import { NOTE_ROLE, READ_ROLE } from './handler-role.js';
 import { StoreError } from '../../store/store-fault.js';
 import { readOnlyFault } from './connections/classify-fault.js';
 import { type PostgresSession } from './session.js';
-import { type MakeStatement, quoteLiteral, READ_ONLY_COLUMN, type Row } from './sql.js';
+import {
+  type MakeStatement,
+  type MarkableStatement,
+  quoteLiteral,
+  READ_ONLY_COLUMN,
+  type Row,
+} from './sql.js';
 
 /** Marks of the transaction and its open savepoints, separated by spaces. */
 const SETTING = 'ratchet.joined';
@@ -52,6 +58,14 @@ export async function enlist(
 /** True while the statement runs where `mark` (a parameter) was made. */
 export function isInside(mark: string): string {
   return `coalesce(${mark}::text = any (string_to_array(current_setting('${SETTING}', true), ' ')), false)`;
+}
+
+/** Makes both forms of a statement from a text that takes the condition {@link isInside}. Without a mark that condition is `true`. */
+export function markable(mark: string, text: (schema: string, inside: string) => string): MarkableStatement {
+  return {
+    plain: (schema) => ({ text: text(schema, 'true') }),
+    marked: (schema) => ({ text: text(schema, isInside(mark)) }),
+  };
 }
 
 /**

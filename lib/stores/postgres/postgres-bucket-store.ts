@@ -3,7 +3,6 @@ import {
   BucketStore,
   type BucketView,
   type Drained,
-  type DrainedByHand,
   type DrainedNode,
   type LaneMove,
   type LaneView,
@@ -31,7 +30,7 @@ import {
 } from './cluster/lanes.js';
 import { type PostgresJobStore } from './postgres-job-store.js';
 import { ownTransaction, type PostgresSession } from './session.js';
-import { ALL_RANKS, type MakeStatement, type Row } from './sql.js';
+import { ALL_RANKS, type MakeStatement, parseRows, type Row } from './sql.js';
 
 /**
  * Buckets, lanes and nodes under the hands of people, on the application's connections, so that a process without an engine has it all.
@@ -64,12 +63,12 @@ export class PostgresBucketStore extends BucketStore {
   override async drainBucket(id: string): Promise<Drained | undefined> {
     if (!isUuid(id)) return undefined;
     const rows = await this.#send(drainBucket, [this.#session.offsetMs, id]);
-    return rows.length === 0 ? undefined : { moved: rows.filter(({ row }) => row !== null).map(drainedOf) };
+    return rows.length === 0 ? undefined : { moved: parseRows(rows.filter(({ row }) => row !== null)) };
   }
 
   override async drainLane(lane: string): Promise<Drained> {
     const rows = await this.#send(drainBucketsOfLane, [this.#session.offsetMs, lane]);
-    return { moved: rows.map(drainedOf) };
+    return { moved: parseRows(rows) };
   }
 
   /** Two transactions: the beats of the node must not wait for the claims of its buckets. */
@@ -81,7 +80,7 @@ export class PostgresBucketStore extends BucketStore {
       node.node.id,
       node.node.epoch,
     ]);
-    return { ...node, moved: rows.map(drainedOf) };
+    return { ...node, moved: parseRows(rows) };
   }
 
   override undrainNode(id: string): Promise<DrainedNode | undefined> {
@@ -89,8 +88,7 @@ export class PostgresBucketStore extends BucketStore {
   }
 
   override async moveObstacles({ from, to, priority }: LaneMove): Promise<readonly SwitchedOff[]> {
-    const rows = await this.#send(selectMoveObstacles, [from, to, priority ?? null]);
-    return rows.map(({ row }) => JSON.parse(row as string) as SwitchedOff);
+    return parseRows(await this.#send(selectMoveObstacles, [from, to, priority ?? null]));
   }
 
   override async move({ from, to, priority }: LaneMove): Promise<MoveStep> {
@@ -112,8 +110,4 @@ export class PostgresBucketStore extends BucketStore {
   #send(make: MakeStatement, parameters: readonly unknown[]): Promise<Row[]> {
     return ownTransaction(this.#session, (inside) => this.#session.app(make, parameters, inside));
   }
-}
-
-function drainedOf({ row }: Row): DrainedByHand {
-  return JSON.parse(row as string) as DrainedByHand;
 }

@@ -89,8 +89,6 @@ import { PostgresSession, type PostgresSessionOptions } from './session.js';
 export interface PostgresJobStoreOptions extends PostgresSessionOptions {
   readonly migrations: MigrationMode;
   readonly startup: StartUpOptions;
-  /** Payloads above this many bytes go to a table of their own. */
-  readonly inlinePayloadBytes: number;
 }
 
 /**
@@ -124,8 +122,8 @@ export class PostgresJobStore extends JobStore {
     this.#rescue = new Rescue(this.session);
     this.#moves = new BucketMoves(this.session);
     this.#retention = new Retention(this.session);
-    this.#inserter = new JobInserter(this.session, options.inlinePayloadBytes);
-    this.#hotPath = new HotPath(this.session, options.inlinePayloadBytes);
+    this.#inserter = new JobInserter(this.session);
+    this.#hotPath = new HotPath(this.session);
     this.#startUp = new StartUp(
       new Migrator(options.client, options.schema, options.migrations),
       options.startup,

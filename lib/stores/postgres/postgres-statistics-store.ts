@@ -15,7 +15,14 @@ import {
   type TallyStore,
 } from '../../store/statistics-store.js';
 import { type Ask, isStalePlan, type PostgresSession } from './session.js';
-import { KEY_LOCK_TIMEOUT, type MakeStatement, quoteLiteral, requireUnlocked, type Row } from './sql.js';
+import {
+  KEY_LOCK_TIMEOUT,
+  type MakeStatement,
+  parseRows,
+  quoteLiteral,
+  requireUnlocked,
+  type Row,
+} from './sql.js';
 import { readBacklog } from './statistics/backlog.js';
 import { decodeDeadLetter, selectDeadLetter } from './statistics/dead-letter.js';
 import { estimateCount, searchJobs } from './statistics/search.js';
@@ -77,7 +84,7 @@ export class PostgresStatisticsStore extends StatisticsStore implements TallySto
       points,
       lane ?? null,
     ]);
-    return decoded<SeriesPoint>(rows).map((point) => ({ ...point, at: new Date(point.at) }));
+    return parseRows<SeriesPoint>(rows).map((point) => ({ ...point, at: new Date(point.at) }));
   }
 
   override async deadLetter(): Promise<DeadLetterSummary> {
@@ -139,8 +146,4 @@ export class PostgresStatisticsStore extends StatisticsStore implements TallySto
       return attempt();
     });
   }
-}
-
-function decoded<T>(rows: readonly Row[]): T[] {
-  return rows.map(({ row }) => JSON.parse(row as string) as T);
 }

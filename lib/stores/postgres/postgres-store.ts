@@ -1,4 +1,4 @@
-/** Connects to PostgreSQL, and names the class behind each part of the store. `lazy-store.ts` loads this file. */
+/** Connects to PostgreSQL, and names the code behind each part of the store. `lazy-store.ts` loads this file. */
 import { type JobStore, type StoreTransaction } from '../../store/job-store.js';
 import { type StoreConnection, type StoreContext } from '../../store/store.js';
 import { toStoreError } from './connections/classify-fault.js';
@@ -12,14 +12,14 @@ import { Migrator } from './migrations/migrator.js';
 import { PostgresActionLog } from './postgres-action-log.js';
 import { PostgresBucketStore } from './postgres-bucket-store.js';
 import { PostgresJobStore } from './postgres-job-store.js';
-import { PostgresLimitStore } from './postgres-limit-store.js';
+import { postgresLimitStore } from './postgres-limit-store.js';
 import { PostgresLockStore } from './postgres-lock-store.js';
 import { PostgresScheduleStore } from './postgres-schedule-store.js';
 import { PostgresStatisticsStore } from './postgres-statistics-store.js';
-import { PostgresStepStore } from './postgres-step-store.js';
+import { postgresStepStore } from './postgres-step-store.js';
 import { postgresTestSupport } from './postgres-test-support.js';
 import { PostgresReasonStore } from './reasons/postgres-reason-store.js';
-import { INLINE_PAYLOAD_BYTES, maxConnections } from './sql.js';
+import { maxConnections } from './sql.js';
 import { CallersTransactions } from './transactions/callers-transactions.js';
 import { PostgresCoordinator } from './wakeups/postgres-coordinator.js';
 import { healthToEvents } from '../../cluster/coordinators/hearing.js';
@@ -43,7 +43,6 @@ export async function connect(database: DatabaseChoice, context: StoreContext): 
     exchangeConnections: context.pool.exchange,
     nodeLabel: context.nodeId,
     startup: context.startup,
-    inlinePayloadBytes: INLINE_PAYLOAD_BYTES,
   });
   return {
     ...partsOf(jobStore, context),
@@ -84,12 +83,12 @@ function partsOf(jobStore: PostgresJobStore, context: StoreContext): StoreConnec
     locks: new PostgresLockStore(jobStore),
     buckets: new PostgresBucketStore(jobStore),
     schedules: new PostgresScheduleStore(jobStore),
-    limits: new PostgresLimitStore(session),
-    steps: new PostgresStepStore(session),
+    limits: postgresLimitStore(session),
+    steps: postgresStepStore(session),
     waitGraph: new PostgresWaitGraph(session),
     statistics,
     tallies: statistics,
-    reasons: new PostgresReasonStore(session, session.client, context.clock, context.graceMs),
+    reasons: new PostgresReasonStore(session, context.clock, context.graceMs),
     migrations: {
       all: MIGRATIONS,
       login: () => loginOf(session.client),

@@ -23,6 +23,16 @@ export interface MarkableStatement {
 
 export type Row = Record<string, unknown>;
 
+/** Reads the column `id` of the rows whose column `tag` is one of `tags`. */
+export function idsTagged(rows: readonly Row[], ...tags: string[]): string[] {
+  return rows.filter(({ tag }) => tags.includes(tag as string)).map(({ id }) => id as string);
+}
+
+/** Parses the JSON text in the column `row` of each row. */
+export function parseRows<T>(rows: readonly Row[]): T[] {
+  return rows.map(({ row }) => JSON.parse(row as string) as T);
+}
+
 export interface TransactionOptions {
   /** Its statements may take as long as they need (a migration): silence is no sign that the server is gone. */
   readonly patient?: boolean;

@@ -21,10 +21,6 @@ export class RenewedMap<K, V> {
     return this.#map.get(key);
   }
 
-  has(key: K): boolean {
-    return this.#map.has(key);
-  }
-
   set(key: K, value: V): void {
     this.#map.set(key, value);
   }
@@ -41,10 +37,6 @@ export class RenewedMap<K, V> {
 
   keys(): IterableIterator<K> {
     return this.#map.keys();
-  }
-
-  values(): IterableIterator<V> {
-    return this.#map.values();
   }
 }
 

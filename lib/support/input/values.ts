@@ -1,4 +1,5 @@
 /** Small kinds of values that callers give, and how each is recognised: durations, numbers and booleans in strings, ids, paths, abort signals. */
+import { at, hasMethods } from './shapes.js';
 
 /**
  * Milliseconds, or a string with a unit from milliseconds to weeks: `500`, `'30s'`, `'5 min'`, `'1.5h'`, `'2 days'`. A string may
@@ -120,13 +121,8 @@ export function plainPath(path: string): string {
 export function isAbortSignal(value: unknown): value is AbortSignal {
   return (
     typeof value === 'object' &&
-    value !== null &&
-    'aborted' in value &&
-    typeof value.aborted === 'boolean' &&
-    'addEventListener' in value &&
-    typeof value.addEventListener === 'function' &&
-    'removeEventListener' in value &&
-    typeof value.removeEventListener === 'function'
+    typeof at(value, 'aborted') === 'boolean' &&
+    hasMethods(value, 'addEventListener', 'removeEventListener')
   );
 }
 

@@ -179,10 +179,7 @@ describe('a job in a priority that every node of its lane has switched off', () 
     })(SCHEMA);
     const client = await database.connect();
     await client.query(`prepare enter (float8, json) as ${text}`);
-    const rows = insertRows(
-      Array.from({ length: 1_000 }, () => job()),
-      1_000,
-    );
+    const rows = insertRows(Array.from({ length: 1_000 }, () => job()));
     await client.query('begin');
     const { rows: explained } = await client.query<{ 'QUERY PLAN': { Plan: Plan }[] }>(
       `explain (analyze, buffers, format json) execute enter(0, '${rows}')`,

@@ -4,7 +4,7 @@ import { READ_AHEAD } from '../../../lib/stores/postgres/exchange/claim.js';
 import { lockBucket } from '../../../lib/stores/postgres/exchange/exchange.js';
 import { insertClaimed, insertClaimedChildren } from '../../../lib/stores/postgres/insert/insert-claimed.js';
 import { insertRows, parentParameters } from '../../../lib/stores/postgres/insert/insert-jobs.js';
-import { INLINE_PAYLOAD_BYTES, type Statement } from '../../../lib/stores/postgres/sql.js';
+import { type Statement } from '../../../lib/stores/postgres/sql.js';
 import {
   type BucketRef,
   type ClaimRef,
@@ -107,7 +107,7 @@ function aboutClaims(held: readonly ClaimRef[]): Case[] {
     mostBlocks,
   });
   const jobs = held.map(({ id, claimSeq }) => newJob({ parent: { id, claimSeq } }));
-  const values = [0, insertRows(jobs, INLINE_PAYLOAD_BYTES), bucket.id, bucket.epoch];
+  const values = [0, insertRows(jobs), bucket.id, bucket.epoch];
   return [
     exchange({ settle: outcomes(held, 'succeeded') }, ['ctid', 'job_pkey']),
     exchange({ settle: outcomes(held, 'succeeded'), wait: true }),

@@ -6,7 +6,7 @@ import { NodeCordonedError } from '../../../errors/control-errors.js';
 import { NodeDeposedError } from '../../../errors/store-errors.js';
 import { type PriorityRank } from '../../../jobs/priority.js';
 import { type BucketView } from '../../../store/bucket-store.js';
-import { statusesBefore } from '../../../store/bucket-transitions.js';
+import { BUCKET_TRANSITIONS, type BucketActor } from '../../../store/bucket-transitions.js';
 import { type BucketRef, type BucketStatus, type NodeRef } from '../../../store/membership.js';
 import { type PostgresSession } from '../session.js';
 import { type MakeStatement, type Row, storeClock } from '../sql.js';
@@ -85,15 +85,17 @@ union all
 select m.id from unnest($1::uuid[]) as m (id) where not exists (select from ${schema}.bucket b where b.id = m.id)`,
 });
 
-const LOSABLE = statusesBefore('lost', 'owner')
-  .map((status) => `'${status}'`)
-  .join(', ');
+/** The statuses from which `by` may move a bucket to `to`, for `in (…)`. */
+export function statusListBefore(to: BucketStatus, by: BucketActor): string {
+  const steps = BUCKET_TRANSITIONS.filter((step) => step.to === to && step.by === by);
+  return steps.map(({ from }) => `'${from}'`).join(', ');
+}
 
 /** `$1` offset, node id, epoch: buckets of a node that has left. Waits for the claim in flight, after which nothing is claimed into them. */
 export const loseBucketsOf: MakeStatement = (schema) => ({
   text: `
 update ${schema}.bucket set status = 'lost', epoch = epoch + 1, status_at = ${storeClock('$1')}
- where node_id = $2 and node_epoch = $3::bigint and status in (${LOSABLE}) and drainer_id is null`,
+ where node_id = $2 and node_epoch = $3::bigint and status in (${statusListBefore('lost', 'owner')}) and drainer_id is null`,
 });
 
 /** Those of them that hold no job, in a snapshot after that. One that does stays for whoever rescues it. */
@@ -166,9 +168,7 @@ export class BucketMoves {
   }
 }
 
-const DRAINABLE = statusesBefore('completing', 'operator')
-  .map((status) => `'${status}'`)
-  .join(', ');
+const DRAINABLE = statusListBefore('completing', 'operator');
 
 /**
  * Moves the buckets that a condition on `b` means, in the order of ids, so that two such statements cannot wait for each other. The

@@ -37,7 +37,7 @@ const RETRY_DELAYS_MS = [20, 200];
 const PATIENCE_MS = 1_500;
 
 /** Runs one statement about a lease, through faults that pass. Rejects with the last one. */
-export function retriedLease<T>(work: () => Promise<T>, random: () => number = Math.random): Promise<T> {
+export function retriedLease<T>(work: () => Promise<T>): Promise<T> {
   const startedMs = realTime.monotonicMs();
   return retry(work, {
     clock: realTime,
@@ -45,7 +45,7 @@ export function retriedLease<T>(work: () => Promise<T>, random: () => number = M
       const spent = realTime.monotonicMs() - startedMs > PATIENCE_MS;
       // Also after a lost reply: whoever took, renewed or released a lease may do so again.
       if (spent || !isOutage(error)) return undefined;
-      return listedDelayMs(RETRY_DELAYS_MS, failures, random);
+      return listedDelayMs(RETRY_DELAYS_MS, failures);
     },
   });
 }

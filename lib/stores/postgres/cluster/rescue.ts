@@ -1,5 +1,4 @@
 /** The rescue of jobs whose node has stopped: its steps, then their statements. */
-import { statusesBefore } from '../../../store/bucket-transitions.js';
 import { type NodeRef, type RescueReport } from '../../../store/job-store.js';
 import {
   type BucketStatus,
@@ -17,6 +16,7 @@ import { KEPT_FOR_REDRIVE } from '../job-columns.js';
 import { type PostgresSession } from '../session.js';
 import { columnsOf, type MakeStatement, storeClock } from '../sql.js';
 import { notedUndo } from '../steps/records.js';
+import { statusListBefore } from './buckets.js';
 import { bucketIsUnowned, bucketPauses } from './heartbeat.js';
 import { agreeOnPriorities } from './lanes.js';
 import { STATUS, UNDO } from '../job-codes.js';
@@ -80,19 +80,12 @@ export class Rescue {
   /** What runs in buckets that do not exist, into which nothing can be claimed either. */
   async orphans(maxCrashRedeliveries: number, signal?: AbortSignal): Promise<RescueReport> {
     const rows = await this.session.service(selectMissingBuckets);
-    let recovered = 0;
-    let failed = 0;
-    let unbegun = 0;
-    const buried: BuriedJob[] = [];
+    const reports: GivenBack[] = [];
     for (const { id } of rows) {
       const how = { bucket: id as string, nodeId: null, maxCrashRedeliveries };
-      const report = await this.#withPartitions(() => this.#giveBack(how, signal));
-      recovered += report.recovered;
-      failed += report.failed;
-      unbegun += report.unbegun;
-      buried.push(...report.buried);
+      reports.push(await this.#withPartitions(() => this.#giveBack(how, signal)));
     }
-    return { buckets: rows.length, recovered, failed, ...counted(unbegun), ...named(buried) };
+    return sum(reports);
   }
 
   async #removeStaleNodes(node: NodeRef, graceMs: number): Promise<DeadNode[]> {
@@ -238,7 +231,7 @@ function named(buried: readonly BuriedJob[]): { buried?: readonly BuriedJob[] } 
   return buried.length === 0 ? {} : { buried };
 }
 
-function sum(drained: readonly DrainedBucket[]): RescueReport {
+function sum(drained: readonly Omit<RescueReport, 'buckets'>[]): RescueReport {
   return {
     buckets: drained.length,
     recovered: drained.reduce((count, bucket) => count + bucket.recovered, 0),
@@ -250,8 +243,6 @@ function sum(drained: readonly DrainedBucket[]): RescueReport {
 
 /** How long a rescue waits for rows that somebody holds: what else the service connection has to do waits as well. */
 const ROW_LOCK_TIMEOUT = '1s';
-
-const statuses = (list: readonly BucketStatus[]): string => list.map((status) => `'${status}'`).join(', ');
 
 /**
  * `$1` offset, `$2` grace in ms, `$3` who asks: declares dead who has not beaten for longer, and forgets its notices. A beat in flight holds the
@@ -290,7 +281,7 @@ const loseBucket: MakeStatement = (schema) => ({
   text: `
 with old as materialized (
   select b.id, b.status from ${schema}.bucket b
-   where b.id = $2::uuid and b.status in (${statuses(statusesBefore('lost', 'watcher'))})
+   where b.id = $2::uuid and b.status in (${statusListBefore('lost', 'watcher')})
      and (${bucketIsUnowned(schema, '$3', '$4', storeClock('$1'))}) for update
 )
 update ${schema}.bucket b

@@ -215,11 +215,7 @@ export class EngineConnection {
     const client = this.#link?.client;
     this.#link = undefined;
     if (!client) return;
-    const ended = await within(
-      realTime,
-      CLOSE_TIMEOUT_MS,
-      client.end().catch(() => undefined),
-    );
+    const ended = await within(realTime, CLOSE_TIMEOUT_MS, client.end());
     if (!ended) destroySocket(client);
   }
 

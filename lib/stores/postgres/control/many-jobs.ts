@@ -23,7 +23,7 @@ import {
   tableOf,
 } from '../query/find-jobs.js';
 import { type PostgresSession, setForStep } from '../session.js';
-import { FIRST_ID, type Row, storeClock } from '../sql.js';
+import { FIRST_ID, idsTagged, type Row, storeClock } from '../sql.js';
 import { canceling, marksOf, redriving } from './one-job.js';
 import { sparedByRedrive } from './workflows.js';
 import { STATUS } from '../job-codes.js';
@@ -416,15 +416,14 @@ function isStuck(error: unknown): boolean {
 }
 
 function decodeActed(rows: readonly Row[]): Acted {
-  const tagged = (...tags: string[]): Row[] => rows.filter((row) => tags.includes(row['tag'] as string));
+  const tagged = (tag: string): Row[] => rows.filter((row) => row['tag'] === tag);
   const [end] = tagged('end');
-  const idsOf = (some: readonly Row[]): string[] => some.map((row) => row['id'] as string);
   return {
-    matched: idsOf(tagged('changed', 'skipped', 'held')),
+    matched: idsTagged(rows, 'changed', 'skipped', 'held'),
     leftOut: tagged('left_out').length,
     deferred: tagged('deferred').map((row) => ({ id: row['id'] as string, depth: Number(row['depth']) })),
     changed: tagged('changed').map(decodeControlled),
-    skipped: idsOf(tagged('skipped')).sort(),
+    skipped: idsTagged(rows, 'skipped').sort(),
     last: (end?.['id'] as string | null) ?? undefined,
     asOf: end?.['name'] as string,
   };

@@ -102,9 +102,6 @@ class RunningServer implements EmbeddedPostgres {
   readonly port: number;
   readonly dataDir: string;
   #stopped: Promise<void> | undefined;
-  readonly #onExit = (): void => {
-    this.#leaveAtExit();
-  };
 
   constructor(
     private readonly postmaster: Postmaster,
@@ -114,7 +111,7 @@ class RunningServer implements EmbeddedPostgres {
     this.port = postmaster.port;
     this.dataDir = folder.path;
     this.url = `postgres://${LOGIN.user}:${LOGIN.password}@${LOGIN.host}:${postmaster.port}/${LOGIN.database}`;
-    process.once('exit', this.#onExit);
+    process.once('exit', this.#leaveAtExit);
   }
 
   stop(): Promise<void> {
@@ -123,7 +120,7 @@ class RunningServer implements EmbeddedPostgres {
   }
 
   async #stop(): Promise<void> {
-    process.removeListener('exit', this.#onExit);
+    process.removeListener('exit', this.#leaveAtExit);
     if (this.folder.leave() > 0) {
       logger.log(`PostgreSQL on 127.0.0.1:${this.port} keeps running: another process uses it`);
       return;
@@ -134,13 +131,13 @@ class RunningServer implements EmbeddedPostgres {
   }
 
   /** `process.exit()` without a close: nothing asynchronous is possible any more, and the server should not outlive it. */
-  #leaveAtExit(): void {
+  readonly #leaveAtExit = (): void => {
     try {
       if (this.folder.leave() === 0) process.kill(this.postmaster.pid, 'SIGINT');
     } catch {
       // It is gone already.
     }
-  }
+  };
 }
 
 /** For a program that cannot be told to choose one. */

@@ -36,13 +36,9 @@ export async function findPostmaster(dataDir: string): Promise<Postmaster | unde
   for (;;) {
     const noted = readPidFile(dataDir);
     if (!noted) return undefined;
-    if (!isLivePostgres(noted.pid)) {
-      await rm(pidFile(dataDir), { force: true });
-      return undefined;
-    }
-    const answer = await ask(noted, dataDir);
+    const answer = isLivePostgres(noted.pid) ? await ask(noted, dataDir) : 'gone';
     if (answer === 'ours') return noted;
-    if (answer === 'elsewhere') {
+    if (answer === 'gone' || answer === 'elsewhere') {
       await rm(pidFile(dataDir), { force: true });
       return undefined;
     }

@@ -29,10 +29,7 @@ export class HotPath {
   /** By shape, each made once. */
   readonly #statements = new Map<string, MakeStatement>();
 
-  constructor(
-    private readonly session: PostgresSession,
-    private readonly inlinePayloadBytes: number,
-  ) {}
+  constructor(private readonly session: PostgresSession) {}
 
   async exchange(given: ExchangeRequest): Promise<ExchangeAnswer> {
     const request = given.settle.length + given.progress.length > 0 ? await this.#storable(given) : given;
@@ -45,15 +42,15 @@ export class HotPath {
   }
 
   async insertClaimed(bucket: BucketRef, jobs: readonly NewJob[]): Promise<readonly ClaimedJob[]> {
-    const { session, inlinePayloadBytes } = this;
+    const { session } = this;
     // A large payload would keep claims waiting.
-    if (jobs.some((job) => isLarge(job, inlinePayloadBytes))) return [];
+    if (jobs.some(isLarge)) return [];
     const fenced = jobs.some(({ parent }) => parent);
     const [row] = await session.engine.loops.claimAtOnce({
       statement: session.statement(fenced ? insertClaimedChildren : insertClaimed),
       parameters: [
         session.offsetMs,
-        insertRows(jobs, inlinePayloadBytes, performance.now()),
+        insertRows(jobs, performance.now()),
         bucket.id,
         bucket.epoch,
         ...(fenced ? parentParameters(jobs) : []),

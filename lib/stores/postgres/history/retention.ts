@@ -1,5 +1,6 @@
 /** Retention: one round of it, then the statements that it sends. */
 import { describeError } from '../../../errors/describe-error.js';
+import { SIGNAL_RETENTION_MS } from '../../../jobs/steps.js';
 import { loggerOf } from '../../../support/logging/line-logger.js';
 import { redactedMessage } from '../../../support/logging/redact-error.js';
 import { type RetentionReport, type RetentionRequest } from '../../../store/job-store.js';
@@ -8,9 +9,9 @@ import { PatientClient } from '../connections/patient-client.js';
 import { batchOf } from '../migrations/0011-steps.js';
 import { type PostgresSession } from '../session.js';
 import { FIRST_ID, type MakeStatement, type Row, storeClock } from '../sql.js';
+import { isOf } from '../steps/batches.js';
 import { LOG_ROWS, STEP_ROWS } from './job-rows.js';
 import { selectPartitions } from './partitions.js';
-import { deleteOldSignals, deleteSpentBatches } from './signals-and-batches.js';
 
 /** Rows of one deleting statement: short enough to be in nobody's way. */
 export const RETENTION_CHUNK = 1_000;
@@ -121,8 +122,10 @@ export class Retention {
       this.#orphans(deleteOrphanedSteps, request.historyMs, signal),
     );
     await round.step('waits without a job', () => this.#orphans(deleteOrphanedWaits, 0, signal));
-    await round.step('signals', () => deleteOldSignals(session, signal));
-    await round.step('batches', () => deleteSpentBatches(session, request.historyMs, signal));
+    await round.step('signals', () =>
+      this.#inBatches(deleteFirstSignals, [session.offsetMs, SIGNAL_RETENTION_MS], signal),
+    );
+    await round.step('batches', () => this.#spentBatches(request.historyMs, signal));
     return failed.length > 0 ? { ...report, failed } : report;
   }
 
@@ -292,17 +295,35 @@ export class Retention {
     if (first) round.failed.push({ what: `dead letter ${first.id}${more}`, error: first.error });
   }
 
+  /** Those that ended before `historyMs`, also when their jobs leave no history. */
+  async #spentBatches(historyMs: number, signal?: AbortSignal): Promise<void> {
+    const { session } = this;
+    let after = FIRST_ID;
+    for (;;) {
+      signal?.throwIfAborted();
+      const [page] = await session.service(selectSpent, [session.offsetMs, historyMs, after]);
+      const spent = JSON.parse(page?.['spent'] as string) as string[];
+      for (let isDone = spent.length === 0; !isDone;) {
+        signal?.throwIfAborted();
+        const [row] = await session.service(deleteBatches, [spent]);
+        isDone = (row?.['notes'] as number) < RETENTION_CHUNK;
+      }
+      if ((page?.['read'] as number) < RETENTION_CHUNK) return;
+      after = page?.['last'] as string;
+    }
+  }
+
   async #inBatches(
     statement: MakeStatement,
     parameters: readonly unknown[],
     signal: AbortSignal | undefined,
-    each: (row: Row) => Promise<void> | void,
+    each?: (row: Row) => Promise<void> | void,
   ): Promise<void> {
     for (;;) {
       signal?.throwIfAborted();
       const [row] = await this.session.service(statement, parameters);
       if (!row) return;
-      await each(row);
+      await each?.(row);
       if ((row['deleted'] as number) < RETENTION_CHUNK) return;
     }
   }
@@ -430,3 +451,45 @@ const deleteOrphanedLogs = deleteOrphans('job_log');
 const deleteOrphanedSteps = deleteOrphans('step');
 /** A trigger takes them with the live row, unless somebody has switched triggers off, as a replica or a restore does. */
 const deleteOrphanedWaits = deleteOrphans('step_wait', ['job']);
+
+const OLD = `${storeClock('$1')} - $2::float8 * interval '1 millisecond'`;
+
+/** `$1` offset, `$2` age in ms. `no` rises with time, so the oldest are found without an index on `at` that each signal would pay for. */
+const deleteFirstSignals: MakeStatement = (schema) => ({
+  text: `
+with first as materialized (select no, at from ${schema}.signal order by no limit ${RETENTION_CHUNK}),
+gone as (delete from ${schema}.signal where no = any (array(select no from first where at < ${OLD})) returning 1)
+select count(*)::int as deleted from gone`,
+});
+
+/**
+ * `$1` offset, `$2` age in ms, `$3` an id: one page of batches after it, and which of them nobody can ask for any more. A failed job
+ * may be redriven, and so may a failed parent, whose replay reads its batch.
+ */
+const selectSpent: MakeStatement = (schema) => ({
+  text: `
+with page as materialized (
+  select id, parent_id, sent, ended_at from ${schema}.batch
+   where id > $3::uuid and id < (select ${schema}.uuid_at(${OLD})) order by id limit ${RETENTION_CHUNK}
+)
+select (select count(*) from page)::int as read, (select id from page order by id desc limit 1) as last, to_json(array(
+  select b.id from page b
+   where b.ended_at < ${OLD}
+     and coalesce((select true from ${schema}.job p where p.id = b.parent_id),
+                  (select true from ${schema}.dead_letter p where p.id = b.parent_id),
+                  (select true from ${schema}.dead_letter d where ${isOf('d.id')} order by d.id limit 1),
+                  (select true from ${schema}.job_history h where ${isOf('h.id')} order by h.id limit 1)) is null))::text as spent`,
+});
+
+/** `$1` batches. They go with the last of their notes: afterwards nothing would say whose those were. */
+const deleteBatches: MakeStatement = (schema) => ({
+  text: `
+with notes as materialized (
+  select c.job_id from ${schema}.batch b cross join lateral (
+    select job_id from ${schema}.batch_canceled where ${isOf('job_id')} order by job_id limit ${RETENTION_CHUNK}) c
+   where b.id = any ($1::uuid[]) limit ${RETENTION_CHUNK}
+),
+gone as (delete from ${schema}.batch_canceled where job_id = any (array(select job_id from notes))),
+batches as (delete from ${schema}.batch where id = any ($1::uuid[]) and (select count(*) from notes) < ${RETENTION_CHUNK})
+select count(*)::int as notes from notes`,
+});

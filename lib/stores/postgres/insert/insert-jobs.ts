@@ -8,7 +8,7 @@ import { PLAIN_ATTRIBUTES } from '../../../jobs/job-attributes.js';
 import { columnOf, GIVEN, GIVEN_TYPED, KEPT, LIMIT_COLUMNS } from '../job-columns.js';
 import { TURN_COLUMNS_TYPED, turnFields } from '../limits/stored-turns.js';
 import { type PostgresSession } from '../session.js';
-import { columnsOf, KEY_LOCK_TIMEOUT, type MakeStatement, storeClock } from '../sql.js';
+import { columnsOf, INLINE_PAYLOAD_BYTES, KEY_LOCK_TIMEOUT, type MakeStatement, storeClock } from '../sql.js';
 import { STATUS } from '../job-codes.js';
 
 /** How the statement deals with keys. */
@@ -228,8 +228,8 @@ function largePayloads(schema: string): string {
  *
  * @param originMs - the monotonic time from which the times of the calls are counted.
  */
-export function insertRows(jobs: readonly NewJob[], inlinePayloadBytes: number, originMs = 0): string {
-  return `[${jobs.map((job) => `{${fieldsOf(job, job.payload, calledUs(job, originMs))}${isLarge(job, inlinePayloadBytes) ? ',"large":true' : ''}}`).join()}]`;
+export function insertRows(jobs: readonly NewJob[], originMs = 0): string {
+  return `[${jobs.map((job) => `{${fieldsOf(job, job.payload, calledUs(job, originMs))}${isLarge(job) ? ',"large":true' : ''}}`).join()}]`;
 }
 
 /**
@@ -277,8 +277,10 @@ function areAlike(a: NewJob, b: NewJob): boolean {
 }
 
 /** Whether a payload goes to its own table, where it never moves. */
-export function isLarge(job: NewJob, inlinePayloadBytes: number): boolean {
-  return job.payload.length * 3 > inlinePayloadBytes && Buffer.byteLength(job.payload) > inlinePayloadBytes;
+export function isLarge(job: NewJob): boolean {
+  return (
+    job.payload.length * 3 > INLINE_PAYLOAD_BYTES && Buffer.byteLength(job.payload) > INLINE_PAYLOAD_BYTES
+  );
 }
 
 function fieldsOf(job: NewJob, payload: string, called: number | null): string {

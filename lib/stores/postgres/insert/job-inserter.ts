@@ -3,6 +3,7 @@ import { performance } from 'node:perf_hooks';
 import { showValue } from '../../../errors/wording.js';
 import { allOrNothing, type Inserted, type NewJob, type StoreTransaction } from '../../../store/job-store.js';
 import { StoreError } from '../../../store/store-fault.js';
+import { splitBySize } from '../../../support/collections/split-by-size.js';
 import { asWhole } from '../callers-transaction.js';
 import { selectNodesThatDisable } from '../cluster/lanes.js';
 import { type PostgresSession } from '../session.js';
@@ -48,10 +49,7 @@ const CHUNK_BYTES = 8_000_000;
 export class JobInserter {
   readonly #origin: ClockOrigin;
 
-  constructor(
-    private readonly session: PostgresSession,
-    private readonly inlinePayloadBytes: number,
-  ) {
+  constructor(private readonly session: PostgresSession) {
     this.#origin = new ClockOrigin(session);
   }
 
@@ -81,7 +79,7 @@ export class JobInserter {
     fenced: boolean,
     checked = false,
   ): Promise<Row[]> {
-    const large = jobs.some((job) => isLarge(job, this.inlinePayloadBytes));
+    const large = jobs.some(isLarge);
     const limited = jobs.some(({ limits, limitKey }) => limits !== undefined || limitKey !== undefined);
     const runs = kind === 'plain' && jobs.length > 1 && !large && !limited && !jobs.some(isKeyed);
     const traces = runs && jobs.some(({ trace }) => trace !== jobs[0]?.trace);
@@ -101,10 +99,7 @@ export class JobInserter {
       plain: insertJobs({ ...variant, marked: false }),
       marked: insertJobs({ ...variant, marked: true }),
     };
-    const parameters: unknown[] = [
-      this.session.offsetMs,
-      runs ? insertRuns(jobs, traces) : insertRows(jobs, this.inlinePayloadBytes),
-    ];
+    const parameters: unknown[] = [this.session.offsetMs, runs ? insertRuns(jobs, traces) : insertRows(jobs)];
     if (fenced) parameters.push(...parentParameters(jobs));
     if (isDated) {
       // A transaction has its connection already, and its client may not be `pg`.
@@ -278,19 +273,7 @@ function isKeyed(job: NewJob): boolean {
 }
 
 function chunks(jobs: readonly NewJob[]): NewJob[][] {
-  const all: NewJob[][] = [];
-  let current: NewJob[] = [];
-  let bytes = 0;
-  for (const job of jobs) {
-    if (current.length >= CHUNK_JOBS || (bytes > 0 && bytes + job.payload.length > CHUNK_BYTES)) {
-      all.push(current);
-      current = [];
-      bytes = 0;
-    }
-    current.push(job);
-    bytes += job.payload.length;
-  }
-  return [...all, current];
+  return splitBySize(jobs, ({ payload }) => payload.length, CHUNK_BYTES, CHUNK_JOBS);
 }
 
 interface Holder {
@@ -366,7 +349,7 @@ class KeyedGroup {
   async #tryKeys(jobs: readonly NewJob[]): Promise<NewJob[]> {
     const rows = await this.session.write(
       claimIdempotencyKeys,
-      [this.session.offsetMs, insertRows(jobs, 0)],
+      [this.session.offsetMs, insertRows(jobs)],
       this.transaction,
     );
     const ours = new Set(rows.map((row) => row['id']));

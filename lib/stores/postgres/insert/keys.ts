@@ -1,6 +1,6 @@
 /** The statements around an insert: about idempotency keys, business keys and the claims of parents. */
-import { isInside } from '../callers-transaction.js';
-import { KEY_LOCK_TIMEOUT, type MakeStatement, type MarkableStatement, storeClock } from '../sql.js';
+import { markable } from '../callers-transaction.js';
+import { KEY_LOCK_TIMEOUT, type MakeStatement, storeClock } from '../sql.js';
 import { claimKeys, parentsStand } from './insert-jobs.js';
 import { STATUS } from '../job-codes.js';
 
@@ -18,10 +18,7 @@ export const selectParentsStand: MakeStatement = (schema) => ({
  * `$1` offset, `$2` rows as `insertRows` makes them. Returns the ids of the jobs whose key was free, or one row without an id
  * where it may not write.
  */
-export const claimIdempotencyKeys: MarkableStatement = {
-  plain: (schema) => ({ text: claimKeysText(schema, 'true') }),
-  marked: (schema) => ({ text: claimKeysText(schema, isInside('$3')) }),
-};
+export const claimIdempotencyKeys = markable('$3', claimKeysText);
 
 function claimKeysText(schema: string, inside: string): string {
   return `
@@ -40,10 +37,7 @@ export const selectKeyOwners: MakeStatement = (schema) => ({
 });
 
 /** The job that a key asked for existed already, under its business key: a repeat must find that one. */
-export const pointKeys: MarkableStatement = {
-  plain: (schema) => ({ text: pointKeysText(schema, 'true') }),
-  marked: (schema) => ({ text: pointKeysText(schema, isInside('$3')) }),
-};
+export const pointKeys = markable('$3', pointKeysText);
 
 function pointKeysText(schema: string, inside: string): string {
   return `update ${schema}.idempotency_key k set job_id = p.id

@@ -32,7 +32,7 @@ import { whatJobsWaitFor, withWaitingFor } from '../query/waiting-jobs.js';
 import { ownTransaction, type PostgresSession } from '../session.js';
 import { readBacklog } from '../statistics/backlog.js';
 import { type StartableJobs } from '../statistics/limited-backlog.js';
-import { type MakeStatement, type SqlClient } from '../sql.js';
+import { type MakeStatement } from '../sql.js';
 import {
   selectClusterFacts,
   selectJobFacts,
@@ -54,7 +54,6 @@ export class PostgresReasonStore extends ReasonStore implements Examination {
   /** @param graceMs - for nodes that do not say theirs. */
   constructor(
     private readonly session: PostgresSession,
-    private readonly client: SqlClient,
     private readonly clock: Pick<Clock, 'now'>,
     private readonly graceMs: number,
   ) {
@@ -87,7 +86,7 @@ export class PostgresReasonStore extends ReasonStore implements Examination {
 
   async schema(): Promise<Finding[]> {
     const { schemaName: schema } = this.session;
-    const found = await new Migrator(this.client, schema, 'check').migrate().then(
+    const found = await new Migrator(this.session.client, schema, 'check').migrate().then(
       () => SCHEMA_VERSION,
       (error: unknown) => {
         if (error instanceof SchemaOlderError) return error.found;

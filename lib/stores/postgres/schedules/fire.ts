@@ -8,6 +8,7 @@ import {
   MOST_WAITING,
 } from '../../../store/schedule-store.js';
 import { mayBeOneRow } from '../../../store/store-fault.js';
+import { splitBySize } from '../../../support/collections/split-by-size.js';
 import { type PostgresSession, retriedRollback } from '../session.js';
 import { type MakeStatement, type Row, storeClock } from '../sql.js';
 import { hasLiveJob, isSwitchedOff, MAKES_JOBS } from './next-due.js';
@@ -181,7 +182,9 @@ export async function fireSchedules(
 ): Promise<readonly FiringOutcome[]> {
   const outcomes = new Map<Firing, FiringOutcome>();
   const first = new Map(firings.map((firing) => [firing.id, firing] as const).reverse());
-  for (const part of parts([...first.values()].reverse())) await firePart(session, part, outcomes);
+  const occurrencesOf = ({ runs, missed }: Firing): number => runs.length + missed.length;
+  const parts = splitBySize([...first.values()].reverse(), occurrencesOf, MOST_OCCURRENCES);
+  for (const part of parts) await firePart(session, part, outcomes);
   return firings.map((firing) => outcomes.get(firing) ?? { id: firing.id, outcome: 'superseded' });
 }
 
@@ -210,21 +213,4 @@ async function firePart(
     await firePart(session, part.slice(0, half), outcomes);
     await firePart(session, part.slice(half), outcomes);
   }
-}
-
-function parts(firings: readonly Firing[]): Firing[][] {
-  const all: Firing[][] = [];
-  let current: Firing[] = [];
-  let occurrences = 0;
-  for (const firing of firings) {
-    const more = firing.runs.length + firing.missed.length;
-    if (current.length > 0 && occurrences + more > MOST_OCCURRENCES) {
-      all.push(current);
-      current = [];
-      occurrences = 0;
-    }
-    current.push(firing);
-    occurrences += more;
-  }
-  return current.length > 0 ? [...all, current] : all;
 }

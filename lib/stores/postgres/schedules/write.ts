@@ -3,6 +3,8 @@ import { isoText, jsonText } from '../../../jobs/json-writer.js';
 import { type StoreTransaction } from '../../../store/job-store.js';
 import { type ScheduleMark, type ScheduleWrite, type WriteOutcome } from '../../../store/schedule-store.js';
 import { faultKindOf } from '../../../store/store-fault.js';
+import { realTime } from '../../../support/timing/clock.js';
+import { retry } from '../../../support/timing/retry.js';
 import { writeInside } from '../callers-transaction.js';
 import { type PostgresSession, retriedRollback } from '../session.js';
 import { type MakeStatement, quoteLiteral, type Row, storeClock } from '../sql.js';
@@ -138,8 +140,7 @@ export async function writeSchedules(
   writes: readonly ScheduleWrite[],
   transaction?: StoreTransaction,
 ): Promise<readonly WriteOutcome[]> {
-  const [first, ...others] = writes;
-  if (!first) return [];
+  if (writes.length === 0) return [];
   await session.encoding.require(
     writes,
     ({ spec: { id, name, businessKey, template } }) => [
@@ -150,28 +151,20 @@ export async function writeSchedules(
   );
   // What fails there has ended the caller's transaction: nothing can be sent again.
   if (transaction) return send(session, writes, transaction);
+  if (writes.length === 1) {
+    return retry(() => send(session, writes), {
+      clock: realTime,
+      delayMs: (error, failures) => (isTakenKey(error) && failures < KEY_TRIES ? 0 : undefined),
+    });
+  }
   try {
     return await send(session, writes);
   } catch (error) {
     if (!isTakenKey(error)) throw error;
-    if (others.length === 0) return [await alone(session, first, error)];
   }
   const outcomes: WriteOutcome[] = [];
   for (const write of writes) outcomes.push(...(await writeSchedules(session, [write])));
   return outcomes;
-}
-
-async function alone(session: PostgresSession, write: ScheduleWrite, first: unknown): Promise<WriteOutcome> {
-  let last = first;
-  for (let attempt = 1; attempt < KEY_TRIES; attempt += 1) {
-    try {
-      return (await send(session, [write]))[0] as WriteOutcome;
-    } catch (error) {
-      if (!isTakenKey(error)) throw error;
-      last = error;
-    }
-  }
-  throw last;
 }
 
 async function send(

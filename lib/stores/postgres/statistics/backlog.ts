@@ -7,7 +7,7 @@ import { type DeclaredLimit } from '../../../store/limit-store.js';
 import { type BacklogView } from '../../../store/statistics-store.js';
 import { lanesWithJobs, PAUSED, PENDING, SUSPECT, WAITING } from '../cluster/lanes.js';
 import { type Ask, type PostgresSession } from '../session.js';
-import { ALL_RANKS, type MakeStatement, storeClock } from '../sql.js';
+import { ALL_RANKS, type MakeStatement, parseRows, storeClock } from '../sql.js';
 import { findStartable, type LimitedStream, type StartableJobs } from './limited-backlog.js';
 import { sampledRows, strideOf } from './sample.js';
 import { STATUS } from '../job-codes.js';
@@ -58,7 +58,7 @@ export async function readBacklog(
   declared: () => readonly DeclaredLimit[] = () => [],
 ): Promise<Backlog> {
   const rows = await ask(session.statement(countStreams), [session.offsetMs]);
-  const counted = rows.map(({ row }) => JSON.parse(row as string) as CountedStream);
+  const counted = parseRows<CountedStream>(rows);
   const found = await findStartable(ask, session, counted, declared);
   const streams = counted.map(({ limited, ...stream }, index): BacklogView => {
     const { count = 0, estimated = false, groups = [] } = found[index] ?? {};

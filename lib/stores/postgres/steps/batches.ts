@@ -9,10 +9,10 @@ import {
   type NewBatch,
   type StepStore,
 } from '../../../store/step-store.js';
-import { isInside } from '../callers-transaction.js';
+import { markable } from '../callers-transaction.js';
 import { batchOf, withTail } from '../migrations/0011-steps.js';
 import { type PostgresSession } from '../session.js';
-import { FIRST_ID, type MakeStatement, type MarkableStatement, type Row, storeClock } from '../sql.js';
+import { FIRST_ID, idsTagged, type MakeStatement, type Row, storeClock } from '../sql.js';
 
 /** Open batches that one step of the sweep looks at. */
 const SWEEP_PAGE = 500;
@@ -29,14 +29,6 @@ const countOf = (schema: string, table: string, id = 'id'): string =>
 const STATE = `json_build_object('id', b.id, 'name', b.name, 'parentId', b.parent_id, 'sent', b.sent, 'failed', b.failed, 'canceled', b.canceled,
          'status', case when b.ended_at is null then case when b.stopped then 'stopping' when b.closed then 'running' else 'sending' end
                         when b.stopped or b.failed + b.canceled > b.max_failures then 'failed' else 'succeeded' end)::text`;
-
-const markable = (
-  parameter: string,
-  text: (schema: string, inside: string) => string,
-): MarkableStatement => ({
-  plain: (schema) => ({ text: text(schema, 'true') }),
-  marked: (schema) => ({ text: text(schema, isInside(parameter)) }),
-});
 
 /** `$1` offset, then id, name, parent, most failures, whether it fails fast. */
 const insertBatch = markable(
@@ -156,10 +148,8 @@ export async function checkBatches(
   const rows = await ('ids' in which
     ? session.pinned('service', checkGiven, [session.offsetMs, [...which.ids]])
     : session.pinned('service', checkPage, [session.offsetMs, which.after ?? FIRST_ID]));
-  const tagged = (wanted: string): string[] =>
-    rows.filter(({ tag }) => tag === wanted).map(({ id }) => id as string);
   const next = 'after' in which && rows.length === SWEEP_PAGE ? (rows.at(-1)?.['id'] as string) : undefined;
-  return { ended: tagged('ended'), stopping: tagged('stopping'), next };
+  return { ended: idsTagged(rows, 'ended'), stopping: idsTagged(rows, 'stopping'), next };
 }
 
 /** A CTE that notes which of the canceled rows of `source`, which has `id` and `parent_id`, are jobs of a batch. */
@@ -212,15 +202,14 @@ export async function batchProgress(
   };
 }
 
+interface StoredState extends Omit<BatchState, 'counts' | 'parentId'> {
+  readonly failed: number | null;
+  readonly canceled: number;
+  readonly parentId: string | null;
+}
+
 function decodeState({ state }: Row): BatchState {
-  const { failed, canceled, parentId, ...batch } = JSON.parse(state as string) as Omit<
-    BatchState,
-    'counts' | 'parentId'
-  > & {
-    failed: number | null;
-    canceled: number;
-    parentId: string | null;
-  };
+  const { failed, canceled, parentId, ...batch } = JSON.parse(state as string) as StoredState;
   const counts =
     failed === null
       ? undefined

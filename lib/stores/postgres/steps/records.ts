@@ -5,11 +5,11 @@ import { HASHED_KEYS_MARK, type StepInfo, STEPS_MARK } from '../../../jobs/steps
 import { type ClaimRef, type StoreTransaction } from '../../../store/job-store.js';
 import { NOTES, type StepRecord, type StepWrite, type Unserved } from '../../../store/step-store.js';
 import { mapInSlices } from '../../../support/timing/slices.js';
-import { isInside } from '../callers-transaction.js';
+import { isInside, markable } from '../callers-transaction.js';
 import { STANDSTILL_MS } from '../exchange/settle-within.js';
 import { requireGeneration } from '../failover/generation.js';
 import { type PostgresSession } from '../session.js';
-import { type MakeStatement, type MarkableStatement, type Row, storeClock } from '../sql.js';
+import { idsTagged, type MakeStatement, type MarkableStatement, type Row, storeClock } from '../sql.js';
 import { STATUS, UNDO } from '../job-codes.js';
 
 /** As the fence of settle.ts: in a form that goes by the primary key. */
@@ -187,10 +187,7 @@ with noted as (
 )
 select * from noted union all select null, null where not ${inside}`;
 
-const insertCommit: MarkableStatement = {
-  plain: (schema) => ({ text: noteText(schema, 'true') }),
-  marked: (schema) => ({ text: noteText(schema, isInside('$4')) }),
-};
+const insertCommit = markable('$4', noteText);
 
 export async function noteWithin(
   session: PostgresSession,
@@ -341,7 +338,5 @@ export function claimParameters(claims: readonly ClaimRef[]): [ids: string, clai
 }
 
 export function unservedOf(rows: readonly Row[]): Unserved {
-  const tagged = (wanted: string): string[] =>
-    rows.filter(({ tag }) => tag === wanted).map(({ id }) => id as string);
-  return { lost: tagged('lost'), skipped: tagged('skipped') };
+  return { lost: idsTagged(rows, 'lost'), skipped: idsTagged(rows, 'skipped') };
 }

@@ -11,6 +11,7 @@ import {
   TransactionEndedByHandlerError,
   TransactionOverError,
 } from '../../../errors/execution-errors.js';
+import { Outstanding } from '../../../support/collections/renewed-map.js';
 import { loggerOf } from '../../../support/logging/line-logger.js';
 import { redactedMessage } from '../../../support/logging/redact-error.js';
 import { type CommitEnd } from '../../../store/transactions.js';
@@ -107,8 +108,6 @@ class DataSourceTransaction implements BegunTransaction {
   readonly isForHandler = true;
   readonly handle: EntityManager;
   readonly manager: EntityManager;
-  readonly #runner: Runner;
-  readonly #owner: string;
   /** The runner's own methods. */
   readonly #own: Pick<
     Runner,
@@ -120,9 +119,8 @@ class DataSourceTransaction implements BegunTransaction {
     | 'rollbackTransaction'
     | 'release'
   >;
-  readonly #inFlight = new Set<Promise<unknown>>();
+  readonly #inFlight = new Outstanding();
   #state: State = 'open';
-  readonly #guardMs: number;
   #last: () => Promise<boolean> = () => Promise.resolve(false);
   #ending: Promise<void> | undefined;
   /** Why it was ended before its handler had. */
@@ -130,11 +128,12 @@ class DataSourceTransaction implements BegunTransaction {
   readonly #whenEnding: Promise<void>;
   #tellEnding!: () => void;
 
-  constructor(runner: Runner, owner: string, guardMs: number) {
-    this.#runner = runner;
+  constructor(
+    private readonly runner: Runner,
+    private readonly owner: string,
+    private readonly guardMs: number,
+  ) {
     this.handle = this.manager = runner.manager;
-    this.#guardMs = guardMs;
-    this.#owner = owner;
     this.#whenEnding = new Promise((resolve) => (this.#tellEnding = resolve));
     this.#own = {
       connect: runner.connect.bind(runner),
@@ -163,7 +162,7 @@ class DataSourceTransaction implements BegunTransaction {
     // Within the call, as the store's enlistment has it.
     const reply = run(this.#own as unknown as QueryRunner, text, parameters);
     return this.#client().then(
-      (client) => guarded(client, this.#guardMs, reply),
+      (client) => guarded(client, this.guardMs, reply),
       () => reply,
     );
   }
@@ -171,12 +170,12 @@ class DataSourceTransaction implements BegunTransaction {
   async close(): Promise<void> {
     if (this.#is('open')) this.#state = 'closed';
     await Promise.race([this.#quiet(), this.#whenEnding]);
-    if (this.#ending) throw this.#reason ?? new TransactionCutOffError(this.#owner);
-    const { isReleased, isTransactionActive, transactionDepth } = this.#runner;
+    if (this.#ending) throw this.#reason ?? new TransactionCutOffError(this.owner);
+    const { isReleased, isTransactionActive, transactionDepth } = this.runner;
     // TypeORM releases a runner whose connection is lost; the handler cannot.
-    if (isReleased) throw new TransactionCutOffError(this.#owner);
-    if (!isTransactionActive) throw new TransactionEndedByHandlerError(this.#owner, 'what it called');
-    if (transactionDepth > 1) throw new NestedTransactionOpenError(this.#owner);
+    if (isReleased) throw new TransactionCutOffError(this.owner);
+    if (!isTransactionActive) throw new TransactionEndedByHandlerError(this.owner, 'what it called');
+    if (transactionDepth > 1) throw new NestedTransactionOpenError(this.owner);
   }
 
   async commit(last: () => Promise<boolean>): Promise<CommitEnd> {
@@ -191,11 +190,11 @@ class DataSourceTransaction implements BegunTransaction {
       }
       if (!this.#is('committed')) throw error;
       loggerOf('RatchetTransaction').warn(
-        `${this.#owner}: a subscriber failed after the commit, which stands: ${redactedMessage(error)}`,
+        `${this.owner}: a subscriber failed after the commit, which stands: ${redactedMessage(error)}`,
       );
     }
     // A subscriber that left a nested transaction open: TypeORM has ended that instead.
-    if (!this.#is('committed')) throw new NestedTransactionOpenError(this.#owner);
+    if (!this.#is('committed')) throw new NestedTransactionOpenError(this.owner);
     return 'committed';
   }
 
@@ -217,7 +216,7 @@ class DataSourceTransaction implements BegunTransaction {
   }
 
   async #end(): Promise<void> {
-    const runner = this.#runner;
+    const { runner } = this;
     const committed = this.#state === 'committed';
     this.#state = 'over';
     try {
@@ -226,7 +225,7 @@ class DataSourceTransaction implements BegunTransaction {
       await this.#own.release();
     } catch (error) {
       loggerOf('RatchetTransaction').warn(
-        `${this.#owner}: its transaction could not be rolled back, so its connection is closed: ${redactedMessage(error)}`,
+        `${this.owner}: its transaction could not be rolled back, so its connection is closed: ${redactedMessage(error)}`,
       );
       await this.#giveUp(error);
     } finally {
@@ -237,7 +236,7 @@ class DataSourceTransaction implements BegunTransaction {
   }
 
   async #rollBack(): Promise<void> {
-    const runner = this.#runner;
+    const { runner } = this;
     const canceled = !(await within(realTime, ANSWER_MS, this.#quiet()));
     if (canceled) {
       await cancelStatement(await this.#client());
@@ -266,7 +265,7 @@ class DataSourceTransaction implements BegunTransaction {
   }
 
   #giveUp(error: unknown): Promise<void> {
-    const giving = this.#runner.releasePostgresConnection?.bind(this.#runner);
+    const giving = this.runner.releasePostgresConnection?.bind(this.runner);
     return giveUp({ release: this.#own.release, releasePostgresConnection: giving }, error);
   }
 
@@ -284,12 +283,12 @@ class DataSourceTransaction implements BegunTransaction {
     await Promise.race([this.#quiet(), this.#whenEnding]);
     if (!(await this.#last())) {
       this.#state = 'refused';
-      throw new TransactionOverError(this.#owner, 'COMMIT');
+      throw new TransactionOverError(this.owner, 'COMMIT');
     }
     const client = await this.#client();
     this.#state = 'sent';
-    const { command } = await guarded(client, this.#guardMs, client.query('COMMIT'));
-    if (command !== 'COMMIT') throw new TransactionBrokenError(this.#owner);
+    const { command } = await guarded(client, this.guardMs, client.query('COMMIT'));
+    if (command !== 'COMMIT') throw new TransactionBrokenError(this.owner);
     this.#state = 'committed';
   }
 
@@ -300,13 +299,13 @@ class DataSourceTransaction implements BegunTransaction {
   /** Ours do not come this way. */
   #nested(call: string, end: () => Promise<void>): Promise<void> {
     if (!this.#maySend()) return this.#refuse(call);
-    if (this.#runner.transactionDepth <= 1)
-      return Promise.reject(new TransactionEndedByHandlerError(this.#owner, call));
+    if (this.runner.transactionDepth <= 1)
+      return Promise.reject(new TransactionEndedByHandlerError(this.owner, call));
     return end();
   }
 
   #refuse(what: unknown): Promise<never> {
-    return Promise.reject(this.#reason ?? new TransactionOverError(this.#owner, what));
+    return Promise.reject(this.#reason ?? new TransactionOverError(this.owner, what));
   }
 
   #is(state: State): boolean {
@@ -320,10 +319,6 @@ class DataSourceTransaction implements BegunTransaction {
 
   #ifOpen<T>(what: unknown, send: () => Promise<T>): Promise<T> {
     if (!this.#maySend()) return this.#refuse(what);
-    const reply = send();
-    this.#inFlight.add(reply);
-    const done = (): void => void this.#inFlight.delete(reply);
-    reply.then(done, done);
-    return reply;
+    return this.#inFlight.add(send());
   }
 }

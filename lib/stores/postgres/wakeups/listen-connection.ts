@@ -2,7 +2,6 @@
 import { randomUUID } from 'node:crypto';
 import pg from 'pg';
 import { destroySocket, guarded, plainRows, plainTypes } from '../connections/driver.js';
-import { ECHO_TEXT, LISTEN_SETTINGS, LISTENING_TEXT, listenText, SESSION_TEXT } from './listen.js';
 import { meetSession } from '../connections/server-session.js';
 import { type Row } from '../sql.js';
 import { type Clock, sleep, within } from '../../../support/timing/clock.js';
@@ -270,3 +269,20 @@ class Loss {
 function newClient(config: pg.ClientConfig): pg.Client {
   return new pg.Client(config);
 }
+
+/** Nothing but listening is done on that connection, so nothing but silence may end its session. */
+const LISTEN_SETTINGS = { idle_session_timeout: '0' };
+
+const SESSION_TEXT = 'select pg_backend_pid() as pid';
+
+/** `$1` a channel to which only one connection listens. */
+const ECHO_TEXT = `select pg_notify($1, '')::text as sent`;
+
+/** Two statements, which even a pooler gives to one session: the first says which. */
+function listenText(command: 'listen' | 'unlisten', channel: string): string {
+  return `${SESSION_TEXT}; ${command} "${channel.replaceAll('"', '""')}"`;
+}
+
+/** `$1` the channel. Whether this very session listens to it. */
+const LISTENING_TEXT =
+  'select exists (select from pg_listening_channels() as channel where channel = $1) as listening';

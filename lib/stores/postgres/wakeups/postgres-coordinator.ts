@@ -1,8 +1,9 @@
+import { createHash } from 'node:crypto';
 import { type Client, type ClientConfig } from 'pg';
 import { redactSecrets } from '../../../support/logging/redact-secrets.js';
-import { channelOf, notifyOthers, PAYLOAD_BYTES } from './listen.js';
 import { type PostgresJobStore } from '../postgres-job-store.js';
 import { type PostgresSession } from '../session.js';
+import { type MakeStatement } from '../sql.js';
 import { realTime } from '../../../support/timing/clock.js';
 import { type CoordinatorHealth } from '../../../store/cluster-coordinator.js';
 import { BroadcastCoordinator } from '../../../cluster/coordinators/broadcast-coordinator.js';
@@ -89,3 +90,33 @@ export class PostgresCoordinator extends BroadcastCoordinator {
     this.#hearing.down(reason, reason === SHARED_SESSIONS ? undefined : warning);
   }
 }
+
+/** PostgreSQL cuts longer names, and refuses to notify them. */
+const NAME_BYTES = 63;
+const PREFIX = 'ratchet:';
+const HASH_LENGTH = 8;
+
+/** `NOTIFY` takes no longer payload. */
+const PAYLOAD_BYTES = 7_999;
+
+/** The channel on which the nodes of a schema tell each other of work. */
+export function channelOf(schemaName: string): string {
+  const name = PREFIX + schemaName;
+  if (Buffer.byteLength(name) <= NAME_BYTES) return name;
+  const hash = createHash('sha256').update(schemaName).digest('hex').slice(0, HASH_LENGTH);
+  // Cut by bytes, and without the rest of a character that was cut in two.
+  const head = Buffer.from(name)
+    .subarray(0, NAME_BYTES - HASH_LENGTH - 1)
+    .toString();
+  return `${head.replace(/\uFFFD$/, '')}#${hash}`;
+}
+
+/**
+ * `$1` the channel, the node that speaks, the payloads. Costs nothing where there is nobody else: a commit that notifies waits for
+ * all others that do.
+ */
+const notifyOthers: MakeStatement = (schema) => ({
+  name: 'ratchet-notify',
+  text: `select pg_notify($1, payload)::text as sent from unnest($3::text[]) as payload
+          where exists (select from ${schema}.node where id <> $2)`,
+});
