@@ -182,7 +182,7 @@ export class EnqueueAbandonedError extends RatchetError {
   }
 }
 
-/** The payload holds something that JSON or PostgreSQL would refuse or change in silence. */
+/** The payload holds something that JSON or a database would refuse or change in silence. */
 export class PayloadNotJsonError extends RatchetError {
   override readonly code = 'PAYLOAD_NOT_JSON';
 

@@ -89,14 +89,14 @@ export class DuplicateLimitError extends RatchetError {
   }
 }
 
-/** The app's own `jobStore` knows no limits. */
+/** The app's store, or its own `jobStore`, has no limits. */
 export class LimitsUnsupportedError extends RatchetError {
   override readonly code = 'LIMITS_UNSUPPORTED';
 
   constructor(who: string) {
     super(
-      `LIMITS_UNSUPPORTED: ${who}: limits for the whole cluster need the jobStore for PostgreSQL; ` +
-        'use that one, or leave out concurrency, rateLimit, limits and limitKey',
+      `LIMITS_UNSUPPORTED: ${who}: limits for the whole cluster need a store with limits, but this app's store or jobStore has none. ` +
+        'Use another store, or leave out concurrency, rateLimit, limits and limitKey.',
     );
   }
 }

@@ -109,7 +109,10 @@ export class UndoFailedError extends RatchetError {
 export class StepsUnsupportedError extends RatchetError {
   override readonly code = 'STEPS_UNSUPPORTED';
 
-  constructor(call: string, why = 'needs the jobStore for PostgreSQL') {
+  constructor(
+    call: string,
+    why = "needs a store with steps, but this app's store or jobStore has none. Use another store.",
+  ) {
     super(`STEPS_UNSUPPORTED: ${call} ${why}`);
   }
 }

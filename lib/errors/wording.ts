@@ -38,7 +38,7 @@ export function showValue(value: unknown, maxLength = 80): string {
 }
 
 /**
- * A text that PostgreSQL takes, at most `maxBytes` long in UTF-8: NUL is removed, broken surrogates become U+FFFD, and what
+ * A string that every store can keep, at most `maxBytes` long in UTF-8: NUL is removed, broken surrogates become U+FFFD, and what
  * was cut is said at the end. For texts that must not be lost because of one character; payloads are refused instead.
  */
 export function cleanText(text: string, maxBytes = Number.POSITIVE_INFINITY): string {

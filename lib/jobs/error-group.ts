@@ -3,7 +3,7 @@
 export const ERROR_GROUP = {
   /** Characters of the first line that are read. */
   readLength: 240,
-  /** A word with a digit or an at sign. JavaScript and PostgreSQL read the pattern alike. */
+  /** A word with a digit or an at sign. Databases must read the pattern as JavaScript does. */
   varying: '[A-Za-z_.+-]*[0-9@][A-Za-z0-9@_.+-]*',
   /** Characters that are compared. Fewer than are read, since a longer number moves the place where a long line is cut. */
   comparedLength: 120,

@@ -147,7 +147,7 @@ export interface StoredFailure {
   readonly job: Omit<FailedJob, 'priority' | 'node' | 'createdAt' | 'failedAt' | 'businessKey' | 'tags'> & {
     readonly priority: PriorityRank;
     readonly node: string | null;
-    /** As PostgreSQL writes times in JSON: ISO 8601. */
+    /** In ISO 8601. */
     readonly createdAt: string;
     readonly failedAt: string;
     readonly businessKey: string | null;

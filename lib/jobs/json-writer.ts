@@ -1,11 +1,11 @@
-/** Writes values as JSON that PostgreSQL takes, and says where a value is no JSON. */
+/** Writes values as JSON that every store can keep, and says where a value is no JSON. */
 import { types } from 'node:util';
 import { describeError, propertyOf } from '../errors/describe-error.js';
 import { isStorableText } from '../support/input/reader.js';
 import { httpFormOf } from './http-values.js';
 
 /**
- * What becomes of values that JSON or PostgreSQL would refuse or change:
+ * What becomes of values that JSON or a database would refuse or change:
  * `strict` refuses all of them; `schema` lets through what has a JSON form of its own (dates, class instances), because the
  * schema is asked again about that form; `clean` refuses nothing and keeps what can be kept.
  */
@@ -44,7 +44,7 @@ export type JsonChange =
 /** `path` is valid only during the call. */
 export type ChangeListener = (change: JsonChange, value: unknown, path: readonly PropertyKey[]) => void;
 
-/** Deeper values are refused: PostgreSQL's own limit is its stack, some thousands of levels on a default server. */
+/** Deeper values are refused: a database's own limit is its stack, some thousands of levels on a default server. */
 const MAX_DEPTH = 1_000;
 
 /**

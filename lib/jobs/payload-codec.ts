@@ -16,7 +16,7 @@ import { RECURRENCE_KEYS } from './recurrence.js';
 
 /**
  * The payload as the JSON text to store: its *input* form, checked by the definition's schema when there is one. What it
- * accepts comes back from PostgreSQL equal to what was given (`-0` as `0`; properties that are `undefined` are left out;
+ * accepts comes back from the store equal to what was given (`-0` as `0`; properties that are `undefined` are left out;
  * what somebody hid under a symbol that is not enumerable stays behind).
  *
  * @param root - what the payload is called in the paths of errors.

@@ -24,7 +24,7 @@ export const MAX_BOOSTS = 20;
 
 /**
  * The level at which a due job is claimed: its priority, lifted by one for each `boostMs` that it has waited. Higher goes
- * first, then the earlier due time. The exchange computes the same in SQL; this is its definition.
+ * first, then the earlier due time. Every store claims in this order.
  *
  * @param overdueMs - how long the job has been due; negative is not due.
  * @param boostMs - 0 lifts nothing.

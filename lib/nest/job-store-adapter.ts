@@ -26,7 +26,7 @@ const jobStores = new WeakMap<StoreConnection, JobStore>();
 export function jobStoreOf(connection: StoreConnection): JobStore {
   const { jobs, queue, nodes } = connection;
   const isOneObject = jobs instanceof JobStore && jobs === queue && jobs === nodes;
-  const jobStore = isOneObject ? jobs : forwardTo(connection);
+  const jobStore = jobStores.get(connection) ?? (isOneObject ? jobs : forwardTo(connection));
   jobStores.set(connection, jobStore);
   return jobStore;
 }

@@ -36,16 +36,16 @@ export interface RatchetPorts {
   /**
    * Carries wakeups and cancels between nodes; {@link NoCoordinator} carries nothing, and nodes poll.
    *
-   * @defaultValue `PostgresCoordinator`: LISTEN and NOTIFY
+   * @defaultValue the store's, which on PostgreSQL uses LISTEN and NOTIFY
    */
   coordinator?: PortOverride<ClusterCoordinator> | undefined;
-  /** Where jobs are kept. @defaultValue PostgreSQL */
+  /** Where jobs are kept. @defaultValue the store's */
   jobStore?: PortOverride<JobStore> | undefined;
-  /** Leases for work that one node does for all. @defaultValue PostgreSQL */
+  /** Leases for work that one node does for all. @defaultValue the store's */
   lockStore?: PortOverride<LockStore> | undefined;
-  /** Where recurring schedules are kept. Its jobs go where the `jobStore` finds them. @defaultValue PostgreSQL */
+  /** Where recurring schedules are kept. Its jobs go where the `jobStore` finds them. @defaultValue the store's */
   scheduleStore?: PortOverride<ScheduleStore> | undefined;
-  /** What people do by hand with buckets, lanes and nodes, beside the `jobStore`. @defaultValue PostgreSQL */
+  /** What people do by hand with buckets, lanes and nodes, beside the `jobStore`. @defaultValue the store's */
   bucketStore?: PortOverride<BucketStore> | undefined;
   /** Lets one replica do something at boot for all. @defaultValue by leases of the `lockStore` */
   startupCoordinator?: PortOverride<StartupCoordinator> | undefined;

@@ -74,7 +74,7 @@ export function engineProviders(ports: RatchetPorts, core: unknown): Provider[] 
   return [
     made(RESOLVED_OPTIONS, [RATCHET_OPTIONS, ModulesContainer], (raw: RatchetOptions, modules) => {
       guardModuleGraph(modules, core);
-      return resolveOptions(raw, ports.jobStore !== undefined);
+      return resolveOptions(raw, Boolean(ports.jobStore));
     }),
     ...portProviders(ports),
     made(NODE_ID, [NodeIdentityProvider], checkedNodeId),

@@ -6,10 +6,17 @@ import {
   Module,
 } from '@nestjs/common';
 import { type AnyTransaction, type DefaultAmbient } from '../jobs/transaction-types.js';
-import { type RatchetOptions, type RatchetOptionsInput } from './options.js';
+import { type RatchetOptions, type RatchetOptionsInput, type RatchetSettings } from './options.js';
 import { readingOptions, requireFactory, requireOptions } from './resolve-options.js';
 import { refuseSecondCopy } from './boot-checks.js';
-import { RATCHET_OPTIONS, type RatchetExtras, type RatchetExtrasInput, readExtras } from './ports.js';
+import { type JobStore } from '../store/job-store.js';
+import {
+  type PortOverride,
+  RATCHET_OPTIONS,
+  type RatchetExtras,
+  type RatchetExtrasInput,
+  readExtras,
+} from './ports.js';
 import { RatchetCoreModule } from './ratchet-core.module.js';
 
 /** Every extra must be listed: Nest takes any other key for an option. */
@@ -91,11 +98,16 @@ export class RatchetModule extends ConfigurableModuleClass {
    *   built of them (there are none, a port is no provider).
    */
   static override forRoot(options: RatchetOptionsInput<AnyTransaction> & RatchetExtrasInput): DynamicModule;
+  /** An app with a `jobStore` of its own needs no database. */
+  static override forRoot(
+    options: RatchetSettings<AnyTransaction> & RatchetExtras & { jobStore: PortOverride<JobStore> },
+  ): DynamicModule;
   /** This overload takes no strings for numbers or booleans. It comes last, so that `Parameters<>` gives the exact option types. */
   static override forRoot(options: RatchetModuleOptions<AnyTransaction>): DynamicModule;
-  static override forRoot(options: RatchetOptionsInput<AnyTransaction> & RatchetExtrasInput): DynamicModule {
-    requireOptions(options);
-    return readingOptions(() => super.forRoot(options as RatchetModuleOptions<AnyTransaction>));
+  static override forRoot(options: object): DynamicModule {
+    const given = options as RatchetModuleOptions<AnyTransaction>;
+    requireOptions(given);
+    return readingOptions(() => super.forRoot(given));
   }
 
   /**

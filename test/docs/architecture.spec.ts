@@ -7,10 +7,21 @@ const page = readPage('docs/architecture.md');
 const source = (file: string): string => readFileSync(join(LIB, file), 'utf8');
 const found = (text: string, pattern: RegExp): string[] => [...text.matchAll(pattern)].map(([, one]) => one!);
 
-/** The rooms of the picture, top layer first. */
-const layers = page.split(/^├─+┤$/m).map((layer) => found(layer, /^│ ([\w-]+)\//gm));
-const roomOf = (file: string): string => file.split('/')[0]!;
-const depthOf = (file: string): number => layers.findIndex((rooms) => rooms.includes(roomOf(file)));
+/** The folders of the picture, top layer first. */
+const layers = page.split(/^├─+┤$/m).map((layer) => found(layer, /^│ ([\w/-]+)\/ /gm));
+const folderOf = (file: string): string => /^(stores\/)?[^/]+/.exec(file)![0];
+const depthOf = (file: string): number => layers.findIndex((folders) => folders.includes(folderOf(file)));
+/** The imports that the page lists below its picture. */
+const WITHIN_A_LAYER = ['cli → dashboard', 'schedules → cluster', 'support → errors'];
+const OF_A_STORE = ['nest → stores/postgres', 'index.ts → stores/postgres', 'testing → stores/memory'];
+
+function mayImport(file: string, to: string): boolean {
+  const arrow = `${folderOf(file)} → ${folderOf(to)}`;
+  if (folderOf(to) === folderOf(file)) return true;
+  if (to === 'index.ts') return depthOf(file) < depthOf('nest/');
+  if (to.startsWith('stores/')) return OF_A_STORE.includes(arrow);
+  return depthOf(to) > depthOf(file) || WITHIN_A_LAYER.includes(arrow);
+}
 
 /** What each file imports: values, types, and on demand. */
 const imports = new Map(
@@ -38,25 +49,24 @@ function circlesIn(graph: ReadonlyMap<string, readonly string[]>): string[] {
 
 describe('docs/architecture.md', () => {
   it('draws everything that lib holds beside index.ts', () => {
-    const held = readdirSync(LIB).filter((name) => !name.startsWith('.'));
-    expect([...layers.flat(), 'index.ts'].sort()).toEqual(held.sort());
+    const held = new Set([...imports.keys()].map(folderOf));
+    expect([...layers.flat(), 'index.ts'].sort()).toEqual([...held].sort());
   });
 
-  it('draws each room above those that it imports', () => {
-    const mayImport = (file: string, to: string): boolean =>
-      to === 'index.ts'
-        ? depthOf(file) < depthOf('module/')
-        : roomOf(to) === roomOf(file) || depthOf(to) > depthOf(file);
+  it('draws each folder above those that it imports, and the stores as leaves', () => {
     const wrong = [...imports].flatMap(([file, all]) =>
       all.filter((to) => !mayImport(file, to)).map((to) => `${file} → ${to}`),
     );
-    expect(imports.get('worker/claimer.ts')).toContain('timing/loop.ts');
+    expect(imports.get('worker/claimer.ts')).toContain('support/timing/loop.ts');
+    expect(mayImport('admin/operator/operator.ts', 'stores/postgres/sql.ts')).toBe(false);
     expect(wrong).toEqual([]);
   });
 
   it('is right that no file imports its importer', () => {
     expect(circlesIn(imports)).toEqual([]);
-    expect(circlesIn(new Map([...imports, ['timing/loop.ts', ['worker/claimer.ts']]]))).not.toEqual([]);
+    expect(circlesIn(new Map([...imports, ['support/timing/loop.ts', ['worker/claimer.ts']]]))).not.toEqual(
+      [],
+    );
   });
 
   it('names files that exist, and in its tables what they contain', () => {

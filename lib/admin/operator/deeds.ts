@@ -37,7 +37,7 @@ export interface Services {
   readonly buckets: RatchetBuckets;
   readonly limits: RatchetLimits;
   readonly statistics: RatchetStatistics;
-  /** None without PostgreSQL. */
+  /** Is missing when the store has no steps. */
   readonly steps: Pick<StepStore, 'isAwaited'> | undefined;
   readonly store: Pick<JobRecords, 'countWorkflows'>;
 }

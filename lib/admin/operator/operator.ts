@@ -40,7 +40,7 @@ import { type Timeline, timelineOf } from './timeline.js';
 export interface OperatorParts extends Services {
   readonly events: EngineEvents;
   readonly redact: Redact;
-  /** None without PostgreSQL: acts are then only logged and told as events. */
+  /** Without it, actions are only logged and emitted as events. */
   readonly log: ActionLog | undefined;
 }
 
@@ -120,7 +120,7 @@ export class Operator {
     // They quote only names, lanes, tags and keys, and `redact` would take `auth:login` for a secret.
     if (log) return await log.latest(limit);
     const problem =
-      "is not the one for PostgreSQL, which keeps the list of actions; read them in the app's log, or listen to the event operator.acted";
+      "the store keeps no list of actions. Read them in the app's log, or listen to the event operator.acted.";
     throw new InvalidOptionError([{ option: 'jobStore', problem }]);
   }
 

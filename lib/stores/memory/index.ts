@@ -4,7 +4,12 @@
  * @packageDocumentation
  */
 import { type Store } from '../../store/store.js';
+import { loggerOf } from '../../support/logging/line-logger.js';
 import { MemoryStore } from './memory-store.js';
+
+const IN_PRODUCTION =
+  'NODE_ENV is "production", and this app uses memoryStore(). Its jobs are lost when the process ends, and every replica runs its ' +
+  'own schedules. To keep jobs, use the option connection or dataSource.';
 
 /**
  * Creates a store that needs no database, for tests and development. Its jobs are lost when the process ends, and it has no
@@ -14,5 +19,11 @@ import { MemoryStore } from './memory-store.js';
  * RatchetModule.forRoot({ store: memoryStore() });
  */
 export function memoryStore(): Store {
-  return new MemoryStore();
+  const store = new MemoryStore();
+  return {
+    connect(context) {
+      if (process.env['NODE_ENV'] === 'production') loggerOf('RatchetStore').warn(IN_PRODUCTION);
+      return store.connect(context);
+    },
+  };
 }

@@ -161,7 +161,7 @@ export class Input {
 
 /** Longest list of alternatives: beyond it a condition by tag, name or time says the same in less. */
 const MAX_VALUES = 10_000;
-/** The last year that JavaScript and PostgreSQL write alike. */
+/** The last year with four digits. JavaScript and databases write later ones differently. */
 const MAX_TIME_MS = Date.UTC(9999, 11, 31);
 
 /** The common rules. `allowed` replaces the usual words of the refusal. */
@@ -277,7 +277,7 @@ export function isDate(value: unknown): value is Date {
   return Object.prototype.toString.call(value) === '[object Date]';
 }
 
-/** Whether PostgreSQL takes a text as it is: it refuses NUL, and surrogates without their other half. */
+/** Whether every store can keep a string as it is. Databases reject NUL, and surrogates without their other half. */
 export function isStorableText(value: string): boolean {
   return !value.includes('\0') && !/\p{Cs}/u.test(value);
 }

@@ -43,7 +43,7 @@ const UNIT_SPELLINGS: readonly (readonly [spelling: RegExp, ms: number])[] = [
 /** A number and its unit, and then a separator if another part follows. */
 const DURATION_PART = /(\d+(?:\.\d+)?|\.\d+)\s*([a-z]+)(?:(?:,?\s+and\s+|,\s*|\s+)(?=[\d.]))?/giy;
 
-/** A hundred years: what is longer is a mistake, and would leave the range of a PostgreSQL timestamp. */
+/** A hundred years: what is longer is a mistake, and would leave the range of a database's timestamps. */
 export const MAX_DURATION_MS = 100 * 365 * 86_400_000;
 
 /** How errors word the forms of a duration. For a value with a maximum of its own. */
