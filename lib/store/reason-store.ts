@@ -12,6 +12,8 @@ import { type BucketKind, type BucketStatus, type NodeProfile } from './membersh
 import { type NodeVitals } from './node-vitals.js';
 import { type WaitCycle } from './wait-graph.js';
 
+export { MOST_COUNTED } from './findings/words.js';
+
 export abstract class ReasonStore {
   /** Undefined: there is no such job. */
   abstract job(id: string): Promise<JobFacts | undefined>;
@@ -83,9 +85,6 @@ export interface StepFacts {
     readonly exampleId?: string;
   };
 }
-
-/** Where counts of jobs stop. */
-export const MOST_COUNTED = 1_000;
 
 export interface ClusterFacts {
   readonly nodes: readonly NodeFacts[];

@@ -2,8 +2,9 @@
 import { counted, escapeControls, showValue } from '../../errors/wording.js';
 import { TIME_UNITS } from '../../support/input/values.js';
 import { redactErrorText } from '../../support/logging/redact-error.js';
-import { MOST_COUNTED } from '../reason-store.js';
 
+/** Where counts of jobs stop. */
+export const MOST_COUNTED = 1_000;
 const MOST_LISTED = 5;
 const LINE_LENGTH = 200;
 
