@@ -53,4 +53,40 @@ export const ACCEPTED_CHANGES = [
     reason:
       'The parameter also accepts strings. An overload would break a program that picks one of these functions and then calls it.',
   })),
+  {
+    declaration: 'AnyTransaction',
+    was: 'EntityManager | QueryRunner | PrismaHandle | DrizzleHandle | KyselyHandle | KnexHandle | MikroOrmHandle | QueryHandle | { unsafe(text: string): unknown; }',
+    now: 'TransactionHandles[keyof TransactionHandles]',
+    reason: 'The union has the same members. A store can add its own handle to that interface.',
+  },
+  {
+    declaration: 'RatchetDatabase',
+    was: "{ dataSource: string | DataSource | InjectionToken; connection?: undefined; database?: undefined; } | { connection: string | RatchetConnectionOptions | undefined; dataSource?: undefined; database?: undefined; } | { database: 'embedded' | { embedded: EmbeddedDatabaseOptions; }; dataSource?: undefined; connection?: undefined; }",
+    now: '(PostgresStoreOptions & { store?: Store | undefined; }) | { store: Store; dataSource?: undefined; connection?: undefined; database?: undefined; }',
+    reason: '`PostgresStoreOptions` is the released union, and `store` is a fourth way.',
+  },
+  {
+    declaration: 'ScheduleStore',
+    was: 'transaction: StoreTransaction',
+    now: 'transaction: Tx',
+    reason: '`Tx` is `StoreTransaction` by default.',
+  },
+  {
+    declaration: 'ClaimedJob',
+    was: 'readonly maxRetries: number | undefined; readonly backoff: ResolvedBackoff | undefined; readonly timeoutMs: number | undefined; readonly businessKey: string | undefined; readonly idempotencyKey?: string | undefined; readonly tags: readonly string[]; readonly metadata: unknown; readonly trace?: string | undefined; readonly parentId: string | undefined;',
+    now: 'readonly trace?: string | undefined;',
+    reason: 'The same members are inherited from `JobAttributes`.',
+  },
+  {
+    declaration: 'JobView',
+    was: 'readonly maxRetries: number | undefined; readonly businessKey: string | undefined; readonly tags: readonly string[]; readonly metadata: unknown; readonly parentId: string | undefined;',
+    now: '',
+    reason: 'The same members are inherited from `ShownAttributes`.',
+  },
+  {
+    declaration: 'EnqueueOverrides',
+    was: 'maxRetries?: number | undefined;',
+    now: '',
+    reason: 'The same member is inherited from `PlainAttributes`.',
+  },
 ];
