@@ -147,7 +147,7 @@ function resolveTestingOptions(options: TestingOptionsInput, clock: Clock): Reso
     }
     if (!OF_THE_MODULE.includes(key)) settings[key] = value;
   }
-  const resolved = resolveOptions({ ...settings, store: new MemoryStore(clock, { yields: false }) });
+  const resolved = resolveOptions({ ...settings, store: new MemoryStore(clock, { isRealTime: false }) });
   // A process without a worker may have transactional handlers and no database. The tester rejects them when they are to run.
   return { ...resolved, handlerTransactions: undefined, engine: { ...resolved.engine, worker: false } };
 }

@@ -45,7 +45,7 @@ export class MemorySession {
     readonly data: MemoryData,
     private readonly clock: Pick<Clock, 'now'>,
     readonly context: StoreContext,
-    private readonly yields: boolean,
+    readonly isRealTime: boolean,
   ) {}
 
   get now(): Date {
@@ -62,7 +62,7 @@ export class MemorySession {
 
   /** Gives the event loop a turn. Otherwise a worker with a backlog would run on promises alone, and keep timers and requests waiting. */
   async yield(): Promise<void> {
-    if (this.yields) await setImmediate();
+    if (this.isRealTime) await setImmediate();
   }
 
   close(): Promise<void> {

@@ -23,16 +23,16 @@ const realNowMs = Date.now;
 export class MemoryStore implements Store {
   readonly #schemas = new Map<string, MemoryData>();
 
-  /** @param options - `yields: false` is for the test kit, whose jobs start within the turn of the event loop that asks for them. */
+  /** @param options - `isRealTime: false` is for the test kit. Its clock stands still, and its jobs start without a turn of the event loop. */
   constructor(
     private readonly clock: Pick<Clock, 'now'> = { now: () => new Date(realNowMs()) },
-    private readonly options = { yields: true },
+    private readonly options = { isRealTime: true },
   ) {}
 
   connect(context: StoreContext): StoreConnection {
     const data = this.#schemas.get(context.schema) ?? new MemoryData();
     this.#schemas.set(context.schema, data);
-    const session = new MemorySession(data, this.clock, context, this.options.yields);
+    const session = new MemorySession(data, this.clock, context, this.options.isRealTime);
     const jobs = new MemoryJobRecords(session);
     const limits = new MemoryLimits(session);
     const waitGraph = new MemoryWaitGraph(session);

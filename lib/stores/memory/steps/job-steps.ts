@@ -40,14 +40,12 @@ export class JobSteps {
     return earliest([...this.stored.values()].map(({ beganAt }) => beganAt));
   }
 
-  /** @param executionBeganAt - bounds the start of a step, whose duration is real time even if the store's clock stands still. */
-  put({ tookMs = 0, ...record }: StepRecord, now: Date, executionBeganAt?: Date): void {
+  put(record: StepRecord, now: Date, tookMs = 0): void {
     const known = this.stored.get(record.name);
     if (known && !replacesRecord(record, known.record)) return;
-    const beganMs = Math.max(now.getTime() - Math.floor(tookMs), executionBeganAt?.getTime() ?? 0);
     this.stored.set(record.name, {
-      record: known ? { ...record, compensates: known.record.compensates } : record,
-      beganAt: known?.beganAt ?? new Date(beganMs),
+      record: { ...record, compensates: (known?.record ?? record).compensates, tookMs: undefined },
+      beganAt: known?.beganAt ?? new Date(now.getTime() - Math.floor(tookMs)),
       endedAt: record.state === 'open' ? undefined : now,
     });
   }

@@ -230,7 +230,7 @@ export class MemorySteps extends StepStore {
   #write(job: MemoryJob, write: StepWrite, now: Date): void {
     const { records, waits = [], forget = [], unawait = [], compensable = [], undo } = write;
     const steps = (job.steps ??= new JobSteps());
-    for (const record of records) steps.put(record, now, job.state.begunAt);
+    for (const record of records) steps.put(record, now, this.session.isRealTime ? record.tookMs : 0);
     for (const name of compensable) steps.amend(name, { compensates: true });
     for (const name of forget) steps.stored.delete(name);
     for (const name of [...forget, ...unawait]) this.#data.steps.unawait(job, name);
