@@ -20,6 +20,13 @@ export const postgresEntry: StoreEntry = {
   create: createPostgresStore,
 };
 
+/** These have few rows after a test. To delete those is much quicker than `truncate`, which creates new files for each partition and index. */
+const TABLES_TO_EMPTY = [
+  ...['job_payload', 'job_history', 'dead_letter', 'execution', 'idempotency_key'],
+  ...['bucket', 'node', 'notice', 'failure_handler', 'lease', 'lane'],
+  ...['occurrence', 'schedule', 'limit_rule', 'line', 'line_change'],
+];
+
 /** Registers what `drop` must end before it drops the database. */
 export type OnDrop = (end: () => Promise<unknown>) => void;
 
@@ -75,12 +82,8 @@ export async function createPostgresStore(): Promise<CreatedStore & { readonly d
     },
     async clear() {
       await endClients();
-      await database.query(
-        `drop table if exists app_data, entry;
-         truncate ratchet.job, ratchet.job_payload, ratchet.job_history, ratchet.dead_letter, ratchet.execution, ratchet.idempotency_key,
-                  ratchet.bucket, ratchet.node, ratchet.notice, ratchet.failure_handler, ratchet.lease, ratchet.lane,
-                  ratchet.schedule, ratchet.occurrence, ratchet.limit_rule, ratchet.line, ratchet.line_change`,
-      );
+      const deletes = TABLES_TO_EMPTY.map((table) => `delete from ratchet.${table};`).join(' ');
+      await database.query(`drop table if exists app_data, entry; truncate ratchet.job; ${deletes}`);
     },
     async drop() {
       await endClients();
