@@ -89,6 +89,18 @@ describe('connections to one memory store', () => {
     ]);
   });
 
+  it('an insert that repeats the id of a stored job is rejected as a whole', async () => {
+    const { jobs } = connector()();
+    const job = newJob();
+    await jobs.insert([job]);
+
+    await expect(jobs.insert([newJob(), job])).rejects.toMatchObject({
+      code: 'STORE_FAULT',
+      kind: 'bad_row',
+    });
+    expect(await jobs.count({})).toBe(1);
+  });
+
   it('travel and close affect only their own connection', async () => {
     const connect = connector();
     const [one, other] = [connect(), connect()];

@@ -1,5 +1,6 @@
 /** The nodes, buckets and paused lanes of one schema. There are few of them, so they need no indexes. */
 import { type PriorityRank, rankOf } from '../../jobs/priority.js';
+import { type AdmissionRequest } from '../../store/limit-store.js';
 import {
   type BeatRequest,
   type BucketRef,
@@ -9,7 +10,6 @@ import {
   type Notice,
 } from '../../store/membership.js';
 import { type Departure, MOST_COUNTED } from '../../store/reason-store.js';
-import { type Contender } from './limits/admission.js';
 
 export interface MemoryNode extends NodeRef {
   readonly registration: NodeRegistration;
@@ -30,6 +30,21 @@ export interface MemoryBucket {
   contender?: Contender;
 }
 
+/** What a bucket's last admission has left for its next one, and for the admissions of other buckets. */
+export interface Contender {
+  readonly request: AdmissionRequest;
+  /** Buckets of one kind would take the same jobs. */
+  readonly kind: string;
+  /** Its free slots after its last admission. */
+  slots: number;
+  /** When another bucket left it a permit that it has not taken yet. */
+  offeredAtMs?: number | undefined;
+  /** Until then it claims no job without limits. */
+  reservedUntilMs?: number | undefined;
+  /** The start that its last admission has counted. */
+  start?: { atMs: number; isConfirmed: boolean };
+}
+
 export class ClusterTable {
   /** Both maps are in the order of creation. */
   readonly nodes = new Map<string, MemoryNode>();
@@ -47,7 +62,8 @@ export class ClusterTable {
     const node = this.nodes.get(id);
     if (!node) return;
     const crashed = this.bucketsWhere((ref) => isSameNode(ref.node, node)).length > 0;
-    const [draining, { handlers }] = [node.state === 'draining', node.registration];
+    const draining = node.state === 'draining';
+    const { handlers } = node.registration;
     const seenAt = draining && !crashed ? now : node.heartbeatAt;
     this.departures = [{ node: id, seenAt, handlers, crashed, draining }, ...this.departures].slice(
       0,
@@ -75,7 +91,8 @@ export class ClusterTable {
   /** Says whether a bucket may claim, as the answer of an exchange does. */
   standingOf(ref: BucketRef): { owned: boolean; completing: boolean; paused: boolean; mayClaim: boolean } {
     const status = this.bucket(ref)?.status;
-    const [isActive, completing] = [status === 'active', status === 'completing'];
+    const isActive = status === 'active';
+    const completing = status === 'completing';
     const paused = isActive && this.pausedLanes.has(ref.lane);
     return { owned: isActive || completing, completing, paused, mayClaim: isActive && !paused };
   }

@@ -3,6 +3,7 @@ import { type ControlAction, type ControlledJob } from '../../store/job-control.
 import { allOrNothing, type Inserted, type NewJob } from '../../store/new-job.js';
 import { afterAction } from '../../store/rules/actions.js';
 import { afterReplacement, judgeKeys } from '../../store/rules/keys.js';
+import { StoreError } from '../../store/store-fault.js';
 import { type MemoryJob } from './memory-job.js';
 import { type MemoryData } from './memory-session.js';
 import { noteSupersededBatches } from './steps/workflows.js';
@@ -22,9 +23,13 @@ export function insertJobs(data: MemoryData, given: readonly NewJob[], now: Date
   });
   if (refusals.some(({ outcome }) => outcome === 'disabled')) return refusals;
   if (answers.some(({ outcome }) => outcome === 'held')) return allOrNothing(answers);
+  const repeated = given.find(({ id }, index) => answers[index]?.outcome === 'created' && jobs.get(id));
+  if (repeated)
+    throw new StoreError('bad_row', `A job with the id ${repeated.id} already exists.`, undefined);
 
   for (const [index, job] of given.entries()) {
-    const [answer, key] = [answers[index], job.idempotencyKey];
+    const answer = answers[index];
+    const key = job.idempotencyKey;
     if (!answer || !('id' in answer)) continue;
     if (key && ownerOf(key.key) === undefined)
       jobs.idempotencyKeys.set(key.key, { id: answer.id, expiresAtMs: now.getTime() + key.expiresInMs });

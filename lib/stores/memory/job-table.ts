@@ -170,7 +170,8 @@ export function backlogOf(
   now: Date,
 ): Omit<UnservedLane, 'lane'> {
   const names = new Set<string>();
-  let [due, oldestMs] = [0, 0];
+  let due = 0;
+  let oldestMs = 0;
   for (const { name, jobs } of streams) {
     const enough = due + MAX_COUNTED;
     for (const { scheduledAt } of jobs) {

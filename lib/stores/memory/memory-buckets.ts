@@ -36,7 +36,12 @@ export class MemoryBuckets extends BucketStore {
           const running = this.#jobs.runningIn(id);
           const begunMs = running.flatMap(({ state }) => (state.begunAt ? ageMs(state.begunAt, now) : []));
           return defined({
-            ...{ id, lane, priority, kind, status, node: { id: node.id, epoch: node.epoch } },
+            id,
+            lane,
+            priority,
+            kind,
+            status,
+            node: { id: node.id, epoch: node.epoch },
             createdAt: new Date(createdAt),
             statusAt: new Date(statusAt),
             ageMs: ageMs(createdAt, now),

@@ -3,7 +3,6 @@ import { TravelRefusedError } from '../../errors/store-errors.js';
 import { childId, MOST_BATCH_JOBS } from '../../jobs/batches.js';
 import { type WorkflowCounts } from '../../jobs/job-filter.js';
 import { ACTS_ON } from '../../jobs/job-status.js';
-import { LogTail } from '../../jobs/log-tail.js';
 import {
   type Canceled,
   type ControlAction,
@@ -136,21 +135,9 @@ export class MemoryJobRecords implements JobRecords {
     );
   }
 
-  appendLogs(lines: readonly StoredLogLine[], { logLines, logBytes }: LogLimits): Promise<void> {
+  appendLogs(lines: readonly StoredLogLine[], limits: LogLimits): Promise<void> {
     return this.session.run(() => {
-      for (const line of lines) {
-        const job = this.#jobs.get(line.jobId);
-        if (!job) continue;
-        const known = job.log?.lines ?? [];
-        const index = known.findLastIndex((one) => compareLines(one, line) <= 0);
-        if (known[index] && compareLines(known[index], line) === 0) continue;
-        // A superseded worker can send its lines after those of the next claim. The log is then rebuilt in order.
-        const isLast = index === known.length - 1;
-        const log = (job.log = (isLast && job.log) || new LogTail());
-        const copy = { ...line, at: new Date(line.at) };
-        for (const one of isLast ? [copy] : known.toSpliced(index + 1, 0, copy))
-          log.add(one, logLines, logBytes);
-      }
+      for (const line of lines) this.#jobs.get(line.jobId)?.addLogLine(line, limits);
     });
   }
 
@@ -222,8 +209,4 @@ function endedJobOf(job: MemoryJob | undefined): EndedJob | undefined {
     failures,
     crashes,
   };
-}
-
-function compareLines(one: StoredLogLine, other: StoredLogLine): number {
-  return Number(one.claimSeq) - Number(other.claimSeq) || one.number - other.number;
 }

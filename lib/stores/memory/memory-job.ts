@@ -1,10 +1,10 @@
 /** One job of the memory store, from its enqueue until retention deletes it. Values are kept as JSON text, and views are copies. */
 import { performance } from 'node:perf_hooks';
 import { type JobStatus } from '../../jobs/job-status.js';
-import { type LogTail } from '../../jobs/log-tail.js';
+import { LogTail } from '../../jobs/log-tail.js';
 import { type PriorityRank } from '../../jobs/priority.js';
 import { type ExecutionView, type JobView } from '../../store/job-control.js';
-import { type StoredLogLine } from '../../store/job-logs.js';
+import { type LogLimits, type StoredLogLine } from '../../store/job-logs.js';
 import { type NewJob } from '../../store/new-job.js';
 import { parsed, plainAttributesOf, shownAttributesOf } from '../../store/rules/claims.js';
 import {
@@ -94,6 +94,18 @@ export class MemoryJob {
     };
   }
 
+  /** Skips a line that the log already has. */
+  addLogLine(given: StoredLogLine, { logLines, logBytes }: LogLimits): void {
+    const line = { ...given, at: new Date(given.at) };
+    const known = (this.log ??= new LogTail()).lines;
+    const index = known.findLastIndex((one) => compareLines(one, line) <= 0);
+    if (known[index] && compareLines(known[index], line) === 0) return;
+    if (index === known.length - 1) return this.log.add(line, logLines, logBytes);
+    // A superseded worker can send its lines after those of the next claim. The log is then rebuilt in order.
+    this.log = new LogTail();
+    for (const one of known.toSpliced(index + 1, 0, line)) this.log.add(one, logLines, logBytes);
+  }
+
   /** Includes the execution that is running. */
   executionViews(): ExecutionView[] {
     const { state } = this;
@@ -106,6 +118,10 @@ export class MemoryJob {
       return { jobId: this.id, claimSeq, number, node, outcome, error, ...times, ...lateOutcome };
     });
   }
+}
+
+function compareLines(one: StoredLogLine, other: StoredLogLine): number {
+  return Number(one.claimSeq) - Number(other.claimSeq) || one.number - other.number;
 }
 
 function copyOf(time: Date | undefined): Date | undefined {

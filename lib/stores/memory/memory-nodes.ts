@@ -229,13 +229,14 @@ export class MemoryNodes implements NodeRegistry {
 
   #register(registration: NodeRegistration, now: Date): NodeRef {
     const cluster = this.#cluster;
-    const ref = { id: registration.id, epoch: String((cluster.lastEpoch += 1)) };
+    cluster.lastEpoch += 1;
+    const ref = { id: registration.id, epoch: String(cluster.lastEpoch) };
     for (const { jobName, lane } of registration.failureHandlers ?? [])
       cluster.failureHandlers.set(jobName, { lane, seenAt: now });
-    for (const schedule of registration.schedules?.flatMap(
-      (id) => this.session.data.schedules.byId.get(id) ?? [],
-    ) ?? [])
-      schedule.orphanedAt = undefined;
+    for (const id of registration.schedules ?? []) {
+      const schedule = this.session.data.schedules.byId.get(id);
+      if (schedule) schedule.orphanedAt = undefined;
+    }
     // A node that registers again goes to the end of the list.
     cluster.deleteNode(ref.id, now);
     cluster.nodes.set(ref.id, {
@@ -318,7 +319,7 @@ function isUnknownTo(bucket: BucketRef, node: NodeRef, known: readonly string[])
   return isSameNode(bucket.node, node) && !known.includes(bucket.id);
 }
 
-export function nodeViewOf(node: MemoryNode, now: Date): NodeView {
+function nodeViewOf(node: MemoryNode, now: Date): NodeView {
   const { id, host, pid, version, lanes, handlers, schedules = [], graceMs = 0 } = node.registration;
   return {
     id,

@@ -63,17 +63,11 @@ export class MemoryQueue implements JobQueue {
     return this.session.run((now) =>
       (only === undefined ? PRIORITY_RANKS : [only]).flatMap((priority) => {
         const streams = this.session.data.jobs.streams(lane, priority).filter(({ kind }) => kind === 'plain');
-        const { due: foreign, names } = backlogOf(
-          streams.filter((one) => !canRun(handlers, one)),
-          0,
-          now,
-        );
+        const others = streams.filter((stream) => !canRun(handlers, stream));
+        const { due: foreign, names } = backlogOf(others, 0, now);
         if (foreign === 0) return [];
-        const own = backlogOf(
-          streams.filter((one) => canRun(handlers, one)),
-          0,
-          now,
-        );
+        const runnable = streams.filter((stream) => canRun(handlers, stream));
+        const own = backlogOf(runnable, 0, now);
         const resumeAt = new Date(now.getTime() - own.oldestMs).toISOString();
         return { priority, foreign, names, own: own.due > 0, resumeAt, hidden: 0 };
       }),
@@ -93,7 +87,9 @@ export class MemoryQueue implements JobQueue {
             .filter((job) => !knownJobs.has(job))
             .map(({ job, state }) => ({ bucketId, job: claimedJobOf(job, state, now) })),
         );
-      const [recorded, undoing, lost]: [string[], string[], string[]] = [[], [], []];
+      const recorded: string[] = [];
+      const undoing: string[] = [];
+      const lost: string[] = [];
       for (const { id, claimSeq, drop } of unsettled.filter((claim) => !jobs.held(claim))) {
         const job = jobs.get(id);
         const execution = job?.executions.findLast((one) => one.claimSeq === claimSeq && wasSettled(one));
@@ -142,7 +138,9 @@ export class MemoryQueue implements JobQueue {
 
   #settle({ bucket, settle, progress }: ExchangeRequest, now: Date) {
     const { jobs } = this.session.data;
-    const [recorded, undoing, lost]: [string[], string[], string[]] = [[], [], []];
+    const recorded: string[] = [];
+    const undoing: string[] = [];
+    const lost: string[] = [];
     const spawned: ExchangeAnswer['spawned'][number][] = [];
     const settled = new Set(settle.map(({ id }) => id));
     for (const report of progress.filter(({ id }) => !settled.has(id))) {
@@ -179,7 +177,7 @@ export function dueJobs(jobs: JobTable, request: ClaimRequest, count: number, no
   return inClaimOrder(due, request, now).slice(0, count);
 }
 
-function claimedStreams(jobs: JobTable, { lane, priority }: BucketRef): Stream[] {
+export function claimedStreams(jobs: JobTable, { lane, priority }: BucketRef): Stream[] {
   return jobs.streams(lane, priority).filter(({ kind }) => kind === 'plain' || kind === 'suspect');
 }
 

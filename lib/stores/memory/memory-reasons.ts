@@ -53,7 +53,8 @@ export class MemoryReasons extends ReasonStore implements Examination {
       const { jobs, cluster } = this.#data;
       const job = jobs.get(id);
       if (!job) return undefined;
-      const [view, { status, bucketId, outageSince: outageAt }] = [viewOf(this.#data, job, now), job.state];
+      const view = viewOf(this.#data, job, now);
+      const { status, bucketId, outageSince: outageAt } = job.state;
       const owner = cluster.buckets.get(bucketId ?? '')?.ref.node;
       return defined({
         now,
@@ -140,19 +141,15 @@ export class MemoryReasons extends ReasonStore implements Examination {
           ({ state }) => state.status === 'pending' && !isAtWait(state, now),
         );
         const groupOf = (job: MemoryJob, count: number): WaitingJobs => ({
-          ...{
-            ...workOf(job),
-            count,
-            exampleId: job.id,
-            dueAt: job.scheduledAt,
-            limited: stream.kind === 'limited',
-          },
+          ...workOf(job),
+          count,
+          exampleId: job.id,
+          dueAt: job.scheduledAt,
+          limited: stream.kind === 'limited',
           cause: job.scheduledAt <= now ? limits.waitingFor(job, now)?.cause : undefined,
         });
-        const [oldest, hidden] = [
-          pending[0] && groupOf(pending[0], pending.length),
-          pending.find((job) => startable.has(job)),
-        ];
+        const oldest = pending[0] && groupOf(pending[0], pending.length);
+        const hidden = pending.find((job) => startable.has(job));
         if (!oldest) return [];
         return hidden && oldest.cause !== 'claim' ? [oldest, groupOf(hidden, 0)] : [oldest];
       }),
@@ -218,7 +215,14 @@ export class MemoryReasons extends ReasonStore implements Examination {
     const { vitals } = node.lastBeat ?? {};
     const buckets = this.#data.cluster.bucketsWhere((ref) => isSameNode(ref.node, node));
     return defined({
-      ...{ id, state, drainedAt, heartbeatAt, lanes, handlers, disabled, profile },
+      id,
+      state,
+      drainedAt,
+      heartbeatAt,
+      lanes,
+      handlers,
+      disabled,
+      profile,
       silent: ageMs(heartbeatAt, now) > (graceMs || this.session.context.graceMs),
       vitals: parsed(vitals?.text) as NodeVitals | undefined,
       vitalsAt: vitals && new Date(now.getTime() - (realTime.monotonicMs() - vitals.takenMs)),

@@ -4,18 +4,27 @@ import { StoreClosedError } from '../../errors/store-errors.js';
 import { type LoggedAction } from '../../store/action-log.js';
 import { type JobView } from '../../store/job-control.js';
 import { isAtWait } from '../../store/rules/job-state.js';
+import { type LaneTally } from '../../store/statistics-store.js';
 import { type StoreContext } from '../../store/store.js';
 import { waitingAtStep } from '../../store/waiting-for.js';
 import { type Clock } from '../../support/timing/clock.js';
 import { ClusterTable } from './cluster-table.js';
 import { JobTable } from './job-table.js';
+import { LeaseTable } from './lease-table.js';
 import { LimitTable } from './limits/limit-table.js';
 import { type MemoryJob } from './memory-job.js';
-import { LeaseTable } from './memory-locks.js';
-import { type TallyStep } from './memory-statistics.js';
 import { ScheduleTable } from './schedules/schedule-table.js';
 import { BatchTable } from './steps/batch-table.js';
 import { StepTable } from './steps/step-table.js';
+
+/** What was counted within one step. */
+export interface TallyStep {
+  readonly stepMs: number;
+  readonly atMs: number;
+  readonly lanes: Map<string, LaneTally>;
+  /** The most due jobs that a sample has found in each lane. The empty name stands for all lanes. */
+  readonly backlogs: Map<string, number>;
+}
 
 export class MemoryData {
   readonly cluster = new ClusterTable();
@@ -24,10 +33,10 @@ export class MemoryData {
   readonly actions = new Map<string, LoggedAction>();
   /** The time of the request that is running, for those who watch the jobs. */
   now = new Date(0);
-  readonly steps: StepTable = new StepTable(this);
-  readonly batches: BatchTable = new BatchTable(this);
-  readonly limits: LimitTable = new LimitTable(this);
-  readonly schedules: ScheduleTable = new ScheduleTable(this);
+  readonly steps = new StepTable(this.jobs, () => this.now);
+  readonly batches = new BatchTable(this.jobs, () => this.now);
+  readonly limits = new LimitTable(this.jobs, this.cluster);
+  readonly schedules = new ScheduleTable(this.jobs, this.cluster);
   readonly tallies = new Map<string, TallyStep>();
   /** The engine's leases and the app's locks have separate names. */
   readonly leases = new LeaseTable();
@@ -56,7 +65,8 @@ export class MemorySession {
   run<Answer>(work: (now: Date) => Answer): Promise<Answer> {
     return new Promise((resolve) => {
       if (this.#isClosed) throw new StoreClosedError();
-      resolve(work((this.data.now = this.now)));
+      this.data.now = this.now;
+      resolve(work(this.data.now));
     });
   }
 

@@ -23,7 +23,7 @@ import {
 import { defined } from '../../support/collections/defined.js';
 import { ageMs } from './cluster-table.js';
 import { errorGroupOf, firstLine, matchingJobs } from './job-queries.js';
-import { type MemoryData, type MemorySession } from './memory-session.js';
+import { type MemoryData, type MemorySession, type TallyStep } from './memory-session.js';
 
 const SUMS = ['succeeded', 'failed', 'retried', 'started', 'waitMs', 'timed', 'durationMs'] as const;
 const NOTHING = {
@@ -37,15 +37,6 @@ const NOTHING = {
   durationMs: 0,
 };
 const LEFT_OUT = { payload: undefined, result: undefined, progress: undefined, metadata: undefined };
-
-/** What was counted within one step. */
-export interface TallyStep {
-  readonly stepMs: number;
-  readonly atMs: number;
-  readonly lanes: Map<string, LaneTally>;
-  /** The most due jobs that a sample has found in each lane. The empty name stands for all lanes. */
-  readonly backlogs: Map<string, number>;
-}
 
 export class MemoryStatistics extends StatisticsStore implements TallyStore {
   constructor(
@@ -74,7 +65,10 @@ export class MemoryStatistics extends StatisticsStore implements TallyStore {
           backlogs.size > 0 ? (backlogs.get(lane ?? '') ?? 0) : [],
         );
         return {
-          ...{ at: new Date(fromMs), succeeded, failed, retried },
+          at: new Date(fromMs),
+          succeeded,
+          failed,
+          retried,
           ...(started > 0 && { waitMs: sums.waitMs / started, maxWaitMs: sums.maxWaitMs }),
           ...(timed > 0 && { durationMs: sums.durationMs / timed }),
           ...(samples.length > 0 && { backlog: Math.max(...samples) }),
@@ -87,7 +81,8 @@ export class MemoryStatistics extends StatisticsStore implements TallyStore {
     return this.session.run((now) => {
       const groups = new Map<string, DeadLetterGroup>();
       for (const { id, job, state } of matchingJobs(this.session.data.jobs, { statuses: ['failed'] }, now)) {
-        const [errorGroup, endedMs] = [errorGroupOf(job.name, state.error), Number(state.endedAt)];
+        const errorGroup = errorGroupOf(job.name, state.error);
+        const endedMs = Number(state.endedAt);
         const known = groups.get(errorGroup);
         groups.set(errorGroup, {
           ...(known ?? { name: job.name, errorGroup, error: firstLine(state.error), exampleId: id }),

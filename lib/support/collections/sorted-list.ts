@@ -68,7 +68,8 @@ export class SortedList<Item> implements Iterable<Item> {
 }
 
 function firstIndex<Item>(items: readonly Item[], isReached: (item: Item) => boolean): number {
-  let [low, high] = [0, items.length];
+  let low = 0;
+  let high = items.length;
   while (low < high) {
     const middle = (low + high) >>> 1;
     if (isReached(items[middle] as Item)) high = middle;

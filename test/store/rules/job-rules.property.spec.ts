@@ -159,7 +159,12 @@ class Run {
   async crash(maxCrashRedeliveries: number): Promise<void> {
     const name = this.#name;
     const node = await store.nodes.registerNode({
-      ...{ id: name, host: 'here', pid: 1, version: '1', lanes: [name], handlers: [name] },
+      id: name,
+      host: 'here',
+      pid: 1,
+      version: '1',
+      lanes: [name],
+      handlers: [name],
       failureHandlers: [{ jobName: name, lane: 'failures' }],
     });
     await store.nodes.rescueOwn(node, maxCrashRedeliveries);
@@ -177,7 +182,9 @@ class Run {
     const replaced = this.#jobs.find(({ id }) => id === answer.replaced);
     if (replaced) replaced.state = afterReplacement(replaced.state, job.id, this.#now);
     this.#jobs.push({
-      ...{ id: job.id, priority: job.priority, job: { ...job, createdAt: this.#now } },
+      id: job.id,
+      priority: job.priority,
+      job: { ...job, createdAt: this.#now },
       state: newJobState(job, this.#now),
       executions: [],
       get scheduledAt() {
@@ -233,7 +240,9 @@ class Run {
         order: 'none',
       } as const;
       const settlement: Settlement = {
-        ...{ ...outcome, id, claimSeq: String(state.claimSeq) },
+        ...outcome,
+        id,
+        claimSeq: String(state.claimSeq),
         ...(needsLimits && { limits }),
         ...(hasRun && !state.begunAt && { ranMs: 60_000 }),
       };
@@ -308,7 +317,15 @@ class Run {
       const { scheduledAt, begunAt, endedAt, node, pauseRequested, executions, failures, crashes, error } =
         state;
       expect({ ...view, undoing: view?.undoing ?? false }).toMatchObject({
-        ...{ scheduledAt, begunAt, endedAt, node, pauseRequested, executions, failures, crashes, error },
+        scheduledAt,
+        begunAt,
+        endedAt,
+        node,
+        pauseRequested,
+        executions,
+        failures,
+        crashes,
+        error,
         status: statusAt(state, new Date(+this.#now + tookMs + 1)),
         claimSeq: String(state.claimSeq),
         result: parsed(state.result),
@@ -351,7 +368,11 @@ class Run {
   async finish(): Promise<void> {
     const inSteps = (time: Date | undefined) => time && Math.round((+time - +this.#now) / STEP_MS + 0.25);
     const comparable = ({ claimSeq, number, node, outcome, error, beganAt, endedAt }: Execution) => ({
-      ...{ claimSeq, number, node, outcome, error },
+      claimSeq,
+      number,
+      node,
+      outcome,
+      error,
       times: [inSteps(beganAt), inSteps(endedAt)],
     });
     for (const { id, executions, undoCause } of this.#jobs) {

@@ -17,8 +17,9 @@ import {
   UNCONFIRMED_MS,
 } from '../../../store/rules/admission.js';
 import { canRun, isSuspect } from '../../../store/rules/claims.js';
+import { type Contender } from '../cluster-table.js';
 import { type MemoryJob } from '../memory-job.js';
-import { dueJobs, isAmong } from '../memory-queue.js';
+import { claimedStreams, dueJobs, isAmong } from '../memory-queue.js';
 import { type MemoryData } from '../memory-session.js';
 import { isResumed, later, type Listed, type QueueStream } from './key-queues.js';
 
@@ -32,21 +33,6 @@ const RECHECK_MS = 100;
 const RESERVE_MS = 1_000;
 /** An admission searches this often behind the queues whose permits go to other buckets. */
 const MAX_ROUNDS = 5;
-
-/** What a bucket's last admission has left for its next one, and for the admissions of other buckets. */
-export interface Contender {
-  readonly request: AdmissionRequest;
-  /** Buckets of one kind would take the same jobs. */
-  readonly kind: string;
-  /** Its free slots after its last admission. */
-  slots: number;
-  /** When another bucket left it a permit that it has not taken yet. */
-  offeredAtMs?: number | undefined;
-  /** Until then it claims no job without limits. */
-  reservedUntilMs?: number | undefined;
-  /** The start that its last admission has counted. */
-  start?: { atMs: number; isConfirmed: boolean };
-}
 
 interface QueuedCandidate extends Candidate {
   readonly job: MemoryJob;
@@ -65,9 +51,7 @@ export function admit(data: MemoryData, request: AdmissionRequest, now: Date): A
   if (last && !last.isConfirmed)
     Object.assign(last, { atMs: Math.min(nowMs, last.atMs + UNCONFIRMED_MS), isConfirmed: true });
   if (!bucket || !mayClaim) return { ...nothing, nextDueInMs: undefined, pendingInMs: undefined };
-  const unlimited = data.jobs
-    .streams(ref.lane, ref.priority)
-    .filter(({ kind }) => kind === 'plain' || kind === 'suspect');
+  const unlimited = claimedStreams(data.jobs, ref);
   let pendingMs = Math.min(...unlimited.map(({ jobs }) => jobs.first?.scheduledAt.getTime() ?? Infinity));
   const inMs = (ms: number): number | undefined => (ms === Infinity ? undefined : ms - nowMs);
   if (want + wantAhead === 0) return { ...nothing, nextDueInMs: 0, pendingInMs: inMs(pendingMs) };
@@ -92,7 +76,8 @@ export function admit(data: MemoryData, request: AdmissionRequest, now: Date): A
   let counted = false;
   const claimed = chosen.map(({ job: { job }, begun }) => {
     const { wokenInARow, queues } = data.limits;
-    const [queue, turns] = [queues.of(job), job.state.limits?.turns ?? []];
+    const queue = queues.of(job);
+    const turns = job.state.limits?.turns ?? [];
     for (const turn of turns) {
       counted = data.limits.countStart(turn, search.declared(turn.limit), start) || counted;
       wokenInARow.set(turn.limit, isResumed(job) ? (wokenInARow.get(turn.limit) ?? 0) + 1 : 0);
@@ -238,7 +223,8 @@ class Search {
   #firstJobs({ queue, head }: Listed, permits: readonly Permit[], rank: number): QueuedCandidate[] {
     const { data, request, now } = this;
     const { turns = [], order } = head.state.limits ?? {};
-    const [isOrdered, first] = [order !== 'none', this.declared(turns[0]?.limit ?? '')];
+    const isOrdered = order !== 'none';
+    const first = this.declared(turns[0]?.limit ?? '');
     const isStrict = isOrdered && first && data.limits.numbersOf(first).concurrency === 1;
     const count = Math.min(
       this.#max,

@@ -7,9 +7,9 @@ import { type Permit, permitsOf, type Start, UNCONFIRMED_MS } from '../../../sto
 import { NEVER_DUE } from '../../../store/rules/outcomes.js';
 import { startableJobs } from '../../../store/startable-jobs.js';
 import { MOST_BEHIND, waitingForOf } from '../../../store/waiting-for.js';
-import { ageMs } from '../cluster-table.js';
+import { ageMs, type ClusterTable } from '../cluster-table.js';
+import { type JobTable } from '../job-table.js';
 import { type MemoryJob } from '../memory-job.js';
-import { type MemoryData } from '../memory-session.js';
 import { blockerOf, KeyQueues, turnId } from './key-queues.js';
 
 export interface MemoryLimit {
@@ -39,9 +39,12 @@ export class LimitTable {
   kept: KeptPermits[] = [];
   readonly #holders = new Map<string, Set<string>>();
 
-  constructor(private readonly data: Pick<MemoryData, 'jobs' | 'cluster'>) {
-    this.queues = new KeyQueues(data.jobs, (name) => this.isStrict(name));
-    data.jobs.watch(({ id }, before, change) => {
+  constructor(
+    jobs: JobTable,
+    private readonly cluster: ClusterTable,
+  ) {
+    this.queues = new KeyQueues(jobs, (name) => this.isStrict(name));
+    jobs.watch(({ id }, before, change) => {
       for (const { limit, key } of (before?.status === 'running' && before.limits?.turns) || []) {
         const holders = this.#holders.get(turnId(limit, key));
         if (holders?.delete(id) && holders.size === 0) this.#holders.delete(turnId(limit, key));
@@ -112,7 +115,7 @@ export class LimitTable {
   }
 
   stillKept(now: Date): KeptPermits[] {
-    const statusOf = (bucketId: string): string => this.data.cluster.buckets.get(bucketId)?.status ?? '';
+    const statusOf = (bucketId: string): string => this.cluster.buckets.get(bucketId)?.status ?? '';
     return this.kept.filter(
       ({ until, bucketId }) => until > now && ['active', 'completing'].includes(statusOf(bucketId)),
     );
@@ -129,7 +132,8 @@ export class LimitTable {
   }
 
   waitingFor(job: MemoryJob, now: Date): WaitingForLimit | undefined {
-    const [{ limits }, queue] = [job.state, this.queues.of(job)];
+    const { limits } = job.state;
+    const queue = this.queues.of(job);
     if (!limits || !queue) return undefined;
     const ahead: MemoryJob[] = [];
     for (const entry of queue.jobs) if (entry.job === job || ahead.push(entry.job) === MOST_BEHIND) break;
@@ -148,14 +152,14 @@ export class LimitTable {
         const keptBy = kept.map(({ id }) => id).sort();
         const holders = [...(this.#holders.get(turnId(turn.limit, turn.key)) ?? []), ...keptBy].sort();
         return {
-          ...{ ...turn, ...this.numbersOf(limit.declared), ...this.timesOf(turn, now) },
-          ...{
-            paused: limit.pausedAt !== undefined,
-            running: holders.length,
-            holders,
-            keptBy,
-            keptUntil: kept[0]?.until,
-          },
+          ...turn,
+          ...this.numbersOf(limit.declared),
+          ...this.timesOf(turn, now),
+          paused: limit.pausedAt !== undefined,
+          running: holders.length,
+          holders,
+          keptBy,
+          keptUntil: kept[0]?.until,
         };
       }),
     });
@@ -183,7 +187,7 @@ export class LimitTable {
             this.permits(turn, declaredOf(turn.limit), now),
           );
           for (const { id, room } of permits) free.set(id, room);
-          const isLanePaused = this.data.cluster.pausedLanes.has(lane);
+          const isLanePaused = this.cluster.pausedLanes.has(lane);
           const needs = { count: 1, permits: permits.map(({ id }) => id) };
           return { job, ...needs, priority: job.priority, dueMs: ageMs(scheduledAt, now), isLanePaused };
         });

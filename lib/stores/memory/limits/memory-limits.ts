@@ -101,10 +101,17 @@ export class MemoryLimits extends LimitStore {
       return [...this.#table.byName.values()]
         .filter(({ declared }) => name === undefined || declared.name === name)
         .map(({ declared, jobNames, changed, pausedAt }) => ({
-          ...{ name: declared.name, jobs: [...jobNames], keyed: declared.keyed, changed, pausedAt },
+          name: declared.name,
+          jobs: [...jobNames],
+          keyed: declared.keyed,
+          changed,
+          pausedAt,
           ...this.#table.numbersOf(declared),
           declared: { concurrency: declared.concurrency, rateLimit: declared.rateLimit },
-          ...{ running: 0, waiting: 0, approximate: false, ...counts.get(declared.name) },
+          running: 0,
+          waiting: 0,
+          approximate: false,
+          ...counts.get(declared.name),
           ...this.#table.timesOf({ limit: declared.name, key: '', rateKey: '' }, now),
         }))
         .sort((one, other) => (one.name < other.name ? -1 : 1));
@@ -134,7 +141,8 @@ export class MemoryLimits extends LimitStore {
         .sort((a, b) => b.running + b.waiting - a.running - a.waiting || (a.key < b.key ? -1 : 1))
         .slice(0, which.most)
         .map((use) => {
-          const [{ key }, queue] = [use, queues.ordered(limit, use.key)];
+          const { key } = use;
+          const queue = queues.ordered(limit, use.key);
           const rateKey = keyed?.concurrency && !keyed.rateLimit ? '' : key;
           return {
             ...use,

@@ -294,7 +294,11 @@ export class MemorySchedules extends ScheduleStore<unknown> {
     }
     const { waiting, skipped, held, refused } = times;
     return {
-      ...{ id, outcome: 'fired', jobs, waiting, skipped },
+      id,
+      outcome: 'fired',
+      jobs,
+      waiting,
+      skipped,
       ...(held.length > 0 && { held: held.map((at) => ({ scheduleId: id, at, heldBy })) }),
       ...(standing.isSwitchedOff && { refused }),
     };
@@ -347,7 +351,16 @@ export class MemorySchedules extends ScheduleStore<unknown> {
       schedule;
     const { waiting, isSwitchedOff: switchedOff } = this.#table.standingOf(schedule);
     return {
-      ...{ ...spec, revision, anchor, nextAt, lastAt, paused, fault, createdAt, updatedAt, removedAt },
+      ...spec,
+      revision,
+      anchor,
+      nextAt,
+      lastAt,
+      paused,
+      fault,
+      createdAt,
+      updatedAt,
+      removedAt,
       liveJobs: Math.min(this.#table.liveJobs(schedule).size, MOST_LIVE_COUNTED),
       waiting,
       switchedOff,
@@ -366,7 +379,11 @@ function note(
   heldBy = '',
 ): void {
   occurrences.set(run.at.getTime(), {
-    ...{ scheduledFor: run.at, through: run.at, count: 1, triggered: !!run.trigger, decidedAt },
+    scheduledFor: run.at,
+    through: run.at,
+    count: 1,
+    triggered: !!run.trigger,
+    decidedAt,
     outcome: fate === 'held' || fate === 'refused' ? 'skipped' : fate,
     jobId: fate === 'enqueued' ? run.jobId : undefined,
     ...(fate === 'held' && { heldBy }),

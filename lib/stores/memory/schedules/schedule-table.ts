@@ -4,8 +4,9 @@ import { parsed } from '../../../store/rules/claims.js';
 import { isLive } from '../../../store/rules/job-state.js';
 import { decidePromotion, jobKeyOf, type ScheduleStanding } from '../../../store/rules/occurrences.js';
 import { type OccurrenceRow, type PlannedRun, type ScheduleSpec } from '../../../store/schedule-store.js';
+import { type ClusterTable } from '../cluster-table.js';
+import { type JobTable } from '../job-table.js';
 import { type MemoryJob } from '../memory-job.js';
-import { type MemoryData } from '../memory-session.js';
 
 export interface Run extends PlannedRun {
   /** A trigger has asked for it, and may have given a payload as JSON text. */
@@ -38,8 +39,11 @@ export class ScheduleTable {
   lastRevision = 0;
   readonly #liveJobs = new Map<string, Set<MemoryJob>>();
 
-  constructor(private readonly data: Pick<MemoryData, 'jobs' | 'cluster'>) {
-    data.jobs.watch((job, _before, change) => {
+  constructor(
+    private readonly jobs: JobTable,
+    private readonly cluster: ClusterTable,
+  ) {
+    jobs.watch((job, _before, change) => {
       const { metadata } = job.job;
       const id = metadata?.includes(RECURRENCE_KEYS.schedule) && recurrenceOf(parsed(metadata))?.scheduleId;
       if (!id) return;
@@ -56,10 +60,11 @@ export class ScheduleTable {
   /** `heldBy` is the id of the job that holds the schedule's business key, if that job is not of the schedule. */
   standingOf(schedule: MemorySchedule): ScheduleStanding & { readonly heldBy: string | undefined } {
     const { spec, waiting } = schedule;
-    const [live, key] = [this.liveJobs(schedule), jobKeyOf(spec)];
-    const holder = key === undefined ? undefined : this.data.jobs.holderOf(key);
+    const live = this.liveJobs(schedule);
+    const key = jobKeyOf(spec);
+    const holder = key === undefined ? undefined : this.jobs.holderOf(key);
     const heldBy = holder && !live.has(holder) ? holder.id : undefined;
-    const isSwitchedOff = this.data.cluster.disabledBy(spec.template.lane, spec.template.priority).length > 0;
+    const isSwitchedOff = this.cluster.disabledBy(spec.template.lane, spec.template.priority).length > 0;
     return { hasLiveJob: live.size > 0, waiting: waiting.length, isKeyHeld: !!heldBy, heldBy, isSwitchedOff };
   }
 

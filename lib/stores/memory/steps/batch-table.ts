@@ -4,8 +4,8 @@ import { type NewJob } from '../../../store/new-job.js';
 import { isLive, type JobState } from '../../../store/rules/job-state.js';
 import { batchAfterRedrive, batchStateOf, countBatch, type StoredBatch } from '../../../store/rules/waits.js';
 import { ageMs } from '../cluster-table.js';
+import { type JobTable } from '../job-table.js';
 import { type MemoryJob } from '../memory-job.js';
-import { type MemoryData } from '../memory-session.js';
 
 export interface MemoryBatch {
   state: StoredBatch;
@@ -19,14 +19,17 @@ export class BatchTable {
   /** The ids of the batches that have not ended. */
   readonly openIds = new Set<string>();
 
-  constructor(private readonly data: Pick<MemoryData, 'jobs' | 'now'>) {
-    data.jobs.watch(({ job }, before, change) => {
+  constructor(
+    private readonly jobs: JobTable,
+    now: () => Date,
+  ) {
+    jobs.watch(({ job }, before, change) => {
       const batch = job.batch && this.byId.get(job.batch.id);
       if (!batch) return;
       // A canceled job still counts when its history is deleted.
       if (before && before.status !== 'canceled') count(batch, before, -1);
       if (change) count(batch, change.state, 1);
-      if (!before) this.set(batch, { ...batch.state, sent: batch.state.sent + 1, sentAt: data.now });
+      if (!before) this.set(batch, { ...batch.state, sent: batch.state.sent + 1, sentAt: now() });
       if (before?.status === 'failed' && change) this.set(batch, batchAfterRedrive(batch.state));
     });
   }
@@ -57,7 +60,7 @@ export class BatchTable {
 
   /** Yields the jobs of a batch in their order. They have the ids that follow the id of the batch. */
   *jobsOf(id: string, which: 'live' | 'all'): Generator<MemoryJob> {
-    for (const job of this.data.jobs[which].from((one) => one.id > id)) {
+    for (const job of this.jobs[which].from((one) => one.id > id)) {
       if (batchIdOf(job.id) !== id) return;
       yield job;
     }
@@ -66,7 +69,7 @@ export class BatchTable {
   /** Deletes the old batches that nobody can ask for any more. A failed parent may be redriven, and its replay reads its batch. */
   retain(historyMs: number, now: Date): void {
     for (const [id, { state }] of this.byId) {
-      const parent = this.data.jobs.get(state.parentId ?? '');
+      const parent = this.jobs.get(state.parentId ?? '');
       if (
         !state.end ||
         ageMs(state.end.at, now) <= historyMs ||

@@ -139,7 +139,8 @@ export class MemorySteps extends StepStore {
         if (job.state.status === 'running') jobs.update(job, { woken: true });
         if (!isAtWait(job.state, now)) continue;
         // A woken job goes to the head of its lane and priority, because it has waited there once already.
-        const [{ lane }, { priority }] = [job.state, job];
+        const { lane } = job.state;
+        const { priority } = job;
         const firsts = jobs
           .streams(lane, priority)
           .flatMap((stream) => (stream.kind === 'plain' && stream.jobs.first) || []);
@@ -188,7 +189,8 @@ export class MemorySteps extends StepStore {
   override checkBatches(which: Parameters<StepStore['checkBatches']>[0]): Promise<CheckedBatches> {
     return this.session.run((now) => {
       const { batches, jobs, steps } = this.#data;
-      const [ended, stopping]: [string[], string[]] = [[], []];
+      const ended: string[] = [];
+      const stopping: string[] = [];
       const ids = 'ids' in which ? which.ids : [...batches.openIds].filter((id) => id > (which.after ?? ''));
       for (const id of ids.toSorted()) {
         const batch = batches.byId.get(id);

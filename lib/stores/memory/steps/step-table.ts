@@ -4,8 +4,8 @@ import { SIGNAL_RETENTION_MS } from '../../../jobs/steps.js';
 import { type ControlAction } from '../../../store/job-control.js';
 import { type StoredSignal } from '../../../store/rules/waits.js';
 import { type NewSignal, NOTES, RETRY_WAIT, type WaitBranch } from '../../../store/step-store.js';
+import { type JobTable } from '../job-table.js';
 import { type MemoryJob } from '../memory-job.js';
-import { type MemoryData } from '../memory-session.js';
 import { JobSteps } from './job-steps.js';
 
 /** What a wait listens to: the signals of one name and key, or the end of one batch. */
@@ -26,9 +26,12 @@ export class StepTable {
   readonly #originals = new Map<string, StoredSignal['first']>();
   #lastRef = 0;
 
-  constructor(private readonly data: Pick<MemoryData, 'jobs' | 'now'>) {
-    data.jobs.watch((job, _before, change) => {
-      if (change?.undoCause) (job.steps ??= new JobSteps()).note(NOTES.undo, change.undoCause, data.now);
+  constructor(
+    private readonly jobs: JobTable,
+    now: () => Date,
+  ) {
+    jobs.watch((job, _before, change) => {
+      if (change?.undoCause) (job.steps ??= new JobSteps()).note(NOTES.undo, change.undoCause, now());
       if (!job.steps || (change && job.isLive)) return;
       for (const step of job.steps.waits.keys()) this.unawait(job, step);
       job.steps.hasWaited = false;
@@ -36,11 +39,9 @@ export class StepTable {
   }
 
   send(signal: NewSignal, now: Date): void {
-    const [topic, identity, ref] = [
-      topicOf(signal.name, signal.key),
-      identityOf(signal),
-      String((this.#lastRef += 1)),
-    ];
+    const topic = topicOf(signal.name, signal.key);
+    const identity = identityOf(signal);
+    const ref = String((this.#lastRef += 1));
     const moment = { at: now.getTime(), rank: performance.now() };
     const first = this.#originals.get(identity) ?? moment;
     const sent = this.signals.get(topic) ?? [];
@@ -96,7 +97,7 @@ export class StepTable {
     steps.note(NOTES.redriven, undefined, now);
     if (steps.stored.has(NOTES.undone)) return;
     const isOwed = steps.records.some(({ compensates, kind }) => compensates || kind === 'batch');
-    this.data.jobs.update(job, {
+    this.jobs.update(job, {
       undo: steps.stored.has(NOTES.undo) ? 'begun' : isOwed ? 'owed' : undefined,
     });
   }
