@@ -166,7 +166,7 @@ export {
 export { type ScheduleOptions } from './schedules/schedule-options.js';
 export { type RuleSource } from './schedules/time/recurrence-rule.js';
 
-export { type JobInfo, type JobPage } from './client/job-finder.js';
+export { type JobInfo, type JobPage } from './client/job-info.js';
 export { JobScheduler } from './client/job-scheduler.js';
 export {
   type JobState,

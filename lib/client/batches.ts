@@ -57,12 +57,11 @@ const SHARED_OPTIONS = [
 
 export interface BatchesParts {
   readonly store: StepStore;
-  readonly jobs: Pick<JobRecords, 'find'>;
-  readonly waitGraph: Pick<WaitGraph, 'queuesOfAncestors'>;
-  readonly intake: Pick<Intake, 'submitMany' | 'within'> & Partial<Pick<Intake, 'pin'>>;
+  readonly jobs: JobRecords;
+  readonly waitGraph: WaitGraph;
+  readonly intake: Intake;
   readonly maker: JobMaker;
-  readonly waker: Pick<Waker, 'check'>;
-  readonly events?: EngineEvents | undefined;
+  readonly events: EngineEvents;
 }
 
 /** What a call asks for, read. */
@@ -78,15 +77,15 @@ interface Sending extends Pick<NewBatch, 'maxFailures' | 'failsFast'> {
 export class Batches implements ChildBatches {
   readonly #read = new WeakSet<object>();
 
-  constructor(private readonly parts: BatchesParts) {}
+  constructor(
+    private readonly parts: BatchesParts,
+    private readonly waker: Waker,
+  ) {}
 
   /** A batch whose sending fails is stopped, so that none is left half sent. */
   async enqueue(definition: JobDefinition, payloads: unknown, options: unknown): Promise<BatchHandle> {
     const given = readSending('enqueueBatch', definition, payloads, options, ['transaction']);
-    const sending = {
-      ...given,
-      transaction: this.parts.intake.pin?.(given.transaction) ?? given.transaction,
-    };
+    const sending = { ...given, transaction: this.parts.intake.pin(given.transaction) ?? given.transaction };
     const id = newBatchId();
     try {
       await this.#send(id, sending, undefined, () => false);
@@ -116,7 +115,7 @@ export class Batches implements ChildBatches {
   async stop(id: string): Promise<boolean> {
     if (!(await this.parts.store.batch(id))) return false;
     await this.parts.store.closeBatch(id, 'stopped');
-    this.parts.waker.check(id);
+    this.waker.check(id);
     return true;
   }
 
@@ -225,11 +224,11 @@ export class Batches implements ChildBatches {
   }
 
   #close(id: string, how: 'sent' | 'stopped', transaction: unknown): Promise<void> {
-    const { store, intake, waker } = this.parts;
+    const { store, intake } = this.parts;
     return intake.within(
       transaction,
       (inside) => store.closeBatch(id, how, inside),
-      () => waker.check(id),
+      () => this.waker.check(id),
     );
   }
 

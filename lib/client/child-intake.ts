@@ -19,7 +19,7 @@ export class SchedulerChildIntake extends ChildIntake {
     private readonly intake: Pick<Intake, 'submit'>,
     private readonly maker: JobMaker,
     private readonly results: Results,
-    private readonly events?: EngineEvents,
+    private readonly events: EngineEvents,
   ) {
     super();
   }

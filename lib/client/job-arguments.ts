@@ -74,17 +74,12 @@ export function readActionFilter(call: string, action: JobAction, filter: unknow
  */
 export function knownTo(store: Pick<JobRecords, 'features'>, call: string, query: JobQuery): JobQuery {
   const { errorGroups, limit, batchId } = query;
-  if (errorGroups && !store.features?.errorGroups)
-    throw new InvalidJobFilterError(
-      call,
-      'errorGroup',
-      errorGroups,
-      'none: this jobStore does not group errors',
-    );
-  if (limit !== undefined && !store.features?.limits)
-    throw new InvalidJobFilterError(call, 'limit', limit, 'none: this jobStore knows no limits');
-  if (batchId !== undefined && !store.features?.steps)
-    throw new InvalidJobFilterError(call, 'batchId', batchId, 'none: this jobStore knows no batches');
+  const refuse = (path: string, value: unknown, lack: string): never => {
+    throw new InvalidJobFilterError(call, path, value, `none: this jobStore ${lack}`);
+  };
+  if (errorGroups && !store.features?.errorGroups) refuse('errorGroup', errorGroups, 'does not group errors');
+  if (limit !== undefined && !store.features?.limits) refuse('limit', limit, 'knows no limits');
+  if (batchId !== undefined && !store.features?.steps) refuse('batchId', batchId, 'knows no batches');
   return query;
 }
 
@@ -174,20 +169,14 @@ export function readLast(call: string, options: unknown): number | undefined {
   return readArgument(call, 'options', options, (input) => input.orEmpty().fields(rules).last);
 }
 
-interface BulkSettings {
-  readonly preview: boolean;
-  readonly signal: AbortSignal | undefined;
-}
-
 /** @throws InvalidJobFilterError */
-export function readBulkOptions(call: string, options: unknown): BulkSettings {
+export function readBulkOptions(call: string, options: unknown): { preview?: boolean; signal?: AbortSignal } {
   return readArgument(call, 'options', options, (input) => {
     if (isJoining(options)) input.refuse(`preview, signal: ${NO_TRANSACTION}`);
-    const { preview = false, signal } = input.orEmpty().fields({
+    return input.orEmpty().fields({
       preview: accept.flag,
       signal: accept.when(isAbortSignal, 'the signal of an AbortController'),
     });
-    return { preview, signal };
   });
 }
 
@@ -221,14 +210,8 @@ function isJoining(options: unknown): boolean {
   return typeof options === 'object' && options !== null && 'transaction' in options;
 }
 
-/** Exactly one of the two counts: `runAt` wins. */
-interface ReadWhen {
-  readonly delayMs: number;
-  readonly runAt?: Date;
-}
-
-/** @throws InvalidJobFilterError */
-export function readWhen(call: string, when: unknown): ReadWhen {
+/** With `runAt`, `delayMs` does not count. @throws InvalidJobFilterError */
+export function readWhen(call: string, when: unknown): { delayMs: number; runAt?: Date } {
   return readArgument(call, 'when', when, (input) => {
     const { delay, runAt } = input.fields({ delay: accept.duration, runAt: JOB_RULES.runAt });
     if ((delay === undefined) === (runAt === undefined)) input.refuse('one of { delay } and { runAt }');

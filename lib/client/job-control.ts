@@ -26,24 +26,10 @@ import { LIMITS_LANE } from '../store/limit-store.js';
 import { isLockTimeout } from '../store/store-fault.js';
 import { knownTo, readActionFilter, readBulkOptions } from './job-arguments.js';
 
-export interface JobControlParts {
-  readonly store: Pick<
-    JobRecords,
-    | 'get'
-    | 'cancel'
-    | 'redrive'
-    | 'holderOf'
-    | 'control'
-    | 'countControllable'
-    | 'countWorkflows'
-    | 'features'
-  >;
-  readonly messages: Pick<ClusterMessages, 'newWork' | 'signal'>;
-  /** Told of what was canceled. */
-  readonly events?: EngineEvents;
-  /** Likewise: a batch may have ended with it. */
-  readonly onCanceled?: (jobId: string) => void;
-}
+export type ControlStore = Pick<
+  JobRecords,
+  'get' | 'cancel' | 'redrive' | 'holderOf' | 'control' | 'countControllable' | 'countWorkflows' | 'features'
+>;
 
 /** `claimSeq`: it was running under that claim. */
 type CanceledJob = Pick<ControlledJob, 'id' | 'name' | 'lane' | 'undoing'> & { readonly claimSeq?: string };
@@ -57,14 +43,16 @@ const TRIES = 5;
  * costs time only.
  */
 export class JobControl {
-  readonly #parts: JobControlParts;
-
-  constructor(parts: JobControlParts) {
-    this.#parts = parts;
-  }
+  constructor(
+    private readonly store: ControlStore,
+    private readonly messages: Pick<ClusterMessages, 'newWork' | 'signal'>,
+    private readonly events: EngineEvents,
+    /** A batch may have ended with the job. */
+    private readonly onCanceled: (jobId: string) => void,
+  ) {}
 
   async cancel(id: string): Promise<boolean> {
-    const canceled = await this.#named('cancel', id, (store) => store.cancel(id));
+    const canceled = await this.#named('cancel', id, () => this.store.cancel(id));
     if (canceled.outcome !== 'canceled' && canceled.outcome !== 'canceled_running') return false;
     const claimSeq = canceled.outcome === 'canceled_running' ? canceled.claimSeq : undefined;
     this.#tellCanceled({ id, name: canceled.name, lane: canceled.lane, claimSeq, undoing: canceled.undoing });
@@ -78,10 +66,10 @@ export class JobControl {
   }
 
   async redrive(id: string): Promise<void> {
-    const redriven = await this.#named('redrive', id, (store) => store.redrive(id));
+    const redriven = await this.#named('redrive', id, () => this.store.redrive(id));
     switch (redriven.outcome) {
       case 'redriven':
-        this.#parts.messages.newWork(redriven.lane, redriven.priority, { behind: true });
+        this.messages.newWork(redriven.lane, redriven.priority, { behind: true });
         return;
       case 'not_failed':
         throw new JobNotFailedError(id, redriven.status);
@@ -94,7 +82,6 @@ export class JobControl {
 
   /** Whether the job is, or will be, paused. */
   async pause(id: string): Promise<boolean> {
-    const isPaused = (job: JobView): boolean => job.status === 'paused' || job.pauseRequested;
     const canBe = (job: JobView): boolean => ACTS_ON.pause.includes(job.status);
     const left = await this.#changeOne({ kind: 'pause' }, id, (job) => !isPaused(job) && canBe(job));
     return left === 'changed' || (left !== undefined && isPaused(left));
@@ -102,7 +89,6 @@ export class JobControl {
 
   /** Whether the job was paused, or was to be. */
   async resume(id: string): Promise<boolean> {
-    const isPaused = (job: JobView): boolean => job.status === 'paused' || job.pauseRequested;
     return (await this.#changeOne({ kind: 'resume' }, id, isPaused)) === 'changed';
   }
 
@@ -119,18 +105,17 @@ export class JobControl {
     filter: unknown,
     options: unknown,
   ): Promise<BulkOutcome | BulkPreview> {
-    const query = knownTo(this.#parts.store, call, readActionFilter(call, action.kind, filter));
+    const query = knownTo(this.store, call, readActionFilter(call, action.kind, filter));
     const { preview, signal } = readBulkOptions(call, options);
     return await (preview ? this.#preview(action, query) : this.#changeAll(action, query, signal));
   }
 
   async #preview(action: ControlAction, query: JobQuery): Promise<BulkPreview> {
-    const { store } = this.#parts;
-    const matched = await store.countControllable(action.kind, query);
+    const matched = await this.store.countControllable(action.kind, query);
     const hasWorkflows = action.kind === 'redrive' || (action.kind === 'cancel' && !action.abandon);
     return {
       matched,
-      ...(hasWorkflows && matched > 0 && (await store.countWorkflows?.(action.kind, query))),
+      ...(hasWorkflows && matched > 0 && (await this.store.countWorkflows?.(action.kind, query))),
     };
   }
 
@@ -149,7 +134,7 @@ export class JobControl {
       if (isAborted(signal)) return outcome(true);
       let step: ControlStep;
       try {
-        step = await this.#parts.store.control(action, query, place);
+        step = await this.store.control(action, query, place);
       } catch (error) {
         // Of a first step the error itself says all there is to say.
         throw place ? new BulkInterruptedError(action.kind, matched, changed, { cause: error }) : error;
@@ -177,24 +162,20 @@ export class JobControl {
   ): Promise<JobView | 'changed' | undefined> {
     const query: JobQuery = { ids: [id] };
     for (let tries = 0; tries < TRIES; tries += 1) {
-      const { changed, failure } = await this.#parts.store.control(action, query);
+      const { changed, failure } = await this.store.control(action, query);
       this.#tell(action, changed);
       if (changed.length > 0) return 'changed';
       if (failure) throw failure.cause;
-      const job = await this.#parts.store.get(id);
+      const job = await this.store.get(id);
       if (!job || !isLeft(job)) return job;
     }
     throw await this.#rowHeld(action.kind, id);
   }
 
   /** A row that was held for too long is said by name. */
-  async #named<T>(
-    action: ControlAction['kind'],
-    id: string,
-    work: (store: JobControlParts['store']) => Promise<T>,
-  ): Promise<T> {
+  async #named<T>(action: ControlAction['kind'], id: string, work: () => Promise<T>): Promise<T> {
     try {
-      return await work(this.#parts.store);
+      return await work();
     } catch (error) {
       throw isLockTimeout(error) ? await this.#rowHeld(action, id, error) : error;
     }
@@ -202,7 +183,7 @@ export class JobControl {
 
   async #rowHeld(action: ControlAction['kind'], id: string, cause?: unknown): Promise<JobRowHeldError> {
     // Whoever it was may have let go by now, and a look that fails says no more.
-    const holder = await this.#parts.store.holderOf?.(id).catch(() => undefined);
+    const holder = await this.store.holderOf?.(id).catch(() => undefined);
     return new JobRowHeldError(action, id, holder, cause === undefined ? undefined : { cause });
   }
 
@@ -228,29 +209,33 @@ export class JobControl {
 
   /** Whatever is done to a job with limits may let another one start, in any lane. */
   #wakeLimits(changed: readonly Pick<ControlledJob, 'limited'>[]): void {
-    if (changed.some(({ limited }) => limited)) this.#parts.messages.newWork(LIMITS_LANE, rankOf('normal'));
+    if (changed.some(({ limited }) => limited)) this.messages.newWork(LIMITS_LANE, rankOf('normal'));
   }
 
   /** Once for each lane and priority. */
   #wake(changed: readonly ControlledJob[], hint: WakeupHint): void {
     const streams = new Map(changed.map((job) => [`${job.priority} ${job.lane}`, job] as const));
-    for (const { lane, priority } of streams.values()) this.#parts.messages.newWork(lane, priority, hint);
+    for (const { lane, priority } of streams.values()) this.messages.newWork(lane, priority, hint);
   }
 
   #tellCanceled({ id: jobId, name, lane, claimSeq, undoing }: CanceledJob): void {
-    const { messages, events } = this.#parts;
+    const { messages, events } = this;
     // Its own process hears of it now, other nodes by their coordinator, or by the notice that the store left.
     if (claimSeq !== undefined) messages.signal({ kind: 'cancel', jobId, claimSeq });
     // Whoever ends its undo tells of its end.
     if (undoing) {
-      events?.emit('undoing', { jobId, name, lane, cause: 'canceled' });
+      events.emit('undoing', { jobId, name, lane, cause: 'canceled' });
       return messages.newWork(lane, rankOf('normal'), { behind: true });
     }
-    this.#parts.onCanceled?.(jobId);
-    if (events?.heard('withdrawn')) {
+    this.onCanceled(jobId);
+    if (events.heard('withdrawn')) {
       events.emit('withdrawn', { jobId, name, lane, running: claimSeq !== undefined });
     }
   }
+}
+
+function isPaused(job: JobView): boolean {
+  return job.status === 'paused' || job.pauseRequested;
 }
 
 function isClaimed({ claimSeq }: ControlledJob): boolean {

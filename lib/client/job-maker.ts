@@ -14,7 +14,6 @@ import {
   type Input,
   type InputRefusal,
   isPlainObject,
-  type ReadFields,
   readInput,
   type RulesFor,
 } from '../support/input/reader.js';
@@ -184,14 +183,8 @@ export class JobMaker {
 
   #requireDefinition(definition: unknown): asserts definition is JobDefinition {
     const given = definition as Partial<JobDefinition> | undefined | null;
-    if (
-      typeof given === 'object' &&
-      given !== null &&
-      typeof given.name === 'string' &&
-      typeof given.version === 'number'
-    ) {
+    if (typeof given === 'object' && typeof given?.name === 'string' && typeof given.version === 'number')
       return;
-    }
     throw new InvalidEnqueueOptionError(
       'enqueue',
       'definition',
@@ -277,13 +270,6 @@ function itemsOf(jobName: string, items: unknown): readonly unknown[] {
 
 const ITEM_RULES = { payload: accept.anything, options: accept.when(isPlainObject, 'an object') };
 
-function readItem(input: Input): ReadFields<typeof ITEM_RULES> {
-  return input.fields(ITEM_RULES, {
-    allowed: ITEM_SHAPE,
-    onUnknown: (stray) => stray.refuse(`${ITEM_SHAPE}, with the options of the job in options`),
-  });
-}
-
 /** One item, its options laid over those of the call. */
 function itemOf(
   jobName: string,
@@ -292,7 +278,10 @@ function itemOf(
   shared: object = {},
 ): { payload: unknown; options?: object } {
   const read = (input: Input) => {
-    const { payload, options } = readItem(input);
+    const { payload, options } = input.fields(ITEM_RULES, {
+      allowed: ITEM_SHAPE,
+      onUnknown: (stray) => stray.refuse(`${ITEM_SHAPE}, with the options of the job in options`),
+    });
     return { payload, options: options && overlay(shared, options) };
   };
   return readInput(item, place, enqueueRefusal(jobName), read, `${place}.`);
@@ -399,11 +388,11 @@ export function transactionOf(definition: JobDefinition, options: unknown): unkn
 
 /** Submits the jobs of one call, with the caller's trace where there is tracing. */
 export function submitTraced<Made extends NewJob | readonly NewJob[], Answer>(
-  events: EngineEvents | undefined,
+  events: EngineEvents,
   making: Promise<Made>,
   submit: (making: Promise<Made>) => Promise<Answer>,
 ): Promise<Answer> {
-  return events?.tracer ? events.tracer.enqueue(making, submit) : submit(making);
+  return events.tracer ? events.tracer.enqueue(making, submit) : submit(making);
 }
 
 /** It may be no definition at all: `JobMaker` refuses that a moment later. */

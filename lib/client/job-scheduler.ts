@@ -1,6 +1,7 @@
 import { uuidv7 } from 'uuidv7';
 import { type AnyTransaction } from '../jobs/transaction-types.js';
 import { type ClusterMessages } from '../cluster/cluster-messages.js';
+import { defined } from '../support/collections/defined.js';
 import { isUuid } from '../support/input/values.js';
 import { type Intake } from './intake/intake.js';
 import {
@@ -31,13 +32,24 @@ import {
 import { type EngineEvents } from '../events/engine-events.js';
 import { diagnose, explain } from './reasons/examiner.js';
 import { type Explanation, type Finding } from './reasons/explanation.js';
-import { type ExecutionView, type JobLogLine, type NewJob } from '../store/job-store.js';
+import { type ExecutionView, type JobLogLine, type JobQuery, type NewJob } from '../store/job-store.js';
 import { type JobRecords } from '../store/job-records.js';
 import { type ReasonStore } from '../store/reason-store.js';
 import { NOTES } from '../store/step-store.js';
-import { handleTarget, isOne, readJobId, readLast, readWhen, readBatchId } from './job-arguments.js';
-import { JobControl, type JobControlParts } from './job-control.js';
-import { JobFinder, type JobFinderStore, type JobInfo, jobInfo, type JobPage } from './job-finder.js';
+import {
+  cursorBehind,
+  handleTarget,
+  isOne,
+  knownTo,
+  readBatchId,
+  readFilter,
+  readJobId,
+  readLast,
+  readPage,
+  readWhen,
+} from './job-arguments.js';
+import { type ControlStore, JobControl } from './job-control.js';
+import { type JobInfo, jobInfo, type JobPage } from './job-info.js';
 import { sendSignal } from './signals.js';
 import { type StepParts } from './step-parts.js';
 import { bufferedHandles, handleOf, handlesOf, handleTo } from './job-handle.js';
@@ -56,17 +68,18 @@ import { type Results } from './results/result-waiter.js';
 export interface JobSchedulerParts {
   readonly intake: Pick<Intake, 'submit' | 'submitMany' | 'submitBuffered' | 'inTransaction'>;
   readonly maker: JobMaker;
-  readonly store: Pick<JobRecords, 'get' | 'executions'> & JobFinderStore & JobControlParts['store'];
+  readonly store: Pick<JobRecords, 'executions' | 'find' | 'count'> & ControlStore;
   readonly messages: Pick<ClusterMessages, 'newWork' | 'signal'>;
-  /** Told of what was canceled. */
-  readonly events?: EngineEvents | undefined;
+  readonly events: EngineEvents;
   readonly results: Results;
   readonly reasons: ReasonStore;
-  /** Without it no job has logs. */
-  readonly logs?: { read(id: string): Promise<readonly JobLogLine[]> };
-  /** Without it there are no steps, signals or batches. */
-  readonly steps?: StepParts | null;
+  readonly logs: { read(id: string): Promise<readonly JobLogLine[]> };
+  /** Is `null` when the store has no steps, signals or batches. */
+  readonly steps: StepParts | null;
 }
+
+/** Payloads come with the jobs, so a page that nobody asked for by its size is kept small. */
+const ITERATED_AT_A_TIME = 100;
 
 /**
  * Inject it to enqueue jobs, to find them, to ask what became of them, and to cancel, pause, redrive and reschedule them.
@@ -81,15 +94,12 @@ export interface JobSchedulerParts {
  */
 export class JobScheduler {
   readonly #parts: JobSchedulerParts;
-  readonly #finder: JobFinder;
   readonly #control: JobControl;
-  readonly #reasons: ReasonStore;
 
   constructor(parts: JobSchedulerParts) {
     this.#parts = parts;
-    this.#finder = new JobFinder(parts.store);
-    this.#control = new JobControl({ ...parts, onCanceled: (id) => parts.steps?.waker.childEnded(id) });
-    this.#reasons = parts.reasons;
+    const { store, messages, events, steps } = parts;
+    this.#control = new JobControl(store, messages, events, (id) => steps?.waker.childEnded(id));
   }
 
   /**
@@ -183,11 +193,8 @@ export class JobScheduler {
     payloads: BatchPayloads<NoInfer<In>>,
     options?: EnqueueBatchOptions<AnyTransaction>,
   ): Promise<BatchHandle<Result>> {
-    return (await this.#steps('enqueueBatch').batches.enqueue(
-      definition,
-      payloads,
-      options,
-    )) as BatchHandle<Result>;
+    const { batches } = this.#steps('enqueueBatch');
+    return (await batches.enqueue(definition, payloads, options)) as BatchHandle<Result>;
   }
 
   /** A handle to a batch that was enqueued elsewhere, or by `ctx.all`. Asks nothing. @throws InvalidStepError */
@@ -305,7 +312,7 @@ export class JobScheduler {
    * if (why.reason === 'no_handler') console.log(why.sentence, why.lastNode);
    */
   async explain(id: string): Promise<Explanation> {
-    return await explain(this.#reasons, typeof id === 'string' ? id.trim() : readJobId('explain', id));
+    return await explain(this.#parts.reasons, typeof id === 'string' ? id.trim() : readJobId('explain', id));
   }
 
   /**
@@ -316,7 +323,7 @@ export class JobScheduler {
    * for (const { severity, sentence, mend } of await scheduler.diagnose()) console.log(severity, sentence, mend);
    */
   diagnose(): Promise<readonly Finding[]> {
-    return diagnose(this.#reasons);
+    return diagnose(this.#parts.reasons);
   }
 
   /**
@@ -330,7 +337,7 @@ export class JobScheduler {
    */
   async logs(id: string): Promise<readonly JobLogLine[]> {
     if (typeof id === 'string' && !isUuid(id)) return [];
-    return (await this.#parts.logs?.read(readJobId('logs', id))) ?? [];
+    return await this.#parts.logs.read(readJobId('logs', id));
   }
 
   /**
@@ -344,7 +351,10 @@ export class JobScheduler {
    * const next = cursor && (await scheduler.find({ name: SendInvoice, status: 'failed' }, { limit: 20, cursor }));
    */
   async find(filter?: JobFilter, options?: FindOptions): Promise<JobPage> {
-    return await this.#finder.find(filter, options);
+    const query = this.#query('find', filter);
+    const { jobs, more } = await this.#parts.store.find(query, defined(readPage('find', options)));
+    const last = jobs.at(-1);
+    return { jobs: jobs.map(jobInfo), cursor: more && last ? cursorBehind(last.id) : undefined };
   }
 
   /**
@@ -356,7 +366,7 @@ export class JobScheduler {
    * for await (const job of scheduler.findAll({ tag: 'import-42' })) console.log(job.id, job.status);
    */
   findAll(filter?: JobFilter): AsyncIterableIterator<JobInfo> {
-    return this.#finder.all(filter);
+    return this.#each(this.#query('findAll', filter));
   }
 
   /**
@@ -368,7 +378,7 @@ export class JobScheduler {
    * const waiting = await scheduler.count({ lane: 'mail', status: 'pending' });
    */
   async count(filter?: JobFilter): Promise<number> {
-    return await this.#finder.count(filter);
+    return await this.#parts.store.count(this.#query('count', filter));
   }
 
   /**
@@ -565,6 +575,24 @@ export class JobScheduler {
     }
     const inserted = await submitTraced(events, making, (job) => intake.submit(job, transaction));
     return handleOf(results, await making, inserted);
+  }
+
+  #query(call: string, filter: JobFilter | undefined): JobQuery {
+    return knownTo(this.#parts.store, call, readFilter(call, filter));
+  }
+
+  /** A page is a place in the order of ids, so jobs that end meanwhile stay where they are. */
+  async *#each(query: JobQuery): AsyncGenerator<JobInfo, undefined> {
+    let before: string | undefined;
+    for (;;) {
+      const { jobs, more } = await this.#parts.store.find(
+        query,
+        defined({ limit: ITERATED_AT_A_TIME, before }),
+      );
+      for (const job of jobs) yield jobInfo(job);
+      if (!more) return undefined;
+      before = jobs.at(-1)?.id;
+    }
   }
 
   #steps(call: string): StepParts {

@@ -42,6 +42,8 @@ export interface RatchetLimitsParts {
   readonly handlers?: Pick<HandlerRegistry, 'all'>;
 }
 
+const readKeyOption = (input: Input) => input.orEmpty().fields({ key: readLimitKey });
+
 const USUAL_KEYS = 20;
 const MOST_KEYS = 1_000;
 
@@ -100,9 +102,7 @@ export class RatchetLimits {
    * @param options - `key`: ends only the hold of that key. A pause or a hold of the whole limit stays.
    */
   async resume(limit: LimitName, options?: { key?: string | number | undefined }): Promise<boolean> {
-    const { key } = read('resume', 'options', options, (input) =>
-      input.orEmpty().fields({ key: readLimitKey }),
-    );
+    const { key } = read('resume', 'options', options, readKeyOption);
     return await this.#change('resume', limit, { kind: 'resume', key });
   }
 
@@ -117,9 +117,7 @@ export class RatchetLimits {
     options?: { key?: string | number | undefined },
   ): Promise<void> {
     const forMs = read('hold', 'duration', duration, LIMIT_RULES.hold);
-    const { key = '' } = read('hold', 'options', options, (input) =>
-      input.orEmpty().fields({ key: readLimitKey }),
-    );
+    const { key = '' } = read('hold', 'options', options, readKeyOption);
     const name = await this.#known('hold', limit);
     if (key && !holdsByKey(await this.get(name))) {
       const why = `none: holds go by the key of the rate or the concurrency, and the limit ${showValue(name)} has no such keys; hold all of it`;

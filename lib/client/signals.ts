@@ -1,19 +1,9 @@
 /** `JobScheduler.signal`: checks a signal, and sends it by itself or in the caller's transaction. */
 import { uuidv7 } from 'uuidv7';
 import { accept, isPlainObject, type RulesFor } from '../support/input/reader.js';
-import { type Intake } from './intake/intake.js';
 import { makeDefinition } from '../jobs/define-job.js';
 import { readStepInput, SIGNAL_RULES, type SignalDefinition, type SignalOptions } from '../jobs/steps.js';
-import { type StepStore } from '../store/step-store.js';
-import { type JobMaker } from './job-maker.js';
-import { type Waker } from './waker.js';
-
-export interface SignalsParts {
-  readonly store: Pick<StepStore, 'signal'>;
-  readonly intake: Pick<Intake, 'within'>;
-  readonly maker: Pick<JobMaker, 'payload'>;
-  readonly waker: Pick<Waker, 'signaled'>;
-}
+import { type StepParts } from './step-parts.js';
 
 const RULES = {
   key: SIGNAL_RULES.key,
@@ -24,7 +14,7 @@ const RULES = {
 const BARE = makeDefinition('signal');
 
 export function sendSignal(
-  { store, intake, maker, waker }: SignalsParts,
+  { store, intake, maker, waker }: StepParts,
   signal: unknown,
   payload: unknown,
   options: unknown,

@@ -11,6 +11,7 @@ import { type CheckedBatches, type StepStore } from '../store/step-store.js';
 import { realTime, Waiters, within } from '../support/timing/clock.js';
 import { Loop } from '../support/timing/loop.js';
 import { PeriodicTask } from '../support/timing/periodic-task.js';
+import { type JobControl } from './job-control.js';
 
 /** Between two sweeps: while jobs wait, and while nobody uses signals or batches. */
 const SWEEP_MS = 1_000;
@@ -19,18 +20,10 @@ const UNUSED_MS = 30_000;
 const WHILE_HELD_MS = [1, 2, 5, 10, 20, 50, 100, 200];
 const CLOSE_MS = 1_000;
 
-export interface WakerParts {
-  readonly store: Pick<StepStore, 'wake' | 'checkBatches' | 'isInUse'>;
-  readonly messages: Pick<ClusterMessages, 'newWork'>;
-  /** Cancels the live jobs of a batch. */
-  readonly cancel: (filter: { readonly batchId: string }) => Promise<unknown>;
-}
-
 export class Waker extends Loop {
   static readonly #logger = loggerOf('RatchetSteps');
   /** Started by a worker. */
   readonly sweep: PeriodicTask;
-  readonly #parts: WakerParts;
   readonly #batches = new Set<string>();
   readonly #stopping = new Map<string, Promise<void>>();
   readonly #idle = new Waiters();
@@ -41,9 +34,12 @@ export class Waker extends Loop {
   #lookedMs = -Infinity;
   #sweptUpTo: string | undefined;
 
-  constructor(parts: WakerParts) {
+  constructor(
+    private readonly store: StepStore,
+    private readonly messages: ClusterMessages,
+    private readonly control: JobControl,
+  ) {
     super(realTime, (error) => this.#failed(error));
-    this.#parts = parts;
     this.sweep = new PeriodicTask({
       clock: realTime,
       everyMs: SWEEP_MS,
@@ -91,25 +87,23 @@ export class Waker extends Loop {
   }
 
   protected override round(): Promise<unknown> | number {
-    const { store } = this.#parts;
     const waitMs = this.#wakeAtMs - realTime.monotonicMs();
     if (waitMs <= 0) return this.#wake();
     if (this.#batches.size > 0) {
       const ids = [...this.#batches];
       this.#batches.clear();
-      return store.checkBatches({ ids }).then((checked) => this.#checked(checked));
+      return this.store.checkBatches({ ids }).then((checked) => this.#checked(checked));
     }
     this.#idle.tell();
     return waitMs;
   }
 
   async #wake(): Promise<void> {
-    const { store, messages } = this.#parts;
     this.#wakeAtMs = Infinity;
-    const { streams, again } = await store.wake();
+    const { streams, again } = await this.store.wake();
     this.#said.forget();
     for (const { lane, priority, behind } of streams)
-      messages.newWork(lane, priority, behind ? { behind } : {});
+      this.messages.newWork(lane, priority, behind ? { behind } : {});
     const inMs = again === 'now' ? 0 : again && WHILE_HELD_MS[this.#held++];
     if (inMs !== undefined) this.#wakeAtMs = Math.min(this.#wakeAtMs, realTime.monotonicMs() + inMs);
   }
@@ -119,8 +113,8 @@ export class Waker extends Loop {
     for (const batchId of stopping) {
       if (this.#stopping.has(batchId)) continue;
       // Beside the loop: a million jobs take their time. Its next check comes with their ends.
-      const canceled = this.#parts
-        .cancel({ batchId })
+      const canceled = this.control
+        .bulk('cancel', { kind: 'cancel' }, { batchId }, undefined)
         .then(undefined, (error: unknown) => this.#failed(error));
       this.#stopping.set(
         batchId,
@@ -130,14 +124,13 @@ export class Waker extends Loop {
   }
 
   async #sweep(): Promise<void> {
-    const { store } = this.#parts;
     const nowMs = realTime.monotonicMs();
     if (nowMs - this.#lookedMs >= UNUSED_MS) {
       this.#lookedMs = nowMs;
-      this.#isInUse = await store.isInUse();
+      this.#isInUse = await this.store.isInUse();
     }
     if (!this.#isInUse) return;
-    const checked = await store.checkBatches({ after: this.#sweptUpTo });
+    const checked = await this.store.checkBatches({ after: this.#sweptUpTo });
     this.#sweptUpTo = checked.next;
     this.#checked(checked);
     this.signaled();

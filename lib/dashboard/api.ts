@@ -7,7 +7,7 @@ import { DashboardWithoutEngineError } from '../errors/subpath-errors.js';
 import { unknownKey } from '../errors/wording.js';
 import { type Duration } from '../support/input/values.js';
 import { RatchetMonitor } from '../events/ratchet-monitor.js';
-import { type ActionOutcome, readAction } from '../admin/operator/action.js';
+import { readAction } from '../admin/operator/action.js';
 import { readFilterText } from '../admin/operator/filter-text.js';
 import { Operator } from '../admin/operator/operator.js';
 import { RatchetBuckets } from '../client/ratchet-buckets.js';
@@ -25,25 +25,21 @@ export type Answers = {
   readonly [Route in keyof Reads]: Awaited<ReturnType<Reads[Route]>>;
 } & { readonly session: { readonly actor: string; readonly mayAct: boolean } };
 
-export interface Api {
-  readonly reads: ReadonlyMap<string, (query: URLSearchParams) => Promise<unknown>>;
-  preview(body: unknown): Promise<ActionOutcome>;
-  act(body: unknown, actor: string): Promise<ActionOutcome>;
-}
-
 type Reads = ReturnType<typeof readsOf>;
 
 const MAX_LIMIT = 200;
 
+export type Api = ReturnType<typeof apiOf>;
+
 /** @throws DashboardWithoutEngineError */
-export function apiOf(providers: Providers): Api {
+export function apiOf(providers: Providers) {
   const services = servicesOf(providers);
   const { operator, shared } = services;
   return {
-    reads: new Map(Object.entries(readsOf(services))),
+    reads: new Map<string, (query: URLSearchParams) => Promise<unknown>>(Object.entries(readsOf(services))),
     // The next millisecond, since the end of a window is not in it.
-    preview: (body) => operator.preview(readAction(body, new Date(Date.now() + 1))),
-    act: (body, actor) =>
+    preview: (body: unknown) => operator.preview(readAction(body, new Date(Date.now() + 1))),
+    act: (body: unknown, actor: string) =>
       operator.act(readAction(body), { actor, via: 'dashboard' }).finally(() => shared.clear()),
   };
 }

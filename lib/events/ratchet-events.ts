@@ -24,7 +24,6 @@ export type RatchetEventListener<N extends RatchetEventName> = (event: RatchetEv
 /** Every listener stands for itself, so that the same function may be registered twice. */
 interface Registration {
   readonly listener: (event: never) => unknown;
-  active: boolean;
 }
 
 interface Audience {
@@ -97,7 +96,7 @@ export class RatchetEvents {
       throw new UnknownEventError(name, near, [...EVENT_NAMES]);
     }
     if (typeof listener !== 'function') throw new InvalidListenerError(name, listener);
-    const registration: Registration = { listener, active: true };
+    const registration: Registration = { listener };
     const audience = this.#audiences.get(name) ?? this.#gather(name);
     audience.registrations.add(registration);
     return () => this.#off(name, audience, registration);
@@ -112,7 +111,6 @@ export class RatchetEvents {
   }
 
   #off(name: RatchetEventName, audience: Audience, registration: Registration): void {
-    registration.active = false;
     audience.registrations.delete(registration);
     if (audience.registrations.size > 0 || this.#audiences.get(name) !== audience) return;
     this.#audiences.delete(name);
@@ -126,19 +124,14 @@ export class RatchetEvents {
   ): void {
     // All hear the same object.
     Object.freeze(payload);
-    for (const registration of [...registrations]) {
-      if (registration.active) this.#call(name, registration.listener as RatchetEventListener<N>, payload);
-    }
-  }
-
-  #call<N extends RatchetEventName>(
-    name: N,
-    listener: RatchetEventListener<N>,
-    payload: RatchetEventMap[N],
-  ): void {
     const fail = neverThrowing((error: unknown) => this.#onListenerError(name, error));
-    // In nobody's context: an enqueue of a request and the end of another job are told alike.
-    inOwnContext(() => callGuarded(() => listener(payload), fail));
+    for (const registration of [...registrations]) {
+      // An earlier listener may have unregistered this one.
+      if (!registrations.has(registration)) continue;
+      const listener = registration.listener as RatchetEventListener<N>;
+      // In nobody's context: an enqueue of a request and the end of another job are told alike.
+      inOwnContext(() => callGuarded(() => listener(payload), fail));
+    }
   }
 
   #stream(subscriber: Subscriber<RatchetEvent>): void {

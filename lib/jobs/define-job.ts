@@ -160,12 +160,6 @@ export function differingKey(one: JobDefinition, other: JobDefinition): keyof Jo
   const hasTwin = (limit: LimitDefinition): boolean =>
     others.some((twin) => twin.name === limit.name && areSameLimit(twin, limit));
   if (limits.length !== others.length || !limits.every(hasTwin)) return 'limits';
-  const same =
-    one.backoff === other.backoff ||
-    (one.backoff !== undefined &&
-      other.backoff !== undefined &&
-      (['type', 'delayMs', 'factor', 'maxDelayMs', 'jitter'] as const).every(
-        (part) => one.backoff?.[part] === other.backoff?.[part],
-      ));
-  return same ? undefined : 'backoff';
+  const parts = ['type', 'delayMs', 'factor', 'maxDelayMs', 'jitter'] as const;
+  return parts.every((part) => one.backoff?.[part] === other.backoff?.[part]) ? undefined : 'backoff';
 }

@@ -29,7 +29,7 @@ export async function encodePayload(
   root = 'payload',
 ): Promise<string> {
   const { name, schema } = definition;
-  if (schema) await validatePayload(name, schema, value, root);
+  if (schema) outputOf(name, await ask(name, schema, value, root), root);
   const { text, changed } = write(definition, value, maxBytes, root);
   // What is checked at the run is the JSON form: a schema that only takes the original would fail every execution.
   if (schema && changed) await validateStored(name, schema, JSON.parse(text), root, STORED_HINT);
@@ -59,8 +59,14 @@ function write(
   // A job without a payload: JSON has no undefined.
   if (value === undefined) return { text: 'null', changed: false };
   const writer = new JsonWriter(schema ? 'schema' : 'strict', root, maxBytes);
-  const text = refusing(name, maxBytes, root, () => writer.write(value));
-  return { text, changed: writer.changed };
+  try {
+    const text = writer.write(value);
+    return { text, changed: writer.changed };
+  } catch (error) {
+    if (error instanceof JsonTooLarge) throw new PayloadTooLargeError(name, maxBytes, root);
+    if (!(error instanceof JsonFault)) throw error;
+    throw new PayloadNotJsonError(name, error.path, error.problem, { cause: error.cause });
+  }
 }
 
 const STORED_HINT =
@@ -100,37 +106,13 @@ async function upcast(definition: JobDefinition, stored: unknown, fromVersion: n
   }
 }
 
-function refusing(jobName: string, maxBytes: number, root: string, write: () => string): string {
-  try {
-    return write();
-  } catch (error) {
-    if (error instanceof JsonTooLarge) throw new PayloadTooLargeError(jobName, maxBytes, root);
-    if (!(error instanceof JsonFault)) throw error;
-    throw new PayloadNotJsonError(jobName, error.path, error.problem, { cause: error.cause });
-  }
-}
-
-/**
- * The schema's output for a value.
- *
- * @throws PayloadInvalidError with the path and the message of each issue; also when the schema itself throws.
- */
-async function validatePayload(
-  jobName: string,
-  schema: StandardSchemaV1,
-  value: unknown,
-  root: string,
-): Promise<unknown> {
-  return outputOf(jobName, await ask(jobName, schema, value, root), root);
-}
-
 /** The output for what was stored. JSON has no `undefined`: a payload that was left out is stored as `null`. */
 async function validateStored(
   jobName: string,
   schema: StandardSchemaV1,
   stored: unknown,
-  root = 'payload',
-  hint?: string,
+  root: string,
+  hint: string,
 ): Promise<unknown> {
   const result = await ask(jobName, schema, stored, root);
   if (stored === null && result.issues !== undefined) {
@@ -140,6 +122,7 @@ async function validateStored(
   return outputOf(jobName, result, root, hint);
 }
 
+/** @throws PayloadInvalidError with the path and the message of each issue. */
 function outputOf(
   jobName: string,
   result: StandardSchemaV1.Result<unknown>,

@@ -285,7 +285,7 @@ export function stepParts(
   { store: { jobs, waitGraph }, ...rest }: Services<typeof STEP_SERVICES>,
   steps: StepStore | undefined,
 ): StepParts | null {
-  return steps && waitGraph ? new StepParts({ ...rest, store: jobs, steps, waitGraph }) : null;
+  return steps && waitGraph ? new StepParts({ ...rest, store: steps, jobs, waitGraph }, rest.messages) : null;
 }
 
 export function recurringScheduler(
@@ -317,7 +317,6 @@ function reasonStore(
     reasons ??
     new PortReasonStore({
       store: jobs,
-      now: () => jobs.now(),
       nodes: listedNodes(nodes, engine.heartbeat.graceMs),
       buckets: unlessMissing(buckets),
       waitGraph,

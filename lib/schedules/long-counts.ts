@@ -27,10 +27,10 @@ interface LongCount {
   readonly key: string;
   readonly nextAt: Date;
   /** Undefined: it waits for a place, or has ended. */
-  run: Run | undefined;
+  run?: Run | undefined;
   /** Kept until the schedule has fired, since a firing may fail. */
-  counted: DueTimes | undefined;
-  failure: { readonly error: unknown } | undefined;
+  counted?: DueTimes | undefined;
+  failure?: { readonly error: unknown } | undefined;
 }
 
 interface Run {
@@ -100,13 +100,7 @@ export class LongCounts {
       if (known) known.counted = run.outcome.times;
       return run.outcome.times;
     }
-    const long: LongCount = known ?? {
-      key: keyOf(schedule),
-      nextAt,
-      run: undefined,
-      counted: undefined,
-      failure: undefined,
-    };
+    const long: LongCount = known ?? { key: keyOf(schedule), nextAt };
     this.#long.set(id, long);
     if (this.#isFull) run.controller.abort();
     else void this.#goOn(id, long, run);

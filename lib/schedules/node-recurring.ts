@@ -27,8 +27,7 @@ const SAME_START_MS = 1_000;
  * runs what each node runs for itself.
  */
 export class NodeRecurring {
-  readonly #parts: NodeRecurringParts;
-  readonly #rules = new RuleCache();
+  readonly #parts: NodeRecurringParts & { readonly rules: RuleCache };
   #runner: RecurringRunner | undefined;
   #ofNode: NodeScopeRunner | undefined;
   #unregister: () => void = () => {};
@@ -37,7 +36,7 @@ export class NodeRecurring {
   #stopped = false;
 
   constructor(parts: NodeRecurringParts) {
-    this.#parts = parts;
+    this.#parts = { ...parts, rules: new RuleCache() };
   }
 
   /** Bodies of scope `node` that have not ended. */
@@ -47,16 +46,14 @@ export class NodeRecurring {
 
   /** Before the node serves. @throws as {@link ScheduleRegistration.register} */
   async register(until: ScheduleRegistrationParts['until'], node: NodeRef): Promise<void> {
-    const { annotated } = this.#parts;
-    await new ScheduleRegistration({ ...this.#parts, rules: this.#rules, until }).register(annotated);
+    await new ScheduleRegistration({ ...this.#parts, until }).register(this.#parts.annotated);
     // To a newcomer what was due before it came is missed; those who were there know better, and go first.
     if (await this.#olderNodesRun(node).catch(() => false)) this.#yieldMs = NEWCOMER_YIELDS_MS;
   }
 
   /** When the node has registered again. @throws as {@link ScheduleRegistration.restore} */
   async restore(until: ScheduleRegistrationParts['until']): Promise<void> {
-    const { annotated } = this.#parts;
-    await new ScheduleRegistration({ ...this.#parts, rules: this.#rules, until }).restore(annotated);
+    await new ScheduleRegistration({ ...this.#parts, until }).restore(this.#parts.annotated);
     this.dueIn(0);
   }
 
@@ -67,7 +64,7 @@ export class NodeRecurring {
       this.#runner.rename(node);
       return;
     }
-    const parts = { ...this.#parts, rules: this.#rules };
+    const parts = this.#parts;
     this.#runner = new RecurringRunner(node, parts);
     this.#runner.hold(this.#held);
     this.#runner.start(this.#yieldMs);

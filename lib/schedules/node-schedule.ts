@@ -36,16 +36,14 @@ interface Turn {
 
 /** The runs of one schedule of scope `node`: its overlap rule, in memory, and what becomes of each run. Nothing here throws. */
 export class NodeSchedule {
-  readonly annotated: AnnotatedSchedule;
-  readonly #parts: NodeScheduleParts;
   readonly #runs = new Set<NodeRun>();
   readonly #waiting: Turn[] = [];
   #previous: Date | undefined;
 
-  constructor(annotated: AnnotatedSchedule, parts: NodeScheduleParts) {
-    this.annotated = annotated;
-    this.#parts = parts;
-  }
+  constructor(
+    readonly annotated: AnnotatedSchedule,
+    private readonly parts: NodeScheduleParts,
+  ) {}
 
   /** Bodies that have not ended. */
   get running(): number {
@@ -54,10 +52,13 @@ export class NodeSchedule {
 
   /** It is time for an occurrence. */
   fire(turn: Turn): void {
-    const { overlap } = this.annotated.spec;
+    const { id, overlap } = this.annotated.spec;
     if (this.#runs.size === 0 || overlap === 'allow') this.#begin(turn);
     else if (overlap === 'queue' && this.#waiting.length < MOST_WAITING) this.#waiting.push(turn);
-    else this.#skip(turn.at);
+    else {
+      const reason = overlap === 'queue' ? 'queue_full' : 'overlap';
+      this.parts.events.emit('schedule_skipped', { scheduleId: id, scheduledFor: turn.at, reason });
+    }
   }
 
   /** What waits does not run any more. */
@@ -69,14 +70,8 @@ export class NodeSchedule {
     for (const run of [...this.#runs]) run.abort('shutdown');
   }
 
-  #skip(at: Date): void {
-    const { id, overlap } = this.annotated.spec;
-    const reason = overlap === 'queue' ? 'queue_full' : 'overlap';
-    this.#parts.events.emit('schedule_skipped', { scheduleId: id, scheduledFor: at, reason });
-  }
-
   #begin({ at, missed }: Turn): void {
-    const { events, run } = this.#parts;
+    const { events, run } = this.parts;
     const { id } = this.annotated.spec;
     const job = nodeJob(this.annotated, {
       scheduleId: id,
@@ -99,11 +94,11 @@ export class NodeSchedule {
     this.#runs.delete(run);
     const next = this.#waiting.shift();
     if (next) this.fire(next);
-    else this.#parts.onEnded();
+    else this.parts.onEnded();
   }
 
   #tell(at: Date, outcome: string, error: string | undefined): void {
-    const { events, logger } = this.#parts;
+    const { events, logger } = this.parts;
     const { id, owner = id } = this.annotated.spec;
     // A retry policy of the app's may ask for a retry: there is none.
     const isFailure = error !== undefined;

@@ -32,9 +32,9 @@ export interface NodeScopeParts extends Pick<
 /** A schedule, and when it is due. */
 interface Entry {
   readonly schedule: NodeSchedule;
-  anchor: Date | undefined;
+  anchor?: Date | undefined;
   paused: boolean;
-  next: Date | undefined;
+  next?: Date | undefined;
 }
 
 /**
@@ -59,10 +59,10 @@ export class NodeScopeRunner {
 
   constructor(annotated: readonly AnnotatedSchedule[], parts: NodeScopeParts) {
     this.#parts = parts;
-    this.#entries = annotated.flatMap((each) =>
-      each.spec.scope === 'node' && each.spec.enabled ? [this.#entry(each)] : [],
-    );
-    this.#timer = new ScheduleTimer(parts.clock, () => this.#ring());
+    this.#entries = annotated
+      .filter(({ spec }) => spec.scope === 'node' && spec.enabled)
+      .map((each) => this.#entry(each));
+    this.#timer = new ScheduleTimer(parts.clock, () => void this.#turn());
   }
 
   /** Bodies that have not ended. */
@@ -100,14 +100,10 @@ export class NodeScopeRunner {
   }
 
   #entry(annotated: AnnotatedSchedule): Entry {
-    const { events, logger, run } = this.#parts;
-    const onEnded = (): void => this.#ended();
-    return {
-      schedule: new NodeSchedule(annotated, { events, logger, run, onEnded }),
-      anchor: undefined,
-      paused: false,
-      next: undefined,
+    const onEnded = (): void => {
+      if (this.running === 0) this.#idle.tell();
     };
+    return { schedule: new NodeSchedule(annotated, { ...this.#parts, onEnded }), paused: false };
   }
 
   /** The database's time, carried on by the monotonic clock: the wall clock of this machine plays no part. */
@@ -116,24 +112,15 @@ export class NodeScopeRunner {
     return new Date(Math.floor(this.#parts.clock.monotonicMs() + this.#offsetMs));
   }
 
-  #ended(): void {
-    if (this.running === 0) this.#idle.tell();
-  }
-
   #wake(ms: number): void {
     if (!this.#stopped) this.#timer.lower(ms);
   }
 
-  #ring(): void {
-    if (this.#stopped) return;
-    // What rings during a turn is seen by it, or by the timer that it sets.
-    if (this.#turning) return;
-    this.#turning = true;
-    void this.#turn();
-  }
-
   /** Never rejects, and never ends without a timer: nobody else would wake it. */
   async #turn(): Promise<void> {
+    // What rings during a turn is seen by it, or by the timer that it sets.
+    if (this.#stopped || this.#turning) return;
+    this.#turning = true;
     try {
       await this.#take();
     } catch (error) {

@@ -203,7 +203,6 @@ type PromoterParts = Pick<RecurringParts, 'store' | 'clock' | 'events' | 'faults
  * worth one more. After one in vain it rests for a moment, since most jobs of schedules have nobody who waits for their end.
  */
 export class OccurrencePromoter {
-  readonly #parts: PromoterParts;
   readonly #timer: ScheduleTimer;
   #running: Promise<void> | undefined;
   #again = false;
@@ -211,8 +210,7 @@ export class OccurrencePromoter {
   #restUntilMs = 0;
   #idle = true;
 
-  constructor(parts: PromoterParts) {
-    this.#parts = parts;
+  constructor(private readonly parts: PromoterParts) {
     this.#timer = new ScheduleTimer(parts.clock, () => this.wake());
   }
 
@@ -231,7 +229,7 @@ export class OccurrencePromoter {
   wake(): void {
     // While the database is away, or it rests, the timer alone looks.
     if (this.#idle || this.#timer.leftMs !== undefined) return;
-    const restMs = this.#restUntilMs - this.#parts.clock.monotonicMs();
+    const restMs = this.#restUntilMs - this.parts.clock.monotonicMs();
     if (restMs > 0) {
       this.#timer.lower(restMs);
       return;
@@ -255,14 +253,14 @@ export class OccurrencePromoter {
   }
 
   #rest(): void {
-    const restMs = this.#restUntilMs - this.#parts.clock.monotonicMs();
+    const restMs = this.#restUntilMs - this.parts.clock.monotonicMs();
     if (!this.#again || restMs <= 0) return;
     this.#again = false;
     this.#timer.lower(restMs);
   }
 
   async #once(): Promise<void> {
-    const { store, clock, events, faults, report } = this.#parts;
+    const { store, clock, events, faults, report } = this.parts;
     try {
       const jobs = await store.promote(MOST_PROMOTED, (held) => report.held(held));
       this.#restUntilMs = jobs.length === 0 ? clock.monotonicMs() + REST_MS : 0;

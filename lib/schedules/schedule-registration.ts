@@ -30,13 +30,10 @@ export interface ScheduleRegistrationParts {
  * It never touches schedules that were created in code.
  */
 export class ScheduleRegistration {
-  readonly #parts: ScheduleRegistrationParts;
   readonly #created = new Set<string>();
   readonly #changed = new Set<string>();
 
-  constructor(parts: ScheduleRegistrationParts) {
-    this.#parts = parts;
-  }
+  constructor(private readonly parts: ScheduleRegistrationParts) {}
 
   /** @throws ScheduleIdTakenError, ScheduleRegistrationError, and what `until` throws. */
   async register(annotated: readonly AnnotatedSchedule[]): Promise<void> {
@@ -62,7 +59,7 @@ export class ScheduleRegistration {
    */
   async restore(annotated: readonly AnnotatedSchedule[]): Promise<void> {
     if (annotated.length === 0) return;
-    const { store, until } = this.#parts;
+    const { store, until } = this.parts;
     const ids = annotated.map(({ spec }) => spec.id);
     const { schedules } = await until('registration of schedules', () => store.byIds(ids));
     const kept = new Set(schedules.flatMap(({ id, removedAt }) => (removedAt === undefined ? [id] : [])));
@@ -71,15 +68,15 @@ export class ScheduleRegistration {
 
   /** Returns those that somebody else wrote meanwhile. */
   async #write(annotated: readonly AnnotatedSchedule[]): Promise<readonly AnnotatedSchedule[]> {
-    const { store, rules, until } = this.#parts;
+    const { store, rules, until } = this.parts;
     const ids = annotated.map(({ spec }) => spec.id);
     const { now, schedules } = await until('registration of schedules', () => store.byIds(ids));
     const rows = new Map(schedules.map((row) => [row.id, row]));
-    for (const { spec } of annotated) refuseTaken(rows.get(spec.id), spec.owner ?? spec.id);
-    const writes = annotated.flatMap(({ spec }): ScheduleWrite[] => {
-      const write = annotatedWrite(spec, rows.get(spec.id), now, rules);
-      return write ? [write] : [];
-    });
+    for (const { spec } of annotated) {
+      const row = rows.get(spec.id);
+      if (row?.origin === 'api') throw new ScheduleIdTakenError(row.id, spec.owner ?? spec.id, row.name);
+    }
+    const writes = annotated.flatMap(({ spec }) => annotatedWrite(spec, rows.get(spec.id), now, rules) ?? []);
     if (writes.length === 0) return [];
     const outcomes = await until('registration of schedules', () => store.write(writes));
     const written = writes.filter((_, index) => outcomes[index] === 'written');
@@ -90,7 +87,7 @@ export class ScheduleRegistration {
   }
 
   #tell(count: number): void {
-    const { logger, events } = this.#parts;
+    const { logger, events } = this.parts;
     const created = [...this.#created];
     const changed = [...this.#changed];
     const unchanged = count - created.length - changed.length;
@@ -102,8 +99,8 @@ export class ScheduleRegistration {
   }
 
   async #tellRenamed(annotated: readonly AnnotatedSchedule[]): Promise<void> {
-    const { store, logger, until } = this.#parts;
-    const created = annotated.filter(({ spec }) => this.#created.has(spec.id) && spec.id === spec.owner);
+    const { store, logger, until } = this.parts;
+    const created = annotated.filter(({ spec }) => this.#created.has(spec.id) && hasDefaultId(spec));
     if (created.length === 0) return;
     const own = new Set(annotated.map(({ spec }) => spec.id));
     const others: ScheduleRow[] = [];
@@ -115,20 +112,24 @@ export class ScheduleRegistration {
       after = page.at(-1)?.id;
       if (page.length < PAGE) break;
     }
-    for (const line of renamedLines(created, others)) logger.warn(line);
+    for (const schedule of created) {
+      const old = others.find((row) => looksRenamed(row, schedule));
+      if (!old) continue;
+      logger.warn(
+        `the recurring schedule ${showValue(schedule.spec.id)} is new, and ${showValue(old.id)}, which this node does not have, is of a method of the ` +
+          'same name at the same times: if a class was renamed (or minified), both run until no node has the old one; give ' +
+          `its @Recurring an id (id: ${showValue(old.id)} goes on with the old one)`,
+      );
+    }
   }
-}
-
-function refuseTaken(row: ScheduleRow | undefined, owner: string): void {
-  if (row?.origin === 'api') throw new ScheduleIdTakenError(row.id, owner, row.name);
 }
 
 function listed(what: string, ids: readonly string[]): string {
   return ids.length === 0 ? '' : `${ids.length} ${what}: ${shownIds(ids)}`;
 }
 
-function shownIds(ids: readonly string[]): string {
-  const shown = ids.slice(0, MOST_IDS).map((id) => showValue(id));
+export function shownIds(ids: readonly string[], maxLength?: number): string {
+  const shown = ids.slice(0, MOST_IDS).map((id) => showValue(id, maxLength));
   return `${shown.join(', ')}${ids.length > MOST_IDS ? ', …' : ''}`;
 }
 
@@ -147,15 +148,10 @@ export function annotatedWrite(
 ): ScheduleWrite | undefined {
   if (!row) return { spec, revision: undefined, anchor: now, nextAt: firstAt(spec, now, rules) };
   const isWhole = row.fault === undefined && row.removedAt === undefined;
-  if (isWhole && saysTheSame(spec, row)) return undefined;
+  if (isWhole && isDeepStrictEqual(comparable(spec), comparable(row))) return undefined;
   const { revision, anchor } = row;
-  const times = (each: ScheduleSpec): readonly unknown[] => [
-    each.expression,
-    each.timeZone,
-    each.enabled,
-    each.scope,
-  ];
-  if (isWhole && isDeepStrictEqual(times(spec), times(row)))
+  const timing = ['expression', 'timeZone', 'enabled', 'scope'] as const;
+  if (isWhole && timing.every((key) => spec[key] === row[key]))
     return { spec, revision, anchor, nextAt: 'keep' };
   return { spec, revision, anchor: now, nextAt: row.paused ? undefined : firstAt(spec, now, rules) };
 }
@@ -165,66 +161,37 @@ function firstAt(spec: ScheduleSpec, now: Date, rules: RuleCache): Date | undefi
   return rules.of(spec).next(now, now);
 }
 
-function saysTheSame(spec: ScheduleSpec, row: ScheduleRow): boolean {
-  return isDeepStrictEqual(comparable(spec), comparable(row));
-}
-
 /** The payload is compared as what it means: the database may write it in another way. */
-function comparable({
-  id,
-  name,
-  expression,
-  timeZone,
-  origin,
-  owner,
-  template,
-  misfire,
-  overlap,
-  jitterMs,
-  scope,
-  enabled,
-  businessKey,
-}: ScheduleSpec): unknown {
-  const { name: jobName, version, lane, priority, payload, maxRetries, backoff, timeoutMs, tags } = template;
+function comparable(spec: ScheduleSpec): unknown {
+  const { id, name, expression, timeZone, origin, owner, misfire, overlap, jitterMs, scope, enabled } = spec;
+  const {
+    name: jobName,
+    version,
+    lane,
+    priority,
+    payload,
+    maxRetries,
+    backoff,
+    timeoutMs,
+    tags,
+  } = spec.template;
   return {
     schedule: [id, name, expression, timeZone, origin, owner, misfire, overlap, jitterMs, scope, enabled],
-    businessKey,
+    businessKey: spec.businessKey,
     template: [jobName, version, lane, priority, JSON.parse(payload), maxRetries, backoff, timeoutMs, tags],
   };
 }
 
-/** Of `ReportJobs.daily`: `daily`. */
-const methodOf = (owner: string): string => owner.slice(owner.lastIndexOf('.') + 1);
-
 /** An id that nobody gave is the class and the method. */
-const isDefault = ({ id, owner }: { readonly id: string; readonly owner: string | undefined }): boolean =>
-  id === owner;
+const hasDefaultId = ({ id, owner }: ScheduleSpec): boolean => id === owner;
 
 /**
  * A class that was renamed, or minified, changes the ids of its schedules where none are given: the old one looks removed and the
- * new one begins afresh. A line for each pair that looks like that.
+ * new one begins afresh.
  */
-function renamedLines(
-  created: readonly AnnotatedSchedule[],
-  others: readonly Pick<ScheduleRow, 'id' | 'owner' | 'expression' | 'timeZone'>[],
-): string[] {
-  return created
-    .filter(({ spec }) => isDefault(spec))
-    .flatMap(({ spec, method }) => {
-      const old = others.find(
-        (row) =>
-          isDefault(row) &&
-          row.expression === spec.expression &&
-          row.timeZone === spec.timeZone &&
-          methodOf(row.owner ?? '') === method,
-      );
-      if (!old) return [];
-      return [
-        `the recurring schedule ${showValue(spec.id)} is new, and ${showValue(old.id)}, which this node does not have, is of a method of the ` +
-          'same name at the same times: if a class was renamed (or minified), both run until no node has the old one; give ' +
-          `its @Recurring an id (id: ${showValue(old.id)} goes on with the old one)`,
-      ];
-    });
+function looksRenamed(old: ScheduleRow, { spec, method }: AnnotatedSchedule): boolean {
+  const hasSameTimes = old.expression === spec.expression && old.timeZone === spec.timeZone;
+  return hasDefaultId(old) && hasSameTimes && old.id.split('.').at(-1) === method;
 }
 
 export interface ScheduleSweepParts {

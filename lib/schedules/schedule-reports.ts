@@ -3,14 +3,12 @@
  * schedule.
  */
 
-import { type ClusterMessages } from '../cluster/cluster-messages.js';
 import { cleanText, counted, showValue } from '../errors/wording.js';
 import { type PriorityRank } from '../jobs/priority.js';
 import { type JobTemplate } from '../jobs/recurrence.js';
 import { type LineLogger } from '../support/logging/line-logger.js';
 import { redactSecrets } from '../support/logging/redact-secrets.js';
 import { Throttle } from '../support/logging/throttle.js';
-import { type EngineEvents } from '../events/engine-events.js';
 import {
   type BrokenSchedule,
   type FiredJob,
@@ -26,20 +24,14 @@ import { type RecurringParts } from './recurring-parts.js';
  * process. Used by everything that fires: the timer, the queue, and a trigger by hand.
  */
 export class OccurrenceReport {
-  readonly #messages: ClusterMessages;
-  readonly #events: EngineEvents;
-
-  constructor({ messages, events }: { messages: ClusterMessages; events: EngineEvents }) {
-    this.#messages = messages;
-    this.#events = events;
-  }
+  constructor(private readonly parts: Pick<RecurringParts, 'messages' | 'events'>) {}
 
   /** Occurrences have become jobs. */
   fired(jobs: readonly FiredJob[]): void {
     const streams = new Map<string, FiredJob>();
     for (const job of jobs) {
       const { scheduleId, at, jobId, missed } = job;
-      this.#events.emit('schedule_fired', { scheduleId, scheduledFor: at, jobId, missed });
+      this.parts.events.emit('schedule_fired', { scheduleId, scheduledFor: at, jobId, missed });
       const stream = `${job.priority}${job.lane}`;
       const earliest = streams.get(stream);
       if (!earliest || job.dueInMs < earliest.dueInMs) streams.set(stream, job);
@@ -58,22 +50,31 @@ export class OccurrenceReport {
     const last = firing.missed.at(-1);
     if (first && last) {
       const count = missedCount(firing);
-      this.#events.emit('schedule_missed', { scheduleId, scheduledFor: first.from, through: last.to, count });
+      this.parts.events.emit('schedule_missed', {
+        scheduleId,
+        scheduledFor: first.from,
+        through: last.to,
+        count,
+      });
     }
     for (const occurrence of held) this.held(occurrence);
     for (const at of refused) {
-      this.#events.emit('schedule_skipped', { scheduleId, scheduledFor: at, reason: 'priority_disabled' });
+      this.parts.events.emit('schedule_skipped', {
+        scheduleId,
+        scheduledFor: at,
+        reason: 'priority_disabled',
+      });
     }
     for (const at of skipped) {
       const run = firing.runs.find((each) => each.at.getTime() === at.getTime());
       const reason = run?.ifBusy === 'wait' ? 'queue_full' : 'overlap';
-      this.#events.emit('schedule_skipped', { scheduleId, scheduledFor: at, reason });
+      this.parts.events.emit('schedule_skipped', { scheduleId, scheduledFor: at, reason });
     }
   }
 
   /** An occurrence was skipped for its business key. */
   held({ scheduleId, at, heldBy }: HeldOccurrence): void {
-    this.#events.emit('schedule_skipped', { scheduleId, scheduledFor: at, reason: 'key_held', heldBy });
+    this.parts.events.emit('schedule_skipped', { scheduleId, scheduledFor: at, reason: 'key_held', heldBy });
   }
 
   /** The reply was lost: jobs of these templates may be there, and nobody will be told which. */
@@ -84,7 +85,7 @@ export class OccurrenceReport {
 
   /** One that is due now was due at its planned time, which claims may have passed. */
   #wake(lane: string, priority: PriorityRank, dueInMs: number): void {
-    this.#messages.newWork(lane, priority, dueInMs > 0 ? { dueInMs } : { behind: true });
+    this.parts.messages.newWork(lane, priority, dueInMs > 0 ? { dueInMs } : { behind: true });
   }
 }
 

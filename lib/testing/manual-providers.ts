@@ -35,7 +35,6 @@ export function manualProviders(baseMs: () => number): FactoryProvider[] {
         new PortReasonStore({
           store: store.jobs,
           buckets: unlessMissing(buckets),
-          now: () => store.jobs.now(),
           nodes: loneNode(nodeId, handlers),
           waitGraph: store.waitGraph,
         }),

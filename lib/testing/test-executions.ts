@@ -13,7 +13,7 @@ import { coversLimits, turnsOfStored } from '../jobs/turns.js';
 import { type EngineEvents } from '../events/engine-events.js';
 import { type WorkerSettings } from '../settings/worker-settings.js';
 import { type Intake } from '../client/intake/intake.js';
-import { type JobInfo } from '../client/job-finder.js';
+import { type JobInfo } from '../client/job-info.js';
 import { type ResultWaiter } from '../client/results/result-waiter.js';
 import { type ClaimedJob, type Settlement } from '../store/job-store.js';
 import { type ScheduleStore } from '../store/schedule-store.js';

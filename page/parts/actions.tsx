@@ -5,7 +5,7 @@ import { ACTS_ON } from '../../lib/jobs/job-status.js';
 import type { Action, ActionOutcome, BulkAction, JobActionKind } from '../../lib/admin/operator/action.js';
 import type { LimitAction, LimitActionText } from '../../lib/admin/operator/limit-action.js';
 import type { SignalAction } from '../../lib/admin/operator/signal-action.js';
-import type { JobInfo } from '../../lib/client/job-finder.js';
+import type { JobInfo } from '../../lib/client/job-info.js';
 import { type Fault, type Json, post, refresh } from '../api.js';
 import { inLocalTime } from '../local-time.js';
 import { filled, type Query, queryText, route } from '../route.js';

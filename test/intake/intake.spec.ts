@@ -1,13 +1,12 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from '@jest/globals';
 import { uuidv7 } from 'uuidv7';
-import { Intake } from '../../lib/client/intake/intake.js';
 import { defineJob } from '../../lib/jobs/define-job.js';
 import { type JobHandle } from '../../lib/jobs/enqueue-options.js';
-import { JobScheduler } from '../../lib/client/job-scheduler.js';
+import { type JobScheduler } from '../../lib/client/job-scheduler.js';
 import { JobMaker } from '../../lib/client/job-maker.js';
 import { type Inserted, type JobStore, type NewJob } from '../../lib/store/job-store.js';
 import { StoreError } from '../../lib/store/store-fault.js';
-import { noReasons, noResults } from '../support/results.js';
+import { testIntake, testScheduler } from '../support/client-parts.js';
 import { createRatchetDatabase, type RatchetDatabase } from './ratchet-database.js';
 import { CallersTransactions } from '../../lib/stores/postgres/transactions/callers-transactions.js';
 
@@ -143,19 +142,17 @@ describe('Intake on a database', () => {
           return typeof value === 'function' ? (value.bind(target) as unknown) : value;
         },
       }) as JobStore;
-      const intake = new Intake({
+      const intake = testIntake({
         store,
         messages: app.messages,
         transactions: new CallersTransactions(store, { dataSource: app.source }),
       });
       const maker = new JobMaker({ payloadBytes: 1_000_000, idempotencyExpiryMs: 1_000 });
-      return new JobScheduler({
+      return testScheduler({
         store,
         intake,
         maker,
         messages: app.messages,
-        results: noResults,
-        reasons: noReasons,
       });
     };
 
@@ -206,20 +203,18 @@ describe('Intake on a database', () => {
 
   it('refuses more jobs with keys than may wait, and takes them again when there is room', async () => {
     const { store, messages } = app;
-    const intake = new Intake({
+    const intake = testIntake({
       store,
       messages,
       transactions: new CallersTransactions(store),
       limits: { jobs: 20, bytes: 1_000_000 },
     });
     const maker = new JobMaker({ payloadBytes: 1_000, idempotencyExpiryMs: 1_000 });
-    const scheduler = new JobScheduler({
+    const scheduler = testScheduler({
       store,
       intake,
       maker,
       messages,
-      results: noResults,
-      reasons: noReasons,
     });
     const wave = (): Promise<PromiseSettledResult<JobHandle>[]> =>
       Promise.allSettled(
@@ -236,19 +231,17 @@ describe('Intake on a database', () => {
 
   it('flushes what is on its way, and takes its subscriber out when it closes', async () => {
     const before = app.source.subscribers.length;
-    const intake = new Intake({
+    const intake = testIntake({
       store: app.store,
       messages: app.messages,
       transactions: new CallersTransactions(app.store, { dataSource: app.source }),
     });
     const maker = new JobMaker({ payloadBytes: 1_000, idempotencyExpiryMs: 1_000 });
-    const scheduler = new JobScheduler({
+    const scheduler = testScheduler({
       store: app.store,
       intake,
       maker,
       messages: app.messages,
-      results: noResults,
-      reasons: noReasons,
     });
     await app.source.transaction((transaction) => scheduler.enqueue(Note, { n: 1 }, { transaction }));
     expect(app.source.subscribers.length).toBe(before + 1);

@@ -1,16 +1,15 @@
 import { type DataSource } from 'typeorm';
 import { NoCoordinator, type Wakeup } from '../../lib/store/cluster-coordinator.js';
 import { ClusterMessages } from '../../lib/cluster/cluster-messages.js';
-import { Intake } from '../../lib/client/intake/intake.js';
 import { EngineEvents } from '../../lib/events/engine-events.js';
 import { connectionConfigOf } from '../../lib/stores/postgres/connections/connection-config.js';
 import { DataSourceSqlClient } from '../../lib/stores/postgres/connections/data-source-sql-client.js';
 import { PostgresJobStore } from '../../lib/stores/postgres/postgres-job-store.js';
 import { SchedulerChildIntake } from '../../lib/client/child-intake.js';
 import { JobMaker } from '../../lib/client/job-maker.js';
-import { JobScheduler } from '../../lib/client/job-scheduler.js';
 import { createMigratedDatabase } from '../support/migrated-database.js';
-import { noReasons, resultWaiter } from '../support/results.js';
+import { testIntake, testScheduler } from '../support/client-parts.js';
+import { resultWaiter } from '../support/results.js';
 import { TYPEORM_VERSIONS } from './typeorm-versions.js';
 import { CallersTransactions } from '../../lib/stores/postgres/transactions/callers-transactions.js';
 
@@ -35,7 +34,7 @@ export async function createRatchetDatabase(
   const messages = new ClusterMessages(new NoCoordinator(), 'test');
   messages.onWakeup((wakeup) => wakeups.push(wakeup));
   const events = new EngineEvents();
-  const intake = new Intake({
+  const intake = testIntake({
     store,
     messages,
     events,
@@ -53,8 +52,8 @@ export async function createRatchetDatabase(
     intake,
     events,
     results,
-    children: new SchedulerChildIntake(intake, maker, results),
-    scheduler: new JobScheduler({ intake, maker, store, messages, events, results, reasons: noReasons }),
+    children: new SchedulerChildIntake(intake, maker, results, events),
+    scheduler: testScheduler({ intake, maker, store, messages, events, results }),
     /** Ids of live jobs with what tells them apart, in order of id. */
     live: () =>
       database.query<{ id: string; name: string; business_key: string | null }>(

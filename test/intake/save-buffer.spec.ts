@@ -15,7 +15,7 @@ describe('SaveBuffer', () => {
   const hear = (reason: unknown): void => void unhandled.push(reason);
 
   const make = (limits = { jobs: 100, bytes: 10_000 }): SaveBuffer =>
-    new SaveBuffer({ inserts: new InsertRetry(store), committed: () => undefined, limits, report });
+    new SaveBuffer(new InsertRetry(store), () => undefined, limits, report);
   const several = (count: number, overrides: Partial<NewJob> = {}): NewJob[] =>
     Array.from({ length: count }, () => newJob(overrides));
   const addAll = (jobs: readonly NewJob[]): Promise<Buffered[]> =>

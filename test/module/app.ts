@@ -2,7 +2,7 @@ import { type ModuleMetadata } from '@nestjs/common';
 import { Test, type TestingModule, type TestingModuleBuilder } from '@nestjs/testing';
 import { TypeOrmModule } from '@nestjs/typeorm';
 import { EngineEvents } from '../../lib/events/engine-events.js';
-import { type JobInfo } from '../../lib/client/job-finder.js';
+import { type JobInfo } from '../../lib/client/job-info.js';
 import { JobScheduler } from '../../lib/client/job-scheduler.js';
 import { type TestDatabase } from '../support/database.js';
 

@@ -2,9 +2,9 @@ import { type ClusterSignal, NoCoordinator, type Wakeup } from '../../lib/store/
 import { ClusterMessages } from '../../lib/cluster/cluster-messages.js';
 import { type Submitted } from '../../lib/client/intake/intake.js';
 import { JobMaker, type JobMakerOptions } from '../../lib/client/job-maker.js';
-import { JobScheduler, type JobSchedulerParts } from '../../lib/client/job-scheduler.js';
+import { type JobSchedulerParts } from '../../lib/client/job-scheduler.js';
 import { type NewJob } from '../../lib/store/job-store.js';
-import { noReasons, noResults } from '../support/results.js';
+import { testScheduler } from '../support/client-parts.js';
 
 /** A scheduler whose jobs go into a list. */
 export function listScheduler(
@@ -28,11 +28,9 @@ export function listScheduler(
     ...overrides.maker,
   });
   const unasked = () => Promise.reject(new Error('the store was asked'));
-  const scheduler = new JobScheduler({
+  const scheduler = testScheduler({
     maker,
     messages,
-    results: noResults,
-    reasons: noReasons,
     intake: {
       async submit(making, transaction) {
         const job = await making;

@@ -1,6 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
-import { defineJob, defineLimit, type JobFilter, JobStore, RatchetStatistics } from 'nestjs-ratchet';
-import { JobFinder } from '../../lib/client/job-finder.js';
+import { defineJob, defineLimit, type JobFilter, RatchetStatistics } from 'nestjs-ratchet';
+import { listScheduler } from '../scheduler/support.js';
 import { HandlerApps } from '../support/handler-app.js';
 import { until } from '../support/until.js';
 import { Answered, bootFlow, hasLeft } from './support.js';
@@ -122,13 +122,8 @@ describe('a job whose undo is under way', () => {
 });
 
 it('refuses the filter batchId for a store that would ignore it', async () => {
-  const store = (await bootFlow(apps, () => undefined)).app.get(JobStore);
-  const finder = new JobFinder({
-    find: store.find.bind(store),
-    count: store.count.bind(store),
-    features: {},
-  });
-  await expect(finder.count({ batchId: '01900000-0000-7000-8000-000000000000' })).rejects.toThrow(
+  const { scheduler } = listScheduler({ store: { features: {} } });
+  await expect(scheduler.count({ batchId: '01900000-0000-7000-8000-000000000000' })).rejects.toThrow(
     'knows no batches',
   );
 });

@@ -29,7 +29,6 @@ import {
 import { type LimitAction } from './limit-action.js';
 import { durationText, numbersText } from './limit-words.js';
 import { owesUndo } from './timeline.js';
-import { leftOutNote, workflowNotes } from './workflow-words.js';
 
 export interface Services {
   readonly scheduler: JobScheduler;
@@ -212,6 +211,25 @@ export function begun({ kind, filter }: BulkAction): string {
 /** The sentence of an action on many jobs that did not come to its end. */
 export function interrupted(action: Action, changed: number): string {
   return `${done(action, changed)} It was interrupted; the same action goes on with the rest.`;
+}
+
+/** What a bulk redrive or cancel means for jobs with steps. Each sentence begins with a space, and is empty for 0 jobs. */
+function workflowNotes(kind: JobActionKind, { startOver, toUndo, leftOut }: WorkflowCounts): string {
+  const note = (count: number | undefined, effect: string): string =>
+    count ? ` ${counted(count, 'workflow')} would ${effect}.` : '';
+  return (
+    note(startOver, 'start over from the first undone step, with new idempotency keys') +
+    note(
+      toUndo,
+      kind === 'redrive' ? 'continue an undo that failed' : 'be undone, counting running children',
+    ) +
+    leftOutNote('Would leave out', leftOut)
+  );
+}
+
+function leftOutNote(verb: string, leftOut = 0): string {
+  if (leftOut === 0) return '';
+  return ` ${verb} ${counted(leftOut, 'job')} whose parent was undone: a redriven parent sends a new batch. To run such a job anyway, redrive it by its id.`;
 }
 
 /** Where steps make an action do less than its verb says, or more. */

@@ -18,7 +18,7 @@ import { type OperatorActedEvent } from '../../events/ratchet-event-map.js';
 import { type Explanation, type Finding } from '../../client/reasons/explanation.js';
 import { firstLine } from '../../store/findings/words.js';
 import { readPage } from '../../client/job-arguments.js';
-import { type JobInfo } from '../../client/job-finder.js';
+import { type JobInfo } from '../../client/job-info.js';
 import {
   type RecurringOccurrence,
   type RecurringScheduleInfo,

@@ -12,7 +12,7 @@ import {
   readFilter,
   readPage,
 } from '../../client/job-arguments.js';
-import { type JobInfo, jobInfo } from '../../client/job-finder.js';
+import { type JobInfo, jobInfo } from '../../client/job-info.js';
 import {
   BACKLOG_SAMPLE_MS,
   type BacklogView,

@@ -7,7 +7,7 @@ import { CAUSE_WORDS, KEPT_WORDS } from '../../admin/operator/limit-words.js';
 import { Operator } from '../../admin/operator/operator.js';
 import { dueTime } from '../../admin/operator/step-words.js';
 import { readPage } from '../../client/job-arguments.js';
-import { type JobInfo } from '../../client/job-finder.js';
+import { type JobInfo } from '../../client/job-info.js';
 import { RatchetBuckets } from '../../client/ratchet-buckets.js';
 import { type SearchPage } from '../../admin/statistics/ratchet-statistics.js';
 import { realTime } from '../../support/timing/clock.js';

@@ -32,7 +32,7 @@ export interface IntakeOptions {
   readonly store: Pick<JobRecords, 'insert' | 'get'>;
   readonly messages: ClusterMessages;
   /** Told of every commit that is heard of. */
-  readonly events?: EngineEvents;
+  readonly events: EngineEvents;
   readonly transactions: Transactions;
   /** The module option `transaction`. */
   readonly ambient?: () => unknown;
@@ -41,13 +41,11 @@ export interface IntakeOptions {
   /** `note` hears of each job whose lane is not among the `served`. It must not throw. */
   readonly lanes?: { readonly served: ReadonlySet<string>; note(lane: string): void };
   /** What `durability: 'buffered'` may keep in memory. */
-  readonly buffer?: BacklogLimits;
+  readonly buffer: BacklogLimits;
   /** Hears of buffered jobs that are not saved. */
   readonly logger?: LineLogger;
 }
 
-/** The default of the module option `intake`. */
-const BUFFER: BacklogLimits = { jobs: 10_000, bytes: 16_000_000 };
 /** What a close waits for buffered jobs, in milliseconds; the drain has had its time for them. */
 const LAST_FLUSH_MS = 1_000;
 const SILENT: LineLogger = { log: () => undefined, warn: () => undefined, error: () => undefined };
@@ -63,7 +61,7 @@ export class Intake {
   readonly transactions: Transactions;
   readonly #store: IntakeOptions['store'];
   readonly #messages: ClusterMessages;
-  readonly #events: EngineEvents | undefined;
+  readonly #events: EngineEvents;
   readonly #lanes: IntakeOptions['lanes'];
   readonly #ambient: IntakeOptions['ambient'];
   readonly #inserts: InsertRetry;
@@ -86,12 +84,7 @@ export class Intake {
     const committed = this.#committed.bind(this);
     this.#gathering = new Gathering({ insert: (jobs) => this.#insertUnkeyed(jobs) }, committed);
     this.#report = new UnsavedReport(options.logger ?? SILENT, events);
-    this.#buffer = new SaveBuffer({
-      inserts: this.#inserts,
-      committed,
-      limits: options.buffer ?? BUFFER,
-      report: this.#report,
-    });
+    this.#buffer = new SaveBuffer(this.#inserts, committed, options.buffer, this.#report);
     this.#ambient = ambient;
     this.transactions = transactions;
   }
@@ -281,7 +274,7 @@ export class Intake {
     committed = () => this.#committed(jobs, inserted, performance.now() - startedAt);
     // A wakeup too many costs one look at an empty queue; an event or a count too many would be untrue.
     const [created] =
-      joined.follow && (this.#events?.meter || isHeard(this.#events)) ? pending(jobs, inserted) : [];
+      joined.follow && (this.#events.meter || isHeard(this.#events)) ? pending(jobs, inserted) : [];
     if (created) await joined.follow?.(created.id);
     return inserted;
   }
@@ -315,13 +308,13 @@ function pending(jobs: readonly NewJob[], inserted: readonly Inserted[]): NewJob
 
 /** Tells of the jobs that one commit brought, and of those that they took the place of. To be called after the commit. Cannot throw. */
 export function announce(
-  events: EngineEvents | undefined,
+  events: EngineEvents,
   jobs: readonly NewJob[],
   inserted: readonly Inserted[],
   nowMs = Date.now(),
 ): void {
   const heard = isHeard(events);
-  if (!events || !(heard || events.meter)) return;
+  if (!heard && !events.meter) return;
   // A store may answer for each job as if it had come alone.
   allOrNothing(inserted).forEach((answer, index) => {
     const job = jobs[index];
@@ -335,8 +328,8 @@ export function announce(
   });
 }
 
-function isHeard(events: EngineEvents | undefined): boolean {
-  return events !== undefined && (events.heard('enqueued') || events.heard('withdrawn'));
+function isHeard(events: EngineEvents): boolean {
+  return events.heard('enqueued') || events.heard('withdrawn');
 }
 
 function enqueuedEvent(job: NewJob, nowMs: number): JobEnqueuedEvent {

@@ -27,14 +27,6 @@ interface Caller {
   readonly turnAway: (error: unknown) => void;
 }
 
-export interface SaveBufferParts {
-  readonly inserts: Pick<InsertRetry, 'insert'>;
-  /** Must not throw. */
-  readonly committed: (jobs: readonly NewJob[], inserted: readonly Inserted[]) => void;
-  readonly limits: BacklogLimits;
-  readonly report: UnsavedReport;
-}
-
 /**
  * The jobs of `durability: 'buffered'`: taken at once, saved in the order of the calls by gathered inserts, one after the other,
  * which outlast an outage of the database.
@@ -43,7 +35,6 @@ export interface SaveBufferParts {
  * much as fits into the buffer may wait for it, and whoever comes after that is refused at once.
  */
 export class SaveBuffer {
-  readonly #parts: SaveBufferParts;
   readonly #gathering: Gathering;
   readonly #taken: Backlog;
   readonly #before: Backlog;
@@ -52,15 +43,20 @@ export class SaveBuffer {
   #stop = new AbortController();
   #isClosed = false;
 
-  constructor(parts: SaveBufferParts) {
-    this.#parts = parts;
-    this.#taken = new Backlog(parts.limits);
-    this.#before = new Backlog(parts.limits);
+  constructor(
+    private readonly inserts: Pick<InsertRetry, 'insert'>,
+    /** Must not throw. */
+    committed: (jobs: readonly NewJob[], inserted: readonly Inserted[]) => void,
+    limits: BacklogLimits,
+    private readonly report: UnsavedReport,
+  ) {
+    this.#taken = new Backlog(limits);
+    this.#before = new Backlog(limits);
     this.#gathering = new Gathering(
       { insert: (jobs) => this.#insert(jobs) },
       (jobs, inserted) => {
-        parts.report.worked();
-        parts.committed(jobs, inserted);
+        report.worked();
+        committed(jobs, inserted);
       },
       { waiting: new Backlog(UNBOUNDED), inFlight: 1 },
     );
@@ -99,7 +95,7 @@ export class SaveBuffer {
     for (const { jobs, turnAway } of this.#callers.splice(0)) {
       const error = new EnqueueAbandonedError();
       this.#before.leave(jobs);
-      this.#parts.report.unsaved(jobs, error);
+      this.report.unsaved(jobs, error);
       turnAway(error);
     }
     this.#gathering.abandon(() => new EnqueueAbandonedError());
@@ -126,7 +122,7 @@ export class SaveBuffer {
         cause,
         jobs.map(({ id }) => id),
       );
-      this.#parts.report.unsaved(jobs, error);
+      this.report.unsaved(jobs, error);
       throw error;
     } finally {
       this.#taken.leave(jobs);
@@ -145,7 +141,7 @@ export class SaveBuffer {
   }
 
   async #insert(jobs: readonly NewJob[]): Promise<readonly Inserted[]> {
-    const { inserts, report } = this.#parts;
+    const { inserts, report } = this;
     // The rest of a group that is divided.
     if (this.#isClosed) throw new EnqueueAbandonedError();
     const { signal } = this.#stop;
@@ -187,14 +183,14 @@ export class UnsavedReport {
 
   constructor(
     private readonly logger: LineLogger,
-    private readonly events: EngineEvents | undefined,
+    private readonly events: EngineEvents,
   ) {}
 
   /** They are not there, or nobody can say so. */
   unsaved(jobs: readonly NewJob[], error: unknown): void {
     this.#last = error;
     for (const { name } of jobs) this.#counts.set(name, (this.#counts.get(name) ?? 0) + 1);
-    if (this.events?.heard('unsaved')) {
+    if (this.events.heard('unsaved')) {
       const text = describeError(error).message;
       for (const { id, name, lane } of jobs)
         this.events.emit('unsaved', { jobId: id, name, lane, error: text });

@@ -16,8 +16,7 @@ export class PortReasonStore extends ReasonStore {
 
   constructor(
     private readonly parts: {
-      readonly store: Pick<JobRecords, 'get' | 'executions'>;
-      readonly now: () => Date | Promise<Date>;
+      readonly store: Pick<JobRecords, 'get' | 'executions' | 'now'>;
       readonly nodes: Nodes;
       readonly buckets?: BucketStore | undefined;
       readonly waitGraph?: WaitGraph | undefined;
@@ -30,7 +29,7 @@ export class PortReasonStore extends ReasonStore {
     const { store, nodes, buckets, waitGraph } = this.parts;
     const job = await store.get(id);
     if (!job) return undefined;
-    const now = await this.parts.now();
+    const now = await store.now();
     const lanes = (await buckets?.lanes()) ?? [];
     const pausedLanes = lanes.flatMap(({ name, pausedAt }) => (pausedAt ? [{ lane: name, pausedAt }] : []));
     const lastExecution = (await store.executions(id)).at(-1);

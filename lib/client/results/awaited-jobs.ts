@@ -148,10 +148,6 @@ export class Questions {
 
   constructor(private readonly isWatching: () => boolean) {}
 
-  has(id: string): boolean {
-    return this.#awaited.has(id);
-  }
-
   add(id: string, nowMs: number): void {
     this.#awaited.add(id);
     this.#hurried.add(id);
@@ -257,34 +253,27 @@ const MOST_AWAITED = 100;
  * so. Says nothing while many jobs are awaited at once.
  */
 export class AwaitAnnouncer {
-  readonly #clock: Clock;
-  readonly #messages: Pick<ClusterMessages, 'signal'>;
   /** Awaited and not told of: since when. Oldest first. */
   readonly #untold = new Map<string, number>();
   readonly #told = new Set<string>();
   readonly #alarm: Alarm;
 
-  constructor(clock: Clock, messages: Pick<ClusterMessages, 'signal'>) {
-    this.#clock = clock;
-    this.#messages = messages;
+  constructor(
+    private readonly clock: Clock,
+    private readonly messages: Pick<ClusterMessages, 'signal'>,
+  ) {
     this.#alarm = new Alarm(clock, { background: true });
   }
 
   add(jobId: string): void {
     if (this.#told.has(jobId) || this.#untold.has(jobId)) return;
-    this.#untold.set(jobId, this.#clock.monotonicMs());
+    this.#untold.set(jobId, this.clock.monotonicMs());
     this.#arm();
   }
 
   remove(jobId: string): void {
     this.#told.delete(jobId);
     this.#untold.delete(jobId);
-    this.#arm();
-  }
-
-  clear(): void {
-    this.#told.clear();
-    this.#untold.clear();
     this.#arm();
   }
 
@@ -299,17 +288,17 @@ export class AwaitAnnouncer {
     }
     if (this.#alarm.isSet) return;
     const [sinceMs = 0] = this.#untold.values();
-    const dueInMs = Math.max(0, sinceMs + PATIENCE_MS - this.#clock.monotonicMs());
+    const dueInMs = Math.max(0, sinceMs + PATIENCE_MS - this.clock.monotonicMs());
     this.#alarm.set(dueInMs, () => this.#announce());
   }
 
   #announce(): void {
-    const nowMs = this.#clock.monotonicMs();
+    const nowMs = this.clock.monotonicMs();
     for (const [jobId, sinceMs] of this.#untold) {
       if (nowMs - sinceMs < PATIENCE_MS) break;
       this.#untold.delete(jobId);
       this.#told.add(jobId);
-      this.#messages.signal({ kind: 'awaited', jobId });
+      this.messages.signal({ kind: 'awaited', jobId });
     }
     this.#arm();
   }

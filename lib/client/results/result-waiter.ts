@@ -8,7 +8,13 @@ import {
   ResultOfUncommittedError,
   ResultTimeoutError,
 } from '../../errors/result-errors.js';
-import { accept, type InputRefusal, readInput, type RulesFor } from '../../support/input/reader.js';
+import {
+  accept,
+  type InputRefusal,
+  type ReadFields,
+  readInput,
+  type RulesFor,
+} from '../../support/input/reader.js';
 import {
   abortReason,
   isAborted,
@@ -148,7 +154,7 @@ export class ResultWaiter {
   watch(id: string, options: unknown): JobWatch {
     const settings = watchSettings(options);
     return new JobUpdates((subscriber) => {
-      const untilMs = this.#pacing.monotonicMs() + settings.appearWithinMs;
+      const untilMs = this.#pacing.monotonicMs() + (settings.appearWithin ?? APPEAR_WITHIN_MS);
       const watcher = new Watcher(
         subscriber,
         () => this.#pacing.monotonicMs() < untilMs,
@@ -204,7 +210,7 @@ export class ResultWaiter {
   /** @param left - called when it waits no more. */
   #wait(
     { id, within: arrival }: AwaitedJob,
-    { timeoutMs, signal }: ResultSettings,
+    { timeout: timeoutMs, signal }: ResultSettings,
     awaiter: Awaiter,
     left: (() => void) | undefined,
   ): void {
@@ -267,7 +273,7 @@ export class ResultWaiter {
 
   /** It is told to have ended. */
   #hurry(id: string): void {
-    if (!this.#questions.has(id)) return;
+    if (!this.#awaited.has(id)) return;
     this.#questions.hurry(id);
     this.#arm();
   }
@@ -294,7 +300,6 @@ export class ResultWaiter {
   #rest(): void {
     this.#nextQuestion.clear();
     for (const off of this.#unsubscribes.splice(0)) off();
-    this.#announcer.clear();
     this.#faults.forget('');
   }
 
@@ -387,12 +392,7 @@ interface Askers {
 }
 
 /** The options of `result()`, checked. */
-interface ResultSettings {
-  readonly timeoutMs: number | undefined;
-  readonly signal: AbortSignal | undefined;
-}
-
-const NONE: ResultSettings = { timeoutMs: undefined, signal: undefined };
+type ResultSettings = ReadFields<typeof RESULT_RULES>;
 
 const RESULT_RULES = {
   timeout: accept.durationIn(
@@ -412,20 +412,18 @@ function refusalOf(call: 'result' | 'watch'): InputRefusal {
 const WATCH_RULES = { ...RESULT_RULES, appearWithin: accept.duration } satisfies RulesFor<WatchOptions>;
 
 /** @throws InvalidResultOptionError */
-function watchSettings(options: unknown): ResultSettings & { readonly appearWithinMs: number } {
-  const { timeout, signal, appearWithin } = readInput(options, 'options', refusalOf('watch'), (input) =>
+function watchSettings(options: unknown): ReadFields<typeof WATCH_RULES> {
+  return readInput(options, 'options', refusalOf('watch'), (input) =>
     input.orEmpty().fields(WATCH_RULES, { allowed: '{ timeout, signal, appearWithin }, or nothing' }),
   );
-  return { timeoutMs: timeout, signal, appearWithinMs: appearWithin ?? APPEAR_WITHIN_MS };
 }
 
 /** @throws InvalidResultOptionError */
 function resultSettings(options: unknown): ResultSettings {
-  if (options === undefined) return NONE;
-  const { timeout, signal } = readInput(options, 'options', refusalOf('result'), (input) =>
+  if (options === undefined) return {};
+  return readInput(options, 'options', refusalOf('result'), (input) =>
     input.fields(RESULT_RULES, { allowed: '{ timeout, signal }, or nothing' }),
   );
-  return { timeoutMs: timeout, signal };
 }
 
 /**

@@ -2,16 +2,18 @@ import { JOB_LIMITS } from '../../jobs/job-rules.js';
 import { SCHEDULE_LIMITS } from '../../schedules/schedule-options.js';
 import { preview } from '../../schedules/time/occurrences.js';
 import { parseRule, RuleCache, type RuleSource } from '../../schedules/time/recurrence-rule.js';
+import { accept } from '../../support/input/reader.js';
 import { handleTo } from '../job-handle.js';
 import { type Results } from '../results/result-waiter.js';
 import {
+  FILTER_RULES,
   labelOf,
-  readCancelByTag,
-  readList,
+  LIST_RULES,
+  OCCURRENCES_RULES,
+  PREVIEW_RULES,
   readNewSchedule,
-  readOccurrences,
+  readOptions,
   readPatch,
-  readPreview,
   readText,
   readTransaction,
   readTrigger,
@@ -42,6 +44,8 @@ export interface RecurringSchedulerParts extends ScheduleControlParts {
 
 /** Schedules of one page of an iteration that nobody asked the size of. */
 const ITERATED_AT_A_TIME = 100;
+const DEFAULT_LIMIT = 50;
+const DEFAULT_PREVIEW = 10;
 
 /**
  * Inject it to make recurring schedules in code, to change and end these, to pause, resume and trigger any, and to ask when they
@@ -209,7 +213,8 @@ export class RecurringScheduler {
   async cancelRecurringJobsByTag(tag: string, options?: CancelSchedulesOptions): Promise<number> {
     const call = labelOf('cancelRecurringJobsByTag', tag);
     const text = readText(call, 'tag', tag, JOB_LIMITS.tagLength);
-    return await this.#control.cancelByTag(call, text, readCancelByTag(call, options).pauseAnnotated);
+    const { pauseAnnotated = false } = readOptions(call, options, { pauseAnnotated: accept.flag });
+    return await this.#control.cancelByTag(call, text, pauseAnnotated);
   }
 
   /**
@@ -236,7 +241,7 @@ export class RecurringScheduler {
    * const next = after && (await recurring.list({ tag: 'tenant:7', limit: 20, after }));
    */
   async list(options?: ListSchedulesOptions): Promise<RecurringSchedulePage> {
-    const { limit, ...filter } = readList('list', options, { paged: true });
+    const { limit = DEFAULT_LIMIT, ...filter } = readOptions('list', options, LIST_RULES);
     const rows = await this.#parts.store.list({ ...filter, limit: limit + 1 });
     const schedules = rows.slice(0, limit).map((row) => scheduleInfo(row, this.#rules));
     return { schedules, after: rows.length > limit ? schedules.at(-1)?.id : undefined };
@@ -251,8 +256,7 @@ export class RecurringScheduler {
    * for await (const { id, handlerMissing } of recurring.listAll()) if (handlerMissing) console.log(id);
    */
   listAll(filter?: ListSchedulesFilter): AsyncIterableIterator<RecurringScheduleInfo> {
-    const { tag, origin, removed } = readList('listAll', filter, { paged: false });
-    return this.#each({ tag, origin, removed });
+    return this.#each(readOptions('listAll', filter, FILTER_RULES));
   }
 
   /**
@@ -265,11 +269,11 @@ export class RecurringScheduler {
    * await recurring.preview('30 2 * * *', { timeZone: 'America/New_York', count: 3 });
    */
   async preview(expression: RuleSource, options?: PreviewScheduleOptions): Promise<Date[]> {
-    const { id, timeZone, from, count } = readPreview(options);
+    const { id = 'preview', timeZone, from, count } = readOptions('preview', options, PREVIEW_RULES);
     const zone = timeZone ?? this.#parts.timeZone;
     const rule = parseRule(expression, zone, { hashSeed: id, owner: 'preview' });
     const start = from ?? (await this.#parts.store.now());
-    return preview(rule, { from: start, count, anchor: start });
+    return preview(rule, { from: start, count: count ?? DEFAULT_PREVIEW, anchor: start });
   }
 
   /**
@@ -285,9 +289,10 @@ export class RecurringScheduler {
    */
   async occurrences(id: string, options?: OccurrencesOptions): Promise<readonly RecurringOccurrence[]> {
     const { store } = this.#parts;
-    const request = readOccurrences(id, options);
+    const label = labelOf('occurrences', id);
+    const { since, before, limit = DEFAULT_LIMIT } = readOptions(label, options, OCCURRENCES_RULES);
     const scheduleId = readId('occurrences', id);
-    const rows = await store.occurrences({ scheduleId, ...request });
+    const rows = await store.occurrences({ scheduleId, since, before, limit });
     if (rows.length > 0 || (await store.byIds([scheduleId])).schedules.length > 0) return rows;
     throw await this.#control.notFound('occurrences', scheduleId);
   }

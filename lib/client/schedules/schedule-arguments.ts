@@ -19,11 +19,8 @@ import {
   scheduleRefusal,
 } from '../../schedules/schedule-options.js';
 import { type RuleSource } from '../../schedules/time/recurrence-rule.js';
-import { type OccurrencesRequest } from '../../store/schedule-store.js';
 import { type ListSchedulesFilter } from './schedule-types.js';
 
-const DEFAULT_LIMIT = 50;
-const DEFAULT_PREVIEW = 10;
 const readLimit = accept.integer(1, 1_000);
 
 const CHANGE_RULES = {
@@ -49,11 +46,22 @@ const PATCH_RULES = {
   businessKey: accept.nullOr(JOB_RULES.key),
 };
 
-const FILTER_RULES = {
+export const FILTER_RULES = {
   tag: JOB_RULES.tag,
   origin: accept.oneOf(['annotation', 'api']),
   removed: accept.flag,
 } satisfies RulesFor<ListSchedulesFilter>;
+
+export const LIST_RULES = { ...FILTER_RULES, after: readScheduleId, limit: readLimit };
+
+export const OCCURRENCES_RULES = { since: accept.date, before: accept.date, limit: readLimit };
+
+export const PREVIEW_RULES = {
+  id: readScheduleId,
+  timeZone: SCHEDULE_RULES.timeZone,
+  from: accept.date,
+  count: readLimit,
+};
 
 export interface ReadNewSchedule {
   /** Whose errors these are: `create("digest")`. */
@@ -145,45 +153,13 @@ export function readTrigger(id: unknown, given: unknown): ReadTrigger {
   };
 }
 
-interface ReadList extends ListSchedulesFilter {
-  readonly after?: string;
-  readonly limit: number;
-}
-
 /** @throws InvalidRecurringOptionError */
-export function readList(call: string, given: unknown, { paged }: { paged: boolean }): ReadList {
-  const rules = paged ? { ...FILTER_RULES, after: readScheduleId, limit: readLimit } : FILTER_RULES;
-  return { limit: DEFAULT_LIMIT, ...readOptions(call, given, rules) };
-}
-
-interface ReadPreview {
-  readonly id: string;
-  readonly timeZone: string | undefined;
-  readonly from: Date | undefined;
-  readonly count: number;
-}
-
-/** @throws InvalidRecurringOptionError */
-export function readPreview(given: unknown): ReadPreview {
-  const { id, timeZone, from, count } = readOptions('preview', given, {
-    id: readScheduleId,
-    timeZone: SCHEDULE_RULES.timeZone,
-    from: accept.date,
-    count: readLimit,
-  });
-  return { id: id ?? 'preview', timeZone, from, count: count ?? DEFAULT_PREVIEW };
-}
-
-/** @throws InvalidRecurringOptionError */
-export function readOccurrences(id: unknown, given: unknown): Omit<OccurrencesRequest, 'scheduleId'> {
-  const rules = { since: accept.date, before: accept.date, limit: readLimit };
-  const { since, before, limit = DEFAULT_LIMIT } = readOptions(labelOf('occurrences', id), given, rules);
-  return { since, before, limit };
-}
-
-/** @throws InvalidRecurringOptionError */
-export function readCancelByTag(label: string, given: unknown): { readonly pauseAnnotated: boolean } {
-  return { pauseAnnotated: false, ...readOptions(label, given, { pauseAnnotated: accept.flag }) };
+export function readOptions<Rules extends RulesFor<Rules>>(
+  label: string,
+  given: unknown,
+  rules: Rules,
+): ReadFields<Rules> {
+  return readInput(given, 'options', scheduleRefusal(label), (input) => input.orEmpty().fields(rules));
 }
 
 /** `undefined` for none. @throws InvalidRecurringOptionError */
@@ -214,12 +190,4 @@ function sourceOf(input: Input, expression: unknown, every: unknown): RuleSource
 function isDefinition(value: unknown): value is JobDefinition {
   const { name, version, lane } = isPlainObject(value) ? value : {};
   return typeof name === 'string' && typeof version === 'number' && typeof lane === 'string';
-}
-
-function readOptions<Rules extends RulesFor<Rules>>(
-  label: string,
-  given: unknown,
-  rules: Rules,
-): ReadFields<Rules> {
-  return readInput(given, 'options', scheduleRefusal(label), (input) => input.orEmpty().fields(rules));
 }

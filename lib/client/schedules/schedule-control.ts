@@ -13,6 +13,7 @@ import {
 } from '../../errors/recurring-errors.js';
 import { counted, nearest, showValue } from '../../errors/wording.js';
 import { type Transactions } from '../../store/transactions.js';
+import { makeDefinition } from '../../jobs/define-job.js';
 import { type HandlerRegistry } from '../../jobs/handler-registry.js';
 import { type JobDefinition } from '../../jobs/job-definition.js';
 import { priorityOf } from '../../jobs/priority.js';
@@ -26,7 +27,7 @@ import {
   templateOf,
   withOptions,
 } from '../../schedules/schedule-options.js';
-import { annotatedWrite } from '../../schedules/schedule-registration.js';
+import { annotatedWrite, shownIds } from '../../schedules/schedule-registration.js';
 import { OccurrenceReport } from '../../schedules/schedule-reports.js';
 import { parseRule, RuleCache } from '../../schedules/time/recurrence-rule.js';
 import {
@@ -83,7 +84,8 @@ export class ScheduleControl {
   readonly #place: Place;
   readonly #rules = new RuleCache();
   readonly #report: OccurrenceReport;
-  readonly #log = new ScheduleLog();
+  /** Each change gets a line, which an operator looks for when a schedule is gone or stands still. */
+  readonly #logger = loggerOf('RatchetRecurring');
 
   constructor(parts: ScheduleControlParts, place?: Place) {
     this.#place = place ?? { store: parts.store, afterCommit: (tell) => tell() };
@@ -176,7 +178,8 @@ export class ScheduleControl {
       const { lane, priority, nodes } = occurrence;
       throw new PriorityDisabledError(template.name, lane, priorityOf(priority), nodes);
     }
-    this.#log.triggered(id, occurrence.outcome);
+    // Only at debug level: an app may trigger as often as it likes.
+    this.#logger.debug(`the recurring schedule ${showValue(id, 200)} was triggered: ${occurrence.outcome}`);
     if (occurrence.outcome === 'enqueued') this.#report.fired([occurrence.job]);
     else if (occurrence.heldBy !== undefined) {
       this.#report.held({ scheduleId: id, at: occurrence.at, heldBy: occurrence.heldBy });
@@ -216,7 +219,12 @@ export class ScheduleControl {
         else if (await this.pause(id)) count += 1;
       }
     }
-    this.#log.staying(label, staying);
+    if (staying.length > 0) {
+      this.#logger.warn(
+        `${label}: ${counted(staying.length, 'schedule of @Recurring stays', 'schedules of @Recurring stay')}: ${shownIds(staying, 200)}; ` +
+          'pause(id) stops one, and the option { pauseAnnotated: true } all that have the tag',
+      );
+    }
     return count;
   }
 
@@ -265,9 +273,7 @@ export class ScheduleControl {
     if (typeof outcome === 'object')
       throw new ScheduleKeyHeldError(label, spec.businessKey ?? '', outcome.heldBy);
     if (outcome !== 'written') return undefined;
-    this.#place.afterCommit(() =>
-      this.#log.changed(spec.id, row && row.removedAt === undefined ? 'changed' : 'created'),
-    );
+    this.#logChange(spec.id, row && row.removedAt === undefined ? 'changed' : 'created');
     const seen = await store.byIds([spec.id]);
     const [written] = seen.schedules;
     if (written?.nextAt) this.#tellDue(written.nextAt, seen.now);
@@ -281,13 +287,19 @@ export class ScheduleControl {
       const mark = markOf(seen);
       if (!mark) return false;
       if (!(await store.mark(id, seen.row.revision, mark))) continue;
-      this.#place.afterCommit(() => this.#log.changed(id, mark.kind));
+      this.#logChange(id, mark.kind);
       if (mark.kind === 'resumed' && mark.nextAt) this.#tellDue(mark.nextAt, seen.now);
       // Nodes that run it for themselves have no other way to hear of it soon.
       if (seen.row.scope === 'node') this.#place.afterCommit(() => tellSchedule(this.#parts.messages));
       return true;
     }
     throw new ScheduleContendedError(call, id, TRIES);
+  }
+
+  #logChange(id: string, what: string): void {
+    this.#place.afterCommit(() =>
+      this.#logger.log(`the recurring schedule ${showValue(id, 200)} was ${what}`),
+    );
   }
 
   #tellDue(nextAt: Date, now: Date): void {
@@ -308,9 +320,12 @@ export class ScheduleControl {
         const about = name === undefined || lane === undefined ? {} : { name, lane };
         for (const jobId of canceled) events.emit('withdrawn', { jobId, ...about, running: false });
       }
-      this.#log.deleted(
-        deleted.map(({ id }) => id),
-        deleted.reduce((sum, { canceled }) => sum + canceled.length, 0),
+      const ids = deleted.map(({ id }) => id);
+      if (ids.length === 0) return;
+      const those = ids.length === 1 ? 'the recurring schedule' : `${ids.length} recurring schedules:`;
+      const canceledJobs = deleted.reduce((sum, { canceled }) => sum + canceled.length, 0);
+      this.#logger.log(
+        `${those} ${shownIds(ids, 200)} ${ids.length === 1 ? 'was' : 'were'} deleted, with ${counted(canceledJobs, 'job')} canceled`,
       );
     });
     return new Map(deleted.map(({ id, canceled }) => [id, canceled]));
@@ -336,19 +351,7 @@ export class ScheduleControl {
   /** That of this process, if it is the one that the payload is for; else one with nothing but the name. */
   #definitionOf({ name, version, lane }: JobTemplate): JobDefinition {
     const known = this.#parts.handlers.find(name)?.definition;
-    if (known?.version === version) return known;
-    return {
-      name,
-      version,
-      lane,
-      priority: 'normal',
-      maxRetries: undefined,
-      backoff: undefined,
-      timeoutMs: undefined,
-      history: 'keep',
-      schema: undefined,
-      upcast: undefined,
-    };
+    return known?.version === version ? known : { ...makeDefinition('schedule'), name, version, lane };
   }
 }
 
@@ -404,47 +407,4 @@ function withJob(
   if (payload === undefined) return template;
   if (!job || job.name === template.name) return { ...template, payload, version };
   return { ...templateOf(job, payload), tags: template.tags };
-}
-
-/** Ids shown in one line of the log. */
-const MOST_IDS = 10;
-
-/**
- * A line for each change that code makes to schedules: what an operator looks for when one is gone, or stands still. It must never
- * throw, since the change is made by then.
- */
-class ScheduleLog {
-  readonly #logger = loggerOf('RatchetRecurring');
-
-  changed(id: string, what: string): void {
-    this.#logger.log(`the recurring schedule ${showValue(id, 200)} was ${what}`);
-  }
-
-  /** Only at debug level: an app may trigger as often as it likes. */
-  triggered(id: string, outcome: string): void {
-    this.#logger.debug(`the recurring schedule ${showValue(id, 200)} was triggered: ${outcome}`);
-  }
-
-  deleted(ids: readonly string[], canceledJobs: number): void {
-    if (ids.length === 0) return;
-    const those = ids.length === 1 ? 'the recurring schedule' : `${ids.length} recurring schedules:`;
-    this.#logger.log(
-      `${those} ${listed(ids)} ${ids.length === 1 ? 'was' : 'were'} deleted, ` +
-        `with ${counted(canceledJobs, 'job')} canceled`,
-    );
-  }
-
-  /** Of `@Recurring`, which a call that ends schedules has left alone. */
-  staying(call: string, ids: readonly string[]): void {
-    if (ids.length === 0) return;
-    this.#logger.warn(
-      `${call}: ${counted(ids.length, 'schedule of @Recurring stays', 'schedules of @Recurring stay')}: ${listed(ids)}; ` +
-        'pause(id) stops one, and the option { pauseAnnotated: true } all that have the tag',
-    );
-  }
-}
-
-function listed(ids: readonly string[]): string {
-  const shown = ids.slice(0, MOST_IDS).map((id) => showValue(id, 200));
-  return `${shown.join(', ')}${ids.length > MOST_IDS ? ', …' : ''}`;
 }

@@ -37,7 +37,7 @@ describe('telling the cluster what is awaited', () => {
     announcer.add('a');
     announcer.remove('a');
     announcer.add('b');
-    announcer.clear();
+    announcer.remove('b');
     expect(clock.pending).toBe(0);
     clock.advance(10_000);
     expect(told).toEqual([]);

@@ -1,0 +1,26 @@
+/** An `Intake` and a `JobScheduler` without a Nest module. A test gives the parts that it looks at, and the others are inert. */
+import { Intake, type IntakeOptions } from '../../lib/client/intake/intake.js';
+import { JobScheduler, type JobSchedulerParts } from '../../lib/client/job-scheduler.js';
+import { EngineEvents } from '../../lib/events/engine-events.js';
+import { DEFAULTS } from '../../lib/settings/defaults.js';
+import { noReasons, noResults } from './results.js';
+
+type Given<Parts, Needed extends keyof Parts> = Pick<Parts, Needed> & Partial<Parts>;
+
+export function testIntake(options: Given<IntakeOptions, 'store' | 'messages' | 'transactions'>): Intake {
+  const { bufferedJobs: jobs, bufferedBytes: bytes } = DEFAULTS.intake;
+  return new Intake({ events: new EngineEvents(), buffer: { jobs, bytes }, ...options });
+}
+
+export function testScheduler(
+  parts: Given<JobSchedulerParts, 'intake' | 'maker' | 'store' | 'messages'>,
+): JobScheduler {
+  return new JobScheduler({
+    events: new EngineEvents(),
+    results: noResults,
+    reasons: noReasons,
+    logs: { read: () => Promise.resolve([]) },
+    steps: null,
+    ...parts,
+  });
+}
