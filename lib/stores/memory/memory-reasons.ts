@@ -27,7 +27,6 @@ import { matchingJobs } from './job-queries.js';
 import { type MemoryJob } from './memory-job.js';
 import { type MemoryData, type MemorySession, viewOf } from './memory-session.js';
 import { countBacklog } from './memory-statistics.js';
-import { awaitsOnlyChildren } from './steps/memory-wait-graph.js';
 
 const RECENTLY_MS = 3_600_000;
 /** A lost bucket is reported when no rescue has deleted it within this time. */
@@ -85,7 +84,7 @@ export class MemoryReasons extends ReasonStore implements Examination {
   }
 
   async jobs(): Promise<JobsFacts> {
-    const { jobs, limits, schedules } = this.#data;
+    const { jobs, limits, schedules, batches } = this.#data;
     const { parentIds, ...facts } = await this.session.run((now) => {
       const waiting = this.#waiting(now);
       const failed = new Map<string, number>();
@@ -119,10 +118,11 @@ export class MemoryReasons extends ReasonStore implements Examination {
         brokenSchedules: [...schedules.byId].flatMap(([id, { fault, removedAt }]) =>
           fault && !removedAt ? { id, fault } : [],
         ),
-        // Every cycle has a job that waits for its children while other jobs stand behind it.
-        parentIds: queues.flatMap(({ jobs: { first, size } }) =>
-          size > 1 && first && awaitsOnlyChildren(first.job, now) ? first.id : [],
-        ),
+        // Every cycle has a job that waits for its children while other jobs stand behind it. The search starts at the oldest batch.
+        parentIds: [...batches.openIds].flatMap((id) => {
+          const parent = jobs.get(batches.byId.get(id)?.state.parentId ?? '');
+          return parent && (limits.queues.of(parent)?.jobs.size ?? 0) > 1 ? parent.id : [];
+        }),
       };
     });
     const pausedLimits = (await this.limits.list()).flatMap(({ name, pausedAt, waiting }) =>

@@ -71,6 +71,6 @@ export class MemoryWaitGraph implements WaitGraph {
   }
 }
 
-export function awaitsOnlyChildren({ state, steps }: MemoryJob, now: Date): boolean {
+function awaitsOnlyChildren({ state, steps }: MemoryJob, now: Date): boolean {
   return isAtWait(state, now) && !!steps?.branches.every(({ signal }) => signal === BATCH_END);
 }
