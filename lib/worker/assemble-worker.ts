@@ -22,6 +22,7 @@ import { type StoreConnection } from '../store/store.js';
 import { type LineLogger } from '../support/logging/line-logger.js';
 import { Throttle } from '../support/logging/throttle.js';
 import { type PeriodicTask } from '../support/timing/periodic-task.js';
+import { Turns } from '../support/timing/turns.js';
 import { WorkerBucket, type BucketOptions } from './bucket.js';
 import { FallbackBuckets } from './buckets/fallback-buckets.js';
 import { Rescuer } from './buckets/rescuer.js';
@@ -216,12 +217,6 @@ function assembleNode(input: WorkerInput, logger: LineLogger): WorkerNode {
 /** The claimer and the recorder do not wait for each other. A queue without `concurrentExchanges` gets their exchanges one at a time. */
 function exchangerOf(queue: JobQueue): Pick<JobQueue, 'exchange'> {
   if (queue.features?.concurrentExchanges) return queue;
-  let last: Promise<unknown> = Promise.resolve();
-  return {
-    exchange(request) {
-      const answer = last.then(() => queue.exchange(request));
-      last = answer.catch(() => undefined);
-      return answer;
-    },
-  };
+  const turns = new Turns();
+  return { exchange: (request) => turns.run(queue, () => queue.exchange(request)) };
 }

@@ -16,8 +16,6 @@
  */
 
 import { setImmediate } from 'node:timers';
-import { type ClusterMessages } from '../cluster/cluster-messages.js';
-import { type EngineEvents } from '../events/engine-events.js';
 import { type WorkerSettings } from '../settings/worker-settings.js';
 import { type HandlerFilter } from '../store/exchange.js';
 import { type JobQueue } from '../store/job-queue.js';
@@ -26,7 +24,7 @@ import { type WakeupHint } from '../store/cluster-coordinator.js';
 import { errorText } from '../errors/describe-error.js';
 import { cleanText } from '../errors/wording.js';
 import { rankOf } from '../jobs/priority.js';
-import { FailureStreak, type FaultLog } from '../store/fault-log.js';
+import { FailureStreak } from '../store/fault-log.js';
 import {
   type BucketRef,
   type ClaimedJob,
@@ -34,7 +32,7 @@ import {
   type ExchangeAnswer,
   type ExchangeRequest,
 } from '../store/job-store.js';
-import { inOwnContext, Waiters, type Clock } from '../support/timing/clock.js';
+import { inOwnContext, Waiters } from '../support/timing/clock.js';
 import { type Loop } from '../support/timing/loop.js';
 import { JobBuffer } from './buffer.js';
 import { type NodeLimits } from './node-limits.js';
@@ -43,13 +41,14 @@ import { Poll, type PollSituation } from './poll.js';
 import { releaseOf, RunningJobs, type RunningParts } from './running.js';
 import { type BucketSlots, type NodeSlots } from './slots.js';
 import { StreamPlaces, type StreamPlacesParts } from './stream-places.js';
+import { type NodeBasics } from './node-basics.js';
 
 export type BucketState = 'serving' | 'held' | 'finishing' | 'lost';
 
 /** Jobs start one from the end of the other for no longer than this; then the rest of the process has its turn. */
 const TIME_SLICE_MS = 5;
 
-export interface BucketParts {
+export interface BucketParts extends Pick<NodeBasics, 'clock' | 'events' | 'faults' | 'messages'> {
   readonly settings: WorkerSettings;
   readonly queue: Pick<JobQueue, 'features'>;
   readonly runnable: readonly HandlerFilter[];
@@ -59,10 +58,6 @@ export interface BucketParts {
   readonly recorder: Pick<Loop, 'poke'>;
   readonly running: RunningParts;
   readonly places: StreamPlacesParts;
-  readonly messages: ClusterMessages;
-  readonly clock: Clock;
-  readonly events: EngineEvents;
-  readonly faults: FaultLog;
 }
 
 export interface BucketOptions {

@@ -1,12 +1,8 @@
 /** The first of the two loops: it claims jobs. */
 import { setImmediate } from 'node:timers';
-import { type ClusterMessages } from '../cluster/cluster-messages.js';
-import { type DebugPoints, type EngineEvents } from '../events/engine-events.js';
 import { type HandlerRegistry } from '../jobs/handler-registry.js';
 import { type Wakeup, type WakeupHint } from '../store/cluster-coordinator.js';
-import { type FaultLog } from '../store/fault-log.js';
 import { type JobQueue } from '../store/job-queue.js';
-import { type LineLogger } from '../support/logging/line-logger.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
 import { Throttle } from '../support/logging/throttle.js';
 import {
@@ -17,12 +13,13 @@ import {
 } from '../store/job-store.js';
 import { type AdmissionAnswer, LIMITS_LANE } from '../store/limit-store.js';
 import { faultKindOf, mayBeOneRow } from '../store/store-fault.js';
-import { inOwnContext, type Clock } from '../support/timing/clock.js';
+import { inOwnContext } from '../support/timing/clock.js';
 import { Loop } from '../support/timing/loop.js';
 import { type WorkerBucket } from './bucket.js';
 import { type NodeLimits } from './node-limits.js';
 import { Suspects } from './slots.js';
 import { type Strays } from './strays.js';
+import { type NodeBasics } from './node-basics.js';
 
 /** One claim takes no more, however many slots are free: its reply must arrive in time, and the next one leaves at once. */
 export const MOST_CLAIMS = 1_000;
@@ -30,19 +27,13 @@ export const MOST_CLAIMS = 1_000;
 /** The database counts a start for a rate 5 s beyond its window. A node that hears of it later, as after a freeze, must not make it. */
 const COUNTED_FOR_MS = 4_500;
 
-export interface ClaimerParts {
+export interface ClaimerParts extends NodeBasics {
   readonly queue: Pick<JobQueue, 'insertClaimed'>;
   readonly exchanger: Pick<JobQueue, 'exchange'>;
   readonly handlers: HandlerRegistry;
   readonly limits: NodeLimits;
   readonly suspects: Suspects;
   readonly strays: Strays;
-  readonly messages: ClusterMessages;
-  readonly clock: Clock;
-  readonly events: EngineEvents;
-  readonly debug: DebugPoints;
-  readonly logger: LineLogger;
-  readonly faults: FaultLog;
 }
 
 /**

@@ -9,10 +9,7 @@ import { type JobDefinition } from '../jobs/job-definition.js';
 import { rankOf } from '../jobs/priority.js';
 import { coversLimits, type JobTurns, type Turn, turnsOfStored } from '../jobs/turns.js';
 import { ownVersion } from '../jobs/steps.js';
-import { type LineLogger } from '../support/logging/line-logger.js';
 import { Throttle } from '../support/logging/throttle.js';
-import { type EngineEvents } from '../events/engine-events.js';
-import { type FaultLog } from '../store/fault-log.js';
 import {
   type ClaimedJob,
   type ClaimRef,
@@ -26,10 +23,10 @@ import {
   LIMITS_LANE,
   type LimitStore,
 } from '../store/limit-store.js';
-import { Alarm, type Clock, inOwnContext } from '../support/timing/clock.js';
+import { Alarm, inOwnContext } from '../support/timing/clock.js';
 import { PeriodicTask } from '../support/timing/periodic-task.js';
 import { faultDelayMs, retry } from '../support/timing/retry.js';
-import { type ClusterMessages } from '../cluster/cluster-messages.js';
+import { type NodeBasics } from './node-basics.js';
 
 /** A turn that this node has not taken again by its next admission, or after so long, is offered to the others. */
 const OFFER_AFTER_MS = 3;
@@ -42,16 +39,14 @@ const RELEASE = 'release of kept permits';
 
 const NO_OUTCOMES = { recorded: [], skipped: [], lost: [], gone: [], spawned: [] } as const;
 
-export interface NodeLimitsParts {
+export interface NodeLimitsParts extends Pick<
+  NodeBasics,
+  'clock' | 'events' | 'logger' | 'faults' | 'messages'
+> {
   /** Undefined: the job store knows no limits. */
   readonly store: LimitStore | undefined;
   /** Those that the node runs. */
   readonly handlers: readonly RegisteredHandler[];
-  readonly messages: Pick<ClusterMessages, 'newWorkElsewhere' | 'newWork'>;
-  readonly clock: Clock;
-  readonly logger: LineLogger;
-  readonly faults: FaultLog;
-  readonly events: Pick<EngineEvents, 'emit'>;
   /** All buckets are to claim. */
   readonly wake: () => void;
 }
@@ -60,7 +55,6 @@ export class NodeLimits {
   /** Each claim of the node begins with an admission. Never turns false again. */
   isActive: boolean;
   readonly task: PeriodicTask;
-  readonly #parts: NodeLimitsParts;
   readonly #declared: readonly DeclaredLimit[];
   readonly #limited = new Map<string, JobDefinition>();
   /** Turns that have come free here and were not taken again here. */
@@ -74,13 +68,12 @@ export class NodeLimits {
   #busy = 0;
 
   /** @throws LimitsUnsupportedError, DuplicateLimitError */
-  constructor(parts: NodeLimitsParts) {
+  constructor(private readonly parts: NodeLimitsParts) {
     const { handlers, store, clock, faults } = parts;
     for (const { definition, owner } of handlers) {
       if (definition.limits && !store) throw new LimitsUnsupportedError(owner);
       if (definition.limits) this.#limited.set(definition.name, definition);
     }
-    this.#parts = parts;
     this.#declared = declaredLimits(handlers);
     this.isActive = this.#declared.length > 0;
     this.#offer = new Alarm(clock);
@@ -96,7 +89,7 @@ export class NodeLimits {
   }
 
   async declare(): Promise<void> {
-    if (this.#declared.length > 0) await this.#parts.store?.declare(this.#declared);
+    if (this.#declared.length > 0) await this.parts.store?.declare(this.#declared);
   }
 
   /** False while a hold of one of its handlers is on its way: an admission could overtake it. */
@@ -106,7 +99,7 @@ export class NodeLimits {
 
   /** @param alone - see {@link AdmissionRequest}. */
   async admit(request: ExchangeRequest, alone: boolean): Promise<AdmissionAnswer & ExchangeAnswer> {
-    const { store, logger } = this.#parts;
+    const { store, logger } = this.parts;
     if (!store) throw new LimitsUnsupportedError('admission');
     const mayRetake = this.#freed.size > 0;
     const answer = await store.admit({
@@ -130,7 +123,7 @@ export class NodeLimits {
   /** A claim with these turns is over. */
   freed(turns: readonly Turn[]): void {
     this.#count(turns, 1);
-    this.#parts.wake();
+    this.parts.wake();
     if (!this.#offer.isSet) this.#offer.set(OFFER_AFTER_MS, () => this.#offerFreed());
   }
 
@@ -165,7 +158,7 @@ export class NodeLimits {
 
   /** For `ctx.limit().hold()`. */
   async hold(name: string, key: string, forMs: number): Promise<void> {
-    const { store, messages, events, wake } = this.#parts;
+    const { store, messages, events, wake } = this.parts;
     this.#holdsInFlight += 1;
     try {
       await store?.hold(name, key, forMs);
@@ -179,7 +172,7 @@ export class NodeLimits {
 
   /** Jobs may wait for limits that their handlers here do not have. Unless the node admits them, they would wait for ever. */
   async #lookForUnknown(): Promise<void> {
-    const { store, handlers, logger, wake } = this.#parts;
+    const { store, handlers, logger, wake } = this.parts;
     const names = handlers.flatMap(({ definition }) => (definition.limits ? [] : [definition.name]));
     if (!store || names.length === 0) return;
     for (const name of await store.waitingNames(names)) {
@@ -195,7 +188,7 @@ export class NodeLimits {
 
   /** Never rejects. */
   async #sendReleases(): Promise<void> {
-    const { store, clock, faults, messages } = this.#parts;
+    const { store, clock, faults, messages } = this.parts;
     const { signal } = this.#stop;
     const send = async (): Promise<void> => {
       while (this.#toRelease.length > 0 && !signal.aborted) {
@@ -218,7 +211,7 @@ export class NodeLimits {
 
   #offerFreed(): void {
     this.#offer.clear();
-    if (this.#freed.size > 0) this.#parts.messages.newWorkElsewhere(LIMITS_LANE, rankOf('normal'));
+    if (this.#freed.size > 0) this.parts.messages.newWorkElsewhere(LIMITS_LANE, rankOf('normal'));
     this.#freed.clear();
   }
 

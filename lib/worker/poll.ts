@@ -48,8 +48,6 @@ export function paceOf(settings: PollSettings, quietMs: number, wakeupsExpected:
  * so there are no counters that could get out of step. Monotonic milliseconds; knows no clock and sets no timer.
  */
 export class PollPace {
-  readonly #settings: PollSettings;
-  readonly #random: () => number;
   #lastLookMs = Number.NEGATIVE_INFINITY;
   #lastSignMs = Number.NEGATIVE_INFINITY;
   /** Since the last look. Nobody knows what was before the first one. */
@@ -59,10 +57,10 @@ export class PollPace {
   #share = 1;
 
   /** @param random - from 0 to 1. */
-  constructor(settings: PollSettings, random: () => number = Math.random) {
-    this.#settings = settings;
-    this.#random = random;
-  }
+  constructor(
+    private readonly settings: PollSettings,
+    private readonly random: () => number = Math.random,
+  ) {}
 
   /** There is work, or somebody says so. */
   sign(): void {
@@ -74,7 +72,7 @@ export class PollPace {
     if (found || this.#signed) this.#lastSignMs = nowMs;
     this.#signed = false;
     this.#lastLookMs = nowMs;
-    this.#share = 1 - JITTER * this.#random();
+    this.#share = 1 - JITTER * this.random();
   }
 
   /** What it does now. Also notices that slots are taken, and free again. */
@@ -89,7 +87,7 @@ export class PollPace {
   peek({ claiming, freeSlots, wakeupsExpected }: PollSituation): Pace {
     if (freeSlots === 0) return { state: 'saturated', waitMs: undefined };
     if (!claiming) return { state: 'held', waitMs: undefined };
-    return paceOf(this.#settings, this.#saturated ? 0 : this.#quietMs(), wakeupsExpected);
+    return paceOf(this.settings, this.#saturated ? 0 : this.#quietMs(), wakeupsExpected);
   }
 
   /** Milliseconds until the next look; undefined while it does not look by itself. */

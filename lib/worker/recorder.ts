@@ -1,8 +1,5 @@
 /** The second of the two loops: it records outcomes. */
-import { type ClusterMessages } from '../cluster/cluster-messages.js';
-import { type DebugPoints, type EngineEvents } from '../events/engine-events.js';
 import { type WorkerSettings } from '../settings/worker-settings.js';
-import { type FaultLog } from '../store/fault-log.js';
 import { type JobQueue } from '../store/job-queue.js';
 import { type StoreConnection } from '../store/store.js';
 import { defined } from '../support/collections/defined.js';
@@ -10,7 +7,6 @@ import { describeError } from '../errors/describe-error.js';
 import { type ExchangeAnswer, type Settlement } from '../store/job-store.js';
 import { faultKindOf, isServerFault, mayBeOneRow } from '../store/store-fault.js';
 import { type Repair } from '../store/store-upkeep.js';
-import { type Clock } from '../support/timing/clock.js';
 import { Loop } from '../support/timing/loop.js';
 import { type WorkerBucket } from './bucket.js';
 import { outcomeOf } from './execution/outcome.js';
@@ -20,6 +16,7 @@ import { type NodeTally } from './node/node-tally.js';
 import { type Batch, type Outcome, PARKED_MS } from './outbox.js';
 import { tellLost, tellSettled, type ParentWaker } from './running.js';
 import { type Strays } from './strays.js';
+import { type NodeBasics } from './node-basics.js';
 
 /** After so many failures in a row the outcomes are suspected, whatever the fault says of itself. */
 const FAILURES_BEFORE_SUSPICION = 4;
@@ -28,7 +25,10 @@ const SLOW_EXCHANGE_MS = 100;
 /** The fault that stands while an outcome is refused in every form. */
 const STUCK = 'recording of an outcome';
 
-export interface RecorderParts {
+export interface RecorderParts extends Pick<
+  NodeBasics,
+  'clock' | 'events' | 'debug' | 'faults' | 'messages'
+> {
   readonly store: Pick<StoreConnection, 'repairFor'>;
   readonly exchanger: Pick<JobQueue, 'exchange'>;
   readonly settings: WorkerSettings;
@@ -37,11 +37,6 @@ export interface RecorderParts {
   readonly strays: Strays;
   readonly tally: NodeTally | undefined;
   readonly waker: ParentWaker | undefined;
-  readonly messages: ClusterMessages;
-  readonly clock: Clock;
-  readonly events: EngineEvents;
-  readonly debug: DebugPoints;
-  readonly faults: FaultLog;
 }
 
 /**

@@ -11,7 +11,7 @@ import {
   type ProgressReport,
   type Settlement,
 } from '../store/job-store.js';
-import { Waiters, type Clock } from '../support/timing/clock.js';
+import { Waiters } from '../support/timing/clock.js';
 import { type Execution, type ExecutionListener, type Executor } from './execution/execution.js';
 import { logFailure, outcomeOf } from './execution/outcome.js';
 import { type LateCause, lateOf, type LateOutcomes } from './late-outcomes.js';
@@ -19,6 +19,7 @@ import { type NodeLimits } from './node-limits.js';
 import { type NodeTally } from './node/node-tally.js';
 import { type JobFacts, type Outbox, type Outcome } from './outbox.js';
 import { type BucketSlots, Suspects } from './slots.js';
+import { type NodeBasics } from './node-basics.js';
 
 /** An execution whose handler has not ended. */
 export interface SlotHolder {
@@ -34,15 +35,13 @@ export interface ParentWaker {
   childEnded(jobId: string): void;
 }
 
-export interface RunningParts {
+export interface RunningParts extends Pick<NodeBasics, 'clock' | 'events'> {
   readonly executor: Executor;
   readonly suspects: Suspects;
   readonly limits: NodeLimits;
   readonly lateOutcomes: LateOutcomes;
   readonly tally: NodeTally | undefined;
   readonly waker: ParentWaker | undefined;
-  readonly clock: Clock;
-  readonly events: EngineEvents;
 }
 
 export interface RunningListener {

@@ -82,10 +82,7 @@ export class NodeSlots {
   of(laneName: string, { first = false, onRoom }: BucketShareOptions): BucketSlots {
     const lane = this.#lanes.get(laneName) ?? new Lane(this.capacity, 0);
     this.#lanes.set(laneName, lane);
-    return this.#sharer(new Share(lane, first, onRoom));
-  }
-
-  #sharer(share: Share): BucketSlots {
+    const share = new Share(lane, first, onRoom);
     const freeOf = (): number => this.#freeOf(share);
     const hold = (count: number): void => this.#hold(share, count);
     return {
@@ -239,12 +236,9 @@ const SUSPECT_CRASHES = 2;
 export class Suspects {
   #running = 0;
   #asking = false;
-  readonly #onFree: () => void;
 
   /** `onFree`: another one may be claimed now, by any bucket. */
-  constructor(onFree: () => void) {
-    this.#onFree = onFree;
-  }
+  constructor(private readonly onFree: () => void) {}
 
   static is(job: Pick<ClaimedJob, 'crashes'>): boolean {
     return job.crashes >= SUSPECT_CRASHES;
@@ -268,6 +262,6 @@ export class Suspects {
 
   ended(): void {
     this.#running -= 1;
-    if (this.#running === 0) this.#onFree();
+    if (this.#running === 0) this.onFree();
   }
 }

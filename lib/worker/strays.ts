@@ -1,23 +1,15 @@
 /** Strays are claims that the database has for a bucket and that its node does not know. Nobody else would ever run them. */
 
-import { type DebugPoints, type EngineEvents } from '../events/engine-events.js';
-import { type FaultLog } from '../store/fault-log.js';
 import { type JobQueue } from '../store/job-queue.js';
 import { type ReconcileAnswer, type ReconcileRequest } from '../store/job-store.js';
-import { type LineLogger } from '../support/logging/line-logger.js';
-import { type Clock } from '../support/timing/clock.js';
 import { PeriodicTask } from '../support/timing/periodic-task.js';
 import { type WorkerBucket } from './bucket.js';
+import { type NodeBasics } from './node-basics.js';
 
 const LOOK_EVERY_MS = 60_000;
 
-export interface StraysParts {
+export interface StraysParts extends Pick<NodeBasics, 'clock' | 'events' | 'debug' | 'logger' | 'faults'> {
   readonly queue: Pick<JobQueue, 'reconcile'>;
-  readonly clock: Clock;
-  readonly events: EngineEvents;
-  readonly debug: DebugPoints;
-  readonly logger: LineLogger;
-  readonly faults: FaultLog;
 }
 
 export class Strays {

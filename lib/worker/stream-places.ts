@@ -5,10 +5,8 @@
  */
 
 import { isDeepStrictEqual } from 'node:util';
-import { type DebugPoints, type EngineEvents } from '../events/engine-events.js';
 import { type PriorityRank } from '../jobs/priority.js';
 import { type HandlerFilter } from '../store/exchange.js';
-import { type FaultLog } from '../store/fault-log.js';
 import { type JobQueue } from '../store/job-queue.js';
 import {
   type BucketRef,
@@ -18,10 +16,10 @@ import {
   type ProbeAnswer,
   type StreamPlace,
 } from '../store/job-store.js';
-import { type LineLogger } from '../support/logging/line-logger.js';
 import { type Throttle } from '../support/logging/throttle.js';
-import { Alarm, type Clock } from '../support/timing/clock.js';
+import { Alarm } from '../support/timing/clock.js';
 import { Suspects } from './slots.js';
+import { type NodeBasics } from './node-basics.js';
 
 /** A probe that takes less found nothing pinned. */
 export const FAST_PROBE_MS = 1;
@@ -187,15 +185,6 @@ export class Floors {
   }
 }
 
-/** The last claimed place per stream of one answer. */
-function lastPlaces(
-  claimed: readonly { readonly priority: PriorityRank; readonly place: StreamPlace }[],
-): Places {
-  const last: Places = {};
-  for (const { priority, place } of claimed) last[priority] = place;
-  return last;
-}
-
 function entries(places: Places): [PriorityRank, StreamPlace][] {
   return Object.entries(places).map(([priority, place]) => [Number(priority) as PriorityRank, place]);
 }
@@ -285,16 +274,14 @@ export class PassOver {
   }
 }
 
-export interface StreamPlacesParts {
+export interface StreamPlacesParts extends Pick<
+  NodeBasics,
+  'clock' | 'events' | 'debug' | 'logger' | 'faults'
+> {
   readonly queue: Pick<JobQueue, 'probe' | 'foreign'>;
   readonly runnable: readonly HandlerFilter[];
   /** Is shared by all buckets, so that each name without a handler is logged once. */
   readonly passedOver: Throttle;
-  readonly clock: Clock;
-  readonly events: EngineEvents;
-  readonly debug: DebugPoints;
-  readonly logger: LineLogger;
-  readonly faults: FaultLog;
 }
 
 export class StreamPlaces {
@@ -339,9 +326,11 @@ export class StreamPlaces {
     // A suspect is taken from anywhere in its stream: what stands before it was passed over by nobody.
     const ofStream = new Map<PriorityRank, ClaimedJob>();
     for (const job of claimed) if (!Suspects.is(job)) ofStream.set(job.priority, job);
-    for (const [priority, { id, place }] of ofStream)
+    const last: Places = {};
+    for (const [priority, { id, place }] of ofStream) {
       this.#lastClaimed.set(priority, { id, place, generation: used.generation });
-    const last = lastPlaces([...ofStream.values()]);
+      last[priority] = place;
+    }
     this.#floors.claimed(used, last, claimed.length);
     this.#passOver.claimed(last);
     if (this.#owed !== 'short') this.#owed = short ? 'short' : 'full';

@@ -1,12 +1,11 @@
 import { type LineLogger } from '../../support/logging/line-logger.js';
-import { type EngineEvents } from '../../events/engine-events.js';
 import { type HandlerFilter, type NodeRef, type StarvingAnswer } from '../../store/job-store.js';
 import { type NodeRegistry } from '../../store/node-registry.js';
-import { type Clock } from '../../support/timing/clock.js';
 import { PeriodicTask } from '../../support/timing/periodic-task.js';
 import { spread } from '../../support/timing/retry.js';
 import { type LaneWatch } from '../../cluster/lane-watch.js';
 import { Bucket } from './owned-bucket.js';
+import { type NodeBasics } from '../node-basics.js';
 
 /** A node looks at least this often, and five times while a job comes to be due for long. */
 const LONGEST_WAIT_MS = 30_000;
@@ -30,10 +29,8 @@ export interface FallbackHost {
   retire(bucket: Bucket): void;
 }
 
-export interface FallbackBucketsParts {
+export interface FallbackBucketsParts extends Pick<NodeBasics, 'clock' | 'events'> {
   readonly store: Pick<NodeRegistry, 'starving' | 'openFallback' | 'fallbackNeeded' | 'setBucketStatus'>;
-  readonly clock: Clock;
-  readonly events: EngineEvents;
   readonly host: FallbackHost;
   /** What the node can run. */
   readonly handlers: readonly HandlerFilter[];
@@ -51,15 +48,13 @@ export interface FallbackBucketsParts {
  * leaves or dies, it goes the way of that node's other buckets, and another node's next look makes the next one.
  */
 export class FallbackBuckets {
-  readonly #parts: FallbackBucketsParts;
   #node: NodeRef | undefined;
   readonly #looks: PeriodicTask;
   #stopped = false;
   /** Looks in a row that found nothing for a bucket. */
   readonly #idleLooks = new Map<string, number>();
 
-  constructor(parts: FallbackBucketsParts) {
-    this.#parts = parts;
+  constructor(private readonly parts: FallbackBucketsParts) {
     this.#looks = new PeriodicTask({
       clock: parts.clock,
       everyMs: () => spread(Math.min(LONGEST_WAIT_MS, parts.afterMs / LOOKS), JITTER),
@@ -87,7 +82,7 @@ export class FallbackBuckets {
   }
 
   async #look(): Promise<void> {
-    const { store, host, handlers, lanes, afterMs, events } = this.#parts;
+    const { store, host, handlers, lanes, afterMs, events } = this.parts;
     const node = this.#node;
     if (!node) return;
     // One that fails does not keep the look from the others.
@@ -100,11 +95,11 @@ export class FallbackBuckets {
   }
 
   #failed(error: unknown): void {
-    if (!this.#stopped) this.#parts.onFault(error);
+    if (!this.#stopped) this.parts.onFault(error);
   }
 
   async #open(node: NodeRef, lane: string, answer: StarvingAnswer): Promise<void> {
-    const { store, host, events, lanes } = this.#parts;
+    const { store, host, events, lanes } = this.parts;
     if (this.#stopped) return;
     const ref = await store.openFallback({ node, lane, known: host.known });
     if (!ref) return;
@@ -115,7 +110,7 @@ export class FallbackBuckets {
   }
 
   async #judge(bucket: Bucket): Promise<void> {
-    const { store, host, handlers } = this.#parts;
+    const { store, host, handlers } = this.parts;
     const { id } = bucket.ref;
     const need = await store.fallbackNeeded({ bucket: bucket.ref, handlers });
     // What runs may come back for a retry.
@@ -126,7 +121,7 @@ export class FallbackBuckets {
   }
 
   #retire(bucket: Bucket, why: string): void {
-    const { host, events, logger } = this.#parts;
+    const { host, events, logger } = this.parts;
     const { id, lane } = bucket.ref;
     this.#idleLooks.delete(id);
     if (this.#stopped) return;

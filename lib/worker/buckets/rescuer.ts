@@ -9,12 +9,10 @@ import {
   type RescueReport,
 } from '../../store/job-store.js';
 import { type NodeRegistry } from '../../store/node-registry.js';
-import { type Clock } from '../../support/timing/clock.js';
+import { type NodeBasics } from '../node-basics.js';
 
-export interface RescuerParts {
+export interface RescuerParts extends Pick<NodeBasics, 'clock' | 'events'> {
   readonly store: Pick<NodeRegistry, 'rescueLost'>;
-  readonly clock: Clock;
-  readonly events: EngineEvents;
   readonly graceMs: number;
   readonly maxCrashRedeliveries: number;
   readonly logger: Pick<LineLogger, 'warn' | 'error'>;
@@ -37,7 +35,6 @@ const STUCK_LINE_EVERY_MS = 60_000;
  * that could not be taken back alone for a while.
  */
 export class Rescuer {
-  readonly #parts: RescuerParts;
   readonly #stopping = new AbortController();
   #node: NodeRef | undefined;
   #round: Promise<void> | undefined;
@@ -45,8 +42,7 @@ export class Rescuer {
   #mayDeclare = false;
   readonly #stuckLines: Throttle;
 
-  constructor(parts: RescuerParts) {
-    this.#parts = parts;
+  constructor(private readonly parts: RescuerParts) {
     this.#stuckLines = new Throttle({ clock: parts.clock, gapMs: STUCK_LINE_EVERY_MS });
   }
 
@@ -78,7 +74,7 @@ export class Rescuer {
   }
 
   async #once(node: NodeRef): Promise<void> {
-    const { store, graceMs, maxCrashRedeliveries, onFault } = this.#parts;
+    const { store, graceMs, maxCrashRedeliveries, onFault } = this.parts;
     const { signal } = this.#stopping;
     try {
       const grace = this.#mayDeclare ? { graceMs } : {};
@@ -89,7 +85,7 @@ export class Rescuer {
   }
 
   #tell({ dead, drained, faults }: LostReport): void {
-    const { events, logger, onWork, onFault } = this.#parts;
+    const { events, logger, onWork, onFault } = this.parts;
     for (const { id, epoch, host, pid, heartbeatAgeMs } of dead) {
       events.emit('node_dead', { node: id, epoch, heartbeatAgeMs });
       logger.warn(
@@ -105,7 +101,7 @@ export class Rescuer {
   }
 
   #tellBucket(bucket: DrainedBucket): void {
-    const { events, logger } = this.#parts;
+    const { events, logger } = this.parts;
     const { id, lane, node, was, recovered, failed, unbegun = 0, buried, stuck } = bucket;
     // Tried in vain, once more.
     if (taken(bucket) === 0 && stuck.length > 0) return;
@@ -122,7 +118,7 @@ export class Rescuer {
   #tellStuck(drained: readonly DrainedBucket[]): void {
     const stuck = drained.flatMap((bucket) => bucket.stuck);
     if (stuck.length === 0 || !this.#stuckLines.allows()) return;
-    this.#parts.logger.error(
+    this.parts.logger.error(
       `${counted(stuck.length, 'job')} of nodes that stopped cannot be taken back (${stuck.slice(0, 3).join(', ')}): a transaction holds their rows, ` +
         'or the rows are broken; the others run again, these are tried again every few seconds',
     );

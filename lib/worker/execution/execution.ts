@@ -28,7 +28,7 @@ import { isOutage } from '../../store/store-fault.js';
 import { Alarm, type Clock, inOwnContext } from '../../support/timing/clock.js';
 import { JobSteps } from '../steps/job-steps.js';
 import { type NodeSteps } from '../steps/node-steps.js';
-import { type ReplayEnd } from '../steps/replay.js';
+import { type HandlerEnd, type ReplayEnd } from '../steps/replay.js';
 import { NodeStopping } from '../store-retries.js';
 import {
   ExecutionContext,
@@ -120,12 +120,8 @@ export class Executor {
   /** The owner takes note of it, and then calls {@link Execution.run}. */
   prepare(job: ClaimedJob, listener: ExecutionListener): Execution {
     this.#started.add(job.name);
-    return new Execution(
-      this.#parts,
-      job,
-      this.#parts.handlers.find(job.name) ?? missingHandler(job),
-      listener,
-    );
+    const handler = this.#parts.handlers.find(job.name) ?? missingHandler(job);
+    return new Execution(this.#parts, job, handler, listener);
   }
 
   /** For those who run few jobs, and would rather await them. */
@@ -166,8 +162,6 @@ type ExecutionParts = ExecutorParts & {
   readonly setbacks: Setbacks;
   readonly isDrainHalfOver: () => boolean;
 };
-
-type BodyEnd = { readonly result: unknown } | { readonly error: unknown };
 
 /**
  * One attempt at one job.
@@ -329,7 +323,7 @@ export class Execution {
   }
 
   #runBody(): void {
-    const over = (how: BodyEnd): void => {
+    const over = (how: HandlerEnd): void => {
       if (this.#steps) this.#steps.handlerEnded(how, this.#context.snoozeMs !== undefined);
       else this.#end(how);
     };
@@ -405,7 +399,7 @@ export class Execution {
     }
   }
 
-  #ended(end: BodyEnd): LateOutcome | undefined {
+  #ended(end: HandlerEnd): LateOutcome | undefined {
     if (this.#state !== 'open') return this.#late(end);
     this.#record(this.#settlementOf(end));
     return undefined;
@@ -420,7 +414,7 @@ export class Execution {
     this.#bodyBegins();
     const invoked = this.#invoke();
     this.listener.began?.(this);
-    const end: BodyEnd = await invoked.then(
+    const end: HandlerEnd = await invoked.then(
       (result) => ({ result }),
       (error: unknown) => ({ error }),
     );
@@ -446,7 +440,7 @@ export class Execution {
   }
 
   async #complete(
-    end: BodyEnd,
+    end: HandlerEnd,
     transaction: HandlerTransaction,
     context: TransactionalExecutionContext,
   ): Promise<LateOutcome | undefined> {
@@ -485,7 +479,7 @@ export class Execution {
     return this.#late(end);
   }
 
-  async #undo(end: BodyEnd, transaction: HandlerTransaction): Promise<LateOutcome | undefined> {
+  async #undo(end: HandlerEnd, transaction: HandlerTransaction): Promise<LateOutcome | undefined> {
     this.#bodyDone();
     // Before its failure is recorded: the next execution must not wait for what this one holds.
     await transaction.rollBack();
@@ -563,7 +557,7 @@ export class Execution {
       : { ...settlement, ranMs: this.parts.clock.monotonicMs() - this.beganMs };
   }
 
-  #settlementOf(end: BodyEnd): Settlement {
+  #settlementOf(end: HandlerEnd): Settlement {
     // The application's RetryPolicy is a part of the job.
     if ('error' in end) return this.#inJob(() => this.#threw(end.error));
     const { snoozeMs } = this.#context;
@@ -582,7 +576,7 @@ export class Execution {
   }
 
   /** For the closed execution; the job is past it, so nobody is asked for a retry. */
-  #late(end: BodyEnd): LateOutcome {
+  #late(end: HandlerEnd): LateOutcome {
     const { job } = this;
     const claim = { jobId: job.id, claimSeq: job.claimSeq };
     if ('error' in end) return { ...claim, outcome: 'failed', error: this.#outcome.errorOf(end.error) };

@@ -43,34 +43,31 @@ export interface HandlerTransactionParts {
  * is taken by the last statement, which records the outcome if the claim still stands, and the COMMIT follows at once.
  */
 export class HandlerTransaction {
-  readonly #parts: HandlerTransactionParts;
   #over = false;
 
-  constructor(parts: HandlerTransactionParts) {
-    this.#parts = parts;
-  }
+  constructor(private readonly parts: HandlerTransactionParts) {}
 
   /** What the handler works with. */
   get begun(): Pick<AppTransaction, 'handle' | 'manager' | 'isStrict'> {
-    return this.#parts.transaction;
+    return this.parts.transaction;
   }
 
   /** Never rejects. `reason`: what a handler that goes on gets from its manager. */
   async rollBack(reason?: Error): Promise<void> {
-    await this.#parts.transaction.end(reason);
+    await this.parts.transaction.end(reason);
     this.#ended();
   }
 
   /** Whatever it is doing, also a commit, which stays in doubt. Never rejects. */
   async abandon(reason: Error): Promise<void> {
-    await this.#parts.transaction.abandon(reason);
+    await this.parts.transaction.abandon(reason);
     this.#ended();
   }
 
   #ended(): void {
     if (this.#over) return;
     this.#over = true;
-    this.#parts.onEnd();
+    this.parts.onEnd();
   }
 
   /**
@@ -81,12 +78,12 @@ export class HandlerTransaction {
    * @throws NodeStopping when that cannot be learned any more.
    */
   async complete(settlementOf: () => SettlementWithin): Promise<Completed> {
-    const { job, uncharged } = this.#parts;
+    const { job, uncharged } = this.parts;
     let fault: { readonly error: unknown } | undefined;
     try {
       const completed = await this.#commit(settlementOf, (error) => (fault = { error }));
       uncharged.forget(job.id);
-      if (completed === 'recorded') this.#parts.trouble.worked('commit');
+      if (completed === 'recorded') this.parts.trouble.worked('commit');
       return completed;
     } catch (error) {
       if (
@@ -109,7 +106,7 @@ export class HandlerTransaction {
     last: (transaction: unknown) => Promise<boolean>,
     isThere: () => Promise<boolean>,
   ): Promise<boolean> {
-    const { transaction, debug, job } = this.#parts;
+    const { transaction, debug, job } = this.parts;
     try {
       await transaction.close();
       const end = await transaction.commit(async () => {
@@ -118,8 +115,8 @@ export class HandlerTransaction {
         return true;
       }, isThere);
       await debug.reach('transaction.committed', job.id);
-      if (end === 'committed') this.#parts.trouble.worked('commit');
-      else if (end !== 'refused') this.#parts.trouble.failed('commit', end.inDoubt);
+      if (end === 'committed') this.parts.trouble.worked('commit');
+      else if (end !== 'refused') this.parts.trouble.failed('commit', end.inDoubt);
       return end === 'committed';
     } catch (error) {
       throw this.#named(error);
@@ -131,7 +128,7 @@ export class HandlerTransaction {
    * can meet such a fault when it enqueues a child.
    */
   async excuses(error: unknown): Promise<boolean> {
-    const { uncharged, job } = this.#parts;
+    const { uncharged, job } = this.parts;
     // The transaction was writable when it began. So either the handler has made it READ ONLY, which no waiting fixes, or has written
     // through another connection, which may still lead to an old primary. A few more tries cover the second case.
     if (this.#faultIn(error) === 'read_only') return uncharged.take(job.id);
@@ -143,7 +140,7 @@ export class HandlerTransaction {
    * server went away, because handlers wrap errors, and a handler can also break its own connection.
    */
   async serverFault(error: unknown): Promise<string | undefined> {
-    const { source, trouble } = this.#parts;
+    const { source, trouble } = this.parts;
     if (this.#faultIn(error) === 'out_of_resources') {
       trouble.failed('commit', error);
       return 'the database lacks resources for its transaction';
@@ -159,7 +156,7 @@ export class HandlerTransaction {
   async excusesStep(error: unknown, hasReturned: boolean): Promise<boolean> {
     const { code } = describeError(error);
     const fault = this.#faultIn(error);
-    const repair = this.#parts.store.repairFor?.(error);
+    const repair = this.parts.store.repairFor?.(error);
     await repair?.run('minimal').catch(() => undefined);
     if (repair || code === 'ENQUEUE_CONFLICT' || fault === 'read_only') return true;
     return (
@@ -173,7 +170,7 @@ export class HandlerTransaction {
     settlementOf: () => SettlementWithin,
     onFault: (error: unknown) => void,
   ): Promise<'recorded' | 'lost'> {
-    const { transaction, source, debug, job } = this.#parts;
+    const { transaction, source, debug, job } = this.parts;
     let settlement: SettlementWithin;
     const settle = async (): Promise<boolean> => {
       try {
@@ -201,7 +198,7 @@ export class HandlerTransaction {
   }
 
   async #excuses(error: unknown, kinds: readonly StoreFaultKind[]): Promise<boolean> {
-    const { store, uncharged, job } = this.#parts;
+    const { store, uncharged, job } = this.parts;
     const repair = store.repairFor?.(error);
     if (!(repair || kinds.includes(faultKindOf(error))) || !uncharged.take(job.id)) return false;
     // The repair comes after the rollback, because it may wait for a lock that this transaction has held.
@@ -210,12 +207,12 @@ export class HandlerTransaction {
   }
 
   #faultIn(error: unknown): TransactionFault | undefined {
-    return this.#parts.store.transactions?.faultIn?.(error);
+    return this.parts.store.transactions?.faultIn?.(error);
   }
 
   /** The commit was not answered. The row's lock tells when it is over, and the rows tell how. */
   async #fate({ id, claimSeq, drop }: Settlement, cause: unknown): Promise<'recorded' | 'lost'> {
-    const { retries, source, owner } = this.#parts;
+    const { retries, source, owner } = this.parts;
     const claim = { id, claimSeq, ...(drop ? { drop } : {}) };
     const fate = await retries.until('commit of a handler', () => source.fateOf(claim), `${id}/${claimSeq}`);
     if (fate === 'standing') throw new TransactionCutOffError(owner, { cause });
@@ -223,7 +220,7 @@ export class HandlerTransaction {
   }
 
   #named(error: unknown): unknown {
-    const { owner } = this.#parts;
+    const { owner } = this.parts;
     if (describeError(error).code === 'TRANSACTION_NOT_ACTIVE')
       return new TransactionEndedByHandlerError(owner, 'a COMMIT or ROLLBACK of its own');
     if (faultReasonOf(error) === 'aborted') return new TransactionBrokenError(owner, { cause: error });

@@ -48,7 +48,6 @@ export interface HandlerTransactionsParts {
  * fate of those whose commit was not answered.
  */
 export class HandlerTransactions implements OnModuleInit {
-  readonly #parts: HandlerTransactionsParts;
   readonly #source: AppTransactions | undefined;
   readonly #retries: StoreRetries;
   readonly #trouble: TransactionTrouble;
@@ -56,8 +55,7 @@ export class HandlerTransactions implements OnModuleInit {
   readonly #open = new Map<HandlerTransaction, ClaimedJob>();
   #permits: Permits | undefined;
 
-  constructor(parts: HandlerTransactionsParts) {
-    this.#parts = parts;
+  constructor(private readonly parts: HandlerTransactionsParts) {
     this.#source = parts.store.transactions?.forHandlers;
     const { clock, events } = parts;
     const faults = new FaultLog(clock, loggerOf('RatchetTransaction'), events);
@@ -73,7 +71,7 @@ export class HandlerTransactions implements OnModuleInit {
 
   /** How many run at once; undefined without transactional handlers. */
   get limit(): ({ readonly atOnce: number } & TransactionPool) | undefined {
-    const { handlers, worker } = this.#parts;
+    const { handlers, worker } = this.parts;
     const pool = this.#source?.pool;
     if (!worker || !pool || transactionalOf(handlers).length === 0) return undefined;
     return { atOnce: atOnceOf(pool), poolSize: pool.poolSize, option: pool.option };
@@ -92,7 +90,7 @@ export class HandlerTransactions implements OnModuleInit {
 
   /** @throws TransactionalNeedsDataSourceError, StoreCapabilityError, TransactionalPoolTooSmallError */
   onModuleInit(): void {
-    const { handlers, worker } = this.#parts;
+    const { handlers, worker } = this.parts;
     const transactional = worker ? transactionalOf(handlers) : [];
     if (transactional.length > 0) this.#sourceFor(transactional.map(({ owner }) => owner));
   }
@@ -107,7 +105,7 @@ export class HandlerTransactions implements OnModuleInit {
     { owner, transactional }: Pick<RegisteredHandler, 'owner' | 'transactional'>,
     signal: AbortSignal,
   ): Promise<HandlerTransaction | undefined> {
-    const { store, debug } = this.#parts;
+    const { store, debug } = this.parts;
     const source = this.#sourceFor([owner]);
     const permits = (this.#permits ??= new Permits(atOnceOf(source.pool)));
     await permits.take(signal);
@@ -183,7 +181,7 @@ export class HandlerTransactions implements OnModuleInit {
   }
 
   #sourceFor(owners: readonly string[]): AppTransactions {
-    const { name, transactions } = this.#parts.store;
+    const { name, transactions } = this.parts.store;
     const source = this.#source;
     if (!source) {
       const feature = `the option transactional (${owners.join(', ')})`;

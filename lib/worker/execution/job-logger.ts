@@ -2,17 +2,10 @@
 import { inspect, types } from 'node:util';
 import { Logger } from '@nestjs/common';
 import { errorText } from '../../errors/describe-error.js';
+import { type JobContext } from '../../jobs/job-definition.js';
 import { neverThrowing } from '../../support/logging/line-logger.js';
 import { type JobLogLevel } from '../../store/job-store.js';
 import { type KeptLog } from './log-keeper.js';
-
-/** Whose lines they are. */
-interface Speaker {
-  readonly name: string;
-  readonly jobId: string;
-  readonly execution: number;
-  readonly traceId?: string | undefined;
-}
 
 type Said = [message: unknown, ...more: unknown[]];
 
@@ -23,7 +16,7 @@ export class JobLogger extends Logger {
 
   /** @param unlessRepeated - calls `write`, unless a replay repeats the line. */
   constructor(
-    { name, jobId, execution, traceId }: Speaker,
+    { name, jobId, execution, traceId }: Pick<JobContext, 'name' | 'jobId' | 'execution' | 'traceId'>,
     node: string,
     kept: KeptLog | undefined,
     unlessRepeated = (write: () => void): void => write(),

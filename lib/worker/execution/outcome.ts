@@ -18,6 +18,7 @@ import { redactSecrets } from '../../support/logging/redact-secrets.js';
 import { type WorkerSettings } from '../../settings/worker-settings.js';
 import { type ClaimedJob, type Settlement } from '../../store/job-store.js';
 import { type ReplayEnd } from '../steps/replay.js';
+import { type Step } from '../steps/step.js';
 
 export type ExecutionSettings = Pick<
   WorkerSettings,
@@ -34,10 +35,7 @@ const ALWAYS_AGAIN = new Set([
 ]);
 
 /** Of a step, where it says something else than its job. */
-interface RetrySettings {
-  readonly maxRetries?: number | undefined;
-  readonly backoff?: ResolvedBackoff | undefined;
-}
+type RetrySettings = Pick<Step, 'maxRetries' | 'backoff'>;
 
 const FALLBACK_POLICY = new DefaultRetryPolicy();
 

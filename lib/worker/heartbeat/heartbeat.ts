@@ -1,13 +1,12 @@
 /** What a node's heartbeats say and what their answers mean, with the measurement of event loop lag that they report. */
 
-import { type LineLogger } from '../../support/logging/line-logger.js';
 import { Throttle } from '../../support/logging/throttle.js';
-import { type EngineEvents } from '../../events/engine-events.js';
 import { type EventLoopSnapshot, type HeartbeatSnapshot } from '../../events/ratchet-monitor.js';
 import { type BeatAnswer, type BeatVitals, type NodeRef, type Notice } from '../../store/membership.js';
 import { Alarm, type Clock } from '../../support/timing/clock.js';
 import { type Beater } from './beater.js';
 import { DynamicHeartbeatCalculator, type HeartbeatLimits } from './dynamic-heartbeat-calculator.js';
+import { type NodeBasics } from '../node-basics.js';
 
 /** What a node tells its heartbeat of itself. */
 export interface NodeLoad {
@@ -44,13 +43,10 @@ export interface HeartbeatListener {
   lease(held: boolean): void;
 }
 
-export interface HeartbeatParts {
+export interface HeartbeatParts extends Pick<NodeBasics, 'clock' | 'events' | 'logger'> {
   readonly beater: Beater;
-  readonly clock: Clock;
-  readonly events: EngineEvents;
   readonly limits: HeartbeatLimits;
   readonly listener: HeartbeatListener;
-  readonly logger: LineLogger;
   readonly onFault: (error: unknown) => void;
   /** The first beat after faults that the database answered. */
   readonly onWell: () => void;

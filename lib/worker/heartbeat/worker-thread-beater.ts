@@ -80,7 +80,6 @@ export async function beaterOf(store: StoreConnection, clock: Clock, stallMs: nu
  * the thread is sent again by the main thread: a node that reaches its database must never lose its lease.
  */
 export class WorkerThreadBeater implements Beater {
-  readonly #options: WorkerThreadBeaterOptions;
   readonly #shared = new BigInt64Array(new SharedArrayBuffer(CELLS * BigInt64Array.BYTES_PER_ELEMENT));
   #listener: BeatListener | undefined;
   #state: BeatState | undefined;
@@ -100,19 +99,18 @@ export class WorkerThreadBeater implements Beater {
   #stopped = false;
   #exit: Promise<void> = Promise.resolve();
 
-  constructor(options: WorkerThreadBeaterOptions) {
-    this.#options = options;
+  constructor(private readonly options: WorkerThreadBeaterOptions) {
     this.#alarm = new Alarm(options.clock);
   }
 
   get acknowledgedAtMs(): number | undefined {
-    const times = [this.#ofThreadAtMs(), this.#coveredAtMs, this.#options.fallback.acknowledgedAtMs];
+    const times = [this.#ofThreadAtMs(), this.#coveredAtMs, this.options.fallback.acknowledgedAtMs];
     const known = times.filter((atMs) => atMs !== undefined);
     return known.length === 0 ? undefined : Math.max(...known);
   }
 
   #ofThreadAtMs(): number | undefined {
-    const { clock } = this.#options;
+    const { clock } = this.options;
     const acknowledged = Atomics.load(this.#shared, ACKNOWLEDGED);
     if (acknowledged === 0n || acknowledged >> TIME_BITS !== BigInt(this.#naming)) return undefined;
     // Threads share the process's clock; ours counts from another beginning.
@@ -137,24 +135,24 @@ export class WorkerThreadBeater implements Beater {
       this.#naming += 1;
       this.#coveredAtMs = undefined;
     }
-    if (this.#fallenBack) this.#options.fallback.update(state);
+    if (this.#fallenBack) this.options.fallback.update(state);
     else if (!before) this.#start(state);
     else if (renamed) this.#post({ type: 'node', node: state.node, naming: this.#naming });
   }
 
   beatNow(): void {
-    if (this.#fallenBack) this.#options.fallback.beatNow();
+    if (this.#fallenBack) this.options.fallback.beatNow();
     else this.#post({ type: 'now' });
   }
 
   async stop(): Promise<void> {
     this.#stopped = true;
     this.#alarm.clear();
-    if (this.#fallenBack) await this.#options.fallback.stop();
+    if (this.#fallenBack) await this.options.fallback.stop();
     const worker = this.#worker;
     if (!worker) return;
     this.#post({ type: 'stop' });
-    if (!(await within(this.#options.clock, STOP_MS, this.#exit))) await worker.terminate();
+    if (!(await within(this.options.clock, STOP_MS, this.#exit))) await worker.terminate();
   }
 
   #start(state: BeatState): void {
@@ -167,7 +165,7 @@ export class WorkerThreadBeater implements Beater {
   }
 
   #spawn(state: BeatState): void {
-    const { program, stallMs } = this.#options;
+    const { program, stallMs } = this.options;
     const worker = new Worker(program.script(), {
       workerData: {
         ...program.data,
@@ -178,7 +176,7 @@ export class WorkerThreadBeater implements Beater {
         naming: this.#naming,
         start: this.#starts,
         stallMs,
-        settings: this.#options.settings,
+        settings: this.options.settings,
       },
       ...threadFlags(),
     });
@@ -225,7 +223,7 @@ export class WorkerThreadBeater implements Beater {
   }
 
   #fallBack(state: BeatState, why: string): void {
-    const { fallback } = this.#options;
+    const { fallback } = this.options;
     this.#listener?.changed(
       `the worker thread of the heartbeat does not start (${redactSecrets(why)}): ${MAIN_THREAD_BEATS}; ` +
         'if you bundle the application, keep nestjs-ratchet external',
@@ -243,13 +241,13 @@ export class WorkerThreadBeater implements Beater {
     if (this.#stopped) return;
     if (message.type === 'silent') this.#listener?.silenced(message.aliveAgoMs ?? 0);
     if (message.error) {
-      this.#failed(this.#options.program.fault(message.error));
+      this.#failed(this.options.program.fault(message.error));
       void this.#standIn(message.error.message);
     }
     if (message.type === 'answered') this.#setCovered(0);
     // The answer to a beat under an epoch that this process has left says nothing of it.
     if (message.type === 'answered' && message.node?.epoch === this.#state?.node.epoch) {
-      this.#listener?.answered(this.#options.program.decode(message.reply));
+      this.#listener?.answered(this.options.program.decode(message.reply));
     }
   }
 
@@ -259,7 +257,7 @@ export class WorkerThreadBeater implements Beater {
   }
 
   async #standIn(why: string): Promise<void> {
-    const { program, clock } = this.#options;
+    const { program, clock } = this.options;
     const state = this.#state;
     if (this.#standingIn || !state) return;
     this.#standingIn = true;
@@ -286,24 +284,19 @@ export class WorkerThreadBeater implements Beater {
     this.#post({ type: 'covered', covered: beats >= COVERED_WORTH_A_LINE });
   }
 
-  /** One question at a time. */
+  /** One question at a time. Without an answer the worker takes the last ones, or reports that there are none. */
   async #answerSettings(): Promise<void> {
     if (this.#asking) return;
     this.#asking = true;
     const free = (): void => void (this.#asking = false);
-    const cancel = this.#options.clock.timer(SETTINGS_MS, free, true);
-    await this.#tellSettings();
-    cancel();
-    free();
-  }
-
-  /** Without an answer the worker takes the last ones, or reports that there are none. */
-  async #tellSettings(): Promise<void> {
+    const cancel = this.options.clock.timer(SETTINGS_MS, free, true);
     try {
-      this.#post({ type: 'settings', settings: await this.#options.program.settings() });
+      this.#post({ type: 'settings', settings: await this.options.program.settings() });
     } catch (error) {
       this.#failed(error);
     }
+    cancel();
+    free();
   }
 
   #post(message: object): void {

@@ -23,14 +23,12 @@ export interface LeasedTaskParts extends UpkeepTask {
  * next one comes all the same.
  */
 export class LeasedTask {
-  readonly #parts: LeasedTaskParts;
   readonly #rounds: PeriodicTask;
   #stopped = false;
   #calling: AbortController | undefined;
   #kept = false;
 
-  constructor(parts: LeasedTaskParts) {
-    this.#parts = parts;
+  constructor(private readonly parts: LeasedTaskParts) {
     this.#rounds = new PeriodicTask({
       clock: parts.clock,
       everyMs: parts.everyMs,
@@ -60,7 +58,7 @@ export class LeasedTask {
   }
 
   async #run(): Promise<void> {
-    const { name, node, locks, events, work, keepMs } = this.#parts;
+    const { name, node, locks, events, work, keepMs } = this.parts;
     let done = false;
     if (!(await locks.tryLock(name, LEASE_MS, node))) {
       events.emit('maintenance', { task: name, outcome: 'elsewhere' });
@@ -82,7 +80,7 @@ export class LeasedTask {
   }
 
   #failed(error: unknown): void {
-    const { name, events, onError } = this.#parts;
+    const { name, events, onError } = this.parts;
     // A round that the node's end cut off is no news.
     if (!this.#stopped) onError(name, error);
     events.emit('maintenance', { task: name, outcome: 'failed' });
@@ -91,13 +89,13 @@ export class LeasedTask {
   async #giveUpKept(): Promise<void> {
     if (!this.#kept) return;
     this.#kept = false;
-    const { name, node, locks } = this.#parts;
+    const { name, node, locks } = this.parts;
     // It expires anyway.
     await locks.release(name, node).catch(() => undefined);
   }
 
   #keepLease(calling: AbortController): PeriodicTask {
-    const { name, node, locks, clock } = this.#parts;
+    const { name, node, locks, clock } = this.parts;
     const renewals = new PeriodicTask({
       clock,
       everyMs: RENEW_MS,

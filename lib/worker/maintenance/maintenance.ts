@@ -1,16 +1,14 @@
 import { type LaneWatch } from '../../cluster/lane-watch.js';
 import { taken, tellRescued } from '../buckets/rescuer.js';
 import { counted } from '../../errors/wording.js';
-import { type LineLogger } from '../../support/logging/line-logger.js';
-import { type EngineEvents } from '../../events/engine-events.js';
 import { type BucketStore } from '../../store/bucket-store.js';
 import { type JobRecords } from '../../store/job-records.js';
 import { type NodeRef, type RetentionRequest } from '../../store/job-store.js';
 import { type LockStore } from '../../store/lock-store.js';
 import { type NodeRegistry } from '../../store/node-registry.js';
 import { type StoreUpkeep, type UpkeepTask } from '../../store/store-upkeep.js';
-import { type Clock } from '../../support/timing/clock.js';
 import { LeasedTask } from './leased-task.js';
+import { type NodeBasics } from '../node-basics.js';
 
 const MINUTE_MS = 60_000;
 const HOUR_MS = 60 * MINUTE_MS;
@@ -20,21 +18,18 @@ const SWEEP_KEPT_MS = 0.9 * MINUTE_MS;
 /** Longer than the pauses of a service that is deployed, or scaled to nothing over night. */
 const FAILURE_HANDLER_AGE_MS = 24 * HOUR_MS;
 
-export interface MaintenanceParts {
+export interface MaintenanceParts extends Pick<NodeBasics, 'clock' | 'events' | 'logger'> {
   readonly node: NodeRef;
   readonly jobs: Pick<JobRecords, 'retain'>;
   readonly nodes: Pick<NodeRegistry, 'forgetFailureHandlers' | 'rescueOrphans'>;
   readonly upkeep?: StoreUpkeep | undefined;
   readonly locks: LockStore;
-  readonly clock: Clock;
-  readonly events: EngineEvents;
   readonly lanes: Pick<LaneWatch, 'sweep'>;
   readonly buckets?: Pick<BucketStore, 'agreeOnPriorities'>;
   /** Of recurring schedules. */
   readonly schedules?: { run(): Promise<void>; forget(signal: AbortSignal): Promise<void> };
   readonly retention: RetentionRequest;
   readonly maxCrashRedeliveries: number;
-  readonly logger: LineLogger;
   readonly onError: (task: string, error: unknown) => void;
 }
 
@@ -45,10 +40,8 @@ export interface MaintenanceParts {
  */
 export class Maintenance {
   readonly #tasks: readonly LeasedTask[];
-  readonly #parts: MaintenanceParts;
 
-  constructor(parts: MaintenanceParts) {
-    this.#parts = parts;
+  constructor(private readonly parts: MaintenanceParts) {
     const { node, locks, clock, events, onError } = parts;
     const tasks: UpkeepTask[] = [
       ...(parts.upkeep?.tasks ?? []),
@@ -90,9 +83,9 @@ export class Maintenance {
 
   /** Otherwise jobs would pile up that no node can run. */
   async #forgetFailureHandlers(): Promise<void> {
-    const forgotten = await this.#parts.nodes.forgetFailureHandlers(FAILURE_HANDLER_AGE_MS);
+    const forgotten = await this.parts.nodes.forgetFailureHandlers(FAILURE_HANDLER_AGE_MS);
     for (const name of forgotten) {
-      this.#parts.logger.warn(
+      this.parts.logger.warn(
         `no node has had an @OnJobFailure handler of "${name}" for a day: failures of it no longer call one, until a node has it again`,
       );
     }
@@ -100,7 +93,7 @@ export class Maintenance {
 
   /** No request of ours removes a bucket that holds jobs, and no other look would ever find them. */
   async #orphans(signal: AbortSignal): Promise<void> {
-    const { nodes, events, logger, maxCrashRedeliveries } = this.#parts;
+    const { nodes, events, logger, maxCrashRedeliveries } = this.parts;
     const report = await nodes.rescueOrphans(maxCrashRedeliveries, signal);
     const { buckets, recovered, failed, unbegun = 0 } = report;
     const found = taken(report);
@@ -113,7 +106,7 @@ export class Maintenance {
   }
 
   async #retain(signal: AbortSignal): Promise<void> {
-    const { jobs, upkeep, retention, logger, onError } = this.#parts;
+    const { jobs, upkeep, retention, logger, onError } = this.parts;
     const result = await jobs.retain(retention, signal);
     const { deadLettersDeleted, payloadsDeleted, failed = [] } = result;
     if (upkeep?.logRetention) upkeep.logRetention(result, retention);

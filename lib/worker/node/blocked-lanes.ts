@@ -1,25 +1,22 @@
 import { tally } from '../../errors/wording.js';
-import { type EngineEvents } from '../../events/engine-events.js';
 import { type LaneBlockedEvent } from '../../events/ratchet-event-map.js';
 import { type HandlerRegistry } from '../../jobs/handler-registry.js';
 import { type WorkerSettings } from '../../settings/worker-settings.js';
 import { type BucketStore } from '../../store/bucket-store.js';
-import { type FaultLog } from '../../store/fault-log.js';
 import { type JobRecords } from '../../store/job-records.js';
 import { type LimitStore } from '../../store/limit-store.js';
-import { type LineLogger } from '../../support/logging/line-logger.js';
-import { type Clock } from '../../support/timing/clock.js';
 import { PeriodicTask } from '../../support/timing/periodic-task.js';
 import { type WorkerBucket } from '../bucket.js';
 import { type NodeLimits } from '../node-limits.js';
 import { type SlotHolder } from '../running.js';
 import { type LaneSlots } from '../slots.js';
+import { type NodeBasics } from '../node-basics.js';
 
 /** A lane is blocked when none of its slots has come free for this long while work is due. */
 const BLOCKED_AFTER_MS = 5 * 60_000;
 const LOOK_EVERY_MS = 10_000;
 
-export interface BlockedLanesParts {
+export interface BlockedLanesParts extends Pick<NodeBasics, 'clock' | 'events' | 'logger' | 'faults'> {
   readonly jobs: Pick<JobRecords, 'now' | 'find'>;
   readonly bucketStore: Pick<BucketStore, 'lanes'> | undefined;
   readonly limitStore: Pick<LimitStore, 'startableNames'> | undefined;
@@ -28,10 +25,6 @@ export interface BlockedLanesParts {
   readonly settings: WorkerSettings;
   readonly handlers: HandlerRegistry;
   readonly limits: NodeLimits;
-  readonly clock: Clock;
-  readonly events: EngineEvents;
-  readonly logger: LineLogger;
-  readonly faults: FaultLog;
 }
 
 /**

@@ -1,26 +1,26 @@
 import { uuidv7 } from 'uuidv7';
-import { type ClusterMessages } from '../../cluster/cluster-messages.js';
-import { type EngineEvents } from '../../events/engine-events.js';
-import { type FaultLog } from '../../store/fault-log.js';
 import { type NodeRegistry } from '../../store/node-registry.js';
-import { type LineLogger } from '../../support/logging/line-logger.js';
 import { type FallbackHost } from '../buckets/fallback-buckets.js';
 import { Bucket } from '../buckets/owned-bucket.js';
 import { describeError } from '../../errors/describe-error.js';
 import { Throttle } from '../../support/logging/throttle.js';
 import { type PlannedBucket, type ServedLane } from '../../settings/lanes.js';
 import { type BucketRef, type NodeRef } from '../../store/job-store.js';
-import { Alarm, Waiters, type Clock } from '../../support/timing/clock.js';
+import { Alarm, Waiters } from '../../support/timing/clock.js';
 import { type WorkerBucket, type BucketOptions } from '../bucket.js';
 import { type Claimer } from '../claimer.js';
 import { type Recorder } from '../recorder.js';
 import { type StoreRetries } from '../store-retries.js';
 import { type OtherProcess, type Registration } from './registration.js';
+import { type NodeBasics } from '../node-basics.js';
 
 /** A node that is drained by hand asks so often at most whether it still is. */
 const ASK_EVERY_MS = 1_000;
 
-export interface NodeBucketsParts {
+export interface NodeBucketsParts extends Pick<
+  NodeBasics,
+  'clock' | 'events' | 'logger' | 'faults' | 'messages'
+> {
   readonly nodes: Pick<NodeRegistry, 'openBucket' | 'setBucketStatus'>;
   readonly lanes: readonly ServedLane[];
   readonly registration: Registration;
@@ -30,11 +30,6 @@ export interface NodeBucketsParts {
   readonly createBucket: (options: BucketOptions) => WorkerBucket;
   /** Its answer says whether the node is drained by hand. */
   readonly beatNow: () => void;
-  readonly messages: ClusterMessages;
-  readonly clock: Clock;
-  readonly events: EngineEvents;
-  readonly logger: LineLogger;
-  readonly faults: FaultLog;
 }
 
 /** A place in the plan of a node. It has one bucket after the other. */

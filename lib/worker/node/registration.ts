@@ -6,26 +6,23 @@ import { type AnnotatedSchedule } from '../../jobs/recurrence.js';
 import { disabledPriorities, type ServedLane } from '../../settings/lanes.js';
 import { type WorkerSettings } from '../../settings/worker-settings.js';
 import { NODE_ID_LENGTH } from '../../support/input/values.js';
-import { type LineLogger } from '../../support/logging/line-logger.js';
-import { type EngineEvents } from '../../events/engine-events.js';
 import { type NodeRef, type NodeRegistration } from '../../store/job-store.js';
 import { type NodeRegistry } from '../../store/node-registry.js';
 import { type StoreRetries } from '../store-retries.js';
+import { type NodeBasics } from '../node-basics.js';
 
 /** The other process, where the database knows it. */
 export type OtherProcess = { readonly host: string; readonly pid: number } | undefined;
 
 type NodeDescription = Omit<NodeRegistration, 'id' | 'host' | 'pid' | 'process' | 'cordoned'>;
 
-export interface RegistrationParts {
+export interface RegistrationParts extends Pick<NodeBasics, 'events' | 'logger'> {
   readonly id: string;
   readonly description: NodeDescription;
   /** Somebody has drained this process by hand: it stays so under another epoch. */
   readonly isDrainedByHand: () => boolean;
   readonly store: NodeRegistry;
   readonly retries: StoreRetries;
-  readonly events: EngineEvents;
-  readonly logger: LineLogger;
   /** The node has another id from now on. */
   readonly onRenamed: (node: NodeRef) => void;
 }
@@ -36,15 +33,12 @@ export interface RegistrationParts {
  * its own. That an id is gone says nothing about the buckets that were opened under it: each is lost when the database says so.
  */
 export class Registration {
-  readonly #parts: RegistrationParts;
   readonly #process = randomUUID();
   readonly #past: NodeRef[] = [];
   #node: NodeRef | undefined;
   #renaming: Promise<NodeRef> | undefined;
 
-  constructor(parts: RegistrationParts) {
-    this.#parts = parts;
-  }
+  constructor(private readonly parts: RegistrationParts) {}
 
   /** Undefined until registered. */
   get node(): NodeRef | undefined {
@@ -57,7 +51,7 @@ export class Registration {
   }
 
   async first(): Promise<NodeRef> {
-    this.#node = await this.#register(this.#parts.id);
+    this.#node = await this.#register(this.parts.id);
     return this.#node;
   }
 
@@ -73,7 +67,7 @@ export class Registration {
     const node = again ?? (await this.#register(ownId(old.id)));
     this.#past.push(old);
     this.#node = node;
-    const { logger, onRenamed } = this.#parts;
+    const { logger, onRenamed } = this.parts;
     if (again)
       logger.warn(`the row of node ${old.id} was gone (declared dead, or deleted): it registered again`);
     else void this.#tellClash(old, node, by);
@@ -85,13 +79,13 @@ export class Registration {
   async #tellClash(old: NodeRef, node: NodeRef, by: OtherProcess): Promise<void> {
     const other = by ?? (await this.#holderOf(old.id));
     const who = other ? ` (host ${other.host}, pid ${other.pid})` : '';
-    this.#parts.logger.error(
+    this.parts.logger.error(
       `another process registered as node ${old.id}${who}; this one goes on as ${node.id}; give each process a nodeId of its own`,
     );
   }
 
   async #register(id: string): Promise<NodeRef> {
-    const { store, retries } = this.#parts;
+    const { store, retries } = this.parts;
     return this.#registered(
       await retries.until('registration', () => store.registerNode(this.#registrationOf(id))),
     );
@@ -99,19 +93,19 @@ export class Registration {
 
   /** For a line of the log, so that a failure costs no more than that. */
   async #holderOf(id: string): Promise<OtherProcess> {
-    const nodes = await this.#parts.store.nodes().catch(() => []);
+    const nodes = await this.parts.store.nodes().catch(() => []);
     return nodes.find((node) => node.id === id);
   }
 
   /** Under the same id, while no other process has it. */
   async #return(id: string): Promise<NodeRef | undefined> {
-    const { store, retries } = this.#parts;
+    const { store, retries } = this.parts;
     const node = await retries.until('registration', () => store.returnNode(this.#registrationOf(id)));
     return node && this.#registered(node);
   }
 
   #registrationOf(id: string): NodeRegistration {
-    const { description, isDrainedByHand } = this.#parts;
+    const { description, isDrainedByHand } = this.parts;
     return {
       id,
       host: hostname(),
@@ -123,7 +117,7 @@ export class Registration {
   }
 
   #registered(node: NodeRef): NodeRef {
-    this.#parts.events.emit('registered', { node: node.id, epoch: node.epoch });
+    this.parts.events.emit('registered', { node: node.id, epoch: node.epoch });
     return node;
   }
 }

@@ -125,13 +125,11 @@ function hear(signal: Signal): void {
 export class DrainSignals {
   /** Resolves when the first signal comes. */
   readonly hurried: Promise<void>;
-  readonly #process: NodeJS.Process;
   readonly #listener: (signal: Signal) => void;
   #heard: Signal | undefined;
   #again: Signal | undefined;
 
-  constructor(on: NodeJS.Process = process) {
-    this.#process = on;
+  constructor(private readonly on: NodeJS.Process = process) {
     let hurry: () => void = () => {};
     this.hurried = new Promise((resolve) => (hurry = resolve));
     this.#listener = (signal) => {
@@ -150,7 +148,7 @@ export class DrainSignals {
 
   /** The drain is over. */
   end(): void {
-    for (const signal of SIGNALS) this.#process.off(signal, this.#listener);
-    if (this.#again) this.#process.kill(this.#process.pid, this.#again);
+    for (const signal of SIGNALS) this.on.off(signal, this.#listener);
+    if (this.#again) this.on.kill(this.on.pid, this.#again);
   }
 }

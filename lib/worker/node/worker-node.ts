@@ -1,11 +1,8 @@
 import { type AwaitedEnds } from '../../cluster/awaited-ends.js';
-import { type ClusterMessages } from '../../cluster/cluster-messages.js';
-import { type DebugPoints, type EngineEvents } from '../../events/engine-events.js';
 import { type NodeRecurring } from '../../schedules/node-recurring.js';
 import { type WorkerSettings } from '../../settings/worker-settings.js';
 import { type NodeRegistry } from '../../store/node-registry.js';
 import { type StoreUpkeep } from '../../store/store-upkeep.js';
-import { type Clock } from '../../support/timing/clock.js';
 import { type PeriodicTask } from '../../support/timing/periodic-task.js';
 import { type FallbackBuckets } from '../buckets/fallback-buckets.js';
 import { NO_DRAIN_CAUSES, rescuedLine, taken, tellRescued, type Rescuer } from '../buckets/rescuer.js';
@@ -14,9 +11,7 @@ import { type Executor } from '../execution/execution.js';
 import { type HandlerTransactions } from '../execution/handler-transactions.js';
 import { type Beater } from '../heartbeat/beater.js';
 import { Heartbeat } from '../heartbeat/heartbeat.js';
-import { type LineLogger } from '../../support/logging/line-logger.js';
 import { type ServedLane } from '../../settings/lanes.js';
-import { type FaultLog } from '../../store/fault-log.js';
 import { type Failover, type NodeRef } from '../../store/job-store.js';
 import { type WorkerBucket } from '../bucket.js';
 import { type LateOutcomes } from '../late-outcomes.js';
@@ -28,6 +23,7 @@ import { type NodeBuckets } from './node-buckets.js';
 import { type Registration } from './registration.js';
 import { bucketSnapshot, laneSnapshot, type NodeReport } from './snapshot.js';
 import { type Vitals } from './vitals.js';
+import { type NodeBasics } from '../node-basics.js';
 
 /** A bucket whose last claim came back full counts as so much backlog, which hastens the heartbeat. */
 const FULL_CLAIM_BACKLOG = 200;
@@ -39,7 +35,7 @@ export interface WorkerIntake {
   abandon(): void;
 }
 
-export interface WorkerNodeParts {
+export interface WorkerNodeParts extends NodeBasics {
   readonly nodes: Pick<NodeRegistry, 'rescueOwn' | 'setNodeState' | 'removeNode'>;
   readonly settings: WorkerSettings;
   readonly lanes: readonly ServedLane[];
@@ -66,12 +62,6 @@ export interface WorkerNodeParts {
   readonly transactions: Pick<HandlerTransactions, 'fault' | 'abandonAll'>;
   readonly createBeater: () => Promise<Beater>;
   readonly createVitals: () => Vitals;
-  readonly messages: ClusterMessages;
-  readonly clock: Clock;
-  readonly events: EngineEvents;
-  readonly debug: DebugPoints;
-  readonly logger: LineLogger;
-  readonly faults: FaultLog;
 }
 
 /**
@@ -280,7 +270,7 @@ export class WorkerNode {
 
   /** The database has crashed or failed over. */
   failedOver({ wentBackInTime, released }: Failover): void {
-    const { events, limits, recurring, retries } = this.parts;
+    const { events, limits, retries } = this.parts;
     const releasedSeqs = new Map(released.map(({ id, claimSeq }) => [id, claimSeq]));
     for (const bucket of this.parts.buckets.all)
       bucket.afterFailover(({ id, claimSeq }) => wentBackInTime || releasedSeqs.get(id) === claimSeq);
@@ -292,22 +282,22 @@ export class WorkerNode {
       'declaration of limits',
       retries.until('declaration of limits', () => limits.declare()),
     );
-    if (recurring) void retries.logged('registration of schedules', recurring.restore(retries.until));
+    this.#restoreSchedules();
   }
 
   /** The node has another id or epoch from now on. */
   renamed(node: NodeRef): void {
-    const { recurring } = this.parts;
     this.#heartbeat?.rename(node);
     if (this.#state === 'serving') this.#startTimers(node);
     else if (this.#state !== 'ready') return;
-    if (recurring)
-      void this.parts.retries.logged(
-        'registration of schedules',
-        recurring.restore(this.parts.retries.until),
-      );
+    this.#restoreSchedules();
     // They have no owner any more: whoever looks first takes them back.
     for (const bucket of this.parts.buckets.all) if (bucket.ref.node.epoch !== node.epoch) bucket.lose();
+  }
+
+  #restoreSchedules(): void {
+    const { recurring, retries } = this.parts;
+    if (recurring) void retries.logged('registration of schedules', recurring.restore(retries.until));
   }
 
   async #open(): Promise<void> {
@@ -352,14 +342,13 @@ export class WorkerNode {
 
   async #startHeartbeat(node: NodeRef): Promise<void> {
     const { settings, clock, events, logger, faults, rescuer, recurring, buckets } = this.parts;
-    const { baseMs, graceMs } = settings.heartbeat;
     const vitals = this.parts.createVitals();
     this.#beater = await this.parts.createBeater();
     this.#heartbeat = new Heartbeat(node, {
       beater: this.#beater,
       clock,
       events,
-      limits: { baseMs, graceMs },
+      limits: settings.heartbeat,
       logger,
       onFault: (error) => void faults.failed('heartbeat', error),
       onWell: () => faults.worked('heartbeat'),

@@ -44,7 +44,6 @@ interface Request extends CallKind {
 type AnswerOf<T> = (record: StepRecord) => T;
 
 export class JobSteps {
-  readonly #parts: JobStepsParts;
   readonly #replay: Replay;
   readonly #attempts: Attempts;
   readonly #batches: BatchSteps;
@@ -64,11 +63,10 @@ export class JobSteps {
   /** `ctx.changed` has found that the job was started by older code. */
   #metOlderCode = false;
 
-  constructor(parts: JobStepsParts) {
+  constructor(private readonly parts: JobStepsParts) {
     const replay = new Replay(parts);
     const waits = (): OpenWaits => this.#openWaits();
     replay.handler = 'running';
-    this.#parts = parts;
     this.#replay = replay;
     this.#warnings = new StepWarnings(parts, replay);
     this.#batches = new BatchSteps(parts, replay, waits);
@@ -204,12 +202,12 @@ export class JobSteps {
   ): Promise<BatchResult> {
     return this.#call('all', givenName, 'batch', (request) => {
       const { name, label, record } = request;
-      const send = this.#parts.node.batches.prepare(label, definition, payloads, options);
+      const send = this.parts.node.batches.prepare(label, definition, payloads, options);
       const answerOf: AnswerOf<BatchResult> = (ended) => this.#batches.resultOf(ended);
       if (record && record.state !== 'open') return this.#replayed(request, record, answerOf);
       return this.#fresh(request, answerOf, async () => {
         const ended = await this.#batches.run(name, send);
-        this.#parts.onEnded(ended);
+        this.parts.onEnded(ended);
         return ended;
       });
     });
@@ -231,7 +229,7 @@ export class JobSteps {
     this.#warnings.checkSize();
     const cause = replay.records.undoCause;
     if (cause) {
-      this.#undo = new Undo(this.#parts, cause, replay, this.#attempts, this.#batches, loader);
+      this.#undo = new Undo(this.parts, cause, replay, this.#attempts, this.#batches, loader);
       replay.end(await this.#undo.run(invokeHandler));
     } else {
       replay.handler = 'running';
@@ -247,9 +245,9 @@ export class JobSteps {
     answer: (request: Request) => Promise<T>,
   ): Promise<T> {
     const replay = this.#replay;
-    const transaction = this.#parts.node.surrounding.current();
+    const transaction = this.parts.node.surrounding.current();
     const callKind = { isWait: kind === 'wait' || kind === 'batch', transaction };
-    const scope = this.#parts.context.currentStep();
+    const scope = this.parts.context.currentStep();
     const outer = scope?.isOver === false ? scope : undefined;
     // A call inside a step is never parked, because the execution waits for that step.
     if (replay.calls.isStopped && !outer) {
@@ -294,7 +292,7 @@ export class JobSteps {
       throw new InvalidStepError(label, 'name', name, `at most ${MAX_RECORDS} steps in a job; ${fix}`);
     this.#recordCount += 1;
     if (this.#names.size === MANY_RECORDS)
-      this.#parts.log.warn(`it has ${MANY_RECORDS} steps, and each replay reads them all; ${fix}`);
+      this.parts.log.warn(`it has ${MANY_RECORDS} steps, and each replay reads them all; ${fix}`);
     return undefined;
   }
 
@@ -323,8 +321,8 @@ export class JobSteps {
     const call = replay.calls.open<T>(request);
     if (this.#undo) this.#undo.blocked();
     else if (request.isWait && request.transaction !== undefined) {
-      const error = new WaitInTransactionError(request.label, this.#parts.owner);
-      replay.end({ left: 'failed', text: this.#parts.outcome.errorOf(error) }, error);
+      const error = new WaitInTransactionError(request.label, this.parts.owner);
+      replay.end({ left: 'failed', text: this.parts.outcome.errorOf(error) }, error);
       replay.halt(call);
     } else {
       (this.#committing ? this.#committing.then(work) : work()).then(
@@ -412,17 +410,12 @@ export class JobSteps {
   }
 
   #recordLoader(): RecordLoader {
-    return (this.#loader ??= new RecordLoader(this.#parts, this.#replay));
+    return (this.#loader ??= new RecordLoader(this.parts, this.#replay));
   }
 
   #openWaits(): OpenWaits {
     if (this.#waits) return this.#waits;
-    const { job, node, onAdvance } = this.#parts;
-    const onLeave = (names: readonly string[]): void => this.#warnings.leftAt(names);
-    this.#waits = new OpenWaits(
-      { job, journal: node.journal, onWait: node.onWait, onAdvance, onLeave },
-      this.#replay,
-    );
+    this.#waits = new OpenWaits(this.parts, this.#replay, (names) => this.#warnings.leftAt(names));
     return (this.#replay.waits = this.#waits);
   }
 }

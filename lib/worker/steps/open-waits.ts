@@ -5,19 +5,19 @@
  * The job may leave only after a check that started later than the last write of a wait. A signal that this check misses finds the wait in
  * the database, and wakes the job.
  */
-import { type ClaimRef } from '../../store/job-store.js';
 import {
   type OpenBranch,
   type OpenWaitsState,
   type StepRecord,
   type StepWrite,
-  type WaitBranch,
 } from '../../store/step-store.js';
 import { Alarm, realTime } from '../../support/timing/clock.js';
-import { type Journal, LOST } from './journal.js';
+import { LOST } from './journal.js';
 import { completeUntil, type Match, matchWaits } from './match-waits.js';
+import { type NodeSteps } from './node-steps.js';
 import { isOwn } from './records.js';
-import { Halt, type Replay, type WorkKind } from './replay.js';
+import { Halt, type Replay, type ReplayParts, type WorkKind } from './replay.js';
+import { type Branch } from './step-arguments.js';
 
 /** The time between two checks beside running steps. A job whose check is slow uses a multiple of it. */
 const POLL_MS = 100;
@@ -31,13 +31,8 @@ const COMMIT_MS = 1_000;
 /** One request ends so many waits, because its reply holds their payloads. */
 const MAX_ENDINGS = 100;
 
-export interface OpenWaitsParts {
-  readonly job: ClaimRef;
-  readonly journal: Pick<Journal, 'checkWaits' | 'endWaits'>;
-  readonly onWait: () => void;
-  readonly onAdvance: () => void;
-  /** The job is about to leave its handler at these waits. */
-  readonly onLeave: (names: readonly string[]) => void;
+export interface OpenWaitsParts extends Pick<ReplayParts, 'job' | 'onAdvance'> {
+  readonly node: Pick<NodeSteps, 'journal' | 'onWait'>;
 }
 
 interface ReadAhead {
@@ -56,9 +51,11 @@ export class OpenWaits {
   #readAhead: ReadAhead | undefined;
   #signalsAhead = MIN_SIGNALS_AHEAD;
 
+  /** @param onLeave - is called when the job is about to leave its handler at these waits. */
   constructor(
     private readonly parts: OpenWaitsParts,
     private readonly replay: Replay,
+    private readonly onLeave: (names: readonly string[]) => void,
   ) {}
 
   get size(): number {
@@ -66,22 +63,18 @@ export class OpenWaits {
   }
 
   /** Opens a wait unless it is recorded, and resolves as {@link OpenWaits.ended} does. @throws Halt */
-  async wait(
-    name: string,
-    branches: readonly Omit<WaitBranch, 'step'>[],
-    kind: WorkKind,
-  ): Promise<StepRecord> {
+  async wait(name: string, branches: readonly Branch[], kind: WorkKind): Promise<StepRecord> {
     const { replay } = this;
     if (!replay.records.get(name))
       await replay.busy(() => replay.write(this.opening(name, branches, branches)), kind);
-    this.parts.onWait();
+    this.parts.node.onWait();
     return this.ended(name);
   }
 
   /** Returns the parts of the write that opens a wait. `shown` tells people what the wait is for. */
   opening(
     name: string,
-    branches: readonly Omit<WaitBranch, 'step'>[],
+    branches: readonly Branch[],
     shown?: unknown,
   ): Required<Pick<StepWrite, 'records' | 'waits'>> {
     const value = shown === undefined ? undefined : JSON.stringify(shown);
@@ -167,7 +160,7 @@ export class OpenWaits {
   async #read(signalsAhead: number | undefined): Promise<OpenWaitsState> {
     const { replay } = this;
     const { id, claimSeq } = this.parts.job;
-    const state = await this.parts.journal.checkWaits({ id, claimSeq, signalsAhead }, replay.isOver);
+    const state = await this.parts.node.journal.checkWaits({ id, claimSeq, signalsAhead }, replay.isOver);
     if (replay.isEnding) throw new Halt();
     if (state === LOST) return replay.lose();
     const { records } = replay;
@@ -183,7 +176,7 @@ export class OpenWaits {
   }
 
   #leave(): void {
-    this.parts.onLeave([...this.#waiting.keys()]);
+    this.onLeave([...this.#waiting.keys()]);
     this.replay.end({ left: 'waiting' });
   }
 
@@ -208,13 +201,16 @@ export class OpenWaits {
   async #recordSome(matches: readonly Match[]): Promise<void> {
     const { replay } = this;
     const { answers, records } = replay;
-    const { journal, job, onAdvance } = this.parts;
+    const { node, job, onAdvance } = this.parts;
     const endings = matches.map(({ branch: { step, branch }, signal }) => {
       if (signal) this.#readAhead?.taken.add(signal.identity);
       const answerNo = isOwn({ name: step }) ? undefined : answers.reserve();
       return { step, branch, signalRef: signal?.ref, answerNo };
     });
-    const values = await journal.endWaits({ id: job.id, claimSeq: job.claimSeq, endings }, replay.isOver);
+    const values = await node.journal.endWaits(
+      { id: job.id, claimSeq: job.claimSeq, endings },
+      replay.isOver,
+    );
     if (values === LOST) return replay.lose();
     for (const { step, answerNo } of endings) {
       const [record, value, resolve] = [records.get(step), values.get(step), this.#waiting.get(step)];

@@ -8,6 +8,7 @@ import { type StepRecord, type StepStore } from '../../store/step-store.js';
 import { isOutage } from '../../store/store-fault.js';
 import { inOwnContext, realTime, Waiters, within } from '../../support/timing/clock.js';
 import { faultDelayMs, retry } from '../../support/timing/retry.js';
+import { Turns } from '../../support/timing/turns.js';
 import { StepsTooLargeError } from './errors.js';
 import { type Journal, LOST } from './journal.js';
 import { Halt, type Replay } from './replay.js';
@@ -26,8 +27,8 @@ export const megabytes = (bytes: number): string => `${Math.round(bytes / 1e6)} 
 export class LargeReplays {
   readonly #maxBytes = getHeapStatistics().heap_size_limit / 8;
   readonly #freed = new Waiters();
+  readonly #reads = new Turns();
   #usedBytes = 0;
-  #lastRead: Promise<unknown> = Promise.resolve();
 
   /** Resolves with the function that returns the share. One replay takes half of all bytes at most, so that it does not block the others. */
   async takeShare(bytes: number, isOver: () => boolean): Promise<() => void> {
@@ -45,12 +46,7 @@ export class LargeReplays {
 
   /** Sends one read at a time, because rescues share their connection. */
   inTurn<T>(read: () => Promise<T>): Promise<T> {
-    const reply = this.#lastRead.then(() => inOwnContext(read));
-    this.#lastRead = reply.then(
-      () => undefined,
-      () => undefined,
-    );
-    return reply;
+    return this.#reads.run(this, () => inOwnContext(read));
   }
 }
 

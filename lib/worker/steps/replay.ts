@@ -78,7 +78,7 @@ export class Replay {
   readonly answers = new Answers(() => this.advance());
   readonly calls = new HandlerCalls(
     () => this.advance(),
-    (transaction) => this.#parts.node.surrounding.spoil(transaction, this.#parts.job),
+    (transaction) => this.parts.node.surrounding.spoil(transaction, this.parts.job),
   );
   readonly heldUp = new HeldUpTime();
   /** Set by the first wait of the execution (open-waits.ts). */
@@ -87,7 +87,6 @@ export class Replay {
   changes = 0;
   /** The execution ends only after a `running` handler has ended or was parked. The undo waits for its handler by itself. */
   handler: 'running' | 'not awaited' = 'not awaited';
-  readonly #parts: ReplayParts;
   #busyCount = 0;
   #rerunCount = 0;
   /** These wait for the replay to catch up: new work, calls of `ctx.changed`, and the end of a handler that has returned. */
@@ -105,9 +104,7 @@ export class Replay {
   #end: ReplayEnd | undefined;
   #hasEnded = false;
 
-  constructor(parts: ReplayParts) {
-    this.#parts = parts;
-  }
+  constructor(private readonly parts: ReplayParts) {}
 
   /** Nothing new starts. */
   get isEnding(): boolean {
@@ -140,7 +137,7 @@ export class Replay {
 
   /** The grace, shortened so that waiting for the handler does not make the job time out. */
   get patienceMs(): number {
-    return Math.min(this.#parts.node.graceMs, this.#parts.timeLeftMs() / 2);
+    return Math.min(this.parts.node.graceMs, this.parts.timeLeftMs() / 2);
   }
 
   /** Ends the execution past its handler. The pending calls of the handler reject with `reason`, or with an error that describes the end. */
@@ -149,7 +146,7 @@ export class Replay {
     if (!this.isEnding) {
       const isWaiting = 'left' in end && end.left === 'waiting';
       const rejected = isWaiting || this.records.isUndoing ? 'calls in a transaction' : 'all calls';
-      this.calls.stop(rejected, () => reason ?? reasonOf(end, this.#parts.job));
+      this.calls.stop(rejected, () => reason ?? reasonOf(end, this.parts.job));
     }
     // A lost claim replaces an earlier end, because nothing else can be recorded.
     if (!this.#end || isLost) this.#end = end;
@@ -173,7 +170,7 @@ export class Replay {
 
   /** The database has said that the claim is lost. The steps that run beside this one are aborted, because nothing of them can be recorded. */
   lose(): never {
-    const { job, context } = this.#parts;
+    const { job, context } = this.parts;
     const reason = new RatchetAbort('lost', job.name, job.id);
     this.end({ left: 'lost' }, reason);
     this.abort(reason);
@@ -193,7 +190,7 @@ export class Replay {
 
   /** Fails the job, because its handler no longer fits the recorded `step`. */
   changed(step: string, how: string, waitedMs?: number): void {
-    const { message } = new StepsChangedError(this.#parts.owner, step, how, waitedMs);
+    const { message } = new StepsChangedError(this.parts.owner, step, how, waitedMs);
     this.end({ left: 'failed', text: `StepsChangedError: ${message}` });
   }
 
@@ -207,9 +204,9 @@ export class Replay {
 
   /** Earlier executions of the job on this node whose steps still run after a cancel or a timeout. Each promise resolves when they have ended. */
   stragglers(): Promise<void>[] {
-    const { node, job } = this.#parts;
+    const { node, job } = this.parts;
     return [...node.busy.keys()]
-      .filter((other) => other !== this && other.#parts.job.id === job.id)
+      .filter((other) => other !== this && other.parts.job.id === job.id)
       .map((other) => (other.#idle ??= new Waiters()).wait());
   }
 
@@ -242,7 +239,7 @@ export class Replay {
 
   /** Runs work that the execution does not end before. The work starts within this call when it has nothing to wait for. */
   async busy<T>(work: () => Promise<T>, kind: WorkKind = 'new'): Promise<T> {
-    const { busy } = this.#parts.node;
+    const { busy } = this.parts.node;
     this.#busyCount += 1;
     busy.set(this, true);
     this.changes += 1;
@@ -272,7 +269,7 @@ export class Replay {
 
   /** Must be called inside busy work. @throws Halt, and what the database refuses. */
   write(write: Write): Promise<void> {
-    const { job, node } = this.#parts;
+    const { job, node } = this.parts;
     return node.journal
       .write({ id: job.id, claimSeq: job.claimSeq, write }, this.isOver)
       .then((answer) => (answer === LOST ? this.lose() : this.written(write)));
@@ -281,7 +278,7 @@ export class Replay {
   written({ records, forget = [], advances }: Write): void {
     for (const name of forget) this.records.forget(name);
     for (const record of records) this.records.putWritten(record);
-    if (advances) this.#parts.onAdvance();
+    if (advances) this.parts.onAdvance();
   }
 
   /** Gives an ended record its place among the answers. The caller must pass that number to `answers.give` or `answers.drop`. */
@@ -336,7 +333,7 @@ export class Replay {
   #endByHandler(end: HandlerEnd): void {
     if (!this.#isAborted) {
       const rejected = 'error' in end ? 'steps' : 'calls in a transaction';
-      this.calls.stop(rejected, () => new ExecutionEndedError(this.#parts.job.name, 'its handler has ended'));
+      this.calls.stop(rejected, () => new ExecutionEndedError(this.parts.job.name, 'its handler has ended'));
     }
     this.#end = end;
     this.#stopWaiting();
@@ -357,13 +354,13 @@ export class Replay {
     const isStalled = (holdsBack || isBehind) && this.#rerunCount === 0 && !this.answers.isFlowing;
     this.heldUp.set(holdsBack && isStalled === true);
     if (!isStalled) return this.#stall?.clear();
-    (this.#stall ??= new Alarm(realTime)).setIfSooner(this.#parts.node.graceMs, () => this.#stalled());
+    (this.#stall ??= new Alarm(realTime)).setIfSooner(this.parts.node.graceMs, () => this.#stalled());
   }
 
   /** The handler has not asked for its next record in time. Whatever may be holding it up gives way, the most harmless thing first. */
   #stalled(): void {
     const { firstUnmet } = this.records;
-    const { node, log } = this.#parts;
+    const { node, log } = this.parts;
     if (this.#questions.length > 0) for (const answer of this.#questions.splice(0)) answer(false);
     else if (this.answers.isHolding) {
       log.warn(
@@ -380,7 +377,7 @@ export class Replay {
 
   #finish(): void {
     if (this.#busyCount > 0 || this.answers.isFlowing) return;
-    if (this.#abortWhenIdle) this.#parts.context.abort(this.#abortWhenIdle);
+    if (this.#abortWhenIdle) this.parts.context.abort(this.#abortWhenIdle);
     this.answers.close();
     this.waits?.close();
     this.calls.haltAll();
@@ -388,7 +385,7 @@ export class Replay {
     this.#hasEnded = true;
     this.#cleanupTime?.clear();
     const end = this.#end ?? { left: 'lost' };
-    void Promise.resolve().then(() => inOwnContext(() => this.#parts.onEnd(end)));
+    void Promise.resolve().then(() => inOwnContext(() => this.parts.onEnd(end)));
   }
 
   /** An aborted handler keeps its slot until it ends, as a handler without steps does. Any other handler gets a limited time to clean up. */
