@@ -2,21 +2,15 @@
 import { type OnApplicationBootstrap } from '@nestjs/common';
 import { DynamicHeartbeatCalculator } from '../worker/heartbeat/dynamic-heartbeat-calculator.js';
 import { counted, escapeControls, showValue } from '../errors/wording.js';
-import { type HandlerRegistry } from '../jobs/handler-registry.js';
 import { type AnnotatedSchedule } from '../jobs/recurrence.js';
 import { loggerOf } from '../support/logging/line-logger.js';
 import { doubtedLanes, servedOnlyLine } from '../settings/lanes.js';
-import { type ResolvedOptions } from './resolve-options.js';
-import { type HandlerTransactions } from '../worker/execution/handler-transactions.js';
 import { PACKAGE_VERSION } from './boot-checks.js';
+import { type Services } from './services.js';
 
-interface BootFacts {
-  readonly options: ResolvedOptions;
-  readonly handlers: HandlerRegistry;
-  readonly nodeId: string;
+interface BootFacts extends Services<['options', 'handlers', 'nodeId', 'transactions']> {
   /** Name of its class. */
   readonly coordinator: string;
-  readonly transactions: Pick<HandlerTransactions, 'limit'>;
   /** Connections of the engine's own, and what the server allows in all; undefined where another store is used. */
   readonly connections:
     { readonly engine: number; readonly underLoad: number; readonly max: number } | undefined;

@@ -86,11 +86,13 @@ export const PORT_TOKENS = {
   clock: Clock,
 } as const satisfies Record<keyof RatchetPorts, unknown>;
 
+export type PortOf<K extends keyof RatchetPorts> = InstanceType<(typeof PORT_TOKENS)[K] & Type>;
+
 /** The user's provider of a port, or the module's own. */
 export function portProvider<K extends keyof RatchetPorts>(
   ports: RatchetPorts,
   port: K,
-  fallback: Omit<FactoryProvider<InstanceType<(typeof PORT_TOKENS)[K] & Type>>, 'provide'>,
+  fallback: Omit<FactoryProvider<PortOf<K>>, 'provide'>,
 ): Provider {
   const override = ports[port] ?? fallback;
   const provide = PORT_TOKENS[port];

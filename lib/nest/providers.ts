@@ -6,7 +6,6 @@ import { type FactoryProvider, type Provider } from '@nestjs/common';
 import { DiscoveryService, ExternalContextCreator, ModulesContainer } from '@nestjs/core';
 import { BrokerCoordinator } from '../cluster/brokers/broker-coordinator.js';
 import { LaneWatch } from '../cluster/lane-watch.js';
-import { ClusterCoordinator } from '../store/cluster-coordinator.js';
 import { ClusterMessages } from '../cluster/cluster-messages.js';
 import { healthToEvents } from '../cluster/coordinators/hearing.js';
 import { DefaultNodeIdentity, NodeIdentityProvider } from '../cluster/node-identity.js';
@@ -16,7 +15,9 @@ import { describeError } from '../errors/describe-error.js';
 import { counted, showValue } from '../errors/wording.js';
 import { refuseLocalCron } from './handlers/adopted-cron.js';
 import { DiscoveredHandlers } from './handlers/invoker.js';
-import { explorerOf } from './handlers/job.explorer.js';
+import { HandlerEnhancers } from './handlers/enhancers.js';
+import { JobMetadataAccessor } from './handlers/job-metadata.accessor.js';
+import { JobExplorer } from './handlers/job.explorer.js';
 import { textFault } from '../support/input/reader.js';
 import { NODE_ID_LENGTH } from '../support/input/values.js';
 import { Intake, type IntakeOptions } from '../client/intake/intake.js';
@@ -130,20 +131,18 @@ function eventProviders(): Provider[] {
         new LogKeeper({ ...rest, store: store.jobs, limits: options.engine.limits }),
     ),
     made(DebugPoints, [], () => new DebugPoints()),
-    made(ClusterMessages, [ClusterCoordinator, NODE_ID, RESOLVED_OPTIONS, EngineEvents], clusterMessages),
+    madeOf(
+      ClusterMessages,
+      ['coordinator', 'nodeId', 'options', 'events'],
+      ({ coordinator, nodeId, options, events }) => {
+        if (coordinator instanceof BrokerCoordinator) {
+          const { schema, engine } = options;
+          coordinator.serve({ schema, worker: engine.worker !== false, onHealth: healthToEvents(events) });
+        }
+        return new ClusterMessages(coordinator, nodeId);
+      },
+    ),
   ];
-}
-
-function clusterMessages(
-  coordinator: ClusterCoordinator,
-  nodeId: string,
-  { schema, engine }: ResolvedOptions,
-  events: EngineEvents,
-): ClusterMessages {
-  if (coordinator instanceof BrokerCoordinator) {
-    coordinator.serve({ schema, worker: engine.worker !== false, onHealth: healthToEvents(events) });
-  }
-  return new ClusterMessages(coordinator, nodeId);
 }
 
 function engineEvents(): EngineEvents {
@@ -182,9 +181,13 @@ export function handlersProvider(Registry = DiscoveredHandlers): FactoryProvider
     HandlerRegistry,
     [DiscoveryService, ExternalContextCreator, ModulesContainer, RESOLVED_OPTIONS],
     (discovery, creator, modules, options: ResolvedOptions) => {
-      const { enhancers, recurringTimeZone: timeZone, engine, adoptCron } = options;
+      const { enhancers: wanted, recurringTimeZone: timeZone, engine, adoptCron } = options;
       const defaults = { timeZone, payloadBytes: engine.limits.payloadBytes };
-      return new Registry(explorerOf(discovery, creator, modules, enhancers, defaults, adoptCron), () => {
+      // Without enhancers, nothing of Nest's comes between a job and its method.
+      const enhancers =
+        wanted.guards || wanted.interceptors ? new HandlerEnhancers(creator, modules, wanted) : undefined;
+      const explorer = new JobExplorer(discovery, new JobMetadataAccessor(adoptCron), enhancers, defaults);
+      return new Registry(explorer, () => {
         if (adoptCron) refuseLocalCron(modules);
       });
     },
@@ -229,7 +232,10 @@ function enqueueProviders(): Provider[] {
           onFirstWait: () => boot.end(),
         }),
     ),
-    made(ReasonStore, [OPEN_STORE, BucketStore, RESOLVED_OPTIONS], reasonStore),
+    madeOf(ReasonStore, ['store', 'buckets', 'options'], (given) => {
+      const { store, options } = given;
+      return store.reasons ?? portReasons(given, listedNodes(store.nodes, options.engine.heartbeat.graceMs));
+    }),
     madeOf(StepParts, STEP_SERVICES, (given) => stepParts(given, given.store.steps)),
     madeOf(
       JobScheduler,
@@ -308,59 +314,28 @@ function transactionsOf({ name, transactions }: StoreConnection): Transactions {
   );
 }
 
-function reasonStore(
-  { reasons, jobs, nodes, waitGraph }: StoreConnection,
-  buckets: BucketStore,
-  { engine }: ResolvedOptions,
+/** Finds reasons through the other parts of a store. */
+export function portReasons(
+  { store: { jobs, waitGraph }, buckets }: Services<['store', 'buckets']>,
+  nodes: ReturnType<typeof listedNodes>,
 ): ReasonStore {
-  return (
-    reasons ??
-    new PortReasonStore({
-      store: jobs,
-      nodes: listedNodes(nodes, engine.heartbeat.graceMs),
-      buckets: unlessMissing(buckets),
-      waitGraph,
-    })
-  );
+  return new PortReasonStore({ store: jobs, nodes, buckets: unlessMissing(buckets), waitGraph });
 }
 
 /** What the dashboard and the command line read and act through. */
 function operatorProvider(): Provider {
-  return made(
+  return madeOf(
     Operator,
-    [
-      JobScheduler,
-      RecurringScheduler,
-      RatchetBuckets,
-      RatchetLimits,
-      RatchetStatistics,
-      EngineEvents,
-      OPEN_STORE,
-      RESOLVED_OPTIONS,
-    ],
-    (
-      scheduler,
-      recurring,
-      buckets,
-      limits,
-      statistics,
-      events,
-      connection: StoreConnection,
-      { redact }: ResolvedOptions,
-    ) => {
-      const { jobs: store, steps, actions: log } = connection;
-      return new Operator({
-        scheduler,
-        recurring,
+    ['scheduler', 'recurring', 'bucketControl', 'limitControl', 'statistics', 'events', 'store', 'options'],
+    ({ store, options: { redact }, bucketControl: buckets, limitControl: limits, ...rest }) =>
+      new Operator({
+        ...rest,
         buckets,
         limits,
-        statistics,
-        steps,
-        store,
-        events,
         redact,
-        log,
-      });
-    },
+        store: store.jobs,
+        steps: store.steps,
+        log: store.actions,
+      }),
   );
 }

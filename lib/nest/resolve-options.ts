@@ -6,7 +6,7 @@ import { describeError } from '../errors/describe-error.js';
 import { InvalidTimeZoneError } from '../errors/recurring-errors.js';
 import { showValue } from '../errors/wording.js';
 import { OptionSection } from '../support/input/option-section.js';
-import { accept, type Input, type InputRefusal, isPlainObject, readInput } from '../support/input/reader.js';
+import { accept, type InputRefusal, isPlainObject, readInput } from '../support/input/reader.js';
 import { zoneName } from '../support/input/zone-name.js';
 import { readBackoff } from '../jobs/backoff.js';
 import { JOB_LIMITS } from '../jobs/job-rules.js';
@@ -18,6 +18,7 @@ import { PostgresStore } from '../stores/postgres/lazy-store.js';
 import { DEFAULTS } from '../settings/defaults.js';
 import { defaultBufferSize, readLanes } from '../settings/lanes.js';
 import { type RatchetOptionsInput } from './options.js';
+import { PORT_TOKENS } from './ports.js';
 import { type EnhancerSettings, type WorkerSettings } from '../settings/worker-settings.js';
 
 /** The options with every default filled in: milliseconds, nothing undefined that has a default. */
@@ -46,20 +47,7 @@ export interface ResolvedOptions {
 }
 
 /** Given beside the options because the providers must be known before a factory of options has run. */
-const EXTRAS = new Set([
-  'isGlobal',
-  'imports',
-  'extraProviders',
-  'coordinator',
-  'jobStore',
-  'lockStore',
-  'scheduleStore',
-  'bucketStore',
-  'startupCoordinator',
-  'nodeIdentity',
-  'retryPolicy',
-  'clock',
-]);
+const EXTRAS = new Set(['isGlobal', 'imports', 'extraProviders', ...Object.keys(PORT_TOKENS)]);
 
 /**
  * Checks the options and fills in the defaults: the one place where that happens, for `forRoot` and `forRootAsync` alike.
@@ -109,9 +97,21 @@ export function readingOptions<T>(read: () => T): T {
   return readInput(undefined, 'options', refusal, read);
 }
 
+const readRedact = accept.ofType(
+  (value): value is Redact => typeof value === 'function',
+  'a function that returns what people may see of a value',
+);
+const readTransaction = accept.ofType(
+  (value): value is () => unknown => typeof value === 'function',
+  'a function that returns the transaction under way',
+);
+
 function read(reader: OptionSection, hasJobStore: boolean): ResolvedOptions {
   const worker = reader.get('worker', accept.flagOr(['drain'], "true, 'drain' or false")) ?? DEFAULTS.worker;
-  const recurring = reader.section('recurring', readRecurring);
+  const recurring = reader.section('recurring', (section) => ({
+    convergenceMs: section.duration('convergence', DEFAULTS.recurring.convergence, 0, '30d'),
+    timeZone: readTimeZone(section),
+  }));
   return {
     engine: { ...readEngine(reader, worker), recurring: { convergenceMs: recurring.convergenceMs } },
     store: readStore(reader, hasJobStore),
@@ -291,20 +291,6 @@ function readEnhancers(enhancers: OptionSection): EnhancerSettings {
   };
 }
 
-function readRedact(input: Input): Redact {
-  if (typeof input.value === 'function') return input.value as Redact;
-  return input.refuseType('a function that returns what people may see of a value');
-}
-
-function readRecurring(recurring: OptionSection): {
-  readonly timeZone: string;
-  readonly convergenceMs: number;
-} {
-  const convergenceMs = recurring.duration('convergence', DEFAULTS.recurring.convergence, 0, '30d');
-  const timeZone = readTimeZone(recurring);
-  return { timeZone, convergenceMs };
-}
-
 function readTimeZone(recurring: OptionSection): string {
   const zone = recurring.peek('timeZone') ?? DEFAULTS.recurring.timeZone;
   try {
@@ -314,11 +300,6 @@ function readTimeZone(recurring: OptionSection): string {
     recurring.refuse('timeZone', `${showValue(zone)} ${problem}`);
     return DEFAULTS.recurring.timeZone;
   }
-}
-
-function readTransaction(input: Input): ResolvedOptions['transaction'] {
-  if (typeof input.value === 'function') return input.value as ResolvedOptions['transaction'];
-  return input.refuseType('a function that returns the transaction under way');
 }
 
 function readHandlerTransactions(reader: OptionSection): HandlerTransactionSource | undefined {

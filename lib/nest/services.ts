@@ -1,8 +1,13 @@
 /** The services of the core module by name, so that a provider lists what it injects once, and need not match tokens to parameters. */
 import { type FactoryProvider } from '@nestjs/common';
+import { RatchetStatistics } from '../admin/statistics/ratchet-statistics.js';
 import { Intake } from '../client/intake/intake.js';
 import { JobMaker } from '../client/job-maker.js';
+import { JobScheduler } from '../client/job-scheduler.js';
+import { RatchetBuckets } from '../client/ratchet-buckets.js';
+import { RatchetLimits } from '../client/ratchet-limits.js';
 import { ResultWaiter } from '../client/results/result-waiter.js';
+import { RecurringScheduler } from '../client/schedules/recurring-scheduler.js';
 import { StepParts } from '../client/step-parts.js';
 import { ClusterMessages } from '../cluster/cluster-messages.js';
 import { LaneWatch } from '../cluster/lane-watch.js';
@@ -52,6 +57,11 @@ const TOKENS = {
   logs: LogKeeper,
   /** Is `null` when the store has no steps. */
   steps: StepParts as Token<StepParts | null>,
+  scheduler: JobScheduler,
+  recurring: RecurringScheduler,
+  bucketControl: RatchetBuckets,
+  limitControl: RatchetLimits,
+  statistics: RatchetStatistics,
   worker: WORKER_PARTS as Token<WorkerParts>,
 };
 

@@ -21,6 +21,7 @@ import {
   made,
   NODE_ID,
   OPEN_STORE,
+  type PortOf,
   portProvider,
   type RatchetPorts,
   RESOLVED_OPTIONS,
@@ -28,12 +29,16 @@ import {
   STORE_CONTEXT,
 } from './ports.js';
 import { type ResolvedOptions } from './resolve-options.js';
+import { madeOf } from './services.js';
 
 const REQUIRED_PARTS = ['jobs', 'queue', 'nodes', 'locks', 'open', 'close'] as const;
 
 export function storeProviders(ports: RatchetPorts): Provider[] {
   /** The default of a port. The store need not be open yet, because a port of the app's own may be built on this one. */
-  const fromStore = <Port>(useFactory: (store: StoreConnection) => Port) => ({ inject: [STORE], useFactory });
+  const fromStore = <Port extends keyof RatchetPorts>(
+    port: Port,
+    useFactory: (store: StoreConnection) => PortOf<Port>,
+  ) => portProvider(ports, port, { inject: [STORE], useFactory });
   return [
     made(
       STORE_CONTEXT,
@@ -44,37 +49,27 @@ export function storeProviders(ports: RatchetPorts): Provider[] {
     portProvider(ports, 'jobStore', { inject: [CONNECTION], useFactory: jobStoreOf }),
     made(STORE, [CONNECTION, JobStore, STORE_CONTEXT], withJobStore),
     made(OPEN_STORE, [STORE, RESOLVED_OPTIONS], open),
-    portProvider(ports, 'lockStore', fromStore(requireLocks)),
-    portProvider(
-      ports,
-      'coordinator',
-      fromStore((store) => store.coordinator?.() ?? new NoCoordinator()),
-    ),
-    portProvider(
-      ports,
+    fromStore('lockStore', requireLocks),
+    fromStore('coordinator', (store) => store.coordinator?.() ?? new NoCoordinator()),
+    fromStore(
       'scheduleStore',
-      fromStore(
-        (store) => store.schedules ?? missing(ScheduleStore, store, 'RecurringScheduler', 'schedules'),
-      ),
+      (store) => store.schedules ?? missing(ScheduleStore, store, 'RecurringScheduler', 'schedules'),
     ),
-    portProvider(
-      ports,
+    fromStore(
       'bucketStore',
-      fromStore((store) => store.buckets ?? missing(BucketStore, store, 'RatchetBuckets', 'buckets')),
+      (store) => store.buckets ?? missing(BucketStore, store, 'RatchetBuckets', 'buckets'),
     ),
-    made(
+    madeOf(
       StatisticsStore,
-      [OPEN_STORE],
-      (store: StoreConnection) =>
-        store.statistics ?? missing(StatisticsStore, store, 'RatchetStatistics', 'statistics'),
+      ['store'],
+      ({ store }) => store.statistics ?? missing(StatisticsStore, store, 'RatchetStatistics', 'statistics'),
     ),
-    made(
-      LimitStore,
-      [OPEN_STORE],
-      ({ limits }: StoreConnection) =>
-        limits ?? missingPart(LimitStore, () => new LimitsUnsupportedError('RatchetLimits')),
-    ),
+    madeOf(LimitStore, ['store'], ({ store }) => store.limits ?? missingLimits()),
   ];
+}
+
+export function missingLimits(): LimitStore {
+  return missingPart(LimitStore, () => new LimitsUnsupportedError('RatchetLimits'));
 }
 
 function storeContext(

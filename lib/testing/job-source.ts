@@ -27,6 +27,7 @@ import { type ScheduleStore } from '../store/schedule-store.js';
 import { type StoreConnection } from '../store/store.js';
 import { Bucket } from '../worker/buckets/owned-bucket.js';
 import { type SharedStore } from './shared-store.js';
+import { type Services } from '../nest/services.js';
 
 /** Running jobs among which those of an earlier start are looked for. */
 const MAX_RUNNING = 1_000;
@@ -35,15 +36,11 @@ const PAGE = 500;
 /** A line for each application of each test would hide the lines of the tests. */
 const SILENT = { log: () => {}, warn: () => {}, error: () => {} };
 
-export interface JobSourceParts {
+export interface JobSourceParts extends Services<['schedules', 'events', 'handlers', 'nodeId']> {
   readonly store: Pick<StoreConnection, 'jobs' | 'queue' | 'nodes' | 'limits' | 'testing'>;
-  readonly schedules: ScheduleStore;
   /** Undefined: the app has the store to itself, and the store reads the tester's clock, which stands still. */
   readonly shared: SharedStore | undefined;
-  readonly events: EngineEvents;
   readonly settings: WorkerSettings;
-  readonly handlers: HandlerRegistry;
-  readonly nodeId: string;
 }
 
 export interface ClaimAnswer {
@@ -58,7 +55,6 @@ export type Settled = 'recorded' | 'undoing' | 'lost';
 export class JobSource {
   readonly store: JobSourceParts['store'];
   readonly shared: SharedStore | undefined;
-  readonly #parts: JobSourceParts;
   readonly #buckets = new Map<string, Bucket>();
   /** The bucket of each job that was claimed. */
   readonly #claims = new Map<string, Bucket>();
@@ -68,15 +64,14 @@ export class JobSource {
   /** Claims begin with an admission. */
   #usesLimits = false;
 
-  constructor(parts: JobSourceParts) {
-    this.#parts = parts;
+  constructor(private readonly parts: JobSourceParts) {
     this.store = parts.store;
     this.shared = parts.shared;
   }
 
   /** The lanes in the order in which they are searched for a job. */
   get lanes(): string[] {
-    const { handlers, settings } = this.#parts;
+    const { handlers, settings } = this.parts;
     // Schedules of scope `node` have no lane to be served in, and here their runs are jobs as well.
     const ofNode = handlers.schedules().map(({ spec }) => spec.template.lane);
     return lanesOfNode(settings, [...handlers.lanes(), ...ofNode]).map(({ lane }) => lane);
@@ -156,7 +151,7 @@ export class JobSource {
   }
 
   async #register(): Promise<void> {
-    const { schedules, handlers, events } = this.#parts;
+    const { schedules, handlers, events } = this.parts;
     const startedAt = await this.store.jobs.now();
     await this.#declareLimits();
     await registerSchedules(schedules, handlers, events);
@@ -164,7 +159,7 @@ export class JobSource {
   }
 
   #handlers(): HandlerFilter[] {
-    const { handlers } = this.#parts;
+    const { handlers } = this.parts;
     const ofNode = handlers.schedules().flatMap(({ jobName }) => handlers.find(jobName) ?? []);
     const byName = new Map(
       [...handlers.all(), ...ofNode].map(({ definition }) => [definition.name, definition]),
@@ -200,7 +195,7 @@ export class JobSource {
   /** @throws LimitsUnsupportedError, DuplicateLimitError */
   async #declareLimits(): Promise<readonly DeclaredLimit[]> {
     if (this.#declared) return this.#declared;
-    const handlers = this.#parts.handlers.all();
+    const handlers = this.parts.handlers.all();
     const declared = declaredLimits(handlers);
     const limited = handlers.find(({ definition }) => definition.limits);
     if (limited) {
@@ -262,14 +257,14 @@ export class JobSource {
     if (known) return known;
     const { nodes } = this.store;
     const ref = await nodes.openBucket(await this.#registeredNode(), lane);
-    const bucket = new Bucket(ref, nodes, this.#parts.events);
+    const bucket = new Bucket(ref, nodes, this.parts.events);
     this.#buckets.set(lane, bucket);
     return bucket;
   }
 
   async #registeredNode(): Promise<NodeRef> {
     if (this.#node) return this.#node;
-    const { store, nodeId, settings, handlers } = this.#parts;
+    const { store, nodeId, settings, handlers } = this.parts;
     await store.testing?.prepare?.();
     const node = await store.nodes.registerNode({
       id: nodeId,
@@ -301,7 +296,7 @@ export class JobSource {
       floors: {},
       wait: false,
       suspect: true,
-      priorityBoostMs: this.#parts.settings.priorityBoostMs,
+      priorityBoostMs: this.parts.settings.priorityBoostMs,
       ...request,
     };
   }

@@ -1,9 +1,9 @@
 /** The providers that `manualRatchet` and `RatchetTestingModule` both put in the place of the module's own, and the tester of both. */
 import { type FactoryProvider } from '@nestjs/common';
-import { loneNode, PortReasonStore } from '../client/reasons/port-reason-store.js';
+import { loneNode } from '../client/reasons/port-reason-store.js';
 import { ResultWaiter } from '../client/results/result-waiter.js';
 import { made } from '../nest/ports.js';
-import { RESULT_SERVICES } from '../nest/providers.js';
+import { portReasons, RESULT_SERVICES } from '../nest/providers.js';
 import { madeOf, type Services } from '../nest/services.js';
 import { ClusterCoordinator, NoCoordinator } from '../store/cluster-coordinator.js';
 import { unlessMissing } from '../store/missing-part.js';
@@ -28,16 +28,8 @@ export function manualProviders(baseMs: () => number): FactoryProvider[] {
       ({ store, options, ...rest }) =>
         new ResultWaiter({ ...rest, store: store.jobs, settings: options.engine, pacing: realTime }),
     ),
-    madeOf(
-      ReasonStore,
-      ['store', 'buckets', 'nodeId', 'handlers'],
-      ({ store, buckets, nodeId, handlers }) =>
-        new PortReasonStore({
-          store: store.jobs,
-          buckets: unlessMissing(buckets),
-          nodes: loneNode(nodeId, handlers),
-          waitGraph: store.waitGraph,
-        }),
+    madeOf(ReasonStore, ['store', 'buckets', 'nodeId', 'handlers'], (given) =>
+      portReasons(given, loneNode(given.nodeId, given.handlers)),
     ),
   ];
 }

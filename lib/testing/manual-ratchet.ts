@@ -2,11 +2,10 @@
 import { type FactoryProvider } from '@nestjs/common';
 import { Intake } from '../client/intake/intake.js';
 import { StepParts } from '../client/step-parts.js';
-import { LimitsUnsupportedError } from '../errors/limit-errors.js';
 import { INTAKE_SERVICES, intakeOptions, STEP_SERVICES, stepParts } from '../nest/providers.js';
 import { madeOf } from '../nest/services.js';
+import { missingLimits } from '../nest/store-providers.js';
 import { LimitStore } from '../store/limit-store.js';
-import { missingPart } from '../store/missing-part.js';
 import { optionRefusal } from '../support/input/option-section.js';
 import { accept, readInput } from '../support/input/reader.js';
 import { RatchetRuntime } from '../worker/runtime.js';
@@ -63,9 +62,7 @@ function overrides(ownOnly: boolean): FactoryProvider[] {
     ...manualProviders(Date.now),
     madeOf(Intake, INTAKE_SERVICES, (given) => new RecordingIntake(intakeOptions(given))),
     madeOf(LimitStore, ['store', 'intake'], ({ store: { limits }, intake }) =>
-      limits
-        ? tracesOf(intake).watchLimits(limits)
-        : missingPart(LimitStore, () => new LimitsUnsupportedError('RatchetLimits')),
+      limits ? tracesOf(intake).watchLimits(limits) : missingLimits(),
     ),
     madeOf(StepParts, STEP_SERVICES, (given) =>
       stepParts(given, given.store.steps && tracesOf(given.intake).watchSteps(given.store.steps)),

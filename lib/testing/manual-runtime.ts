@@ -5,23 +5,18 @@ import { SystemClock } from '../support/timing/clock.js';
 import { RatchetRuntime, type WorkerParts } from '../worker/runtime.js';
 import { type RatchetTester } from './ratchet-tester.js';
 
-/** A runtime without a worker makes no node, and its clock only bounds the shutdown, in real time. */
-type ManualRuntimeParts = Omit<WorkerParts, 'createNode' | 'clock' | 'debug'>;
-
 /** The runtime of an application under test: it starts nothing, and its jobs run when the tester says so. */
 export class ManualRuntime extends RatchetRuntime {
   constructor(
-    parts: ManualRuntimeParts,
+    parts: WorkerParts,
     readonly tester: RatchetTester,
   ) {
     super({
       ...parts,
       settings: { ...parts.settings, worker: false, shutdownSignals: false },
+      // The clock only bounds the shutdown, in real time.
       clock: new SystemClock(),
       debug: new DebugPoints(),
-      createNode: () => {
-        throw new TypeError('the tester runs the jobs, not the runtime');
-      },
     });
   }
 

@@ -77,7 +77,7 @@ export class RatchetTester {
     this.#schedules = new TestSchedules(parts);
     this.#unsubscribes = [
       parts.messages.onSignal((signal) => {
-        if (signal.kind === 'cancel') this.#executions.cut(signal.jobId, signal.claimSeq, 'canceled');
+        if (signal.kind === 'cancel') this.#executions.cancel(signal.jobId, signal.claimSeq);
       }),
       // By `RecurringScheduler`. Where the database fails, the test hears it from its next call.
       parts.events.on(

@@ -20,6 +20,7 @@ import {
   CONNECTION,
   made,
   NODE_ID,
+  PORT_TOKENS,
   type RatchetExtras,
   readExtras,
   RESOLVED_OPTIONS,
@@ -117,14 +118,7 @@ const NEED_DATABASE: readonly string[] = [
   'database',
   'store',
   'transaction',
-  'jobStore',
-  'lockStore',
-  'scheduleStore',
-  'bucketStore',
-  'startupCoordinator',
-  'coordinator',
-  'nodeIdentity',
-  'clock',
+  ...Object.keys(PORT_TOKENS).filter((port) => port !== 'retryPolicy'),
 ];
 const OF_THE_MODULE: readonly string[] = [
   'isGlobal',

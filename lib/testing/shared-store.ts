@@ -3,15 +3,12 @@
  * neither finds nor leaves anything in the future. `manualRatchet` uses it. `RatchetTestingModule` has its store to itself.
  */
 import { showValue } from '../errors/wording.js';
-import { type EngineEvents } from '../events/engine-events.js';
-import { type HandlerRegistry } from '../jobs/handler-registry.js';
 import { RuleCache } from '../schedules/time/recurrence-rule.js';
 import { type JobView } from '../store/job-control.js';
 import { type NodeRef } from '../store/membership.js';
-import { type ScheduleStore } from '../store/schedule-store.js';
-import { type StoreConnection } from '../store/store.js';
 import { loggerOf } from '../support/logging/line-logger.js';
 import { type Traces } from './traces.js';
+import { type Services } from '../nest/services.js';
 
 /** The earliest date there is. */
 const EVER = new Date(-8.64e15);
@@ -24,20 +21,14 @@ export interface Others {
   readonly found: readonly JobView[];
 }
 
-export interface SharedStoreParts {
-  readonly store: Pick<StoreConnection, 'jobs' | 'testing'>;
-  readonly schedules: ScheduleStore;
+export interface SharedStoreParts extends Services<['store', 'schedules', 'handlers', 'events', 'nodeId']> {
   readonly traces: Traces;
-  readonly handlers: HandlerRegistry;
-  readonly events: EngineEvents;
-  readonly nodeId: string;
   /** False: the tester also runs the jobs and schedules that others have left in the store. */
   readonly ownOnly: boolean;
 }
 
 export class SharedStore {
   readonly traces: Traces;
-  readonly #parts: SharedStoreParts;
   /** The schedules that the application has created, changed or triggered. */
   readonly #usedSchedules = new Set<string>();
   readonly #unsubscribes: readonly (() => void)[];
@@ -48,8 +39,7 @@ export class SharedStore {
   #startedAt = EVER;
   #offsetMs = 0;
 
-  constructor(parts: SharedStoreParts) {
-    this.#parts = parts;
+  constructor(private readonly parts: SharedStoreParts) {
     this.traces = parts.traces;
     this.#unsubscribes = [
       parts.events.on('schedule_used', ({ scheduleId }) => void this.#usedSchedules.add(scheduleId)),
@@ -61,12 +51,12 @@ export class SharedStore {
 
   /** The jobs that the tester may claim, with their children. Undefined means all. */
   get only(): readonly string[] | undefined {
-    return this.#parts.ownOnly ? this.traces.jobIds : undefined;
+    return this.parts.ownOnly ? this.traces.jobIds : undefined;
   }
 
   /** Returns from when on this application fires the occurrences of a schedule, or `undefined` for the schedule of another. */
   firesFrom(scheduleId: string): Date | undefined {
-    const { ownOnly, handlers } = this.#parts;
+    const { ownOnly, handlers } = this.parts;
     if (!ownOnly) return EVER;
     const isOwn =
       this.#usedSchedules.has(scheduleId) || handlers.schedules().some(({ spec }) => spec.id === scheduleId);
@@ -75,7 +65,7 @@ export class SharedStore {
 
   /** Sets the annotated schedules back, because a test that was killed has not done so. */
   async begin(startedAt: Date): Promise<void> {
-    const { store, handlers } = this.#parts;
+    const { store, handlers } = this.parts;
     this.#startedAt = startedAt;
     if (!store.testing?.rewindSchedules || process.env['NODE_ENV'] === 'production') return;
     this.#rewoundIds = handlers.schedules().map(({ spec }) => spec.id);
@@ -86,7 +76,7 @@ export class SharedStore {
   async holdSchedules(node: () => Promise<NodeRef>): Promise<void> {
     if (this.#rewoundIds.length === 0) return;
     this.#holder = await node();
-    const other = await this.#parts.store.testing?.holdSchedules?.(this.#holder, this.#rewoundIds);
+    const other = await this.parts.store.testing?.holdSchedules?.(this.#holder, this.#rewoundIds);
     if (!other || this.#hasWarned) return;
     this.#hasWarned = true;
     loggerOf('RatchetTester').warn(
@@ -99,14 +89,14 @@ export class SharedStore {
   async jobs(): Promise<readonly JobView[]> {
     const jobs: JobView[] = [];
     for (const id of this.traces.jobIds) {
-      const job = await this.#parts.store.jobs.get(id);
+      const job = await this.parts.store.jobs.get(id);
       if (job) jobs.push(job);
     }
     return jobs;
   }
 
   async others(jobs: readonly JobView[]): Promise<Others> {
-    const { store, nodeId } = this.#parts;
+    const { store, nodeId } = this.parts;
     const takers = new Map<string, string>();
     const found = jobs.filter(({ id, status }) => this.traces.wasFound(id) && status !== 'running');
     for (const job of jobs) {
@@ -120,7 +110,7 @@ export class SharedStore {
   }
 
   async clear(all: boolean): Promise<void> {
-    const { jobs, testing } = this.#parts.store;
+    const { jobs, testing } = this.parts.store;
     await this.traces.erase(async (traces) => {
       if (testing?.erase) await testing.erase(all ? 'all' : traces);
       else for (const id of traces.jobIds) await jobs.cancel(id);
@@ -128,14 +118,14 @@ export class SharedStore {
   }
 
   async travel(ms: number): Promise<void> {
-    const { jobs, testing } = this.#parts.store;
+    const { jobs, testing } = this.parts.store;
     this.#offsetMs += ms;
     jobs.travel(this.#offsetMs);
     await testing?.prepare?.();
   }
 
   async close(): Promise<void> {
-    const { testing } = this.#parts.store;
+    const { testing } = this.parts.store;
     const { jobIds, limitKeys, signals } = this.traces;
     for (const off of this.#unsubscribes) off();
     if (this.#holder) {
@@ -150,13 +140,13 @@ export class SharedStore {
 
   async #rewindSchedules(ownJobIds: readonly string[]): Promise<void> {
     if (this.#rewoundIds.length === 0) return;
-    const { now: travelled, schedules } = await this.#parts.schedules.byIds(this.#rewoundIds);
+    const { now: travelled, schedules } = await this.parts.schedules.byIds(this.#rewoundIds);
     const now = new Date(travelled.getTime() - this.#offsetMs);
     const rules = new RuleCache();
     const plans = schedules.map((row) => {
       const rule = row.enabled && row.scope === 'cluster' && !row.fault ? rules.of(row) : undefined;
       return { id: row.id, nextAt: rule?.next(now, row.anchor) };
     });
-    await this.#parts.store.testing?.rewindSchedules?.(plans, ownJobIds);
+    await this.parts.store.testing?.rewindSchedules?.(plans, ownJobIds);
   }
 }

@@ -1,26 +1,19 @@
 /** How the tester runs one claimed job, and what it reports of it. */
 
 import { setImmediate } from 'node:timers';
-import { type ClusterMessages } from '../cluster/cluster-messages.js';
 import { errorText } from '../errors/describe-error.js';
 import { cleanText } from '../errors/wording.js';
-import { type ChildIntake, type HandlerRegistry } from '../jobs/handler-registry.js';
 import { type ExecutionOutcome } from '../jobs/job-status.js';
 import { keptResult } from '../jobs/payload-codec.js';
-import { type RetryPolicy } from '../jobs/retry-policy.js';
 import { ownVersion } from '../jobs/steps.js';
 import { coversLimits, turnsOfStored } from '../jobs/turns.js';
-import { type EngineEvents } from '../events/engine-events.js';
 import { type WorkerSettings } from '../settings/worker-settings.js';
-import { type Intake } from '../client/intake/intake.js';
 import { type JobInfo } from '../client/job-info.js';
-import { type ResultWaiter } from '../client/results/result-waiter.js';
 import { type ClaimedJob, type Settlement } from '../store/job-store.js';
 import { type ScheduleStore } from '../store/schedule-store.js';
 import { realTime, within } from '../support/timing/clock.js';
 import { Executor, type RunningExecution } from '../worker/execution/execution.js';
 import { type HandlerTransactions } from '../worker/execution/handler-transactions.js';
-import { type LogKeeper } from '../worker/execution/log-keeper.js';
 import { outcomeOf } from '../worker/execution/outcome.js';
 import { tellLost, tellSettled, tellStarted } from '../worker/running.js';
 import { type JobSource, type Settled } from './job-source.js';
@@ -28,6 +21,7 @@ import { type TestSteps } from './test-steps.js';
 import { TestingNeedsDatabaseError } from './testing-errors.js';
 import { ThrownErrors } from './thrown-errors.js';
 import { type VirtualClock } from './virtual-clock.js';
+import { type Services } from '../nest/services.js';
 
 /** What came of one execution. */
 export interface RanJob<Payload = unknown, Result = unknown> {
@@ -66,26 +60,18 @@ interface Cuttable {
 }
 
 /** What the tester uses of an application under test. */
-export interface RatchetTesterParts {
+export interface RatchetTesterParts extends Services<
+  ['handlers', 'retryPolicy', 'children', 'intake', 'logs', 'results', 'messages', 'events', 'nodeId']
+> {
   readonly source: JobSource;
   readonly clock: VirtualClock;
   readonly settings: WorkerSettings;
-  readonly handlers: HandlerRegistry;
-  readonly retryPolicy: RetryPolicy;
-  readonly children: ChildIntake;
-  readonly intake: Pick<Intake, 'submit'>;
   /** Undefined: the store knows no schedules. */
   readonly schedules: ScheduleStore | undefined;
   /** Undefined: there is no database. */
   readonly transactions: HandlerTransactions | undefined;
   /** Undefined: the store knows no steps. */
   readonly steps: TestSteps | undefined;
-  readonly logs: LogKeeper;
-  readonly results: Pick<ResultWaiter, 'catchUp'>;
-  readonly messages: ClusterMessages;
-  readonly events: EngineEvents;
-  /** The node that events name. */
-  readonly nodeId: string;
 }
 
 /** Runs claimed jobs by the engine's executor and records what became of them. */
@@ -145,7 +131,7 @@ export class TestExecutions {
     const error = cleanText(errorText(found.error), settings.limits.errorBytes);
     const settlement: Settlement = { id, claimSeq, outcome: 'failed', error };
     const settled = await source.settle(settlement);
-    if (settled === 'lost') return ranJob(job, 'lost', undefined, undefined);
+    if (settled === 'lost') return ranJob(job, 'lost');
     return this.#recorded(job, settlement, settled, found.error, undefined);
   }
 
@@ -197,15 +183,15 @@ export class TestExecutions {
   }
 
   /** Aborts an execution whose claim somebody took away. */
-  cut(jobId: string, claimSeq: string | undefined, kind: 'canceled'): void {
+  cancel(jobId: string, claimSeq: string | undefined): void {
     for (const [key, { execution, cut }] of this.#running) {
       const { job } = execution;
       if (job.id !== jobId || (claimSeq !== undefined && key !== keyOf(jobId, claimSeq))) continue;
       this.#tellLost(job, 'canceled');
       // The source may be closed by now, and then nothing waits for the permits.
       this.turn(() => this.#keepPermits(job)).catch(() => undefined);
-      execution.abort(kind);
-      cut(kind);
+      execution.abort('canceled');
+      cut('canceled');
     }
   }
 
@@ -239,7 +225,7 @@ export class TestExecutions {
       if (settlement === 'lost') this.#tellLost(execution.job, 'claim');
       // What heeds its signal ends now, and its late outcome is recorded before the tester looks.
       await endedSoon(ended);
-      return ranJob(execution.job, settlement, undefined, undefined);
+      return ranJob(execution.job, settlement);
     }
     const { job } = execution;
     const settled =
@@ -247,16 +233,11 @@ export class TestExecutions {
     if (settled === 'lost') {
       this.#tellLost(job, 'claim');
       await endedSoon(ended);
-      return ranJob(job, 'lost', undefined, undefined);
+      return ranJob(job, 'lost');
     }
     const error = thrown.behind(settlement, this.#undoCauses.get(job.id));
-    const ran = await this.#recorded(
-      job,
-      settlement,
-      settled,
-      error,
-      this.parts.clock.monotonicMs() - beganMs,
-    );
+    const tookMs = this.parts.clock.monotonicMs() - beganMs;
+    const ran = await this.#recorded(job, settlement, settled, error, tookMs);
     await endedSoon(ended);
     return ran;
   }
@@ -324,8 +305,8 @@ export class TestExecutions {
 function ranJob(
   job: ClaimedJob,
   outcome: RanJob['outcome'],
-  settlement: Settlement | undefined,
-  error: unknown,
+  settlement?: Settlement,
+  error?: unknown,
 ): RanJob {
   const failed = outcome === 'failed' || outcome === 'retried' || outcome === 'undoing';
   return {

@@ -29,20 +29,18 @@ const IF_BUSY = { allow: 'run', queue: 'wait', skip: 'skip' } as const;
  * time, so that none is ever missed. What other applications have left in a database that is shared stays as it is.
  */
 export class TestSchedules {
-  readonly #parts: RatchetTesterParts;
   readonly #rules = new RuleCache();
   readonly #report: OccurrenceReport;
   #hasFired = false;
 
-  constructor(parts: RatchetTesterParts) {
-    this.#parts = parts;
+  constructor(private readonly parts: RatchetTesterParts) {
     this.#report = new OccurrenceReport(parts);
     parts.events.on('schedule_fired', () => (this.#hasFired = true));
   }
 
   /** Fires what is due, and says how long it is until something else is; undefined: nothing will be. */
   async look(): Promise<{ readonly fired: boolean; readonly nextInMs?: number }> {
-    const { schedules: store } = this.#parts;
+    const { schedules: store } = this.parts;
     if (!store) return { fired: false };
     for (let fired = false; ; fired = true) {
       const { now, schedules } = await this.#own(store);
@@ -58,25 +56,20 @@ export class TestSchedules {
     }
   }
 
-  /** Some occurrence may wait: whoever asks is spared a question otherwise. */
-  get #waits(): boolean {
-    return this.#hasFired || this.#parts.handlers.schedules().length > 0;
-  }
-
   /** Occurrences that waited for a job that has ended by now become jobs. */
   async promote(): Promise<void> {
-    const jobs = this.#waits
-      ? await this.#parts.schedules?.promote(LIMIT, (held) => this.#report.held(held))
-      : [];
-    if (jobs) this.#report.fired(jobs);
+    const { schedules, handlers } = this.parts;
+    // No occurrence can wait yet, so the store is spared the question.
+    if (!schedules || (!this.#hasFired && handlers.schedules().length === 0)) return;
+    this.#report.fired(await schedules.promote(LIMIT, (held) => this.#report.held(held)));
   }
 
   /** An occurrence now, whatever the plan says. Returns the id of its job. */
   async fire(id: string, said: Partial<Omit<Recurrence, 'scheduleId'>>): Promise<string> {
-    const { source, schedules: store, intake } = this.#parts;
+    const { source, schedules: store, intake } = this.parts;
     const row = (await store?.byIds([id]))?.schedules[0];
     if (!store || !row || row.removedAt) throw await this.#notFound(id);
-    this.#parts.events.emit('schedule_used', { scheduleId: id });
+    this.parts.events.emit('schedule_used', { scheduleId: id });
     const isPlain = Object.values<unknown>(said).every((value) => value === undefined);
     if (row.scope === 'cluster' && isPlain) {
       const fired = await store.trigger({ id, jobId: uuidv7(), ifBusy: 'run' });
@@ -87,7 +80,7 @@ export class TestSchedules {
     }
     const job = occurrenceJob(row, { previous: row.lastAt, ...said }, await source.store.jobs.now());
     // A node runs those of scope `node` whatever lanes it serves.
-    const lane = (row.scope === 'node' ? this.#parts.settings.serveLanes?.[0] : undefined) ?? job.lane;
+    const lane = (row.scope === 'node' ? this.parts.settings.serveLanes?.[0] : undefined) ?? job.lane;
     await intake.submit(Promise.resolve({ ...job, lane }));
     return job.id;
   }
@@ -97,8 +90,8 @@ export class TestSchedules {
    * by this journey's clock, beyond the time of whoever comes after it.
    */
   async #own(store: ScheduleStore): Promise<{ readonly now: Date; readonly schedules: readonly Timed[] }> {
-    const { shared } = this.#parts.source;
-    const ids = this.#parts.handlers.schedules().map(({ spec }) => spec.id);
+    const { shared } = this.parts.source;
+    const ids = this.parts.handlers.schedules().map(({ spec }) => spec.id);
     const { now, schedules } = await store.byIds(ids);
     const own = schedules.filter(({ origin }) => origin === 'annotation');
     for (let after: string | undefined; ;) {
@@ -115,7 +108,7 @@ export class TestSchedules {
     const rule = this.#rules.of(schedule);
     const runs: PlannedRun[] = [];
     // What has come due since an earlier run of the tests is passed over.
-    const from = this.#parts.source.shared?.firesFrom(id) ?? nextAt;
+    const from = this.parts.source.shared?.firesFrom(id) ?? nextAt;
     let at = nextAt < from ? rule.next(from, anchor) : this.#rules.dueAt(schedule, nextAt);
     while (at && at <= now && runs.length < MOST_RUNS) {
       const delayMs = jitterOf(id, at, jitterMs);
@@ -135,7 +128,7 @@ export class TestSchedules {
   }
 
   async #notFound(id: string): Promise<RecurringScheduleNotFoundError> {
-    const { schedules, handlers } = this.#parts;
+    const { schedules, handlers } = this.parts;
     const rows = (await schedules?.list({ limit: MOST_RUNS })) ?? [];
     const ids = [...rows.map((row) => row.id), ...handlers.schedules().map(({ spec }) => spec.id)];
     return new RecurringScheduleNotFoundError('fire', id, nearest(id, ids));

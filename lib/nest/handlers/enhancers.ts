@@ -13,7 +13,14 @@ import { EnhancerUnreachableError } from '../../errors/handler-errors.js';
 import { type JobContext } from '../../jobs/job-definition.js';
 import { type EnhancerSettings } from '../../settings/worker-settings.js';
 import { subscribingCreator } from './interception.js';
-import { type CallMethod, executionScope, instanceIn, methodOf, type ProviderWrapper } from './invoker.js';
+import {
+  type CallMethod,
+  executionScope,
+  instanceIn,
+  methodOf,
+  type ProviderMethod,
+  type ProviderWrapper,
+} from './invoker.js';
 
 /** What `context.getType()` says in a guard or an interceptor. */
 const CONTEXT_TYPE = 'ratchet';
@@ -41,12 +48,7 @@ const KINDS = [
 type Call = (...parameters: unknown[]) => Promise<unknown>;
 
 /** A handler as Nest knows it. */
-interface Host {
-  readonly wrapper: ProviderWrapper;
-  readonly instance: object;
-  readonly key: string | symbol;
-  readonly owner: string;
-}
+type Host = ProviderMethod & { readonly wrapper: ProviderWrapper };
 
 /**
  * Puts the app's own guards and interceptors before handlers, by Nest's ExternalContextCreator: those of the method, of its

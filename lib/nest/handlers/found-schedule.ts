@@ -48,7 +48,9 @@ export function foundSchedule(
   defaults: ScheduleDefaults,
 ): FoundSchedule {
   const { source, options, scope, payload, keepLogs } = declaration;
-  const id = declaration.id ?? defaultId(owner);
+  const refusal: InputRefusal = (path, value, allowed) =>
+    new InvalidRecurringOptionError(owner, path, value, `${allowed}; give the @Recurring an id of its own`);
+  const id = declaration.id ?? defaultScheduleId(owner, 'id', refusal);
   if (job && scope === 'node') {
     const allowed = `'cluster': scope 'node' makes no jobs, so it needs a method without @Job("${job.name}")`;
     throw new InvalidRecurringOptionError(owner, 'scope', scope, allowed);
@@ -97,12 +99,6 @@ function definitionOf(id: string, { options, keepLogs }: RecurringDeclaration): 
     schema: undefined,
     upcast: undefined,
   });
-}
-
-function defaultId(owner: string): string {
-  const refusal: InputRefusal = (path, value, allowed) =>
-    new InvalidRecurringOptionError(owner, path, value, `${allowed}; give the @Recurring an id of its own`);
-  return defaultScheduleId(owner, 'id', refusal);
 }
 
 function readable<T>(owner: string, id: string, read: () => T): T {

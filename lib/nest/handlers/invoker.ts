@@ -71,16 +71,21 @@ export class DiscoveredHandlers extends HandlerRegistry implements OnModuleInit 
 /** Nest's record of a provider: what it knows of scope, host module and instance. */
 export type ProviderWrapper = ReturnType<DiscoveryService['getProviders']>[number];
 
+/** A method of one object. */
+export interface ProviderMethod {
+  /** `InvoiceJobs.send`, for messages. */
+  readonly owner: string;
+  readonly instance: object;
+  readonly key: string | symbol;
+}
+
 /** Calls a marked method with these parameters, the context among them. */
 export type CallMethod = (parameters: readonly unknown[], context: JobContext) => unknown;
 
 type Method = (...parameters: unknown[]) => unknown;
 
 /** Calls a method with nothing of the app's in between. */
-export function directCall(
-  wrapper: ProviderWrapper,
-  { instance, key, owner }: { instance: object; key: string | symbol; owner: string },
-): CallMethod {
+export function directCall(wrapper: ProviderWrapper, { instance, key, owner }: ProviderMethod): CallMethod {
   const call = wrapper.isDependencyTreeStatic()
     ? callOnInstance(instance, key)
     : callOnOwnInstance(wrapper, key);

@@ -45,28 +45,23 @@ export class JobMetadataAccessor {
   markedMethods(prototype: object): MarkedMethod[] {
     const found: MarkedMethod[] = [];
     const seen = new Set<string | symbol>(['constructor']);
-    for (let at: object | null = prototype; at !== null && at !== Object.prototype; at = parentOf(at)) {
+    for (
+      let at: object | null = prototype;
+      at !== null && at !== Object.prototype;
+      at = Reflect.getPrototypeOf(at)
+    ) {
       for (const key of Reflect.ownKeys(at)) {
         if (seen.has(key)) continue;
         seen.add(key);
-        const marked = markedMethod(prototype, at, key, this.cron);
+        const method: unknown = Object.getOwnPropertyDescriptor(at, key)?.value;
+        const place = { prototype, key, method, found: `${classNameOf(at)}.${String(key)}` };
+        const cron = this.cron ? cronOptionsOf(method) : undefined;
+        const marked = { key, mark: jobMark(place), recurring: recurringMark(place), cron };
         if (marked.mark ?? marked.recurring ?? marked.cron) found.push(marked);
       }
     }
     return found;
   }
-}
-
-function markedMethod(
-  prototype: object,
-  declaredBy: object,
-  key: string | symbol,
-  withCron: boolean,
-): MarkedMethod {
-  const method: unknown = Object.getOwnPropertyDescriptor(declaredBy, key)?.value;
-  const place = { prototype, key, method, found: `${classNameOf(declaredBy)}.${String(key)}` };
-  const cron = withCron ? cronOptionsOf(method) : undefined;
-  return { key, mark: jobMark(place), recurring: recurringMark(place), cron };
 }
 
 function jobMark(place: Place): JobMark | undefined {
@@ -102,8 +97,4 @@ function onPlaceOf<Mark>(mark: symbol, { prototype, key }: Place): Mark | undefi
 export function classNameOf(prototype: object): string {
   const maker: unknown = Object.getOwnPropertyDescriptor(prototype, 'constructor')?.value;
   return typeof maker === 'function' && maker.name !== '' ? maker.name : 'an anonymous class';
-}
-
-function parentOf(prototype: object): object | null {
-  return Reflect.getPrototypeOf(prototype);
 }

@@ -1,5 +1,5 @@
 /** Discovery: turns the marked methods of an app into handlers and schedules. */
-import { type DiscoveryService, type ExternalContextCreator, type ModulesContainer } from '@nestjs/core';
+import { type DiscoveryService } from '@nestjs/core';
 import {
   DuplicateHandlerError,
   JobDecoratorMisplacedError,
@@ -8,10 +8,8 @@ import {
 import { DuplicateScheduleError } from '../../errors/recurring-errors.js';
 import { differingKey } from '../../jobs/define-job.js';
 import { type RegisteredHandler } from '../../jobs/handler-registry.js';
-import { type JobDefinition } from '../../jobs/job-definition.js';
-import { type EnhancerSettings } from '../../settings/worker-settings.js';
 import { adoptedCron } from './adopted-cron.js';
-import { HandlerEnhancers } from './enhancers.js';
+import { type HandlerEnhancers } from './enhancers.js';
 import { type FoundSchedule, foundSchedule, type ScheduleDefaults } from './found-schedule.js';
 import {
   type CallMethod,
@@ -19,18 +17,16 @@ import {
   type Discovered,
   failureInvoke,
   jobInvoke,
+  type ProviderMethod,
   type ProviderWrapper,
 } from './invoker.js';
 import { classNameOf, JobMetadataAccessor, type MarkedMethod } from './job-metadata.accessor.js';
 import { decoratorOf, recurringDecoratorOf, type RecurringMark } from './marks.js';
 
 /** Where something was found: a method of one object. */
-interface Place {
-  readonly owner: string;
+interface Place extends ProviderMethod {
   /** The module that provides it, to tell two of one class apart. */
   readonly host: string;
-  readonly instance: object;
-  readonly key: string | symbol;
 }
 
 type FoundHandler = RegisteredHandler & Place;
@@ -100,7 +96,7 @@ export class JobExplorer {
     if (wrapper.isTransient) throw new TransientHandlerError(place.owner, decorator);
     const adopted = cron ? this.#adopted(wrapper, place, cron, recurring) : NOTHING;
     if (!mark && !recurring) return adopted;
-    const call = this.#callOf(wrapper, place);
+    const call = this.enhancers ? this.enhancers.call({ ...place, wrapper }) : directCall(wrapper, place);
     const { schedules, handlers } = recurring ? this.#recurring(place, recurring, mark, call) : adopted;
     if (!mark) return { schedules, handlers };
     const { definition, failureOf, transactional } = mark;
@@ -162,12 +158,6 @@ export class JobExplorer {
       handlers: [{ ...place, definition: found.definition, invoke }],
     };
   }
-
-  #callOf(wrapper: ProviderWrapper, place: Place): CallMethod {
-    if (!this.enhancers) return directCall(wrapper, place);
-    const { instance, key, owner } = place;
-    return this.enhancers.call({ wrapper, instance, key, owner });
-  }
 }
 
 function addSchedule(schedules: Map<string, Scheduled>, scheduled: Scheduled): void {
@@ -198,10 +188,8 @@ function where({ owner, host }: Place, other: Place): string {
 }
 
 function duplicate(earlier: FoundHandler, later: FoundHandler): DuplicateHandlerError {
-  const [one, other] = [earlier, later].map(({ failureOf, definition }) => failureOf ?? definition) as [
-    JobDefinition,
-    JobDefinition,
-  ];
+  const one = earlier.failureOf ?? earlier.definition;
+  const other = later.failureOf ?? later.definition;
   const differs = differingKey(one, other);
   return new DuplicateHandlerError(one.name, where(earlier, later), where(later, earlier), {
     hint: differs && `and the two definitions of that name differ in ${String(differs)}`,
@@ -216,18 +204,4 @@ function prototypeOf(value: object): object | null {
   } catch {
     return null;
   }
-}
-
-/** The explorer of an app; without enhancers nothing of Nest's comes between a job and its method. */
-export function explorerOf(
-  discovery: DiscoveryService,
-  creator: ExternalContextCreator,
-  modules: ModulesContainer,
-  settings: EnhancerSettings,
-  defaults: ScheduleDefaults,
-  adoptCron: boolean,
-): JobExplorer {
-  const enhancers =
-    settings.guards || settings.interceptors ? new HandlerEnhancers(creator, modules, settings) : undefined;
-  return new JobExplorer(discovery, new JobMetadataAccessor(adoptCron), enhancers, defaults);
 }

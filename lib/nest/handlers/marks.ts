@@ -102,21 +102,15 @@ interface MarkedPlace {
   readonly descriptor: PropertyDescriptor | undefined;
 }
 
-/** A place where a handler can be. */
-interface DecoratedMethod {
-  /** `InvoiceJobs.send`, as it was decorated. */
-  readonly owner: string;
-  readonly method: object;
-}
-
 /**
  * @param decorator - its name, for messages: `@Job`.
+ * @returns the method, and its name as it was decorated: `InvoiceJobs.send`.
  * @throws JobDecoratorMisplacedError
  */
 export function decoratedMethod(
   decorator: string,
   { target, key, descriptor }: MarkedPlace,
-): DecoratedMethod {
+): { readonly owner: string; readonly method: object } {
   const isStatic = typeof target === 'function';
   const className = isStatic ? target.name : target.constructor.name;
   const owner = `${className}.${String(key)}`;
