@@ -131,7 +131,7 @@ export default ts.config(
   {
     files: ['lib/**/*.ts'],
     // The entries that use the public one only cannot reach lib/support/logging.
-    ignores: ['lib/{logging,class-validator,health}/**'],
+    ignores: ['lib/{support/logging,class-validator,health}/**'],
     rules: { 'no-restricted-syntax': ['error', instanceofError, bareLogger, rawErrorInLog] },
   },
   {

@@ -1,4 +1,5 @@
 /** Batches on their way into the store, and the handles by which apps follow a batch. */
+import { PLAIN_ATTRIBUTES } from '../jobs/job-attributes.js';
 import { performance } from 'node:perf_hooks';
 import { EnqueueConflictError, EnqueueInDoubtError } from '../errors/enqueue-errors.js';
 import { BatchFailedError, BatchNotFoundError, InvalidStepError } from '../errors/step-errors.js';
@@ -47,7 +48,7 @@ const SHARED_OPTIONS = [
   'priority',
   'lane',
   'tags',
-  'maxRetries',
+  ...PLAIN_ATTRIBUTES,
   'backoff',
   'retry',
   'timeout',

@@ -6,7 +6,11 @@
  * @packageDocumentation
  */
 export type { ConnectionCounts, RequestUse, Store, StoreConnection, StoreContext } from './store.js';
+export type { EngineEvents } from '../events/engine-events.js';
+export type { JobAttributes } from '../jobs/job-attributes.js';
+export type { WorkflowCounts } from '../jobs/job-filter.js';
 export type { JobTemplate, ScheduleSpec } from '../jobs/recurrence.js';
+export type { LineLogger } from '../support/logging/line-logger.js';
 export type { ActionLog, LoggedAction } from './action-log.js';
 export {
   BucketStore,
@@ -23,7 +27,6 @@ export {
   ClusterCoordinator,
   type ClusterSignal,
   type CoordinatorHealth,
-  type HungrySignal,
   type JobSignal,
   type Wakeup,
   type WakeupHint,
@@ -181,7 +184,7 @@ export {
   type WaitEndings,
   type Woken,
 } from './step-store.js';
-export { StoreError, type StoreFaultKind, type StoreFaultReason } from './store-fault.js';
+export { StoreError, type StoreFaultKind } from './store-fault.js';
 export type { Repair, StoreUpkeep, UpkeepTask } from './store-upkeep.js';
 export type { SignalRef, TestSupport, TestTraces } from './test-support.js';
 export { type JobArrival, TransactionEnd, type TransactionView } from './transaction-end.js';

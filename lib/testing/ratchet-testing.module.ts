@@ -201,7 +201,7 @@ function ownProviders(options: TestingOptionsInput): FactoryProvider[] {
 /** Provides a port whose every method says that there is no database. */
 function needsDatabase(port: abstract new () => object): FactoryProvider {
   return made(port, [], () =>
-    missingPart(port, (method) => new TestingNeedsDatabaseError(`${port.name}.${method}`)),
+    missingPart<object>(port, (method) => new TestingNeedsDatabaseError(`${port.name}.${method}`)),
   );
 }
 

@@ -77,7 +77,9 @@ describe('on a node', () => {
     const other = await apps.testStore.open();
     const { start } = await bootOnce((ctx) =>
       ctx
-        .step('call', async () => void (await other.jobs.cancel(ctx.jobId)))
+        .step('call', async () => {
+          await other.jobs.cancel(ctx.jobId);
+        })
         .catch((error: unknown) => caught.resolve({ error, signal: ctx.signal })),
     );
     await start();

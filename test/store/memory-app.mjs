@@ -94,7 +94,7 @@ await scheduler.enqueue(Double, 1, { priority: 'low' });
 seen.findings = await scheduler.diagnose();
 seen.backlog = await app.get(RatchetStatistics).backlog();
 seen.health = await app.get(RatchetHealthIndicator).isReady();
-seen.metrics = await (await fetch(app.get(RatchetMetrics).url)).text();
+seen.metrics = await (await globalThis.fetch(app.get(RatchetMetrics).url)).text();
 
 await app.close();
 

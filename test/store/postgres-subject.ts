@@ -44,8 +44,9 @@ export function usePostgresSubject(): () => Promise<StoreSubject> {
       store: postgresStore({ connection: database.url }),
       handlerTransactions: fromPg(pool),
       transaction: (work) => inTransaction(pool, work),
-      deleteBucket: async (id) =>
-        void (await database.query('delete from ratchet.bucket where id = $1', [id])),
+      deleteBucket: async (id) => {
+        await database.query('delete from ratchet.bucket where id = $1', [id]);
+      },
     };
   };
 }

@@ -49,7 +49,9 @@ describeJobStoreContract('A JobStore of the release', async () => {
   return {
     store,
     transaction: (work) => app.transaction(work),
-    deleteBucket: async (id) => void (await database.query('delete from ratchet.bucket where id = $1', [id])),
+    deleteBucket: async (id) => {
+      await database.query('delete from ratchet.bucket where id = $1', [id]);
+    },
     peer: () => openOnPostgres(database.url),
     async close() {
       await app.close();

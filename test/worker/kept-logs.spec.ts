@@ -8,10 +8,10 @@ import {
   RatchetModule,
   type RatchetModuleOptions,
   RatchetRuntime,
-  type StoredLogLine,
   StoreError,
   TransactionalJobContext,
 } from 'nestjs-ratchet';
+import { type StoredLogLine } from 'nestjs-ratchet/store';
 import { EngineEvents } from '../../lib/events/engine-events.js';
 import { realTime } from '../../lib/support/timing/clock.js';
 import { JobLogger } from '../../lib/worker/execution/job-logger.js';

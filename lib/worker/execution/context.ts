@@ -70,7 +70,7 @@ export function runInJob<T>(context: JobContext, work: () => T): T {
   );
 }
 
-/** Makes the compiler ask for each attribute of a job, in `JobContext` and as a getter here. */
+/** Makes the compiler ask for each attribute of a job, in `JobContext` and in `ExecutionContext`. */
 type AttributeGetters = Pick<JobContext, ContextAttribute> & Record<ContextAttribute, unknown>;
 
 /**

@@ -409,7 +409,11 @@ it('the rules make the same of a job as PostgreSQL does, whatever happens to it'
       }
       await run.finish();
     }),
-    { numRuns: Number(process.env['RATCHET_PROPERTY_RUNS'] ?? 16), endOnFailure: true, unbiased: true },
+    {
+      numRuns: Number(process.env['RATCHET_PROPERTY_RUNS'] ?? 16),
+      endOnFailure: true,
+      plugins: [fc.unbiased()],
+    },
   );
   // The sequences must reach the rare rules, or the comparison proves little.
   const rare = [

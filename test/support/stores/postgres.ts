@@ -124,8 +124,12 @@ async function createAppData(
       await client.query('begin');
       return {
         handle: client,
-        commit: async () => void (await client.query('commit')),
-        rollback: async () => void (await client.query('rollback')),
+        commit: async () => {
+          await client.query('commit');
+        },
+        rollback: async () => {
+          await client.query('rollback');
+        },
       };
     },
     async write(transaction, what) {

@@ -1,8 +1,12 @@
 /** Names what a store may leave out. The caller of `describeStoreContract` lists what its store lacks, and one case checks that list. */
 import { type StoreConnection } from '../../../store/store.js';
-import { type StoreSubject } from './subject.js';
 
-type Check = (connection: StoreConnection, subject: StoreSubject) => unknown;
+/** The optional method of a subject that cases depend on. */
+interface Subject {
+  readonly deleteBucket?: unknown;
+}
+
+type Check = (connection: StoreConnection, subject: Subject) => unknown;
 
 const CHECKS = {
   buckets: (store) => store.buckets,
@@ -46,14 +50,14 @@ const CHECKS = {
 } satisfies Record<string, Check>;
 
 /**
- * An optional part, method or feature of a store, or an optional method of a {@link StoreSubject}.
+ * An optional part, method or feature of a store, or an optional method of a `StoreSubject`.
  *
  * @experimental
  */
 export type StoreCapability = keyof typeof CHECKS;
 
 /** Lists what a store does not have, sorted by name. */
-export function lackedBy(connection: StoreConnection, subject: StoreSubject): StoreCapability[] {
+export function lackedBy(connection: StoreConnection, subject: Subject): StoreCapability[] {
   const checks: Record<StoreCapability, Check> = CHECKS;
   return (Object.keys(checks) as StoreCapability[])
     .filter((name) => !checks[name](connection, subject))
