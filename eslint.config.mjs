@@ -124,6 +124,8 @@ export default ts.config(
     rules: {
       'max-lines': ['error', { max: 700 }],
       'no-console': 'error',
+      // An import whose names are all marked `type` still loads its file, and with it perhaps a driver.
+      '@typescript-eslint/no-import-type-side-effects': 'error',
       'no-restricted-globals': ['error', ...fakedGlobals],
       'no-restricted-syntax': ['error', instanceofError],
     },

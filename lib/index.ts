@@ -10,21 +10,21 @@ export {
   type RatchetModuleOptions,
 } from './nest/ratchet.module.js';
 export { DEFAULTS } from './settings/defaults.js';
-export {
-  type LaneOptions,
-  type RatchetDatabase,
-  type RatchetOptions,
-  type RatchetOptionsFactory,
-  type RatchetOptionsInput,
-  type RatchetSettings,
+export type {
+  LaneOptions,
+  RatchetDatabase,
+  RatchetOptions,
+  RatchetOptionsFactory,
+  RatchetOptionsInput,
+  RatchetSettings,
 } from './nest/options.js';
-export { type EmbeddedDatabaseOptions, type RatchetConnectionOptions } from './stores/postgres/options.js';
+export type { EmbeddedDatabaseOptions, RatchetConnectionOptions } from './stores/postgres/options.js';
 export { type PortOverride, RATCHET_OPTIONS, type RatchetExtras, type RatchetPorts } from './nest/ports.js';
 
-export { type AnyTransaction, type TransactionHandles } from './jobs/transaction-types.js';
-export {
-  type HandlerTransactionOptions,
-  type HandlerTransactionSource,
+export type { AnyTransaction, TransactionHandles } from './jobs/transaction-types.js';
+export type {
+  HandlerTransactionOptions,
+  HandlerTransactionSource,
 } from './stores/postgres/clients/client.js';
 export { fromDrizzle } from './stores/postgres/clients/drizzle.js';
 export { fromKnex } from './stores/postgres/clients/knex.js';
@@ -46,8 +46,8 @@ export {
   type RecurringPayloadHandler,
   type RecurringPayloadOptions,
 } from './nest/handlers/recurring.decorator.js';
-export { type Backoff, type ResolvedBackoff } from './jobs/backoff.js';
-export { type RetryOptions } from './jobs/retry-option.js';
+export type { Backoff, ResolvedBackoff } from './jobs/backoff.js';
+export type { RetryOptions } from './jobs/retry-option.js';
 export { defineJob } from './jobs/define-job.js';
 export {
   type ConcurrencyLimit,
@@ -60,7 +60,7 @@ export {
   type LimitPolicy,
   type RateLimit,
 } from './jobs/limits.js';
-export { type JobTurns, type Turn } from './jobs/turns.js';
+export type { JobTurns, Turn } from './jobs/turns.js';
 export {
   defineSignal,
   type SignalDefinition,
@@ -80,7 +80,7 @@ export {
   type WaitAnswer,
   type WaitForSignalOptions,
 } from './jobs/steps.js';
-export { type Recorded } from './jobs/recorded.js';
+export type { Recorded } from './jobs/recorded.js';
 export type {
   BatchCounts,
   BatchHandle,
@@ -93,22 +93,22 @@ export type {
   BatchResult,
   EnqueueBatchOptions,
 } from './jobs/batches.js';
-export { type Duration } from './support/input/values.js';
-export {
-  type BufferedDurability,
-  type BufferedEnqueueManyOptions,
-  type BufferedEnqueueOptions,
-  type ChildEnqueueOptions,
-  type EnqueueArgs,
-  type EnqueueItemOptions,
-  type EnqueueManyItem,
-  type EnqueueManyOptions,
-  type EnqueueNamedOptions,
-  type EnqueueOptions,
-  type IdempotencyKey,
-  type JobHandle,
-  type ResultOptions,
-  type SavedDurability,
+export type { Duration } from './support/input/values.js';
+export type {
+  BufferedDurability,
+  BufferedEnqueueManyOptions,
+  BufferedEnqueueOptions,
+  ChildEnqueueOptions,
+  EnqueueArgs,
+  EnqueueItemOptions,
+  EnqueueManyItem,
+  EnqueueManyOptions,
+  EnqueueNamedOptions,
+  EnqueueOptions,
+  IdempotencyKey,
+  JobHandle,
+  ResultOptions,
+  SavedDurability,
 } from './jobs/enqueue-options.js';
 export {
   type ContextFor,
@@ -128,33 +128,28 @@ export {
   resultType,
   TransactionalJobContext,
 } from './jobs/job-definition.js';
-export {
-  type BulkOptions,
-  type BulkOutcome,
-  type BulkPreview,
-  type FindOptions,
-  type JobFilter,
-  type MaybePreviewOptions,
-  type OneOrMore,
-  type PreviewOptions,
-  type RescheduleWhen,
-  type TimeWindow,
+export type {
+  BulkOptions,
+  BulkOutcome,
+  BulkPreview,
+  FindOptions,
+  JobFilter,
+  MaybePreviewOptions,
+  OneOrMore,
+  PreviewOptions,
+  RescheduleWhen,
+  TimeWindow,
 } from './jobs/job-filter.js';
-export {
-  type FailedJob,
-  type JobFailure,
-  type JobFailureDecorator,
-  type JobFailureHandler,
-  type JobFailurePolicy,
+export type {
+  FailedJob,
+  JobFailure,
+  JobFailureDecorator,
+  JobFailureHandler,
+  JobFailurePolicy,
 } from './jobs/job-failure.js';
-export {
-  type ExecutionOutcome,
-  type JobStatus,
-  type LiveJobStatus,
-  type TerminalJobStatus,
-} from './jobs/job-status.js';
-export { type JsonPrimitive, type JsonValue } from './jobs/json-payload.js';
-export { type JobOptions, type Transactional, type TransactionIsolation } from './jobs/transactional.js';
+export type { ExecutionOutcome, JobStatus, LiveJobStatus, TerminalJobStatus } from './jobs/job-status.js';
+export type { JsonPrimitive, JsonValue } from './jobs/json-payload.js';
+export type { JobOptions, Transactional, TransactionIsolation } from './jobs/transactional.js';
 export { JOB_PRIORITIES, type JobPriority, type PriorityRank } from './jobs/priority.js';
 export {
   type Misfire,
@@ -163,37 +158,32 @@ export {
   recurrenceOf,
   type RecurringScope,
 } from './jobs/recurrence.js';
-export { type ScheduleOptions } from './schedules/schedule-options.js';
-export { type RuleSource } from './schedules/time/recurrence-rule.js';
+export type { ScheduleOptions } from './schedules/schedule-options.js';
+export type { RuleSource } from './schedules/time/recurrence-rule.js';
 
-export { type JobInfo, type JobPage } from './client/job-info.js';
+export type { JobInfo, JobPage } from './client/job-info.js';
 export { JobScheduler } from './client/job-scheduler.js';
-export {
-  type JobState,
-  type JobUpdate,
-  type JobWatch,
-  type WatchOptions,
-} from './client/results/job-watch.js';
+export type { JobState, JobUpdate, JobWatch, WatchOptions } from './client/results/job-watch.js';
 export { RecurringScheduler } from './client/schedules/recurring-scheduler.js';
-export {
-  type RecurringOccurrence,
-  type RecurringScheduleInfo,
-  type RecurringSchedulePage,
+export type {
+  RecurringOccurrence,
+  RecurringScheduleInfo,
+  RecurringSchedulePage,
 } from './client/schedules/schedule-info.js';
-export {
-  type CancelSchedulesOptions,
-  type ListSchedulesFilter,
-  type ListSchedulesOptions,
-  type NewRecurringSchedule,
-  type OccurrencesOptions,
-  type PreviewScheduleOptions,
-  type RecurringSchedulePatch,
-  type ScheduleChangeOptions,
-  type ScheduleChanges,
-  type SchedulePayload,
-  type ScheduleTiming,
-  type TriggeredOccurrence,
-  type TriggerOptions,
+export type {
+  CancelSchedulesOptions,
+  ListSchedulesFilter,
+  ListSchedulesOptions,
+  NewRecurringSchedule,
+  OccurrencesOptions,
+  PreviewScheduleOptions,
+  RecurringSchedulePatch,
+  ScheduleChangeOptions,
+  ScheduleChanges,
+  SchedulePayload,
+  ScheduleTiming,
+  TriggeredOccurrence,
+  TriggerOptions,
 } from './client/schedules/schedule-types.js';
 export {
   type BucketInfo,
@@ -218,42 +208,37 @@ export {
   RatchetMonitor,
   type RatchetSnapshot,
 } from './events/ratchet-monitor.js';
-export {
-  type Explanation,
-  type Finding,
-  type FindingCode,
-  type Reason,
-} from './client/reasons/explanation.js';
-export {
-  type ExecutionEvent,
-  type FallbackEvent,
-  type JobCanceledEvent,
-  type JobEnqueuedEvent,
-  type JobEvent,
-  type JobFailedEvent,
-  type JobLostEvent,
-  type JobReleasedEvent,
-  type JobRetryingEvent,
-  type JobSnoozedEvent,
-  type JobStartedEvent,
-  type JobSucceededEvent,
-  type JobUndoingEvent,
-  type JobUnsavedEvent,
-  type JobWaitingEvent,
-  type LaneBlockedEvent,
-  type LimitChangedEvent,
-  type LimitHeldEvent,
-  type OccurrenceEvent,
-  type OperatorActedEvent,
-  type RatchetEvent,
-  type RatchetEventMap,
-  type RatchetEventName,
-  type ScheduleFiredEvent,
-  type ScheduleMissedEvent,
-  type ScheduleSkippedEvent,
-  type StepEvent,
-  type StepFailedEvent,
-  type StepSucceededEvent,
+export type { Explanation, Finding, FindingCode, Reason } from './client/reasons/explanation.js';
+export type {
+  ExecutionEvent,
+  FallbackEvent,
+  JobCanceledEvent,
+  JobEnqueuedEvent,
+  JobEvent,
+  JobFailedEvent,
+  JobLostEvent,
+  JobReleasedEvent,
+  JobRetryingEvent,
+  JobSnoozedEvent,
+  JobStartedEvent,
+  JobSucceededEvent,
+  JobUndoingEvent,
+  JobUnsavedEvent,
+  JobWaitingEvent,
+  LaneBlockedEvent,
+  LimitChangedEvent,
+  LimitHeldEvent,
+  OccurrenceEvent,
+  OperatorActedEvent,
+  RatchetEvent,
+  RatchetEventMap,
+  RatchetEventName,
+  ScheduleFiredEvent,
+  ScheduleMissedEvent,
+  ScheduleSkippedEvent,
+  StepEvent,
+  StepFailedEvent,
+  StepSucceededEvent,
 } from './events/ratchet-event-map.js';
 
 // Ports, their parts and their defaults: for implementations of one's own.
@@ -273,22 +258,22 @@ export { StartupCoordinator } from './cluster/startup-coordinator.js';
 export { DefaultRetryPolicy, type FailedExecution, RetryPolicy } from './jobs/retry-policy.js';
 export { LockStore } from './store/lock-store.js';
 export { BucketStore } from './store/bucket-store.js';
-export {
-  type ExecutionView,
-  type StepWait,
-  type WaitingAtStep,
-  type WaitingFor,
-  type WaitingForLimit,
+export type {
+  ExecutionView,
+  StepWait,
+  WaitingAtStep,
+  WaitingFor,
+  WaitingForLimit,
 } from './store/job-control.js';
-export { type JobLogLevel, type JobLogLine } from './store/job-logs.js';
+export type { JobLogLevel, JobLogLine } from './store/job-logs.js';
 export { JobStore } from './store/job-store.js';
-export { type BucketKind, type BucketStatus } from './store/membership.js';
+export type { BucketKind, BucketStatus } from './store/membership.js';
 export { ScheduleStore } from './store/schedule-store.js';
 export { StoreError, type StoreFaultKind } from './store/store-fault.js';
 export { migrationSql } from './stores/postgres/migrations/migration-sql.js';
 
 // Errors. Compare their `code`.
-export { type RatchetErrorCode } from './errors/error-code.js';
+export type { RatchetErrorCode } from './errors/error-code.js';
 export {
   DataSourceNotFoundError,
   DataSourceUnfitError,

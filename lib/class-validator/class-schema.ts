@@ -2,9 +2,9 @@
  * `classSchema`: a class of class-validator as a Standard Schema. It uses the public entry only, so it checks its options
  * itself.
  */
-import { type StandardSchemaV1 } from '@standard-schema/spec';
-import { type ClassTransformOptions } from 'class-transformer';
-import { type ValidationError, type ValidatorOptions } from 'class-validator';
+import type { StandardSchemaV1 } from '@standard-schema/spec';
+import type { ClassTransformOptions } from 'class-transformer';
+import type { ValidationError, ValidatorOptions } from 'class-validator';
 import { InvalidClassSchemaError } from '../index.js';
 import { loadPeers, type Peers } from './peers.js';
 

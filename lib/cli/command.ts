@@ -1,7 +1,7 @@
 /** What a command is, and what it is given. It prints nothing itself: it returns an answer in both forms. */
-import { type Exit } from './failure.js';
-import { type Arguments, type Flag, type FlagName } from './flags.js';
-import { type Session } from './session.js';
+import type { Exit } from './failure.js';
+import type { Arguments, Flag, FlagName } from './flags.js';
+import type { Session } from './session.js';
 
 export interface Command {
   readonly summary: string;

@@ -5,7 +5,7 @@ import { pathToFileURL } from 'node:url';
 import { describeError } from '../errors/describe-error.js';
 import { isPlainObject } from '../support/input/reader.js';
 import { type Redact, redactSecrets } from '../support/logging/redact-secrets.js';
-import { type RatchetPorts } from '../nest/ports.js';
+import type { RatchetPorts } from '../nest/ports.js';
 import { DATA_FIELDS } from '../admin/operator/redaction.js';
 import { Failure } from './failure.js';
 

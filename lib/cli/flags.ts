@@ -1,7 +1,7 @@
 /** Every flag with its help, and the reader of a command line. A flag without its value is refused, never taken for absent. */
 import { accept, type InputRule, readInput } from '../support/input/reader.js';
 import { InvalidActionError } from '../errors/control-errors.js';
-import { type JobFilter } from '../jobs/job-filter.js';
+import type { JobFilter } from '../jobs/job-filter.js';
 import { type FilterKey, readFilterText } from '../admin/operator/filter-text.js';
 import { kebab, noSuch } from './text.js';
 

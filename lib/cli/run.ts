@@ -5,7 +5,7 @@ import { showValue } from '../errors/wording.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
 import { PACKAGE_VERSION } from '../nest/boot-checks.js';
 import { PROGRAM } from '../store/findings/mends.js';
-import { type Answer, type Command } from './command.js';
+import type { Answer, Command } from './command.js';
 import { abandon, cancel, drain, pause, redrive, resume, runNow } from './commands/actions.js';
 import { dashboard, diagnose, status } from './commands/cluster.js';
 import { explain, jobs } from './commands/jobs.js';

@@ -3,23 +3,23 @@
  * context that runs no jobs, is no node, and never migrates.
  */
 import { userInfo } from 'node:os';
-import { type INestApplicationContext } from '@nestjs/common';
+import type { INestApplicationContext } from '@nestjs/common';
 import { NestFactory } from '@nestjs/core';
 import { InvalidOptionError } from '../errors/boot-errors.js';
 import { shellWord } from '../errors/wording.js';
 import { accept } from '../support/input/reader.js';
 import { migrationsAt } from '../nest/store-by-url.js';
-import { type Login, type Migrations } from '../store/migrations.js';
+import type { Login, Migrations } from '../store/migrations.js';
 import { RatchetModule } from '../nest/ratchet.module.js';
 import { DEFAULTS } from '../settings/defaults.js';
-import { type RatchetOptions } from '../nest/options.js';
+import type { RatchetOptions } from '../nest/options.js';
 import { resolveOptions } from '../nest/resolve-options.js';
 import { PROGRAM } from '../store/findings/mends.js';
 import { inTime, realTime } from '../support/timing/clock.js';
 import { loadConfig } from './config-file.js';
 import { hasDotEnv } from './env-file.js';
 import { Failure } from './failure.js';
-import { type Arguments } from './flags.js';
+import type { Arguments } from './flags.js';
 
 const TIMEOUT_MS = 5_000;
 const TIMEOUT = accept.durationIn(100, 600_000, 'a duration from 100ms to 10m, such as 30s');

@@ -1,9 +1,9 @@
 /** A job's timeline, and what it waits for at a step, for a terminal. */
 import { counted, showValue } from '../errors/wording.js';
 import { countsText, MOST_LISTED_WAITS, remarkOn, shownState, stepOf } from '../admin/operator/step-words.js';
-import { type Timeline, type TimelineEntry } from '../admin/operator/timeline.js';
+import type { Timeline, TimelineEntry } from '../admin/operator/timeline.js';
 import { msBetween, span } from '../store/findings/words.js';
-import { type StepWait } from '../store/job-control.js';
+import type { StepWait } from '../store/job-control.js';
 import { headline, jsonCell, table, textOf } from './text.js';
 
 export function timelineLines({ steps: entries, earlierSteps }: Timeline): string[] {

@@ -5,7 +5,7 @@ import { EnqueueConflictError, EnqueueInDoubtError } from '../errors/enqueue-err
 import { BatchFailedError, BatchNotFoundError, InvalidStepError } from '../errors/step-errors.js';
 import { accept, type Input, isPlainObject } from '../support/input/reader.js';
 import { isAbortSignal } from '../support/input/values.js';
-import { type Intake } from './intake/intake.js';
+import type { Intake } from './intake/intake.js';
 import {
   type BatchCounts,
   type BatchHandle,
@@ -18,19 +18,19 @@ import {
   MOST_BATCH_JOBS,
   newBatchId,
 } from '../jobs/batches.js';
-import { type BatchParent, type ChildBatches } from '../jobs/handler-registry.js';
-import { type JobDefinition } from '../jobs/job-definition.js';
+import type { BatchParent, ChildBatches } from '../jobs/handler-registry.js';
+import type { JobDefinition } from '../jobs/job-definition.js';
 import { keptResult } from '../jobs/payload-codec.js';
 import { readStepInput } from '../jobs/steps.js';
-import { type EngineEvents } from '../events/engine-events.js';
-import { type NewJob } from '../store/job-store.js';
-import { type JobRecords } from '../store/job-records.js';
-import { type NewBatch, type StepStore } from '../store/step-store.js';
-import { type WaitGraph } from '../store/wait-graph.js';
+import type { EngineEvents } from '../events/engine-events.js';
+import type { NewJob } from '../store/new-job.js';
+import type { JobRecords } from '../store/job-records.js';
+import type { NewBatch, StepStore } from '../store/step-store.js';
+import type { WaitGraph } from '../store/wait-graph.js';
 import { realTime, sleep } from '../support/timing/clock.js';
 import { refuseHeldQueues } from './held-queues.js';
 import { type JobMaker, submitTraced } from './job-maker.js';
-import { type Waker } from './waker.js';
+import type { Waker } from './waker.js';
 
 /** One transaction carries so many jobs of a batch, and about so many bytes. */
 const CHUNK_JOBS = 1_000;

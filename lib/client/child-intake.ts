@@ -1,14 +1,14 @@
 import { uuidv7 } from 'uuidv7';
-import { type AnyTransaction } from '../jobs/transaction-types.js';
-import { type Intake } from './intake/intake.js';
-import { type ChildEnqueueOptions, type JobHandle } from '../jobs/enqueue-options.js';
+import type { AnyTransaction } from '../jobs/transaction-types.js';
+import type { Intake } from './intake/intake.js';
+import type { ChildEnqueueOptions, JobHandle } from '../jobs/enqueue-options.js';
 import { ChildIntake, type ParentClaim } from '../jobs/handler-registry.js';
-import { type JobDefinition } from '../jobs/job-definition.js';
-import { type EngineEvents } from '../events/engine-events.js';
-import { type NewJob } from '../store/job-store.js';
+import type { JobDefinition } from '../jobs/job-definition.js';
+import type { EngineEvents } from '../events/engine-events.js';
+import type { NewJob } from '../store/new-job.js';
 import { handleOf } from './job-handle.js';
 import { type JobMaker, requireSaved, submitTraced, transactionOf } from './job-maker.js';
-import { type Results } from './results/result-waiter.js';
+import type { Results } from './results/result-waiter.js';
 
 /**
  * `ctx.enqueue`: the same checks and the same way in as `JobScheduler.enqueue`, fenced by the parent's claim. Children of one

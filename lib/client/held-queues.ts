@@ -4,9 +4,9 @@
  */
 import { InvalidStepError } from '../errors/step-errors.js';
 import { batchIdOf } from '../jobs/batches.js';
-import { type BatchParent } from '../jobs/handler-registry.js';
-import { type NewJob } from '../store/job-store.js';
-import { type WaitGraph } from '../store/wait-graph.js';
+import type { BatchParent } from '../jobs/handler-registry.js';
+import type { NewJob } from '../store/new-job.js';
+import type { WaitGraph } from '../store/wait-graph.js';
 
 /** Asks the store only if a child is ordered and the parent is itself a job of a batch. @throws InvalidStepError */
 export async function refuseHeldQueues(

@@ -16,17 +16,17 @@ import {
 import { isAbortSignal, isUuid } from '../support/input/values.js';
 import { FAILURE_SUFFIX } from '../jobs/define-job.js';
 import { isErrorGroup } from '../jobs/error-group.js';
-import { type JobDefinition } from '../jobs/job-definition.js';
+import type { JobDefinition } from '../jobs/job-definition.js';
 import { batchIdOf } from '../jobs/batches.js';
-import { type JobFilter } from '../jobs/job-filter.js';
+import type { JobFilter } from '../jobs/job-filter.js';
 import { JOB_LIMITS, JOB_RULES } from '../jobs/job-rules.js';
 import { ACTS_ON, type JobAction, LIVE_STATUSES, TERMINAL_STATUSES } from '../jobs/job-status.js';
 import { LIMIT_RULES, readLimitKey } from '../jobs/limits.js';
 import { rankOf } from '../jobs/priority.js';
 import { RECURRING_SUFFIX } from '../jobs/recurrence.js';
-import { type JobQuery, type PageRequest, type TimeRange } from '../store/job-store.js';
-import { type JobRecords } from '../store/job-records.js';
-import { type AboutJob } from './results/lane-waits.js';
+import type { JobQuery, PageRequest, TimeRange } from '../store/job-control.js';
+import type { JobRecords } from '../store/job-records.js';
+import type { AboutJob } from './results/lane-waits.js';
 
 const STATUSES = [...LIVE_STATUSES, ...TERMINAL_STATUSES] as const;
 const DEFAULT_LIMIT = 50;

@@ -1,6 +1,6 @@
 import { setImmediate } from 'node:timers';
-import { type WakeupHint } from '../store/cluster-coordinator.js';
-import { type ClusterMessages } from '../cluster/cluster-messages.js';
+import type { WakeupHint } from '../store/cluster-coordinator.js';
+import type { ClusterMessages } from '../cluster/cluster-messages.js';
 import {
   BulkInterruptedError,
   JobNotFailedError,
@@ -9,19 +9,19 @@ import {
 } from '../errors/control-errors.js';
 import { BusinessKeyHeldError } from '../errors/enqueue-errors.js';
 import { isAborted } from '../support/input/values.js';
-import { type BulkOutcome, type BulkPreview } from '../jobs/job-filter.js';
+import type { BulkOutcome, BulkPreview } from '../jobs/job-filter.js';
 import { ACTS_ON } from '../jobs/job-status.js';
 import { rankOf } from '../jobs/priority.js';
-import { type EngineEvents } from '../events/engine-events.js';
-import {
-  type ControlAction,
-  type ControlledJob,
-  type ControlPlace,
-  type ControlStep,
-  type JobQuery,
-  type JobView,
-} from '../store/job-store.js';
-import { type JobRecords } from '../store/job-records.js';
+import type { EngineEvents } from '../events/engine-events.js';
+import type {
+  ControlAction,
+  ControlledJob,
+  ControlPlace,
+  ControlStep,
+  JobQuery,
+  JobView,
+} from '../store/job-control.js';
+import type { JobRecords } from '../store/job-records.js';
 import { LIMITS_LANE } from '../store/limit-store.js';
 import { isLockTimeout } from '../store/store-fault.js';
 import { knownTo, readActionFilter, readBulkOptions } from './job-arguments.js';

@@ -1,13 +1,13 @@
 /** What the caller of an enqueue gets for the store's answer: a handle, or an error. */
 import { BusinessKeyHeldError } from '../errors/enqueue-errors.js';
 import { ClaimLostError } from '../errors/execution-errors.js';
-import { type Submitted } from './intake/intake.js';
-import { type Buffered } from './intake/save-buffer.js';
-import { type JobArrival } from '../store/transaction-end.js';
-import { type JobHandle, type ResultOptions } from '../jobs/enqueue-options.js';
-import { type NewJob } from '../store/job-store.js';
-import { type AboutJob } from './results/lane-waits.js';
-import { type AwaitedJob, type Results } from './results/result-waiter.js';
+import type { Submitted } from './intake/intake.js';
+import type { Buffered } from './intake/save-buffer.js';
+import type { JobArrival } from '../store/transaction-end.js';
+import type { JobHandle, ResultOptions } from '../jobs/enqueue-options.js';
+import type { NewJob } from '../store/new-job.js';
+import type { AboutJob } from './results/lane-waits.js';
+import type { AwaitedJob, Results } from './results/result-waiter.js';
 
 /** A handle that knows whom to ask. There may be a hundred thousand of them: it keeps nothing of the job but names. */
 class AwaitableHandle implements JobHandle<never> {

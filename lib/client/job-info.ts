@@ -1,6 +1,6 @@
 /** The form in which `JobScheduler` shows a job, and a page of jobs. */
 import { type JobPriority, priorityOf } from '../jobs/priority.js';
-import { type JobView } from '../store/job-store.js';
+import type { JobView } from '../store/job-control.js';
 
 /** A job as it stands: live, finished, or in the dead letter. */
 export interface JobInfo extends Omit<JobView, 'priority'> {

@@ -18,9 +18,9 @@ import {
   type RulesFor,
 } from '../support/input/reader.js';
 import { makeDefinition } from '../jobs/define-job.js';
-import { type EnqueueItemOptions, type EnqueueManyItem } from '../jobs/enqueue-options.js';
-import { type HandlerRegistry } from '../jobs/handler-registry.js';
-import { type JobDefinition } from '../jobs/job-definition.js';
+import type { EnqueueItemOptions, EnqueueManyItem } from '../jobs/enqueue-options.js';
+import type { HandlerRegistry } from '../jobs/handler-registry.js';
+import type { JobDefinition } from '../jobs/job-definition.js';
 import { JOB_RULES } from '../jobs/job-rules.js';
 import { decodePayload, encodeMetadata, encodePayload, payloadText } from '../jobs/payload-codec.js';
 import { rankOf } from '../jobs/priority.js';
@@ -28,8 +28,8 @@ import { RECURRING_SUFFIX } from '../jobs/recurrence.js';
 import { readRetry } from '../jobs/retry-option.js';
 import { readLimitKey } from '../jobs/limits.js';
 import { hasKeyFunction, takesLimitKey, turnsOf } from '../jobs/turns.js';
-import { type EngineEvents } from '../events/engine-events.js';
-import { type NewJob } from '../store/job-store.js';
+import type { EngineEvents } from '../events/engine-events.js';
+import type { NewJob } from '../store/new-job.js';
 
 export interface JobMakerOptions {
   readonly payloadBytes: number;

@@ -1,40 +1,42 @@
 import { uuidv7 } from 'uuidv7';
-import { type AnyTransaction } from '../jobs/transaction-types.js';
-import { type ClusterMessages } from '../cluster/cluster-messages.js';
+import type { AnyTransaction } from '../jobs/transaction-types.js';
+import type { ClusterMessages } from '../cluster/cluster-messages.js';
 import { defined } from '../support/collections/defined.js';
 import { isUuid } from '../support/input/values.js';
-import { type Intake } from './intake/intake.js';
-import {
-  type BufferedEnqueueManyOptions,
-  type BufferedEnqueueOptions,
-  type EnqueueArgs,
-  type EnqueueOptions,
-  type EnqueueManyItem,
-  type EnqueueManyOptions,
-  type EnqueueNamedOptions,
-  type JobHandle,
+import type { Intake } from './intake/intake.js';
+import type {
+  BufferedEnqueueManyOptions,
+  BufferedEnqueueOptions,
+  EnqueueArgs,
+  EnqueueManyItem,
+  EnqueueManyOptions,
+  EnqueueNamedOptions,
+  EnqueueOptions,
+  JobHandle,
 } from '../jobs/enqueue-options.js';
 import { StepsUnsupportedError } from '../errors/step-errors.js';
-import { type BatchHandle, type BatchPayloads, type EnqueueBatchOptions } from '../jobs/batches.js';
+import type { BatchHandle, BatchPayloads, EnqueueBatchOptions } from '../jobs/batches.js';
 import { readStepInput, type SignalDefinition, type SignalOptions, type StepInfo } from '../jobs/steps.js';
 import { accept } from '../support/input/reader.js';
-import { type JobDefinition } from '../jobs/job-definition.js';
-import {
-  type BulkOptions,
-  type BulkOutcome,
-  type BulkPreview,
-  type FindOptions,
-  type JobFilter,
-  type MaybePreviewOptions,
-  type PreviewOptions,
-  type RescheduleWhen,
+import type { JobDefinition } from '../jobs/job-definition.js';
+import type {
+  BulkOptions,
+  BulkOutcome,
+  BulkPreview,
+  FindOptions,
+  JobFilter,
+  MaybePreviewOptions,
+  PreviewOptions,
+  RescheduleWhen,
 } from '../jobs/job-filter.js';
-import { type EngineEvents } from '../events/engine-events.js';
+import type { EngineEvents } from '../events/engine-events.js';
 import { diagnose, explain } from './reasons/examiner.js';
-import { type Explanation, type Finding } from './reasons/explanation.js';
-import { type ExecutionView, type JobLogLine, type JobQuery, type NewJob } from '../store/job-store.js';
-import { type JobRecords } from '../store/job-records.js';
-import { type ReasonStore } from '../store/reason-store.js';
+import type { Explanation, Finding } from './reasons/explanation.js';
+import type { ExecutionView, JobQuery } from '../store/job-control.js';
+import type { JobLogLine } from '../store/job-logs.js';
+import type { NewJob } from '../store/new-job.js';
+import type { JobRecords } from '../store/job-records.js';
+import type { ReasonStore } from '../store/reason-store.js';
 import { NOTES } from '../store/step-store.js';
 import {
   cursorBehind,
@@ -51,7 +53,7 @@ import {
 import { type ControlStore, JobControl } from './job-control.js';
 import { type JobInfo, jobInfo, type JobPage } from './job-info.js';
 import { sendSignal } from './signals.js';
-import { type StepParts } from './step-parts.js';
+import type { StepParts } from './step-parts.js';
 import { bufferedHandles, handleOf, handlesOf, handleTo } from './job-handle.js';
 import {
   isBuffered,
@@ -61,8 +63,8 @@ import {
   submitTraced,
   transactionOf,
 } from './job-maker.js';
-import { type JobWatch, type WatchOptions } from './results/job-watch.js';
-import { type Results } from './results/result-waiter.js';
+import type { JobWatch, WatchOptions } from './results/job-watch.js';
+import type { Results } from './results/result-waiter.js';
 
 /** What a {@link JobScheduler} is made of. */
 export interface JobSchedulerParts {

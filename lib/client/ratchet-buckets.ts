@@ -1,5 +1,5 @@
 import { misspeltLane } from '../cluster/lane-watch.js';
-import { type ClusterMessages } from '../cluster/cluster-messages.js';
+import type { ClusterMessages } from '../cluster/cluster-messages.js';
 import { defined } from '../support/collections/defined.js';
 import {
   BucketNotFoundError,
@@ -14,13 +14,8 @@ import { NODE_ID_LENGTH } from '../support/input/values.js';
 import { JOB_RULES } from '../jobs/job-rules.js';
 import { JOB_PRIORITIES, type JobPriority, priorityOf, type PriorityRank, rankOf } from '../jobs/priority.js';
 import { loggerOf } from '../support/logging/line-logger.js';
-import { type EngineEvents } from '../events/engine-events.js';
-import {
-  type BucketStore,
-  type BucketView,
-  type DrainedByHand,
-  type LaneView,
-} from '../store/bucket-store.js';
+import type { EngineEvents } from '../events/engine-events.js';
+import type { BucketStore, BucketView, DrainedByHand, LaneView } from '../store/bucket-store.js';
 
 /** A bucket, as the database knows it: see {@link RatchetBuckets.list}. */
 export interface BucketInfo extends Omit<BucketView, 'priority'> {

@@ -1,5 +1,5 @@
 /** `RatchetLimits`: what apps inject to see and steer the limits of the cluster. */
-import { type ClusterMessages } from '../cluster/cluster-messages.js';
+import type { ClusterMessages } from '../cluster/cluster-messages.js';
 import { InvalidLimitError, LimitNotFoundError } from '../errors/limit-errors.js';
 import { showValue } from '../errors/wording.js';
 import {
@@ -10,11 +10,11 @@ import {
   readInput,
   type RulesFor,
 } from '../support/input/reader.js';
-import { type Duration } from '../support/input/values.js';
-import { type HandlerRegistry } from '../jobs/handler-registry.js';
+import type { Duration } from '../support/input/values.js';
+import type { HandlerRegistry } from '../jobs/handler-registry.js';
 import { LIMIT_RULES, readLimitKey } from '../jobs/limits.js';
 import { rankOf } from '../jobs/priority.js';
-import { type EngineEvents } from '../events/engine-events.js';
+import type { EngineEvents } from '../events/engine-events.js';
 import {
   declaredLimits,
   type LimitChange,

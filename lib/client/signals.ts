@@ -3,7 +3,7 @@ import { uuidv7 } from 'uuidv7';
 import { accept, isPlainObject, type RulesFor } from '../support/input/reader.js';
 import { makeDefinition } from '../jobs/define-job.js';
 import { readStepInput, SIGNAL_RULES, type SignalDefinition, type SignalOptions } from '../jobs/steps.js';
-import { type StepParts } from './step-parts.js';
+import type { StepParts } from './step-parts.js';
 
 const RULES = {
   key: SIGNAL_RULES.key,

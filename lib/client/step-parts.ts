@@ -1,10 +1,10 @@
 /** Puts together what signals and batches need in one process, for the module and the test kits alike. */
-import { type Intake } from './intake/intake.js';
-import { type StepStore } from '../store/step-store.js';
-import { type ClusterMessages } from '../cluster/cluster-messages.js';
+import type { Intake } from './intake/intake.js';
+import type { StepStore } from '../store/step-store.js';
+import type { ClusterMessages } from '../cluster/cluster-messages.js';
 import { Batches, type BatchesParts } from './batches.js';
 import { JobControl } from './job-control.js';
-import { type JobMaker } from './job-maker.js';
+import type { JobMaker } from './job-maker.js';
 import { Waker } from './waker.js';
 
 export class StepParts {

@@ -2,16 +2,16 @@
  * Wakes the jobs that wait for a signal or a batch, after the commit of what they wait for. It is told of those commits, but nothing
  * depends on that: what a process did not live to tell is found by the sweep of any worker.
  */
-import { type ClusterMessages } from '../cluster/cluster-messages.js';
+import type { ClusterMessages } from '../cluster/cluster-messages.js';
 import { batchIdOf } from '../jobs/batches.js';
 import { loggerOf } from '../support/logging/line-logger.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
 import { Throttle } from '../support/logging/throttle.js';
-import { type CheckedBatches, type StepStore } from '../store/step-store.js';
+import type { CheckedBatches, StepStore } from '../store/step-store.js';
 import { realTime, Waiters, within } from '../support/timing/clock.js';
 import { Loop } from '../support/timing/loop.js';
 import { PeriodicTask } from '../support/timing/periodic-task.js';
-import { type JobControl } from './job-control.js';
+import type { JobControl } from './job-control.js';
 
 /** Between two sweeps: while jobs wait, and while nobody uses signals or batches. */
 const SWEEP_MS = 1_000;

@@ -1,6 +1,6 @@
-import { type EngineEvents } from '../events/engine-events.js';
+import type { EngineEvents } from '../events/engine-events.js';
 import { Alarm, type Clock } from '../support/timing/clock.js';
-import { type ClusterMessages } from './cluster-messages.js';
+import type { ClusterMessages } from './cluster-messages.js';
 
 export interface AwaitedEndsParts {
   readonly messages: Pick<ClusterMessages, 'onSignal' | 'signal' | 'isOwn'>;

@@ -1,14 +1,14 @@
 import { describeError } from '../errors/describe-error.js';
-import { type PriorityRank } from '../jobs/priority.js';
+import type { PriorityRank } from '../jobs/priority.js';
 import { loggerOf } from '../support/logging/line-logger.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
 import { inOwnContext } from '../support/timing/clock.js';
-import {
-  type ClusterCoordinator,
-  type ClusterSignal,
-  type JobSignal,
-  type Wakeup,
-  type WakeupHint,
+import type {
+  ClusterCoordinator,
+  ClusterSignal,
+  JobSignal,
+  Wakeup,
+  WakeupHint,
 } from '../store/cluster-coordinator.js';
 
 /**

@@ -1,14 +1,14 @@
-import { type OnApplicationBootstrap } from '@nestjs/common';
+import type { OnApplicationBootstrap } from '@nestjs/common';
 import { counted, nearest, showValue } from '../errors/wording.js';
-import { type HandlerRegistry } from '../jobs/handler-registry.js';
+import type { HandlerRegistry } from '../jobs/handler-registry.js';
 import { JOB_PRIORITIES, priorityOf } from '../jobs/priority.js';
 import { guardedLogger, type LineLogger } from '../support/logging/line-logger.js';
 import { Throttle } from '../support/logging/throttle.js';
 import { lanesOfNode } from '../settings/lanes.js';
-import { type WorkerSettings } from '../settings/worker-settings.js';
-import { type StarvingAnswer, type StarvingStream } from '../store/job-store.js';
-import { type NodeRegistry } from '../store/node-registry.js';
-import { type Clock } from '../support/timing/clock.js';
+import type { WorkerSettings } from '../settings/worker-settings.js';
+import type { StarvingAnswer, StarvingStream } from '../store/upkeep.js';
+import type { NodeRegistry } from '../store/node-registry.js';
+import type { Clock } from '../support/timing/clock.js';
 
 /** What a look at the nodes has found is good for so long. */
 const LOOK_EVERY_MS = 30_000;

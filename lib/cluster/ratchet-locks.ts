@@ -1,5 +1,5 @@
 /** Ratchet's leases as the store of `@nestjs/locks`. That package is known by shape: nothing of it is imported. */
-import { type FactoryProvider, type Type } from '@nestjs/common';
+import type { FactoryProvider, Type } from '@nestjs/common';
 import { FencingUnsupportedError, InvalidLockArgumentError } from '../errors/lock-errors.js';
 import { accept, type InputRefusal, type InputRule, readInput } from '../support/input/reader.js';
 import { type FencedLeases, LockStore } from '../store/lock-store.js';

@@ -1,9 +1,9 @@
 import { randomInt } from 'node:crypto';
 import { InvalidStartupActionError } from '../errors/boot-errors.js';
 import { accept, type InputRefusal, type InputRule, readInput } from '../support/input/reader.js';
-import { type Duration } from '../support/input/values.js';
-import { type NodeRef } from '../store/job-store.js';
-import { type LockStore } from '../store/lock-store.js';
+import type { Duration } from '../support/input/values.js';
+import type { NodeRef } from '../store/membership.js';
+import type { LockStore } from '../store/lock-store.js';
 
 /**
  * Lets one replica do at boot what would be waste, or a crowd, if all of them did it. Ask from any hook, with `worker: false`

@@ -2,10 +2,10 @@
  * What the JSON API answers, route by route; the page takes its types from here. Whatever holds users' data is read through the
  * `Operator`, which redacts it.
  */
-import { type INestApplicationContext } from '@nestjs/common';
+import type { INestApplicationContext } from '@nestjs/common';
 import { DashboardWithoutEngineError } from '../errors/subpath-errors.js';
 import { unknownKey } from '../errors/wording.js';
-import { type Duration } from '../support/input/values.js';
+import type { Duration } from '../support/input/values.js';
 import { RatchetMonitor } from '../events/ratchet-monitor.js';
 import { readAction } from '../admin/operator/action.js';
 import { readFilterText } from '../admin/operator/filter-text.js';

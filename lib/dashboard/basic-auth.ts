@@ -2,9 +2,9 @@
 import { createHash, timingSafeEqual } from 'node:crypto';
 import { OptionSection } from '../support/input/option-section.js';
 import { isPlainObject } from '../support/input/reader.js';
-import { type WithStrings } from '../support/input/with-strings.js';
+import type { WithStrings } from '../support/input/with-strings.js';
 import { loggerOf } from '../support/logging/line-logger.js';
-import { type DashboardGuardFunction } from './guard.js';
+import type { DashboardGuardFunction } from './guard.js';
 
 /** What a template string, a missing `await`, a shell or Kubernetes leaves where a value is missing. */
 const PLACEHOLDER = /^(?:undefined|null|NaN|false|\[object \w+\]|\$\{\w+\}|\$\(\w+\)|""|'')$/i;

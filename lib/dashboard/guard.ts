@@ -1,5 +1,5 @@
 /** Who may read and who may act: the types of an app's guard, and the gate that asks it. Whatever is not a name is a refusal. */
-import { type IncomingHttpHeaders } from 'node:http';
+import type { IncomingHttpHeaders } from 'node:http';
 import { describeError } from '../errors/describe-error.js';
 import { showValue } from '../errors/wording.js';
 import { isPlainObject } from '../support/input/reader.js';

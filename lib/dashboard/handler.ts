@@ -6,7 +6,7 @@ import { redactedHeadline, redactedMessage } from '../support/logging/redact-err
 import { Throttle } from '../support/logging/throttle.js';
 import { inTime, realTime } from '../support/timing/clock.js';
 import { type Answers, type Api, apiOf, type Providers } from './api.js';
-import { type Gate } from './guard.js';
+import type { Gate } from './guard.js';
 import { type Call, readJson, Refusal, refuseOtherOrigins, type Reply, reply } from './http.js';
 import { pageReply } from './page.js';
 

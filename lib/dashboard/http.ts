@@ -1,5 +1,5 @@
 /** Requests and replies as the dashboard sees them on any server, and the checks that need nothing but HTTP. */
-import { type IncomingHttpHeaders, type IncomingMessage, type ServerResponse } from 'node:http';
+import type { IncomingHttpHeaders, IncomingMessage, ServerResponse } from 'node:http';
 import { findInexactNumber, mayBeRounded } from '../support/input/json-numbers.js';
 
 export const MAX_BODY_BYTES = 64 * 1024;

@@ -3,7 +3,7 @@
  * from its script, and neither can a rolling deploy.
  */
 import { createHash } from 'node:crypto';
-import { type IncomingHttpHeaders } from 'node:http';
+import type { IncomingHttpHeaders } from 'node:http';
 import { gzipSync } from 'node:zlib';
 import { NOTHING_ALLOWED, type Reply, reply } from './http.js';
 

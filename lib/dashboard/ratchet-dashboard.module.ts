@@ -2,7 +2,7 @@
  * Mounts the dashboard in an app. It is no controller: the app's middleware runs before it, so that the guard finds the session,
  * but global guards, pipes, interceptors, filters and versions, which are made for the app's own API, do not apply.
  */
-import { type IncomingMessage, type ServerResponse } from 'node:http';
+import type { IncomingMessage, ServerResponse } from 'node:http';
 import {
   type DynamicModule,
   type FactoryProvider,

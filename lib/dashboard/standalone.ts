@@ -2,13 +2,13 @@
 import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
 import { createServer } from 'node:http';
-import { type AddressInfo } from 'node:net';
-import { type INestApplicationContext } from '@nestjs/common';
+import type { AddressInfo } from 'node:net';
+import type { INestApplicationContext } from '@nestjs/common';
 import { describeError } from '../errors/describe-error.js';
 import { DashboardListenError } from '../errors/subpath-errors.js';
 import { OptionSection } from '../support/input/option-section.js';
 import { accept } from '../support/input/reader.js';
-import { type WithStrings } from '../support/input/with-strings.js';
+import type { WithStrings } from '../support/input/with-strings.js';
 import { isSameSecret } from './basic-auth.js';
 import { DashboardHandler } from './handler.js';
 import { below, namesThisMachine, Refusal, send } from './http.js';

@@ -1,20 +1,20 @@
 /** The internal events of the engine, their emitter, and the debug points at which tests can hold it. */
 
 import { neverThrowing } from '../support/logging/line-logger.js';
-import { type JobMeter, type JobTracer } from './instrumentation.js';
-import {
-  type ExecutionEvent,
-  type JobCanceledEvent,
-  type JobEnqueuedEvent,
-  type JobUndoingEvent,
-  type JobUnsavedEvent,
-  type LaneBlockedEvent,
-  type LimitChangedEvent,
-  type LimitHeldEvent,
-  type OperatorActedEvent,
-  type ScheduleFiredEvent,
-  type ScheduleMissedEvent,
-  type ScheduleSkippedEvent,
+import type { JobMeter, JobTracer } from './instrumentation.js';
+import type {
+  ExecutionEvent,
+  JobCanceledEvent,
+  JobEnqueuedEvent,
+  JobUndoingEvent,
+  JobUnsavedEvent,
+  LaneBlockedEvent,
+  LimitChangedEvent,
+  LimitHeldEvent,
+  OperatorActedEvent,
+  ScheduleFiredEvent,
+  ScheduleMissedEvent,
+  ScheduleSkippedEvent,
 } from './ratchet-event-map.js';
 
 /** An execution whose outcome is durable. */

@@ -1,21 +1,21 @@
 /** The events that an application can listen to, and how each is made from the engine's own. */
 
 import { channel } from 'node:diagnostics_channel';
-import { type Observable, type Subscriber } from 'rxjs';
+import type { Observable, Subscriber } from 'rxjs';
 import { InvalidListenerError, UnknownEventError } from '../errors/control-errors.js';
 import { nearest } from '../errors/wording.js';
 import { neverThrowing } from '../support/logging/line-logger.js';
 import { inOwnContext } from '../support/timing/clock.js';
-import { type EngineEventMap, type EngineEvents, type SettledExecution } from './engine-events.js';
+import type { EngineEventMap, EngineEvents, SettledExecution } from './engine-events.js';
 import { callGuarded, GuardedObservable } from './guarded-observable.js';
-import {
-  type ExecutionEvent,
-  type FallbackEvent,
-  type JobReleasedEvent,
-  type RatchetEvent,
-  type RatchetEventMap,
-  type RatchetEventName,
-  type StepFailedEvent,
+import type {
+  ExecutionEvent,
+  FallbackEvent,
+  JobReleasedEvent,
+  RatchetEvent,
+  RatchetEventMap,
+  RatchetEventName,
+  StepFailedEvent,
 } from './ratchet-event-map.js';
 
 /** Called with each event. What it returns is not awaited; a promise that rejects is logged. */

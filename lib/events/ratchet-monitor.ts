@@ -1,6 +1,6 @@
 /** The monitor that an application injects, and the types of what it shows. */
 
-import { type LaneBlockedEvent } from './ratchet-event-map.js';
+import type { LaneBlockedEvent } from './ratchet-event-map.js';
 
 /** Where a {@link RatchetMonitor} looks. */
 export interface MonitorSources {

@@ -1,6 +1,6 @@
 /** Judges a snapshot: whether the process is live, whether it is ready, and what is degraded. */
 
-import { type RatchetSnapshot } from '../index.js';
+import type { RatchetSnapshot } from '../index.js';
 
 /** With fewer days of history partitions ahead, recording a job would soon have to make its own. */
 const FEWEST_DAYS = 3;

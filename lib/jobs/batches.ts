@@ -3,9 +3,9 @@
  * one range of its primary key, in the order of their payloads, and no job carries a column or pays for an index because of batches.
  */
 import { uuidv7 } from 'uuidv7';
-import { type Duration } from '../support/input/values.js';
-import { type EnqueueOverrides } from './enqueue-options.js';
-import { type JobStatus } from './job-status.js';
+import type { Duration } from '../support/input/values.js';
+import type { EnqueueOverrides } from './enqueue-options.js';
+import type { JobStatus } from './job-status.js';
 
 /** Also what tells most other ids from those of a batch's jobs, without a question to the database. */
 export const MOST_BATCH_JOBS = 2 ** 26 - 1;

@@ -1,6 +1,6 @@
 /** Lets any code find the job that it runs for. The worker enters the storage before it calls a handler or a step. */
 import { AsyncLocalStorage } from 'node:async_hooks';
-import { type JobContext } from './job-definition.js';
+import type { JobContext } from './job-definition.js';
 
 /** One for jobs and their steps: up to Node 22 each promise of the process pays for every storage that is in use. */
 export const jobStorage = new AsyncLocalStorage<{ readonly job: JobContext; readonly step: unknown }>();

@@ -1,11 +1,11 @@
 /** `defineJob`: checks a name and a policy, and makes the frozen definition of them. */
-import { type StandardSchemaV1 } from '@standard-schema/spec';
+import type { StandardSchemaV1 } from '@standard-schema/spec';
 import { InvalidJobDefinitionError } from '../errors/handler-errors.js';
 import { accept, type Input, type InputRefusal, readInput, type RulesFor } from '../support/input/reader.js';
 import { DURATION_WORDS } from '../support/input/values.js';
 import { isResultType, type JobDefinition, type JobPolicyWithSchema } from './job-definition.js';
 import { JOB_LIMITS, JOB_RULES } from './job-rules.js';
-import { type IfJson } from './json-payload.js';
+import type { IfJson } from './json-payload.js';
 import {
   areSameLimit,
   LIMIT_POLICY_RULES,

@@ -1,10 +1,10 @@
 /** The types of an enqueue: the options that it takes and the handle that it returns. */
-import { type DefaultTransaction } from './transaction-types.js';
-import { type Duration } from '../support/input/values.js';
-import { type Backoff } from './backoff.js';
-import { type PlainAttributes } from './job-attributes.js';
-import { type JobPriority } from './priority.js';
-import { type WithRetry } from './retry-option.js';
+import type { DefaultTransaction } from './transaction-types.js';
+import type { Duration } from '../support/input/values.js';
+import type { Backoff } from './backoff.js';
+import type { PlainAttributes } from './job-attributes.js';
+import type { JobPriority } from './priority.js';
+import type { WithRetry } from './retry-option.js';
 
 /** An idempotency key with its own expiry. */
 export interface IdempotencyKey {

@@ -1,11 +1,11 @@
 /** What the worker needs of other rooms to run a job: its handler, and a way to enqueue its children. */
-import { type AnyTransaction } from './transaction-types.js';
-import { type BatchCounts, type BatchResult } from './batches.js';
-import { type ChildEnqueueOptions, type JobHandle } from './enqueue-options.js';
-import { type JobContext, type JobDefinition } from './job-definition.js';
-import { type AnnotatedSchedule } from './recurrence.js';
-import { type TransactionSettings } from './transactional.js';
-import { type Turn } from './turns.js';
+import type { AnyTransaction } from './transaction-types.js';
+import type { BatchCounts, BatchResult } from './batches.js';
+import type { ChildEnqueueOptions, JobHandle } from './enqueue-options.js';
+import type { JobContext, JobDefinition } from './job-definition.js';
+import type { AnnotatedSchedule } from './recurrence.js';
+import type { TransactionSettings } from './transactional.js';
+import type { Turn } from './turns.js';
 
 /** A decorated method that discovery found, ready to be called. */
 export interface RegisteredHandler {

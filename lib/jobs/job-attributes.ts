@@ -2,7 +2,7 @@
  * Declares the attributes of a job: the values that it gets at its enqueue and keeps. The options of `enqueue`, `NewJob`, `ClaimedJob`
  * and `JobView` extend these types, and the compiler names every other place that a new attribute needs. See docs/architecture.md.
  */
-import { type ResolvedBackoff } from './backoff.js';
+import type { ResolvedBackoff } from './backoff.js';
 
 /**
  * The attributes that have the same name and value in the options of `enqueue`, in every store and in `find`. A new attribute belongs

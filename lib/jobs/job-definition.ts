@@ -1,33 +1,33 @@
 /** The types of a kind of job: its policy, its definition, its handler and the handler's context. */
-import { type LoggerService } from '@nestjs/common';
-import { type StandardSchemaV1 } from '@standard-schema/spec';
-import { type EntityManager, type AnyTransaction } from './transaction-types.js';
+import type { LoggerService } from '@nestjs/common';
+import type { StandardSchemaV1 } from '@standard-schema/spec';
+import type { AnyTransaction, EntityManager } from './transaction-types.js';
 import { LimitNotFoundError } from '../errors/limit-errors.js';
 import { StepsUnsupportedError } from '../errors/step-errors.js';
-import { type Duration } from '../support/input/values.js';
-import { type Backoff, type ResolvedBackoff } from './backoff.js';
-import { type BatchOptions, type BatchPayloads, type BatchResult } from './batches.js';
-import { type ChildEnqueueOptions, type EnqueueArgs, type JobHandle } from './enqueue-options.js';
-import { type Observed } from './lazy-values.js';
-import { type JobLimit, type LimitDefinition, type LimitPolicy } from './limits.js';
-import { type JobPriority } from './priority.js';
-import { type Recorded } from './recorded.js';
-import { type Recurrence } from './recurrence.js';
-import { type WithRetry } from './retry-option.js';
-import {
-  type SignalDefinition,
-  type SignalWait,
-  type SleepTime,
-  type StepContext,
-  type StepOptions,
-  type TimerWait,
-  type TransactionalStepContext,
-  type TransactionalStepOptions,
-  type Wait,
-  type WaitAnswer,
-  type WaitForSignalOptions,
+import type { Duration } from '../support/input/values.js';
+import type { Backoff, ResolvedBackoff } from './backoff.js';
+import type { BatchOptions, BatchPayloads, BatchResult } from './batches.js';
+import type { ChildEnqueueOptions, EnqueueArgs, JobHandle } from './enqueue-options.js';
+import type { Observed } from './lazy-values.js';
+import type { JobLimit, LimitDefinition, LimitPolicy } from './limits.js';
+import type { JobPriority } from './priority.js';
+import type { Recorded } from './recorded.js';
+import type { Recurrence } from './recurrence.js';
+import type { WithRetry } from './retry-option.js';
+import type {
+  SignalDefinition,
+  SignalWait,
+  SleepTime,
+  StepContext,
+  StepOptions,
+  TimerWait,
+  TransactionalStepContext,
+  TransactionalStepOptions,
+  Wait,
+  WaitAnswer,
+  WaitForSignalOptions,
 } from './steps.js';
-import { type Transactional } from './transactional.js';
+import type { Transactional } from './transactional.js';
 
 /**
  * What is said once about a kind of job, because the process that enqueues need not have the handler. Its `concurrency` and `rateLimit`

@@ -1,18 +1,18 @@
 /** The job that tells an `@OnJobFailure` method of a failure: its definition, and its payload as stored and as given. */
-import { type StandardSchemaV1 } from '@standard-schema/spec';
+import type { StandardSchemaV1 } from '@standard-schema/spec';
 import { describeError } from '../errors/describe-error.js';
 import { JobFailedError } from '../errors/result-errors.js';
 import { counted } from '../errors/wording.js';
 import { readInput } from '../support/input/reader.js';
-import { type Duration } from '../support/input/values.js';
+import type { Duration } from '../support/input/values.js';
 import { inTime, realTime } from '../support/timing/clock.js';
-import { type Backoff } from './backoff.js';
+import type { Backoff } from './backoff.js';
 import { definitionRefusal, FAILURE_SUFFIX, makeDefinition } from './define-job.js';
-import { type RegisteredHandler } from './handler-registry.js';
-import { type JobContext, type JobDefinition } from './job-definition.js';
+import type { RegisteredHandler } from './handler-registry.js';
+import type { JobContext, JobDefinition } from './job-definition.js';
 import { decodePayload } from './payload-codec.js';
 import { type JobPriority, priorityOf, type PriorityRank } from './priority.js';
-import { type WithRetry } from './retry-option.js';
+import type { WithRetry } from './retry-option.js';
 import { ownVersion } from './steps.js';
 
 /** How the job runs that calls an `@OnJobFailure` method. */

@@ -1,8 +1,8 @@
 /** The types of calls about many jobs: filters, paging, and the options and outcomes of bulk actions. */
-import { type Duration } from '../support/input/values.js';
-import { type JobDefinition } from './job-definition.js';
-import { type JobStatus } from './job-status.js';
-import { type JobPriority } from './priority.js';
+import type { Duration } from '../support/input/values.js';
+import type { JobDefinition } from './job-definition.js';
+import type { JobStatus } from './job-status.js';
+import type { JobPriority } from './priority.js';
 
 /** One value, or a list of alternatives. A list has at least one, at most 10 000. */
 export type OneOrMore<T> = T | readonly T[];

@@ -1,5 +1,5 @@
 /** A job's values as stored JSON. A wrong payload or metadata is refused; results and progress are cleaned instead. */
-import { type StandardSchemaV1 } from '@standard-schema/spec';
+import type { StandardSchemaV1 } from '@standard-schema/spec';
 import { describeError } from '../errors/describe-error.js';
 import {
   InvalidEnqueueOptionError,
@@ -9,7 +9,7 @@ import {
   PayloadTooLargeError,
   PayloadUpcastError,
 } from '../errors/enqueue-errors.js';
-import { type JobDefinition } from './job-definition.js';
+import type { JobDefinition } from './job-definition.js';
 import { JOB_LIMITS } from './job-rules.js';
 import { JsonFault, JsonTooLarge, JsonWriter, pathText } from './json-writer.js';
 import { RECURRENCE_KEYS } from './recurrence.js';

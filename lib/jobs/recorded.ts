@@ -1,6 +1,6 @@
 /** The type of a step's result. It must say what `JsonWriter` and `httpFormOf` store, and it checks the cases in the same order. */
-import { type NODE_RESPONSE_KEYS, type SUPERAGENT_RESPONSE_KEYS } from './http-values.js';
-import { type ObservableLike } from './lazy-values.js';
+import type { NODE_RESPONSE_KEYS, SUPERAGENT_RESPONSE_KEYS } from './http-values.js';
+import type { ObservableLike } from './lazy-values.js';
 
 /**
  * What the result of a step has become after its way through JSON. Of an Observable, that is its last value.

@@ -1,7 +1,7 @@
 /** What a recurring schedule consists of, and how a job's metadata says which occurrence it is. */
-import { type ResolvedBackoff } from './backoff.js';
+import type { ResolvedBackoff } from './backoff.js';
 import { isoText, jsonText } from './json-writer.js';
-import { type PriorityRank } from './priority.js';
+import type { PriorityRank } from './priority.js';
 
 /** What to do with occurrences that were due while no node was there to see to them. */
 export type Misfire =

@@ -2,7 +2,7 @@
 import { defined } from '../support/collections/defined.js';
 import { accept, type Input, isPlainObject, type RulesFor } from '../support/input/reader.js';
 import { parseBoolean, parseInteger } from '../support/input/values.js';
-import { type Backoff, type ResolvedBackoff } from './backoff.js';
+import type { Backoff, ResolvedBackoff } from './backoff.js';
 import { JOB_LIMITS, JOB_RULES } from './job-rules.js';
 
 /** How often a job is attempted, and the wait in between. */

@@ -1,15 +1,15 @@
 /** Steps and waits as a handler sees them, and signals. */
-import { type StandardSchemaV1 } from '@standard-schema/spec';
-import { type EntityManager } from './transaction-types.js';
+import type { StandardSchemaV1 } from '@standard-schema/spec';
+import type { EntityManager } from './transaction-types.js';
 import { InvalidStepError } from '../errors/step-errors.js';
 import { accept, type Input, type InputRule, readInput } from '../support/input/reader.js';
-import { type Duration } from '../support/input/values.js';
-import { type Backoff } from './backoff.js';
+import type { Duration } from '../support/input/values.js';
+import type { Backoff } from './backoff.js';
 import { JOB_LIMITS } from './job-rules.js';
 import { readLimitKey } from './limits.js';
-import { type Recorded } from './recorded.js';
-import { type WithRetry } from './retry-option.js';
-import { type Transactional } from './transactional.js';
+import type { Recorded } from './recorded.js';
+import type { WithRetry } from './retry-option.js';
+import type { Transactional } from './transactional.js';
 
 /**
  * Added to the `version` in the row of a job with its first record. Nodes leave jobs of a newer version than theirs, so those of releases

@@ -1,7 +1,7 @@
 /** Which turns a job needs before it may start: one at each of its limits, under the key that its payload gives. No I/O. */
 import { describeError } from '../errors/describe-error.js';
 import { InvalidLimitKeyError } from '../errors/limit-errors.js';
-import { type JobDefinition } from './job-definition.js';
+import type { JobDefinition } from './job-definition.js';
 import { KEY_WORDS, keyText, type LimitDefinition, type LimitKey, type LimitOrder } from './limits.js';
 import { decodePayload } from './payload-codec.js';
 

@@ -4,14 +4,14 @@
  * the backlog matters most when no worker is left.
  */
 import { processRef } from '../cluster/startup-coordinator.js';
-import { type LineLogger } from '../support/logging/line-logger.js';
+import type { LineLogger } from '../support/logging/line-logger.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
 import { Throttle } from '../support/logging/throttle.js';
-import { type RatchetStatistics } from '../admin/statistics/ratchet-statistics.js';
+import type { RatchetStatistics } from '../admin/statistics/ratchet-statistics.js';
 import { SharedAnswers } from '../admin/statistics/shared-answers.js';
-import { type NodeRef } from '../store/job-store.js';
-import { type LimitInfo, type LimitStore } from '../store/limit-store.js';
-import { type LockStore } from '../store/lock-store.js';
+import type { NodeRef } from '../store/membership.js';
+import type { LimitInfo, LimitStore } from '../store/limit-store.js';
+import type { LockStore } from '../store/lock-store.js';
 import { inOwnContext, realTime, within } from '../support/timing/clock.js';
 
 const LEASE = 'metrics.backlog';

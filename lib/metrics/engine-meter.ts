@@ -2,18 +2,18 @@
 import { performance } from 'node:perf_hooks';
 import { showValue } from '../errors/wording.js';
 import { JOB_PRIORITIES, priorityOf, type PriorityRank } from '../jobs/priority.js';
-import { type LineLogger } from '../support/logging/line-logger.js';
+import type { LineLogger } from '../support/logging/line-logger.js';
 import { Throttle } from '../support/logging/throttle.js';
-import { type EngineEvent, type EngineEventMap, type EngineEvents } from '../events/engine-events.js';
-import { type JobMeter, type MeasuredJob } from '../events/instrumentation.js';
-import { type RatchetSnapshot } from '../events/ratchet-monitor.js';
-import { type StoreConnection } from '../store/store.js';
-import { type LimitInfo } from '../store/limit-store.js';
+import type { EngineEvent, EngineEventMap, EngineEvents } from '../events/engine-events.js';
+import type { JobMeter, MeasuredJob } from '../events/instrumentation.js';
+import type { RatchetSnapshot } from '../events/ratchet-monitor.js';
+import type { StoreConnection } from '../store/store.js';
+import type { LimitInfo } from '../store/limit-store.js';
 import { faultKindOf, type StoreFaultKind } from '../store/store-fault.js';
-import { type Backlog } from './backlog-reporter.js';
+import type { Backlog } from './backlog-reporter.js';
 import { makeInstruments } from './instruments.js';
-import { type MetricsSettings } from './metrics-options.js';
-import { type Distribution, type Value } from './series.js';
+import type { MetricsSettings } from './metrics-options.js';
+import type { Distribution, Value } from './series.js';
 
 /** The label of all lanes, names or limits beyond the most. */
 const OTHER = '_other';

@@ -3,7 +3,7 @@ import { InvalidOptionError } from '../errors/boot-errors.js';
 import { OptionSection } from '../support/input/option-section.js';
 import { accept, isPlainObject } from '../support/input/reader.js';
 import { type Duration, parseBoolean, plainPath } from '../support/input/values.js';
-import { type WithStrings } from '../support/input/with-strings.js';
+import type { WithStrings } from '../support/input/with-strings.js';
 import { RatchetMetricProducer } from './metric-producer.js';
 
 /** Set `prometheus`, `openTelemetry` or both. With `false` for both, nothing is measured. */

@@ -1,8 +1,8 @@
 /** The instruments as those of an OpenTelemetry meter, and the attributes of the conventions for messaging. */
 import type { Meter } from '@opentelemetry/api';
 import { neverThrowing } from '../support/logging/line-logger.js';
-import { type ProducedHistograms } from './metric-producer.js';
-import { type Collection, type Histogram, type InstrumentSpec, type Labels } from './series.js';
+import type { ProducedHistograms } from './metric-producer.js';
+import type { Collection, Histogram, InstrumentSpec, Labels } from './series.js';
 
 type Attributes = Record<string, string | undefined>;
 

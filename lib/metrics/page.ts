@@ -1,11 +1,11 @@
 /** The page for Prometheus, and the two ways to serve it: on the app's server, whichever platform that is, or on one of its own. */
 import { once } from 'node:events';
 import { createServer } from 'node:http';
-import { type AddressInfo } from 'node:net';
-import { type HttpServer } from '@nestjs/common';
+import type { AddressInfo } from 'node:net';
+import type { HttpServer } from '@nestjs/common';
 import { describeError } from '../errors/describe-error.js';
 import { plainPath } from '../support/input/values.js';
-import { type LineLogger } from '../support/logging/line-logger.js';
+import type { LineLogger } from '../support/logging/line-logger.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
 import { Throttle } from '../support/logging/throttle.js';
 import { moveBeforeControllers } from './express-route-order.js';

@@ -3,7 +3,7 @@
  * of each measurement, and its histograms take no counted buckets. The registry writes the page.
  */
 import { optionError, type PrometheusRegistry } from './metrics-options.js';
-import { type Collection, type Histogram, type Instrument, type Value } from './series.js';
+import type { Collection, Histogram, Instrument, Value } from './series.js';
 
 type Sample = Value & { readonly metricName?: string };
 

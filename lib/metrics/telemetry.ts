@@ -1,9 +1,9 @@
 /** Loads the peers that the options ask for, and joins the engine to them for the life of the app. */
-import {
-  type OnApplicationBootstrap,
-  type OnApplicationShutdown,
-  type OnModuleDestroy,
-  type OnModuleInit,
+import type {
+  OnApplicationBootstrap,
+  OnApplicationShutdown,
+  OnModuleDestroy,
+  OnModuleInit,
 } from '@nestjs/common';
 import { HttpAdapterHost, type ModuleRef } from '@nestjs/core';
 import type * as Api from '@opentelemetry/api';
@@ -15,9 +15,9 @@ import { OPEN_STORE, RESOLVED_OPTIONS } from '../nest/ports.js';
 import { EngineEvents } from '../events/engine-events.js';
 import { RatchetMonitor } from '../events/ratchet-monitor.js';
 import { Redaction } from '../admin/operator/redaction.js';
-import { type ResolvedOptions } from '../nest/resolve-options.js';
+import type { ResolvedOptions } from '../nest/resolve-options.js';
 import { RatchetStatistics } from '../admin/statistics/ratchet-statistics.js';
-import { type StoreConnection } from '../store/store.js';
+import type { StoreConnection } from '../store/store.js';
 import { LimitStore } from '../store/limit-store.js';
 import { LockStore } from '../store/lock-store.js';
 import { unlessMissing } from '../store/missing-part.js';
@@ -32,7 +32,7 @@ import {
 import { bucketReader, forward, observe } from './open-telemetry.js';
 import { type MetricsPage, PageRoute, RatchetMetrics } from './page.js';
 import { register } from './prometheus.js';
-import { type Collection } from './series.js';
+import type { Collection } from './series.js';
 import { SpanTracer } from './tracer.js';
 
 const SCOPE = 'nestjs-ratchet';

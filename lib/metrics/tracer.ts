@@ -5,11 +5,11 @@
  */
 import type * as Api from '@opentelemetry/api';
 import { describeError, errorText } from '../errors/describe-error.js';
-import { type LineLogger } from '../support/logging/line-logger.js';
+import type { LineLogger } from '../support/logging/line-logger.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
 import { Throttle } from '../support/logging/throttle.js';
-import { type ExecutionTrace, type JobTracer, type TracedJob } from '../events/instrumentation.js';
-import { type Redaction } from '../admin/operator/redaction.js';
+import type { ExecutionTrace, JobTracer, TracedJob } from '../events/instrumentation.js';
+import type { Redaction } from '../admin/operator/redaction.js';
 import { messagingAttributes } from './open-telemetry.js';
 
 /** What a job carries: a W3C `traceparent`; with baggage or trace state also a space, and the propagator's fields as a query. */

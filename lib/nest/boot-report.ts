@@ -1,12 +1,12 @@
 /** What the log says at boot: what this process is, and what looks like a slip in its configuration. */
-import { type OnApplicationBootstrap } from '@nestjs/common';
+import type { OnApplicationBootstrap } from '@nestjs/common';
 import { DynamicHeartbeatCalculator } from '../worker/heartbeat/dynamic-heartbeat-calculator.js';
 import { counted, escapeControls, showValue } from '../errors/wording.js';
-import { type AnnotatedSchedule } from '../jobs/recurrence.js';
+import type { AnnotatedSchedule } from '../jobs/recurrence.js';
 import { loggerOf } from '../support/logging/line-logger.js';
 import { doubtedLanes, servedOnlyLine } from '../settings/lanes.js';
 import { PACKAGE_VERSION } from './boot-checks.js';
-import { type Services } from './services.js';
+import type { Services } from './services.js';
 
 interface BootFacts extends Services<['options', 'handlers', 'nodeId', 'transactions']> {
   /** Name of its class. */

@@ -10,7 +10,7 @@ import { LockStore } from '../store/lock-store.js';
 import { missingPart } from '../store/missing-part.js';
 import { ScheduleStore } from '../store/schedule-store.js';
 import { StatisticsStore } from '../store/statistics-store.js';
-import { type StoreConnection, type StoreContext } from '../store/store.js';
+import type { StoreConnection, StoreContext } from '../store/store.js';
 import { loadPostgresStore } from '../stores/postgres/lazy-store.js';
 import type { PostgresConnection } from '../stores/postgres/postgres-store.js';
 

@@ -1,14 +1,14 @@
 /** The options of `RatchetModule`, as users write them. */
-import { type PostgresStoreOptions } from '../stores/postgres/options.js';
-import { type DefaultAmbient } from '../jobs/transaction-types.js';
-import { type HandlerTransactionSource } from '../stores/postgres/clients/client.js';
-import { type Duration } from '../support/input/values.js';
-import { type WithStrings } from '../support/input/with-strings.js';
-import { type Backoff } from '../jobs/backoff.js';
-import { type WithRetry } from '../jobs/retry-option.js';
-import { type JobPriority } from '../jobs/priority.js';
-import { type Store } from '../store/store.js';
-import { type Redact } from '../support/logging/redact-secrets.js';
+import type { PostgresStoreOptions } from '../stores/postgres/options.js';
+import type { DefaultAmbient } from '../jobs/transaction-types.js';
+import type { HandlerTransactionSource } from '../stores/postgres/clients/client.js';
+import type { Duration } from '../support/input/values.js';
+import type { WithStrings } from '../support/input/with-strings.js';
+import type { Backoff } from '../jobs/backoff.js';
+import type { WithRetry } from '../jobs/retry-option.js';
+import type { JobPriority } from '../jobs/priority.js';
+import type { Store } from '../store/store.js';
+import type { Redact } from '../support/logging/redact-secrets.js';
 
 /** Settings of one lane on this node. */
 export interface LaneOptions {

@@ -1,12 +1,12 @@
 /** What an app can replace in the module (ports, and the extras that they need), and the injection tokens inside it. */
-import {
-  type ClassProvider,
-  type ExistingProvider,
-  type FactoryProvider,
-  type ModuleMetadata,
-  type Provider,
-  type Type,
-  type ValueProvider,
+import type {
+  ClassProvider,
+  ExistingProvider,
+  FactoryProvider,
+  ModuleMetadata,
+  Provider,
+  Type,
+  ValueProvider,
 } from '@nestjs/common';
 import { ClusterCoordinator } from '../store/cluster-coordinator.js';
 import { NodeIdentityProvider } from '../cluster/node-identity.js';

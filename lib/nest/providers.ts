@@ -2,7 +2,7 @@
  * How Ratchet is put together: the providers of the core module, from the options to the running worker (worker-providers.ts). `engineProviders` is
  * the table of contents, and the rest of the file follows its order.
  */
-import { type FactoryProvider, type Provider } from '@nestjs/common';
+import type { FactoryProvider, Provider } from '@nestjs/common';
 import { DiscoveryService, ExternalContextCreator, ModulesContainer } from '@nestjs/core';
 import { BrokerCoordinator } from '../cluster/brokers/broker-coordinator.js';
 import { LaneWatch } from '../cluster/lane-watch.js';
@@ -29,7 +29,7 @@ import { Throttle } from '../support/logging/throttle.js';
 import { DebugPoints, EngineEvents } from '../events/engine-events.js';
 import { publishOnChannels, RatchetEvents } from '../events/ratchet-events.js';
 import { Operator } from '../admin/operator/operator.js';
-import { type RatchetOptions } from './options.js';
+import type { RatchetOptions } from './options.js';
 import { type ResolvedOptions, resolveOptions } from './resolve-options.js';
 import { listedNodes, PortReasonStore } from '../client/reasons/port-reason-store.js';
 import { SchedulerChildIntake } from '../client/child-intake.js';
@@ -46,11 +46,12 @@ import { LimitStore } from '../store/limit-store.js';
 import { LockStore } from '../store/lock-store.js';
 import { ReasonStore } from '../store/reason-store.js';
 import { StatisticsStore } from '../store/statistics-store.js';
-import { type StepStore } from '../store/step-store.js';
+import type { StepStore } from '../store/step-store.js';
 import { type Clock, realTime, SystemClock } from '../support/timing/clock.js';
 import { LogKeeper } from '../worker/execution/log-keeper.js';
 import { guardModuleGraph } from './boot-checks.js';
 import {
+  made,
   NODE_ID,
   OPEN_STORE,
   portProvider,
@@ -58,15 +59,14 @@ import {
   type RatchetPorts,
   RESOLVED_OPTIONS,
   STORE,
-  made,
 } from './ports.js';
 import { acceptsLimits } from './job-store-adapter.js';
 import { madeOf, type Services } from './services.js';
 import { storeProviders } from './store-providers.js';
-import { type StoreConnection } from '../store/store.js';
+import type { StoreConnection } from '../store/store.js';
 import { unlessMissing } from '../store/missing-part.js';
 import { StoreCapabilityError } from '../errors/store-capability-error.js';
-import { type Transactions } from '../store/transactions.js';
+import type { Transactions } from '../store/transactions.js';
 import { StreamEnds } from './stream-ends.js';
 import { workerProviders } from './worker-providers.js';
 

@@ -5,11 +5,11 @@ import {
   type DynamicModule,
   Module,
 } from '@nestjs/common';
-import { type AnyTransaction, type DefaultAmbient } from '../jobs/transaction-types.js';
-import { type RatchetOptions, type RatchetOptionsInput, type RatchetSettings } from './options.js';
+import type { AnyTransaction, DefaultAmbient } from '../jobs/transaction-types.js';
+import type { RatchetOptions, RatchetOptionsInput, RatchetSettings } from './options.js';
 import { readingOptions, requireFactory, requireOptions } from './resolve-options.js';
 import { refuseSecondCopy } from './boot-checks.js';
-import { type JobStore } from '../store/job-store.js';
+import type { JobStore } from '../store/job-store.js';
 import {
   type PortOverride,
   RATCHET_OPTIONS,

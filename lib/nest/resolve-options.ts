@@ -1,5 +1,5 @@
 /** Turns the module's options into the settings that the engine runs on. Each option is one line: its key, default and bounds. */
-import { type HandlerTransactionSource } from '../stores/postgres/clients/client.js';
+import type { HandlerTransactionSource } from '../stores/postgres/clients/client.js';
 import { at, hasMethods } from '../support/input/shapes.js';
 import { InvalidOptionError } from '../errors/boot-errors.js';
 import { describeError } from '../errors/describe-error.js';
@@ -12,14 +12,14 @@ import { readBackoff } from '../jobs/backoff.js';
 import { JOB_LIMITS } from '../jobs/job-rules.js';
 import { readRetry } from '../jobs/retry-option.js';
 import { type Redact, redactSecrets } from '../support/logging/redact-secrets.js';
-import { type Store } from '../store/store.js';
+import type { Store } from '../store/store.js';
 import { readDatabase } from '../stores/postgres/database-choice.js';
 import { PostgresStore } from '../stores/postgres/lazy-store.js';
 import { DEFAULTS } from '../settings/defaults.js';
 import { defaultBufferSize, readLanes } from '../settings/lanes.js';
-import { type RatchetOptionsInput } from './options.js';
+import type { RatchetOptionsInput } from './options.js';
 import { PORT_TOKENS } from './ports.js';
-import { type EnhancerSettings, type WorkerSettings } from '../settings/worker-settings.js';
+import type { EnhancerSettings, WorkerSettings } from '../settings/worker-settings.js';
 
 /** The options with every default filled in: milliseconds, nothing undefined that has a default. */
 export interface ResolvedOptions {

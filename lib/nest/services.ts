@@ -1,5 +1,5 @@
 /** The services of the core module by name, so that a provider lists what it injects once, and need not match tokens to parameters. */
-import { type FactoryProvider } from '@nestjs/common';
+import type { FactoryProvider } from '@nestjs/common';
 import { RatchetStatistics } from '../admin/statistics/ratchet-statistics.js';
 import { Intake } from '../client/intake/intake.js';
 import { JobMaker } from '../client/job-maker.js';
@@ -21,14 +21,14 @@ import { LimitStore } from '../store/limit-store.js';
 import { LockStore } from '../store/lock-store.js';
 import { ReasonStore } from '../store/reason-store.js';
 import { ScheduleStore } from '../store/schedule-store.js';
-import { type StoreConnection } from '../store/store.js';
+import type { StoreConnection } from '../store/store.js';
 import { Clock } from '../support/timing/clock.js';
 import { HandlerTransactions } from '../worker/execution/handler-transactions.js';
 import { LogKeeper } from '../worker/execution/log-keeper.js';
 import { AppBoot } from '../worker/node/app-boot.js';
-import { type WorkerParts } from '../worker/runtime.js';
+import type { WorkerParts } from '../worker/runtime.js';
 import { NODE_ID, OPEN_STORE, RESOLVED_OPTIONS, type Token, WORKER_PARTS } from './ports.js';
-import { type ResolvedOptions } from './resolve-options.js';
+import type { ResolvedOptions } from './resolve-options.js';
 
 const TOKENS = {
   options: RESOLVED_OPTIONS as Token<ResolvedOptions>,

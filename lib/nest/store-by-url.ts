@@ -1,5 +1,5 @@
 /** Chooses the store for the command line, which has a URL and no module options. A further store adds its scheme here. */
-import { type Migrations } from '../store/migrations.js';
+import type { Migrations } from '../store/migrations.js';
 import { standaloneContext } from '../store/standalone-context.js';
 import { PostgresStore } from '../stores/postgres/lazy-store.js';
 

@@ -1,5 +1,5 @@
 /** The providers that connect the app's store, open it, and offer its parts under the tokens that apps can inject or replace. */
-import { type Provider } from '@nestjs/common';
+import type { Provider } from '@nestjs/common';
 import { ModuleRef, ModulesContainer } from '@nestjs/core';
 import { InvalidOptionError } from '../errors/boot-errors.js';
 import { LimitsUnsupportedError } from '../errors/limit-errors.js';
@@ -13,7 +13,7 @@ import { declaredLimits, LimitStore } from '../store/limit-store.js';
 import { missingPart, requirePart } from '../store/missing-part.js';
 import { ScheduleStore } from '../store/schedule-store.js';
 import { StatisticsStore } from '../store/statistics-store.js';
-import { type StoreConnection, type StoreContext } from '../store/store.js';
+import type { StoreConnection, StoreContext } from '../store/store.js';
 import { Clock } from '../support/timing/clock.js';
 import { jobStoreOf, withJobStore } from './job-store-adapter.js';
 import {
@@ -28,7 +28,7 @@ import {
   STORE,
   STORE_CONTEXT,
 } from './ports.js';
-import { type ResolvedOptions } from './resolve-options.js';
+import type { ResolvedOptions } from './resolve-options.js';
 import { madeOf } from './services.js';
 
 const REQUIRED_PARTS = ['jobs', 'queue', 'nodes', 'locks', 'open', 'close'] as const;

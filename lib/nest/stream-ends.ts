@@ -2,7 +2,7 @@
  * Completes `events$` and every `watch()` when the application closes. After the drain, so that they tell what it did; but not as late
  * as `onApplicationShutdown`: before that hook Nest waits for the HTTP server, and that waits for each open `@Sse` response.
  */
-import { type Server } from 'node:http';
+import type { Server } from 'node:http';
 import { setImmediate } from 'node:timers/promises';
 import { type BeforeApplicationShutdown, Inject, Injectable } from '@nestjs/common';
 import { HttpAdapterHost } from '@nestjs/core';

@@ -1,11 +1,11 @@
 /** The providers of the core module that run jobs, and that report on it. providers.ts has the others. */
-import { type Provider } from '@nestjs/common';
+import type { Provider } from '@nestjs/common';
 import { beaterOf } from '../worker/heartbeat/worker-thread-beater.js';
 import { type NodeInfo, RatchetMonitor } from '../events/ratchet-monitor.js';
-import { type ResolvedOptions } from './resolve-options.js';
+import type { ResolvedOptions } from './resolve-options.js';
 import { NodeTally } from '../worker/node/node-tally.js';
-import { type NodeView } from '../store/job-store.js';
-import { type StoreConnection } from '../store/store.js';
+import type { NodeView } from '../store/membership.js';
+import type { StoreConnection } from '../store/store.js';
 import { loggerOf } from '../support/logging/line-logger.js';
 import { realTime } from '../support/timing/clock.js';
 import { Executor } from '../worker/execution/execution.js';
@@ -15,7 +15,7 @@ import { RatchetRuntime, type WorkerParts } from '../worker/runtime.js';
 import { nodeSteps } from '../worker/steps/node-steps.js';
 import { PACKAGE_VERSION } from './boot-checks.js';
 import { BootReport } from './boot-report.js';
-import { isMadeHere, OPEN_STORE, type RatchetPorts, RESOLVED_OPTIONS, WORKER_PARTS, made } from './ports.js';
+import { isMadeHere, made, OPEN_STORE, type RatchetPorts, RESOLVED_OPTIONS, WORKER_PARTS } from './ports.js';
 import { madeOf, type Services } from './services.js';
 
 /** The ports, and the services that the worker shares with the rest of the app. */

@@ -1,19 +1,19 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { describeError } from '../errors/describe-error.js';
 import { showValue } from '../errors/wording.js';
-import { type JobTemplate } from '../jobs/recurrence.js';
-import { type NodeRef } from '../store/job-store.js';
-import {
-  type BrokenSchedule,
-  type DueAnswer,
-  type DueSchedule,
-  type Firing,
-  type FiringOutcome,
+import type { JobTemplate } from '../jobs/recurrence.js';
+import type { NodeRef } from '../store/membership.js';
+import type {
+  BrokenSchedule,
+  DueAnswer,
+  DueSchedule,
+  Firing,
+  FiringOutcome,
 } from '../store/schedule-store.js';
 import { faultKindOf, mayBeOneRow } from '../store/store-fault.js';
 import { LongCounts } from './long-counts.js';
-import { type FiringPlanner } from './occurrence-planner.js';
-import { type RecurringParts } from './recurring-parts.js';
+import type { FiringPlanner } from './occurrence-planner.js';
+import type { RecurringParts } from './recurring-parts.js';
 import {
   type BrokenSchedules,
   missedCount,

@@ -1,9 +1,9 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { showValue } from '../errors/wording.js';
-import { type LineLogger } from '../support/logging/line-logger.js';
-import { type DueAnswer, type DueSchedule } from '../store/schedule-store.js';
+import type { LineLogger } from '../support/logging/line-logger.js';
+import type { DueAnswer, DueSchedule } from '../store/schedule-store.js';
 import { type Clock, within } from '../support/timing/clock.js';
-import { type DueTimes, type FiringPlanner } from './occurrence-planner.js';
+import type { DueTimes, FiringPlanner } from './occurrence-planner.js';
 
 /** A round waits so long for one count, and so long for all of them; beyond that others would be late. */
 const WAIT_MS = 50;

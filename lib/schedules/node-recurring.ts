@@ -1,8 +1,9 @@
-import { type AnnotatedSchedule } from '../jobs/recurrence.js';
-import { type ClaimedJob, type NodeRef } from '../store/job-store.js';
-import { type NodeRegistry } from '../store/node-registry.js';
+import type { AnnotatedSchedule } from '../jobs/recurrence.js';
+import type { ClaimedJob } from '../store/exchange.js';
+import type { NodeRef } from '../store/membership.js';
+import type { NodeRegistry } from '../store/node-registry.js';
 import { LEASE_MS } from './due-round.js';
-import { type NodeRun } from './node-schedule.js';
+import type { NodeRun } from './node-schedule.js';
 import { NodeScopeRunner } from './node-scope-runner.js';
 import { RECURRING_LANE, type RecurringParts } from './recurring-parts.js';
 import { RecurringRunner } from './recurring-runner.js';

@@ -1,11 +1,11 @@
 import { uuidv7 } from 'uuidv7';
-import { type AbortKind } from '../errors/execution-errors.js';
+import type { AbortKind } from '../errors/execution-errors.js';
 import { showValue } from '../errors/wording.js';
 import { type AnnotatedSchedule, type Recurrence, recurrenceMetadata } from '../jobs/recurrence.js';
-import { type LineLogger } from '../support/logging/line-logger.js';
+import type { LineLogger } from '../support/logging/line-logger.js';
 import { redactErrorText } from '../support/logging/redact-error.js';
-import { type EngineEvents } from '../events/engine-events.js';
-import { type ClaimedJob, type Settlement } from '../store/job-store.js';
+import type { EngineEvents } from '../events/engine-events.js';
+import type { ClaimedJob, Settlement } from '../store/exchange.js';
 import { MOST_WAITING } from '../store/schedule-store.js';
 
 /** A run of scope `node` under way: like the execution of a job, but nothing of it is recorded. */

@@ -1,13 +1,13 @@
 import { showValue } from '../errors/wording.js';
-import { type AnnotatedSchedule } from '../jobs/recurrence.js';
-import { type ClaimedJob } from '../store/job-store.js';
+import type { AnnotatedSchedule } from '../jobs/recurrence.js';
+import type { ClaimedJob } from '../store/exchange.js';
 import { Waiters, within } from '../support/timing/clock.js';
 import { faultDelayMs } from '../support/timing/retry.js';
 import { type NodeRun, NodeSchedule } from './node-schedule.js';
 import { jitterOf } from './occurrence-planner.js';
 import { type RecurringParts, ScheduleTimer } from './recurring-parts.js';
 import { occurrencesUntil } from './time/occurrences.js';
-import { type RuleCache } from './time/recurrence-rule.js';
+import type { RuleCache } from './time/recurrence-rule.js';
 
 const WHERE = 'schedules of scope node';
 /** Its own clock goes on without the database for so long; then it asks for the time, and who is paused, before the next run. */

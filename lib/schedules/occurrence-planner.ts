@@ -1,10 +1,10 @@
 /** Plans the firing of a due schedule by the rules of misfire, overlap and jitter. It asks no database. */
 
 import { uuidv7 } from 'uuidv7';
-import { type Misfire, type Overlap } from '../jobs/recurrence.js';
-import { type DueSchedule, type Firing, type MissedRange, type PlannedRun } from '../store/schedule-store.js';
+import type { Misfire, Overlap } from '../jobs/recurrence.js';
+import type { DueSchedule, Firing, MissedRange, PlannedRun } from '../store/schedule-store.js';
 import { occurrencesUntil } from './time/occurrences.js';
-import { type RuleCache } from './time/recurrence-rule.js';
+import type { RuleCache } from './time/recurrence-rule.js';
 
 /**
  * The newest due occurrence is on time when it is seen to within so long of its time, and so are those before it that the node was

@@ -1,12 +1,12 @@
 /** What the runners of schedules share: their dependencies, the wakeup that says a schedule has changed, and their timer. */
 
-import { type ClusterMessages } from '../cluster/cluster-messages.js';
+import type { ClusterMessages } from '../cluster/cluster-messages.js';
 import { rankOf } from '../jobs/priority.js';
-import { type LineLogger } from '../support/logging/line-logger.js';
-import { type DebugPoints, type EngineEvents } from '../events/engine-events.js';
-import { type FaultLog } from '../store/fault-log.js';
-import { type LockStore } from '../store/lock-store.js';
-import { type ScheduleStore } from '../store/schedule-store.js';
+import type { LineLogger } from '../support/logging/line-logger.js';
+import type { DebugPoints, EngineEvents } from '../events/engine-events.js';
+import type { FaultLog } from '../store/fault-log.js';
+import type { LockStore } from '../store/lock-store.js';
+import type { ScheduleStore } from '../store/schedule-store.js';
 import { Alarm, type Clock } from '../support/timing/clock.js';
 
 /** What the running side of recurring schedules is made of. */

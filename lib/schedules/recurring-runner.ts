@@ -1,13 +1,13 @@
 /** The two loops that turn schedules into jobs: the runner fires what is due, and its promoter lets queued occurrences follow. */
 
-import { type NodeRef } from '../store/job-store.js';
+import type { NodeRef } from '../store/membership.js';
 import { RECURRING_LEASE } from '../store/schedule-store.js';
 import { faultDelayMs } from '../support/timing/retry.js';
 import { DueRound, LEASE_MS, type RoundResult } from './due-round.js';
 import { FiringPlanner } from './occurrence-planner.js';
 import { RECURRING_LANE, type RecurringParts, ScheduleTimer, tellSchedule } from './recurring-parts.js';
 import { BrokenSchedules, OccurrenceReport } from './schedule-reports.js';
-import { type RuleCache } from './time/recurrence-rule.js';
+import type { RuleCache } from './time/recurrence-rule.js';
 
 const WHERE = 'recurring schedules';
 /** So many contended rounds in a row are repeated at once. Beyond that somebody locks a schedule for long, and the runner backs off. */

@@ -8,13 +8,13 @@ import {
   readInput,
   type RulesFor,
 } from '../support/input/reader.js';
-import { type Duration } from '../support/input/values.js';
-import { type Backoff } from '../jobs/backoff.js';
+import type { Duration } from '../support/input/values.js';
+import type { Backoff } from '../jobs/backoff.js';
 import { reservedSuffixOf } from '../jobs/define-job.js';
-import { type JobDefinition } from '../jobs/job-definition.js';
+import type { JobDefinition } from '../jobs/job-definition.js';
 import { JOB_RULES } from '../jobs/job-rules.js';
 import { type JobPriority, rankOf } from '../jobs/priority.js';
-import { type JobTemplate, type Misfire, type Overlap, type ScheduleSpec } from '../jobs/recurrence.js';
+import type { JobTemplate, Misfire, Overlap, ScheduleSpec } from '../jobs/recurrence.js';
 import { readRetry, type WithRetry } from '../jobs/retry-option.js';
 import { everyText, type RecurrenceRule, type StoredRule } from './time/recurrence-rule.js';
 

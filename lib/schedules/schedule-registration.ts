@@ -3,11 +3,11 @@
 import { isDeepStrictEqual } from 'node:util';
 import { ScheduleIdTakenError, ScheduleRegistrationError } from '../errors/recurring-errors.js';
 import { counted, showValue } from '../errors/wording.js';
-import { type AnnotatedSchedule, type ScheduleSpec } from '../jobs/recurrence.js';
-import { type LineLogger } from '../support/logging/line-logger.js';
-import { type EngineEvents } from '../events/engine-events.js';
-import { type ScheduleRow, type ScheduleStore, type ScheduleWrite } from '../store/schedule-store.js';
-import { type RuleCache } from './time/recurrence-rule.js';
+import type { AnnotatedSchedule, ScheduleSpec } from '../jobs/recurrence.js';
+import type { LineLogger } from '../support/logging/line-logger.js';
+import type { EngineEvents } from '../events/engine-events.js';
+import type { ScheduleRow, ScheduleStore, ScheduleWrite } from '../store/schedule-store.js';
+import type { RuleCache } from './time/recurrence-rule.js';
 
 /** A try fails only when another node has written meanwhile; nodes of one version agree after the first. */
 const TRIES = 20;

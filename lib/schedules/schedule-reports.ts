@@ -4,20 +4,20 @@
  */
 
 import { cleanText, counted, showValue } from '../errors/wording.js';
-import { type PriorityRank } from '../jobs/priority.js';
-import { type JobTemplate } from '../jobs/recurrence.js';
-import { type LineLogger } from '../support/logging/line-logger.js';
+import type { PriorityRank } from '../jobs/priority.js';
+import type { JobTemplate } from '../jobs/recurrence.js';
+import type { LineLogger } from '../support/logging/line-logger.js';
 import { redactSecrets } from '../support/logging/redact-secrets.js';
 import { Throttle } from '../support/logging/throttle.js';
-import {
-  type BrokenSchedule,
-  type FiredJob,
-  type Firing,
-  type FiringOutcome,
-  type HeldOccurrence,
+import type {
+  BrokenSchedule,
+  FiredJob,
+  Firing,
+  FiringOutcome,
+  HeldOccurrence,
 } from '../store/schedule-store.js';
-import { type Clock } from '../support/timing/clock.js';
-import { type RecurringParts } from './recurring-parts.js';
+import type { Clock } from '../support/timing/clock.js';
+import type { RecurringParts } from './recurring-parts.js';
 
 /**
  * Tells what has become of occurrences, once that is committed: the nodes of jobs that wait for them, and the listeners of this

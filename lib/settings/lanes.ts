@@ -1,12 +1,12 @@
 /** Lanes as the options configure them: how they are read, what a node then serves, and what the boot says of them. */
 import { nearest, showValue } from '../errors/wording.js';
-import { type OptionSection } from '../support/input/option-section.js';
+import type { OptionSection } from '../support/input/option-section.js';
 import { isPlainObject, textFault } from '../support/input/reader.js';
 import { parseInteger } from '../support/input/values.js';
 import { JOB_LIMITS } from '../jobs/job-rules.js';
 import { JOB_PRIORITIES, type JobPriority, type PriorityRank, rankOf } from '../jobs/priority.js';
 import { DEFAULTS } from './defaults.js';
-import { type LaneSettings, type WorkerSettings } from './worker-settings.js';
+import type { LaneSettings, WorkerSettings } from './worker-settings.js';
 
 const MOST_SLOTS = 10_000;
 const MOST_BUCKETS = 50;

@@ -1,6 +1,6 @@
 /** The options that the worker reads, with defaults filled in and durations in milliseconds. */
-import { type ResolvedBackoff } from '../jobs/backoff.js';
-import { type JobPriority } from '../jobs/priority.js';
+import type { ResolvedBackoff } from '../jobs/backoff.js';
+import type { JobPriority } from '../jobs/priority.js';
 
 /** What the worker needs of the module's options, resolved: milliseconds, no undefined. Made by `resolveOptions`. */
 export interface WorkerSettings {

@@ -1,5 +1,5 @@
 /** The port that keeps what people did by hand, from the command line or the dashboard. */
-import { type OperatorActedEvent } from '../events/ratchet-event-map.js';
+import type { OperatorActedEvent } from '../events/ratchet-event-map.js';
 
 /** One act, with the time of the store. */
 export interface LoggedAction extends OperatorActedEvent {

@@ -1,5 +1,5 @@
-import { type PriorityRank } from '../jobs/priority.js';
-import { type BucketKind, type BucketStatus, type NodeRef } from './membership.js';
+import type { PriorityRank } from '../jobs/priority.js';
+import type { BucketKind, BucketStatus, NodeRef } from './membership.js';
 
 /**
  * The port for people who look after buckets, lanes and nodes by hand, from any process. It never does a node's work: it says in the

@@ -1,5 +1,5 @@
 /** The steps that a bucket may take from status to status, and who may take each. */
-import { type BucketStatus } from './membership.js';
+import type { BucketStatus } from './membership.js';
 
 /**
  * Who may move a bucket: the node that owns it, a person who asks for its end, a healthy peer that watches heartbeats, or the peer that

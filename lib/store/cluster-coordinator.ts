@@ -1,5 +1,5 @@
 /** The port that carries wakeups and signals between nodes, and what travels through it. */
-import { type PriorityRank } from '../jobs/priority.js';
+import type { PriorityRank } from '../jobs/priority.js';
 
 /** What may be told with a wakeup. Times are relative: no clocks are compared. */
 export interface WakeupHint {

@@ -1,10 +1,10 @@
 /** What a worker asks for a bucket and what it hears, and what keeps it right: parts of the port `JobStore`. */
 
-import { type JobAttributes } from '../jobs/job-attributes.js';
-import { type ExecutionOutcome } from '../jobs/job-status.js';
-import { type PriorityRank } from '../jobs/priority.js';
-import { type JobTurns, type Turn } from '../jobs/turns.js';
-import { type BucketRef } from './membership.js';
+import type { JobAttributes } from '../jobs/job-attributes.js';
+import type { ExecutionOutcome } from '../jobs/job-status.js';
+import type { PriorityRank } from '../jobs/priority.js';
+import type { JobTurns, Turn } from '../jobs/turns.js';
+import type { BucketRef } from './membership.js';
 
 /** A handler that a node has: it runs jobs of `name` up to `version`. */
 export interface HandlerFilter {

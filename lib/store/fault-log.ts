@@ -1,11 +1,11 @@
 /** What a node does when the store fails: it logs the fault without flooding, shows it in health, and waits before it tries again. */
 import { describeError } from '../errors/describe-error.js';
-import { type LineLogger } from '../support/logging/line-logger.js';
+import type { LineLogger } from '../support/logging/line-logger.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
 import { Throttle } from '../support/logging/throttle.js';
-import { type EngineEvents } from '../events/engine-events.js';
-import { type RatchetSnapshot } from '../events/ratchet-monitor.js';
-import { type Clock } from '../support/timing/clock.js';
+import type { EngineEvents } from '../events/engine-events.js';
+import type { RatchetSnapshot } from '../events/ratchet-monitor.js';
+import type { Clock } from '../support/timing/clock.js';
 import { faultDelayMs } from '../support/timing/retry.js';
 import { meaningOfSqlState } from './sql-states.js';
 import { faultKindOf, faultReasonOf, type StoreFaultKind, type StoreFaultReason } from './store-fault.js';

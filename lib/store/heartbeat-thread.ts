@@ -2,7 +2,7 @@
  * What a store supplies so that heartbeats come from a worker thread. A handler that blocks the event loop then does not make its node
  * look dead. `worker/heartbeat/worker-thread-beater.ts` starts and restarts the thread, and defines its shared memory and its messages.
  */
-import { type BeatAnswer, type BeatRequest } from './membership.js';
+import type { BeatAnswer, BeatRequest } from './membership.js';
 
 export interface HeartbeatThread {
   /** The package that the script connects with, for log lines. */

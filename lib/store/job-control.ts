@@ -1,7 +1,7 @@
 /** Questions about jobs, what is done to jobs, and what comes of it: parts of the port `JobStore`. */
-import { type ShownAttributes } from '../jobs/job-attributes.js';
-import { type ExecutionOutcome, type JobStatus, type TerminalJobStatus } from '../jobs/job-status.js';
-import { type PriorityRank } from '../jobs/priority.js';
+import type { ShownAttributes } from '../jobs/job-attributes.js';
+import type { ExecutionOutcome, JobStatus, TerminalJobStatus } from '../jobs/job-status.js';
+import type { PriorityRank } from '../jobs/priority.js';
 
 /** A job as people ask for it: live, finished, or in the dead letter. */
 export interface JobView extends ShownAttributes {

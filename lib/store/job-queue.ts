@@ -1,18 +1,18 @@
 /** The part of a store that workers use to claim jobs and to record their outcomes. Every write is fenced by `(id, claimSeq)`. */
-import {
-  type ClaimedJob,
-  type ExchangeAnswer,
-  type ExchangeRequest,
-  type ForeignRequest,
-  type ForeignStream,
-  type ProbeAnswer,
-  type ProbeRequest,
-  type ReconcileAnswer,
-  type ReconcileRequest,
+import type {
+  ClaimedJob,
+  ExchangeAnswer,
+  ExchangeRequest,
+  ForeignRequest,
+  ForeignStream,
+  ProbeAnswer,
+  ProbeRequest,
+  ReconcileAnswer,
+  ReconcileRequest,
 } from './exchange.js';
-import { type ExecutionOutcome } from '../jobs/job-status.js';
-import { type BucketRef } from './membership.js';
-import { type NewJob } from './new-job.js';
+import type { ExecutionOutcome } from '../jobs/job-status.js';
+import type { BucketRef } from './membership.js';
+import type { NewJob } from './new-job.js';
 
 export interface JobQueue {
   readonly features?: QueueFeatures;

@@ -1,23 +1,23 @@
 /** The part of a store that apps use through `JobScheduler`: it inserts jobs, reads them and changes them by hand. */
-import { type RowHolder } from '../errors/control-errors.js';
-import { type WorkflowCounts } from '../jobs/job-filter.js';
-import {
-  type Canceled,
-  type ControlAction,
-  type ControlPlace,
-  type ControlStep,
-  type EndedAnswer,
-  type ExecutionView,
-  type FoundJobs,
-  type JobQuery,
-  type JobView,
-  type PageRequest,
-  type Redriven,
+import type { RowHolder } from '../errors/control-errors.js';
+import type { WorkflowCounts } from '../jobs/job-filter.js';
+import type {
+  Canceled,
+  ControlAction,
+  ControlPlace,
+  ControlStep,
+  EndedAnswer,
+  ExecutionView,
+  FoundJobs,
+  JobQuery,
+  JobView,
+  PageRequest,
+  Redriven,
 } from './job-control.js';
-import { type LogLimits, type StoredLogLine } from './job-logs.js';
-import { type Inserted, type NewJob } from './new-job.js';
-import { type RetentionRequest, type RetentionResult } from './upkeep.js';
-import { type WatchedAnswer, type WatchMarks } from './watched-jobs.js';
+import type { LogLimits, StoredLogLine } from './job-logs.js';
+import type { Inserted, NewJob } from './new-job.js';
+import type { RetentionRequest, RetentionResult } from './upkeep.js';
+import type { WatchedAnswer, WatchMarks } from './watched-jobs.js';
 
 export interface JobRecords<Tx = unknown> {
   /** The conditions of a `JobQuery` that the store understands: `errorGroups`, `limit` and `batchId`. The engine rejects the others. */

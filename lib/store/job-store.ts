@@ -1,71 +1,61 @@
 import { InvalidOptionError } from '../errors/boot-errors.js';
-import { type RowHolder } from '../errors/control-errors.js';
-import { type WorkflowCounts } from '../jobs/job-filter.js';
-import { type PriorityRank } from '../jobs/priority.js';
-import {
-  type ClaimedJob,
-  type ExchangeAnswer,
-  type ExchangeRequest,
-  type ForeignRequest,
-  type ForeignStream,
-  type ProbeAnswer,
-  type ProbeRequest,
-  type ReconcileAnswer,
-  type ReconcileRequest,
-  type Settlement,
+import type { RowHolder } from '../errors/control-errors.js';
+import type { WorkflowCounts } from '../jobs/job-filter.js';
+import type { PriorityRank } from '../jobs/priority.js';
+import type {
+  ClaimedJob,
+  ExchangeAnswer,
+  ExchangeRequest,
+  ForeignRequest,
+  ForeignStream,
+  ProbeAnswer,
+  ProbeRequest,
+  ReconcileAnswer,
+  ReconcileRequest,
+  Settlement,
 } from './exchange.js';
-import {
-  type Canceled,
-  type ControlAction,
-  type ControlPlace,
-  type ControlStep,
-  type EndedAnswer,
-  type ExecutionView,
-  type FoundJobs,
-  type JobQuery,
-  type JobView,
-  type PageRequest,
-  type Redriven,
+import type {
+  Canceled,
+  ControlAction,
+  ControlPlace,
+  ControlStep,
+  EndedAnswer,
+  ExecutionView,
+  FoundJobs,
+  JobQuery,
+  JobView,
+  PageRequest,
+  Redriven,
 } from './job-control.js';
-import { type LogLimits, type StoredLogLine } from './job-logs.js';
-import {
-  type BeatAnswer,
-  type BeatRequest,
-  type BucketRef,
-  type BucketStatus,
-  type LostReport,
-  type NodeRef,
-  type NodeRegistration,
-  type NodeView,
-  type RescueReport,
-  type RescueRequest,
+import type { LogLimits, StoredLogLine } from './job-logs.js';
+import type {
+  BeatAnswer,
+  BeatRequest,
+  BucketRef,
+  BucketStatus,
+  LostReport,
+  NodeRef,
+  NodeRegistration,
+  NodeView,
+  RescueReport,
+  RescueRequest,
 } from './membership.js';
-import {
-  type FallbackNeed,
-  type FallbackNeedRequest,
-  type FallbackRequest,
-  type RetentionReport,
-  type RetentionRequest,
-  type StarvingAnswer,
-  type StarvingRequest,
-  type UnservedLane,
+import type {
+  FallbackNeed,
+  FallbackNeedRequest,
+  FallbackRequest,
+  RetentionReport,
+  RetentionRequest,
+  StarvingAnswer,
+  StarvingRequest,
+  UnservedLane,
 } from './upkeep.js';
-import { type FailoverWatcher, type JobQueue, type LateOutcome } from './job-queue.js';
-import { type JobRecords } from './job-records.js';
-import { type Inserted, type NewJob } from './new-job.js';
-import { type NodeRegistry } from './node-registry.js';
-import { type StoreTransaction } from './sql-transaction.js';
+import type { FailoverWatcher, JobQueue, LateOutcome } from './job-queue.js';
+import type { JobRecords } from './job-records.js';
+import type { Inserted, NewJob } from './new-job.js';
+import type { NodeRegistry } from './node-registry.js';
+import type { StoreTransaction } from './sql-transaction.js';
 import { type WatchedAnswer, type WatchMarks, withFoundStates } from './watched-jobs.js';
-
-export * from './exchange.js';
-export * from './job-control.js';
-export * from './job-logs.js';
-export * from './membership.js';
-export * from './upkeep.js';
-export * from './new-job.js';
-export { type Failover, type FailoverWatcher, type LateOutcome } from './job-queue.js';
-export { type StoreTransaction } from './sql-transaction.js';
-export { type LiveJob, type WatchedAnswer, type WatchMarks } from './watched-jobs.js';
 
 /**
  * The jobs, the queue and the nodes of a store in one class, with the methods for SQL transactions. An app can inject it, or replace it

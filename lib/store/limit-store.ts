@@ -1,11 +1,11 @@
 /** The port for limits of the whole cluster: admitting jobs under them, and what people see of them and do to them. */
 import { DuplicateLimitError } from '../errors/limit-errors.js';
-import { type RegisteredHandler } from '../jobs/handler-registry.js';
+import type { RegisteredHandler } from '../jobs/handler-registry.js';
 import { areSameLimit, type LimitDefinition } from '../jobs/limits.js';
-import { type PriorityRank } from '../jobs/priority.js';
+import type { PriorityRank } from '../jobs/priority.js';
 import { sharedKeysOf } from '../jobs/turns.js';
-import { type ClaimedJob, type ClaimRef, type HandlerFilter, type StreamPlace } from './exchange.js';
-import { type BucketRef } from './membership.js';
+import type { ClaimedJob, ClaimRef, HandlerFilter, StreamPlace } from './exchange.js';
+import type { BucketRef } from './membership.js';
 
 /** The numbers of a limit. */
 export interface LimitNumbers {

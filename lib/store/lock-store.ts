@@ -1,4 +1,4 @@
-import { type NodeRef } from './membership.js';
+import type { NodeRef } from './membership.js';
 
 /**
  * Named, expiring locks (leases). A lease only saves work: nothing is correct because of one, since its holder may not have

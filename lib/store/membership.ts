@@ -1,6 +1,6 @@
 /** Who is a member of the cluster, and what becomes of the work of those who are not any more: parts of the port `JobStore`. */
 
-import { type PriorityRank } from '../jobs/priority.js';
+import type { PriorityRank } from '../jobs/priority.js';
 
 /** A process, as the database knows it. The epoch rises at each registration and never repeats. */
 export interface NodeRef {

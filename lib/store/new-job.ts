@@ -1,8 +1,8 @@
 /** A job on its way into a store, and what the store answers for it. */
-import { type ResolvedBackoff } from '../jobs/backoff.js';
-import { type PlainAttributes } from '../jobs/job-attributes.js';
-import { type PriorityRank } from '../jobs/priority.js';
-import { type JobTurns } from '../jobs/turns.js';
+import type { ResolvedBackoff } from '../jobs/backoff.js';
+import type { PlainAttributes } from '../jobs/job-attributes.js';
+import type { PriorityRank } from '../jobs/priority.js';
+import type { JobTurns } from '../jobs/turns.js';
 
 /** A job that enters the live table. */
 export interface NewJob extends Readonly<PlainAttributes> {

@@ -1,24 +1,24 @@
 /** The part of a store that knows the nodes and their buckets, and takes back the jobs of nodes that have died. */
-import { type PriorityRank } from '../jobs/priority.js';
-import {
-  type BeatAnswer,
-  type BeatRequest,
-  type BucketRef,
-  type BucketStatus,
-  type LostReport,
-  type NodeRef,
-  type NodeRegistration,
-  type NodeView,
-  type RescueReport,
-  type RescueRequest,
+import type { PriorityRank } from '../jobs/priority.js';
+import type {
+  BeatAnswer,
+  BeatRequest,
+  BucketRef,
+  BucketStatus,
+  LostReport,
+  NodeRef,
+  NodeRegistration,
+  NodeView,
+  RescueReport,
+  RescueRequest,
 } from './membership.js';
-import {
-  type FallbackNeed,
-  type FallbackNeedRequest,
-  type FallbackRequest,
-  type StarvingAnswer,
-  type StarvingRequest,
-  type UnservedLane,
+import type {
+  FallbackNeed,
+  FallbackNeedRequest,
+  FallbackRequest,
+  StarvingAnswer,
+  StarvingRequest,
+  UnservedLane,
 } from './upkeep.js';
 
 export interface NodeRegistry {

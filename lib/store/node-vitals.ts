@@ -1,6 +1,6 @@
 /** What only a node knows of itself. It travels with each heartbeat, so that any process can explain and diagnose. */
-import { type LaneBlockedEvent } from '../events/ratchet-event-map.js';
-import { type HungHandlers } from '../events/ratchet-monitor.js';
+import type { LaneBlockedEvent } from '../events/ratchet-event-map.js';
+import type { HungHandlers } from '../events/ratchet-monitor.js';
 
 /** Nodes of other releases read and write it: add optional fields only. */
 export interface NodeVitals {

@@ -2,15 +2,15 @@
  * The port behind `explain` and `diagnose`: facts about nodes and jobs, which the engine judges. Every read is bounded, changes nothing, and may reject.
  * All times are the store's.
  */
-import { type RowHolder } from '../errors/control-errors.js';
-import { type BatchProgress } from '../jobs/batches.js';
-import { type PriorityRank } from '../jobs/priority.js';
-import { type ExecutionView, type JobView, type WaitingForLimit } from './job-control.js';
-import { type Finding } from './findings/finding.js';
-import { type BacklogView } from './statistics-store.js';
-import { type BucketKind, type BucketStatus, type NodeProfile } from './membership.js';
-import { type NodeVitals } from './node-vitals.js';
-import { type WaitCycle } from './wait-graph.js';
+import type { RowHolder } from '../errors/control-errors.js';
+import type { BatchProgress } from '../jobs/batches.js';
+import type { PriorityRank } from '../jobs/priority.js';
+import type { ExecutionView, JobView, WaitingForLimit } from './job-control.js';
+import type { Finding } from './findings/finding.js';
+import type { BacklogView } from './statistics-store.js';
+import type { BucketKind, BucketStatus, NodeProfile } from './membership.js';
+import type { NodeVitals } from './node-vitals.js';
+import type { WaitCycle } from './wait-graph.js';
 
 export { MOST_COUNTED } from './findings/words.js';
 

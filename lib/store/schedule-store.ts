@@ -1,8 +1,8 @@
 import { InvalidOptionError } from '../errors/boot-errors.js';
-import { type PriorityRank } from '../jobs/priority.js';
-import { type ScheduleSpec } from '../jobs/recurrence.js';
-import { type StoreTransaction } from './job-store.js';
-import { type NodeRef } from './membership.js';
+import type { PriorityRank } from '../jobs/priority.js';
+import type { ScheduleSpec } from '../jobs/recurrence.js';
+import type { StoreTransaction } from './sql-transaction.js';
+import type { NodeRef } from './membership.js';
 
 export type { JobTemplate, ScheduleSpec } from '../jobs/recurrence.js';
 

@@ -1,7 +1,7 @@
 /** Lets the command line or a test connect a store without a Nest app. */
 import { ModulesContainer } from '@nestjs/core';
 import { EngineEvents } from '../events/engine-events.js';
-import { type StoreContext } from './store.js';
+import type { StoreContext } from './store.js';
 import { realTime } from '../support/timing/clock.js';
 
 /** Returns the context of a worker with the default options. */

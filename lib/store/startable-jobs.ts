@@ -2,7 +2,7 @@
  * Decides how many of the jobs with limits could start now, if there were slots for all of them. The backlog counts those as due.
  * Each store gathers the facts and calls this. No I/O.
  */
-import { type PriorityRank } from '../jobs/priority.js';
+import type { PriorityRank } from '../jobs/priority.js';
 
 /** Jobs whose time has come, which neither order, a pause nor a hold keeps back, and which all need the same permits. */
 export interface ReadyJobs {

@@ -1,7 +1,7 @@
 /** The port for figures and lists that people watch. The work of each call is bounded, however many jobs there are. */
-import { type JobAction } from '../jobs/job-status.js';
-import { type PriorityRank } from '../jobs/priority.js';
-import { type JobQuery, type JobView, type PageRequest } from './job-control.js';
+import type { JobAction } from '../jobs/job-status.js';
+import type { PriorityRank } from '../jobs/priority.js';
+import type { JobQuery, JobView, PageRequest } from './job-control.js';
 
 /** Tallies are kept in steps of each of these lengths, {@link TALLY_SLOTS} of each. */
 export const TALLY_STEPS_MS = [5_000, 60_000, 600_000] as const;

@@ -1,8 +1,8 @@
 /** The port for what a job remembers and waits for: its records, signals and batches. */
-import { type BatchCounts, type BatchProgress } from '../jobs/batches.js';
-import { type PriorityRank } from '../jobs/priority.js';
-import { type StepInfo, type StepKind, type StepState } from '../jobs/steps.js';
-import { type ClaimRef } from './job-store.js';
+import type { BatchCounts, BatchProgress } from '../jobs/batches.js';
+import type { PriorityRank } from '../jobs/priority.js';
+import type { StepInfo, StepKind, StepState } from '../jobs/steps.js';
+import type { ClaimRef } from './exchange.js';
 
 /** The names of Ratchet's own records that a store writes or reads. */
 export const NOTES = {

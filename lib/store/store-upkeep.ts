@@ -1,6 +1,6 @@
 /** Work that only one kind of store needs, such as making room for the coming days. The nodes run it without knowing what it does. */
-import { type RatchetSnapshot } from '../events/ratchet-monitor.js';
-import { type RetentionRequest, type RetentionResult } from './upkeep.js';
+import type { RatchetSnapshot } from '../events/ratchet-monitor.js';
+import type { RetentionRequest, RetentionResult } from './upkeep.js';
 
 /** Each worker has its own. */
 export interface StoreUpkeep {

@@ -7,29 +7,29 @@
  * - A method that fails changes nothing, or rejects with a `StoreError` of the kind `unknown`.
  * - The engine calls no part before `open` has resolved.
  */
-import { type ModulesContainer } from '@nestjs/core';
-import { type EngineEvents } from '../events/engine-events.js';
-import { type LineLogger } from '../support/logging/line-logger.js';
-import { type Clock } from '../support/timing/clock.js';
-import { type ActionLog } from './action-log.js';
-import { type BucketStore } from './bucket-store.js';
-import { type ClusterCoordinator } from './cluster-coordinator.js';
-import { type HeartbeatThread, type NoHeartbeatThread } from './heartbeat-thread.js';
-import { type JobQueue } from './job-queue.js';
-import { type JobRecords } from './job-records.js';
-import { type DeclaredLimit, type LimitStore } from './limit-store.js';
-import { type LockStore } from './lock-store.js';
-import { type Migrations } from './migrations.js';
-import { type NodeRegistry } from './node-registry.js';
-import { type PoolLoad } from './node-vitals.js';
-import { type ReasonStore } from './reason-store.js';
-import { type ScheduleStore } from './schedule-store.js';
-import { type StatisticsStore, type TallyStore } from './statistics-store.js';
-import { type StepStore } from './step-store.js';
-import { type TestSupport } from './test-support.js';
-import { type Repair, type StoreUpkeep } from './store-upkeep.js';
-import { type Transactions } from './transactions.js';
-import { type WaitGraph } from './wait-graph.js';
+import type { ModulesContainer } from '@nestjs/core';
+import type { EngineEvents } from '../events/engine-events.js';
+import type { LineLogger } from '../support/logging/line-logger.js';
+import type { Clock } from '../support/timing/clock.js';
+import type { ActionLog } from './action-log.js';
+import type { BucketStore } from './bucket-store.js';
+import type { ClusterCoordinator } from './cluster-coordinator.js';
+import type { HeartbeatThread, NoHeartbeatThread } from './heartbeat-thread.js';
+import type { JobQueue } from './job-queue.js';
+import type { JobRecords } from './job-records.js';
+import type { DeclaredLimit, LimitStore } from './limit-store.js';
+import type { LockStore } from './lock-store.js';
+import type { Migrations } from './migrations.js';
+import type { NodeRegistry } from './node-registry.js';
+import type { PoolLoad } from './node-vitals.js';
+import type { ReasonStore } from './reason-store.js';
+import type { ScheduleStore } from './schedule-store.js';
+import type { StatisticsStore, TallyStore } from './statistics-store.js';
+import type { StepStore } from './step-store.js';
+import type { TestSupport } from './test-support.js';
+import type { Repair, StoreUpkeep } from './store-upkeep.js';
+import type { Transactions } from './transactions.js';
+import type { WaitGraph } from './wait-graph.js';
 
 /**
  * A place where jobs are kept. Give it to `RatchetModule.forRoot({ store })`. Several apps can use one `Store` object, one after

@@ -4,9 +4,9 @@
  *
  * "The future" means later than the store's time without the offset of `travel`, so only time travel can have written it.
  */
-import { type ClaimedJob } from './exchange.js';
-import { type NodeRef } from './membership.js';
-import { type NewSignal } from './step-store.js';
+import type { ClaimedJob } from './exchange.js';
+import type { NodeRef } from './membership.js';
+import type { NewSignal } from './step-store.js';
 
 export interface TestSupport {
   /** Creates what the store needs to record outcomes at its present time. It is called before the first claim, and after each `travel`. */

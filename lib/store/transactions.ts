@@ -2,10 +2,10 @@
  * The part of a store that writes inside the app's own transactions. A *handle* is what the app has, such as an ORM's manager or a
  * driver's session. `Tx` is what the store makes of it. The engine looks into neither, and only passes a `Tx` back to the store's other parts.
  */
-import { type TransactionIsolation } from '../jobs/transactional.js';
-import { type EntityManager } from '../jobs/transaction-types.js';
-import { type ClaimRef, type Settlement } from './exchange.js';
-import { type TransactionEnd } from './transaction-end.js';
+import type { TransactionIsolation } from '../jobs/transactional.js';
+import type { EntityManager } from '../jobs/transaction-types.js';
+import type { ClaimRef, Settlement } from './exchange.js';
+import type { TransactionEnd } from './transaction-end.js';
 
 export interface Transactions<Tx = unknown> {
   /** Whether a value is a handle inside an open transaction. The module option `transaction` may also return a root handle. */

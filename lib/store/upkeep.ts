@@ -1,6 +1,6 @@
 /** Lanes that nobody serves, retention and fallback buckets: parts of the port `JobStore`. */
-import { type PriorityRank } from '../jobs/priority.js';
-import { type BucketRef, type NodeRef } from './membership.js';
+import type { PriorityRank } from '../jobs/priority.js';
+import type { BucketRef, NodeRef } from './membership.js';
 
 /** A lane whose due jobs nobody runs. */
 export interface UnservedLane {

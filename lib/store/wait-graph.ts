@@ -2,7 +2,7 @@
  * Who waits for whom through batches and ordered queues. A job keeps its place in its ordered queue while it waits for its children, so
  * jobs can wait for each other for ever. `ctx.all` asks about ancestors to prevent that, and `explain` and `diagnose` search for cycles.
  */
-import { type JobView } from './job-control.js';
+import type { JobView } from './job-control.js';
 
 /** A job waits for another: for its child or, with `limit`, for the first job of its ordered queue. */
 export interface WaitLink {

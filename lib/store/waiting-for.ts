@@ -1,7 +1,7 @@
 /** What a waiting job waits for: the rules of an admission as seen from outside, or its open waits. Stores gather the facts, and judge them here. No I/O. */
-import { type LimitOrder } from '../jobs/limits.js';
+import type { LimitOrder } from '../jobs/limits.js';
 import { holdKeyOf, type Turn } from '../jobs/turns.js';
-import { type StepWait, type WaitingAtStep, type WaitingForLimit } from './job-control.js';
+import type { StepWait, WaitingAtStep, WaitingForLimit } from './job-control.js';
 import { BATCH_END, type WaitBranch } from './step-store.js';
 
 /** Jobs that `behind` names at most. */

@@ -1,11 +1,5 @@
 /** The question behind `scheduler.watch()`, a part of the port `JobStore`, and its answer for stores that have none of their own. */
-import {
-  type EndedAnswer,
-  type FoundJobs,
-  type JobQuery,
-  type JobView,
-  type PageRequest,
-} from './job-control.js';
+import type { EndedAnswer, FoundJobs, JobQuery, JobView, PageRequest } from './job-control.js';
 
 /** So many characters of an error are enough for those who watch. */
 export const ERROR_HEAD_LENGTH = 500;

@@ -4,30 +4,30 @@
  */
 import { hostname } from 'node:os';
 import { LimitsUnsupportedError } from '../errors/limit-errors.js';
-import { type EngineEvents } from '../events/engine-events.js';
-import { type HandlerRegistry } from '../jobs/handler-registry.js';
+import type { EngineEvents } from '../events/engine-events.js';
+import type { HandlerRegistry } from '../jobs/handler-registry.js';
 import { failureHandlersOf } from '../jobs/job-failure.js';
 import { PACKAGE_VERSION } from '../nest/boot-checks.js';
 import { ScheduleRegistration } from '../schedules/schedule-registration.js';
 import { RuleCache } from '../schedules/time/recurrence-rule.js';
 import { lanesOfNode } from '../settings/lanes.js';
-import { type WorkerSettings } from '../settings/worker-settings.js';
-import {
-  type ClaimedJob,
-  type ExchangeAnswer,
-  type ExchangeRequest,
-  type HandlerFilter,
-  type ProgressReport,
-  type Settlement,
+import type { WorkerSettings } from '../settings/worker-settings.js';
+import type {
+  ClaimedJob,
+  ExchangeAnswer,
+  ExchangeRequest,
+  HandlerFilter,
+  ProgressReport,
+  Settlement,
 } from '../store/exchange.js';
-import { type JobQuery, type JobView } from '../store/job-control.js';
+import type { JobQuery, JobView } from '../store/job-control.js';
 import { type AdmissionAnswer, type DeclaredLimit, declaredLimits } from '../store/limit-store.js';
-import { type NodeRef } from '../store/membership.js';
-import { type ScheduleStore } from '../store/schedule-store.js';
-import { type StoreConnection } from '../store/store.js';
+import type { NodeRef } from '../store/membership.js';
+import type { ScheduleStore } from '../store/schedule-store.js';
+import type { StoreConnection } from '../store/store.js';
 import { Bucket } from '../worker/buckets/owned-bucket.js';
-import { type SharedStore } from './shared-store.js';
-import { type Services } from '../nest/services.js';
+import type { SharedStore } from './shared-store.js';
+import type { Services } from '../nest/services.js';
 
 /** Running jobs among which those of an earlier start are looked for. */
 const MAX_RUNNING = 1_000;

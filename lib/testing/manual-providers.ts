@@ -1,5 +1,5 @@
 /** The providers that `manualRatchet` and `RatchetTestingModule` both put in the place of the module's own, and the tester of both. */
-import { type FactoryProvider } from '@nestjs/common';
+import type { FactoryProvider } from '@nestjs/common';
 import { loneNode } from '../client/reasons/port-reason-store.js';
 import { ResultWaiter } from '../client/results/result-waiter.js';
 import { made } from '../nest/ports.js';
@@ -9,10 +9,10 @@ import { ClusterCoordinator, NoCoordinator } from '../store/cluster-coordinator.
 import { unlessMissing } from '../store/missing-part.js';
 import { ReasonStore } from '../store/reason-store.js';
 import { Clock, realTime } from '../support/timing/clock.js';
-import { type HandlerTransactions } from '../worker/execution/handler-transactions.js';
+import type { HandlerTransactions } from '../worker/execution/handler-transactions.js';
 import { JobSource } from './job-source.js';
 import { RatchetTester } from './ratchet-tester.js';
-import { type SharedStore } from './shared-store.js';
+import type { SharedStore } from './shared-store.js';
 import { TestSteps } from './test-steps.js';
 import { VirtualClock } from './virtual-clock.js';
 

@@ -1,5 +1,5 @@
 /** Puts an app that imports the real `RatchetModule` under the control of the tester, by overriding some of its providers. */
-import { type FactoryProvider } from '@nestjs/common';
+import type { FactoryProvider } from '@nestjs/common';
 import { Intake } from '../client/intake/intake.js';
 import { StepParts } from '../client/step-parts.js';
 import { INTAKE_SERVICES, intakeOptions, STEP_SERVICES, stepParts } from '../nest/providers.js';

@@ -3,7 +3,7 @@
 import { DebugPoints } from '../events/engine-events.js';
 import { SystemClock } from '../support/timing/clock.js';
 import { RatchetRuntime, type WorkerParts } from '../worker/runtime.js';
-import { type RatchetTester } from './ratchet-tester.js';
+import type { RatchetTester } from './ratchet-tester.js';
 
 /** The runtime of an application under test: it starts nothing, and its jobs run when the tester says so. */
 export class ManualRuntime extends RatchetRuntime {

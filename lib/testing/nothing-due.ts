@@ -2,10 +2,10 @@
 
 import { showValue } from '../errors/wording.js';
 import { TIME_UNITS } from '../support/input/values.js';
-import { type HandlerRegistry } from '../jobs/handler-registry.js';
+import type { HandlerRegistry } from '../jobs/handler-registry.js';
 import { LIVE_STATUSES } from '../jobs/job-status.js';
-import { type JobView, type StepWait, type WaitingForLimit } from '../store/job-store.js';
-import { type Others } from './shared-store.js';
+import type { JobView, StepWait, WaitingForLimit } from '../store/job-control.js';
+import type { Others } from './shared-store.js';
 import { NothingDueError } from './testing-errors.js';
 
 /** What decides whether a job can be run now. */

@@ -4,15 +4,15 @@
  */
 import { accepted } from '../client/intake/gathering.js';
 import { announce, Intake, type IntakeOptions, type Submitted } from '../client/intake/intake.js';
-import { type Buffered } from '../client/intake/save-buffer.js';
-import { type EngineEvents } from '../events/engine-events.js';
-import { type HandlerRegistry } from '../jobs/handler-registry.js';
+import type { Buffered } from '../client/intake/save-buffer.js';
+import type { EngineEvents } from '../events/engine-events.js';
+import type { HandlerRegistry } from '../jobs/handler-registry.js';
 import { declaredLimits } from '../store/limit-store.js';
-import { type NewJob } from '../store/new-job.js';
-import { type ScheduleRow, type ScheduleStore } from '../store/schedule-store.js';
-import { type StepWrite } from '../store/step-store.js';
-import { type StoreConnection } from '../store/store.js';
-import { type Clock } from '../support/timing/clock.js';
+import type { NewJob } from '../store/new-job.js';
+import type { ScheduleRow, ScheduleStore } from '../store/schedule-store.js';
+import type { StepWrite } from '../store/step-store.js';
+import type { StoreConnection } from '../store/store.js';
+import type { Clock } from '../support/timing/clock.js';
 import { registerSchedules } from './job-source.js';
 import { TestingNeedsDatabaseError } from './testing-errors.js';
 import { withMethods } from './traces.js';

@@ -1,7 +1,7 @@
 import { defined } from '../support/collections/defined.js';
 import { accept, type InputRefusal, readInput } from '../support/input/reader.js';
-import { type Duration } from '../support/input/values.js';
-import { type JobDefinition } from '../jobs/job-definition.js';
+import type { Duration } from '../support/input/values.js';
+import type { JobDefinition } from '../jobs/job-definition.js';
 import { jobInfo } from '../client/job-info.js';
 import { RatchetRuntime } from '../worker/runtime.js';
 import { isToRun, nothingDue, obstacleOf, type RunnerFacts } from './nothing-due.js';

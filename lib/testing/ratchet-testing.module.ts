@@ -15,7 +15,7 @@ import { HandlerRegistry } from '../jobs/handler-registry.js';
 import { guardModuleGraph } from '../nest/boot-checks.js';
 import { BootReport } from '../nest/boot-report.js';
 import { type Discovered, DiscoveredHandlers } from '../nest/handlers/invoker.js';
-import { type RatchetSettings } from '../nest/options.js';
+import type { RatchetSettings } from '../nest/options.js';
 import {
   CONNECTION,
   made,
@@ -47,7 +47,7 @@ import { StatisticsStore } from '../store/statistics-store.js';
 import { MemoryStore } from '../stores/memory/memory-store.js';
 import { readOption } from '../support/input/option-section.js';
 import { accept, isDate } from '../support/input/reader.js';
-import { type WithStrings } from '../support/input/with-strings.js';
+import type { WithStrings } from '../support/input/with-strings.js';
 import { Clock } from '../support/timing/clock.js';
 import { AppBoot } from '../worker/node/app-boot.js';
 import { RatchetRuntime, type WorkerParts } from '../worker/runtime.js';

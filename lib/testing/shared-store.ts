@@ -4,11 +4,11 @@
  */
 import { showValue } from '../errors/wording.js';
 import { RuleCache } from '../schedules/time/recurrence-rule.js';
-import { type JobView } from '../store/job-control.js';
-import { type NodeRef } from '../store/membership.js';
+import type { JobView } from '../store/job-control.js';
+import type { NodeRef } from '../store/membership.js';
 import { loggerOf } from '../support/logging/line-logger.js';
-import { type Traces } from './traces.js';
-import { type Services } from '../nest/services.js';
+import type { Traces } from './traces.js';
+import type { Services } from '../nest/services.js';
 
 /** The earliest date there is. */
 const EVER = new Date(-8.64e15);

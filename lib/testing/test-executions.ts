@@ -3,25 +3,25 @@
 import { setImmediate } from 'node:timers';
 import { errorText } from '../errors/describe-error.js';
 import { cleanText } from '../errors/wording.js';
-import { type ExecutionOutcome } from '../jobs/job-status.js';
+import type { ExecutionOutcome } from '../jobs/job-status.js';
 import { keptResult } from '../jobs/payload-codec.js';
 import { ownVersion } from '../jobs/steps.js';
 import { coversLimits, turnsOfStored } from '../jobs/turns.js';
-import { type WorkerSettings } from '../settings/worker-settings.js';
-import { type JobInfo } from '../client/job-info.js';
-import { type ClaimedJob, type Settlement } from '../store/job-store.js';
-import { type ScheduleStore } from '../store/schedule-store.js';
+import type { WorkerSettings } from '../settings/worker-settings.js';
+import type { JobInfo } from '../client/job-info.js';
+import type { ClaimedJob, Settlement } from '../store/exchange.js';
+import type { ScheduleStore } from '../store/schedule-store.js';
 import { realTime, within } from '../support/timing/clock.js';
 import { Executor, type RunningExecution } from '../worker/execution/execution.js';
-import { type HandlerTransactions } from '../worker/execution/handler-transactions.js';
+import type { HandlerTransactions } from '../worker/execution/handler-transactions.js';
 import { outcomeOf } from '../worker/execution/outcome.js';
 import { tellLost, tellSettled, tellStarted } from '../worker/running.js';
-import { type JobSource, type Settled } from './job-source.js';
-import { type TestSteps } from './test-steps.js';
+import type { JobSource, Settled } from './job-source.js';
+import type { TestSteps } from './test-steps.js';
 import { TestingNeedsDatabaseError } from './testing-errors.js';
 import { ThrownErrors } from './thrown-errors.js';
-import { type VirtualClock } from './virtual-clock.js';
-import { type Services } from '../nest/services.js';
+import type { VirtualClock } from './virtual-clock.js';
+import type { Services } from '../nest/services.js';
 
 /** What came of one execution. */
 export interface RanJob<Payload = unknown, Result = unknown> {

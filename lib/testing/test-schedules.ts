@@ -6,14 +6,9 @@ import { type Recurrence, recurrenceMetadata } from '../jobs/recurrence.js';
 import { jitterOf } from '../schedules/occurrence-planner.js';
 import { OccurrenceReport } from '../schedules/schedule-reports.js';
 import { RuleCache } from '../schedules/time/recurrence-rule.js';
-import { type NewJob } from '../store/job-store.js';
-import {
-  type Firing,
-  type PlannedRun,
-  type ScheduleRow,
-  type ScheduleStore,
-} from '../store/schedule-store.js';
-import { type RatchetTesterParts } from './test-executions.js';
+import type { NewJob } from '../store/new-job.js';
+import type { Firing, PlannedRun, ScheduleRow, ScheduleStore } from '../store/schedule-store.js';
+import type { RatchetTesterParts } from './test-executions.js';
 
 /** A schedule that is due at some time. */
 type Timed = ScheduleRow & { readonly nextAt: Date };

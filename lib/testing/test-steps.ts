@@ -1,6 +1,6 @@
 /** The tester's part in steps: their pace on a clock that stands still, and the waking that a node does beside its jobs. */
 
-import { type StepParts } from '../client/step-parts.js';
+import type { StepParts } from '../client/step-parts.js';
 import { type NodeSteps, nodeSteps } from '../worker/steps/node-steps.js';
 
 /**

@@ -2,9 +2,9 @@
 
 import { errorText } from '../errors/describe-error.js';
 import { cleanText } from '../errors/wording.js';
-import { type HandlerRegistry, type RegisteredHandler } from '../jobs/handler-registry.js';
-import { type RetryPolicy } from '../jobs/retry-policy.js';
-import { type Settlement } from '../store/job-store.js';
+import type { HandlerRegistry, RegisteredHandler } from '../jobs/handler-registry.js';
+import type { RetryPolicy } from '../jobs/retry-policy.js';
+import type { Settlement } from '../store/exchange.js';
 
 export class ThrownErrors {
   /** The app's own, watched. */

@@ -3,11 +3,11 @@
  * erases only what is recorded. The recorders wrap the parts of any store.
  */
 import { Intake, type Submitted } from '../client/intake/intake.js';
-import { type Buffered } from '../client/intake/save-buffer.js';
-import { type LimitStore } from '../store/limit-store.js';
-import { type NewJob } from '../store/new-job.js';
-import { type StepStore } from '../store/step-store.js';
-import { type SignalRef, type TestTraces } from '../store/test-support.js';
+import type { Buffered } from '../client/intake/save-buffer.js';
+import type { LimitStore } from '../store/limit-store.js';
+import type { NewJob } from '../store/new-job.js';
+import type { StepStore } from '../store/step-store.js';
+import type { SignalRef, TestTraces } from '../store/test-support.js';
 
 export class Traces {
   readonly signals: SignalRef[] = [];

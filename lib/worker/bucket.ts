@@ -16,32 +16,32 @@
  */
 
 import { setImmediate } from 'node:timers';
-import { type WorkerSettings } from '../settings/worker-settings.js';
-import { type HandlerFilter } from '../store/exchange.js';
-import { type JobQueue } from '../store/job-queue.js';
-import { type Bucket } from './buckets/owned-bucket.js';
-import { type WakeupHint } from '../store/cluster-coordinator.js';
+import type { WorkerSettings } from '../settings/worker-settings.js';
+import type {
+  ClaimedJob,
+  ClaimRef,
+  ExchangeAnswer,
+  ExchangeRequest,
+  HandlerFilter,
+} from '../store/exchange.js';
+import type { JobQueue } from '../store/job-queue.js';
+import type { Bucket } from './buckets/owned-bucket.js';
+import type { WakeupHint } from '../store/cluster-coordinator.js';
 import { errorText } from '../errors/describe-error.js';
 import { cleanText } from '../errors/wording.js';
 import { rankOf } from '../jobs/priority.js';
 import { FailureStreak } from '../store/fault-log.js';
-import {
-  type BucketRef,
-  type ClaimedJob,
-  type ClaimRef,
-  type ExchangeAnswer,
-  type ExchangeRequest,
-} from '../store/job-store.js';
+import type { BucketRef } from '../store/membership.js';
 import { inOwnContext, Waiters } from '../support/timing/clock.js';
-import { type Loop } from '../support/timing/loop.js';
+import type { Loop } from '../support/timing/loop.js';
 import { JobBuffer } from './buffer.js';
-import { type NodeLimits } from './node-limits.js';
+import type { NodeLimits } from './node-limits.js';
 import { Outbox } from './outbox.js';
 import { Poll, type PollSituation } from './poll.js';
 import { releaseOf, RunningJobs, type RunningParts } from './running.js';
-import { type BucketSlots, type NodeSlots } from './slots.js';
+import type { BucketSlots, NodeSlots } from './slots.js';
 import { StreamPlaces, type StreamPlacesParts } from './stream-places.js';
-import { type NodeBasics } from './node-basics.js';
+import type { NodeBasics } from './node-basics.js';
 
 export type BucketState = 'serving' | 'held' | 'finishing' | 'lost';
 

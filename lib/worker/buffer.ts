@@ -9,7 +9,7 @@
  *   claimer has compared it with the database.
  */
 
-import { type ClaimedJob, type ClaimRef } from '../store/job-store.js';
+import type { ClaimedJob, ClaimRef } from '../store/exchange.js';
 import { Alarm, type Clock } from '../support/timing/clock.js';
 
 const WINDOW_MS = 50;

@@ -1,25 +1,21 @@
 /** The first of the two loops: it claims jobs. */
 import { setImmediate } from 'node:timers';
-import { type HandlerRegistry } from '../jobs/handler-registry.js';
-import { type Wakeup, type WakeupHint } from '../store/cluster-coordinator.js';
-import { type JobQueue } from '../store/job-queue.js';
+import type { HandlerRegistry } from '../jobs/handler-registry.js';
+import type { Wakeup, WakeupHint } from '../store/cluster-coordinator.js';
+import type { JobQueue } from '../store/job-queue.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
 import { Throttle } from '../support/logging/throttle.js';
-import {
-  type ClaimedJob,
-  type ExchangeAnswer,
-  type ExchangeRequest,
-  type NewJob,
-} from '../store/job-store.js';
+import type { ClaimedJob, ExchangeAnswer, ExchangeRequest } from '../store/exchange.js';
+import type { NewJob } from '../store/new-job.js';
 import { type AdmissionAnswer, LIMITS_LANE } from '../store/limit-store.js';
 import { faultKindOf, mayBeOneRow } from '../store/store-fault.js';
 import { inOwnContext } from '../support/timing/clock.js';
 import { Loop } from '../support/timing/loop.js';
-import { type WorkerBucket } from './bucket.js';
-import { type NodeLimits } from './node-limits.js';
+import type { WorkerBucket } from './bucket.js';
+import type { NodeLimits } from './node-limits.js';
 import { Suspects } from './slots.js';
-import { type Strays } from './strays.js';
-import { type NodeBasics } from './node-basics.js';
+import type { Strays } from './strays.js';
+import type { NodeBasics } from './node-basics.js';
 
 /** One claim takes no more, however many slots are free: its reply must arrive in time, and the next one leaves at once. */
 export const MOST_CLAIMS = 1_000;

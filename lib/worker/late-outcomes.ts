@@ -2,9 +2,9 @@ import { defined } from '../support/collections/defined.js';
 import { loggerOf } from '../support/logging/line-logger.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
 import { Throttle } from '../support/logging/throttle.js';
-import { type EngineEvents } from '../events/engine-events.js';
-import { type LateOutcome, type Settlement } from '../store/job-store.js';
-import { type JobQueue } from '../store/job-queue.js';
+import type { EngineEvents } from '../events/engine-events.js';
+import type { JobQueue, LateOutcome } from '../store/job-queue.js';
+import type { Settlement } from '../store/exchange.js';
 import { faultKindOf } from '../store/store-fault.js';
 
 /** Why an outcome is late: its job was canceled, or its claim does not stand any more. Otherwise it timed out, or was given back. */

@@ -4,18 +4,13 @@
  */
 import { LimitsUnsupportedError } from '../errors/limit-errors.js';
 import { showValue } from '../errors/wording.js';
-import { type RegisteredHandler } from '../jobs/handler-registry.js';
-import { type JobDefinition } from '../jobs/job-definition.js';
+import type { RegisteredHandler } from '../jobs/handler-registry.js';
+import type { JobDefinition } from '../jobs/job-definition.js';
 import { rankOf } from '../jobs/priority.js';
 import { coversLimits, type JobTurns, type Turn, turnsOfStored } from '../jobs/turns.js';
 import { ownVersion } from '../jobs/steps.js';
 import { Throttle } from '../support/logging/throttle.js';
-import {
-  type ClaimedJob,
-  type ClaimRef,
-  type ExchangeAnswer,
-  type ExchangeRequest,
-} from '../store/job-store.js';
+import type { ClaimedJob, ClaimRef, ExchangeAnswer, ExchangeRequest } from '../store/exchange.js';
 import {
   type AdmissionAnswer,
   type DeclaredLimit,
@@ -26,7 +21,7 @@ import {
 import { Alarm, inOwnContext } from '../support/timing/clock.js';
 import { PeriodicTask } from '../support/timing/periodic-task.js';
 import { faultDelayMs, retry } from '../support/timing/retry.js';
-import { type NodeBasics } from './node-basics.js';
+import type { NodeBasics } from './node-basics.js';
 
 /** A turn that this node has not taken again by its next admission, or after so long, is offered to the others. */
 const OFFER_AFTER_MS = 3;

@@ -10,13 +10,8 @@
  * It knows no clock and no database.
  */
 
-import {
-  type ClaimedJob,
-  type ClaimRef,
-  type LateOutcome,
-  type ProgressReport,
-  type Settlement,
-} from '../store/job-store.js';
+import type { ClaimedJob, ClaimRef, ProgressReport, Settlement } from '../store/exchange.js';
+import type { LateOutcome } from '../store/job-queue.js';
 import { faultDelayMs, retryDelayMs, type RetryPace } from '../support/timing/retry.js';
 import { Suspects } from './slots.js';
 

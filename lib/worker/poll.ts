@@ -1,5 +1,5 @@
 /** When a bucket looks for work without having been woken. */
-import { type PollSettings } from '../settings/worker-settings.js';
+import type { PollSettings } from '../settings/worker-settings.js';
 
 /**
  * What a bucket does between its looks for work.

@@ -1,22 +1,22 @@
 /** The second of the two loops: it records outcomes. */
-import { type WorkerSettings } from '../settings/worker-settings.js';
-import { type JobQueue } from '../store/job-queue.js';
-import { type StoreConnection } from '../store/store.js';
+import type { WorkerSettings } from '../settings/worker-settings.js';
+import type { JobQueue } from '../store/job-queue.js';
+import type { StoreConnection } from '../store/store.js';
 import { defined } from '../support/collections/defined.js';
 import { describeError } from '../errors/describe-error.js';
-import { type ExchangeAnswer, type Settlement } from '../store/job-store.js';
+import type { ExchangeAnswer, Settlement } from '../store/exchange.js';
 import { faultKindOf, isServerFault, mayBeOneRow } from '../store/store-fault.js';
-import { type Repair } from '../store/store-upkeep.js';
+import type { Repair } from '../store/store-upkeep.js';
 import { Loop } from '../support/timing/loop.js';
-import { type WorkerBucket } from './bucket.js';
+import type { WorkerBucket } from './bucket.js';
 import { outcomeOf } from './execution/outcome.js';
 import { lateOf, type LateOutcomes } from './late-outcomes.js';
-import { type NodeLimits } from './node-limits.js';
-import { type NodeTally } from './node/node-tally.js';
+import type { NodeLimits } from './node-limits.js';
+import type { NodeTally } from './node/node-tally.js';
 import { type Batch, type Outcome, PARKED_MS } from './outbox.js';
-import { tellLost, tellSettled, type ParentWaker } from './running.js';
-import { type Strays } from './strays.js';
-import { type NodeBasics } from './node-basics.js';
+import { type ParentWaker, tellLost, tellSettled } from './running.js';
+import type { Strays } from './strays.js';
+import type { NodeBasics } from './node-basics.js';
 
 /** After so many failures in a row the outcomes are suspected, whatever the fault says of itself. */
 const FAILURES_BEFORE_SUSPICION = 4;

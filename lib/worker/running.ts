@@ -1,25 +1,20 @@
 /** The executions that hold slots, and the events that tell of them. */
 import { RenewedMap } from '../support/collections/renewed-map.js';
 import { recurrenceOf } from '../jobs/recurrence.js';
-import { type EngineEvents } from '../events/engine-events.js';
-import { type ExecutionEvent } from '../events/ratchet-event-map.js';
-import {
-  type BucketRef,
-  type ClaimedJob,
-  type ClaimRef,
-  type LateOutcome,
-  type ProgressReport,
-  type Settlement,
-} from '../store/job-store.js';
+import type { EngineEvents } from '../events/engine-events.js';
+import type { ExecutionEvent } from '../events/ratchet-event-map.js';
+import type { BucketRef } from '../store/membership.js';
+import type { ClaimedJob, ClaimRef, ProgressReport, Settlement } from '../store/exchange.js';
+import type { LateOutcome } from '../store/job-queue.js';
 import { Waiters } from '../support/timing/clock.js';
-import { type Execution, type ExecutionListener, type Executor } from './execution/execution.js';
+import type { Execution, ExecutionListener, Executor } from './execution/execution.js';
 import { logFailure, outcomeOf } from './execution/outcome.js';
 import { type LateCause, lateOf, type LateOutcomes } from './late-outcomes.js';
-import { type NodeLimits } from './node-limits.js';
-import { type NodeTally } from './node/node-tally.js';
-import { type JobFacts, type Outbox, type Outcome } from './outbox.js';
+import type { NodeLimits } from './node-limits.js';
+import type { NodeTally } from './node/node-tally.js';
+import type { JobFacts, Outbox, Outcome } from './outbox.js';
 import { type BucketSlots, Suspects } from './slots.js';
-import { type NodeBasics } from './node-basics.js';
+import type { NodeBasics } from './node-basics.js';
 
 /** An execution whose handler has not ended. */
 export interface SlotHolder {

@@ -1,27 +1,27 @@
-import {
-  type OnApplicationBootstrap,
-  type OnApplicationShutdown,
-  type OnModuleDestroy,
-  type OnModuleInit,
+import type {
+  OnApplicationBootstrap,
+  OnApplicationShutdown,
+  OnModuleDestroy,
+  OnModuleInit,
 } from '@nestjs/common';
-import { type NodeIdentityProvider } from '../cluster/node-identity.js';
+import type { NodeIdentityProvider } from '../cluster/node-identity.js';
 import { describeError } from '../errors/describe-error.js';
 import { counted, showValue } from '../errors/wording.js';
-import { type HandlerRegistry } from '../jobs/handler-registry.js';
-import { type WorkerSettings } from '../settings/worker-settings.js';
-import { type ClusterCoordinator } from '../store/cluster-coordinator.js';
+import type { HandlerRegistry } from '../jobs/handler-registry.js';
+import type { WorkerSettings } from '../settings/worker-settings.js';
+import type { ClusterCoordinator } from '../store/cluster-coordinator.js';
 import { type Duration, durationMs } from '../support/input/values.js';
-import { loggerOf, type LineLogger } from '../support/logging/line-logger.js';
+import { type LineLogger, loggerOf } from '../support/logging/line-logger.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
-import { type DrainStep, type DebugPoints, type EngineEvents } from '../events/engine-events.js';
-import { type RatchetSnapshot } from '../events/ratchet-monitor.js';
-import { Waiters, within, type Clock } from '../support/timing/clock.js';
-import { type LogKeeper } from './execution/log-keeper.js';
+import type { DebugPoints, DrainStep, EngineEvents } from '../events/engine-events.js';
+import type { RatchetSnapshot } from '../events/ratchet-monitor.js';
+import { type Clock, Waiters, within } from '../support/timing/clock.js';
+import type { LogKeeper } from './execution/log-keeper.js';
 import { watchRejections } from './execution/rejections.js';
-import { type AppBoot } from './node/app-boot.js';
+import type { AppBoot } from './node/app-boot.js';
 import { DrainDeadline, DrainSignals, onUnheardSignal, type StepLimit } from './node/shutdown.js';
 import { snapshotOf } from './node/snapshot.js';
-import { type WorkerNode, type WorkerIntake } from './node/worker-node.js';
+import type { WorkerIntake, WorkerNode } from './node/worker-node.js';
 import { NodeStopping } from './store-retries.js';
 
 /** What a {@link RatchetRuntime} is doing. `draining` begins at once and never goes back. */

@@ -1,5 +1,5 @@
 /** How many jobs may run at once: on a node, in a lane, in a bucket. */
-import { type ClaimedJob } from '../store/job-store.js';
+import type { ClaimedJob } from '../store/exchange.js';
 
 /**
  * Room for running executions, as one bucket sees it. A slot is free again the moment its handler ends. A claim on its way holds a

@@ -1,5 +1,5 @@
 import { setMaxListeners } from 'node:events';
-import { type FaultLog } from '../store/fault-log.js';
+import type { FaultLog } from '../store/fault-log.js';
 import { isOutage } from '../store/store-fault.js';
 import { type Clock, sleep, Waiters } from '../support/timing/clock.js';
 import { faultDelayMs, retry } from '../support/timing/retry.js';

@@ -1,10 +1,10 @@
 /** Strays are claims that the database has for a bucket and that its node does not know. Nobody else would ever run them. */
 
-import { type JobQueue } from '../store/job-queue.js';
-import { type ReconcileAnswer, type ReconcileRequest } from '../store/job-store.js';
+import type { JobQueue } from '../store/job-queue.js';
+import type { ReconcileAnswer, ReconcileRequest } from '../store/exchange.js';
 import { PeriodicTask } from '../support/timing/periodic-task.js';
-import { type WorkerBucket } from './bucket.js';
-import { type NodeBasics } from './node-basics.js';
+import type { WorkerBucket } from './bucket.js';
+import type { NodeBasics } from './node-basics.js';
 
 const LOOK_EVERY_MS = 60_000;
 

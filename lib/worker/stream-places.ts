@@ -5,21 +5,21 @@
  */
 
 import { isDeepStrictEqual } from 'node:util';
-import { type PriorityRank } from '../jobs/priority.js';
-import { type HandlerFilter } from '../store/exchange.js';
-import { type JobQueue } from '../store/job-queue.js';
-import {
-  type BucketRef,
-  type ClaimedJob,
-  type ExchangeRequest,
-  type ForeignStream,
-  type ProbeAnswer,
-  type StreamPlace,
-} from '../store/job-store.js';
-import { type Throttle } from '../support/logging/throttle.js';
+import type { PriorityRank } from '../jobs/priority.js';
+import type {
+  ClaimedJob,
+  ExchangeRequest,
+  ForeignStream,
+  HandlerFilter,
+  ProbeAnswer,
+  StreamPlace,
+} from '../store/exchange.js';
+import type { JobQueue } from '../store/job-queue.js';
+import type { BucketRef } from '../store/membership.js';
+import type { Throttle } from '../support/logging/throttle.js';
 import { Alarm } from '../support/timing/clock.js';
 import { Suspects } from './slots.js';
-import { type NodeBasics } from './node-basics.js';
+import type { NodeBasics } from './node-basics.js';
 
 /** A probe that takes less found nothing pinned. */
 export const FAST_PROBE_MS = 1;

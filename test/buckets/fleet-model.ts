@@ -1,5 +1,5 @@
 import { type PriorityRank } from '../../lib/jobs/priority.js';
-import { type BucketRef, type BucketStatus, type NodeRef } from '../../lib/store/job-store.js';
+import { type BucketRef, type BucketStatus, type NodeRef } from '../../lib/store/membership.js';
 
 /** What the fleet should be: kept beside the database by the commands of the property, and compared with it after each of them. */
 

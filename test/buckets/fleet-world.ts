@@ -6,7 +6,7 @@ import {
   type LostReport,
   type NodeRegistration,
   type RescueReport,
-} from '../../lib/store/job-store.js';
+} from '../../lib/store/membership.js';
 import { newJob } from '../support/store.js';
 import { type TestDatabase } from '../support/database.js';
 import { type Command, type NewBucket } from './fleet-commands.js';

@@ -2,7 +2,7 @@ import { AsyncLocalStorage } from 'node:async_hooks';
 import { beforeEach, describe, expect, it } from '@jest/globals';
 import { Backlog, Gathering } from '../../lib/client/intake/gathering.js';
 import { InsertRetry } from '../../lib/client/intake/insert-retry.js';
-import { type NewJob } from '../../lib/store/job-store.js';
+import { type NewJob } from '../../lib/store/new-job.js';
 import { fault, HeldStore, newJob } from './support.js';
 
 describe('Gathering', () => {

@@ -1,5 +1,7 @@
 import { uuidv7 } from 'uuidv7';
-import { type Inserted, type JobStore, type JobView, type NewJob } from '../../lib/store/job-store.js';
+import { type Inserted, type NewJob } from '../../lib/store/new-job.js';
+import { type JobStore } from '../../lib/store/job-store.js';
+import { type JobView } from '../../lib/store/job-control.js';
 import { StoreError, type StoreFaultKind } from '../../lib/store/store-fault.js';
 
 /** An error of a store. */

@@ -2,7 +2,7 @@ import { describe, expect, it } from '@jest/globals';
 import { NoCoordinator, type Wakeup } from '../../lib/store/cluster-coordinator.js';
 import { ClusterMessages } from '../../lib/cluster/cluster-messages.js';
 import { wakeLanes } from '../../lib/client/intake/intake.js';
-import { type NewJob } from '../../lib/store/job-store.js';
+import { type NewJob } from '../../lib/store/new-job.js';
 import { newJob } from './support.js';
 
 const HOUR = 3_600_000;

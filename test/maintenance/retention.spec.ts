@@ -2,7 +2,8 @@ import { describe, expect, it } from '@jest/globals';
 import { Maintenance } from '../../lib/worker/maintenance/maintenance.js';
 import { PartitionUpkeep } from '../../lib/stores/postgres/history/partition-upkeep.js';
 import { EngineEvents } from '../../lib/events/engine-events.js';
-import { type JobStore, type RetentionReport, type RetentionRequest } from '../../lib/store/job-store.js';
+import { type JobStore } from '../../lib/store/job-store.js';
+import { type RetentionReport, type RetentionRequest } from '../../lib/store/upkeep.js';
 import { type LockStore } from '../../lib/store/lock-store.js';
 import { FakeClock } from '../support/fake-clock.js';
 

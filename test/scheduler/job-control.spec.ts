@@ -7,7 +7,7 @@ import {
   type ControlStep,
   type JobQuery,
   type JobView,
-} from '../../lib/store/job-store.js';
+} from '../../lib/store/job-control.js';
 import { StoreError } from '../../lib/store/store-fault.js';
 import { listScheduler } from './support.js';
 

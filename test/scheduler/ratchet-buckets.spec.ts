@@ -6,7 +6,7 @@ import { PostgresBucketStore } from '../../lib/stores/postgres/postgres-bucket-s
 import { type PostgresJobStore } from '../../lib/stores/postgres/postgres-job-store.js';
 import { RatchetBuckets } from '../../lib/client/ratchet-buckets.js';
 import { type BucketStore } from '../../lib/store/bucket-store.js';
-import { type NodeRef } from '../../lib/store/job-store.js';
+import { type NodeRef } from '../../lib/store/membership.js';
 import { StoreError } from '../../lib/store/store-fault.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { createStore, newJob } from '../support/store.js';

@@ -21,7 +21,8 @@ import { type LaneSettings, type WorkerSettings } from '../../lib/settings/worke
 import { type PostgresJobStore } from '../../lib/stores/postgres/postgres-job-store.js';
 import { PostgresLockStore } from '../../lib/stores/postgres/postgres-lock-store.js';
 import { PostgresScheduleStore } from '../../lib/stores/postgres/postgres-schedule-store.js';
-import { type JobStore, type NewJob } from '../../lib/store/job-store.js';
+import { type JobStore } from '../../lib/store/job-store.js';
+import { type NewJob } from '../../lib/store/new-job.js';
 import { type StoreConnection } from '../../lib/store/store.js';
 import { workerSupportOf } from '../../lib/stores/postgres/postgres-store.js';
 import { SystemClock } from '../../lib/support/timing/clock.js';

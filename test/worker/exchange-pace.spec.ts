@@ -2,7 +2,7 @@ import { describe, expect, it } from '@jest/globals';
 import fc from 'fast-check';
 import { EngineEvents } from '../../lib/events/engine-events.js';
 import { FailureStreak, FaultLog } from '../../lib/store/fault-log.js';
-import { type ExchangeRequest } from '../../lib/store/job-store.js';
+import { type ExchangeRequest } from '../../lib/store/exchange.js';
 import { StoreError, type StoreFaultKind } from '../../lib/store/store-fault.js';
 import { faultDelayMs } from '../../lib/support/timing/retry.js';
 import { FakeClock } from '../support/fake-clock.js';

@@ -1,6 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
 import fc from 'fast-check';
-import { type Settlement } from '../../lib/store/job-store.js';
+import { type Settlement } from '../../lib/store/exchange.js';
 import {
   type Batch,
   MOST_SENT_BYTES,

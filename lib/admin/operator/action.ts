@@ -1,10 +1,10 @@
 /** What a person can do by hand, as data: its types, and the reader of an action that comes as JSON. */
 import { InvalidActionError } from '../../errors/control-errors.js';
 import { accept, type Input, readInput } from '../../support/input/reader.js';
-import { type JobFilter, type WorkflowCounts } from '../../jobs/job-filter.js';
+import type { JobFilter, WorkflowCounts } from '../../jobs/job-filter.js';
 import { JOB_RULES } from '../../jobs/job-rules.js';
-import { type JobAction } from '../../jobs/job-status.js';
-import { type OperatorActedEvent } from '../../events/ratchet-event-map.js';
+import type { JobAction } from '../../jobs/job-status.js';
+import type { OperatorActedEvent } from '../../events/ratchet-event-map.js';
 import { SCHEDULE_LIMITS } from '../../schedules/schedule-options.js';
 import { readActionFilter, readJobId } from '../../client/job-arguments.js';
 import { readFilterText, timeAt } from './filter-text.js';

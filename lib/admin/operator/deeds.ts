@@ -2,23 +2,23 @@
 import { defined } from '../../support/collections/defined.js';
 import { JobNotFoundError } from '../../errors/control-errors.js';
 import { counted, showValue } from '../../errors/wording.js';
-import {
-  type BulkOutcome,
-  type BulkPreview,
-  type JobFilter,
-  type MaybePreviewOptions,
-  type TimeWindow,
-  type WorkflowCounts,
+import type {
+  BulkOutcome,
+  BulkPreview,
+  JobFilter,
+  MaybePreviewOptions,
+  TimeWindow,
+  WorkflowCounts,
 } from '../../jobs/job-filter.js';
 import { defineSignal } from '../../jobs/steps.js';
 import { readActionFilter } from '../../client/job-arguments.js';
-import { type JobScheduler } from '../../client/job-scheduler.js';
-import { type RatchetBuckets } from '../../client/ratchet-buckets.js';
-import { type RatchetLimits } from '../../client/ratchet-limits.js';
-import { type RecurringScheduler } from '../../client/schedules/recurring-scheduler.js';
-import { type RatchetStatistics } from '../statistics/ratchet-statistics.js';
-import { type JobRecords } from '../../store/job-records.js';
-import { type StepStore } from '../../store/step-store.js';
+import type { JobScheduler } from '../../client/job-scheduler.js';
+import type { RatchetBuckets } from '../../client/ratchet-buckets.js';
+import type { RatchetLimits } from '../../client/ratchet-limits.js';
+import type { RecurringScheduler } from '../../client/schedules/recurring-scheduler.js';
+import type { RatchetStatistics } from '../statistics/ratchet-statistics.js';
+import type { JobRecords } from '../../store/job-records.js';
+import type { StepStore } from '../../store/step-store.js';
 import {
   type Action,
   type ActionOutcome,
@@ -26,7 +26,7 @@ import {
   type JobActionKind,
   jobActionOf,
 } from './action.js';
-import { type LimitAction } from './limit-action.js';
+import type { LimitAction } from './limit-action.js';
 import { durationText, numbersText } from './limit-words.js';
 import { owesUndo } from './timeline.js';
 

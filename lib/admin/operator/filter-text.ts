@@ -4,7 +4,7 @@ import { InvalidJobFilterError } from '../../errors/control-errors.js';
 import { splitList } from '../../support/input/list-text.js';
 import { accept, type Input, type InputRule, readInput } from '../../support/input/reader.js';
 import { durationMs } from '../../support/input/values.js';
-import { type JobFilter, type TimeWindow } from '../../jobs/job-filter.js';
+import type { JobFilter, TimeWindow } from '../../jobs/job-filter.js';
 import { LIVE_STATUSES, TERMINAL_STATUSES } from '../../jobs/job-status.js';
 import { JOB_PRIORITIES } from '../../jobs/priority.js';
 import { readBatchId, readFilter } from '../../client/job-arguments.js';

@@ -1,8 +1,8 @@
 /** What a person can do to a limit: its types, and the reader of numbers and durations as people type them. */
-import { type Input } from '../../support/input/reader.js';
+import type { Input } from '../../support/input/reader.js';
 import { durationMs } from '../../support/input/values.js';
 import { LIMIT_RULES, readLimitKey } from '../../jobs/limits.js';
-import { type LimitNumbers } from '../../store/limit-store.js';
+import type { LimitNumbers } from '../../store/limit-store.js';
 
 export const LIMIT_KINDS = [
   'pause_limit',

@@ -7,32 +7,32 @@ import { InvalidOptionError } from '../../errors/boot-errors.js';
 import { BulkInterruptedError, JobNotFoundError } from '../../errors/control-errors.js';
 import { BatchNotFoundError } from '../../errors/step-errors.js';
 import { cleanText, showValue } from '../../errors/wording.js';
-import { type BatchProgress } from '../../jobs/batches.js';
-import { type FindOptions, type JobFilter } from '../../jobs/job-filter.js';
-import { type StepInfo } from '../../jobs/steps.js';
+import type { BatchProgress } from '../../jobs/batches.js';
+import type { FindOptions, JobFilter } from '../../jobs/job-filter.js';
+import type { StepInfo } from '../../jobs/steps.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
-import { type Redact } from '../../support/logging/redact-secrets.js';
-import { type EngineEvents } from '../../events/engine-events.js';
-import { type OperatorActedEvent } from '../../events/ratchet-event-map.js';
-import { type Explanation, type Finding } from '../../client/reasons/explanation.js';
+import type { Redact } from '../../support/logging/redact-secrets.js';
+import type { EngineEvents } from '../../events/engine-events.js';
+import type { OperatorActedEvent } from '../../events/ratchet-event-map.js';
+import type { Explanation, Finding } from '../../client/reasons/explanation.js';
 import { firstLine } from '../../store/findings/words.js';
 import { readPage } from '../../client/job-arguments.js';
-import { type JobInfo } from '../../client/job-info.js';
-import {
-  type RecurringOccurrence,
-  type RecurringScheduleInfo,
-  type RecurringSchedulePage,
+import type { JobInfo } from '../../client/job-info.js';
+import type {
+  RecurringOccurrence,
+  RecurringScheduleInfo,
+  RecurringSchedulePage,
 } from '../../client/schedules/schedule-info.js';
-import { type ListSchedulesOptions, type OccurrencesOptions } from '../../client/schedules/schedule-types.js';
-import { type SearchPage } from '../statistics/ratchet-statistics.js';
-import { type ActionLog, type LoggedAction } from '../../store/action-log.js';
-import { type JobLogLine } from '../../store/job-logs.js';
-import { type ExecutionView } from '../../store/job-store.js';
-import { type LimitInfo, type LimitKeyInfo } from '../../store/limit-store.js';
-import { type DeadLetterSummary } from '../../store/statistics-store.js';
+import type { ListSchedulesOptions, OccurrencesOptions } from '../../client/schedules/schedule-types.js';
+import type { SearchPage } from '../statistics/ratchet-statistics.js';
+import type { ActionLog, LoggedAction } from '../../store/action-log.js';
+import type { JobLogLine } from '../../store/job-logs.js';
+import type { ExecutionView } from '../../store/job-control.js';
+import type { LimitInfo, LimitKeyInfo } from '../../store/limit-store.js';
+import type { DeadLetterSummary } from '../../store/statistics-store.js';
 import { mapInSlices } from '../../support/timing/slices.js';
-import { type Action, type ActionOutcome, type Actor } from './action.js';
+import type { Action, ActionOutcome, Actor } from './action.js';
 import { begun, interrupted, perform, previewOf, type Services } from './deeds.js';
 import { Redaction } from './redaction.js';
 import { type Timeline, timelineOf } from './timeline.js';

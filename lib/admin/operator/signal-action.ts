@@ -1,6 +1,6 @@
 /** A signal that a person sends: its type, and its reader. */
 import { findInexactNumber } from '../../support/input/json-numbers.js';
-import { type Input } from '../../support/input/reader.js';
+import type { Input } from '../../support/input/reader.js';
 import { readStepName, SIGNAL_RULES } from '../../jobs/steps.js';
 
 export interface SignalAction {

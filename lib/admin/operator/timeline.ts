@@ -1,11 +1,11 @@
 /** The records of a job as people read them: without the bookkeeping, and with each wait for a retry or a batch folded into its step. */
-import { type BatchCounts, type BatchProgress } from '../../jobs/batches.js';
-import { type StepInfo, type StepKind } from '../../jobs/steps.js';
-import { type JobInfo } from '../../client/job-info.js';
-import { type StepWait } from '../../store/job-control.js';
+import type { BatchCounts, BatchProgress } from '../../jobs/batches.js';
+import type { StepInfo, StepKind } from '../../jobs/steps.js';
+import type { JobInfo } from '../../client/job-info.js';
+import type { StepWait } from '../../store/job-control.js';
 import { NOTES, type WaitBranch } from '../../store/step-store.js';
 import { mapInSlices } from '../../support/timing/slices.js';
-import { type Redaction } from './redaction.js';
+import type { Redaction } from './redaction.js';
 import { stepOf } from './step-words.js';
 
 export interface TimelineEntry {

@@ -1,7 +1,7 @@
 /** What apps, the dashboard and the command line inject for figures and lists of the whole cluster. */
 import { accept } from '../../support/input/reader.js';
-import { type Duration } from '../../support/input/values.js';
-import { type FindOptions, type JobFilter } from '../../jobs/job-filter.js';
+import type { Duration } from '../../support/input/values.js';
+import type { FindOptions, JobFilter } from '../../jobs/job-filter.js';
 import { JOB_RULES } from '../../jobs/job-rules.js';
 import { ACTS_ON, type JobAction } from '../../jobs/job-status.js';
 import { type JobPriority, priorityOf } from '../../jobs/priority.js';
@@ -23,7 +23,7 @@ import {
   TALLY_SLOTS,
   TALLY_STEPS_MS,
 } from '../../store/statistics-store.js';
-import { type Clock } from '../../support/timing/clock.js';
+import type { Clock } from '../../support/timing/clock.js';
 import { SharedAnswers } from './shared-answers.js';
 
 /** The live jobs of one priority of a lane. */

@@ -2,7 +2,7 @@
  * Lets all who ask the same question share one answer, for a time that grows with what it cost. So a small queue's figures are
  * fresh, and watching a huge one takes a fixed share of the database's time, however many watch.
  */
-import { type Clock } from '../../support/timing/clock.js';
+import type { Clock } from '../../support/timing/clock.js';
 
 /** A question keeps the database busy for one part in so many. */
 const COST_FACTOR = 500;

@@ -1,5 +1,5 @@
 /** `cancel`, `abandon`, `redrive`, `run-now`, `pause`, `resume` and `drain`: words become an action of the `Operator`. Many jobs change only with `--yes`. */
-import { type INestApplicationContext } from '@nestjs/common';
+import type { INestApplicationContext } from '@nestjs/common';
 import { showValue } from '../../errors/wording.js';
 import { isUuid } from '../../support/input/values.js';
 import { ACTS_ON } from '../../jobs/job-status.js';
@@ -15,7 +15,7 @@ import { Operator } from '../../admin/operator/operator.js';
 import { asWord } from '../../store/findings/mends.js';
 import { readActionFilter } from '../../client/job-arguments.js';
 import { RatchetBuckets } from '../../client/ratchet-buckets.js';
-import { type Answer, type Call, type Command } from '../command.js';
+import type { Answer, Call, Command } from '../command.js';
 import { Failure } from '../failure.js';
 import { FILTER_FLAGS } from '../flags.js';
 import { noSuch, onlyAlike, paragraphs, section } from '../text.js';

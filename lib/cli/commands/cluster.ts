@@ -8,7 +8,7 @@ import { Operator } from '../../admin/operator/operator.js';
 import { span } from '../../store/findings/words.js';
 import { type BucketInfo, type LaneInfo, RatchetBuckets } from '../../client/ratchet-buckets.js';
 import { type BacklogInfo, RatchetStatistics } from '../../admin/statistics/ratchet-statistics.js';
-import { type Command } from '../command.js';
+import type { Command } from '../command.js';
 import { paragraphs, section, table } from '../text.js';
 import { deadLetterLine } from './jobs.js';
 import { limitTable } from './limits.js';

@@ -1,17 +1,17 @@
 /** `jobs` and `explain`: many jobs in a table, and all that is known of one. */
-import { type INestApplicationContext } from '@nestjs/common';
+import type { INestApplicationContext } from '@nestjs/common';
 import { counted, nearest, showValue } from '../../errors/wording.js';
 import { isUuid } from '../../support/input/values.js';
-import { type FindOptions, type JobFilter } from '../../jobs/job-filter.js';
+import type { FindOptions, JobFilter } from '../../jobs/job-filter.js';
 import { CAUSE_WORDS, KEPT_WORDS } from '../../admin/operator/limit-words.js';
 import { Operator } from '../../admin/operator/operator.js';
 import { dueTime } from '../../admin/operator/step-words.js';
 import { readPage } from '../../client/job-arguments.js';
-import { type JobInfo } from '../../client/job-info.js';
+import type { JobInfo } from '../../client/job-info.js';
 import { RatchetBuckets } from '../../client/ratchet-buckets.js';
-import { type SearchPage } from '../../admin/statistics/ratchet-statistics.js';
+import type { SearchPage } from '../../admin/statistics/ratchet-statistics.js';
 import { realTime } from '../../support/timing/clock.js';
-import { type Answer, type Call, type Command } from '../command.js';
+import type { Answer, Call, Command } from '../command.js';
 import { FILTER_FLAGS } from '../flags.js';
 import { timelineLines, waitsText } from '../step-text.js';
 import { facts, headline, jsonCell, nextPage, paragraphs, section, table } from '../text.js';

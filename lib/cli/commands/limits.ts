@@ -1,12 +1,12 @@
 /** `limits` shows the limits of the cluster and their keys; the commands that end in `-limit` are actions of the `Operator` on one. */
 import { LimitNotFoundError } from '../../errors/limit-errors.js';
 import { readAction } from '../../admin/operator/action.js';
-import { type LimitActionText } from '../../admin/operator/limit-action.js';
+import type { LimitActionText } from '../../admin/operator/limit-action.js';
 import { numbersText, rateText, statesOf } from '../../admin/operator/limit-words.js';
 import { Operator } from '../../admin/operator/operator.js';
 import { asWord } from '../../store/findings/mends.js';
-import { type LimitInfo, type LimitKeyInfo, type LimitUse } from '../../store/limit-store.js';
-import { type Answer, type Call, type Command } from '../command.js';
+import type { LimitInfo, LimitKeyInfo, LimitUse } from '../../store/limit-store.js';
+import type { Answer, Call, Command } from '../command.js';
 import { type Cell, facts, onlyAlike, paragraphs, section, table } from '../text.js';
 import { act, ACTING } from './actions.js';
 

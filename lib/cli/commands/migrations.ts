@@ -3,7 +3,7 @@ import { SchemaPrivilegeError } from '../../errors/store-errors.js';
 import { describeError } from '../../errors/describe-error.js';
 import { accept } from '../../support/input/reader.js';
 import { migrationSql, SQL_VERSION } from '../../nest/store-by-url.js';
-import { type Command } from '../command.js';
+import type { Command } from '../command.js';
 import { Failure } from '../failure.js';
 
 export const migrate: Command = {

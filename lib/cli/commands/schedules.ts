@@ -1,9 +1,9 @@
 /** `schedules`: when each recurring schedule ran and runs, and what became of the occurrences of one. */
-import { type INestApplicationContext } from '@nestjs/common';
+import type { INestApplicationContext } from '@nestjs/common';
 import { Operator } from '../../admin/operator/operator.js';
 import { RecurringScheduler } from '../../client/schedules/recurring-scheduler.js';
-import { type RecurringScheduleInfo } from '../../client/schedules/schedule-info.js';
-import { type Answer, type Call, type Command } from '../command.js';
+import type { RecurringScheduleInfo } from '../../client/schedules/schedule-info.js';
+import type { Answer, Call, Command } from '../command.js';
 import { facts, jsonCell, nextPage, paragraphs, section, table } from '../text.js';
 
 export const schedules: Command = {

@@ -3,7 +3,7 @@ import { showValue } from '../../errors/wording.js';
 import { readAction } from '../../admin/operator/action.js';
 import { Operator } from '../../admin/operator/operator.js';
 import { countsText } from '../../admin/operator/step-words.js';
-import { type Command } from '../command.js';
+import type { Command } from '../command.js';
 import { timelineLines } from '../step-text.js';
 import { facts } from '../text.js';
 import { act, ACTING } from './actions.js';

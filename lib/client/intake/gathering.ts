@@ -6,10 +6,10 @@ import { setImmediate } from 'node:timers';
 import { PriorityDisabledError } from '../../errors/control-errors.js';
 import { IntakeFullError } from '../../errors/enqueue-errors.js';
 import { priorityOf } from '../../jobs/priority.js';
-import { type Inserted, type NewJob } from '../../store/job-store.js';
+import type { Inserted, NewJob } from '../../store/new-job.js';
 import { faultKindOf, mayBeOneRow } from '../../store/store-fault.js';
 import { inOwnContext } from '../../support/timing/clock.js';
-import { type InsertRetry } from './insert-retry.js';
+import type { InsertRetry } from './insert-retry.js';
 
 /** What one statement carries at most. */
 const GROUP_JOBS = 1_000;

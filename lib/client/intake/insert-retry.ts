@@ -1,7 +1,7 @@
 import { performance } from 'node:perf_hooks';
 import { EnqueueConflictError, EnqueueInDoubtError } from '../../errors/enqueue-errors.js';
-import { type Inserted, type NewJob } from '../../store/job-store.js';
-import { type JobRecords } from '../../store/job-records.js';
+import type { Inserted, NewJob } from '../../store/new-job.js';
+import type { JobRecords } from '../../store/job-records.js';
 import { faultKindOf, isLockTimeout, StoreError } from '../../store/store-fault.js';
 import { inTime, realTime, sleep } from '../../support/timing/clock.js';
 import { spread } from '../../support/timing/retry.js';

@@ -1,20 +1,20 @@
 import { performance } from 'node:perf_hooks';
 import { setImmediate } from 'node:timers';
-import { type ClusterMessages } from '../../cluster/cluster-messages.js';
+import type { ClusterMessages } from '../../cluster/cluster-messages.js';
 import { defined } from '../../support/collections/defined.js';
 import { Outstanding } from '../../support/collections/renewed-map.js';
 import { priorityOf } from '../../jobs/priority.js';
-import { type LineLogger } from '../../support/logging/line-logger.js';
-import { type EngineEvents } from '../../events/engine-events.js';
-import { type JobEnqueuedEvent } from '../../events/ratchet-event-map.js';
-import { allOrNothing, type Inserted, type NewJob } from '../../store/job-store.js';
+import type { LineLogger } from '../../support/logging/line-logger.js';
+import type { EngineEvents } from '../../events/engine-events.js';
+import type { JobEnqueuedEvent } from '../../events/ratchet-event-map.js';
+import { allOrNothing, type Inserted, type NewJob } from '../../store/new-job.js';
 import { realTime, within } from '../../support/timing/clock.js';
-import { type JobRecords } from '../../store/job-records.js';
+import type { JobRecords } from '../../store/job-records.js';
 import { accepted, type Accepted, Backlog, type BacklogLimits, Gathering, KeyedTurns } from './gathering.js';
 import { enqueueError, InsertRetry } from './insert-retry.js';
-import { type JoinedCall, type Transactions } from '../../store/transactions.js';
+import type { JoinedCall, Transactions } from '../../store/transactions.js';
 import { type Buffered, SaveBuffer, UnsavedReport } from './save-buffer.js';
-import { type TransactionEnd } from '../../store/transaction-end.js';
+import type { TransactionEnd } from '../../store/transaction-end.js';
 
 /** What became of one job; written into a caller's transaction, it is not there before that has committed, if it does. */
 export type Submitted = Accepted & { readonly within?: TransactionEnd };

@@ -3,9 +3,9 @@
  * may list those exhaustively: it adds `cycle` to the reasons `batch` and `limit`, and to the finding `line_blocked`.
  */
 import { counted } from '../../errors/wording.js';
-import { type JobFacts, type JobsFacts } from '../../store/reason-store.js';
-import { type WaitCycle, type WaitLink } from '../../store/wait-graph.js';
-import { type Because, type Finding } from './explanation.js';
+import type { JobFacts, JobsFacts } from '../../store/reason-store.js';
+import type { WaitCycle, WaitLink } from '../../store/wait-graph.js';
+import type { Because, Finding } from './explanation.js';
 import { limitNamed } from './limit-reasons.js';
 import { command } from '../../store/findings/mends.js';
 

@@ -2,7 +2,7 @@
 import { defined } from '../../support/collections/defined.js';
 import { describeError } from '../../errors/describe-error.js';
 import { isUuid } from '../../support/input/values.js';
-import { type Examination, type ReasonStore } from '../../store/reason-store.js';
+import type { Examination, ReasonStore } from '../../store/reason-store.js';
 import { isLockTimeout, isUnanswered } from '../../store/store-fault.js';
 import { type Explanation, type Finding, FINDING_CODES } from './explanation.js';
 import { jobFindings } from './job-findings.js';

@@ -1,9 +1,9 @@
 /** What `JobScheduler.explain` and `JobScheduler.diagnose` answer. Reasons, codes and data are stable; sentences are for people. */
-import { type RowHolder } from '../../errors/control-errors.js';
-import { type JobStatus } from '../../jobs/job-status.js';
-import { type JobPriority } from '../../jobs/priority.js';
-import { type StepWait, type WaitingForLimit } from '../../store/job-control.js';
-import { type WaitCycle } from '../../store/wait-graph.js';
+import type { RowHolder } from '../../errors/control-errors.js';
+import type { JobStatus } from '../../jobs/job-status.js';
+import type { JobPriority } from '../../jobs/priority.js';
+import type { StepWait, WaitingForLimit } from '../../store/job-control.js';
+import type { WaitCycle } from '../../store/wait-graph.js';
 
 /** Absent when no node has had the handler in the last 30 days. */
 interface LastHandler {

@@ -1,9 +1,9 @@
 /** What can be wrong with jobs, lanes and schedules. Waiting jobs are judged by the rules that explain a single one. */
 import { counted } from '../../errors/wording.js';
 import { type ClusterFacts, type JobsFacts, NO_SLOT_MS, type WaitingJobs } from '../../store/reason-store.js';
-import { type BacklogView } from '../../store/statistics-store.js';
+import type { BacklogView } from '../../store/statistics-store.js';
 import { cycleFindings } from './cycle-reasons.js';
-import { type Finding } from './explanation.js';
+import type { Finding } from './explanation.js';
 import { limitFindings } from './limit-reasons.js';
 import { asWord, command, START_A_WORKER } from '../../store/findings/mends.js';
 import { candidatesFor, isFull, sum } from './nodes.js';

@@ -1,9 +1,9 @@
 /** What limits do to jobs, in words: why one job waits, and what is wrong with a limit. A backlog behind a limit is what it is for, and no fault. */
 import { counted } from '../../errors/wording.js';
 import { isoText } from '../../jobs/json-writer.js';
-import { type WaitingForLimit } from '../../store/job-control.js';
-import { type JobFacts, type JobsFacts } from '../../store/reason-store.js';
-import { type Because, type Finding } from './explanation.js';
+import type { WaitingForLimit } from '../../store/job-control.js';
+import type { JobFacts, JobsFacts } from '../../store/reason-store.js';
+import type { Because, Finding } from './explanation.js';
 import { command, commandOn } from '../../store/findings/mends.js';
 import { msBetween, quoted, span } from '../../store/findings/words.js';
 

@@ -1,14 +1,14 @@
 /** What can be wrong with nodes, judged by their rows and the vitals that came with their last heartbeat. */
 import { counted } from '../../errors/wording.js';
-import { type NodeVitals } from '../../store/node-vitals.js';
-import { type NodeFacts, type NodesFacts } from '../../store/reason-store.js';
+import type { NodeVitals } from '../../store/node-vitals.js';
+import type { NodeFacts, NodesFacts } from '../../store/reason-store.js';
 import { clockSkew } from '../../store/findings/finding.js';
-import { type Finding } from './explanation.js';
+import type { Finding } from './explanation.js';
 import {
   AWAIT_RESCUE,
   CHECK_TRANSACTIONS,
-  ENLARGE_POOL,
   command,
+  ENLARGE_POOL,
   STOP_AT_SIGNAL,
   undrain,
   UNSTALL,

@@ -1,6 +1,6 @@
 /** Which nodes can run a job, and which of them has room: the rules of the claim and of the slots, as seen from outside. */
 import { ownVersion } from '../../jobs/steps.js';
-import { type ClusterFacts, type NodeFacts, type Work } from '../../store/reason-store.js';
+import type { ClusterFacts, NodeFacts, Work } from '../../store/reason-store.js';
 import { msBetween, span } from '../../store/findings/words.js';
 
 /** An event loop that stands still for this long is stalled. */

@@ -2,10 +2,10 @@
  * The facts for `explain` from the public ports alone: for a job store of the app's own, and for the test kit. Those ports know
  * neither slots nor vitals, so a due job that some node can run is `queued`.
  */
-import { type HandlerRegistry } from '../../jobs/handler-registry.js';
-import { type BucketStore } from '../../store/bucket-store.js';
-import { type JobRecords } from '../../store/job-records.js';
-import { type NodeRegistry } from '../../store/node-registry.js';
+import type { HandlerRegistry } from '../../jobs/handler-registry.js';
+import type { BucketStore } from '../../store/bucket-store.js';
+import type { JobRecords } from '../../store/job-records.js';
+import type { NodeRegistry } from '../../store/node-registry.js';
 import { type JobFacts, type NodeFacts, ReasonStore, type Work } from '../../store/reason-store.js';
 import { findCycleOf, type WaitGraph } from '../../store/wait-graph.js';
 

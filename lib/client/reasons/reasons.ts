@@ -8,16 +8,16 @@ import { isoText } from '../../jobs/json-writer.js';
 import { DATABASE_FAULT, LONGEST_OUTAGE_MS } from '../../jobs/outage.js';
 import { priorityOf } from '../../jobs/priority.js';
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
-import { type ClusterFacts, type JobFacts, type Work } from '../../store/reason-store.js';
+import type { ClusterFacts, JobFacts, Work } from '../../store/reason-store.js';
 import { withCycle } from './cycle-reasons.js';
-import { type Because, type ObstacleData, type ReasonData } from './explanation.js';
+import type { Because, ObstacleData, ReasonData } from './explanation.js';
 import { heldByLimit } from './limit-reasons.js';
 import {
   asWord,
   AWAIT_RESCUE,
   CHECK_TRANSACTIONS,
-  ENLARGE_POOL,
   command,
+  ENLARGE_POOL,
   START_A_WORKER,
   STOP_AT_SIGNAL,
   undrain,

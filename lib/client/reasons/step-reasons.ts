@@ -2,10 +2,10 @@
 import { counted } from '../../errors/wording.js';
 import { isoText } from '../../jobs/json-writer.js';
 import { SIGNAL_RETENTION_MS } from '../../jobs/steps.js';
-import { type StepWait } from '../../store/job-control.js';
+import type { StepWait } from '../../store/job-control.js';
 import { type JobFacts, MOST_COUNTED } from '../../store/reason-store.js';
 import { NOTES } from '../../store/step-store.js';
-import { type Because } from './explanation.js';
+import type { Because } from './explanation.js';
 import { command, commandOn } from '../../store/findings/mends.js';
 import { errorOf, msBetween, quoted, span } from '../../store/findings/words.js';
 

@@ -2,7 +2,7 @@
  * The books of the `ResultWaiter`: who waits for which job, which ids to ask the database for next, and which waits the
  * cluster has been told of.
  */
-import { type ClusterMessages } from '../../cluster/cluster-messages.js';
+import type { ClusterMessages } from '../../cluster/cluster-messages.js';
 import { JobNotFoundError } from '../../errors/control-errors.js';
 import {
   JobCanceledError,
@@ -11,9 +11,9 @@ import {
   ResultNotKeptError,
   ResultOfOtherJobError,
 } from '../../errors/result-errors.js';
-import { type JobArrival } from '../../store/transaction-end.js';
+import type { JobArrival } from '../../store/transaction-end.js';
 import { whyNotKept } from '../../jobs/payload-codec.js';
-import { type EndedJob } from '../../store/job-store.js';
+import type { EndedJob } from '../../store/job-control.js';
 import { Alarm, type Clock } from '../../support/timing/clock.js';
 
 /** A call of `result()`, or a subscription to `watch()`. It is told one of four ends. */

@@ -1,16 +1,16 @@
 /** `scheduler.watch()`: what a subscriber is told of the answers that the `ResultWaiter` gets. It asks nothing itself. */
-import { type Observable, type Observer } from 'rxjs';
+import type { Observable, Observer } from 'rxjs';
 import { JobNotFoundError } from '../../errors/control-errors.js';
-import { type Duration } from '../../support/input/values.js';
-import { type ResultOptions } from '../../jobs/enqueue-options.js';
-import { type HandlerRegistry } from '../../jobs/handler-registry.js';
-import { type JobStatus } from '../../jobs/job-status.js';
+import type { Duration } from '../../support/input/values.js';
+import type { ResultOptions } from '../../jobs/enqueue-options.js';
+import type { HandlerRegistry } from '../../jobs/handler-registry.js';
+import type { JobStatus } from '../../jobs/job-status.js';
 import { keptResult } from '../../jobs/payload-codec.js';
 import { GuardedObservable } from '../../events/guarded-observable.js';
-import { type EndedJob } from '../../store/job-store.js';
+import type { EndedJob } from '../../store/job-control.js';
 import { ERROR_HEAD_LENGTH, type LiveJob } from '../../store/watched-jobs.js';
 import { Waiters } from '../../support/timing/clock.js';
-import { type Awaiter } from './awaited-jobs.js';
+import type { Awaiter } from './awaited-jobs.js';
 
 /** Where a watched job stands. */
 export interface JobState<Result = unknown> {

@@ -1,9 +1,9 @@
-import { type JobContext } from '../../jobs/job-definition.js';
-import { type LineLogger } from '../../support/logging/line-logger.js';
+import type { JobContext } from '../../jobs/job-definition.js';
+import type { LineLogger } from '../../support/logging/line-logger.js';
 import { Throttle } from '../../support/logging/throttle.js';
 import { laneSettings } from '../../settings/lanes.js';
-import { type WorkerSettings } from '../../settings/worker-settings.js';
-import { type Clock } from '../../support/timing/clock.js';
+import type { WorkerSettings } from '../../settings/worker-settings.js';
+import type { Clock } from '../../support/timing/clock.js';
 
 /** What is known of an awaited job without asking. */
 export interface AboutJob {

@@ -1,5 +1,5 @@
 /** `handle.result()` and `scheduler.watch()`: their options, and the one loop that asks the database for both. */
-import { type ClusterMessages } from '../../cluster/cluster-messages.js';
+import type { ClusterMessages } from '../../cluster/cluster-messages.js';
 import { describeError } from '../../errors/describe-error.js';
 import {
   InvalidResultOptionError,
@@ -22,18 +22,19 @@ import {
   isUuid,
   MAX_DURATION_MS,
 } from '../../support/input/values.js';
-import { type JobArrival } from '../../store/transaction-end.js';
-import { type ResultOptions } from '../../jobs/enqueue-options.js';
-import { type HandlerRegistry } from '../../jobs/handler-registry.js';
-import { type JobContext, type TransactionalJobContext } from '../../jobs/job-definition.js';
+import type { JobArrival } from '../../store/transaction-end.js';
+import type { ResultOptions } from '../../jobs/enqueue-options.js';
+import type { HandlerRegistry } from '../../jobs/handler-registry.js';
+import type { JobContext, TransactionalJobContext } from '../../jobs/job-definition.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
 import { Throttle } from '../../support/logging/throttle.js';
-import { type EngineEvents } from '../../events/engine-events.js';
-import { type WorkerSettings } from '../../settings/worker-settings.js';
+import type { EngineEvents } from '../../events/engine-events.js';
+import type { WorkerSettings } from '../../settings/worker-settings.js';
 import { FaultLog } from '../../store/fault-log.js';
-import { type EndedAnswer, type WatchedAnswer } from '../../store/job-store.js';
-import { type JobRecords } from '../../store/job-records.js';
+import type { EndedAnswer } from '../../store/job-control.js';
+import type { WatchedAnswer } from '../../store/watched-jobs.js';
+import type { JobRecords } from '../../store/job-records.js';
 import { Alarm, type Clock, inOwnContext, within } from '../../support/timing/clock.js';
 import { faultDelayMs } from '../../support/timing/retry.js';
 import { currentJob } from '../../jobs/current-job.js';

@@ -4,7 +4,7 @@ import { preview } from '../../schedules/time/occurrences.js';
 import { parseRule, RuleCache, type RuleSource } from '../../schedules/time/recurrence-rule.js';
 import { accept } from '../../support/input/reader.js';
 import { handleTo } from '../job-handle.js';
-import { type Results } from '../results/result-waiter.js';
+import type { Results } from '../results/result-waiter.js';
 import {
   FILTER_RULES,
   labelOf,
@@ -25,17 +25,17 @@ import {
   type RecurringSchedulePage,
   scheduleInfo,
 } from './schedule-info.js';
-import {
-  type CancelSchedulesOptions,
-  type ListSchedulesFilter,
-  type ListSchedulesOptions,
-  type NewRecurringSchedule,
-  type OccurrencesOptions,
-  type PreviewScheduleOptions,
-  type RecurringSchedulePatch,
-  type ScheduleChangeOptions,
-  type TriggeredOccurrence,
-  type TriggerOptions,
+import type {
+  CancelSchedulesOptions,
+  ListSchedulesFilter,
+  ListSchedulesOptions,
+  NewRecurringSchedule,
+  OccurrencesOptions,
+  PreviewScheduleOptions,
+  RecurringSchedulePatch,
+  ScheduleChangeOptions,
+  TriggeredOccurrence,
+  TriggerOptions,
 } from './schedule-types.js';
 
 export interface RecurringSchedulerParts extends ScheduleControlParts {

@@ -8,9 +8,9 @@ import {
   readInput,
   type RulesFor,
 } from '../../support/input/reader.js';
-import { type JobDefinition } from '../../jobs/job-definition.js';
+import type { JobDefinition } from '../../jobs/job-definition.js';
 import { JOB_RULES } from '../../jobs/job-rules.js';
-import { type Overlap } from '../../jobs/recurrence.js';
+import type { Overlap } from '../../jobs/recurrence.js';
 import {
   readScheduleId,
   type ReadScheduleOptions,
@@ -18,8 +18,8 @@ import {
   scheduleOptionsOf,
   scheduleRefusal,
 } from '../../schedules/schedule-options.js';
-import { type RuleSource } from '../../schedules/time/recurrence-rule.js';
-import { type ListSchedulesFilter } from './schedule-types.js';
+import type { RuleSource } from '../../schedules/time/recurrence-rule.js';
+import type { ListSchedulesFilter } from './schedule-types.js';
 
 const readLimit = accept.integer(1, 1_000);
 

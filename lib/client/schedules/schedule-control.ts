@@ -1,6 +1,6 @@
 /** The calls that change schedules: the writes, what a patch makes of a schedule, and the lines in the log. */
 import { uuidv7 } from 'uuidv7';
-import { type ClusterMessages } from '../../cluster/cluster-messages.js';
+import type { ClusterMessages } from '../../cluster/cluster-messages.js';
 import { PriorityDisabledError } from '../../errors/control-errors.js';
 import {
   AnnotatedScheduleError,
@@ -12,14 +12,14 @@ import {
   ScheduleKeyHeldError,
 } from '../../errors/recurring-errors.js';
 import { counted, nearest, showValue } from '../../errors/wording.js';
-import { type Transactions } from '../../store/transactions.js';
+import type { Transactions } from '../../store/transactions.js';
 import { makeDefinition } from '../../jobs/define-job.js';
-import { type HandlerRegistry } from '../../jobs/handler-registry.js';
-import { type JobDefinition } from '../../jobs/job-definition.js';
+import type { HandlerRegistry } from '../../jobs/handler-registry.js';
+import type { JobDefinition } from '../../jobs/job-definition.js';
 import { priorityOf } from '../../jobs/priority.js';
-import { type JobTemplate, type ScheduleSpec } from '../../jobs/recurrence.js';
+import type { JobTemplate, ScheduleSpec } from '../../jobs/recurrence.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
-import { type EngineEvents } from '../../events/engine-events.js';
+import type { EngineEvents } from '../../events/engine-events.js';
 import { tellSchedule } from '../../schedules/recurring-parts.js';
 import {
   refuseLongJitter,
@@ -30,17 +30,17 @@ import {
 import { annotatedWrite, shownIds } from '../../schedules/schedule-registration.js';
 import { OccurrenceReport } from '../../schedules/schedule-reports.js';
 import { parseRule, RuleCache } from '../../schedules/time/recurrence-rule.js';
-import {
-  type ListSchedules,
-  type OccurrenceOutcome,
-  type ScheduleMark,
-  type ScheduleRow,
-  type ScheduleStore,
-  type SchedulesWithin,
+import type {
+  ListSchedules,
+  OccurrenceOutcome,
+  ScheduleMark,
+  ScheduleRow,
+  ScheduleStore,
+  SchedulesWithin,
 } from '../../store/schedule-store.js';
 import { realTime } from '../../support/timing/clock.js';
-import { type JobMaker } from '../job-maker.js';
-import { type ReadNewSchedule, type ReadPatch, type ReadTrigger } from './schedule-arguments.js';
+import type { JobMaker } from '../job-maker.js';
+import type { ReadNewSchedule, ReadPatch, ReadTrigger } from './schedule-arguments.js';
 
 type Decided = Exclude<OccurrenceOutcome, { readonly outcome: 'disabled' }>;
 

@@ -1,9 +1,9 @@
 /** A schedule as users see it, made of its row. */
-import { type ResolvedBackoff } from '../../jobs/backoff.js';
+import type { ResolvedBackoff } from '../../jobs/backoff.js';
 import { type JobPriority, priorityOf } from '../../jobs/priority.js';
-import { type Misfire, type Overlap, type RecurringScope } from '../../jobs/recurrence.js';
-import { type RuleCache } from '../../schedules/time/recurrence-rule.js';
-import { type OccurrenceRow, type ScheduleRow } from '../../store/schedule-store.js';
+import type { Misfire, Overlap, RecurringScope } from '../../jobs/recurrence.js';
+import type { RuleCache } from '../../schedules/time/recurrence-rule.js';
+import type { OccurrenceRow, ScheduleRow } from '../../store/schedule-store.js';
 
 /** What has become of an occurrence. */
 export type RecurringOccurrence = OccurrenceRow;

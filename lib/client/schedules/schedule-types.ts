@@ -1,12 +1,12 @@
 /** The types of what the calls of `RecurringScheduler` take. */
-import { type AnyTransaction } from '../../jobs/transaction-types.js';
-import { type Duration } from '../../support/input/values.js';
-import { type Backoff } from '../../jobs/backoff.js';
-import { type JobHandle } from '../../jobs/enqueue-options.js';
-import { type JobDefinition } from '../../jobs/job-definition.js';
-import { type Overlap } from '../../jobs/recurrence.js';
-import { type ScheduleOptions } from '../../schedules/schedule-options.js';
-import { type RuleSource } from '../../schedules/time/recurrence-rule.js';
+import type { AnyTransaction } from '../../jobs/transaction-types.js';
+import type { Duration } from '../../support/input/values.js';
+import type { Backoff } from '../../jobs/backoff.js';
+import type { JobHandle } from '../../jobs/enqueue-options.js';
+import type { JobDefinition } from '../../jobs/job-definition.js';
+import type { Overlap } from '../../jobs/recurrence.js';
+import type { ScheduleOptions } from '../../schedules/schedule-options.js';
+import type { RuleSource } from '../../schedules/time/recurrence-rule.js';
 
 /** When a schedule is due: an expression, or an interval, not both. */
 export type ScheduleTiming =

@@ -4,7 +4,7 @@ import { promisify } from 'node:util';
 import type * as Amqp from 'amqplib';
 import { hasMethods } from '../../support/input/shapes.js';
 import { describeError } from '../../errors/describe-error.js';
-import { type WithStrings } from '../../support/input/with-strings.js';
+import type { WithStrings } from '../../support/input/with-strings.js';
 import { BrokerCoordinator, type BrokerOptions } from './broker-coordinator.js';
 import { type Broker, ClosedForGood, type Link, type Send } from './link.js';
 import { brokerName, type BrokerSource, type ClientOptions, SourceReader } from './source.js';

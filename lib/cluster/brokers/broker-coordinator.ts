@@ -1,5 +1,5 @@
 /** What the coordinators over Redis, NATS and AMQP share: one link after the other, until the close. It loads no client. */
-import { type CoordinatorHealth } from '../../store/cluster-coordinator.js';
+import type { CoordinatorHealth } from '../../store/cluster-coordinator.js';
 import { BroadcastCoordinator } from '../coordinators/broadcast-coordinator.js';
 import {
   Hearing,
@@ -9,8 +9,8 @@ import {
   reconnectPace,
 } from '../coordinators/hearing.js';
 import { OptionSection } from '../../support/input/option-section.js';
-import { type Duration } from '../../support/input/values.js';
-import { type WithStrings } from '../../support/input/with-strings.js';
+import type { Duration } from '../../support/input/values.js';
+import type { WithStrings } from '../../support/input/with-strings.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
 import { Throttle } from '../../support/logging/throttle.js';

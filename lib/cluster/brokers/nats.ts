@@ -1,10 +1,10 @@
 /** `nestjs-ratchet/nats`: wakeups on a subject of core NATS, through `@nats-io/transport-node` or `nats`. It needs no JetStream. */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { subscribe, unsubscribe } from 'node:diagnostics_channel';
-import { type Socket } from 'node:net';
+import type { Socket } from 'node:net';
 import { setImmediate } from 'node:timers/promises';
 import { hasMethods } from '../../support/input/shapes.js';
-import { type WithStrings } from '../../support/input/with-strings.js';
+import type { WithStrings } from '../../support/input/with-strings.js';
 import { BrokerCoordinator, type BrokerOptions } from './broker-coordinator.js';
 import { type Broker, ClosedForGood, type Link, type Send } from './link.js';
 import { brokerName, type BrokerSource, type ClientOptions, SourceReader } from './source.js';

@@ -1,9 +1,9 @@
 /** `nestjs-ratchet/redis`: wakeups by Pub/Sub, through `ioredis` or `redis`. It writes no key. */
 import type * as IoRedis from 'ioredis';
 import { hasMethods } from '../../support/input/shapes.js';
-import { type WithStrings } from '../../support/input/with-strings.js';
+import type { WithStrings } from '../../support/input/with-strings.js';
 import { BrokerCoordinator, type BrokerOptions } from './broker-coordinator.js';
-import { type Broker, type Link } from './link.js';
+import type { Broker, Link } from './link.js';
 import { brokerName, type BrokerSource, type ClientOptions, SourceReader } from './source.js';
 
 export type { BrokerOptions, BrokerSource };

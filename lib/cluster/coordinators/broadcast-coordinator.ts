@@ -1,7 +1,7 @@
 /** What all coordinators share, whatever carries their texts: listeners, the pace of sending, and lines about the transport. */
 import { randomBytes } from 'node:crypto';
 import { defined } from '../../support/collections/defined.js';
-import { type PriorityRank } from '../../jobs/priority.js';
+import type { PriorityRank } from '../../jobs/priority.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
 import { Throttle } from '../../support/logging/throttle.js';

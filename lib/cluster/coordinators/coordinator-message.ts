@@ -1,12 +1,7 @@
 /** Messages between nodes: their text on the wire, and how those that wait to be sent are merged. */
 import { JOB_LIMITS } from '../../jobs/job-rules.js';
-import { type PriorityRank } from '../../jobs/priority.js';
-import {
-  type ClusterSignal,
-  type JobSignal,
-  type Wakeup,
-  type WakeupHint,
-} from '../../store/cluster-coordinator.js';
+import type { PriorityRank } from '../../jobs/priority.js';
+import type { ClusterSignal, JobSignal, Wakeup, WakeupHint } from '../../store/cluster-coordinator.js';
 import { splitBySize } from '../../support/collections/split-by-size.js';
 
 /** What one process tells the others. */

@@ -1,10 +1,10 @@
 /** What the coordinators with a connection of their own share: how it is kept up, and how its ups and downs are told. */
 import { describeError } from '../../errors/describe-error.js';
 import { neverThrowing } from '../../support/logging/line-logger.js';
-import { type EngineEvents } from '../../events/engine-events.js';
+import type { EngineEvents } from '../../events/engine-events.js';
 import { realTime } from '../../support/timing/clock.js';
 import { retryDelayMs } from '../../support/timing/retry.js';
-import { type CoordinatorHealth } from '../../store/cluster-coordinator.js';
+import type { CoordinatorHealth } from '../../store/cluster-coordinator.js';
 import { TransportLog } from './broadcast-coordinator.js';
 
 /** Milliseconds. */

@@ -1,12 +1,12 @@
 /** The option `adoptCron`: reads a `@Cron` of @nestjs/schedule as a recurring schedule. */
 import 'reflect-metadata';
-import { type ModulesContainer } from '@nestjs/core';
+import type { ModulesContainer } from '@nestjs/core';
 import { CronNotAdoptableError, CronStillLocalError } from '../../errors/handler-errors.js';
 import { nearest, showValue } from '../../errors/wording.js';
 import { type InputRefusal, readInput } from '../../support/input/reader.js';
 import { defaultScheduleId, readScheduleId, SCHEDULE_RULES } from '../../schedules/schedule-options.js';
 import { withSlipsSpeltOut } from '../../schedules/time/cron-text.js';
-import { type RecurringDeclaration } from './marks.js';
+import type { RecurringDeclaration } from './marks.js';
 
 /** By the words of @nestjs/schedule 4 to 12, which is not imported: an app without it needs none of it. */
 const SCHEDULER_TYPE = 'SCHEDULER_TYPE';

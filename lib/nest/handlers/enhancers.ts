@@ -1,4 +1,4 @@
-import { type Type } from '@nestjs/common';
+import type { Type } from '@nestjs/common';
 import {
   APP_GUARD,
   APP_INTERCEPTOR,
@@ -10,8 +10,8 @@ import {
 import { describeError } from '../../errors/describe-error.js';
 import { GuardRefusedError } from '../../errors/execution-errors.js';
 import { EnhancerUnreachableError } from '../../errors/handler-errors.js';
-import { type JobContext } from '../../jobs/job-definition.js';
-import { type EnhancerSettings } from '../../settings/worker-settings.js';
+import type { JobContext } from '../../jobs/job-definition.js';
+import type { EnhancerSettings } from '../../settings/worker-settings.js';
 import { subscribingCreator } from './interception.js';
 import {
   type CallMethod,

@@ -1,14 +1,14 @@
 /** Makes a schedule of a `@Recurring`, once its provider and the module's options are known. */
 import { describeError } from '../../errors/describe-error.js';
-import { type RatchetError } from '../../errors/ratchet-error.js';
+import type { RatchetError } from '../../errors/ratchet-error.js';
 import { InvalidRecurringOptionError, RecurringPayloadError } from '../../errors/recurring-errors.js';
-import { type InputRefusal } from '../../support/input/reader.js';
-import { type JobDefinition } from '../../jobs/job-definition.js';
+import type { InputRefusal } from '../../support/input/reader.js';
+import type { JobDefinition } from '../../jobs/job-definition.js';
 import { encodePayload, payloadText } from '../../jobs/payload-codec.js';
 import { type AnnotatedSchedule, RECURRING_SUFFIX } from '../../jobs/recurrence.js';
 import { defaultScheduleId, scheduleSpecOf, templateOf } from '../../schedules/schedule-options.js';
 import { parseRule } from '../../schedules/time/recurrence-rule.js';
-import { type RecurringDeclaration } from './marks.js';
+import type { RecurringDeclaration } from './marks.js';
 
 /** What the module's options say of all schedules. */
 export interface ScheduleDefaults {

@@ -3,10 +3,10 @@
  * `finalize` would not run when the handler is left at a wait. `HandlerEnhancers` makes its calls with the creator from here.
  */
 import { setImmediate } from 'node:timers';
-import { type ExternalContextCreator } from '@nestjs/core';
+import type { ExternalContextCreator } from '@nestjs/core';
 import { Observable } from 'rxjs';
-import { type StepsAwareContext } from '../../jobs/handler-registry.js';
-import { type JobContext } from '../../jobs/job-definition.js';
+import type { StepsAwareContext } from '../../jobs/handler-registry.js';
+import type { JobContext } from '../../jobs/job-definition.js';
 import { checkFinished, isObservable, type LazySource, runLazy } from '../../jobs/lazy-values.js';
 import { handlerSource, runHandlerResult } from './invoker.js';
 

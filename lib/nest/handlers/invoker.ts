@@ -1,12 +1,12 @@
 /** Handlers at run time: finding the one for a job's name, and calling its method on the right instance. */
 import { types } from 'node:util';
-import { type OnModuleInit } from '@nestjs/common';
+import type { OnModuleInit } from '@nestjs/common';
 import { type ContextId, ContextIdFactory, type DiscoveryService, ModuleRef } from '@nestjs/core';
 import { HandlerRegistry, type RegisteredHandler } from '../../jobs/handler-registry.js';
-import { type JobContext, type JobDefinition } from '../../jobs/job-definition.js';
+import type { JobContext, JobDefinition } from '../../jobs/job-definition.js';
 import { type JobFailure, readFailure } from '../../jobs/job-failure.js';
 import { type LazySource, runLazy } from '../../jobs/lazy-values.js';
-import { type AnnotatedSchedule } from '../../jobs/recurrence.js';
+import type { AnnotatedSchedule } from '../../jobs/recurrence.js';
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
 import { declaredLimits } from '../../store/limit-store.js';
 

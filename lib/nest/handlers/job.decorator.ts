@@ -1,12 +1,7 @@
 /** `@Job` and `@OnJobFailure`. They check their arguments and leave a mark for discovery. */
 import { isPlainObject, readInput, type RulesFor } from '../../support/input/reader.js';
 import { definitionRefusal, makeDefinition } from '../../jobs/define-job.js';
-import {
-  type JobDecorator,
-  type JobDefinition,
-  type JobPolicy,
-  type OfferedContext,
-} from '../../jobs/job-definition.js';
+import type { JobDecorator, JobDefinition, JobPolicy, OfferedContext } from '../../jobs/job-definition.js';
 import {
   failureDefinition,
   type JobFailureDecorator,

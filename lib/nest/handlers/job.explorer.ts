@@ -1,5 +1,5 @@
 /** Discovery: turns the marked methods of an app into handlers and schedules. */
-import { type DiscoveryService } from '@nestjs/core';
+import type { DiscoveryService } from '@nestjs/core';
 import {
   DuplicateHandlerError,
   JobDecoratorMisplacedError,
@@ -7,9 +7,9 @@ import {
 } from '../../errors/handler-errors.js';
 import { DuplicateScheduleError } from '../../errors/recurring-errors.js';
 import { differingKey } from '../../jobs/define-job.js';
-import { type RegisteredHandler } from '../../jobs/handler-registry.js';
+import type { RegisteredHandler } from '../../jobs/handler-registry.js';
 import { adoptedCron } from './adopted-cron.js';
-import { type HandlerEnhancers } from './enhancers.js';
+import type { HandlerEnhancers } from './enhancers.js';
 import { type FoundSchedule, foundSchedule, type ScheduleDefaults } from './found-schedule.js';
 import {
   type CallMethod,

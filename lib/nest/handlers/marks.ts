@@ -2,11 +2,11 @@
 import 'reflect-metadata';
 import { JobDecoratorMisplacedError } from '../../errors/handler-errors.js';
 import { showValue } from '../../errors/wording.js';
-import { type JobDefinition } from '../../jobs/job-definition.js';
-import { type RecurringScope } from '../../jobs/recurrence.js';
-import { type TransactionSettings } from '../../jobs/transactional.js';
-import { type ReadScheduleOptions } from '../../schedules/schedule-options.js';
-import { type RuleSource } from '../../schedules/time/recurrence-rule.js';
+import type { JobDefinition } from '../../jobs/job-definition.js';
+import type { RecurringScope } from '../../jobs/recurrence.js';
+import type { TransactionSettings } from '../../jobs/transactional.js';
+import type { ReadScheduleOptions } from '../../schedules/schedule-options.js';
+import type { RuleSource } from '../../schedules/time/recurrence-rule.js';
 
 /**
  * What `@Job` and `@OnJobFailure` leave behind. It is kept twice, on the function and on (prototype, method): where the

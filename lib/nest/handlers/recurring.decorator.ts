@@ -1,12 +1,8 @@
 /** `@Recurring`. It checks its arguments and leaves a mark for discovery. */
 import { JobDecoratorMisplacedError } from '../../errors/handler-errors.js';
 import { accept, readInput, type RulesFor } from '../../support/input/reader.js';
-import {
-  type JobDefinition,
-  type RecurringContext,
-  type TransactionalJobContext,
-} from '../../jobs/job-definition.js';
-import { type RecurringScope } from '../../jobs/recurrence.js';
+import type { JobDefinition, RecurringContext, TransactionalJobContext } from '../../jobs/job-definition.js';
+import type { RecurringScope } from '../../jobs/recurrence.js';
 import {
   readScheduleId,
   refuseLongJitter,

@@ -4,7 +4,7 @@ import { performance } from 'node:perf_hooks';
 import { setImmediate } from 'node:timers';
 import { abortReason, isAborted } from '../../support/input/values.js';
 import { millisecondsOf } from './calendar.js';
-import { type RecurrenceRule } from './recurrence-rule.js';
+import type { RecurrenceRule } from './recurrence-rule.js';
 
 export interface Occurrences {
   readonly count: number;

@@ -4,11 +4,11 @@ import { InvalidRecurrenceError } from '../../errors/recurring-errors.js';
 import { type Duration, durationMs, TIME_UNITS } from '../../support/input/values.js';
 import { zoneName } from '../../support/input/zone-name.js';
 import { jsonText } from '../../jobs/json-writer.js';
-import { type ScheduleSpec } from '../../jobs/recurrence.js';
+import type { ScheduleSpec } from '../../jobs/recurrence.js';
 import { LAST_SECOND, millisecondsOf } from './calendar.js';
 import { wallPattern } from './cron-text.js';
 import { TimeZone, type ZoneSpan } from './time-zone.js';
-import { type WallPattern } from './wall-pattern.js';
+import type { WallPattern } from './wall-pattern.js';
 
 /**
  * When a schedule is due, as the user says it: a cron text of 5 or 6 fields, an alias (`@daily`), `'@every 15s'`, or an

@@ -1,6 +1,6 @@
 /** The rules for what people do to jobs. PostgreSQL has them in `control/one-job.ts` and `control/many-jobs.ts`. */
 import { ACTS_ON } from '../../jobs/job-status.js';
-import { type ControlAction } from '../job-control.js';
+import type { ControlAction } from '../job-control.js';
 import {
   dueAt,
   ended,

@@ -5,7 +5,7 @@
  */
 import { claimOrder, type PriorityRank } from '../../jobs/priority.js';
 import { holdKeyOf, LOOP_EXECUTIONS, type Turn } from '../../jobs/turns.js';
-import { type AdmissionRequest, type LimitNumbers } from '../limit-store.js';
+import type { AdmissionRequest, LimitNumbers } from '../limit-store.js';
 
 /** A start counts for so long beyond its window, until its node has confirmed that the handler was called. */
 export const UNCONFIRMED_MS = 5_000;

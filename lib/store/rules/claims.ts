@@ -1,8 +1,8 @@
 /** The rules of a claim: which job comes first, what the claim changes, and what the worker is told. */
 import { PLAIN_ATTRIBUTES, type PlainAttributes, type ShownAttributes } from '../../jobs/job-attributes.js';
 import { claimOrder, type PriorityRank } from '../../jobs/priority.js';
-import { type ClaimedJob, type ExchangeRequest, type HandlerFilter } from '../exchange.js';
-import { type BucketRef } from '../membership.js';
+import type { ClaimedJob, ExchangeRequest, HandlerFilter } from '../exchange.js';
+import type { BucketRef } from '../membership.js';
 import { type EnqueuedJob, type JobState, started } from './job-state.js';
 
 export interface QueuedJob {

@@ -1,11 +1,11 @@
 /** The job of an `@OnJobFailure` handler. A store inserts it in the same write that moves the failed job to the dead letter. */
 import { FAILURE_SUFFIX } from '../../jobs/define-job.js';
-import { type StoredFailure } from '../../jobs/job-failure.js';
+import type { StoredFailure } from '../../jobs/job-failure.js';
 import { isoText, jsonText } from '../../jobs/json-writer.js';
 import { RECURRENCE_KEYS } from '../../jobs/recurrence.js';
-import { type NewJob } from '../new-job.js';
+import type { NewJob } from '../new-job.js';
 import { parsed } from './claims.js';
-import { type EnqueuedJob, type JobState } from './job-state.js';
+import type { EnqueuedJob, JobState } from './job-state.js';
 
 /** @param lane - is the one that a node has registered for the failure handler. */
 export function failureJobOf(job: EnqueuedJob, failed: JobState, id: string, lane: string): NewJob {

@@ -3,10 +3,10 @@
  * A store reads the state, calls a rule, and writes the result if the job is still unchanged. PostgreSQL has the same rules in SQL, and
  * `test/store/rules/` checks that the two agree.
  */
-import { type JobStatus, type TerminalJobStatus } from '../../jobs/job-status.js';
-import { type JobTurns } from '../../jobs/turns.js';
-import { type ExecutionView } from '../job-control.js';
-import { type NewJob } from '../new-job.js';
+import type { JobStatus, TerminalJobStatus } from '../../jobs/job-status.js';
+import type { JobTurns } from '../../jobs/turns.js';
+import type { ExecutionView } from '../job-control.js';
+import type { NewJob } from '../new-job.js';
 
 export interface JobState {
   /** Time alone can make a job `waiting`, so that status is not stored. See {@link statusAt}. */

@@ -1,5 +1,5 @@
 /** The rules for the idempotency keys and business keys of new jobs. */
-import { type Inserted, type NewJob } from '../new-job.js';
+import type { Inserted, NewJob } from '../new-job.js';
 import { ended, type JobState } from './job-state.js';
 
 /** What the store knows about the keys before the insert. */

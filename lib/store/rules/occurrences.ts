@@ -2,7 +2,7 @@
  * Decides what becomes of the occurrences of a recurring schedule. A store reads how the schedule stands, calls these functions, and
  * writes the result if the schedule has not changed since. PostgreSQL has the same rules in `fire.ts`, `promote.ts` and `trigger.ts`.
  */
-import { type ScheduleSpec } from '../../jobs/recurrence.js';
+import type { ScheduleSpec } from '../../jobs/recurrence.js';
 import { MOST_WAITING, type PlannedRun } from '../schedule-store.js';
 
 export interface ScheduleStanding {

@@ -1,5 +1,5 @@
 /** The rules for the outcome of an execution. PostgreSQL has them in `exchange/settle.ts` and `exchange/settle-within.ts`. */
-import { type Settlement } from '../exchange.js';
+import type { Settlement } from '../exchange.js';
 import {
   dueAt,
   ended,

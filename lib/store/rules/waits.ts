@@ -2,15 +2,8 @@
  * Decides which signals count for a wait, and when a batch stops or ends. PostgreSQL has the same rules in `stores/postgres/steps/`.
  * The worker then chooses among what has arrived (`worker/steps/match-waits.ts`), in the same way for every store.
  */
-import { type BatchCounts } from '../../jobs/batches.js';
-import {
-  type BatchState,
-  type Moment,
-  type NewBatch,
-  type SentSignal,
-  type SourceSignals,
-  type StepRecord,
-} from '../step-store.js';
+import type { BatchCounts } from '../../jobs/batches.js';
+import type { BatchState, Moment, NewBatch, SentSignal, SourceSignals, StepRecord } from '../step-store.js';
 
 /** A batch without a live parent that got no job for so long, and was never closed, has lost its sender. */
 const ABANDONED_AFTER_MS = 3_600_000;

@@ -1,13 +1,13 @@
 /** The nodes, buckets and paused lanes of one schema. There are few of them, so they need no indexes. */
 import { type PriorityRank, rankOf } from '../../jobs/priority.js';
-import { type AdmissionRequest } from '../../store/limit-store.js';
-import {
-  type BeatRequest,
-  type BucketRef,
-  type BucketStatus,
-  type NodeRef,
-  type NodeRegistration,
-  type Notice,
+import type { AdmissionRequest } from '../../store/limit-store.js';
+import type {
+  BeatRequest,
+  BucketRef,
+  BucketStatus,
+  NodeRef,
+  NodeRegistration,
+  Notice,
 } from '../../store/membership.js';
 import { type Departure, MOST_COUNTED } from '../../store/reason-store.js';
 

@@ -3,7 +3,7 @@
  *
  * @packageDocumentation
  */
-import { type Store } from '../../store/store.js';
+import type { Store } from '../../store/store.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
 import { MemoryStore } from './memory-store.js';
 

@@ -1,11 +1,11 @@
 /** Inserts jobs into the memory store, and applies actions to them. The functions are synchronous, so other parts can build on them. */
-import { type ControlAction, type ControlledJob } from '../../store/job-control.js';
+import type { ControlAction, ControlledJob } from '../../store/job-control.js';
 import { allOrNothing, type Inserted, type NewJob } from '../../store/new-job.js';
 import { afterAction } from '../../store/rules/actions.js';
 import { afterReplacement, judgeKeys } from '../../store/rules/keys.js';
 import { StoreError } from '../../store/store-fault.js';
-import { type MemoryJob } from './memory-job.js';
-import { type MemoryData } from './memory-session.js';
+import type { MemoryJob } from './memory-job.js';
+import type { MemoryData } from './memory-session.js';
 import { noteSupersededBatches } from './steps/workflows.js';
 
 export function insertJobs(data: MemoryData, given: readonly NewJob[], now: Date): readonly Inserted[] {

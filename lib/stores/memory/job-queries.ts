@@ -3,10 +3,10 @@ import { createHash } from 'node:crypto';
 import { batchIdOf, childId, MOST_BATCH_JOBS } from '../../jobs/batches.js';
 import { ERROR_GROUP } from '../../jobs/error-group.js';
 import { type JobStatus, LIVE_STATUSES } from '../../jobs/job-status.js';
-import { type JobQuery, type TimeRange } from '../../store/job-control.js';
+import type { JobQuery, TimeRange } from '../../store/job-control.js';
 import { compareIds, parentIdOf } from '../../store/rules/claims.js';
-import { type JobTable } from './job-table.js';
-import { type MemoryJob } from './memory-job.js';
+import type { JobTable } from './job-table.js';
+import type { MemoryJob } from './memory-job.js';
 
 /** Yields the matching jobs whose ids are below `before`, newest first. No job may change until the iteration is over. */
 export function* matchingJobs(

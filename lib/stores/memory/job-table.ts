@@ -3,14 +3,14 @@
  * Every change of a job's state goes through this class. Other parts keep indexes of their own with `watch`.
  */
 import { uuidv7 } from 'uuidv7';
-import { type PriorityRank } from '../../jobs/priority.js';
-import { type ClaimedJob, type ClaimRef } from '../../store/exchange.js';
-import { type BucketRef } from '../../store/membership.js';
-import { type NewJob } from '../../store/new-job.js';
+import type { PriorityRank } from '../../jobs/priority.js';
+import type { ClaimedJob, ClaimRef } from '../../store/exchange.js';
+import type { BucketRef } from '../../store/membership.js';
+import type { NewJob } from '../../store/new-job.js';
 import { afterClaim, claimedJobOf, compareDue, compareIds, isSuspect } from '../../store/rules/claims.js';
 import { failureJobOf } from '../../store/rules/failure-job.js';
 import { isHeld, type JobChange, type JobState } from '../../store/rules/job-state.js';
-import { type UnservedLane } from '../../store/upkeep.js';
+import type { UnservedLane } from '../../store/upkeep.js';
 import { SortedList } from '../../support/collections/sorted-list.js';
 import { MemoryJob } from './memory-job.js';
 

@@ -1,7 +1,7 @@
 /** What people did from the dashboard, in the memory store. */
-import { type OperatorActedEvent } from '../../events/ratchet-event-map.js';
-import { type ActionLog, type LoggedAction } from '../../store/action-log.js';
-import { type MemorySession } from './memory-session.js';
+import type { OperatorActedEvent } from '../../events/ratchet-event-map.js';
+import type { ActionLog, LoggedAction } from '../../store/action-log.js';
+import type { MemorySession } from './memory-session.js';
 
 export class MemoryActionLog implements ActionLog {
   constructor(private readonly session: MemorySession) {}

@@ -10,11 +10,11 @@ import {
   type MoveStep,
   type SwitchedOff,
 } from '../../store/bucket-store.js';
-import { type BucketRef } from '../../store/membership.js';
+import type { BucketRef } from '../../store/membership.js';
 import { defined } from '../../support/collections/defined.js';
 import { ageMs, type ClusterTable, isSameNode } from './cluster-table.js';
-import { type JobTable } from './job-table.js';
-import { type MemorySession } from './memory-session.js';
+import type { JobTable } from './job-table.js';
+import type { MemorySession } from './memory-session.js';
 
 const MAX_MOVED = 1_000;
 

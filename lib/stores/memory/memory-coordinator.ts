@@ -1,6 +1,6 @@
 /** Carries wakeups and signals between the apps that share a schema of one memory store. */
 import { BroadcastCoordinator } from '../../cluster/coordinators/broadcast-coordinator.js';
-import { type CoordinatorHealth } from '../../store/cluster-coordinator.js';
+import type { CoordinatorHealth } from '../../store/cluster-coordinator.js';
 
 export class MemoryCoordinator extends BroadcastCoordinator {
   readonly #listener = (text: string): void => this.receive(text);

@@ -1,33 +1,33 @@
 /** The part of the memory store that inserts jobs, reads them and changes them by hand. */
 import { TravelRefusedError } from '../../errors/store-errors.js';
 import { childId, MOST_BATCH_JOBS } from '../../jobs/batches.js';
-import { type WorkflowCounts } from '../../jobs/job-filter.js';
+import type { WorkflowCounts } from '../../jobs/job-filter.js';
 import { ACTS_ON } from '../../jobs/job-status.js';
-import {
-  type Canceled,
-  type ControlAction,
-  type ControlPlace,
-  type ControlStep,
-  type EndedAnswer,
-  type EndedJob,
-  type ExecutionView,
-  type FoundJobs,
-  type JobQuery,
-  type JobView,
-  type PageRequest,
-  type Redriven,
+import type {
+  Canceled,
+  ControlAction,
+  ControlPlace,
+  ControlStep,
+  EndedAnswer,
+  EndedJob,
+  ExecutionView,
+  FoundJobs,
+  JobQuery,
+  JobView,
+  PageRequest,
+  Redriven,
 } from '../../store/job-control.js';
-import { type LogLimits, type StoredLogLine } from '../../store/job-logs.js';
-import { type JobRecords } from '../../store/job-records.js';
-import { type Inserted, type NewJob } from '../../store/new-job.js';
+import type { LogLimits, StoredLogLine } from '../../store/job-logs.js';
+import type { JobRecords } from '../../store/job-records.js';
+import type { Inserted, NewJob } from '../../store/new-job.js';
 import { isControllable } from '../../store/rules/actions.js';
 import { parsed } from '../../store/rules/claims.js';
-import { type RetentionResult, type RetentionRequest } from '../../store/upkeep.js';
+import type { RetentionRequest, RetentionResult } from '../../store/upkeep.js';
 import { type WatchedAnswer, type WatchMarks, withFoundStates } from '../../store/watched-jobs.js';
 import { actOn, insertJobs } from './job-actions.js';
 import { matches, matchingJobs } from './job-queries.js';
-import { type JobTable } from './job-table.js';
-import { type MemoryJob } from './memory-job.js';
+import type { JobTable } from './job-table.js';
+import type { MemoryJob } from './memory-job.js';
 import { type MemorySession, viewOf } from './memory-session.js';
 import { retain } from './retention.js';
 import { countWorkflows, isLeftOut } from './steps/workflows.js';

@@ -1,22 +1,22 @@
 /** One job of the memory store, from its enqueue until retention deletes it. Values are kept as JSON text, and views are copies. */
 import { performance } from 'node:perf_hooks';
-import { type JobStatus } from '../../jobs/job-status.js';
+import type { JobStatus } from '../../jobs/job-status.js';
 import { LogTail } from '../../jobs/log-tail.js';
-import { type PriorityRank } from '../../jobs/priority.js';
-import { type ExecutionView, type JobView } from '../../store/job-control.js';
-import { type LogLimits, type StoredLogLine } from '../../store/job-logs.js';
-import { type NewJob } from '../../store/new-job.js';
+import type { PriorityRank } from '../../jobs/priority.js';
+import type { ExecutionView, JobView } from '../../store/job-control.js';
+import type { LogLimits, StoredLogLine } from '../../store/job-logs.js';
+import type { NewJob } from '../../store/new-job.js';
 import { parsed, plainAttributesOf, shownAttributesOf } from '../../store/rules/claims.js';
 import {
+  type EnqueuedJob,
   type Execution,
   executionOf,
   isLive,
-  type EnqueuedJob,
   type JobState,
   newJobState,
   statusAt,
 } from '../../store/rules/job-state.js';
-import { type JobSteps } from './steps/job-steps.js';
+import type { JobSteps } from './steps/job-steps.js';
 
 export interface StoredExecution extends Execution {
   late?: { readonly outcome: string; readonly error: string | undefined; readonly at: Date };

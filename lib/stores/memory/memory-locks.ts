@@ -1,7 +1,7 @@
 /** The engine's leases and the app's locks in the memory store. */
 import { type FencedLeases, LockStore } from '../../store/lock-store.js';
-import { type NodeRef } from '../../store/membership.js';
-import { type MemorySession } from './memory-session.js';
+import type { NodeRef } from '../../store/membership.js';
+import type { MemorySession } from './memory-session.js';
 
 export class MemoryLocks extends LockStore {
   constructor(private readonly session: MemorySession) {

@@ -4,35 +4,35 @@ import { NodeCordonedError } from '../../errors/control-errors.js';
 import { NodeDeposedError } from '../../errors/store-errors.js';
 import { FAILURE_SUFFIX } from '../../jobs/define-job.js';
 import { PRIORITY_RANKS, type PriorityRank } from '../../jobs/priority.js';
-import {
-  type BeatAnswer,
-  type BeatRequest,
-  type BucketRef,
-  type BucketStatus,
-  type BuriedJob,
-  type DrainedBucket,
-  type LostReport,
-  type NodeRef,
-  type NodeRegistration,
-  type NodeView,
-  type RescueReport,
-  type RescueRequest,
+import type {
+  BeatAnswer,
+  BeatRequest,
+  BucketRef,
+  BucketStatus,
+  BuriedJob,
+  DrainedBucket,
+  LostReport,
+  NodeRef,
+  NodeRegistration,
+  NodeView,
+  RescueReport,
+  RescueRequest,
 } from '../../store/membership.js';
-import { type NodeRegistry } from '../../store/node-registry.js';
+import type { NodeRegistry } from '../../store/node-registry.js';
 import { canRun } from '../../store/rules/claims.js';
 import { afterCrash } from '../../store/rules/crashes.js';
-import {
-  type FallbackNeed,
-  type FallbackNeedRequest,
-  type FallbackRequest,
-  type StarvingAnswer,
-  type StarvingRequest,
-  type UnservedLane,
+import type {
+  FallbackNeed,
+  FallbackNeedRequest,
+  FallbackRequest,
+  StarvingAnswer,
+  StarvingRequest,
+  UnservedLane,
 } from '../../store/upkeep.js';
 import { defined } from '../../support/collections/defined.js';
 import { ageMs, type ClusterTable, isSameNode, type MemoryBucket, type MemoryNode } from './cluster-table.js';
 import { backlogOf, type JobTable, type Stream } from './job-table.js';
-import { type MemorySession } from './memory-session.js';
+import type { MemorySession } from './memory-session.js';
 
 export class MemoryNodes implements NodeRegistry {
   readonly #cluster: ClusterTable;

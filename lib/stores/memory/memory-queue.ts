@@ -1,18 +1,18 @@
 /** Claims and outcomes in the memory store. A claim reads only the streams that it can run, so it needs no cursors and ignores `floors`. */
 import { PRIORITY_RANKS } from '../../jobs/priority.js';
-import {
-  type ClaimedJob,
-  type ClaimRef,
-  type ExchangeAnswer,
-  type ExchangeRequest,
-  type ForeignRequest,
-  type ForeignStream,
-  type ReconcileAnswer,
-  type ReconcileRequest,
+import type {
+  ClaimedJob,
+  ClaimRef,
+  ExchangeAnswer,
+  ExchangeRequest,
+  ForeignRequest,
+  ForeignStream,
+  ReconcileAnswer,
+  ReconcileRequest,
 } from '../../store/exchange.js';
-import { type JobQueue, type LateOutcome } from '../../store/job-queue.js';
-import { type BucketRef } from '../../store/membership.js';
-import { type NewJob } from '../../store/new-job.js';
+import type { JobQueue, LateOutcome } from '../../store/job-queue.js';
+import type { BucketRef } from '../../store/membership.js';
+import type { NewJob } from '../../store/new-job.js';
 import {
   byClaimOrder,
   canRun,
@@ -23,8 +23,8 @@ import {
 } from '../../store/rules/claims.js';
 import { acceptsLateOutcome, afterOutcome, wasSettled } from '../../store/rules/outcomes.js';
 import { backlogOf, type JobTable, type Stream } from './job-table.js';
-import { type MemoryJob } from './memory-job.js';
-import { type MemorySession } from './memory-session.js';
+import type { MemoryJob } from './memory-job.js';
+import type { MemorySession } from './memory-session.js';
 
 type ClaimRequest = Pick<ExchangeRequest, 'bucket' | 'handlers' | 'only' | 'suspect' | 'priorityBoostMs'>;
 

@@ -1,8 +1,8 @@
 /** The facts of the memory store behind `explain` and `diagnose`. It has no schema and no server that could be at fault. */
 import { HASHED_KEYS_MARK } from '../../jobs/steps.js';
-import { type JobView } from '../../store/job-control.js';
-import { type LimitStore } from '../../store/limit-store.js';
-import { type NodeVitals } from '../../store/node-vitals.js';
+import type { JobView } from '../../store/job-control.js';
+import type { LimitStore } from '../../store/limit-store.js';
+import type { NodeVitals } from '../../store/node-vitals.js';
 import {
   type ClusterFacts,
   type Examination,
@@ -24,7 +24,7 @@ import { defined } from '../../support/collections/defined.js';
 import { realTime } from '../../support/timing/clock.js';
 import { ageMs, isSameNode, type MemoryNode } from './cluster-table.js';
 import { matchingJobs } from './job-queries.js';
-import { type MemoryJob } from './memory-job.js';
+import type { MemoryJob } from './memory-job.js';
 import { type MemoryData, type MemorySession, viewOf } from './memory-session.js';
 import { countBacklog } from './memory-statistics.js';
 

@@ -1,18 +1,18 @@
 /** What the parts of the memory store work on: the data of a schema, which apps share, and the session of one app. */
 import { setImmediate } from 'node:timers/promises';
 import { StoreClosedError } from '../../errors/store-errors.js';
-import { type LoggedAction } from '../../store/action-log.js';
-import { type JobView } from '../../store/job-control.js';
+import type { LoggedAction } from '../../store/action-log.js';
+import type { JobView } from '../../store/job-control.js';
 import { isAtWait } from '../../store/rules/job-state.js';
-import { type LaneTally } from '../../store/statistics-store.js';
-import { type StoreContext } from '../../store/store.js';
+import type { LaneTally } from '../../store/statistics-store.js';
+import type { StoreContext } from '../../store/store.js';
 import { waitingAtStep } from '../../store/waiting-for.js';
-import { type Clock } from '../../support/timing/clock.js';
+import type { Clock } from '../../support/timing/clock.js';
 import { ClusterTable } from './cluster-table.js';
 import { JobTable } from './job-table.js';
 import { LeaseTable } from './lease-table.js';
 import { LimitTable } from './limits/limit-table.js';
-import { type MemoryJob } from './memory-job.js';
+import type { MemoryJob } from './memory-job.js';
 import { ScheduleTable } from './schedules/schedule-table.js';
 import { BatchTable } from './steps/batch-table.js';
 import { StepTable } from './steps/step-table.js';

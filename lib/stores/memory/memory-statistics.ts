@@ -1,8 +1,8 @@
 /** The statistics of the memory store, and the counts that workers report for its charts. All numbers are exact. */
-import { type JobAction } from '../../jobs/job-status.js';
-import { type JobQuery, type PageRequest } from '../../store/job-control.js';
-import { type JobRecords } from '../../store/job-records.js';
-import { type DeclaredLimit } from '../../store/limit-store.js';
+import type { JobAction } from '../../jobs/job-status.js';
+import type { JobQuery, PageRequest } from '../../store/job-control.js';
+import type { JobRecords } from '../../store/job-records.js';
+import type { DeclaredLimit } from '../../store/limit-store.js';
 import { isAtWait } from '../../store/rules/job-state.js';
 import {
   BACKLOG_SAMPLE_MS,
@@ -23,7 +23,7 @@ import {
 import { defined } from '../../support/collections/defined.js';
 import { ageMs } from './cluster-table.js';
 import { errorGroupOf, firstLine, matchingJobs } from './job-queries.js';
-import { type MemoryData, type MemorySession, type TallyStep } from './memory-session.js';
+import type { MemoryData, MemorySession, TallyStep } from './memory-session.js';
 
 const SUMS = ['succeeded', 'failed', 'retried', 'started', 'waitMs', 'timed', 'durationMs'] as const;
 const NOTHING = {

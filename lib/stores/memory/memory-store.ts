@@ -1,6 +1,6 @@
 /** The `Store` in memory. It keeps the data of each schema, and gives every app its own session and parts. */
-import { type Store, type StoreConnection, type StoreContext } from '../../store/store.js';
-import { type Clock } from '../../support/timing/clock.js';
+import type { Store, StoreConnection, StoreContext } from '../../store/store.js';
+import type { Clock } from '../../support/timing/clock.js';
 import { MemoryLimits } from './limits/memory-limits.js';
 import { MemoryActionLog } from './memory-action-log.js';
 import { MemoryBuckets } from './memory-buckets.js';

@@ -1,9 +1,9 @@
 /** `TestSupport` in memory. It goes by the time without the session's offset: whatever is later than that comes of time travel. */
 import { parentIdOf } from '../../store/rules/claims.js';
-import { type TestSupport, type TestTraces } from '../../store/test-support.js';
+import type { TestSupport, TestTraces } from '../../store/test-support.js';
 import { ageMs, type MemoryNode } from './cluster-table.js';
 import { turnId } from './limits/key-queues.js';
-import { type MemoryData, type MemorySession } from './memory-session.js';
+import type { MemoryData, MemorySession } from './memory-session.js';
 import { identityOf } from './steps/step-table.js';
 
 export function memoryTestSupport(session: MemorySession): TestSupport {

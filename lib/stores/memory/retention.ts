@@ -1,8 +1,8 @@
 /** Deletes the memory store's jobs, executions, signals, batches, idempotency keys and locks that are past their retention. */
-import { type RetentionResult, type RetentionRequest } from '../../store/upkeep.js';
+import type { RetentionRequest, RetentionResult } from '../../store/upkeep.js';
 import { ageMs } from './cluster-table.js';
-import { type MemoryJob } from './memory-job.js';
-import { type MemoryData } from './memory-session.js';
+import type { MemoryJob } from './memory-job.js';
+import type { MemoryData } from './memory-session.js';
 
 /** Roughly what a job takes in memory, apart from its payload and result. */
 const JOB_BYTES = 1_000;

@@ -1,10 +1,11 @@
 /** Joining a transaction of the application: whether it reaches our tables, the mark that shows that it is still open, and how it ended. */
 import { TransactionNotActiveError } from '../../errors/enqueue-errors.js';
-import { type EndedTransaction, type StoreTransaction } from '../../store/job-store.js';
+import type { EndedTransaction } from '../../store/job-store.js';
+import type { StoreTransaction } from '../../store/sql-transaction.js';
 import { NOTE_ROLE, READ_ROLE } from './handler-role.js';
 import { StoreError } from '../../store/store-fault.js';
 import { readOnlyFault } from './connections/classify-fault.js';
-import { type PostgresSession } from './session.js';
+import type { PostgresSession } from './session.js';
 import {
   type MakeStatement,
   type MarkableStatement,

@@ -1,9 +1,9 @@
 /** Reads the options that say where the database is. A connection URL or password is never shown in an error. */
-import { type InjectionToken } from '@nestjs/common';
+import type { InjectionToken } from '@nestjs/common';
 import { clientOf } from './clients/any-client.js';
-import { type DataSource } from '../../jobs/transaction-types.js';
+import type { DataSource } from '../../jobs/transaction-types.js';
 import { defined } from '../../support/collections/defined.js';
-import { type OptionSection } from '../../support/input/option-section.js';
+import type { OptionSection } from '../../support/input/option-section.js';
 import { accept, type Input, isPlainObject } from '../../support/input/reader.js';
 import { type ConnectionSettings, urlParametersOf } from './connections/connection-config.js';
 import { findTlsProblems, modeOfWord } from './connections/tls-settings.js';

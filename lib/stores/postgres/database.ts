@@ -3,19 +3,19 @@ import { clearInterval, setInterval } from 'node:timers';
 import { Inject, type InjectionToken } from '@nestjs/common';
 import { ModuleRef, type ModulesContainer } from '@nestjs/core';
 import pg, { type ClientConfig } from 'pg';
-import { type DataSource } from '../../jobs/transaction-types.js';
+import type { DataSource } from '../../jobs/transaction-types.js';
 import {
   DataSourceNotFoundError,
   DataSourceUnfitError,
   InvalidOptionError,
 } from '../../errors/boot-errors.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
-import { type StoreContext } from '../../store/store.js';
+import type { StoreContext } from '../../store/store.js';
 import { type DatabaseChoice, urlIsMissing } from './database-choice.js';
 import { clientConfigOf, connectionConfigOf } from './connections/connection-config.js';
 import { DataSourceSqlClient } from './connections/data-source-sql-client.js';
 import { PoolSqlClient } from './connections/pool-sql-client.js';
-import { type SqlClient } from './sql.js';
+import type { SqlClient } from './sql.js';
 
 /** The way to the database, whichever of the three the options chose. */
 export interface DatabaseLink {

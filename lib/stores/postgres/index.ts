@@ -3,11 +3,11 @@
  *
  * @packageDocumentation
  */
-import { type Store } from '../../store/store.js';
+import type { Store } from '../../store/store.js';
 import { OptionSection } from '../../support/input/option-section.js';
-import { type WithStrings } from '../../support/input/with-strings.js';
+import type { WithStrings } from '../../support/input/with-strings.js';
 import { readDatabase } from './database-choice.js';
-import { type PostgresStoreOptions } from './options.js';
+import type { PostgresStoreOptions } from './options.js';
 import { PostgresStore } from './lazy-store.js';
 
 export { type PostgresStoreOptions } from './options.js';

@@ -1,6 +1,6 @@
 /** The numbers in the columns of the table `job`. They are stored, and migrations and indexes name them, so they never change. */
-import { type LiveJobStatus } from '../../jobs/job-status.js';
-import { type LimitOrder } from '../../jobs/limits.js';
+import type { LiveJobStatus } from '../../jobs/job-status.js';
+import type { LimitOrder } from '../../jobs/limits.js';
 
 /** The column `status`. Each number is the index in `LIVE_STATUSES`. */
 export const STATUS = { pending: 0, running: 1, paused: 2, waiting: 3 } satisfies Record<

@@ -3,7 +3,7 @@
  * and name only those that they compute themselves. The jobs of schedules and of failure handlers are made from other rows, with lists of their own.
  */
 
-import { type JobAttributes, type ShownAttributes } from '../../jobs/job-attributes.js';
+import type { JobAttributes, ShownAttributes } from '../../jobs/job-attributes.js';
 
 interface AttributeColumn<Name> {
   readonly column: string;

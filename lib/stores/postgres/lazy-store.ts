@@ -1,6 +1,6 @@
 /** The `Store` for PostgreSQL. Its code, and with it `pg`, is loaded at the first connect, so an app on another store loads neither. */
-import { type Store, type StoreConnection, type StoreContext } from '../../store/store.js';
-import { type DatabaseChoice } from './database-choice.js';
+import type { Store, StoreConnection, StoreContext } from '../../store/store.js';
+import type { DatabaseChoice } from './database-choice.js';
 import type * as Implementation from './postgres-store.js';
 
 export class PostgresStore implements Store {

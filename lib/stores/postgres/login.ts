@@ -1,7 +1,7 @@
 /** The first question of the command line, which needs no schema and no grant: who is connected to what? */
-import { type Login } from '../../store/migrations.js';
+import type { Login } from '../../store/migrations.js';
 import { toStoreError } from './connections/classify-fault.js';
-import { type SqlClient } from './sql.js';
+import type { SqlClient } from './sql.js';
 
 const SELECT_LOGIN = `
   select json_build_object('role', session_user, 'database', current_database(), 'schemas', array(

@@ -1,6 +1,6 @@
 /** The options that say where PostgreSQL is, as users write them. */
-import { type InjectionToken } from '@nestjs/common';
-import { type DataSource } from '../../jobs/transaction-types.js';
+import type { InjectionToken } from '@nestjs/common';
+import type { DataSource } from '../../jobs/transaction-types.js';
 
 /** The three ways to PostgreSQL: give exactly one. */
 export type PostgresStoreOptions =

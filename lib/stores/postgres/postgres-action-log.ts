@@ -1,7 +1,7 @@
 /** What people did by hand, as rows. Each new row takes expired ones with it, so the table needs no task of its own. */
-import { type OperatorActedEvent } from '../../events/ratchet-event-map.js';
-import { type ActionLog, type LoggedAction } from '../../store/action-log.js';
-import { type PostgresSession } from './session.js';
+import type { OperatorActedEvent } from '../../events/ratchet-event-map.js';
+import type { ActionLog, LoggedAction } from '../../store/action-log.js';
+import type { PostgresSession } from './session.js';
 import { type MakeStatement, storeClock } from './sql.js';
 
 const insertAction: MakeStatement = (schema) => ({

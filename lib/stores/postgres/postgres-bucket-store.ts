@@ -28,7 +28,7 @@ import {
   selectLanes,
   selectMoveObstacles,
 } from './cluster/lanes.js';
-import { type PostgresJobStore } from './postgres-job-store.js';
+import type { PostgresJobStore } from './postgres-job-store.js';
 import { ownTransaction, type PostgresSession } from './session.js';
 import { ALL_RANKS, type MakeStatement, parseRows, type Row } from './sql.js';
 

@@ -1,64 +1,63 @@
 /** `JobStore` on PostgreSQL: the table of contents of this room. */
-import { type HeartbeatThread } from '../../store/heartbeat-thread.js';
-import { type RowHolder } from '../../errors/control-errors.js';
+import type { HeartbeatThread } from '../../store/heartbeat-thread.js';
+import type { RowHolder } from '../../errors/control-errors.js';
 import { TravelRefusedError } from '../../errors/store-errors.js';
-import { type WorkflowCounts } from '../../jobs/job-filter.js';
-import { type PriorityRank } from '../../jobs/priority.js';
-import {
-  type BucketRef,
-  type BucketStatus,
-  type Canceled,
-  type ClaimedJob,
-  type ClaimRef,
-  type ControlAction,
-  type ControlPlace,
-  type ControlStep,
-  type EndedAnswer,
-  type EndedTransaction,
-  type ExchangeAnswer,
-  type ExchangeRequest,
-  type ExecutionView,
-  type FailoverWatcher,
-  type FallbackNeed,
-  type FallbackNeedRequest,
-  type FallbackRequest,
-  type ForeignRequest,
-  type ForeignStream,
-  type FoundJobs,
-  type Inserted,
-  type JobQuery,
-  JobStore,
-  type JobView,
-  type LateOutcome,
-  type LogLimits,
-  type NewJob,
-  type NodeRef,
-  type NodeRegistration,
-  type PageRequest,
-  type ProbeAnswer,
-  type ProbeRequest,
-  type ReconcileAnswer,
-  type ReconcileRequest,
-  type Redriven,
-  type RescueReport,
-  type RetentionReport,
-  type RetentionRequest,
-  type Settlement,
-  type StarvingAnswer,
-  type StarvingRequest,
-  type StoredLogLine,
-  type StoreTransaction,
-  type UnservedLane,
-  type WatchedAnswer,
-  type WatchMarks,
-} from '../../store/job-store.js';
-import {
-  type BeatAnswer,
-  type BeatRequest,
-  type LostReport,
-  type NodeView,
-  type RescueRequest,
+import type { WorkflowCounts } from '../../jobs/job-filter.js';
+import type { PriorityRank } from '../../jobs/priority.js';
+import type {
+  BeatAnswer,
+  BeatRequest,
+  BucketRef,
+  BucketStatus,
+  LostReport,
+  NodeRef,
+  NodeRegistration,
+  NodeView,
+  RescueReport,
+  RescueRequest,
 } from '../../store/membership.js';
+import type {
+  Canceled,
+  ControlAction,
+  ControlPlace,
+  ControlStep,
+  EndedAnswer,
+  ExecutionView,
+  FoundJobs,
+  JobQuery,
+  JobView,
+  PageRequest,
+  Redriven,
+} from '../../store/job-control.js';
+import type {
+  ClaimedJob,
+  ClaimRef,
+  ExchangeAnswer,
+  ExchangeRequest,
+  ForeignRequest,
+  ForeignStream,
+  ProbeAnswer,
+  ProbeRequest,
+  ReconcileAnswer,
+  ReconcileRequest,
+  Settlement,
+} from '../../store/exchange.js';
+import { type EndedTransaction, JobStore } from '../../store/job-store.js';
+import type { FailoverWatcher, LateOutcome } from '../../store/job-queue.js';
+import type {
+  FallbackNeed,
+  FallbackNeedRequest,
+  FallbackRequest,
+  RetentionReport,
+  RetentionRequest,
+  StarvingAnswer,
+  StarvingRequest,
+  UnservedLane,
+} from '../../store/upkeep.js';
+import type { Inserted, NewJob } from '../../store/new-job.js';
+import type { LogLimits, StoredLogLine } from '../../store/job-logs.js';
+import type { StoreTransaction } from '../../store/sql-transaction.js';
+import type { WatchedAnswer, WatchMarks } from '../../store/watched-jobs.js';
 import { enlist, reachedBy, transactionEnds, writerOf } from './callers-transaction.js';
 import { BucketMoves, openBucket } from './cluster/buckets.js';
 import { fallbackNeeded, openFallback, starving } from './cluster/fallback.js';

@@ -1,5 +1,5 @@
 /** `LimitStore` on PostgreSQL: the table of contents of `limits/`. */
-import { type LimitStore } from '../../store/limit-store.js';
+import type { LimitStore } from '../../store/limit-store.js';
 import { admit } from './limits/admit.js';
 import {
   changeLimit,
@@ -9,7 +9,7 @@ import {
   waitingNames,
 } from './limits/change-limits.js';
 import { limitKeys, limitNames, listLimits } from './limits/read-limits.js';
-import { type PostgresSession } from './session.js';
+import type { PostgresSession } from './session.js';
 import { readBacklog } from './statistics/backlog.js';
 
 export function postgresLimitStore(session: PostgresSession): LimitStore {

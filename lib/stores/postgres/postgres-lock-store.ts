@@ -1,10 +1,10 @@
-import { type NodeRef } from '../../store/job-store.js';
+import type { NodeRef } from '../../store/membership.js';
 import { type FencedLeases, LockStore } from '../../store/lock-store.js';
 import { PostgresFencedLeases } from './cluster/fenced-leases.js';
 import { releaseLease, renewLease, retriedLease, takeLease } from './cluster/leases.js';
-import { type PostgresJobStore } from './postgres-job-store.js';
-import { type PostgresSession } from './session.js';
-import { type MakeStatement } from './sql.js';
+import type { PostgresJobStore } from './postgres-job-store.js';
+import type { PostgresSession } from './session.js';
+import type { MakeStatement } from './sql.js';
 
 /** Leases as rows, on the job store's service connection and by its clock. Opens and closes nothing itself. */
 export class PostgresLockStore extends LockStore {

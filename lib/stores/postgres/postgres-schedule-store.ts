@@ -1,4 +1,4 @@
-import { type StoreTransaction } from '../../store/job-store.js';
+import type { StoreTransaction } from '../../store/sql-transaction.js';
 import {
   type DeletedSchedule,
   type DueAnswer,
@@ -20,7 +20,7 @@ import {
   type WriteOutcome,
 } from '../../store/schedule-store.js';
 import { asWhole } from './callers-transaction.js';
-import { type PostgresJobStore } from './postgres-job-store.js';
+import type { PostgresJobStore } from './postgres-job-store.js';
 import { dueSchedules } from './schedules/due.js';
 import { fireSchedules } from './schedules/fire.js';
 import { Promotion } from './schedules/promote.js';
@@ -28,7 +28,7 @@ import { listOccurrences, listSchedules, schedulesByIds } from './schedules/read
 import { ScheduleRemoval } from './schedules/remove.js';
 import { triggerOccurrence } from './schedules/trigger.js';
 import { writeMark, writeSchedules } from './schedules/write.js';
-import { type PostgresSession } from './session.js';
+import type { PostgresSession } from './session.js';
 
 /**
  * Recurring schedules as rows, on the job store's connections and by its clock. What a process without an engine asks for, too, goes by

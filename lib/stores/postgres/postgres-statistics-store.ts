@@ -1,8 +1,8 @@
 /** Statistics in PostgreSQL. Questions go by the application's connections, so a process without a worker can ask them. */
-import { type JobAction } from '../../jobs/job-status.js';
+import type { JobAction } from '../../jobs/job-status.js';
 import { jsonText } from '../../jobs/json-writer.js';
-import { type JobQuery, type PageRequest } from '../../store/job-control.js';
-import { type DeclaredLimit } from '../../store/limit-store.js';
+import type { JobQuery, PageRequest } from '../../store/job-control.js';
+import type { DeclaredLimit } from '../../store/limit-store.js';
 import {
   type BacklogView,
   type DeadLetterSummary,

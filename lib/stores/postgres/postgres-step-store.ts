@@ -1,7 +1,7 @@
 /** `StepStore` on PostgreSQL: the table of contents of `steps/`. */
-import { type StoreTransaction } from '../../store/job-store.js';
-import { type StepStore } from '../../store/step-store.js';
-import { type PostgresSession } from './session.js';
+import type { StoreTransaction } from '../../store/sql-transaction.js';
+import type { StepStore } from '../../store/step-store.js';
+import type { PostgresSession } from './session.js';
 import { batchProgress, batchState, checkBatches, closeBatch, openBatch } from './steps/batches.js';
 import { loadPage, loadRecords, loadResults } from './steps/load-records.js';
 import { isWritable, noteWithin, stepsOf, writeRecords, writeWithin } from './steps/records.js';

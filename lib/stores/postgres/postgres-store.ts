@@ -1,8 +1,9 @@
 /** Connects to PostgreSQL, and names the code behind each part of the store. `lazy-store.ts` loads this file. */
-import { type JobStore, type StoreTransaction } from '../../store/job-store.js';
-import { type StoreConnection, type StoreContext } from '../../store/store.js';
+import type { JobStore } from '../../store/job-store.js';
+import type { StoreTransaction } from '../../store/sql-transaction.js';
+import type { StoreConnection, StoreContext } from '../../store/store.js';
 import { toStoreError } from './connections/classify-fault.js';
-import { type DatabaseChoice } from './database-choice.js';
+import type { DatabaseChoice } from './database-choice.js';
 import { type DatabaseLink, openDatabase } from './database.js';
 import { partitionRepair, PartitionUpkeep } from './history/partition-upkeep.js';
 import { PostgresWaitGraph } from './limits/postgres-wait-graph.js';

@@ -1,9 +1,9 @@
 /** `TestSupport` on PostgreSQL. Its statements go by the real time: what was decided or made later than now comes of time travel. */
 import { jsonText } from '../../jobs/json-writer.js';
 import { RECURRENCE_KEYS } from '../../jobs/recurrence.js';
-import { type TestSupport } from '../../store/test-support.js';
+import type { TestSupport } from '../../store/test-support.js';
 import { turnText } from './limits/stored-turns.js';
-import { type PostgresJobStore } from './postgres-job-store.js';
+import type { PostgresJobStore } from './postgres-job-store.js';
 import { type MakeStatement, storeClock } from './sql.js';
 
 export function postgresTestSupport(jobStore: PostgresJobStore, graceMs: number): TestSupport {

@@ -2,12 +2,12 @@
  * How a statement reaches the database: on which connection, in which transaction, when it is sent again, and whether the
  * database's encoding can store its texts.
  */
-import { type ClientConfig } from 'pg';
+import type { ClientConfig } from 'pg';
 import { TransactionNotActiveError } from '../../errors/enqueue-errors.js';
 import { showValue } from '../../errors/wording.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
 import { Throttle } from '../../support/logging/throttle.js';
-import { type StoreTransaction } from '../../store/job-store.js';
+import type { StoreTransaction } from '../../store/sql-transaction.js';
 import { faultKindOf, isReadOnlyFault, StoreError } from '../../store/store-fault.js';
 import { realTime } from '../../support/timing/clock.js';
 import { listedDelayMs, retry } from '../../support/timing/retry.js';

@@ -2,8 +2,8 @@
 import { SchemaNameError } from '../../errors/store-errors.js';
 import { JOB_PRIORITIES, type PriorityRank } from '../../jobs/priority.js';
 import { HASHED_KEYS_MARK, MOST_STEPS_VERSION, STEPS_MARK } from '../../jobs/steps.js';
-import { type StoreTransaction } from '../../store/job-store.js';
-import { type PoolLoad } from '../../store/node-vitals.js';
+import type { StoreTransaction } from '../../store/sql-transaction.js';
+import type { PoolLoad } from '../../store/node-vitals.js';
 import { isInHashedRange } from './version-marks.js';
 
 /** A statement by name (named ones are prepared once per connection, where the client can). */

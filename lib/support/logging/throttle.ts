@@ -1,4 +1,4 @@
-import { type Clock } from '../timing/clock.js';
+import type { Clock } from '../timing/clock.js';
 
 /** Keys that are made up of ids must not fill the memory. */
 const MOST_KEYS = 10_000;

@@ -1,11 +1,7 @@
 /** The contract suite of a coordinator: its entry, and the tests by topic. */
 
-import {
-  type ClusterCoordinator,
-  type ClusterSignal,
-  type WakeupHint,
-} from '../../store/cluster-coordinator.js';
-import { type PriorityRank } from '../../jobs/priority.js';
+import type { ClusterCoordinator, ClusterSignal, WakeupHint } from '../../store/cluster-coordinator.js';
+import type { PriorityRank } from '../../jobs/priority.js';
 import { contractRunner } from './contract-runner.js';
 import { ContractParty, CoordinatorBench, type CoordinatorSubject } from './coordinator/subject.js';
 

@@ -1,5 +1,5 @@
-import { type NodeRef } from '../../store/job-store.js';
-import { type LockStore } from '../../store/lock-store.js';
+import type { NodeRef } from '../../store/membership.js';
+import type { LockStore } from '../../store/lock-store.js';
 import { contractRunner, type ContractRunner } from './contract-runner.js';
 
 /** An implementation of {@link LockStore} to examine. */

@@ -1,11 +1,13 @@
-import { type LineLogger } from '../../support/logging/line-logger.js';
-import { type HandlerFilter, type NodeRef, type StarvingAnswer } from '../../store/job-store.js';
-import { type NodeRegistry } from '../../store/node-registry.js';
+import type { LineLogger } from '../../support/logging/line-logger.js';
+import type { HandlerFilter } from '../../store/exchange.js';
+import type { NodeRef } from '../../store/membership.js';
+import type { StarvingAnswer } from '../../store/upkeep.js';
+import type { NodeRegistry } from '../../store/node-registry.js';
 import { PeriodicTask } from '../../support/timing/periodic-task.js';
 import { spread } from '../../support/timing/retry.js';
-import { type LaneWatch } from '../../cluster/lane-watch.js';
+import type { LaneWatch } from '../../cluster/lane-watch.js';
 import { Bucket } from './owned-bucket.js';
-import { type NodeBasics } from '../node-basics.js';
+import type { NodeBasics } from '../node-basics.js';
 
 /** A node looks at least this often, and five times while a job comes to be due for long. */
 const LONGEST_WAIT_MS = 30_000;

@@ -1,7 +1,7 @@
-import { type EngineEvents } from '../../events/engine-events.js';
+import type { EngineEvents } from '../../events/engine-events.js';
 import { mayMove, OWNER_LEAVES } from '../../store/bucket-transitions.js';
-import { type BucketRef, type BucketStatus } from '../../store/job-store.js';
-import { type NodeRegistry } from '../../store/node-registry.js';
+import type { BucketRef, BucketStatus } from '../../store/membership.js';
+import type { NodeRegistry } from '../../store/node-registry.js';
 
 /**
  * A bucket that this node owns: its key in the database and the status that we last gave it. Every move goes through the

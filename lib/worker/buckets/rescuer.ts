@@ -1,15 +1,10 @@
 import { counted } from '../../errors/wording.js';
-import { type LineLogger } from '../../support/logging/line-logger.js';
+import type { LineLogger } from '../../support/logging/line-logger.js';
 import { Throttle } from '../../support/logging/throttle.js';
-import { type EngineEvents } from '../../events/engine-events.js';
-import {
-  type DrainedBucket,
-  type LostReport,
-  type NodeRef,
-  type RescueReport,
-} from '../../store/job-store.js';
-import { type NodeRegistry } from '../../store/node-registry.js';
-import { type NodeBasics } from '../node-basics.js';
+import type { EngineEvents } from '../../events/engine-events.js';
+import type { DrainedBucket, LostReport, NodeRef, RescueReport } from '../../store/membership.js';
+import type { NodeRegistry } from '../../store/node-registry.js';
+import type { NodeBasics } from '../node-basics.js';
 
 export interface RescuerParts extends Pick<NodeBasics, 'clock' | 'events'> {
   readonly store: Pick<NodeRegistry, 'rescueLost'>;

@@ -8,7 +8,7 @@ import { errorText } from '../../errors/describe-error.js';
 import { runLazy } from '../../jobs/lazy-values.js';
 import { redactedHeadline } from '../../support/logging/redact-error.js';
 import { realTime, within } from '../../support/timing/clock.js';
-import { type ExecutionLog } from './outcome.js';
+import type { ExecutionLog } from './outcome.js';
 
 const MAX_CLEANUP_MS = 5_000;
 

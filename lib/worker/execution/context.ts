@@ -3,44 +3,44 @@
 import { AsyncResource } from 'node:async_hooks';
 import { setMaxListeners } from 'node:events';
 import { setImmediate } from 'node:timers';
-import { type LoggerService } from '@nestjs/common';
-import { type AppTransaction } from '../../store/transactions.js';
-import { type EntityManager, type AnyTransaction } from '../../jobs/transaction-types.js';
+import type { LoggerService } from '@nestjs/common';
+import type { AppTransaction } from '../../store/transactions.js';
+import type { AnyTransaction, EntityManager } from '../../jobs/transaction-types.js';
 import { describeError } from '../../errors/describe-error.js';
 import { InvalidSnoozeError, NodeRunError, NoEntityManagerError } from '../../errors/execution-errors.js';
 import { LimitNotFoundError } from '../../errors/limit-errors.js';
 import { InvalidStepError } from '../../errors/step-errors.js';
 import { type Duration, DURATION_WORDS, durationMs } from '../../support/input/values.js';
-import { type BatchResult } from '../../jobs/batches.js';
+import type { BatchResult } from '../../jobs/batches.js';
 import { jobStorage } from '../../jobs/current-job.js';
-import { type ChildEnqueueOptions, type EnqueueArgs, type JobHandle } from '../../jobs/enqueue-options.js';
-import { type ChildIntake, type ParentClaim, type StepsAwareContext } from '../../jobs/handler-registry.js';
+import type { ChildEnqueueOptions, EnqueueArgs, JobHandle } from '../../jobs/enqueue-options.js';
+import type { ChildIntake, ParentClaim, StepsAwareContext } from '../../jobs/handler-registry.js';
 import {
   JobContext,
   type JobDefinition,
   type RecurringContext,
   type TransactionalJobContext,
 } from '../../jobs/job-definition.js';
-import { type JobLimit, type LimitDefinition } from '../../jobs/limits.js';
+import type { JobLimit, LimitDefinition } from '../../jobs/limits.js';
 import { type CleanJson, encodeProgress } from '../../jobs/payload-codec.js';
 import { type JobPriority, priorityOf } from '../../jobs/priority.js';
 import { type Recurrence, recurrenceOf } from '../../jobs/recurrence.js';
-import { type TimerWait } from '../../jobs/steps.js';
+import type { TimerWait } from '../../jobs/steps.js';
 import { redactedHeadline, redactedMessage } from '../../support/logging/redact-error.js';
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
-import { type ContextAttribute } from '../../jobs/job-attributes.js';
-import { type ClaimedJob } from '../../store/job-store.js';
+import type { ContextAttribute } from '../../jobs/job-attributes.js';
+import type { ClaimedJob } from '../../store/exchange.js';
 import { Alarm, type Clock, inOwnContext } from '../../support/timing/clock.js';
-import { type JobSteps, type WaitResult } from '../steps/job-steps.js';
-import { type StepsContext, type StepScope } from '../steps/step.js';
+import type { JobSteps, WaitResult } from '../steps/job-steps.js';
+import type { StepsContext, StepScope } from '../steps/step.js';
 import { readBranches, readCleanup, readSignalBranches, readTimer } from '../steps/step-arguments.js';
 import { Cleanups } from './cleanups.js';
 import { guardListeners } from './guarded-signal.js';
 import { HandlerChildren } from './handler-children.js';
 import { type HoldFallback, readHold } from './hold-arguments.js';
 import { JobLogger } from './job-logger.js';
-import { type KeptLog } from './log-keeper.js';
-import { type ExecutionLog } from './outcome.js';
+import type { KeptLog } from './log-keeper.js';
+import type { ExecutionLog } from './outcome.js';
 
 /** No job of that key starts under the limit for so long. */
 export type HoldLimit = (name: string, key: string, forMs: number) => Promise<void>;

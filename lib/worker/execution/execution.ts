@@ -7,28 +7,20 @@ import {
 } from '../../errors/execution-errors.js';
 import { StepsUnsupportedError } from '../../errors/step-errors.js';
 import { makeDefinition } from '../../jobs/define-job.js';
-import {
-  type ChildIntake,
-  type HandlerRegistry,
-  type RegisteredHandler,
-} from '../../jobs/handler-registry.js';
+import type { ChildIntake, HandlerRegistry, RegisteredHandler } from '../../jobs/handler-registry.js';
 import { decodePayload } from '../../jobs/payload-codec.js';
-import { type RetryPolicy } from '../../jobs/retry-policy.js';
+import type { RetryPolicy } from '../../jobs/retry-policy.js';
 import { HASHED_KEYS_MARK, MOST_STEPS_VERSION, ownVersion } from '../../jobs/steps.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
-import { type EngineEvents } from '../../events/engine-events.js';
-import { type ExecutionTrace } from '../../events/instrumentation.js';
-import {
-  type ClaimedJob,
-  type LateOutcome,
-  type ProgressReport,
-  type Settlement,
-} from '../../store/job-store.js';
+import type { EngineEvents } from '../../events/engine-events.js';
+import type { ExecutionTrace } from '../../events/instrumentation.js';
+import type { ClaimedJob, ProgressReport, Settlement } from '../../store/exchange.js';
+import type { LateOutcome } from '../../store/job-queue.js';
 import { isOutage } from '../../store/store-fault.js';
 import { Alarm, type Clock, inOwnContext } from '../../support/timing/clock.js';
 import { JobSteps } from '../steps/job-steps.js';
-import { type NodeSteps } from '../steps/node-steps.js';
-import { type HandlerEnd, type ReplayEnd } from '../steps/replay.js';
+import type { NodeSteps } from '../steps/node-steps.js';
+import type { HandlerEnd, ReplayEnd } from '../steps/replay.js';
 import { NodeStopping } from '../store-retries.js';
 import {
   ExecutionContext,
@@ -38,11 +30,11 @@ import {
   runInJob,
   TransactionalExecutionContext,
 } from './context.js';
-import { type SettlementWithin } from '../../store/transactions.js';
-import { type HandlerTransaction } from './handler-transaction.js';
-import { type StepTransactionSource } from './handler-transactions.js';
-import { type KeptLog, type LogKeeper } from './log-keeper.js';
-import { ExecutionLog, outcomeOf, SettlementMaker, type ExecutionSettings } from './outcome.js';
+import type { SettlementWithin } from '../../store/transactions.js';
+import type { HandlerTransaction } from './handler-transaction.js';
+import type { StepTransactionSource } from './handler-transactions.js';
+import type { KeptLog, LogKeeper } from './log-keeper.js';
+import { ExecutionLog, type ExecutionSettings, outcomeOf, SettlementMaker } from './outcome.js';
 import { type Affected, Setbacks } from './setbacks.js';
 import { Stragglers } from './stragglers.js';
 

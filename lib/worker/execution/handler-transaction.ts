@@ -4,19 +4,19 @@ import {
   TransactionCutOffError,
   TransactionEndedByHandlerError,
 } from '../../errors/execution-errors.js';
-import { type DebugPoints } from '../../events/engine-events.js';
-import { type ClaimedJob, type Settlement } from '../../store/exchange.js';
+import type { DebugPoints } from '../../events/engine-events.js';
+import type { ClaimedJob, Settlement } from '../../store/exchange.js';
 import { faultKindOf, faultReasonOf, type StoreFaultKind } from '../../store/store-fault.js';
-import { type StoreConnection } from '../../store/store.js';
-import {
-  type AppTransaction,
-  type AppTransactions,
-  type CommitEnd,
-  type SettlementWithin,
-  type TransactionFault,
+import type { StoreConnection } from '../../store/store.js';
+import type {
+  AppTransaction,
+  AppTransactions,
+  CommitEnd,
+  SettlementWithin,
+  TransactionFault,
 } from '../../store/transactions.js';
-import { type StoreRetries } from '../store-retries.js';
-import { type TransactionTrouble } from './transaction-trouble.js';
+import type { StoreRetries } from '../store-retries.js';
+import type { TransactionTrouble } from './transaction-trouble.js';
 
 /** What the last write may meet that is nobody's fault: others have written the same data, or a lock was held. */
 const EXCUSED: readonly StoreFaultKind[] = ['rolled_back', 'unavailable'];

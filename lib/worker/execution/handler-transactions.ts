@@ -1,23 +1,23 @@
-import { type OnModuleInit } from '@nestjs/common';
+import type { OnModuleInit } from '@nestjs/common';
 import { describeError } from '../../errors/describe-error.js';
 import { RatchetAbort, TransactionalPoolTooSmallError } from '../../errors/execution-errors.js';
 import { StoreCapabilityError } from '../../errors/store-capability-error.js';
-import { type HandlerRegistry, type RegisteredHandler } from '../../jobs/handler-registry.js';
-import { type TransactionSettings } from '../../jobs/transactional.js';
+import type { HandlerRegistry, RegisteredHandler } from '../../jobs/handler-registry.js';
+import type { TransactionSettings } from '../../jobs/transactional.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
-import { type DebugPoints, type EngineEvents } from '../../events/engine-events.js';
-import {
-  type AppTransaction,
-  type AppTransactionRequest,
-  type AppTransactions,
-  type TransactionPool,
+import type { DebugPoints, EngineEvents } from '../../events/engine-events.js';
+import type {
+  AppTransaction,
+  AppTransactionRequest,
+  AppTransactions,
+  TransactionPool,
 } from '../../store/transactions.js';
 import { FaultLog } from '../../store/fault-log.js';
-import { type ClaimedJob } from '../../store/exchange.js';
-import { type PoolLoad } from '../../store/node-vitals.js';
+import type { ClaimedJob } from '../../store/exchange.js';
+import type { PoolLoad } from '../../store/node-vitals.js';
 import { isReadOnlyFault } from '../../store/store-fault.js';
-import { type StoreConnection } from '../../store/store.js';
-import { type Clock } from '../../support/timing/clock.js';
+import type { StoreConnection } from '../../store/store.js';
+import type { Clock } from '../../support/timing/clock.js';
 import { NodeStopping, StoreRetries } from '../store-retries.js';
 import { HandlerTransaction, UnchargedTries } from './handler-transaction.js';
 import { TransactionTrouble } from './transaction-trouble.js';

@@ -10,7 +10,7 @@ import { type HoldOptions, YEAR_MS } from '../../jobs/limits.js';
 import { LONGEST_OUTAGE_MS, waitMsOf } from '../../jobs/outage.js';
 import { holdKeyOf, type Turn } from '../../jobs/turns.js';
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
-import { type ExecutionLog } from './outcome.js';
+import type { ExecutionLog } from './outcome.js';
 
 export interface HoldFallback {
   /** The milliseconds to hold for when the duration is not a time. */

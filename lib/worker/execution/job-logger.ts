@@ -2,10 +2,10 @@
 import { inspect, types } from 'node:util';
 import { Logger } from '@nestjs/common';
 import { errorText } from '../../errors/describe-error.js';
-import { type JobContext } from '../../jobs/job-definition.js';
+import type { JobContext } from '../../jobs/job-definition.js';
 import { neverThrowing } from '../../support/logging/line-logger.js';
-import { type JobLogLevel } from '../../store/job-store.js';
-import { type KeptLog } from './log-keeper.js';
+import type { JobLogLevel } from '../../store/job-logs.js';
+import type { KeptLog } from './log-keeper.js';
 
 type Said = [message: unknown, ...more: unknown[]];
 

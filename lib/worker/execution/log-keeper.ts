@@ -5,21 +5,16 @@
 import { defined } from '../../support/collections/defined.js';
 import { withoutUrlCredentials } from '../../errors/credentials.js';
 import { cleanText, counted } from '../../errors/wording.js';
-import { type JobDefinition } from '../../jobs/job-definition.js';
+import type { JobDefinition } from '../../jobs/job-definition.js';
 import { LogTail } from '../../jobs/log-tail.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
 import { Throttle } from '../../support/logging/throttle.js';
-import { type EngineEvents } from '../../events/engine-events.js';
+import type { EngineEvents } from '../../events/engine-events.js';
 import { FaultLog } from '../../store/fault-log.js';
-import {
-  type ClaimedJob,
-  type JobLogLevel,
-  type JobLogLine,
-  type LogLimits,
-  type StoredLogLine,
-} from '../../store/job-store.js';
-import { type JobRecords } from '../../store/job-records.js';
+import type { ClaimedJob } from '../../store/exchange.js';
+import type { JobLogLevel, JobLogLine, LogLimits, StoredLogLine } from '../../store/job-logs.js';
+import type { JobRecords } from '../../store/job-records.js';
 import { isOutage } from '../../store/store-fault.js';
 import { Alarm, type Clock, inOwnContext, realTime, within } from '../../support/timing/clock.js';
 import { faultDelayMs, retry } from '../../support/timing/retry.js';

@@ -2,8 +2,8 @@
 import { describeError, errorText } from '../../errors/describe-error.js';
 import { cleanText, showValue } from '../../errors/wording.js';
 import { MAX_DURATION_MS } from '../../support/input/values.js';
-import { type ResolvedBackoff } from '../../jobs/backoff.js';
-import { type JobDefinition } from '../../jobs/job-definition.js';
+import type { ResolvedBackoff } from '../../jobs/backoff.js';
+import type { JobDefinition } from '../../jobs/job-definition.js';
 import { hasRetryAfter, type Outage, outageDelayMs, outageOf, UNTIMED_OUTAGE } from '../../jobs/outage.js';
 import { encodeResult } from '../../jobs/payload-codec.js';
 import {
@@ -15,10 +15,10 @@ import {
 import { type LineLogger, loggerOf } from '../../support/logging/line-logger.js';
 import { redactedHeadline, redactErrorText } from '../../support/logging/redact-error.js';
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
-import { type WorkerSettings } from '../../settings/worker-settings.js';
-import { type ClaimedJob, type Settlement } from '../../store/job-store.js';
-import { type ReplayEnd } from '../steps/replay.js';
-import { type Step } from '../steps/step.js';
+import type { WorkerSettings } from '../../settings/worker-settings.js';
+import type { ClaimedJob, Settlement } from '../../store/exchange.js';
+import type { ReplayEnd } from '../steps/replay.js';
+import type { Step } from '../steps/step.js';
 
 export type ExecutionSettings = Pick<
   WorkerSettings,

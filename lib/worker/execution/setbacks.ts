@@ -6,10 +6,10 @@ import { describeError } from '../../errors/describe-error.js';
 import { DATABASE_FAULT, LONGEST_OUTAGE_MS } from '../../jobs/outage.js';
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
 import { Throttle } from '../../support/logging/throttle.js';
-import { type ClaimedJob, type Settlement } from '../../store/job-store.js';
-import { type Clock } from '../../support/timing/clock.js';
+import type { ClaimedJob, Settlement } from '../../store/exchange.js';
+import type { Clock } from '../../support/timing/clock.js';
 import { retryDelayMs } from '../../support/timing/retry.js';
-import { type ExecutionLog, type SettlementMaker } from './outcome.js';
+import type { ExecutionLog, SettlementMaker } from './outcome.js';
 
 const MIN_PAUSE_MS = 5_000;
 export const MAX_PAUSE_MS = 60_000;

@@ -1,7 +1,7 @@
-import { type AbortKind } from '../../errors/execution-errors.js';
+import type { AbortKind } from '../../errors/execution-errors.js';
 import { tally } from '../../errors/wording.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
-import { type HungHandlers } from '../../events/ratchet-monitor.js';
+import type { HungHandlers } from '../../events/ratchet-monitor.js';
 import { Alarm, type Clock } from '../../support/timing/clock.js';
 
 /** How long an aborted body may take before it is reported, and the least gap between two lines. The wait doubles from report to report. */

@@ -1,9 +1,9 @@
 /** Remembers why the transactions of handlers and steps fail on this node, for health and `diagnose`. */
 import { describeError } from '../../errors/describe-error.js';
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
-import { type EngineEvents } from '../../events/engine-events.js';
+import type { EngineEvents } from '../../events/engine-events.js';
 import { faultKindOf } from '../../store/store-fault.js';
-import { type Clock } from '../../support/timing/clock.js';
+import type { Clock } from '../../support/timing/clock.js';
 import { MAX_PAUSE_MS } from './setbacks.js';
 
 /** An affected job would have come back by then, so it has ended or runs on another node. */

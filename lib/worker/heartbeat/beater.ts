@@ -1,6 +1,6 @@
 /** What sends the heartbeats of a node: the interface, and the plain implementation in the main thread. */
 
-import { type BeatAnswer, type BeatRequest } from '../../store/membership.js';
+import type { BeatAnswer, BeatRequest } from '../../store/membership.js';
 import { Alarm, type Clock, inOwnContext } from '../../support/timing/clock.js';
 
 /** How a node is just now, for its next beat. Cheap to make: it is asked every second. */

@@ -1,12 +1,12 @@
 /** What a node's heartbeats say and what their answers mean, with the measurement of event loop lag that they report. */
 
 import { Throttle } from '../../support/logging/throttle.js';
-import { type EventLoopSnapshot, type HeartbeatSnapshot } from '../../events/ratchet-monitor.js';
-import { type BeatAnswer, type BeatVitals, type NodeRef, type Notice } from '../../store/membership.js';
+import type { EventLoopSnapshot, HeartbeatSnapshot } from '../../events/ratchet-monitor.js';
+import type { BeatAnswer, BeatVitals, NodeRef, Notice } from '../../store/membership.js';
 import { Alarm, type Clock } from '../../support/timing/clock.js';
-import { type Beater } from './beater.js';
+import type { Beater } from './beater.js';
 import { DynamicHeartbeatCalculator, type HeartbeatLimits } from './dynamic-heartbeat-calculator.js';
-import { type NodeBasics } from '../node-basics.js';
+import type { NodeBasics } from '../node-basics.js';
 
 /** What a node tells its heartbeat of itself. */
 export interface NodeLoad {

@@ -1,8 +1,8 @@
-import { type EngineEvents } from '../../events/engine-events.js';
-import { type NodeRef } from '../../store/job-store.js';
-import { type LockStore } from '../../store/lock-store.js';
-import { type UpkeepTask } from '../../store/store-upkeep.js';
-import { type Clock } from '../../support/timing/clock.js';
+import type { EngineEvents } from '../../events/engine-events.js';
+import type { NodeRef } from '../../store/membership.js';
+import type { LockStore } from '../../store/lock-store.js';
+import type { UpkeepTask } from '../../store/store-upkeep.js';
+import type { Clock } from '../../support/timing/clock.js';
 import { PeriodicTask } from '../../support/timing/periodic-task.js';
 
 /** A node that dies in a round blocks the others for so long at most; one that lives renews the lease while it works. */

@@ -1,14 +1,15 @@
-import { type LaneWatch } from '../../cluster/lane-watch.js';
+import type { LaneWatch } from '../../cluster/lane-watch.js';
 import { taken, tellRescued } from '../buckets/rescuer.js';
 import { counted } from '../../errors/wording.js';
-import { type BucketStore } from '../../store/bucket-store.js';
-import { type JobRecords } from '../../store/job-records.js';
-import { type NodeRef, type RetentionRequest } from '../../store/job-store.js';
-import { type LockStore } from '../../store/lock-store.js';
-import { type NodeRegistry } from '../../store/node-registry.js';
-import { type StoreUpkeep, type UpkeepTask } from '../../store/store-upkeep.js';
+import type { BucketStore } from '../../store/bucket-store.js';
+import type { JobRecords } from '../../store/job-records.js';
+import type { NodeRef } from '../../store/membership.js';
+import type { RetentionRequest } from '../../store/upkeep.js';
+import type { LockStore } from '../../store/lock-store.js';
+import type { NodeRegistry } from '../../store/node-registry.js';
+import type { StoreUpkeep, UpkeepTask } from '../../store/store-upkeep.js';
 import { LeasedTask } from './leased-task.js';
-import { type NodeBasics } from '../node-basics.js';
+import type { NodeBasics } from '../node-basics.js';
 
 const MINUTE_MS = 60_000;
 const HOUR_MS = 60 * MINUTE_MS;

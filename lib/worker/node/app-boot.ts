@@ -1,6 +1,6 @@
-import { type LineLogger } from '../../support/logging/line-logger.js';
-import { type EngineEvents } from '../../events/engine-events.js';
-import { type Clock } from '../../support/timing/clock.js';
+import type { LineLogger } from '../../support/logging/line-logger.js';
+import type { EngineEvents } from '../../events/engine-events.js';
+import type { Clock } from '../../support/timing/clock.js';
 
 /** An app that is not initialized is told so this long after it was made, or after its first enqueue. */
 const NO_INIT_MS = 10_000;

@@ -1,16 +1,16 @@
 import { tally } from '../../errors/wording.js';
-import { type LaneBlockedEvent } from '../../events/ratchet-event-map.js';
-import { type HandlerRegistry } from '../../jobs/handler-registry.js';
-import { type WorkerSettings } from '../../settings/worker-settings.js';
-import { type BucketStore } from '../../store/bucket-store.js';
-import { type JobRecords } from '../../store/job-records.js';
-import { type LimitStore } from '../../store/limit-store.js';
+import type { LaneBlockedEvent } from '../../events/ratchet-event-map.js';
+import type { HandlerRegistry } from '../../jobs/handler-registry.js';
+import type { WorkerSettings } from '../../settings/worker-settings.js';
+import type { BucketStore } from '../../store/bucket-store.js';
+import type { JobRecords } from '../../store/job-records.js';
+import type { LimitStore } from '../../store/limit-store.js';
 import { PeriodicTask } from '../../support/timing/periodic-task.js';
-import { type WorkerBucket } from '../bucket.js';
-import { type NodeLimits } from '../node-limits.js';
-import { type SlotHolder } from '../running.js';
-import { type LaneSlots } from '../slots.js';
-import { type NodeBasics } from '../node-basics.js';
+import type { WorkerBucket } from '../bucket.js';
+import type { NodeLimits } from '../node-limits.js';
+import type { SlotHolder } from '../running.js';
+import type { LaneSlots } from '../slots.js';
+import type { NodeBasics } from '../node-basics.js';
 
 /** A lane is blocked when none of its slots has come free for this long while work is due. */
 const BLOCKED_AFTER_MS = 5 * 60_000;

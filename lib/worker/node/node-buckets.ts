@@ -1,18 +1,18 @@
 import { uuidv7 } from 'uuidv7';
-import { type NodeRegistry } from '../../store/node-registry.js';
-import { type FallbackHost } from '../buckets/fallback-buckets.js';
+import type { NodeRegistry } from '../../store/node-registry.js';
+import type { FallbackHost } from '../buckets/fallback-buckets.js';
 import { Bucket } from '../buckets/owned-bucket.js';
 import { describeError } from '../../errors/describe-error.js';
 import { Throttle } from '../../support/logging/throttle.js';
-import { type PlannedBucket, type ServedLane } from '../../settings/lanes.js';
-import { type BucketRef, type NodeRef } from '../../store/job-store.js';
+import type { PlannedBucket, ServedLane } from '../../settings/lanes.js';
+import type { BucketRef, NodeRef } from '../../store/membership.js';
 import { Alarm, Waiters } from '../../support/timing/clock.js';
-import { type WorkerBucket, type BucketOptions } from '../bucket.js';
-import { type Claimer } from '../claimer.js';
-import { type Recorder } from '../recorder.js';
-import { type StoreRetries } from '../store-retries.js';
-import { type OtherProcess, type Registration } from './registration.js';
-import { type NodeBasics } from '../node-basics.js';
+import type { BucketOptions, WorkerBucket } from '../bucket.js';
+import type { Claimer } from '../claimer.js';
+import type { Recorder } from '../recorder.js';
+import type { StoreRetries } from '../store-retries.js';
+import type { OtherProcess, Registration } from './registration.js';
+import type { NodeBasics } from '../node-basics.js';
 
 /** A node that is drained by hand asks so often at most whether it still is. */
 const ASK_EVERY_MS = 1_000;

@@ -1,15 +1,15 @@
 import { randomBytes, randomUUID } from 'node:crypto';
 import { hostname } from 'node:os';
-import { type RegisteredHandler } from '../../jobs/handler-registry.js';
+import type { RegisteredHandler } from '../../jobs/handler-registry.js';
 import { failureHandlersOf } from '../../jobs/job-failure.js';
-import { type AnnotatedSchedule } from '../../jobs/recurrence.js';
+import type { AnnotatedSchedule } from '../../jobs/recurrence.js';
 import { disabledPriorities, type ServedLane } from '../../settings/lanes.js';
-import { type WorkerSettings } from '../../settings/worker-settings.js';
+import type { WorkerSettings } from '../../settings/worker-settings.js';
 import { NODE_ID_LENGTH } from '../../support/input/values.js';
-import { type NodeRef, type NodeRegistration } from '../../store/job-store.js';
-import { type NodeRegistry } from '../../store/node-registry.js';
-import { type StoreRetries } from '../store-retries.js';
-import { type NodeBasics } from '../node-basics.js';
+import type { NodeRef, NodeRegistration } from '../../store/membership.js';
+import type { NodeRegistry } from '../../store/node-registry.js';
+import type { StoreRetries } from '../store-retries.js';
+import type { NodeBasics } from '../node-basics.js';
 
 /** The other process, where the database knows it. */
 export type OtherProcess = { readonly host: string; readonly pid: number } | undefined;

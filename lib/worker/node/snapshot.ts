@@ -1,16 +1,12 @@
 /** Builds what `RatchetMonitor.snapshot()` returns from the state of a node, its lanes and its buckets. */
 
-import { type NodeIdentityProvider } from '../../cluster/node-identity.js';
+import type { NodeIdentityProvider } from '../../cluster/node-identity.js';
 import { describeError } from '../../errors/describe-error.js';
 import { priorityOf } from '../../jobs/priority.js';
-import {
-  type BucketSnapshot,
-  type LaneSnapshot,
-  type RatchetSnapshot,
-} from '../../events/ratchet-monitor.js';
-import { type ServedLane } from '../../settings/lanes.js';
-import { type ClusterCoordinator } from '../../store/cluster-coordinator.js';
-import { type WorkerBucket } from '../bucket.js';
+import type { BucketSnapshot, LaneSnapshot, RatchetSnapshot } from '../../events/ratchet-monitor.js';
+import type { ServedLane } from '../../settings/lanes.js';
+import type { ClusterCoordinator } from '../../store/cluster-coordinator.js';
+import type { WorkerBucket } from '../bucket.js';
 
 /** The parts of a snapshot that a node knows. */
 export type NodeReport = Pick<

@@ -1,16 +1,16 @@
 /** Takes the vitals of a node for its next heartbeat, about once a second. It asks nobody, and adds nothing to the path of a job. */
 import { describeError } from '../../errors/describe-error.js';
 import { jsonText } from '../../jobs/json-writer.js';
-import { type WorkerSettings } from '../../settings/worker-settings.js';
-import { type ClusterCoordinator } from '../../store/cluster-coordinator.js';
-import { type StoreConnection } from '../../store/store.js';
+import type { WorkerSettings } from '../../settings/worker-settings.js';
+import type { ClusterCoordinator } from '../../store/cluster-coordinator.js';
+import type { StoreConnection } from '../../store/store.js';
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
-import { type BeatVitals } from '../../store/membership.js';
-import { type NodeVitals, type PoolLoad } from '../../store/node-vitals.js';
-import { realTime, type Clock } from '../../support/timing/clock.js';
-import { type Executor } from '../execution/execution.js';
-import { type HandlerTransactions } from '../execution/handler-transactions.js';
-import { type SlotHolder } from '../running.js';
+import type { BeatVitals } from '../../store/membership.js';
+import type { NodeVitals, PoolLoad } from '../../store/node-vitals.js';
+import { type Clock, realTime } from '../../support/timing/clock.js';
+import type { Executor } from '../execution/execution.js';
+import type { HandlerTransactions } from '../execution/handler-transactions.js';
+import type { SlotHolder } from '../running.js';
 import { appHears } from './shutdown.js';
 import { coordinatorHealth, type NodeReport } from './snapshot.js';
 

@@ -1,10 +1,10 @@
 /** What `ctx.all` does for one execution: it sends the children of a batch, waits for their end, and records the counts. The undo stops batches here. */
 import { BatchFailedError } from '../../errors/step-errors.js';
 import { type BatchCounts, type BatchResult, newBatchId } from '../../jobs/batches.js';
-import { type ChildBatches } from '../../jobs/handler-registry.js';
+import type { ChildBatches } from '../../jobs/handler-registry.js';
 import { BATCH_END, type StepRecord } from '../../store/step-store.js';
-import { type AttemptParts } from './attempts.js';
-import { type OpenWaits } from './open-waits.js';
+import type { AttemptParts } from './attempts.js';
+import type { OpenWaits } from './open-waits.js';
 import { endOf } from './records.js';
 import { Halt, type Replay, type WorkKind } from './replay.js';
 

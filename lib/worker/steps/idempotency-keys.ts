@@ -7,7 +7,7 @@
  *   where `charge` would get the key that `charge:1` had. Older releases do not know this format, so the job is marked before it is used.
  */
 import { createHash } from 'node:crypto';
-import { type Replay } from './replay.js';
+import type { Replay } from './replay.js';
 
 /** `fetch` and `node:http` send these characters unchanged, but trim the whitespace at the end. */
 const HEADER_SAFE = /^[\t\x20-\x7e\x80-\xff]*[\x21-\x7e\x80-\xff]$/;

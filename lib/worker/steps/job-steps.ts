@@ -4,14 +4,14 @@
  */
 import { propertyOf } from '../../errors/describe-error.js';
 import { InvalidStepError } from '../../errors/step-errors.js';
-import { type BatchResult } from '../../jobs/batches.js';
-import { type JobDefinition } from '../../jobs/job-definition.js';
+import type { BatchResult } from '../../jobs/batches.js';
+import type { JobDefinition } from '../../jobs/job-definition.js';
 import { readStepInput, readStepName, type StepKind } from '../../jobs/steps.js';
-import { type StepRecord } from '../../store/step-store.js';
+import type { StepRecord } from '../../store/step-store.js';
 import { type AttemptParts, Attempts, resultOf } from './attempts.js';
 import { BatchSteps } from './batch-steps.js';
 import { WaitInTransactionError } from './errors.js';
-import { type Call, type CallKind } from './handler-calls.js';
+import type { Call, CallKind } from './handler-calls.js';
 import { OpenWaits } from './open-waits.js';
 import { RecordLoader } from './record-loader.js';
 import { ESCAPED, needsRun, Records } from './records.js';

@@ -4,15 +4,15 @@ import { RatchetError } from '../../errors/ratchet-error.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
 import { Throttle } from '../../support/logging/throttle.js';
-import { type ClaimRef } from '../../store/job-store.js';
-import {
-  type OpenWaitsState,
-  type StepRecord,
-  type StepStore,
-  type StepWrite,
-  type Unserved,
-  type WaitCheck,
-  type WaitEndings,
+import type { ClaimRef } from '../../store/exchange.js';
+import type {
+  OpenWaitsState,
+  StepRecord,
+  StepStore,
+  StepWrite,
+  Unserved,
+  WaitCheck,
+  WaitEndings,
 } from '../../store/step-store.js';
 import { isOutage, isServerFault, StoreError } from '../../store/store-fault.js';
 import { type Clock, realTime } from '../../support/timing/clock.js';

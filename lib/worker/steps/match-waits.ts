@@ -2,7 +2,7 @@
  * Decides which open waits of a job end, and with what. Whatever came first wins, however late the job checks: a signal that was sent after
  * the timer expired has lost. A job takes each signal once, and the wait that started first gets it. This file does no I/O.
  */
-import { type Moment, type OpenBranch, type SentSignal, type SourceSignals } from '../../store/step-store.js';
+import type { Moment, OpenBranch, SentSignal, SourceSignals } from '../../store/step-store.js';
 
 export interface Match {
   readonly branch: OpenBranch;

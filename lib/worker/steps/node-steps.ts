@@ -1,11 +1,11 @@
 /** Puts together what the steps of all jobs of one node share. The module and the test kits both call it. */
 import { RenewedMap } from '../../support/collections/renewed-map.js';
-import { type ChildBatches } from '../../jobs/handler-registry.js';
-import { type StepStore } from '../../store/step-store.js';
+import type { ChildBatches } from '../../jobs/handler-registry.js';
+import type { StepStore } from '../../store/step-store.js';
 import { realTime } from '../../support/timing/clock.js';
 import { Journal } from './journal.js';
 import { LargeReplays } from './record-loader.js';
-import { type Replay } from './replay.js';
+import type { Replay } from './replay.js';
 import { type AmbientIntake, SurroundingTransactions } from './surrounding-transactions.js';
 
 export interface NodeSteps {

@@ -5,19 +5,14 @@
  * The job may leave only after a check that started later than the last write of a wait. A signal that this check misses finds the wait in
  * the database, and wakes the job.
  */
-import {
-  type OpenBranch,
-  type OpenWaitsState,
-  type StepRecord,
-  type StepWrite,
-} from '../../store/step-store.js';
+import type { OpenBranch, OpenWaitsState, StepRecord, StepWrite } from '../../store/step-store.js';
 import { Alarm, realTime } from '../../support/timing/clock.js';
 import { LOST } from './journal.js';
 import { completeUntil, type Match, matchWaits } from './match-waits.js';
-import { type NodeSteps } from './node-steps.js';
+import type { NodeSteps } from './node-steps.js';
 import { isOwn } from './records.js';
 import { Halt, type Replay, type ReplayParts, type WorkKind } from './replay.js';
-import { type Branch } from './step-arguments.js';
+import type { Branch } from './step-arguments.js';
 
 /** The time between two checks beside running steps. A job whose check is slow uses a multiple of it. */
 const POLL_MS = 100;

@@ -3,8 +3,8 @@
  * dropped once it has them. So a job with large records neither fills the heap nor delays the other jobs of its node.
  */
 import { getHeapStatistics } from 'node:v8';
-import { type ClaimedJob } from '../../store/job-store.js';
-import { type StepRecord, type StepStore } from '../../store/step-store.js';
+import type { ClaimedJob } from '../../store/exchange.js';
+import type { StepRecord, StepStore } from '../../store/step-store.js';
 import { isOutage } from '../../store/store-fault.js';
 import { inOwnContext, realTime, Waiters, within } from '../../support/timing/clock.js';
 import { faultDelayMs, retry } from '../../support/timing/retry.js';

@@ -1,7 +1,7 @@
 /** The records of one job as an execution knows them: which it has met again, what is owed an undo, and what a redrive forgets. No I/O. */
-import { type StepKind } from '../../jobs/steps.js';
+import type { StepKind } from '../../jobs/steps.js';
 import { NOTES, RETRY_WAIT, type StepRecord, type StepWrite } from '../../store/step-store.js';
-import { type RecordedAnswer } from './answers.js';
+import type { RecordedAnswer } from './answers.js';
 
 /** The names of the records that belong to a step. */
 export const undoOf = (step: string): string => `${NOTES.undo} ${step}`;

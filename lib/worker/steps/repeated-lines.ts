@@ -2,7 +2,7 @@
  * Keeps `ctx.logger` from repeating its lines in every replay. The code between the steps is silent for as long as it repeats what an
  * earlier execution has run. If the handler ends there, or reaches a new step, the lines since its last step were no repeats, and are written after all.
  */
-import { type Replay } from './replay.js';
+import type { Replay } from './replay.js';
 
 const MAX_HELD_LINES = 100;
 

@@ -7,12 +7,12 @@
  * - Over: nothing is busy, and a handler whose calls were rejected has had time to clean up. `onEnd` has been called.
  */
 import { setImmediate } from 'node:timers';
-import { type RenewedMap } from '../../support/collections/renewed-map.js';
+import type { RenewedMap } from '../../support/collections/renewed-map.js';
 import { describeError } from '../../errors/describe-error.js';
 import { RatchetAbort } from '../../errors/execution-errors.js';
 import { StepsChangedError } from '../../errors/step-errors.js';
-import { type ClaimedJob, type ClaimRef } from '../../store/job-store.js';
-import { type StepRecord, type StepWrite } from '../../store/step-store.js';
+import type { ClaimedJob, ClaimRef } from '../../store/exchange.js';
+import type { StepRecord, StepWrite } from '../../store/step-store.js';
 import { isOutage } from '../../store/store-fault.js';
 import { Alarm, inOwnContext, realTime, Waiters } from '../../support/timing/clock.js';
 import { Answers } from './answers.js';
@@ -21,7 +21,7 @@ import { type AnyCall, HandlerCalls } from './handler-calls.js';
 import { HeldUpTime } from './held-up-time.js';
 import { type Journal, LOST } from './journal.js';
 import { Records } from './records.js';
-import { type SurroundingTransactions } from './surrounding-transactions.js';
+import type { SurroundingTransactions } from './surrounding-transactions.js';
 
 export type HandlerEnd = { readonly result: unknown } | { readonly error: unknown };
 

@@ -12,8 +12,8 @@ import {
   type WaitForSignalOptions,
 } from '../../jobs/steps.js';
 import { readTransactional } from '../../jobs/transactional.js';
-import { type WaitBranch } from '../../store/step-store.js';
-import { type Step } from './step.js';
+import type { WaitBranch } from '../../store/step-store.js';
+import type { Step } from './step.js';
 
 export type Branch = Omit<WaitBranch, 'step'>;
 

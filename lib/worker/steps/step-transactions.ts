@@ -3,18 +3,18 @@
  * its function did. A transaction that cannot start releases the job, and a conflict of Ratchet's own statements repeats the attempt.
  */
 import { describeError } from '../../errors/describe-error.js';
-import { type TransactionSettings } from '../../jobs/transactional.js';
+import type { TransactionSettings } from '../../jobs/transactional.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
-import { type ClaimedJob } from '../../store/job-store.js';
-import { type StepRecord, type StepStore } from '../../store/step-store.js';
+import type { ClaimedJob } from '../../store/exchange.js';
+import type { StepRecord, StepStore } from '../../store/step-store.js';
 import { realTime, sleep } from '../../support/timing/clock.js';
 import { listedDelayMs } from '../../support/timing/retry.js';
 import { HandlerChildren } from '../execution/handler-children.js';
-import { type HandlerTransaction } from '../execution/handler-transaction.js';
-import { type StepTransactionSource } from '../execution/handler-transactions.js';
-import { type ExecutionLog, type SettlementMaker } from '../execution/outcome.js';
+import type { HandlerTransaction } from '../execution/handler-transaction.js';
+import type { StepTransactionSource } from '../execution/handler-transactions.js';
+import type { ExecutionLog, SettlementMaker } from '../execution/outcome.js';
 import { Halt, type Replay, type Write } from './replay.js';
-import { type StepScope, type StepsContext } from './step.js';
+import type { StepsContext, StepScope } from './step.js';
 
 /** The pauses before an attempt is repeated without a charge. The next fault after these counts as a failure of the step. */
 const UNCHARGED_DELAYS_MS = [5, 10, 20, 50, 100, 200, 400, 800];

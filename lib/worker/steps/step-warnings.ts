@@ -1,10 +1,10 @@
 /** Warns about what a handler does that is allowed, but that its author probably did not intend. */
 import { RETRY_WAIT } from '../../store/step-store.js';
-import { type AttemptParts } from './attempts.js';
+import type { AttemptParts } from './attempts.js';
 import { isFirstWarning } from './node-steps.js';
 import { megabytes } from './record-loader.js';
-import { type Replay } from './replay.js';
-import { type Branch } from './step-arguments.js';
+import type { Replay } from './replay.js';
+import type { Branch } from './step-arguments.js';
 
 const MANY_BYTES = 100_000_000;
 const ONCE = 'This warning is logged once for each job name.';

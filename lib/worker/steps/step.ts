@@ -1,8 +1,8 @@
 /** The types that the parts of the step engine share: a step as the handler gave it, and what the engine needs from the job's context. */
-import { type ResolvedBackoff } from '../../jobs/backoff.js';
-import { type StepContext } from '../../jobs/steps.js';
-import { type TransactionSettings } from '../../jobs/transactional.js';
-import { type HandlerChildren } from '../execution/handler-children.js';
+import type { ResolvedBackoff } from '../../jobs/backoff.js';
+import type { StepContext } from '../../jobs/steps.js';
+import type { TransactionSettings } from '../../jobs/transactional.js';
+import type { HandlerChildren } from '../execution/handler-children.js';
 
 export type Compensate = (result: unknown, step: StepContext) => unknown;
 

@@ -9,14 +9,14 @@ import { slowBranchMend, UndoFailedError } from '../../errors/step-errors.js';
 import { runLazy } from '../../jobs/lazy-values.js';
 import { NOTES, type StepRecord } from '../../store/step-store.js';
 import { realTime, within } from '../../support/timing/clock.js';
-import { type AttemptParts, type Attempts } from './attempts.js';
-import { type BatchSteps } from './batch-steps.js';
+import type { AttemptParts, Attempts } from './attempts.js';
+import type { BatchSteps } from './batch-steps.js';
 import { ExecutionEndedError } from './errors.js';
-import { type RecordLoader } from './record-loader.js';
+import type { RecordLoader } from './record-loader.js';
 import { attemptNoteOf, type UndoCause, undoOf } from './records.js';
 import { Halt, type HandlerEnd, type Replay, type ReplayEnd, type Write } from './replay.js';
-import { type Compensate, type Step } from './step.js';
-import { type InContext } from './surrounding-transactions.js';
+import type { Compensate, Step } from './step.js';
+import type { InContext } from './surrounding-transactions.js';
 
 /** How long the undo waits for a handler to end when no transaction is known to be open around it. */
 const HANDLER_END_MS = 1_000;

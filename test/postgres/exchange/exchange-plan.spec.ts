@@ -5,12 +5,8 @@ import { lockBucket } from '../../../lib/stores/postgres/exchange/exchange.js';
 import { insertClaimed, insertClaimedChildren } from '../../../lib/stores/postgres/insert/insert-claimed.js';
 import { insertRows, parentParameters } from '../../../lib/stores/postgres/insert/insert-jobs.js';
 import { type Statement } from '../../../lib/stores/postgres/sql.js';
-import {
-  type BucketRef,
-  type ClaimRef,
-  type ExchangeRequest,
-  type Settlement,
-} from '../../../lib/store/job-store.js';
+import { type BucketRef } from '../../../lib/store/membership.js';
+import { type ClaimRef, type ExchangeRequest, type Settlement } from '../../../lib/store/exchange.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { newJob } from '../../support/store.js';
 import { until } from '../../support/until.js';

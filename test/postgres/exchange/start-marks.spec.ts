@@ -3,7 +3,7 @@ import { clientConfigOf } from '../../../lib/stores/postgres/connections/connect
 import { PoolSqlClient } from '../../../lib/stores/postgres/connections/pool-sql-client.js';
 import { PostgresBucketStore } from '../../../lib/stores/postgres/postgres-bucket-store.js';
 import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
-import { type ClaimedJob, type ExchangeAnswer, type ExchangeRequest } from '../../../lib/store/job-store.js';
+import { type ClaimedJob, type ExchangeAnswer, type ExchangeRequest } from '../../../lib/store/exchange.js';
 import { ContractNode, keyOf } from '../../../lib/testing/contract/job-store/subject.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createStore, registerTestNode } from '../../support/store.js';

@@ -7,7 +7,7 @@ import { EngineEvents } from '../../../lib/events/engine-events.js';
 import { OccurrenceReport, refusedTally } from '../../../lib/schedules/schedule-reports.js';
 import { RuleCache } from '../../../lib/schedules/time/recurrence-rule.js';
 import { scheduleInfo } from '../../../lib/client/schedules/schedule-info.js';
-import { type NodeRef } from '../../../lib/store/job-store.js';
+import { type NodeRef } from '../../../lib/store/membership.js';
 import { FakeClock } from '../../support/fake-clock.js';
 import { ScheduleFixture, specOf } from './schedule-fixture.js';
 

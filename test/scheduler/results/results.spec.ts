@@ -7,7 +7,7 @@ import { ClusterMessages } from '../../../lib/cluster/cluster-messages.js';
 import { JobFailedError } from '../../../lib/errors/result-errors.js';
 import { TransactionEnd } from '../../../lib/store/transaction-end.js';
 import { EngineEvents } from '../../../lib/events/engine-events.js';
-import { type EndedJob } from '../../../lib/store/job-store.js';
+import { type EndedJob } from '../../../lib/store/job-control.js';
 import { StoreError } from '../../../lib/store/store-fault.js';
 import { captureLogs } from '../../support/engine-node.js';
 import { FakeClock, settled } from '../../support/fake-clock.js';

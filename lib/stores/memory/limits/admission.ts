@@ -2,11 +2,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import { uuidv7 } from 'uuidv7';
 import { FAIR_ROUND_EVERY } from '../../../jobs/turns.js';
-import {
-  type AdmissionAnswer,
-  type AdmissionRequest,
-  type DeclaredLimit,
-} from '../../../store/limit-store.js';
+import type { AdmissionAnswer, AdmissionRequest, DeclaredLimit } from '../../../store/limit-store.js';
 import {
   type Admissions,
   type Candidate,
@@ -17,10 +13,10 @@ import {
   UNCONFIRMED_MS,
 } from '../../../store/rules/admission.js';
 import { canRun, isSuspect } from '../../../store/rules/claims.js';
-import { type Contender } from '../cluster-table.js';
-import { type MemoryJob } from '../memory-job.js';
+import type { Contender } from '../cluster-table.js';
+import type { MemoryJob } from '../memory-job.js';
 import { claimedStreams, dueJobs, isAmong } from '../memory-queue.js';
-import { type MemoryData } from '../memory-session.js';
+import type { MemoryData } from '../memory-session.js';
 import { isResumed, later, type Listed, type QueueStream } from './key-queues.js';
 
 /** A bucket whose jobs wait for other jobs to end asks again after this time, even without a wakeup. */

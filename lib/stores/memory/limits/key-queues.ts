@@ -4,12 +4,12 @@
  *
  * A queue that lacks a permit is parked behind that permit. So an admission checks each missing permit once, however many queues need it.
  */
-import { type PriorityRank } from '../../../jobs/priority.js';
+import type { PriorityRank } from '../../../jobs/priority.js';
 import { byPlace, orderedPlaceMs, type Permit, type Place } from '../../../store/rules/admission.js';
 import { compareIds } from '../../../store/rules/claims.js';
 import { SortedList } from '../../../support/collections/sorted-list.js';
-import { type JobTable } from '../job-table.js';
-import { type MemoryJob } from '../memory-job.js';
+import type { JobTable } from '../job-table.js';
+import type { MemoryJob } from '../memory-job.js';
 
 interface Entry extends Place {
   readonly job: MemoryJob;

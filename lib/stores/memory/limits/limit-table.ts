@@ -1,15 +1,15 @@
 /** The limits of one schema: their numbers, their holds, the starts that count for their rates, and who holds their permits. */
 import { holdKeyOf, type Turn } from '../../../jobs/turns.js';
-import { type ClaimRef } from '../../../store/exchange.js';
-import { type WaitingForLimit } from '../../../store/job-control.js';
-import { type DeclaredLimit, type LimitNumbers, type LimitUse } from '../../../store/limit-store.js';
+import type { ClaimRef } from '../../../store/exchange.js';
+import type { WaitingForLimit } from '../../../store/job-control.js';
+import type { DeclaredLimit, LimitNumbers, LimitUse } from '../../../store/limit-store.js';
 import { type Permit, permitsOf, type Start, UNCONFIRMED_MS } from '../../../store/rules/admission.js';
 import { NEVER_DUE } from '../../../store/rules/outcomes.js';
 import { startableJobs } from '../../../store/startable-jobs.js';
 import { MOST_BEHIND, waitingForOf } from '../../../store/waiting-for.js';
 import { ageMs, type ClusterTable } from '../cluster-table.js';
-import { type JobTable } from '../job-table.js';
-import { type MemoryJob } from '../memory-job.js';
+import type { JobTable } from '../job-table.js';
+import type { MemoryJob } from '../memory-job.js';
 import { blockerOf, KeyQueues, turnId } from './key-queues.js';
 
 export interface MemoryLimit {

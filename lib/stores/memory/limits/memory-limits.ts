@@ -1,7 +1,7 @@
 /** The limits of the memory store, as workers and `RatchetLimits` use them. All counts are exact. */
 import { isDeepStrictEqual } from 'node:util';
-import { type Turn } from '../../../jobs/turns.js';
-import { type ClaimRef } from '../../../store/exchange.js';
+import type { Turn } from '../../../jobs/turns.js';
+import type { ClaimRef } from '../../../store/exchange.js';
 import {
   type AdmissionAnswer,
   type AdmissionRequest,
@@ -12,10 +12,10 @@ import {
   LimitStore,
 } from '../../../store/limit-store.js';
 import { ageMs } from '../cluster-table.js';
-import { type MemorySession } from '../memory-session.js';
+import type { MemorySession } from '../memory-session.js';
 import { admit } from './admission.js';
 import { blockerOf, turnId } from './key-queues.js';
-import { type LimitTable, type MemoryLimit } from './limit-table.js';
+import type { LimitTable, MemoryLimit } from './limit-table.js';
 
 /** A limit that no node has declared for so long, and that nobody has changed, is no longer listed. */
 const FORGET_AFTER_MS = 7 * 86_400_000;

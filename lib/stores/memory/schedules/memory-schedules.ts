@@ -33,8 +33,8 @@ import {
 import { ageMs } from '../cluster-table.js';
 import { actOn } from '../job-actions.js';
 import { ownerOf } from '../memory-locks.js';
-import { type MemorySession } from '../memory-session.js';
-import { type MemorySchedule, type Run, type ScheduleTable } from './schedule-table.js';
+import type { MemorySession } from '../memory-session.js';
+import type { MemorySchedule, Run, ScheduleTable } from './schedule-table.js';
 
 export class MemorySchedules extends ScheduleStore<unknown> {
   readonly #table: ScheduleTable;

@@ -3,10 +3,10 @@ import { RECURRENCE_KEYS, recurrenceOf } from '../../../jobs/recurrence.js';
 import { parsed } from '../../../store/rules/claims.js';
 import { isLive } from '../../../store/rules/job-state.js';
 import { decidePromotion, jobKeyOf, type ScheduleStanding } from '../../../store/rules/occurrences.js';
-import { type OccurrenceRow, type PlannedRun, type ScheduleSpec } from '../../../store/schedule-store.js';
-import { type ClusterTable } from '../cluster-table.js';
-import { type JobTable } from '../job-table.js';
-import { type MemoryJob } from '../memory-job.js';
+import type { OccurrenceRow, PlannedRun, ScheduleSpec } from '../../../store/schedule-store.js';
+import type { ClusterTable } from '../cluster-table.js';
+import type { JobTable } from '../job-table.js';
+import type { MemoryJob } from '../memory-job.js';
 
 export interface Run extends PlannedRun {
   /** A trigger has asked for it, and may have given a payload as JSON text. */

@@ -1,11 +1,11 @@
 /** The batches of one schema. Their jobs are counted as they change, so a check reads no job. */
 import { batchIdOf, type BatchProgress } from '../../../jobs/batches.js';
-import { type NewJob } from '../../../store/new-job.js';
+import type { NewJob } from '../../../store/new-job.js';
 import { isLive, type JobState } from '../../../store/rules/job-state.js';
 import { batchAfterRedrive, batchStateOf, countBatch, type StoredBatch } from '../../../store/rules/waits.js';
 import { ageMs } from '../cluster-table.js';
-import { type JobTable } from '../job-table.js';
-import { type MemoryJob } from '../memory-job.js';
+import type { JobTable } from '../job-table.js';
+import type { MemoryJob } from '../memory-job.js';
 
 export interface MemoryBatch {
   state: StoredBatch;

@@ -1,7 +1,7 @@
 /** What one job of the memory store has recorded, and what it waits for. */
 import { performance } from 'node:perf_hooks';
 import { replacesRecord } from '../../../store/rules/waits.js';
-import { type StepRecord, type WaitBranch } from '../../../store/step-store.js';
+import type { StepRecord, WaitBranch } from '../../../store/step-store.js';
 
 export interface StoredRecord {
   readonly record: StepRecord;

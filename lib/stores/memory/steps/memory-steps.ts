@@ -1,7 +1,7 @@
 /** Steps, waits, signals and batches in the memory store. `store/rules/waits.ts` decides which signals count and when a batch ends. */
-import { type BatchProgress } from '../../../jobs/batches.js';
+import type { BatchProgress } from '../../../jobs/batches.js';
 import { HASHED_KEYS_MARK, type StepInfo, STEPS_MARK } from '../../../jobs/steps.js';
-import { type ClaimRef } from '../../../store/exchange.js';
+import type { ClaimRef } from '../../../store/exchange.js';
 import { parsed } from '../../../store/rules/claims.js';
 import { isAtWait } from '../../../store/rules/job-state.js';
 import { batchAfterCheck, batchAfterClose, batchStateOf, signalsToTake } from '../../../store/rules/waits.js';
@@ -22,8 +22,8 @@ import {
   type WaitEndings,
   type Woken,
 } from '../../../store/step-store.js';
-import { type MemoryJob } from '../memory-job.js';
-import { type MemoryData, type MemorySession } from '../memory-session.js';
+import type { MemoryJob } from '../memory-job.js';
+import type { MemoryData, MemorySession } from '../memory-session.js';
 import { JobSteps, type StoredBranch } from './job-steps.js';
 import { topicOf } from './step-table.js';
 

@@ -1,9 +1,9 @@
 /** Who waits for whom in the memory store, through batches and ordered queues. */
 import { isAtWait } from '../../../store/rules/job-state.js';
 import { BATCH_END } from '../../../store/step-store.js';
-import { type HeldQueue, type WaitGraph, type WaitLink } from '../../../store/wait-graph.js';
-import { type MemoryJob } from '../memory-job.js';
-import { type MemorySession } from '../memory-session.js';
+import type { HeldQueue, WaitGraph, WaitLink } from '../../../store/wait-graph.js';
+import type { MemoryJob } from '../memory-job.js';
+import type { MemorySession } from '../memory-session.js';
 import { openBatchesOf } from './workflows.js';
 
 export class MemoryWaitGraph implements WaitGraph {

@@ -1,11 +1,11 @@
 /** The signals of one schema, and an index of the jobs that wait for each. It also keeps a job's steps right when the job changes. */
 import { performance } from 'node:perf_hooks';
 import { SIGNAL_RETENTION_MS } from '../../../jobs/steps.js';
-import { type ControlAction } from '../../../store/job-control.js';
-import { type StoredSignal } from '../../../store/rules/waits.js';
+import type { ControlAction } from '../../../store/job-control.js';
+import type { StoredSignal } from '../../../store/rules/waits.js';
 import { type NewSignal, NOTES, RETRY_WAIT, type WaitBranch } from '../../../store/step-store.js';
-import { type JobTable } from '../job-table.js';
-import { type MemoryJob } from '../memory-job.js';
+import type { JobTable } from '../job-table.js';
+import type { MemoryJob } from '../memory-job.js';
 import { JobSteps } from './job-steps.js';
 
 /** What a wait listens to: the signals of one name and key, or the end of one batch. */

@@ -1,10 +1,10 @@
 /** What a redrive or a cancel means for jobs with steps, by the rules of `stores/postgres/control/workflows.ts`. */
 import { batchIdOf } from '../../../jobs/batches.js';
-import { type WorkflowCounts } from '../../../jobs/job-filter.js';
+import type { WorkflowCounts } from '../../../jobs/job-filter.js';
 import { NOTES, type StepRecord } from '../../../store/step-store.js';
 import { defined } from '../../../support/collections/defined.js';
-import { type MemoryJob } from '../memory-job.js';
-import { type MemoryData } from '../memory-session.js';
+import type { MemoryJob } from '../memory-job.js';
+import type { MemoryData } from '../memory-session.js';
 
 /** Marks the batches that a redriven job will send again. Its next execution forgets their records. */
 export function noteSupersededBatches({ batches }: MemoryData, job: MemoryJob): void {

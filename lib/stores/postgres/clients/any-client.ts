@@ -1,5 +1,5 @@
 /** Whose handle is it? TypeORM is not in the list: it tells of every boundary of a transaction, and so has a way of its own. */
-import { type Client } from './client.js';
+import type { Client } from './client.js';
 import { drizzle } from './drizzle.js';
 import { executor } from './executor.js';
 import { knex } from './knex.js';

@@ -6,7 +6,7 @@ import { InvalidOptionError } from '../../../errors/boot-errors.js';
 import { readOption } from '../../../support/input/option-section.js';
 import { accept, type ReadFields, type RulesFor } from '../../../support/input/reader.js';
 import { at } from '../../../support/input/shapes.js';
-import { type WithStrings } from '../../../support/input/with-strings.js';
+import type { WithStrings } from '../../../support/input/with-strings.js';
 
 export type ClientRows = Record<string, unknown>[];
 

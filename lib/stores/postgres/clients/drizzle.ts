@@ -2,9 +2,9 @@
  * Drizzle, on node-postgres or postgres.js. Statements go to the driver inside: Drizzle's logger and errors would show their
  * parameters, which hold payloads.
  */
-import { type DrizzleHandle } from '../../../jobs/transaction-types.js';
+import type { DrizzleHandle } from '../../../jobs/transaction-types.js';
 import { ForeignTransactionError } from '../../../errors/enqueue-errors.js';
-import { type WithStrings } from '../../../support/input/with-strings.js';
+import type { WithStrings } from '../../../support/input/with-strings.js';
 import {
   type Client,
   type HandlerTransactionOptions,

@@ -2,8 +2,8 @@
  * Anything with `query(text, parameters)` that sends into one transaction, as `wrapTransaction(tx)` of an executor of
  * @nestjs/store-kit returns it. Only the database can tell whether it does.
  */
-import { type QueryHandle } from '../../../jobs/transaction-types.js';
-import { type Client, type ClientRows } from './client.js';
+import type { QueryHandle } from '../../../jobs/transaction-types.js';
+import type { Client, ClientRows } from './client.js';
 import { at, hasMethods } from '../../../support/input/shapes.js';
 
 export const executor: Client = {

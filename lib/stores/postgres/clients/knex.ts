@@ -1,7 +1,7 @@
 /** Knex: a transaction. Statements go to its connection: `raw()` rewrites their text, and `postProcessResponse` their answers. */
-import { type KnexHandle } from '../../../jobs/transaction-types.js';
+import type { KnexHandle } from '../../../jobs/transaction-types.js';
 import { ForeignTransactionError, TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
-import { type WithStrings } from '../../../support/input/with-strings.js';
+import type { WithStrings } from '../../../support/input/with-strings.js';
 import {
   type Client,
   type HandlerTransactionOptions,

@@ -1,6 +1,6 @@
 /** Kysely: a transaction, controlled or not. Statements pass by the app's plugins, which rename columns and parse texts. */
-import { type KyselyHandle } from '../../../jobs/transaction-types.js';
-import { type WithStrings } from '../../../support/input/with-strings.js';
+import type { KyselyHandle } from '../../../jobs/transaction-types.js';
+import type { WithStrings } from '../../../support/input/with-strings.js';
 import {
   type Client,
   type ClientRows,

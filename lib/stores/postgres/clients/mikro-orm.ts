@@ -1,7 +1,7 @@
 /** MikroORM: an EntityManager inside a transaction, which is one of Knex in version 6 and one of Kysely in version 7. */
-import { type MikroOrmHandle } from '../../../jobs/transaction-types.js';
+import type { MikroOrmHandle } from '../../../jobs/transaction-types.js';
 import { ForeignTransactionError } from '../../../errors/enqueue-errors.js';
-import { type WithStrings } from '../../../support/input/with-strings.js';
+import type { WithStrings } from '../../../support/input/with-strings.js';
 import {
   type Client,
   type HandlerTransactionOptions,

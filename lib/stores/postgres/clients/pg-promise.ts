@@ -1,6 +1,6 @@
 /** pg-promise: the `t` of `db.tx()`. Its database object and its tasks have the same methods, but are in no transaction. */
 import { TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
-import { type Client, type ClientRows } from './client.js';
+import type { Client, ClientRows } from './client.js';
 import { hasMethods } from '../../../support/input/shapes.js';
 import { pg } from './pg.js';
 

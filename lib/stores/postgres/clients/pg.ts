@@ -1,7 +1,7 @@
 /** node-postgres: a client after `BEGIN`. Drizzle and Knex have one inside, and its socket tells when a transaction ends. */
-import { type EventEmitter } from 'node:events';
+import type { EventEmitter } from 'node:events';
 import { TransactionEndedByHandlerError } from '../../../errors/execution-errors.js';
-import { type WithStrings } from '../../../support/input/with-strings.js';
+import type { WithStrings } from '../../../support/input/with-strings.js';
 import {
   type Client,
   type ClientRows,

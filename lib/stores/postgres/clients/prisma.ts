@@ -1,9 +1,9 @@
 /** Prisma 6 and 7, also with `$extends`: the client of an interactive transaction. It does not tell of its end. */
-import { type PrismaHandle } from '../../../jobs/transaction-types.js';
+import type { PrismaHandle } from '../../../jobs/transaction-types.js';
 import { ForeignTransactionError, TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
 import { accept } from '../../../support/input/reader.js';
-import { type Duration } from '../../../support/input/values.js';
-import { type WithStrings } from '../../../support/input/with-strings.js';
+import type { Duration } from '../../../support/input/values.js';
+import type { WithStrings } from '../../../support/input/with-strings.js';
 import {
   type Client,
   type ClientRows,

@@ -4,11 +4,11 @@ import { uuidv7 } from 'uuidv7';
 import { defined } from '../../../support/collections/defined.js';
 import { NodeCordonedError } from '../../../errors/control-errors.js';
 import { NodeDeposedError } from '../../../errors/store-errors.js';
-import { type PriorityRank } from '../../../jobs/priority.js';
-import { type BucketView } from '../../../store/bucket-store.js';
+import type { PriorityRank } from '../../../jobs/priority.js';
+import type { BucketView } from '../../../store/bucket-store.js';
 import { BUCKET_TRANSITIONS, type BucketActor } from '../../../store/bucket-transitions.js';
-import { type BucketRef, type BucketStatus, type NodeRef } from '../../../store/membership.js';
-import { type PostgresSession } from '../session.js';
+import type { BucketRef, BucketStatus, NodeRef } from '../../../store/membership.js';
+import type { PostgresSession } from '../session.js';
 import { type MakeStatement, type Row, storeClock } from '../sql.js';
 import { STATUS } from '../job-codes.js';
 

@@ -1,17 +1,17 @@
 /** Fallback buckets: finding due jobs that nobody serves, opening a bucket for them, and asking whether it is still needed. */
 import { uuidv7 } from 'uuidv7';
-import { type PriorityRank } from '../../../jobs/priority.js';
-import {
-  type BucketRef,
-  type FallbackNeed,
-  type FallbackNeedRequest,
-  type FallbackRequest,
-  type StarvingAnswer,
-  type StarvingRequest,
-} from '../../../store/job-store.js';
-import { type PostgresSession } from '../session.js';
+import type { PriorityRank } from '../../../jobs/priority.js';
+import type { BucketRef } from '../../../store/membership.js';
+import type {
+  FallbackNeed,
+  FallbackNeedRequest,
+  FallbackRequest,
+  StarvingAnswer,
+  StarvingRequest,
+} from '../../../store/upkeep.js';
+import type { PostgresSession } from '../session.js';
 import { type MakeStatement, runnable, storeClock } from '../sql.js';
-import { pendingLanes, PENDING, SUSPECT, WAITING } from './lanes.js';
+import { PENDING, pendingLanes, SUSPECT, WAITING } from './lanes.js';
 
 /** Streams that are reported: nobody reads more. */
 const MOST_STREAMS = 100;

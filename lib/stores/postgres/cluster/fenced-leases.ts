@@ -1,9 +1,9 @@
 /** The app's locks, as rows among the engine's leases. Their tokens come from a sequence, so no row has to outlive its lock. */
 import { createHash, randomBytes } from 'node:crypto';
 import { Throttle } from '../../../support/logging/throttle.js';
-import { type FencedLeases } from '../../../store/lock-store.js';
+import type { FencedLeases } from '../../../store/lock-store.js';
 import { realTime } from '../../../support/timing/clock.js';
-import { type PostgresSession } from '../session.js';
+import type { PostgresSession } from '../session.js';
 import { type MakeStatement, quoteLiteral, type Row, storeClock } from '../sql.js';
 import { retriedLease, takeLease } from './leases.js';
 

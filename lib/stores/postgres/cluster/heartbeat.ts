@@ -2,14 +2,13 @@
 import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import pg, { type ClientConfig } from 'pg';
-import { type HeartbeatThread } from '../../../store/heartbeat-thread.js';
-import { type Notice } from '../../../store/job-store.js';
-import { type BeatAnswer, type BeatRequest } from '../../../store/membership.js';
+import type { HeartbeatThread } from '../../../store/heartbeat-thread.js';
+import type { BeatAnswer, BeatRequest, Notice } from '../../../store/membership.js';
 import { realTime } from '../../../support/timing/clock.js';
 import { type DriverError, toConnectError, toStoreError } from '../connections/classify-fault.js';
 import { PINNED, pinnedOptions } from '../connections/driver.js';
 import { nextDueInMs, promotableSchedules } from '../schedules/next-due.js';
-import { type PostgresSession } from '../session.js';
+import type { PostgresSession } from '../session.js';
 import { type MakeStatement, type Row, storeClock } from '../sql.js';
 
 /** Rows that could not be taken back are not tried again sooner, by no node. */

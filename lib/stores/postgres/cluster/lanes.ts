@@ -1,7 +1,7 @@
 /** Lanes: pausing and listing them, priorities that are switched off, moving jobs, and finding lanes that nobody serves. */
-import { type LaneView } from '../../../store/bucket-store.js';
-import { type UnservedLane } from '../../../store/job-store.js';
-import { type PostgresSession } from '../session.js';
+import type { LaneView } from '../../../store/bucket-store.js';
+import type { UnservedLane } from '../../../store/upkeep.js';
+import type { PostgresSession } from '../session.js';
 import { type MakeStatement, type Row, storeClock } from '../sql.js';
 import { STATUS } from '../job-codes.js';
 

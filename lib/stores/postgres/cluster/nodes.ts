@@ -1,7 +1,7 @@
 /** The rows of nodes: registering, leaving, and the list. */
 import { jsonText } from '../../../jobs/json-writer.js';
-import { type NodeRef, type NodeRegistration, type NodeView } from '../../../store/job-store.js';
-import { type PostgresSession } from '../session.js';
+import type { NodeRef, NodeRegistration, NodeView } from '../../../store/membership.js';
+import type { PostgresSession } from '../session.js';
 import { type MakeStatement, type Row, storeClock } from '../sql.js';
 import { deleteEmptyBucketsOf, loseBucketsOf } from './buckets.js';
 import { agreeOnPriorities } from './lanes.js';

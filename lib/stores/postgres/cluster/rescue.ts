@@ -1,19 +1,20 @@
 /** The rescue of jobs whose node has stopped: its steps, then their statements. */
-import { type NodeRef, type RescueReport } from '../../../store/job-store.js';
-import {
-  type BucketStatus,
-  type BuriedJob,
-  type DeadNode,
-  type DrainedBucket,
-  type LostReport,
-  type RescueRequest,
+import type {
+  BucketStatus,
+  BuriedJob,
+  DeadNode,
+  DrainedBucket,
+  LostReport,
+  NodeRef,
+  RescueReport,
+  RescueRequest,
 } from '../../../store/membership.js';
 import { faultKindOf, isLockTimeout, mayBeOneRow } from '../../../store/store-fault.js';
 import { failureJobs } from '../exchange/failure-jobs.js';
 import { marksOf, orphanedMarks } from '../exchange/start-marks.js';
 import { ensurePartitions } from '../history/partitions.js';
 import { KEPT_FOR_REDRIVE } from '../job-columns.js';
-import { type PostgresSession } from '../session.js';
+import type { PostgresSession } from '../session.js';
 import { columnsOf, type MakeStatement, storeClock } from '../sql.js';
 import { notedUndo } from '../steps/records.js';
 import { statusListBefore } from './buckets.js';

@@ -2,12 +2,12 @@
  * Our statements through a client of the app's. Each has its own idea of arrays, JSON, numbers and errors, and all agree on
  * text: so parameters travel as text and are cast by the server, and errors are brought back to the form that pg gives them.
  */
-import { type ClientTransaction } from '../clients/client.js';
+import type { ClientTransaction } from '../clients/client.js';
 import { at } from '../../../support/input/shapes.js';
 import { describeError } from '../../../errors/describe-error.js';
 import { TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
-import { type TransactionFault } from '../../../store/transactions.js';
-import { type Row } from '../sql.js';
+import type { TransactionFault } from '../../../store/transactions.js';
+import type { Row } from '../sql.js';
 import { lacksResources } from './classify-fault.js';
 
 type Scalar = string | number | boolean | null | undefined;

@@ -1,6 +1,6 @@
 /** Settings for `pg`, from a DataSource, a URL or the option `connection`. */
 import type { ClientConfig } from 'pg';
-import { type DataSource } from '../../../jobs/transaction-types.js';
+import type { DataSource } from '../../../jobs/transaction-types.js';
 import { defined } from '../../../support/collections/defined.js';
 import { DataSourceUnsupportedError } from '../../../errors/store-errors.js';
 import { type MergedTls, mergeTls, TLS_PARAMETERS } from './tls-settings.js';

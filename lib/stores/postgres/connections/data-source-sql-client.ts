@@ -1,14 +1,14 @@
 /** Statements on connections that are borrowed from the application's TypeORM pool. */
-import { type ClientBase } from 'pg';
+import type { ClientBase } from 'pg';
 import { DEFAULT_POOL_SIZE } from '../clients/client.js';
-import { type DataSource, type QueryRunner } from '../../../jobs/transaction-types.js';
+import type { DataSource, QueryRunner } from '../../../jobs/transaction-types.js';
 import { describeError } from '../../../errors/describe-error.js';
 import { StoreClosedError } from '../../../errors/store-errors.js';
-import { type StoreTransaction } from '../../../store/job-store.js';
-import { type PoolLoad } from '../../../store/node-vitals.js';
+import type { StoreTransaction } from '../../../store/sql-transaction.js';
+import type { PoolLoad } from '../../../store/node-vitals.js';
 import { StoreError } from '../../../store/store-fault.js';
 import { realTime, within } from '../../../support/timing/clock.js';
-import { type Row, type SqlClient, type Statement, type TransactionOptions } from '../sql.js';
+import type { Row, SqlClient, Statement, TransactionOptions } from '../sql.js';
 import { toConnectError } from './classify-fault.js';
 import { guarded, STATEMENT_GUARD_MS, withPlainNames } from './driver.js';
 import { beginOn, type Borrowed, onPrimary } from './pool-sql-client.js';

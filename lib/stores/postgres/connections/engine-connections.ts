@@ -1,6 +1,6 @@
 /** The engine's own connections: which ones a node has, how one of them works, and how the worker's two loops share theirs. */
-import { type RequestUse } from '../../../store/store.js';
-import { type Writable } from 'node:stream';
+import type { RequestUse } from '../../../store/store.js';
+import type { Writable } from 'node:stream';
 import pg, { type ClientConfig } from 'pg';
 import { StoreClosedError } from '../../../errors/store-errors.js';
 import { type LineLogger, loggerOf } from '../../../support/logging/line-logger.js';
@@ -8,7 +8,7 @@ import { redactedMessage } from '../../../support/logging/redact-error.js';
 import { Throttle } from '../../../support/logging/throttle.js';
 import { StoreError } from '../../../store/store-fault.js';
 import { Alarm, realTime, Waiters, within } from '../../../support/timing/clock.js';
-import { type Row, type Statement } from '../sql.js';
+import type { Row, Statement } from '../sql.js';
 import { toConnectError, toStoreError } from './classify-fault.js';
 import {
   destroySocket,

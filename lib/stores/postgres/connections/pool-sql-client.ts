@@ -1,10 +1,10 @@
 import pg from 'pg';
 import { StoreClosedError } from '../../../errors/store-errors.js';
-import { type StoreTransaction } from '../../../store/job-store.js';
-import { type PoolLoad } from '../../../store/node-vitals.js';
+import type { StoreTransaction } from '../../../store/sql-transaction.js';
+import type { PoolLoad } from '../../../store/node-vitals.js';
 import { isReadOnlyFault } from '../../../store/store-fault.js';
 import { realTime, within } from '../../../support/timing/clock.js';
-import { type Row, type SqlClient, type Statement, type TransactionOptions } from '../sql.js';
+import type { Row, SqlClient, Statement, TransactionOptions } from '../sql.js';
 import { readOnlyFault, toConnectError, toStoreError } from './classify-fault.js';
 import {
   destroySocket,

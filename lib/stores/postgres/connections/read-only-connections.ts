@@ -1,5 +1,5 @@
 /** Gets rid of a connection of the app's own client that leads to a read-only server, or says how to do that. */
-import { type ClientTransaction } from '../clients/client.js';
+import type { ClientTransaction } from '../clients/client.js';
 import { loggerOf } from '../../../support/logging/line-logger.js';
 import { Throttle } from '../../../support/logging/throttle.js';
 import { realTime } from '../../../support/timing/clock.js';

@@ -1,4 +1,4 @@
-import { type ClientBase, type QueryConfig, type QueryResult } from 'pg';
+import type { ClientBase, QueryConfig, QueryResult } from 'pg';
 
 export interface ServerSession {
   /** It is a pooler's, and the next statement may run in another. */

@@ -3,7 +3,7 @@
  * whole option as soon as the URL has such a parameter. The URL decides whether TLS is used, and the option adds to its settings.
  */
 import { readFileSync } from 'node:fs';
-import { type ConnectionOptions } from 'node:tls';
+import type { ConnectionOptions } from 'node:tls';
 import { defined } from '../../../support/collections/defined.js';
 import { describeError } from '../../../errors/describe-error.js';
 

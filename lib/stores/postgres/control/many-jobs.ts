@@ -3,14 +3,14 @@ import { performance } from 'node:perf_hooks';
 import { isUuid } from '../../../support/input/values.js';
 import { ACTS_ON, LIVE_STATUSES } from '../../../jobs/job-status.js';
 import { isoText } from '../../../jobs/json-writer.js';
-import { type PriorityRank } from '../../../jobs/priority.js';
-import {
-  type ControlAction,
-  type ControlledJob,
-  type ControlPlace,
-  type ControlStep,
-  type JobQuery,
-} from '../../../store/job-store.js';
+import type { PriorityRank } from '../../../jobs/priority.js';
+import type {
+  ControlAction,
+  ControlledJob,
+  ControlPlace,
+  ControlStep,
+  JobQuery,
+} from '../../../store/job-control.js';
 import { RETRY_WAIT } from '../../../store/step-store.js';
 import { faultKindOf, isLockTimeout } from '../../../store/store-fault.js';
 import {

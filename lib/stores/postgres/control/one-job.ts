@@ -1,15 +1,15 @@
 /** Cancel and redrive of one job. Bulk actions use the same CTEs. */
-import { type RowHolder } from '../../../errors/control-errors.js';
+import type { RowHolder } from '../../../errors/control-errors.js';
 import { isUuid } from '../../../support/input/values.js';
-import { type PriorityRank } from '../../../jobs/priority.js';
+import type { PriorityRank } from '../../../jobs/priority.js';
 import { HASHED_KEYS_MARK } from '../../../jobs/steps.js';
-import { type Canceled, type Redriven } from '../../../store/job-store.js';
+import type { Canceled, Redriven } from '../../../store/job-control.js';
 import { begunAt } from '../exchange/start-marks.js';
 import { notedLines } from '../insert/insert-jobs.js';
 import { selectHolders } from '../insert/keys.js';
 import { KEPT, KEPT_FOR_REDRIVE } from '../job-columns.js';
 import { statusOf } from '../query/by-id.js';
-import { type PostgresSession } from '../session.js';
+import type { PostgresSession } from '../session.js';
 import { notedCancels } from '../steps/batches.js';
 import { notedUndo } from '../steps/records.js';
 import {

@@ -3,9 +3,9 @@
  * The rules must predict what `Records.takeRedrive` does, and the memory store has them again in stores/memory/steps/workflows.ts.
  */
 import { defined } from '../../../support/collections/defined.js';
-import { type WorkflowCounts } from '../../../jobs/job-filter.js';
+import type { WorkflowCounts } from '../../../jobs/job-filter.js';
 import { HASHED_KEYS_MARK } from '../../../jobs/steps.js';
-import { type JobQuery } from '../../../store/job-store.js';
+import type { JobQuery } from '../../../store/job-control.js';
 import { NOTES } from '../../../store/step-store.js';
 import { batchOf } from '../migrations/0011-steps.js';
 import { conditionOn, Parameters, placesOf } from '../query/find-jobs.js';

@@ -10,7 +10,7 @@ import { EmbeddedInProductionError, EmbeddedStartError } from '../../../errors/s
 import { loggerOf } from '../../../support/logging/line-logger.js';
 import { redactSecrets } from '../../../support/logging/redact-secrets.js';
 import { DEFAULTS } from '../../../settings/defaults.js';
-import { type EmbeddedDatabaseOptions } from '../options.js';
+import type { EmbeddedDatabaseOptions } from '../options.js';
 import { DataFolder } from './data-folder.js';
 import { findPostmaster, LOGIN, type Postmaster } from './postmaster.js';
 import { findBinaries, type ProgramEnd, Programs } from './programs.js';

@@ -4,21 +4,21 @@
  * docs/architecture.md has the rules behind the clauses.
  */
 import { performance } from 'node:perf_hooks';
-import {
-  type BucketRef,
-  type ClaimedJob,
-  type ClaimRef,
-  type ExchangeAnswer,
-  type ExchangeRequest,
-  type NewJob,
-  type Settlement,
-} from '../../../store/job-store.js';
-import { type Call } from '../connections/engine-connections.js';
+import type { BucketRef } from '../../../store/membership.js';
+import type {
+  ClaimedJob,
+  ClaimRef,
+  ExchangeAnswer,
+  ExchangeRequest,
+  Settlement,
+} from '../../../store/exchange.js';
+import type { NewJob } from '../../../store/new-job.js';
+import type { Call } from '../connections/engine-connections.js';
 import { requireGeneration } from '../failover/generation.js';
 import { insertClaimed, insertClaimedChildren } from '../insert/insert-claimed.js';
 import { insertRows, isLarge, parentParameters } from '../insert/insert-jobs.js';
 import { turnFields } from '../limits/stored-turns.js';
-import { type PostgresSession } from '../session.js';
+import type { PostgresSession } from '../session.js';
 import { ALL_RANKS, type MakeStatement, type Row, type Statement } from '../sql.js';
 import { checkPart, claimPart, markPart, nextDue, READ_AHEAD } from './claim.js';
 import { decodeClaimedJobs } from './claimed-job.js';

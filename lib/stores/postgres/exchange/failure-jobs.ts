@@ -1,7 +1,7 @@
 /** The jobs of `@OnJobFailure` handlers: how they are inserted, and how a handler that no node has is forgotten. */
 import { FAILURE_SUFFIX } from '../../../jobs/define-job.js';
 import { RECURRENCE_KEYS } from '../../../jobs/recurrence.js';
-import { type PostgresSession } from '../session.js';
+import type { PostgresSession } from '../session.js';
 import { INLINE_PAYLOAD_BYTES, type MakeStatement, storeClock } from '../sql.js';
 import { withoutMark } from '../version-marks.js';
 

@@ -1,12 +1,7 @@
 /** Two looks at what a claim does not see: jobs below its floor, and jobs behind those that only other nodes can run. */
-import { type PriorityRank } from '../../../jobs/priority.js';
-import {
-  type ForeignRequest,
-  type ForeignStream,
-  type ProbeAnswer,
-  type ProbeRequest,
-} from '../../../store/job-store.js';
-import { type PostgresSession } from '../session.js';
+import type { PriorityRank } from '../../../jobs/priority.js';
+import type { ForeignRequest, ForeignStream, ProbeAnswer, ProbeRequest } from '../../../store/exchange.js';
+import type { PostgresSession } from '../session.js';
 import { ALL_RANKS, type MakeStatement, runnable } from '../sql.js';
 import { READ_AHEAD } from './claim.js';
 import { STATUS } from '../job-codes.js';

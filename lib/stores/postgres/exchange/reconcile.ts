@@ -1,9 +1,10 @@
 /** When a node and the database disagree: what was committed while replies were lost, and outcomes that come too late. */
-import { type LateOutcome, type ReconcileAnswer, type ReconcileRequest } from '../../../store/job-store.js';
+import type { LateOutcome } from '../../../store/job-queue.js';
+import type { ReconcileAnswer, ReconcileRequest } from '../../../store/exchange.js';
 import { NOTES } from '../../../store/step-store.js';
 import { requireGeneration } from '../failover/generation.js';
 import { findById } from '../query/by-id.js';
-import { type PostgresSession } from '../session.js';
+import type { PostgresSession } from '../session.js';
 import { type MakeStatement, storeClock } from '../sql.js';
 import { claimedJob, claimedJobs, decodeClaimedJobs, largePayload } from './claimed-job.js';
 import { STATUS } from '../job-codes.js';

@@ -1,10 +1,11 @@
 /** Outcomes that are recorded inside a handler's own transaction, and what became of one whose commit is unknown. */
-import { type ClaimRef, type Settlement, type StoreTransaction } from '../../../store/job-store.js';
+import type { ClaimRef, Settlement } from '../../../store/exchange.js';
+import type { StoreTransaction } from '../../../store/sql-transaction.js';
 import { isInside } from '../callers-transaction.js';
 import { requireGeneration } from '../failover/generation.js';
 import { selectParentsStand } from '../insert/keys.js';
 import { KEPT } from '../job-columns.js';
-import { type PostgresSession } from '../session.js';
+import type { PostgresSession } from '../session.js';
 import { columnsOf, type MakeStatement, type MarkableStatement, storeClock } from '../sql.js';
 import { begunAt } from './start-marks.js';
 import { STATUS } from '../job-codes.js';

@@ -9,7 +9,7 @@
  *   without it never began, so it counts no execution and leaves none.
  */
 
-import { type Settlement } from '../../../store/job-store.js';
+import type { Settlement } from '../../../store/exchange.js';
 import { KEPT, KEPT_FOR_REDRIVE } from '../job-columns.js';
 import { TURN_COLUMNS_TYPED } from '../limits/stored-turns.js';
 import { columnsOf } from '../sql.js';

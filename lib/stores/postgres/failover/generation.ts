@@ -5,7 +5,7 @@
  *
  * A generation's number is also the base of its claim numbers, so a claim that was lost is never given out again.
  */
-import { type Statement } from '../sql.js';
+import type { Statement } from '../sql.js';
 
 /** The SQLSTATE of a statement that has met a generation which its process has not checked. */
 export const UNCHECKED_GENERATION = 'RTG01';

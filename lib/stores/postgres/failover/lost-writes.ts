@@ -1,10 +1,11 @@
 /** The two statements of a failover check: one looks for the recent writes of a process, and one releases the claims that built on lost ones. */
 import { jsonText } from '../../../jobs/json-writer.js';
-import { type ClaimRef, type NodeRef } from '../../../store/job-store.js';
-import { type PostgresSession } from '../session.js';
+import type { ClaimRef } from '../../../store/exchange.js';
+import type { NodeRef } from '../../../store/membership.js';
+import type { PostgresSession } from '../session.js';
 import { type MakeStatement, storeClock } from '../sql.js';
 import { isRolledBack } from '../steps/records.js';
-import { type RecentWrites } from './recent-writes.js';
+import type { RecentWrites } from './recent-writes.js';
 import { STATUS } from '../job-codes.js';
 
 export interface LostWrites {

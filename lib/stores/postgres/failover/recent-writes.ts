@@ -4,15 +4,9 @@
  *
  * A standby has a prefix of the commits. So the latest writes speak for all earlier ones, and a heartbeat speaks for what came well before it.
  */
-import {
-  type ClaimedJob,
-  type ClaimRef,
-  type ExchangeAnswer,
-  type Inserted,
-  type NewJob,
-  type Settlement,
-} from '../../../store/job-store.js';
-import { type StepRecord, type StepWrite } from '../../../store/step-store.js';
+import type { ClaimedJob, ClaimRef, ExchangeAnswer, Settlement } from '../../../store/exchange.js';
+import type { Inserted, NewJob } from '../../../store/new-job.js';
+import type { StepRecord, StepWrite } from '../../../store/step-store.js';
 import { realTime } from '../../../support/timing/clock.js';
 
 /** Replies on several connections can arrive in another order than the commits, so one write of a kind is not enough. */

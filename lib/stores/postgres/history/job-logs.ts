@@ -2,9 +2,9 @@
  * The table `job_log`. It is written on the service connection: in no handler's transaction, in no claim's way, and also while
  * handlers hold every connection of the application's pool.
  */
-import { type LogLimits, type StoredLogLine } from '../../../store/job-store.js';
-import { type PostgresSession } from '../session.js';
-import { type MakeStatement } from '../sql.js';
+import type { LogLimits, StoredLogLine } from '../../../store/job-logs.js';
+import type { PostgresSession } from '../session.js';
+import type { MakeStatement } from '../sql.js';
 import { LOG_ROWS } from './job-rows.js';
 
 /** `$1` lines as JSON. After a lost reply they come again. */

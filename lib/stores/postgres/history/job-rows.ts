@@ -1,5 +1,5 @@
 /** The tables in which a job may have many rows, its log lines and its steps. No foreign key takes them along when the job goes. */
-import { type PostgresSession } from '../session.js';
+import type { PostgresSession } from '../session.js';
 import { type MakeStatement, requireUnlocked } from '../sql.js';
 
 /** Of one statement. A thousand jobs may have millions, and rescues and the drain wait for the same connection. */

@@ -1,11 +1,12 @@
 /** Keeps day partitions ahead of time, and logs what retention has done with them. It also serves an app's own `JobStore`. */
 import { counted } from '../../../errors/wording.js';
-import { type JobStore, type RetentionReport, type RetentionRequest } from '../../../store/job-store.js';
+import type { JobStore } from '../../../store/job-store.js';
+import type { RetentionReport, RetentionRequest } from '../../../store/upkeep.js';
 import { faultKindOf } from '../../../store/store-fault.js';
-import { type Repair, type StoreUpkeep } from '../../../store/store-upkeep.js';
-import { type LineLogger } from '../../../support/logging/line-logger.js';
+import type { Repair, StoreUpkeep } from '../../../store/store-upkeep.js';
+import type { LineLogger } from '../../../support/logging/line-logger.js';
 import { Throttle } from '../../../support/logging/throttle.js';
-import { type Clock } from '../../../support/timing/clock.js';
+import type { Clock } from '../../../support/timing/clock.js';
 
 const HOUR_MS = 3_600_000;
 const DAY_MS = 24 * HOUR_MS;

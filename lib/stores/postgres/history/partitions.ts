@@ -1,5 +1,5 @@
 /** Statements that make and list the day partitions of history and executions. */
-import { type MakeStatement } from '../sql.js';
+import type { MakeStatement } from '../sql.js';
 
 /** `$1` days ahead, `$2` offset: a moved clock starts at its own day. */
 export const ensurePartitions: MakeStatement = (schema) => ({

@@ -3,10 +3,10 @@
  * A signal can follow such a call within microseconds, so the trip of one insert to the server is too rough a measure.
  */
 import { performance } from 'node:perf_hooks';
-import { type NewJob } from '../../../store/job-store.js';
+import type { NewJob } from '../../../store/new-job.js';
 import { faultKindOf, StoreError } from '../../../store/store-fault.js';
-import { type PostgresSession } from '../session.js';
-import { type MakeStatement } from '../sql.js';
+import type { PostgresSession } from '../session.js';
+import type { MakeStatement } from '../sql.js';
 import { isOrdered, SENT_AT } from './insert-jobs.js';
 
 /** Each probe is too late by its own trip to the server, so the earliest answer is the best. */

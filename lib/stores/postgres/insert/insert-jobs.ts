@@ -1,13 +1,14 @@
 /** The statement that inserts jobs, in its variants, and the JSON in which jobs travel to it. */
 import { performance } from 'node:perf_hooks';
 import { isoText, jsonText } from '../../../jobs/json-writer.js';
-import { type NewJob, type StoreTransaction } from '../../../store/job-store.js';
+import type { NewJob } from '../../../store/new-job.js';
+import type { StoreTransaction } from '../../../store/sql-transaction.js';
 import { isInside } from '../callers-transaction.js';
 import { requireGeneration } from '../failover/generation.js';
 import { PLAIN_ATTRIBUTES } from '../../../jobs/job-attributes.js';
 import { columnOf, GIVEN, GIVEN_TYPED, KEPT, LIMIT_COLUMNS } from '../job-columns.js';
 import { TURN_COLUMNS_TYPED, turnFields } from '../limits/stored-turns.js';
-import { type PostgresSession } from '../session.js';
+import type { PostgresSession } from '../session.js';
 import { columnsOf, INLINE_PAYLOAD_BYTES, KEY_LOCK_TIMEOUT, type MakeStatement, storeClock } from '../sql.js';
 import { STATUS } from '../job-codes.js';
 

@@ -1,13 +1,14 @@
 /** Which statements an enqueue takes, and in which order: `JobInserter` decides, `KeyedGroup` inserts several jobs with keys. */
 import { performance } from 'node:perf_hooks';
 import { showValue } from '../../../errors/wording.js';
-import { allOrNothing, type Inserted, type NewJob, type StoreTransaction } from '../../../store/job-store.js';
+import { allOrNothing, type Inserted, type NewJob } from '../../../store/new-job.js';
+import type { StoreTransaction } from '../../../store/sql-transaction.js';
 import { StoreError } from '../../../store/store-fault.js';
 import { splitBySize } from '../../../support/collections/split-by-size.js';
 import { asWhole } from '../callers-transaction.js';
 import { selectNodesThatDisable } from '../cluster/lanes.js';
-import { type PostgresSession } from '../session.js';
-import { type Row } from '../sql.js';
+import type { PostgresSession } from '../session.js';
+import type { Row } from '../sql.js';
 import { takePlaces } from '../steps/batches.js';
 import { ClockOrigin } from './clock-origin.js';
 import {

@@ -1,13 +1,9 @@
 /** Sends an admission: a claim among jobs that wait for limits. Its logic is the function `admit` of migration 14. */
 import { jsonText } from '../../../jobs/json-writer.js';
-import {
-  type AdmissionAnswer,
-  type AdmissionRequest,
-  type DeclaredLimit,
-} from '../../../store/limit-store.js';
+import type { AdmissionAnswer, AdmissionRequest, DeclaredLimit } from '../../../store/limit-store.js';
 import { claimedJob, claimedJobs, decodeClaimedJobs } from '../exchange/claimed-job.js';
 import { requireGeneration } from '../failover/generation.js';
-import { type PostgresSession } from '../session.js';
+import type { PostgresSession } from '../session.js';
 import { ALL_RANKS, type MakeStatement } from '../sql.js';
 
 const inMs = (time: string): string => `date_part('epoch', ${time} - a.clock) * 1000`;

@@ -1,9 +1,9 @@
 /** What nodes and people write of limits. Whatever may let a job start sooner also notes a change of no line: then resting lines are looked at again. */
 import { jsonText } from '../../../jobs/json-writer.js';
-import { type ClaimRef } from '../../../store/exchange.js';
-import { type DeclaredLimit, type LimitChange } from '../../../store/limit-store.js';
+import type { ClaimRef } from '../../../store/exchange.js';
+import type { DeclaredLimit, LimitChange } from '../../../store/limit-store.js';
 import { holdsLine } from '../migrations/0010-limits.js';
-import { type PostgresSession } from '../session.js';
+import type { PostgresSession } from '../session.js';
 import { type MakeStatement, storeClock } from '../sql.js';
 import { orderedLine, turnText } from './stored-turns.js';
 

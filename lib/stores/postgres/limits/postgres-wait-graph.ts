@@ -1,6 +1,6 @@
 /** `WaitGraph` on PostgreSQL. Every read goes by an index and has a limit, because a batch or a queue may have millions of jobs. */
 import { BATCH_END } from '../../../store/step-store.js';
-import { type HeldQueue, type WaitGraph, type WaitLink } from '../../../store/wait-graph.js';
+import type { HeldQueue, WaitGraph, WaitLink } from '../../../store/wait-graph.js';
 import { batchOf } from '../migrations/0011-steps.js';
 import { askedAt } from '../query/live-status.js';
 import { type Ask, ownTransaction, type PostgresSession } from '../session.js';

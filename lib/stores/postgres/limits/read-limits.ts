@@ -2,18 +2,13 @@
  * What people see of limits. No count is kept anywhere, and no index knows limits or keys, since either would slow every job down.
  * So jobs are counted when somebody asks, and only so many are read.
  */
-import {
-  type LimitInfo,
-  type LimitKeyInfo,
-  type LimitNumbers,
-  type LimitUse,
-} from '../../../store/limit-store.js';
+import type { LimitInfo, LimitKeyInfo, LimitNumbers, LimitUse } from '../../../store/limit-store.js';
 import { holdsLine, placeOf, standsInLine } from '../migrations/0010-limits.js';
 import { askedAt, isWaiting } from '../query/live-status.js';
 import { ownTransaction, type PostgresSession } from '../session.js';
-import { type MakeStatement } from '../sql.js';
+import type { MakeStatement } from '../sql.js';
 import { IS_ESTIMATED, survey, USUAL_REACH } from '../statistics/sample.js';
-import { type StoredDeclaration } from './change-limits.js';
+import type { StoredDeclaration } from './change-limits.js';
 import {
   blockerOf,
   freeTimes,

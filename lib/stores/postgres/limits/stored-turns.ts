@@ -1,8 +1,8 @@
 /** How the turns of a job stand in its row, and in which line it waits. */
 import { hash } from 'node:crypto';
-import { type LimitOrder } from '../../../jobs/limits.js';
-import { type JobTurns, type Turn } from '../../../jobs/turns.js';
-import { type NewJob } from '../../../store/job-store.js';
+import type { LimitOrder } from '../../../jobs/limits.js';
+import type { JobTurns, Turn } from '../../../jobs/turns.js';
+import type { NewJob } from '../../../store/new-job.js';
 
 /** Index = the column `line_order`. */
 export const LINE_ORDERS: readonly LimitOrder[] = ['none', 'kept', 'held'];

@@ -1,4 +1,4 @@
-import { type Migration } from './migration.js';
+import type { Migration } from './migration.js';
 
 /**
  * The first schema. `$schema$` stands for the quoted schema name. The live table holds live jobs only; a terminal outcome

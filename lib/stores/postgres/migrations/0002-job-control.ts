@@ -1,4 +1,4 @@
-import { type Migration } from './migration.js';
+import type { Migration } from './migration.js';
 
 /** Pausing, failure handlers, and ids that the database makes itself. */
 export const jobControl: Migration = {

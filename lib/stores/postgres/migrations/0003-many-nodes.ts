@@ -1,4 +1,4 @@
-import { type Migration } from './migration.js';
+import type { Migration } from './migration.js';
 
 /** Heartbeats, and buckets that a healthy node takes over. Nodes that know no heartbeat would be declared dead. */
 export const manyNodes: Migration = {

@@ -1,4 +1,4 @@
-import { type Migration } from './migration.js';
+import type { Migration } from './migration.js';
 
 /**
  * Business keys of jobs that have ended can be looked up. Partial, so that a job without a key pays nothing for it; with the id, so

@@ -1,4 +1,4 @@
-import { type Migration } from './migration.js';
+import type { Migration } from './migration.js';
 
 /**
  * Recurring schedules. `next_at` is there only while a schedule may fire, so that the index of due ones holds nothing else.

@@ -1,4 +1,4 @@
-import { type Migration } from './migration.js';
+import type { Migration } from './migration.js';
 
 /**
  * Buckets for a priority, lanes that are paused, nodes that are drained by hand, jobs that are claimed ahead. A running row with

@@ -1,4 +1,4 @@
-import { type Migration } from './migration.js';
+import type { Migration } from './migration.js';
 
 /**
  * A job carries its idempotency key, and every table has a replica identity: in a publication the server refuses to update or delete

@@ -1,4 +1,4 @@
-import { type Migration } from './migration.js';
+import type { Migration } from './migration.js';
 
 /**
  * An occurrence names the job that held its business key. And the nodes of a lane never agree that `normal` is switched off: it is the

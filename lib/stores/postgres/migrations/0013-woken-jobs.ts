@@ -5,7 +5,7 @@
 import { HASHED_KEYS_MARK } from '../../../jobs/steps.js';
 import { hasMark, withoutMark } from '../version-marks.js';
 import { batchOf } from './0011-steps.js';
-import { type Migration } from './migration.js';
+import type { Migration } from './migration.js';
 
 /** The live job `j` has been at a wait or is being undone, so its next start goes on with work that has begun. */
 export const isResumed = (j: string): string =>

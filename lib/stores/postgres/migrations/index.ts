@@ -13,7 +13,7 @@ import { replay } from './0012-replay.js';
 import { wokenJobs } from './0013-woken-jobs.js';
 import { permits } from './0014-permits.js';
 import { generations } from './0015-generations.js';
-import { type Migration } from './migration.js';
+import type { Migration } from './migration.js';
 
 /** Every step, in order. A new one also needs its entry in `LANDMARKS` of migration-sql.ts. */
 export const MIGRATIONS: readonly Migration[] = [

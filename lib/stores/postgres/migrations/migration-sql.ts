@@ -5,7 +5,7 @@
  */
 import { quoteLiteral, quoteSchema } from '../sql.js';
 import { MIGRATIONS } from './index.js';
-import { type Migration } from './migration.js';
+import type { Migration } from './migration.js';
 
 /** The table that remembers which steps a schema has. */
 export function migrationTableSql(schema: string): string {

@@ -10,7 +10,7 @@ import {
 } from '../../../errors/store-errors.js';
 import { loggerOf } from '../../../support/logging/line-logger.js';
 import { redactSecrets } from '../../../support/logging/redact-secrets.js';
-import { type StoreTransaction } from '../../../store/job-store.js';
+import type { StoreTransaction } from '../../../store/sql-transaction.js';
 import { faultKindOf, isLockTimeout, isOutage } from '../../../store/store-fault.js';
 import { realTime, sleep } from '../../../support/timing/clock.js';
 import { retry, retryDelayMs, type RetryPace } from '../../../support/timing/retry.js';
@@ -25,7 +25,7 @@ import {
   stepSql,
   versionShownBy,
 } from './migration-sql.js';
-import { type Migration } from './migration.js';
+import type { Migration } from './migration.js';
 
 export type MigrationMode = 'auto' | 'check' | 'off';
 

@@ -1,23 +1,18 @@
 /** Questions about jobs by their ids: a job, its executions, its status, and how jobs ended. */
 import { isUuid } from '../../../support/input/values.js';
-import { type ExecutionOutcome, type JobStatus, type TerminalJobStatus } from '../../../jobs/job-status.js';
+import type { ExecutionOutcome, JobStatus, TerminalJobStatus } from '../../../jobs/job-status.js';
 import { isoText } from '../../../jobs/json-writer.js';
-import { type PriorityRank } from '../../../jobs/priority.js';
-import {
-  type EndedAnswer,
-  type EndedJob,
-  type ExecutionView,
-  type JobView,
-} from '../../../store/job-store.js';
+import type { PriorityRank } from '../../../jobs/priority.js';
+import type { EndedAnswer, EndedJob, ExecutionView, JobView } from '../../../store/job-control.js';
 import {
   ERROR_HEAD_LENGTH,
   type LiveJob,
   type WatchedAnswer,
   type WatchMarks,
 } from '../../../store/watched-jobs.js';
-import { type ShownAttributes } from '../../../jobs/job-attributes.js';
+import type { ShownAttributes } from '../../../jobs/job-attributes.js';
 import { ATTRIBUTE_COLUMNS, SHOWN } from '../job-columns.js';
-import { type PostgresSession } from '../session.js';
+import type { PostgresSession } from '../session.js';
 import { type MakeStatement, type Row, storedWeight } from '../sql.js';
 import { askedAt, liveStatus, viewStatus } from './live-status.js';
 import { withWaitingFor } from './waiting-jobs.js';

@@ -1,6 +1,6 @@
 /** Says of jobs that are `waiting` what they wait for. Its cost goes by the jobs that are asked about and those that run, not by those that wait. */
-import { type JobView, type WaitingFor } from '../../../store/job-control.js';
-import { type WaitBranch } from '../../../store/step-store.js';
+import type { JobView, WaitingFor } from '../../../store/job-control.js';
+import type { WaitBranch } from '../../../store/step-store.js';
 import {
   MOST_BEHIND,
   MOST_WAITS,

@@ -1,6 +1,6 @@
 /** `ReasonStore` on PostgreSQL. It asks on the application's side, one connection at a time, and waits two seconds for a lock at most. */
 import { SchemaOlderError } from '../../../errors/store-errors.js';
-import { type StoreTransaction } from '../../../store/job-store.js';
+import type { StoreTransaction } from '../../../store/sql-transaction.js';
 import {
   type ClusterFacts,
   type Examination,
@@ -13,7 +13,7 @@ import {
   type WaitingJobs,
 } from '../../../store/reason-store.js';
 import { findCycleOf, findCycles } from '../../../store/wait-graph.js';
-import { type Finding } from '../../../store/findings/finding.js';
+import type { Finding } from '../../../store/findings/finding.js';
 import {
   endSession,
   partitionsMissing,
@@ -21,7 +21,7 @@ import {
   type ServerFacts,
   serverFindings,
 } from './database-findings.js';
-import { type Clock } from '../../../support/timing/clock.js';
+import type { Clock } from '../../../support/timing/clock.js';
 import { holderOf } from '../control/one-job.js';
 import { PostgresWaitGraph } from '../limits/postgres-wait-graph.js';
 import { listLimits } from '../limits/read-limits.js';
@@ -31,8 +31,8 @@ import { findById } from '../query/by-id.js';
 import { whatJobsWaitFor, withWaitingFor } from '../query/waiting-jobs.js';
 import { ownTransaction, type PostgresSession } from '../session.js';
 import { readBacklog } from '../statistics/backlog.js';
-import { type StartableJobs } from '../statistics/limited-backlog.js';
-import { type MakeStatement } from '../sql.js';
+import type { StartableJobs } from '../statistics/limited-backlog.js';
+import type { MakeStatement } from '../sql.js';
 import {
   selectClusterFacts,
   selectJobFacts,

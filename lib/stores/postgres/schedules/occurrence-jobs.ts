@@ -1,7 +1,7 @@
 /** How an occurrence becomes a job, with its schedule's business key: shared by fire, promote and trigger. */
-import { type PriorityRank } from '../../../jobs/priority.js';
+import type { PriorityRank } from '../../../jobs/priority.js';
 import { RECURRENCE_KEYS, recurrenceOf } from '../../../jobs/recurrence.js';
-import { type FiredJob, type HeldOccurrence } from '../../../store/schedule-store.js';
+import type { FiredJob, HeldOccurrence } from '../../../store/schedule-store.js';
 import { isLockTimeout, type StoreError } from '../../../store/store-fault.js';
 import { INLINE_PAYLOAD_BYTES, type Row } from '../sql.js';
 

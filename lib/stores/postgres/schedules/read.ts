@@ -1,19 +1,19 @@
 /** Reads schedules and their occurrences, also rows that somebody has damaged by hand. */
 import { showValue } from '../../../errors/wording.js';
-import { type ResolvedBackoff } from '../../../jobs/backoff.js';
+import type { ResolvedBackoff } from '../../../jobs/backoff.js';
 import { MOST_LIVE_COUNTED } from '../../../jobs/job-status.js';
 import { isoText } from '../../../jobs/json-writer.js';
-import { type PriorityRank } from '../../../jobs/priority.js';
+import type { PriorityRank } from '../../../jobs/priority.js';
 import { type JobTemplate, type Misfire, RECURRENCE_KEYS } from '../../../jobs/recurrence.js';
-import { type StoreTransaction } from '../../../store/job-store.js';
-import {
-  type ListSchedules,
-  type OccurrenceRow,
-  type OccurrencesRequest,
-  type ScheduleRow,
+import type { StoreTransaction } from '../../../store/sql-transaction.js';
+import type {
+  ListSchedules,
+  OccurrenceRow,
+  OccurrencesRequest,
+  ScheduleRow,
 } from '../../../store/schedule-store.js';
 import { askedAt, viewStatus } from '../query/live-status.js';
-import { type PostgresSession } from '../session.js';
+import type { PostgresSession } from '../session.js';
 import { type MakeStatement, type Row, storeClock } from '../sql.js';
 import { isSwitchedOff } from './next-due.js';
 

@@ -1,7 +1,7 @@
 /** The end of schedules, with their jobs and occurrences: the statements, and `ScheduleRemoval`, which sends them. */
 import { RECURRENCE_KEYS } from '../../../jobs/recurrence.js';
-import { type StoreTransaction } from '../../../store/job-store.js';
-import { type DeletedSchedule } from '../../../store/schedule-store.js';
+import type { StoreTransaction } from '../../../store/sql-transaction.js';
+import type { DeletedSchedule } from '../../../store/schedule-store.js';
 import { writeInside } from '../callers-transaction.js';
 import { canceling } from '../control/one-job.js';
 import { RETENTION_CHUNK } from '../history/retention.js';

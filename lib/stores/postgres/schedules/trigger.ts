@@ -1,5 +1,5 @@
 /** An occurrence that is asked for by hand, outside the plan. */
-import { type PriorityRank } from '../../../jobs/priority.js';
+import type { PriorityRank } from '../../../jobs/priority.js';
 import { MOST_WAITING, type OccurrenceOutcome, type TriggerRequest } from '../../../store/schedule-store.js';
 import { isLockTimeout, StoreError } from '../../../store/store-fault.js';
 import { nodesThatDisable } from '../cluster/lanes.js';

@@ -1,7 +1,7 @@
 /** Writes schedules, and marks them as paused, resumed or broken: each a compare-and-set on the revision. */
 import { isoText, jsonText } from '../../../jobs/json-writer.js';
-import { type StoreTransaction } from '../../../store/job-store.js';
-import { type ScheduleMark, type ScheduleWrite, type WriteOutcome } from '../../../store/schedule-store.js';
+import type { StoreTransaction } from '../../../store/sql-transaction.js';
+import type { ScheduleMark, ScheduleWrite, WriteOutcome } from '../../../store/schedule-store.js';
 import { faultKindOf } from '../../../store/store-fault.js';
 import { realTime } from '../../../support/timing/clock.js';
 import { retry } from '../../../support/timing/retry.js';

@@ -3,10 +3,10 @@
  * from a sample: a small lane beside a huge one stays exact.
  * `limited-backlog.ts` then says which of the jobs with limits count as due.
  */
-import { type DeclaredLimit } from '../../../store/limit-store.js';
-import { type BacklogView } from '../../../store/statistics-store.js';
+import type { DeclaredLimit } from '../../../store/limit-store.js';
+import type { BacklogView } from '../../../store/statistics-store.js';
 import { lanesWithJobs, PAUSED, PENDING, SUSPECT, WAITING } from '../cluster/lanes.js';
-import { type Ask, type PostgresSession } from '../session.js';
+import type { Ask, PostgresSession } from '../session.js';
 import { ALL_RANKS, type MakeStatement, parseRows, storeClock } from '../sql.js';
 import { findStartable, type LimitedStream, type StartableJobs } from './limited-backlog.js';
 import { sampledRows, strideOf } from './sample.js';

@@ -1,7 +1,7 @@
 /** The dead letter by job name and error. */
 import { type DeadLetterSummary, MOST_ERROR_GROUPS } from '../../../store/statistics-store.js';
 import { errorGroup, groupedLine, headline } from '../query/error-text.js';
-import { type MakeStatement } from '../sql.js';
+import type { MakeStatement } from '../sql.js';
 import { ERROR_REACH, IS_ESTIMATED, survey } from './sample.js';
 
 /** One row. Equal lines are gathered first, so that their group is computed once. */

@@ -6,8 +6,8 @@
  * further lines are read in the order of their ids. Ids are hashes, so the first ones are a fair sample of all lines.
  */
 import { jsonText } from '../../../jobs/json-writer.js';
-import { type PriorityRank } from '../../../jobs/priority.js';
-import { type DeclaredLimit } from '../../../store/limit-store.js';
+import type { PriorityRank } from '../../../jobs/priority.js';
+import type { DeclaredLimit } from '../../../store/limit-store.js';
 import { type ReadyJobs, startableJobs } from '../../../store/startable-jobs.js';
 import { WAITING } from '../cluster/lanes.js';
 import {
@@ -22,8 +22,8 @@ import {
 } from '../limits/limit-facts.js';
 import { placeOf, standsInLine } from '../migrations/0010-limits.js';
 import { askedAt } from '../query/live-status.js';
-import { type Ask, type PostgresSession } from '../session.js';
-import { type MakeStatement } from '../sql.js';
+import type { Ask, PostgresSession } from '../session.js';
+import type { MakeStatement } from '../sql.js';
 import { LINE_ORDER, STATUS } from '../job-codes.js';
 
 /** The oldest jobs that are read, shared among the streams. Each stream gets enough for a small lane, unless that exceeds the maximum. */

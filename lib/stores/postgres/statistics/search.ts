@@ -4,8 +4,8 @@
  */
 import { defined } from '../../../support/collections/defined.js';
 import { ACTS_ON, type JobAction, type JobStatus } from '../../../jobs/job-status.js';
-import { type JobQuery, type PageRequest } from '../../../store/job-control.js';
-import { type JobCount, type SearchedJobs } from '../../../store/statistics-store.js';
+import type { JobQuery, PageRequest } from '../../../store/job-control.js';
+import type { JobCount, SearchedJobs } from '../../../store/statistics-store.js';
 import { PAUSED, PENDING, SUSPECT, WAITING } from '../cluster/lanes.js';
 import { actedOn } from '../control/many-jobs.js';
 import { decodeJob } from '../query/by-id.js';
@@ -20,7 +20,7 @@ import {
 } from '../query/find-jobs.js';
 import { isAtWait } from '../query/live-status.js';
 import { withWaitingFor } from '../query/waiting-jobs.js';
-import { type Ask, type PostgresSession } from '../session.js';
+import type { Ask, PostgresSession } from '../session.js';
 import { ALL_RANKS } from '../sql.js';
 import { ERROR_REACH, IS_ESTIMATED, type Reach, survey, USUAL_REACH } from './sample.js';
 import { STATUS } from '../job-codes.js';

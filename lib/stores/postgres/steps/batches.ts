@@ -1,7 +1,8 @@
 /** Batches. Nothing counts their jobs as they end: a batch has ended when no live job is left in its range of ids. */
 import { isUuid } from '../../../support/input/values.js';
-import { type BatchProgress } from '../../../jobs/batches.js';
-import { type NewJob, type StoreTransaction } from '../../../store/job-store.js';
+import type { BatchProgress } from '../../../jobs/batches.js';
+import type { NewJob } from '../../../store/new-job.js';
+import type { StoreTransaction } from '../../../store/sql-transaction.js';
 import {
   BATCH_END,
   type BatchState,
@@ -11,7 +12,7 @@ import {
 } from '../../../store/step-store.js';
 import { markable } from '../callers-transaction.js';
 import { batchOf, withTail } from '../migrations/0011-steps.js';
-import { type PostgresSession } from '../session.js';
+import type { PostgresSession } from '../session.js';
 import { FIRST_ID, idsTagged, type MakeStatement, type Row, storeClock } from '../sql.js';
 
 /** Open batches that one step of the sweep looks at. */

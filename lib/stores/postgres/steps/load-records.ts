@@ -4,10 +4,10 @@
  *
  * Every statement is joined to the claim. A node that was frozen must not take a job that has ended since, and lost its records, for a new one.
  */
-import { type ClaimRef } from '../../../store/job-store.js';
-import { type StepRecord, type StepStore } from '../../../store/step-store.js';
-import { type PostgresSession } from '../session.js';
-import { type MakeStatement, type Row } from '../sql.js';
+import type { ClaimRef } from '../../../store/exchange.js';
+import type { StepRecord, StepStore } from '../../../store/step-store.js';
+import type { PostgresSession } from '../session.js';
+import type { MakeStatement, Row } from '../sql.js';
 import { claimParameters, isHeld, isRolledBack, send } from './records.js';
 
 /** A job is small when it has no more records than this, and none of their values is larger than this. */

@@ -2,13 +2,14 @@
 import { isUuid } from '../../../support/input/values.js';
 import { isoText, jsonText } from '../../../jobs/json-writer.js';
 import { HASHED_KEYS_MARK, type StepInfo, STEPS_MARK } from '../../../jobs/steps.js';
-import { type ClaimRef, type StoreTransaction } from '../../../store/job-store.js';
+import type { ClaimRef } from '../../../store/exchange.js';
+import type { StoreTransaction } from '../../../store/sql-transaction.js';
 import { NOTES, type StepRecord, type StepWrite, type Unserved } from '../../../store/step-store.js';
 import { mapInSlices } from '../../../support/timing/slices.js';
 import { isInside, markable } from '../callers-transaction.js';
 import { STANDSTILL_MS } from '../exchange/settle-within.js';
 import { requireGeneration } from '../failover/generation.js';
-import { type PostgresSession } from '../session.js';
+import type { PostgresSession } from '../session.js';
 import { idsTagged, type MakeStatement, type MarkableStatement, type Row, storeClock } from '../sql.js';
 import { STATUS, UNDO } from '../job-codes.js';
 

@@ -1,9 +1,9 @@
 /** Sending a signal, and waking the jobs that wait for it. The two are never one statement: a wake must see what was committed before the signal was. */
-import { type PriorityRank } from '../../../jobs/priority.js';
-import { type StoreTransaction } from '../../../store/job-store.js';
-import { type NewSignal, type Woken } from '../../../store/step-store.js';
+import type { PriorityRank } from '../../../jobs/priority.js';
+import type { StoreTransaction } from '../../../store/sql-transaction.js';
+import type { NewSignal, Woken } from '../../../store/step-store.js';
 import { isInside } from '../callers-transaction.js';
-import { type PostgresSession } from '../session.js';
+import type { PostgresSession } from '../session.js';
 import { FIRST_ID, type MakeStatement, type MarkableStatement, storeClock } from '../sql.js';
 import { STATUS } from '../job-codes.js';
 

@@ -10,7 +10,7 @@ import {
   type WaitCheck,
   type WaitEndings,
 } from '../../../store/step-store.js';
-import { type PostgresSession } from '../session.js';
+import type { PostgresSession } from '../session.js';
 import { type MakeStatement, type Row, storeClock } from '../sql.js';
 import { claimParameters, isHeld, send, unserved, unservedOf } from './records.js';
 

@@ -5,16 +5,17 @@
  * the database says which transaction it is, and later how that has ended.
  */
 import { randomBytes } from 'node:crypto';
-import { type Client, type ClientTransaction } from '../clients/client.js';
+import type { Client, ClientTransaction } from '../clients/client.js';
 import { ForeignTransactionError, TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
 import { sendThrough } from '../connections/client-statements.js';
 import { STATEMENT_GUARD_MS } from '../connections/driver.js';
 import { ReadOnlyConnections } from '../connections/read-only-connections.js';
-import { type JobStore, type StoreTransaction } from '../../../store/job-store.js';
+import type { JobStore } from '../../../store/job-store.js';
+import type { StoreTransaction } from '../../../store/sql-transaction.js';
 import { inTime, realTime, within } from '../../../support/timing/clock.js';
-import { type CommitWatch } from './commit-watch.js';
+import type { CommitWatch } from './commit-watch.js';
 import { Turns } from '../../../support/timing/turns.js';
-import { type JoinedCall } from '../../../store/transactions.js';
+import type { JoinedCall } from '../../../store/transactions.js';
 import { TransactionEnd } from '../../../store/transaction-end.js';
 
 /** An answer that is on its way has arrived by then. */

@@ -2,11 +2,11 @@
  * Learns from the database how callers' transactions have ended: one question for all that are open. It is a hint and nothing may
  * be correct because of it: without it a job is found by the next poll.
  */
-import { type ClientTransaction } from '../clients/client.js';
-import { type LineLogger } from '../../../support/logging/line-logger.js';
+import type { ClientTransaction } from '../clients/client.js';
+import type { LineLogger } from '../../../support/logging/line-logger.js';
 import { redactedMessage } from '../../../support/logging/redact-error.js';
 import { Throttle } from '../../../support/logging/throttle.js';
-import { type JobStore } from '../../../store/job-store.js';
+import type { JobStore } from '../../../store/job-store.js';
 import { Alarm, type Clock, inOwnContext, realTime, within } from '../../../support/timing/clock.js';
 
 /** The wait after a write. It doubles with each question that finds a transaction open. */

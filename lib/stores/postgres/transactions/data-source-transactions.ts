@@ -1,7 +1,7 @@
 /** The transactions in which transactional handlers run, on the application's TypeORM DataSource. */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { randomUUID } from 'node:crypto';
-import { type DataSource, type EntityManager, type QueryRunner } from '../../../jobs/transaction-types.js';
+import type { DataSource, EntityManager, QueryRunner } from '../../../jobs/transaction-types.js';
 import { DEFAULT_POOL_SIZE } from '../clients/client.js';
 import { describeError } from '../../../errors/describe-error.js';
 import {
@@ -14,13 +14,13 @@ import {
 import { Outstanding } from '../../../support/collections/renewed-map.js';
 import { loggerOf } from '../../../support/logging/line-logger.js';
 import { redactedMessage } from '../../../support/logging/redact-error.js';
-import { type CommitEnd } from '../../../store/transactions.js';
+import type { CommitEnd } from '../../../store/transactions.js';
 import { realTime, within } from '../../../support/timing/clock.js';
 import { READ_ONLY_COLUMN, type Row } from '../sql.js';
 import { isRefusal, readOnlyFault, toStoreError } from '../connections/classify-fault.js';
 import { borrowRunner, giveUp, run } from '../connections/data-source-sql-client.js';
 import { cancelStatement, destroySocket, guarded, STATEMENT_GUARD_MS } from '../connections/driver.js';
-import { type BegunTransaction, type SourceRequest, type TransactionSource } from './sql-app-transactions.js';
+import type { BegunTransaction, SourceRequest, TransactionSource } from './sql-app-transactions.js';
 
 /** A rollback that is not answered in this time costs the pool the connection. */
 export const ROLLBACK_MS = 5_000;

@@ -3,8 +3,8 @@ import {
   TransactionNotActiveError,
   TransactionReleasedError,
 } from '../../../errors/enqueue-errors.js';
-import { type StoreTransaction } from '../../../store/job-store.js';
-import { type JoinedTransaction } from './joined-transactions.js';
+import type { StoreTransaction } from '../../../store/sql-transaction.js';
+import type { JoinedTransaction } from './joined-transactions.js';
 import {
   dataSourceOf,
   type DataSourceShape,

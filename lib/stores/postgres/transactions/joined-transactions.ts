@@ -3,8 +3,8 @@ import { randomUUID } from 'node:crypto';
 import { discardOnRelease } from '../clients/pg.js';
 import { type QueryRunnerShape, runnerOf } from '../clients/typeorm.js';
 import { TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
-import { type StoreTransaction } from '../../../store/job-store.js';
-import { type TransactionBoundaries } from './after-commit.js';
+import type { StoreTransaction } from '../../../store/sql-transaction.js';
+import type { TransactionBoundaries } from './after-commit.js';
 import { Turns } from '../../../support/timing/turns.js';
 import { TransactionEnd } from '../../../store/transaction-end.js';
 

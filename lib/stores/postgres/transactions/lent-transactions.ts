@@ -4,7 +4,7 @@
  */
 import { randomUUID } from 'node:crypto';
 import { clientOf } from '../clients/any-client.js';
-import { type ClientTransaction, type HandlerTransactionSource } from '../clients/client.js';
+import type { ClientTransaction, HandlerTransactionSource } from '../clients/client.js';
 import { InvalidOptionError } from '../../../errors/boot-errors.js';
 import { ForeignTransactionError } from '../../../errors/enqueue-errors.js';
 import {
@@ -14,8 +14,8 @@ import {
 } from '../../../errors/execution-errors.js';
 import { loggerOf } from '../../../support/logging/line-logger.js';
 import { redactedMessage } from '../../../support/logging/redact-error.js';
-import { type CommitEnd } from '../../../store/transactions.js';
-import { type JobStore } from '../../../store/job-store.js';
+import type { CommitEnd } from '../../../store/transactions.js';
+import type { JobStore } from '../../../store/job-store.js';
 import { StoreError } from '../../../store/store-fault.js';
 import { inTime, realTime, within } from '../../../support/timing/clock.js';
 import { READ_ONLY_COLUMN, type Row, type SqlClient } from '../sql.js';
@@ -24,7 +24,7 @@ import { driverErrorOf, sendThrough } from '../connections/client-statements.js'
 import { ANSWER_MS, ROLLBACK_MS } from './data-source-transactions.js';
 import { STATEMENT_GUARD_MS } from '../connections/driver.js';
 import { ReadOnlyConnections } from '../connections/read-only-connections.js';
-import { type BegunTransaction, type SourceRequest, type TransactionSource } from './sql-app-transactions.js';
+import type { BegunTransaction, SourceRequest, TransactionSource } from './sql-app-transactions.js';
 
 const CONNECT_MS = 10_000;
 const DISCARD_MS = 1_000;

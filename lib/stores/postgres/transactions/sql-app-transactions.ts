@@ -1,11 +1,12 @@
 /** The transactions of handlers on a SQL store. A source begins them on the app's client, and the methods of `JobStore` work inside them. */
-import {
-  type AppTransaction,
-  type AppTransactionRequest,
-  type AppTransactions,
-  type TransactionPool,
+import type {
+  AppTransaction,
+  AppTransactionRequest,
+  AppTransactions,
+  TransactionPool,
 } from '../../../store/transactions.js';
-import { type JobStore, type StoreTransaction } from '../../../store/job-store.js';
+import type { JobStore } from '../../../store/job-store.js';
+import type { StoreTransaction } from '../../../store/sql-transaction.js';
 
 export interface TransactionSource extends TransactionPool {
   begin(request: SourceRequest): Promise<BegunTransaction | undefined>;

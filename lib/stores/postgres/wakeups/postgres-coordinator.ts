@@ -1,11 +1,11 @@
 import { createHash } from 'node:crypto';
-import { type Client, type ClientConfig } from 'pg';
+import type { Client, ClientConfig } from 'pg';
 import { redactSecrets } from '../../../support/logging/redact-secrets.js';
-import { type PostgresJobStore } from '../postgres-job-store.js';
-import { type PostgresSession } from '../session.js';
-import { type MakeStatement } from '../sql.js';
+import type { PostgresJobStore } from '../postgres-job-store.js';
+import type { PostgresSession } from '../session.js';
+import type { MakeStatement } from '../sql.js';
 import { realTime } from '../../../support/timing/clock.js';
-import { type CoordinatorHealth } from '../../../store/cluster-coordinator.js';
+import type { CoordinatorHealth } from '../../../store/cluster-coordinator.js';
 import { BroadcastCoordinator } from '../../../cluster/coordinators/broadcast-coordinator.js';
 import { Hearing, LISTEN_TIMING, type ListenTiming } from '../../../cluster/coordinators/hearing.js';
 import { ListenConnection, SHARED_SESSIONS } from './listen-connection.js';

@@ -1,11 +1,11 @@
 /** The helpers of the cases for a bucket store. */
 import { uuidv7 } from 'uuidv7';
-import { type BucketStore, type BucketView, type LaneView } from '../../../store/bucket-store.js';
-import { type ExchangeAnswer, type ExchangeRequest } from '../../../store/exchange.js';
-import { type BucketRef, type NodeRef, type NodeRegistration } from '../../../store/membership.js';
-import { type NewJob } from '../../../store/new-job.js';
-import { type ContractExpectation, type ContractRunner } from '../contract-runner.js';
-import { type JobParts } from '../job-store/job-parts.js';
+import type { BucketStore, BucketView, LaneView } from '../../../store/bucket-store.js';
+import type { ExchangeAnswer, ExchangeRequest } from '../../../store/exchange.js';
+import type { BucketRef, NodeRef, NodeRegistration } from '../../../store/membership.js';
+import type { NewJob } from '../../../store/new-job.js';
+import type { ContractExpectation, ContractRunner } from '../contract-runner.js';
+import type { JobParts } from '../job-store/job-parts.js';
 
 /** What the cases need of a subject or of a `Store`. */
 export interface BucketParts {

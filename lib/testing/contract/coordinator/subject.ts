@@ -1,12 +1,8 @@
 /** The subject of the cases for a coordinator, and their helpers. */
 import { performance } from 'node:perf_hooks';
-import {
-  type ClusterCoordinator,
-  type ClusterSignal,
-  type Wakeup,
-} from '../../../store/cluster-coordinator.js';
+import type { ClusterCoordinator, ClusterSignal, Wakeup } from '../../../store/cluster-coordinator.js';
 import { inTime, realTime, sleep } from '../../../support/timing/clock.js';
-import { type ContractRunner } from '../contract-runner.js';
+import type { ContractRunner } from '../contract-runner.js';
 
 /** An implementation of {@link ClusterCoordinator} to examine, on a transport that nothing else uses. */
 export interface CoordinatorSubject {

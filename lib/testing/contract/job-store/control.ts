@@ -1,12 +1,7 @@
 import { uuidv7 } from 'uuidv7';
-import {
-  type ControlAction,
-  type ControlledJob,
-  type ControlPlace,
-  type JobQuery,
-  type NewJob,
-} from '../../../store/job-store.js';
-import { type JobParts } from './job-parts.js';
+import type { ControlAction, ControlledJob, ControlPlace, JobQuery } from '../../../store/job-control.js';
+import type { NewJob } from '../../../store/new-job.js';
+import type { JobParts } from './job-parts.js';
 import { type ContractBench, type ContractNode, noticesOf } from './subject.js';
 
 const HOUR_MS = 3_600_000;

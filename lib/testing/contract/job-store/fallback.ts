@@ -1,6 +1,7 @@
 import { uuidv7 } from 'uuidv7';
-import { type NodeRef, type StarvingStream } from '../../../store/job-store.js';
-import { type ContractBench } from './subject.js';
+import type { NodeRef } from '../../../store/membership.js';
+import type { StarvingStream } from '../../../store/upkeep.js';
+import type { ContractBench } from './subject.js';
 
 const AFTER_MS = 150_000;
 

@@ -1,4 +1,5 @@
-import { type ClaimedJob, type NewJob } from '../../../store/job-store.js';
+import type { ClaimedJob } from '../../../store/exchange.js';
+import type { NewJob } from '../../../store/new-job.js';
 import { type ContractBench, type ContractNode, keyOf } from './subject.js';
 
 /** Jobs that a bucket claims ahead of its free slots. Nothing is written when they begin: their outcome says when they did. */

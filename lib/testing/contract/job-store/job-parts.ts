@@ -1,9 +1,9 @@
 /** The cases of the released suites use the jobs, the queue and the nodes of a store through one object, as `JobStore` has them. */
-import { type JobQueue } from '../../../store/job-queue.js';
-import { type JobRecords } from '../../../store/job-records.js';
-import { type JobStoreFeatures } from '../../../store/job-store.js';
-import { type NodeRegistry } from '../../../store/node-registry.js';
-import { type StoreConnection } from '../../../store/store.js';
+import type { JobQueue } from '../../../store/job-queue.js';
+import type { JobRecords } from '../../../store/job-records.js';
+import type { JobStoreFeatures } from '../../../store/job-store.js';
+import type { NodeRegistry } from '../../../store/node-registry.js';
+import type { StoreConnection } from '../../../store/store.js';
 
 export interface JobParts extends Omit<JobRecords, 'features'>, Omit<JobQueue, 'features'>, NodeRegistry {
   readonly features?: JobStoreFeatures;

@@ -1,5 +1,5 @@
 import { uuidv7 } from 'uuidv7';
-import { type ContractBench } from './subject.js';
+import type { ContractBench } from './subject.js';
 
 /** Business keys, idempotency keys, the caller's transaction, the parent's fence. */
 export function describeKeys(bench: ContractBench): void {

@@ -1,6 +1,7 @@
 import { uuidv7 } from 'uuidv7';
-import { type ClaimedJob, type EndedJob } from '../../../store/job-store.js';
-import { type ContractBench, type ContractNode } from './subject.js';
+import type { ClaimedJob } from '../../../store/exchange.js';
+import type { EndedJob } from '../../../store/job-control.js';
+import type { ContractBench, ContractNode } from './subject.js';
 
 const DAY_MS = 86_400_000;
 

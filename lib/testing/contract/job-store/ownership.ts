@@ -1,5 +1,5 @@
 import { uuidv7 } from 'uuidv7';
-import { type BucketRef, type BucketStatus } from '../../../store/job-store.js';
+import type { BucketRef, BucketStatus } from '../../../store/membership.js';
 import { type ContractBench, noticesOf } from './subject.js';
 
 /** Who owns a claim: buckets, restarts under the same id, lost replies, cancellation. */

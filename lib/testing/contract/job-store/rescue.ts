@@ -1,13 +1,9 @@
 import { uuidv7 } from 'uuidv7';
-import {
-  type ClaimedJob,
-  type ControlPlace,
-  type LostReport,
-  type NodeRef,
-  type NodeRegistration,
-} from '../../../store/job-store.js';
+import type { ClaimedJob } from '../../../store/exchange.js';
+import type { ControlPlace } from '../../../store/job-control.js';
+import type { LostReport, NodeRef, NodeRegistration } from '../../../store/membership.js';
 import { realTime, sleep } from '../../../support/timing/clock.js';
-import { type JobParts } from './job-parts.js';
+import type { JobParts } from './job-parts.js';
 import { type ContractBench, ContractNode } from './subject.js';
 
 /** Longer than the suite takes: by the clock alone, no node of it is ever past the grace. */

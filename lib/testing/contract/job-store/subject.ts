@@ -1,18 +1,11 @@
 import { uuidv7 } from 'uuidv7';
-import {
-  type BucketRef,
-  type ClaimedJob,
-  type ClaimRef,
-  type ExchangeRequest,
-  type JobStore,
-  type NewJob,
-  type NodeRef,
-  type Notice,
-  type Settlement,
-  type StoreTransaction,
-} from '../../../store/job-store.js';
-import { type ContractRunner } from '../contract-runner.js';
-import { type JobParts } from './job-parts.js';
+import type { BucketRef, NodeRef, Notice } from '../../../store/membership.js';
+import type { ClaimedJob, ClaimRef, ExchangeRequest, Settlement } from '../../../store/exchange.js';
+import type { JobStore } from '../../../store/job-store.js';
+import type { NewJob } from '../../../store/new-job.js';
+import type { StoreTransaction } from '../../../store/sql-transaction.js';
+import type { ContractRunner } from '../contract-runner.js';
+import type { JobParts } from './job-parts.js';
 
 /** An implementation of {@link JobStore} to examine, opened, on a database that nothing else uses. */
 export interface JobStoreSubject {

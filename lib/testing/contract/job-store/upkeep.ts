@@ -1,6 +1,5 @@
-import { type RetentionReport } from '../../../store/upkeep.js';
-import { type UnservedLane } from '../../../store/job-store.js';
-import { type ContractBench } from './subject.js';
+import type { RetentionReport, UnservedLane } from '../../../store/upkeep.js';
+import type { ContractBench } from './subject.js';
 
 const DAY_MS = 86_400_000;
 

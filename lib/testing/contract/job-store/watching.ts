@@ -1,7 +1,8 @@
 /** What a store shows of a job while it runs: its state to those who watch, and its lines. */
 import { uuidv7 } from 'uuidv7';
 import { InvalidOptionError } from '../../../errors/boot-errors.js';
-import { type StoredLogLine, type WatchedAnswer } from '../../../store/job-store.js';
+import type { StoredLogLine } from '../../../store/job-logs.js';
+import type { WatchedAnswer } from '../../../store/watched-jobs.js';
 import { type ContractBench, keyOf } from './subject.js';
 
 export function describeWatched(bench: ContractBench): void {

@@ -1,6 +1,6 @@
 import { uuidv7 } from 'uuidv7';
 import { recurrenceOf } from '../../../jobs/recurrence.js';
-import { type ScheduleRow } from '../../../store/schedule-store.js';
+import type { ScheduleRow } from '../../../store/schedule-store.js';
 import { HOLDER, LEASE_MS, type ScheduleBench } from './subject.js';
 
 /** When a schedule is due, and that each of its occurrences becomes one job. */

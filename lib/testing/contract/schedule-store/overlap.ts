@@ -1,6 +1,6 @@
 import { uuidv7 } from 'uuidv7';
 import { recurrenceOf } from '../../../jobs/recurrence.js';
-import { type ScheduleBench } from './subject.js';
+import type { ScheduleBench } from './subject.js';
 
 /** What becomes of an occurrence while a job of its schedule is live. */
 export function describeOverlap(bench: ScheduleBench): void {

@@ -1,5 +1,5 @@
 import { uuidv7 } from 'uuidv7';
-import { type ScheduleBench, type ScheduleCase } from './subject.js';
+import type { ScheduleBench, ScheduleCase } from './subject.js';
 
 const WINDOW_MS = 300_000;
 

@@ -1,18 +1,20 @@
 import { uuidv7 } from 'uuidv7';
-import { type BucketRef, type ClaimedJob, type JobStore, type NodeRef } from '../../../store/job-store.js';
-import {
-  type DueSchedule,
-  type FiredJob,
-  type Firing,
-  type FiringOutcome,
-  type JobTemplate,
-  type PlannedRun,
-  type ScheduleRow,
-  type ScheduleSpec,
-  type ScheduleStore,
+import type { BucketRef, NodeRef } from '../../../store/membership.js';
+import type { ClaimedJob } from '../../../store/exchange.js';
+import type { JobStore } from '../../../store/job-store.js';
+import type {
+  DueSchedule,
+  FiredJob,
+  Firing,
+  FiringOutcome,
+  JobTemplate,
+  PlannedRun,
+  ScheduleRow,
+  ScheduleSpec,
+  ScheduleStore,
 } from '../../../store/schedule-store.js';
-import { type ContractExpectation, type ContractRunner } from '../contract-runner.js';
-import { type JobParts } from '../job-store/job-parts.js';
+import type { ContractExpectation, ContractRunner } from '../contract-runner.js';
+import type { JobParts } from '../job-store/job-parts.js';
 
 /** An implementation of {@link ScheduleStore} to examine, on a database that nothing else uses. */
 export interface ScheduleStoreSubject {

@@ -1,6 +1,6 @@
 import { uuidv7 } from 'uuidv7';
-import { type ScheduleWrite } from '../../../store/schedule-store.js';
-import { type ScheduleBench } from './subject.js';
+import type { ScheduleWrite } from '../../../store/schedule-store.js';
+import type { ScheduleBench } from './subject.js';
 
 /** What a schedule says, who may change it, and how it is found. */
 export function describeWriting(bench: ScheduleBench): void {

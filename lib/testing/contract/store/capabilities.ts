@@ -1,5 +1,5 @@
 /** Names what a store may leave out. The caller of `describeStoreContract` lists what its store lacks, and one case checks that list. */
-import { type StoreConnection } from '../../../store/store.js';
+import type { StoreConnection } from '../../../store/store.js';
 
 /** The optional method of a subject that cases depend on. */
 interface Subject {

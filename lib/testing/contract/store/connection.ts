@@ -1,7 +1,7 @@
 /** Cases for the connection itself: its life cycle, its migrations, and the optional methods that serve a worker. */
-import { type HeartbeatThread } from '../../../store/heartbeat-thread.js';
-import { type BeatAnswer } from '../../../store/membership.js';
-import { type RequestUse } from '../../../store/store.js';
+import type { HeartbeatThread } from '../../../store/heartbeat-thread.js';
+import type { BeatAnswer } from '../../../store/membership.js';
+import type { RequestUse } from '../../../store/store.js';
 import { realTime } from '../../../support/timing/clock.js';
 import { MainThreadBeater } from '../../../worker/heartbeat/beater.js';
 import { WorkerThreadBeater } from '../../../worker/heartbeat/worker-thread-beater.js';

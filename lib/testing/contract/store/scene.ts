@@ -1,15 +1,15 @@
 /** What a case of `describeStoreContract` starts with: one connection to an empty store, and one node with a bucket in `LANE`. */
-import { type ClaimedJob } from '../../../store/exchange.js';
-import { type JobView } from '../../../store/job-control.js';
-import { type NodeRegistration } from '../../../store/membership.js';
-import { type NewJob } from '../../../store/new-job.js';
-import { type ScheduleRow } from '../../../store/schedule-store.js';
-import { type StoreConnection } from '../../../store/store.js';
-import { type ContractRunner } from '../contract-runner.js';
+import type { ClaimedJob } from '../../../store/exchange.js';
+import type { JobView } from '../../../store/job-control.js';
+import type { NodeRegistration } from '../../../store/membership.js';
+import type { NewJob } from '../../../store/new-job.js';
+import type { ScheduleRow } from '../../../store/schedule-store.js';
+import type { StoreConnection } from '../../../store/store.js';
+import type { ContractRunner } from '../contract-runner.js';
 import { jobPartsOf } from '../job-store/job-parts.js';
 import { ContractNode } from '../job-store/subject.js';
 import { specOf } from '../schedule-store/subject.js';
-import { type StoreCapability } from './capabilities.js';
+import type { StoreCapability } from './capabilities.js';
 import { type OpenedSubject, required, type StoreSuite } from './subject.js';
 
 export const LANE = 'contract';

@@ -1,9 +1,9 @@
 /** What `describeStoreContract` examines, and the fixture that gives each case an empty store and closes it afterwards. */
-import { type Store, type StoreConnection, type StoreContext } from '../../../store/store.js';
-import { type JoinedCall } from '../../../store/transactions.js';
-import { type ContractRunner } from '../contract-runner.js';
+import type { Store, StoreConnection, StoreContext } from '../../../store/store.js';
+import type { JoinedCall } from '../../../store/transactions.js';
+import type { ContractRunner } from '../contract-runner.js';
 import { standaloneContext } from '../../../store/standalone-context.js';
-import { type StoreCapability } from './capabilities.js';
+import type { StoreCapability } from './capabilities.js';
 
 /**
  * An empty store for one case of {@link describeStoreContract}.

@@ -1,11 +1,11 @@
 /** Cases for writes inside the app's own transactions, and for the transactions that a store begins for handlers and steps. */
-import { type ClaimRef } from '../../../store/exchange.js';
+import type { ClaimRef } from '../../../store/exchange.js';
 import { STOPPED } from '../../../store/step-store.js';
-import {
-  type AppTransaction,
-  type AppTransactions,
-  type JoinedCall,
-  type Transactions,
+import type {
+  AppTransaction,
+  AppTransactions,
+  JoinedCall,
+  Transactions,
 } from '../../../store/transactions.js';
 import { keyOf } from '../job-store/subject.js';
 import { type Cases, errorOf, HOUR_MS, idsOf, type Scene } from './scene.js';

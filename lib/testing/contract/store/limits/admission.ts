@@ -1,5 +1,5 @@
 /** Cases for admissions: which jobs start under a concurrency, a key, an order or a rate, and which wait. */
-import { type ClaimedJob } from '../../../../store/exchange.js';
+import type { ClaimedJob } from '../../../../store/exchange.js';
 import { keyOf } from '../../job-store/subject.js';
 import { type Cases, HOUR_MS, idsOf, isAbout, JOB_NAME, LANE, MINUTE_MS } from '../scene.js';
 import { leave, openWait, PAID, paid } from '../steps/helpers.js';

@@ -1,14 +1,14 @@
 /** Builds the limits of the cases, and admits jobs under them as a worker does. */
-import { type LimitOrder } from '../../../../jobs/limits.js';
-import { type JobTurns } from '../../../../jobs/turns.js';
-import { type ClaimedJob } from '../../../../store/exchange.js';
-import {
-  type AdmissionAnswer,
-  type AdmissionRequest,
-  type DeclaredLimit,
-  type LimitNumbers,
+import type { LimitOrder } from '../../../../jobs/limits.js';
+import type { JobTurns } from '../../../../jobs/turns.js';
+import type { ClaimedJob } from '../../../../store/exchange.js';
+import type {
+  AdmissionAnswer,
+  AdmissionRequest,
+  DeclaredLimit,
+  LimitNumbers,
 } from '../../../../store/limit-store.js';
-import { type NewJob } from '../../../../store/new-job.js';
+import type { NewJob } from '../../../../store/new-job.js';
 import { JOB_NAME, type Scene } from '../scene.js';
 import { required } from '../subject.js';
 

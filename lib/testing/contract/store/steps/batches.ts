@@ -1,6 +1,6 @@
 /** Cases for batches: their places, their counts, and their end. */
 import { newBatchId } from '../../../../jobs/batches.js';
-import { type NewBatch } from '../../../../store/step-store.js';
+import type { NewBatch } from '../../../../store/step-store.js';
 import { type Cases, HOUR_MS, idsOf, type Scene } from '../scene.js';
 import { awaitChildren, batchJobs, newBatch, waitsOf } from './helpers.js';
 

@@ -1,8 +1,8 @@
 /** Builds the records, waits, signals and batches of the cases about steps, as a worker would write them. */
 import { uuidv7 } from 'uuidv7';
 import { childId, newBatchId } from '../../../../jobs/batches.js';
-import { type ClaimedJob, type ClaimRef } from '../../../../store/exchange.js';
-import { type NewJob } from '../../../../store/new-job.js';
+import type { ClaimedJob, ClaimRef } from '../../../../store/exchange.js';
+import type { NewJob } from '../../../../store/new-job.js';
 import {
   BATCH_END,
   type NewBatch,

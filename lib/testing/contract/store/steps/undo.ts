@@ -1,5 +1,5 @@
 /** Cases for jobs that are owed an undo. A failure, a cancel or too many crashes keep such a job live until a worker has undone it. */
-import { type ClaimedJob } from '../../../../store/exchange.js';
+import type { ClaimedJob } from '../../../../store/exchange.js';
 import { NOTES } from '../../../../store/step-store.js';
 import { keyOf } from '../../job-store/subject.js';
 import { type Cases, idsOf, registrationOf, type Scene } from '../scene.js';

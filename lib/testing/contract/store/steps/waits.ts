@@ -1,6 +1,6 @@
 /** Cases for waits and signals. The rule behind most of them: no job may wait for something that has already happened. */
 import { SIGNAL_RETENTION_MS } from '../../../../jobs/steps.js';
-import { type SentSignal, type Unserved } from '../../../../store/step-store.js';
+import type { SentSignal, Unserved } from '../../../../store/step-store.js';
 import { keyOf } from '../../job-store/subject.js';
 import { type Cases, DAY_MS, HOUR_MS, idsOf, isAbout, LANE, MINUTE_MS, type Scene } from '../scene.js';
 import {
