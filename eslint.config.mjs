@@ -16,23 +16,23 @@ const layers = [
 const alsoImports = { support: ['errors'], schedules: ['cluster'], cli: ['dashboard'] };
 /** The only folders that may import a store. */
 const importsStores = { nest: ['stores/postgres'], testing: ['stores/memory'] };
+const stores = layers.flat().filter((folder) => folder.startsWith('stores/'));
 
 function forbiddenFor(folder, layer) {
   const allowed = [folder, ...(alsoImports[folder] ?? []), ...(importsStores[folder] ?? [])];
-  const stores = layers.flat().filter((other) => other.startsWith('stores/'));
   return [...new Set([...layers.slice(layer).flat(), ...stores])].filter((other) => !allowed.includes(other));
 }
 
 /** The rules go by the depth of a file, because a subfolder may have the name of a top folder. */
 const layerRules = layers.flatMap((folders, layer) =>
   folders.flatMap((folder) =>
-    [0, 1, 2].map((depth) => {
+    [0, 1, 2, 3].map((depth) => {
       const isStore = folder.startsWith('stores/');
       const toLib = `^(\\.\\./){${depth + folder.split('/').length}}`;
       const message = `lib/${folder} may only import from the layers below it, and only lib/nest knows PostgreSQL (docs/architecture.md).`;
       const patterns = [
         `${toLib}(${forbiddenFor(folder, layer).join('|')})/`,
-        ...(isStore ? [`^(\\.\\./){${depth + 1}}(postgres|memory)/`] : []),
+        ...(isStore ? [`^(\\.\\./){${depth + 1}}(${stores.join('|').replaceAll('stores/', '')})/`] : []),
         ...(folder === 'stores/postgres' ? [] : ['^pg$']),
       ].map((regex) => ({ regex, message }));
       return {

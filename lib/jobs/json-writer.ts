@@ -279,7 +279,7 @@ export class JsonWriter {
     if (isStorableText(text)) return JSON.stringify(text);
     if (this.mode !== 'clean') {
       const fault = text.includes('\0') ? 'a NUL character' : 'half of a surrogate pair';
-      this.#odd(`holds ${fault}, which PostgreSQL cannot store`, '');
+      this.#odd(`holds ${fault}, which databases cannot store`, '');
     }
     this.#report('characters', text);
     return JSON.stringify(text.replaceAll('\0', '').replace(/\p{Cs}/gu, '\uFFFD'));

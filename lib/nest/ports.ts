@@ -157,8 +157,8 @@ export const STORE_CONTEXT = Symbol('ratchet: store context');
 /** The `StoreConnection` as the store has returned it. */
 export const CONNECTION = Symbol('ratchet: store connection');
 
-/** The `StoreConnection` with the app's own `JobStore`, if it has one. */
-export const STORE = Symbol('ratchet: store');
+/** The `StoreConnection` with the app's own `JobStore`, if it has one. It is a string, because Nest cannot print a symbol when it reports a cycle. */
+export const STORE = 'ratchet: store';
 
 /** The same connection once it is open and migrated. A provider that injects it can be used from any hook. */
 export const OPEN_STORE = Symbol('ratchet: open store');
@@ -168,7 +168,7 @@ export const NODE_ID = Symbol('ratchet: node id');
 /** What the runtime is made of: the test kit makes another one of it. */
 export const WORKER_PARTS = Symbol('ratchet: engine parts');
 
-export type Token<T> = symbol | (abstract new (...parameters: never[]) => T);
+export type Token<T> = string | symbol | (abstract new (...parameters: never[]) => T);
 
 /** A factory provider whose parameters are checked against what it injects. */
 export function made<T, Parts extends unknown[]>(

@@ -34,11 +34,14 @@ import { madeOf } from './services.js';
 const REQUIRED_PARTS = ['jobs', 'queue', 'nodes', 'locks', 'open', 'close'] as const;
 
 export function storeProviders(ports: RatchetPorts): Provider[] {
-  /** The default of a port. The store need not be open yet, because a port of the app's own may be built on this one. */
+  /**
+   * The default of a port. The store need not be open yet, because a port of the app's own may be built on this one. `JobStore` is
+   * named too, because Nest reports only a direct cycle. A `jobStore` that injects this port would otherwise hang the boot.
+   */
   const fromStore = <Port extends keyof RatchetPorts>(
     port: Port,
     useFactory: (store: StoreConnection) => PortOf<Port>,
-  ) => portProvider(ports, port, { inject: [STORE], useFactory });
+  ) => portProvider(ports, port, { inject: [STORE, JobStore], useFactory });
   return [
     made(
       STORE_CONTEXT,
@@ -123,8 +126,10 @@ async function open(store: StoreConnection, options: ResolvedOptions): Promise<S
     await store.open();
     return store;
   } catch (error) {
-    await store.close().catch(() => undefined);
-    await store.disconnect?.().catch(() => undefined);
+    for (const end of ['close', 'disconnect'] as const)
+      await Promise.resolve()
+        .then(() => store[end]?.())
+        .catch(() => undefined);
     throw error;
   }
 }

@@ -216,8 +216,8 @@ export interface JobStoreFeatures {
   readonly errorGroups?: boolean;
   /** It keeps `outage` of a settlement, and tells `outageMs` of a claim. Otherwise an error with `retryAfter` is a failure like any. */
   readonly outages?: boolean;
-  /** Jobs may have limits for the whole cluster. Only the store for PostgreSQL can say so. */
+  /** Jobs may have limits for the whole cluster. Running them needs a `Store` with `limits`. */
   readonly limits?: boolean;
-  /** Likewise steps, signals and batches. */
+  /** Jobs may have steps, signals and batches. Running them needs a `Store` with `steps`. */
   readonly steps?: boolean;
 }

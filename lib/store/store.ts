@@ -5,7 +5,7 @@
  * Three rules hold for every part:
  * - All times are the store's own. The clocks of the nodes never matter.
  * - A method that fails changes nothing, or rejects with a `StoreError` of the kind `unknown`.
- * - The engine calls no part before `open` has resolved.
+ * - The engine sends no request before `open` has resolved. It may create the coordinator earlier, and may call `close` without `open`.
  */
 import type { ModulesContainer } from '@nestjs/core';
 import type { EngineEvents } from '../events/engine-events.js';

@@ -45,7 +45,7 @@ export interface JobSourceParts extends Services<['schedules', 'events', 'handle
 
 export interface ClaimAnswer {
   readonly job: ClaimedJob | undefined;
-  /** Without a job: how long until a pending one is due, or a rate or a hold lets a waiting one go. */
+  /** If nothing was claimed: the milliseconds until a job is due, or until a rate or a hold lets a job start. */
   readonly nextDueInMs: number | undefined;
 }
 

@@ -15,7 +15,7 @@ import type { StoreConnection } from '../store/store.js';
 import type { Clock } from '../support/timing/clock.js';
 import { registerSchedules } from './job-source.js';
 import { TestingNeedsDatabaseError } from './testing-errors.js';
-import { withMethods } from './traces.js';
+import { viewOf, withMethods } from './traces.js';
 
 /**
  * The limits and annotated schedules are there from the first call that asks for them, because no node starts that would write them.
@@ -57,15 +57,13 @@ function once(work: () => Promise<void>): () => Promise<void> {
 
 /** Lets every method of a part wait for `setUp`. */
 function after<Part extends object>(setUp: () => Promise<void>, part: Part): Part {
-  return new Proxy(part, {
-    get(_, key): unknown {
-      const member: unknown = Reflect.get(part, key);
-      if (typeof member !== 'function' || key in Object.prototype) return member;
-      return async (...parameters: unknown[]): Promise<unknown> => {
-        await setUp();
-        return Reflect.apply(member, part, parameters);
-      };
-    },
+  return viewOf(part, (key) => {
+    const member: unknown = Reflect.get(part, key);
+    if (typeof member !== 'function' || key in Object.prototype) return member;
+    return async (...parameters: unknown[]): Promise<unknown> => {
+      await setUp();
+      return Reflect.apply(member, part, parameters);
+    };
   });
 }
 

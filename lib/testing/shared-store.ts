@@ -129,7 +129,7 @@ export class SharedStore {
     const { jobIds, limitKeys, signals } = this.traces;
     for (const off of this.#unsubscribes) off();
     if (this.#holder) {
-      // The hold ends first, so that of two tests that end at once, one sees no other.
+      // The hold is released first. When two tests end at once, the last to finish then resets the schedules.
       await testing?.holdSchedules?.(this.#holder, []);
       await this.#rewindSchedules(jobIds);
     }

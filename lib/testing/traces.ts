@@ -114,10 +114,15 @@ export class RecordingIntake extends Intake {
 
 /** Replaces some methods of a part. The others are bound to the part, because they may use its private fields. */
 export function withMethods<Part extends object>(part: Part, methods: Partial<Part>): Part {
-  return new Proxy(part, {
-    get(_, key): unknown {
-      const member: unknown = Reflect.get(Object.hasOwn(methods, key) ? methods : part, key);
-      return typeof member === 'function' && key !== 'constructor' ? member.bind(part) : member;
-    },
+  return viewOf(part, (key) => {
+    const member: unknown = Reflect.get(Object.hasOwn(methods, key) ? methods : part, key);
+    return typeof member === 'function' && key !== 'constructor' ? member.bind(part) : member;
+  });
+}
+
+/** Returns an object of the part's class that gets its members from `read`. A spy that a test sets on it does not change the part. */
+export function viewOf<Part extends object>(part: Part, read: (key: string | symbol) => unknown): Part {
+  return new Proxy(Object.create(Reflect.getPrototypeOf(part)) as Part, {
+    get: (own, key): unknown => (Object.hasOwn(own, key) ? Reflect.get(own, key) : read(key)),
   });
 }

@@ -13,11 +13,12 @@ import { Module } from '@nestjs/common';
 import { NestFactory } from '@nestjs/core';
 import pg from 'pg';
 import { DataSource } from 'typeorm';
+import { debugPointsOf } from './inner-module.mjs';
 
 const [url, nodeId, options, library, sideUrl] = process.argv.slice(2);
 const { folder, ...settings } = JSON.parse(options);
 const { defineJob, defineSignal, Job, RatchetModule, UnrecoverableError } = await import(library);
-const { DebugPoints } = await import(new URL('./observability/engine-events.js', library).href);
+const DebugPoints = await debugPointsOf(library);
 const file = folder && openSync(join(folder, String(process.pid)), 'a');
 const side = new pg.Pool({ connectionString: sideUrl, max: 2 });
 // A restart of the server ends the idle connections.

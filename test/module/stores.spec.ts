@@ -19,6 +19,7 @@ import {
 import { memoryStore } from 'nestjs-ratchet/memory';
 import { postgresStore } from 'nestjs-ratchet/postgres';
 import { type Store, type StoreConnection } from 'nestjs-ratchet/store';
+import { RatchetTestingModule } from 'nestjs-ratchet/testing';
 import { resolveOptions } from '../../lib/nest/resolve-options.js';
 import { HandlerApps } from '../support/handler-app.js';
 
@@ -180,6 +181,22 @@ describe('the released ports', () => {
     );
     expect(app.get(LockStore)).toBe(locks);
     expect(await (await scheduler.enqueue(Limited)).result()).toBe('done');
+  });
+
+  it.each([LockStore, ScheduleStore, BucketStore])(
+    'fail the boot when a jobStore injects %p, which is built on it',
+    async (port) => {
+      const jobStore = { inject: [port], useFactory: () => ({}) as JobStore };
+      await expect(apps.boot({}, { jobStore })).rejects.toThrow('circular dependency');
+    },
+  );
+
+  it('can be spied on in the test kit', async () => {
+    const app = await Test.createTestingModule({ imports: [RatchetTestingModule.forRoot()] }).compile();
+    const spies = (['byIds', 'write'] as const).map((method) => jest.spyOn(app.get(ScheduleStore), method));
+    await app.get(RecurringScheduler).create({ id: 'daily', job: Double, payload: 1, expression: '@daily' });
+    for (const spy of spies) expect(spy).toHaveBeenCalled();
+    await app.close();
   });
 
   describe('with a jobStore and no database', () => {

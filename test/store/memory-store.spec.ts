@@ -1,6 +1,6 @@
 /** What the memory store promises beyond the contract of every store. */
 import { describe, expect, it } from '@jest/globals';
-import { type JobContext } from 'nestjs-ratchet';
+import { defineJob, type JobContext, RatchetLimits, RecurringScheduler } from 'nestjs-ratchet';
 import { standaloneContext } from '../../lib/store/standalone-context.js';
 import { type StoreConnection } from '../../lib/store/store.js';
 import { MemoryStore } from '../../lib/stores/memory/memory-store.js';
@@ -18,6 +18,34 @@ class MemoryApps extends HandlerApps {
 
 describe('apps on one memory store', () => {
   const apps = new MemoryApps();
+
+  it('a caller that polls without a pause lets timers run', async () => {
+    const { scheduler } = await apps.boot({ later: () => 'done' });
+    const { id } = await scheduler.enqueueNamed('later', null, { delay: 5 });
+    const giveUpAtMs = performance.now() + 10_000;
+    let status: string | undefined;
+    while (status !== 'succeeded' && performance.now() < giveUpAtMs)
+      status = (await scheduler.get(id))?.status;
+    expect(status).toBe('succeeded');
+  });
+
+  it('a caller that changes an answer does not change the store', async () => {
+    const Limited = defineJob('limited', { rateLimit: { max: 2, duration: '1h' } });
+    const { app } = await apps.boot({ limited: [Limited, () => 1] });
+    const limits = app.get(RatchetLimits);
+    Object.assign((await limits.get('limited')).rateLimit!, { max: 100 });
+    expect((await limits.get('limited')).rateLimit).toMatchObject({ max: 2 });
+
+    const recurring = app.get(RecurringScheduler);
+    const created = await recurring.create({
+      id: 'daily',
+      job: Limited,
+      expression: '0 3 * * *',
+      tags: ['a'],
+    });
+    (created.tags as string[]).push('b');
+    expect((await recurring.get('daily'))?.tags).toEqual(['a']);
+  });
 
   it('a later app runs the job that an earlier app enqueued before it closed', async () => {
     const first = await apps.boot({ double: (n: number) => n * 2 }, { worker: false });

@@ -120,8 +120,8 @@ export class Operator {
     // They quote only names, lanes, tags and keys, and `redact` would take `auth:login` for a secret.
     if (log) return await log.latest(limit);
     const problem =
-      "the store keeps no list of actions. Read them in the app's log, or listen to the event operator.acted.";
-    throw new InvalidOptionError([{ option: 'jobStore', problem }]);
+      "keeps no list of actions. Read them in the app's log, or listen to the event operator.acted.";
+    throw new InvalidOptionError([{ option: 'store or jobStore', problem }]);
   }
 
   async job(id: string, mostSteps = USUAL_STEPS): Promise<JobDetails> {

@@ -90,7 +90,7 @@ export class Redaction {
     if (typeof value !== 'string' || DATA_FIELDS.includes(context.field)) return shown;
     // The hook sees the whole text. If it has done just what the default does, the names that the default takes for secrets come back.
     if (shown === value || shown !== redactSecrets(value)) return shown;
-    // Sentences are made of our own words, names, and errors or queries that `lib/reasons` has redacted already.
+    // Sentences are made of our own words, names, and errors or queries that `lib/client/reasons` has redacted already.
     return context.field === 'sentence' ? withoutUrlCredentials(value) : redactErrorText(value);
   }
 

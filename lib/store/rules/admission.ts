@@ -9,6 +9,7 @@ import type { AdmissionRequest, LimitNumbers } from '../limit-store.js';
 
 /** A start counts for so long beyond its window, until its node has confirmed that the handler was called. */
 export const UNCONFIRMED_MS = 5_000;
+const WOKEN_HEAD_START_MS = 0.001;
 /** How soon a rate that waits for such a confirmation is checked again. */
 const CONFIRMATION_MS = 20;
 
@@ -32,7 +33,7 @@ export interface Start {
   readonly isConfirmed: boolean;
 }
 
-/** How a limit stands for one key and rate key. Its numbers are those in force. */
+/** The current state of a limit for one key and rate key, with the numbers that apply now. */
 export interface TurnStanding extends LimitNumbers {
   readonly isPaused: boolean;
   /** The jobs and handlers that hold a permit of the key. */
@@ -77,7 +78,7 @@ export function rateRoom(
   return { room: max };
 }
 
-/** A time, and an id that orders what has the same time. */
+/** A sort position: a time, with an id to break ties. */
 export interface Place {
   readonly atMs: number;
   readonly id: string;
@@ -91,7 +92,7 @@ export interface DueJob extends Place {
 }
 
 export interface Candidate extends DueJob {
-  /** Its own place or, if that is later, the last start of its key queue. So the backlog of one key holds up no other key. */
+  /** The later of the job's own position and the last start of its key queue. So the backlog of one key delays no other key. */
   readonly since: Place;
   /** See {@link goesFirst}. */
   readonly goesFirst: boolean;
@@ -141,11 +142,9 @@ export function chooseAdmissions<Job extends Candidate>(
   const heads = queues.flatMap(([head]) => head ?? []);
   // A woken job counts as a moment older than the oldest job of its priority.
   const firstMs = new Map<number, number>();
-  for (const { priority, atMs } of [
-    ...[...heads, ...rivals].map((job) => ({ ...job, ...job.since })),
-    ...unlimited,
-  ])
-    firstMs.set(priority, Math.min(atMs - 0.001, firstMs.get(priority) ?? Infinity));
+  const limited = [...heads, ...rivals].map(({ priority, since }) => ({ priority, atMs: since.atMs }));
+  for (const { priority, atMs } of [...limited, ...unlimited])
+    firstMs.set(priority, Math.min(atMs - WOKEN_HEAD_START_MS, firstMs.get(priority) ?? Infinity));
   const from = (job: Job, place: Place): DueJob => ({
     ...job,
     ...(job.goesFirst
@@ -178,7 +177,7 @@ export function chooseAdmissions<Job extends Candidate>(
   const leftPermits = new Set(own.flatMap((job) => outranked.get(job) ?? []));
   const winners = own.filter((job) => !outranked.has(job));
 
-  // Against jobs without limits the winners stand in claim order, and they share these places in fair order.
+  // The winners compete with unlimited jobs in claim order. The slots that they win are then assigned in fair order.
   const places = winners.map((job) => from(job, job)).sort(inClaimOrder);
   const slots = [
     ...places.map((place, index) => ({ place, job: winners[index] })),
@@ -220,7 +219,7 @@ export function byPlace(a: Place, b: Place): number {
   return a.atMs - b.atMs || Number(a.id > b.id) - Number(a.id < b.id);
 }
 
-/** Where a job stands in an ordered queue. A job that has run keeps the place of its enqueue, and a delayed job joins when it is due. */
+/** Returns a job's position in an ordered queue. A job that has run keeps the position of its enqueue, and a delayed job joins when it is due. */
 export function orderedPlaceMs(executions: number, createdAt: Date, scheduledAt: Date): number {
   return executions > 0 ? createdAt.getTime() : Math.max(createdAt.getTime(), scheduledAt.getTime());
 }

@@ -105,7 +105,7 @@ export function plainAttributesOf(job: PlainAttributes): PlainAttributes {
   ) as PlainAttributes;
 }
 
-/** The jobs of a batch that no job has sent have the batch as their parent. */
+/** If no job has sent a batch, the batch itself is the parent of its jobs. */
 export function parentIdOf({ parent, batch }: EnqueuedJob): string | undefined {
   return (parent ?? batch)?.id;
 }

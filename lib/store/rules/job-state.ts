@@ -30,7 +30,7 @@ export interface JobState {
   readonly result?: string | undefined;
   readonly progress?: string | undefined;
   readonly error?: string | undefined;
-  /** The time of the first of the outcomes in a row that reported an outage. */
+  /** When an outcome first reported the current outage. */
   readonly outageSince?: Date | undefined;
   readonly limits?: JobTurns | undefined;
   /** The mark that claims add to the version: 0 until the job records a step, then `STEPS_MARK` or `HASHED_KEYS_MARK`. */

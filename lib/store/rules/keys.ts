@@ -29,7 +29,7 @@ function judgeBusinessKey(job: NewJob, holders: Map<string, string>, known: Know
   if (businessKey === undefined) return { outcome: 'created', id };
   const stored = holders.has(businessKey) ? undefined : known.holderOf(businessKey);
   const holder = holders.get(businessKey) ?? stored?.id;
-  // A job that is owed an undo can no more be replaced than a job that is running.
+  // A job that needs an undo cannot be replaced, just like a running job.
   const running = stored?.state.status === 'running' || stored?.state.undo !== undefined;
   if (holder === undefined || (stored && onConflict === 'replace' && !running)) {
     holders.set(businessKey, id);

@@ -15,7 +15,7 @@ export interface ScheduleStanding {
   readonly isSwitchedOff: boolean;
 }
 
-/** `held` and `refused` are stored as `skipped`. The first is because of the business key, and the second because of the priority. */
+/** `held` means that the business key is taken, and `refused` that the priority is disabled. Both are stored as `skipped`. */
 export type OccurrenceFate = 'enqueued' | 'waiting' | 'skipped' | 'held' | 'refused';
 
 /** What a trigger without `ifBusy` does. */

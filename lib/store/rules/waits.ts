@@ -5,7 +5,7 @@
 import type { BatchCounts } from '../../jobs/batches.js';
 import type { BatchState, Moment, NewBatch, SentSignal, SourceSignals, StepRecord } from '../step-store.js';
 
-/** A batch without a live parent that got no job for so long, and was never closed, has lost its sender. */
+/** An unclosed batch without a live parent counts as abandoned after this long without a new job. */
 const ABANDONED_AFTER_MS = 3_600_000;
 
 /** Whether a write changes a record. A write may be repeated or late, so only a later attempt replaces a record that has ended. */

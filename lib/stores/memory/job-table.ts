@@ -12,6 +12,7 @@ import { failureJobOf } from '../../store/rules/failure-job.js';
 import { isHeld, type JobChange, type JobState } from '../../store/rules/job-state.js';
 import type { UnservedLane } from '../../store/upkeep.js';
 import { SortedList } from '../../support/collections/sorted-list.js';
+import { deepCopy } from './copy.js';
 import { MemoryJob } from './memory-job.js';
 
 /** {@link backlogOf} counts this many jobs of each stream, and gives this many names. */
@@ -86,7 +87,7 @@ export class JobTable {
 
   /** Adds a job without checking its keys. */
   add(given: NewJob, now: Date): MemoryJob {
-    const job = new MemoryJob(given, now);
+    const job = new MemoryJob(deepCopy(given), now);
     this.#byId.set(job.id, job);
     this.all.add(job);
     this.#enter(job);

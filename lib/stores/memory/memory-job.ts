@@ -79,10 +79,10 @@ export class MemoryJob {
       result: parsed(state.result) ?? undefined,
       error: state.error,
       progress: parsed(state.progress) ?? undefined,
-      scheduledAt: new Date(state.scheduledAt),
-      createdAt: new Date(job.createdAt),
-      begunAt: copyOf(state.begunAt),
-      endedAt: copyOf(state.endedAt),
+      scheduledAt: state.scheduledAt,
+      createdAt: job.createdAt,
+      begunAt: state.begunAt,
+      endedAt: state.endedAt,
       node: state.node,
       executions: state.executions,
       failures: state.failures,
@@ -113,7 +113,7 @@ export class MemoryJob {
       state.status === 'running' && state.begunAt ? [executionOf(state, 'running', undefined)] : [];
     return [...this.executions, ...running].map((execution: StoredExecution) => {
       const { claimSeq, number, node, outcome, error, beganAt, endedAt, late } = execution;
-      const times = { beganAt: copyOf(beganAt), endedAt: copyOf(endedAt), lateAt: copyOf(late?.at) };
+      const times = { beganAt, endedAt, lateAt: late?.at };
       const lateOutcome = { lateOutcome: late?.outcome, lateError: late?.error };
       return { jobId: this.id, claimSeq, number, node, outcome, error, ...times, ...lateOutcome };
     });
@@ -122,8 +122,4 @@ export class MemoryJob {
 
 function compareLines(one: StoredLogLine, other: StoredLogLine): number {
   return Number(one.claimSeq) - Number(other.claimSeq) || one.number - other.number;
-}
-
-function copyOf(time: Date | undefined): Date | undefined {
-  return time && new Date(time);
 }

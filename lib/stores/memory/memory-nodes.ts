@@ -278,7 +278,9 @@ export class MemoryNodes implements NodeRegistry {
       const change = afterCrash(job.state, maxCrashRedeliveries, now);
       this.#jobs.apply(job, change);
       const { status, lane, error = '', executions, failures, crashes } = change.state;
-      counts[status === 'failed' ? status : begunAt ? 'recovered' : 'unbegun'] += 1;
+      if (status === 'failed') counts.failed += 1;
+      else if (begunAt) counts.recovered += 1;
+      else counts.unbegun += 1;
       if (status !== 'failed' && !change.undoCause) continue;
       const claim = { id: job.id, name: job.job.name, lane, claimSeq: String(claimSeq), node };
       buried.push({ ...claim, error, executions, failures, crashes, ...(job.isLive && { undoing: true }) });

@@ -33,8 +33,7 @@ export class MemoryQueue implements JobQueue {
 
   constructor(private readonly session: MemorySession) {}
 
-  async exchange(request: ExchangeRequest): Promise<ExchangeAnswer> {
-    await this.session.yield();
+  exchange(request: ExchangeRequest): Promise<ExchangeAnswer> {
     return this.session.run((now) => {
       const { bucket, check = [] } = request;
       const { cluster } = this.session.data;

@@ -9,6 +9,7 @@ import type { StoreContext } from '../../store/store.js';
 import { waitingAtStep } from '../../store/waiting-for.js';
 import type { Clock } from '../../support/timing/clock.js';
 import { ClusterTable } from './cluster-table.js';
+import { deepCopy } from './copy.js';
 import { JobTable } from './job-table.js';
 import { LeaseTable } from './lease-table.js';
 import { LimitTable } from './limits/limit-table.js';
@@ -61,18 +62,14 @@ export class MemorySession {
     return new Date(this.clock.now().getTime() + this.offsetMs);
   }
 
-  /** Runs one request. The work is synchronous, so no other request can see it half done. */
-  run<Answer>(work: (now: Date) => Answer): Promise<Answer> {
-    return new Promise((resolve) => {
-      if (this.#isClosed) throw new StoreClosedError();
-      this.data.now = this.now;
-      resolve(work(this.data.now));
-    });
-  }
-
-  /** Gives the event loop a turn. Otherwise a worker with a backlog would run on promises alone, and keep timers and requests waiting. */
-  async yield(): Promise<void> {
+  /** Runs one request, and returns a copy of its answer. The work is synchronous, so no other request can see it half done. */
+  async run<Answer>(work: (now: Date) => Answer): Promise<Answer> {
+    if (this.#isClosed) throw new StoreClosedError();
+    this.data.now = this.now;
+    const answer = deepCopy(work(this.data.now));
+    // Without this, a worker with a backlog or a caller that polls would run on promises alone, and keep all timers waiting.
     if (this.isRealTime) await setImmediate();
+    return answer;
   }
 
   close(): Promise<void> {

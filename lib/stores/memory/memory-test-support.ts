@@ -1,4 +1,4 @@
-/** `TestSupport` in memory. It goes by the time without the session's offset: whatever is later than that comes of time travel. */
+/** `TestSupport` in memory. It ignores the offset of `travel`, so any time in the future comes from time travel. */
 import { parentIdOf } from '../../store/rules/claims.js';
 import type { TestSupport, TestTraces } from '../../store/test-support.js';
 import { ageMs, type MemoryNode } from './cluster-table.js';

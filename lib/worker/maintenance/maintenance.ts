@@ -1,3 +1,4 @@
+/** Runs the periodic tasks that one node does for the whole cluster. The worker node starts and stops them, and each task runs under a lease. */
 import type { LaneWatch } from '../../cluster/lane-watch.js';
 import { taken, tellRescued } from '../buckets/rescuer.js';
 import { counted } from '../../errors/wording.js';

@@ -64,7 +64,7 @@ const PROBLEMS: Readonly<Record<Exclude<JsonChange, 'instance'>, string>> = {
   function: 'is a function, which is not recorded. Return only the data that the handler needs.',
   symbol: 'is a symbol, which is not recorded. Return a string.',
   characters:
-    'has a NUL character or half of a surrogate pair, which PostgreSQL cannot store. Return it as base64.',
+    'has a NUL character or half of a surrogate pair, which databases cannot store. Return it as base64.',
   circular:
     'refers to an object that contains it, and comes back as "[circular]". Return the data without that reference.',
   collection:

@@ -50,7 +50,9 @@ it('without the fence it ends the job of its heir', async () => {
       to: 'where j.claim_seq >= $3::bigint and ',
     },
   ]);
-  const { settleWithin } = (await import(new URL('./postgres/exchange/settle-within.js', index).href)) as {
+  const { settleWithin } = (await import(
+    new URL('./stores/postgres/exchange/settle-within.js', index).href
+  )) as {
     settleWithin: typeof Original;
   };
   expect(await takenByOldClaim((...given) => settleWithin(store.session, ...given))).toBe(true);

@@ -85,12 +85,10 @@ export function admit(data: MemoryData, request: AdmissionRequest, now: Date): A
   const hasLeft = search.leftPermits.size > 0;
   const missedOffer = nowMs - (own.offeredAtMs ?? nowMs) >= OFFER_MS;
   // A bucket that claims ahead has quick handlers, so it will have a free slot in a moment.
-  own.slots = Math.max(
-    want - claimed.filter(({ begun }) => begun).length,
-    Number(want + wantAhead > Math.max(want, claimed.length)),
-  );
+  const hasBufferRoom = want + wantAhead > Math.max(want, claimed.length);
+  own.slots = Math.max(want - claimed.filter(({ begun }) => begun).length, hasBufferRoom ? 1 : 0);
   if (claimed.length > 0 || missedOffer || !(hadPermits || hasLeft)) own.offeredAtMs = undefined;
-  // A bucket that fills every slot with lesser jobs would never have a slot and a permit at the same time.
+  // The bucket keeps slots free. Otherwise less urgent jobs would fill them before a permit is free.
   if (hadPermits || !search.hasDueQueues) own.reservedUntilMs = undefined;
   else if (missedOffer) own.reservedUntilMs = nowMs + RESERVE_MS;
   if (pendingMs <= nowMs && (own.reservedUntilMs ?? 0) > nowMs) pendingMs = own.reservedUntilMs ?? pendingMs;
@@ -196,7 +194,7 @@ class Search {
   /** Makes as many parked queues ready as their permits have room for. Returns whether there were any. */
   #unpark(stream: QueueStream): boolean {
     const gates = [];
-    // The first gate that still rests is checked too, because this node's limits may differ from those that closed it.
+    // The first closed gate is checked too, because this node's limits may differ from those that closed it.
     for (const gate of stream.gates) if (gates.push(gate) && gate.atMs > this.now.getTime()) break;
     let hasUnparked = false;
     for (const gate of gates) {
@@ -215,7 +213,7 @@ class Search {
     return hasUnparked;
   }
 
-  /** A strictly ordered queue gives only its first job. Any other gives as many as it has room for, and the fewer the later its rank. */
+  /** A strictly ordered queue offers only its first job. Other queues offer as many as they have permits for, and fewer as their rank increases. */
   #firstJobs({ queue, head }: Listed, permits: readonly Permit[], rank: number): QueuedCandidate[] {
     const { data, request, now } = this;
     const { turns = [], order } = head.state.limits ?? {};

@@ -114,7 +114,7 @@ export class KeyQueues {
     for (const queue of this.byId.values()) this.relist(queue, true);
   }
 
-  /** Puts a queue where its first job says. */
+  /** Indexes a queue again, by its first job. */
   relist(queue: KeyQueue, always = false): void {
     const { listed: before, served } = queue;
     const first = blockerOf(queue) ? undefined : queue.jobs.first;

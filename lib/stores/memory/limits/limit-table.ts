@@ -13,7 +13,7 @@ import type { MemoryJob } from '../memory-job.js';
 import { blockerOf, KeyQueues, turnId } from './key-queues.js';
 
 export interface MemoryLimit {
-  /** As the node that declared it last has it. */
+  /** The latest declaration from any node. */
   readonly declared: DeclaredLimit;
   readonly jobNames: readonly string[];
   readonly seenAt: Date;
@@ -121,7 +121,7 @@ export class LimitTable {
     );
   }
 
-  /** Says until when holds, and holds or the rate, keep the jobs of a turn back. */
+  /** Returns when the holds of a key end, and when its next job may start. */
   timesOf(turn: Turn, now: Date): Pick<LimitUse, 'heldUntil' | 'nextFreeAt'> {
     const permits = this.permits(turn, this.byName.get(turn.limit)?.declared, now);
     const latest = (some: readonly Permit[]): Date | undefined => {
@@ -136,7 +136,10 @@ export class LimitTable {
     const queue = this.queues.of(job);
     if (!limits || !queue) return undefined;
     const ahead: MemoryJob[] = [];
-    for (const entry of queue.jobs) if (entry.job === job || ahead.push(entry.job) === MOST_BEHIND) break;
+    for (const entry of queue.jobs) {
+      if (entry.job === job || ahead.length === MOST_BEHIND) break;
+      ahead.push(entry.job);
+    }
     const headDueAt = ahead[0]?.scheduledAt;
     return waitingForOf({
       order: limits.order,

@@ -12,6 +12,7 @@ import {
   LimitStore,
 } from '../../../store/limit-store.js';
 import { ageMs } from '../cluster-table.js';
+import { deepCopy } from '../copy.js';
 import type { MemorySession } from '../memory-session.js';
 import { admit } from './admission.js';
 import { blockerOf, turnId } from './key-queues.js';
@@ -28,8 +29,7 @@ export class MemoryLimits extends LimitStore {
     this.#table = session.data.limits;
   }
 
-  override async admit(request: AdmissionRequest): Promise<AdmissionAnswer> {
-    await this.session.yield();
+  override admit(request: AdmissionRequest): Promise<AdmissionAnswer> {
     return this.session.run((now) => admit(this.session.data, request, now));
   }
 
@@ -51,7 +51,7 @@ export class MemoryLimits extends LimitStore {
         ({ registration }) => registration.handlers,
       );
       let hasChanged = false;
-      for (const declared of limits) {
+      for (const declared of deepCopy(limits)) {
         const known = byName.get(declared.name);
         const others = known?.jobNames.filter((name) => served.includes(name)) ?? [];
         const jobNames = [...new Set([...others, ...declared.jobs.map(({ name }) => name)])].sort();
@@ -164,7 +164,7 @@ export class MemoryLimits extends LimitStore {
         return true;
       }
       const limit = byName.get(name);
-      const hasChanged = !!limit && this.#change(limit, change, now);
+      const hasChanged = !!limit && this.#change(limit, deepCopy(change), now);
       if (hasChanged) queues.relistAll();
       return hasChanged;
     });

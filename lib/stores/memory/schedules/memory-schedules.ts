@@ -33,6 +33,7 @@ import {
 import { ageMs } from '../cluster-table.js';
 import { actOn } from '../job-actions.js';
 import { ownerOf } from '../memory-locks.js';
+import { deepCopy } from '../copy.js';
 import type { MemorySession } from '../memory-session.js';
 import type { MemorySchedule, Run, ScheduleTable } from './schedule-table.js';
 
@@ -77,7 +78,7 @@ export class MemorySchedules extends ScheduleStore<unknown> {
   }
 
   override write(writes: readonly ScheduleWrite[]): Promise<readonly WriteOutcome[]> {
-    return this.session.run((now) => writes.map((write) => this.#write(write, now)));
+    return this.session.run((now) => writes.map((write) => this.#write(deepCopy(write), now)));
   }
 
   override mark(id: string, revision: string, mark: ScheduleMark): Promise<boolean> {
@@ -87,7 +88,7 @@ export class MemorySchedules extends ScheduleStore<unknown> {
       if (mark.kind !== 'broken') schedule.paused = mark.kind === 'paused';
       if (mark.kind !== 'paused') schedule.fault = mark.kind === 'broken' ? mark.fault : undefined;
       Object.assign(schedule, this.#revised(now), {
-        nextAt: mark.kind === 'resumed' ? mark.nextAt : undefined,
+        nextAt: mark.kind === 'resumed' ? deepCopy(mark.nextAt) : undefined,
       });
       return true;
     });
@@ -125,7 +126,7 @@ export class MemorySchedules extends ScheduleStore<unknown> {
   }
 
   override fire(firings: readonly Firing[]): Promise<readonly FiringOutcome[]> {
-    return this.session.run((now) => firings.map((firing) => this.#fire(firing, now)));
+    return this.session.run((now) => firings.map((firing) => this.#fire(deepCopy(firing), now)));
   }
 
   override promote(limit: number, onHeld?: OnHeld): Promise<readonly FiredJob[]> {

@@ -31,7 +31,10 @@ export class StepTable {
     now: () => Date,
   ) {
     jobs.watch((job, _before, change) => {
-      if (change?.undoCause) (job.steps ??= new JobSteps()).note(NOTES.undo, change.undoCause, now());
+      if (change?.undoCause) {
+        job.steps ??= new JobSteps();
+        job.steps.note(NOTES.undo, change.undoCause, now());
+      }
       if (!job.steps || (change && job.isLive)) return;
       for (const step of job.steps.waits.keys()) this.unawait(job, step);
       job.steps.hasWaited = false;

@@ -163,7 +163,7 @@ export function describeSignals({ it, expect }: Cases): void {
     const served: string[] = [];
     for (const [index, job] of (await scene.node.claim(20)).entries()) {
       let sending: Promise<void> | undefined;
-      /** The sender starts together with another one of the job's three requests each time. */
+      /** Each job races the signal against one of its three requests. */
       const sendAt = (request: number): void => {
         if (index % 3 !== request) return;
         sending = sender.steps.signal(paid({ key: job.id })).then(() => wakeAll(sender));
