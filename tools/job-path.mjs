@@ -11,8 +11,8 @@ import { join } from 'node:path';
 import { setTimeout } from 'node:timers/promises';
 import { Checks } from './packed.mjs';
 
-const MOST_FILES = 45;
-const MOST_WORKER_FILES = 12;
+const MOST_FILES = 52;
+const MOST_WORKER_FILES = 15;
 const WARM_UP_JOBS = 20;
 const COUNTED_JOBS = 15;
 /** Between two jobs, so that each meets an idle node. */
