@@ -97,9 +97,13 @@ describe('the option store', () => {
     expect(resolve).not.toThrow('secret');
   });
 
-  it('is rejected at once when postgresStore gets a wrong option', () => {
-    expect(() => postgresStore({ connection: 'mysql://db/shop' })).toThrow('is no PostgreSQL URL');
-    expect(() => postgresStore({ connection: 'postgres://db/shop', schema: 'a' } as never)).toThrow('schema');
+  it.each([
+    [{ connection: undefined }, 'is DATABASE_URL set?'],
+    [{ connection: 'mysql://db/shop' }, 'is no PostgreSQL URL'],
+    [{ connection: 'postgres://db/shop', schema: 'a' }, 'schema'],
+  ])('fails the boot, and not the import, when postgresStore gets %j', async (options, text) => {
+    const store = postgresStore(options);
+    await expect(apps.boot({}, { store })).rejects.toMatchObject(failure('INVALID_OPTION', text));
   });
 
   it('fails the boot when connect leaves out a required part', async () => {
