@@ -40,7 +40,7 @@ export interface JobQueue {
   watchFailovers?(watcher: FailoverWatcher): void;
 }
 
-/** What a queue can do beyond what every queue must. */
+/** The optional abilities of a queue. */
 export interface QueueFeatures {
   /** It takes several exchanges at once, also of one bucket. Otherwise it gets one at a time. */
   readonly concurrentExchanges?: boolean;

@@ -43,7 +43,7 @@ export interface Store {
 }
 
 /**
- * What one app uses of a store. An optional part that is missing switches its feature off, and an app that uses that feature gets an error.
+ * The parts that one app uses of a store. An optional part that is missing switches its feature off, and an app that uses that feature gets an error.
  * `Tx` is the store's own type for a transaction of the app: see {@link Transactions}.
  *
  * @experimental
@@ -106,7 +106,7 @@ export interface StoreConnection<Tx = unknown> {
 }
 
 /**
- * What a store is told about the app that connects.
+ * Describes the app that connects to a store.
  *
  * @experimental
  */

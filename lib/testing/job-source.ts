@@ -275,7 +275,7 @@ export class JobSource {
       handlers: this.#handlers().map(({ name }) => name),
       failureHandlers: failureHandlersOf(handlers.all()),
     });
-    // What an earlier start of this node id left running is this application's.
+    // Jobs that an earlier start of this node id left running belong to this application.
     const { jobs } = await store.jobs.find({ statuses: ['running'] }, { limit: MAX_RUNNING });
     for (const job of jobs) if (job.node === nodeId) this.shared?.traces.noteJob(job.id);
     await store.nodes.rescueOwn(node, settings.maxCrashRedeliveries);

@@ -13,11 +13,11 @@ import type { Services } from '../nest/services.js';
 /** The earliest date there is. */
 const EVER = new Date(-8.64e15);
 
-/** What others have to do with the jobs of an application. */
+/** Says which jobs of an application other applications have run or created. */
 export interface Others {
   /** Nodes that have run one, by its id. */
   readonly takers: ReadonlyMap<string, string>;
-  /** Those that another application made, and whose key an enqueue of this one repeated. */
+  /** The jobs that another application made, and whose key an enqueue of this one repeated. */
   readonly found: readonly JobView[];
 }
 

@@ -47,7 +47,7 @@ import { NodeSlots, Suspects } from './slots.js';
 import { StoreRetries } from './store-retries.js';
 import { Strays } from './strays.js';
 
-/** What the app supplies: the runtime's own parts, and what its node needs beyond them. */
+/** The services that the app supplies: the runtime's own parts, and the further ones that its node needs. */
 export interface WorkerInput extends Omit<WorkerParts, 'createNode'> {
   readonly store: StoreConnection;
   /** An app can replace these four parts of the store. */
@@ -128,7 +128,7 @@ function assembleNode(input: WorkerInput, logger: LineLogger): WorkerNode {
     all,
   );
 
-  // What the node does beside its jobs.
+  // These are the node's background tasks.
   const scheduleStore = unlessMissing(input.schedules);
   // If the store lacks schedules, a node with annotated ones gets the stand-in's error when it registers them.
   const firedFrom = annotated.length > 0 ? input.schedules : scheduleStore;

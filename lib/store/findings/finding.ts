@@ -1,4 +1,4 @@
-/** What `diagnose` answers. The engine judges nodes and jobs, and each store judges its own schema and server. */
+/** The findings that `diagnose` returns. The engine judges nodes and jobs, and each store judges its own schema and server. */
 import { span } from './words.js';
 
 /** Each has a runbook in docs/operations.md. Among findings of one severity, this is their order: causes before their effects. */

@@ -1,4 +1,4 @@
-/** What the parts of the memory store work on: the data of a schema, which apps share, and the session of one app. */
+/** The state that the parts of the memory store work on: the data of a schema, which apps share, and the session of one app. */
 import { setImmediate } from 'node:timers/promises';
 import { StoreClosedError } from '../../errors/store-errors.js';
 import type { LoggedAction } from '../../store/action-log.js';
@@ -18,7 +18,7 @@ import { ScheduleTable } from './schedules/schedule-table.js';
 import { BatchTable } from './steps/batch-table.js';
 import { StepTable } from './steps/step-table.js';
 
-/** What was counted within one step. */
+/** The counts of one step of time. */
 export interface TallyStep {
   readonly stepMs: number;
   readonly atMs: number;

@@ -1,6 +1,6 @@
 /** Recognises the objects of other packages by their shape, without importing those packages. */
 
-/** What is at the end of a path of properties, if anything. */
+/** Returns the value at the end of a path of properties, or `undefined`. */
 export function at(value: unknown, ...path: PropertyKey[]): unknown {
   return path.reduce(
     (inner, key) => (inner as Record<PropertyKey, unknown> | null | undefined)?.[key],

@@ -29,7 +29,7 @@ import type { NodeBasics } from '../node-basics.js';
 /** A bucket whose last claim came back full counts as so much backlog, which hastens the heartbeat. */
 const FULL_CLAIM_BACKLOG = 200;
 
-/** What a worker needs of the enqueues of its own process. */
+/** The methods that a worker needs of the intake of its own process. */
 export interface WorkerIntake {
   offerTo(taker: Pick<Claimer, 'insertClaimed'>): void;
   flush(): Promise<void>;

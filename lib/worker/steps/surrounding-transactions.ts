@@ -12,7 +12,7 @@ import { isReadOnlyFault } from '../../store/store-fault.js';
 import type { Transactions } from '../../store/transactions.js';
 import { realTime, within } from '../../support/timing/clock.js';
 
-/** What steps use of the client's `Intake`. */
+/** The methods that steps use of the client's `Intake`. */
 export interface AmbientIntake {
   readonly transactions?: Pick<Transactions, 'faultIn'>;
   within<T>(handle: unknown, work: (inside: unknown) => Promise<T>): Promise<T>;

@@ -7,7 +7,7 @@ import type { NewJob } from '../../../store/new-job.js';
 import type { ContractExpectation, ContractRunner } from '../contract-runner.js';
 import type { JobParts } from '../job-store/job-parts.js';
 
-/** What the cases need of a subject or of a `Store`. */
+/** The methods that the cases need of a subject or of a `Store`. */
 export interface BucketParts {
   readonly buckets: BucketStore;
   readonly jobs: JobParts;

@@ -22,7 +22,7 @@ export interface JobStoreSubject {
 
 export const keyOf = ({ id, claimSeq }: ClaimRef): ClaimRef => ({ id, claimSeq });
 
-/** What the cases need of a `JobStore` or of a `Store`. */
+/** The methods that the cases need of a `JobStore` or of a `Store`. */
 interface JobCaseSubject {
   readonly store: JobParts;
   transaction<T>(work: (transaction: unknown) => Promise<T>): Promise<T>;

@@ -25,7 +25,7 @@ export interface ScheduleStoreSubject {
   close(): Promise<void>;
 }
 
-/** What the cases need of a subject or of a `Store`. */
+/** The methods that the cases need of a subject or of a `Store`. */
 export interface ScheduleParts {
   readonly schedules: ScheduleStore;
   readonly jobs: JobParts;

@@ -1,4 +1,4 @@
-/** Names what a store may leave out. The caller of `describeStoreContract` lists what its store lacks, and one case checks that list. */
+/** Names the parts and methods that a store may leave out. The caller of `describeStoreContract` lists what its store lacks, and one case checks that list. */
 import type { StoreConnection } from '../../../store/store.js';
 
 /** The optional method of a subject that cases depend on. */

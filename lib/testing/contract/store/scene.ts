@@ -1,4 +1,4 @@
-/** What a case of `describeStoreContract` starts with: one connection to an empty store, and one node with a bucket in `LANE`. */
+/** Each case of `describeStoreContract` starts with a scene: one connection to an empty store, and one node with a bucket in `LANE`. */
 import type { ClaimedJob } from '../../../store/exchange.js';
 import type { JobView } from '../../../store/job-control.js';
 import type { NodeRegistration } from '../../../store/membership.js';
@@ -52,7 +52,7 @@ export function describeCases(
   describe(title, () => define({ it: itWith(), itWith, itWithout, expect }));
 }
 
-/** What the scenes of one case share. */
+/** The state that the scenes of one case share. */
 interface Cluster {
   readonly opened: OpenedSubject;
   readonly connections: StoreConnection[];

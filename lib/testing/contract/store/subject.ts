@@ -1,4 +1,4 @@
-/** What `describeStoreContract` examines, and the fixture that gives each case an empty store and closes it afterwards. */
+/** The subject that `describeStoreContract` examines, and the fixture that gives each case an empty store and closes it afterwards. */
 import type { Store, StoreConnection, StoreContext } from '../../../store/store.js';
 import type { JoinedCall } from '../../../store/transactions.js';
 import type { ContractRunner } from '../contract-runner.js';

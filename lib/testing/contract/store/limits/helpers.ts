@@ -55,7 +55,7 @@ export class Limited {
     return new Limited(scene, shapes);
   }
 
-  /** The same limits on another node. */
+  /** Adds another node that has the same limits. */
   on(scene: Scene): Limited {
     return new Limited(scene, this.shapes);
   }
