@@ -13,12 +13,11 @@ import { Module } from '@nestjs/common';
 import { NestFactory } from '@nestjs/core';
 import pg from 'pg';
 import { DataSource } from 'typeorm';
-import { debugPointsOf } from './inner-module.mjs';
 
 const [url, nodeId, options, library, sideUrl] = process.argv.slice(2);
 const { folder, ...settings } = JSON.parse(options);
 const { defineJob, defineSignal, Job, RatchetModule, UnrecoverableError } = await import(library);
-const DebugPoints = await debugPointsOf(library);
+const { DebugPoints } = await import(new URL('./events/engine-events.js', library).href);
 const file = folder && openSync(join(folder, String(process.pid)), 'a');
 const side = new pg.Pool({ connectionString: sideUrl, max: 2 });
 // A restart of the server ends the idle connections.

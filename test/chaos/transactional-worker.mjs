@@ -8,11 +8,10 @@ import 'reflect-metadata';
 import { Module } from '@nestjs/common';
 import { NestFactory } from '@nestjs/core';
 import { DataSource } from 'typeorm';
-import { debugPointsOf } from './inner-module.mjs';
 
 const [url, nodeId, options, library] = process.argv.slice(2);
 const { Job, RatchetModule } = await import(library);
-const DebugPoints = await debugPointsOf(library);
+const { DebugPoints } = await import(new URL('./events/engine-events.js', library).href);
 const { kill, freeze, ...settings } = JSON.parse(options);
 const say = (event, detail = {}) =>
   process.stdout.write(`${JSON.stringify({ event, pid: process.pid, ...detail })}\n`);

@@ -13,15 +13,20 @@ import 'reflect-metadata';
 import { Module } from '@nestjs/common';
 import { ModuleRef, NestFactory } from '@nestjs/core';
 import pg from 'pg';
-import { debugPointsOf, importInner } from './inner-module.mjs';
 
 const [url, nodeId, options, library, sideUrl = url] = process.argv.slice(2);
 const { nodes = 1, holdAt, brokerUrl, limited, ...settings } = JSON.parse(options);
 const { defineJob, Job, NoCoordinator, OnJobFailure, RatchetModule, UnrecoverableError } = await import(
   library
 );
-const DebugPoints = await debugPointsOf(library);
-const { WORKER_PARTS } = await importInner(library, 'nest/ports.js', 'module/ports.js', 'ratchet.tokens.js');
+/** A file behind the public entry, by its name of today or by its name in an earlier release. */
+const inner = (...names) => import(names.map((name) => new URL(name, library)).findLast(existsSync).href);
+const { DebugPoints } = await inner(
+  'events/engine-events.js',
+  'observability/engine-events.js',
+  'observability/debug-points.js',
+);
+const { WORKER_PARTS } = await inner('nest/ports.js', 'module/ports.js', 'ratchet.tokens.js');
 const side = new pg.Pool({
   connectionString: sideUrl,
   max: 4,
@@ -227,9 +232,7 @@ OnJobFailure(definitions.doomed)(
 );
 if (settings.coordinator === 'none') settings.coordinator = NoCoordinator;
 if (brokerUrl) {
-  const [Coordinator] = Object.values(
-    await importInner(library, `cluster/brokers/${brokerUrl.split(':')[0]}.js`),
-  );
+  const [Coordinator] = Object.values(await inner(`cluster/brokers/${brokerUrl.split(':')[0]}.js`));
   settings.coordinator = { useFactory: () => new Coordinator(brokerUrl, { pingInterval: '1s' }) };
 }
 
