@@ -20,7 +20,7 @@ import {
   type ProviderMethod,
   type ProviderWrapper,
 } from './invoker.js';
-import { classNameOf, JobMetadataAccessor, type MarkedMethod } from './job-metadata.accessor.js';
+import { classNameOf, type JobMetadataAccessor, type MarkedMethod } from './job-metadata.accessor.js';
 import { decoratorOf, recurringDecoratorOf, type RecurringMark } from './marks.js';
 
 /** Where something was found: a method of one object. */

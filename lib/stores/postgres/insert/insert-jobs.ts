@@ -260,6 +260,7 @@ export function insertRuns(jobs: readonly NewJob[], traces: boolean): string {
 
 /** Objects by identity: the jobs of one call share them. A field that {@link fieldsOf} writes must be compared here, but for the trace and the time of the call. */
 function areAlike(a: NewJob, b: NewJob): boolean {
+  for (const name of PLAIN_ATTRIBUTES) if (a[name] !== b[name]) return false;
   return (
     a.name === b.name &&
     a.version === b.version &&
@@ -267,7 +268,6 @@ function areAlike(a: NewJob, b: NewJob): boolean {
     a.priority === b.priority &&
     a.delayMs === b.delayMs &&
     a.runAt === b.runAt &&
-    PLAIN_ATTRIBUTES.every((name) => a[name] === b[name]) &&
     a.backoff === b.backoff &&
     a.timeoutMs === b.timeoutMs &&
     a.metadata === b.metadata &&
@@ -319,25 +319,25 @@ export function requireStorable(
   jobs: readonly NewJob[],
   transaction?: StoreTransaction,
 ): Promise<void> {
-  return session.encoding.require(
-    jobs,
-    ({ name, lane, payload, metadata, tags, businessKey, idempotencyKey, limits, limitKey, ...job }) => [
-      name,
-      {
-        name,
-        lane,
-        payload,
-        metadata,
-        ...Object.fromEntries(PLAIN_ATTRIBUTES.map((one) => [one, jsonText(job[one] ?? null)])),
-        tags: tags.join(),
-        businessKey,
-        idempotencyKey: idempotencyKey?.key,
-        limitKey:
-          limits?.turns.flatMap(({ limit, key, rateKey }) => [limit, key, rateKey]).join() ?? limitKey,
-      },
-    ],
-    session.byApp(transaction),
-  );
+  return session.encoding.require(jobs, (job) => [job.name, textsOf(job)], session.byApp(transaction));
+}
+
+function textsOf(job: NewJob): Record<string, string | undefined> {
+  const { name, lane, payload, metadata, tags, businessKey, idempotencyKey, limits, limitKey } = job;
+  const texts: Record<string, string | undefined> = {
+    name,
+    lane,
+    payload,
+    metadata,
+    tags: tags.join(),
+    businessKey,
+    idempotencyKey: idempotencyKey?.key,
+    limitKey: limits?.turns.flatMap(({ limit, key, rateKey }) => [limit, key, rateKey]).join() ?? limitKey,
+  };
+  for (const attribute of PLAIN_ATTRIBUTES) {
+    if (job[attribute] !== undefined) texts[attribute] = jsonText(job[attribute]);
+  }
+  return texts;
 }
 
 /** Fences of a group: each parent once. */
