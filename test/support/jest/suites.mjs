@@ -30,6 +30,7 @@ const SUITES = {
     'test/postgres/steps/small-heap',
     'test/reasons/dying-nodes',
     'test/steps/large-records',
+    'test/store/postgres-contract',
     'test/tools/run-specs',
     'test/types/',
     'test/worker/(execution-rejections|node-life)',
