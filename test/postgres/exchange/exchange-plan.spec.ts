@@ -205,6 +205,18 @@ async function olderTransactionsEnded(): Promise<void> {
   await until(async () => (await database.query(passed, [now!.id])).length > 0, 90_000);
 }
 
+/**
+ * Claims until the index entries of claimed jobs cost nothing more. The first scan usually discards them, but an older snapshot or a
+ * replication slot can delay that. A wrong plan stays expensive, and the assertion that follows reports it.
+ */
+async function deadEntriesDiscarded(): Promise<void> {
+  const areCheap = async (): Promise<boolean> => {
+    for (const each of claims()) if ((await faultsOf(client, each)).length > 0) return false;
+    return true;
+  };
+  await until(areCheap, 20_000).catch(() => undefined);
+}
+
 describe('the statements of the worker keep their plans', () => {
   it('on an empty table, where it is prepared', async () => {
     await prepare(client, everything());
@@ -232,6 +244,7 @@ describe('the statements of the worker keep their plans', () => {
     const { claimed } = await turn(bucket, { want: 2000 });
     expect(claimed).toHaveLength(2000);
     await olderTransactionsEnded();
+    await deadEntriesDiscarded();
     await expectCheap([...claims(), ...aboutClaims(claimed.slice(0, 1000))]);
   }, 120_000);
 
