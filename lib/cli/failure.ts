@@ -43,7 +43,7 @@ export function failureOf(error: unknown): Failure {
   if (error instanceof Failure) return error;
   if (error instanceof InvalidJobFilterError || error instanceof InvalidActionError) {
     const name = kebab(error.path.replace(/^options\.|\[\d+\]/g, ''));
-    return new Failure('usage', `${name}: ${wrongValue(error.value, error.allowed)}`);
+    return new Failure('usage', `${name} ${wrongValue(error.value, error.allowed)}`);
   }
   if (!(error instanceof RatchetError)) return new Failure('crash', ...errorText(error).split('\n'));
   const refusal = explainRefusal(error);

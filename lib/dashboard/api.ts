@@ -113,7 +113,7 @@ function taking<Key extends string, T>(
     if (unknown === undefined) return read(Object.fromEntries(query) as Partial<Record<Key, string>>);
     throw new Refusal(
       400,
-      `${unknown}: ${keys.length > 0 ? unknownKey(unknown, keys) : 'this route takes no parameters'}`,
+      `${unknown} ${keys.length > 0 ? unknownKey(unknown, keys) : 'is not a known key. This route takes no parameters.'}`,
     );
   };
 }

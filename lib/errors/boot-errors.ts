@@ -1,6 +1,6 @@
 /** Errors of the boot: wrong options, a wrong module graph, a DataSource that is missing. */
 import { RatchetError } from './ratchet-error.js';
-import { showValue } from './wording.js';
+import { wrongValue } from './wording.js';
 
 /** One thing that is wrong with an option. */
 export interface OptionProblem {
@@ -19,8 +19,8 @@ export class InvalidOptionError extends RatchetError {
     options?: { cause?: unknown },
     owner = 'RatchetModule',
   ) {
-    const lines = problems.map(({ option, problem }) => `${owner}: ${option}: ${problem}`);
-    super(`INVALID_OPTION: ${lines.join('\n  and ')}`, options);
+    const lines = problems.map(({ option, problem }) => `${owner}: ${option} ${problem}`);
+    super(`INVALID_OPTION: ${lines.join('\n  ')}`, options);
   }
 }
 
@@ -91,6 +91,6 @@ export class InvalidStartupActionError extends RatchetError {
     readonly value: unknown,
     readonly allowed: string,
   ) {
-    super(`INVALID_STARTUP_ACTION: ${argument}: ${showValue(value)} is wrong; allowed: ${allowed}`);
+    super(`INVALID_STARTUP_ACTION: ${argument} ${wrongValue(value, allowed)}`);
   }
 }

@@ -15,7 +15,7 @@ export class InvalidJobFilterError extends RatchetError {
     readonly allowed: string,
     options?: { cause?: unknown },
   ) {
-    super(`INVALID_JOB_FILTER: ${call}: ${path}: ${wrongValue(value, allowed)}`, options);
+    super(`INVALID_JOB_FILTER: ${call}: ${path} ${wrongValue(value, allowed)}`, options);
   }
 }
 
@@ -30,7 +30,7 @@ export class InvalidActionError extends RatchetError {
     readonly allowed: string,
     options?: { cause?: unknown },
   ) {
-    super(`INVALID_ACTION: ${path}: ${wrongValue(value, allowed)}`, options);
+    super(`INVALID_ACTION: ${path} ${wrongValue(value, allowed)}`, options);
   }
 }
 
@@ -108,7 +108,7 @@ export class InvalidBucketArgumentError extends RatchetError {
     readonly value: unknown,
     readonly allowed: string,
   ) {
-    super(`INVALID_BUCKET_ARGUMENT: ${call}: ${argument}: ${wrongValue(value, allowed)}`);
+    super(`INVALID_BUCKET_ARGUMENT: ${call}: ${argument} ${wrongValue(value, allowed)}`);
   }
 }
 

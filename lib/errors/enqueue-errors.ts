@@ -14,7 +14,10 @@ export class InvalidEnqueueOptionError extends RatchetError {
     readonly allowed: string,
     options?: { cause?: unknown },
   ) {
-    super(`INVALID_ENQUEUE_OPTION: ${showValue(jobName)}: ${option}: ${wrongValue(value, allowed)}`, options);
+    super(
+      `INVALID_ENQUEUE_OPTION: Job ${showValue(jobName)}: ${option} ${wrongValue(value, allowed)}`,
+      options,
+    );
   }
 }
 

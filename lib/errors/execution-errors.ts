@@ -1,6 +1,6 @@
 /** Errors of a running job: what handlers throw, why they are aborted, and what goes wrong with their transactions. */
 import { RatchetError } from './ratchet-error.js';
-import { showValue } from './wording.js';
+import { showValue, wrongValue } from './wording.js';
 
 /** Why an execution's signal was aborted. */
 export type AbortKind = 'timeout' | 'canceled' | 'shutdown' | 'lost';
@@ -74,9 +74,7 @@ export class InvalidSnoozeError extends RatchetError {
   override readonly code = 'INVALID_SNOOZE';
 
   constructor(jobName: string, value: unknown, allowed: string) {
-    super(
-      `INVALID_SNOOZE: ${showValue(jobName)}: ctx.snooze: ${showValue(value)} is wrong; allowed: ${allowed}`,
-    );
+    super(`INVALID_SNOOZE: ${showValue(jobName)}: ctx.snooze ${wrongValue(value, allowed)}`);
   }
 }
 

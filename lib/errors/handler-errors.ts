@@ -13,7 +13,7 @@ export class InvalidJobDefinitionError extends RatchetError {
     readonly allowed: string,
     options?: { cause?: unknown },
   ) {
-    super(`INVALID_JOB_DEFINITION: ${showValue(jobName)}.${key}: ${wrongValue(value, allowed)}`, options);
+    super(`INVALID_JOB_DEFINITION: Job ${showValue(jobName)}: ${key} ${wrongValue(value, allowed)}`, options);
   }
 }
 

@@ -16,7 +16,7 @@ export class InvalidLimitError extends RatchetError {
     readonly allowed: string,
     options?: { cause?: unknown },
   ) {
-    super(`INVALID_LIMIT: ${call}: ${path}: ${wrongValue(value, allowed)}`, options);
+    super(`INVALID_LIMIT: ${call}: ${path} ${wrongValue(value, allowed)}`, options);
   }
 }
 

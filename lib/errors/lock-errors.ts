@@ -11,7 +11,7 @@ export class InvalidLockArgumentError extends RatchetError {
     readonly value: unknown,
     readonly allowed: string,
   ) {
-    super(`INVALID_LOCK_ARGUMENT: RatchetLocks: ${argument}: ${wrongValue(value, allowed)}`);
+    super(`INVALID_LOCK_ARGUMENT: RatchetLocks: ${argument} ${wrongValue(value, allowed)}`);
   }
 }
 

@@ -47,7 +47,7 @@ export class InvalidRecurringOptionError extends RatchetError {
     readonly allowed: string,
     options?: { cause?: unknown },
   ) {
-    super(`INVALID_RECURRING_OPTION: ${owner}: ${option}: ${wrongValue(value, allowed)}`, options);
+    super(`INVALID_RECURRING_OPTION: ${owner}: ${option} ${wrongValue(value, allowed)}`, options);
   }
 }
 

@@ -97,7 +97,7 @@ export class InvalidResultOptionError extends RatchetError {
     options?: { cause?: unknown; call?: 'result' | 'watch' },
   ) {
     super(
-      `INVALID_RESULT_OPTION: ${options?.call ?? 'result'}: ${option}: ${wrongValue(value, allowed)}`,
+      `INVALID_RESULT_OPTION: ${options?.call ?? 'result'}: ${option} ${wrongValue(value, allowed)}`,
       options,
     );
   }

@@ -14,7 +14,7 @@ export class InvalidStepError extends RatchetError {
     readonly allowed: string,
     options?: { cause?: unknown },
   ) {
-    super(`INVALID_STEP: ${call}: ${path}: ${wrongValue(value, allowed)}`, options);
+    super(`INVALID_STEP: ${call}: ${path} ${wrongValue(value, allowed)}`, options);
   }
 }
 

@@ -1,7 +1,7 @@
 /** Errors of the optional entries: embedded, class-validator, health and the brokers. */
 import { describeError } from './describe-error.js';
 import { RatchetError } from './ratchet-error.js';
-import { showValue } from './wording.js';
+import { showValue, wrongValue } from './wording.js';
 
 /** The embedded server is for development: it has no backups, no tuning and a known password. */
 export class EmbeddedInProductionError extends RatchetError {
@@ -117,10 +117,7 @@ export class InvalidClassSchemaError extends RatchetError {
     readonly allowed: string,
     options?: { cause?: unknown },
   ) {
-    super(
-      `INVALID_CLASS_SCHEMA: classSchema: ${key}: ${showValue(value)} is wrong; allowed: ${allowed}`,
-      options,
-    );
+    super(`INVALID_CLASS_SCHEMA: classSchema: ${key} ${wrongValue(value, allowed)}`, options);
   }
 }
 

@@ -78,17 +78,50 @@ export function tally(names: readonly string[]): string {
     .join(', ');
 }
 
-const NO_SUCH_KEY = 'there is no such key; ';
-
-/** What errors say of a key that nobody asked for, as their `allowed`. */
+/** Returns the `allowed` text for an unknown key: the nearest known key, or else all known keys. */
 export function unknownKey(key: string, keys: readonly string[]): string {
   const near = nearest(key, keys);
-  return NO_SUCH_KEY + (near ? `did you mean ${near}?` : `allowed: ${keys.join(', ')}`);
+  return `is not a known key. ${near ? `Did you mean ${near}?` : `The known keys are ${listOf(keys, 'and')}.`}`;
 }
 
-/** The end of a message: what is wrong with a value. Of an unknown key the value is no matter. */
+/** Joins words for a sentence: `a`, `a or b`, `a, b or c`. */
+export function listOf(words: readonly string[], conjunction: 'and' | 'or'): string {
+  const last = words.at(-1) ?? '';
+  return words.length > 1 ? `${words.slice(0, -1).join(', ')} ${conjunction} ${last}` : last;
+}
+
+/** Shows a value together with its type, because quotes are easily overlooked: `the string "5"`, `the number 5`. */
+export function describeValue(value: unknown): string {
+  if (value === '') return 'an empty string';
+  if (typeof value === 'number' || typeof value === 'bigint')
+    return `the ${typeof value} ${showValue(value)}`;
+  if (typeof value !== 'string') return showValue(value);
+  const shown = showValue(value);
+  return `the string ${shown}${shown.endsWith('…') ? ` (${value.length} characters)` : ''}`;
+}
+
+/**
+ * Returns the part of a message that follows the name of a rejected argument. `allowed` has one of three forms:
+ *
+ * - A description of the valid values, optionally followed by sentences with a hint. `a number. Zero turns it off.` gives
+ *   `must be a number, but it is the string "x". Zero turns it off.`
+ * - A sentence without its subject that starts with "cannot", "must", "needs" or "has", for a conflict or a special rule.
+ *   `cannot be combined with businessKey.` gives `"buffered" cannot be combined with businessKey.`
+ * - Such a sentence that starts with "is". It is about the key, so the value is not shown: the value could be a password.
+ */
 export function wrongValue(value: unknown, allowed: string): string {
-  return allowed.startsWith(NO_SUCH_KEY) ? allowed : `${showValue(value)} is wrong; allowed: ${allowed}`;
+  if (allowed.startsWith('is ')) return withFullStop(allowed);
+  if (/^(cannot|must|needs|has) /.test(allowed)) {
+    const isSimple = ['string', 'number', 'boolean'].includes(typeof value);
+    return withFullStop(isSimple ? `${showValue(value)} ${allowed}` : allowed);
+  }
+  const hintAt = allowed.search(/\. [A-Z]/);
+  const [expected, hint] = hintAt < 0 ? [allowed, ''] : [allowed.slice(0, hintAt), allowed.slice(hintAt)];
+  return withFullStop(`must be ${expected}, but it is ${describeValue(value)}${hint}`);
+}
+
+function withFullStop(sentence: string): string {
+  return /[.?]$/.test(sentence) ? sentence : `${sentence}.`;
 }
 
 /** The candidate that a misspelt word was probably meant to be. */

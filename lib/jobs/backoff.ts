@@ -65,7 +65,7 @@ export function readBackoff(input: Input): ResolvedBackoff {
 
 function numberIn(min: number, max: number): InputRule<number> {
   const fits = (value: unknown): value is number => typeof value === 'number' && value >= min && value <= max;
-  const rule = accept.ofType(fits, `a number from ${min} to ${max}`);
+  const rule = accept.when(fits, `a number from ${min} to ${max}`);
   return (input) => rule(input.parsedBy(parseDecimal));
 }
 

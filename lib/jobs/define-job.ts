@@ -34,8 +34,8 @@ const POLICY_RULES = {
   ...LIMIT_POLICY_RULES,
   limits: readLimits,
   version: accept.nullOr(accept.integer(1, JOB_LIMITS.version)),
-  upcast: accept.ofType(isUpcast, 'a function (stored, fromVersion) => payload'),
-  schema: accept.ofType(isStandardSchema, 'a Standard Schema (zod, valibot, arktype, …)'),
+  upcast: accept.when(isUpcast, 'a function (stored, fromVersion) => payload'),
+  schema: accept.when(isStandardSchema, 'a Standard Schema (zod, valibot, arktype, …)'),
   result: (input) =>
     isResultType(input.value) ||
     input.refuse('what resultType<…>() returns; results are not checked when a job runs'),

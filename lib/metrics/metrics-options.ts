@@ -93,7 +93,7 @@ function read(options: OptionSection): MetricsSettings {
       metrics: section.flag('metrics', true),
       producer: section.get(
         'producer',
-        accept.ofType((value) => value instanceof RatchetMetricProducer, 'a RatchetMetricProducer'),
+        accept.when((value) => value instanceof RatchetMetricProducer, 'a RatchetMetricProducer'),
       ),
       traces: section.get('traces', accept.flagOr(['link'], "true, 'link' or false")) ?? true,
     })),
@@ -121,12 +121,12 @@ function switched<T>(
   const value = parseBoolean(options.peek(key));
   if (value === true) return OptionSection.collect({}, readSection);
   if (isPlainObject(value)) return options.section(key, readSection);
-  if (value !== undefined && value !== false) options.wrongType(key, 'true, false or an object');
+  if (value !== undefined && value !== false) options.wrong(key, 'true, false or an object');
   return undefined;
 }
 
 function readPrometheus(options: OptionSection): PrometheusSettings {
-  const registry = options.get('registry', accept.ofType(isRegistry, 'a Registry of prom-client'));
+  const registry = options.get('registry', accept.when(isRegistry, 'a Registry of prom-client'));
   const port = options.whole('port', undefined, 0, 65_535);
   const host = options.text('host', (text) => /^[\w.:-]+$/.test(text.trim()), "an address such as '0.0.0.0'");
   const path = readPath(options) ?? (registry && port === undefined ? false : '/metrics');

@@ -120,9 +120,8 @@ const PORT_WORDS = 'a class, or one of { useClass }, { useFactory }, { useValue 
 export function readExtras(extras: RatchetExtrasInput): { readonly isGlobal: boolean } {
   return OptionSection.collect({ ...extras }, (options) => {
     const isGlobal = options.flag('isGlobal', true);
-    for (const key of ['imports', 'extraProviders'])
-      options.get(key, accept.ofType(Array.isArray, 'an array'));
-    for (const port of Object.keys(PORT_TOKENS)) options.get(port, accept.ofType(isProvider, PORT_WORDS));
+    for (const key of ['imports', 'extraProviders']) options.get(key, accept.when(Array.isArray, 'an array'));
+    for (const port of Object.keys(PORT_TOKENS)) options.get(port, accept.when(isProvider, PORT_WORDS));
     return { isGlobal };
   });
 }

@@ -97,11 +97,11 @@ export function readingOptions<T>(read: () => T): T {
   return readInput(undefined, 'options', refusal, read);
 }
 
-const readRedact = accept.ofType(
+const readRedact = accept.when(
   (value): value is Redact => typeof value === 'function',
   'a function that returns what people may see of a value',
 );
-const readTransaction = accept.ofType(
+const readTransaction = accept.when(
   (value): value is () => unknown => typeof value === 'function',
   'a function that returns the transaction under way',
 );

@@ -64,7 +64,7 @@ function readServeLanes(options: OptionSection): readonly string[] | undefined {
     : [];
   if (names.length > 0 && !names.some((name) => textFault(name, JOB_LIMITS.laneLength)))
     return [...new Set(names)];
-  options.wrongType(
+  options.wrong(
     'serveLanes',
     `a list of names of lanes, of 1 to ${JOB_LIMITS.laneLength} characters each, such as ['default', 'mail']; a process that serves none has worker: false`,
   );
@@ -104,7 +104,7 @@ function readBuckets(owner: OptionSection): LaneSettings['buckets'] {
   if (!isPlainObject(value)) {
     if (value === undefined || typeof parseInteger(value) === 'number')
       return owner.whole('buckets', DEFAULTS.lane.buckets, 1, MOST_BUCKETS);
-    owner.wrongType('buckets', `a whole number from 1 to ${MOST_BUCKETS}, or one from 0 for each priority`);
+    owner.wrong('buckets', `a whole number from 1 to ${MOST_BUCKETS}, or one from 0 for each priority`);
     return DEFAULTS.lane.buckets;
   }
   const each = {} as Record<JobPriority, number>;

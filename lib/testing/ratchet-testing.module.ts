@@ -160,7 +160,7 @@ function providers(options: TestingOptionsInput): Provider[] {
 }
 
 function ownProviders(options: TestingOptionsInput): FactoryProvider[] {
-  const startAt = readOption(options.startAt ?? new Date(), 'startAt', accept.ofType(isDate, 'a Date'));
+  const startAt = readOption(options.startAt ?? new Date(), 'startAt', accept.when(isDate, 'a Date'));
   const startMs = startAt.getTime();
   return [
     ...manualProviders(() => startMs),

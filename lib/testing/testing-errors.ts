@@ -1,7 +1,7 @@
 /** The errors of the testing module and the tester. */
 
 import { RatchetError } from '../errors/ratchet-error.js';
-import { showValue } from '../errors/wording.js';
+import { wrongValue } from '../errors/wording.js';
 
 /** Something was asked of `RatchetTestingModule` that only a database can do. */
 export class TestingNeedsDatabaseError extends RatchetError {
@@ -48,7 +48,7 @@ export class InvalidTravelError extends RatchetError {
   override readonly code = 'TESTING_INVALID_TRAVEL';
 
   constructor(call: string, value: unknown, allowed: string) {
-    super(`TESTING_INVALID_TRAVEL: ${call}: ${showValue(value)} is wrong; allowed: ${allowed}`);
+    super(`TESTING_INVALID_TRAVEL: ${call} ${wrongValue(value, allowed)}`);
   }
 }
 

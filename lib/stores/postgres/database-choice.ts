@@ -128,7 +128,7 @@ function readConnectionObject(given: OptionSection): ConnectionChoice {
 }
 
 function readExtra(input: Input): Record<string, unknown> {
-  const extra = accept.ofType(isPlainObject, 'an object, passed on to pg')(input);
+  const extra = accept.when(isPlainObject, 'an object, passed on to pg')(input);
   return extra['ssl'] === undefined ? extra : { ...extra, ssl: readSsl(input.at('ssl')) };
 }
 
@@ -137,7 +137,7 @@ function readSsl(input: Input): ConnectionSettings['ssl'] {
   const ssl = input.value;
   if (typeof ssl === 'string' || typeof ssl === 'number') {
     const mode =
-      modeOfWord(String(ssl)) ?? input.refuseType("true, false, 'no-verify' or an object such as { ca }");
+      modeOfWord(String(ssl)) ?? input.refuse("true, false, 'no-verify' or an object such as { ca }");
     return mode === 'no-verify' ? { rejectUnauthorized: false } : mode !== 'disable';
   }
   if (!isPlainObject(ssl) || typeof ssl['rejectUnauthorized'] !== 'string')

@@ -1,5 +1,5 @@
 import { InvalidOptionError, type OptionProblem } from '../../errors/boot-errors.js';
-import { nearest, wrongValue } from '../../errors/wording.js';
+import { listOf, nearest, wrongValue } from '../../errors/wording.js';
 import { accept, Input, type InputRefusal, type InputRule, isPlainObject, readInput } from './reader.js';
 import { type Duration, DURATION_FORMS, durationMs } from './values.js';
 
@@ -16,7 +16,7 @@ function problemWith(value: unknown, allowed: string): string {
   const problem = wrongValue(value, allowed);
   const isEmpty = typeof value === 'string' && value.trim() === '';
   return isEmpty
-    ? `${problem}. An empty string is not a default: set its variable, or leave the option out`
+    ? `${problem} If the value comes from an environment variable, set that variable. To use the default, leave the option out.`
     : problem;
 }
 
@@ -46,7 +46,7 @@ export class OptionSection {
   static of<T>(owner: string, given: unknown, read: (options: OptionSection) => T): T {
     const problems: OptionProblem[] = isPlainObject(given)
       ? []
-      : [{ option: 'options', problem: 'give an object' }];
+      : [{ option: 'options', problem: 'must be an object.' }];
     const options = new OptionSection(isPlainObject(given) ? given : {}, problems, '');
     const result = read(options);
     options.refuseUnasked();
@@ -68,7 +68,7 @@ export class OptionSection {
 
   /** Reads the options below a key. Those that `read` does not ask for are unknown. */
   section<T>(key: string, read: (section: OptionSection) => T): T {
-    const given = this.get(key, accept.ofType(isPlainObject, 'an object')) ?? {};
+    const given = this.get(key, accept.when(isPlainObject, 'an object')) ?? {};
     const section = new OptionSection(given, this.problems, `${this.prefix}${key}.`);
     const result = read(section);
     section.refuseUnasked();
@@ -84,7 +84,18 @@ export class OptionSection {
   }
 
   oneOf<T extends string>(key: string, values: readonly T[], fallback: T): T {
-    return this.get(key, accept.oneOf(values, values.map((one) => `'${one}'`).join(', '))) ?? fallback;
+    return (
+      this.get(
+        key,
+        accept.oneOf(
+          values,
+          listOf(
+            values.map((value) => `'${value}'`),
+            'or',
+          ),
+        ),
+      ) ?? fallback
+    );
   }
 
   text(key: string, fits: (value: string) => boolean, allowed: string): string | undefined {
@@ -94,7 +105,7 @@ export class OptionSection {
 
   /** Gives milliseconds. */
   duration(key: string, fallback: Duration, min: Duration = 0, max?: Duration): number {
-    const allowed = `${DURATION_FORMS}${min ? `, at least ${min}` : ''}, at most ${max ?? '100 years'}`;
+    const allowed = `a duration of ${min ? `at least ${min} and ` : ''}at most ${max ?? '100 years'} (${DURATION_FORMS})`;
     const rule = accept.durationIn(durationMs(min) ?? 0, durationMs(max) ?? Infinity, allowed);
     return this.get(key, rule) ?? durationMs(fallback) ?? 0;
   }
@@ -122,18 +133,15 @@ export class OptionSection {
     this.refuse(key, problemWith(this.peek(key), allowed));
   }
 
-  /** Like `wrong`, for an option whose type is not `string`. */
-  wrongType(key: string, allowed: string): void {
-    this.get(key, (input) => input.refuseType(allowed));
-  }
-
   /** @param elsewhere - says of some keys why they are not among the options. */
   refuseUnasked(elsewhere?: (key: string) => string | undefined): void {
     for (const key of this.keys()) {
       if (this.#asked.has(key) || this.given[key] === undefined) continue;
       const near = nearest(key, [...this.#asked]);
-      const mend = near ? `did you mean ${near}?` : `allowed: ${[...this.#asked].sort().join(', ')}`;
-      this.refuse(key, elsewhere?.(key) ?? `there is no such option; ${mend}`);
+      const hint = near
+        ? `Did you mean ${near}?`
+        : `The options are ${listOf([...this.#asked].sort(), 'and')}.`;
+      this.refuse(key, elsewhere?.(key) ?? `is not a known option. ${hint}`);
     }
   }
 }

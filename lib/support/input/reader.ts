@@ -12,7 +12,7 @@
  */
 import { describeError } from '../../errors/describe-error.js';
 import { RatchetError } from '../../errors/ratchet-error.js';
-import { nearest, unknownKey } from '../../errors/wording.js';
+import { listOf, nearest, unknownKey } from '../../errors/wording.js';
 import { DURATION_WORDS, durationMs, parseBoolean, parseInteger } from './values.js';
 
 export type InputRule<T> = (input: Input) => T;
@@ -59,7 +59,7 @@ export function readInput<T>(
     return rule(new Input(value, path, refusal, prefix));
   } catch (cause) {
     if (cause instanceof RatchetError) throw cause;
-    const allowed = `what can be read, but reading it threw: ${describeError(cause).message.slice(0, 300)}`;
+    const allowed = `cannot be read, because reading it threw an error: ${describeError(cause).message.slice(0, 300)}`;
     throw refusal(path, value, allowed, { cause });
   }
 }
@@ -79,11 +79,6 @@ export class Input {
 
   refuse(allowed: string): never {
     throw this.refusal(this.path, this.value, allowed);
-  }
-
-  /** Refuses a value for a rule that expects no string. If the value is a string, the error says so, because quotes are easily overlooked. */
-  refuseType(allowed: string): never {
-    return this.refuse(typeof this.value === 'string' ? `${allowed} (the value is a string)` : allowed);
   }
 
   /** The same value, in which strings may stand for numbers and booleans, at any depth. */
@@ -144,7 +139,8 @@ export class Input {
     { allowed, also = [], refuseUndefined, onUnknown }: ObjectForm = {},
   ): Readonly<Record<string, unknown>> {
     const given = this.value;
-    if (!isPlainObject(given)) this.refuseType(allowed ?? `an object with ${[...keys, ...also].join(', ')}`);
+    if (!isPlainObject(given))
+      this.refuse(allowed ?? `an object with the keys ${listOf([...keys, ...also], 'and')}`);
     for (const [key, value] of Object.entries(given)) {
       if (value === undefined && !refuseUndefined) continue;
       if (!keys.includes(key) && !also.includes(key)) {
@@ -152,7 +148,7 @@ export class Input {
         this.at(key).refuse(unknownKey(key, [...keys, ...also]));
       }
       if (value === undefined && refuseUndefined === 'all keys') {
-        this.at(key).refuse('a value; to set no such condition leave the key out');
+        this.at(key).refuse('cannot be undefined. To search without this condition, leave the key out.');
       }
     }
     return given;
@@ -168,13 +164,12 @@ const MAX_TIME_MS = Date.UTC(9999, 11, 31);
 export const accept = {
   /** What is judged elsewhere. */
   anything: (input: Input): unknown => input.value,
-  flag: flagOr([], 'true, false'),
+  flag: flagOr([], 'true or false'),
   duration: durationIn(0, Infinity, DURATION_WORDS),
   positiveDuration: (input: Input): number =>
-    accept.duration(input) || input.refuse(`${DURATION_WORDS}, above 0`),
-  date: dateUntil(MAX_TIME_MS, 'a valid Date, from 1970 to 9999'),
+    accept.duration(input) || input.refuse('must be longer than 0 ms.'),
+  date: dateUntil(MAX_TIME_MS, 'a valid Date between the years 1970 and 9999'),
   when,
-  ofType,
   flagOr,
   text,
   integer,
@@ -189,11 +184,6 @@ function when<T>(fits: (value: unknown) => value is T, allowed: string): InputRu
   return (input) => (fits(input.value) ? input.value : input.refuse(allowed));
 }
 
-/** Like `when`, for a type that is not `string`. */
-function ofType<T>(fits: (value: unknown) => value is T, allowed: string): InputRule<T> {
-  return (input) => (fits(input.value) ? input.value : input.refuseType(allowed));
-}
-
 /** A boolean, or one of these words. */
 function flagOr<const Word extends string = never>(
   words: readonly Word[],
@@ -202,7 +192,7 @@ function flagOr<const Word extends string = never>(
   return (input) => {
     const { value } = input.parsedBy(parseBoolean);
     if (typeof value === 'boolean' || words.includes(value as Word)) return value as boolean | Word;
-    return words.length > 0 ? input.refuse(allowed) : input.refuseType(allowed);
+    return input.refuse(allowed);
   };
 }
 
@@ -214,7 +204,7 @@ function text(maxLength: number): InputRule<string> {
 }
 
 function integer(min: number, max: number, allowed = `an integer from ${min} to ${max}`): InputRule<number> {
-  const rule = ofType(
+  const rule = when(
     (value): value is number =>
       typeof value === 'number' && Number.isInteger(value) && value >= min && value <= max,
     allowed,
@@ -228,8 +218,13 @@ function oneOf<const T extends string | boolean>(values: readonly T[], allowed?:
     if (values.includes(value as T)) return value as T;
     if (allowed) return input.refuse(allowed);
     const near = typeof value === 'string' ? nearest(value, values.map(String)) : undefined;
-    return input.refuse(values.join(', ') + (near ? `; did you mean ${near}?` : ''));
+    return input.refuse(choices(values) + (near ? `. Did you mean '${near}'?` : ''));
   };
+}
+
+function choices(values: readonly (string | boolean)[]): string {
+  const shown = values.map((value) => (typeof value === 'string' ? `'${value}'` : String(value)));
+  return listOf(shown, 'or');
 }
 
 /** Gives milliseconds. */
@@ -239,7 +234,7 @@ function durationIn(minMs: number, maxMs: number, allowed: string): InputRule<nu
     if (ms !== undefined && ms >= minMs && ms <= maxMs) return ms;
     const lacksUnit =
       ms === undefined && typeof input.value === 'string' && /^\s*[\d.]+\s*$/.test(input.value);
-    return input.refuse(lacksUnit ? `${allowed} (the value is a string without a unit)` : allowed);
+    return input.refuse(lacksUnit ? `${allowed}. Add a unit to the string.` : allowed);
   };
 }
 
@@ -247,7 +242,7 @@ function durationIn(minMs: number, maxMs: number, allowed: string): InputRule<nu
 function dateUntil(maxMs: number, allowed: string): InputRule<Date> {
   return (input) => {
     const ms = isDate(input.value) ? input.value.getTime() : Number.NaN;
-    return ms >= 0 && ms <= maxMs ? new Date(ms) : input.refuseType(allowed);
+    return ms >= 0 && ms <= maxMs ? new Date(ms) : input.refuse(allowed);
   };
 }
 
@@ -257,8 +252,9 @@ function oneOrMore<T>(rule: InputRule<T>): InputRule<readonly T[]> {
     const { value } = input;
     if (!Array.isArray(value)) return [rule(input)];
     // An empty list means nothing or everything, depending on whom one asks.
-    if (value.length === 0) input.refuse('at least one value; leave the key out for any');
-    if (value.length > MAX_VALUES) input.refuse(`at most ${MAX_VALUES} values in one list`);
+    if (value.length === 0) input.refuse('cannot be an empty array. To match any value, leave the key out.');
+    if (value.length > MAX_VALUES)
+      input.refuse(`must have at most ${MAX_VALUES} values, but it has ${value.length}.`);
     // By `from`, which also visits holes.
     return [...new Set(Array.from(value, (each, index) => rule(input.item(index, each))))];
   };
@@ -284,7 +280,7 @@ export function isStorableText(value: string): boolean {
 
 /** What a name, key, lane or tag should have been; `undefined` when it is right. */
 export function textFault(value: unknown, maxLength: number): string | undefined {
-  const fits =
-    typeof value === 'string' && value !== '' && value.length <= maxLength && isStorableText(value);
-  return fits ? undefined : `a text of 1 to ${maxLength} characters without NUL or broken surrogates`;
+  const expected = `a string of 1 to ${maxLength} characters`;
+  if (typeof value !== 'string' || value === '' || value.length > maxLength) return expected;
+  return isStorableText(value) ? undefined : `${expected} without NUL characters or unpaired surrogates`;
 }

@@ -47,11 +47,10 @@ const DURATION_PART = /(\d+(?:\.\d+)?|\.\d+)\s*([a-z]+)(?:(?:,?\s+and\s+|,\s*|\s
 export const MAX_DURATION_MS = 100 * 365 * 86_400_000;
 
 /** How errors word the forms of a duration. For a value with a maximum of its own. */
-export const DURATION_FORMS =
-  "milliseconds or a string with a unit, like '500ms', '30s', '5 min', '1h30m' or '7d'";
+export const DURATION_FORMS = "a number of milliseconds, or a string such as '30s', '5 min', '1h30m' or '7d'";
 
 /** How errors word what a duration may be. */
-export const DURATION_WORDS = `${DURATION_FORMS}, at most 100 years`;
+export const DURATION_WORDS = `a duration of at most 100 years (${DURATION_FORMS})`;
 
 /**
  * Milliseconds of a duration, or `undefined` when the value is none (not finite, negative, misspelt, over 100 years).
