@@ -1,6 +1,6 @@
 /**
- * Durable background jobs for NestJS on PostgreSQL. Start at {@link RatchetModule}, {@link defineJob}, {@link Job} and
- * {@link JobScheduler}.
+ * Durable background jobs for NestJS on PostgreSQL. Start with {@link RatchetModule}, {@link defineJob}, {@link Job}
+ * and {@link JobScheduler}.
  *
  * @packageDocumentation
  */
@@ -241,7 +241,7 @@ export type {
   StepSucceededEvent,
 } from './events/ratchet-event-map.js';
 
-// Ports, their parts and their defaults: for implementations of one's own.
+// Extension points that an app can replace, with their types and default implementations.
 export { Clock, SystemClock } from './support/timing/clock.js';
 export {
   ClusterCoordinator,
@@ -272,7 +272,7 @@ export { ScheduleStore } from './store/schedule-store.js';
 export { StoreError, type StoreFaultKind } from './store/store-fault.js';
 export { migrationSql } from './stores/postgres/migrations/migration-sql.js';
 
-// Errors. Compare their `code`.
+// Error classes. To identify an error, compare its `code`.
 export type { RatchetErrorCode } from './errors/error-code.js';
 export {
   DataSourceNotFoundError,
@@ -418,7 +418,7 @@ export {
   MetricsPackageMissingError,
 } from './errors/subpath-errors.js';
 
-// Figures of the whole cluster.
+// Statistics for the whole cluster.
 export type { JobAction } from './jobs/job-status.js';
 export {
   type BacklogInfo,
@@ -429,8 +429,14 @@ export {
 } from './admin/statistics/ratchet-statistics.js';
 export type { DeadLetterGroup, DeadLetterSummary, JobCount, SeriesPoint } from './store/statistics-store.js';
 
-// Internals that were exported before `nestjs-ratchet/store` existed.
-export { /** @deprecated This is an internal helper. */ slowBranchMend } from './errors/step-errors.js';
+// Deprecated exports, kept so that existing imports still work. Store authors import from `nestjs-ratchet/store`.
+export {
+  /**
+   * @deprecated This internal helper builds a hint for error messages. Read the hint from the `message` of
+   * `StepsChangedError` or `UndoFailedError` instead.
+   */
+  slowBranchMend,
+} from './errors/step-errors.js';
 export {
   /** @deprecated Import it from `nestjs-ratchet/store`. */ type JobTemplate,
   /** @deprecated Import it from `nestjs-ratchet/store`. */ type ScheduleSpec,

@@ -1,4 +1,8 @@
-/** Batches on their way into the store, and the handles by which apps follow a batch. */
+/**
+ * Enqueues the jobs of a batch in chunks, and creates the handles with which an app follows or cancels a batch.
+ * `JobScheduler.enqueueBatch` and `ctx.all` call this file.
+ * The payloads are never all in memory at once. When a parent job runs again, only the missing jobs are enqueued.
+ */
 import { PLAIN_ATTRIBUTES } from '../jobs/job-attributes.js';
 import { performance } from 'node:perf_hooks';
 import { EnqueueConflictError, EnqueueInDoubtError } from '../errors/enqueue-errors.js';
@@ -32,18 +36,18 @@ import { refuseHeldQueues } from './held-queues.js';
 import { type JobMaker, submitTraced } from './job-maker.js';
 import type { Waker } from './waker.js';
 
-/** One transaction carries so many jobs of a batch, and about so many bytes. */
+/** The maximum number of jobs that one insert of a batch carries. `CHUNK_BYTES` roughly caps their payloads. */
 const CHUNK_JOBS = 1_000;
 const CHUNK_BYTES = 8_000_000;
 const USUAL_PAGE = 100;
 const MOST_PAGE = 1_000;
-/** Between two questions of `result()`. */
+/** `result()` polls for the end of the batch. The delay starts at this value and grows to `MAX_POLL_MS`. */
 const FIRST_POLL_MS = 10;
 const LONGEST_POLL_MS = 500;
 
-const JOB_NOT_KEPT = "the job has history: 'drop', or retention has deleted it";
+const JOB_NOT_KEPT = "The job is no longer stored. It has history: 'drop', or retention has deleted it.";
 
-/** The options of an enqueue that all jobs of a batch may share. */
+/** The enqueue options that can be set for a whole batch. Each option applies to every job of the batch. */
 const SHARED_OPTIONS = [
   'priority',
   'lane',
@@ -65,7 +69,7 @@ export interface BatchesParts {
   readonly events: EngineEvents;
 }
 
-/** What a call asks for, read. */
+/** The validated arguments of one call to `enqueueBatch` or `ctx.all`. */
 interface Sending extends Pick<NewBatch, 'maxFailures' | 'failsFast'> {
   readonly call: string;
   readonly calledAtMs: number;
@@ -83,7 +87,10 @@ export class Batches implements ChildBatches {
     private readonly waker: Waker,
   ) {}
 
-  /** A batch whose sending fails is stopped, so that none is left half sent. */
+  /**
+   * Enqueues a batch that has no parent job. On an error the batch is stopped, so that no half-enqueued batch stays
+   * open.
+   */
   async enqueue(definition: JobDefinition, payloads: unknown, options: unknown): Promise<BatchHandle> {
     const given = readSending('enqueueBatch', definition, payloads, options, ['transaction']);
     const sending = { ...given, transaction: this.parts.intake.pin(given.transaction) ?? given.transaction };
@@ -106,7 +113,8 @@ export class Batches implements ChildBatches {
     const sending = readSending(call, definition, payloads, options, []);
     return (id, parent, isOver) =>
       this.#send(id, sending, parent, isOver).catch((error: unknown) => {
-        // To a parent these are outages like others: its next execution reads how many were sent.
+        // Unwrap these errors, so that the parent job treats them like any other database outage. The parent's next
+        // execution reads how many jobs were saved, and continues from there.
         throw error instanceof EnqueueInDoubtError || error instanceof EnqueueConflictError
           ? error.cause
           : error;
@@ -142,7 +150,10 @@ export class Batches implements ChildBatches {
     };
   }
 
-  /** Passes over the payloads that an earlier execution has sent. False: the parent's claim is lost, or its execution is over. */
+  /**
+   * Opens the batch, enqueues the jobs and closes the batch. Skips the payloads that an earlier execution has enqueued.
+   * Returns false if the parent job has lost its claim, or if the parent's execution has ended.
+   */
   async #send(
     id: string,
     sending: Sending,
@@ -151,7 +162,7 @@ export class Batches implements ChildBatches {
   ): Promise<boolean> {
     const { store, intake } = this.parts;
     const { call, definition, payloads, maxFailures, failsFast, transaction } = sending;
-    // Options that no job can have are refused before there is a batch.
+    // Validate the options with an empty list first, so that invalid options do not leave an empty batch behind.
     await this.parts.maker.makeMany(definition, [], sending.options);
     const batch = { id, name: definition.name, parentId: parent?.id, maxFailures, failsFast };
     const { sent, status } = await intake.within(transaction, (inside) => store.openBatch(batch, inside));
@@ -165,15 +176,20 @@ export class Batches implements ChildBatches {
       return !isOver() && (await this.#sendChunk(id, index - items.length, items, sending, parent));
     };
     for await (const payload of payloads) {
-      if (index === MOST_BATCH_JOBS)
-        throw new InvalidStepError(call, 'payloads', index + 1, `at most ${MOST_BATCH_JOBS} in one batch`);
+      if (index === MOST_BATCH_JOBS) {
+        const allowed = `is too long. A batch can have at most ${MOST_BATCH_JOBS} jobs.`;
+        throw new InvalidStepError(call, 'payloads', index + 1, allowed);
+      }
       if (index++ < sent) continue;
-      // A cursor may give the same object again and again.
+      // Copy the payload, because a database cursor may reuse one object for every row.
       chunk.push({ payload: isPlainObject(payload) ? { ...payload } : payload });
       if (chunk.length === CHUNK_JOBS && !(await flush())) return this.#isStopped(id, transaction);
     }
     if (index < sent) {
-      const allowed = `the same in each execution, and an earlier one has sent ${sent}; make the iterable anew in the handler, from rows that its jobs do not change`;
+      const allowed =
+        `is ${index}, but an earlier execution already enqueued ${sent}. ` +
+        'The payloads must be the same in every execution. ' +
+        'Create the iterable inside the handler, from rows that the jobs of the batch do not change.';
       throw new InvalidStepError(call, 'number of payloads', index, allowed);
     }
     if (chunk.length > 0 && !(await flush())) return this.#isStopped(id, transaction);
@@ -181,12 +197,16 @@ export class Batches implements ChildBatches {
     return true;
   }
 
-  /** A generator that was read before would quietly give less, or nothing. */
+  /**
+   * Rejects an iterator that an earlier batch or execution has read. Such an iterator would silently yield too few
+   * payloads.
+   */
   #requireUnread({ call, payloads }: Sending): void {
     if (!('next' in payloads)) return;
     if (this.#read.has(payloads)) {
       const allowed =
-        'a new one for each batch and each execution; call the generator function in the handler';
+        'is an iterator that was already read. Each batch and each execution needs a new iterator, ' +
+        'so call the generator function inside the handler.';
       throw new InvalidStepError(call, 'payloads', 'an iterator that was read before', allowed);
     }
     this.#read.add(payloads);
@@ -219,7 +239,10 @@ export class Batches implements ChildBatches {
     return true;
   }
 
-  /** One that has failed fast takes no more jobs, and that is no fault of its sender. */
+  /**
+   * True if the batch no longer accepts jobs, for example after failing fast. In that case a rejected chunk is not
+   * an error of the caller.
+   */
   async #isStopped(id: string, transaction: unknown): Promise<boolean> {
     return transaction === undefined && (await this.parts.store.batch(id))?.status !== 'sending';
   }
@@ -246,7 +269,10 @@ export class Batches implements ChildBatches {
       if (end) throw new BatchFailedError(id, end.counts);
       const leftMs = untilMs - realTime.monotonicMs();
       if (leftMs <= 0)
-        throw new DOMException(`batch ${id} has not ended within ${timeout} ms; it goes on`, 'TimeoutError');
+        throw new DOMException(
+          `Batch ${id} did not end within ${timeout} ms. Its jobs keep running.`,
+          'TimeoutError',
+        );
       await sleep(realTime, Math.min(waitMs, leftMs), signal);
     }
   }
@@ -293,7 +319,8 @@ export class Batches implements ChildBatches {
         });
         return { items, next: from + ids.length < batch.sent ? from + ids.length : undefined };
       }
-      // Too large for one answer, which had the last ones.
+      // The jobs were too large for one reply. The store returns the newest jobs first, but this page must start with
+      // the oldest, so query again with fewer ids.
       ids = ids.slice(0, Math.min(found.jobs.length, ids.length - 1));
     }
     return { items: [], next: undefined };
@@ -318,9 +345,11 @@ function readSending(
     };
     const { onFailure, maxFailures } = input.orEmpty().fields(rules, { also: [...SHARED_OPTIONS, ...also] });
     if (onFailure && maxFailures !== undefined)
-      input.at('maxFailures').refuse('onFailure or maxFailures, not both');
+      input.at('maxFailures').refuse('cannot be combined with onFailure. Pass only one of them.');
     if (isPlainObject(given) && given['transaction'] === null)
-      input.at('transaction').refuse('a transaction; to send outside of one leave it out');
+      input
+        .at('transaction')
+        .refuse('cannot be null. To enqueue outside a transaction, leave the option out.');
     return {
       maxFailures: onFailure === 'continue' ? undefined : (maxFailures ?? 0),
       failsFast: onFailure === 'failFast' || maxFailures !== undefined,

@@ -1,3 +1,8 @@
+/**
+ * Implements `ctx.enqueue`, which enqueues a child job from inside a handler. The worker calls this file through
+ * `ChildIntake`.
+ * A child is saved only while its parent still holds its claim.
+ */
 import { uuidv7 } from 'uuidv7';
 import type { AnyTransaction } from '../jobs/transaction-types.js';
 import type { Intake } from './intake/intake.js';
@@ -11,8 +16,8 @@ import { type JobMaker, requireSaved, submitTraced, transactionOf } from './job-
 import type { Results } from './results/result-waiter.js';
 
 /**
- * `ctx.enqueue`: the same checks and the same way in as `JobScheduler.enqueue`, fenced by the parent's claim. Children of one
- * claim that are enqueued at the same moment share one insert.
+ * Validates and saves a child job in the same way as `JobScheduler.enqueue`, but attaches the parent's claim so that
+ * the store can check that claim. Children that one execution enqueues at the same moment share one insert.
  */
 export class SchedulerChildIntake extends ChildIntake {
   constructor(

@@ -1,6 +1,8 @@
 /**
- * Rejects children of `ctx.all` that could never start. A job keeps its place in its ordered queue while it waits, so it and a descendant
- * in that queue would wait for each other. Only the first limit of a job matters: at the others a waiting job holds no place.
+ * Rejects children of `ctx.all` that could never start. `Batches` calls this before inserting a chunk of children.
+ * A parent keeps its position in an ordered key queue while waiting for its children. A descendant in the same queue
+ * would wait for the parent, which is a deadlock. Only the first limit of a job is checked, because a waiting job holds
+ * no position at its other limits.
  */
 import { InvalidStepError } from '../errors/step-errors.js';
 import { batchIdOf } from '../jobs/batches.js';
@@ -8,7 +10,12 @@ import type { BatchParent } from '../jobs/handler-registry.js';
 import type { NewJob } from '../store/new-job.js';
 import type { WaitGraph } from '../store/wait-graph.js';
 
-/** Asks the store only if a child is ordered and the parent is itself a job of a batch. @throws InvalidStepError */
+/**
+ * Throws if a child would join the ordered key queue of its parent or of another ancestor. The store is queried only if
+ * a child is ordered and the parent also belongs to a batch.
+ *
+ * @throws InvalidStepError
+ */
 export async function refuseHeldQueues(
   graph: Pick<WaitGraph, 'queuesOfAncestors'>,
   parent: BatchParent,
@@ -19,12 +26,14 @@ export async function refuseHeldQueues(
   if (queues.length === 0) return;
   const refuse = (held: { readonly limit: string; readonly key: string }, whose: string): void => {
     if (!queues.some(({ limit, key }) => limit === held.limit && key === held.key)) return;
-    const allowed = `another key than ${whose} at the limit "${held.limit}". In one ordered queue the two jobs would wait for each other. Change the key, or give the limit ordered: false`;
+    const allowed =
+      `different from the key of ${whose} at the limit "${held.limit}". ` +
+      'The two jobs would wait for each other in the same ordered queue. ' +
+      'Change the key, or set ordered: false on the limit.';
     throw new InvalidStepError(call, 'limit key of a child', held.key, allowed);
   };
   const [own] = parent.turns ?? [];
-  if (own) refuse(own, "the parent's");
+  if (own) refuse(own, 'its parent');
   if (batchIdOf(parent.id) === undefined) return;
-  for (const held of await graph.queuesOfAncestors(parent.id))
-    refuse(held, `that of its ancestor ${held.jobId}`);
+  for (const held of await graph.queuesOfAncestors(parent.id)) refuse(held, `its ancestor ${held.jobId}`);
 }

@@ -1,4 +1,8 @@
-/** Reads the arguments of `find`, `count`, `handle` and the actions on jobs: filters, ids, options and cursors. */
+/**
+ * Validates the arguments of `find`, `count`, `handle` and the job actions: filters, ids, options and page cursors.
+ * `JobScheduler`, `JobControl`, the admin services and the command line call this file.
+ * A mistake in a filter must never make an action affect more jobs than the caller meant.
+ */
 import { defined } from '../support/collections/defined.js';
 import { InvalidJobFilterError } from '../errors/control-errors.js';
 import { InvalidEnqueueOptionError } from '../errors/enqueue-errors.js';
@@ -33,13 +37,18 @@ const DEFAULT_LIMIT = 50;
 const MAX_LIMIT = 1_000;
 const ALL_SET = { refuseUndefined: 'all keys' } as const;
 
-/** @throws InvalidJobFilterError */
+/**
+ * Converts the filter of a search into a query for the store.
+ *
+ * @throws InvalidJobFilterError
+ */
 export function readFilter(call: string, filter: unknown): JobQuery {
   return readInput(filter, 'filter', filterRefusal(call), (input) => queryOf(input, false));
 }
 
 /**
- * The filter of an action: it must say something, in each of its keys, and nothing that the action cannot act on.
+ * Converts the filter of an action, such as `cancel`, into a query for the store. The filter needs at least one
+ * condition, no condition may be `undefined`, and no condition may select jobs that the action does not apply to.
  *
  * @throws InvalidJobFilterError
  */
@@ -49,41 +58,47 @@ export function readActionFilter(call: string, action: JobAction, filter: unknow
     const acted = ACTS_ON[action];
     if (Object.keys(query).length === 0) {
       const all = acted.map((status) => `'${status}'`).join(', ');
-      input.refuse(`at least one condition; to ${action} every job say it: { status: [${all}] }`);
+      input.refuse(`needs at least one condition. To ${action} every job, pass { status: [${all}] }.`);
     }
     const other = query.statuses?.find((status) => !acted.includes(status));
-    if (other) input.at('status', other).refuse(`what ${action} acts on: ${acted.join(', ')}`);
+    if (other) input.at('status', other).refuse(`a status that ${action} applies to (${acted.join(', ')})`);
     if (query.ended && acted.every((status) => LIVE_STATUSES.some((live) => live === status))) {
       input
         .at('ended', query.ended)
-        .refuse(`nothing here: ${action} acts on live jobs, which have not ended`);
+        .refuse(`cannot be used with ${action}, which applies only to jobs that have not ended.`);
     }
     if (query.errorGroups && !acted.includes('failed')) {
       input
         .at('errorGroup')
-        .refuse(`nothing here: ${action} acts on live jobs, which are not in the dead letter`);
+        .refuse(`cannot be used with ${action}, which applies only to live jobs, not to the dead letter.`);
     }
     return query;
   });
 }
 
 /**
- * A store that ignored a condition would act on more jobs than were meant.
+ * Returns the query if the store supports every condition. A store that ignored a condition would act on more
+ * jobs than the caller meant.
  *
  * @throws InvalidJobFilterError
  */
 export function knownTo(store: Pick<JobRecords, 'features'>, call: string, query: JobQuery): JobQuery {
   const { errorGroups, limit, batchId } = query;
   const refuse = (path: string, value: unknown, lack: string): never => {
-    throw new InvalidJobFilterError(call, path, value, `none: this jobStore ${lack}`);
+    throw new InvalidJobFilterError(call, path, value, `cannot be used, because this job store ${lack}.`);
   };
   if (errorGroups && !store.features?.errorGroups) refuse('errorGroup', errorGroups, 'does not group errors');
-  if (limit !== undefined && !store.features?.limits) refuse('limit', limit, 'knows no limits');
-  if (batchId !== undefined && !store.features?.steps) refuse('batchId', batchId, 'knows no batches');
+  if (limit !== undefined && !store.features?.limits) refuse('limit', limit, 'does not support limits');
+  if (batchId !== undefined && !store.features?.steps) refuse('batchId', batchId, 'does not support batches');
   return query;
 }
 
-/** @param forAction - refuses `undefined` too: without that condition an action would hit more jobs than were meant. */
+/**
+ * Converts a filter into a query for the store.
+ *
+ * @param forAction - If true, a condition that is `undefined` is rejected. Ignoring that condition would make the
+ * action affect more jobs than the caller meant.
+ */
 function queryOf(input: Input, forAction: boolean): JobQuery {
   const timeRange = (given: Input) => readTimeRange(given, forAction);
   const rules = {
@@ -96,7 +111,7 @@ function queryOf(input: Input, forAction: boolean): JobQuery {
     businessKey: accept.oneOrMore(JOB_RULES.key),
     parentId: readId,
     batchId: readBatchId,
-    errorGroup: accept.oneOrMore(accept.when(isErrorGroup, 'the errorGroup of a group of the dead letter')),
+    errorGroup: accept.oneOrMore(accept.when(isErrorGroup, 'the errorGroup value of a dead letter group')),
     limit: LIMIT_RULES.name,
     limitKey: readLimitKey,
     created: timeRange,
@@ -108,10 +123,15 @@ function queryOf(input: Input, forAction: boolean): JobQuery {
     .fields(rules, forAction ? ALL_SET : {});
   const { limit, limitKey } = sameName;
   if (limitKey !== undefined && limit === undefined)
-    input.at('limitKey').refuse('a key only beside limit, the name of the limit whose key it is');
+    input
+      .at('limitKey')
+      .refuse('must be combined with limit, the name of the limit that the key belongs to.');
   const inHistory = status?.find((one) => one === 'succeeded' || one === 'canceled');
-  if (limit !== undefined && inHistory)
-    input.at('status', inHistory).refuse('a live status or failed beside limit: history keeps no limits');
+  if (limit !== undefined && inHistory) {
+    const allowed =
+      "cannot be combined with limit, because the history does not store limits. Use a live status or 'failed'.";
+    input.at('status', inHistory).refuse(allowed);
+  }
   return defined({
     ids: id,
     statuses: status,
@@ -126,7 +146,7 @@ function queryOf(input: Input, forAction: boolean): JobQuery {
 }
 
 function readId(input: Input): string {
-  return isUuid(input.value) ? input.value.toLowerCase() : input.refuse('the id of a job, a UUID');
+  return isUuid(input.value) ? input.value.toLowerCase() : input.refuse('a job id (a UUID)');
 }
 
 export function readBatchId(input: Input): string {
@@ -134,7 +154,7 @@ export function readBatchId(input: Input): string {
   return id !== undefined && batchIdOf(id) === id ? id : input.refuse('the id of a batch');
 }
 
-/** A name, or a definition that has one. */
+/** Reads a job name, which may be given as a string or as a job definition. */
 function readName(input: Input): string {
   const { value } = input;
   const isDefinition = isPlainObject(value) && 'name' in value && 'version' in value;
@@ -143,48 +163,62 @@ function readName(input: Input): string {
 }
 
 function readTimeRange(input: Input, forAction: boolean): TimeRange | undefined {
-  // A Date would pass for a range without ends.
-  if (isDate(input.value)) input.refuse('one of its ends: { from, until }');
+  // A Date is an object without keys, and would otherwise be accepted as a range that matches every time.
+  if (isDate(input.value)) input.refuse('a time range { from, until }. Pass the Date as from or as until.');
   const range = input.fields({ from: accept.date, until: accept.date }, forAction ? ALL_SET : {});
   const { from, until } = range;
-  if (!from && !until) return forAction ? input.refuse('from, until, or both') : undefined;
-  return from && until && from >= until ? input.refuse('from before until') : range;
+  if (!from && !until) return forAction ? input.refuse('a time range with from, until or both') : undefined;
+  return from && until && from >= until ? input.refuse('a time range whose from is before its until') : range;
 }
 
-/** @throws InvalidJobFilterError */
+/**
+ * Reads the paging options `limit` and `cursor`.
+ *
+ * @throws InvalidJobFilterError
+ */
 export function readPage(call: string, options: unknown): PageRequest {
   return readArgument(call, 'options', options, (input) => {
     const { limit = DEFAULT_LIMIT, cursor } = input.orEmpty().fields({
       limit: accept.integer(1, MAX_LIMIT),
-      cursor: (given: Input) =>
-        idOfCursor(given.value) ?? given.refuse('the cursor of a page, as find() returned it'),
+      cursor: (given: Input) => idOfCursor(given.value) ?? given.refuse('a cursor that find() returned'),
     });
     return { limit, before: cursor };
   });
 }
 
-/** @throws InvalidJobFilterError */
+/**
+ * Reads the option `last`, which is the number of newest entries to return.
+ *
+ * @throws InvalidJobFilterError
+ */
 export function readLast(call: string, options: unknown): number | undefined {
   const rules = { last: accept.integer(1, MAX_LIMIT) };
   return readArgument(call, 'options', options, (input) => input.orEmpty().fields(rules).last);
 }
 
-/** @throws InvalidJobFilterError */
+/**
+ * Reads the options of an action that takes a filter.
+ *
+ * @throws InvalidJobFilterError
+ */
 export function readBulkOptions(call: string, options: unknown): { preview?: boolean; signal?: AbortSignal } {
   return readArgument(call, 'options', options, (input) => {
-    if (isJoining(options)) input.refuse(`preview, signal: ${NO_TRANSACTION}`);
+    if (isJoining(options))
+      input.refuse(`cannot contain transaction, only preview and signal. ${NO_TRANSACTION}`);
     return input.orEmpty().fields({
       preview: accept.flag,
-      signal: accept.when(isAbortSignal, 'the signal of an AbortController'),
+      signal: accept.when(isAbortSignal, 'an AbortSignal'),
     });
   });
 }
 
 /**
- * Whether an action is for the one job of an id. Whatever is no object counts as an id, and is nobody's if it is none.
+ * True if the target of an action is a single job id, and false for a filter. Every value that is not an object
+ * counts as an id here. `readJobId` validates the id later.
  *
- * @throws InvalidJobIdError for a handle.
- * @throws InvalidJobFilterError for an id with options, which are those of a filter: it would act where a preview was asked for.
+ * @throws InvalidJobIdError if the target is a job handle.
+ * @throws InvalidJobFilterError if an id comes with options. Only filters take options, and ignoring `preview: true`
+ * would run the action for real.
  */
 export function isOne(call: string, target: unknown, options: unknown): target is string {
   if (typeof target === 'object') {
@@ -197,29 +231,34 @@ export function isOne(call: string, target: unknown, options: unknown): target i
     'options',
     options,
     isJoining(options)
-      ? `none beside an id: ${NO_TRANSACTION}`
-      : 'none beside an id; for a preview give { id }',
+      ? `cannot be combined with a job id. ${NO_TRANSACTION}`
+      : 'cannot be combined with a job id. For a preview, pass the filter { id } instead of the id.',
   );
 }
 
 const NO_TRANSACTION =
-  'actions take part in no transaction, each is committed at once; call it after the commit of yours';
+  'An action commits immediately and cannot join a transaction. Call it after your transaction has committed.';
 
-/** Meant for the caller's transaction. */
+/** True if the caller passed a `transaction` option, which actions do not support. */
 function isJoining(options: unknown): boolean {
   return typeof options === 'object' && options !== null && 'transaction' in options;
 }
 
-/** With `runAt`, `delayMs` does not count. @throws InvalidJobFilterError */
+/**
+ * Reads the new due time for `reschedule`. If `runAt` is set, `delayMs` is 0 and has no effect.
+ *
+ * @throws InvalidJobFilterError
+ */
 export function readWhen(call: string, when: unknown): { delayMs: number; runAt?: Date } {
   return readArgument(call, 'when', when, (input) => {
     const { delay, runAt } = input.fields({ delay: accept.duration, runAt: JOB_RULES.runAt });
-    if ((delay === undefined) === (runAt === undefined)) input.refuse('one of { delay } and { runAt }');
+    if ((delay === undefined) === (runAt === undefined))
+      input.refuse('an object with exactly one of delay and runAt');
     return delay === undefined ? { delayMs: 0, runAt } : { delayMs: delay };
   });
 }
 
-/** An argument whose keys are named with it: `options.limit`. */
+/** Reads an object argument. Error messages prefix its keys with the argument's name, as in `options.limit`. */
 export function readArgument<T>(call: string, path: string, value: unknown, rule: InputRule<T>): T {
   return readInput(value, path, filterRefusal(call), rule, `${path}.`);
 }
@@ -229,8 +268,8 @@ function filterRefusal(call: string): InputRefusal {
 }
 
 /**
- * The id of a job that a call was given, as the database writes it, whose answers are told apart by it. What can be nobody's id
- * is a mistake of the caller, not a job that is gone.
+ * Returns a validated job id in lower case, which is the form in which the database returns ids. A value that
+ * is not a UUID is a mistake of the caller, and throws instead of counting as a missing job.
  *
  * @throws InvalidJobIdError
  */
@@ -239,13 +278,13 @@ export function readJobId(call: string, id: unknown): string {
   return id.toLowerCase();
 }
 
-/** A handle where an id or a filter is expected. It has an `id`, so that it would be read as a strange filter. */
+/** True if the value is a job handle. A handle has an `id`, and could otherwise be mistaken for a filter. */
 function isHandle(target: object | null): boolean {
   return target !== null && 'result' in target && typeof target.result === 'function';
 }
 
 /**
- * The arguments of `scheduler.handle`: an id, or a definition and an id.
+ * Reads the arguments of `scheduler.handle`: either an id, or a definition and an id.
  *
  * @throws InvalidJobIdError, InvalidEnqueueOptionError
  */
@@ -259,24 +298,24 @@ export function handleTarget(args: readonly unknown[]): { id: string; about: Abo
     'handle',
     'definition',
     first,
-    'what defineJob() returned, before the id; or the id alone',
+    'a job definition from defineJob(). Pass a definition and an id, or only the id.',
   );
 }
 
-/** Cursors of another form may follow: what is read back says which it is. */
+/** The first byte of a cursor is its format version, so that the format can change later. */
 const CURSOR_FORM = 1;
 const CURSOR_LENGTH = 17;
 
-/** The place behind a job, as opaque text that fits in a URL. */
+/** Returns the cursor for the page that follows this job. The cursor is an opaque string that is safe in a URL. */
 export function cursorBehind(id: string): string {
   return Buffer.from([CURSOR_FORM, ...Buffer.from(id.replaceAll('-', ''), 'hex')]).toString('base64url');
 }
 
-/** The id of the job that a cursor stands behind; `undefined` for what is none. */
+/** Returns the job id that a cursor contains, or `undefined` if the value is not a valid cursor. */
 export function idOfCursor(cursor: unknown): string | undefined {
   if (typeof cursor !== 'string') return undefined;
   const bytes = Buffer.from(cursor, 'base64url');
-  // What Buffer does not understand it skips: only what it would write itself was understood.
+  // `Buffer.from` skips invalid characters, so encode the bytes again and compare them with the input.
   if (bytes.length !== CURSOR_LENGTH || bytes[0] !== CURSOR_FORM || bytes.toString('base64url') !== cursor)
     return undefined;
   return bytes

@@ -1,3 +1,8 @@
+/**
+ * Runs the actions on jobs: cancel, abandon, pause, resume, redrive and reschedule. `JobScheduler` calls this file, and
+ * `Waker` calls it to cancel the jobs of a stopped batch.
+ * Events and wakeups are sent only after the change is committed.
+ */
 import { setImmediate } from 'node:timers';
 import type { WakeupHint } from '../store/cluster-coordinator.js';
 import type { ClusterMessages } from '../cluster/cluster-messages.js';
@@ -31,23 +36,28 @@ export type ControlStore = Pick<
   'get' | 'cancel' | 'redrive' | 'holderOf' | 'control' | 'countControllable' | 'countWorkflows' | 'features'
 >;
 
-/** `claimSeq`: it was running under that claim. */
+/**
+ * A job that was just canceled. `claimSeq` is set if the job was running, and identifies the job's claim.
+ */
 type CanceledJob = Pick<ControlledJob, 'id' | 'name' | 'lane' | 'undoing'> & { readonly claimSeq?: string };
 
-/** A row that stays locked for so many tries, each of which waits a moment, is held by somebody who means it. */
+/**
+ * How often an action tries to change a locked job. Each try waits briefly for the lock. A row that is still locked
+ * after all tries is held by a long transaction, so the action throws `JobRowHeldError`.
+ */
 const TRIES = 5;
 
 /**
- * Cancels, pauses, resumes, redrives and reschedules: one job, or all of a filter. What is done is told to this process and
- * the cluster after its commit, so that a running job hears of its cancel and new work of its claim; a message that is lost
- * costs time only.
+ * Applies an action to one job, or to all jobs that match a filter. After the commit, this class notifies this process
+ * and the cluster, so that a canceled handler is aborted and new work is claimed quickly. A lost notification only
+ * causes a delay.
  */
 export class JobControl {
   constructor(
     private readonly store: ControlStore,
     private readonly messages: Pick<ClusterMessages, 'newWork' | 'signal'>,
     private readonly events: EngineEvents,
-    /** A batch may have ended with the job. */
+    /** Called when a job has ended as canceled, because that job may have been the last live job of a batch. */
     private readonly onCanceled: (jobId: string) => void,
   ) {}
 
@@ -80,25 +90,25 @@ export class JobControl {
     }
   }
 
-  /** Whether the job is, or will be, paused. */
+  /** Returns true if the job is paused, or will be paused after its current execution. */
   async pause(id: string): Promise<boolean> {
     const canBe = (job: JobView): boolean => ACTS_ON.pause.includes(job.status);
     const left = await this.#changeOne({ kind: 'pause' }, id, (job) => !isPaused(job) && canBe(job));
     return left === 'changed' || (left !== undefined && isPaused(left));
   }
 
-  /** Whether the job was paused, or was to be. */
+  /** Returns true if the job was paused, or had a pending pause request. */
   async resume(id: string): Promise<boolean> {
     return (await this.#changeOne({ kind: 'resume' }, id, isPaused)) === 'changed';
   }
 
-  /** Whether its due time was moved. */
+  /** Returns true if the job's due time was changed. */
   async reschedule(id: string, when: { readonly delayMs: number; readonly runAt?: Date }): Promise<boolean> {
     const waits = (job: JobView): boolean => ACTS_ON.reschedule.includes(job.status);
     return (await this.#changeOne({ kind: 'reschedule', ...when }, id, waits)) === 'changed';
   }
 
-  /** Does it to all jobs of a filter, or counts them. */
+  /** Applies the action to all jobs that match the filter. With `preview: true`, only counts those jobs. */
   async bulk(
     call: string,
     action: ControlAction,
@@ -136,7 +146,7 @@ export class JobControl {
       try {
         step = await this.store.control(action, query, place);
       } catch (error) {
-        // Of a first step the error itself says all there is to say.
+        // If the first request fails, there is no progress to report, so throw the original error.
         throw place ? new BulkInterruptedError(action.kind, matched, changed, { cause: error }) : error;
       }
       this.#tell(action, step.changed);
@@ -145,15 +155,19 @@ export class JobControl {
       leftOut += step.leftOut ?? 0;
       place = step.next;
       if (step.failure) throw new BulkInterruptedError(action.kind, matched, changed, step.failure);
-      // The rest of the process gets its turn.
+      // Yield to the event loop between requests, so that a large action does not block the process.
       if (place) await new Promise(setImmediate);
     } while (place);
     return outcome(false);
   }
 
   /**
-   * @param isLeft - whether a job that was not changed should have been: its row was held, or it moved meanwhile.
-   * @returns `changed`, or what the job is instead; `undefined` when there is none.
+   * Applies an action to one job, and retries while the job's row is locked.
+   *
+   * @param shouldRetry - Returns true if an unchanged job should have been changed. That happens when the job's row was
+   * locked, or when the status changed in the meantime.
+   * @returns `'changed'`, the unchanged job if the action does not apply, or `undefined` if the job does not
+   * exist.
    */
   async #changeOne(
     action: ControlAction,
@@ -172,7 +186,7 @@ export class JobControl {
     throw await this.#rowHeld(action.kind, id);
   }
 
-  /** A row that was held for too long is said by name. */
+  /** Runs `work`, and converts a lock timeout into a `JobRowHeldError`, which names the session that holds the lock. */
   async #named<T>(action: ControlAction['kind'], id: string, work: () => Promise<T>): Promise<T> {
     try {
       return await work();
@@ -182,7 +196,7 @@ export class JobControl {
   }
 
   async #rowHeld(action: ControlAction['kind'], id: string, cause?: unknown): Promise<JobRowHeldError> {
-    // Whoever it was may have let go by now, and a look that fails says no more.
+    // The lock holder is only extra detail for the error. The lock may be gone by now, and a failed lookup is ignored.
     const holder = await this.store.holderOf?.(id).catch(() => undefined);
     return new JobRowHeldError(action, id, holder, cause === undefined ? undefined : { cause });
   }
@@ -194,7 +208,8 @@ export class JobControl {
         for (const job of changed) this.#tellCanceled(job);
         return;
       case 'pause':
-        // One that is claimed may only wait in a buffer, which is compared with the database after such a wakeup.
+        // A claimed job may not have started yet, and only sit in a node's buffer. This wakeup makes the node compare
+        // its buffer with the database and notice the pause.
         this.#wake(changed.filter(isClaimed), { behind: true });
         return;
       case 'resume':
@@ -207,12 +222,12 @@ export class JobControl {
     }
   }
 
-  /** Whatever is done to a job with limits may let another one start, in any lane. */
+  /** Wakes the jobs that wait for a permit. Any change to a job with limits may let another job start, in any lane. */
   #wakeLimits(changed: readonly Pick<ControlledJob, 'limited'>[]): void {
     if (changed.some(({ limited }) => limited)) this.messages.newWork(LIMITS_LANE, rankOf('normal'));
   }
 
-  /** Once for each lane and priority. */
+  /** Sends one wakeup for each combination of lane and priority among the changed jobs. */
   #wake(changed: readonly ControlledJob[], hint: WakeupHint): void {
     const streams = new Map(changed.map((job) => [`${job.priority} ${job.lane}`, job] as const));
     for (const { lane, priority } of streams.values()) this.messages.newWork(lane, priority, hint);
@@ -220,9 +235,10 @@ export class JobControl {
 
   #tellCanceled({ id: jobId, name, lane, claimSeq, undoing }: CanceledJob): void {
     const { messages, events } = this;
-    // Its own process hears of it now, other nodes by their coordinator, or by the notice that the store left.
+    // A handler in this process is aborted immediately. Other nodes learn of the cancel through the coordinator, or
+    // from a notice that the store has saved.
     if (claimSeq !== undefined) messages.signal({ kind: 'cancel', jobId, claimSeq });
-    // Whoever ends its undo tells of its end.
+    // The job stays live until its undo has finished. The node that finishes the undo reports the job's end.
     if (undoing) {
       events.emit('undoing', { jobId, name, lane, cause: 'canceled' });
       return messages.newWork(lane, rankOf('normal'), { behind: true });
@@ -242,7 +258,10 @@ function isClaimed({ claimSeq }: ControlledJob): boolean {
   return claimSeq !== undefined;
 }
 
-/** A `runAt` is compared by the database alone: whoever is woken asks it when the next job is due. */
+/**
+ * Returns the timing hint for a wakeup. A `runAt` gives no due time in the hint, because only the database's clock may
+ * be compared with `runAt`. The woken node queries the next due time instead.
+ */
 function hintOf(action: ControlAction): WakeupHint {
   return action.kind === 'reschedule' && !action.runAt && action.delayMs > 0
     ? { dueInMs: action.delayMs }

@@ -1,4 +1,7 @@
-/** What the caller of an enqueue gets for the store's answer: a handle, or an error. */
+/**
+ * Converts the store's insert results into what the caller of an enqueue gets: a `JobHandle`, or an error.
+ * `JobScheduler`, `ctx.enqueue` and `RecurringScheduler` call this file.
+ */
 import { BusinessKeyHeldError } from '../errors/enqueue-errors.js';
 import { ClaimLostError } from '../errors/execution-errors.js';
 import type { Submitted } from './intake/intake.js';
@@ -9,7 +12,10 @@ import type { NewJob } from '../store/new-job.js';
 import type { AboutJob } from './results/lane-waits.js';
 import type { AwaitedJob, Results } from './results/result-waiter.js';
 
-/** A handle that knows whom to ask. There may be a hundred thousand of them: it keeps nothing of the job but names. */
+/**
+ * Implements `JobHandle`. An app may hold a hundred thousand handles, so a handle keeps only the job's id, name and
+ * lane, and never its payload.
+ */
 class AwaitableHandle implements JobHandle<never> {
   readonly id: string;
   readonly created: boolean;
@@ -40,9 +46,9 @@ class AwaitableHandle implements JobHandle<never> {
   }
 }
 
-/** A job on its way from the buffer to the database. */
+/** Tells `result()` that a buffered job is not in the database yet, so that the job is not reported as missing. */
 class BufferedArrival implements JobArrival {
-  readonly reason = 'it is not saved yet (durability: buffered)';
+  readonly reason = "the job is not saved yet, because it was enqueued with durability: 'buffered'";
   isOver = false;
 
   constructor(saved: Promise<void>) {
@@ -55,7 +61,7 @@ class BufferedArrival implements JobArrival {
   }
 }
 
-/** What the caller of a buffered call gets, before anything is saved. */
+/** Returns the handles for a call with `durability: 'buffered'`. The jobs are not saved yet at this point. */
 export function bufferedHandles(
   results: Results,
   jobs: readonly NewJob[],
@@ -65,15 +71,15 @@ export function bufferedHandles(
   return jobs.map((job) => new AwaitableHandle(results, { id: job.id, created: true }, job, arrival, saved));
 }
 
-/** A handle to a job that was not enqueued by this call, unless `created` says so. */
+/** Returns a handle for a job id. Pass `created: true` if the current call created the job. */
 export function handleTo(results: Results, id: string, about?: AboutJob, created = false): JobHandle<never> {
   return new AwaitableHandle(results, { id, created }, about, undefined);
 }
 
 /**
- * What the caller of `enqueueMany` gets for the store's answers.
+ * Converts the insert results of `enqueueMany` into handles.
  *
- * @throws BusinessKeyHeldError, ClaimLostError for the first job that was refused.
+ * @throws BusinessKeyHeldError, ClaimLostError for the first job that was rejected.
  */
 export function handlesOf(
   results: Results,
@@ -83,7 +89,8 @@ export function handlesOf(
   for (const [index, job] of jobs.entries()) {
     const answer = inserted[index];
     if (answer?.outcome !== 'held') continue;
-    // Held by a job of the same call, which for this reason was never saved.
+    // The holder may be another job of this same call. That job was not saved either, so the error names the indexes of
+    // the two items instead of a job id.
     const rival = jobs.findIndex(({ id }) => id === answer.holder);
     if (rival >= 0) throw new BusinessKeyHeldError(job.businessKey ?? '', undefined, false, [rival, index]);
     throw heldError(job, answer);
@@ -99,7 +106,7 @@ function heldError(
 }
 
 /**
- * What the caller gets for the store's answer.
+ * Converts the insert result of a job into a handle.
  *
  * @throws BusinessKeyHeldError, ClaimLostError
  */
@@ -115,8 +122,8 @@ export function handleOf(results: Results, job: NewJob, inserted: Submitted | un
     case 'fenced':
       throw new ClaimLostError(job.parent?.id ?? '', job.parent?.claimSeq ?? '');
     case 'left_out':
-      throw new TypeError('The job store left out a job, and refused none.');
+      throw new TypeError('The job store skipped a job of an insert, although it rejected no job.');
     case undefined:
-      throw new TypeError('The job store answered for fewer jobs than it was given.');
+      throw new TypeError('The job store returned fewer results than the number of jobs to insert.');
   }
 }

@@ -1,6 +1,7 @@
 /**
- * From the arguments of an enqueue to a job for the store: `JobMaker`, the items of `enqueueMany`, and the options that decide
- * how it is saved (`durability`, `transaction`).
+ * Validates the arguments of an enqueue and builds the `NewJob` for the store. This file also reads the options
+ * `durability` and `transaction`, which decide how the job is saved.
+ * `JobScheduler`, `ctx.enqueue`, batches, signals and schedules call this file, which does no I/O.
  */
 import { performance } from 'node:perf_hooks';
 import { setImmediate } from 'node:timers';
@@ -34,17 +35,20 @@ import type { NewJob } from '../store/new-job.js';
 export interface JobMakerOptions {
   readonly payloadBytes: number;
   readonly idempotencyExpiryMs: number;
-  /** The definitions that this process has handlers of, for `enqueueNamed`. */
+  /** The handlers of this process. `enqueueNamed` looks up a job's definition here. */
   readonly handlers?: Pick<HandlerRegistry, 'find'>;
-  /** The store cannot keep limits. */
+  /** True if the store does not support limits. Enqueuing a job with limits then throws. */
   readonly refusesLimits?: boolean;
 }
 
-/** What options and definition make of a job, before it has an id and a payload. */
+/** The fields of a new job that come from the enqueue options and the definition. */
 type EnqueueSettings = Omit<NewJob, 'id' | 'name' | 'version' | 'payload' | 'parent'>;
 type Unfinished<T> = { -readonly [Key in keyof T]: T[Key] };
 
-/** The options of one job. One that has the same name in {@link NewJob} gets there by its line here. */
+/**
+ * The validation rule for each option of a job. An option that has the same name in `NewJob` is copied there
+ * automatically, and needs no code besides the rule.
+ */
 const ENQUEUE_RULES = {
   priority: (input) => rankOf(JOB_RULES.priority(input)),
   lane: JOB_RULES.lane,
@@ -62,23 +66,31 @@ const ENQUEUE_RULES = {
   runAt: JOB_RULES.runAt,
 } satisfies RulesFor<EnqueueItemOptions>;
 
-/** Jobs checked at a time before the event loop gets its turn. */
+/** The number of jobs that `makeMany` validates before yielding to the event loop. */
 const AT_A_TIME = 1_000;
 
 /**
- * Makes the row of a job from definition, payload and options, and refuses what is wrong with any of them. No I/O.
- * What the options do not say and the row need not say is left out, so that a later deploy of the definition counts.
+ * Builds a new job from a definition, a payload and options, and throws if any argument is invalid.
+ * Settings such as retries and the timeout are stored with the job only if the call passes those options. Otherwise the
+ * job follows its definition, including changes in a later deployment.
  */
 export class JobMaker {
-  /** What each definition gives a job whose call says nothing. */
+  /** Caches, for each definition, the settings of a job that is enqueued without options. */
   readonly #usual = new WeakMap<JobDefinition, EnqueueSettings>();
 
-  /** Those that {@link JobMaker.named} made up: only the node that runs such a job knows its limits. */
+  /**
+   * The placeholder definitions that `definitionByName` created. The limits of such a job are unknown here, because
+   * only the node that runs the job has the real definition.
+   */
   readonly #bare = new WeakSet<JobDefinition>();
 
   constructor(private readonly options: JobMakerOptions) {}
 
-  /** @param allow - options that the caller reads itself. */
+  /**
+   * Builds a single job.
+   *
+   * @param allow - Further option keys to accept. The caller reads these options separately.
+   */
   async make(
     id: string,
     definition: JobDefinition,
@@ -104,13 +116,20 @@ export class JobMaker {
     return isLimited(definition, job) ? await this.#withTurns(definition, job) : job;
   }
 
-  /** The payload alone, for jobs that are made later: as JSON text, checked as that of an enqueue. */
+  /**
+   * Validates a payload as `enqueue` does, and returns the JSON. Schedules and signals use this to store a
+   * payload without creating a job.
+   */
   async payload(definition: JobDefinition, payload: unknown): Promise<string> {
     this.#requireDefinition(definition);
     return await encodePayload(definition, payload, this.options.payloadBytes);
   }
 
-  /** @param batch - they are jobs of one, from an index on. */
+  /**
+   * Builds the jobs of `enqueueMany`, or one chunk of a batch.
+   *
+   * @param batch - Set if the jobs belong to a batch. `first` is the index of the first job within that batch.
+   */
   async makeMany(
     definition: JobDefinition,
     items: readonly EnqueueManyItem<unknown>[],
@@ -123,7 +142,8 @@ export class JobMaker {
     const given = itemsOf(name, items);
     const { payloadBytes } = this.options;
     const common = this.#settings(definition, shared, ['transaction', 'durability']);
-    // Retries have two spellings, so an item inherits them as they were read, and all else as it was given.
+    // Retries can be given as `retry`, or as `maxRetries` and `backoff`. An item inherits the parsed values, and can
+    // therefore override either form. All other shared options are inherited unparsed.
     const { maxRetries, backoff } = common;
     const inherited = { ...this.#usualSettings(definition), ...defined({ maxRetries, backoff }) };
     const jobs: NewJob[] = [];
@@ -145,10 +165,13 @@ export class JobMaker {
     return jobs;
   }
 
-  /** The definition of that name if this process handles it, else one with nothing but the name. */
+  /**
+   * Returns the definition with this name and version if this process has its handler. Otherwise returns a
+   * placeholder definition with default settings.
+   */
   named(name: string, version: unknown): JobDefinition {
     const handler = this.options.handlers?.find(name);
-    // Jobs of failure handlers and of schedules are not for anybody to enqueue: their name is refused below.
+    // Apps must not enqueue the jobs of failure handlers or schedules. `makeDefinition` below rejects such names.
     const isReserved = handler?.failureOf || handler?.definition.name.endsWith(RECURRING_SUFFIX);
     const known = isReserved ? undefined : handler?.definition;
     if (known && (version === undefined || version === known.version)) return known;
@@ -158,20 +181,23 @@ export class JobMaker {
       return bare;
     } catch (error) {
       if (!(error instanceof InvalidJobDefinitionError)) throw error;
-      // Nobody called defineJob: name and version are what this call was given.
+      // The name and the version came from `enqueueNamed`, not from `defineJob`, so report an invalid enqueue option.
       const label = error.key === 'name' ? 'enqueueNamed' : name;
       throw new InvalidEnqueueOptionError(label, error.key, error.value, error.allowed);
     }
   }
 
-  /** Key functions get the payload as the handler will. */
+  /**
+   * Adds the permits that the job needs (`turns`). The payload is decoded first, so that the key functions of the
+   * limits see the same value as the handler.
+   */
   async #withTurns(definition: JobDefinition, job: NewJob): Promise<NewJob> {
     const { name, version, limitKey } = job;
     if (this.options.refusesLimits) throw new LimitsUnsupportedError(name);
     if (this.#bare.has(definition)) return job;
     if (limitKey !== undefined && !takesLimitKey(definition)) {
       const allowed =
-        'only for a job with a concurrency or rateLimit of its own, or a limit that has a key function';
+        'cannot be used for this job. The job needs its own concurrency or rateLimit, or a limit with a key function.';
       throw new InvalidEnqueueOptionError(name, 'limitKey', limitKey, allowed);
     }
     const needsPayload = limitKey === undefined && hasKeyFunction(definition);
@@ -189,14 +215,14 @@ export class JobMaker {
       'enqueue',
       'definition',
       definition,
-      'what defineJob() returned; for a name alone use enqueueNamed()',
+      'a job definition from defineJob(). To enqueue a job by its name, use enqueueNamed().',
     );
   }
 
   /**
-   * Lays the options of a call over the usual settings of the definition.
+   * Validates the options of a call, and merges them over the default settings of the definition.
    *
-   * @param path - of the options of an item of `enqueueMany`.
+   * @param path - For an item of `enqueueMany`, the path of its options in error messages, such as `items[3].options`.
    */
   #settings(
     definition: JobDefinition,
@@ -210,10 +236,11 @@ export class JobMaker {
     const read = (input: Input): EnqueueSettings => {
       const given = input.fields(ENQUEUE_RULES, { also: allow });
       const { delay, timeout, retry, metadata, idempotencyKey, ...sameName } = given;
-      if (given.runAt && delay !== undefined) input.at('runAt').refuse('delay or runAt, not both');
-      if (given.onConflict && !given.businessKey)
-        input.at('onConflict').refuse('only together with businessKey');
-      // Not a spread: V8 is slow to add keys to an object that it has cloned.
+      if (given.runAt && delay !== undefined)
+        input.at('runAt').refuse('cannot be combined with delay. Pass only one of them.');
+      if (given.onConflict && !given.businessKey) input.at('onConflict').refuse('needs a businessKey.');
+      // `Object.assign` is faster than a spread here, because V8 is slow to add keys to an object that a spread has
+      // cloned.
       const settings: Unfinished<EnqueueSettings> = Object.assign({}, usual, sameName, retry);
       if (delay) settings.delayMs = delay;
       if (timeout) settings.timeoutMs = timeout;
@@ -232,7 +259,7 @@ export class JobMaker {
     let settings = this.#usual.get(definition);
     if (!settings) {
       settings = { lane: definition.lane, priority: rankOf(definition.priority), tags: [], delayMs: 0 };
-      // A bare definition does not say what the handler's definition keeps.
+      // With a placeholder definition, the real definition is unknown and may have `history: 'drop'`.
       if (definition.history === 'drop' || this.#bare.has(definition))
         settings = { ...settings, mayDropHistory: true };
       this.#usual.set(definition, settings);
@@ -252,13 +279,14 @@ function enqueueRefusal(jobName: string): InputRefusal {
 function readIdempotencyKey(input: Input): { key: string; expiresIn?: number } {
   if (typeof input.value === 'string') return { key: JOB_RULES.key(input) };
   const { key, expiresIn } = input.fields({ key: JOB_RULES.key, expiresIn: accept.positiveDuration });
-  return { key: key ?? input.refuse('a text, or { key, expiresIn }'), expiresIn };
+  return { key: key ?? input.refuse('a string or an object { key, expiresIn }'), expiresIn };
 }
 
 const ITEM_SHAPE = '{ payload, options }';
 
 /**
- * The items of one call, copied: they are checked over many turns of the event loop.
+ * Returns a copy of the `items` array. Validation takes many event loop ticks, and the caller could change the array in
+ * the meantime.
  *
  * @throws InvalidEnqueueOptionError
  */
@@ -270,7 +298,7 @@ function itemsOf(jobName: string, items: unknown): readonly unknown[] {
 
 const ITEM_RULES = { payload: accept.anything, options: accept.when(isPlainObject, 'an object') };
 
-/** One item, its options laid over those of the call. */
+/** Validates an item of `enqueueMany`, and merges the item's options over the shared options of the call. */
 function itemOf(
   jobName: string,
   item: unknown,
@@ -279,15 +307,18 @@ function itemOf(
 ): { payload: unknown; options?: object } {
   const read = (input: Input) => {
     const { payload, options } = input.fields(ITEM_RULES, {
-      allowed: ITEM_SHAPE,
-      onUnknown: (stray) => stray.refuse(`${ITEM_SHAPE}, with the options of the job in options`),
+      allowed: `an object ${ITEM_SHAPE}`,
+      onUnknown: (stray) =>
+        stray.refuse(`is not a known key. An item is ${ITEM_SHAPE}. Put the job's options inside options.`),
     });
     return { payload, options: options && overlay(shared, options) };
   };
   return readInput(item, place, enqueueRefusal(jobName), read, `${place}.`);
 }
 
-/** What an item says counts more; its delay replaces a common runAt, and the other way round. */
+/**
+ * Merges an item's options over the shared options. An item's `delay` also replaces a shared `runAt`, and vice versa.
+ */
 function overlay(shared: object, own: Readonly<Record<string, unknown>>): object {
   const common: Record<string, unknown> = { ...shared };
   delete common['transaction'];
@@ -303,9 +334,10 @@ function overlay(shared: object, own: Readonly<Record<string, unknown>>): object
 }
 
 /**
- * One option that is needed before the others are checked. Throws in the call itself, so nothing is under way yet.
+ * Reads an option that is needed before the other options are validated. This function is synchronous, and throws
+ * before any work has started.
  *
- * @throws InvalidEnqueueOptionError when it cannot be read.
+ * @throws InvalidEnqueueOptionError if reading the option throws, for example in a getter.
  */
 export function optionOf(jobName: string, options: unknown, key: string): unknown {
   if (options === undefined || options === null) return undefined;
@@ -313,10 +345,10 @@ export function optionOf(jobName: string, options: unknown, key: string): unknow
 }
 
 /**
- * Whether the call is to resolve before its jobs are saved.
+ * True if the call has `durability: 'buffered'`, and so resolves before its jobs are saved.
  *
- * @param inTransaction - whether the call would join a transaction if nothing is said.
- * @throws InvalidEnqueueOptionError for another value, and inside a transaction.
+ * @param inTransaction - Returns true if the call would join a transaction even without a `transaction` option.
+ * @throws InvalidEnqueueOptionError if `durability` is invalid, or is `'buffered'` inside a transaction.
  */
 export function isBuffered(
   definition: JobDefinition,
@@ -328,15 +360,18 @@ export function isBuffered(
   if (durability === undefined || durability === 'saved') return false;
   const refuse = (allowed: string): InvalidEnqueueOptionError =>
     new InvalidEnqueueOptionError(name, 'durability', durability, allowed);
-  if (durability !== 'buffered') throw refuse("'saved', 'buffered'");
+  if (durability !== 'buffered') throw refuse("'saved' or 'buffered'");
   if (optionOf(name, options, 'transaction') !== undefined || inTransaction()) {
-    throw refuse("'saved' in a transaction: what it writes is there when it is committed, and not before");
+    throw refuse(
+      "cannot be used inside a transaction, because the job is saved when the transaction commits. Use 'saved'.",
+    );
   }
   return true;
 }
 
 /**
- * Of a child, which is refused once its parent's claim is over: it cannot be saved later.
+ * Rejects `durability: 'buffered'` for a child job. A child can be saved only while its parent holds its claim, so the
+ * insert cannot be postponed.
  *
  * @throws InvalidEnqueueOptionError
  */
@@ -345,14 +380,16 @@ export function requireSaved(definition: JobDefinition, options: unknown): void 
   const durability = optionOf(name, options, 'durability');
   if (durability === undefined || durability === 'saved') return;
   const allowed =
-    "'saved' for a child, which is there only if its parent's claim still stands; JobScheduler.enqueue takes 'buffered'";
+    "'saved' for a child job. A child can only be saved while its parent is still running. " +
+    "To use 'buffered', call JobScheduler.enqueue() instead.";
   throw new InvalidEnqueueOptionError(name, 'durability', durability, allowed);
 }
 
 /**
- * A key is asked for its answer, which a buffered call does not wait for.
+ * Rejects buffered jobs that have a business key or an idempotency key. Only the database knows whether a key is taken,
+ * and a buffered call does not wait for the database.
  *
- * @throws InvalidEnqueueOptionError for the first of the jobs that has one.
+ * @throws InvalidEnqueueOptionError for the first job that has a key.
  */
 export function requireKeyless(jobs: readonly NewJob[]): readonly NewJob[] {
   for (const [index, { name, businessKey, idempotencyKey }] of jobs.entries()) {
@@ -363,16 +400,17 @@ export function requireKeyless(jobs: readonly NewJob[]): readonly NewJob[] {
       name,
       'durability',
       'buffered',
-      `'saved' with a key (${where}): the caller must hear whether it was free`,
+      `cannot be combined with ${where}, because the call must wait for the database to check the key. Use 'saved'.`,
     );
   }
   return jobs;
 }
 
 /**
- * The `transaction` option; `undefined` for none.
+ * Returns the `transaction` option, or `undefined` if there is none.
  *
- * @throws InvalidEnqueueOptionError for `null`: a variable that nobody has set, where a commit of its own would be a surprise.
+ * @throws InvalidEnqueueOptionError for `null`. That is usually a variable that was never set, and the caller would not
+ * expect the job to be committed separately.
  */
 export function transactionOf(definition: JobDefinition, options: unknown): unknown {
   const name = nameOf(definition);
@@ -382,11 +420,12 @@ export function transactionOf(definition: JobDefinition, options: unknown): unkn
     name,
     'transaction',
     null,
-    'the EntityManager or QueryRunner of a transaction, or the transaction of another client; to enqueue outside of one leave it out, or undefined',
+    'the EntityManager or QueryRunner of a transaction, or a transaction of another database client. ' +
+      'To enqueue outside a transaction, leave the option out or pass undefined.',
   );
 }
 
-/** Submits the jobs of one call, with the caller's trace where there is tracing. */
+/** Submits the jobs of one call. If tracing is enabled, the jobs are linked to the caller's trace. */
 export function submitTraced<Made extends NewJob | readonly NewJob[], Answer>(
   events: EngineEvents,
   making: Promise<Made>,
@@ -395,7 +434,10 @@ export function submitTraced<Made extends NewJob | readonly NewJob[], Answer>(
   return events.tracer ? events.tracer.enqueue(making, submit) : submit(making);
 }
 
-/** It may be no definition at all: `JobMaker` refuses that a moment later. */
+/**
+ * Returns the job name for error messages. The argument may not be a valid definition, because `JobMaker` checks that
+ * only later.
+ */
 function nameOf(definition: JobDefinition): string {
   return (definition as Partial<JobDefinition> | undefined | null)?.name ?? 'enqueue';
 }

@@ -1,3 +1,8 @@
+/**
+ * `JobScheduler`, the service that apps inject to enqueue, inspect and control jobs.
+ * The service delegates most of the work: `JobMaker` validates new jobs, `Intake` saves the jobs, and `JobControl` runs
+ * the actions.
+ */
 import { uuidv7 } from 'uuidv7';
 import type { AnyTransaction } from '../jobs/transaction-types.js';
 import type { ClusterMessages } from '../cluster/cluster-messages.js';
@@ -66,7 +71,7 @@ import {
 import type { JobWatch, WatchOptions } from './results/job-watch.js';
 import type { Results } from './results/result-waiter.js';
 
-/** What a {@link JobScheduler} is made of. */
+/** The dependencies of a {@link JobScheduler}. `RatchetModule` provides them. */
 export interface JobSchedulerParts {
   readonly intake: Pick<Intake, 'submit' | 'submitMany' | 'submitBuffered' | 'inTransaction'>;
   readonly maker: JobMaker;
@@ -76,18 +81,19 @@ export interface JobSchedulerParts {
   readonly results: Results;
   readonly reasons: ReasonStore;
   readonly logs: { read(id: string): Promise<readonly JobLogLine[]> };
-  /** Is `null` when the store has no steps, signals or batches. */
+  /** `null` if the store does not support steps, signals and batches. */
   readonly steps: StepParts | null;
 }
 
-/** Payloads come with the jobs, so a page that nobody asked for by its size is kept small. */
+/** The page size of `findAll`. Pages are small, because every job is loaded with its payload. */
 const ITERATED_AT_A_TIME = 100;
 
 /**
- * Inject it to enqueue jobs, to find them, to ask what became of them, and to cancel, pause, redrive and reschedule them.
+ * Enqueues jobs, finds them, and reports their status and results. It also cancels, pauses, redrives and reschedules
+ * jobs.
  *
- * It works from the moment that the module is initialised, in processes with `worker: false` too, and until the application
- * has drained. Ids are UUIDv7, in call order.
+ * You can use this service from the time the module is initialised until the application has drained at shutdown. The
+ * service also works in processes with `worker: false`. Job ids are UUIDv7 values that increase in call order.
  *
  * @example
  * constructor(private readonly scheduler: JobScheduler) {}
@@ -105,21 +111,28 @@ export class JobScheduler {
   }
 
   /**
-   * Enqueues one job. Resolves when it is committed; with `transaction`, when it is written into that transaction, which
-   * commits it or not. Calls made at the same moment share one insert. With `durability: 'buffered'` it resolves before the job is
-   * saved, and `saved` of the handle tells the rest.
+   * Enqueues one job, and resolves when the job is committed. Calls that are made at the same moment share one insert.
    *
-   * @param definition - what `defineJob` returned.
-   * @param args - the payload, and options.
-   * @returns `created: false` when it was a repeat of an idempotency key, or the holder of a business key
-   *   (`onConflict: 'return'`).
-   * @throws InvalidEnqueueOptionError, PayloadNotJsonError, PayloadInvalidError, PayloadTooLargeError before anything is sent.
-   * @throws BusinessKeyHeldError when a live job holds the business key; your transaction can go on.
-   * @throws PriorityDisabledError when every live node of the lane has switched the priority off; your transaction can go on.
-   * @throws EnqueueConflictError (`retryable`) when another transaction stood in the way.
-   * @throws TransactionNotActiveError, TransactionReleasedError, ForeignTransactionError for a `transaction` that cannot be joined.
-   * @throws EnqueueInDoubtError when the database was lost and nobody can say whether the job was saved.
-   * @throws IntakeFullError (`retryable`) when too much waits to be saved already.
+   * - With `transaction`, the call resolves when the job is written into that transaction. The job runs only if you
+   *   commit.
+   * - With `durability: 'buffered'`, the call resolves before the job is saved. Await `handle.saved` to know that the
+   *   job was saved.
+   *
+   * @param definition - A job definition from `defineJob`.
+   * @param args - The payload, followed by the options.
+   * @returns A handle to the job. `created` is false if an existing job was returned, because of a repeated idempotency
+   * key, or because of a business key with `onConflict: 'return'`.
+   * @throws InvalidEnqueueOptionError, PayloadNotJsonError, PayloadInvalidError, PayloadTooLargeError if an option or
+   * the payload is invalid. Nothing is sent to the database.
+   * @throws BusinessKeyHeldError if a live job holds the business key. Your transaction remains usable.
+   * @throws PriorityDisabledError if every live node of the lane has disabled the priority. Your transaction remains
+   * usable.
+   * @throws EnqueueConflictError (`retryable`) after a conflict with another transaction, such as a deadlock or lock
+   * timeout.
+   * @throws TransactionNotActiveError, TransactionReleasedError, ForeignTransactionError if `transaction` cannot be
+   * joined.
+   * @throws EnqueueInDoubtError if the database did not reply, and it is unknown whether the job was saved.
+   * @throws IntakeFullError (`retryable`) if too many jobs are already waiting to be saved.
    *
    * @example
    * await dataSource.transaction(async (tx) => {
@@ -136,11 +149,13 @@ export class JobScheduler {
   }
 
   /**
-   * Enqueues a job by the name of its definition, for definitions that live elsewhere. If this process has a handler of
-   * that name, its definition counts (lane, priority, schema); otherwise lane and priority are the defaults unless the
-   * options say them.
+   * Enqueues a job by its name. Use this when you cannot import the definition, for example because another service
+   * owns it.
    *
-   * @throws as {@link JobScheduler.enqueue}.
+   * If this process has a handler for the name, the lane, priority and schema of that handler's definition apply.
+   * Otherwise the job gets the default lane and priority, unless the options set them.
+   *
+   * @throws The same errors as {@link JobScheduler.enqueue}.
    *
    * @example
    * await scheduler.enqueueNamed('report.build', { month: '2026-11' }, { lane: 'reports' });
@@ -155,13 +170,13 @@ export class JobScheduler {
   }
 
   /**
-   * Enqueues many jobs of one definition, all or nothing.
+   * Enqueues many jobs of one definition. Either all of the jobs are enqueued or none.
    *
-   * @param definition - what `defineJob` returned.
-   * @param items - a payload each, and options that concern that job only.
-   * @param options - for all of them, and the transaction. What an item says counts more.
-   * @returns a handle each, in the order of the items.
-   * @throws as {@link JobScheduler.enqueue}; whatever is wrong with one job, none is enqueued.
+   * @param definition - A job definition from `defineJob`.
+   * @param items - One item per job, with its payload and, optionally, options for that job only.
+   * @param options - Options for all jobs, and the transaction. The options of an item take precedence.
+   * @returns One handle per item, in the order of the items.
+   * @throws The same errors as {@link JobScheduler.enqueue}. If one job is rejected, no job is enqueued.
    *
    * @example
    * await scheduler.enqueueMany(SendInvoice, orders.map(({ id }) => ({ payload: { orderId: id } })), { priority: 'low' });
@@ -181,10 +196,13 @@ export class JobScheduler {
   }
 
   /**
-   * Enqueues a job for each payload, as one batch that has progress and an end. Memory stays flat, however many the iterable gives. When it
-   * throws, or a payload is refused, the jobs that were sent are canceled.
+   * Enqueues one job per payload as a batch. The returned handle reports the progress of the batch and can wait for its
+   * end.
    *
-   * @throws InvalidStepError, and as {@link JobScheduler.enqueueMany}.
+   * The payloads are read in chunks, so memory use does not grow with the size of the batch. If the iterable throws or
+   * a payload is invalid, the jobs that were already enqueued are canceled.
+   *
+   * @throws InvalidStepError if an argument is invalid, and the same errors as {@link JobScheduler.enqueueMany}.
    *
    * @example
    * const batch = await scheduler.enqueueBatch(SendInvoice, orders.map(({ id }) => ({ orderId: id })), { maxFailures: 10 });
@@ -199,7 +217,12 @@ export class JobScheduler {
     return (await batches.enqueue(definition, payloads, options)) as BatchHandle<Result>;
   }
 
-  /** A handle to a batch that was enqueued elsewhere, or by `ctx.all`. Asks nothing. @throws InvalidStepError */
+  /**
+   * Returns a handle to an existing batch, which was created by `enqueueBatch` or `ctx.all`. This method does not query
+   * the database, and does not check that the batch exists.
+   *
+   * @throws InvalidStepError if `id` is not a batch id.
+   */
   batch<Result = unknown>(id: string): BatchHandle<Result> {
     return this.#steps('batch').batches.handle(
       readStepInput('batch', 'id', id, readBatchId),
@@ -207,10 +230,14 @@ export class JobScheduler {
   }
 
   /**
-   * Sends a signal. Every job that waits for it under that key gets it once, also one that comes to its wait later. Resolves when it is
-   * committed; with `transaction`, when it is written into that transaction, which holds up nobody.
+   * Sends a signal. Every job that waits for this signal with the same key receives it once, including jobs that start
+   * to wait later.
    *
-   * @throws InvalidStepError, and for its payload and its transaction as {@link JobScheduler.enqueue}.
+   * Resolves when the signal is committed. With `transaction`, the call resolves when the signal is written into that
+   * transaction. Keeping that transaction open does not block other senders or waiting jobs.
+   *
+   * @throws InvalidStepError if the signal or an option is invalid. An invalid payload or transaction causes the same
+   * errors as in {@link JobScheduler.enqueue}.
    *
    * @example
    * await scheduler.signal(Delivered, event, { key: event.orderId, id: event.id });
@@ -223,9 +250,10 @@ export class JobScheduler {
   }
 
   /**
-   * What a job has recorded, in the order in which it began; kept as long as the job. None for a job without steps, or an unknown id.
+   * Returns the recorded steps of a job, in the order in which they started. The records are kept as long as the job.
+   * Returns an empty array for a job without steps, or for an unknown id.
    *
-   * @param options - `results`: the results of earlier steps than the last so many are not read from the database.
+   * @param options - `results`: loads the results of only the last N steps. By default, all results are loaded.
    */
   async steps(id: string, options?: { readonly results?: number | undefined }): Promise<readonly StepInfo[]> {
     const { results } = readStepInput('steps', 'options', options, (input) =>
@@ -235,11 +263,12 @@ export class JobScheduler {
   }
 
   /**
-   * A handle to a job that was enqueued elsewhere, to await its result. Asks nothing: the job need not be there.
+   * Returns a handle to a job that was enqueued elsewhere, so that you can await its result. This method does not query
+   * the database, and does not check that the job exists.
    *
-   * @param args - the id, with its definition before it for the type of the result.
-   * @returns a handle with `created: false`.
-   * @throws InvalidJobIdError when it is no UUID.
+   * @param args - The job id. Pass the job's definition before the id to get a typed result.
+   * @returns A handle with `created: false`.
+   * @throws InvalidJobIdError if the id is not a UUID.
    *
    * @example
    * const { pages } = await scheduler.handle(BuildReport, id).result({ timeout: '30s' });
@@ -254,12 +283,15 @@ export class JobScheduler {
   }
 
   /**
-   * Follows a job that runs on any node: its present state first, then each change of status or progress that is seen, until it ends.
-   * A failure is a state, not an error. It waits through outages, and completes early when this application closes.
+   * Follows a job on any node. Emits the job's current state first, and then each observed change of status or
+   * progress, until the job ends. A failed job is emitted as a state, not as an error. Watching continues through
+   * database outages, and completes early if this application shuts down.
    *
-   * @returns an Observable that also works with `for await`. It fails with `JobNotFoundError`, as for any text that is no id, with
-   *   `ResultTimeoutError`, or with the signal's reason.
-   * @throws InvalidJobIdError when it is no string; InvalidResultOptionError.
+   * @returns An Observable that also works with `for await`. The Observable fails with `JobNotFoundError` if the job
+   * does not exist or the id is not a UUID, with `ResultTimeoutError` after the timeout, or with the reason of the
+   * abort signal.
+   * @throws InvalidJobIdError if the id is not a string.
+   * @throws InvalidResultOptionError if an option is invalid.
    *
    * @example
    * for await (const { data } of scheduler.watch(id)) console.log(data.status, data.progress);
@@ -270,10 +302,10 @@ export class JobScheduler {
   }
 
   /**
-   * What is known of a job, live or finished; `undefined` when there is none of that id (or retention has dropped it), as for any
-   * text that is no id: it may come straight from a URL.
+   * Returns a live or ended job. Returns `undefined` if the job does not exist or was deleted by retention. A string
+   * that is not a UUID also gives `undefined`, so you can pass an id straight from a URL.
    *
-   * @throws InvalidJobIdError when it is no string.
+   * @throws InvalidJobIdError if the id is not a string.
    *
    * @example
    * const job = await scheduler.get(id);
@@ -286,10 +318,10 @@ export class JobScheduler {
   }
 
   /**
-   * The job's executions, oldest first; none when nobody knows the job.
+   * Returns the executions of a job, oldest first. Returns an empty array if the job does not exist.
    *
-   * @param options - `last`: only so many of the newest, 1 to 1000.
-   * @throws InvalidJobIdError when it is no UUID.
+   * @param options - `last`: returns only the newest N executions, from 1 to 1000. By default, all are returned.
+   * @throws InvalidJobIdError if the id is not a UUID.
    *
    * @example
    * for (const { number, outcome, error } of await scheduler.executions(id)) console.log(number, outcome, error);
@@ -304,10 +336,10 @@ export class JobScheduler {
   }
 
   /**
-   * Why a job is where it is, as one sentence and as data, with what to do about it. Any process gets the same answer. An unknown
-   * id, or a text that is none, has the reason `not_found`.
+   * Explains why a job is in its current state and what you can do about it, both as text and as data. Every process
+   * gives the same answer. An unknown id, or a string that is not a UUID, gives the reason `not_found`.
    *
-   * @throws InvalidJobIdError when it is no string.
+   * @throws InvalidJobIdError if the id is not a string.
    *
    * @example
    * const why = await scheduler.explain(id);
@@ -318,8 +350,9 @@ export class JobScheduler {
   }
 
   /**
-   * What is wrong with the database, the nodes and the waiting jobs, worst first; nothing when all is well. It only reads, and never
-   * rejects: a check that cannot run is a finding itself.
+   * Checks the database, the nodes and the waiting jobs for problems. Returns the findings with the most severe first,
+   * or an empty array if there are no problems. This method changes nothing and never rejects. A check that cannot run
+   * is reported as a finding.
    *
    * @example
    * for (const { severity, sentence, mend } of await scheduler.diagnose()) console.log(severity, sentence, mend);
@@ -329,10 +362,11 @@ export class JobScheduler {
   }
 
   /**
-   * What a job with `keepLogs` has said to `ctx.logger` so far, in all its executions, oldest first. Where lines were dropped, one
-   * with `dropped` says how many. None when nobody knows the job, as for any text that is no id.
+   * Returns the lines that a job with `keepLogs` has written to `ctx.logger`, from all executions, oldest first. Where
+   * lines were dropped, an entry with `dropped` gives their number. Returns an empty array if the job does not exist or
+   * the id is not a UUID.
    *
-   * @throws InvalidJobIdError when it is no string.
+   * @throws InvalidJobIdError if the id is not a string.
    *
    * @example
    * for (const { at, level, message } of await scheduler.logs(id)) console.log(at, level, message);
@@ -343,10 +377,11 @@ export class JobScheduler {
   }
 
   /**
-   * Jobs, live or finished, newest first, a page at a time. A job that ends while you turn pages keeps its place.
+   * Returns one page of the jobs that match a filter, newest first. Both live and ended jobs are included. A job that
+   * ends while you are paging keeps its position in the list.
    *
-   * @param filter - all conditions must hold; every job when left out.
-   * @throws InvalidJobFilterError for a filter, limit or cursor that cannot be right.
+   * @param filter - A job must meet all conditions. Without a filter, every job matches.
+   * @throws InvalidJobFilterError if the filter, `limit` or `cursor` is invalid.
    *
    * @example
    * const { jobs, cursor } = await scheduler.find({ name: SendInvoice, status: 'failed' }, { limit: 20 });
@@ -360,9 +395,10 @@ export class JobScheduler {
   }
 
   /**
-   * The same, one job after another, for scripts: fetches page by page.
+   * Iterates over all jobs that match a filter, newest first. This method works like {@link JobScheduler.find}, but
+   * fetches the pages for you, which is useful in scripts.
    *
-   * @throws InvalidJobFilterError in the call itself.
+   * @throws InvalidJobFilterError if the filter is invalid. The call itself throws, before you start to iterate.
    *
    * @example
    * for await (const job of scheduler.findAll({ tag: 'import-42' })) console.log(job.id, job.status);
@@ -372,9 +408,10 @@ export class JobScheduler {
   }
 
   /**
-   * How many jobs there are. Counted one by one: it costs what reading them costs.
+   * Returns the exact number of jobs that match a filter. The database visits every matching job, so a large count is
+   * slow.
    *
-   * @throws InvalidJobFilterError
+   * @throws InvalidJobFilterError if the filter is invalid.
    *
    * @example
    * const waiting = await scheduler.count({ lane: 'mail', status: 'pending' });
@@ -384,15 +421,17 @@ export class JobScheduler {
   }
 
   /**
-   * Cancels jobs. One that waits ends at once; the signal of one that runs is aborted (reason `canceled`) and whatever its
-   * handler still returns is discarded.
+   * Cancels one job, or all jobs that match a filter. A job that is not running ends immediately. For a running job,
+   * `ctx.signal` is aborted with the reason `canceled`, and the handler's result is discarded.
+   * If the job has steps with compensations, its undo runs before the job ends.
    *
-   * @returns for an id: false when there was nothing to cancel, because the job had ended or there is none. For a filter: how
-   *   many were canceled; with `preview: true` how many would be.
-   * @throws InvalidJobIdError for what is neither a UUID nor a filter.
-   * @throws InvalidJobFilterError for a filter that cannot be right or has no condition.
-   * @throws BulkInterruptedError (`retryable`) when the database failed on the way.
-   * @throws JobRowHeldError (`retryable`) for an id whose row another transaction keeps locked; says which session.
+   * @returns For an id: true if the job was canceled, or false if the job had already ended or does not exist. For a
+   * filter: the numbers of matched and changed jobs. With `preview: true`, the jobs are only counted.
+   * @throws InvalidJobIdError if the target is neither a UUID nor a filter.
+   * @throws InvalidJobFilterError if the filter is invalid or has no condition.
+   * @throws BulkInterruptedError (`retryable`) if the database failed partway through the matching jobs.
+   * @throws JobRowHeldError (`retryable`) for an id, if another transaction keeps the job's row locked. The error names
+   * that database session.
    *
    * @example
    * if (!(await scheduler.cancel(id))) throw new ConflictException('too late');
@@ -413,11 +452,13 @@ export class JobScheduler {
   }
 
   /**
-   * Cancels jobs without their undo, or without the rest of it: those whose handler is gone, or that you undo by hand. What their steps have
-   * done stays. They end as `canceled`, also when a failure began their undo.
+   * Cancels jobs without running their undo, or stops an undo that has already started. Use this when the job's handler
+   * no longer exists, or when you undo its work by hand.
    *
-   * @returns as {@link JobScheduler.cancel}.
-   * @throws as {@link JobScheduler.pause}.
+   * The effects of the finished steps remain. The jobs end as `canceled`, even if a failure started their undo.
+   *
+   * @returns The same values as {@link JobScheduler.cancel}.
+   * @throws The same errors as {@link JobScheduler.cancel}.
    */
   abandon(id: string): Promise<boolean>;
   abandon(filter: JobFilter, options: PreviewOptions): Promise<BulkPreview>;
@@ -434,7 +475,8 @@ export class JobScheduler {
   }
 
   /**
-   * Cancels the jobs that have a tag; of several tags, those that have all. As `cancel({ tag })`.
+   * Cancels the jobs that have a tag. With several tags, a job must have all of them. This is short for
+   * `cancel({ tag })`.
    *
    * @example
    * await scheduler.cancelByTag('import-42');
@@ -453,12 +495,15 @@ export class JobScheduler {
   }
 
   /**
-   * Pauses jobs: nobody claims them until they are resumed. A running one is marked (`JobInfo.pauseRequested`) and runs on: it
-   * is paused when its execution gives it back (a retry, snooze, release or rescue), and ends as usual when that ends it.
+   * Pauses one job, or all jobs that match a filter. A paused job does not start until you resume it.
    *
-   * @returns for an id: whether the job is paused, or will be when its execution gives it back; false when it has ended or
-   *   there is none. For a filter: as {@link JobScheduler.cancel}.
-   * @throws as {@link JobScheduler.cancel}.
+   * A running job is not interrupted, and gets `JobInfo.pauseRequested` instead. The pause takes effect if the job has
+   * to run again, after a retry, snooze, release or rescue. If the current execution ends the job, the pause has no
+   * effect.
+   *
+   * @returns For an id: true if the job is paused or has a pause request, or false if the job has ended or does not
+   * exist. For a filter: the same counts as {@link JobScheduler.cancel}.
+   * @throws The same errors as {@link JobScheduler.cancel}.
    *
    * @example
    * await scheduler.pause({ lane: 'mail', status: 'pending' });
@@ -478,10 +523,11 @@ export class JobScheduler {
   }
 
   /**
-   * Lets paused jobs be claimed again, each when it is due, and takes back a pause that a running one has not come to yet.
+   * Resumes paused jobs, so that each job can start when due. This also removes the pause request of a running job.
    *
-   * @returns for an id: whether it was paused, or was to be. For a filter: as {@link JobScheduler.cancel}.
-   * @throws as {@link JobScheduler.pause}.
+   * @returns For an id: true if the job was paused or had a pause request. For a filter: the same counts as
+   * {@link JobScheduler.cancel}.
+   * @throws The same errors as {@link JobScheduler.cancel}.
    *
    * @example
    * await scheduler.resume({ lane: 'mail' });
@@ -501,14 +547,17 @@ export class JobScheduler {
   }
 
   /**
-   * Puts jobs from the dead letter back to work, at once and with their retries renewed. By a filter, a job whose business
-   * key a live job holds stays where it is: it is `matched` and not `changed`.
+   * Moves failed jobs out of the dead letter so that they run again. The jobs are due immediately, and get all their
+   * retries back.
    *
-   * @throws JobNotFoundError when there is no job of that id.
-   * @throws JobNotFailedError when the job is not in the dead letter.
-   * @throws BusinessKeyHeldError when a live job holds its business key by now.
-   * @throws JobRowHeldError (`retryable`) when another transaction keeps its row, or its business key, locked.
-   * @throws for a filter as {@link JobScheduler.cancel}.
+   * With a filter, a job stays in the dead letter if a live job holds its business key. Such a job counts as `matched`,
+   * but not as `changed`.
+   *
+   * @throws JobNotFoundError if no job has this id.
+   * @throws JobNotFailedError if the job is not in the dead letter.
+   * @throws BusinessKeyHeldError if a live job has taken the job's business key in the meantime.
+   * @throws JobRowHeldError (`retryable`) if another transaction keeps the job's row or its business key locked.
+   * @throws For a filter, the same errors as {@link JobScheduler.cancel}.
    *
    * @example
    * await scheduler.redrive(deadJob.id);
@@ -529,11 +578,11 @@ export class JobScheduler {
   }
 
   /**
-   * Gives jobs that wait (pending or paused) another due time. Paused ones stay paused.
+   * Changes the due time of jobs that have not ended and are not running. Paused jobs stay paused.
    *
-   * @returns for an id: whether its due time was moved; false when it runs, has ended, or there is none. For a filter: as
-   *   {@link JobScheduler.cancel}.
-   * @throws as {@link JobScheduler.pause}.
+   * @returns For an id: true if the due time was changed, or false if the job is running, has ended or does not exist.
+   * For a filter: the same counts as {@link JobScheduler.cancel}.
+   * @throws The same errors as {@link JobScheduler.cancel}.
    *
    * @example
    * await scheduler.reschedule(id, { delay: '2h' });
@@ -565,7 +614,7 @@ export class JobScheduler {
     options: unknown,
     allow: readonly string[] = ['transaction', 'durability'],
   ): Promise<JobHandle<never>> {
-    // Before the first await: ids are in call order.
+    // Create the id before the first await, so that ids increase in call order.
     const id = uuidv7();
     const transaction = transactionOf(definition, options);
     const { maker, intake, results, events } = this.#parts;
@@ -583,7 +632,10 @@ export class JobScheduler {
     return knownTo(this.#parts.store, call, readFilter(call, filter));
   }
 
-  /** A page is a place in the order of ids, so jobs that end meanwhile stay where they are. */
+  /**
+   * Yields all matching jobs, page by page. Paging goes by job id, so a job that ends meanwhile is not skipped or
+   * repeated.
+   */
   async *#each(query: JobQuery): AsyncGenerator<JobInfo, undefined> {
     let before: string | undefined;
     for (;;) {
@@ -612,7 +664,7 @@ export class JobScheduler {
   }
 }
 
-/** Sets `undone` on the steps whose compensation has succeeded. A compensation has a record of its own. */
+/** Sets `undone` on the steps whose compensation has succeeded. Each compensation is stored as a separate record. */
 function markUndone(records: readonly StepInfo[]): StepInfo[] {
   const succeeded = new Set(records.filter(({ state }) => state === 'succeeded').map(({ name }) => name));
   return records.map((record) =>

@@ -1,3 +1,8 @@
+/**
+ * `RatchetBuckets`, the service for inspecting and controlling buckets, lanes and nodes. Apps inject it, and the
+ * dashboard and the command line use it too.
+ * Every change is written to the database first. The wakeups only make the nodes notice the change sooner.
+ */
 import { misspeltLane } from '../cluster/lane-watch.js';
 import type { ClusterMessages } from '../cluster/cluster-messages.js';
 import { defined } from '../support/collections/defined.js';
@@ -17,21 +22,21 @@ import { loggerOf } from '../support/logging/line-logger.js';
 import type { EngineEvents } from '../events/engine-events.js';
 import type { BucketStore, BucketView, DrainedByHand, LaneView } from '../store/bucket-store.js';
 
-/** A bucket, as the database knows it: see {@link RatchetBuckets.list}. */
+/** The state of a bucket in the database, as returned by {@link RatchetBuckets.list}. */
 export interface BucketInfo extends Omit<BucketView, 'priority'> {
-  /** It claims jobs of this priority alone. Absent: of all. */
+  /** The only priority that this bucket claims. Absent if the bucket claims all priorities. */
   readonly priority?: JobPriority;
 }
 
-/** A lane, as the database knows it: see {@link RatchetBuckets.lanes}. */
+/** The state of a lane in the database, as returned by {@link RatchetBuckets.lanes}. */
 export interface LaneInfo extends Omit<LaneView, 'disabled'> {
-  /** Priorities that every node which serves the lane has switched off: an enqueue is refused. */
+  /** The priorities that every node of this lane has disabled. Enqueuing a job with such a priority is rejected. */
   readonly disabled: readonly JobPriority[];
 }
 
 /** Options of {@link RatchetBuckets.moveLane}. */
 export interface MoveLaneOptions {
-  /** Only jobs of this priority. @defaultValue all */
+  /** Moves only the jobs with this priority. @defaultValue all priorities */
   readonly priority?: JobPriority | undefined;
 }
 
@@ -42,12 +47,15 @@ export interface RatchetBucketsParts {
 }
 
 /**
- * Inject it to look at buckets, lanes and nodes, and to act on them by hand: to pause a lane, to drain a bucket, a lane or a node, to move
- * the jobs of a lane to another. From any process, also one with `worker: false`: what is wanted is written to the database, and
- * the nodes that it concerns are woken and act on it.
+ * Shows the buckets and lanes of the cluster, and lets you control them. You can pause a lane, drain a bucket, a lane
+ * or a node, and move jobs to another lane. A bucket holds the jobs that one node has claimed from one lane.
  *
- * A drain never stops a running job: the bucket claims nothing more, gives back what it has claimed ahead, finishes what runs, and is
- * removed; then its node opens a new one, unless the node itself was drained. Every act may be repeated, and is one line in the log.
+ * This service works in any process, even with `worker: false`. Each change is written to the database, and the
+ * affected nodes are woken to apply the change. Every action is logged, and is safe to repeat.
+ *
+ * A drain never stops a running job. A drained bucket stops claiming, releases the jobs that it has not started,
+ * finishes its running jobs, and is then removed. The bucket's node opens a new bucket, unless the node itself was
+ * drained.
  *
  * @example
  * ```ts
@@ -55,7 +63,7 @@ export interface RatchetBucketsParts {
  *
  * await this.buckets.pauseLane('mail'); // the provider is down
  * await this.buckets.moveLane('reports', 'night', { priority: 'low' });
- * await this.buckets.drainNode('web-7'); // before its machine goes
+ * await this.buckets.drainNode('web-7'); // before its machine is shut down
  * ```
  */
 export class RatchetBuckets {
@@ -72,7 +80,8 @@ export class RatchetBuckets {
   }
 
   /**
-   * Every bucket of the cluster, by lane, then age: whose it is, what it does, and what is in it.
+   * Returns all buckets of the cluster, sorted by lane and then by age. Each entry has the bucket's node, status and
+   * job counts.
    *
    * @example
    * const old = (await buckets.list()).filter(({ oldestBegunMs = 0 }) => oldestBegunMs > 3_600_000);
@@ -84,7 +93,7 @@ export class RatchetBuckets {
   }
 
   /**
-   * Every lane that a node serves, that has live jobs, or that is paused, by name.
+   * Returns all lanes that a node serves, that have live jobs, or that are paused, sorted by name.
    *
    * @example
    * const paused = (await buckets.lanes()).filter(({ pausedAt }) => pausedAt);
@@ -94,11 +103,12 @@ export class RatchetBuckets {
   }
 
   /**
-   * From now on no node claims anything of the lane, until {@link RatchetBuckets.resumeLane}. Jobs are enqueued as before, and what runs
-   * ends as before. Kept in the database: restarts and new nodes change nothing of it.
+   * Stops all nodes from claiming jobs of this lane until you call {@link RatchetBuckets.resumeLane}. You can still
+   * enqueue jobs, and running jobs finish normally. The pause is stored in the database, survives restarts, and applies
+   * to new nodes too.
    *
-   * @returns whether that is new; false when the lane was paused already.
-   * @throws InvalidBucketArgumentError
+   * @returns True if this call paused the lane, or false if the lane was already paused.
+   * @throws InvalidBucketArgumentError if the lane name is invalid.
    *
    * @example
    * await buckets.pauseLane('mail');
@@ -107,7 +117,8 @@ export class RatchetBuckets {
     requireLane('pauseLane', 'lane', lane);
     const changed = await this.#store.pauseLane(lane);
     this.#logger.log(
-      `lane ${showValue(lane)} ${changed ? 'is paused: no node claims of it' : 'was paused already'}`,
+      `Lane ${showValue(lane)} ` +
+        (changed ? 'is paused. No node claims its jobs until it is resumed.' : 'was already paused.'),
     );
     await this.#mindSpelling(lane);
     this.#wake([lane]);
@@ -115,10 +126,10 @@ export class RatchetBuckets {
   }
 
   /**
-   * Lets a paused lane be claimed again.
+   * Resumes a paused lane, so that nodes claim its jobs again.
    *
-   * @returns whether it was paused.
-   * @throws InvalidBucketArgumentError
+   * @returns True if the lane was paused.
+   * @throws InvalidBucketArgumentError if the lane name is invalid.
    *
    * @example
    * await buckets.resumeLane('mail');
@@ -126,19 +137,22 @@ export class RatchetBuckets {
   async resumeLane(lane: string): Promise<boolean> {
     requireLane('resumeLane', 'lane', lane);
     const changed = await this.#store.resumeLane(lane);
-    this.#logger.log(`lane ${showValue(lane)} ${changed ? 'goes on' : 'was not paused'}`);
+    this.#logger.log(
+      `Lane ${showValue(lane)} ` +
+        (changed ? 'was resumed. Nodes claim its jobs again.' : 'was not paused, so nothing changed.'),
+    );
     if (!changed) await this.#mindSpelling(lane);
     this.#wake([lane]);
     return changed;
   }
 
   /**
-   * Ends one bucket: it claims nothing more, gives back what it has claimed ahead, finishes what runs, and is removed by its node, which
-   * then opens a new one.
+   * Drains one bucket. The bucket stops claiming, releases the jobs that it has not started, and finishes its running
+   * jobs. The node then removes the bucket and opens a new one.
    *
-   * @param id - as {@link RatchetBuckets.list} has it.
-   * @returns whether it was active; false when it was on its way out already.
-   * @throws BucketNotFoundError when there is no such bucket (any more).
+   * @param id - A bucket id from {@link RatchetBuckets.list}.
+   * @returns True if the bucket was active, or false if it was already closing.
+   * @throws BucketNotFoundError if the bucket does not exist, or was already removed.
    *
    * @example
    * await buckets.drainBucket(stuck.id);
@@ -146,17 +160,22 @@ export class RatchetBuckets {
   async drainBucket(id: string): Promise<boolean> {
     const drained = await this.#store.drainBucket(id);
     if (!drained) throw new BucketNotFoundError(id);
-    if (drained.moved.length === 0) this.#logger.log(`bucket ${id} is on its way out already`);
-    this.#drained(drained.moved, (where) => `bucket ${id}${where} claims nothing more and ends`);
+    if (drained.moved.length === 0) this.#logger.log(`Bucket ${id} is already closing.`);
+    this.#drained(
+      drained.moved,
+      (where) =>
+        `Bucket ${id}${where} is draining. It claims no more jobs, and closes when its running jobs end.`,
+    );
     return drained.moved.length > 0;
   }
 
   /**
-   * Pauses a lane and ends all its buckets, on all nodes: nothing of it is running or buffered when they are gone. The nodes open new
-   * ones, which claim nothing before {@link RatchetBuckets.resumeLane}.
+   * Pauses a lane and drains all of its buckets on all nodes. Once those buckets are gone, no job of the lane is
+   * running or claimed. The nodes open new buckets, which claim nothing until you call
+   * {@link RatchetBuckets.resumeLane}.
    *
-   * @returns how many buckets were active.
-   * @throws InvalidBucketArgumentError
+   * @returns The number of active buckets that this call started to drain.
+   * @throws InvalidBucketArgumentError if the lane name is invalid.
    *
    * @example
    * await buckets.drainLane('reports');
@@ -166,7 +185,8 @@ export class RatchetBuckets {
     await this.#store.pauseLane(lane);
     const { moved } = await this.#store.drainLane(lane);
     this.#logger.log(
-      `lane ${showValue(lane)} is paused, and ${counted(moved.length, 'active bucket')} of it ${moved.length === 1 ? 'ends' : 'end'}`,
+      `Lane ${showValue(lane)} is paused, and ${counted(moved.length, 'active bucket')} ` +
+        `${moved.length === 1 ? 'is' : 'are'} draining.`,
     );
     await this.#mindSpelling(lane);
     this.#drained(moved);
@@ -175,12 +195,12 @@ export class RatchetBuckets {
   }
 
   /**
-   * Ends all buckets of a node, which opens no new ones until {@link RatchetBuckets.undrainNode}, or until its process starts again. It
-   * stays a member of the cluster, enqueues, and is shown.
+   * Drains all buckets of a node. The node opens no new buckets until you call {@link RatchetBuckets.undrainNode} or
+   * its process restarts. The node remains a visible member of the cluster, and can still enqueue jobs.
    *
-   * @param id - as `RatchetMonitor.nodes()` has it.
-   * @returns how many buckets were active.
-   * @throws NodeNotFoundError when no node of that id is registered.
+   * @param id - A node id from `RatchetMonitor.nodes()`.
+   * @returns The number of active buckets that this call started to drain.
+   * @throws NodeNotFoundError if no node with this id is registered.
    *
    * @example
    * await buckets.drainNode('web-7');
@@ -190,7 +210,8 @@ export class RatchetBuckets {
     if (!drained) throw new NodeNotFoundError('drainNode', id);
     const { moved, changed, lanes } = drained;
     this.#logger.log(
-      `node ${showValue(id)} ${changed ? 'is drained: it opens no bucket' : 'was drained already'}; ${counted(moved.length, 'active bucket')} of it ${moved.length === 1 ? 'ends' : 'end'}`,
+      `Node ${showValue(id)} ${changed ? 'is drained and opens no new buckets' : 'was already drained'}. ` +
+        `${counted(moved.length, 'active bucket')} ${moved.length === 1 ? 'is' : 'are'} draining.`,
     );
     this.#drained(moved);
     this.#wake(lanes);
@@ -198,10 +219,10 @@ export class RatchetBuckets {
   }
 
   /**
-   * Lets a drained node open buckets again.
+   * Lets a drained node open buckets and run jobs again.
    *
-   * @returns whether it was drained.
-   * @throws NodeNotFoundError when no node of that id is registered.
+   * @returns True if the node was drained.
+   * @throws NodeNotFoundError if no node with this id is registered.
    *
    * @example
    * await buckets.undrainNode('web-7');
@@ -209,20 +230,29 @@ export class RatchetBuckets {
   async undrainNode(id: string): Promise<boolean> {
     const node = textFault(id, NODE_ID_LENGTH) ? undefined : await this.#store.undrainNode(id);
     if (!node) throw new NodeNotFoundError('undrainNode', id);
-    this.#logger.log(`node ${showValue(id)} ${node.changed ? 'opens buckets again' : 'was not drained'}`);
+    this.#logger.log(
+      `Node ${showValue(id)} ` +
+        (node.changed
+          ? 'is no longer drained and opens buckets again.'
+          : 'was not drained, so nothing changed.'),
+    );
     this.#wake(node.lanes);
     return node.changed;
   }
 
   /**
-   * Moves the jobs of a lane that are pending, waiting or paused to another lane. They keep all else: due time, priority, keys. What runs
-   * stays, and is retried where it is; so is what is enqueued into the old lane afterwards. A thousand at a time, each a transaction
-   * of its own: jobs that are just being claimed are passed over.
+   * Moves the pending, waiting and paused jobs of a lane to another lane. The jobs keep their due time, priority, keys
+   * and all other settings.
    *
-   * @returns how many were moved.
-   * @throws InvalidBucketArgumentError when `from` is `to`, or a name is none.
-   * @throws PriorityDisabledError when every node that serves `to` has switched off a priority that would be moved.
-   * @throws BulkInterruptedError (`retryable`) when the database failed after some were moved; they stay moved.
+   * Running jobs stay in the old lane and are retried there. Jobs that you enqueue into the old lane later also stay
+   * there. The jobs are moved in transactions of 1000, and jobs that a node is claiming at that moment are skipped.
+   *
+   * @returns The number of jobs that were moved.
+   * @throws InvalidBucketArgumentError if `from` equals `to`, or if a lane name or an option is invalid.
+   * @throws PriorityDisabledError if every node that serves `to` has disabled the priority of a job that would be
+   * moved.
+   * @throws BulkInterruptedError (`retryable`) if the database failed after some jobs were moved. Those jobs stay
+   * moved.
    *
    * @example
    * await buckets.moveLane('reports', 'night', { priority: 'low' });
@@ -230,7 +260,7 @@ export class RatchetBuckets {
   async moveLane(from: string, to: string, options: MoveLaneOptions = {}): Promise<number> {
     requireLane('moveLane', 'from', from);
     requireLane('moveLane', 'to', to);
-    if (from === to) throw new InvalidBucketArgumentError('moveLane', 'to', to, 'another lane than `from`');
+    if (from === to) throw new InvalidBucketArgumentError('moveLane', 'to', to, 'a lane other than `from`');
     const priority = priorityOption(options);
     const move = defined({ from, to, priority });
     const [obstacle] = await this.#store.moveObstacles(move);
@@ -239,7 +269,8 @@ export class RatchetBuckets {
     }
     const moved = await this.#moveAll(move);
     this.#logger.log(
-      `${counted(moved, 'job')}${priority === undefined ? '' : ` of priority "${priorityOf(priority)}"`} moved from lane ${showValue(from)} to lane ${showValue(to)}`,
+      `Moved ${counted(moved, 'job')}${priority === undefined ? '' : ` with priority "${priorityOf(priority)}"`} ` +
+        `from lane ${showValue(from)} to lane ${showValue(to)}.`,
     );
     await this.#mindSpelling(to);
     return moved;
@@ -260,7 +291,10 @@ export class RatchetBuckets {
     return moved;
   }
 
-  /** Each is told as an event; with `line`, and as a line of its own. Their owners look at once. */
+  /**
+   * Emits an event for each bucket that started to drain, and also logs a line if `line` is given. Then wakes the
+   * lanes, so that the nodes notice the drain immediately.
+   */
   #drained(moved: readonly DrainedByHand[], line?: (where: string) => string): void {
     for (const { id, lane, node } of moved) {
       this.#events.emit('bucket', { bucket: id, lane, from: 'active', to: 'completing' });
@@ -269,12 +303,12 @@ export class RatchetBuckets {
     this.#wake(moved.map(({ lane }) => lane));
   }
 
-  /** One for each lane wakes every stream of it, and makes its buckets ask the database. */
+  /** Sends one wakeup per lane. That wakeup covers all priorities, and makes the lane's buckets query the database. */
   #wake(lanes: readonly string[]): void {
     for (const lane of new Set(lanes)) this.#messages.newWork(lane, rankOf('normal'), { behind: true });
   }
 
-  /** What was asked is done whatever the name; a lane that nobody knows is said to be one. */
+  /** Warns if no node serves the lane, because the name may be misspelt. The action is carried out regardless. */
   async #mindSpelling(lane: string): Promise<void> {
     const lanes = await this.#store.lanes().catch(() => undefined);
     const served = lanes?.filter(({ nodes }) => nodes.length > 0).map(({ name }) => name);
@@ -289,10 +323,10 @@ function requireLane(call: string, argument: string, lane: unknown): void {
 
 function priorityOption(options: unknown): PriorityRank | undefined {
   const refusal = bucketRefusal('moveLane');
-  const rules = { priority: accept.oneOf(JOB_PRIORITIES, JOB_PRIORITIES.join(', ')) };
+  const rules = { priority: accept.oneOf(JOB_PRIORITIES, `one of ${JOB_PRIORITIES.join(', ')}`) };
   const read = (input: Input) =>
     input.fields(rules, {
-      allowed: 'an object, or nothing',
+      allowed: 'an object or undefined',
       refuseUndefined: 'unknown keys',
       onUnknown: ({ path }, key) => {
         throw refusal(path, undefined, unknownKey(key, Object.keys(rules)));

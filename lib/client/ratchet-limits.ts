@@ -1,4 +1,7 @@
-/** `RatchetLimits`: what apps inject to see and steer the limits of the cluster. */
+/**
+ * `RatchetLimits`, the service for inspecting and changing the limits of the cluster at runtime. Apps inject it, and
+ * the dashboard and the command line use it too.
+ */
 import type { ClusterMessages } from '../cluster/cluster-messages.js';
 import { InvalidLimitError, LimitNotFoundError } from '../errors/limit-errors.js';
 import { showValue } from '../errors/wording.js';
@@ -25,12 +28,17 @@ import {
   type LimitStore,
 } from '../store/limit-store.js';
 
-/** The name of a limit, what `defineLimit` returned, or the definition of a job with a limit of its own. */
+/** Identifies a limit: its name, the result of `defineLimit`, or the definition of a job that has its own limit. */
 export type LimitName = string | { readonly name: string };
 
-/** Numbers that beat those of the code. Keys and order stay as the code has them. */
+/**
+ * Values for {@link RatchetLimits.set}, which override the values in your code. The keys and the ordering of a limit
+ * cannot be overridden.
+ */
 export interface LimitOverride {
+  /** The maximum number of jobs that run at once in the cluster, per key if the limit has keys. */
   concurrency?: number | { limit: number } | undefined;
+  /** At most `max` jobs start within each `duration` in the cluster, per key if the limit has keys. */
   rateLimit?: { max: number; duration: Duration } | undefined;
 }
 
@@ -38,7 +46,10 @@ export interface RatchetLimitsParts {
   readonly store: LimitStore;
   readonly messages: Pick<ClusterMessages, 'newWork'>;
   readonly events?: Pick<EngineEvents, 'emit'>;
-  /** Their limits are known here before a worker has declared them. */
+  /**
+   * The handlers of this process. The limits of these handlers are usable before a worker has declared them in the
+   * database.
+   */
   readonly handlers?: Pick<HandlerRegistry, 'all'>;
 }
 
@@ -48,27 +59,28 @@ const USUAL_KEYS = 20;
 const MOST_KEYS = 1_000;
 
 /**
- * Shows the limits of the cluster, and changes them for all nodes at once. What is changed here is kept in the database, and beats the
- * code until it is cleared. Running jobs are never stopped by it. Works in any process, also with `worker: false`.
+ * Shows the limits of the cluster, and changes them for all nodes at once. A change is stored in the database, and
+ * overrides your code until you clear it. A change never stops running jobs. This service works in any process,
+ * even with `worker: false`.
  *
- * Each method that takes a limit throws `LimitNotFoundError` for one that no worker has declared, and `InvalidLimitError` for a wrong
- * argument.
+ * Every method that takes a limit throws `LimitNotFoundError` if no worker has declared that limit, and
+ * `InvalidLimitError` if an argument is invalid.
  */
 export class RatchetLimits {
   readonly #parts: RatchetLimitsParts;
 
-  /** @internal Inject it. */
+  /** @internal Inject this service instead of constructing it. */
   constructor(parts: RatchetLimitsParts) {
     this.#parts = parts;
   }
 
-  /** All limits, by name. */
+  /** Returns all limits, sorted by name. */
   async list(): Promise<readonly LimitInfo[]> {
     await this.#names();
     return await this.#parts.store.list();
   }
 
-  /** One limit, over all of its keys. */
+  /** Returns the settings and the current usage of one limit, summed over all of its keys. */
   async get(limit: LimitName): Promise<LimitInfo> {
     const name = await this.#known('get', limit);
     const [info] = await this.#parts.store.list(name);
@@ -77,9 +89,9 @@ export class RatchetLimits {
   }
 
   /**
-   * The keys of a limit that have the most jobs, or one key.
+   * Returns the keys of a limit that have the most jobs.
    *
-   * @param options - `limit`: how many, 1 to 1 000; 20 by default.
+   * @param options - `key`: returns only this key. `limit`: the number of keys to return, from 1 to 1000 (default 20).
    */
   async keys(
     limit: LimitName,
@@ -91,15 +103,18 @@ export class RatchetLimits {
     return await this.#parts.store.keys(await this.#known('keys', limit), { most, key });
   }
 
-  /** No job under it starts until {@link RatchetLimits.resume}. False: it was paused already. */
+  /**
+   * Stops jobs with this limit from starting until you call {@link RatchetLimits.resume}. Returns false if the limit
+   * was already paused.
+   */
   pause(limit: LimitName): Promise<boolean> {
     return this.#change('pause', limit, { kind: 'pause' });
   }
 
   /**
-   * Ends a pause, and all holds. False: there was nothing to end.
+   * Ends the pause of a limit and all of its holds. Returns false if the limit was neither paused nor held.
    *
-   * @param options - `key`: ends only the hold of that key. A pause or a hold of the whole limit stays.
+   * @param options - `key`: ends only the hold of this key. A pause or a hold of the whole limit stays in effect.
    */
   async resume(limit: LimitName, options?: { key?: string | number | undefined }): Promise<boolean> {
     const { key } = read('resume', 'options', options, readKeyOption);
@@ -107,9 +122,11 @@ export class RatchetLimits {
   }
 
   /**
-   * No job under it, or of one `key`, starts for so long. A longer hold that stands is not shortened.
+   * Stops jobs with this limit from starting for the given duration. An existing hold that lasts longer is not
+   * shortened.
    *
-   * @param options - `key`: one of the rate, or of the concurrency if the rate has no keys.
+   * @param options - `key`: holds only the jobs with this key. This is a key of the rate limit, or a key of the
+   * concurrency limit if the rate limit has no keys.
    */
   async hold(
     limit: LimitName,
@@ -120,7 +137,9 @@ export class RatchetLimits {
     const { key = '' } = read('hold', 'options', options, readKeyOption);
     const name = await this.#known('hold', limit);
     if (key && !holdsByKey(await this.get(name))) {
-      const why = `none: holds go by the key of the rate or the concurrency, and the limit ${showValue(name)} has no such keys; hold all of it`;
+      const why =
+        `cannot be used, because the limit ${showValue(name)} has no keys for its rate or its concurrency. ` +
+        'Leave key out to hold the whole limit.';
       throw new InvalidLimitError('RatchetLimits.hold', 'options.key', key, why);
     }
     await this.#parts.store.hold(name, key, forMs);
@@ -129,7 +148,8 @@ export class RatchetLimits {
   }
 
   /**
-   * Sets its numbers; a part that is left out stays as it is. False: they were set so already.
+   * Overrides the concurrency or the rate of a limit. A value that you leave out stays unchanged. Returns false if the
+   * same values were already set.
    *
    * @example
    * await limits.set('stripe', { concurrency: 5, rateLimit: { max: 10, duration: '1s' } });
@@ -141,15 +161,19 @@ export class RatchetLimits {
     });
   }
 
-  /** The numbers of the code count again. False: none were set. */
+  /**
+   * Removes the values from {@link RatchetLimits.set}, so that the values in your code apply again. Returns false if no
+   * values were set.
+   */
   clear(limit: LimitName): Promise<boolean> {
     return this.#change('clear', limit, { kind: 'clear' });
   }
 
   /**
-   * Lets a line go on that a failed job holds by `onFailure: 'hold'`. That job stays in the dead letter. False: none held it.
+   * Unblocks a key queue that a failed job is blocking because of `onFailure: 'hold'`. The failed job stays in the dead
+   * letter. Returns false if no failed job was blocking the queue.
    *
-   * @param key - left out for a limit without keys.
+   * @param key - The key of the queue. Omit the key for a limit without keys.
    */
   async unblock(limit: LimitName, key?: string | number): Promise<boolean> {
     const text = key === undefined ? '' : read('unblock', 'key', key, readLimitKey);
@@ -187,7 +211,10 @@ export class RatchetLimits {
   }
 }
 
-/** A job's own limit without key functions can have keys by `limitKey`. */
+/**
+ * True if a single key of this limit can be held. A job's own limit always qualifies, because the enqueue option
+ * `limitKey` can supply keys even without a key function.
+ */
 function holdsByKey({ keyed, jobs, name }: LimitInfo): boolean {
   return keyed.rateLimit || keyed.concurrency || jobs.includes(name);
 }

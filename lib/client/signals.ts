@@ -1,4 +1,7 @@
-/** `JobScheduler.signal`: checks a signal, and sends it by itself or in the caller's transaction. */
+/**
+ * Implements `JobScheduler.signal`: validates and saves a signal, in the caller's transaction if there is one.
+ * The waiting jobs are woken only after the commit.
+ */
 import { uuidv7 } from 'uuidv7';
 import { accept, isPlainObject, type RulesFor } from '../support/input/reader.js';
 import { makeDefinition } from '../jobs/define-job.js';
@@ -8,7 +11,9 @@ import type { StepParts } from './step-parts.js';
 const RULES = {
   key: SIGNAL_RULES.key,
   id: SIGNAL_RULES.key,
-  transaction: (input) => input.value ?? input.refuse('a transaction; to send outside of one leave it out'),
+  transaction: (input) =>
+    input.value ??
+    input.refuse('cannot be null. To send the signal outside a transaction, leave the option out.'),
 } satisfies RulesFor<SignalOptions<unknown>>;
 
 const BARE = makeDefinition('signal');
@@ -25,18 +30,18 @@ export function sendSignal(
     'signal',
     'signal',
     signal,
-    accept.when(isSignal, 'what defineSignal() returned, without for(); the key is an option'),
+    accept.when(isSignal, 'a signal from defineSignal(). Pass the key as an option, and do not call for().'),
   );
   const {
     key = '',
     id = uuidv7(),
     transaction,
   } = readStepInput(`signal(${JSON.stringify(name)})`, 'options', options, (input) => {
-    // An id that is undefined by mistake must not become a signal for nobody.
+    // Reject `key: undefined`. That usually means a missing id, and no job would receive the signal.
     if (isPlainObject(options) && 'key' in options) RULES.key(input.at('key'));
     return input.orEmpty().fields(RULES);
   });
-  // Checked and bounded as the payload of a job is.
+  // A signal's payload gets the same validation and size limit as a job's payload.
   const checking = maker.payload({ ...BARE, name, schema }, payload);
   checking.catch(() => undefined);
   return intake.within(

@@ -1,4 +1,7 @@
-/** Puts together what signals and batches need in one process, for the module and the test kits alike. */
+/**
+ * Creates and connects the objects that signals and batches need in one process. `RatchetModule` and the test kits both
+ * use this class.
+ */
 import type { Intake } from './intake/intake.js';
 import type { StepStore } from '../store/step-store.js';
 import type { ClusterMessages } from '../cluster/cluster-messages.js';

@@ -1,6 +1,7 @@
 /**
- * Wakes the jobs that wait for a signal or a batch, after the commit of what they wait for. It is told of those commits, but nothing
- * depends on that: what a process did not live to tell is found by the sweep of any worker.
+ * Wakes the jobs that wait for a signal or a batch, once the signal or the end of the batch is committed.
+ * `Batches`, `sendSignal` and the code that ends jobs notify the waker after their commits, but only to save time. If a
+ * process dies before that notification, the periodic sweep of any worker wakes the jobs.
  */
 import type { ClusterMessages } from '../cluster/cluster-messages.js';
 import { batchIdOf } from '../jobs/batches.js';
@@ -13,16 +14,17 @@ import { Loop } from '../support/timing/loop.js';
 import { PeriodicTask } from '../support/timing/periodic-task.js';
 import type { JobControl } from './job-control.js';
 
-/** Between two sweeps: while jobs wait, and while nobody uses signals or batches. */
+/** The interval of the sweep that wakes waiting jobs and ends finished batches. */
 const SWEEP_MS = 1_000;
+/** How often the sweep checks whether any job waits or any batch is open. If not, the sweep does nothing else. */
 const UNUSED_MS = 30_000;
-/** Between wakes for a job whose row somebody holds. After those the sweep goes on with it. */
+/** The delays between attempts to wake a job whose row is locked. After the last attempt, the sweep takes over. */
 const WHILE_HELD_MS = [1, 2, 5, 10, 20, 50, 100, 200];
 const CLOSE_MS = 1_000;
 
 export class Waker extends Loop {
   static readonly #logger = loggerOf('RatchetSteps');
-  /** Started by a worker. */
+  /** The periodic sweep. The sweep is started only in a process that runs a worker. */
   readonly sweep: PeriodicTask;
   readonly #batches = new Set<string>();
   readonly #stopping = new Map<string, Promise<void>>();
@@ -49,31 +51,31 @@ export class Waker extends Loop {
     });
   }
 
-  /** A signal was committed. */
+  /** Call this after a signal was committed, to wake the waiting jobs as soon as possible. */
   readonly signaled = (): void => {
     this.#wakeAtMs = 0;
     this.#held = 0;
     this.poke();
   };
 
-  /** A job waits. */
+  /** Call this when a job starts to wait, to activate the sweep without waiting for the next `isInUse` query. */
   readonly used = (): void => {
     this.#isInUse = true;
   };
 
-  /** A batch was closed or stopped. */
+  /** Schedules a check of whether a batch has ended. Call this after the batch was closed or stopped. */
   check(batchId: string): void {
     this.#batches.add(batchId);
     this.poke();
   }
 
-  /** The end of a job that has a parent was committed. */
+  /** Call this after the end of a child job was committed. If the job belongs to a batch, that batch is checked. */
   childEnded(jobId: string): void {
     const batchId = batchIdOf(jobId);
     if (batchId !== undefined) this.check(batchId);
   }
 
-  /** Resolves when all that it was told of is done. */
+  /** Resolves when all requested wakes, batch checks and batch cancellations are done. */
   async whenIdle(): Promise<void> {
     do {
       await Promise.all(this.#stopping.values());
@@ -112,7 +114,8 @@ export class Waker extends Loop {
     if (ended.length > 0) this.signaled();
     for (const batchId of stopping) {
       if (this.#stopping.has(batchId)) continue;
-      // Beside the loop: a million jobs take their time. Its next check comes with their ends.
+      // Cancel the jobs outside the loop, because a million jobs take a long time. Each canceled job triggers another
+      // check of the batch.
       const canceled = this.control
         .bulk('cancel', { kind: 'cancel' }, { batchId }, undefined)
         .then(undefined, (error: unknown) => this.#failed(error));
@@ -139,7 +142,8 @@ export class Waker extends Loop {
   #failed(error: unknown): void {
     if (this.state === 'stopped' || !this.#said.allows()) return;
     Waker.#logger.warn(
-      `jobs that wait for a signal or a batch could not be woken; a worker tries again each second: ${redactedMessage(error)}`,
+      'Jobs that wait for a signal or a batch could not be woken. A worker tries again every second. ' +
+        `Error: ${redactedMessage(error)}`,
     );
   }
 }

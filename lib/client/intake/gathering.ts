@@ -1,6 +1,8 @@
 /**
- * How enqueues wait for their insert: those without keys are gathered into one statement, those with keys take turns, and
- * a backlog bounds both.
+ * Controls how enqueues outside a transaction wait for their insert. `Intake` and `SaveBuffer` use these classes.
+ * - `InsertBatcher` combines jobs that have no business key or idempotency key into one statement.
+ * - `KeyedMutex` runs the inserts for the same key one after another.
+ * - `Backlog` caps how many jobs and bytes may wait.
  */
 import { setImmediate } from 'node:timers';
 import { PriorityDisabledError } from '../../errors/control-errors.js';
@@ -11,13 +13,16 @@ import { faultKindOf, mayBeOneRow } from '../../store/store-fault.js';
 import { inOwnContext } from '../../support/timing/clock.js';
 import type { InsertRetry } from './insert-retry.js';
 
-/** What one statement carries at most. */
+/** The maximum number of jobs in a combined insert. A single call that is larger is still sent whole. */
 const GROUP_JOBS = 1_000;
 const GROUP_BYTES = 1_000_000;
-/** Statements at once. The second lets one be built while the other is committed; more would only make groups smaller. */
+/**
+ * The number of inserts that may run at once. With two, the next insert can be built while the current insert commits.
+ * More would only make each insert smaller.
+ */
 const IN_FLIGHT = 2;
 
-/** The jobs of one call, which stay together. */
+/** An enqueue call that waits for its insert. The jobs of a call are never split across statements. */
 interface Waiting {
   readonly jobs: readonly NewJob[];
   readonly resolve: (inserted: readonly Accepted[]) => void;
@@ -25,21 +30,25 @@ interface Waiting {
 }
 
 export interface GatheringSettings {
-  /** What may wait for a statement. */
+  /** Caps the jobs that may wait for an insert. */
   readonly waiting?: Backlog;
-  /** Statements at once. With one, the order of the calls is that of the commits. @defaultValue `2` */
+  /** The number of inserts that may run at once. With 1, jobs are committed in call order. @defaultValue `2` */
   readonly inFlight?: number;
 }
 
-/** Jobs that share a fate: all without a parent, or all children of one claim (a fence refuses them together). */
+/**
+ * Calls that may share an insert: either all calls without a parent, or all children of one claim. Children of
+ * different claims are kept apart, because a lost claim rejects the whole insert.
+ */
 type Queue = Waiting[];
 
 /**
- * Saves jobs that are enqueued at the same moment by one insert: group commit by back-pressure, no timer. The first goes at
- * the end of the event loop's turn; what arrives while inserts are in flight goes with the next.
+ * Saves jobs that are enqueued at the same moment with a single insert. There is no batching timer. The first insert is
+ * sent at the end of the current event loop tick, and calls that arrive while inserts are running join the next insert.
  *
- * Only for jobs without keys, outside transactions: one key that an open transaction holds would stall all its neighbours.
- * A group that fails for one row is split until its call stands alone, so that each caller gets its own answer.
+ * Use this class only for jobs without keys, outside transactions. A key that an open transaction has locked would
+ * block all other jobs of the insert. If a single row makes an insert fail, the group is split until that row's call is
+ * alone, so that the other calls still succeed.
  */
 export class Gathering {
   readonly #queues = new Map<string, Queue>();
@@ -50,7 +59,7 @@ export class Gathering {
 
   constructor(
     private readonly inserts: Pick<InsertRetry, 'insert'>,
-    /** Must not throw. */
+    /** Called after each commit. Must not throw. */
     private readonly committed: (jobs: readonly NewJob[], inserted: readonly Inserted[]) => void,
     { waiting = new Backlog(), inFlight = IN_FLIGHT }: GatheringSettings = {},
   ) {
@@ -59,9 +68,11 @@ export class Gathering {
   }
 
   /**
-   * Resolves when the jobs are committed: all of them, or none. They have one parent, or none has.
+   * Resolves when the jobs are committed. Either all jobs are saved or none. All jobs of a call must have the same
+   * parent, or no parent.
    *
-   * @throws IntakeFullError when too much is waiting already, PriorityDisabledError for a job of this call.
+   * @throws IntakeFullError if too many jobs are already waiting.
+   * @throws PriorityDisabledError if the priority of any of these jobs is disabled.
    */
   async add(jobs: readonly NewJob[]): Promise<readonly Accepted[]> {
     this.#waiting.enter(jobs);
@@ -75,7 +86,7 @@ export class Gathering {
     });
   }
 
-  /** Rejects everything that waits for its statement. */
+  /** Rejects all calls whose insert has not been sent yet. */
   abandon(reason: () => unknown): void {
     const left = [...this.#queues.values()].flat();
     this.#queues.clear();
@@ -88,10 +99,10 @@ export class Gathering {
   #schedule(): void {
     if (this.#scheduled || this.#inFlight >= this.#most || this.#queues.size === 0) return;
     this.#scheduled = true;
-    // After this turn's microtasks: callers in one Promise.all have then all arrived.
+    // `setImmediate` runs after the pending microtasks, so all calls of one `Promise.all` join the same insert.
     setImmediate(() => {
       this.#scheduled = false;
-      // Of many callers: in the context of none.
+      // The insert serves many callers, and must not run in the async context of any single caller.
       void inOwnContext(() => this.#turn());
     });
   }
@@ -105,7 +116,10 @@ export class Gathering {
     this.#schedule();
   }
 
-  /** The next group, of one fate; what is left of that fate goes behind the others. */
+  /**
+   * Takes the calls for the next insert from the first queue. If calls remain in that queue, the queue moves to the
+   * back, so that the other queues are not starved.
+   */
   #take(): Waiting[] {
     for (const [fate, queue] of this.#queues) {
       let count = 0;
@@ -127,7 +141,10 @@ export class Gathering {
     return [];
   }
 
-  /** Gives each of the group its answer. Never rejects. Returns the error that ended a single call. */
+  /**
+   * Inserts a group and resolves or rejects each call. Never rejects.
+   * Returns the insert error if the whole group was rejected with that error, and otherwise `undefined`.
+   */
   async #save(group: readonly Waiting[]): Promise<unknown> {
     if (group.length === 0) return undefined;
     const jobs = group.flatMap((waiting) => waiting.jobs);
@@ -137,7 +154,8 @@ export class Gathering {
     } catch (error) {
       return await this.#divide(group, error);
     }
-    // From here on they are committed, and nothing may send them again; but for those that were left out because of another call.
+    // The insert has committed, so these jobs must not be sent again. The exception is a call that the store skipped
+    // (`left_out`) only because another call of the group was rejected.
     const again: Waiting[] = [];
     let at = 0;
     for (const waiting of group) {
@@ -147,17 +165,18 @@ export class Gathering {
       if (refusal) reject(refusal);
       else if (answers.some(({ outcome }) => outcome === 'left_out')) again.push(waiting);
       else if (answers.length === own.length) resolve(accepted(own, answers));
-      else reject(new TypeError('The job store answered for fewer jobs than it was given.'));
+      else reject(new TypeError('The job store returned fewer results than the number of jobs to insert.'));
     }
     this.committed(jobs, inserted);
     return again.length === group.length ? this.#fail(again) : await this.#save(again);
   }
 
   #fail(group: readonly Waiting[]): undefined {
-    const error = new TypeError('The job store left out jobs, and refused none.');
+    const error = new TypeError('The job store skipped jobs of an insert, although it rejected no job.');
     for (const { reject } of group) reject(error);
   }
 
+  /** Handles a failed insert. If a single row may be the cause, retries the group in smaller parts. */
   async #divide(group: readonly Waiting[], error: unknown): Promise<unknown> {
     const kind = faultKindOf(error);
     const rest = group.slice(1);
@@ -171,7 +190,8 @@ export class Gathering {
       await this.#save(group.slice(middle));
       return undefined;
     }
-    // A missing grant or table fails every row: the outermost two tell, before a thousand statements are sent for nothing.
+    // An error such as a missing grant or table fails every row. Try the first and the last call alone. If both fail,
+    // reject the rest instead of sending up to a thousand statements that would fail too.
     const first = await this.#save(group.slice(0, 1));
     const last = await this.#save(rest.slice(-1));
     const middle = rest.slice(0, -1);
@@ -181,21 +201,25 @@ export class Gathering {
   }
 }
 
-/** Statements of keyed jobs at once: they may wait for somebody's key, and the app's pool must not be full of them. */
+/**
+ * The number of inserts with keys that may run at once. Such an insert can block on a key that another transaction has
+ * locked, and blocked inserts must not use up the app's connection pool.
+ */
 const AT_ONCE = 5;
 
 /**
- * Takes keyed work one at a time per key within this process, in call order, and a few keys at once: a thousand enqueues of
- * one key would otherwise wait for each other inside the database, each with a connection of the app.
+ * Runs work for the same key one call at a time, in call order, within this process. Only a few calls run at once in
+ * total. Without this class, a thousand enqueues with the same key would wait for each other inside the database, and
+ * each would hold a connection from the app's pool.
  */
 export class KeyedTurns {
   readonly #tails = new Map<string, Promise<void>>();
   readonly #queue: (() => void)[] = [];
   #running = 0;
 
-  /** Runs `work` once all of its keys are free here. Rejects as `work` does. */
+  /** Runs `work` once no earlier call in this process holds any of these keys. Rejects if `work` rejects. */
   async run<T>(keys: readonly string[], work: () => Promise<T>): Promise<T> {
-    // All tails are replaced in one go, so two calls can never wait for each other.
+    // The call queues up for all of its keys in one synchronous step, so two calls can never deadlock.
     const before = keys.map((key) => this.#tails.get(key) ?? Promise.resolve());
     let done = (): void => undefined;
     const turn = new Promise<void>((resolve) => (done = resolve));
@@ -219,7 +243,10 @@ export class KeyedTurns {
     else await new Promise<void>((resolve) => this.#queue.push(resolve));
   }
 
-  /** The slot goes from hand to hand: counted down and up again, somebody who comes in between would be one too many. */
+  /**
+   * Hands the slot directly to the next waiting call. If the counter were lowered first, a new call could take the slot
+   * in between, and too many calls would run.
+   */
   #pass(): void {
     const next = this.#queue.shift();
     if (next) next();
@@ -235,8 +262,9 @@ export interface BacklogLimits {
 const LIMITS: BacklogLimits = { jobs: 100_000, bytes: 256_000_000 };
 
 /**
- * What may wait for its statement. Beyond, the process takes in more than its database can (or the database is silent), and
- * callers must hear of it.
+ * Counts the jobs and bytes that wait for an insert, and rejects new jobs above the limits. A full backlog means that
+ * the process enqueues faster than the database can save, or that the database does not reply. Callers then get an
+ * error, so that memory does not grow without bound.
  */
 export class Backlog {
   #jobs = 0;
@@ -244,15 +272,16 @@ export class Backlog {
 
   constructor(private readonly limits = LIMITS) {}
 
-  /** Jobs that wait now. */
+  /** The number of jobs that are waiting. */
   get jobs(): number {
     return this.#jobs;
   }
 
   /**
-   * Call {@link Backlog.leave} with the same jobs. One call may be larger than the limits when nothing else waits.
+   * Adds jobs to the backlog. Call `leave` with the same jobs later. If the backlog is empty, a single call may exceed
+   * the limits.
    *
-   * @throws IntakeFullError when too much is waiting already.
+   * @throws IntakeFullError if the jobs do not fit.
    */
   enter(jobs: readonly NewJob[]): void {
     if (!this.hasRoomFor(jobs)) throw new IntakeFullError(this.#jobs);
@@ -276,10 +305,13 @@ function bytesOf(jobs: readonly NewJob[]): number {
   return jobs.reduce((sum, { payload, metadata = '' }) => sum + payload.length + metadata.length, 0);
 }
 
-/** What became of a job that nothing is wrong with but, perhaps, its fence or a key of its call. */
+/**
+ * The insert result of a job whose priority is not disabled. The job may still have been rejected because of a key, or
+ * because its parent has lost its claim.
+ */
 export type Accepted = Exclude<Inserted, { readonly outcome: 'disabled' }>;
 
-/** The error of the first of these jobs that is refused because its priority is switched off. */
+/** Returns the error for the first job whose priority is disabled, or `undefined` if there is no such job. */
 function refusalOf(
   jobs: readonly NewJob[],
   inserted: readonly Inserted[],
@@ -293,7 +325,11 @@ function refusalOf(
   return undefined;
 }
 
-/** @throws PriorityDisabledError when one of them is refused: then none was saved. */
+/**
+ * Returns the insert results, after checking that no job was rejected for its priority.
+ *
+ * @throws PriorityDisabledError if a job's priority is disabled. None of the jobs was saved in that case.
+ */
 export function accepted(jobs: readonly NewJob[], inserted: readonly Inserted[]): readonly Accepted[] {
   const refusal = refusalOf(jobs, inserted);
   if (refusal) throw refusal;

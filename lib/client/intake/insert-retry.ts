@@ -1,3 +1,9 @@
+/**
+ * Retries inserts that run outside a transaction, and converts store errors into the errors that `enqueue` throws.
+ * `Intake` and `SaveBuffer` call this file.
+ * After a lost reply, the job ids are looked up before anything is sent again, so that a retry does not duplicate a
+ * job.
+ */
 import { performance } from 'node:perf_hooks';
 import { EnqueueConflictError, EnqueueInDoubtError } from '../../errors/enqueue-errors.js';
 import type { Inserted, NewJob } from '../../store/new-job.js';
@@ -6,40 +12,45 @@ import { faultKindOf, isLockTimeout, StoreError } from '../../store/store-fault.
 import { inTime, realTime, sleep } from '../../support/timing/clock.js';
 import { spread } from '../../support/timing/retry.js';
 
-/** Waits between the attempts of one insert, in milliseconds: about half a second in all, then the caller is told. */
+/** The delays between the attempts of an insert. After about half a second in total, the caller gets the error. */
 const RETRY_DELAYS_MS = [0, 20, 80, 400];
 
-/** Between the attempts of one that does not give up, once those are used up. */
+/** The delay between further attempts of an insert that retries without limit, once `RETRY_DELAYS_MS` is used up. */
 const LONG_DELAY_MS = 1_000;
-/** Part of a wait that is random: processes that lost one database do not come back as one. */
+/** The random fraction of a delay. This keeps processes that lost the same database from all retrying at once. */
 const JITTER = 0.2;
 
-/** An insert that waited this long (a lock timeout, a connect timeout) has waited for its caller: it is not tried again. */
+/**
+ * An insert is not retried after taking this long, for example because of a lock or connect timeout. The caller
+ * has already waited long enough.
+ */
 const PATIENCE_MS = 1_500;
 
 /**
- * After so much silence the caller is told that nobody knows, in milliseconds. Longer than a store waits for a connection and
- * a reply of its own; it counts where the connections are the app's, whose driver may wait for ever.
+ * The time after which an attempt without a reply counts as in doubt: the jobs may or may not be saved. This is longer
+ * than the store's own timeouts. The deadline matters on the app's connections, whose driver may wait forever.
  */
 const DEADLINE_MS = 60_000;
 
-/** How many ids are looked up at once after a lost reply. */
+/** The number of job ids that are looked up in parallel after a lost reply. */
 const LOOKUPS_AT_ONCE = 4;
+/** Above this number, jobs with idempotency keys are inserted again instead of being looked up individually. */
 const LOOKUPS_AT_MOST = 100;
 
-/** An insert that waits for the database, however long it is away. */
+/** Makes an insert retry until the database is available again, however long the outage lasts. */
 export interface Persistence {
-  /** Its abort ends the waiting: what is not committed by then is not, or nobody knows. */
+  /** Aborting this signal ends the retries. Jobs that are not confirmed by then are either unsaved or in doubt. */
   readonly signal: AbortSignal;
-  /** Told of each attempt that failed, and will be followed by another. Must not throw. */
+  /** Called for each failed attempt that will be retried. Must not throw. */
   readonly failed: (error: unknown) => void;
 }
 
 /**
- * Inserts outside a transaction, through the faults that pass: what was rolled back or refused is sent again, and after a
- * lost reply the ids tell what was committed, so that an enqueue is never doubled and an acknowledged one never lost.
+ * Inserts jobs outside a transaction, and retries after temporary errors. An insert that was rolled back or never
+ * reached the database is sent again. After a lost reply, a lookup of the job ids shows what was committed. An enqueue
+ * is therefore not duplicated, and a confirmed enqueue is not lost.
  *
- * It never splits a group (that is {@link Gathering}'s work) and never retries inside somebody else's transaction.
+ * This class never splits a group of jobs (`InsertBatcher` does that), and never retries inside the app's transaction.
  */
 export class InsertRetry {
   constructor(
@@ -48,10 +59,10 @@ export class InsertRetry {
   ) {}
 
   /**
-   * All or nothing, as {@link JobStore.insert}. Rejects with the store's last error; `unknown` when an attempt may have been
-   * committed.
+   * Inserts all of the jobs or none, like `JobStore.insert`. Rejects with the store's last error, or with an error of
+   * kind `unknown` if an attempt may have committed.
    *
-   * @param lost - of an attempt that somebody else has made, and whose reply was lost.
+   * @param lost - Holds the error of an earlier attempt that the caller made, and whose reply was lost.
    */
   async insert(
     jobs: readonly NewJob[],
@@ -59,7 +70,7 @@ export class InsertRetry {
     lost?: { readonly error: unknown },
   ): Promise<readonly Inserted[]> {
     const startedAt = performance.now();
-    /** Of the first attempt that may have been committed: what the later ones say does not take that back. */
+    /** Holds the error of the first attempt that may have committed. Later failures do not remove that doubt. */
     let doubt = lost;
     let clash = false;
     for (let attempt = 0; ; attempt += 1) {
@@ -69,7 +80,8 @@ export class InsertRetry {
       } catch (error) {
         const kind = faultKindOf(error);
         if (kind === 'unknown') doubt ??= { error };
-        // In doubt, a bad row may be our own id: the lost attempt was committed after the look. After the second look it is not.
+        // After a lost reply, `bad_row` may mean a duplicate id: the lost attempt committed just after our lookup.
+        // Retry in that case. If `bad_row` comes again after a second lookup, the row really is invalid.
         const passes =
           kind === 'rolled_back' ||
           kind === 'unavailable' ||
@@ -89,7 +101,7 @@ export class InsertRetry {
   #inTime<T>(work: Promise<T>, signal: AbortSignal | undefined): Promise<T> {
     const late = (): StoreError => {
       const when = signal?.aborted ? 'before the application stopped' : `within ${this.deadlineMs} ms`;
-      return new StoreError('unknown', `STORE_FAULT: no reply ${when}`, 'ETIMEDOUT');
+      return new StoreError('unknown', `STORE_FAULT: The database did not reply ${when}.`, 'ETIMEDOUT');
     };
     return inTime(realTime, this.deadlineMs, work, late, signal);
   }
@@ -97,11 +109,13 @@ export class InsertRetry {
   async #insertMissing(jobs: readonly NewJob[], clash: boolean): Promise<readonly Inserted[]> {
     const missing = await this.#missing(jobs, clash);
     if (missing.length === 0) return jobs.map(({ id }) => ({ outcome: 'created', id }));
-    // An idempotent repeat leaves no row of its own and is asked again, which is harmless. With `history: 'drop'` a job may
-    // have run already and left no trace: it is then inserted again, which at-least-once allows.
+    // Two kinds of jobs can look missing although the lost attempt committed. A repeat of an idempotency key has no row
+    // of its own, and sending the repeat again is harmless. A job with `history: 'drop'` may already have run and been
+    // deleted. That job is inserted again, which at-least-once delivery allows.
     const answers = await this.store.insert(missing);
     const inserted = new Map(missing.map(({ id }, index) => [id, own(id, answers[index])]));
-    // What was left out only because a job met its own key was committed with that one.
+    // A job can be skipped (`left_out`) only because another job of the call found its own key taken by the lost
+    // attempt. Both jobs were committed by that attempt, so `left_out` counts only if a job was really rejected.
     const refused = [...inserted.values()].some(
       ({ outcome }) => outcome === 'held' || outcome === 'disabled',
     );
@@ -112,15 +126,16 @@ export class InsertRetry {
   }
 
   /**
-   * One call is one transaction, so one of its jobs tells of all that can only have been created together: the last, which has
-   * had the least time to run and to leave no trace. After a clash with an id of ours each is looked up.
+   * Returns the jobs that must be sent again after a lost reply. An insert is atomic, so one lookup covers all jobs
+   * that a commit would certainly have created. The last such job is used, because it is the least likely to have run
+   * and been deleted already. After a duplicate id (`clash`), every job is looked up.
    */
   async #missing(jobs: readonly NewJob[], clash: boolean): Promise<readonly NewJob[]> {
     if (clash) return await this.#eachMissing(jobs);
     const witness = jobs.filter(isCertain).at(-1);
     if (witness && !(await this.store.get(witness.id))) return jobs;
     const doubtful = jobs.filter((job) => !isCertain(job));
-    // Their keys know them again, so they are asked again together.
+    // Idempotency keys prevent duplicates, so sending these jobs again is safe, and cheaper than one lookup per job.
     if (doubtful.length > LOOKUPS_AT_MOST && doubtful.every(hasMemory)) return doubtful;
     return await this.#eachMissing(doubtful);
   }
@@ -136,7 +151,7 @@ export class InsertRetry {
   }
 }
 
-/** Undefined: that was the last one. */
+/** Returns the delay before the next attempt in milliseconds, or `undefined` if there must be no further attempt. */
 function delayAfter(
   attempt: number,
   sinceMs: number,
@@ -148,7 +163,10 @@ function delayAfter(
   return spread(delay ?? LONG_DELAY_MS, JITTER);
 }
 
-/** Whether the job was created if its call was committed at all: no key may have answered with another one. */
+/**
+ * True if a committed insert always creates this job. With an idempotency key or `onConflict: 'return'`, the store may
+ * return an existing job instead.
+ */
 function isCertain({ idempotencyKey, onConflict }: NewJob): boolean {
   return idempotencyKey === undefined && onConflict !== 'return';
 }
@@ -157,7 +175,10 @@ function hasMemory({ idempotencyKey }: NewJob): boolean {
   return idempotencyKey !== undefined;
 }
 
-/** A key that is held by the very job that we were inserting says that the lost attempt was committed. */
+/**
+ * Converts the result to `created` if the job's key is held by that same job. This shows that the attempt whose reply
+ * was lost did commit.
+ */
 function own(id: string, answer: Inserted | undefined): Inserted {
   const mine =
     (answer?.outcome === 'existing' && answer.id === id) ||
@@ -166,10 +187,11 @@ function own(id: string, answer: Inserted | undefined): Inserted {
 }
 
 /**
- * What the caller of an enqueue is told of a store's error. Another transaction stood in the way: named, and worth trying
- * again (the whole transaction, if it was the caller's). Everything else goes through as it is.
+ * Converts a store error into the error that the caller of an enqueue gets. A deadlock or lock timeout becomes
+ * `EnqueueConflictError`, which is worth retrying (the whole transaction, if the caller passed a transaction). A lost
+ * reply becomes `EnqueueInDoubtError`. Other errors are returned unchanged.
  *
- * @param ids - of the jobs, when they were to be committed by us.
+ * @param ids - The ids of the jobs if Ratchet does the commit. Empty for jobs in the caller's transaction.
  */
 export function enqueueError(error: unknown, ids: readonly string[]): unknown {
   const kind = faultKindOf(error);

@@ -1,3 +1,9 @@
+/**
+ * The intake is the entry point through which enqueued jobs reach the store. `JobScheduler`, `ctx.enqueue`, batches and
+ * signals call the intake.
+ * Events and wakeups are sent only after the commit. A wakeup is sent per stream, which means the pending jobs of one
+ * lane and one priority.
+ */
 import { performance } from 'node:perf_hooks';
 import { setImmediate } from 'node:timers';
 import type { ClusterMessages } from '../../cluster/cluster-messages.js';
@@ -16,14 +22,18 @@ import type { JoinedCall, Transactions } from '../../store/transactions.js';
 import { type Buffered, SaveBuffer, UnsavedReport } from './save-buffer.js';
 import type { TransactionEnd } from '../../store/transaction-end.js';
 
-/** What became of one job; written into a caller's transaction, it is not there before that has committed, if it does. */
+/**
+ * The insert result of a job. `within` is set if the job was written in the caller's transaction. Such a job exists
+ * only if and when that transaction commits.
+ */
 export type Submitted = Accepted & { readonly within?: TransactionEnd };
 
-/** The worker of this process, which may take new jobs as its own claims: they are *born claimed*, and need no wakeup. */
+/** The worker of this process, which can claim new jobs as part of their insert. Such jobs need no wakeup. */
 export interface JobTaker {
   /**
-   * For jobs without keys, outside transactions. Resolves with whether they are committed; `undefined` is a no at once. Rejects only
-   * when the commit is unknown.
+   * Tries to insert the jobs as claimed. Only for jobs without keys, outside transactions.
+   * Returns `undefined` if the worker declines immediately. Otherwise resolves with whether the jobs were committed,
+   * and rejects only if that is unknown.
    */
   insertClaimed(jobs: readonly NewJob[]): Promise<boolean> | undefined;
 }
@@ -31,33 +41,36 @@ export interface JobTaker {
 export interface IntakeOptions {
   readonly store: Pick<JobRecords, 'insert' | 'get'>;
   readonly messages: ClusterMessages;
-  /** Told of every commit that is heard of. */
+  /** Receives the events and metrics for new jobs, whenever the intake learns of a commit. */
   readonly events: EngineEvents;
   readonly transactions: Transactions;
-  /** The module option `transaction`. */
+  /** The module option `transaction`, which returns the transaction of the calling code, if any. */
   readonly ambient?: () => unknown;
-  /** How many jobs with keys may wait. */
+  /** Caps the jobs with a business key or idempotency key that may wait for their insert. */
   readonly limits?: BacklogLimits;
-  /** `note` hears of each job whose lane is not among the `served`. It must not throw. */
+  /** `note` is called for each job whose lane is not in `served`, and must not throw. */
   readonly lanes?: { readonly served: ReadonlySet<string>; note(lane: string): void };
-  /** What `durability: 'buffered'` may keep in memory. */
+  /** Caps the jobs and bytes that `durability: 'buffered'` may keep in memory. */
   readonly buffer: BacklogLimits;
-  /** Hears of buffered jobs that are not saved. */
+  /** Logs buffered jobs that could not be saved. */
   readonly logger?: LineLogger;
 }
 
-/** What a close waits for buffered jobs, in milliseconds; the drain has had its time for them. */
+/**
+ * How long `close()` waits for buffered jobs. This is short, because the preceding drain has already waited for these
+ * jobs.
+ */
 const LAST_FLUSH_MS = 1_000;
 const SILENT: LineLogger = { log: () => undefined, warn: () => undefined, error: () => undefined };
 
 /**
- * The way in for every new job, whoever enqueues it: into the caller's transaction, into a gathered insert, or by a
- * statement of its own when it has a key. Tells the engine after the commit.
+ * Saves new jobs in one of three ways: in the caller's transaction, in an insert that is shared with other calls, or in
+ * a separate insert if a job has a key. After the commit, the intake emits the events and wakes the lanes.
  *
- * It checks nothing of a job (the scheduler did) and decides nothing about keys (the store does).
+ * The intake does not validate jobs (`JobMaker` does that), and does not resolve key conflicts (the store does that).
  */
 export class Intake {
-  /** Schedules join them too. */
+  /** Public because changes to schedules also join the caller's transaction. */
   readonly transactions: Transactions;
   readonly #store: IntakeOptions['store'];
   readonly #messages: ClusterMessages;
@@ -69,7 +82,7 @@ export class Intake {
   readonly #report: UnsavedReport;
   readonly #buffer: SaveBuffer;
   readonly #keyed = new KeyedTurns();
-  /** For their keys and a slot. */
+  /** The jobs with keys that are queued or running in `#keyed`. */
   readonly #waiting: Backlog;
   readonly #outstanding = new Outstanding();
   #taker: JobTaker | undefined;
@@ -92,27 +105,29 @@ export class Intake {
   /**
    * Resolves when the job is committed, or written into the caller's transaction.
    *
-   * @param making - the job, while it is still being checked: the transaction that counts is the one of the call, and the
-   *   checks may last longer than that.
-   * @param transaction - of any client; without it the module's ambient one is asked.
+   * @param validating - The job, as a promise because validation may still be running. The transaction is determined at
+   * the time of the call, because validation may finish after the caller has left that transaction.
+   * @param transaction - A transaction of any supported client. Defaults to the transaction from the module option
+   * `transaction`.
    */
   async submit(making: Promise<NewJob>, transaction?: unknown): Promise<Submitted> {
     const joined = this.#find(transaction, making);
     const [inserted] = joined
       ? await this.#join(joined, async () => [await making])
       : await this.#commit([await making], true);
-    if (!inserted) throw new TypeError('The job store gave no answer for a job.');
+    if (!inserted) throw new TypeError('The job store returned no result for an inserted job.');
     return inserted;
   }
 
-  /** All or nothing; the answers are in the order of the jobs. */
+  /** Saves all of the jobs or none. The results are in the same order as the jobs. */
   async submitMany(making: Promise<readonly NewJob[]>, transaction?: unknown): Promise<readonly Submitted[]> {
     const joined = this.#find(transaction, making);
     return joined ? await this.#join(joined, () => making) : await this.#commit(await making, false);
   }
 
   /**
-   * Resolves when the jobs are in the buffer, from where they are saved together, all or nothing. They have no keys.
+   * Resolves when the jobs are in the in-memory buffer. The jobs are saved later, all or none. The jobs must have no
+   * keys.
    *
    * @throws IntakeFullError, EnqueueAbandonedError
    */
@@ -121,9 +136,10 @@ export class Intake {
   }
 
   /**
-   * For what is written beside jobs: in the caller's transaction or the ambient one, else by itself.
+   * Runs a write other than a job insert, such as a signal. The write joins the given transaction, or else the
+   * transaction from the module option `transaction`. Without either, the write commits separately.
    *
-   * @param afterCommit - must not throw. After the commit of a transaction it is not called for certain.
+   * @param afterCommit - Must not throw. If the write joined a transaction, this callback is not guaranteed to run.
    */
   async within<T>(
     transaction: unknown,
@@ -144,49 +160,56 @@ export class Intake {
     });
   }
 
-  /** For a call that writes several times: returns the `transaction` to give each time. See {@link Transactions.pin}. */
+  /**
+   * Returns a handle that is tied to the current transaction. A call that writes several times passes this handle to
+   * each write, so that all writes go to the same transaction. See `Transactions.pin`.
+   */
   pin(transaction: unknown): unknown {
     if (!this.transactions.pin) return transaction;
     const handle = transaction ?? this.ambientTransaction();
     return handle === undefined ? undefined : this.transactions.pin(handle);
   }
 
+  /** Lets the worker of this process claim new jobs as part of their insert. */
   offerTo(taker: JobTaker): void {
     this.#taker = taker;
   }
 
-  /** Whether a plain call would join a transaction of its own accord now. */
+  /**
+   * True if a call without a `transaction` option would join a transaction, through the module option `transaction`.
+   */
   inTransaction(): boolean {
     return this.ambientTransaction() !== undefined;
   }
 
-  /** The transaction that the module option `transaction` finds for the calling code. */
+  /** Returns the open transaction that the module option `transaction` finds for the calling code, if any. */
   ambientTransaction(): unknown {
     if (!this.#ambient) return undefined;
     const handle = this.#ambient();
     return this.transactions.isOpen(handle) ? handle : undefined;
   }
 
-  /** Jobs of `durability: 'buffered'` that are not saved yet. */
+  /** The number of jobs with `durability: 'buffered'` that are not saved yet. */
   get buffered(): number {
     return this.#buffer.jobs;
   }
 
-  /** Resolves when everything that was submitted so far has its answer. Never rejects. */
+  /** Resolves when every job that was submitted so far is saved or rejected. Never rejects. */
   async flush(): Promise<void> {
     await Promise.all([Promise.allSettled(this.#outstanding), this.#buffer.flush()]);
   }
 
-  /** Buffered jobs that are not saved yet never will be: they are refused, and said to be. */
+  /** Gives up on the buffered jobs that are not saved yet. Their promises are rejected, and the loss is logged. */
   abandon(): void {
     this.#buffer.abandon();
-    // The refusals arrive within this turn.
+    // The rejections are handled in microtasks, so `setImmediate` runs late enough to log all rejected jobs.
     setImmediate(() => this.#report.tell());
   }
 
   /**
-   * Flushes, and takes its listeners out of the app's clients. Idempotent. Buffered jobs that are not saved soon (a handler that
-   * outlived the drain may have made some while the database is away) are refused, and so are those that come later.
+   * Waits for pending inserts, and then removes Ratchet's listeners from the app's database clients. Idempotent.
+   * Buffered jobs that are not saved within `LAST_FLUSH_MS` are rejected, and so are later ones. Such jobs can come
+   * from a handler that outlived the drain while the database was unreachable.
    */
   async close(): Promise<void> {
     await Promise.all([Promise.allSettled(this.#outstanding), this.#closeBuffer()]);
@@ -197,13 +220,16 @@ export class Intake {
   async #closeBuffer(): Promise<void> {
     await within(realTime, LAST_FLUSH_MS, this.#buffer.flush());
     this.#buffer.close();
-    // What was refused says so.
+    // Wait until the jobs that `close()` rejected have been reported as unsaved.
     await this.#buffer.flush();
   }
 
-  /** Called before anything is awaited. */
+  /**
+   * Joins the caller's transaction, if any. Call this before the first `await`, while that transaction is
+   * still current.
+   */
   #find(given: unknown, making: Promise<unknown>): JoinedCall | undefined {
-    // Awaited later, or never when this throws.
+    // Prevent an unhandled rejection. The promise is awaited later, or never if this method throws.
     making.catch(() => undefined);
     const handle = given ?? this.ambientTransaction();
     return handle === undefined ? undefined : this.transactions.join(handle);
@@ -260,7 +286,7 @@ export class Intake {
         joined.doubt?.();
         throw enqueueError(error, []);
       }
-      // A refusal has written nothing, and the transaction goes on.
+      // If a job is rejected here, nothing was written, and the caller's transaction remains usable.
       return accepted(jobs, inserted).map((one) => ({ ...one, within: joined.end }));
     });
   }
@@ -268,18 +294,19 @@ export class Intake {
   async #write(jobs: readonly NewJob[], joined: JoinedCall): Promise<readonly Inserted[]> {
     let committed = (): void => undefined;
     const startedAt = performance.now();
-    // Before the insert: who sends COMMIT as text does not wait for us.
+    // Register the listener before the insert. A caller that sends a raw COMMIT can finish before the insert returns.
     joined.afterCommit(() => committed());
     const inserted = await this.#store.insert(jobs, joined.transaction);
     committed = () => this.#committed(jobs, inserted, performance.now() - startedAt);
-    // A wakeup too many costs one look at an empty queue; an event or a count too many would be untrue.
+    // `follow` detects a rollback to a savepoint, but costs a query. Call `follow` only if events or metrics would
+    // otherwise report a job that does not exist. A needless wakeup is harmless, and costs only one empty poll.
     const [created] =
       joined.follow && (this.#events.meter || isHeard(this.#events)) ? pending(jobs, inserted) : [];
     if (created) await joined.follow?.(created.id);
     return inserted;
   }
 
-  /** Cannot throw. */
+  /** Wakes the lanes and emits the events for jobs that were just committed. Never throws. */
   #committed(jobs: readonly NewJob[], inserted: readonly Inserted[], sinceInsertMs = 0): void {
     wakeLanes(this.#messages, pending(jobs, inserted), sinceInsertMs);
     announce(this.#events, jobs, inserted);
@@ -301,12 +328,15 @@ function keysOf(jobs: readonly NewJob[]): string[] {
   return [...keys];
 }
 
-/** Those that were created, and wait for a claim. */
+/** Returns the jobs that were created and still need a claim. Jobs that were inserted as claimed are excluded. */
 function pending(jobs: readonly NewJob[], inserted: readonly Inserted[]): NewJob[] {
   return jobs.filter((_, index) => inserted[index]?.outcome === 'created' && !('claimed' in inserted[index]));
 }
 
-/** Tells of the jobs that one commit brought, and of those that they took the place of. To be called after the commit. Cannot throw. */
+/**
+ * Emits the events and metrics for the jobs that a commit created or replaced. Call this
+ * after the commit. Never throws.
+ */
 export function announce(
   events: EngineEvents,
   jobs: readonly NewJob[],
@@ -315,7 +345,8 @@ export function announce(
 ): void {
   const heard = isHeard(events);
   if (!heard && !events.meter) return;
-  // A store may answer for each job as if it had come alone.
+  // A store may report `created` for a job although another job of the same insert was rejected, so that nothing was
+  // saved. `allOrNothing` corrects such results.
   allOrNothing(inserted).forEach((answer, index) => {
     const job = jobs[index];
     if (!job || answer.outcome !== 'created') return;
@@ -339,17 +370,18 @@ function enqueuedEvent(job: NewJob, nowMs: number): JobEnqueuedEvent {
 }
 
 /**
- * A commit this long after its insert may be passed already: a claim has gone beyond the job's due time, and a floor may stand there.
+ * A commit that comes this long after its insert counts as late. In the meantime, claims may have moved their scan
+ * cursor past the job's due time, so the wakeup tells the nodes to scan from further back.
  */
 const LATE_COMMIT_MS = 100;
 
 /**
- * An absolute due time is judged by this process's clock, which may be wrong. Within this distance the wakeup says nothing
- * of time, and whoever it wakes asks the database.
+ * `runAt` is compared with this process's clock, which may be wrong. If a job is due within this time, the wakeup
+ * carries no due time, and the woken node queries the database instead.
  */
 const CLOCK_DOUBT_MS = 3_600_000;
 
-/** Sends the wakeups that one commit is worth: one for each stream that got a job, with the earliest due time. */
+/** Sends the wakeups for a commit: one for each lane and priority that got a job, with the earliest due time. */
 export function wakeLanes(messages: ClusterMessages, jobs: readonly NewJob[], sinceInsertMs = 0): void {
   const streams = new Map<string, { readonly job: NewJob; dueInMs: number; behind: boolean }>();
   for (const job of jobs) {

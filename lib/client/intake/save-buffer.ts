@@ -1,4 +1,7 @@
-/** `durability: 'buffered'`: jobs that are kept in memory until they are saved, and the report on those that could not be. */
+/**
+ * Implements `durability: 'buffered'` for `Intake`. `SaveBuffer` keeps jobs in memory until the insert commits.
+ * A buffered job must never be lost silently, so `UnsavedReport` reports every job that could not be saved.
+ */
 import { Outstanding } from '../../support/collections/renewed-map.js';
 import { describeError } from '../../errors/describe-error.js';
 import { EnqueueAbandonedError } from '../../errors/enqueue-errors.js';
@@ -15,9 +18,9 @@ import { enqueueError, type InsertRetry } from './insert-retry.js';
 
 const UNBOUNDED: BacklogLimits = { jobs: Infinity, bytes: Infinity };
 
-/** A call that was taken: its jobs are on their way. */
+/** The result of a call whose jobs were accepted into the buffer. */
 export interface Buffered {
-  /** Resolves when they are committed. A rejection that nobody looks at ends no process. */
+  /** Resolves when the jobs are committed. An ignored rejection does not cause an `unhandledRejection`. */
   readonly saved: Promise<void>;
 }
 
@@ -28,11 +31,12 @@ interface Caller {
 }
 
 /**
- * The jobs of `durability: 'buffered'`: taken at once, saved in the order of the calls by gathered inserts, one after the other,
- * which outlast an outage of the database.
+ * Accepts buffered jobs immediately and saves them in call order, with one combined insert at a time. The inserts are
+ * retried for as long as the database is unreachable.
  *
- * What is taken counts against the limits until it is committed or refused. Beyond them the calls wait for room, in order; as
- * much as fits into the buffer may wait for it, and whoever comes after that is refused at once.
+ * A job counts against the limits until that job is committed or rejected. When the buffer is full, further calls wait
+ * in order. The waiting calls have the same limits as the buffer, and calls beyond those limits are rejected
+ * immediately.
  */
 export class SaveBuffer {
   readonly #gathering: Gathering;
@@ -45,7 +49,7 @@ export class SaveBuffer {
 
   constructor(
     private readonly inserts: Pick<InsertRetry, 'insert'>,
-    /** Must not throw. */
+    /** Called after each commit. Must not throw. */
     committed: (jobs: readonly NewJob[], inserted: readonly Inserted[]) => void,
     limits: BacklogLimits,
     private readonly report: UnsavedReport,
@@ -62,16 +66,16 @@ export class SaveBuffer {
     );
   }
 
-  /** Jobs that are not saved yet, those of waiting calls included. */
+  /** The number of jobs that are not saved yet, including the jobs of calls that wait for space in the buffer. */
   get jobs(): number {
     return this.#taken.jobs + this.#before.jobs;
   }
 
   /**
-   * Resolves when there is room. The jobs have neither keys nor parents.
+   * Resolves when the jobs are in the buffer. The jobs must have no keys and no parent.
    *
-   * @throws IntakeFullError when too many calls wait for room already, EnqueueAbandonedError when the application stops meanwhile or
-   *   has stopped.
+   * @throws IntakeFullError if too many calls already wait for space.
+   * @throws EnqueueAbandonedError if the application has stopped, or stops while the call waits.
    */
   async add(jobs: readonly NewJob[]): Promise<Buffered> {
     if (jobs.length === 0) return { saved: Promise.resolve() };
@@ -84,13 +88,13 @@ export class SaveBuffer {
     return await this.#outstanding.add(room);
   }
 
-  /** Resolves when all that was added so far is saved or refused. Never rejects. */
+  /** Resolves when every job that was added so far is saved or rejected. Never rejects. */
   async flush(): Promise<void> {
-    // Who waits for room is followed by what it saves.
+    // For a call that still waits for space, wait until its jobs have entered the buffer and are saved.
     await Promise.allSettled([...this.#outstanding].map((one) => one.then(savedOf)));
   }
 
-  /** Gives up whatever is not saved, and says so: those who wait are refused. What is added from now on is taken as ever. */
+  /** Rejects and reports all jobs that are not saved yet. The buffer still accepts new jobs afterwards. */
   abandon(): void {
     for (const { jobs, turnAway } of this.#callers.splice(0)) {
       const error = new EnqueueAbandonedError();
@@ -103,7 +107,7 @@ export class SaveBuffer {
     this.#stop = new AbortController();
   }
 
-  /** Abandons, and refuses whatever comes from now on: nobody would wait for it. */
+  /** Rejects all unsaved jobs and all future calls, because after shutdown nothing would wait for their inserts. */
   close(): void {
     this.#isClosed = true;
     this.abandon();
@@ -142,18 +146,18 @@ export class SaveBuffer {
 
   async #insert(jobs: readonly NewJob[]): Promise<readonly Inserted[]> {
     const { inserts, report } = this;
-    // The rest of a group that is divided.
+    // A failed insert that is being retried in smaller parts can still get here after the buffer was closed.
     if (this.#isClosed) throw new EnqueueAbandonedError();
     const { signal } = this.#stop;
     const failed = (error: unknown): void => {
-      // One deadlock is not worth a line: it is mended at once.
+      // Do not log a deadlock or a serialization failure. The insert is retried immediately.
       if (faultKindOf(error) !== 'rolled_back') report.waiting(this.jobs, error);
     };
     try {
       return await inserts.insert(jobs, { signal, failed });
     } catch (cause) {
       const kind = faultKindOf(cause);
-      // It would have been tried again.
+      // These errors would have been retried without the abort, so report the jobs as abandoned.
       const isCutOff = signal.aborted && (kind === 'unavailable' || kind === 'rolled_back');
       throw isCutOff ? new EnqueueAbandonedError({ cause }) : cause;
     }
@@ -164,17 +168,18 @@ function savedOf(answer: unknown): unknown {
   return (answer as Partial<Buffered> | undefined)?.saved;
 }
 
-/** Between two lines. */
+/** The minimum time between two log lines about unsaved jobs. */
 const LINE_EVERY_MS = 1_000;
 const OUTAGE_LINE_EVERY_MS = 30_000;
 const MOST_NAMES = 5;
 
 /**
- * Says which buffered jobs were not saved, since whoever enqueued them may not look: an event each, and at most one line a
- * second, with names and counts. Says as well, now and then, that buffered jobs wait for the database, and that they no longer do.
+ * Reports buffered jobs that could not be saved, because the caller may never check `saved`. Each job gets an event,
+ * and at most one log line per second lists the job names and counts. The class also logs periodically while buffered
+ * jobs wait for the database, and once when saving works again.
  */
 export class UnsavedReport {
-  /** Not told yet. */
+  /** The number of unsaved jobs for each job name, since the last log line. */
   readonly #counts = new Map<string, number>();
   #last: unknown;
   #toldAtMs = Number.NEGATIVE_INFINITY;
@@ -186,7 +191,7 @@ export class UnsavedReport {
     private readonly events: EngineEvents,
   ) {}
 
-  /** They are not there, or nobody can say so. */
+  /** Reports jobs that were not saved, or whose insert is in doubt. */
   unsaved(jobs: readonly NewJob[], error: unknown): void {
     this.#last = error;
     for (const { name } of jobs) this.#counts.set(name, (this.#counts.get(name) ?? 0) + 1);
@@ -197,11 +202,11 @@ export class UnsavedReport {
     }
     if (this.#nextLine.isSet) return;
     const waitMs = this.#toldAtMs + LINE_EVERY_MS - realTime.monotonicMs();
-    // Not in this turn: the others of the same insert are about to be refused as well.
+    // Always log from a timer, so that the other calls of the same failed insert appear in the same log line.
     this.#nextLine.set(waitMs, () => this.tell());
   }
 
-  /** Says now what has not been said. */
+  /** Immediately logs the unsaved jobs that have not been logged yet. */
   tell(): void {
     this.#nextLine.clear();
     if (this.#counts.size === 0) return;
@@ -212,20 +217,22 @@ export class UnsavedReport {
     this.#counts.clear();
     this.#toldAtMs = realTime.monotonicMs();
     this.logger.error(
-      `${counted(count, 'buffered job')} could not be saved: ${list.join(', ')}${rest}; ${count > 1 ? 'of the last one: ' : ''}${redactedMessage(this.#last)}`,
+      `${counted(count, 'buffered job')} could not be saved: ${list.join(', ')}${rest}. ` +
+        `Ratchet will not try again. ${count > 1 ? 'Last error' : 'Error'}: ${redactedMessage(this.#last)}`,
     );
   }
 
-  /** An insert failed, and is tried again. */
+  /** Warns that an insert failed and will be retried. The warning is throttled. */
   waiting(jobs: number, error: unknown): void {
     if (!this.#outageLines.allows()) return;
     this.logger.warn(
-      `${counted(jobs, 'buffered job')} cannot be saved now, and are kept and tried again: ${redactedMessage(error)}`,
+      `${counted(jobs, 'buffered job')} cannot be saved at the moment. ` +
+        `Ratchet keeps ${jobs === 1 ? 'it' : 'them'} in memory and tries again. Error: ${redactedMessage(error)}`,
     );
   }
 
-  /** An insert was committed. */
+  /** Called after each committed insert. Logs the recovery if an outage was logged before. */
   worked(): void {
-    if (this.#outageLines.forget()) this.logger.log('buffered jobs are saved again');
+    if (this.#outageLines.forget()) this.logger.log('Buffered jobs are being saved again.');
   }
 }
