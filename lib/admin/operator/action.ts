@@ -1,4 +1,7 @@
-/** What a person can do by hand, as data: its types, and the reader of an action that comes as JSON. */
+/**
+ * The types of the actions that an operator can take, such as canceling jobs or pausing a lane.
+ * The command line and the dashboard call `readAction` to validate an action before they pass it to `Operator`.
+ */
 import { InvalidActionError } from '../../errors/control-errors.js';
 import { accept, type Input, readInput } from '../../support/input/reader.js';
 import type { JobFilter, WorkflowCounts } from '../../jobs/job-filter.js';
@@ -24,10 +27,13 @@ const ID_KINDS = [
 
 export type JobActionKind = (typeof JOB_KINDS)[number];
 
+/** An action on all jobs that match a filter. */
 export interface BulkAction {
   readonly kind: JobActionKind;
   readonly filter: JobFilter;
-  /** The time at which the filter was fixed. */
+  /**
+   * The cutoff time of the filter. Jobs that were enqueued later (for a redrive: that failed later) are not affected.
+   */
   readonly asOf?: Date;
 }
 
@@ -38,25 +44,30 @@ export type Action =
   | { readonly kind: JobActionKind | (typeof ID_KINDS)[number]; readonly id: string }
   | { readonly kind: (typeof LANE_KINDS)[number]; readonly lane: string };
 
-/** Who acts, and by which door. */
+/** Who performs an action, and through which interface (the command line or the dashboard). */
 export type Actor = Pick<OperatorActedEvent, 'actor' | 'via'>;
 
-/** What an action did, or would do. */
+/** The result of an action, or of its preview. */
 export interface ActionOutcome extends WorkflowCounts {
   readonly sentence: string;
-  /** Of a filter: the jobs that it means. */
+  /** The number of jobs that match the filter. Only set for a bulk action. */
   readonly matched?: number;
-  /** Of a preview: there were too many to count. */
+  /** True if a preview estimated `matched`, because there were too many jobs to count. */
   readonly estimated?: boolean;
-  /** Of the dashboard's preview. Sent with the action, it spares the jobs that have come since. */
+  /**
+   * The cutoff time of a dashboard preview. The page sends it back with the action, so that newer jobs are not
+   * affected.
+   */
   readonly asOf?: string;
-  /** How many jobs, lanes, buckets, schedules or limits are different now. Absent in a preview. */
+  /** The number of jobs, lanes, buckets, schedules or limits that were changed. Absent in a preview. */
   readonly changed?: number;
 }
 
 /**
- * @param given - its `filter` as {@link readFilterText} takes it.
- * @param asOf - for a filter that comes without one.
+ * Validates an action that was given as JSON.
+ *
+ * @param given - The action. Its `filter` has the form that `readFilterText` accepts.
+ * @param asOf - The cutoff time for a bulk action that has no `asOf` of its own.
  * @throws InvalidActionError, InvalidJobFilterError, InvalidJobIdError
  */
 export function readAction(given: unknown, asOf?: Date): Action {
@@ -85,7 +96,7 @@ function actionOf(input: Input, usualAsOf: Date | undefined): Action {
   input.object(['kind', 'filter', 'asOf']);
   const asOf = given['asOf'] === undefined ? usualAsOf : timeAt(Date.now())(input.at('asOf'));
   const filter = readFilterText(given['filter'], asOf?.getTime());
-  // Before a condition is added, which would let an empty filter pass.
+  // Validate the filter before the cutoff time is added. With that extra condition, an empty filter would be accepted.
   readActionFilter(kind, jobActionOf(kind), filter);
   return asOf ? { kind, filter: withoutLater(kind, filter, asOf), asOf } : { kind, filter };
 }
@@ -95,7 +106,9 @@ export function jobActionOf(kind: JobActionKind): JobAction {
   return kind === 'run_now' ? 'reschedule' : kind;
 }
 
-/** Without the jobs that were enqueued since, or for a redrive have failed since. */
+/**
+ * Narrows the filter to jobs that were enqueued before `asOf`. For a redrive, the time of the failure counts instead.
+ */
 function withoutLater(kind: JobActionKind, filter: JobFilter, asOf: Date): JobFilter {
   const key = kind === 'redrive' ? 'ended' : 'created';
   const until = filter[key]?.until;

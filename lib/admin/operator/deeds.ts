@@ -1,4 +1,7 @@
-/** Each action as a call of the public services, with the sentences that say what it would do and what it did. */
+/**
+ * Performs or previews an operator's action by calling the public services, and builds the sentence that describes the
+ * result. Called by `Operator`. The sentences are logged, so they must never contain a payload.
+ */
 import { defined } from '../../support/collections/defined.js';
 import { JobNotFoundError } from '../../errors/control-errors.js';
 import { counted, showValue } from '../../errors/wording.js';
@@ -36,7 +39,7 @@ export interface Services {
   readonly buckets: RatchetBuckets;
   readonly limits: RatchetLimits;
   readonly statistics: RatchetStatistics;
-  /** Is missing when the store has no steps. */
+  /** Absent if the store does not support steps. */
   readonly steps: Pick<StepStore, 'isAwaited'> | undefined;
   readonly store: Pick<JobRecords, 'countWorkflows'>;
 }
@@ -45,7 +48,10 @@ interface Wording {
   readonly verb: string;
   readonly past: string;
   readonly thing: string;
-  /** What follows from it, where the verb does not say. */
+  /**
+   * A sentence about the consequences, if the verb does not make them clear. It is used for both the preview and the
+   * result.
+   */
   readonly effect?: string;
 }
 
@@ -55,43 +61,48 @@ const WORDING: Readonly<Record<Action['kind'], Wording>> = {
     verb: 'abandon',
     past: 'Abandoned',
     thing: 'job',
-    effect: 'canceled, and nothing more is undone',
+    effect: 'This cancels a job without undoing any more of its steps.',
   },
   redrive: { verb: 'redrive', past: 'Redrove', thing: 'job' },
   pause: { verb: 'pause', past: 'Paused', thing: 'job' },
   resume: { verb: 'resume', past: 'Resumed', thing: 'job' },
-  run_now: { verb: 'bring forward', past: 'Brought forward', thing: 'job', effect: 'due now' },
+  run_now: {
+    verb: 'bring forward',
+    past: 'Brought forward',
+    thing: 'job',
+    effect: 'This sets the due time to now.',
+  },
   pause_lane: {
     verb: 'pause',
     past: 'Paused',
     thing: 'lane',
-    effect: 'none of its jobs starts until it is resumed',
+    effect: 'No job in this lane will start until the lane is resumed.',
   },
   resume_lane: { verb: 'resume', past: 'Resumed', thing: 'lane' },
   drain_lane: {
     verb: 'drain',
     past: 'Draining',
     thing: 'lane',
-    effect: 'running jobs finish, and no other starts until it is resumed',
+    effect: 'Running jobs will finish, and no other job will start until the lane is resumed.',
   },
   drain_node: {
     verb: 'drain',
     past: 'Draining',
     thing: 'node',
-    effect: 'running jobs finish, and it takes no other until it is resumed or restarted',
+    effect: 'Running jobs will finish, and the node will claim no new jobs until it is resumed or restarted.',
   },
   undrain_node: { verb: 'resume', past: 'Resumed', thing: 'node' },
   drain_bucket: {
     verb: 'drain',
     past: 'Draining',
     thing: 'bucket',
-    effect: 'running jobs finish, and its node opens a new one',
+    effect: "Running jobs will finish, and the bucket's node will open a new bucket.",
   },
   pause_schedule: {
     verb: 'pause',
     past: 'Paused',
     thing: 'schedule',
-    effect: 'it makes no job until it is resumed',
+    effect: 'The schedule will create no jobs until it is resumed.',
   },
   resume_schedule: { verb: 'resume', past: 'Resumed', thing: 'schedule' },
   run_schedule: { verb: 'trigger', past: 'Triggered', thing: 'schedule' },
@@ -99,45 +110,59 @@ const WORDING: Readonly<Record<Action['kind'], Wording>> = {
     verb: 'pause',
     past: 'Paused',
     thing: 'limit',
-    effect: 'no job under it starts until it is resumed',
+    effect: 'No job with this limit will start until the limit is resumed.',
   },
   resume_limit: {
     verb: 'resume',
     past: 'Resumed',
     thing: 'limit',
-    effect: 'its pause and all its holds end',
+    effect: 'This ends the pause and all holds of the limit.',
   },
-  hold_limit: { verb: 'hold', past: 'Held', thing: 'limit', effect: 'none of its jobs starts meanwhile' },
-  set_limit: { verb: 'set', past: 'Set', thing: 'limit', effect: 'this beats the code until it is cleared' },
+  hold_limit: {
+    verb: 'hold',
+    past: 'Held',
+    thing: 'limit',
+    effect: 'None of its jobs will start during that time.',
+  },
+  set_limit: {
+    verb: 'set',
+    past: 'Set',
+    thing: 'limit',
+    effect: 'This overrides the values in your code until the limit is cleared.',
+  },
   clear_limit: {
     verb: 'clear',
     past: 'Cleared',
     thing: 'limit',
-    effect: 'the numbers of the code count again',
+    effect: 'This restores the values that are set in your code.',
   },
   unblock_limit: {
     verb: 'unblock',
     past: 'Unblocked',
     thing: 'limit',
-    effect: 'its line goes on, and the failed job stays in the dead letter',
+    effect: 'The waiting jobs will continue, and the failed job will stay in the dead letter.',
   },
   signal: {
     verb: 'send',
     past: 'Sent',
     thing: 'signal',
-    effect: 'every job that waits for it gets it, also one that comes to its wait later',
+    effect: 'Every job that waits for this signal will receive it, including jobs that start to wait later.',
   },
 };
 
+/** Why a bulk action can leave a matching job unchanged. Each text follows a count, as in "Left out 2 jobs". */
 const LEFT_OUT: Partial<Record<JobActionKind, string>> = {
-  redrive: 'a live job holds the business key',
-  cancel: 'changed meanwhile, or being undone',
+  redrive: 'whose business key is held by a live job',
+  cancel: 'whose status changed in the meantime or whose steps are being undone',
 };
 
 const NOW = { delay: 0 } as const;
-/** Of a list in a filter, a sentence names so many. */
+/** The maximum number of values that a sentence lists for one filter condition. */
 const MOST_NAMED = 5;
-/** A sample can miss so many, and "about 0" is no ground for what cannot be undone: they are counted. */
+/**
+ * If a cancel or abandon is estimated to affect fewer jobs than this, the preview counts exactly. A sample can miss
+ * that many jobs, and "about 0 jobs" would be misleading before an irreversible action.
+ */
 const FEW_JOBS = 10_000;
 
 export async function previewOf(services: Services, action: Action, exact: boolean): Promise<ActionOutcome> {
@@ -162,7 +187,10 @@ export async function previewOf(services: Services, action: Action, exact: boole
   };
 }
 
-/** These are counted also where the jobs are estimated: a sample would miss the few that charge or refund someone. */
+/**
+ * Counts the affected jobs with steps exactly, even if the total is estimated. A sample could miss the few jobs that
+ * would charge or refund a customer.
+ */
 async function countWorkflows(
   { store }: Services,
   { kind, filter }: BulkAction,
@@ -171,7 +199,11 @@ async function countWorkflows(
   return await store.countWorkflows?.(kind, readActionFilter(kind, kind, filter));
 }
 
-/** @param signal - ends an action on many jobs between two of its steps. */
+/**
+ * Performs an action and describes the result.
+ *
+ * @param signal - Stops a bulk action between two chunks of jobs.
+ */
 export async function perform(
   services: Services,
   action: Action,
@@ -184,10 +216,10 @@ export async function perform(
       aborted,
       leftOut = 0,
     } = (await onMany(services, action, { signal })) as BulkOutcome;
-    const why = LEFT_OUT[action.kind] ?? 'changed meanwhile';
+    const why = LEFT_OUT[action.kind] ?? 'whose status changed in the meantime';
     const others = matched - changed - leftOut;
     const left =
-      (others > 0 ? ` Left out ${counted(others, 'job')}: ${why}.` : '') + leftOutNote('Left out', leftOut);
+      (others > 0 ? ` Left out ${counted(others, 'job')} ${why}.` : '') + leftOutNote('Left out', leftOut);
     return {
       sentence: (aborted ? interrupted(action, changed) : done(action, changed)) + left,
       matched,
@@ -195,7 +227,7 @@ export async function perform(
       ...(leftOut > 0 && { leftOut }),
     };
   }
-  // Before the act: one that is done must not seem to have failed.
+  // Build the note first. If its query failed after the action, a completed action would be reported as failed.
   const note = await stepsNote(services, action);
   const answer = await onOne(services, action);
   if (answer === true) return { sentence: done(action) + note, changed: 1 };
@@ -203,17 +235,23 @@ export async function perform(
   return { sentence: `Nothing to ${verb}: ${targetOf(action)} ${answer}.`, changed: 0 };
 }
 
-/** What is on record while an action on many jobs runs, and stays there if its process dies. */
+/**
+ * Returns the sentence that the action log shows while a bulk action runs. The sentence stays there if the process
+ * dies.
+ */
 export function begun({ kind, filter }: BulkAction): string {
-  return `Began to ${WORDING[kind].verb} jobs (${conditionsOf(filter)}). It still runs, or was cut off.`;
+  return `Started to ${WORDING[kind].verb} jobs (${conditionsOf(filter)}). The action is still running, or was interrupted.`;
 }
 
-/** The sentence of an action on many jobs that did not come to its end. */
+/** Returns the sentence for a bulk action that stopped before it had processed all jobs. */
 export function interrupted(action: Action, changed: number): string {
-  return `${done(action, changed)} It was interrupted; the same action goes on with the rest.`;
+  return `${done(action, changed)} The action was interrupted. Run it again to process the remaining jobs.`;
 }
 
-/** What a bulk redrive or cancel means for jobs with steps. Each sentence begins with a space, and is empty for 0 jobs. */
+/**
+ * Describes what a bulk redrive or cancel would do to jobs with steps. Each sentence starts with a space, and is
+ * omitted if its count is 0.
+ */
 function workflowNotes(kind: JobActionKind, { startOver, toUndo, leftOut }: WorkflowCounts): string {
   const note = (count: number | undefined, effect: string): string =>
     count ? ` ${counted(count, 'workflow')} would ${effect}.` : '';
@@ -221,7 +259,9 @@ function workflowNotes(kind: JobActionKind, { startOver, toUndo, leftOut }: Work
     note(startOver, 'start over from the first undone step, with new idempotency keys') +
     note(
       toUndo,
-      kind === 'redrive' ? 'continue an undo that failed' : 'be undone, counting running children',
+      kind === 'redrive'
+        ? 'continue an undo that failed'
+        : 'be undone. This number includes running child jobs',
     ) +
     leftOutNote('Would leave out', leftOut)
   );
@@ -229,10 +269,15 @@ function workflowNotes(kind: JobActionKind, { startOver, toUndo, leftOut }: Work
 
 function leftOutNote(verb: string, leftOut = 0): string {
   if (leftOut === 0) return '';
-  return ` ${verb} ${counted(leftOut, 'job')} whose parent was undone: a redriven parent sends a new batch. To run such a job anyway, redrive it by its id.`;
+  return (
+    ` ${verb} ${counted(leftOut, 'job')} whose parent was undone, because the parent enqueues a new batch when it is redriven. ` +
+    'To run such a job anyway, redrive it by its id.'
+  );
 }
 
-/** Where steps make an action do less than its verb says, or more. */
+/**
+ * Returns extra sentences for cases in which steps or signals make an action behave differently than its verb suggests.
+ */
 async function stepsNote(
   { scheduler, steps, store }: Services,
   action: Exclude<Action, BulkAction>,
@@ -240,26 +285,31 @@ async function stepsNote(
   switch (action.kind) {
     case 'cancel':
       return owesUndo(await scheduler.steps(action.id, { results: 0 }))
-        ? ' Its steps are undone first, and it stays live until then.'
+        ? " The job's steps will be undone first, and the job stays live until then."
         : '';
     case 'redrive': {
       const { leftOut, startOver } = (await store.countWorkflows?.('redrive', { ids: [action.id] })) ?? {};
       if (leftOut)
-        return ' Its parent was undone and sends a new batch when it is redriven, so this work may be done twice.';
-      return startOver ? ' It was undone, so it starts over from its first undone step.' : '';
+        return (
+          " The job's parent was undone and enqueues a new batch when it is redriven, " +
+          'so this work may be done twice.'
+        );
+      return startOver ? ' The job was undone, so it will start over from its first undone step.' : '';
     }
     case 'run_now': {
       const { waitingFor } = (await scheduler.get(action.id)) ?? {};
       const [wait] =
         waitingFor?.reason === 'step' && !waitingFor.waits.some(({ retry }) => retry) ? waitingFor.waits : [];
-      return wait ? ` That does not end its wait ${showValue(wait.step)}.` : '';
+      return wait ? ` The job will still wait at step ${showValue(wait.step)}.` : '';
     }
     case 'signal': {
       const isAwaited = await steps?.isAwaited({ name: action.signal, key: action.key ?? '' });
       const nobody =
-        ' No job waits for it now; if one should, "explain ID" shows the name and key that it waits for.';
+        ' No job is waiting for this signal now. If you expected a job to be waiting, ' +
+        'run "explain ID" to see which signal name and key that job waits for.';
       return (
-        (action.payload === undefined ? ' It has no payload.' : '') + (isAwaited === false ? nobody : '')
+        (action.payload === undefined ? ' The signal has no payload.' : '') +
+        (isAwaited === false ? nobody : '')
       );
     }
     default:
@@ -275,7 +325,11 @@ function onMany(
   return kind === 'run_now' ? scheduler.reschedule(filter, NOW, options) : scheduler[kind](filter, options);
 }
 
-/** @returns true, or why nothing was changed. */
+/**
+ * Performs an action that has a single target.
+ *
+ * @returns true, or the reason why nothing changed, as a phrase that follows the target's name ("is already paused").
+ */
 async function onOne(
   { scheduler, buckets, recurring, limits }: Services,
   action: Exclude<Action, BulkAction>,
@@ -288,7 +342,7 @@ async function onOne(
       return true;
     }
     case 'pause_lane':
-      return (await buckets.pauseLane(action.lane)) || 'is paused already';
+      return (await buckets.pauseLane(action.lane)) || 'is already paused';
     case 'resume_lane':
       return (await buckets.resumeLane(action.lane)) || 'is not paused';
     case 'drain_lane':
@@ -300,15 +354,15 @@ async function onOne(
     case 'undrain_node':
       return (await buckets.undrainNode(action.id)) || 'is not drained';
     case 'drain_bucket':
-      return (await buckets.drainBucket(action.id)) || 'is on its way out already';
+      return (await buckets.drainBucket(action.id)) || 'is already closing';
     case 'pause_schedule':
-      return (await recurring.pause(action.id)) || 'is paused already';
+      return (await recurring.pause(action.id)) || 'is already paused';
     case 'resume_schedule':
       return (await recurring.resume(action.id)) || 'is not paused';
     case 'run_schedule': {
       const { outcome, heldBy } = await recurring.trigger(action.id);
-      if (heldBy) return `needs the business key that job ${heldBy} holds`;
-      return outcome !== 'skipped' || 'has a job that has not ended';
+      if (heldBy) return `needs a business key that is held by job ${heldBy}`;
+      return outcome !== 'skipped' || 'has an earlier job that has not ended yet';
     }
     default:
       return onJob(scheduler, action.kind, action.id);
@@ -319,11 +373,11 @@ async function onLimit(limits: RatchetLimits, action: LimitAction): Promise<true
   const { limit } = action;
   switch (action.kind) {
     case 'pause_limit':
-      return (await limits.pause(limit)) || 'is paused already';
+      return (await limits.pause(limit)) || 'is already paused';
     case 'resume_limit':
       return (
         (await limits.resume(limit, { key: action.key })) ||
-        (action.key === undefined ? 'is neither paused nor held' : 'has no hold of its own')
+        (action.key === undefined ? 'is neither paused nor on hold' : 'has no hold of its own')
       );
     case 'hold_limit':
       await limits.hold(limit, action.durationMs, { key: action.key });
@@ -331,14 +385,16 @@ async function onLimit(limits: RatchetLimits, action: LimitAction): Promise<true
     case 'set_limit': {
       const { concurrency, rateLimit: rate } = action.numbers;
       const rateLimit = rate && { max: rate.max, duration: rate.durationMs };
-      return (await limits.set(limit, { concurrency, rateLimit })) || 'is set so already';
+      return (await limits.set(limit, { concurrency, rateLimit })) || 'already has these values';
     }
     case 'clear_limit':
-      return (await limits.clear(limit)) || 'has the numbers of the code';
+      return (await limits.clear(limit)) || 'already uses the values that are set in your code';
     case 'unblock_limit':
       return (
         (await limits.unblock(limit, action.key)) ||
-        `has no line${action.key === undefined ? ' without a key' : ''} that a failed job holds`
+        (action.key === undefined
+          ? 'has no blocked queue for jobs without a key. To unblock the jobs of a key, specify that key'
+          : 'is not blocked by a failed job')
       );
   }
 }
@@ -348,7 +404,7 @@ async function onJob(scheduler: JobScheduler, kind: JobActionKind, id: string): 
   if (answer !== false) return true;
   const job = await scheduler.get(id);
   if (!job) throw new JobNotFoundError(id);
-  if (kind === 'cancel' && job.undoing) return 'is being undone, and ends when that is complete';
+  if (kind === 'cancel' && job.undoing) return 'is being undone, and will end when the undo is complete';
   return `has the status ${job.status}`;
 }
 
@@ -358,8 +414,8 @@ function done(action: Action, jobs?: number): string {
 
 function sentenceOf(verb: string, action: Action, jobs?: number): string {
   const isOneKey = action.kind === 'resume_limit' && action.key !== undefined;
-  const effect = isOneKey ? 'its own hold ends' : WORDING[action.kind].effect;
-  return `${verb} ${targetOf(action, jobs)}${amountOf(action)}${effect ? `: ${effect}` : ''}.`;
+  const effect = isOneKey ? 'This ends only the hold of that key.' : WORDING[action.kind].effect;
+  return `${verb} ${targetOf(action, jobs)}${amountOf(action)}.${effect ? ` ${effect}` : ''}`;
 }
 
 function amountOf(action: Action): string {
@@ -370,7 +426,7 @@ function amountOf(action: Action): string {
 function targetOf(action: Action, jobs = 0): string {
   if ('filter' in action) return `${counted(jobs, 'job')} (${conditionsOf(action.filter)})`;
   const { thing } = WORDING[action.kind];
-  // Never its payload: sentences are logged.
+  // The signal's payload is left out, because these sentences are logged.
   if (action.kind === 'signal') {
     const key = action.key === undefined ? 'without a key' : `for key ${showValue(action.key)}`;
     return `${thing} ${showValue(action.signal)} ${key}${action.id === undefined ? '' : `, id ${showValue(action.id)}`}`;

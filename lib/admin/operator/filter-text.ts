@@ -1,4 +1,7 @@
-/** Reads a filter of jobs as people type it, in flags or a query string. What is empty is refused: left out, it would mean more jobs. */
+/**
+ * Parses a job filter that a person typed, as command-line flags or as the dashboard's query string.
+ * An empty value is rejected, because ignoring it would make the filter match more jobs than intended.
+ */
 import { defined } from '../../support/collections/defined.js';
 import { InvalidJobFilterError } from '../../errors/control-errors.js';
 import { splitList } from '../../support/input/list-text.js';
@@ -23,11 +26,11 @@ const rulesAt = (nowMs: number) => ({
   priority: listOf(wordOf(JOB_PRIORITIES), splitWords),
   tag: listOf(readExact),
   businessKey: accept.oneOrMore(readExact),
-  // `limit` is the size of a page, in flags and in a query string.
+  // The filter by limit name is called `under`, because `limit` is the page size in flags and query strings.
   under: single(readExact),
   limitKey: (input: Input) =>
     input.beside('under') === undefined
-      ? input.refuse('a key only beside "under", the name of its limit')
+      ? input.refuse('must be combined with "under", which names the limit that the key belongs to.')
       : single(readExact)(input),
   parentId: single(readTyped),
   batch: single((input) => readBatchId(input.with(readTyped(input)))),
@@ -43,8 +46,10 @@ const rulesAt = (nowMs: number) => ({
 export type FilterKey = keyof ReturnType<typeof rulesAt>;
 
 /**
- * @param given - a text, or a list of texts, for some of the {@link FilterKey}s.
- * @param nowMs - from when `2h` counts back.
+ * Converts a typed filter to a `JobFilter`.
+ *
+ * @param given - An object with a string, or an array of strings, for any `FilterKey`.
+ * @param nowMs - The time from which a relative time such as `2h` counts back.
  * @throws InvalidJobFilterError
  */
 export function readFilterText(given: unknown, nowMs = Date.now()): JobFilter {
@@ -81,12 +86,14 @@ function windowOf(from: Date | undefined, until: Date | undefined): TimeWindow |
 }
 
 function readTyped(input: Input): string {
-  return (typeof input.value === 'string' && input.value.trim()) || input.refuse('a text that is not empty');
+  return (
+    (typeof input.value === 'string' && input.value.trim()) || input.refuse('a string that is not blank')
+  );
 }
 
-/** Keeps white space at the ends: the keys "A-17" and "A-17 " belong to different jobs. */
+/** Reads a string without trimming it, because the keys "A-17" and "A-17 " belong to different jobs. */
 function readExact(input: Input): string {
-  return (typeof input.value === 'string' && input.value) || input.refuse('a text that is not empty');
+  return (typeof input.value === 'string' && input.value) || input.refuse('a non-empty string');
 }
 
 function splitWords(text: string): string[] {
@@ -100,7 +107,7 @@ function wordOf<const T extends string>(words: readonly T[]): InputRule<T> {
   };
 }
 
-/** Given several times, or as several items in one string. */
+/** Accepts a list that is given as a repeated flag or parameter, or as several items in one string. */
 function listOf<T>(rule: InputRule<T>, split = splitList): InputRule<readonly T[]> {
   const readItems = (input: Input): T[] => split(readExact(input)).map((item) => rule(input.with(item)));
   return (input) => accept.oneOrMore(readItems)(input).flat();
@@ -109,27 +116,32 @@ function listOf<T>(rule: InputRule<T>, split = splitList): InputRule<readonly T[
 function single<T>(rule: InputRule<T>): InputRule<T> {
   return (input) => {
     const [first, second] = accept.oneOrMore(rule)(input);
-    return first !== undefined && second === undefined ? first : input.refuse('one value');
+    return first !== undefined && second === undefined ? first : input.refuse('a single value');
   };
 }
 
-/** In a query string, the `+` of an offset arrives as a space. */
+/** A space is accepted as the sign of a UTC offset, because a query string decodes `+` as a space. */
 const TIME =
   /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d(?::\d\d(?:\.\d+)?)?) ?(?:Z|UTC|([ +-]\d\d)(?::?(\d\d))?)?)?$/i;
 
-/** ISO 8601 or as psql prints it, in UTC unless it says otherwise; or how long ago: `2h`, `2 hours ago` or `-2h`. */
+/**
+ * Reads a time in ISO 8601 or in the format of psql. A time without an offset is UTC. Relative times such as `2h`,
+ * `2 hours ago` and `-2h` count back from `nowMs`.
+ */
 export function timeAt(nowMs: number): InputRule<Date> {
   return (input) => {
     const text = readTyped(input);
     const agoMs = durationMs(text.replace(text.startsWith('-') ? /^-/ : /ago$/i, ''));
-    // A bare 0 could mean now or 1970, and a bulk action must not guess.
+    // A bare `0` is rejected, because it could mean now or 1970, and a bulk action must not guess.
     if (agoMs !== undefined && text !== '0') return new Date(Math.max(0, nowMs - agoMs));
     const [, day = '', time = '00:00', hours = '+00', minutes = '00'] = TIME.exec(text) ?? [];
     const date = new Date(`${day}T${time}${hours.replace(' ', '+')}:${minutes}`);
-    // JavaScript takes 30 February for a day in March.
+    // The day is compared after parsing, because JavaScript turns 30 February into a day in March.
     const isReal = day !== '' && date.getTime() >= 0 && new Date(day).toISOString().startsWith(day);
     return isReal
       ? date
-      : input.refuse('a time like 2026-11-30 or 2026-11-30T14:00+01:00, or how long ago: 30m, 2h, 7d');
+      : input.refuse(
+          'a time such as 2026-11-30 or 2026-11-30T14:00+01:00, or a duration before now such as 30m, 2h or 7d',
+        );
   };
 }

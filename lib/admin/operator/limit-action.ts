@@ -1,4 +1,7 @@
-/** What a person can do to a limit: its types, and the reader of numbers and durations as people type them. */
+/**
+ * The types of an operator's actions on limits, and the parsing of typed numbers, rates and durations. Called by
+ * `readAction`.
+ */
 import type { Input } from '../../support/input/reader.js';
 import { durationMs } from '../../support/input/values.js';
 import { LIMIT_RULES, readLimitKey } from '../../jobs/limits.js';
@@ -13,7 +16,7 @@ export const LIMIT_KINDS = [
   'unblock_limit',
 ] as const;
 
-/** Those that only actions on limits have. */
+/** The fields that `readAction` accepts for actions on limits. */
 export const LIMIT_FIELDS = ['limit', 'key', 'duration', 'concurrency', 'rate'] as const;
 
 export type LimitActionKind = (typeof LIMIT_KINDS)[number];
@@ -25,14 +28,14 @@ export type LimitAction = { readonly limit: string } & (
   | { readonly kind: 'resume_limit' | 'unblock_limit'; readonly key?: string }
 );
 
-/** Such an action as it is sent. */
+/** An action on a limit as the command line or the dashboard sends it, before its values are parsed. */
 export type LimitActionText = { readonly kind: LimitActionKind } & Partial<
   Record<(typeof LIMIT_FIELDS)[number], string | undefined>
 >;
 
 const RATE = /^(\d+)\s*(?:\/|per\s)(.+)$/i;
-/** As everywhere, `1M` is refused: whoever means a month would get a minute. */
-const MINUTE_WORDS = 'a minute is m or min, not M';
+/** The hint for durations. `1M` is rejected, because a user who means a month would get a minute. */
+const MINUTE_WORDS = 'For minutes, write m or min, not M.';
 
 export function limitActionOf(kind: LimitActionKind, input: Input): LimitAction {
   const limit = LIMIT_RULES.name(input.at('limit'));
@@ -45,7 +48,8 @@ export function limitActionOf(kind: LimitActionKind, input: Input): LimitAction 
     }
     case 'set_limit': {
       const { concurrency, rate } = input.fields({ concurrency: readCount, rate: readRate }, form);
-      if (!concurrency && !rate) input.at('concurrency').refuse('a number; give concurrency, rate or both');
+      if (!concurrency && !rate)
+        input.at('concurrency').refuse('is required unless rate is given. Pass concurrency, rate or both.');
       return { kind, limit, numbers: { concurrency, rateLimit: rate } };
     }
     case 'resume_limit':
@@ -66,16 +70,18 @@ function readCount(input: Input): number {
 
 function readHold(input: Input): number {
   const ms = typeof input.value === 'string' ? durationMs(input.value) : input.value;
-  if (!ms) input.refuse(`a duration above 0 with its unit, like 30s, 5m or 2h (${MINUTE_WORDS})`);
+  if (!ms) input.refuse(`a duration above 0 with a unit, such as 30s, 5m or 2h. ${MINUTE_WORDS}`);
   return LIMIT_RULES.hold(input.with(ms));
 }
 
 function readRate(input: Input): NonNullable<LimitNumbers['rateLimit']> {
   const text = typeof input.value === 'string' ? input.value.trim() : '';
   const [, max, period = ''] = RATE.exec(text) ?? [];
-  // A unit alone, as in 25/s, means one of that unit.
+  // A unit without a number means 1 of that unit, so `25/s` is the same as `25/1s`.
   const ms = durationMs(/^\s*[a-z]+$/i.test(period) ? `1${period}` : period);
   if (!ms || !Number(max))
-    return input.refuse(`starts/duration, both above 0, like 100/1m or 25/s (${MINUTE_WORDS})`);
+    return input.refuse(
+      `a number of starts per duration, such as 100/1m or 25/s. Both parts must be above 0. ${MINUTE_WORDS}`,
+    );
   return { max: readCount(input.with(max)), durationMs: LIMIT_RULES.duration(input.with(ms)) };
 }

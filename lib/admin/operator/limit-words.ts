@@ -1,4 +1,7 @@
-/** The words for limits that the command line and the dashboard's page share. The page bundles this file, so it has only `import type`, which leaves no import behind. */
+/**
+ * Labels and formatting for limits, shared by the command line and the dashboard page.
+ * The page bundles this file for the browser, so only `import type` is allowed here.
+ */
 import type { WaitingForLimit } from '../../store/job-control.js';
 import type { LimitNumbers } from '../../store/limit-store.js';
 
@@ -9,27 +12,27 @@ const UNITS = [
   ['s', 1_000],
 ] as const;
 
-/** Why a job has no turn, to follow the name of its limit. */
+/** Short labels that say why a limit holds a job back. Each label is shown after the name of the limit. */
 export const CAUSE_WORDS: Readonly<Record<WaitingForLimit['cause'], string>> = {
   paused: 'paused',
-  hold: 'held',
-  blocked: 'blocked',
-  rate: 'rate used up',
-  order: 'in line',
-  concurrency: 'all turns taken',
-  claim: 'has room, not claimed yet',
+  hold: 'on hold',
+  blocked: 'blocked by an earlier job',
+  rate: 'maximum rate reached',
+  order: 'behind earlier jobs',
+  concurrency: 'maximum concurrency reached',
+  claim: 'allowed to start, not claimed yet',
 };
 
-/** Follows the cause when a job has `keptBy`. */
+/** The text that follows the label from `CAUSE_WORDS` if the job's `waitingFor` has `keptBy`. */
 export const KEPT_WORDS = 'a handler is still running after its timeout or cancel';
 
-/** Not rounded, and as it is typed: `90s`. */
+/** Formats a duration without rounding, in the form that a user would type, such as `90s`. */
 export function durationText(ms: number): string {
   const [unit, unitMs] = UNITS.find(([, length]) => ms % length === 0) ?? ['ms', 1];
   return `${ms / unitMs}${unit}`;
 }
 
-/** As it is typed: `100/1m`. */
+/** Formats a rate in the form that a user would type, such as `100/1m`. */
 export function rateText(rate: LimitNumbers['rateLimit']): string | undefined {
   return rate && `${rate.max}/${durationText(rate.durationMs)}`;
 }
@@ -40,7 +43,9 @@ export function numbersText({ concurrency, rateLimit }: LimitNumbers): string {
     .join(' and ');
 }
 
-/** All that people have done to a limit and that still counts; `active` if there is nothing. */
+/**
+ * Lists the manual changes to a limit that are in effect (`paused`, `held`, `changed`), or `active` if there are none.
+ */
 export function statesOf(limit: Partial<Record<'pausedAt' | 'heldUntil' | 'changed', unknown>>): string[] {
   const states = Object.entries({ paused: limit.pausedAt, held: limit.heldUntil, changed: limit.changed });
   const found = states.filter(([, value]) => value).map(([state]) => state);

@@ -1,6 +1,7 @@
 /**
- * What the command line and the dashboard share. Whatever they show of users' data is read here, and has passed `redact`; whatever
- * they change is done here, and is on record with who did it.
+ * The service behind the command line and the dashboard. Both read user data through it, so that the data always passes
+ * the `redact` hook. Both also make their changes through it, so that every action is recorded with the name of the
+ * person who took it.
  */
 import { uuidv7 } from 'uuidv7';
 import { InvalidOptionError } from '../../errors/boot-errors.js';
@@ -40,28 +41,28 @@ import { type Timeline, timelineOf } from './timeline.js';
 export interface OperatorParts extends Services {
   readonly events: EngineEvents;
   readonly redact: Redact;
-  /** Without it, actions are only logged and emitted as events. */
+  /** The stored list of actions. If the store has none, actions are only logged and emitted as events. */
   readonly log: ActionLog | undefined;
 }
 
-/** All that is known of a job. Of an unknown id there is only the explanation. */
+/** Everything that is known about a job. For an unknown id, only `explanation` has content. */
 export interface JobDetails extends Timeline {
   readonly job: JobInfo | undefined;
-  /** The last 100. */
+  /** The job's last 100 executions. */
   readonly executions: readonly ExecutionView[];
   readonly logs: readonly JobLogLine[];
   readonly explanation: Explanation;
 }
 
 export interface ScheduleDetails {
-  /** Undefined if it was deleted just now. */
+  /** `undefined` if the schedule was deleted while it was being read. */
   readonly schedule: RecurringScheduleInfo | undefined;
   readonly occurrences: readonly RecurringOccurrence[];
 }
 
 export interface LimitDetails {
   readonly limit: LimitInfo;
-  /** The busiest, or the one that was asked for. */
+  /** The busiest keys of the limit, or only the requested key. */
   readonly keys: readonly LimitKeyInfo[];
 }
 
@@ -79,14 +80,19 @@ export class Operator {
     this.#redaction = new Redaction(parts.redact);
   }
 
-  /** Changes nothing. Very many jobs are estimated, unless `exact` asks to read them all. */
+  /**
+   * Describes what an action would do, without changing anything. A large number of jobs is estimated, unless `exact`
+   * is set.
+   */
   preview(action: Action, { exact = false } = {}): Promise<ActionOutcome> {
     return previewOf(this.#parts, action, exact);
   }
 
   /**
-   * @param signal - ends an action on many jobs early.
-   * @throws JobNotFoundError, and what the service behind the action throws.
+   * Performs an action and records who took it.
+   *
+   * @param signal - Stops a bulk action early.
+   * @throws JobNotFoundError, or any error of the service that performs the action.
    */
   async act(action: Action, by: Actor, signal?: AbortSignal): Promise<ActionOutcome> {
     const id = uuidv7();
@@ -96,7 +102,8 @@ export class Operator {
       kind: action.kind,
       sentence: cleanText(sentence),
     });
-    // What fails here fails again below, and is said there.
+    // A failure to record the start is ignored here. `#record` writes the entry again afterwards, and logs a warning if
+    // that fails.
     if ('filter' in action) await this.#parts.log?.record(id, told(begun(action))).catch(() => undefined);
     try {
       const outcome = await perform(this.#parts, action, signal);
@@ -110,14 +117,16 @@ export class Operator {
   }
 
   /**
-   * Who did what, newest first.
+   * Returns the recorded actions, newest first.
    *
-   * @throws InvalidOptionError where none are kept: an empty list would say that nobody has acted.
+   * @throws InvalidOptionError if the store does not record actions. An empty list would wrongly suggest that there
+   * were none.
    */
   async actions(options?: { readonly limit?: number | undefined }): Promise<readonly LoggedAction[]> {
     const { limit } = readPage('actions', options);
     const { log } = this.#parts;
-    // They quote only names, lanes, tags and keys, and `redact` would take `auth:login` for a secret.
+    // Actions skip `redact`. They quote only names, lanes, tags and keys, and the hook would mistake a name such as
+    // `auth:login` for a secret.
     if (log) return await log.latest(limit);
     const problem =
       "keeps no list of actions. Read them in the app's log, or listen to the event operator.acted.";
@@ -134,7 +143,8 @@ export class Operator {
           scheduler.steps(id, { results: mostSteps }),
         ])
       : [[], [], []];
-    // The sentence of an undo quotes two errors: its cause, and that of what it retries.
+    // The explanation of an undo can quote two errors: the error that caused the undo, and the error that is being
+    // retried.
     const retried = job?.undoing ? [job.error, ...records.map(({ error }) => error)] : [];
     const quoted = ['error' in explanation ? explanation.error : undefined, ...retried];
     const sentence = await this.#requoted(explanation.sentence, quoted, job?.name);
@@ -159,7 +169,7 @@ export class Operator {
   }
 
   #timeline(job: JobInfo, records: readonly StepInfo[], most: number): Promise<Timeline> {
-    // A batch is recorded before it is made.
+    // The batch may not exist yet, because its step is recorded before the batch is created.
     const progressOf = (id: string) =>
       this.batch(id).catch((error: unknown) => {
         if (error instanceof BatchNotFoundError) return undefined;
@@ -168,7 +178,10 @@ export class Operator {
     return timelineOf({ job, records, redaction: this.#redaction, progressOf }, most);
   }
 
-  /** Quotes the errors in a sentence as the hook shows them. An error that the hook hides must not come back in a sentence. */
+  /**
+   * Replaces each error that a sentence quotes with its redacted form, so that the sentence cannot reveal what the hook
+   * hides.
+   */
   async #requoted(
     given: string,
     errors: readonly (string | undefined)[],
@@ -187,7 +200,7 @@ export class Operator {
     return this.#redaction.of(await this.#parts.statistics.search(filter, options));
   }
 
-  /** The jobs of a page with what a list leaves out: payloads, results, whole errors. */
+  /** Loads the listed jobs again with the fields that lists leave out: payloads, results and complete errors. */
   async inFull(listed: readonly JobInfo[]): Promise<readonly JobInfo[]> {
     if (listed.length === 0) return [];
     const jobs: JobInfo[] = [];
@@ -234,7 +247,8 @@ export class Operator {
   }
 
   /**
-   * Its keys do not pass `redact`, as business keys do not: people filter and act by them.
+   * Returns a limit with its keys. Like business keys, limit keys are not redacted, because operators need them to
+   * filter and act.
    *
    * @throws LimitNotFoundError
    */
@@ -246,14 +260,17 @@ export class Operator {
     return { limit: await limits.get(name), keys: await limits.keys(name, options) };
   }
 
-  /** Never rejects: the act is done, and whoever heard of a failure would do it again. */
+  /**
+   * Logs, emits and stores a completed action. Never rejects, because an operator who saw an error would repeat the
+   * action.
+   */
   async #record(id: string, act: OperatorActedEvent): Promise<void> {
     this.#logger.log(`${showValue(act.actor, ACTOR_BYTES)} (${act.via}): ${act.sentence}`);
     this.#parts.statistics.refresh();
     this.#parts.events.emit('operator_acted', act);
     await this.#parts.log?.record(id, act).catch((error: unknown) => {
       this.#logger.warn(
-        `the action is done, but the table operator_action has no record of it: ${redactedMessage(error)}`,
+        `The action was performed, but it could not be recorded in the table operator_action: ${redactedMessage(error)}`,
       );
     });
   }

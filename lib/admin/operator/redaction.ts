@@ -1,4 +1,7 @@
-/** Applies the app's `redact` hook to what people are shown. A hook that fails hides the value: it must never fail open. */
+/**
+ * Applies the app's `redact` hook to data before it is shown to people. Used by `Operator` and by tracing.
+ * If the hook fails, the whole value is hidden, so that a broken hook can never reveal a secret.
+ */
 import { REDACTED, withoutUrlCredentials } from '../../errors/credentials.js';
 import { describeError } from '../../errors/describe-error.js';
 import { isDate, isPlainObject } from '../../support/input/reader.js';
@@ -9,10 +12,10 @@ import { type Redact, type RedactContext, redactSecrets } from '../../support/lo
 import { Throttle } from '../../support/logging/throttle.js';
 import { mapInSlices } from '../../support/timing/slices.js';
 
-/** The fields that hold an app's data, as opposed to texts. */
+/** The fields that hold JSON data of the app. All other redacted fields are strings. */
 export const DATA_FIELDS: readonly string[] = ['payload', 'result', 'progress', 'metadata'];
 
-/** The keys of our records under which users' data or text stands, and what the hook is told of each. */
+/** Maps each key of Ratchet's records that can hold user data to the `field` that is passed to the hook. */
 const FIELD_OF_KEY = new Map<string, RedactContext['field']>([
   ['payload', 'payload'],
   ['result', 'result'],
@@ -26,7 +29,10 @@ const FIELD_OF_KEY = new Map<string, RedactContext['field']>([
   ['query', 'sentence'],
 ]);
 
-/** How the message of a `JobFailedError` begins, which goes on to quote the error of that job. */
+/**
+ * Matches the start of a `JobFailedError` message and captures the job name. The rest of that message quotes the failed
+ * job's error.
+ */
 const QUOTED_FAILURE = /JOB_FAILED: (.{1,250}?): job [\da-f-]{36} /g;
 const MAX_QUOTED_JOBS = 10;
 
@@ -36,14 +42,14 @@ export class Redaction {
   constructor(private readonly hook: Redact) {}
 
   /**
-   * A copy of one of our records, at whatever depth it has jobs, executions, lines or findings.
+   * Returns a redacted copy of a record. Nested jobs, executions, log lines and findings are redacted at any depth.
    *
-   * @param name - of the job that it is about, unless it says so itself.
+   * @param name - The name of the job that the record is about. A name in the record itself takes precedence.
    */
   of<T>(record: T, name?: string): T {
     if (Array.isArray(record)) return record.map((item: unknown) => this.of(item, name)) as T;
     if (!isPlainObject(record) || isDate(record)) return record;
-    // A schedule has a name of its own, and its job's name one level down.
+    // For a schedule, the hook needs the job name (`job.name`), not the schedule's own `name`.
     const named = isPlainObject(record['job']) ? record['job'] : record;
     const about = typeof named['name'] === 'string' ? named['name'] : name;
     return Object.fromEntries(
@@ -54,12 +60,15 @@ export class Redaction {
     ) as T;
   }
 
-  /** The same for a list that may be large. Other work of the app can run between two records. */
+  /** Redacts a list that may be large. The event loop can run other work between two records. */
   ofEach<T>(records: readonly T[], name?: string): Promise<T[]> {
     return mapInSlices(records, (record) => this.of(record, name));
   }
 
-  /** What Ratchet has copied from another job passes the hook under that job's name first, and then under its own. */
+  /**
+   * Redacts one field. Data that Ratchet copied from another job passes the hook twice: first with the name of that
+   * job, and then with `name`.
+   */
   #field(value: unknown, field: RedactContext['field'], name: string | undefined): unknown {
     const failedJob = name?.endsWith(FAILURE_SUFFIX) ? name.slice(0, -FAILURE_SUFFIX.length) : undefined;
     if (failedJob !== undefined && field === 'payload') return this.#failurePayload(value, failedJob);
@@ -69,13 +78,17 @@ export class Redaction {
     return names.reduce((rest, one) => this.#shown(rest, { field, name: one }), value);
   }
 
-  /** The payload of a job `<name>#failed` holds the payload, the error and the metadata of the job that failed. */
+  /**
+   * Redacts the payload of a failure handler's job (`<name>#failed`), which contains the payload, error and metadata of
+   * the failed job.
+   */
   #failurePayload(stored: unknown, failedJob: string): unknown {
     const context = { field: 'payload', name: failedJob + FAILURE_SUFFIX } as const;
     if (!isPlainObject(stored) || !isPlainObject(stored['job'])) return this.#shown(stored, context);
     const shown = this.#shown(this.of(stored, failedJob), context);
     if (!isPlainObject(shown) || !isPlainObject(shown['job'])) return shown;
-    // The default takes a name such as `password:reset` for a secret. What the app's hook has changed in another way stays changed.
+    // The default hook mistakes a name such as `password:reset` for a secret, so values that were changed exactly as
+    // the default would change them are restored. Any other change by the app's hook is kept.
     for (const key of ['name', 'lane', 'businessKey', 'tags']) {
       const original = stored['job'][key];
       if (JSON.stringify(shown['job'][key]) === JSON.stringify(redactSecrets(original)))
@@ -88,9 +101,11 @@ export class Redaction {
     if (value === undefined || value === null) return value;
     const shown = this.#ask(value, context);
     if (typeof value !== 'string' || DATA_FIELDS.includes(context.field)) return shown;
-    // The hook sees the whole text. If it has done just what the default does, the names that the default takes for secrets come back.
+    // If the hook changed the string exactly as the default would, a more precise redaction is used instead. It keeps
+    // the names that the default mistakes for secrets.
     if (shown === value || shown !== redactSecrets(value)) return shown;
-    // Sentences are made of our own words, names, and errors or queries that `lib/client/reasons` has redacted already.
+    // A sentence contains only Ratchet's own words, names, and errors or queries that were redacted when the sentence
+    // was built.
     return context.field === 'sentence' ? withoutUrlCredentials(value) : redactErrorText(value);
   }
 
@@ -103,18 +118,20 @@ export class Redaction {
       }
       if (shown === undefined || shown === null) return REDACTED;
       if (DATA_FIELDS.includes(context.field)) return JSON.parse(JSON.stringify(shown));
-      // A hook that was written with payloads in mind makes an object of a text.
+      // A hook that was written for payloads may return an object for a string. The default redaction is used in that
+      // case.
       return typeof shown === 'string' ? shown : redactSecrets(value);
     } catch (error) {
-      // Not its message, which may quote the value.
-      return this.#failed(context, `failed with ${describeError(error).name}`);
+      // Only the error's name is logged, because its message may quote the secret value.
+      return this.#failed(context, `threw an error (${describeError(error).name})`);
     }
   }
 
   #failed({ field }: RedactContext, how: string): string {
     if (this.#once.allows()) {
       loggerOf('RatchetOperator').warn(
-        `redact ${how} for the field "${field}", which is hidden whole; it must return JSON for any value, synchronously (said once)`,
+        `The redact hook ${how} for the field "${field}", so the whole field is hidden. ` +
+          'The hook must return a JSON value synchronously for any input. This warning is logged only once.',
       );
     }
     return REDACTED;

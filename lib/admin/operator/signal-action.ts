@@ -1,4 +1,4 @@
-/** A signal that a person sends: its type, and its reader. */
+/** The type and the validation of the action with which an operator sends a signal. Called by `readAction`. */
 import { findInexactNumber } from '../../support/input/json-numbers.js';
 import type { Input } from '../../support/input/reader.js';
 import { readStepName, SIGNAL_RULES } from '../../jobs/steps.js';
@@ -16,14 +16,14 @@ export function signalActionOf(input: Input): SignalAction {
   return { kind: 'signal', ...input.fields(rules, { also: ['kind'], required: ['signal'] }) };
 }
 
-/** A text is JSON as it was typed; anything else came as JSON already. */
+/** A string is parsed as JSON that the operator typed. Any other value has already been parsed. */
 function readPayload(input: Input): unknown {
   if (typeof input.value !== 'string') return input.value;
   let payload: unknown;
   try {
     payload = JSON.parse(input.value);
   } catch {
-    return input.refuse('JSON, like {"by":"ann"}; a text stands in double quotes');
+    return input.refuse('valid JSON, such as {"by":"ann"}. To send a string, put it in double quotes.');
   }
   const inexact = findInexactNumber(input.value);
   return inexact === undefined
@@ -31,6 +31,7 @@ function readPayload(input: Input): unknown {
     : input
         .with(inexact)
         .refuse(
-          `a number that JavaScript can hold exactly; this one would become ${Number(inexact)}, so write it as a string, in double quotes`,
+          `cannot be stored exactly as a JavaScript number, and would become ${Number(inexact)}. ` +
+            'Write the number as a string, in double quotes.',
         );
 }

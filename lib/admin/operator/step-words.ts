@@ -1,15 +1,20 @@
-/** The words for steps that the command line and the dashboard's page share. The page bundles this file, so it has only `import type`. */
+/**
+ * Labels and formatting for steps, shared by the command line and the dashboard page.
+ * The page bundles this file for the browser, so only `import type` is allowed here.
+ */
 import type { BatchCounts } from '../../jobs/batches.js';
 
-/** The step that a record belongs to: itself, or the one that it compensates. */
+/** Returns the name of the step that a record belongs to. For a compensation, that is the step that it undoes. */
 export function stepOf(name: string): string {
   return name.replace(/^@undo /, '');
 }
 
-/** Of what a job waits for, a list names so much. */
+/** The maximum number of waits that a list shows for one job. */
 export const MOST_LISTED_WAITS = 3;
 
-/** None for a job that waits without a timer, whose row has the year 9999. */
+/**
+ * Returns the job's due time, or `undefined` if the job waits without a timer. Such a job is stored as due in the year 9999.
+ */
 export function dueTime<Time extends Date | string>({
   scheduledAt,
 }: {
@@ -19,7 +24,7 @@ export function dueTime<Time extends Date | string>({
 }
 
 export function countsText({ total, succeeded, failed, canceled }: BatchCounts): string {
-  const others = Object.entries({ failed, canceled, 'to go': total - succeeded - failed - canceled });
+  const others = Object.entries({ failed, canceled, remaining: total - succeeded - failed - canceled });
   const named = others.filter(([, count]) => count > 0).map(([word, count]) => `${count} ${word}`);
   return [`${succeeded} of ${total} succeeded`, ...named].join(', ');
 }
@@ -29,7 +34,7 @@ export function shownState({ state, undone }: { readonly state: string; readonly
   return undone ? 'undone' : state;
 }
 
-/** What an entry of a timeline means, where its name and state do not say. */
+/** Returns a short remark for a timeline entry whose name and state do not explain it fully. */
 export function remarkOn({
   kind,
   error,
@@ -43,9 +48,9 @@ export function remarkOn({
   readonly failures: number;
   readonly endedBy?: string;
 }): string | undefined {
-  if (kind === 'commit') return 'nothing before this is undone';
+  if (kind === 'commit') return 'earlier steps are never undone';
   if (kind === 'undo') return error === undefined ? 'the job was canceled' : 'the job failed';
-  if (kind === 'changed') return value ? 'takes the new way' : 'keeps to the old way';
+  if (kind === 'changed') return value ? 'uses the new code path' : 'uses the old code path';
   if (endedBy !== undefined) return `ended by ${endedBy}`;
   return failures > 0 ? `${failures} failed ${failures === 1 ? 'attempt' : 'attempts'}` : undefined;
 }

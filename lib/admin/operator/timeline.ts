@@ -1,4 +1,7 @@
-/** The records of a job as people read them: without the bookkeeping, and with each wait for a retry or a batch folded into its step. */
+/**
+ * Turns the step records of a job into the timeline that the command line and the dashboard show. Called by `Operator`.
+ * Internal records are left out, and a wait for a retry or a batch is shown as part of its step.
+ */
 import type { BatchCounts, BatchProgress } from '../../jobs/batches.js';
 import type { StepInfo, StepKind } from '../../jobs/steps.js';
 import type { JobInfo } from '../../client/job-info.js';
@@ -9,34 +12,40 @@ import type { Redaction } from './redaction.js';
 import { stepOf } from './step-words.js';
 
 export interface TimelineEntry {
-  /** `undo` stands for all of it, from its cause to its last `compensation`. */
+  /** The kind of entry. An `undo` entry covers the whole undo, from its cause to its last `compensation`. */
   readonly kind: Exclude<StepKind, 'note'> | 'undo' | 'compensation';
-  /** Of a compensation, the step that it undoes. Empty for the undo. */
+  /** The step's name. For a compensation, this is the step that it undoes. Empty for the `undo` entry. */
   readonly step: string;
-  /** `unfinished`: it had begun when the job ended, or its undo began. */
+  /** `unfinished` means that the step had started, but had not ended when the job ended or its undo started. */
   readonly state: 'running' | 'waiting' | 'retrying' | 'unfinished' | 'succeeded' | 'failed';
   readonly beganAt: Date;
   readonly endedAt: Date | undefined;
   readonly failures: number;
-  /** Of the last attempt that failed. Of the undo, the failure that began it; none after a cancel. */
+  /**
+   * The error of the last failed attempt. For the `undo` entry, this is the error that caused the undo, or `undefined`
+   * after a cancel.
+   */
   readonly error: string | undefined;
+  /** True if the step has a compensation. */
   readonly compensates: boolean;
-  /** The compensation of this step has succeeded. */
+  /** True if the compensation of this step has succeeded. */
   readonly undone?: true;
-  /** The result of a step, or the payload of the signal that ended a wait. Of a long one, the start of its JSON. */
+  /**
+   * The result of a step, or the payload of the signal that ended a wait. A long value is cut to the start of its JSON.
+   */
   readonly value?: unknown;
-  /** What an open wait waits for; of a step, its next attempt. */
+  /** The signals and timers of an open wait, or the time of the next attempt of a step that is being retried. */
   readonly waits?: readonly StepWait[];
-  /** The branch that ended a wait. */
+  /** The key of the branch that ended a wait. */
   readonly endedBy?: string;
-  /** Without counts where they are unknown. */
+  /** The batch that the step waits for. `counts` is `undefined` if the counts are unknown. */
   readonly batch?: { readonly id: string; readonly counts: BatchCounts | undefined };
 }
 
 export interface Timeline {
-  /** The last ones, in the order in which they began. */
+  /** The most recent entries, in the order in which they started. */
   readonly steps: readonly TimelineEntry[];
-  /** So many came before them. */
+  /** The number of earlier entries that were left out of `steps`. */
   readonly earlierSteps: number;
 }
 
@@ -48,7 +57,10 @@ interface Sources {
 }
 
 const VALUE_LENGTH = 4_000;
-/** To count a batch that runs reads all of its live jobs. */
+/**
+ * The maximum number of open batches that are counted for one timeline. Counting an open batch reads all of its live
+ * jobs.
+ */
 const MOST_COUNTED_BATCHES = 5;
 
 export async function timelineOf(sources: Sources, most: number): Promise<Timeline> {
@@ -66,7 +78,10 @@ export async function timelineOf(sources: Sources, most: number): Promise<Timeli
   return { steps, earlierSteps: shown.length - steps.length };
 }
 
-/** Whether a cancel now is followed by an undo: since the last commit a step has a compensation, or a batch still runs. */
+/**
+ * True if canceling the job now would start an undo. That is the case if a batch is still open, or if a step after the
+ * last `ctx.commit` has a compensation.
+ */
 export function owesUndo(records: readonly StepInfo[]): boolean {
   const line = records.findLastIndex(({ kind }) => kind === 'commit');
   return records.some(
@@ -99,7 +114,7 @@ function entryOf(record: StepInfo, sources: Sources): TimelineEntry {
     return { ...entry, waits: waits.filter(({ step, retry }) => retry && step === name) };
   }
   if (kind === 'wait' && entry.state === 'waiting') return { ...entry, waits: branchesOf(record) };
-  // Of a step that has not succeeded, the value is bookkeeping.
+  // Until a step has succeeded, its `value` holds only internal data, which is not shown.
   if (entry.state !== 'succeeded') return entry;
   if (kind === 'changed') return { ...entry, value };
   if (kind !== 'wait') return { ...entry, value: cut(redaction.of({ result: value }, job.name).result) };
@@ -145,7 +160,9 @@ function branchesOf({ name: step, value, beganAt }: StepInfo): StepWait[] {
   );
 }
 
-/** After `redact`, which would not know half a secret. */
+/**
+ * Shortens a long value. Call this after `redact`, because the hook would not recognize a secret that was cut in half.
+ */
 function cut(value: unknown): unknown {
   if (value === undefined || value === null) return undefined;
   const text = JSON.stringify(value);

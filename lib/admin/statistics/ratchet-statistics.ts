@@ -1,4 +1,7 @@
-/** What apps, the dashboard and the command line inject for figures and lists of the whole cluster. */
+/**
+ * The public service for statistics and job lists of the whole cluster. Apps, the dashboard, the command line and the
+ * metrics use it. Every call must stay cheap enough to poll, however many jobs there are.
+ */
 import { accept } from '../../support/input/reader.js';
 import type { Duration } from '../../support/input/values.js';
 import type { FindOptions, JobFilter } from '../../jobs/job-filter.js';
@@ -26,31 +29,44 @@ import {
 import type { Clock } from '../../support/timing/clock.js';
 import { SharedAnswers } from './shared-answers.js';
 
-/** The live jobs of one priority of a lane. */
+/** The counts of live jobs for one lane and priority. */
 export interface BacklogInfo extends Omit<BacklogView, 'priority'> {
   readonly priority: JobPriority;
 }
 
+/** The options of `RatchetStatistics.series`. */
 export interface SeriesOptions {
-  /** How far back, from `'5m'` to `'24h'`. @defaultValue `'1h'` */
+  /**
+   * How far back the series goes, from `'5m'` to `'24h'`.
+   *
+   * @defaultValue `'1h'`
+   */
   readonly window?: Duration | undefined;
-  /** @defaultValue all lanes together */
+  /**
+   * Limits the series to one lane.
+   *
+   * @defaultValue all lanes together
+   */
   readonly lane?: string | undefined;
 }
 
+/** A time series, as returned by `RatchetStatistics.series`. */
 export interface Series {
+  /** The time that each point covers, in milliseconds. */
   readonly stepMs: number;
-  /** At most 120, oldest first, without gaps. The last step is not over yet. */
+  /** At most 120 points, oldest first and without gaps. The last point covers a period that has not ended yet. */
   readonly points: readonly SeriesPoint[];
 }
 
-/** One page of `search`. */
+/** One page of results from `RatchetStatistics.search`. */
 export interface SearchPage {
-  /** Newest first. They have no payload, result, progress or metadata, and only the first line of an error. */
+  /**
+   * The jobs, newest first. They have no payload, result, progress or metadata, and only the first line of their error.
+   */
   readonly jobs: readonly JobInfo[];
-  /** Goes on with older jobs; `undefined` when all have been looked at. */
+  /** Pass this cursor to `search` to continue with older jobs. It is `undefined` when all jobs have been searched. */
   readonly cursor: string | undefined;
-  /** The search stopped before the page was full. Older jobs may match, even if this page is empty. */
+  /** True if the search stopped before the page was full. Older jobs may still match, even if this page is empty. */
   readonly partial: boolean;
 }
 
@@ -60,8 +76,9 @@ const MOST_POINTS = 120;
 const ACTIONS = Object.keys(ACTS_ON) as JobAction[];
 
 /**
- * Figures of the whole cluster that are safe to poll: no call reads more because there are millions of jobs. Callers share the
- * answers of `backlog`, `series` and `deadLetter`, for seconds on a small queue and up to 30 s on a large one.
+ * Statistics for the whole cluster that are safe to poll. Each call reads a bounded amount of data, even with millions
+ * of jobs. The results of `backlog`, `series` and `deadLetter` are cached, for a few seconds on a small queue and up to
+ * 30 s on a large one.
  *
  * @example
  * ```ts
@@ -78,14 +95,18 @@ export class RatchetStatistics {
     this.#shared = new SharedAnswers(clock);
   }
 
-  /** One entry for each lane and priority that has live jobs: by lane, then the most urgent first. */
+  /**
+   * Returns one entry for each lane and priority that has live jobs, sorted by lane and then with the most urgent
+   * priority first.
+   */
   async backlog(): Promise<readonly BacklogInfo[]> {
     const backlog = await this.#shared.get('backlog', () => this.#store.backlog());
     return backlog.map((each) => ({ ...each, priority: priorityOf(each.priority) }));
   }
 
   /**
-   * Outcomes, waits, durations and backlog over time. Nodes report every 5 s; one that crashes loses its last counts.
+   * Returns outcomes, wait times, durations and the backlog over time. Nodes report their counts every 5 s, so a node
+   * that crashes loses its most recent counts.
    *
    * @throws InvalidJobFilterError
    */
@@ -104,13 +125,14 @@ export class RatchetStatistics {
     return { stepMs, points: withBacklogBetweenSamples(points, stepMs) };
   }
 
-  /** The failed jobs, grouped by name and error. */
+  /** Returns a summary of the failed jobs, grouped by job name and error. */
   async deadLetter(): Promise<DeadLetterSummary> {
     return await this.#shared.get('dead letter', () => this.#store.deadLetter());
   }
 
   /**
-   * As `JobScheduler.find`, for lists. Where few jobs match, it stops after some thousand and says `partial`.
+   * Finds jobs like `JobScheduler.find`, but returns the shorter form that lists need. If few jobs match, the search
+   * stops after reading a few thousand jobs and sets `partial`.
    *
    * @throws InvalidJobFilterError
    */
@@ -123,7 +145,8 @@ export class RatchetStatistics {
   }
 
   /**
-   * As `JobScheduler.count`, or with an action as its preview, but estimated where there are too many jobs to read.
+   * Counts jobs like `JobScheduler.count`, but returns an estimate if there are too many jobs to read. With `action`,
+   * only the jobs that this action would apply to are counted.
    *
    * @throws InvalidJobFilterError
    */
@@ -133,13 +156,16 @@ export class RatchetStatistics {
     return await this.#store.count(readActionFilter(action, action, filter), action);
   }
 
-  /** Forgets the shared answers, so that the next calls show a change that you have just made. */
+  /** Clears the cached results, so that the next calls show a change that you have just made. */
   refresh(): void {
     this.#shared.clear();
   }
 }
 
-/** Steps may be shorter than the time between samples. A sample stands until the next one is overdue. */
+/**
+ * Fills in the backlog for points that have no sample, because a point can be shorter than the sampling interval. The
+ * last sample is reused for up to two intervals.
+ */
 function withBacklogBetweenSamples(points: readonly SeriesPoint[], stepMs: number): SeriesPoint[] {
   let backlog: number | undefined;
   let ageMs = Infinity;

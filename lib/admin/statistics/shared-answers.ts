@@ -1,13 +1,17 @@
 /**
- * Lets all who ask the same question share one answer, for a time that grows with what it cost. So a small queue's figures are
- * fresh, and watching a huge one takes a fixed share of the database's time, however many watch.
+ * Caches the result of a query for a time that is proportional to how long the query took. Statistics of a small queue
+ * therefore stay fresh, and polling a huge queue takes a fixed share of the database's time, however many clients poll.
+ * Used by `RatchetStatistics`, the dashboard's API and the backlog metrics.
  */
 import type { Clock } from '../../support/timing/clock.js';
 
-/** A question keeps the database busy for one part in so many. */
+/**
+ * A result is cached for this many times the duration of its query, so each query uses about 1/500 of the database's
+ * time.
+ */
 const COST_FACTOR = 500;
 const LONGEST_MS = 30_000;
-/** The first answer also paid for a connection and for cold caches. */
+/** The first run of a query counts as taking at most this long, because it also includes connecting and cold caches. */
 const FIRST_COST_MS = 2;
 const MOST_QUESTIONS = 100;
 
@@ -22,7 +26,10 @@ export class SharedAnswers {
 
   constructor(private readonly clock: Pick<Clock, 'monotonicMs'>) {}
 
-  /** A failure is shared only by those who already wait for it. */
+  /**
+   * Returns the cached result for a key, or runs the query. A failure is not cached, and reaches only the callers that
+   * are already waiting.
+   */
   get<T>(question: string, ask: () => Promise<T>): Promise<T> {
     const askedMs = this.clock.monotonicMs();
     const last = this.#shared.get(question);
@@ -34,7 +41,8 @@ export class SharedAnswers {
     answer.then(
       () => {
         const nowMs = this.clock.monotonicMs();
-        // The lower of the last two: one slow answer must not freeze a page.
+        // Use the shorter of the last two durations, so that one slow query does not keep old data on a page for a long
+        // time.
         const costMs = Math.min(shared.costMs, nowMs - askedMs);
         shared.untilMs = nowMs + Math.min(costMs * COST_FACTOR, LONGEST_MS);
         shared.costMs = nowMs - askedMs;

@@ -1,6 +1,7 @@
 /**
- * Jobs that wait for each other through ordered queues, in words. A cycle has no reason and no finding code of its own, because programs
- * may list those exhaustively: it adds `cycle` to the reasons `batch` and `limit`, and to the finding `line_blocked`.
+ * Describes jobs that wait for each other in a cycle through ordered queues. Called by reasons.ts and job-findings.ts.
+ * A cycle has no reason or finding code of its own, because programs may switch over those values exhaustively.
+ * Instead, the field `cycle` is added to the reasons `batch` and `limit`, and to the finding `line_blocked`.
  */
 import { counted } from '../../errors/wording.js';
 import type { JobFacts, JobsFacts } from '../../store/reason-store.js';
@@ -13,10 +14,12 @@ const MAX_LINKS_TOLD = 6;
 
 export function withCycle(because: Because, { job, cycle }: JobFacts): Because {
   if (!cycle || (because.reason !== 'batch' && because.reason !== 'limit')) return because;
-  const where = cycle.some(({ jobId }) => jobId === job.id) ? 'is one of the' : 'is held up by';
+  const where = cycle.some(({ jobId }) => jobId === job.id) ? 'is one of several' : 'is held up by';
   return {
     ...because,
-    sentence: `${because.sentence} This wait will not end, because the job ${where} jobs that wait for each other in a cycle: ${describe(cycle)}.`,
+    sentence:
+      `${because.sentence} This wait will never end by itself, because the job ${where} jobs ` +
+      `that wait for each other in a cycle. ${describe(cycle)}.`,
     mend: howToBreak(cycle),
     cycle,
   };
@@ -28,7 +31,7 @@ export function* cycleFindings({ cycles = [] }: JobsFacts): Iterable<Finding> {
     yield {
       code: 'line_blocked',
       severity: 'critical',
-      sentence: `Jobs wait for each other in a cycle: ${describe(cycle)}.`,
+      sentence: `Jobs are waiting for each other in a cycle, so none of them can continue. ${describe(cycle)}.`,
       mend: howToBreak(cycle),
       data: { limit, ...(key !== undefined && { key }), jobId, cycle },
     };
@@ -41,14 +44,17 @@ function describe(cycle: WaitCycle): string {
     .map(({ waitsFor, limit, key }) =>
       limit === undefined
         ? `waits for its child ${waitsFor}`
-        : `is behind job ${waitsFor} at ${limitNamed({ limit, key })}`,
+        : `is queued behind job ${waitsFor} at ${limitNamed({ limit, key })}`,
     );
   const more = cycle.length - clauses.length;
-  const rest = more > 0 ? `, and so on through ${counted(more, 'more job')}` : '';
-  return `job ${cycle[0]?.jobId ?? ''} ${clauses.join(', and that job ')}${rest}`;
+  const rest = more > 0 ? `. The cycle continues through ${counted(more, 'more job')}` : '';
+  return `Job ${cycle[0]?.jobId ?? ''} ${clauses.join(', and that job ')}${rest}`;
 }
 
-/** A queue that a pause frees is preferred, because a pause loses no work. */
+/**
+ * Picks the link at which to break the cycle. A queue that a pause can unblock is preferred, because a pause loses no
+ * work.
+ */
 function linkToBreak(cycle: WaitCycle): WaitLink | undefined {
   const queues = cycle.filter(({ limit }) => limit !== undefined);
   return queues.find(({ holdsWhenPaused }) => !holdsWhenPaused) ?? queues[0];
@@ -58,7 +64,8 @@ function howToBreak(cycle: WaitCycle): string {
   const { jobId: child = 'ID', waitsFor: first = 'ID', holdsWhenPaused } = linkToBreak(cycle) ?? {};
   const cancel = `${command('cancel', first)}, which also cancels the children of that job and undoes its steps`;
   const now = holdsWhenPaused
-    ? `Run ${cancel}.`
-    : `Run ${command('pause', first)}, which lets the later jobs of its key pass, and ${command('resume', first)} when job ${child} has ended. To keep the order instead, run ${cancel}.`;
-  return `${now} To prevent such cycles, give the children a limit of their own, or set \`ordered: false\`.`;
+    ? `To break the cycle, run ${cancel}.`
+    : `To break the cycle, run ${command('pause', first)}, which lets the later jobs in its queue go first. ` +
+      `When job ${child} has ended, run ${command('resume', first)}. If the order must be kept, run ${cancel}.`;
+  return `${now} To prevent such cycles, give the children a separate limit, or set \`ordered: false\`.`;
 }

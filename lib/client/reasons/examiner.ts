@@ -1,6 +1,10 @@
-/** `explain` and `diagnose`: fetches the facts, and has the rules of this room judge them. */
+/**
+ * Implements `JobScheduler.explain` and `JobScheduler.diagnose`. Reads the facts from the store and applies the rules
+ * in this folder to them.
+ */
 import { defined } from '../../support/collections/defined.js';
 import { describeError } from '../../errors/describe-error.js';
+import { counted } from '../../errors/wording.js';
 import { isUuid } from '../../support/input/values.js';
 import type { Examination, ReasonStore } from '../../store/reason-store.js';
 import { isLockTimeout, isUnanswered } from '../../store/store-fault.js';
@@ -11,15 +15,18 @@ import { NOT_FOUND, reasonFor } from './reasons.js';
 import { firstLine } from '../../store/findings/words.js';
 
 const SEVERITIES = ['critical', 'warning', 'info'];
-/** A hundred nodes with the same fault must not bury the other findings. */
+/**
+ * The maximum number of findings with the same code and severity, so that one problem on 100 nodes does not hide other
+ * findings.
+ */
 const MOST_OF_A_CODE = 10;
 
 const NOT_EXAMINABLE: Finding = {
   code: 'check_failed',
   severity: 'info',
   sentence:
-    "Nothing was checked: a diagnosis needs Ratchet's own job store and real nodes, which this app does not use.",
-  mend: 'Use `explain` for single jobs, and `RatchetMonitor` for this process.',
+    "Nothing was checked. A diagnosis needs Ratchet's own job store and real nodes, and this app does not use them.",
+  mend: 'Use `explain` to check a single job, and `RatchetMonitor` to check this process.',
   data: {},
 };
 
@@ -29,7 +36,10 @@ export async function explain(store: ReasonStore, id: string): Promise<Explanati
   return defined({ id: facts.job.id, status: facts.job.status, ...reasonFor(facts) });
 }
 
-/** Never rejects. One subject after the other: the pool may be what is wrong. */
+/**
+ * Runs all checks, and never rejects. The checks run one at a time, because the problem may be an exhausted connection
+ * pool.
+ */
 export async function diagnose({ examination }: ReasonStore): Promise<readonly Finding[]> {
   if (!examination) return [NOT_EXAMINABLE];
   const findings: Finding[] = [];
@@ -62,7 +72,8 @@ function failureOf(check: keyof Examination, error: unknown): Finding {
       code: 'schema_ahead',
       severity: 'critical',
       sentence:
-        'The schema was migrated by a release that this one cannot work beside, so nodes and jobs were not checked.',
+        'The schema was migrated by a newer release of nestjs-ratchet that is not compatible with this release. ' +
+        'Nodes and jobs were not checked.',
       mend: 'Upgrade nestjs-ratchet in this process.',
       data,
     };
@@ -71,8 +82,8 @@ function failureOf(check: keyof Examination, error: unknown): Finding {
     return {
       code: 'database_unreachable',
       severity: 'critical',
-      sentence: `This process gets no answer from the database (${firstLine(message)}).`,
-      mend: 'Check the address, the server, and whether the pool of this process is exhausted.',
+      sentence: `The database is not responding to this process (${firstLine(message)}).`,
+      mend: 'Check that the database address is correct, that the server is running, and that the connection pool of this process is not exhausted.',
       data,
     };
   }
@@ -80,11 +91,15 @@ function failureOf(check: keyof Examination, error: unknown): Finding {
     code: 'check_failed',
     severity: 'warning',
     sentence: `The ${check} could not be checked (${firstLine(message)}).`,
-    mend: "Use a role that may read all of Ratchet's tables, and look for a session that locks one.",
+    mend: "Use a database role that can read all of Ratchet's tables, and check whether another session has locked one of them.",
     data,
   };
 }
 
+/**
+ * Sorts the findings by severity and code. If a code has too many findings, the last one shown says how many were left
+ * out.
+ */
 function worstFirst(findings: readonly Finding[]): Finding[] {
   return SEVERITIES.flatMap((severity) =>
     FINDING_CODES.flatMap((code) => {
@@ -92,7 +107,7 @@ function worstFirst(findings: readonly Finding[]): Finding[] {
       const more = alike.length - MOST_OF_A_CODE;
       const last = alike[MOST_OF_A_CODE - 1];
       if (!last || more === 0) return alike;
-      const sentence = `${last.sentence} Not shown: ${more} more like this.`;
+      const sentence = `${last.sentence} ${counted(more, 'similar finding is', 'similar findings are')} not shown.`;
       return [...alike.slice(0, MOST_OF_A_CODE - 1), { ...last, sentence, data: { ...last.data, more } }];
     }),
   );

@@ -1,11 +1,16 @@
-/** What `JobScheduler.explain` and `JobScheduler.diagnose` answer. Reasons, codes and data are stable; sentences are for people. */
+/**
+ * The types that `JobScheduler.explain` and `JobScheduler.diagnose` return.
+ * Reasons, codes and data are stable, so programs can rely on them. Sentences are written for people and may change.
+ */
 import type { RowHolder } from '../../errors/control-errors.js';
 import type { JobStatus } from '../../jobs/job-status.js';
 import type { JobPriority } from '../../jobs/priority.js';
 import type { StepWait, WaitingForLimit } from '../../store/job-control.js';
 import type { WaitCycle } from '../../store/wait-graph.js';
 
-/** Absent when no node has had the handler in the last 30 days. */
+/**
+ * The last node that had the job's handler. Both fields are absent if no node has had the handler in the last 30 days.
+ */
 interface LastHandler {
   readonly lastNode?: string | undefined;
   readonly lastSeenAt?: Date | undefined;
@@ -14,15 +19,16 @@ interface LastHandler {
 interface Delay {
   readonly dueAt: Date;
   readonly dueInMs: number;
-  /** What would keep it from running if it were due now. */
+  /** The reason that would keep the job from running if it were due now. */
   readonly obstacle?: keyof ObstacleData | undefined;
 }
 
 interface AtStep extends Pick<Delay, 'obstacle'> {
-  /** The wait that the sentence tells of, and since when, where the store knows it. */
+  /** The name of the wait that `sentence` describes. */
   readonly step: string;
+  /** When that wait started, if the store knows the time. */
   readonly since?: Date | undefined;
-  /** All, as in `waitingFor` of the job. */
+  /** All open waits of the job, as in the job's `waitingFor`. */
   readonly waits: readonly StepWait[];
 }
 
@@ -32,19 +38,22 @@ interface End {
   readonly executions: number;
 }
 
-/** The reasons that hold for all jobs of one name, version, lane and priority. Each is also the code of a finding. */
+/** The reasons that apply to all jobs with the same name, version, lane and priority. Each is also a finding code. */
 export interface ObstacleData {
   lane_paused: { lane: string; pausedAt: Date };
   no_node: LastHandler;
   no_handler: LastHandler & { name: string };
-  /** `lacksSteps`: the version would do, but the job has recorded steps that the nodes' release cannot run. */
+  /**
+   * No live node has a handler for the job's version. With `lacksSteps`, the version is supported, but the release of
+   * nestjs-ratchet on those nodes cannot continue the job's recorded steps.
+   */
   version_too_new: { name: string; version: number; newestVersion: number; lacksSteps?: true };
   node_drained: { lane: string; nodes: readonly string[] };
   priority_disabled: { lane: string; priority: JobPriority; nodes: readonly string[] };
   lane_unserved: { lane: string };
 }
 
-/** Each reason, with the data that comes with it. Later releases add more. */
+/** Maps each reason to the data that comes with it. Later releases may add reasons. */
 export interface ReasonData extends ObstacleData {
   not_found: object;
   succeeded: End;
@@ -53,9 +62,12 @@ export interface ReasonData extends ObstacleData {
   paused: { dueAt: Date };
   node_lost: { node?: string | undefined };
   node_silent: { node: string; silentMs: number };
-  /** No `runningMs`: it was claimed ahead, and its node has not told yet when it began. */
+  /** `runningMs` is absent if the node claimed the job in advance and has not yet reported that the job started. */
   running: { node: string; runningMs?: number | undefined; execution: number; pauseRequested: boolean };
-  /** `until`: its timeout. `removedBefore`: signals that were sent before then would count, and are no longer kept. */
+  /**
+   * The job waits for a signal. `until` is when the wait times out. If `removedBefore` is set, a signal that was sent
+   * before that time would have ended the wait, but is no longer stored.
+   */
   signal: AtStep & {
     signal: string;
     key?: string | undefined;
@@ -64,14 +76,17 @@ export interface ReasonData extends ObstacleData {
   };
   sleeping: AtStep & { until: Date };
   step_retry: AtStep & { until: Date; error?: string | undefined; failures?: number | undefined };
-  /** All counts but `total` stop at 1000. */
+  /** The job waits for a batch of jobs. All counts except `total` are capped at 1000. */
   batch: AtStep & {
     batchId: string;
     counts?: { total: number; live: number; failed: number; canceled: number } | undefined;
     /** The jobs that wait for each other, if this wait can never end because of them. */
     cycle?: WaitCycle | undefined;
   };
-  /** `meanwhile`: the reason that it would have otherwise, such as `running` or `step_retry`. `error`: what failed the job. */
+  /**
+   * The job's steps are being undone. `error` is the error that failed the job. `meanwhile` is the current state of the
+   * undo, given as another reason such as `running` or `step_retry`.
+   */
   undoing: {
     after?: 'cancel' | 'failure' | undefined;
     error?: string | undefined;
@@ -81,34 +96,48 @@ export interface ReasonData extends ObstacleData {
   backoff: Delay & { error?: string | undefined; failures: number };
   crashed: Delay & { node?: string | undefined; crashes: number };
   snoozed: Delay;
-  /** Snoozed by an error that says so. `since`: the first of these snoozes in a row, where the store knows it. */
+  /**
+   * The job was snoozed, because its error asked to try again later. `since` is the time of the first of these
+   * consecutive snoozes, if the store knows it.
+   */
   service_down: Delay & { error?: string | undefined; since?: Date | undefined };
-  /** Postponed because the database or the app's client failed. `since`: the first of these pauses in a row, where the store knows it. */
+  /**
+   * The job was postponed, because the database or the app's database client failed. `since` is the time of the first
+   * of these consecutive delays, if the store knows it.
+   */
   database_fault: Delay & { error: string; since?: Date | undefined };
   not_due: Delay;
-  /** As `waitingFor` of the job. A job whose limits have room has one of the reasons below. */
+  /**
+   * A limit holds the job back. The data is the same as in the job's `waitingFor`. A job whose limits would let it
+   * start gets another reason.
+   */
   limit: Omit<WaitingForLimit, 'reason'> & { cycle?: WaitCycle | undefined };
   row_locked: { holder: RowHolder };
   node_stalled: { nodes: readonly string[] };
-  /** `hung`: slots held by handlers that were canceled or timed out. `ahead` stops at 1000. */
+  /**
+   * All slots are in use. `hung` is the number of slots held by handlers that still run after a cancel or timeout.
+   * `ahead` is the number of jobs before this job, capped at 1000.
+   */
   slots_full: { lane: string; nodes: readonly string[]; hung: number; ahead?: number | undefined };
   isolated: { crashes: number };
   queued: { nodes: readonly string[]; waitedMs: number; ahead?: number | undefined };
 }
 
+/** The name of a reason that `JobScheduler.explain` can return. */
 export type Reason = keyof ReasonData;
 
-/** An {@link Explanation} without its job. */
+/** An {@link Explanation} without the job's `id` and `status`. */
 export type Because<R extends Reason = Reason> = {
   [One in R]: Readonly<ReasonData[One]> & {
     readonly reason: One;
+    /** The explanation in words. The text may change between releases, so do not parse it. */
     readonly sentence: string;
-    /** What to do about it; absent when there is nothing to do. */
+    /** How to fix the problem. Absent if there is nothing to do. */
     readonly mend?: string | undefined;
   };
 }[R];
 
-/** Why a job is where it is. Narrow it by `reason`. */
+/** Explains the current state of a job, such as why it is not running. Check `reason` to narrow the type. */
 export type Explanation = Because & { readonly id: string; readonly status?: JobStatus };
 
 export { type Finding, FINDING_CODES, type FindingCode } from '../../store/findings/finding.js';

@@ -1,4 +1,7 @@
-/** What can be wrong with jobs, lanes and schedules. Waiting jobs are judged by the rules that explain a single one. */
+/**
+ * Produces the findings of `diagnose` about jobs, lanes and schedules. Called by examiner.ts.
+ * Waiting jobs are checked with the same rules that `explain` uses for a single job, so the two always agree.
+ */
 import { counted } from '../../errors/wording.js';
 import { type ClusterFacts, type JobsFacts, NO_SLOT_MS, type WaitingJobs } from '../../store/reason-store.js';
 import type { BacklogView } from '../../store/statistics-store.js';
@@ -24,8 +27,8 @@ export function* jobFindings(facts: JobsFacts): Iterable<Finding> {
     yield {
       code: 'jobs_failed',
       severity: 'warning',
-      sentence: `In the last hour, ${jobsCounted(count)} failed for good: ${listed(names)}.`,
-      mend: `Read the errors with ${command('jobs', '--errors')}, fix the cause, and redrive the jobs.`,
+      sentence: `In the last hour, ${jobsCounted(count)} failed permanently: ${listed(names)}.`,
+      mend: `Run ${command('jobs', '--errors')} to see the errors. Fix the cause, and then redrive the jobs.`,
       data: { count, names },
     };
   }
@@ -33,8 +36,10 @@ export function* jobFindings(facts: JobsFacts): Iterable<Finding> {
     yield {
       code: 'schedule_broken',
       severity: 'critical',
-      sentence: `Schedule ${quoted(id)} does not fire (${firstLine(fault)}).`,
-      mend: `Correct it with a deploy or \`update\`, or try again with ${command('resume', 'schedule', ...asWord(id))}.`,
+      sentence: `Schedule ${quoted(id)} is not creating jobs because of an error (${firstLine(fault)}).`,
+      mend:
+        'Correct the schedule with a deploy or with `RecurringScheduler.update`. ' +
+        `To try it again without a change, run ${command('resume', 'schedule', ...asWord(id))}.`,
       data: { schedule: id, fault },
     };
   }
@@ -43,8 +48,8 @@ export function* jobFindings(facts: JobsFacts): Iterable<Finding> {
     yield {
       code: 'check_failed',
       severity: 'info',
-      sentence: `Too many lanes have waiting jobs: those after ${quoted(cutAfterLane)} were not checked.`,
-      mend: `Ask for one of their jobs with ${command('explain', 'ID')}.`,
+      sentence: `Too many lanes have waiting jobs to check them all. Lanes whose names sort after ${quoted(cutAfterLane)} were not checked.`,
+      mend: `To check a job in one of those lanes, run ${command('explain', 'ID')}.`,
       data: { check: 'jobs', cutAfterLane },
     };
   }
@@ -55,20 +60,26 @@ function noNode({ waiting, now }: JobsFacts): Finding {
   return {
     code: 'no_node',
     severity: due ? 'critical' : 'warning',
-    sentence: `No node is alive${due ? `, and jobs have been due for ${span(msBetween(due.dueAt, now))}` : ', so no job or schedule runs'}.`,
+    sentence: due
+      ? `No node is alive, and jobs have been due for up to ${span(msBetween(due.dueAt, now))}.`
+      : 'No node is alive, so no jobs or schedules can run.',
     mend: START_A_WORKER,
     data: due ? { exampleId: due.exampleId, dueAt: due.dueAt } : {},
   };
 }
 
-/** One finding for each obstacle, and for each lane that is far behind without one. The groups come in the order of their due times. */
+/**
+ * Yields one finding for each obstacle (such as a missing handler), and one for each lane that is far behind without an
+ * obstacle. The groups in `waiting` are sorted by due time, so the first group of a lane is the oldest.
+ */
 function* waitingFindings({ waiting, backlog, cluster, now }: JobsFacts): Iterable<Finding> {
   const held = new Map<string, { obstacle: Obstacle; first: WaitingJobs; count: number }>();
   const oldest = new Map<string, WaitingJobs>();
   for (const jobs of waiting) {
     const obstacle = obstacleTo(jobs, cluster, now);
     if (!obstacle) {
-      // Behind a limit a backlog is as it should be, unless the limit has room and the nodes have none.
+      // Jobs are expected to queue up behind a limit. They count as a backlog only if they wait for a slot, not a
+      // permit.
       const isBacklog = !jobs.limited || (jobs.cause === 'claim' && lacksSlot(jobs, cluster));
       if (isBacklog && !oldest.has(jobs.lane)) oldest.set(jobs.lane, jobs);
     } else if (obstacle.reason !== 'lane_paused') {
@@ -81,7 +92,7 @@ function* waitingFindings({ waiting, backlog, cluster, now }: JobsFacts): Iterab
     const finding = findingOf(obstacle, dueAt <= now ? 'critical' : 'warning');
     yield {
       ...finding,
-      sentence: `${finding.sentence} At least ${counted(count, 'job waits', 'jobs wait')}.`,
+      sentence: `${finding.sentence} At least ${counted(count, 'job is', 'jobs are')} waiting.`,
       data: { ...finding.data, count, exampleId, dueAt },
     };
   }
@@ -93,15 +104,17 @@ function* waitingFindings({ waiting, backlog, cluster, now }: JobsFacts): Iterab
     const counts = backlog && countsOf(backlog, lane);
     const others =
       counts && counts.heldByLimit + counts.atWait > 0
-        ? ` The lane has ${counts.due} due, ${counts.heldByLimit} held by a limit and ${counts.atWait} at a wait.`
+        ? ` The lane has ${counted(counts.due, 'job')} due, ${counts.heldByLimit} held back by a limit ` +
+          `and ${counts.atWait} waiting at a step.`
         : '';
     yield {
       code: 'backlog_old',
       severity: waitedMs < OLD_BACKLOG_MS ? 'info' : 'warning',
-      sentence: `The oldest job of lane ${quoted(lane)} has been due for ${span(waitedMs)}${hasNoSlot ? ', and all slots for it are taken' : ''}.${others}`,
+      sentence: `The oldest job in lane ${quoted(lane)} has been due for ${span(waitedMs)}${hasNoSlot ? ', and all slots for this lane are in use' : ''}.${others}`,
       mend: hasNoSlot
-        ? `See what holds them with ${command('jobs', '--status=running')}. If those hang, restart their process; if not, wait, raise \`concurrency\` or add a node.`
-        : `Run ${command('explain', exampleId)}.`,
+        ? `Run ${command('jobs', '--status=running')} to see which jobs use the slots. ` +
+          'If those jobs hang, restart their process. Otherwise wait, raise `concurrency` or add a node.'
+        : `Run ${command('explain', exampleId)} to see why that job has not started.`,
       data: { lane, waitedMs, exampleId, ...counts },
     };
   }

@@ -1,4 +1,8 @@
-/** What limits do to jobs, in words: why one job waits, and what is wrong with a limit. A backlog behind a limit is what it is for, and no fault. */
+/**
+ * Explains why a limit holds a job back, and produces the findings about limits. Called by reasons.ts and
+ * job-findings.ts.
+ * A backlog behind a limit is not a finding, because holding jobs back is the purpose of a limit.
+ */
 import { counted } from '../../errors/wording.js';
 import { isoText } from '../../jobs/json-writer.js';
 import type { WaitingForLimit } from '../../store/job-control.js';
@@ -9,7 +13,7 @@ import { msBetween, quoted, span } from '../../store/findings/words.js';
 
 type LimitAndKey = Pick<WaitingForLimit, 'limit' | 'key'>;
 
-/** A job whose limits have room is left to the reasons of any due job. */
+/** Returns `undefined` if the job's limits would let it start. The later rules for due jobs then apply. */
 export function heldByLimit({ job: { waitingFor }, now }: JobFacts): Because | undefined {
   if (waitingFor?.reason !== 'limit') return undefined;
   const words = wordsFor(waitingFor, now);
@@ -18,6 +22,7 @@ export function heldByLimit({ job: { waitingFor }, now }: JobFacts): Because | u
   );
 }
 
+/** Extends the sentence for permits that are kept by handlers that still run after a timeout or cancel. */
 function keptWords(
   { keptBy = [], cause, until }: WaitingForLimit,
   sentence: string,
@@ -29,11 +34,13 @@ function keptWords(
       : `Jobs ${keptBy.join(', ')} have timed out or were canceled, but their handlers are still running and keep their permits`;
   const latest =
     cause === 'concurrency' && until
-      ? ` A permit is free in ${span(msBetween(now, until))} at the latest.`
+      ? ` A permit will be free in ${span(msBetween(now, until))} at the latest.`
       : '';
   return {
     sentence: `${sentence} ${who}.${latest}`,
-    mend: 'Wait until the handler ends or `permitGrace` is over, or drain its node. Let handlers stop at `ctx.signal`.',
+    mend:
+      'Wait until the handler ends or `permitGrace` has passed, or drain the node that runs the handler. ' +
+      'To prevent this, make handlers stop when `ctx.signal` is aborted.',
   };
 }
 
@@ -43,38 +50,45 @@ function wordsFor(waitingFor: WaitingForLimit, now: Date): Pick<Because, 'senten
   const where = limitNamed(waitingFor);
   const time = until && `${span(msBetween(now, until))}, at ${isoText(until)}`;
   const others =
-    behind.length > 0 ? `, behind ${behind.length === 1 ? 'job' : 'jobs'} ${behind.join(', ')}` : '';
+    behind.length > 0
+      ? ` The job is behind ${behind.length === 1 ? 'job' : 'jobs'} ${behind.join(', ')}.`
+      : '';
   switch (cause) {
     case 'paused':
-      return { sentence: `It waits for limit ${quoted(limit)}, which is paused.`, mend: resume(limit) };
+      return {
+        sentence: `The job is waiting for limit ${quoted(limit)}, which is paused.`,
+        mend: resume(limit),
+      };
     case 'hold':
       return {
-        sentence: `It waits for ${where}, which is on hold${time ? `; that ends in ${time}` : ''}.`,
+        sentence: `The job is waiting for ${where}, which is on hold.${time ? ` The hold ends in ${time}.` : ''}`,
         mend:
-          `Wait, or end all holds of the limit with ${commandOn('resume-limit', limit)}.` +
+          `Wait, or run ${commandOn('resume-limit', limit)} to end all holds of the limit.` +
           (waitingFor.key === undefined
             ? ''
-            : ` To end only a hold of this key, run ${commandOn('resume-limit', limit, ...keyFlag(waitingFor))}.`),
+            : ` To end only the hold of this key, run ${commandOn('resume-limit', limit, ...keyFlag(waitingFor))}.`),
       };
     case 'blocked':
       return {
-        sentence: `Its line at ${where} is blocked by job ${first}, which has failed or is paused.`,
-        mend: `If that job is paused, run ${command('resume', first)}. If it has failed: ${unblock(waitingFor, first)}`,
+        sentence: `The job is waiting, because the queue for ${where} is blocked by job ${first}, which has failed or is paused.`,
+        mend: `If the blocking job is paused, run ${command('resume', first)}. If it has failed, ${unblock(waitingFor, first)}`,
       };
     case 'rate':
       return {
-        sentence: `It waits for ${where}${others}: the rate is used up${time ? `, and allows the next start in ${time}` : ''}.`,
+        sentence: `The job is waiting, because ${where} has reached its maximum rate.${others}${time ? ` The rate allows the next start in ${time}.` : ''}`,
         mend: `Wait, or raise the rate with ${commandOn('set-limit', limit, '--rate', 'MAX/DURATION')}.`,
       };
     case 'order':
       return {
-        sentence: `It waits for its turn at ${where}${others}${time ? `; the first that waits is due in ${time}` : ''}.`,
-        mend: `Wait, or ask about the first of them with ${command('explain', first)}.`,
+        sentence: `The job is waiting for earlier jobs in the queue for ${where}.${others}${time ? ` The first waiting job is due in ${time}.` : ''}`,
+        mend: `Wait, or run ${command('explain', first)} to check the first job in the queue.`,
       };
     case 'concurrency':
       return {
-        sentence: `It waits for ${where}${others}: all turns are taken.`,
-        mend: `Wait, or allow more at once with ${commandOn('set-limit', limit, '--concurrency', 'N')}; ${commandOn('limits', limit, ...keyFlag(waitingFor))} shows how it stands.`,
+        sentence: `The job is waiting, because ${where} has reached its maximum concurrency.${others}`,
+        mend:
+          `Wait, or raise the concurrency with ${commandOn('set-limit', limit, '--concurrency', 'N')}. ` +
+          `To see the current usage, run ${commandOn('limits', limit, ...keyFlag(waitingFor))}.`,
       };
     case 'claim':
       return undefined;
@@ -86,7 +100,7 @@ export function* limitFindings({ now, pausedLimits = [], blockedLines = [] }: Jo
     yield {
       code: 'limit_paused',
       severity: 'info',
-      sentence: `Limit ${quoted(limit)} has been paused for ${span(msBetween(pausedAt, now))}, and ${approximate ? 'about ' : ''}${counted(count, 'job waits', 'jobs wait')} for it.`,
+      sentence: `Limit ${quoted(limit)} has been paused for ${span(msBetween(pausedAt, now))}, and ${approximate ? 'about ' : ''}${counted(count, 'job is', 'jobs are')} waiting for it.`,
       mend: resume(limit),
       data: { limit, pausedAt, count },
     };
@@ -95,8 +109,8 @@ export function* limitFindings({ now, pausedLimits = [], blockedLines = [] }: Jo
     yield {
       code: 'line_blocked',
       severity: 'warning',
-      sentence: `Jobs wait at ${limitNamed(line)} behind job ${line.jobId}, which failed ${span(msBetween(line.failedAt, now))} ago.`,
-      mend: unblock(line, line.jobId),
+      sentence: `The queue for ${limitNamed(line)} is blocked by job ${line.jobId}, which failed ${span(msBetween(line.failedAt, now))} ago. Later jobs in this queue cannot start.`,
+      mend: `To unblock the queue, ${unblock(line, line.jobId)}`,
       data: { ...line },
     };
   }
@@ -107,7 +121,9 @@ export const limitNamed = ({ limit, key }: LimitAndKey): string =>
 
 const keyFlag = ({ key }: LimitAndKey): string[] => (key === undefined ? [] : [`--key=${key}`]);
 
-const resume = (limit: string): string => `Run ${commandOn('resume-limit', limit)}.`;
+const resume = (limit: string): string => `To resume the limit, run ${commandOn('resume-limit', limit)}.`;
 
+/** Returns the advice for a blocked queue. The text starts in the middle of a sentence. */
 const unblock = (line: LimitAndKey, failedId: string): string =>
-  `Fix the cause and run ${command('redrive', failedId)}, or let the line go on without it: ${commandOn('unblock-limit', line.limit, ...keyFlag(line))}.`;
+  `fix the cause and run ${command('redrive', failedId)}. ` +
+  `To let the later jobs continue without the failed job, run ${commandOn('unblock-limit', line.limit, ...keyFlag(line))}.`;

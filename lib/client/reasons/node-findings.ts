@@ -1,4 +1,7 @@
-/** What can be wrong with nodes, judged by their rows and the vitals that came with their last heartbeat. */
+/**
+ * Produces the findings of `diagnose` about nodes. Called by examiner.ts.
+ * The checks use only each node's record in the store and the stats (`vitals`) that it sent with its last heartbeat.
+ */
 import { counted } from '../../errors/wording.js';
 import type { NodeVitals } from '../../store/node-vitals.js';
 import type { NodeFacts, NodesFacts } from '../../store/reason-store.js';
@@ -16,7 +19,7 @@ import {
 import { slotsOf, STALLED_MS, stallOf, sum } from './nodes.js';
 import { firstLine, listed, msBetween, nodesNamed, quoted, span } from '../../store/findings/words.js';
 
-/** `who` begins a sentence. */
+/** Checks one aspect of a node. `who` names the node at the start of a sentence, such as `Node "a"`. */
 type Check = (who: string, vitals: NodeVitals, node: NodeFacts) => Iterable<Finding>;
 
 const CHECKS: readonly Check[] = [heldSlots, progress, transactions, pool, wakeups, host];
@@ -36,8 +39,12 @@ export function* nodeFindings({
     yield {
       code: 'database_lost_commits',
       severity: 'warning',
-      sentence: `The database went back in time, as after a failover to a standby that lagged. A node noticed it at ${lostCommitsAt.toISOString()}.`,
-      mend: 'Check whether your app has to send the jobs and signals of the lost time again. A synchronous standby prevents this loss.',
+      sentence:
+        'The database has lost committed changes, as happens after a failover to a standby that was behind. ' +
+        `A node noticed the loss at ${lostCommitsAt.toISOString()}.`,
+      mend:
+        'Jobs and signals that were sent shortly before the loss may be gone. Check whether your app must send them again. ' +
+        'A synchronous standby prevents such a loss.',
       data: { noticedAt: lostCommitsAt },
     };
   }
@@ -47,11 +54,11 @@ export function* nodeFindings({
     yield {
       code: 'node_crashed',
       severity: 'warning',
-      sentence: `${counted(crashed.length, 'process', 'processes')} ended without finishing a drain in the last hour: ${nodesNamed(nodes)}.`,
+      sentence: `In the last hour, ${counted(crashed.length, 'process', 'processes')} stopped without finishing a drain: ${nodesNamed(nodes)}.`,
       mend:
         duringDrain > 0
-          ? 'Give processes more time to stop than `drainTimeout`: some were killed while they drained.'
-          : 'Look for out-of-memory kills and `process.exit()`, and make sure that SIGTERM reaches Node.',
+          ? 'At least one process was killed while it was draining. Give processes more time to stop than `drainTimeout`.'
+          : 'Check for out-of-memory kills and calls to `process.exit()`, and make sure that SIGTERM reaches the Node.js process.',
       data: { nodes, count: crashed.length, duringDrain, lastAt: crashed[0].seenAt },
     };
   }
@@ -59,8 +66,10 @@ export function* nodeFindings({
     yield {
       code: 'bucket_stuck',
       severity: 'critical',
-      sentence: `Jobs that node ${quoted(node)} had claimed in lane ${quoted(lane)} have not been taken back (bucket ${id}).`,
-      mend: "Make sure that a node is running, and end the transaction that locks the jobs' rows; the nodes' logs name the jobs.",
+      sentence: `Jobs that node ${quoted(node)} had claimed in lane ${quoted(lane)} have not been rescued, so they cannot run again (bucket ${id}).`,
+      mend:
+        'Make sure that at least one node is running, and end any transaction that locks the rows of these jobs. ' +
+        'The logs of the nodes name the jobs.',
       data: { bucket: id, lane, node },
     };
   }
@@ -74,8 +83,8 @@ function* findingsOf(node: NodeFacts, now: Date): Iterable<Finding> {
     yield {
       code: 'node_silent',
       severity: 'critical',
-      sentence: `${who} has sent no heartbeat for ${span(silentMs)}.`,
-      mend: `Check its process and its connection to the database. ${AWAIT_RESCUE}`,
+      sentence: `${who} has not sent a heartbeat for ${span(silentMs)}.`,
+      mend: `Check that the node's process is running and can reach the database. ${AWAIT_RESCUE}`,
       data: { silentMs },
     };
     return;
@@ -84,7 +93,7 @@ function* findingsOf(node: NodeFacts, now: Date): Iterable<Finding> {
     yield {
       code: 'node_drained',
       severity: 'info',
-      sentence: `${who} was drained ${span(msBetween(drainedAt, now))} ago and claims nothing.`,
+      sentence: `${who} was drained ${span(msBetween(drainedAt, now))} ago and is not claiming jobs.`,
       mend: undrain(id),
       data: { drainedAt },
     };
@@ -93,8 +102,10 @@ function* findingsOf(node: NodeFacts, now: Date): Iterable<Finding> {
     yield {
       code: 'lane_fallback',
       severity: 'warning',
-      sentence: `${who} runs jobs of lane ${quoted(lane)} in a fallback bucket, because no node serves them.`,
-      mend: "Fix the lane's name where the jobs are enqueued, or serve the lane and its priorities with `lanes` or `serveLanes`.",
+      sentence: `${who} is running jobs of lane ${quoted(lane)} in a fallback bucket, because no node is configured to serve them.`,
+      mend:
+        "If the lane's name is wrong, correct it where the jobs are enqueued. " +
+        'Otherwise use `lanes` or `serveLanes` to make a node serve the lane and all of its priorities.',
       data: { lane },
     };
   }
@@ -109,8 +120,8 @@ function* heldSlots(who: string, { hung, blocked }: NodeVitals, node: NodeFacts)
       code: 'hung_jobs',
       severity: holdAll || one.count >= slots ? 'critical' : 'warning',
       sentence:
-        `${who} has ${one.count} of ${counted(slots, 'slot')} in lane ${quoted(one.lane)} held by handlers that have ignored ` +
-        `a timeout or cancel for up to ${span(one.sinceMs)}: ${listed(one.handlers)}.`,
+        `${who} has ${one.count} of ${counted(slots, 'slot')} in lane ${quoted(one.lane)} held by handlers that are ` +
+        `still running up to ${span(one.sinceMs)} after a timeout or cancel: ${listed(one.handlers)}.`,
       mend: STOP_AT_SIGNAL,
       data: { ...one, slots },
     };
@@ -119,11 +130,12 @@ function* heldSlots(who: string, { hung, blocked }: NodeVitals, node: NodeFacts)
     yield {
       code: 'lane_blocked',
       severity: 'critical',
-      sentence: `${who} has had no free slot for the due jobs of lane ${quoted(one.lane)} for ${span(one.sinceMs)}: all are held by ${listed(one.handlers)}.`,
-      // Not a cancel: it gives the work up, and frees no slot of a handler that hangs.
+      sentence: `${who} has had no free slot for the due jobs of lane ${quoted(one.lane)} for ${span(one.sinceMs)}. All slots are held by jobs named ${listed(one.handlers)}.`,
+      // The advice does not suggest a cancel, because a cancel gives up the work and does not free the slot of a hung
+      // handler.
       mend:
-        `Find them with ${command('jobs', '--status=running')}. If they hang, restart the process, which runs them again, ` +
-        'and give them a `timeout`; if they are slow, raise `concurrency`.',
+        `Run ${command('jobs', '--status=running')} to find these jobs. If they hang, restart the process so that they run again, ` +
+        'and give them a `timeout`. If they are only slow, raise `concurrency`.',
       data: { ...one },
     };
   }
@@ -136,7 +148,7 @@ function* progress(who: string, { lagMs, faults }: NodeVitals, node: NodeFacts):
       code: 'node_stalled',
       severity: stall ? 'critical' : 'warning',
       sentence: stall
-        ? `${who} starts no jobs: ${stall}.`
+        ? `${who} is not starting jobs, because ${stall}.`
         : `${who} had its event loop blocked for ${span(lagMs)} in the last minute.`,
       mend: UNSTALL,
       data: stall ? {} : { lagMs },
@@ -146,8 +158,10 @@ function* progress(who: string, { lagMs, faults }: NodeVitals, node: NodeFacts):
     yield {
       code: 'node_failing',
       severity: faults.includes('exchange') ? 'critical' : 'warning',
-      sentence: `${who} keeps retrying statements that fail: ${listed(faults)}.`,
-      mend: "Its log has the database's error. Look for missing grants, a full disk, locks, and triggers on Ratchet's tables.",
+      sentence: `${who} keeps retrying database operations that fail: ${listed(faults)}.`,
+      mend:
+        "Read the node's log for the database error. " +
+        "Check for missing grants, a full disk, locks, and triggers on Ratchet's tables.",
       data: { faults },
     };
   }
@@ -158,7 +172,7 @@ function* transactions(who: string, { transactionFault: fault }: NodeVitals): It
   yield {
     code: 'transactions_failing',
     severity: 'critical',
-    sentence: `${who} postpones transactional handlers and steps, because their transactions fail (${firstLine(fault)}).`,
+    sentence: `${who} is postponing transactional handlers and steps, because their transactions fail (${firstLine(fault)}).`,
     mend: CHECK_TRANSACTIONS,
     data: { fault },
   };
@@ -174,8 +188,8 @@ function* pool(
     yield {
       code: 'pool_too_small',
       severity: 'warning',
-      sentence: `${who} has ${counted(exhaustedPool.waiting, 'caller')} waiting for its pool of ${counted(exhaustedPool.size, 'connection')}.`,
-      mend: `${ENLARGE_POOL} If it is Ratchet's own pool, raise \`pool.client\`.`,
+      sentence: `${who} has exhausted its pool of ${counted(exhaustedPool.size, 'connection')}, and ${counted(exhaustedPool.waiting, 'caller is', 'callers are')} waiting for a connection.`,
+      mend: `${ENLARGE_POOL} If the node uses Ratchet's own pool, raise \`pool.client\`.`,
       data: { ...exhaustedPool, slots },
     };
   } else if (transactional && transactional.atOnce <= slots / 2) {
@@ -183,7 +197,7 @@ function* pool(
     yield {
       code: 'pool_too_small',
       severity: 'info',
-      sentence: `${who} has ${slots} slots, but its pool of ${size} connections lets only ${counted(atOnce, 'transactional handler')} run at once.`,
+      sentence: `${who} has ${counted(slots, 'slot')}, but its pool of ${counted(size, 'connection')} lets only ${counted(atOnce, 'transactional handler')} run at a time.`,
       mend: ENLARGE_POOL,
       data: { size, atOnce, slots },
     };
@@ -199,8 +213,8 @@ function* wakeups(
     yield {
       code: 'pooler',
       severity: fault === undefined || broker ? 'info' : 'warning',
-      sentence: `${who} reaches the database through a pooler, so its statements are planned each time.`,
-      mend: 'Give Ratchet a direct URL with the option `connection`.',
+      sentence: `${who} connects to the database through a connection pooler. This is slower, because each statement must be planned every time it runs.`,
+      mend: 'Set the option `connection` to a URL that reaches the database directly.',
       data: {},
     };
   }
@@ -208,9 +222,9 @@ function* wakeups(
     yield {
       code: 'coordinator_down',
       severity: 'warning',
-      sentence: `${who} gets no wakeups and finds new jobs by polling (${firstLine(fault)}).`,
+      sentence: `${who} is not receiving wakeups (${firstLine(fault)}). It finds new jobs only by polling, so jobs may start late.`,
       mend: broker
-        ? `Restore its connection to ${firstLine(broker)}.`
+        ? `Restore the node's connection to ${firstLine(broker)}.`
         : `Restore the coordinator's connection. ${advice}`.trim(),
       data: { fault },
     };
@@ -226,7 +240,7 @@ function* host(
     yield {
       code: 'shutdown_unsafe',
       severity: 'warning',
-      sentence: `${who} has no shutdown hooks: SIGTERM would end it without a drain, and its running jobs would count as crashed.`,
+      sentence: `${who} has no shutdown hooks. SIGTERM would stop the node without a drain, and its running jobs would count as crashed.`,
       mend: 'Call `app.enableShutdownHooks()`, or remove `shutdownSignals: false`.',
       data: {},
     };

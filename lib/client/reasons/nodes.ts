@@ -1,12 +1,16 @@
-/** Which nodes can run a job, and which of them has room: the rules of the claim and of the slots, as seen from outside. */
+/**
+ * Works out which nodes can run a job, and which of them have a free slot. Used by the rules of `explain` and
+ * `diagnose`.
+ * These functions mirror how workers claim jobs and assign slots, but use only the facts in the store.
+ */
 import { ownVersion } from '../../jobs/steps.js';
 import type { ClusterFacts, NodeFacts, Work } from '../../store/reason-store.js';
 import { msBetween, span } from '../../store/findings/words.js';
 
-/** An event loop that stands still for this long is stalled. */
+/** A node counts as stalled when its event loop has been blocked for this long. */
 export const STALLED_MS = 5_000;
 
-/** Each is a part of the one before. */
+/** The nodes that could run a job, narrowed step by step. Each list is a subset of the list before it. */
 export interface Candidates {
   readonly live: readonly NodeFacts[];
   readonly withHandler: readonly NodeFacts[];
@@ -32,7 +36,7 @@ export const idsOf = (nodes: readonly NodeFacts[]): string[] => nodes.map(({ id 
 
 export const sum = (numbers: readonly number[]): number => numbers.reduce((total, one) => total + one, 0);
 
-/** A node that does not say is taken to run every version. */
+/** Returns the newest version of a job that the node can run. A node that reports no versions is assumed to run all. */
 export function versionOn({ profile, handlers }: NodeFacts, name: string): number {
   return profile?.versions[handlers.indexOf(name)] ?? Infinity;
 }
@@ -40,7 +44,7 @@ export function versionOn({ profile, handlers }: NodeFacts, name: string): numbe
 export const isDrained = ({ state, drainedAt }: NodeFacts): boolean =>
   state === 'draining' || drainedAt !== undefined;
 
-/** Whether it claims from the lane at that priority, whatever its handlers. */
+/** True if the node claims jobs of this lane and priority. The node's handlers are not considered. */
 export function serves(node: NodeFacts, { lane, priority }: Work): boolean {
   return (
     !isDrained(node) &&
@@ -54,23 +58,27 @@ export function disables({ disabled = {} }: NodeFacts, { lane, priority }: Work)
   return Object.entries(disabled).some(([name, ranks]) => name === lane && ranks.includes(priority));
 }
 
-/** Why a node with a heartbeat starts nothing. The heartbeat's thread goes on sending the last vitals that it was given. */
+/**
+ * Returns why a node starts no jobs although it still sends heartbeats, as a clause that can follow "because".
+ * While the event loop is blocked, the heartbeat thread keeps sending the last stats, so their age shows how long the
+ * block has lasted.
+ */
 export function stallOf({ vitals, vitalsAt, heartbeatAt }: NodeFacts): string | undefined {
   if (!vitals || !vitalsAt) return undefined;
   const blockedMs = msBetween(vitalsAt, heartbeatAt);
-  if (blockedMs >= STALLED_MS) return `its event loop has been blocked for ${span(blockedMs)}`;
+  if (blockedMs >= STALLED_MS) return `the event loop has been blocked for ${span(blockedMs)}`;
   const { bootingMs } = vitals;
-  return bootingMs === undefined ? undefined : `its app has been booting for ${span(bootingMs)}`;
+  return bootingMs === undefined ? undefined : `the app is still booting after ${span(bootingMs)}`;
 }
 
-/** Slots of handlers that were aborted and go on. */
+/** Returns the number of slots held by handlers that still run after they were aborted, on the node or in one lane. */
 export function abortedOn({ vitals }: NodeFacts, lane?: string): number {
   return sum(
     (vitals?.aborted ?? []).filter((one) => (lane ?? one.lane) === one.lane).map(({ count }) => count),
   );
 }
 
-/** Whether the lane gets no further slot of the node. */
+/** True if the node has no free slot that this lane may use. */
 export function isFull(node: NodeFacts, lane: string): boolean {
   if (!node.profile) return false;
   const { slots, lanes } = node.profile;
@@ -82,7 +90,7 @@ export function isFull(node: NodeFacts, lane: string): boolean {
   return used(lane) >= slotsOf(node, lane) || used() + keptForOthers >= slots;
 }
 
-/** The most that may run at once: on the node, or in one of its lanes. */
+/** Returns the maximum number of jobs that may run at once on the node, or in one of its lanes. */
 export function slotsOf({ profile }: NodeFacts, lane?: string): number {
   return profile?.lanes.find((one) => one.lane === lane)?.concurrency ?? profile?.slots ?? Infinity;
 }

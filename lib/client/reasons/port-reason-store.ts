@@ -1,6 +1,7 @@
 /**
- * The facts for `explain` from the public ports alone: for a job store of the app's own, and for the test kit. Those ports know
- * neither slots nor vitals, so a due job that some node can run is `queued`.
+ * Collects the facts for `explain` through the public store interfaces only. Used for custom stores that have no
+ * `ReasonStore`, and by the test kit. Those interfaces provide neither slot usage nor node stats, so a due job that
+ * some node can run is always reported as `queued`.
  */
 import type { HandlerRegistry } from '../../jobs/handler-registry.js';
 import type { BucketStore } from '../../store/bucket-store.js';
@@ -48,7 +49,7 @@ const serving = (lanes: readonly string[]): Pick<NodeFacts, 'lanes' | 'buckets'>
   buckets: lanes.map((lane) => ({ lane, kind: 'standard', status: 'active' })),
 });
 
-/** The nodes that a store lists, each taken to serve its lanes. */
+/** Uses the nodes that the store lists, and assumes that each node has an active bucket for each of its lanes. */
 export function listedNodes(store: Pick<NodeRegistry, 'nodes'>, graceMs: number): Nodes {
   return async () =>
     (await store.nodes()).map((node) => ({
@@ -58,7 +59,10 @@ export function listedNodes(store: Pick<NodeRegistry, 'nodes'>, graceMs: number)
     }));
 }
 
-/** This process as the only node: always alive, in every lane, with room for everything. */
+/**
+ * Treats this process as the only node, for the test kit. The node is always alive, serves every lane and has unlimited
+ * slots.
+ */
 export function loneNode(id: string, handlers: HandlerRegistry): Nodes {
   return ({ lane }, now) => {
     const definitions = handlers.all().map(({ definition }) => definition);

@@ -1,6 +1,9 @@
 /**
- * Why a job is where it is. {@link REASONS} is the one ordered list: the first rule that applies answers, so each may count on those
- * before it. A feature that holds jobs back adds its rule here, and its data to `ReasonData`. Rules only read facts.
+ * The rules that explain the state of a job. Called by examiner.ts for `explain`, and by job-findings.ts for
+ * `diagnose`.
+ * `REASONS` is an ordered list and the first matching rule wins, so each rule can assume that no earlier rule matched.
+ * Rules only read the facts that they are given. A new feature that holds jobs back needs a rule here and an entry in
+ * `ReasonData`.
  */
 import { counted, nearest } from '../../errors/wording.js';
 import { listItem } from '../../support/input/list-text.js';
@@ -51,7 +54,10 @@ type WorkCase = Candidates & { readonly job: Work; readonly cluster: ClusterFact
 type JobCase = Candidates & JobFacts;
 export type Obstacle = Because<keyof ObstacleData> & { readonly mend: string };
 
-/** The part of the list that needs no single job: a diagnosis asks it of all that waits. */
+/**
+ * The rules that depend only on a job's name, version, lane and priority. `diagnose` applies them to groups of waiting
+ * jobs.
+ */
 const OBSTACLES = [lanePaused, noNode, noHandler, versionTooNew, noBucket];
 
 const REASONS: readonly ((one: JobCase) => Because | undefined)[] = [
@@ -92,8 +98,9 @@ function firstOf<Case, Answer>(
 export const NOT_FOUND: Because = {
   reason: 'not_found',
   sentence:
-    'There is no such job: its transaction is still open or was rolled back, or it has ended and is no longer kept.',
-  mend: 'Check the id, the database and the schema.',
+    'No job with this id was found. The transaction that enqueued it may still be open or may have been rolled back. ' +
+    'The job may also have ended and no longer be stored.',
+  mend: 'Check the id, and check that you are using the right database and schema.',
 };
 
 function ended({ job, now, isUndone }: JobCase): Because | undefined {
@@ -102,22 +109,23 @@ function ended({ job, now, isUndone }: JobCase): Because | undefined {
   const end = { endedAt, node, executions };
   const when = `${span(msBetween(endedAt, now))} ago${node === undefined ? '' : ` on node ${quoted(node)}`}`;
   const undone = isUndone ? ' Its steps were undone.' : '';
-  if (status === 'succeeded') return { reason: status, sentence: `It succeeded ${when}.`, ...end };
-  if (status === 'canceled') return { reason: status, sentence: `It was canceled ${when}.${undone}`, ...end };
+  if (status === 'succeeded') return { reason: status, sentence: `The job succeeded ${when}.`, ...end };
+  if (status === 'canceled')
+    return { reason: status, sentence: `The job was canceled ${when}.${undone}`, ...end };
   const failure = { ...end, error, failures, crashes };
   if (hasFailedUndo(job)) {
     return {
       reason: 'failed',
-      sentence: `Its undo failed ${when}, so some of its steps are not undone${errorOf(job)}.`,
-      mend: `Fix the cause, then run ${command('redrive', id)}: it goes on with the undo.`,
+      sentence: `The undo of this job failed ${when}${errorOf(job)}. Some of its steps have not been undone.`,
+      mend: `Fix the cause, then run ${command('redrive', id)} to continue the undo.`,
       ...failure,
       undoFailed: true,
     };
   }
   return {
     reason: 'failed',
-    sentence: `It failed ${when}, after ${counted(executions, 'execution')}${errorOf(job)}.${undone}`,
-    mend: `Fix the cause, then run ${command('redrive', id)}${isUndone ? ': it does everything from the first undone step again' : ''}.`,
+    sentence: `The job failed permanently ${when}, after ${counted(executions, 'execution')}${errorOf(job)}.${undone}`,
+    mend: `Fix the cause, then run ${command('redrive', id)}.${isUndone ? ' The job will then start over from its first undone step.' : ''}`,
     ...failure,
   };
 }
@@ -126,8 +134,8 @@ function paused({ job }: JobCase): Because | undefined {
   if (job.status !== 'paused') return undefined;
   return {
     reason: 'paused',
-    sentence: 'It is paused.',
-    mend: `Run ${command('resume', job.id)}.`,
+    sentence: 'The job is paused.',
+    mend: `To resume the job, run ${command('resume', job.id)}.`,
     dueAt: job.scheduledAt,
   };
 }
@@ -139,20 +147,21 @@ function claimed({ job, orphaned, cluster, now }: JobCase): Because | undefined 
   if (orphaned || !owner) {
     return {
       reason: 'node_lost',
-      sentence: `${node === undefined ? 'Its node' : `Node ${quoted(node)}`} has ended or lost its claim, and the job has not been taken back yet.`,
-      mend: `${AWAIT_RESCUE} If it stays so, run ${command('diagnose')}.`,
+      sentence: `The job is marked as running, but ${node === undefined ? 'its node' : `node ${quoted(node)}`} has stopped or has lost its claim. The job has not been rescued yet.`,
+      mend: `${AWAIT_RESCUE} If nothing changes, run ${command('diagnose')}.`,
       node,
     };
   }
   const where = `node ${quoted(owner.id)}`;
   if (owner.silent) {
     const silentMs = msBetween(owner.heartbeatAt, now);
-    const sentence = `It was running on ${where}, which has sent no heartbeat for ${span(silentMs)}.`;
+    const sentence = `The job was running on ${where}, which has not sent a heartbeat for ${span(silentMs)}.`;
     return { reason: 'node_silent', sentence, mend: AWAIT_RESCUE, node: owner.id, silentMs };
   }
   const claim = `${job.id}/${job.claimSeq}`;
   const awaitsTransaction = owner.vitals?.awaitingTransaction?.includes(claim);
-  // The row of a job that was claimed ahead has neither its start nor its present execution.
+  // If a job was claimed in advance, the store has neither its start time nor its current execution. The node's stats
+  // have the run time instead.
   const toldMs = owner.vitals?.runningMs[claim];
   const runningMs = begunAt
     ? msBetween(begunAt, now)
@@ -160,15 +169,17 @@ function claimed({ job, orphaned, cluster, now }: JobCase): Because | undefined 
   const stall = stallOf(owner);
   const clauses = [
     runningMs === undefined
-      ? `It is running or about to start on ${where}, which claimed it ahead and has not reported its start`
-      : `It has been ${awaitsTransaction ? 'waiting for a connection for its transaction' : 'running'} on ${where} for ${span(runningMs)}`,
-    stall && `the node is stalled: ${stall}`,
-    owner.state === 'draining' && 'the node is shutting down',
-    pauseRequested && 'it will be paused if this execution does not end it',
+      ? `The job is running or about to start on ${where}. The node claimed the job in advance and has not reported a start yet.`
+      : awaitsTransaction
+        ? `The job has been waiting on ${where} for ${span(runningMs)} to get a database connection for its transaction.`
+        : `The job has been running on ${where} for ${span(runningMs)}.`,
+    stall && `The node is stalled, because ${stall}.`,
+    owner.state === 'draining' && 'The node is shutting down.',
+    pauseRequested && 'A pause was requested, so the job will be paused unless it ends in this execution.',
   ];
   return {
     reason: 'running',
-    sentence: `${clauses.filter(Boolean).join('; ')}.`,
+    sentence: clauses.filter(Boolean).join(' '),
     mend: stall ? UNSTALL : awaitsTransaction ? ENLARGE_POOL : undefined,
     node: owner.id,
     runningMs,
@@ -202,7 +213,7 @@ function delayed(one: JobCase): Because | undefined {
     case 'retried':
       return {
         reason: 'backoff',
-        sentence: `It is backing off after failure ${failures}${errorOf(job)} and ${due}`,
+        sentence: `The job has failed ${counted(failures, 'time')}${errorOf(job)} and is waiting for a retry. It ${due}`,
         ...delay,
         error,
         failures,
@@ -210,7 +221,7 @@ function delayed(one: JobCase): Because | undefined {
     case 'crashed':
       return {
         reason: 'crashed',
-        sentence: `It was running in ${counted(crashes, 'crash', 'crashes')} of its node and ${due}`,
+        sentence: `The job was interrupted by ${counted(crashes, 'node crash', 'node crashes')}. It ${due}`,
         ...delay,
         node: lastExecution.node,
         crashes,
@@ -219,7 +230,7 @@ function delayed(one: JobCase): Because | undefined {
       if ((outageAt ?? lastExecution.error) && error?.startsWith(DATABASE_FAULT)) {
         return {
           reason: 'database_fault',
-          sentence: `It was postponed without using a retry (${firstLine(error)}). It ${due}`,
+          sentence: `The job was postponed (${firstLine(error)}). This did not use a retry. The job ${due}`,
           ...delay,
           mend: delay.mend ?? CHECK_TRANSACTIONS,
           error,
@@ -227,16 +238,19 @@ function delayed(one: JobCase): Because | undefined {
         };
       }
       if (!outageAt && lastExecution.error === undefined)
-        return { reason: 'snoozed', sentence: `It was snoozed and ${due}`, ...delay };
+        return { reason: 'snoozed', sentence: `The job was snoozed and ${due}`, ...delay };
       return {
         reason: 'service_down',
-        sentence: `A service has put it off${outageAt ? ` since ${span(msBetween(outageAt, now))} ago` : ''}${errorOf(job)}, which costs no retry for up to ${span(LONGEST_OUTAGE_MS)} in a row. It ${due}`,
+        sentence:
+          `The job was snoozed, because a service is down or asked it to try again later${errorOf(job)}. ` +
+          (outageAt ? `This started ${span(msBetween(outageAt, now))} ago. ` : '') +
+          `Such snoozes do not use a retry unless they continue for more than ${span(LONGEST_OUTAGE_MS)}. The job ${due}`,
         ...delay,
         error,
         since: outageAt,
       };
     default:
-      return { reason: 'not_due', sentence: `It ${due}`, ...delay };
+      return { reason: 'not_due', sentence: `The job ${due}`, ...delay };
   }
 }
 
@@ -249,7 +263,7 @@ export function pauseOf({ lane, pausedAt }: ReasonData['lane_paused'], now: Date
   return {
     reason: 'lane_paused',
     sentence: `Lane ${quoted(lane)} has been paused for ${span(msBetween(pausedAt, now))}.`,
-    mend: `Run ${command('resume', 'lane', ...asWord(lane))}.`,
+    mend: `To resume the lane, run ${command('resume', 'lane', ...asWord(lane))}.`,
     lane,
     pausedAt,
   };
@@ -258,7 +272,7 @@ export function pauseOf({ lane, pausedAt }: ReasonData['lane_paused'], now: Date
 function noNode(one: WorkCase): Obstacle | undefined {
   if (one.live.length > 0) return undefined;
   const { clause, ...last } = lastHandler(one);
-  const sentence = `No node is alive to run the handler of ${quoted(one.job.name)}${clause}.`;
+  const sentence = `No node is alive to run job ${quoted(one.job.name)}.${clause}`;
   return { reason: 'no_node', sentence, mend: START_A_WORKER, ...last };
 }
 
@@ -274,14 +288,20 @@ function noHandler(one: WorkCase): Obstacle | undefined {
     );
   return {
     reason: 'no_handler',
-    sentence: `No live node has a handler for ${quoted(name)}${hint}.`,
-    mend: `Deploy a worker with that @Job handler, or give the jobs up for good with ${command('cancel', `--name=${listItem(name)}`)}; with "abandon" for "cancel" if they have steps to undo.`,
+    sentence: `No live node has a handler for job ${quoted(name)}.${hint}`,
+    mend:
+      'Deploy a worker that has this @Job handler. ' +
+      `To cancel all jobs with this name permanently, run ${command('cancel', `--name=${listItem(name)}`)}. ` +
+      'If the jobs have steps to undo, use "abandon" instead of "cancel", because an undo needs the handler.',
     name,
     ...last,
   };
 }
 
-/** A silent node has a row still, and no departure yet. */
+/**
+ * Finds the last node that had the job's handler. Registered nodes are searched too, because a node that has stopped
+ * sending heartbeats is not in `lastHandlers` until it is removed.
+ */
 function lastHandler({ job, cluster, now }: WorkCase): ReasonData['no_node'] & { clause: string } {
   const [last] = [
     ...cluster.lastHandlers.filter(({ name }) => name === job.name),
@@ -290,13 +310,13 @@ function lastHandler({ job, cluster, now }: WorkCase): ReasonData['no_node'] & {
       .map(({ id, heartbeatAt }) => ({ node: id, seenAt: heartbeatAt })),
   ].sort((a, b) => msBetween(a.seenAt, b.seenAt));
   if (!last) return { clause: '' };
-  const clause = `; node ${quoted(last.node)} had it last, ${span(msBetween(last.seenAt, now))} ago`;
+  const clause = ` The last node with this handler was ${quoted(last.node)}, last seen ${span(msBetween(last.seenAt, now))} ago.`;
   return { clause, lastNode: last.node, lastSeenAt: last.seenAt };
 }
 
 function didYouMean(word: string, known: readonly string[]): string {
   const near = nearest(word, [...new Set(known)]);
-  return near === undefined || near === word ? '' : ` (did you mean ${quoted(near)}?)`;
+  return near === undefined || near === word ? '' : ` Did you mean ${quoted(near)}?`;
 }
 
 function versionTooNew({ job, withHandler, withVersion }: WorkCase): Obstacle | undefined {
@@ -305,10 +325,10 @@ function versionTooNew({ job, withHandler, withVersion }: WorkCase): Obstacle | 
   const newestVersion = Math.max(...withHandler.map((node) => versionOn(node, name)));
   if (newestVersion >= version) {
     const nodes = idsOf(withHandler.filter((node) => versionOn(node, name) >= version));
-    const lack = hashedVersion ? 'would give its steps other idempotency keys' : 'knows no steps';
+    const lack = hashedVersion ? 'would give the steps different idempotency keys' : 'does not support steps';
     return {
       reason: 'version_too_new',
-      sentence: `No live node can go on with the recorded steps of ${quoted(name)}: the release of nestjs-ratchet on ${nodesNamed(nodes)} ${lack}.`,
+      sentence: `No live node can continue job ${quoted(name)} from its recorded steps. The release of nestjs-ratchet on ${nodesNamed(nodes)} ${lack}.`,
       mend: 'Deploy a worker with this release of nestjs-ratchet, or a later one.',
       name,
       version,
@@ -318,15 +338,15 @@ function versionTooNew({ job, withHandler, withVersion }: WorkCase): Obstacle | 
   }
   return {
     reason: 'version_too_new',
-    sentence: `No live node can run version ${version} of ${quoted(name)}: the newest handler has version ${newestVersion}.`,
-    mend: `Deploy a worker with version ${version} of the definition, or a later one.`,
+    sentence: `No live node can run version ${version} of job ${quoted(name)}. The newest handler has version ${newestVersion}.`,
+    mend: `Deploy a worker that has version ${version} or later of the job's definition.`,
     name,
     version,
     newestVersion,
   };
 }
 
-/** Nodes could run it, and none of them claims from its lane at its priority. */
+/** Matches when some nodes have the right handler, but none of them claims jobs of this lane and priority. */
 function noBucket({ job, live, withVersion, claiming }: WorkCase): Obstacle | undefined {
   if (claiming.length > 0) return undefined;
   const { lane, name } = job;
@@ -337,25 +357,25 @@ function noBucket({ job, live, withVersion, claiming }: WorkCase): Obstacle | un
     const byHand = willing.find(({ state }) => state === 'running');
     return {
       reason: 'node_drained',
-      sentence: `Every node that runs ${quoted(name)} in lane ${quoted(lane)} is ${byHand ? 'drained' : 'shutting down'}: ${nodesNamed(nodes)}.`,
+      sentence: `Every node that can run job ${quoted(name)} in lane ${quoted(lane)} is ${byHand ? 'drained' : 'shutting down'}: ${nodesNamed(nodes)}.`,
       mend: byHand ? undrain(byHand.id) : START_A_WORKER,
       lane,
       nodes,
     };
   }
-  // No fallback bucket is opened for what any node serves, even one without the handler.
+  // No fallback bucket opens while any node serves the lane and priority, even if that node lacks the handler.
   const others = idsOf(live.filter((node) => serves(node, job)));
   const fallback =
     others.length > 0 || withVersion.every(isDrained)
       ? ''
-      : ' Otherwise a fallback bucket takes over after `fallbackAfter`.';
+      : ' If you do nothing, a fallback bucket will run these jobs once `fallbackAfter` has passed.';
   if (inLane.length > 0 && willing.length === 0) {
     const priority = priorityOf(job.priority);
     const nodes = idsOf(inLane);
     return {
       reason: 'priority_disabled',
-      sentence: `Priority ${priority} of lane ${quoted(lane)} is switched off on ${nodesNamed(nodes)}.`,
-      mend: `Give the priority a bucket in the option \`lanes\`.${fallback}`,
+      sentence: `Priority "${priority}" of lane ${quoted(lane)} is disabled on ${nodesNamed(nodes)}.`,
+      mend: `Give this priority a bucket in the option \`lanes\`.${fallback}`,
       lane,
       priority,
       nodes,
@@ -365,17 +385,22 @@ function noBucket({ job, live, withVersion, claiming }: WorkCase): Obstacle | un
     reason: 'lane_unserved',
     sentence:
       others.length > 0
-        ? `Lane ${quoted(lane)} is served only by ${nodesNamed(others)}, which cannot run ${quoted(name)}.`
-        : `No bucket serves lane ${quoted(lane)}${didYouMean(
+        ? `Lane ${quoted(lane)} is served only by ${nodesNamed(others)}, which cannot run job ${quoted(name)}.`
+        : `No node is claiming jobs from lane ${quoted(lane)}.${didYouMean(
             lane,
             live.flatMap(({ lanes }) => lanes),
-          )}.`,
-    mend: `Add the lane to \`lanes\` or \`serveLanes\` of a node that has the handler, or move the jobs with \`RatchetBuckets.moveLane\`.${fallback}`,
+          )}`,
+    mend:
+      'Add the lane to `lanes` or `serveLanes` on a node that has the handler, ' +
+      `or move the jobs to another lane with \`RatchetBuckets.moveLane\`.${fallback}`,
     lane,
   };
 }
 
-/** A claim locks the row too, for a moment. */
+/**
+ * A row lock is reported only if its transaction has been open for this long, because a normal claim also locks the row
+ * briefly.
+ */
 const LOCKED_MS = 1_000;
 
 function rowLocked({ holder, holderAdvice }: JobCase): Because | undefined {
@@ -384,7 +409,7 @@ function rowLocked({ holder, holderAdvice }: JobCase): Because | undefined {
   if (openForMs === undefined ? application.startsWith('ratchet/') : openForMs < LOCKED_MS) return undefined;
   return {
     reason: 'row_locked',
-    sentence: `Nodes skip it, because a transaction of session ${pid} (${quoted(redactSecrets(application))}) keeps its row locked.`,
+    sentence: `Nodes are skipping the job, because its row is locked by a transaction of database session ${pid} (application ${quoted(redactSecrets(application))}).`,
     mend: holderAdvice ?? 'Commit or roll back that transaction.',
     holder,
   };
@@ -394,14 +419,16 @@ function nodesStalled({ claiming }: JobCase): Because | undefined {
   const stalls = claiming.map(
     (node) =>
       stallOf(node) ??
-      (node.vitals?.faults.includes('exchange') ? 'the database refuses its claims or outcomes' : undefined),
+      (node.vitals?.faults.includes('exchange')
+        ? 'the database requests that claim jobs or record outcomes keep failing'
+        : undefined),
   );
   if (stalls.includes(undefined)) return undefined;
   const nodes = idsOf(claiming);
   return {
     reason: 'node_stalled',
-    sentence: `It is due, but waits for ${nodesNamed(nodes)}: ${[...new Set(stalls)].slice(0, 2).join(', or ')}.`,
-    mend: `Read the node's log, and run ${command('diagnose')}.`,
+    sentence: `The job is due, but ${nodesNamed(nodes)} cannot start it, because ${[...new Set(stalls)].slice(0, 2).join(', or because ')}.`,
+    mend: `Read the log of ${nodes.length === 1 ? 'that node' : 'each of these nodes'}, and run ${command('diagnose')}.`,
     nodes,
   };
 }
@@ -411,14 +438,17 @@ function slotsFull({ job: { lane }, claiming, ahead }: JobCase): Because | undef
   if (!working.every((node) => isFull(node, lane))) return undefined;
   const nodes = idsOf(working);
   const hung = sum(working.map((node) => abortedOn(node)));
-  const byHung = hung > 0 ? `, ${hung} by handlers that go on after a timeout or cancel` : '';
+  const byHung =
+    hung > 0
+      ? ` ${counted(hung, 'slot is held by a handler that is', 'slots are held by handlers that are')} still running after a timeout or cancel.`
+      : '';
   return {
     reason: 'slots_full',
-    sentence: `It is due${behind(ahead)}, but all slots for lane ${quoted(lane)} on ${nodesNamed(nodes)} are taken${byHung}.`,
+    sentence: `The job is due, but all slots for lane ${quoted(lane)} on ${nodesNamed(nodes)} are in use.${byHung}${behind(ahead)}`,
     mend:
       hung > 0
         ? STOP_AT_SIGNAL
-        : `Wait, raise \`concurrency\` or add a node; ${command('jobs', '--status=running')} shows what holds them.`,
+        : `Wait, raise \`concurrency\` or add a node. Run ${command('jobs', '--status=running')} to see which jobs use the slots.`,
     lane,
     nodes,
     hung,
@@ -426,27 +456,31 @@ function slotsFull({ job: { lane }, claiming, ahead }: JobCase): Because | undef
   };
 }
 
-const behind = (ahead = 0): string => (ahead > 0 ? `, behind ${jobsCounted(ahead)}` : '');
+const behind = (ahead = 0): string => (ahead > 0 ? ` The job is queued behind ${jobsCounted(ahead)}.` : '');
 
 function isolated({ job: { crashes, lane }, claiming }: JobCase): Because | undefined {
   const free = claiming.filter((node) => !isFull(node, lane));
   if (crashes < 2 || !free.every(({ buckets }) => buckets.some(({ suspects }) => suspects))) return undefined;
   return {
     reason: 'isolated',
-    sentence: `It was running in ${crashes} crashes, and waits for another such job: a node runs only one of them at a time.`,
+    sentence:
+      `The job was running during ${crashes} node crashes, so it may have caused them. ` +
+      'A node runs only one such job at a time, and this job is waiting for another such job to finish.',
     crashes,
   };
 }
 
-/** Nothing is in its way. */
+/** The default reason when no rule matches: nothing blocks the job, and a node will claim it. */
 function queued({ job, now, claiming, ahead }: JobCase): Because {
   const nodes = idsOf(claiming);
   const waitedMs = msBetween(job.scheduledAt, now);
   const polls = claiming.every(({ vitals }) => vitals?.coordinatorFault !== undefined);
   return {
     reason: 'queued',
-    sentence: `It has been due for ${span(waitedMs)}${behind(ahead)}, and waits for the next ${polls ? 'poll' : 'claim'} of ${nodesNamed(nodes)}.`,
-    mend: polls ? `Wakeups do not arrive: run ${command('diagnose')}.` : undefined,
+    sentence: `The job has been due for ${span(waitedMs)} and is waiting for ${nodesNamed(nodes)} to ${polls ? 'poll for new jobs' : 'claim it'}.${behind(ahead)}`,
+    mend: polls
+      ? `Wakeups are not arriving, so jobs may start late. Run ${command('diagnose')} to see why.`
+      : undefined,
     nodes,
     waitedMs,
     ahead,

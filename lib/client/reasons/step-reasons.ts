@@ -1,4 +1,8 @@
-/** What steps do to jobs, in words: the wait at which a handler has left, and the undo. To wait is no fault, however long. */
+/**
+ * Explains the state of a job with steps: the wait at which its handler stopped, or the undo in progress. Called by
+ * reasons.ts.
+ * A wait is normal however long it lasts, so this file produces no findings.
+ */
 import { counted } from '../../errors/wording.js';
 import { isoText } from '../../jobs/json-writer.js';
 import { SIGNAL_RETENTION_MS } from '../../jobs/steps.js';
@@ -11,7 +15,10 @@ import { errorOf, msBetween, quoted, span } from '../../store/findings/words.js'
 
 type Held = Because<'signal' | 'sleeping' | 'step_retry' | 'batch'>;
 
-/** Of several waits it tells the one that most likely needs somebody: a failing step, a batch, a signal, and then the next time. */
+/**
+ * Explains the wait that most likely needs attention. The order of preference is a failing step, a batch, a signal, and
+ * then the earliest timer.
+ */
 export function heldAtStep(facts: JobFacts): Held | undefined {
   const { waitingFor } = facts.job;
   if (waitingFor?.reason !== 'step') return undefined;
@@ -24,7 +31,7 @@ export function heldAtStep(facts: JobFacts): Held | undefined {
     sleeping(facts, waits, timers);
   const others = new Set(waits.map(({ step }) => step)).size - 1;
   return held && others > 0
-    ? { ...held, sentence: `${held.sentence} It has ${counted(others, 'other open wait')}.` }
+    ? { ...held, sentence: `${held.sentence} The job has ${counted(others, 'other open wait')}.` }
     : held;
 }
 
@@ -32,20 +39,20 @@ type Timer = StepWait & { readonly until: Date };
 
 const isTimer = (wait: StepWait): wait is Timer => wait.until !== undefined;
 
-/** What the name of a compensation's record begins with. */
+/** The prefix of the record name of a compensation. */
 const COMPENSATION = `${NOTES.undo} `;
 
 const recordOf = ({ steps }: JobFacts, { step }: StepWait) =>
   steps?.records.find(({ name }) => name === step);
 
-/** A reschedule may have put the job off beyond its timer. */
+/** Returns when the job will continue. That is later than the timer if the job was rescheduled to a later time. */
 function timeOf({ job, now }: JobFacts, timer: Timer): { until: Date; words: string } {
   const until = timer.until > job.scheduledAt ? timer.until : job.scheduledAt;
   return { until, words: `in ${span(msBetween(now, until))}, at ${isoText(until)}` };
 }
 
 const hasWaited = (since: Date | undefined, now: Date): string =>
-  since ? `It has waited ${span(msBetween(since, now))}` : 'It waits';
+  since ? `The job has waited ${span(msBetween(since, now))}` : 'The job is waiting';
 
 function retry(facts: JobFacts, waits: readonly StepWait[], timers: readonly Timer[]): Held | undefined {
   const timer = timers.find((one) => one.retry);
@@ -56,9 +63,11 @@ function retry(facts: JobFacts, waits: readonly StepWait[], timers: readonly Tim
   const undone = step.startsWith(COMPENSATION) && step.slice(COMPENSATION.length);
   const what = undone ? `The compensation of step ${quoted(undone)}` : `Step ${quoted(step)}`;
   const why =
-    facts.job.undoing && !undone ? ' It may have had an effect, so its compensation needs its result.' : '';
-  const sentence = `${what} has failed${failures ? ` ${counted(failures, 'time')}` : ''}${errorOf({ error })}, and is tried again ${words}.${why}`;
-  const mend = `Wait, or try it at once with ${command('run-now', facts.job.id)}.`;
+    facts.job.undoing && !undone
+      ? ' The step may already have had an effect, so it must return a result before its compensation can run.'
+      : '';
+  const sentence = `${what} has failed${failures ? ` ${counted(failures, 'time')}` : ''}${errorOf({ error })} and will be retried ${words}.${why}`;
+  const mend = `Wait, or run ${command('run-now', facts.job.id)} to retry immediately.`;
   return { reason: 'step_retry', sentence, mend, step, since, waits, until, error, failures };
 }
 
@@ -68,17 +77,17 @@ function batch(facts: JobFacts, waits: readonly StepWait[]): Held | undefined {
   const { step, batchId } = wait;
   const since = recordOf(facts, wait)?.beganAt;
   const held = { reason: 'batch', step, since, waits, batchId } as const;
-  const waited = `${hasWaited(since, facts.now)} at ${quoted(step)} for batch ${batchId}`;
+  const waited = `${hasWaited(since, facts.now)} at step ${quoted(step)} for batch ${batchId}`;
   if (!facts.steps?.batch) return { ...held, sentence: `${waited}.` };
   const { name, total, live, failed, canceled, exampleId } = facts.steps.batch;
   const some = (count: number): string =>
     `${count >= MOST_COUNTED && count < total ? 'at least ' : ''}${count}`;
   return {
     ...held,
-    sentence: `${waited}, of ${counted(total, 'job')} ${quoted(name)}: ${some(live)} live, ${some(failed)} failed, ${some(canceled)} canceled.`,
+    sentence: `${waited}. The batch has ${counted(total, 'job')} named ${quoted(name)}: ${some(live)} unfinished, ${some(failed)} failed, ${some(canceled)} canceled.`,
     mend: exampleId
-      ? `Wait, or ask about its first live job with ${command('explain', exampleId)}.`
-      : `Any worker ends the batch shortly. If it stays so, run ${command('diagnose')}.`,
+      ? `Wait, or run ${command('explain', exampleId)} to check the first unfinished job of the batch.`
+      : `A worker should complete the batch shortly. If nothing changes, run ${command('diagnose')}.`,
     counts: { total, live, failed, canceled },
   };
 }
@@ -96,17 +105,17 @@ function signal(facts: JobFacts, waits: readonly StepWait[], timers: readonly Ti
   const removedBefore = countsFromAt && countsFromAt < keptFrom ? keptFrom : undefined;
   const keyFlag = key === undefined ? [] : key.startsWith('-') ? [`--key=${key}`] : ['--key', key];
   const clauses = [
-    `${hasWaited(since, now)} at ${quoted(step)} for signal ${quoted(name)}`,
+    `${hasWaited(since, now)} at step ${quoted(step)} for signal ${quoted(name)}`,
     key !== undefined && ` with key ${quoted(key)}`,
-    others > 0 && `, or ${counted(others, 'other signal')}`,
-    timeout && `; the wait ends ${timeout.words}`,
+    others > 0 && `, or for ${others > 1 ? 'any of ' : ''}${counted(others, 'other signal')}`,
+    timeout && `. If no signal arrives, the wait ends ${timeout.words}`,
     removedBefore &&
-      `. Signals are removed after ${span(SIGNAL_RETENTION_MS)}, so one that came before ${isoText(removedBefore)} may be gone`,
+      `. Signals are deleted after ${span(SIGNAL_RETENTION_MS)}, so a signal that was sent before ${isoText(removedBefore)} may be gone`,
   ];
   return {
     reason: 'signal',
     sentence: `${clauses.filter(Boolean).join('')}.`,
-    mend: `Wait, or send it with ${commandOn('signal', name, ...keyFlag, '--payload', 'JSON')}.`,
+    mend: `Wait, or send the signal with ${commandOn('signal', name, ...keyFlag, '--payload', 'JSON')}.`,
     step,
     since,
     waits,
@@ -121,23 +130,26 @@ function sleeping(facts: JobFacts, waits: readonly StepWait[], [timer]: readonly
   if (!timer) return undefined;
   const { step } = timer;
   const { until, words } = timeOf(facts, timer);
-  const sentence = `It sleeps at ${quoted(step)}, and goes on ${words}.`;
+  const sentence = `The job is sleeping at step ${quoted(step)} and will continue ${words}.`;
   return { reason: 'sleeping', sentence, step, since: recordOf(facts, timer)?.beganAt, waits, until };
 }
 
-/** An undo runs, waits and meets obstacles like any job, so `meanwhile` is told too. */
+/**
+ * Explains a job whose steps are being undone. An undo can run, wait or be blocked like any job, so that reason
+ * (`meanwhile`) is included.
+ */
 export function beingUndone({ job, steps, now }: JobFacts, meanwhile: Because): Because {
   const { beganAt: since, error } = steps?.undo ?? {};
   const after = since && (error === undefined ? 'cancel' : 'failure');
   const what = since
-    ? `It ${after === 'cancel' ? 'was canceled' : 'failed for good'} ${span(msBetween(since, now))} ago${errorOf({ error })}, and ends`
-    : 'It ends';
+    ? `The job ${after === 'cancel' ? 'was canceled' : 'failed permanently'} ${span(msBetween(since, now))} ago${errorOf({ error })}. It will end`
+    : 'The job will end';
   return {
     reason: 'undoing',
-    sentence: `${what} when its steps are undone. ${meanwhile.sentence}`,
+    sentence: `${what} when its steps have been undone. ${meanwhile.sentence}`,
     mend:
       meanwhile.reason === 'no_handler'
-        ? `Deploy a worker with that @Job handler, or give its undo up with ${command('abandon', job.id)}.`
+        ? `Deploy a worker that has this @Job handler, or run ${command('abandon', job.id)} to end the job without the rest of its undo.`
         : meanwhile.mend,
     after,
     error,
@@ -146,6 +158,9 @@ export function beingUndone({ job, steps, now }: JobFacts, meanwhile: Because): 
   };
 }
 
-/** As the store says it of a failure or a crash during an undo, or `UndoFailedError` of a compensation. */
+/**
+ * True if the job's error says that its undo failed. The store writes that prefix for a failure or crash during an
+ * undo, and `UndoFailedError` has it for a failed compensation.
+ */
 export const hasFailedUndo = ({ error = '' }: JobFacts['job']): boolean =>
   /^(?:(?:\S+ )?UNDO_FAILED: )?undo failed: /.test(error);

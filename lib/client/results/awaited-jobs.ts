@@ -1,6 +1,6 @@
 /**
- * The books of the `ResultWaiter`: who waits for which job, which ids to ask the database for next, and which waits the
- * cluster has been told of.
+ * The bookkeeping of `ResultWaiter`: which callers wait for which job (`AwaitedJobs`), which ids to poll the database
+ * for next (`PollPlanner`), and which waits have been announced to the cluster (`AwaitAnnouncer`).
  */
 import type { ClusterMessages } from '../../cluster/cluster-messages.js';
 import { JobNotFoundError } from '../../errors/control-errors.js';
@@ -16,24 +16,28 @@ import { whyNotKept } from '../../jobs/payload-codec.js';
 import type { EndedJob } from '../../store/job-control.js';
 import { Alarm, type Clock } from '../../support/timing/clock.js';
 
-/** A call of `result()`, or a subscription to `watch()`. It is told one of four ends. */
+/** A call of `result()` or a subscription to `watch()`. The wait finishes with a call to one of the four methods. */
 export interface Awaiter {
-  /** A job that is not there may still come: a transaction is open, or it waits in the buffer. */
+  /** True if a missing job may still appear, for example because its transaction is open or its insert is buffered. */
   readonly expectsArrival: boolean;
-  /** @param shared - another has been given the same object. */
+  /**
+   * Called when the job has ended.
+   *
+   * @param shared - True if another awaiter has received the same `job` object.
+   */
   end(job: EndedJob, shared: boolean): void;
-  /** There is no such job. */
+  /** Called when the job does not exist. */
   miss(id: string): void;
-  /** The application closes. */
+  /** Called when the application shuts down. */
   abandon(id: string): void;
-  /** Its timeout or its signal. */
+  /** Called when the wait times out or its signal is aborted. */
   fail(reason: unknown): void;
 }
 
-/** One call of `result()` that has not been answered. */
+/** A pending call of `result()`. */
 export class ResultCall implements Awaiter {
   constructor(
-    /** Of the definition that the handle has its type from, if there is one. */
+    /** The job name that the handle expects, if the handle got its result type from a definition. */
     private readonly name: string | undefined,
     private readonly within: JobArrival | undefined,
     private readonly resolve: (result: unknown) => void,
@@ -62,7 +66,7 @@ export class ResultCall implements Awaiter {
   }
 }
 
-/** Who waits for which job, each with the function that gives up its timers and listeners. Several may wait for one. */
+/** Tracks the awaiters of each job. Each awaiter is stored with a function that removes its timers and listeners. */
 export class AwaitedJobs {
   readonly #byId = new Map<string, Map<Awaiter, () => void>>();
 
@@ -88,11 +92,11 @@ export class AwaitedJobs {
     else this.#byId.set(id, new Map([[awaiter, stop]]));
   }
 
-  /** It waits no more. */
+  /** Removes an awaiter, together with its timers and listeners. */
   remove(id: string, awaiter: Awaiter): void {
     const all = this.#byId.get(id);
     const stop = all?.get(awaiter);
-    // The database's answer and a timeout may both have come.
+    // The awaiter may already be removed, because both the database's reply and a timeout can end a wait.
     if (!all?.delete(awaiter)) return;
     if (all.size === 0) this.#byId.delete(id);
     stop?.();
@@ -105,40 +109,44 @@ function errorOf({ id, name, status, error, executions, failures, crashes }: End
   return new JobFailedError({ ...facts, error: error ?? '' });
 }
 
-/** Ids that one statement asks for, at most. */
+/** The maximum number of ids in one poll. */
 const MOST_IDS = 5_000;
-/** Between the beginnings of two statements: at most 20 a second. */
+/** The minimum time between the starts of two polls, which allows at most 20 polls per second. */
 const LEAST_GAP_MS = 50;
 const FIRST_INTERVAL_MS = 50;
 const LONGEST_INTERVAL_MS = 1_000;
-/** Well below the second between two reports of progress. */
+/** The longest poll interval while a job is watched. It is well below the 1 s between two progress reports of a job. */
 const WATCHED_INTERVAL_MS = 250;
 
-/** One statement. */
+/** One database query for the state of awaited jobs. */
 export interface Question {
   readonly ids: readonly string[];
-  /** So many of the ids, the first ones, are new or were told to have ended. */
+  /**
+   * The number of urgent ids at the start of `ids`. An id is urgent if it is newly awaited or its job was reported as
+   * ended.
+   */
   readonly hurried: number;
-  /** A second look at ids that were not found where they ought to be. */
+  /** True if the store must search all of its jobs, because an earlier, cheaper search did not find these ids. */
   readonly everywhere: boolean;
 }
 
 /**
- * What to ask the database for, and when, while ids are awaited; no I/O, no timers.
+ * Decides which awaited ids to poll the database for, and when. This class does no I/O and has no timers.
  *
- * - *Rounds*: every awaited id is asked for, in slices. The interval between rounds rises from 50 ms to a second while nothing
- *   ends, and begins anew when something did, or somebody begins to wait. While a job is watched it rises to 250 ms only.
- * - *Hurried* ids go first, at once and without the rest: those that are new, or of which it was heard that they ended. Ends
- *   that were told do not make the rounds quicker: a node that runs a thousand awaited jobs a second asks for those.
- * - *Doubtful* ids were not found. A question of its own looks for them everywhere.
+ * - A round polls every awaited id, in chunks. The interval between rounds grows from 50 ms to 1 s, or to 250 ms while
+ *   a job is watched. It resets when a round finds an ended job or a new wait starts.
+ * - Urgent ids are polled first, without waiting for a round. These ids are newly awaited, or their jobs were reported
+ *   as ended. Reported ends do not reset the interval, so a node that ends 1000 awaited jobs per second polls mainly
+ *   for those jobs.
+ * - Missing ids were not found by an earlier poll. A separate poll searches the whole store for them.
  *
- * Whatever happens, statements begin at least 50 ms apart, and the database gets as long a rest as it was busy.
+ * Polls always start at least 50 ms apart, and each poll is followed by a pause at least as long as the poll took.
  */
 export class Questions {
   readonly #awaited = new Set<string>();
   readonly #hurried = new Set<string>();
   readonly #doubtful = new Set<string>();
-  /** What is left of a round. */
+  /** The ids of the current round that have not been polled yet. */
   #round: string[] = [];
   #roundDueMs = 0;
   #intervalMs = FIRST_INTERVAL_MS;
@@ -160,28 +168,28 @@ export class Questions {
     this.#doubtful.delete(id);
   }
 
-  /** Ask for it at once. */
+  /** Marks an id as urgent, so that it is polled as soon as possible. */
   hurry(id: string): void {
     if (this.#awaited.has(id)) this.#hurried.add(id);
   }
 
-  /** Ask for it everywhere. */
+  /** Marks an id as missing, so that a later poll searches the whole store for it. */
   doubt(id: string): void {
     if (this.#awaited.has(id)) this.#doubtful.add(id);
   }
 
-  /** Milliseconds until the next question; `undefined` when nothing is awaited. */
+  /** Returns the milliseconds until the next poll, or `undefined` if no job is awaited. */
   dueInMs(nowMs: number): number | undefined {
     if (this.#awaited.size === 0) return undefined;
     const urgent = this.#hurried.size > 0 || this.#doubtful.size > 0 || this.#round.length > 0;
     return Math.max(0, this.#restUntilMs - nowMs, urgent ? 0 : this.#roundDueMs - nowMs);
   }
 
-  /** The question that is due now. */
+  /** Returns the poll to send now. */
   next(nowMs: number): Question {
     this.#askedMs = nowMs;
     this.#restUntilMs = nowMs + LEAST_GAP_MS;
-    // In turns: many that are not found must not keep the others waiting, nor the other way round.
+    // Polls for missing ids alternate with polls for urgent ids, so that neither kind can starve the other.
     const everywhere = this.#doubtful.size > 0 && (!this.#lastEverywhere || this.#hurried.size === 0);
     this.#lastEverywhere = everywhere;
     if (everywhere) return { ids: take(this.#doubtful, MOST_IDS), hurried: 0, everywhere };
@@ -189,14 +197,18 @@ export class Questions {
     return { ids: this.#filled(hurried, nowMs), hurried: hurried.length, everywhere };
   }
 
-  /** @param ended - those of its ids whose jobs had ended. */
+  /**
+   * Records that a poll succeeded.
+   *
+   * @param ended - The ids of the polled jobs that have ended.
+   */
   answered({ ids, hurried }: Question, ended: readonly string[], nowMs: number): void {
     const told = new Set(ids.slice(0, hurried));
     if (ended.some((id) => !told.has(id))) this.#quicken(nowMs);
     this.#restUntilMs = Math.max(this.#askedMs + LEAST_GAP_MS, nowMs + (nowMs - this.#askedMs));
   }
 
-  /** The question had no answer: ask it again, not before `delayMs`. */
+  /** Records that a poll failed. Its ids are polled again after at least `delayMs`. */
   failed({ ids, everywhere }: Question, nowMs: number, delayMs: number): void {
     for (const id of ids) {
       if (everywhere) this.doubt(id);
@@ -210,7 +222,7 @@ export class Questions {
     this.#roundDueMs = Math.min(this.#roundDueMs, nowMs + FIRST_INTERVAL_MS);
   }
 
-  /** With as much of a round as there is room for, if one is due. */
+  /** Returns the urgent ids, followed by as many ids of the current round as fit. Starts a new round if one is due. */
   #filled(hurried: readonly string[], nowMs: number): string[] {
     const ids = [...hurried];
     if (this.#round.length === 0 && nowMs >= this.#roundDueMs) this.#beginRound(nowMs);
@@ -243,17 +255,20 @@ function take(ids: Set<string>, most: number): string[] {
   return taken;
 }
 
-/** What ends sooner is found by the first questions. */
+/** A wait is announced only after this time, because the first polls find jobs that end sooner. */
 const PATIENCE_MS = 200;
-/** Whoever awaits more than this asks for all of them every second anyhow, and must not flood the cluster. */
+/**
+ * Announcements stop above this number of awaited jobs, so that they do not flood the cluster. The jobs are still
+ * polled every second.
+ */
 const MOST_AWAITED = 100;
 
 /**
- * Tells the cluster, once for each job, that somebody here has awaited it for a while, so that the node that records its end says
- * so. Says nothing while many jobs are awaited at once.
+ * Announces to the cluster that this process has been waiting for a job for a while. The node that records the job's
+ * end then sends a notification. Each job is announced once, and nothing is announced while many jobs are awaited.
  */
 export class AwaitAnnouncer {
-  /** Awaited and not told of: since when. Oldest first. */
+  /** The awaited jobs that have not been announced yet, with the start time of each wait, oldest first. */
   readonly #untold = new Map<string, number>();
   readonly #told = new Set<string>();
   readonly #alarm: Alarm;

@@ -1,4 +1,7 @@
-/** `scheduler.watch()`: what a subscriber is told of the answers that the `ResultWaiter` gets. It asks nothing itself. */
+/**
+ * The types of `JobScheduler.watch()`, and the `Watcher` that turns poll results into updates for one subscriber.
+ * `ResultWaiter` does the polling. Nothing in this file queries the database.
+ */
 import type { Observable, Observer } from 'rxjs';
 import { JobNotFoundError } from '../../errors/control-errors.js';
 import type { Duration } from '../../support/input/values.js';
@@ -12,38 +15,48 @@ import { ERROR_HEAD_LENGTH, type LiveJob } from '../../store/watched-jobs.js';
 import { Waiters } from '../../support/timing/clock.js';
 import type { Awaiter } from './awaited-jobs.js';
 
-/** Where a watched job stands. */
+/** The current state of a watched job. */
 export interface JobState<Result = unknown> {
   readonly id: string;
   readonly name: string;
   readonly status: JobStatus;
-  /** It has succeeded, failed for good or was canceled: no state follows. */
+  /** True if the job has succeeded, failed permanently or been canceled. No further update follows. */
   readonly ended: boolean;
+  /** The number of executions that have failed so far. */
   readonly failures: number;
-  /** The last value of `ctx.progress()`. */
+  /** The last value that the handler passed to `ctx.progress()`. */
   readonly progress?: unknown;
-  /** The first line of its last error, without the stack. */
+  /** The first line of the job's last error, without the stack trace. */
   readonly error?: string;
-  /** Of a success, if it was kept. */
+  /** The handler's return value, if the job succeeded and the result was stored. */
   readonly result?: Result;
-  /** Why a success has no `result`: it was larger than `limits.resultBytes`, or unreadable. */
+  /** Why a successful job has no `result`: the result was larger than `limits.resultBytes`, or could not be read. */
   readonly resultNotKept?: string;
 }
 
-/** A state in the shape that `@Sse` sends. */
+/** A job's state, wrapped in the shape that Nest's `@Sse` sends to the client. */
 export interface JobUpdate<Result = unknown> {
   readonly data: JobState<Result>;
 }
 
-/** Each subscription, and each `for await`, watches for itself. */
+/**
+ * The updates of a job, as an Observable and as an async iterable. Each subscription and each `for await` loop watches
+ * independently.
+ */
 export type JobWatch<Result = unknown> = Observable<JobUpdate<Result>> & AsyncIterable<JobUpdate<Result>>;
 
+/** The options of `JobScheduler.watch`. */
 export interface WatchOptions extends ResultOptions {
-  /** How long a job that is not there may take to be committed, before it counts as unknown. @defaultValue `'2s'` */
+  /**
+   * How long to wait for a job that does not exist yet, for example because its transaction is still open. After this
+   * time, the watch fails with `JobNotFoundError`.
+   *
+   * @defaultValue `'2s'`
+   */
   readonly appearWithin?: Duration | undefined;
 }
 
-/** One subscription. */
+/** One subscription to `watch()`. It emits an update only when the job's state has changed. */
 export class Watcher implements Awaiter {
   #last: LiveJob | undefined;
   #told: string | undefined;
@@ -54,7 +67,7 @@ export class Watcher implements Awaiter {
     private readonly handlers: Pick<HandlerRegistry, 'find'> | undefined,
   ) {}
 
-  /** Of the state that it knows. */
+  /** The change marker of the last state that this watcher received. The store uses it to leave out unchanged jobs. */
   get mark(): string | undefined {
     return this.#last?.mark;
   }
@@ -73,14 +86,17 @@ export class Watcher implements Awaiter {
     this.observer.complete();
   }
 
-  /** To vanish is how a job with `history: 'drop'` succeeds. Any other was deleted, and nobody knows how it ended. */
+  /**
+   * A job with `history: 'drop'` is deleted when it succeeds, so its disappearance is reported as a success. For any
+   * other job that disappears, the outcome is unknown.
+   */
   miss(id: string): void {
     if (this.#last && this.handlers?.find(this.#last.name)?.definition.history === 'drop')
       this.end({ ...this.#last, status: 'succeeded', error: undefined, result: undefined });
     else this.fail(new JobNotFoundError(id));
   }
 
-  /** No error: a browser reconnects, to a process that lives. */
+  /** Completes the stream without an error, so that a browser reconnects to a process that is still running. */
   abandon(): void {
     this.observer.complete();
   }
@@ -108,12 +124,12 @@ export class Watcher implements Awaiter {
     });
     if (text === this.#told) return;
     this.#told = text;
-    // Parsed anew: two who watch must not share an object.
+    // Parsing the JSON makes a copy, so that two subscribers never share an object.
     this.observer.next({ data: JSON.parse(text) as JobState });
   }
 }
 
-/** A {@link JobWatch}. */
+/** The implementation of `JobWatch`: an Observable that also supports `for await`. */
 export class JobUpdates extends GuardedObservable<JobUpdate> {
   async *[Symbol.asyncIterator](): AsyncGenerator<JobUpdate> {
     const unread: JobUpdate[] = [];

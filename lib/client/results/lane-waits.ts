@@ -1,3 +1,7 @@
+/**
+ * Warns about a deadlock: handlers that call `result()` can occupy all the slots that the awaited jobs need.
+ * `ResultWaiter` reports each such wait here. This file only logs, and never rejects or delays a wait.
+ */
 import type { JobContext } from '../../jobs/job-definition.js';
 import type { LineLogger } from '../../support/logging/line-logger.js';
 import { Throttle } from '../../support/logging/throttle.js';
@@ -5,7 +9,7 @@ import { laneSettings } from '../../settings/lanes.js';
 import type { WorkerSettings } from '../../settings/worker-settings.js';
 import type { Clock } from '../../support/timing/clock.js';
 
-/** What is known of an awaited job without asking. */
+/** The facts about an awaited job that are known without a database query. */
 export interface AboutJob {
   readonly name: string;
   readonly lane: string;
@@ -13,18 +17,23 @@ export interface AboutJob {
 
 type Runner = Pick<JobContext, 'name' | 'lane'>;
 
-/** Between two lines that slots are full of waiting handlers. */
+/** The minimum time between two errors that say that waiting handlers hold all slots. */
 const LEAST_GAP_MS = 60_000;
-/** Of all lanes, which share the slots of the node. */
+/** The key under which waits are counted for the whole node, because all lanes share the node's slots. */
 const NODE = Symbol('node');
 
 /**
- * Handlers that await jobs whose slots they may hold. When all slots of their lane, or of the node, are held so, none is left to run what
- * they wait for. Says so: for jobs of their own lane once for each pair of names, before it happens, and louder while it is the case. A
- * lane that has slots reserved is in no danger from other lanes.
+ * Tracks handlers that hold a slot while they wait for the result of another job. If such handlers fill their lane or
+ * the whole node, no slot is left to run the awaited jobs.
+ *
+ * A wait for a job in the handler's own lane logs a warning, once for each pair of job names. An error is logged when
+ * all slots are in fact held by waiting handlers. Waits from other lanes are ignored if the awaited job's lane has
+ * reserved slots.
  */
 export class LaneWaits {
-  /** Executions that wait, by lane and of the node, with how many results each awaits. */
+  /**
+   * The waiting executions of each lane and of the whole node, with the number of results that each execution awaits.
+   */
   readonly #waiting = new Map<string | typeof NODE, Map<Runner, number>>();
   readonly #pairLines = new Throttle();
   readonly #fullLines: Throttle;
@@ -37,7 +46,10 @@ export class LaneWaits {
     this.#fullLines = new Throttle({ clock, gapMs: LEAST_GAP_MS });
   }
 
-  /** `running` awaits `awaited` from now on; returns the function to call when it does no more. */
+  /**
+   * Records that `running` starts to wait for `awaited`. Returns the function to call when the wait ends, if the wait
+   * is tracked.
+   */
   enter(running: Runner, awaited: AboutJob | undefined): (() => void) | undefined {
     if (!awaited || this.settings.serveLanes?.includes(awaited.lane) === false) return undefined;
     const own = awaited.lane === running.lane;
@@ -75,8 +87,9 @@ export class LaneWaits {
     if (!this.#pairLines.allows(`${running.name}\n${awaited.name}`)) return;
     const slots = this.#slotsOf(running.lane);
     this.logger.warn(
-      `a handler of ${running.name} awaits the result of ${awaited.name} in its own lane "${running.lane}" (concurrency ${slots}): ` +
-        `when all ${slots} slots wait like this, none is left to run what they wait for; ${ownLane(awaited)}`,
+      `The handler of job "${running.name}" is waiting for the result of job "${awaited.name}" in the same lane ` +
+        `"${running.lane}" (concurrency ${slots}). If handlers like this fill the lane, no slot is left to run the jobs ` +
+        `that they are waiting for. ${ownLane(awaited)}`,
     );
   }
 
@@ -85,19 +98,23 @@ export class LaneWaits {
     if ((this.#waiting.get(where)?.size ?? 0) < slots) return;
     const whose = where === NODE ? 'this node' : `lane "${where}"`;
     if (!this.#fullLines.allows(whose)) return;
-    const what = where === NODE ? 'jobs that have no slots of their own' : 'jobs of that lane';
+    const what = where === NODE ? 'jobs that have no reserved slots' : 'jobs of the same lane';
     const mend = where === NODE ? reserve(awaited.lane) : ownLane(awaited);
     this.logger.error(
-      `all ${slots} slots of ${whose} are held by handlers that await ${what} (the last: ${running.name}, which awaits ${awaited.name}): ` +
-        `on this node nothing is left to run them; ${mend}, and meanwhile start a further node or cancel a waiting job`,
+      `Every slot of ${whose} (concurrency ${slots}) is held by a handler that is waiting for ${what}, so this node ` +
+        `cannot run those jobs. The latest is job "${running.name}", which is waiting for job "${awaited.name}". ` +
+        `For now, start another node or cancel one of the waiting jobs. ${mend}`,
     );
   }
 }
 
 function ownLane({ name }: AboutJob): string {
-  return `give ${name} a lane of its own, with slots: defineJob('${name}', { lane: '…' }) and lanes: { '…': { reserved: 1 } }`;
+  return (
+    `To prevent this, give job "${name}" its own lane with reserved slots, ` +
+    `using defineJob('${name}', { lane: '…' }) and lanes: { '…': { reserved: 1 } }.`
+  );
 }
 
 function reserve(lane: string): string {
-  return `keep slots for them: lanes: { '${lane}': { reserved: 1 } }`;
+  return `To prevent this, reserve slots for the awaited jobs with lanes: { '${lane}': { reserved: 1 } }.`;
 }

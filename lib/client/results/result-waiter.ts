@@ -1,4 +1,7 @@
-/** `handle.result()` and `scheduler.watch()`: their options, and the one loop that asks the database for both. */
+/**
+ * Implements `handle.result()` and `scheduler.watch()`. One loop per process polls the database for both.
+ * Events and cluster messages only make a poll happen sooner. The outcome of a job is always read from the database.
+ */
 import type { ClusterMessages } from '../../cluster/cluster-messages.js';
 import { describeError } from '../../errors/describe-error.js';
 import {
@@ -51,43 +54,51 @@ import { type AboutJob, LaneWaits } from './lane-waits.js';
 
 export interface ResultWaiterParts {
   readonly store: Pick<JobRecords, 'ended' | 'watched'>;
-  /** Of timeouts. */
+  /** The clock for the callers' timeouts. */
   readonly clock: Clock;
-  /** Of the questions, when that is another one: where the clock stands still, ends have to be noticed all the same. */
+  /**
+   * The clock for polls, if it differs from `clock`. The test kit passes real time, so that polls continue while its
+   * virtual clock is stopped.
+   */
   readonly pacing?: Clock;
   readonly events: EngineEvents;
   readonly messages: Pick<ClusterMessages, 'onSignal' | 'signal'>;
   readonly settings: Pick<WorkerSettings, 'lanes' | 'concurrency'>;
-  /** Says which jobs leave nothing behind when they succeed. */
+  /** Used to find out which jobs are deleted when they succeed (`history: 'drop'`). */
   readonly handlers?: Pick<HandlerRegistry, 'find'>;
-  /** Somebody begins to await a result, for the first time. */
+  /** Called once, when the first wait in this process starts. */
   readonly onFirstWait?: () => void;
 }
 
-/** The job whose result is awaited, and what its handle knows of it. */
+/** The job whose result is awaited, with the facts that its handle knows about it. */
 export interface AwaitedJob {
   readonly id: string;
   readonly about?: AboutJob | undefined;
   readonly within?: JobArrival | undefined;
 }
 
-/** What handles and the scheduler need. */
+/** The part of `ResultWaiter` that job handles and the scheduler use. */
 export type Results = Pick<ResultWaiter, 'result' | 'watch'>;
 
-/** How long a result is awaited of a job that cannot be there yet (inside its own open transaction) before that is worth a line. */
+/**
+ * A warning is logged after waiting this long for a job that is not saved yet, for example inside the transaction that
+ * enqueued it.
+ */
 const NOT_THERE_MS = 5_000;
 const APPEAR_WITHIN_MS = 2_000;
-/** How long a question out of turn is waited for: by the tester, and by a shutdown. */
+/** How long the test kit waits for an extra poll of the watched jobs. */
 const CATCH_UP_MS = 5_000;
+/** How long a shutdown waits for the final poll of the watched jobs. */
 const LAST_LOOK_MS = 250;
-const WHERE = 'the question for awaited results';
+const WHERE = 'the poll for job results';
 
 /**
- * Learns how awaited jobs ended and where watched ones stand, for the whole process: one statement asks for all of them
- * ({@link Questions} says when), on the application's connections. While nobody waits it does nothing and has no timer.
+ * Finds out how awaited jobs ended, and tracks the state of watched jobs. One query on the application's connections
+ * covers all such jobs of the process, and `PollPlanner` decides when to send it. While no caller waits, there are no
+ * queries and no timers.
  *
- * What ends in this process, or is told by a signal, is asked for at once. That only hastens: what counts is the answer of the
- * database. While that is away they wait on. `close` leaves nobody waiting.
+ * A job that ends in this process, or that another node reports as ended, is polled immediately. While the database is
+ * unreachable, callers keep waiting. `close` ends all waits.
  */
 export class ResultWaiter {
   readonly #logger = loggerOf('RatchetResults');
@@ -96,13 +107,13 @@ export class ResultWaiter {
   readonly #faults: FaultLog;
   readonly #laneWaits: LaneWaits;
   readonly #awaited = new AwaitedJobs();
-  /** Those of them who watch, and which job. */
+  /** The awaiters that come from `watch()`, each with the id of the watched job. */
   readonly #watchers = new Map<Watcher, string>();
   readonly #questions = new Questions(() => this.#watchers.size > 0);
   readonly #subscriberLines: Throttle;
   readonly #aborts = new AbortListeners();
   readonly #announcer: AwaitAnnouncer;
-  /** Whose handles were waited for too long, and were said to be. */
+  /** The open transactions and buffered inserts for which `#warnIfLate` has already logged a warning. */
   readonly #told = new WeakSet<JobArrival>();
   readonly #nextQuestion: Alarm;
   #asking: Promise<void> | undefined;
@@ -124,10 +135,10 @@ export class ResultWaiter {
     this.#laneWaits = new LaneWaits(settings, pacing, this.#logger);
   }
 
-  /** The promise of `JobHandle.result()`. */
+  /** Returns the promise for `JobHandle.result()`. */
   result(job: AwaitedJob, options: unknown): Promise<unknown> {
     const result = new Promise((resolve, reject) => {
-      // What throws in here rejects.
+      // An error that is thrown in this executor rejects the promise, so `result()` never throws synchronously.
       const settings = resultSettings(options);
       const running: (JobContext & Partial<TransactionalJobContext>) | undefined = currentJob();
       if (running?.jobId === job.id) throw new ResultOfItselfError(job.id, running.name);
@@ -142,13 +153,14 @@ export class ResultWaiter {
       const call = new ResultCall(job.about?.name, job.within, resolve, reject);
       inOwnContext(() => this.#wait(job, settings, call, left));
     });
-    // How a job ended is no news that should end a process: who does not look at the promise yet may look later.
+    // A failed job must not crash the process with an unhandled rejection, because the caller may await the promise
+    // later.
     result.catch(() => undefined);
     return result;
   }
 
   /**
-   * The Observable of `JobScheduler.watch()`.
+   * Returns the Observable for `JobScheduler.watch()`.
    *
    * @throws InvalidResultOptionError
    */
@@ -170,25 +182,31 @@ export class ResultWaiter {
     }, this.#subscriberFailed);
   }
 
-  /** Asks for the watched jobs now, out of turn. Never rejects. */
+  /** Polls the watched jobs now, outside the usual schedule. Never rejects. */
   async catchUp(patienceMs = CATCH_UP_MS): Promise<void> {
     if (this.#watchers.size === 0) return;
     const ask = async (): Promise<void> => {
-      // One at a time: an older answer must not overtake a newer one.
+      // Only one poll may run at a time, so that an older reply cannot arrive after a newer reply.
       while (this.#asking) await this.#asking;
       await this.#ask({ ids: [...new Set(this.#watchers.values())], hurried: 0, everywhere: true });
     };
     await within(this.#pacing, patienceMs, inOwnContext(ask));
   }
 
-  /** Completes every watch, after a last look; later ones complete at once. Idempotent. */
+  /**
+   * Polls one last time and then completes every watch. Watches that start later complete immediately. Safe to call
+   * more than once.
+   */
   endWatches(): Promise<void> {
     return (this.#watchesEnded ??= this.catchUp(LAST_LOOK_MS).then(() => {
       for (const [watcher, id] of this.#watchers) this.#dismiss(id, watcher, () => watcher.abandon());
     }));
   }
 
-  /** Everybody who still waits is told so. Idempotent. */
+  /**
+   * Completes all watches, and rejects all pending `result()` calls with `ResultAbandonedError`. Safe to call more than
+   * once.
+   */
   async close(): Promise<void> {
     this.#closed = true;
     await this.endWatches();
@@ -203,12 +221,16 @@ export class ResultWaiter {
     if (!this.#subscriberLines.allows()) return;
     const { stack } = describeError(error);
     this.#logger.error(
-      `a subscriber of watch() threw, or has no error callback: ${redactedMessage(error)}`,
+      `A subscriber of watch() threw an error, or received an error and has no error callback: ${redactedMessage(error)}`,
       stack,
     );
   };
 
-  /** @param left - called when it waits no more. */
+  /**
+   * Registers an awaiter and schedules a poll for its job.
+   *
+   * @param onLeave - Called when the wait ends.
+   */
   #wait(
     { id, within: arrival }: AwaitedJob,
     { timeout: timeoutMs, signal }: ResultSettings,
@@ -219,7 +241,8 @@ export class ResultWaiter {
     this.#wasAwaited = true;
     const undo: (() => void)[] = left ? [left] : [];
     const giveUp = (reason: unknown): void => this.#dismiss(id, awaiter, () => awaiter.fail(reason));
-    // First: what cannot be listened to must leave nothing behind.
+    // Add the abort listener first. Adding it can throw, and no timer or other registration must be left behind in that
+    // case.
     if (signal) undo.push(this.#listenTo(signal, left, () => giveUp(abortReason(signal))));
     if (timeoutMs !== undefined) {
       undo.push(this.#parts.clock.timer(timeoutMs, () => giveUp(new ResultTimeoutError(id, timeoutMs))));
@@ -238,18 +261,21 @@ export class ResultWaiter {
       return this.#aborts.on(signal, call);
     } catch (cause) {
       left?.();
-      const allowed = 'an AbortSignal that can be listened to';
+      const allowed = 'an AbortSignal with a working addEventListener()';
       throw new InvalidResultOptionError('signal', signal, allowed, { cause });
     }
   }
 
-  /** Says it, once, when a job is awaited where it cannot come to be before the waiting is over. */
+  /**
+   * Logs one warning if a caller waits a long time for a job that is not saved yet. Returns the function that cancels
+   * the timer.
+   */
   #warnIfLate(id: string, arrival: JobArrival): () => void {
     const say = (): void => {
       if (arrival.isOver || this.#told.has(arrival)) return;
       this.#told.add(arrival);
       this.#logger.warn(
-        `the result of job ${id} has been awaited for ${String(NOT_THERE_MS / 1_000)} s while ${arrival.reason}`,
+        `A caller has been waiting ${String(NOT_THERE_MS / 1_000)} s for the result of job ${id} while ${arrival.reason}.`,
       );
     };
     return this.#pacing.timer(NOT_THERE_MS, say, true);
@@ -267,19 +293,23 @@ export class ResultWaiter {
       events.on('canceled', ({ jobId }) => this.#hurry(jobId)),
     ];
     this.#stopHearingSignals ??= messages.onSignal((signal) => {
-      // A running job that is canceled ends at once: only its handler goes on.
+      // A cancel message also means that the job has ended. A running job is canceled at once, even if its handler
+      // keeps running.
       if (signal.kind === 'ended' || signal.kind === 'cancel') this.#hurry(signal.jobId);
     });
   }
 
-  /** It is told to have ended. */
+  /** Polls for a job as soon as possible, because an event or message reported that the job has ended. */
   #hurry(id: string): void {
     if (!this.#awaited.has(id)) return;
     this.#questions.hurry(id);
     this.#arm();
   }
 
-  /** Out of the books first: a subscriber is told synchronously, and may subscribe again, or throw in its teardown. */
+  /**
+   * Removes the awaiter and then notifies it. The order matters, because a subscriber is called synchronously and may
+   * subscribe again or throw in its teardown.
+   */
   #dismiss(id: string, awaiter: Awaiter, tell: () => void): void {
     this.#leave(id, awaiter);
     try {
@@ -297,7 +327,7 @@ export class ResultWaiter {
     if (this.#awaited.size === 0) this.#rest();
   }
 
-  /** Nobody waits. */
+  /** Stops the poll timer and the event listeners when no caller is waiting any more. */
   #rest(): void {
     this.#nextQuestion.clear();
     for (const off of this.#unsubscribes.splice(0)) off();
@@ -310,7 +340,7 @@ export class ResultWaiter {
     if (dueInMs !== undefined) this.#nextQuestion.setIfSooner(dueInMs, () => void this.#ask());
   }
 
-  /** Never rejects. */
+  /** Sends one poll and schedules the next. Never rejects. */
   async #ask(question = this.#questions.next(this.#pacing.monotonicMs())): Promise<void> {
     if (question.ids.length > 0) {
       this.#nextQuestion.clear();
@@ -352,7 +382,8 @@ export class ResultWaiter {
       const watchers = all.filter((awaiter) => awaiter instanceof Watcher);
       if (watchers.length === 0) continue;
       askers.watchers.set(id, watchers);
-      // The newest knows nothing yet, or what all know.
+      // The newest watcher's marker is safe to use for all: that watcher has either no state yet or the same state as
+      // the others.
       askers.marks.set(id, watchers.at(-1)?.mark);
     }
     return askers;
@@ -382,29 +413,32 @@ export class ResultWaiter {
 }
 
 /**
- * Who waited when a question was sent. A transaction that ends while it is on its way may have brought the job, and for a watcher who
- * comes meanwhile the answer is not the present state.
+ * The awaiters at the time when a poll was sent. The reply may be out of date for other awaiters: a transaction can
+ * commit the job while the poll is in flight, and a watcher that subscribes in that time needs a newer state.
  */
 interface Askers {
-  /** Those for whom it settles the matter when the job is not there. */
+  /**
+   * For each job, the awaiters that do not expect the job to appear later. These awaiters fail if the job is not found.
+   */
   readonly decided: Map<string, readonly Awaiter[]>;
   readonly watchers: Map<string, readonly Watcher[]>;
   readonly marks: Map<string, string | undefined>;
 }
 
-/** The options of `result()`, checked. */
+/** The validated options of `result()`. */
 type ResultSettings = ReadFields<typeof RESULT_RULES>;
 
 const RESULT_RULES = {
   timeout: accept.durationIn(
     1,
     MAX_DURATION_MS,
-    `milliseconds or '30s', from 1 ms to ${MAX_DURATION_MS / 86_400_000} days; to wait without a limit leave it out`,
+    `a duration from 1 ms to ${MAX_DURATION_MS / 86_400_000} days, such as 30000 or '30s'. ` +
+      'Leave the option out to wait without a time limit',
   ),
   signal: accept.when(isAbortSignal, 'an AbortSignal'),
 } satisfies RulesFor<ResultOptions>;
 
-/** Options that threw when they were read are not shown. */
+/** Builds the error for an invalid option. If reading the option threw an error, the value is left out. */
 function refusalOf(call: 'result' | 'watch'): InputRefusal {
   return (path, value, allowed, thrown) =>
     new InvalidResultOptionError(path, thrown ? undefined : value, allowed, { ...thrown, call });
@@ -415,7 +449,9 @@ const WATCH_RULES = { ...RESULT_RULES, appearWithin: accept.duration } satisfies
 /** @throws InvalidResultOptionError */
 function watchSettings(options: unknown): ReadFields<typeof WATCH_RULES> {
   return readInput(options, 'options', refusalOf('watch'), (input) =>
-    input.orEmpty().fields(WATCH_RULES, { allowed: '{ timeout, signal, appearWithin }, or nothing' }),
+    input
+      .orEmpty()
+      .fields(WATCH_RULES, { allowed: 'an object with the optional keys timeout, signal and appearWithin' }),
   );
 }
 
@@ -423,18 +459,21 @@ function watchSettings(options: unknown): ReadFields<typeof WATCH_RULES> {
 function resultSettings(options: unknown): ResultSettings {
   if (options === undefined) return {};
   return readInput(options, 'options', refusalOf('result'), (input) =>
-    input.fields(RESULT_RULES, { allowed: '{ timeout, signal }, or nothing' }),
+    input.fields(RESULT_RULES, { allowed: 'an object with the optional keys timeout and signal' }),
   );
 }
 
 /**
- * Hears of aborts, with one listener on each signal, however many wait by it: Node warns of a leak at the eleventh, and a
- * handler may await a thousand children by its `ctx.signal`.
+ * Shares one abort listener among all waits that use the same signal. Node warns of a leak above 10 listeners, and a
+ * handler may wait for 1000 child jobs with its `ctx.signal`.
  */
 class AbortListeners {
   readonly #bySignal = new Map<AbortSignal, { readonly calls: Set<() => void>; readonly off: () => void }>();
 
-  /** Calls back once the signal is aborted; throws what a signal that cannot be listened to throws. Returns the function that takes that back. */
+  /**
+   * Calls `call` when the signal is aborted, and returns a function that unregisters it. Throws if `addEventListener`
+   * throws.
+   */
   on(signal: AbortSignal, call: () => void): () => void {
     const { calls } = this.#bySignal.get(signal) ?? this.#listen(signal);
     calls.add(call);
@@ -461,7 +500,7 @@ class AbortListeners {
     try {
       heard?.off();
     } catch {
-      // A signal of somebody's own making: it calls back to nobody.
+      // A custom signal may throw here. That is harmless, because the remaining listener has no callbacks to call.
     }
   }
 }

@@ -1,3 +1,7 @@
+/**
+ * The public service for recurring schedules, which apps, the dashboard and the command line use.
+ * It validates arguments and reads from the store. All changes go through `ScheduleControl`.
+ */
 import { JOB_LIMITS } from '../../jobs/job-rules.js';
 import { SCHEDULE_LIMITS } from '../../schedules/schedule-options.js';
 import { preview } from '../../schedules/time/occurrences.js';
@@ -42,17 +46,18 @@ export interface RecurringSchedulerParts extends ScheduleControlParts {
   readonly results: Results;
 }
 
-/** Schedules of one page of an iteration that nobody asked the size of. */
+/** The number of schedules that `listAll` fetches in one page. */
 const ITERATED_AT_A_TIME = 100;
 const DEFAULT_LIMIT = 50;
 const DEFAULT_PREVIEW = 10;
 
 /**
- * Inject it to make recurring schedules in code, to change and end these, to pause, resume and trigger any, and to ask when they
- * are due and what became of their occurrences.
+ * Manages recurring schedules at run time. Inject it to create, update and delete schedules in code. It can also pause,
+ * resume, trigger and inspect any schedule, including those declared with `@Recurring`.
  *
- * It works from the moment that the module is initialised, in processes with `worker: false` too. Schedules that it makes live in the
- * database until they are deleted: restarts and deploys leave them alone. Those of `@Recurring` are changed where they stand.
+ * The service is available once the module is initialized, also in processes with `worker: false`. A schedule that you
+ * create stays in the database until you delete it, across restarts and deploys. To change a `@Recurring` schedule,
+ * edit its decorator.
  *
  * @example
  * constructor(private readonly recurring: RecurringScheduler) {}
@@ -77,12 +82,13 @@ export class RecurringScheduler {
   }
 
   /**
-   * Makes a schedule. Each of its occurrences is a job of the definition, with the payload.
+   * Creates a schedule. Each occurrence enqueues a job with the given definition and payload.
    *
-   * @throws InvalidRecurringOptionError, InvalidRecurrenceError, InvalidTimeZoneError before anything is sent; and what `enqueue` throws
-   *   for the payload.
-   * @throws RecurringScheduleExistsError when there is one of that id (see `ifExists`), or a `@Recurring` has it.
-   * @throws ScheduleKeyHeldError when another schedule has the business key.
+   * @throws InvalidRecurringOptionError, InvalidRecurrenceError, InvalidTimeZoneError if an argument is invalid.
+   * Nothing is written in that case. An invalid payload throws the same errors as in `enqueue`.
+   * @throws RecurringScheduleExistsError if a schedule with this id exists (see `ifExists`), or a `@Recurring` uses the
+   * id.
+   * @throws ScheduleKeyHeldError if another schedule has the same business key.
    *
    * @example
    * await recurring.create({ id: 'heartbeat', every: '15s', job: Ping });
@@ -97,12 +103,12 @@ export class RecurringScheduler {
   }
 
   /**
-   * Changes what is said, and leaves the rest. Unless its times change it goes on in its rhythm; otherwise it is due next at the
-   * first of the new times from now on.
+   * Changes the settings in `patch` and keeps all others. If the timing changes, the schedule is next due at the first
+   * new time from now. Otherwise its next due time stays the same.
    *
    * @throws RecurringScheduleNotFoundError
-   * @throws AnnotatedScheduleError for that of a `@Recurring`.
-   * @throws as {@link RecurringScheduler.create}.
+   * @throws AnnotatedScheduleError if the schedule was declared with `@Recurring`.
+   * @throws the same errors as {@link RecurringScheduler.create} for invalid settings or a business key that is in use.
    *
    * @example
    * await recurring.update('digest:7', { expression: '0 7 * * 1-5' });
@@ -119,10 +125,11 @@ export class RecurringScheduler {
   }
 
   /**
-   * Stops a schedule on all nodes, that of a `@Recurring` too, until it is resumed: deploys do not. What passes meanwhile is no
-   * misfire. Jobs that it has made go on.
+   * Pauses a schedule on all nodes until you resume it, even across deploys. This also works for `@Recurring`
+   * schedules. Occurrences during the pause never run and do not count as misfires. Jobs that the schedule has already
+   * created still run.
    *
-   * @returns false when it was paused.
+   * @returns `false` if the schedule was already paused.
    * @throws RecurringScheduleNotFoundError
    *
    * @example
@@ -133,9 +140,9 @@ export class RecurringScheduler {
   }
 
   /**
-   * Lets a paused schedule, or one with a `fault`, run again, from its next occurrence on.
+   * Resumes a schedule that is paused or has a `fault`. The schedule continues with its next occurrence.
    *
-   * @returns false when there was nothing to resume.
+   * @returns `false` if there was nothing to resume.
    * @throws RecurringScheduleNotFoundError
    *
    * @example
@@ -146,12 +153,13 @@ export class RecurringScheduler {
   }
 
   /**
-   * An occurrence now, beside the plan: of any schedule, paused ones too.
+   * Adds an extra occurrence now, without changing the regular due times. This also works for a paused schedule.
    *
    * @throws RecurringScheduleNotFoundError
-   * @throws NodeScheduleError with scope `node`.
-   * @throws PriorityDisabledError when every live node of its lane has switched its priority off.
-   * @throws InvalidRecurringOptionError, and what `enqueue` throws for the payload.
+   * @throws NodeScheduleError if the schedule has `scope: 'node'`.
+   * @throws PriorityDisabledError if every live node that serves the schedule's lane has disabled its priority.
+   * @throws InvalidRecurringOptionError if an option is invalid. An invalid payload throws the same errors as in
+   * `enqueue`.
    *
    * @example
    * const { job } = await recurring.trigger('daily-digest', { overlap: 'allow' });
@@ -173,10 +181,11 @@ export class RecurringScheduler {
   }
 
   /**
-   * Ends a schedule that was made in code, with the record of its occurrences. Its jobs that are not running are canceled.
+   * Deletes a schedule that was made with `create`, together with its recorded occurrences. Jobs of the schedule that
+   * are not running are canceled.
    *
    * @throws RecurringScheduleNotFoundError
-   * @throws AnnotatedScheduleError for that of a `@Recurring`.
+   * @throws AnnotatedScheduleError if the schedule was declared with `@Recurring`.
    *
    * @example
    * await recurring.delete('digest:7');
@@ -186,9 +195,9 @@ export class RecurringScheduler {
   }
 
   /**
-   * Ends the schedule that has a business key, as {@link RecurringScheduler.delete}.
+   * Deletes the schedule that has this business key, in the same way as {@link RecurringScheduler.delete}.
    *
-   * @returns false when none has it.
+   * @returns `false` if no schedule has the key.
    * @throws InvalidRecurringOptionError
    *
    * @example
@@ -201,10 +210,11 @@ export class RecurringScheduler {
   }
 
   /**
-   * Ends the schedules that have a tag, as {@link RecurringScheduler.delete}. Those of `@Recurring` cannot be ended: they stay, and
-   * a warning names them, unless `pauseAnnotated` pauses them.
+   * Deletes all schedules that have this tag, in the same way as {@link RecurringScheduler.delete}. `@Recurring`
+   * schedules cannot be deleted. They keep running and are listed in a warning, unless you pass `pauseAnnotated` to
+   * pause them.
    *
-   * @returns how many it has ended or paused.
+   * @returns the number of schedules that were deleted or paused.
    * @throws InvalidRecurringOptionError
    *
    * @example
@@ -218,7 +228,7 @@ export class RecurringScheduler {
   }
 
   /**
-   * A schedule as it stands; `undefined` when there is none of that id.
+   * Returns the current state of a schedule, or `undefined` if no schedule has this id.
    *
    * @throws InvalidRecurringOptionError
    *
@@ -231,8 +241,8 @@ export class RecurringScheduler {
   }
 
   /**
-   * Schedules by id, a page at a time, each with its next and its last occurrence, and what keeps it from running: paused, a fault, no
-   * handler anywhere, live jobs.
+   * Returns one page of schedules, sorted by id. Each schedule includes its next and last occurrence, and the fields
+   * that show why it may not run: `paused`, `fault`, `handlerMissing` and `liveJobs`.
    *
    * @throws InvalidRecurringOptionError
    *
@@ -248,9 +258,9 @@ export class RecurringScheduler {
   }
 
   /**
-   * The same, one schedule after another: fetches page by page.
+   * Iterates over all matching schedules, sorted by id. The schedules are fetched one page at a time.
    *
-   * @throws InvalidRecurringOptionError in the call itself.
+   * @throws InvalidRecurringOptionError from the call itself, before the iteration starts.
    *
    * @example
    * for await (const { id, handlerMissing } of recurring.listAll()) if (handlerMissing) console.log(id);
@@ -260,9 +270,10 @@ export class RecurringScheduler {
   }
 
   /**
-   * When an expression would be due. With `from` it asks no database.
+   * Calculates the times at which an expression would be due. If you pass `from`, the database is not queried.
    *
-   * @returns the next `count` occurrences, oldest first: fewer when there are no more.
+   * @returns the next `count` occurrences, earliest first. The list is shorter if the expression has no further
+   * occurrences.
    * @throws InvalidRecurringOptionError, InvalidRecurrenceError, InvalidTimeZoneError
    *
    * @example
@@ -277,14 +288,16 @@ export class RecurringScheduler {
   }
 
   /**
-   * What has become of a schedule's occurrences, newest first: why it did not run at 02:30. A time that is not there was none by
-   * the rule, or the schedule was not there, disabled or paused.
+   * Lists the past occurrences of a schedule with their outcomes, newest first. Use it to find out why a schedule did
+   * not run. If a time is missing from the list, the schedule was not due then, did not exist yet, or was disabled or
+   * paused.
    *
    * @throws RecurringScheduleNotFoundError
    * @throws InvalidRecurringOptionError
    *
    * @example
-   * for (const { scheduledFor, outcome, jobStatus } of await recurring.occurrences('daily-digest', { since: yesterday }))
+   * for (const { scheduledFor, outcome, jobStatus } of await recurring.occurrences('daily-digest', { since: yesterday
+   * }))
    *   console.log(scheduledFor, outcome, jobStatus);
    */
   async occurrences(id: string, options?: OccurrencesOptions): Promise<readonly RecurringOccurrence[]> {

@@ -1,4 +1,4 @@
-/** Reads the arguments of the calls of `RecurringScheduler`. */
+/** Validates the arguments of the methods of `RecurringScheduler`. */
 import { showValue } from '../../errors/wording.js';
 import {
   accept,
@@ -27,7 +27,7 @@ const CHANGE_RULES = {
   ...SCHEDULE_RULES,
   expression: accept.anything,
   every: accept.anything,
-  job: accept.when(isDefinition, 'what defineJob() returned'),
+  job: accept.when(isDefinition, 'a job definition returned by defineJob()'),
   payload: accept.anything,
   businessKey: JOB_RULES.key,
 };
@@ -38,7 +38,7 @@ const CREATE_RULES = {
   ifExists: accept.oneOf(['reject', 'keep', 'replace']),
 };
 
-/** `null` takes a setting away. */
+/** The rules for `update`, in which `null` removes a setting. */
 const PATCH_RULES = {
   ...CHANGE_RULES,
   backoff: accept.nullOr(JOB_RULES.backoff),
@@ -64,7 +64,7 @@ export const PREVIEW_RULES = {
 };
 
 export interface ReadNewSchedule {
-  /** Whose errors these are: `create("digest")`. */
+  /** The name of the call in error messages, such as `create("digest")`. */
   readonly label: string;
   readonly id: string;
   readonly source: RuleSource;
@@ -85,20 +85,20 @@ export function readNewSchedule(given: unknown): ReadNewSchedule {
     const { id, expression, every, job, payload, businessKey, ifExists = 'reject', ...options } = fields;
     const source =
       sourceOf(input, expression, every) ??
-      input.at('expression').refuse('one of { expression } and { every }');
+      input.at('expression').refuse('is required unless every is given. Pass either expression or every.');
     return { label, id, source, options: scheduleOptionsOf(options), job, payload, businessKey, ifExists };
   });
 }
 
 export interface ReadPatch {
   readonly label: string;
-  /** Undefined: the times stay. */
+  /** The new timing, or `undefined` to keep the current timing. */
   readonly source: RuleSource | undefined;
   readonly options: ReadScheduleOptions;
   readonly job: JobDefinition | undefined;
-  /** Undefined: it stays. */
+  /** The new payload, or `undefined` to keep the current payload. */
   readonly payload: { readonly value: unknown } | undefined;
-  /** Undefined: it stays. `null`: none from now on. */
+  /** The new business key. `undefined` keeps the current key, and `null` removes it. */
   readonly businessKey: string | null | undefined;
   readonly clears: { readonly backoff: boolean; readonly timeout: boolean };
 }
@@ -107,7 +107,8 @@ export interface ReadPatch {
 export function readPatch(id: unknown, given: unknown): ReadPatch {
   const label = labelOf('update', id);
   return readInput(given, 'patch', scheduleRefusal(label), (input) => {
-    // Of the schedule's options, only own properties change anything.
+    // Inherited properties are ignored for the options in `SCHEDULE_RULES`. Only the patch's own properties can change
+    // them.
     const all = input.object(Object.keys(PATCH_RULES));
     const keys = Object.keys(PATCH_RULES).filter(
       (key) => !(key in SCHEDULE_RULES) || Object.hasOwn(all, key),
@@ -162,28 +163,42 @@ export function readOptions<Rules extends RulesFor<Rules>>(
   return readInput(given, 'options', scheduleRefusal(label), (input) => input.orEmpty().fields(rules));
 }
 
-/** `undefined` for none. @throws InvalidRecurringOptionError */
+/**
+ * Returns the `transaction` option, or `undefined` if none was given.
+ *
+ * @throws InvalidRecurringOptionError
+ */
 export function readTransaction(label: string, given: unknown): unknown {
   const transaction = (input: Input): unknown =>
-    input.value ?? input.refuse('an open transaction; for none leave it out, or undefined');
+    input.value ??
+    input.refuse(
+      'an open transaction. To run without a transaction, leave the option out or pass undefined.',
+    );
   return readOptions(label, given, { transaction }).transaction;
 }
 
-/** An id, a key or a tag that a call is about. @throws InvalidRecurringOptionError */
+/**
+ * Validates a schedule id, business key or tag that was passed to a call.
+ *
+ * @throws InvalidRecurringOptionError
+ */
 export function readText(call: string, path: string, value: unknown, maxLength: number): string {
   return readInput(value, path, scheduleRefusal(call), accept.text(maxLength));
 }
 
-/** How errors name the call: `update("digest")`. */
+/** Returns the name of a call for error messages, such as `update("digest")`. */
 export function labelOf(call: string, id: unknown): string {
   return typeof id === 'string' ? `${call}(${showValue(id, 200)})` : call;
 }
 
 function sourceOf(input: Input, expression: unknown, every: unknown): RuleSource | undefined {
   if (expression === null)
-    input.at('expression').refuse('a cron text such as "0 6 * * *"; leave the key out otherwise');
+    input
+      .at('expression')
+      .refuse('a cron expression such as "0 6 * * *". Leave the key out instead of passing null.');
   if (every === undefined) return expression as RuleSource | undefined;
-  if (expression !== undefined) input.at('every').refuse('expression or every, not both');
+  if (expression !== undefined)
+    input.at('every').refuse('cannot be combined with expression. Pass only one of them.');
   return { every } as RuleSource;
 }
 

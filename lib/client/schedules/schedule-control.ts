@@ -1,4 +1,7 @@
-/** The calls that change schedules: the writes, what a patch makes of a schedule, and the lines in the log. */
+/**
+ * Writes and logs all changes to schedules for `RecurringScheduler`, which has already validated the arguments.
+ * If a change is part of the caller's transaction, its log line and its cluster message wait for the commit.
+ */
 import { uuidv7 } from 'uuidv7';
 import type { ClusterMessages } from '../../cluster/cluster-messages.js';
 import { PriorityDisabledError } from '../../errors/control-errors.js';
@@ -50,41 +53,46 @@ export interface ScheduleControlParts {
   readonly messages: ClusterMessages;
   readonly events: EngineEvents;
   readonly handlers: HandlerRegistry;
-  /** Of schedules that do not say one. */
+  /** The default time zone, for schedules that do not set one. */
   readonly timeZone: string;
-  /** Undefined: there is no database, and a transaction that is given is a stand-in. */
+  /**
+   * Absent if there is no database. A transaction that the caller passes is then only a placeholder, and is ignored.
+   */
   readonly transactions?: Pick<Transactions, 'join'> | undefined;
 }
 
-/** Where changes are written, and when they count. */
+/**
+ * Where changes are written (directly, or in the caller's transaction), and how to run code after they are committed.
+ */
 interface Place {
   readonly store: SchedulesWithin;
   afterCommit(tell: () => void): void;
 }
 
-/** How often a change is tried while others keep changing the same schedule. */
+/** The maximum number of attempts at a change that conflicts with concurrent changes to the same schedule. */
 const TRIES = 20;
-/** Ids that a misspelt one is compared with. */
+/** The maximum number of stored ids that are searched for a "did you mean" suggestion. */
 const NEAR_IDS = 1_000;
-/** Schedules that one call of the store lists or deletes. */
+/** The number of schedules that are listed or deleted in one store call. */
 const PAGE = 100;
 
-/** A schedule as it was read, and when. */
+/** A schedule's row, with the store's time at which it was read. */
 interface Seen {
   readonly now: Date;
   readonly row: ScheduleRow;
 }
 
 /**
- * Makes, changes and ends schedules. Every change says which revision it has seen, and is made anew on what somebody else has
- * written meanwhile. What is done is told to all nodes after its commit: their timers may have to ring earlier.
+ * Creates, changes and deletes schedules with optimistic locking. Each write names the revision that it is based on,
+ * and is retried if another writer was faster. Nodes are notified of a new due time after the commit, because their
+ * timers may have to fire earlier.
  */
 export class ScheduleControl {
   readonly #parts: ScheduleControlParts;
   readonly #place: Place;
   readonly #rules = new RuleCache();
   readonly #report: OccurrenceReport;
-  /** Each change gets a line, which an operator looks for when a schedule is gone or stands still. */
+  /** Every change is logged, so that an operator can find out why a schedule has disappeared or stopped. */
   readonly #logger = loggerOf('RatchetRecurring');
 
   constructor(parts: ScheduleControlParts, place?: Place) {
@@ -93,7 +101,10 @@ export class ScheduleControl {
     this.#report = new OccurrenceReport(parts);
   }
 
-  /** Makes a change in the caller's transaction, if one is given. The ambient one is never asked. */
+  /**
+   * Runs a change in the caller's transaction, if one is given. The ambient transaction (module option `transaction`)
+   * is never used.
+   */
   within<T>(transaction: unknown, change: (control: ScheduleControl) => Promise<T>): Promise<T> {
     const joined = transaction === undefined ? undefined : this.#parts.transactions?.join(transaction);
     if (!joined) return change(this);
@@ -128,7 +139,7 @@ export class ScheduleControl {
       }
       const written = await this.#write(label, spec, row, now);
       if (!written) continue;
-      // Of a removed annotation only the id is taken over, not that somebody had paused it.
+      // A new schedule that reuses the id of a removed `@Recurring` must not inherit its paused state.
       if (!row?.removedAt || !written.paused) return written;
       await this.resume(id);
       return (await this.#existing('create', id)).row;
@@ -151,12 +162,12 @@ export class ScheduleControl {
     throw new ScheduleContendedError('update', id, TRIES);
   }
 
-  /** False: it was paused. */
+  /** Returns false if the schedule was already paused. */
   pause(id: string): Promise<boolean> {
     return this.#mark('pause', id, ({ row }) => (row.paused ? undefined : { kind: 'paused' }));
   }
 
-  /** False: it was neither paused nor broken. */
+  /** Returns false if the schedule was not paused and had no fault. */
   async resume(id: string): Promise<boolean> {
     this.#parts.events.emit('schedule_used', { scheduleId: id });
     return await this.#mark('resume', id, ({ row, now }) => {
@@ -178,8 +189,10 @@ export class ScheduleControl {
       const { lane, priority, nodes } = occurrence;
       throw new PriorityDisabledError(template.name, lane, priorityOf(priority), nodes);
     }
-    // Only at debug level: an app may trigger as often as it likes.
-    this.#logger.debug(`the recurring schedule ${showValue(id, 200)} was triggered: ${occurrence.outcome}`);
+    // Triggers are logged at debug level, because an app may trigger a schedule very often.
+    this.#logger.debug(
+      `Recurring schedule ${showValue(id, 200)} was triggered, with the outcome "${occurrence.outcome}".`,
+    );
     if (occurrence.outcome === 'enqueued') this.#report.fired([occurrence.job]);
     else if (occurrence.heldBy !== undefined) {
       this.#report.held({ scheduleId: id, at: occurrence.at, heldBy: occurrence.heldBy });
@@ -191,7 +204,7 @@ export class ScheduleControl {
     return occurrence;
   }
 
-  /** Returns how many of its jobs were canceled. */
+  /** Deletes a schedule, and returns the number of its jobs that were canceled. */
   async delete(id: string): Promise<number> {
     const { row } = await this.#existing('delete', id);
     if (row.origin === 'annotation') throw new AnnotatedScheduleError('delete', id, row.owner ?? id);
@@ -201,7 +214,7 @@ export class ScheduleControl {
     return canceled.length;
   }
 
-  /** Returns how many schedules are gone. */
+  /** Deletes the matching schedules that were made with `create`, and returns their number. */
   async deleteAll(filter: { readonly tag?: string; readonly businessKey?: string }): Promise<number> {
     let count = 0;
     for await (const rows of this.#pages({ ...filter, origin: 'api' }))
@@ -209,7 +222,10 @@ export class ScheduleControl {
     return count;
   }
 
-  /** Those of annotations cannot be deleted, the next start would bring them back. Returns how many were deleted or paused. */
+  /**
+   * Returns the number of schedules that were deleted or paused. `@Recurring` schedules are never deleted here, because
+   * the next boot would register them again.
+   */
   async cancelByTag(label: string, tag: string, pauseAnnotated: boolean): Promise<number> {
     let count = await this.deleteAll({ tag });
     const staying: string[] = [];
@@ -221,17 +237,18 @@ export class ScheduleControl {
     }
     if (staying.length > 0) {
       this.#logger.warn(
-        `${label}: ${counted(staying.length, 'schedule of @Recurring stays', 'schedules of @Recurring stay')}: ${shownIds(staying, 200)}; ` +
-          'pause(id) stops one, and the option { pauseAnnotated: true } all that have the tag',
+        `${label}: ${counted(staying.length, '@Recurring schedule', '@Recurring schedules')} cannot be deleted ` +
+          `and will keep running: ${shownIds(staying, 200)}. Call pause(id) to stop a single schedule, ` +
+          'or pass { pauseAnnotated: true } to pause all @Recurring schedules with this tag.',
       );
     }
     return count;
   }
 
-  /** The error for an id that no schedule has. Asks for the ids that there are. */
+  /** Builds the error for an unknown id. The existing ids are read from the store in order to suggest a similar id. */
   async notFound(call: string, id: string): Promise<RecurringScheduleNotFoundError> {
     const { handlers } = this.#parts;
-    // What would be a hint only must not hide what is wrong.
+    // The list is needed only for the suggestion, so a failed query must not replace the not-found error.
     const rows = await this.#place.store.list({ limit: NEAR_IDS }).catch(() => []);
     const ids = [...rows.map((row) => row.id), ...handlers.schedules().map(({ spec }) => spec.id)];
     const near = nearest(
@@ -259,7 +276,7 @@ export class ScheduleControl {
     return scheduleSpecOf(identity, rule, templateOf(job, payload), options);
   }
 
-  /** Undefined: somebody else was faster. */
+  /** Returns the stored schedule, or `undefined` if a concurrent change came first and the caller must retry. */
   async #write(
     label: string,
     spec: ScheduleSpec,
@@ -289,7 +306,8 @@ export class ScheduleControl {
       if (!(await store.mark(id, seen.row.revision, mark))) continue;
       this.#logChange(id, mark.kind);
       if (mark.kind === 'resumed' && mark.nextAt) this.#tellDue(mark.nextAt, seen.now);
-      // Nodes that run it for themselves have no other way to hear of it soon.
+      // With `scope: 'node'`, each node runs the schedule by itself and would notice the change only late without this
+      // message.
       if (seen.row.scope === 'node') this.#place.afterCommit(() => tellSchedule(this.#parts.messages));
       return true;
     }
@@ -297,9 +315,7 @@ export class ScheduleControl {
   }
 
   #logChange(id: string, what: string): void {
-    this.#place.afterCommit(() =>
-      this.#logger.log(`the recurring schedule ${showValue(id, 200)} was ${what}`),
-    );
+    this.#place.afterCommit(() => this.#logger.log(`Recurring schedule ${showValue(id, 200)} was ${what}.`));
   }
 
   #tellDue(nextAt: Date, now: Date): void {
@@ -322,10 +338,13 @@ export class ScheduleControl {
       }
       const ids = deleted.map(({ id }) => id);
       if (ids.length === 0) return;
-      const those = ids.length === 1 ? 'the recurring schedule' : `${ids.length} recurring schedules:`;
+      const those = ids.length === 1 ? 'Recurring schedule' : `${ids.length} recurring schedules`;
       const canceledJobs = deleted.reduce((sum, { canceled }) => sum + canceled.length, 0);
       this.#logger.log(
-        `${those} ${shownIds(ids, 200)} ${ids.length === 1 ? 'was' : 'were'} deleted, with ${counted(canceledJobs, 'job')} canceled`,
+        (ids.length === 1
+          ? `${those} ${shownIds(ids, 200)} was deleted`
+          : `${those} (${shownIds(ids, 200)}) were deleted`) +
+          `, and ${counted(canceledJobs, 'job was', 'jobs were')} canceled.`,
       );
     });
     return new Map(deleted.map(({ id, canceled }) => [id, canceled]));
@@ -342,13 +361,16 @@ export class ScheduleControl {
     const { handlers, maker } = this.#parts;
     const annotated = handlers.schedules().find(({ spec }) => spec.id === id);
     if (annotated && !annotated.takesPayload) {
-      const allowed = `none: ${annotated.spec.owner ?? id} takes the context alone`;
+      const allowed = `cannot be passed, because ${annotated.spec.owner ?? id} takes only the context and no payload.`;
       throw new InvalidRecurringOptionError(label, 'payload', value, allowed);
     }
     return await maker.payload(this.#definitionOf(template), value);
   }
 
-  /** That of this process, if it is the one that the payload is for; else one with nothing but the name. */
+  /**
+   * Returns the definition that validates a payload. If this process has no handler with the same name and version, the
+   * result is a placeholder definition without a schema.
+   */
   #definitionOf({ name, version, lane }: JobTemplate): JobDefinition {
     const known = this.#parts.handlers.find(name)?.definition;
     return known?.version === version ? known : { ...makeDefinition('schedule'), name, version, lane };
@@ -356,10 +378,10 @@ export class ScheduleControl {
 }
 
 /**
- * The schedule as a patch makes it. Pure.
+ * Returns the schedule with a patch applied. This function has no side effects.
  *
- * @param payload - JSON text; undefined: it stays.
- * @param version - of that payload.
+ * @param payload - The new payload as JSON, or `undefined` to keep the current payload.
+ * @param version - The version of the definition that the new payload is for.
  * @throws InvalidRecurrenceError, InvalidTimeZoneError, InvalidRecurringOptionError
  */
 function patchedSpec(
@@ -397,7 +419,10 @@ function patchedSpec(
   };
 }
 
-/** The same job, named for the type of its payload, changes nothing else. */
+/**
+ * Applies a new payload or job to the template. A patch may name the current job only to type its payload, so the other
+ * job settings are replaced only if the job name changes.
+ */
 function withJob(
   template: JobTemplate,
   { job }: ReadPatch,

@@ -1,56 +1,76 @@
-/** A schedule as users see it, made of its row. */
+/** The public view of a schedule, and the conversion from the store's row. Used by `RecurringScheduler`. */
 import type { ResolvedBackoff } from '../../jobs/backoff.js';
 import { type JobPriority, priorityOf } from '../../jobs/priority.js';
 import type { Misfire, Overlap, RecurringScope } from '../../jobs/recurrence.js';
 import type { RuleCache } from '../../schedules/time/recurrence-rule.js';
 import type { OccurrenceRow, ScheduleRow } from '../../store/schedule-store.js';
 
-/** What has become of an occurrence. */
+/** One occurrence of a schedule, with its outcome. */
 export type RecurringOccurrence = OccurrenceRow;
 
-/** A recurring schedule as it stands. */
+/** The settings and the current state of a recurring schedule. */
 export interface RecurringScheduleInfo {
   readonly id: string;
+  /** The display name. It defaults to the id. */
   readonly name: string;
-  /** As it was given; intervals as `@every 15s`. */
+  /** The cron expression as it was given. An interval is shown as `@every 15s`. */
   readonly expression: string;
   readonly timeZone: string;
-  /** `annotation`: a `@Recurring`. `api`: made by `create`. */
+  /** `annotation` if the schedule was declared with `@Recurring`, or `api` if it was made with `create`. */
   readonly origin: 'annotation' | 'api';
-  /** `ReportJobs.daily`, of annotations. */
+  /** The class and method that have the `@Recurring` decorator, such as `ReportJobs.daily`. */
   readonly owner: string | undefined;
   readonly businessKey: string | undefined;
   readonly misfire: Misfire;
   readonly overlap: Overlap;
+  /** The maximum random delay of each run, in milliseconds. */
   readonly jitterMs: number;
   readonly scope: RecurringScope;
   readonly enabled: boolean;
   readonly paused: boolean;
   /**
-   * Why it does not run: what is stored cannot be read or fired, and a change, or a resume, mends it; or `PRIORITY_DISABLED`: every node
-   * that serves its lane has switched its priority off, and it runs again when one has not.
+   * Why the schedule does not run, or `undefined` if there is no problem. There are two kinds of fault:
+   *
+   * - The stored schedule cannot be read or fired. Change the schedule or resume it to try again.
+   * - `PRIORITY_DISABLED`: every node that serves the lane has disabled the schedule's priority. The schedule runs
+   *   again as soon as one node enables that priority.
    */
   readonly fault: string | undefined;
-  /** Its annotation is gone: no live node has had it for longer than `recurring.convergence`. */
+  /**
+   * When the schedule was removed, because no live node had its `@Recurring` decorator for longer than
+   * `recurring.convergence`.
+   */
   readonly removedAt: Date | undefined;
-  /** Before the jitter. `undefined`: never, or (with scope `node`) each node knows for itself. */
+  /**
+   * The next due time, without jitter. It is `undefined` if the schedule is never due, or if each node keeps its own
+   * time (`scope: 'node'`).
+   */
   readonly nextOccurrence: Date | undefined;
-  /** The newest that became a job. */
+  /** The time of the latest occurrence that became a job. */
   readonly lastOccurrence: Date | undefined;
-  /** Jobs of it that have not ended, counted up to 1 000: with `overlap: 'skip'` the next occurrence waits for none of them, and does not run. */
+  /**
+   * The number of the schedule's jobs that have not ended, capped at 1000. With `overlap: 'skip'`, occurrences are
+   * skipped while this is above 0.
+   */
   readonly liveJobs: number;
-  /** Occurrences that wait for one of them to end. */
+  /** The number of occurrences that are waiting for an earlier job of the schedule to end. */
   readonly waiting: number;
-  /** No live node has a handler for its jobs (with scope `node`: the method). */
+  /**
+   * True if no live node has a handler for the schedule's jobs. With `scope: 'node'`, true if no live node has the
+   * method.
+   */
   readonly handlerMissing: boolean;
-  /** What each occurrence runs. */
+  /** The job that each occurrence creates. */
   readonly job: {
     readonly name: string;
     readonly version: number;
     readonly lane: string;
     readonly priority: JobPriority;
     readonly payload: unknown;
-    /** `undefined`: as the definition of the running node says; so of `backoff` and `timeoutMs`. */
+    /**
+     * `undefined` means that the job's definition on the node that runs the job decides. This also applies to `backoff`
+     * and `timeoutMs`.
+     */
     readonly maxRetries: number | undefined;
     readonly backoff: ResolvedBackoff | undefined;
     readonly timeoutMs: number | undefined;
@@ -62,20 +82,20 @@ export interface RecurringScheduleInfo {
 
 /** One page of `RecurringScheduler.list`. */
 export interface RecurringSchedulePage {
-  /** By id. */
+  /** The schedules of this page, sorted by id. */
   readonly schedules: readonly RecurringScheduleInfo[];
-  /** Gets the next page; `undefined` on the last one. */
+  /** Pass this value as `after` to get the next page. It is `undefined` on the last page. */
   readonly after: string | undefined;
 }
 
 function switchedOff({ lane, priority }: ScheduleRow['template']): string {
   return (
-    `PRIORITY_DISABLED: priority "${priorityOf(priority)}" of lane "${lane}" is switched off by every node that serves the lane: ` +
-    'occurrences are skipped until one has a bucket for it'
+    `PRIORITY_DISABLED: Priority "${priorityOf(priority)}" of lane "${lane}" is disabled on every node that serves the lane. ` +
+    'Occurrences are skipped until a node has a bucket for this priority.'
   );
 }
 
-/** The store's row in the words of users. */
+/** Converts the store's row to the public `RecurringScheduleInfo`. */
 export function scheduleInfo(row: ScheduleRow, rules: RuleCache): RecurringScheduleInfo {
   const { template } = row;
   const { name, version, lane, maxRetries, backoff, timeoutMs, tags } = template;
@@ -116,7 +136,10 @@ export function scheduleInfo(row: ScheduleRow, rules: RuleCache): RecurringSched
   };
 }
 
-/** A rule that cannot be read is for the node that fires it to report. */
+/**
+ * Falls back to the stored time if the expression cannot be parsed. The node that fires the schedule reports that
+ * error.
+ */
 function nextOf(row: ScheduleRow, rules: RuleCache): Date | undefined {
   try {
     return row.nextAt && rules.dueAt(row, row.nextAt);
@@ -125,7 +148,7 @@ function nextOf(row: ScheduleRow, rules: RuleCache): Date | undefined {
   }
 }
 
-/** A row that somebody broke by hand must not hide the others. */
+/** Returns `undefined` for invalid JSON, so that one manually corrupted row does not make a whole list fail. */
 function payloadOf(text: string): unknown {
   try {
     return JSON.parse(text) as unknown;

@@ -1,4 +1,4 @@
-/** The types of what the calls of `RecurringScheduler` take. */
+/** The public argument and result types of the methods of `RecurringScheduler`. */
 import type { AnyTransaction } from '../../jobs/transaction-types.js';
 import type { Duration } from '../../support/input/values.js';
 import type { Backoff } from '../../jobs/backoff.js';
@@ -8,46 +8,56 @@ import type { Overlap } from '../../jobs/recurrence.js';
 import type { ScheduleOptions } from '../../schedules/schedule-options.js';
 import type { RuleSource } from '../../schedules/time/recurrence-rule.js';
 
-/** When a schedule is due: an expression, or an interval, not both. */
+/** When a schedule is due. Give either `expression` or `every`, but not both. */
 export type ScheduleTiming =
   | {
-      /** Five or six fields of cron, an alias (`@daily`), or `{ every: '15s' }`. */
+      /**
+       * A cron expression with five or six fields, an alias such as `@daily`, or an interval such as
+       * `{ every: '15s' }`.
+       */
       expression: RuleSource;
       every?: undefined;
     }
   | {
       expression?: undefined;
-      /** Short for `expression: { every }`: 1 second to 10 years. */
+      /** An interval from 1 second to 10 years. This is short for `expression: { every }`. */
       every: Duration;
     };
 
-/** What every occurrence gives its job: it may be left out when the definition takes none. */
+/** The payload for each job of the schedule. It is optional if the job's definition takes no payload. */
 export type SchedulePayload<In> = undefined extends In ? { payload?: In } : { payload: In };
 
-/** What `RecurringScheduler.create` takes. */
+/** The schedule that you pass to `RecurringScheduler.create`. */
 export type NewRecurringSchedule<In = unknown, Out = In, Result = unknown> = ScheduleTiming &
   ScheduleOptions & {
-    /** Unique in the database, 1 to 200 characters. */
+    /** The schedule's id, 1 to 200 characters. It must be unique in the database. */
     id: string;
-    /** What `defineJob` returned: each occurrence is a job of it. */
+    /** The definition of the job that each occurrence creates, as returned by `defineJob`. */
     job: JobDefinition<In, Out, Result>;
     /**
-     * At most one schedule has it. Unless `overlap` is `'allow'` its jobs carry it, and an occurrence is skipped while another job
-     * does. 1 to 200 characters.
+     * A key of 1 to 200 characters that no other schedule may have. Unless `overlap` is `'allow'`, the schedule's jobs
+     * get this business key, and an occurrence is skipped while another job holds the key.
      *
      * @defaultValue none
      */
     businessKey?: string | undefined;
     /**
-     * When there is a schedule of that id: refuse (`RecurringScheduleExistsError`), leave it as it is, or give it what is said here. A
-     * replaced one goes on in its rhythm unless its times are others: calling it at each start makes no extra run.
+     * What to do if a schedule with this id already exists:
+     *
+     * - `'reject'` throws `RecurringScheduleExistsError`.
+     * - `'keep'` leaves the existing schedule unchanged.
+     * - `'replace'` applies the new settings. The next due time stays the same unless the timing changes, so calling
+     *   `create` at every boot causes no extra run.
      *
      * @defaultValue `'reject'`
      */
     ifExists?: 'reject' | 'keep' | 'replace' | undefined;
   } & SchedulePayload<NoInfer<In>>;
 
-/** What may be changed without naming the job. What is left out stays; `null` takes a value away. */
+/**
+ * The settings that `update` can change without naming the job. An omitted setting keeps its value, and `null` removes
+ * a setting.
+ */
 export type ScheduleChanges = Omit<ScheduleOptions, 'backoff' | 'timeout'> & {
   expression?: RuleSource | undefined;
   every?: Duration | undefined;
@@ -57,81 +67,138 @@ export type ScheduleChanges = Omit<ScheduleOptions, 'backoff' | 'timeout'> & {
 };
 
 /**
- * What `RecurringScheduler.update` takes. With `job` the payload has its type; a `job` of another name brings its own lane,
- * priority and retries with it, unless they are said too.
+ * The changes that you pass to `RecurringScheduler.update`. If you pass `job`, the payload is typed by that definition.
+ * A `job` with a different name also replaces the lane, priority and retry settings, unless the patch sets them too.
  */
 export type RecurringSchedulePatch<In = unknown, Out = In, Result = unknown> =
   | (ScheduleChanges & { job: JobDefinition<In, Out, Result> } & SchedulePayload<NoInfer<In>>)
   | (ScheduleChanges & {
       job?: undefined;
-      /** Checked by the definition, if this process has its handler. */
+      /** The new payload. It is validated against the job's definition if this process has the job's handler. */
       payload?: unknown;
     });
 
 /** The last argument of `create`, `update`, `pause`, `resume` and `delete`. */
 export interface ScheduleChangeOptions {
-  /** The change is committed with it, or not at all. @defaultValue none, also with the module option `transaction` */
+  /**
+   * Makes the change part of this transaction, so that both are committed or rolled back together.
+   *
+   * @defaultValue none, even if the module option `transaction` is set
+   */
   transaction?: AnyTransaction | undefined;
 }
 
-/** What `RecurringScheduler.trigger` takes. */
+/** The options of `RecurringScheduler.trigger`. */
 export interface TriggerOptions {
-  /** For this run, instead of the schedule's. Checked by the definition, if this process has its handler. */
+  /**
+   * Replaces the schedule's payload for this run only. It is validated against the job's definition if this process has
+   * the job's handler.
+   */
   payload?: unknown;
-  /** When a job of the schedule is live. @defaultValue the schedule's own */
+  /**
+   * What to do if an earlier job of the schedule has not ended yet.
+   *
+   * @defaultValue the schedule's `overlap`
+   */
   overlap?: Overlap | undefined;
 }
 
-/** What came of a trigger. */
+/** The result of `RecurringScheduler.trigger`. */
 export interface TriggeredOccurrence {
-  /** `skipped`, `waiting`: a job of the schedule is live, or see `heldBy`. */
+  /**
+   * `skipped` or `waiting` means that an earlier job of the schedule has not ended, or that another job holds the
+   * business key (see `heldBy`).
+   */
   readonly outcome: 'enqueued' | 'skipped' | 'waiting';
   readonly scheduledFor: Date;
-  /** `undefined` unless enqueued. */
+  /** The handle of the new job. It is `undefined` unless `outcome` is `enqueued`. */
   readonly job: JobHandle | undefined;
-  /** When it was skipped because another job holds the business key of the schedule: the id of that job. */
+  /** The id of the job that holds the schedule's business key, if the occurrence was skipped for that reason. */
   readonly heldBy?: string;
 }
 
-/** What `RecurringScheduler.cancelRecurringJobsByTag` takes. */
+/** The options of `RecurringScheduler.cancelRecurringJobsByTag`. */
 export interface CancelSchedulesOptions {
-  /** Pauses the schedules of `@Recurring` that have the tag, as `pause` does. @defaultValue `false` */
+  /**
+   * Also pauses the `@Recurring` schedules that have the tag, which cannot be deleted.
+   *
+   * @defaultValue `false`
+   */
   pauseAnnotated?: boolean | undefined;
 }
 
-/** Which schedules `RecurringScheduler.listAll` gives. */
+/** Selects the schedules that `RecurringScheduler.listAll` returns. */
 export interface ListSchedulesFilter {
+  /** Returns only schedules that have this tag. */
   tag?: string | undefined;
-  /** `annotation`: a `@Recurring`. `api`: made by `create`. @defaultValue both */
+  /**
+   * `annotation` selects schedules declared with `@Recurring`, and `api` selects schedules made with `create`.
+   *
+   * @defaultValue both
+   */
   origin?: 'annotation' | 'api' | undefined;
-  /** Those too whose annotation is gone. @defaultValue `false` */
+  /**
+   * Also returns schedules that were removed because their `@Recurring` decorator no longer exists.
+   *
+   * @defaultValue `false`
+   */
   removed?: boolean | undefined;
 }
 
-/** What `RecurringScheduler.list` takes. */
+/** The options of `RecurringScheduler.list`. */
 export interface ListSchedulesOptions extends ListSchedulesFilter {
-  /** The id behind which the page begins: `after` of the page before it. */
+  /** The page starts after this schedule id. Pass the `after` value of the previous page. */
   after?: string | undefined;
-  /** 1 to 1000. @defaultValue `50` */
+  /**
+   * The maximum number of schedules in the page, from 1 to 1000.
+   *
+   * @defaultValue `50`
+   */
   limit?: number | undefined;
 }
 
+/** The options of `RecurringScheduler.preview`. */
 export interface PreviewScheduleOptions {
-  /** What `H` is drawn from: the id of the schedule that is meant. @defaultValue `'preview'` */
+  /**
+   * The id of the schedule to preview. It matters only if the expression contains `H`, whose value is derived from the
+   * id.
+   *
+   * @defaultValue `'preview'`
+   */
   id?: string | undefined;
-  /** @defaultValue the module option `recurring.timeZone`, `'UTC'` */
+  /**
+   * The IANA time zone in which the expression is evaluated.
+   *
+   * @defaultValue the module option `recurring.timeZone`, or else `'UTC'`
+   */
   timeZone?: string | undefined;
-  /** Occurrences after it; intervals count from it. @defaultValue now, by the database's clock */
+  /**
+   * Returns the occurrences after this time. An interval is counted from this time.
+   *
+   * @defaultValue the current time of the database
+   */
   from?: Date | undefined;
-  /** 1 to 1000. @defaultValue `10` */
+  /**
+   * The number of occurrences to return, from 1 to 1000.
+   *
+   * @defaultValue `10`
+   */
   count?: number | undefined;
 }
 
+/** The options of `RecurringScheduler.occurrences`. */
 export interface OccurrencesOptions {
-  /** Only those planned at or after. */
+  /** Returns only occurrences that were scheduled for this time or later. */
   since?: Date | undefined;
-  /** Only those planned before: `scheduledFor` of the last one gets the next page. */
+  /**
+   * Returns only occurrences that were scheduled before this time. To get the next page, pass `scheduledFor` of the
+   * last occurrence.
+   */
   before?: Date | undefined;
-  /** 1 to 1000. @defaultValue `50` */
+  /**
+   * The maximum number of occurrences to return, from 1 to 1000.
+   *
+   * @defaultValue `50`
+   */
   limit?: number | undefined;
 }
