@@ -1,4 +1,11 @@
-/** The internal events of the engine, their emitter, and the debug points at which tests can hold it. */
+/**
+ * Declares the engine's internal events and their emitter, and the debug points at which a test can pause the engine.
+ * The worker, the client and the schedules emit these events. `RatchetEvents`, the metrics and the tests listen to
+ * them.
+ * An exchange is one request that settles finished jobs or claims new ones. A stream is the pending jobs of one lane
+ * and one priority, in due order. A probe is a query for pending jobs that lie before the scan cursor, where claims
+ * would miss them.
+ */
 
 import { neverThrowing } from '../support/logging/line-logger.js';
 import type { JobMeter, JobTracer } from './instrumentation.js';
@@ -17,36 +24,39 @@ import type {
   ScheduleSkippedEvent,
 } from './ratchet-event-map.js';
 
-/** An execution whose outcome is durable. */
+/** An execution whose outcome has been committed. */
 export interface SettledExecution extends ExecutionEvent {
   readonly bucket: string;
-  /** That of its settlement; of jobs with steps also `waited`, `undoing` (a failure that begins an undo) and `undone`. */
+  /**
+   * The recorded outcome, such as `succeeded` or `retried`. A job with steps can also have `waited`, `undoing` (a
+   * failure that starts an undo) and `undone`.
+   */
   readonly outcome: string;
-  /** As it is stored. */
+  /** The stored error text of the job. */
   readonly error?: string | undefined;
-  /** Of the job, this outcome included. */
+  /** The number of failures of the job so far, including this outcome. */
   readonly failures: number;
   readonly crashes: number;
   readonly delayMs?: number | undefined;
-  /** Until the body ended, or timed out; none when it was given back before. */
+  /** The time until the handler ended or timed out. Undefined if the job was released before that. */
   readonly durationMs?: number | undefined;
-  /** False: it only waited in a buffer, and was given back. */
+  /** False if the job was claimed, but was released before its handler started. */
   readonly begun?: boolean;
 }
 
 /**
- * The catalogue of what happens inside the engine: every event and its measurements, in this file only. Listeners see
- * plain values (ids, counts, milliseconds), so that this folder depends on nothing.
+ * Lists every internal event with its data. The data consists of plain values (ids, counts, milliseconds), so that this
+ * folder does not depend on the folders that emit the events.
  */
 export interface EngineEventMap {
-  /** The node has a row and an epoch. */
+  /** The node has registered itself in the database and received an epoch. */
   registered: { readonly node: string; readonly epoch: string };
-  /** What an earlier process of the same node id left behind, or a bucket that does not exist held, was taken back. */
+  /** This node rescued jobs that a dead process had left behind, or whose bucket does not exist. */
   rescued: {
     readonly buckets: number;
     readonly recovered: number;
     readonly failed: number;
-    /** Claimed ahead, so not known to have begun; absent when there are none. */
+    /** The number of jobs that were claimed ahead and may never have started. Absent if there are none. */
     readonly unbegun?: number;
   };
   /** A rescue moved a job to the dead letter. */
@@ -54,7 +64,7 @@ export interface EngineEventMap {
     readonly jobId: string;
     readonly name: string;
     readonly lane: string;
-    /** Who ran it last; empty when nobody knows. */
+    /** The node that ran the job last, or an empty string if that is unknown. */
     readonly node: string;
     readonly claimSeq: string;
     readonly execution: number;
@@ -62,25 +72,31 @@ export interface EngineEventMap {
     readonly failures: number;
     readonly crashes: number;
   };
-  /** A heartbeat was answered. */
+  /** The database replied to a heartbeat. */
   beat: { readonly node: string; readonly alive: boolean; readonly nodes: number };
-  /** Heartbeats were not acknowledged within the grace, or are again: whether the node may claim. */
+  /**
+   * The node lost its lease, because no heartbeat was acknowledged within the grace period, or it got the lease back.
+   * The node may claim jobs only while `held` is true.
+   */
   lease: { readonly node: string; readonly held: boolean };
-  /** The event loop stood still. */
+  /** The event loop was blocked for `lagMs` milliseconds. */
   loop_lag: { readonly node: string; readonly lagMs: number; readonly handlers: readonly string[] };
-  /** This node was declared dead by others; it goes on under another epoch. */
+  /** Another node declared this node dead. This node continues under a new epoch. */
   declared_dead: { readonly node: string; readonly epoch: string };
-  /** The database has crashed or failed over, and this node has checked what survived. */
+  /** The database has crashed or failed over, and this node has checked which of its writes survived. */
   failover: { readonly wentBackInTime: boolean; readonly released: number };
-  /** This node declared another one dead. */
+  /** This node declared another node dead. */
   node_dead: { readonly node: string; readonly epoch: string; readonly heartbeatAgeMs: number };
-  /** Due jobs of a lane that nobody serves got a bucket on this node, or need it no more. */
+  /** This node opened or retired a fallback bucket, which runs the due jobs of a lane that no node serves. */
   fallback: { readonly bucket: string; readonly lane: string; readonly change: 'opened' | 'retired' };
-  /** A look for such lanes, and which of them starve. */
+  /**
+   * This node checked whether any lane needs a fallback bucket. `starving` lists the lanes with due jobs that no node
+   * serves.
+   */
   fallback_looked: { readonly node: string; readonly starving: readonly string[] };
-  /** The status of a bucket of ours, or of one that we take back, changed. */
+  /** This process changed the status of a bucket, for example while draining or rescuing it. */
   bucket: { readonly bucket: string; readonly lane: string; readonly from: string; readonly to: string };
-  /** An exchange was answered and its answer is worked in. */
+  /** A bucket has received and processed the reply to an exchange. */
   turn: {
     readonly bucket: string;
     readonly lane: string;
@@ -92,27 +108,29 @@ export interface EngineEventMap {
     readonly claimed: number;
     readonly tookMs: number;
   };
-  /** A bucket polls at another pace: `waitMs` is its longest wait, undefined while it does not poll. */
+  /**
+   * A bucket changed how often it polls. `waitMs` is the longest time between polls, or undefined if it does not poll.
+   */
   pace: {
     readonly bucket: string;
     readonly lane: string;
     readonly state: string;
     readonly waitMs: number | undefined;
   };
-  /** Nothing is left to do until a timer or a wakeup. */
+  /** A bucket has nothing to do until the next timer or wakeup. */
   idle: { readonly bucket: string; readonly lane: string };
-  /** A job was committed, by this process. */
+  /** This process enqueued a job, and the job is committed. */
   enqueued: JobEnqueuedEvent;
-  /** A buffered job was not saved. */
+  /** A job that was enqueued with `durability: 'buffered'` could not be saved. */
   unsaved: JobUnsavedEvent;
-  /** A job was canceled, by this process. */
+  /** This process canceled a job. */
   withdrawn: JobCanceledEvent;
-  /** The undo of a job has begun: by a cancel, a failure or a rescue in this process. */
+  /** A cancel, a failure or a rescue in this process has started the undo of a job. */
   undoing: JobUndoingEvent;
   claimed: ExecutionEvent & { readonly bucket: string; readonly waitedMs: number };
-  /** The outcome of an execution is durable. */
+  /** The outcome of an execution has been committed. */
   settled: SettledExecution;
-  /** A step, a compensation (`@undo <step>`) or a batch has ended, and that is recorded. */
+  /** The end of a step, a compensation (`@undo <step>`) or a batch has been recorded. */
   step: {
     readonly jobId: string;
     readonly name: string;
@@ -122,27 +140,37 @@ export interface EngineEventMap {
     readonly error: string | undefined;
     readonly tookMs: number;
   };
-  /** The claim no longer stood: the outcome was discarded, or the execution was told to stop. Once for each claim. */
+  /**
+   * This node lost its claim on a job, so the outcome was discarded or the execution was aborted. The event is emitted
+   * once for each claim.
+   */
   lost: ExecutionEvent & { readonly bucket: string; readonly reason: 'canceled' | 'claim' };
-  /** An execution was told to stop because its job was canceled. */
+  /** An execution was aborted because its job was canceled. */
   canceled: { readonly jobId: string; readonly claimSeq: string };
-  /** A body that ended after its claim was closed; `recorded` says whether the closed row took it. */
+  /**
+   * A handler ended after its execution had already been closed, for example by a timeout. `recorded` is true if the
+   * late outcome was added to the stored execution.
+   */
   late: {
     readonly jobId: string;
     readonly claimSeq: string;
     readonly outcome: string;
     readonly recorded: boolean;
   };
-  /** A statement failed. */
+  /** A database statement failed. */
   fault: {
     readonly where: string;
     readonly kind: string;
     readonly message: string;
     readonly retryInMs: number;
   };
-  /** The first statement that worked after faults. */
+  /** An operation succeeded again after one or more database errors. */
   recovered: { readonly where: string; readonly failures: number };
-  /** A look for claims that nobody knows, after an unknown commit or by the clock. */
+  /**
+   * The node compared its claims with the database, either after a lost reply (`unknown_commit`) or as a periodic check
+   * (`interval`). `strays` is the number of orphaned claims: jobs that were assigned to this node without its
+   * knowledge.
+   */
   reconciled: {
     readonly cause: 'unknown_commit' | 'interval';
     readonly buckets: number;
@@ -150,14 +178,16 @@ export interface EngineEventMap {
     readonly recorded: number;
     readonly lost: number;
   };
-  /** A bucket was taken away. */
+  /** A bucket was taken away from this node. */
   deposed: { readonly bucket: string; readonly lane: string };
+  /** A bucket checked for pending jobs that lie before its scan cursors. */
   probe: {
     readonly bucket: string;
     readonly lane: string;
     readonly streams: number;
     readonly tookMs: number;
   };
+  /** The scan cursor of one lane and priority was moved or dropped. Claims start to scan at that position (`place`). */
   floor: {
     readonly bucket: string;
     readonly lane: string;
@@ -165,47 +195,50 @@ export interface EngineEventMap {
     readonly change: 'raised' | 'lowered' | 'dropped';
     readonly place: string | undefined;
   };
-  /** Handlers that do not end hold every slot that a lane with due jobs may use. */
+  /** A lane has due jobs, but long-running handlers hold every slot that the lane may use. */
   lane_blocked: LaneBlockedEvent;
   limit_changed: LimitChangedEvent;
   limit_held: LimitHeldEvent;
   operator_acted: OperatorActedEvent;
-  /** Claims pass over due jobs that this node has no handler for. */
+  /** Claims are skipping due jobs because this node has no handler for them. */
   passed_over: { readonly lane: string; readonly names: readonly string[]; readonly jobs: number };
-  /** A look at the schedules that are due, and what came of it. `held`: another node does it. */
+  /** This node checked for due schedules. `held` is true if another node holds the lease and fires them. */
   schedules_looked: { readonly due: number; readonly held: boolean; readonly nextInMs: number | undefined };
-  /** An occurrence has become a job, or, with scope `node`, runs. */
+  /** A job was created for an occurrence, or a schedule with scope `node` started a run. */
   schedule_fired: ScheduleFiredEvent;
-  /** Occurrences that nobody saw to in time, and that the misfire policy dropped. */
+  /** Occurrences were not fired in time, and the misfire policy dropped them. */
   schedule_missed: ScheduleMissedEvent;
-  /** An occurrence does not run because of the overlap rule. */
+  /** An occurrence was due but does not run, for example because of the `overlap` option. */
   schedule_skipped: ScheduleSkippedEvent;
-  /** A schedule cannot be read or fired, and is left out until somebody mends it. */
+  /** A schedule cannot be read or fired, and is ignored until the schedule is fixed. */
   schedule_broken: { readonly scheduleId: string; readonly fault: string };
   /** A job of a schedule has ended on this node. */
   schedule_job_ended: { readonly scheduleId: string; readonly jobId: string };
-  /** This process creates, changes or triggers a schedule; it may be as asked already. */
+  /** This process is about to create, change or trigger a schedule. The call may turn out to change nothing. */
   schedule_used: { readonly scheduleId: string };
-  /** Occurrences that waited for a job to end were looked for. */
+  /** This node checked for queued occurrences whose previous job has ended, and created `jobs` jobs for them. */
   schedules_promoted: { readonly jobs: number };
-  /** The schedules that this process is annotated with are in the database. */
+  /** The schedules that this process declares with decorators have been written to the database. */
   schedules_registered: {
     readonly created: readonly string[];
     readonly changed: readonly string[];
     readonly unchanged: number;
   };
-  /** A run of scope `node` has ended. */
+  /** A run of a schedule with scope `node` has ended. */
   node_run: {
     readonly scheduleId: string;
     readonly scheduledFor: Date;
     readonly outcome: string;
     readonly error?: string | undefined;
   };
-  /** Messages of other nodes arrive again (or for the first time), or do not: then work is found by polling. */
+  /**
+   * The coordinator started (`up`) or stopped (`down`) delivering messages from other nodes. While the coordinator is
+   * down, the node finds work by polling.
+   */
   coordinator: { readonly state: 'up' | 'down'; readonly detail: string };
   /** One of the steps of the shutdown is done. */
   drain: { readonly step: DrainStep; readonly running: number; readonly tookMs: number };
-  /** The application closes, and its drain is over. */
+  /** The application is closing, and the drain has finished. */
   closing: Record<string, never>;
   maintenance: { readonly task: string; readonly outcome: 'done' | 'elsewhere' | 'failed' };
 }
@@ -226,7 +259,10 @@ export type DrainStep = (typeof DRAIN_STEPS)[number];
 export type EngineEvent = keyof EngineEventMap;
 type Listener = (payload: never) => void;
 
-/** Whether a listener has anybody to tell right now. A diagnostics channel is one: it does not say when that changes. */
+/**
+ * Says whether a listener currently needs events. A diagnostics channel fits this interface. A channel does not
+ * announce new subscribers, so `hasSubscribers` is read again for each event.
+ */
 interface Demand {
   readonly hasSubscribers: boolean;
 }
@@ -234,8 +270,8 @@ interface Demand {
 const ALWAYS: Demand = { hasSubscribers: true };
 
 /**
- * Tells whoever listens. A listener that throws stops nobody: neither the engine nor the other listeners. Tests await
- * {@link EngineEvents.next} instead of sleeping.
+ * Emits the engine's internal events. An error in a listener affects neither the engine nor the other listeners. Tests
+ * await {@link EngineEvents.next} instead of sleeping.
  */
 export class EngineEvents {
   readonly #listeners = new Map<EngineEvent, Map<Listener, Demand>>();
@@ -247,7 +283,7 @@ export class EngineEvents {
     this.#onListenerError = onListenerError;
   }
 
-  /** Returns the function that unregisters. */
+  /** Adds a listener, and returns a function that removes it. */
   on<E extends EngineEvent>(
     event: E,
     listener: (payload: EngineEventMap[E]) => void,
@@ -259,7 +295,7 @@ export class EngineEvents {
     return () => void listeners.delete(listener);
   }
 
-  /** The next event of that kind that `accept` accepts. */
+  /** Resolves with the next event of this name for which `accept` returns true. */
   next<E extends EngineEvent>(
     event: E,
     accept: (payload: EngineEventMap[E]) => boolean = () => true,
@@ -273,7 +309,10 @@ export class EngineEvents {
     });
   }
 
-  /** True when somebody listens: per-job events are not even made otherwise. */
+  /**
+   * Returns true if the event has a listener. Callers check this so that they do not build an unused event for each
+   * job.
+   */
   heard(event: EngineEvent): boolean {
     const listeners = this.#listeners.get(event);
     if (listeners) for (const demand of listeners.values()) if (demand.hasSubscribers) return true;
@@ -295,7 +334,7 @@ export class EngineEvents {
   }
 }
 
-/** Places between two awaits of the engine where an interleaving matters. */
+/** The points between two awaits of the engine at which a test can force a race. */
 export type DebugPoint =
   | 'claim.sending'
   | 'claim.answered'
@@ -314,18 +353,23 @@ export type DebugPoint =
   | 'transaction.committed';
 
 /**
- * Lets a test hold the engine at a named point, to force an interleaving that chance would take weeks to find. Nothing is
- * registered in production, and then `reach` costs one property read.
+ * Lets a test pause the engine at a named point, to force a race that would rarely happen by chance. In production no
+ * callback is registered, so `reach` costs only one property read.
  */
 export class DebugPoints {
   readonly #held = new Map<DebugPoint, (detail: string) => Promise<void> | undefined>();
 
-  /** Called by the engine; `detail` is the bucket or the node. Await it only when it is defined. */
+  /**
+   * The engine calls this at each debug point. `detail` identifies the bucket or the node. Await the result only if it
+   * is defined.
+   */
   reach(point: DebugPoint, detail: string): Promise<void> | undefined {
     return this.#held.size === 0 ? undefined : this.#held.get(point)?.(detail);
   }
 
-  /** Called by tests: `visit` runs at each passage. Returns the function that removes it. */
+  /**
+   * Registers a test's callback, which runs each time the engine reaches `point`. Returns a function that removes it.
+   */
   at(point: DebugPoint, visit: (detail: string) => Promise<void> | undefined): () => void {
     this.#held.set(point, visit);
     return () => void this.#held.delete(point);

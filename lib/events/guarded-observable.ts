@@ -1,6 +1,7 @@
 /**
- * RxJS rethrows from a timer what a subscriber throws, and any error that it has no callback for, which ends the process. A worker
- * must not die of a progress bar: this Observable, and all that is piped from it, reports them instead.
+ * An Observable that reports its subscribers' errors to a callback, also after `pipe()`. `events$` and `watch()` use
+ * it. Plain RxJS rethrows such errors from a timer, as it does with errors that have no `error` callback, and that ends
+ * the process. A bug in a subscriber, such as a progress bar, must not crash a worker.
  */
 import {
   Observable,
@@ -32,7 +33,8 @@ export class GuardedObservable<T> extends Observable<T> {
     error?: Report | null,
     complete?: (() => void) | null,
   ): Subscription {
-    // That of an operator, which passes errors on, and unsubscribes through this very object.
+    // An RxJS operator subscribes with its own `Subscriber`. That object must not be wrapped, because the operator
+    // unsubscribes through it. The operator passes errors on by itself.
     if (first && 'add' in first && 'closed' in first) return super.subscribe(first);
     const observer = typeof first === 'function' || !first ? { next: first, error, complete } : first;
     const report = this.#report;
@@ -44,7 +46,7 @@ export class GuardedObservable<T> extends Observable<T> {
   }
 }
 
-/** Calls the application's code, and reports what it throws or its promise rejects with. */
+/** Calls the application's code. If that code throws or returns a promise that rejects, the error goes to `report`. */
 export function callGuarded(call: () => unknown, report: Report): void {
   try {
     const result = call();

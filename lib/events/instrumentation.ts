@@ -1,6 +1,7 @@
 /**
- * Where `nestjs-ratchet/metrics` plugs into the path of a job. Direct calls, since an event is an object to make for each job.
- * Without that entry nobody is plugged in, and each place costs one property read. No method may throw.
+ * Declares the hooks through which `nestjs-ratchet/metrics` measures and traces jobs. The client and the worker call
+ * them directly, because an event would allocate an object for each job. Without the metrics module, each hook costs
+ * one property read. No method may throw.
  */
 
 export interface MeasuredJob {
@@ -8,29 +9,34 @@ export interface MeasuredJob {
   readonly lane: string;
 }
 
-/** Counts what happens as often as jobs do. What is rare it hears as events. */
+/** Counts the things that happen for every job. The metrics receive rare things as events instead. */
 export interface JobMeter {
   enqueued(job: MeasuredJob): void;
   started(job: MeasuredJob & { readonly priority: number }, waitedMs: number): void;
   /**
-   * The outcome of an execution that had begun is durable. Without `tookMs` it was given back unfinished.
+   * Counts an execution that had started and whose outcome is committed. `tookMs` is undefined if the job was released
+   * before it finished.
    *
-   * @param outage - its error said that a service is down.
+   * @param outage - True if the handler's error said that a service is down.
    */
   settled(job: MeasuredJob, outcome: string, tookMs: number | undefined, outage?: boolean): void;
-  /** The end of a step, a compensation or a batch is recorded. */
+  /** Counts a step, a compensation or a batch whose end has been recorded. */
   stepEnded(job: MeasuredJob, failed: boolean): void;
+  /** Counts a wakeup that this node received. */
   woken(): void;
 }
 
 export interface TracedJob extends MeasuredJob {
   readonly id: string;
-  /** The context of its enqueue, which only the tracer reads. */
+  /** The trace context of the enqueue call. Only the tracer reads it. */
   trace?: string | undefined;
 }
 
 export interface JobTracer {
-  /** Gives the jobs of one call their `trace`, before `submit` sees them. Calls `submit` at once, and answers as it does. */
+  /**
+   * Traces one enqueue call, and sets `trace` on its jobs before `submit` receives them. Calls `submit` synchronously,
+   * and resolves or rejects as `submit` does.
+   */
   enqueue<Made extends TracedJob | readonly TracedJob[], Answer>(
     making: Promise<Made>,
     submit: (making: Promise<Made>) => Promise<Answer>,
@@ -40,8 +46,8 @@ export interface JobTracer {
 
 export interface ExecutionTrace {
   readonly traceId: string;
-  /** Runs `work`, and all that it starts, as a part of the trace. */
+  /** Runs `work` in the context of this trace, including any async work that it starts. */
   run<T>(work: () => T): T;
-  /** Only the first call counts. */
+  /** Ends the span of the execution. Further calls are ignored. */
   end(outcome: string, error?: string): void;
 }

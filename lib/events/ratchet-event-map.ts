@@ -1,263 +1,330 @@
 /**
- * The catalogue of {@link RatchetEvents}: every event with what it carries, in this file only. Names are `<thing>.<past
- * tense>`. An event says what **this process** did; none is sent to other processes.
+ * Declares the public events and their data. `ratchet-events.ts` builds these events from the engine's internal events.
+ * Event names have the form `<thing>.<what happened>`.
+ */
+
+/**
+ * Maps the name of each event of {@link RatchetEvents} to its data. An event reports what **this process** did. Events
+ * are never sent to other processes.
  */
 export interface RatchetEventMap {
-  /** This process enqueued a job, and its commit was heard of. */
+  /** This process enqueued a job, and has seen its commit. */
   'job.enqueued': JobEnqueuedEvent;
-  /** A job of `durability: 'buffered'` could not be saved: it is not there, or nobody can say whether it is. */
+  /** A job with `durability: 'buffered'` could not be saved, or it is unknown whether the job was saved. */
   'job.unsaved': JobUnsavedEvent;
-  /** This node claimed a job and begins to run it. */
+  /** This node has claimed a job and is about to call its handler. */
   'job.started': JobStartedEvent;
-  /** The success is recorded. */
+  /** A job succeeded, and its success has been recorded. */
   'job.succeeded': JobSucceededEvent;
-  /** The failure is recorded; the job is tried again. */
+  /** An execution failed, and the job will be retried. */
   'job.retrying': JobRetryingEvent;
-  /** The failure is recorded; the job is in the dead letter. Also told by the node that buries a job of a node that stopped. */
+  /**
+   * A job failed permanently and is in the dead letter. If a crash caused this, the node that rescued the job emits the
+   * event.
+   */
   'job.failed': JobFailedEvent;
-  /** The job was given back until later, uncharged: by `ctx.snooze()`, or for an error that says that a service is down. */
+  /**
+   * A job was postponed by `ctx.snooze()`, or by an error that says that a service is down. This does not use a retry.
+   */
   'job.snoozed': JobSnoozedEvent;
-  /** The job has left at a wait of its steps, and holds no slot until that is over. */
+  /** A job reached a wait, such as `ctx.sleep()`. The job uses no slot until the wait ends. */
   'job.waiting': JobWaitingEvent;
-  /** The job has failed for good, or was canceled, and its steps are undone now. `job.failed` or `job.canceled` follows. */
+  /**
+   * A job failed permanently or was canceled, and its steps are being undone. `job.failed` or `job.canceled` follows.
+   */
   'job.undoing': JobUndoingEvent;
-  /** The job was given back unfinished, uncharged; `reason` says why. */
+  /**
+   * This node released a job that was not completed, so the job will run again. This does not use a retry. See
+   * `reason`.
+   */
   'job.released': JobReleasedEvent;
-  /** An execution of this node no longer owns its job: what it still says is discarded. */
+  /** This node lost its claim on a running job. The outcome of that execution is discarded. */
   'job.lost': JobLostEvent;
-  /** This process canceled a job, or completed the undo of one that was canceled. */
+  /** This process canceled a job, or finished undoing a canceled job. */
   'job.canceled': JobCanceledEvent;
-  /** The result of a step, a compensation or a `ctx.all` is recorded. A replay tells nothing. */
+  /** The result of a step, a compensation or `ctx.all` has been recorded. A replayed step emits no event. */
   'step.succeeded': StepSucceededEvent;
-  /** Its last failure is recorded. Attempts that are followed by another tell nothing. */
+  /** A step failed permanently. A failed attempt that will be retried emits no event. */
   'step.failed': StepFailedEvent;
-  /** Due jobs of a lane cannot start on this node: no slot has come free for 5 minutes. */
+  /** The due jobs of a lane cannot start on this node, because no slot has become free for 5 minutes. */
   'lane.blocked': LaneBlockedEvent;
-  /** This process changed a limit, with `RatchetLimits`. A call that changed nothing tells nothing. */
+  /** This process changed a limit through `RatchetLimits`. A call that changes nothing emits no event. */
   'limit.changed': LimitChangedEvent;
-  /** This process put a hold on a limit, with `RatchetLimits.hold` or `ctx.limit().hold()`. */
+  /** This process put a limit on hold, with `RatchetLimits.hold` or `ctx.limit().hold()`. */
   'limit.held': LimitHeldEvent;
-  /** This node made a job of an occurrence of a recurring schedule, or, with scope `node`, runs one. */
+  /**
+   * This node created the job for an occurrence of a recurring schedule, or started a run of a schedule with scope
+   * `node`.
+   */
   'schedule.fired': ScheduleFiredEvent;
-  /** This node found occurrences that nobody had seen to in time, and that have no run of their own. */
+  /** This node found occurrences of a schedule that were not fired in time and will not run. */
   'schedule.missed': ScheduleMissedEvent;
-  /** This node found an occurrence due that does not run; `reason` says why. */
+  /** An occurrence of a schedule was due, but this node skipped it. See `reason`. */
   'schedule.skipped': ScheduleSkippedEvent;
-  /** This node made a fallback bucket: jobs were due for long, and no live node serves their lane, or their priority in it. */
+  /**
+   * This node opened a fallback bucket to run overdue jobs, because no live node serves their lane or their priority.
+   */
   'fallback.opened': FallbackEvent;
-  /** That bucket is needed no more: a live node serves its jobs again, or none is left. */
+  /** This node closed a fallback bucket, because a live node serves those jobs again or no jobs are left. */
   'fallback.retired': FallbackEvent;
-  /** A person acted through the dashboard of this process. */
+  /** A person performed an action, such as a cancel, in the dashboard that this process serves. */
   'operator.acted': OperatorActedEvent;
 }
 
 /** The name of an event of {@link RatchetEvents}. */
 export type RatchetEventName = keyof RatchetEventMap;
 
-/** An event of `events$`: its name as `type`, beside what it carries. */
+/** An event as `events$` emits it: the event's data, plus its name in `type`. */
 export type RatchetEvent = {
   [N in RatchetEventName]: { readonly type: N } & RatchetEventMap[N];
 }[RatchetEventName];
 
-/** Which occurrence. */
+/** The fields that identify an occurrence of a recurring schedule. */
 export interface OccurrenceEvent {
   readonly scheduleId: string;
-  /** The planned time. */
+  /** The time for which the occurrence was planned. */
   readonly scheduledFor: Date;
 }
 
+/** The data of `schedule.fired`. */
 export interface ScheduleFiredEvent extends OccurrenceEvent {
-  /** Of the job that it is now; absent with scope `node`, which makes none. */
+  /** The id of the job that was created. Absent for a schedule with scope `node`, which creates no jobs. */
   readonly jobId?: string;
-  /** As `ctx.missed`: how many were missed since the run before it and have no run of their own. */
+  /** The number of occurrences since the previous run that were missed and will not run. Equal to `ctx.missed`. */
   readonly missed: number;
 }
 
+/** The data of `schedule.missed`. */
 export interface ScheduleMissedEvent extends OccurrenceEvent {
-  /** Of several, the last; `scheduledFor` is the first. */
+  /** The planned time of the last missed occurrence. `scheduledFor` is the time of the first. */
   readonly through: Date;
+  /** The number of missed occurrences. */
   readonly count: number;
 }
 
+/** The data of `schedule.skipped`. */
 export interface ScheduleSkippedEvent extends OccurrenceEvent {
   /**
-   * `overlap`: a job of the schedule is live. `queue_full`: too many occurrences wait already. `priority_disabled`: every node that
-   * serves the lane has switched the priority off. `key_held`: another job has the business key of the schedule.
+   * Why the occurrence was skipped.
+   *
+   * - `overlap`: an earlier job of the schedule has not ended yet.
+   * - `queue_full`: too many occurrences are already queued.
+   * - `priority_disabled`: the job's priority is turned off on every node that serves its lane.
+   * - `key_held`: another job holds the business key of the schedule.
    */
   readonly reason: 'overlap' | 'queue_full' | 'priority_disabled' | 'key_held';
-  /** With `key_held`: the id of that job. */
+  /** The id of the job that holds the business key. Present only if `reason` is `key_held`. */
   readonly heldBy?: string;
 }
 
-/** Which fallback bucket. */
+/** The data of `fallback.opened` and `fallback.retired`. */
 export interface FallbackEvent {
-  /** Its id. */
+  /** The id of the fallback bucket. */
   readonly bucket: string;
   readonly lane: string;
 }
 
+/** The data of `limit.changed`. */
 export interface LimitChangedEvent {
-  /** Its name. */
+  /** The name of the limit. */
   readonly limit: string;
   /** The method of `RatchetLimits` that was called. */
   readonly change: 'pause' | 'resume' | 'set' | 'clear' | 'unblock';
-  /** With `unblock` or `resume`: the key whose jobs go on. Absent if the call named no key. */
+  /** The key that was passed to `unblock` or `resume`. Absent if the call had no key. */
   readonly key?: string;
 }
 
+/** The data of `limit.held`. */
 export interface LimitHeldEvent {
-  /** Its name. */
+  /** The name of the limit. */
   readonly limit: string;
-  /** Absent: all of its jobs are held. */
+  /** The key whose jobs are on hold. Absent if the hold applies to all jobs of the limit. */
   readonly key?: string;
-  /** For how many milliseconds. A longer hold may stand already. */
+  /** The requested length of the hold, in milliseconds. A longer hold may already be in effect. */
   readonly forMs: number;
 }
 
-/** Who did what by hand. */
+/** An action that a person performed in the dashboard or on the command line. This is the data of `operator.acted`. */
 export interface OperatorActedEvent {
-  /** As the dashboard's guard named them; on the command line, the user of the system and of the database. */
+  /**
+   * Who performed the action. In the dashboard, this is the name that the guard returned. On the command line, it is
+   * the operating system user and the database user.
+   */
   readonly actor: string;
   readonly via: 'cli' | 'dashboard';
-  /** `cancel`, `redrive`, `pause_lane`, `drain_node`, … */
+  /** The kind of action, such as `cancel`, `redrive`, `pause_lane` or `drain_node`. */
   readonly kind: string;
-  /** What came of it. */
+  /** A sentence that describes the result of the action. */
   readonly sentence: string;
 }
 
-/** Which job. */
+/** The fields that identify a job in an event. */
 export interface JobEvent {
   readonly jobId: string;
-  /** Of its definition. */
+  /** The name of the job's definition. */
   readonly name: string;
   readonly lane: string;
 }
 
-/** Which execution of a job. */
+/** The fields that identify one execution of a job in an event. */
 export interface ExecutionEvent extends JobEvent {
-  /** The node that ran it: this process, but for a `job.failed` of a node that stopped. */
+  /**
+   * The id of the node that ran the execution. This is the current process, except in a `job.failed` event after a
+   * crash, where it is the node that crashed.
+   */
   readonly node: string;
-  /** The claim: with `jobId` it names one execution for ever. */
+  /** The number of the claim. Together with `jobId`, it uniquely identifies the execution. */
   readonly claimSeq: string;
-  /** The number of this execution of the job, from 1. */
+  /** The number of this execution. The first execution of a job is 1. */
   readonly execution: number;
 }
 
+/** The data of `job.enqueued`. */
 export interface JobEnqueuedEvent extends JobEvent {
   readonly priority: 'lowest' | 'low' | 'normal' | 'high' | 'critical';
-  /** When it may run; absent: at once. Of a `delay` by this process's clock; the database goes by its own. */
+  /**
+   * The time at which the job is due. Absent if the job is due immediately. For a `delay`, this time comes from the
+   * clock of this process, so it can differ from the due time in the database.
+   */
   readonly dueAt?: Date;
-  /** The job that enqueued it with `ctx.enqueue`. */
+  /** The id of the parent job, if this job was enqueued with `ctx.enqueue`. */
   readonly parentId?: string;
 }
 
+/** The data of `job.unsaved`. */
 export interface JobUnsavedEvent extends JobEvent {
-  /** The message of what `saved` rejects with. */
+  /** The message of the error with which the handle's `saved` promise rejects. */
   readonly error: string;
 }
 
+/** The data of `job.started`. */
 export interface JobStartedEvent extends ExecutionEvent {
-  /** Milliseconds between its due time and its claim, both by the database's clock. */
+  /**
+   * The time from when the job was due until it was claimed, in milliseconds. Both times come from the database's
+   * clock.
+   */
   readonly waitedMs: number;
 }
 
+/** The data of `job.succeeded`. */
 export interface JobSucceededEvent extends ExecutionEvent {
   /** How long the execution took, in milliseconds. */
   readonly durationMs: number;
 }
 
+/** The data of `job.retrying`. */
 export interface JobRetryingEvent extends ExecutionEvent {
-  /** As it is stored: name, message and stack, cut to `limits.errorBytes`. */
+  /** The stored error text: name, message and stack, truncated to `limits.errorBytes`. */
   readonly error: string;
-  /** Failures so far, or since its last recorded step, this one included. */
+  /** The number of failures so far, including this failure. A job with steps counts from its last recorded step. */
   readonly failures: number;
-  /** Milliseconds until it is due again. */
+  /** The time until the retry is due, in milliseconds. */
   readonly delayMs: number;
   /** How long the execution took, in milliseconds. */
   readonly durationMs: number;
 }
 
+/** The data of `job.failed`. */
 export interface JobFailedEvent extends ExecutionEvent {
-  /** As it is stored: name, message and stack, cut to `limits.errorBytes`. */
+  /** The stored error text: name, message and stack, truncated to `limits.errorBytes`. */
   readonly error: string;
-  /** Failures so far, or since its last recorded step, this one included. */
+  /** The number of failures so far, including this failure. A job with steps counts from its last recorded step. */
   readonly failures: number;
-  /** How often a node died while it ran the job. */
+  /** The number of times that a node died while it was running the job. */
   readonly crashes: number;
-  /** How long the execution took, in milliseconds; absent when its node stopped. */
+  /** How long the execution took, in milliseconds. Absent if the job failed because its node crashed. */
   readonly durationMs?: number;
 }
 
+/** The data of `job.snoozed`. */
 export interface JobSnoozedEvent extends ExecutionEvent {
-  /** The error that said that a service is down, as it is stored; absent after `ctx.snooze()`. */
+  /** The stored text of the error that said that a service is down. Absent if the handler called `ctx.snooze()`. */
   readonly error?: string;
-  /** Milliseconds until it is due again. */
+  /** The time until the job is due again, in milliseconds. */
   readonly delayMs: number;
   /** How long the execution took, in milliseconds. */
   readonly durationMs: number;
 }
 
+/** The data of `job.waiting`. */
 export interface JobWaitingEvent extends ExecutionEvent {
   /** How long the execution took, in milliseconds. */
   readonly durationMs: number;
 }
 
+/** The data of `job.undoing`. */
 export interface JobUndoingEvent extends JobEvent {
   readonly cause: 'failed' | 'canceled';
-  /** With `failed`: the job's error, as it is stored. */
+  /** The stored error text of the job. Present only if `cause` is `failed`. */
   readonly error?: string;
 }
 
-/** Which step of a job. */
+/** The fields that identify a step of a job in an event. */
 export interface StepEvent extends JobEvent {
-  /** Its name; `@undo <name>` for its compensation. */
+  /** The name of the step. The compensation of a step is named `@undo <name>`. */
   readonly step: string;
 }
 
+/** The data of `step.succeeded`. */
 export interface StepSucceededEvent extends StepEvent {
-  /** Milliseconds from the begin of its last attempt until it was recorded; 0 for `ctx.all`. */
+  /**
+   * The time from the start of the step's last attempt until it was recorded, in milliseconds. Always 0 for `ctx.all`.
+   */
   readonly durationMs: number;
 }
 
+/** The data of `step.failed`. */
 export interface StepFailedEvent extends StepSucceededEvent {
-  /** As it is stored; absent for `ctx.all`, whose jobs have the errors. */
+  /** The stored error text of the step. Absent for `ctx.all`, where each failed job of the batch has its own error. */
   readonly error?: string;
 }
 
+/** The data of `job.released`. */
 export interface JobReleasedEvent extends ExecutionEvent {
   /**
-   * `shutdown`: it had not finished when the node stopped. `unbegun`: it only waited in a buffer, and was given back: the node stopped,
-   * its slots stayed taken, it or its lane was paused, or its bucket drained by hand. `unrecordable`: it had finished, and the database
-   * refused to record the outcome until the node stopped; or the last statement of its transaction met what is not its doing.
+   * Why the job was released.
+   *
+   * - `shutdown`: the job was still running when the node stopped.
+   * - `unbegun`: the job was claimed but never started. For example, the node stopped, no slot became free, the job or
+   *   its lane was paused, or an operator drained its bucket.
+   * - `unrecordable`: the handler finished, but its outcome could not be recorded. Either the database rejected the
+   *   outcome until the node stopped, or the last statement of the job's transaction failed for a reason that the job
+   *   did not cause.
    */
   readonly reason: 'shutdown' | 'unbegun' | 'unrecordable';
 }
 
+/** The data of `job.lost`. */
 export interface JobLostEvent extends ExecutionEvent {
   /**
-   * `canceled`: somebody canceled the job, and the node was told. `claim`: the database says that the claim no longer stands:
-   * the job was canceled, or taken over because this node seemed dead.
+   * How the node learned that it had lost the job.
+   *
+   * - `canceled`: the node was notified that the job was canceled.
+   * - `claim`: the database reported that the claim is no longer valid. The job was canceled, or another node took it
+   *   over because this node seemed dead.
    */
   readonly reason: 'canceled' | 'claim';
 }
 
+/** The data of `lane.blocked`. */
 export interface LaneBlockedEvent {
   readonly lane: string;
-  /** Names of the jobs that hold the slots. */
+  /** The names of the jobs that hold the slots. */
   readonly handlers: readonly string[];
-  /** How many slots they hold. */
+  /** The number of slots that those jobs hold. */
   readonly running: number;
-  /** Of these, the ones that were canceled or timed out, and ignore their signal. */
+  /** The number of running jobs that were canceled or timed out, but whose handlers ignore `ctx.signal`. */
   readonly aborted: number;
-  /** Milliseconds since the last of them began. */
+  /** The time since the newest of the blocking jobs started, in milliseconds. */
   readonly sinceMs: number;
 }
 
+/** The data of `job.canceled`. */
 export interface JobCanceledEvent {
   readonly jobId: string;
-  /** Unknown for a job that an enqueue with `onConflict: 'replace'` took the place of. */
+  /** The name of the job's definition. Absent if the job was replaced by an enqueue with `onConflict: 'replace'`. */
   readonly name?: string;
   readonly lane?: string;
-  /** It was running: its node tells `job.lost`. */
+  /** True if the job was running at the time of the cancel. The node that ran the job then emits `job.lost`. */
   readonly running: boolean;
 }

@@ -1,4 +1,7 @@
-/** The events that an application can listen to, and how each is made from the engine's own. */
+/**
+ * Implements `RatchetEvents`, which applications inject, and publishes the same events on diagnostics channels. Each
+ * public event is built from the engine's internal events, and only while it has a listener.
+ */
 
 import { channel } from 'node:diagnostics_channel';
 import type { Observable, Subscriber } from 'rxjs';
@@ -18,28 +21,33 @@ import type {
   StepFailedEvent,
 } from './ratchet-event-map.js';
 
-/** Called with each event. What it returns is not awaited; a promise that rejects is logged. */
+/**
+ * A listener for one event. Its result is not awaited. If the listener returns a promise that rejects, the error is
+ * logged.
+ */
 export type RatchetEventListener<N extends RatchetEventName> = (event: RatchetEventMap[N]) => unknown;
 
-/** Every listener stands for itself, so that the same function may be registered twice. */
+/** Wraps a listener in an object, so that the same function can be registered twice and removed separately. */
 interface Registration {
   readonly listener: (event: never) => unknown;
 }
 
+/** The listeners of one public event, which share one subscription to the engine. */
 interface Audience {
   readonly registrations: Set<Registration>;
   readonly leave: () => void;
 }
 
 /**
- * Inject it to hear what this process does with jobs: for metrics, for logs, to push a state to a browser. Every event is told
- * after the fact is durable.
+ * Reports what this process does with jobs. Inject it to feed metrics or logs, or to push updates to a browser. Each
+ * event is emitted after the change has been committed.
  *
- * Events are of this process only, and told once, to whoever listens then: a process that dies between the commit and the
- * listener tells nothing. What must happen after a job belongs in a job (`@OnJobFailure`, `ctx.enqueue`), not here.
+ * Events stay in this process, and only the current listeners receive them. If the process dies right after a commit,
+ * the event is lost. For work that must happen after a job, use another job (`@OnJobFailure`, `ctx.enqueue`).
  *
- * Listeners are called one after the other, within the worker's loops: a slow synchronous one slows the node. What they start
- * is not awaited. One that throws, or whose promise rejects, is logged with the event's name and stops nobody.
+ * Listeners are called synchronously, one after the other, so a slow listener slows down the node. Their promises are
+ * not awaited. If a listener throws or rejects, the error is logged with the event's name, and jobs and other listeners
+ * are not affected.
  *
  * @example
  * ```ts
@@ -54,8 +62,8 @@ interface Audience {
  */
 export class RatchetEvents {
   /**
-   * All events, each with its name as `type`. Completes when the application closes, after the drain. What a subscriber throws is
-   * logged, also behind `pipe()`.
+   * Emits every event, with its name in `type`. Completes when the application closes, after the drain. If a
+   * subscriber throws, the error is logged. This also holds after `pipe()`.
    *
    * @example
    * events.events$.pipe(filter((event) => event.type === 'job.failed')).subscribe(({ jobId }) => alerts.send(jobId));
@@ -81,11 +89,12 @@ export class RatchetEvents {
   }
 
   /**
-   * Calls `listener` with each event of that name from now on; before the application has started and after it has closed,
-   * too, when there is just nothing to hear.
+   * Calls `listener` for each future event of this name. You can call this method at any time, even before the
+   * application has started or after it has closed.
    *
-   * @returns the function that unregisters it. It may be called at any time, by the listener itself too.
-   * @throws UnknownEventError, InvalidListenerError
+   * @returns A function that removes the listener. That function works at any time, also from inside the listener.
+   * @throws UnknownEventError if there is no event of this name.
+   * @throws InvalidListenerError if `listener` is not a function.
    *
    * @example
    * const off = events.on('job.failed', ({ name, jobId, error }) => alerts.send(`${name} ${jobId}: ${error}`));
@@ -122,14 +131,14 @@ export class RatchetEvents {
     registrations: ReadonlySet<Registration>,
     payload: RatchetEventMap[N],
   ): void {
-    // All hear the same object.
+    // All listeners receive the same object, so no listener may change it.
     Object.freeze(payload);
     const fail = neverThrowing((error: unknown) => this.#onListenerError(name, error));
     for (const registration of [...registrations]) {
-      // An earlier listener may have unregistered this one.
+      // An earlier listener may have removed this listener.
       if (!registrations.has(registration)) continue;
       const listener = registration.listener as RatchetEventListener<N>;
-      // In nobody's context: an enqueue of a request and the end of another job are told alike.
+      // Listeners run outside the caller's async context, so they never inherit the context of a request or a job.
       inOwnContext(() => callGuarded(() => listener(payload), fail));
     }
   }
@@ -147,13 +156,19 @@ export class RatchetEvents {
 
 type Source = Pick<EngineEvents, 'on'>;
 
-/** Hears the engine for one event of the catalogue, and tells what it makes of it. Returns the function that unregisters. */
+/**
+ * Listens to the engine's internal events, and passes them on as one kind of public event. Returns a function that
+ * stops listening.
+ */
 type Bridge<N extends RatchetEventName> = (
   engine: Source,
   tell: (payload: RatchetEventMap[N]) => void,
 ) => () => void;
 
-/** Where each event of the catalogue comes from. A bridge stands only while somebody listens: the engine makes nothing for nobody. */
+/**
+ * Says how each public event is built from internal events. A bridge is subscribed only while the public event has a
+ * listener, so that the engine builds no unused events.
+ */
 export const BRIDGES: { readonly [N in RatchetEventName]: Bridge<N> } = {
   'job.enqueued': (engine, tell) => engine.on('enqueued', tell),
   'job.unsaved': (engine, tell) => engine.on('unsaved', tell),
@@ -229,10 +244,13 @@ export const BRIDGES: { readonly [N in RatchetEventName]: Bridge<N> } = {
 
 const EVENT_NAMES = Object.keys(BRIDGES) as readonly RatchetEventName[];
 
-/** Held for good: Node refers to channels weakly. */
+/** Keeps the channels alive for the life of the process, because Node holds only weak references to them. */
 const CHANNELS = new Map(EVENT_NAMES.map((name) => [name, channel(`nestjs-ratchet:${name}`)]));
 
-/** Tells each event on its diagnostics channel, while that has subscribers. What one of them throws, Node catches and raises itself. */
+/**
+ * Publishes each event on its diagnostics channel while that channel has subscribers. If a subscriber throws, Node
+ * catches the error and raises it as an uncaught exception.
+ */
 export function publishOnChannels(engine: EngineEvents): void {
   for (const [name, outlet] of CHANNELS) {
     const source: Source = { on: (event, listener) => engine.on(event, listener, outlet) };
@@ -252,7 +270,8 @@ function onFallback(
 
 function onStep(engine: Source, hasFailed: boolean, tell: (event: StepFailedEvent) => void): () => void {
   return engine.on('step', ({ failed, error, tookMs, ...step }) => {
-    // A step that succeeds keeps the error of an earlier attempt.
+    // A step that succeeded still carries the error of an earlier attempt, so the error is passed on only for a
+    // failure.
     if (failed === hasFailed)
       tell({ ...step, durationMs: tookMs, ...(failed && error !== undefined && { error }) });
   });
@@ -272,7 +291,7 @@ function executionOf({ jobId, name, lane, node, claimSeq, execution }: Execution
   return { jobId, name, lane, node, claimSeq, execution };
 }
 
-/** Only what was given back unfinished has none. */
+/** Returns the duration in milliseconds. Only an execution that was released before it finished has no duration. */
 function durationOf({ durationMs = 0 }: SettledExecution): number {
   return durationMs;
 }

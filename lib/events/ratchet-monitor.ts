@@ -1,15 +1,19 @@
-/** The monitor that an application injects, and the types of what it shows. */
+/**
+ * Declares `RatchetMonitor` and the types that it returns. Applications, the metrics and the dashboard read it.
+ * `worker/node/snapshot.ts` builds the snapshot.
+ */
 
 import type { LaneBlockedEvent } from './ratchet-event-map.js';
 
-/** Where a {@link RatchetMonitor} looks. */
+/** The functions from which a {@link RatchetMonitor} gets its data. */
 export interface MonitorSources {
   snapshot(): RatchetSnapshot;
   nodes(): Promise<NodeInfo[]>;
 }
 
 /**
- * How the engine of this process is, and which nodes there are: for health checks, metrics and dashboards. Inject it.
+ * Reports the state of Ratchet in this process, and lists the nodes of the cluster. Inject it for health checks,
+ * metrics and dashboards.
  *
  * @example
  * ```ts
@@ -24,168 +28,207 @@ export class RatchetMonitor {
     this.#sources = sources;
   }
 
-  /** What this process knows of its own engine, now. Asks nobody, waits for nothing, and never throws. */
+  /** Returns the current state of Ratchet in this process. Reads only memory, and never throws. */
   snapshot(): RatchetSnapshot {
     return this.#sources.snapshot();
   }
 
   /**
-   * The nodes of the cluster, by id. Asks the database, so it is nothing for probes.
+   * Returns the nodes of the cluster, sorted by id. This queries the database, so do not call it in a liveness or
+   * readiness probe.
    *
-   * @throws StoreError when the database cannot be asked.
+   * @throws StoreError if the database query fails.
    */
   nodes(): Promise<NodeInfo[]> {
     return this.#sources.nodes();
   }
 }
 
-/** What a node is doing in one lane, in all its buckets there. */
+/** The activity of this node in one lane, summed over the node's buckets in that lane. */
 export interface LaneSnapshot {
   readonly lane: string;
-  /** Status of a bucket that it claims into, or of one that finishes; undefined while there is none. */
+  /**
+   * The status of the lane's active bucket, or else of a bucket that is finishing its jobs. Undefined if there is no
+   * such bucket.
+   */
   readonly bucket?: 'active' | 'completing' | 'ready_to_drain' | 'lost' | 'draining' | 'ready_to_delete';
-  /** How that bucket looks for work that nobody tells it of; undefined while there is no bucket. */
+  /** How the lane's bucket polls for jobs that no wakeup has announced. Undefined if there is no bucket. */
   readonly poll?: {
+    /**
+     * The polling mode.
+     *
+     * - `burst`: there was work a moment ago, so the bucket polls often.
+     * - `idle`: there was no recent work, so the bucket polls less and less often.
+     * - `deep_idle`: there was no work for a long time, so the bucket relies on wakeups.
+     * - `saturated`: all slots are in use, so the bucket does not poll.
+     * - `held`: the bucket may not claim jobs, because the node is stopping or its heartbeats are not acknowledged.
+     */
     readonly state: 'burst' | 'idle' | 'deep_idle' | 'saturated' | 'held';
-    /** The longest wait for the next look, in milliseconds; undefined while it does not look by itself. */
+    /** The longest time until the next poll, in milliseconds. Undefined while the bucket does not poll. */
     readonly waitMs?: number | undefined;
   };
-  /** How many executions may run at once in the lane, of the {@link RatchetSnapshot.slots} of the node. */
+  /**
+   * The number of jobs that may run at once in this lane. These slots are part of the node's
+   * {@link RatchetSnapshot.slots}.
+   */
   readonly slots: number;
-  /** Executions whose handlers have not returned. */
+  /** The number of executions whose handlers have not returned yet. */
   readonly running: number;
-  /** Outcomes that are not recorded yet. */
+  /** The number of outcomes that have not been written to the database yet. */
   readonly waiting: number;
 }
 
-/** What a node is doing in one of its buckets. */
+/** The activity of this node in one of its buckets. */
 export interface BucketSnapshot {
   readonly id: string;
   readonly lane: string;
-  /** It claims jobs of this priority alone; undefined: of all. */
+  /** The only priority that this bucket claims. Undefined if the bucket claims jobs of all priorities. */
   readonly priority?: 'lowest' | 'low' | 'normal' | 'high' | 'critical';
-  /** `fallback`: made for due jobs of the lane that no other bucket of the cluster serves. */
+  /** A `fallback` bucket is opened for due jobs that no other bucket in the cluster serves. */
   readonly kind: 'standard' | 'fallback';
-  /** `lost`: it was taken away, and its executions have not ended. */
+  /**
+   * The status of the bucket. `lost` means that the bucket was taken away from this node while its jobs are still
+   * running.
+   */
   readonly status: NonNullable<LaneSnapshot['bucket']>;
-  /** Executions whose handlers have not returned. */
+  /** The number of executions whose handlers have not returned yet. */
   readonly running: number;
-  /** Jobs that it has claimed ahead and not begun. */
+  /** The number of jobs that the bucket has claimed ahead and not started yet. */
   readonly buffered: number;
-  /** Outcomes that are not recorded yet. */
+  /** The number of outcomes that have not been written to the database yet. */
   readonly waiting: number;
+  /** How the bucket polls for jobs that no wakeup has announced. */
   readonly poll: NonNullable<LaneSnapshot['poll']>;
 }
 
-/** How the node's claim to be alive stands. */
+/** The state of the heartbeats with which this node shows that it is alive. */
 export interface HeartbeatSnapshot {
-  /** A heartbeat was acknowledged within the grace. False: the node claims nothing, and others may take its jobs back. */
+  /**
+   * True if a heartbeat was acknowledged within the grace period. While this is false, the node claims no jobs, and
+   * other nodes may take over its jobs.
+   */
   readonly held: boolean;
-  /** How long ago the last acknowledged heartbeat was sent, in milliseconds; undefined before the first. */
+  /**
+   * The time since the last acknowledged heartbeat was sent, in milliseconds. Undefined until the first is
+   * acknowledged.
+   */
   readonly acknowledgedAgeMs?: number;
   /** The module option `heartbeat.grace`, in milliseconds. */
   readonly graceMs: number;
-  /** Nodes of the cluster as of the last heartbeat, this one included. */
+  /** The number of nodes in the cluster at the last heartbeat, including this node. */
   readonly nodes: number;
 }
 
-/** How late the engine's own timer is. */
+/** The lag of the event loop, measured by how late a timer of Ratchet fires. */
 export interface EventLoopSnapshot {
-  /** How long it is overdue now, in milliseconds. */
+  /** The time by which the timer is currently overdue, in milliseconds. */
   readonly overdueMs: number;
-  /** The longest that the event loop stood still within the last minute, in milliseconds. */
+  /** The longest time for which the event loop was blocked in the last minute, in milliseconds. */
   readonly worstMs: number;
   /** The module option `heartbeat.stallLimit`, in milliseconds. */
   readonly stallLimitMs: number;
 }
 
-/** A statement that the database did not carry out. */
+/** A database statement that failed. */
 export interface FaultSnapshot {
-  /** What the node was doing. */
+  /** The operation that the node was performing. */
   readonly where: string;
-  /** A {@link StoreFaultKind}. */
+  /** The kind of error, as a {@link StoreFaultKind}. */
   readonly kind: string;
+  /** The time since the failure, in milliseconds. */
   readonly ageMs: number;
 }
 
-/** The handlers of one lane that go on, and keep their slots, although their signal was aborted. */
+/** The handlers in one lane that are still running, and still hold their slots, although `ctx.signal` was aborted. */
 export interface HungHandlers {
   readonly lane: string;
   readonly count: number;
-  /** Names of their jobs. */
+  /** The names of the jobs whose handlers hang. */
   readonly handlers: readonly string[];
-  /** The job that was aborted first, and how long ago. */
+  /** The id of the job that was aborted first. */
   readonly exampleId: string;
+  /** The time since that first job was aborted, in milliseconds. */
   readonly sinceMs: number;
 }
 
-/** What a process knows of its engine, without asking anybody: see {@link RatchetMonitor.snapshot}. Plain values. */
+/** The state of Ratchet in this process, as plain values. {@link RatchetMonitor.snapshot} returns it. */
 export interface RatchetSnapshot {
   readonly state: 'idle' | 'starting' | 'running' | 'draining' | 'drained' | 'closed';
-  /** Why the node will never begin, if it will not. */
+  /** The reason why the node failed to start. Present only if the node will never start. */
   readonly startFault?: string;
   /** The module option `worker`. */
   readonly worker: boolean | 'drain';
   readonly node: {
     readonly id: string;
-    /** Undefined until the node is registered. */
+    /** Identifies this registration of the node id. Undefined until the node is registered. */
     readonly epoch?: string;
   };
-  /** Executions whose handlers have not returned, in all lanes. */
+  /** The number of executions, in all lanes, whose handlers have not returned yet. */
   readonly running: number;
-  /** How many executions may run at once, in all lanes; undefined where there is no node. */
+  /** The number of jobs that may run at once, in all lanes together. Undefined if this process runs no node. */
   readonly slots?: number;
   readonly lanes: readonly LaneSnapshot[];
   readonly buckets: readonly BucketSnapshot[];
-  /** Lanes with due jobs in which no slot has come free for 5 minutes; absent while there is none. */
+  /** The lanes that have due jobs, but in which no slot has become free for 5 minutes. Absent if there are none. */
   readonly blocked?: readonly LaneBlockedEvent[];
-  /** Handlers that have ignored a timeout or cancel for 5 seconds or more; absent while there is none. */
+  /** The handlers that have ignored a timeout or a cancel for 5 seconds or more. Absent if there are none. */
   readonly hung?: readonly HungHandlers[];
-  /** Undefined until the node is registered, and with `worker: false`. */
+  /** The state of the heartbeats. Undefined until the node is registered, and always with `worker: false`. */
   readonly heartbeat?: HeartbeatSnapshot;
-  /** As {@link RatchetSnapshot.heartbeat}. */
+  /** The lag of the event loop. Undefined until the node is registered, and always with `worker: false`. */
   readonly eventLoop?: EventLoopSnapshot;
-  /** As {@link ClusterCoordinator.health} says. */
+  /** The state of the coordinator, as {@link ClusterCoordinator.health} reports it. */
   readonly coordinator: {
     readonly state: 'none' | 'connected' | 'connecting' | 'down';
     readonly since?: Date;
     readonly detail?: string;
     readonly broker?: string;
   };
+  /** The database errors that this node has met. */
   readonly faults: {
-    /** What fails now and is tried again. */
+    /** The operations that are currently failing and being retried. */
     readonly standing: readonly string[];
-    /** Of whatever age: it may be mended long since. */
+    /** The most recent error, however old. The problem may have been fixed long ago. */
     readonly last?: FaultSnapshot;
-    /** Why the transactions of handlers and steps cannot begin or commit. Absent while they work. */
+    /** The reason why the transactions of handlers and steps cannot start or commit. Absent while transactions work. */
     readonly transactions?: string;
   };
-  /** Of history, when this node was the one that looked last; one node of the cluster does, every hour. */
+  /**
+   * The result of this node's last check of the history partitions: for how many days ahead they exist, and how many
+   * milliseconds ago the check ran. One node of the cluster checks every hour, so other nodes may not have this field.
+   */
   readonly partitions?: { readonly daysAhead: number; readonly ageMs: number };
 }
 
-/** A node of the cluster, as the database knows it: see {@link RatchetMonitor.nodes}. */
+/** A node of the cluster, as recorded in the database. {@link RatchetMonitor.nodes} returns these. */
 export interface NodeInfo {
   readonly id: string;
+  /** Identifies this registration of the node id. A process that restarts under the same id gets a new epoch. */
   readonly epoch: string;
   readonly host: string;
   readonly pid: number;
-  /** Of this package. */
+  /** The version of nestjs-ratchet that the node runs. */
   readonly version: string;
   readonly lanes: readonly string[];
   readonly handlers: readonly string[];
-  /** Ids of the recurring schedules that its methods are annotated with. */
+  /** The ids of the recurring schedules that the node declares with decorators. */
   readonly schedules: readonly string[];
-  /** `stale`: no heartbeat for longer than the grace; others declare it dead. `draining`: it finishes what runs. */
+  /**
+   * `draining` means that the node is finishing its running jobs. `stale` means that the node has sent no heartbeat for
+   * longer than the grace period, so other nodes will declare it dead.
+   */
   readonly status: 'alive' | 'draining' | 'stale';
-  /** Since when it is drained by hand ({@link RatchetBuckets.drainNode}): it lives, and has no buckets. Absent: it is not. */
+  /**
+   * The time at which the node was drained with {@link RatchetBuckets.drainNode}. Such a node is alive, but has no
+   * buckets. Absent if the node is not drained.
+   */
   readonly drainedAt?: Date;
   readonly startedAt: Date;
   readonly heartbeatAt: Date;
-  /** By the database's clock. */
+  /** The time since the node's last heartbeat, in milliseconds, by the database's clock. */
   readonly heartbeatAgeMs: number;
-  /** Running executions, as of its last heartbeat. */
+  /** The number of jobs that the node was running at its last heartbeat. */
   readonly running: number;
-  /** How long its event loop stood still at worst before its last heartbeat, in milliseconds. */
+  /** The longest time for which the node's event loop was blocked before its last heartbeat, in milliseconds. */
   readonly lagMs: number;
 }
