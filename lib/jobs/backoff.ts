@@ -1,32 +1,51 @@
-/** The wait before a retry: how it is written, read and computed. */
+/**
+ * Declares and validates the `backoff` option, and computes the delay before a retry. Jobs, steps and schedules share
+ * this option. The default retry policy and `outage.ts` use the computed delay.
+ */
 import { accept, type Input, type InputRule, type RulesFor } from '../support/input/reader.js';
 import { type Duration, parseDecimal } from '../support/input/values.js';
 
-/** How long a failed job waits before its next execution. What is left out has its default, whatever the module says. */
+/**
+ * How long a failed job waits before it is retried. An omitted field gets the default that is documented here, not the
+ * value from the module's `backoff` option.
+ */
 export interface Backoff {
-  /** @defaultValue `'exponential'` */
+  /**
+   * `'exponential'` increases the delay after each failure, `'fixed'` always waits for `delay`, and `'none'` retries
+   * immediately.
+   *
+   * @defaultValue `'exponential'`
+   */
   type?: 'none' | 'fixed' | 'exponential' | undefined;
-  /** The wait after the first failure. @defaultValue `'1s'` */
+  /** The delay after the first failure. @defaultValue `'1s'` */
   delay?: Duration | undefined;
-  /** What `exponential` multiplies the wait by after each further failure, 1 to 100. @defaultValue `2` */
+  /**
+   * The number by which each further failure multiplies the delay, from 1 to 100. Only for the type `'exponential'`.
+   *
+   * @defaultValue `2`
+   */
   factor?: number | undefined;
-  /** The longest wait, jitter included. @defaultValue `'1h'` */
+  /** The longest delay, including jitter. @defaultValue `'1h'`, or `delay` if that is longer */
   maxDelay?: Duration | undefined;
-  /** Part of the wait that is random, 0 to 1: 0.2 spreads it by up to 20 % either way. @defaultValue `0.2` */
+  /**
+   * The fraction by which the delay varies at random, from 0 to 1. With 0.2, the delay is up to 20 % shorter or longer.
+   *
+   * @defaultValue `0.2`
+   */
   jitter?: number | undefined;
 }
 
-/** A backoff with every default filled in, as rows carry it (milliseconds). */
+/** A backoff in the form in which it is stored: with the defaults filled in, and with durations in milliseconds. */
 export interface ResolvedBackoff {
   type: 'none' | 'fixed' | 'exponential';
   delayMs: number;
-  /** Absent: 2. */
+  /** The multiplier of an exponential backoff. If it is absent, the multiplier is 2. */
   factor?: number;
   maxDelayMs: number;
   jitter: number;
 }
 
-/** What {@link readBackoff} fills in. */
+/** The values that `readBackoff` uses for omitted fields. */
 export const DEFAULT_BACKOFF: Readonly<ResolvedBackoff> = Object.freeze({
   type: 'exponential',
   delayMs: 1_000,
@@ -44,16 +63,19 @@ const BACKOFF_RULES = {
   jitter: accept.nullOr(numberIn(0, 1)),
 } satisfies RulesFor<Backoff>;
 
-/** Checks a {@link Backoff} and fills in the defaults. */
+/** Validates a `backoff` option and fills in the defaults. */
 export function readBackoff(input: Input): ResolvedBackoff {
   const { type, delay, factor, maxDelay, jitter } = input.fields(BACKOFF_RULES, {
-    allowed: 'an object { type, delay, factor, maxDelay, jitter }',
+    allowed: 'an object with the keys type, delay, factor, maxDelay and jitter',
     refuseUndefined: 'unknown keys',
   });
   const delayMs = delay ?? DEFAULT_BACKOFF.delayMs;
   const maxDelayMs = maxDelay ?? Math.max(DEFAULT_BACKOFF.maxDelayMs, delayMs);
-  if (maxDelayMs < delayMs) input.at('maxDelay').refuse('a duration not below backoff.delay');
-  if (factor && type && type !== 'exponential') input.at('factor').refuse("only with type 'exponential'");
+  if (maxDelayMs < delayMs) input.at('maxDelay').refuse('at least as long as backoff.delay');
+  if (factor && type && type !== 'exponential')
+    input
+      .at('factor')
+      .refuse(`cannot be combined with type '${type}'. Only type 'exponential' uses a factor.`);
   return {
     type: type ?? DEFAULT_BACKOFF.type,
     delayMs,
@@ -70,15 +92,15 @@ function numberIn(min: number, max: number): InputRule<number> {
 }
 
 /**
- * Milliseconds until the next execution.
+ * Returns the delay before the next execution, in milliseconds.
  *
- * @param failures - failures so far, this one included: 1 or more.
- * @param random - 0 (included) to 1 (not included).
+ * @param failures - The number of failures so far, including this failure. At least 1.
+ * @param random - A random number that is at least 0 and less than 1.
  */
 export function nextBackoffMs(backoff: ResolvedBackoff, failures: number, random = Math.random()): number {
   if (backoff.type === 'none') return 0;
   const factor = backoff.type === 'fixed' ? 1 : (backoff.factor ?? USUAL_FACTOR);
-  // 2 ** 1024 is Infinity, and 0 * Infinity would be NaN.
+  // Cap the growth, because 2 ** 1024 is Infinity, and a delay of 0 times Infinity would be NaN.
   const growth = Math.min(factor ** Math.max(0, failures - 1), Number.MAX_VALUE);
   const wait = Math.min(backoff.delayMs * growth, backoff.maxDelayMs);
   const spread = wait * backoff.jitter * (2 * random - 1);

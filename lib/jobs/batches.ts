@@ -1,113 +1,152 @@
 /**
- * Batches as apps see them, and their ids. The jobs of a batch have the ids that follow its own, one by one. So every table finds them as
- * one range of its primary key, in the order of their payloads, and no job carries a column or pays for an index because of batches.
+ * Declares the public types of batches, and computes the ids that the client and the stores use for batches and their
+ * jobs. The jobs of a batch have consecutive ids that follow the batch's own id. So a store finds them, in the order of
+ * their payloads, as one range of its primary key, and needs no extra column or index.
  */
 import { uuidv7 } from 'uuidv7';
 import type { Duration } from '../support/input/values.js';
 import type { EnqueueOverrides } from './enqueue-options.js';
 import type { JobStatus } from './job-status.js';
 
-/** Also what tells most other ids from those of a batch's jobs, without a question to the database. */
+/**
+ * The maximum number of jobs in a batch. Most random ids end in a larger number, so `batchIdOf` can rule them out
+ * without a database query.
+ */
 export const MOST_BATCH_JOBS = 2 ** 26 - 1;
 
-/** The part of a UUIDv7 that no two calls share: its time and its counter. The rest is random, and here it is a number. */
+/**
+ * The length of the part of a UUIDv7 that is unique by itself: the timestamp and the counter. The last 8 hex digits are
+ * normally random. In a batch, they hold the number of the job instead.
+ */
 const STEM = 28;
 
 export const newBatchId = (): string => childId(uuidv7(), -1);
 
-/** Of the job with that index, from 0. */
+/** Returns the id of the job at this index in the batch. The first job has the index 0. */
 export const childId = (batchId: string, index: number): string =>
   batchId.slice(0, STEM) + (index + 1).toString(16).padStart(8, '0');
 
-/** The id that its batch has, if it is a job of one. Undefined: it is not. */
+/** Returns the id that the job's batch would have, or undefined if the job id cannot belong to a batch. */
 export function batchIdOf(jobId: string): string | undefined {
   return Number.parseInt(jobId.slice(STEM), 16) <= MOST_BATCH_JOBS ? childId(jobId, -1) : undefined;
 }
 
-/** For all jobs of a batch. */
+/** The options that apply to all jobs of a batch. */
 export interface BatchOptions extends EnqueueOverrides {
   /**
-   * What a job that fails for good, or is canceled, means for the batch. `'fail'`: the others go on, and the batch fails at its end.
-   * `'failFast'`: the others are canceled. `'continue'`: nothing; look at its counts.
+   * What happens to the batch when one of its jobs fails permanently or is canceled.
+   *
+   * - `'fail'`: the other jobs continue, and the batch fails when all have ended.
+   * - `'failFast'`: the other jobs are canceled, and the batch fails.
+   * - `'continue'`: the batch does not fail. Check its counts to see how many jobs failed.
    *
    * @defaultValue `'fail'`
    */
   onFailure?: 'fail' | 'failFast' | 'continue' | undefined;
-  /** Instead of `onFailure`: so many may fail. With one more the others are canceled, and the batch fails. */
+  /**
+   * The number of jobs that may fail. If more fail, the remaining jobs are canceled and the batch fails. Use this
+   * instead of `onFailure`.
+   */
   maxFailures?: number | undefined;
 }
 
+/** The options of `enqueueBatch`. */
 export interface EnqueueBatchOptions<Transaction> extends BatchOptions {
-  /** All of its jobs are committed with it. Without one they are committed a thousand at a time. */
+  /**
+   * Commits all jobs of the batch with this transaction. Without a transaction, the jobs are committed 1 000 at a time.
+   */
   transaction?: Transaction | undefined;
 }
 
+/** The number of jobs in a batch, in total and by outcome. */
 export interface BatchCounts {
-  /** Jobs that are enqueued. While the batch is `sending` more may come. */
+  /**
+   * The number of jobs that have been enqueued. The number can still grow while the status of the batch is `sending`.
+   */
   readonly total: number;
   readonly succeeded: number;
   readonly failed: number;
   readonly canceled: number;
 }
 
-/** How a batch stands. */
+/** The current state of a batch. */
 export interface BatchProgress extends BatchCounts {
   readonly id: string;
-  /** Of its jobs. */
+  /** The name of the batch's job definition. */
   readonly name: string;
-  /** `stopping`: it has failed, and its live jobs are being canceled. */
+  /**
+   * `sending` means that jobs are still being enqueued. `stopping` means that the batch has failed, and its remaining
+   * jobs are being canceled.
+   */
   readonly status: 'sending' | 'running' | 'stopping' | 'succeeded' | 'failed';
-  /** Jobs that have not ended. */
+  /** The number of jobs that have not ended yet. */
   readonly live: number;
-  /** The job whose `ctx.all` made it. */
+  /** The id of the job that created this batch with `ctx.all`. Undefined for a batch from `enqueueBatch`. */
   readonly parentId: string | undefined;
 }
 
 /** One job of a batch. */
 export interface BatchItem<Result = unknown> {
-  /** Of its payload, from 0. */
+  /** The position of the job's payload in the batch, starting at 0. */
   readonly index: number;
   readonly id: string;
-  /** Undefined: it has ended, and nothing of it is kept (`history: 'drop'`, or retention). */
+  /** Undefined if the job has ended and is no longer stored, because of `history: 'drop'` or retention. */
   readonly status: JobStatus | undefined;
-  /** What the handler returned. Undefined unless the job has succeeded and its result was kept. */
+  /** The value that the handler returned. Undefined unless the job has succeeded and its result was stored. */
   readonly result: Result | undefined;
-  /** Why `result` is missing: it was larger than `limits.resultBytes` or unreadable, or nothing of the job is kept. */
+  /**
+   * The reason why `result` is missing: the result was larger than `limits.resultBytes` or could not be read, or the
+   * job is no longer stored.
+   */
   readonly resultNotKept?: string;
   readonly error: string | undefined;
 }
 
+/** One page of the jobs of a batch. */
 export interface BatchPage<Result = unknown> {
   readonly items: readonly BatchItem<Result>[];
-  /** The `from` of the next page; undefined on the last one. */
+  /** The value to pass as `from` to get the next page. Undefined on the last page. */
   readonly next: number | undefined;
 }
 
-/** The jobs of a batch in the order of their payloads. Iterating reads one page at a time. */
+/** The jobs of a batch, in the order of their payloads. A `for await` loop reads them one page at a time. */
 export interface BatchItems<Result = unknown> extends AsyncIterable<BatchItem<Result>> {
   readonly id: string;
-  /** @param options - `limit`: 1 to 1 000, 100 by default. A page has fewer when results are large. */
+  /**
+   * Reads one page of jobs. A page has fewer jobs than `limit` if their results are large.
+   *
+   * @param options - `from` is the index of the first job. `limit` is the page size, from 1 to 1 000, and 100 by
+   * default.
+   */
   page(options?: { from?: number | undefined; limit?: number | undefined }): Promise<BatchPage<Result>>;
 }
 
 /** A batch that has ended. */
 export interface BatchResult<Result = unknown> extends BatchCounts, BatchItems<Result> {}
 
-/** What `enqueueBatch` returns. */
+/** The handle that `enqueueBatch` returns. */
 export interface BatchHandle<Result = unknown> extends BatchItems<Result> {
-  /** Counts its live jobs, so it takes the longer the more there are. @throws BatchNotFoundError */
+  /**
+   * Returns the current state of the batch. This counts the jobs that have not ended, so it is slower for a large
+   * batch.
+   *
+   * @throws BatchNotFoundError if the batch does not exist.
+   */
   progress(): Promise<BatchProgress>;
   /**
-   * Waits for its end.
+   * Waits until the batch has ended. If `signal` is aborted first, the promise rejects with the abort reason.
    *
-   * @throws BatchFailedError, BatchNotFoundError; the reason of `signal`, and a `TimeoutError` after `timeout`.
+   * @throws BatchFailedError if the batch failed.
+   * @throws BatchNotFoundError if the batch does not exist.
+   * @throws A `TimeoutError` if `timeout` passes first. The batch keeps running.
    */
   result(options?: {
     timeout?: Duration | undefined;
     signal?: AbortSignal | undefined;
   }): Promise<BatchResult<Result>>;
-  /** Cancels its live jobs; the batch fails. */
+  /** Cancels all jobs of the batch that have not ended. The batch then fails. */
   cancel(): Promise<void>;
 }
 
+/** The payloads of a batch, one for each job: an array, or any other sync or async iterable. */
 export type BatchPayloads<Payload> = Iterable<Payload> | AsyncIterable<Payload>;

@@ -1,13 +1,18 @@
-/** Lets any code find the job that it runs for. The worker enters the storage before it calls a handler or a step. */
+/**
+ * Lets any code find the job that it is running in. The worker enters `jobStorage` before it calls a handler or a step.
+ */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import type { JobContext } from './job-definition.js';
 
-/** One for jobs and their steps: up to Node 22 each promise of the process pays for every storage that is in use. */
+/**
+ * Jobs and steps share one storage, because up to Node 22 each active `AsyncLocalStorage` slows down every promise in
+ * the process.
+ */
 export const jobStorage = new AsyncLocalStorage<{ readonly job: JobContext; readonly step: unknown }>();
 
 /**
- * The job that the calling code runs for, however deep it is called; `undefined` outside of jobs. For log lines and traces:
- * work that needs the context takes it as a parameter.
+ * Returns the context of the job that the calling code runs in, at any call depth. Returns `undefined` outside a job.
+ * Use it for logs and traces. Other code that needs the context should take it as a parameter.
  */
 export function currentJob(): JobContext | undefined {
   return jobStorage.getStore()?.job;

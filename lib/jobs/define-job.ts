@@ -1,8 +1,11 @@
-/** `defineJob`: checks a name and a policy, and makes the frozen definition of them. */
+/**
+ * Implements `defineJob`, which validates a job's name and policy and returns a frozen definition. Decorators and
+ * failure handlers build their definitions here too, through `makeDefinition`.
+ */
 import type { StandardSchemaV1 } from '@standard-schema/spec';
 import { InvalidJobDefinitionError } from '../errors/handler-errors.js';
 import { accept, type Input, type InputRefusal, readInput, type RulesFor } from '../support/input/reader.js';
-import { DURATION_WORDS } from '../support/input/values.js';
+import { DURATION_FORMS } from '../support/input/values.js';
 import { isResultType, type JobDefinition, type JobPolicyWithSchema } from './job-definition.js';
 import { JOB_LIMITS, JOB_RULES } from './job-rules.js';
 import type { IfJson } from './json-payload.js';
@@ -19,34 +22,36 @@ import { RECURRING_SUFFIX } from './recurrence.js';
 import { readRetry } from './retry-option.js';
 import { inTurnOrder } from './turns.js';
 
-/** Jobs of this name suffix belong to failure handlers. */
+/** The job that calls a failure handler has the name of the failed job, followed by this suffix. */
 export const FAILURE_SUFFIX = '#failed';
 
 const POLICY_RULES = {
   lane: accept.nullOr(JOB_RULES.lane),
-  priority: accept.nullOr(accept.oneOf(JOB_PRIORITIES, JOB_PRIORITIES.join(', '))),
+  priority: accept.nullOr(accept.oneOf(JOB_PRIORITIES, "'lowest', 'low', 'normal', 'high' or 'critical'")),
   maxRetries: JOB_RULES.maxRetries,
   backoff: JOB_RULES.backoff,
   retry: readRetry,
-  timeout: accept.durationIn(1, Infinity, `${DURATION_WORDS}, above 0`),
+  timeout: accept.durationIn(1, Infinity, `a positive duration of at most 100 years (${DURATION_FORMS})`),
   history: accept.nullOr(accept.oneOf(['keep', 'drop'], "'keep' or 'drop'")),
   keepLogs: accept.flag,
   ...LIMIT_POLICY_RULES,
   limits: readLimits,
   version: accept.nullOr(accept.integer(1, JOB_LIMITS.version)),
-  upcast: accept.when(isUpcast, 'a function (stored, fromVersion) => payload'),
-  schema: accept.when(isStandardSchema, 'a Standard Schema (zod, valibot, arktype, …)'),
+  upcast: accept.when(isUpcast, 'a function of the form (stored, fromVersion) => payload'),
+  schema: accept.when(isStandardSchema, 'a Standard Schema, such as a zod, valibot or arktype schema'),
   result: (input) =>
     isResultType(input.value) ||
-    input.refuse('what resultType<…>() returns; results are not checked when a job runs'),
+    input.refuse('the value that resultType<T>() returns. Results are not validated when a job runs.'),
 } satisfies RulesFor<JobPolicyWithSchema<StandardSchemaV1>>;
 
 /**
- * Says once what a kind of job is. The module that holds the result is imported by whoever enqueues and by whoever handles.
+ * Defines a kind of job: its name, its payload type and its settings. Import the definition both where you enqueue the
+ * job and where you handle it.
  *
- * @typeParam Payload - what `enqueue` takes; it must be JSON. Leave it out for a job without a payload, or with a `schema`.
- * @typeParam Result - what the handler returns; with a `schema` say it by `result: resultType<…>()`.
- * @throws InvalidJobDefinitionError with the key, the value and what is allowed.
+ * @typeParam Payload - The payload that `enqueue` takes. The payload must be JSON. Omit this type if the job has no payload, or has a
+ * `schema`.
+ * @typeParam Result - The value that the handler returns. With a `schema`, declare it as `result: resultType<…>()`.
+ * @throws InvalidJobDefinitionError if the name or an option is invalid.
  *
  * @example
  * export const SendInvoice = defineJob<{ orderId: string }>('invoice.send', { maxRetries: 5, timeout: '2m' });
@@ -67,7 +72,7 @@ export function defineJob<
   >;
 }
 
-/** The same for what carries no types: `@Job('name', policy)`, JavaScript callers. */
+/** The untyped form of `defineJob`, for callers that have no payload type, such as `@Job('name', policy)`. */
 export function makeDefinition(givenName: unknown, givenPolicy: unknown = {}): JobDefinition {
   const refusal = definitionRefusal(typeof givenName === 'string' ? givenName : 'defineJob');
   const name = readInput(givenName, 'name', refusal, readName);
@@ -78,7 +83,7 @@ export function makeDefinition(givenName: unknown, givenPolicy: unknown = {}): J
     if (policy.upcast && version === 1) {
       input
         .at('upcast')
-        .refuse('only with a version above 1: no version is older, so it would never be called');
+        .refuse('needs a version above 1. Version 1 has no older payloads, so upcast would never be called.');
     }
     const limits = limitsOf(input, limitOf(name, policy), policy.limits ?? []);
     return Object.freeze({
@@ -110,7 +115,10 @@ function limitsOf(
   if (twice !== undefined)
     policy
       .at('limits', twice)
-      .refuse("each name once; the job's own concurrency and rateLimit have the name of the job");
+      .refuse(
+        'cannot be the name of two different limits. ' +
+          "The job's own concurrency and rateLimit count as a limit that is named after the job.",
+      );
   return inTurnOrder(limits);
 }
 
@@ -121,10 +129,12 @@ export function definitionRefusal(jobName: string): InputRefusal {
 function readName(input: Input): string {
   const name = accept.text(JOB_LIMITS.nameLength)(input);
   const suffix = reservedSuffixOf(name);
-  return suffix ? input.refuse(`a name that does not end in "${suffix}"`) : name;
+  return suffix ? input.refuse(`cannot end in "${suffix}", because Ratchet reserves that suffix.`) : name;
 }
 
-/** The ending that marks a name as that of a failure handler's or a schedule's jobs, if it has one. */
+/**
+ * Returns the name's suffix if it is reserved for the jobs of failure handlers or schedules, and otherwise undefined.
+ */
 export function reservedSuffixOf(name: string): string | undefined {
   return [FAILURE_SUFFIX, RECURRING_SUFFIX].find((suffix) => name.endsWith(suffix));
 }
@@ -133,14 +143,17 @@ function isUpcast(value: unknown): value is JobDefinition['upcast'] {
   return typeof value === 'function';
 }
 
-/** arktype's schemas are functions, so an object is not asked for. */
+/** Accepts functions as well as objects, because arktype's schemas are functions. */
 function isStandardSchema(value: unknown): value is StandardSchemaV1 {
   if ((typeof value !== 'object' && typeof value !== 'function') || value === null) return false;
   const standard = (value as Partial<StandardSchemaV1>)['~standard'];
   return typeof standard === 'object' && typeof standard.validate === 'function';
 }
 
-/** The first setting in which two definitions of one name differ, for the boot error; `undefined`: they say the same. */
+/**
+ * Returns the first setting in which two definitions of the same name differ, or undefined if they are equal. The error
+ * at boot names that setting.
+ */
 export function differingKey(one: JobDefinition, other: JobDefinition): keyof JobDefinition | undefined {
   const keys = [
     'name',

@@ -1,4 +1,7 @@
-/** The types of an enqueue: the options that it takes and the handle that it returns. */
+/**
+ * Declares the options that the enqueue methods take, and the handle that they return. `client/job-maker.ts` validates
+ * the options.
+ */
 import type { DefaultTransaction } from './transaction-types.js';
 import type { Duration } from '../support/input/values.js';
 import type { Backoff } from './backoff.js';
@@ -9,75 +12,105 @@ import type { WithRetry } from './retry-option.js';
 /** An idempotency key with its own expiry. */
 export interface IdempotencyKey {
   key: string;
-  /** How long a repeat finds the first job. @defaultValue the module's `idempotencyExpiry`, `'24h'` */
+  /**
+   * How long another enqueue with this key returns the first job instead of creating a new job.
+   *
+   * @defaultValue the module option `idempotencyExpiry`, which defaults to `'24h'`
+   */
   expiresIn?: Duration | undefined;
 }
 
-/** When a job is due: after a delay, or at a time, not both. Neither is now. */
+/** When a job is due. Pass either `delay` or `runAt`. Without either, the job is due immediately. */
 export type EnqueueWhen =
   | {
-      /** Counted from the insert, by the database's clock. */ delay?: Duration | undefined;
+      /** How long after its insert the job is due, by the database's clock. */
+      delay?: Duration | undefined;
       runAt?: undefined;
     }
-  | { delay?: undefined; /** A time in the past is now. */ runAt?: Date | undefined };
+  | {
+      delay?: undefined;
+      /** The time at which the job is due. With a time in the past, the job is due immediately. */
+      runAt?: Date | undefined;
+    };
 
-/** What one job may say that its definition does not, or says otherwise. */
+/** The options of a single job, which add to or override the settings of its definition. */
 export interface EnqueueOverrides extends PlainAttributes, WithRetry {
-  /** @defaultValue the definition's */
+  /** How urgent the job is. @defaultValue the definition's `priority` */
   priority?: JobPriority | undefined;
-  /** @defaultValue the definition's */
+  /** The lane (queue) in which the job runs. @defaultValue the definition's `lane` */
   lane?: string | undefined;
-  /** At most 20, each 1 to 100 characters. */
+  /** Labels by which you can find the job. At most 20 tags, each 1 to 100 characters long. */
   tags?: readonly string[] | undefined;
-  /** @defaultValue the definition's, at the time of the failure */
+  /** The delay before a retry. @defaultValue the definition's `backoff` at the time of the failure */
   backoff?: Backoff | undefined;
-  /** The longest that one execution may run. @defaultValue the definition's, at the time of the execution */
+  /**
+   * The longest time that one execution may run. @defaultValue the definition's `timeout` at the time of the execution
+   */
   timeout?: Duration | undefined;
-  /** JSON that travels with the job and that the handler finds in `ctx.metadata`. At most 16 kB. */
+  /** JSON that is stored with the job, at most 16 kB. The handler reads it from `ctx.metadata`. */
   metadata?: unknown;
   /**
-   * The job's key under its limits, instead of what their `key` functions return. Where none has one, it divides the definition's own
-   * `concurrency` and `rateLimit`. A text of 1 to 200 characters, or a number.
+   * The key under which the job counts at its limits: a string of 1 to 200 characters, or a number. This key replaces
+   * the values that the limits' `key` functions return. If no limit has a `key` function, the definition's own
+   * `concurrency` and `rateLimit` apply to each `limitKey` separately.
    */
   limitKey?: string | number | undefined;
 }
 
-/** Keys that tell jobs apart. Both are global, not per definition. */
+/**
+ * The keys that prevent duplicate jobs. Both kinds of key are global, so jobs of different definitions can conflict.
+ */
 export interface EnqueueKeys {
-  /** At most one live job holds it. 1 to 200 characters. */
+  /** A key of 1 to 200 characters that only one job can hold at a time. The key is free again when that job ends. */
   businessKey?: string | undefined;
   /**
-   * What to do when a live job holds the business key: refuse with `BusinessKeyHeldError`, return the holder's handle
-   * (`created: false`), or cancel a pending holder and take its place.
+   * What to do if another job holds the business key.
+   *
+   * - `'reject'`: throw a `BusinessKeyHeldError`.
+   * - `'return'`: return the handle of the other job, with `created: false`.
+   * - `'replace'`: if the other job is pending, cancel it and enqueue this job instead.
    *
    * @defaultValue `'reject'`
    */
   onConflict?: 'reject' | 'return' | 'replace' | undefined;
-  /** A repeat within the expiry returns the first job (`created: false`), also after that one ended. 1 to 200 characters. */
+  /**
+   * A key of 1 to 200 characters that makes the enqueue safe to repeat. Until the key expires, another enqueue with the
+   * same key returns the first job with `created: false`, even if that job has ended.
+   */
   idempotencyKey?: string | IdempotencyKey | undefined;
 }
 
-/** The caller's transaction. */
+/** The option that enqueues jobs inside your own transaction. */
 export interface EnqueueTransaction<Transaction = DefaultTransaction> {
-  /** The jobs are committed with it, or not at all. It must be active: what the app's client hands to its transaction callback. */
+  /**
+   * An active transaction, as your database client passes it to a transaction callback. The jobs exist only if this
+   * transaction commits.
+   */
   transaction?: Transaction | undefined;
 }
 
 /** The options of one job within `enqueueMany`. */
 export type EnqueueItemOptions = EnqueueOverrides & EnqueueKeys & EnqueueWhen;
 
-/** The default: the call resolves when the job is committed, or written into the caller's transaction. */
+/** The default durability. The call resolves when the job is committed, or has been written in your transaction. */
 export interface SavedDurability {
   /**
-   * `'saved'`: the call resolves when the job is committed. `'buffered'`: it resolves at once, the job is saved a moment later with
-   * others, and the handle's `saved` tells what became of that; not with keys or in a transaction.
+   * When the call resolves.
+   *
+   * - `'saved'`: the call resolves when the job is committed.
+   * - `'buffered'`: the call resolves immediately, and the job is saved a moment later, together with other jobs. The
+   *   handle's `saved` promise reports the result. This cannot be combined with `businessKey`, `idempotencyKey` or a
+   *   transaction.
    *
    * @defaultValue `'saved'`
    */
   durability?: 'saved' | undefined;
 }
 
-/** The call resolves at once; `JobHandle.saved` tells the rest. Until then the job is in the memory of this process only. */
+/**
+ * Makes the call resolve immediately. Until `JobHandle.saved` resolves, the job exists only in the memory of this
+ * process.
+ */
 export interface BufferedDurability {
   durability: 'buffered';
   transaction?: undefined;
@@ -88,33 +121,49 @@ export type EnqueueOptions<Transaction = DefaultTransaction> = EnqueueItemOption
   EnqueueTransaction<Transaction> &
   SavedDurability;
 
-/** The options of an `enqueue` that resolves before the job is saved. It takes no key: the answer about a key is worth waiting for. */
+/**
+ * The options of an `enqueue` that resolves before the job is saved. Business keys and idempotency keys are not
+ * allowed, because only the database can say whether a key is taken.
+ */
 export type BufferedEnqueueOptions = EnqueueOverrides &
   EnqueueWhen &
   BufferedDurability & { [Key in keyof EnqueueKeys]?: undefined };
 
-/** The options of `enqueueNamed`: the payload's version is said here, because no definition says it. */
+/**
+ * The options of `enqueueNamed`. These options include the payload's `version`, because the call has no definition to
+ * take it from.
+ */
 export type EnqueueNamedOptions<Transaction = DefaultTransaction> = (
   EnqueueOptions<Transaction> | BufferedEnqueueOptions
 ) & {
-  /** Of the payload's shape. @defaultValue that of the definition, if this process has it, else `1` */
+  /**
+   * The version of the payload's format.
+   *
+   * @defaultValue the definition's `version` if this process has the definition, and otherwise `1`
+   */
   version?: number | undefined;
 };
 
-/** The options of `ctx.enqueue`: a child is saved while its parent's claim stands, never later. */
+/**
+ * The options of `ctx.enqueue`. There is no `durability`, because a child job must be saved while its parent is still
+ * running.
+ */
 export type ChildEnqueueOptions<Transaction = DefaultTransaction> = EnqueueItemOptions &
   EnqueueTransaction<Transaction>;
 
-/** The options of `enqueueMany` as a whole: defaults for its jobs, and the transaction. */
+/** The options of a whole `enqueueMany` call: the defaults for its jobs, and the transaction. */
 export type EnqueueManyOptions<Transaction = DefaultTransaction> = EnqueueOverrides &
   EnqueueWhen &
   EnqueueTransaction<Transaction> &
   SavedDurability;
 
-/** The same of an `enqueueMany` that resolves before its jobs are saved; their items have no keys. */
+/**
+ * The options of an `enqueueMany` call that resolves before its jobs are saved. Its items cannot have a business key or
+ * an idempotency key.
+ */
 export type BufferedEnqueueManyOptions = EnqueueOverrides & EnqueueWhen & BufferedDurability;
 
-/** What follows the definition in a call of `enqueue`: the payload may be left out when the definition takes none. */
+/** The arguments of `enqueue` after the definition. The payload is optional if the definition takes no payload. */
 export type EnqueueArgs<In, Options = EnqueueOptions | BufferedEnqueueOptions> = undefined extends In
   ? [payload?: In, options?: Options]
   : [payload: In, options?: Options];
@@ -127,26 +176,30 @@ export interface EnqueueManyItem<In> {
 
 /** The options of `JobHandle.result()`. */
 export interface ResultOptions {
-  /** How long to wait at most. @defaultValue none: it waits until the job has ended, however long that takes */
+  /** The longest time to wait for the result. @defaultValue no limit: the call waits until the job has ended */
   timeout?: Duration | undefined;
-  /** Its abort ends the wait, not the job. */
+  /** Aborting this signal stops the waiting. The job is not canceled. */
   signal?: AbortSignal | undefined;
 }
 
-/** What `enqueue` returns. */
+/** The handle that `enqueue` returns for a job. */
 export interface JobHandle<Result = unknown> {
-  /** UUIDv7. Of the first job when this enqueue was a repeat. */
+  /** The id of the job, a UUIDv7. If `created` is false, this is the id of the existing job. */
   readonly id: string;
-  /** False: a repeat of an idempotency key, or the holder of a business key under `onConflict: 'return'`. */
+  /**
+   * False if no new job was created. That happens if the idempotency key was already used, or if another job holds the
+   * business key and `onConflict` is `'return'`.
+   */
   readonly created: boolean;
   /**
-   * Resolves when the job is committed. Of interest with `durability: 'buffered'` only: for every other job it is resolved already
-   * (within a transaction of yours as well, whose commit is yours to know of). All jobs of one `enqueueMany` are saved together.
-   * Nobody has to await it: a job that could not be saved is logged and told as `job.unsaved`.
+   * Resolves when a job with `durability: 'buffered'` is committed. All jobs of one `enqueueMany` call are saved
+   * together. For any other job the promise is already resolved, even if your own transaction has not committed yet.
    *
-   * @throws what the enqueue would have thrown without `'buffered'`: the job is not there.
-   * @throws EnqueueInDoubtError when nobody can say whether it is.
-   * @throws EnqueueAbandonedError when the application stopped first.
+   * Awaiting `saved` is optional. If a job cannot be saved, Ratchet logs that and emits `job.unsaved`.
+   *
+   * @throws The error that the enqueue would have thrown without `'buffered'`. The job was not saved.
+   * @throws EnqueueInDoubtError if it is unknown whether the job was saved.
+   * @throws EnqueueAbandonedError if the application stopped before the job was saved.
    *
    * @example
    * const { saved } = await scheduler.enqueue(TrackClick, { page }, { durability: 'buffered' });
@@ -154,18 +207,23 @@ export interface JobHandle<Result = unknown> {
    */
   readonly saved: Promise<void>;
   /**
-   * Waits until the job has ended, wherever it runs. All handles of a process that wait share one question to the database,
-   * at most 20 a second.
+   * Waits until the job has ended, on whichever node it runs. The call keeps waiting during retries. If the job was
+   * enqueued in a transaction that is still open, the call also waits for the commit.
    *
-   * @returns what the handler returned; `undefined` when that was nothing.
-   * @throws JobFailedError when it failed for good; until then it waits through retries.
-   * @throws ResultNotKeptError when it succeeded, and what the handler returned was too large to be kept, or could not be read.
-   * @throws JobCanceledError
-   * @throws JobNotFoundError when its transaction was rolled back, it could not be saved, retention has removed it, or it succeeded and its definition
-   *   keeps nothing (`history: 'drop'`). Inside a transaction that is still open it waits for the commit.
-   * @throws ResultTimeoutError after `timeout`; the job goes on. Without `timeout` there is no limit.
-   * @throws ResultAbandonedError when the application closes first.
-   * @throws InvalidResultOptionError, ResultOfItselfError, ResultOfUncommittedError; and the reason of `signal`.
+   * All waiting calls in a process share one database query, which runs at most 20 times a second.
+   *
+   * @returns The value that the handler returned, or `undefined` if it returned nothing.
+   * @throws JobFailedError if the job failed permanently.
+   * @throws ResultNotKeptError if the job succeeded, but its result was too large to store or could not be read.
+   * @throws JobCanceledError if the job was canceled.
+   * @throws JobNotFoundError if the job's transaction was rolled back, the job could not be saved, retention has
+   * removed it, or it succeeded with `history: 'drop'`.
+   * @throws ResultTimeoutError if `timeout` passes first. The job keeps running.
+   * @throws ResultAbandonedError if the application closes first.
+   * @throws InvalidResultOptionError if an option is invalid.
+   * @throws ResultOfItselfError if a job waits for its own result.
+   * @throws ResultOfUncommittedError if a job waits for a job that it enqueued in its own uncommitted transaction.
+   * @throws The abort reason of `signal`, if the signal is aborted first.
    *
    * @example
    * const handle = await scheduler.enqueue(BuildReport, { month: '2026-11' });

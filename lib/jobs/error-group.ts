@@ -1,13 +1,22 @@
-/** Which failures count as the same: those of one job name whose errors begin alike, apart from ids, numbers and addresses. */
+/**
+ * Defines how the stores group the failures in the dead letter. Two failures are in the same group if their jobs have
+ * the same name and their errors start with the same text, ignoring ids, numbers and addresses.
+ */
 
 export const ERROR_GROUP = {
-  /** Characters of the first line that are read. */
+  /** The number of characters that are read from the first line of the error. */
   readLength: 240,
-  /** A word with a digit or an at sign. Databases must read the pattern as JavaScript does. */
+  /**
+   * Matches the words to ignore: those with a digit or an at sign. The pattern must mean the same in SQL and in
+   * JavaScript.
+   */
   varying: '[A-Za-z_.+-]*[0-9@][A-Za-z0-9@_.+-]*',
-  /** Characters that are compared. Fewer than are read, since a longer number moves the place where a long line is cut. */
+  /**
+   * The number of characters that are compared. This is less than `readLength`, because ids of different lengths make
+   * two otherwise equal lines get cut at different points.
+   */
   comparedLength: 120,
-  /** Hex digits of a group's hash. */
+  /** The number of hex digits in the hash that identifies a group. */
   hashLength: 16,
 } as const;
 

@@ -1,4 +1,7 @@
-/** What the worker needs of other rooms to run a job: its handler, and a way to enqueue its children. */
+/**
+ * Declares what the worker needs from other folders to run a job: the job's handler, and a way to enqueue child jobs.
+ * `nest/handlers/` and `client/` implement these types, so the worker does not import those folders.
+ */
 import type { AnyTransaction } from './transaction-types.js';
 import type { BatchCounts, BatchResult } from './batches.js';
 import type { ChildEnqueueOptions, JobHandle } from './enqueue-options.js';
@@ -7,37 +10,54 @@ import type { AnnotatedSchedule } from './recurrence.js';
 import type { TransactionSettings } from './transactional.js';
 import type { Turn } from './turns.js';
 
-/** A decorated method that discovery found, ready to be called. */
+/** A decorated method that was discovered at boot and is ready to be called. */
 export interface RegisteredHandler {
   readonly definition: JobDefinition;
-  /** `InvoiceJobs.send`, for logs and errors. */
+  /** The class and method name for logs and errors, such as `InvoiceJobs.send`. */
   readonly owner: string;
-  /** A failure handler: whose failures it is told of. */
+  /** For a failure handler, the definition of the job whose failures it handles. */
   readonly failureOf?: JobDefinition;
-  /** It runs in a transaction of the app's, and gets a `TransactionalJobContext`. */
+  /**
+   * Set if the handler runs in a transaction of the app's database client. The handler then gets a
+   * `TransactionalJobContext`.
+   */
   readonly transactional?: TransactionSettings;
-  /** Of a schedule of scope `node`: this node calls it, and no job is ever for it. */
+  /**
+   * True for the method of a schedule with scope `node`. The node calls such a method directly, without a stored job.
+   */
   readonly ofNode?: boolean;
-  /** Calls the method on its instance (an instance of its own for request-scoped providers). Returns or throws what it does. */
+  /**
+   * Calls the method on its provider, and returns or throws what the method does. A request-scoped provider gets a new
+   * instance for each call.
+   */
   invoke(payload: unknown, context: JobContext): unknown;
 }
 
-/** What the context that Ratchet gives a handler offers to the code that calls that handler. */
+/** An internal method of the job context, for the code that calls a handler through Nest's interceptors. */
 export interface StepsAwareContext {
-  /** Ends the execution with this error, if it has called steps. Such a handler can run again only in a replay. */
+  /**
+   * Ends the execution with this error and returns true, if the handler has used steps. Such a handler cannot be called
+   * again in the same execution. The handler can run again only in a replay.
+   */
   failIfItHasSteps(error: unknown): boolean;
 }
 
-/** What the engine asks of discovery. Filled at init, read-only afterwards. */
+/**
+ * Gives the engine the handlers and schedules that were discovered. The registry is filled at module init, and is
+ * read-only afterwards.
+ */
 export abstract class HandlerRegistry {
   abstract find(name: string): RegisteredHandler | undefined;
-  /** Those that jobs may be for. */
+  /** Returns the handlers that run stored jobs. The methods of schedules with scope `node` are not included. */
   abstract all(): readonly RegisteredHandler[];
-  /** What the methods are annotated with. */
+  /** Returns the recurring schedules that are declared with decorators. */
   schedules(): readonly AnnotatedSchedule[] {
     return [];
   }
-  /** The lanes that this process must serve: those of its handlers, and of the jobs that its schedules make. */
+  /**
+   * Returns the lanes that this process must serve: the lanes of its handlers, and of the jobs that its schedules
+   * create.
+   */
   lanes(): readonly string[] {
     const ofSchedules = this.schedules().filter(({ spec }) => spec.scope === 'cluster');
     return [
@@ -47,17 +67,25 @@ export abstract class HandlerRegistry {
   }
 }
 
-/** The claim on whose behalf a child is enqueued. */
+/** The claim of the parent job that enqueues a child. */
 export interface ParentClaim {
   readonly id: string;
   readonly claimSeq: string;
-  /** Of a transactional handler: joined, unless the call names another. */
+  /**
+   * The transaction of a transactional handler. The child is enqueued in this transaction, unless the call passes
+   * another transaction.
+   */
   readonly transaction?: unknown;
 }
 
-/** What `ctx.enqueue` calls. The insert is fenced: it happens only while the parent's claim stands. */
+/**
+ * Enqueues child jobs for `ctx.enqueue`. The insert is fenced: it happens only while the parent's claim is still held.
+ */
 export abstract class ChildIntake {
-  /** Rejects with `ClaimLostError` when the parent's claim no longer stands, else as `JobScheduler.enqueue` does. */
+  /**
+   * Enqueues one child. Rejects with `ClaimLostError` if the parent has lost its claim, and otherwise like
+   * `JobScheduler.enqueue`.
+   */
   abstract enqueueChild(
     parent: ParentClaim,
     definition: JobDefinition,
@@ -68,11 +96,11 @@ export abstract class ChildIntake {
 
 export type BatchParent = ParentClaim & { readonly turns?: readonly Turn[] | undefined };
 
-/** What `ctx.all` calls. */
+/** Creates and tracks the batches of `ctx.all`. */
 export interface ChildBatches {
   /**
-   * Reads the arguments, and returns what sends the jobs that the batch of that id does not have yet. That answers false when the parent's
-   * claim is lost, or `isOver`.
+   * Validates the arguments, and returns a function that enqueues the jobs which the batch `id` does not have yet. That
+   * function resolves to false if it stopped early, because the parent lost its claim or `isOver` returned true.
    */
   prepare(
     call: string,
@@ -80,9 +108,9 @@ export interface ChildBatches {
     payloads: unknown,
     options: unknown,
   ): (id: string, parent: BatchParent, isOver: () => boolean) => Promise<boolean>;
-  /** Has its live jobs canceled. False: it was never begun. */
+  /** Requests the cancellation of the batch's live jobs. Resolves to false if the batch was never created. */
   stop(id: string): Promise<boolean>;
-  /** Undefined: it has not ended. */
+  /** Resolves to the outcome and the counts of the batch, or to undefined if the batch has not ended. */
   endOf(id: string): Promise<{ readonly isGood: boolean; readonly counts: BatchCounts } | undefined>;
   result(id: string, counts: BatchCounts): BatchResult;
 }

@@ -1,24 +1,25 @@
 /**
- * Says what is stored of the objects of HTTP clients. `JsonWriter` asks this for every object in a result.
- * A response refers to its request, which holds credentials, so a request is never stored. `Recorded` describes the same rules as a type.
- * The objects are recognized by their shape, because none of these clients is a dependency.
+ * Decides which fields are stored when a result contains an object of an HTTP client. `JsonWriter` calls this for every
+ * object in a result. A response refers to its request, which holds credentials, so a request is never stored. The
+ * objects are recognized by their shape, because none of the clients is a dependency. The type `Recorded` must describe
+ * the same rules.
  */
 import { hasMethod } from './lazy-values.js';
 
 export interface HttpForm {
-  /** Undefined: null is stored. */
+  /** The fields to store. If this is undefined, null is stored instead of the object. */
   readonly kept?: object;
-  /** What the application may miss. */
+  /** The part that is not stored, although the application may expect it. */
   readonly lost?: 'request' | 'body';
 }
 
-/** A response of node:http, or of got, which adds `body` and `ok`. */
+/** The stored fields of a response from node:http, or from got, which adds `body` and `ok`. */
 export const NODE_RESPONSE_KEYS = ['statusCode', 'statusMessage', 'headers', 'body', 'ok'] as const;
 export const SUPERAGENT_RESPONSE_KEYS = ['status', 'ok', 'header', 'text', 'body'] as const;
 
 type Fields = Readonly<Record<string, unknown>>;
 
-/** Returns undefined for every other object. */
+/** Returns what to store for an HTTP request or response, or undefined for any other object. */
 export function httpFormOf(value: object): HttpForm | undefined {
   if ('bodyUsed' in value && hasMethod(value, 'arrayBuffer')) return fetchForm(value);
   if (isAxiosResponse(value)) return { kept: withoutRequest(value) };
@@ -26,7 +27,7 @@ export function httpFormOf(value: object): HttpForm | undefined {
   if (!hasMethod(value, 'pipe')) return undefined;
   if ('statusType' in value && 'header' in value) return { kept: pick(value, SUPERAGENT_RESPONSE_KEYS) };
   if (!('rawHeaders' in value && 'statusCode' in value)) return undefined;
-  // A message without a status is a request that a server has received.
+  // An `IncomingMessage` without a status code is a request that a server has received.
   return value.statusCode === null ? { lost: 'request' } : { kept: pick(value, NODE_RESPONSE_KEYS) };
 }
 
@@ -38,15 +39,19 @@ function isAxiosResponse(value: object): boolean {
 
 function isRequest(value: object): boolean {
   const isAxiosConfig = 'transformRequest' in value && 'headers' in value;
-  // The options of an agent hold the client's TLS key.
+  // An HTTP agent counts as a request, because its options hold the client's TLS key.
   const isAgent = 'freeSockets' in value && 'addRequest' in value;
   if (isAxiosConfig || isAgent) return true;
   if (!hasMethod(value, 'pipe')) return false;
-  // In this order: node:http and superagent, follow-redirects (which axios uses), and got.
+  // `_header` identifies a request of node:http or superagent, `_currentRequest` one of follow-redirects (which axios
+  // uses), and `requestUrl` one of got.
   return '_header' in value || '_currentRequest' in value || ('requestUrl' in value && 'options' in value);
 }
 
-/** The URL is left out, because a query string may hold a key. Google's client adds `config` and `data` to a response of fetch. */
+/**
+ * Returns what to store for a fetch `Request` or `Response`. The URL is left out, because its query string may hold an
+ * API key. Google's client adds the fields `config`, which is dropped, and `data`, which is kept.
+ */
 function fetchForm(value: object): HttpForm {
   if (!('ok' in value)) return { lost: 'request' };
   const { ok, status, statusText, headers, body } = value as Response;

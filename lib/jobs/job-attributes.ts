@@ -1,19 +1,24 @@
 /**
- * Declares the attributes of a job: the values that it gets at its enqueue and keeps. The options of `enqueue`, `NewJob`, `ClaimedJob`
- * and `JobView` extend these types, and the compiler names every other place that a new attribute needs. See docs/architecture.md.
+ * Declares the attributes of a job: the values that are set at enqueue and stored with the job. The options of
+ * `enqueue`, `NewJob`, `ClaimedJob` and `JobView` extend these types, so the compiler reports every other place that a
+ * new attribute needs. See docs/architecture.md.
  */
 import type { ResolvedBackoff } from './backoff.js';
 
 /**
- * The attributes that have the same name and value in the options of `enqueue`, in every store and in `find`. A new attribute belongs
- * here. It must be optional, because apps implement the ports, and its value must be JSON.
+ * The attributes that have the same name and value in the options of `enqueue`, in every store and in `find`. Add new
+ * attributes here. An attribute must be JSON, and must be optional so that custom stores still compile.
  */
 export interface PlainAttributes {
-  /** Failures that are followed by another execution, for this job. @defaultValue the definition's, at the time of the failure */
+  /**
+   * How many times this job is retried after a failure.
+   *
+   * @defaultValue the definition's `maxRetries` at the time of the failure
+   */
   maxRetries?: number | undefined;
 }
 
-/** All attributes, as a store returns them with a claim. */
+/** All attributes of a job, as a store returns them for a claimed job. */
 export interface JobAttributes extends Readonly<PlainAttributes> {
   readonly maxRetries: number | undefined;
   readonly backoff: ResolvedBackoff | undefined;
@@ -25,7 +30,10 @@ export interface JobAttributes extends Readonly<PlainAttributes> {
   readonly parentId: string | undefined;
 }
 
-/** The attributes that `get` and `find` show. The others are only needed to run the job, and history does not keep them. */
+/**
+ * The attributes that `get` and `find` return. The other attributes are only needed to run the job, and are not kept in
+ * the history.
+ */
 export type ShownAttributes = Omit<JobAttributes, 'backoff' | 'timeoutMs' | 'idempotencyKey'>;
 
 /** The attributes that a handler reads from `ctx`. */

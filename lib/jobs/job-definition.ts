@@ -1,4 +1,7 @@
-/** The types of a kind of job: its policy, its definition, its handler and the handler's context. */
+/**
+ * Declares the public types of a kind of job: its policy, its definition, its handler and the handler's context.
+ * `define-job.ts` builds the definitions, and `worker/execution/context.ts` implements the context.
+ */
 import type { LoggerService } from '@nestjs/common';
 import type { StandardSchemaV1 } from '@standard-schema/spec';
 import type { AnyTransaction, EntityManager } from './transaction-types.js';
@@ -30,104 +33,138 @@ import type {
 import type { Transactional } from './transactional.js';
 
 /**
- * What is said once about a kind of job, because the process that enqueues need not have the handler. Its `concurrency` and `rateLimit`
- * are a limit for the whole cluster that has the name of the job.
+ * The settings of a kind of job. These settings belong to the definition, because the process that enqueues a job may
+ * not have its handler. `concurrency` and `rateLimit` form a cluster-wide limit that is named after the job.
  *
- * @typeParam Payload - what the `key` functions of its limits get.
+ * @typeParam Payload - The payload that the `key` functions of the job's limits receive.
  */
 export interface JobPolicy<Payload = unknown> extends WithRetry, LimitPolicy<Payload> {
-  /** Limits for the whole cluster that it shares with other jobs, made by `defineLimit`. Sizes in bytes are `forRoot({ limits })`. */
+  /**
+   * Cluster-wide limits that this job shares with other jobs. Create them with `defineLimit`. This is unrelated to
+   * `forRoot({ limits })`, which sets sizes in bytes.
+   */
   limits?: readonly LimitDefinition<NoInfer<Payload>>[] | undefined;
-  /** @defaultValue `'default'` */
+  /** The lane (queue) in which the jobs run. @defaultValue `'default'` */
   lane?: string | undefined;
-  /** @defaultValue `'normal'` */
+  /** How urgent the jobs are. @defaultValue `'normal'` */
   priority?: JobPriority | undefined;
-  /** Failures that are followed by another execution. @defaultValue `3` */
+  /** How many times a job is retried after a failure. The first attempt does not count. @defaultValue `3` */
   maxRetries?: number | undefined;
+  /** The delay before a retry. @defaultValue the module option `backoff` */
   backoff?: Backoff | undefined;
-  /** The longest that one execution may run. @defaultValue the module option `timeout`: none */
+  /**
+   * The longest time that one execution may run. @defaultValue the module option `timeout`, which is unset by default
+   */
   timeout?: Duration | undefined;
-  /** `'drop'` keeps nothing of a success. @defaultValue `'keep'` */
+  /**
+   * With `'drop'`, a job that succeeds is deleted with its result, instead of being kept in the history.
+   *
+   * @defaultValue `'keep'`
+   */
   history?: 'keep' | 'drop' | undefined;
-  /** Keeps the lines of `ctx.logger` with the job, for `scheduler.logs(id)`. @defaultValue the module option `keepLogs`: `false` */
+  /**
+   * Stores the lines of `ctx.logger` with the job. Read them with `scheduler.logs(id)`.
+   *
+   * @defaultValue the module option `keepLogs`, which defaults to `false`
+   */
   keepLogs?: boolean | undefined;
-  /** Raise it when the payload changes shape: nodes leave jobs of a newer version to nodes that know it. @defaultValue `1` */
+  /**
+   * The version of the payload's format. Raise it when the format changes. A node does not run jobs whose version is
+   * newer than its own definition.
+   *
+   * @defaultValue `1`
+   */
   version?: number | undefined;
   /**
-   * Makes a payload that an older version stored fit this one, at each execution, before the schema and within the timeout.
-   * May be async; one that throws is a failure. The row keeps what was stored. Needs a `version` above 1. @defaultValue none: the schema gets it as it is
+   * Converts a payload of an older version to the current format. Needs a `version` above 1.
+   *
+   * The function runs at each execution, before the schema, and counts towards the timeout. The function may be async.
+   * If the function throws, the execution fails. The stored payload is not changed.
+   *
+   * @defaultValue none: an older payload is passed on unchanged
    */
   upcast?: ((stored: unknown, fromVersion: number) => unknown) | undefined;
 }
 
 declare const result: unique symbol;
 
-/** The type of a result, made by {@link resultType}. */
+/** Declares the type of a job's result. Create it with {@link resultType}. */
 export interface ResultType<out Result> {
-  /** Never set: carries the type. */
+  /** Exists only for the compiler, and is never set at run time. */
   readonly [result]: Result;
 }
 
-/** A policy with the schema of its payload: any Standard Schema (zod, valibot, arktype, …). */
+/** A job policy with a schema for the payload. Any Standard Schema works, such as a zod, valibot or arktype schema. */
 export interface JobPolicyWithSchema<Schema extends StandardSchemaV1, Result = unknown> extends JobPolicy<
   NoInfer<StandardSchemaV1.InferOutput<Schema>>
 > {
-  /** Checks the payload at `enqueue` (the input is stored) and again at the run (the handler gets the output). */
+  /**
+   * Validates the payload at `enqueue`, and again before each execution. The schema's input is stored, and the handler
+   * receives the schema's output.
+   */
   schema?: Schema | undefined;
-  /** The type of what the handler returns, {@link resultType}. For the compiler only. @defaultValue that of the type parameter */
+  /**
+   * Declares the type that the handler returns. Pass {@link resultType}. Nothing is checked at run time.
+   *
+   * @defaultValue the type parameter `Result`
+   */
   result?: ResultType<Result> | undefined;
 }
 
 declare const types: unique symbol;
 
 /**
- * A kind of job: made by `defineJob`, imported by whoever enqueues and by whoever handles. Frozen.
+ * A kind of job, as a frozen object. Create it with `defineJob`, and import it both where you enqueue the job and where
+ * you handle it.
  *
- * @typeParam In - what `enqueue` takes.
- * @typeParam Out - what the handler receives (the schema's output).
- * @typeParam Result - what the handler returns.
+ * @typeParam In - The payload that `enqueue` takes.
+ * @typeParam Out - The payload that the handler receives, which is the schema's output.
+ * @typeParam Result - The value that the handler returns.
  */
 export interface JobDefinition<In = unknown, Out = In, Result = unknown> {
   readonly name: string;
   readonly version: number;
   readonly lane: string;
   readonly priority: JobPriority;
-  /** Undefined: the engine's default. */
+  /** How many times a job is retried after a failure. If undefined, the module option `maxRetries` applies. */
   readonly maxRetries: number | undefined;
   readonly backoff: ResolvedBackoff | undefined;
   readonly timeoutMs: number | undefined;
   readonly history: 'keep' | 'drop';
-  /** Undefined: the module's option. */
+  /** Whether the lines of `ctx.logger` are stored with the job. If undefined, the module option `keepLogs` applies. */
   readonly keepLogs?: boolean | undefined;
-  /** Its own and those that it shares. Undefined: none. */
+  /** The job's own limit and the limits that it shares with other jobs. Undefined if the job has no limits. */
   readonly limits?: readonly LimitDefinition[] | undefined;
   readonly schema: StandardSchemaV1 | undefined;
   readonly upcast: ((stored: unknown, fromVersion: number) => unknown) | undefined;
-  /** Never set: carries the types. */
+  /** Exists only for the compiler, and is never set at run time. */
   readonly [types]?: { readonly in: In; readonly out: Out; readonly result: Result };
 }
 
 type TypesOf<Definition extends JobDefinition> = NonNullable<Definition[typeof types]>;
 
-/** What `enqueue` takes for a definition. */
+/** The payload type that `enqueue` takes for a definition. */
 export type InputOf<Definition extends JobDefinition> = TypesOf<Definition>['in'];
 
-/** What the handler of a definition receives. */
+/** The payload type that the handler of a definition receives. */
 export type PayloadOf<Definition extends JobDefinition> = TypesOf<Definition>['out'];
 
-/** What the handler of a definition returns. */
+/** The type that the handler of a definition returns. */
 export type ResultOf<Definition extends JobDefinition> = TypesOf<Definition>['result'];
 
-/** The context of a definition's handler. */
+/** The type of the context that the handler of a definition receives. */
 export type ContextOf<Definition extends JobDefinition> = JobContext<PayloadOf<Definition>>;
 
-/** A method that may handle a job. Fewer parameters are fine. */
+/** The signature of a method that handles a job. The method may declare fewer parameters. */
 export type JobHandler<Out, Result, Context = JobContext<Out>> = (
   payload: Out,
   context: Context,
 ) => Result | PromiseLike<Result>;
 
-/** What `@Job(definition)` returns: it only fits on a method that takes the payload and returns the result, or a promise or an Observable of it. */
+/**
+ * The decorator that `@Job(definition)` returns. It compiles only on a method that takes the definition's payload and
+ * returns its result, directly or in a promise or an Observable.
+ */
 export type JobDecorator<Out, Result, Context = JobContext<Out>> = <
   Method extends (payload: Out, context: Context) => Result | Observed<Result>,
 >(
@@ -137,49 +174,78 @@ export type JobDecorator<Out, Result, Context = JobContext<Out>> = <
 ) => void;
 
 /**
- * What a handler knows of its execution. An abstract class, not an interface: an interface in a decorated signature fails
- * to load under swc with ESM.
+ * The second argument of a handler. It describes the current execution, and offers steps, waits and child jobs.
  *
- * @typeParam P - the payload that the handler receives.
+ * This is an abstract class, because an interface in the signature of a decorated method fails to load under swc with
+ * ESM.
+ *
+ * @typeParam P - The payload that the handler receives.
  */
 export abstract class JobContext<out P = unknown> {
   abstract readonly jobId: string;
+  /** The name of the job's definition. */
   abstract readonly name: string;
   abstract readonly payload: P;
-  /** 1 for the first execution; crashes and releases count too, also a crash of a node that had only claimed the job ahead. */
+  /**
+   * The number of this execution, starting at 1. Executions that crashed or were released count too. So does the crash
+   * of a node that had claimed the job but not started it.
+   */
   abstract readonly execution: number;
-  /** Failures charged so far. */
+  /** The number of failures so far that count against `maxRetries`. */
   abstract readonly failures: number;
-  /** The fence of this claim: pass it on to systems that can reject a stale writer. */
+  /**
+   * A fencing token that increases each time a node claims this job. Pass it to systems that can reject writes from an
+   * outdated execution.
+   */
   abstract readonly claimSeq: string;
   abstract readonly lane: string;
   abstract readonly priority: JobPriority;
   abstract readonly tags: readonly string[];
+  /** The `metadata` that the job was enqueued with. */
   abstract readonly metadata: unknown;
   abstract readonly businessKey: string | undefined;
-  /** The one that it was enqueued with, also after its expiry: pass it on to systems that take one. */
-  // Not abstract: subclasses that apps wrote before it was added must go on compiling.
+  /**
+   * The idempotency key that the job was enqueued with, even if the key has expired. Pass it to APIs that accept such a
+   * key.
+   */
+  // This field is not abstract, so that apps' existing subclasses without the field still compile.
   declare readonly idempotencyKey?: string | undefined;
-  /** Of the OpenTelemetry trace that this execution is a part of, with `nestjs-ratchet/metrics`. */
+  /** The id of the OpenTelemetry trace that this execution belongs to. Needs `nestjs-ratchet/metrics`. */
   declare readonly traceId?: string | undefined;
-  /** When it was to run; of an occurrence of a recurring schedule the planned time, however often it was tried since. */
+  /**
+   * The time at which the job was due. For a job of a recurring schedule, this is the planned time of the occurrence,
+   * even after retries.
+   */
   abstract readonly scheduledFor: Date;
-  /** Which occurrence of a recurring schedule it stands for; `undefined` for a job that nobody scheduled. */
+  /** The occurrence of a recurring schedule that this job runs for. `undefined` if no schedule created the job. */
   abstract readonly recurrence: Recurrence | undefined;
-  /** When the timeout strikes, if the job has one. */
+  /** The time at which this execution times out. `undefined` if the job has no timeout. */
   abstract readonly deadline: Date | undefined;
-  /** Aborted with a `RatchetAbort` (see its `reason`) on timeout, cancel, shutdown, or when the claim was lost. */
+  /**
+   * Aborted when the execution times out, the job is canceled, the node shuts down, or the node loses its claim on the
+   * job. The abort reason is a `RatchetAbort`, whose `reason` says which of these happened.
+   */
   abstract readonly signal: AbortSignal;
-  /** Nest-style logger whose lines carry job, execution, node and trace. With `keepLogs` they are kept with the job. Never throws. */
+  /**
+   * A Nest logger that adds the job, execution, node and trace to each line. With `keepLogs`, the lines are stored with
+   * the job. The logger never throws.
+   */
   abstract readonly logger: LoggerService;
-  /** Keeps the last value; written at most once a second. JSON. Never throws for a lost claim. */
+  /**
+   * Reports the job's progress as a JSON value. Only the latest value is kept, and it is written at most once a second.
+   * The call does not throw if the node has lost its claim on the job.
+   */
   abstract progress(value: unknown): void;
-  /** Ends this execution, uncharged, and runs the job again after `delay`. The last call wins; a throw after it is a failure. */
+  /**
+   * Runs the job again after `delay`, without using a retry. Return from the handler after this call. If you call
+   * `snooze` several times, the last delay applies. If the handler throws afterwards, the execution counts as a
+   * failure.
+   */
   abstract snooze(delay: Duration): void;
   /**
-   * One of the limits of this job; its own has the name of the job.
+   * Returns one of this job's limits, so that you can put it on hold. The job's own limit is named after the job.
    *
-   * @throws LimitNotFoundError when the job has no such limit.
+   * @throws LimitNotFoundError if the job has no such limit.
    *
    * @example
    * if (response.status === 429) await ctx.limit('stripe').hold('30s');
@@ -188,10 +254,10 @@ export abstract class JobContext<out P = unknown> {
     throw new LimitNotFoundError(typeof limit === 'string' ? limit : limit.name, [], this.name);
   }
   /**
-   * Enqueues a child of this job: it happens only while this execution holds its claim, and the child records its parent.
-   * (`JobScheduler.enqueue` inside a handler is an independent enqueue.)
+   * Enqueues a child job, which records this job as its parent. The child is created only if this execution still owns
+   * the job. In contrast, `JobScheduler.enqueue` creates an independent job, even inside a handler.
    *
-   * @throws ClaimLostError when this execution no longer owns the job.
+   * @throws ClaimLostError if this execution no longer owns the job.
    */
   abstract enqueue<In, Out, Result>(
     definition: JobDefinition<In, Out, Result>,
@@ -200,14 +266,17 @@ export abstract class JobContext<out P = unknown> {
 
   /* eslint-disable @typescript-eslint/no-unused-vars -- the defaults are for contexts that apps have written */
   /**
-   * Runs `run` once, and records what it returns. When the job goes on after a crash, a retry or a wait, the handler begins at its top, and
-   * this call answers from the record. A step that was cut off before its record runs again, with the same `idempotencyKey`.
+   * Runs `run` and records its result. When the job continues after a crash, a retry or a wait, the handler starts
+   * again at its first line, and this call returns the recorded result without calling `run`. A step that was
+   * interrupted before its result was recorded runs again, with the same `idempotencyKey`.
    *
-   * An Observable that `run` returns is subscribed to. Its last value is the result, or `undefined` when it emits none.
+   * If `run` returns an Observable, Ratchet subscribes to it. The result is its last value, or `undefined` if it emits
+   * nothing.
    *
-   * @param name - once in a job; 1 to 200 characters.
-   * @returns the result as JSON brings it back, also the first time.
-   * @throws StepFailedError once it has no retries left; InvalidStepError.
+   * @param name - The name of the step, 1 to 200 characters. The name must be unique within the job.
+   * @returns The result after a round trip through JSON, even in the first execution.
+   * @throws StepFailedError if the step failed and has no retries left.
+   * @throws InvalidStepError if an argument is invalid, or the result cannot be recorded.
    *
    * @example
    * const charge = await ctx.step('charge', ({ idempotencyKey }) => payments.charge(order, idempotencyKey), {
@@ -230,15 +299,19 @@ export abstract class JobContext<out P = unknown> {
     return noSteps('step');
   }
   /**
-   * Waits without a slot. Like every wait it leaves the handler at this line: `catch` and `finally` do not run, and plain async work beside
-   * it is cut off. The time counts from when the job first comes here.
+   * Waits for a duration or until a date, without using a slot. A duration counts from when the job first reaches this
+   * call.
+   *
+   * Like every wait, this call leaves the handler, which is replayed later. `catch` and `finally` blocks do not run at
+   * that point, and async work that is not in a step is abandoned.
    */
   sleep(name: string, time: SleepTime): Promise<void> {
     return noSteps('sleep');
   }
   /**
-   * Waits for the next signal of a key that this job has not taken yet, and answers its payload; null after `timeout`. Signals count from the
-   * job's enqueue on, however early they come.
+   * Waits for the next signal with the given key that this job has not received yet. Returns the signal's payload, or
+   * null after `timeout`. Every signal since the job was enqueued counts, even if it was sent before the job reached
+   * this call.
    */
   waitForSignal<Payload>(
     name: string,
@@ -254,7 +327,7 @@ export abstract class JobContext<out P = unknown> {
     return noSteps('waitForSignal');
   }
   /**
-   * Waits for the first of several things, and answers its name with its value.
+   * Waits for the first of several signals or timers. Returns its `key` in `waits`, and its `value`.
    *
    * @example
    * const end = await ctx.waitForAny('delivery', { delivered: Delivered.for(order.id), late: ctx.timer('3d') });
@@ -262,23 +335,30 @@ export abstract class JobContext<out P = unknown> {
   waitForAny<Waits extends Record<string, Wait>>(name: string, waits: Waits): Promise<WaitAnswer<Waits>> {
     return noSteps('waitForAny');
   }
-  /** A time for {@link JobContext.waitForAny}. */
+  /** Creates a timer to pass to {@link JobContext.waitForAny}. */
   timer(time: SleepTime): TimerWait {
     throw new StepsUnsupportedError('ctx.timer', OWN_CONTEXT);
   }
-  /** The point of no return: the steps before it are never undone. */
+  /**
+   * Marks a point of no return. The steps before this call are never undone, even if the job fails or is canceled
+   * later.
+   */
   commit(name: string): Promise<void> {
     return noSteps('commit');
   }
-  /** For new code in the middle of a handler: true for jobs that had not passed this line when it came. The answer is recorded. */
+  /**
+   * Lets you add code to a handler while its jobs are in progress. Returns false for a job that had already passed this
+   * point when the call was added, and true for every other job. The result is recorded, so replays take the same
+   * branch.
+   */
   changed(name: string): Promise<boolean> {
     return noSteps('changed');
   }
   /**
-   * Enqueues a job for each payload, and waits without a slot until all have ended. After a crash the payloads that were sent are passed
-   * over, so they must come in the same order each time.
+   * Enqueues a child job for each payload, and waits until all of them have ended, without using a slot. After a crash,
+   * the payloads that were already enqueued are skipped by position, so `payloads` must have the same order each time.
    *
-   * @throws BatchFailedError when more of them have failed than the options allow.
+   * @throws BatchFailedError if more jobs have failed than the options allow.
    */
   all<In, Out, Result>(
     name: string,
@@ -289,10 +369,11 @@ export abstract class JobContext<out P = unknown> {
     return noSteps('all');
   }
   /**
-   * Runs `cleanup` when this execution ends, for any reason: also at a wait or a long retry, where `finally` does not run. Cleanups run in
-   * reverse order, and each is awaited for up to 5 s. An error in a cleanup is logged and does not change the outcome of the job.
+   * Runs `cleanup` when this execution ends for any reason. That includes a wait or a long retry delay of a step, where
+   * `finally` blocks do not run. Cleanups run in reverse order, and each is awaited for up to 5 s. An error in a
+   * cleanup is logged, and does not change the outcome of the job.
    *
-   * @throws InvalidStepError when `cleanup` is not a function.
+   * @throws InvalidStepError if `cleanup` is not a function.
    *
    * @example
    * const release = await mutex.acquire();
@@ -305,59 +386,71 @@ export abstract class JobContext<out P = unknown> {
 }
 
 const OWN_CONTEXT =
-  'needs the context that Ratchet gives a handler; in a test, run the job with RatchetTestingModule';
+  'needs the context that Ratchet passes to a handler. In a test, run the job with RatchetTestingModule.';
 
 function noSteps(method: string): Promise<never> {
   return Promise.reject(new StepsUnsupportedError(`ctx.${method}`, OWN_CONTEXT));
 }
 
 /**
- * What a handler with `transactional` knows of its execution. Its children ({@link JobContext.enqueue}) are enqueued in its
- * transaction, unless the call names another.
+ * The context of a handler with the option `transactional`. {@link JobContext.enqueue} enqueues child jobs in the
+ * handler's transaction, unless the call passes another transaction.
  *
- * @typeParam P - the payload that the handler receives.
+ * @typeParam P - The payload that the handler receives.
  */
 export abstract class TransactionalJobContext<out P = unknown> extends JobContext<P> {
   /**
-   * Of the transaction that the outcome is committed with. Good until the handler ends: await what you start on it. Its end is
-   * Ratchet's; `manager.transaction(…)` makes a nested one.
+   * The `EntityManager` of the transaction that also commits the job's outcome. The manager is valid until the handler
+   * ends, so await every query. Do not commit or roll back yourself, because Ratchet ends the transaction. Use
+   * `manager.transaction(…)` for a nested transaction.
    */
   abstract readonly manager: EntityManager;
-  /** The same, or with the module option `handlerTransactions` that client's: {@link JobTransactionContext} gives it a type. */
-  // Optional: contexts that apps wrote before it was added must go on compiling.
+  /**
+   * The handler's transaction. This is the same object as `manager`, unless the module option `handlerTransactions`
+   * selects another database client. Use {@link JobTransactionContext} to give it a type.
+   */
+  // This field is optional, so that apps' existing contexts without the field still compile.
   declare readonly transaction?: unknown;
 }
 
 /**
- * {@link TransactionalJobContext} for any database client.
+ * The context of a transactional handler for any database client. For TypeORM, see {@link TransactionalJobContext}.
  *
- * @typeParam Transaction - what the client of the module option `handlerTransactions` hands to its callbacks. Not checked.
- * @typeParam P - the payload that the handler receives.
+ * @typeParam Transaction - The transaction type of the client in the module option `handlerTransactions`. Ratchet does
+ * not check that the two match.
+ * @typeParam P - The payload that the handler receives.
  */
 export abstract class JobTransactionContext<out Transaction, out P = unknown> extends JobContext<P> {
-  /** The outcome is committed with it. Good until the handler ends: await what you start on it. Its end is Ratchet's. */
+  /**
+   * The transaction that also commits the job's outcome. The transaction is valid until the handler ends, so await
+   * every query. Do not commit or roll back yourself, because Ratchet ends the transaction.
+   */
   abstract readonly transaction: Transaction;
 }
 
 /**
- * What a `@Recurring` method knows of its execution. An abstract class, not an interface: an interface in a decorated signature
- * fails to load under swc with ESM.
+ * The context of a `@Recurring` method. It adds the details of the occurrence to the job context.
  *
- * @typeParam P - the `payload` of the decorator; `undefined` without one.
+ * This is an abstract class, because an interface in the signature of a decorated method fails to load under swc with
+ * ESM.
+ *
+ * @typeParam P - The type of the decorator's `payload` option, or `undefined` if there is no payload.
  */
 export abstract class RecurringContext<out P = unknown> extends JobContext<P> implements Recurrence {
   abstract readonly scheduleId: string;
+  /** The planned time of the previous run. `undefined` for the first run. */
   abstract readonly previous: Date | undefined;
+  /** The number of occurrences since the previous run that were missed and will not run. */
   abstract readonly missed: number;
 }
 
 const RESULT_TYPE = Object.freeze({});
 
 /**
- * Says, beside a schema, what the handler of a job returns: type parameters cannot be given in part, and the schema is one. For the
- * compiler only; nothing is checked when the job runs.
+ * Declares the result type of a job that has a `schema`. Such a job cannot use the type parameter `Result`, because
+ * TypeScript stops inferring the schema's type once you pass any type argument. Nothing is checked at run time.
  *
- * @typeParam Result - what the handler returns, as JSON brings it back.
+ * @typeParam Result - The value that the handler returns, after a round trip through JSON.
  *
  * @example
  * export const Resize = defineJob('image.resize', { schema: z.object({ url: z.url() }), result: resultType<{ bytes: number }>() });
@@ -366,15 +459,21 @@ export function resultType<Result>(): ResultType<Result> {
   return RESULT_TYPE as ResultType<Result>;
 }
 
-/** Not a schema, say, which would look as if it checked what handlers return. */
+/**
+ * True only for the value that `resultType` returns. A schema is rejected as `result`, because it would suggest that
+ * results are validated.
+ */
 export function isResultType(value: unknown): boolean {
   return value === RESULT_TYPE;
 }
 
-/** The context that a handler gets, by its options. */
+/** The type of a handler's context, which depends on whether the handler has the option `transactional`. */
 export type ContextFor<T, P> = [T] extends [Transactional] ? TransactionalJobContext<P> : JobContext<P>;
 
-/** The same as `@Job` offers it: the type of the transaction is the handler's to say. */
+/**
+ * The context type that `@Job` checks a handler against. `transaction` is `never`, so that the handler can declare any
+ * transaction type.
+ */
 export type OfferedContext<T, P> = [T] extends [Transactional]
   ? ContextFor<T, P> & { readonly transaction: never }
   : JobContext<P>;

@@ -1,4 +1,7 @@
-/** The job that tells an `@OnJobFailure` method of a failure: its definition, and its payload as stored and as given. */
+/**
+ * Describes the job that calls an `@OnJobFailure` method: its definition, its stored payload, and the arguments of the
+ * method. A store creates this job when it moves a job to the dead letter. `nest/handlers/invoker.ts` calls the method.
+ */
 import type { StandardSchemaV1 } from '@standard-schema/spec';
 import { describeError } from '../errors/describe-error.js';
 import { JobFailedError } from '../errors/result-errors.js';
@@ -15,28 +18,35 @@ import { type JobPriority, priorityOf, type PriorityRank } from './priority.js';
 import type { WithRetry } from './retry-option.js';
 import { ownVersion } from './steps.js';
 
-/** How the job runs that calls an `@OnJobFailure` method. */
+/** The settings of the job that calls an `@OnJobFailure` method. */
 export interface JobFailurePolicy extends WithRetry {
-  /** @defaultValue the lane of the definition */
+  /** The lane in which the method runs. @defaultValue the lane of the failed job's definition */
   lane?: string | undefined;
-  /** Failures of the method that are followed by another execution. @defaultValue the module's `maxRetries`, `3` */
+  /**
+   * How many times the method is retried after it fails. @defaultValue the module option `maxRetries`, which defaults
+   * to `3`
+   */
   maxRetries?: number | undefined;
-  /** The wait between them. @defaultValue the module's `backoff` */
+  /** The delay before a retry. @defaultValue the module option `backoff` */
   backoff?: Backoff | undefined;
-  /** The longest that one execution may run. @defaultValue none */
+  /** The longest time that one execution may run. @defaultValue the module option `timeout` */
   timeout?: Duration | undefined;
-  /** Keeps the lines of `ctx.logger` with the job, for `scheduler.logs(id)`. @defaultValue that of the definition */
+  /**
+   * Stores the lines of `ctx.logger` with the job. Read them with `scheduler.logs(id)`.
+   *
+   * @defaultValue the `keepLogs` of the failed job's definition
+   */
   keepLogs?: boolean | undefined;
 }
 
-/** What the dead letter knows of a job, when it came there. */
+/** The details of a failed job at the time when it was moved to the dead letter. */
 export interface FailedJob {
   readonly id: string;
   readonly name: string;
   readonly version: number;
   readonly lane: string;
   readonly priority: JobPriority;
-  /** Where it ran last; `undefined` when that is not known any more. */
+  /** The id of the node that ran the job last. `undefined` if that is no longer known. */
   readonly node: string | undefined;
   readonly createdAt: Date;
   readonly failedAt: Date;
@@ -45,27 +55,30 @@ export interface FailedJob {
   readonly crashes: number;
   readonly businessKey: string | undefined;
   readonly tags: readonly string[];
-  /** `undefined` for none. */
+  /** The `metadata` that the job was enqueued with. `undefined` if it had none. */
   readonly metadata: unknown;
 }
 
 /** The payload of the job that calls an `@OnJobFailure` method. */
 export interface JobFailure {
-  /** As the failed job stored it. */
+  /** The payload of the failed job, as it was stored. */
   readonly payload: unknown;
-  /** The text of its last error. */
+  /** The text of the failed job's last error. */
   readonly error: string;
   readonly job: FailedJob;
 }
 
-/** A method that may be told of failures. Fewer parameters are fine. */
+/** The signature of an `@OnJobFailure` method. The method may declare fewer parameters. */
 export type JobFailureHandler<Out> = (
   payload: Out,
   error: JobFailedError,
   context: JobContext<JobFailure>,
 ) => unknown;
 
-/** What `@OnJobFailure(definition)` returns: it only fits on a method that takes the payload of the definition. */
+/**
+ * The decorator that `@OnJobFailure(definition)` returns. It compiles only on a method that takes the definition's
+ * payload.
+ */
 export type JobFailureDecorator<Out> = <Method extends JobFailureHandler<Out>>(
   target: object,
   key: string | symbol,
@@ -82,9 +95,10 @@ const POLICY_KEYS: readonly string[] = [
 ] satisfies (keyof JobFailurePolicy)[];
 
 /**
- * The definition of the jobs `<name>#failed`. Nobody enqueues them but the statement that moves a job to the dead letter.
+ * Builds the definition of the `<name>#failed` jobs. Only the store creates such a job, when it moves a job to the dead
+ * letter.
  *
- * @throws InvalidJobDefinitionError
+ * @throws InvalidJobDefinitionError if the policy is invalid.
  */
 export function failureDefinition(definition: JobDefinition, policy: unknown = {}): JobDefinition {
   const name = definition.name + FAILURE_SUFFIX;
@@ -99,17 +113,21 @@ export function failureDefinition(definition: JobDefinition, policy: unknown = {
   return Object.freeze({ ...made, name, schema: FAILURE_SCHEMA });
 }
 
-/** What an `@OnJobFailure` method is called with, beside the context. */
+/** The arguments of an `@OnJobFailure` method, apart from the context. */
 interface FailureCall {
   readonly payload: unknown;
   readonly error: JobFailedError;
-  /** Why the payload is as it was stored: its definition could not read it. */
+  /**
+   * The error message if the definition's upcast or schema could not read the payload. `payload` is then the stored
+   * value.
+   */
   readonly unread: string | undefined;
 }
 
 /**
- * Reads the payload of a failure job. A payload that its own definition cannot read, or not in time, is often the very reason
- * of the failure, so that is no reason not to tell of it.
+ * Builds the arguments for an `@OnJobFailure` method. If the upcast or the schema throws or takes too long, the method
+ * gets the stored payload instead. A bad payload is often the very reason why the job failed, so it must not prevent
+ * the call.
  */
 export async function readFailure(
   definition: JobDefinition,
@@ -120,9 +138,12 @@ export async function readFailure(
   const { id, name, executions, failures, crashes } = job;
   const error = new JobFailedError({ jobId: id, jobName: name, error: text, executions, failures, crashes });
   const late = (): Error =>
-    new Error(`its upcast or schema had not ended after ${counted(patienceMs, 'millisecond')}`);
+    new Error(
+      `The upcast function or the schema did not finish within ${counted(patienceMs, 'millisecond')}.`,
+    );
   try {
-    // An older release may have moved the job to the dead letter, and left a mark in its version.
+    // If an older release moved the job to the dead letter, its version may still include a marker such as
+    // `STEPS_MARK`.
     const version = ownVersion(job.version, definition.version);
     const read = await inTime(realTime, patienceMs, decodePayload(definition, payload, version), late);
     return { payload: read, error, unread: undefined };
@@ -131,7 +152,9 @@ export async function readFailure(
   }
 }
 
-/** What the database must know of the failure handlers among these. */
+/**
+ * Returns the job name and the lane of each failure handler. The store needs them to create the `<name>#failed` jobs.
+ */
 export function failureHandlersOf(
   handlers: readonly RegisteredHandler[],
 ): { readonly jobName: string; readonly lane: string }[] {
@@ -140,14 +163,14 @@ export function failureHandlersOf(
   );
 }
 
-/** The payload of a job `<name>#failed`, as the statement writes it that moves the failed job to the dead letter. */
+/** The payload of a `<name>#failed` job, as the store writes it when it moves the failed job to the dead letter. */
 export interface StoredFailure {
   readonly payload: unknown;
   readonly error: string;
   readonly job: Omit<FailedJob, 'priority' | 'node' | 'createdAt' | 'failedAt' | 'businessKey' | 'tags'> & {
     readonly priority: PriorityRank;
     readonly node: string | null;
-    /** In ISO 8601. */
+    /** A time in ISO 8601 format. */
     readonly createdAt: string;
     readonly failedAt: string;
     readonly businessKey: string | null;
@@ -155,7 +178,9 @@ export interface StoredFailure {
   };
 }
 
-/** Makes of it what methods are given: the words and types that jobs have everywhere else. */
+/**
+ * Converts the stored payload to a `JobFailure`, with priority names, `Date` objects, and undefined instead of null.
+ */
 const FAILURE_SCHEMA: StandardSchemaV1<StoredFailure, JobFailure> = Object.freeze({
   '~standard': Object.freeze({
     version: 1,

@@ -1,119 +1,140 @@
-/** The types of calls about many jobs: filters, paging, and the options and outcomes of bulk actions. */
+/**
+ * Declares the types for finding and changing many jobs: filters, paging, and the options and results of bulk actions.
+ * `JobScheduler` takes these types, and `client/job-arguments.ts` validates them.
+ */
 import type { Duration } from '../support/input/values.js';
 import type { JobDefinition } from './job-definition.js';
 import type { JobStatus } from './job-status.js';
 import type { JobPriority } from './priority.js';
 
-/** One value, or a list of alternatives. A list has at least one, at most 10 000. */
+/** A single value, or a list of 1 to 10 000 values. */
 export type OneOrMore<T> = T | readonly T[];
 
-/** A span of time, half-open: `from` belongs to it, `until` does not. Either end may be left out. */
+/** A time range that includes `from` and excludes `until`. You can omit either end. */
 export interface TimeWindow {
   readonly from?: Date | undefined;
   readonly until?: Date | undefined;
 }
 
 /**
- * Which jobs: all conditions must hold. Live jobs, history and the dead letter are looked through alike.
+ * Selects the jobs that meet all given conditions. The search covers live jobs, the history and the dead letter.
  *
- * For `find` and `count` what is `undefined` is no condition. Actions (`cancel`, `pause`, …) refuse a key that is there and
- * `undefined`: they would act on more jobs than was meant.
+ * `find` and `count` ignore a condition that is `undefined`. Actions such as `cancel` and `pause` reject such a condition, because the action would otherwise change more jobs than you intended.
  *
  * @example
  * const filter: JobFilter = { name: SendInvoice, status: ['pending', 'paused'], created: { until: yesterday } };
  */
 export interface JobFilter {
   readonly id?: OneOrMore<string> | undefined;
-  /** `pending`, `waiting` (due, and under a limit), `running`, `paused`, `succeeded`, `failed` (in the dead letter), `canceled`. */
+  /**
+   * Matches jobs in any of these statuses: `pending`, `waiting` (for a limit or at a wait), `running`, `paused`,
+   * `succeeded`, `failed` (in the dead letter) or `canceled`.
+   */
   readonly status?: OneOrMore<JobStatus> | undefined;
-  /** Definitions, or their names. Failure handlers' jobs are named `<name>#failed`. */
+  /** Matches jobs by their definition or its name. The jobs of failure handlers are named `<name>#failed`. */
   readonly name?: OneOrMore<string | JobDefinition> | undefined;
   readonly lane?: OneOrMore<string> | undefined;
   readonly priority?: OneOrMore<JobPriority> | undefined;
-  /** Of a list of tags a job must have all. */
+  /** Matches jobs that have this tag. If you pass a list, a job must have all of the tags. */
   readonly tag?: OneOrMore<string> | undefined;
   readonly businessKey?: OneOrMore<string> | undefined;
-  /** The job whose handler enqueued it by `ctx.enqueue`. */
+  /** Matches the jobs that the job with this id enqueued with `ctx.enqueue`. */
   readonly parentId?: string | undefined;
-  /** The failed jobs of a group of `RatchetStatistics.deadLetter()`. */
+  /** Matches the failed jobs in an error group. `RatchetStatistics.deadLetter()` lists the groups. */
   readonly errorGroup?: OneOrMore<string> | undefined;
-  /** Live and failed jobs under a limit, by its name. Jobs that succeeded or were canceled never match: history keeps no limits. */
+  /**
+   * Matches the live and failed jobs under the limit with this name. Succeeded and canceled jobs never match, because
+   * the history does not store limits.
+   */
   readonly limit?: string | undefined;
-  /** Only with `limit`: the jobs that have this key there. */
+  /** Matches the jobs that have this key under `limit`. Needs `limit`. */
   readonly limitKey?: string | number | undefined;
-  /** The jobs of a batch: `id` of what `enqueueBatch` or `ctx.all` returned. */
+  /** Matches the jobs of a batch. Pass the `id` that `enqueueBatch` or `ctx.all` returned. */
   readonly batchId?: string | undefined;
-  /** When it was enqueued. */
+  /** Matches jobs that were enqueued in this time range. */
   readonly created?: TimeWindow | undefined;
-  /** When it is, or was, due. */
+  /** Matches jobs whose due time is in this time range. */
   readonly scheduled?: TimeWindow | undefined;
-  /** When it ended. A live job has not. */
+  /** Matches jobs that ended in this time range. A live job never matches. */
   readonly ended?: TimeWindow | undefined;
 }
 
-/** Which page of `find`. */
+/** The paging options of `find`. */
 export interface FindOptions {
-  /** Jobs on one page, 1 to 1000; fewer come when they are large together. @defaultValue `50` */
+  /** The page size, from 1 to 1000. A page has fewer jobs if the jobs are large. @defaultValue `50` */
   readonly limit?: number | undefined;
-  /** The `cursor` of the page before; leave it out for the first. */
+  /** The `cursor` that the previous page returned. Omit it for the first page. */
   readonly cursor?: string | undefined;
 }
 
-/** Options of an action on all jobs of a filter. */
+/** The options of an action on all jobs that match a filter. */
 export interface BulkOptions {
   readonly preview?: false | undefined;
-  /** An abort ends the action between two steps of some hundred jobs; the outcome says what was done by then. */
+  /**
+   * Aborting this signal stops the action after the current chunk of a few hundred jobs. The result reports what was
+   * done until then.
+   */
   readonly signal?: AbortSignal | undefined;
 }
 
-/** Ask how many jobs an action would act on, and change nothing. */
+/** The options of a preview, which counts the jobs that an action would affect and changes nothing. */
 export interface PreviewOptions {
   readonly preview: true;
   readonly signal?: AbortSignal | undefined;
 }
 
-/** The options of an action where only the running program knows whether it is a preview. */
+/** The options of an action for which you know only at run time whether it is a preview. */
 export interface MaybePreviewOptions {
   readonly preview?: boolean | undefined;
   readonly signal?: AbortSignal | undefined;
 }
 
-/** What a `redrive` or `cancel` would mean for jobs with steps. A count of 0 is absent. */
+/** The effects that a `redrive` or `cancel` would have on jobs with steps. A field is absent if its count is 0. */
 export interface WorkflowCounts {
-  /** `redrive`: jobs that were undone, and would run again from their first undone step. */
+  /** For `redrive`: the number of jobs that were undone, and would run again from their first undone step. */
   readonly startOver?: number;
-  /** `cancel`: jobs that would be undone, with the running jobs of their batches. `redrive`: jobs that would continue a failed undo. */
+  /**
+   * For `cancel`: the number of jobs that would be undone, including the running jobs of their batches. For `redrive`:
+   * the number of jobs that would continue a failed undo.
+   */
   readonly toUndo?: number;
   /**
-   * `redrive`: matched jobs that stay in the dead letter, because they belong to a batch of a parent or ancestor that was undone.
-   * That parent sends a new batch when it is redriven. `redrive(id)` runs such a job anyway.
+   * For `redrive`: the number of matching jobs that stay in the dead letter, because their batch belongs to a parent or
+   * ancestor that was undone. That parent enqueues a new batch when it is redriven. Use `redrive(id)` to run such a job
+   * anyway.
    */
   readonly leftOut?: number;
 }
 
-/** What a preview found. */
+/** The result of a preview. */
 export interface BulkPreview extends WorkflowCounts {
-  /** Jobs that the filter means, in a status that the action acts on. */
+  /** The number of jobs that match the filter and have a status that the action applies to. */
   readonly matched: number;
 }
 
-/** What an action on all jobs of a filter did. */
+/** The result of an action on all jobs that match a filter. */
 export interface BulkOutcome extends Pick<WorkflowCounts, 'leftOut'> {
-  /** Jobs that the filter means, in a status that the action acts on. */
+  /** The number of jobs that match the filter and have a status that the action applies to. */
   readonly matched: number;
   /**
-   * The number of jobs that the action changed. Any other job had moved on in the meantime, is being undone (`cancel`), or is `leftOut` or
-   * blocked by a live job with its business key (`redrive`).
+   * The number of jobs that the action changed. This can be less than `matched` if jobs changed their status in the
+   * meantime. Also, `cancel` skips jobs that are being undone, and `redrive` skips jobs that are counted in `leftOut`
+   * or whose business key a live job holds.
    */
   readonly changed: number;
-  /** The `signal` ended it before all jobs had their turn. */
+  /** True if `signal` stopped the action before it had processed all jobs. */
   readonly aborted: boolean;
 }
 
-/** When a job shall be due: after a delay from now, or at a time, not both. */
+/** The new due time of a job. Pass either `delay` or `runAt`. */
 export type RescheduleWhen =
   | {
-      /** From now on, by the database's clock; `0` is at once. */ readonly delay: Duration;
+      /** How long from now the job is due, by the database's clock. With `0`, the job is due immediately. */
+      readonly delay: Duration;
       readonly runAt?: undefined;
     }
-  | { readonly delay?: undefined; /** A time in the past is at once. */ readonly runAt: Date };
+  | {
+      readonly delay?: undefined;
+      /** The time at which the job is due. With a time in the past, the job is due immediately. */
+      readonly runAt: Date;
+    };

@@ -1,10 +1,16 @@
-/** What the settings of a job may be: their bounds, and the reader's rules for them. */
+/**
+ * Defines the bounds of a job's settings, and the rules that validate them. Definitions, enqueue options, schedules and
+ * filters all use these rules, so that they accept the same values.
+ */
 import { accept, type Input } from '../support/input/reader.js';
 import { MAX_DURATION_MS } from '../support/input/values.js';
 import { readBackoff } from './backoff.js';
 import { JOB_PRIORITIES } from './priority.js';
 
-/** Bounds of the texts and numbers that a job carries. Beyond them is a mistake, and an index row has room for no more. */
+/**
+ * The maximum sizes of a job's strings and numbers. A larger value is probably a mistake, and a longer string might not
+ * fit in an index row.
+ */
 export const JOB_LIMITS = Object.freeze({
   nameLength: 200,
   laneLength: 100,
@@ -13,12 +19,12 @@ export const JOB_LIMITS = Object.freeze({
   tagLength: 100,
   metadataBytes: 16_000,
   progressBytes: 16_000,
-  /** More failures than a row's integer can count usefully. */
+  /** This is more retries than any job needs, and the failure count still fits in an integer column. */
   maxRetries: 1_000_000,
   version: 2_147_483_647,
 });
 
-/** The settings that definitions, enqueues, schedules and filters have in common. */
+/** The validation rules for the settings that definitions, enqueue options, schedules and filters share. */
 export const JOB_RULES = {
   lane: accept.text(JOB_LIMITS.laneLength),
   priority: accept.oneOf(JOB_PRIORITIES),
@@ -34,13 +40,19 @@ export const JOB_RULES = {
 function readTags(input: Input): readonly string[] {
   const { value } = input;
   if (!Array.isArray(value) || value.length > JOB_LIMITS.tags) {
-    input.refuse(`at most ${JOB_LIMITS.tags} texts of 1 to ${JOB_LIMITS.tagLength} characters`);
+    input.refuse(
+      `an array of at most ${JOB_LIMITS.tags} strings, each 1 to ${JOB_LIMITS.tagLength} characters long`,
+    );
   }
-  // By `from`, which also visits holes.
+  // Unlike `map`, `Array.from` also visits the holes of a sparse array, so they are rejected.
   return [...new Set(Array.from(value, (tag, index) => JOB_RULES.tag(input.item(index, tag ?? null))))];
 }
 
-/** The database's clock says when a job is due; this is only about what it can store. */
+/**
+ * Checks only that the date is in a range that can be stored. The database's clock, not `Date.now()`, decides when the
+ * job is due.
+ */
 function readRunAt(input: Input): Date {
-  return accept.dateUntil(Date.now() + MAX_DURATION_MS, 'a valid Date, from 1970 to 100 years ahead')(input);
+  const allowed = 'a valid Date between 1970 and 100 years from now';
+  return accept.dateUntil(Date.now() + MAX_DURATION_MS, allowed)(input);
 }

@@ -1,15 +1,25 @@
-/** The statuses of a job, and the actions that apply in each. `store/rules/` has the rules by which a status changes. */
+/**
+ * Declares the statuses of a job, and which actions apply in each status. The client and the stores share these lists.
+ * The rules by which a status changes are in `store/rules/`.
+ */
 
-/** What a live job is doing. Index = the `status` column of the live table. */
+/**
+ * The statuses of a job that has not ended. Do not reorder them: the index is the value of the `status` column in the
+ * `job` table.
+ */
 export const LIVE_STATUSES = ['pending', 'running', 'paused', 'waiting'] as const;
-/** How a job ended. */
+/** The statuses of a job that has ended. */
 export const TERMINAL_STATUSES = ['succeeded', 'failed', 'canceled'] as const;
 
 export type LiveJobStatus = (typeof LIVE_STATUSES)[number];
 export type TerminalJobStatus = (typeof TERMINAL_STATUSES)[number];
+/** The status of a job. A job has ended if its status is `succeeded`, `failed` or `canceled`. */
 export type JobStatus = LiveJobStatus | TerminalJobStatus;
 
-/** How one execution ended. Only the first, `failed` and `canceled` end the job. */
+/**
+ * How one execution ended. `succeeded`, `failed`, `canceled` and `undone` end the job. After the other outcomes, the
+ * job runs again.
+ */
 export type ExecutionOutcome =
   | 'succeeded'
   | 'failed'
@@ -18,23 +28,29 @@ export type ExecutionOutcome =
   | 'released'
   | 'crashed'
   | 'canceled'
-  /** Of jobs with steps: it has left at a wait; it has undone a job that was canceled. */
+  /**
+   * Only for jobs with steps. `waited` means that the job reached a wait, and `undone` that a canceled job finished its
+   * undo.
+   */
   | 'waited'
   | 'undone';
 
-/** What people do to jobs that are there. */
+/** The actions that you can perform on an existing job. */
 export type JobAction = 'cancel' | 'pause' | 'resume' | 'redrive' | 'reschedule';
 
-/** The statuses that each action acts on; jobs in any other it leaves alone. */
+/** The statuses that each action applies to. An action does not change a job in any other status. */
 export const ACTS_ON: Readonly<Record<JobAction, readonly JobStatus[]>> = {
   cancel: LIVE_STATUSES,
-  /** A running job is only marked, and is paused when its execution ends. */
+  /** A running job is only marked for pausing, and is paused when its execution ends. */
   pause: ['pending', 'waiting', 'running'],
-  /** This also removes the mark of a running job. */
+  /** For a running job, `resume` removes the mark that `pause` has set. */
   resume: ['paused', 'running'],
   redrive: ['failed'],
   reschedule: ['pending', 'waiting', 'paused'],
 };
 
-/** So many live jobs of a schedule are counted at most: with `overlap: 'allow'` and no worker there is no end to them. */
+/**
+ * Counting the live jobs of a schedule stops at this number. With `overlap: 'allow'` and no worker, such jobs pile up
+ * without limit.
+ */
 export const MOST_LIVE_COUNTED = 1_000;

@@ -1,20 +1,24 @@
-/** Types that let the compiler refuse a payload which would not survive JSON. */
+/**
+ * Declares the types with which `defineJob` rejects, at compile time, a payload type that JSON would change.
+ * `payload-codec.ts` makes the real check at run time, and these types only show its result early, in the editor.
+ * There are two steps, because a single type would be slow or give unreadable errors. `JsonForm` decides whether a type
+ * is valid, and is cheap for recursive types. `PayloadFault` builds the error text, and is evaluated only for an
+ * invalid type.
+ */
 
-/** What survives a round trip through JSON unchanged. */
+/** A primitive value that survives a round trip through JSON unchanged. */
 export type JsonPrimitive = string | number | boolean | null;
+/** Any value that survives a round trip through JSON. */
 export type JsonValue =
   JsonPrimitive | readonly JsonValue[] | { readonly [key: string]: JsonValue | undefined };
-
-/**
- * Types that find, at compile time, what JSON would change in a payload. The run-time codec is the judge; these only bring
- * its verdict to the editor. Two steps, because one would be slow or unreadable: {@link JsonForm} says yes or no and is
- * cheap on recursive types, {@link PayloadFault} words the fault and is only computed when there is one.
- */
 
 type AnyFunction = (...parameters: never) => unknown;
 type AnyConstructor = abstract new (...parameters: never) => unknown;
 
-/** `Error` itself, not what merely has a name and a message (a contact form does). */
+/**
+ * True only for the type `Error` itself. Other types can have a `name` and a `message` too, such as the data of a
+ * contact form.
+ */
 type IsError<T> = (<G>() => G extends T ? 1 : 2) extends <G>() => G extends Error ? 1 : 2 ? true : false;
 
 type MapLike = { readonly [Symbol.toStringTag]: string; get: AnyFunction; forEach: AnyFunction };
@@ -34,7 +38,10 @@ type Changed =
   | ArrayBuffer
   | ArrayBufferView;
 
-/** `T` with everything that JSON would change replaced by `never`: a payload is fit when it equals its form. */
+/**
+ * `T` with every part that JSON would change replaced by `never`. A payload type is valid if it is assignable to this
+ * type.
+ */
 export type JsonForm<T> = unknown extends T
   ? T
   : T extends JsonPrimitive
@@ -44,7 +51,7 @@ export type JsonForm<T> = unknown extends T
       : IsError<T> extends true
         ? never
         : T extends readonly unknown[]
-          ? // Not a mapped array: its element would be resolved at once, and recursive unions would never end.
+          ? // A mapped array type would not work here. The compiler resolves its element type eagerly, which never ends for a recursive union.
             { readonly [index: number]: JsonForm<T[number]> }
           : T extends object
             ? {
@@ -76,7 +83,10 @@ type KindOf<T> = T extends bigint
 
 type KeyText<K> = K extends string | number ? `${K}` : 'symbol';
 
-/** Where and what, as a literal type that the compiler prints: `"payload.dueAt is a Date: JSON would change it"`. */
+/**
+ * A string literal type that names the invalid part of a payload, so that the compiler's error shows it:
+ * `"payload.dueAt is a Date: JSON would change it"`.
+ */
 export type PayloadFault<T, Path extends string = 'payload', Depth extends 1[] = []> = unknown extends T
   ? never
   : Depth['length'] extends 5
@@ -97,6 +107,9 @@ export type PayloadFault<T, Path extends string = 'payload', Depth extends 1[] =
 
 type Fits<P, Bound> = [P] extends [Bound] ? true : false;
 
-/** `Then` when the payload type is fit for JSON, else a literal that says what is not. No payload at all is fit. */
+/**
+ * Resolves to `Then` if the payload type is valid JSON or `void`. Otherwise it resolves to a string literal that
+ * describes the problem.
+ */
 export type IfJson<P, Then> =
   Fits<P, void> extends true ? Then : [P] extends [JsonForm<P>] ? Then : PayloadFault<P>;

@@ -1,17 +1,26 @@
-/** Writes values as JSON that every store can keep, and says where a value is no JSON. */
+/**
+ * Serializes values to JSON that every store can keep, and reports the path of any part that is not valid JSON.
+ * `payload-codec.ts` and the steps use it for the app's values. The stores use `jsonText` and `isoText` for Ratchet's
+ * own values.
+ */
 import { types } from 'node:util';
 import { describeError, propertyOf } from '../errors/describe-error.js';
 import { isStorableText } from '../support/input/reader.js';
 import { httpFormOf } from './http-values.js';
 
 /**
- * What becomes of values that JSON or a database would refuse or change:
- * `strict` refuses all of them; `schema` lets through what has a JSON form of its own (dates, class instances), because the
- * schema is asked again about that form; `clean` refuses nothing and keeps what can be kept.
+ * How the writer treats values that JSON or a database would reject or change.
+ *
+ * - `strict` rejects all such values.
+ * - `schema` accepts values that have their own JSON form, such as dates and class instances. The caller then validates
+ *   that form with the schema.
+ * - `clean` rejects nothing, and keeps as much of the value as it can.
  */
 type WriterMode = 'strict' | 'schema' | 'clean';
 
-/** Where a value cannot be written, and why. Internal: the codec makes a named error of it. */
+/**
+ * An internal error that says which part of a value cannot be written, and why. Callers convert it to a public error.
+ */
 export class JsonFault extends Error {
   constructor(
     readonly path: string,
@@ -22,10 +31,13 @@ export class JsonFault extends Error {
   }
 }
 
-/** The text would be longer than allowed. Internal. */
+/** An internal error that says that the JSON text would exceed the size limit. */
 export class JsonTooLarge extends Error {}
 
-/** How the text of a cleaned value differs from the value. For `instance`, the listener decides whether anything is missing. */
+/**
+ * The ways in which `clean` mode can change a value. `instance` is reported for a class instance that is written field
+ * by field, and the listener decides whether data was lost.
+ */
 export type JsonChange =
   | 'bigint'
   | 'number'
@@ -41,27 +53,35 @@ export type JsonChange =
   | 'body'
   | 'instance';
 
-/** `path` is valid only during the call. */
+/**
+ * Called for each change that `clean` mode makes. The writer reuses the `path` array, so it is valid only during the
+ * call.
+ */
 export type ChangeListener = (change: JsonChange, value: unknown, path: readonly PropertyKey[]) => void;
 
-/** Deeper values are refused: a database's own limit is its stack, some thousands of levels on a default server. */
+/**
+ * The maximum nesting depth. PostgreSQL is limited by its stack, which allows a few thousand levels with default
+ * settings.
+ */
 const MAX_DEPTH = 1_000;
 
 /**
- * Writes one value as JSON text, reading each property once (a getter may answer differently the second time), and knows
- * the path of what it refuses. Stops as soon as the text is too long, so that neither a huge graph nor an object that is
- * reached over many ways can hold the process. Use one for one value.
+ * Writes one value as JSON text. Create a new writer for each value.
+ *
+ * Each property is read only once, because a getter may return something else the second time. The writer stops as soon
+ * as the text is too long, so that a huge object graph, or one with many shared references, cannot block the process.
  */
 export class JsonWriter {
-  /** The text differs from the value in something that a schema may care about. */
+  /** True if the JSON form differs from the value in a way that could matter to a schema. */
   changed = false;
   #out = '';
   readonly #path: (string | number)[] = [];
   readonly #ancestors: object[] = [];
 
   /**
-   * @param onChange - for a `clean` value that code goes on with. With it, a value that is too deep or whose getter or `toJSON` throws is
-   *   refused, and not replaced by a note.
+   * @param onChange - Reports what `clean` mode changes. Pass it if the app's code will continue with the value, as
+   * with a step's result. The writer then rejects a value that is nested too deeply, or whose getter or `toJSON`
+   * throws, instead of writing a placeholder.
    */
   constructor(
     private readonly mode: WriterMode,
@@ -70,7 +90,12 @@ export class JsonWriter {
     private readonly onChange?: ChangeListener,
   ) {}
 
-  /** @throws JsonFault, JsonTooLarge */
+  /**
+   * Returns the JSON text of the value.
+   *
+   * @throws JsonFault if a part of the value cannot be written.
+   * @throws JsonTooLarge if the text is longer than `maxBytes`.
+   */
   write(value: unknown): string {
     try {
       this.#value(value);
@@ -93,22 +118,22 @@ export class JsonWriter {
       case 'number':
         if (Number.isFinite(value)) return this.#emit(JSON.stringify(value));
         this.#report('number', value);
-        this.#odd(`is ${String(value)}, which JSON would turn into null`, 'null');
+        this.#odd(`is ${String(value)}, which JSON would turn into null.`, 'null');
         return;
       case 'boolean':
         this.#emit(value ? 'true' : 'false');
         return;
       case 'bigint':
         this.#report('bigint', value);
-        this.#odd('is a bigint, which JSON cannot hold; pass a text', `"${String(value)}"`);
+        this.#odd('is a bigint, which JSON cannot represent. Pass a string instead.', `"${String(value)}"`);
         return;
       case 'undefined':
-        this.#odd('is undefined, which JSON would turn into null', 'null');
+        this.#odd('is undefined, which JSON would turn into null.', 'null');
         return;
       case 'function':
       case 'symbol':
         this.#report(typeof value === 'function' ? 'function' : 'symbol', value);
-        this.#odd(`is a ${typeof value}, which JSON leaves out`, 'null');
+        this.#odd(`is a ${typeof value}, which JSON would leave out.`, 'null');
         return;
       default:
         if (value === null) this.#emit('null');
@@ -120,13 +145,16 @@ export class JsonWriter {
     const depth = this.#ancestors.length;
     if (depth >= MAX_DEPTH) {
       if (this.onChange) throw new JsonFault(this.#here(5), `is nested deeper than ${MAX_DEPTH} levels`);
-      this.#odd(`lies deeper than ${MAX_DEPTH} levels`, '"[too deep]"');
+      this.#odd(`is nested deeper than ${MAX_DEPTH} levels.`, '"[too deep]"');
       return;
     }
     const again = this.#ancestors.indexOf(value);
     if (again >= 0) {
       this.#report('circular', value);
-      this.#odd(`refers back to ${this.#here(again)}, which has no end in JSON`, '"[circular]"');
+      this.#odd(
+        `is a circular reference to ${this.#here(again)}, which JSON cannot represent.`,
+        '"[circular]"',
+      );
       return;
     }
     this.#ancestors.push(value);
@@ -151,7 +179,8 @@ export class JsonWriter {
       else this.#array(value);
       return;
     }
-    // A hole is refused anyway, so further keys can only be properties beside the items.
+    // An array's own keys are its indexes and `length`, so any further key is an extra property. Holes could hide such
+    // a key from this count, but an array with holes is rejected anyway.
     const own = Reflect.ownKeys(value);
     if (own.length > value.length + 1) {
       const beside = own.slice(value.length).find((key) => key !== 'length');
@@ -193,17 +222,25 @@ export class JsonWriter {
     this.#emit('}');
   }
 
-  /** A property that the text does not hold; `undefined` for none. */
+  /**
+   * Handles a property that JSON leaves out, which `strict` mode rejects. `key` is undefined if there is no such
+   * property.
+   */
   #lost(value: object, key: PropertyKey | undefined): void {
     if (key === undefined) return;
     this.changed = true;
     if (this.mode !== 'strict') return;
     const shown = pathText('', [key]);
-    const why = typeof key === 'symbol' ? 'a symbol' : Array.isArray(value) ? 'no index' : 'not enumerable';
-    this.#odd(`has a property ${shown} that is ${why}, which JSON leaves out`, '');
+    const why =
+      typeof key === 'symbol'
+        ? 'has a symbol as its key'
+        : Array.isArray(value)
+          ? 'is not an array index'
+          : 'is not enumerable';
+    this.#odd(`has the property ${shown}, which JSON would leave out because it ${why}.`, '');
   }
 
-  /** Whatever has a prototype of its own. */
+  /** Writes an object that is not plain data, such as a class instance or an object with a `toJSON` method. */
   #instance(value: object): void {
     if (this.mode === 'clean') {
       this.#cleanInstance(value);
@@ -215,11 +252,14 @@ export class JsonWriter {
       types.isBoxedPrimitive(value) ||
       (types.isTypedArray(value) && kind !== 'Buffer')
     ) {
-      this.#odd(`is a ${kind}, which JSON would change; ${MENDS[kind] ?? 'pass plain data'}`, 'null');
+      this.#odd(
+        `is an instance of ${kind}, which JSON would change. ${MENDS[kind] ?? 'Pass plain data instead.'}`,
+        'null',
+      );
     }
     if (this.mode === 'strict') {
       this.#odd(
-        `is an instance of ${kind}; ${MENDS[kind] ?? 'pass a plain object, or use a schema'}`,
+        `is an instance of ${kind}, not a plain object. ${MENDS[kind] ?? 'Pass a plain object, or use a schema.'}`,
         'null',
       );
     }
@@ -257,9 +297,12 @@ export class JsonWriter {
     }
   }
 
-  /** That of the value or its class. One on a built-in prototype may be the app's, made for its HTTP answers. */
+  /**
+   * Returns the `toJSON` method of the value or its class. A `toJSON` on a built-in prototype is ignored, because the
+   * app may have patched it to format its HTTP responses.
+   */
   #toJsonOf(value: object): ((key: string) => unknown) | undefined {
-    // Some proxies throw for every property that they do not have, and their data can still be read.
+    // `propertyOf` catches errors. Some proxies throw for every unknown property, although their data can be read.
     const toJson = this.mode === 'clean' ? propertyOf(value, 'toJSON') : this.#read(value, 'toJSON');
     if (typeof toJson !== 'function' || inheritsBuiltInToJson(value)) return undefined;
     return toJson as (key: string) => unknown;
@@ -267,19 +310,21 @@ export class JsonWriter {
 
   #isPlain(value: object): boolean {
     const prototype: unknown = Object.getPrototypeOf(value);
-    // Not compared with Object.prototype: objects of another realm (jest, vm) are plain too.
+    // Objects from another realm (jest, vm) have a different `Object.prototype`, so check the length of the prototype
+    // chain instead.
     const plain = prototype === null || Object.getPrototypeOf(prototype) === null;
     if (!plain || types.isNativeError(value) || types.isArgumentsObject(value)) return false;
     if (!this.#toJsonOf(value)) return true;
-    if (this.mode === 'strict') this.#odd('has a toJSON method, which would change it', 'null');
+    if (this.mode === 'strict')
+      this.#odd('has a toJSON method, which would change the value when it is stored.', 'null');
     return false;
   }
 
   #text(text: string): string {
     if (isStorableText(text)) return JSON.stringify(text);
     if (this.mode !== 'clean') {
-      const fault = text.includes('\0') ? 'a NUL character' : 'half of a surrogate pair';
-      this.#odd(`holds ${fault}, which databases cannot store`, '');
+      const fault = text.includes('\0') ? 'a NUL character' : 'an unpaired surrogate';
+      this.#odd(`contains ${fault}, which databases cannot store.`, '');
     }
     this.#report('characters', text);
     return JSON.stringify(text.replaceAll('\0', '').replace(/\p{Cs}/gu, '\uFFFD'));
@@ -298,7 +343,9 @@ export class JsonWriter {
     }
   }
 
-  /** A value that JSON has no true form for: refused, or replaced when cleaning. */
+  /**
+   * Handles a value that JSON cannot represent exactly. `clean` mode writes the replacement, and the other modes throw.
+   */
   #odd(problem: string, replacement: string): void {
     if (this.mode !== 'clean') throw new JsonFault(this.#here(), problem);
     this.#emit(replacement);
@@ -318,15 +365,19 @@ export class JsonWriter {
   }
 }
 
-/** For Ratchet's own objects and arrays, in place of `JSON.stringify`, which obeys any `toJSON` that the app has put on a prototype. */
+/**
+ * Serializes Ratchet's own objects and arrays. Use this instead of `JSON.stringify`, which would call any `toJSON` that
+ * the app has added to a built-in prototype.
+ */
 export function jsonText(value: object | string | number | boolean | null): string {
   return new JsonWriter('clean', 'value', Number.POSITIVE_INFINITY).write(value);
 }
 
 /**
- * What `toISOString` answers where no app has replaced it, perhaps before this file was loaded.
+ * Formats a date like the built-in `toISOString`. That method is not called, because an app may have replaced it, even
+ * before this file was loaded.
  *
- * @throws RangeError for an invalid date.
+ * @throws RangeError if the date is invalid.
  */
 export function isoText(date: Date): string {
   const year = date.getUTCFullYear();
@@ -337,7 +388,7 @@ export function isoText(date: Date): string {
   return `${years}-${pad(date.getUTCMonth() + 1)}-${pad(date.getUTCDate())}T${time}.${pad(date.getUTCMilliseconds(), 3)}Z`;
 }
 
-/** By name: each realm (jest, vm) has its own. */
+/** Matches the built-in constructors by name, because each realm (jest, vm) has its own copies. */
 const BUILT_IN = /^(Object|Array|Date|RegExp|Error|Buffer|(Typed|(Big)?(Int|Uint|Float)\d+(Clamped)?)Array)$/;
 
 function inheritsBuiltInToJson(value: object): boolean {
@@ -347,7 +398,7 @@ function inheritsBuiltInToJson(value: object): boolean {
   return typeof type === 'function' && BUILT_IN.test(type.name);
 }
 
-/** `payload.lines[2]["odd key"]`, cut when it is very long. */
+/** Formats a path such as `payload.lines[2]["odd key"]`. A very long path is truncated. */
 export function pathText(root: string, path: readonly PropertyKey[]): string {
   let text = root;
   for (const part of path) {
@@ -376,11 +427,11 @@ const NO_JSON_FORM = new Set([
 ]);
 
 const MENDS: Readonly<Record<string, string>> = {
-  Date: 'pass date.toISOString(), or use a schema that takes the text (z.coerce.date())',
-  Buffer: "pass buffer.toString('base64'), or store the bytes elsewhere and pass their key",
-  Map: 'pass Object.fromEntries(map), or an array',
-  Set: 'pass an array',
-  Arguments: 'pass [...arguments]',
+  Date: 'Pass date.toISOString(), or use a schema that accepts the string, such as z.coerce.date().',
+  Buffer: "Pass buffer.toString('base64'), or store the bytes elsewhere and pass a reference to them.",
+  Map: 'Pass Object.fromEntries(map) or an array instead.',
+  Set: 'Pass an array instead.',
+  Arguments: 'Pass [...arguments] instead.',
 };
 
 function kindOf(value: object): string {
@@ -392,9 +443,12 @@ function kindOf(value: object): string {
   return typeof constructor === 'function' && constructor.name !== '' ? constructor.name : 'a class';
 }
 
-/** A symbol that is not enumerable is a mark that somebody hid on purpose, no data. */
+/**
+ * Returns the first own property that JSON would leave out. A non-enumerable symbol is ignored, because it is a
+ * deliberately hidden marker and not data.
+ */
 function leftOut(value: object, keys: readonly string[]): PropertyKey | undefined {
-  // Two calls: Reflect.ownKeys is several times slower, and this is asked of every object.
+  // These two calls are several times faster than `Reflect.ownKeys`, and this function runs for every object.
   const names = Object.getOwnPropertyNames(value);
   if (names.length > keys.length) return names.find((key) => !isEnumerable(value, key));
   return Object.getOwnPropertySymbols(value).find((key) => isEnumerable(value, key));

@@ -1,6 +1,7 @@
 /**
- * Runs what a function of the application has returned: a handler, a step, a compensation or a cleanup.
- * An Observable does nothing until it is subscribed to, so returning one must never count as finished work.
+ * Resolves the value that a handler, a step, a compensation or a cleanup has returned. The code that calls those
+ * functions uses `runLazy`. An Observable does nothing until it is subscribed to, so returning one must never count as
+ * finished work.
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { types } from 'node:util';
@@ -11,14 +12,17 @@ import { realTime } from '../support/timing/clock.js';
 
 const WARN_AFTER_MS = 60_000;
 
-/** An Observable of any copy of rxjs. */
+/** The shape of an Observable. It matches the Observables of any installed copy of rxjs. */
 export interface ObservableLike<Value> {
   subscribe(...parameters: never): unknown;
   pipe(...parameters: never): unknown;
   forEach(next: (value: Value) => void, ...rest: never[]): unknown;
 }
 
-/** The ways in which a function can return its result as an Observable. */
+/**
+ * The ways in which a function can return its result asynchronously: as an Observable, a promise, or a promise of an
+ * Observable.
+ */
 export type Observed<Value> = ObservableLike<Value> | PromiseLike<Value | ObservableLike<Value>>;
 
 interface Subscribable {
@@ -27,18 +31,27 @@ interface Subscribable {
   };
 }
 
-/** The function whose value is run. */
+/** Describes the application's function that returned the value. */
 export interface LazySource {
-  /** The start of a sentence about the function: `Step "charge"`. */
+  /** Names the function at the start of a message, such as `Step "charge"`. */
   readonly subject: string;
   readonly log: { warn(line: string): void };
-  /** An abort unsubscribes. The signal is made on demand, so it is read only for an Observable. */
+  /**
+   * Aborting this signal unsubscribes from the Observable. Reading `signal` creates it, so it is read only for an
+   * Observable.
+   */
   readonly abortedBy?: { readonly signal: AbortSignal };
-  /** The end of this execution unsubscribes. At a wait nobody needs the value any more, so the promise then stays pending. */
+  /**
+   * The execution whose end unsubscribes from the Observable. The promise then stays pending, because a handler that
+   * was left at a wait no longer needs the value.
+   */
   readonly endedBy?: { defer(cleanup: () => unknown): void };
 }
 
-/** A function returned work that has not started and that Ratchet cannot start. It is not retried. */
+/**
+ * Thrown if a function returned work that has not started and that Ratchet cannot start, such as a generator. This
+ * error is not retried.
+ */
 export class LazyValueError extends RatchetError {
   override readonly code = 'LAZY_VALUE';
 
@@ -48,10 +61,11 @@ export class LazyValueError extends RatchetError {
 }
 
 /**
- * Returns an ordinary value as it is. For a promise or an Observable it returns a promise of the final value: the last one that the
- * Observable emits, or undefined when it emits none. After an abort that promise rejects with the abort reason.
+ * Returns an ordinary value unchanged. For a promise or an Observable, returns a promise of the final value. The final
+ * value of an Observable is the last value that it emits, or undefined if it emits nothing. If the signal is aborted
+ * while the Observable is open, the promise rejects with the abort reason.
  *
- * @throws LazyValueError
+ * @throws LazyValueError if the value is work that has not started.
  */
 export function runLazy(returned: unknown, source: LazySource): unknown {
   if (isThenable(returned)) return Promise.resolve(returned).then((value) => runLazy(value, source));
@@ -64,7 +78,7 @@ function isThenable(value: unknown): value is PromiseLike<unknown> {
   return typeof (value as Partial<PromiseLike<unknown>> | null | undefined)?.then === 'function';
 }
 
-/** `subscribe` alone is not enough, because the clients of Redis and NATS have that method too. */
+/** Checks for three methods, because Redis and NATS clients also have a `subscribe` method. */
 export function isObservable(value: unknown): value is Subscribable {
   return hasMethod(value, 'subscribe') && hasMethod(value, 'pipe') && hasMethod(value, 'forEach');
 }
@@ -111,7 +125,7 @@ function lastValueOf(observable: Subscribable, source: LazySource): Promise<unkn
           resolve(last);
         },
       });
-      // The abort may have come during the call of subscribe, when there was no subscription to end yet.
+      // The signal may have been aborted during `subscribe`, when there was no subscription to end yet.
       if (signal?.aborted) unsubscribe();
     } catch (error) {
       fail(error);
@@ -121,8 +135,8 @@ function lastValueOf(observable: Subscribable, source: LazySource): Promise<unkn
 
 function warnStillOpen({ subject, log }: LazySource): void {
   log.warn(
-    `${subject} returned an Observable that is still open after ${WARN_AFTER_MS / 1_000} s. The job waits until it completes. ` +
-      'If it never completes, end it with take(1) or timeout().',
+    `${subject} returned an Observable that is still open after ${WARN_AFTER_MS / 1_000} s. ` +
+      'The job waits until the Observable completes. If it never completes, end it with take(1) or timeout().',
   );
 }
 
@@ -140,23 +154,27 @@ function checkEmitted(last: unknown, source: LazySource): unknown {
 const functionWarnings = new Throttle();
 
 /**
- * Checks a value that is not subscribed to. A function gets only a warning, because many calls return one that nobody needs.
+ * Checks that a value is a finished result, and not work that has yet to start. A returned function only causes a
+ * warning, because many APIs return a function that the caller does not need.
  *
- * @throws LazyValueError
+ * @throws LazyValueError if the value is work that has not started.
  */
 export function checkFinished(value: unknown, { subject, log }: LazySource): void {
   const problem = unstartedWorkIn(value);
   if (problem !== undefined) throw new LazyValueError(subject, problem);
   if (typeof value === 'function' && functionWarnings.allows(subject.replace(/\d+/g, '')))
-    log.warn(`${subject} returned a function, which is not called. If it does the work, call it yourself.`);
+    log.warn(
+      `${subject} returned a function, which Ratchet does not call. If that function does the work, call it yourself.`,
+    );
 }
 
 function unstartedWorkIn(value: unknown): string | undefined {
   if (typeof value !== 'object' || value === null) return undefined;
-  // By shape, because compilers for older targets replace generators with plain objects.
+  // Generators are recognized by their shape, because compilers for older targets replace them with plain objects.
   if (hasMethod(value, 'next') && hasMethod(value, 'throw') && hasMethod(value, 'return'))
     return 'a generator, whose code has not run. Use an async function, or iterate over the generator before you return.';
-  // TypeORM and Kysely. The builders of Knex, Drizzle and Prisma are thenables, which run when they are awaited.
+  // This matches the query builders of TypeORM and Kysely. The builders of Knex, Drizzle and Prisma need no check,
+  // because they are thenables and run when they are awaited.
   if (hasMethod(value, 'execute') && (hasMethod(value, 'getQuery') || hasMethod(value, 'toOperationNode')))
     return 'a query builder, whose query has not run. Call execute(), or another method that sends the query.';
   if (hasMethod(value, 'some') && Array.isArray(value) && value.some(isColdItem))
@@ -166,36 +184,48 @@ function unstartedWorkIn(value: unknown): string | undefined {
   return undefined;
 }
 
-/** An item of the result of `Promise.all` or `Promise.allSettled`. */
+/**
+ * True if an array item is a cold Observable, or is an entry of `Promise.allSettled` whose `value` is a cold
+ * Observable.
+ */
 function isColdItem(item: unknown): boolean {
   return isColdObservable(item) || isColdObservable(ownValue(item, 'value'));
 }
 
-/** An Observable beside other data may be just a field of a finished result, so such an object is left alone. */
+/**
+ * True if every field of a plain object is a cold Observable. An object that also has other data is accepted, because
+ * the Observable may just be a field of a finished result.
+ */
 function hasOnlyColdObservables(value: object): boolean {
   if (types.isProxy(value) || !isObjectLiteral(value)) return false;
   const keys = Object.keys(value);
   return keys.length > 0 && keys.every((key) => isColdObservable(ownValue(value, key)));
 }
 
-/** Calls no getter and no trap of a proxy. */
+/** Reads an own property without calling a getter or a proxy trap. */
 function ownValue(owner: unknown, key: string): unknown {
   if (typeof owner !== 'object' || owner === null || types.isProxy(owner)) return undefined;
   return Object.getOwnPropertyDescriptor(owner, key)?.value;
 }
 
-/** The object is not an instance of a class. It may come from another realm. */
+/** True if the object is not an instance of a class. This also works for objects from another realm (jest, vm). */
 export function isObjectLiteral(value: object): boolean {
   const prototype: unknown = Object.getPrototypeOf(value);
   return prototype === null || Object.getPrototypeOf(prototype) === null;
 }
 
-/** A Subject needs no subscriber, and neither does the connectable Observable of `ClientProxy.emit`. */
+/**
+ * True if the Observable does nothing until it is subscribed to. That excludes a Subject, and the connectable
+ * Observable that `ClientProxy.emit` returns.
+ */
 function isColdObservable(value: unknown): boolean {
   return isObservable(value) && !hasMethod(value, 'next') && !hasMethod(value, 'connect');
 }
 
-/** Asks with `in` first, because some proxies make up a method for every name and others throw for an unknown name. */
+/**
+ * True if the value has this method. The `in` check comes first, because some proxies return a function for every name,
+ * and others throw for an unknown name.
+ */
 export function hasMethod(value: unknown, name: string): boolean {
   if (typeof value !== 'object' || value === null) return false;
   try {

@@ -1,4 +1,7 @@
-/** Limits for the whole cluster as code declares them: their types, `defineLimit`, and the readers that `defineJob` shares with it. */
+/**
+ * Declares the types of cluster-wide limits and implements `defineLimit`. `defineJob` and `RatchetLimits` use the same
+ * validation rules.
+ */
 import { InvalidLimitError } from '../errors/limit-errors.js';
 import {
   accept,
@@ -12,53 +15,78 @@ import {
 import { type Duration, DURATION_FORMS } from '../support/input/values.js';
 import { JOB_LIMITS } from './job-rules.js';
 
-/** Says whose job it is: a text of 1 to 200 characters, or a number. It gets the payload as the handler does. */
+/**
+ * Returns the key under which a job counts at a limit, such as a customer id. The key must be a string of 1 to 200
+ * characters, or a number. The function receives the same payload as the handler.
+ */
 export type LimitKey<Payload> = KeyMethod<Payload>['key'];
 
-/** A method, whose parameter TypeScript compares both ways: so a policy for one payload is still a `JobPolicy`. */
+/**
+ * The key function is declared as a method, because TypeScript checks method parameters bivariantly. That keeps a
+ * policy for a specific payload assignable to `JobPolicy`.
+ */
 interface KeyMethod<Payload> {
   key(payload: Payload): string | number | bigint;
 }
 
-/** How many jobs may run at once in the whole cluster. (`forRoot({ concurrency })` is the slots of one node.) */
+/**
+ * Limits how many jobs run at once in the whole cluster. To set the slots of a single node, use
+ * `forRoot({ concurrency })`.
+ */
 export interface ConcurrencyLimit<Payload = unknown> {
+  /** The maximum number of jobs that run at once. */
   limit: number;
-  /** Each key has the limit to itself. @defaultValue none: one limit for all jobs */
+  /**
+   * Applies the limit separately to each key that this function returns. @defaultValue none: all jobs share the limit
+   */
   key?: LimitKey<Payload> | undefined;
   /**
-   * With `limit: 1`: first in, first out, and a job that waits for its retry or snoozes keeps its place. `false` lets others pass it.
+   * With `limit: 1`, jobs run in the order in which they were enqueued. A job that waits for a retry or is snoozed
+   * blocks the jobs behind it. Set this to `false` to let those jobs go first.
    *
    * @defaultValue `true`
    */
   ordered?: boolean | undefined;
   /**
-   * While it is ordered: `'hold'` stops the line behind a job that is in the dead letter or paused, until that job is redriven or resumed.
+   * What happens to ordered jobs when an earlier job is in the dead letter or paused. With `'hold'`, the later jobs
+   * wait until that job is redriven or resumed. With `'continue'`, the later jobs run.
    *
    * @defaultValue `'continue'`
    */
   onFailure?: 'continue' | 'hold' | undefined;
 }
 
-/** How many jobs may start in the whole cluster within any stretch of time of a length. Retries are starts, too. */
+/** Limits how many jobs start in the whole cluster within a sliding time window. A retry also counts as a start. */
 export interface RateLimit<Payload = unknown> {
+  /** The maximum number of starts within `duration`. */
   max: number;
+  /** The length of the time window, at most one year. */
   duration: Duration;
-  /** Each key has the rate to itself. @defaultValue none: one rate for all jobs */
+  /** Applies the rate separately to each key that this function returns. @defaultValue none: all jobs share the rate */
   key?: LimitKey<Payload> | undefined;
 }
 
-/** What `defineLimit` takes, and `defineJob` for a limit of the job's own. */
+/** The settings of a limit. `defineLimit` takes them for a shared limit, and `defineJob` for the job's own limit. */
 export interface LimitPolicy<Payload = unknown> {
-  /** Jobs at once in the whole cluster; a number is short for `{ limit }`. The slots of one node are `forRoot({ concurrency })`. */
+  /**
+   * How many jobs may run at once in the whole cluster. A number is short for `{ limit }`. To set the slots of a single
+   * node, use `forRoot({ concurrency })`.
+   */
   concurrency?: number | ConcurrencyLimit<Payload> | undefined;
-  /** Starts in the whole cluster. */
+  /** How many jobs may start in the whole cluster within a time window. */
   rateLimit?: RateLimit<Payload> | undefined;
 }
 
-/** Whether jobs of one key start in the order of their enqueue, and whether a failed or paused one stops those behind it. */
+/**
+ * The order in which the jobs of one key start. With `none`, there is no guarantee. With `kept`, jobs start in the
+ * order of their enqueue. With `held`, a failed or paused job also blocks the jobs behind it.
+ */
 export type LimitOrder = 'none' | 'kept' | 'held';
 
-/** A limit: made by `defineLimit`, or by `defineJob` under the name of the job. Frozen. */
+/**
+ * A limit, as a frozen object. `defineLimit` creates a shared limit, and `defineJob` creates a limit that is named
+ * after the job.
+ */
 export interface LimitDefinition<Payload = unknown> {
   readonly name: string;
   readonly concurrency:
@@ -74,15 +102,15 @@ export const YEAR_MS = 366 * 86_400_000;
 
 const readKey = accept.when(
   (value): value is LimitKey<unknown> => typeof value === 'function',
-  'a function that takes the payload and returns a text',
+  'a function that takes the payload and returns a string',
 );
 
-/** The numbers of a limit, for code and for changes at run time. */
+/** The validation rules for a limit's values, both in a definition and when the limit is changed at run time. */
 export const LIMIT_RULES = {
   name: readName,
   count: accept.integer(1, 1_000_000_000),
-  duration: accept.durationIn(1, YEAR_MS, `${DURATION_FORMS}, at most a year, above 0`),
-  hold: accept.durationIn(0, YEAR_MS, `${DURATION_FORMS}, at most a year`),
+  duration: accept.durationIn(1, YEAR_MS, `a positive duration of at most one year (${DURATION_FORMS})`),
+  hold: accept.durationIn(0, YEAR_MS, `a duration of at most one year (${DURATION_FORMS})`),
 };
 
 export const LIMIT_POLICY_RULES = {
@@ -93,10 +121,10 @@ export const LIMIT_POLICY_RULES = {
 const made = new WeakSet();
 
 /**
- * Makes a limit that several kinds of jobs share, in the whole cluster. Name it in their `limits`.
+ * Defines a cluster-wide limit that several kinds of jobs can share. Add it to the `limits` option of each job.
  *
- * @typeParam Payload - what its `key` functions need of a payload.
- * @throws InvalidLimitError with the key, the value and what is allowed.
+ * @typeParam Payload - The part of the payload that the limit's `key` functions need.
+ * @throws InvalidLimitError if the name or an option is invalid.
  *
  * @example
  * export const Stripe = defineLimit('stripe', { concurrency: 20, rateLimit: { max: 25, duration: '1s' } });
@@ -122,7 +150,7 @@ export function defineLimit<Payload = unknown>(
   );
 }
 
-/** Undefined: nothing is limited. */
+/** Builds a frozen limit definition. Returns undefined if neither `concurrency` nor `rateLimit` is set. */
 export function limitOf(
   name: string,
   { concurrency, rateLimit }: Partial<LimitDefinition>,
@@ -133,18 +161,21 @@ export function limitOf(
   return limit;
 }
 
-/** The option `limits` of a job. */
+/** Validates the `limits` option of a job, and removes duplicates. */
 export function readLimits(input: Input): readonly LimitDefinition[] {
   const { value } = input;
   if (!Array.isArray(value) || value.length > MOST_LIMITS)
-    input.refuse(`an array of at most ${MOST_LIMITS} limits that defineLimit() returned`);
+    input.refuse(`an array of at most ${MOST_LIMITS} limits from defineLimit()`);
   const allowed =
-    'what defineLimit() returned; it must have run before this line, so look for a circular import';
+    'a limit from defineLimit(). The limit must be defined before the job, so check for a circular import.';
   const read = accept.when((one): one is LimitDefinition => made.has(one as object), allowed);
   return [...new Set(Array.from(value, (limit, index) => read(input.item(index, limit))))];
 }
 
-/** Whether two limits of one name say the same. Their key functions may differ, as the payloads of their jobs do. */
+/**
+ * True if two limits of the same name have the same settings. Their key functions may differ, because their jobs have
+ * different payloads.
+ */
 export function areSameLimit(one: LimitDefinition, other: LimitDefinition): boolean {
   const text = ({ concurrency, rateLimit }: LimitDefinition): string =>
     [
@@ -154,10 +185,13 @@ export function areSameLimit(one: LimitDefinition, other: LimitDefinition): bool
   return text(one) === text(other);
 }
 
-/** A tab parts it from the key where both are stored. */
+/**
+ * Validates the name of a limit. A tab is not allowed, because it separates the name from the key where both are stored
+ * together.
+ */
 function readName(input: Input): string {
   const name = accept.text(JOB_LIMITS.nameLength)(input);
-  return name.includes('\t') ? input.refuse('a name without a tab') : name;
+  return name.includes('\t') ? input.refuse('cannot contain a tab character.') : name;
 }
 
 function readConcurrency(input: Input): NonNullable<LimitDefinition['concurrency']> {
@@ -171,12 +205,15 @@ function readConcurrency(input: Input): NonNullable<LimitDefinition['concurrency
     ? input.fields(rules, { required: ['limit'] })
     : { limit: LIMIT_RULES.count(input) };
   if (ordered && limit > 1)
-    input.at('ordered').refuse('true only with limit: 1; jobs that run at once have no order');
+    input.at('ordered').refuse('needs limit: 1, because jobs that run at the same time have no order.');
   const isOrdered = limit === 1 && ordered !== false;
   if (onFailure === 'hold' && !isOrdered)
     input
       .at('onFailure')
-      .refuse("'hold' only with limit: 1 and without ordered: false; otherwise there is no line to hold");
+      .refuse(
+        'needs limit: 1, and cannot be combined with ordered: false. ' +
+          'A failed job can block the jobs behind it only if they are ordered.',
+      );
   return Object.freeze({ limit, key, order: onFailure === 'hold' ? 'held' : isOrdered ? 'kept' : 'none' });
 }
 
@@ -193,38 +230,46 @@ function readRateLimit(input: Input): NonNullable<LimitDefinition['rateLimit']> 
 /** The options of `ctx.limit().hold()`. */
 export interface HoldOptions {
   /**
-   * `'key'` holds the jobs that have this job's key: that of the rate, or that of the concurrency if the rate has none. If the limit has
-   * no key and exactly one other limit of the job has, that key is held. `'all'` holds every job under the limit.
+   * Which jobs are put on hold.
+   *
+   * - `'key'`: the jobs that have the same key as this job. That is the key of `rateLimit`, or the key of `concurrency`
+   *   if the rate has no key. If this limit has no key, but exactly one other limit of the job has a key, that key is
+   *   put on hold.
+   * - `'all'`: every job under the limit.
    *
    * @defaultValue `'all'` if the limit has a rate without a key, and otherwise `'key'`
    */
   scope?: 'key' | 'all' | undefined;
 }
 
-/** What `ctx.limit()` returns. */
+/** One of the limits of a running job, as `ctx.limit()` returns it. */
 export interface JobLimit {
   /**
-   * Lets no job start under this limit for so long, on any node. A longer hold that stands is not shortened. Resolves when the cluster
-   * knows. Never rejects: a hold that could not be written is logged.
+   * Stops jobs under this limit from starting, on any node, for the given time. An existing longer hold is not
+   * shortened. The promise resolves when the hold has been stored. The promise never rejects: if the hold cannot be
+   * stored, the error is logged.
    *
-   * @throws InvalidLimitError at once, for wrong options, or a duration that is not a string, a number, `null` or `undefined`.
+   * @throws InvalidLimitError synchronously, if the options are invalid, or if `duration` is not a string, a number,
+   * `null` or `undefined`.
    *
-   * @param duration - milliseconds, a duration string, or the header `Retry-After` as it came: seconds, or a date. Seconds and dates hold
-   * for a day at most, and with a `scope` so does every string. If the value is missing or is not a time, the hold lasts as long as the
-   * job's backoff.
+   * @param duration - Milliseconds, a duration string, or the raw value of a `Retry-After` header (seconds or a date).
+   * A header value is capped at one day. If you pass a `scope`, every string is capped at one day. If the value is
+   * missing or is not a valid time, the hold lasts as long as the job's backoff.
    */
   hold(duration: number | string | null | undefined, options?: HoldOptions): Promise<void>;
 }
 
-/** A key that a caller gives. */
+/** Validates a limit key that a caller has passed, and returns it as a string. */
 export function readLimitKey(input: Input): string {
   return keyText(input.value) ?? input.refuse(KEY_WORDS);
 }
 
-/** Undefined: the value is no key. */
+/** Converts a limit key to a string. Returns undefined if the value is not a valid key. */
 export function keyText(value: unknown): string | undefined {
   const text = typeof value === 'bigint' || Number.isFinite(value) ? String(value) : value;
   return textFault(text, JOB_LIMITS.keyLength) ? undefined : (text as string);
 }
 
-export const KEY_WORDS = `a number, or ${textFault(undefined, JOB_LIMITS.keyLength) ?? ''}`;
+export const KEY_WORDS =
+  `a number, or a string of 1 to ${JOB_LIMITS.keyLength} characters ` +
+  'without NUL characters or unpaired surrogates';

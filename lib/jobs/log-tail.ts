@@ -1,4 +1,7 @@
-/** The newest lines of a job's log. What is dropped is counted in the `gap` of the line that follows it. */
+/**
+ * Keeps the newest lines of a job's log, within a limit of lines and bytes. The worker's log keeper and the memory
+ * store use it. The `gap` of a line counts the lines that were dropped just before it.
+ */
 export class LogTail<Line extends { readonly message: string; readonly gap: number }> {
   readonly #lines: Line[] = [];
   #bytes = 0;
@@ -7,12 +10,15 @@ export class LogTail<Line extends { readonly message: string; readonly gap: numb
     return this.#lines;
   }
 
-  /** Of the messages. */
+  /** The total size of the kept messages, in bytes. */
   get bytes(): number {
     return this.#bytes;
   }
 
-  /** The new line stays, whatever the limits. */
+  /**
+   * Adds a line, and drops the oldest lines until the limits are met. The new line is always kept, even if it alone is
+   * too large.
+   */
   add(line: Line, mostLines: number, mostBytes: number): void {
     const lines = this.#lines;
     lines.push(line);

@@ -1,27 +1,35 @@
-/** Errors that say "not now": a service is down, or asks for patience. They snooze a job instead of charging it a retry. */
+/**
+ * Recognizes outage errors, which say that a service is down or asks the caller to retry later, and computes how long
+ * to wait. `worker/execution/outcome.ts` snoozes the job for such an error, so the error does not use a retry.
+ */
 import { describeError, propertyOf } from '../errors/describe-error.js';
 import { durationMs } from '../support/input/values.js';
 import { nextBackoffMs, type ResolvedBackoff } from './backoff.js';
 import { isUnrecoverable } from './retry-policy.js';
 
-/** After so long in a row such errors are failures like any other. */
+/** After a job has met only outage errors for this long, they count as ordinary failures. */
 export const LONGEST_OUTAGE_MS = 86_400_000;
 
-/** Begins the error of an execution that was snoozed because of the database or the app's client. `explain` looks for it. */
+/**
+ * The prefix of the stored error of an execution that was snoozed because the database or the app's database client
+ * failed. `explain` searches for this text.
+ */
 export const DATABASE_FAULT = 'Database fault: ';
 
-/** A backoff of nothing would ask a service that is down again and again, for a day. */
+/**
+ * The shortest snooze. With a backoff of 0, a job would call a service that is down in a tight loop for a whole day.
+ */
 const LEAST_BACKOFF_MS = 100;
 const MOST_STEPS = 100;
 const MAX_CAUSES = 5;
 const SECONDS = /^\d+(\.\d+)?$/;
 
 export interface Outage {
-  /** Undefined: it names no time, or none that is to come. */
+  /** The delay that the error asks for. Undefined if the error gives no time, or a time that has already passed. */
   readonly retryAfterMs: number | undefined;
   /**
-   * The time may be far too short. It is a `retryAfter` number, by which an SDK that we do not know may mean seconds, or a header of less
-   * than a second, which HTTP does not allow.
+   * True if `retryAfterMs` may be far too short. An unknown SDK may mean seconds by a numeric `retryAfter`. A header of
+   * less than a second is also suspicious, because HTTP allows only whole seconds.
    */
   readonly isBareNumber?: boolean;
 }
@@ -29,8 +37,9 @@ export interface Outage {
 export const UNTIMED_OUTAGE: Outage = { retryAfterMs: undefined };
 
 /**
- * By shape: `retryAfterMs` or `retryAfter`, the mark of cockatiel's open circuit, or the name that other breakers give theirs.
- * Undefined for any other error. Never throws.
+ * Returns the outage that an error describes, or undefined for an ordinary error. Never throws. An outage error has
+ * `retryAfterMs` or `retryAfter`, or comes from an open circuit breaker. Cockatiel marks such errors with
+ * `isBrokenCircuitError`, and other breakers name them `CircuitOpenError`.
  */
 export function outageOf(error: unknown, nowMs: number): Outage | undefined {
   const exactMs = waitMsOf(propertyOf(error, 'retryAfterMs'), nowMs);
@@ -39,7 +48,8 @@ export function outageOf(error: unknown, nowMs: number): Outage | undefined {
   const retryAfter = propertyOf(error, 'retryAfter');
   const namedMs = waitMsOf(retryAfter, nowMs);
   const seconds = sdkSecondsOf(error);
-  // A wrapper that names a time of its own overrules its cause. One that only copied the SDK's number does not.
+  // If an error wraps an SDK's error and has its own time, that time wins. If it only copied the SDK's number, the
+  // number still means seconds.
   if (seconds !== undefined && (namedMs === undefined || retryAfter === seconds))
     return { ...outageFor(seconds * 1_000), isBareNumber: true };
   if (namedMs !== undefined) {
@@ -54,7 +64,7 @@ export function outageOf(error: unknown, nowMs: number): Outage | undefined {
   return isOpenCircuit ? UNTIMED_OUTAGE : undefined;
 }
 
-/** Whether the error has the property `retryAfter` with this value, which may be `undefined`. Never throws. */
+/** True if the error has the property `retryAfter` with exactly this value, which may be `undefined`. Never throws. */
 export function hasRetryAfter(error: unknown, value: unknown): boolean {
   try {
     return 'retryAfter' in (error as object) && Object.is(propertyOf(error, 'retryAfter'), value);
@@ -67,7 +77,10 @@ function outageFor(ms: number): Outage {
   return { retryAfterMs: ms >= 1 ? Math.round(ms) : undefined };
 }
 
-/** The `retryAfter` of an SDK that counts in seconds, in the error or among its causes. */
+/**
+ * Returns the `retryAfter` of the error or of one of its causes, if it comes from an SDK that is known to count in
+ * seconds.
+ */
 function sdkSecondsOf(error: unknown): number | undefined {
   let current = error;
   for (let depth = 0; depth <= MAX_CAUSES && current !== undefined && !isUnrecoverable(current); depth += 1) {
@@ -78,14 +91,18 @@ function sdkSecondsOf(error: unknown): number | undefined {
   return undefined;
 }
 
-/** A common name is never enough, because an app's own error of that name means milliseconds. */
+/**
+ * True if the error comes from an SDK whose `retryAfter` is in seconds. A generic error name is not enough, because an
+ * app's own error of the same name would mean milliseconds.
+ */
 function countsInSeconds(error: unknown): boolean {
   const { name, message, code, stack = '' } = describeError(error);
   const isSlack = code === 'slack_webapi_rate_limited_error';
   const isWorkOs = name === 'RateLimitExceededException' && propertyOf(error, 'requestID') !== undefined;
   const isClerk = propertyOf(error, 'clerkError') === true || name === 'ClerkAPIResponseError';
   const isVercelBlob = message.startsWith('Vercel Blob: ');
-  // Only the stack tells this error from an app's own. The function's name is for apps that are bundled.
+  // Only the stack distinguishes this SDK's errors from an app's own. A bundled app has no package path in its stack,
+  // so the pattern also matches the name of the SDK's function.
   const isVercelQueue =
     ['TooManyRequestsError', 'MessageLockedError'].includes(name) &&
     /@vercel[/\\]queue|throwCommonHttpError/.test(stack);
@@ -93,11 +110,12 @@ function countsInSeconds(error: unknown): boolean {
 }
 
 /**
- * How long to snooze. Without a time from the service the job's backoff counts, and grows as it would over that many failures.
- * From the second error in a row on, that backoff is also the minimum for a bare number.
+ * Returns how long to snooze a job after an outage error, in milliseconds. If the service gave no time, the job's
+ * backoff applies, and grows with each consecutive outage error. From the second error on, the backoff is also the
+ * minimum for a time that may be too short (`isBareNumber`).
  *
- * @param sinceMs - for how long the job has met such errors in a row.
- * @returns undefined when that is too long.
+ * @param sinceMs - The time since the first of the consecutive outage errors.
+ * @returns undefined if the outage has lasted too long, so that the error must count as a failure.
  */
 export function outageDelayMs(
   { retryAfterMs, isBareNumber }: Outage,
@@ -108,7 +126,8 @@ export function outageDelayMs(
   if (leftMs <= 0) return undefined;
   if (retryAfterMs !== undefined && (!isBareNumber || sinceMs === 0)) return Math.min(leftMs, retryAfterMs);
 
-  // Nobody counts the errors in a row, so their number is derived from the waits that fit into the time since the first.
+  // The number of consecutive errors is not stored. Estimate it from how many delays fit into the time since the first
+  // error.
   const namedMs = retryAfterMs ?? 0;
   let step = retryAfterMs === undefined ? 1 : 2;
   for (let waitedMs = namedMs; step < MOST_STEPS; step += 1) {
@@ -118,13 +137,17 @@ export function outageDelayMs(
   return Math.min(leftMs, Math.max(namedMs, LEAST_BACKOFF_MS, nextBackoffMs(backoff, step)));
 }
 
-/** A number is milliseconds. A text is the header `Retry-After`, seconds or a date, or else a duration. */
+/**
+ * Converts a retry time to milliseconds from now. A number is already milliseconds. A string is read as a `Retry-After`
+ * header (seconds or a date), or else as a duration. Returns undefined for an invalid value.
+ */
 export function waitMsOf(value: unknown, nowMs: number): number | undefined {
   if (typeof value === 'number') return value >= 0 ? value : undefined;
   if (typeof value !== 'string') return undefined;
   const text = value.trim();
   if (SECONDS.test(text)) return Number(text) * 1_000;
-  // Date.parse finds a date in nearly anything; and the oldest form of the header names no zone, but means GMT.
+  // Require a time of day, because `Date.parse` finds a date in almost any string. The header's oldest date format has
+  // no time zone but means GMT, so the zone is added below.
   if (!/\d\d:\d\d:\d\d/.test(text)) return durationMs(text);
   const atMs = Date.parse(/:\d\d \d{4}$/.test(text) ? `${text} GMT` : text);
   return Number.isNaN(atMs) ? undefined : Math.max(0, atMs - nowMs);

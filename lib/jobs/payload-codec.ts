@@ -1,4 +1,8 @@
-/** A job's values as stored JSON. A wrong payload or metadata is refused; results and progress are cleaned instead. */
+/**
+ * Converts a job's payload, metadata, result and progress to the JSON that is stored, and reads payloads back. The
+ * client and the worker call it. An invalid payload or metadata is rejected at enqueue. A result or a progress value is
+ * cleaned instead, because it must not fail the job.
+ */
 import type { StandardSchemaV1 } from '@standard-schema/spec';
 import { describeError } from '../errors/describe-error.js';
 import {
@@ -15,12 +19,12 @@ import { JsonFault, JsonTooLarge, JsonWriter, pathText } from './json-writer.js'
 import { RECURRENCE_KEYS } from './recurrence.js';
 
 /**
- * The payload as the JSON text to store: its *input* form, checked by the definition's schema when there is one. What it
- * accepts comes back from the store equal to what was given (`-0` as `0`; properties that are `undefined` are left out;
- * what somebody hid under a symbol that is not enumerable stays behind).
+ * Validates a payload with the definition's schema, if there is one, and returns the JSON text of the schema's *input*.
+ * Without a schema, an accepted payload is read back unchanged, with three exceptions: `-0` becomes `0`, `undefined`
+ * properties are dropped, and so are non-enumerable symbol properties.
  *
- * @param root - what the payload is called in the paths of errors.
- * @throws PayloadInvalidError, PayloadNotJsonError (with the path), PayloadTooLargeError
+ * @param root - The name of the payload in the paths of error messages.
+ * @throws PayloadInvalidError, PayloadNotJsonError, PayloadTooLargeError
  */
 export async function encodePayload(
   definition: JobDefinition,
@@ -31,13 +35,15 @@ export async function encodePayload(
   const { name, schema } = definition;
   if (schema) outputOf(name, await ask(name, schema, value, root), root);
   const { text, changed } = write(definition, value, maxBytes, root);
-  // What is checked at the run is the JSON form: a schema that only takes the original would fail every execution.
+  // Each execution validates the stored JSON form. A schema that accepts only the original value would fail every
+  // execution, so check that form here too.
   if (schema && changed) await validateStored(name, schema, JSON.parse(text), root, STORED_HINT);
   return text;
 }
 
 /**
- * The same text at once, without asking the schema: for whoever cannot wait, and checks it later.
+ * Returns the same text as `encodePayload`, but synchronously and without running the schema. This function is for
+ * callers that cannot await, and that validate the payload later.
  *
  * @throws PayloadNotJsonError, PayloadTooLargeError
  */
@@ -56,7 +62,7 @@ function write(
   maxBytes: number,
   root: string,
 ): { readonly text: string; readonly changed: boolean } {
-  // A job without a payload: JSON has no undefined.
+  // JSON has no undefined, so a missing payload is stored as null.
   if (value === undefined) return { text: 'null', changed: false };
   const writer = new JsonWriter(schema ? 'schema' : 'strict', root, maxBytes);
   try {
@@ -70,11 +76,13 @@ function write(
 }
 
 const STORED_HINT =
-  ' (in the JSON form in which it is stored, though not as it was given; let the schema take that form: for a Date z.coerce.date(), or @Type(() => Date) in a class)';
+  ' (The schema accepts the payload as you passed it, but rejects the JSON form in which it is stored. ' +
+  'Make the schema accept that form. For a Date, use z.coerce.date(), or @Type(() => Date) in a class.)';
 
 /**
- * What the handler receives: the schema's *output* for the stored payload, after the definition's `upcast` when an older
- * version stored it. What `upcast` returns need not be JSON: the schema decides, and without one the handler gets it as it is.
+ * Returns the payload that the handler receives, which is the schema's *output* for the stored payload. A payload of an
+ * older version goes through `upcast` first. The result of `upcast` does not have to be JSON. Without a schema, the
+ * handler receives that result unchanged.
  *
  * @throws PayloadInvalidError, PayloadUpcastError
  */
@@ -90,10 +98,13 @@ export async function decodePayload(
   return validateStored(name, schema, current, 'payload', older ? olderHint(definition, version) : '');
 }
 
-/** What somebody who reads of a refusal in the dead letter cannot see: another shape than today's was stored. */
+/**
+ * Returns a hint for a validation error that says that the payload has an older version. A reader of the dead letter
+ * could not see that otherwise.
+ */
 function olderHint(definition: JobDefinition, version: number): string {
-  const how = definition.upcast ? 'after upcast' : 'there is no upcast';
-  return ` (stored by version ${version}, read by version ${definition.version}, ${how})`;
+  const how = definition.upcast ? 'It was validated after upcast.' : 'The definition has no upcast function.';
+  return ` (The payload was stored with version ${version}, and the current version is ${definition.version}. ${how})`;
 }
 
 async function upcast(definition: JobDefinition, stored: unknown, fromVersion: number): Promise<unknown> {
@@ -106,7 +117,10 @@ async function upcast(definition: JobDefinition, stored: unknown, fromVersion: n
   }
 }
 
-/** The output for what was stored. JSON has no `undefined`: a payload that was left out is stored as `null`. */
+/**
+ * Validates a stored payload and returns the schema's output. A missing payload is stored as `null`, so if the schema
+ * rejects `null`, `undefined` is tried too.
+ */
 async function validateStored(
   jobName: string,
   schema: StandardSchemaV1,
@@ -122,7 +136,11 @@ async function validateStored(
   return outputOf(jobName, result, root, hint);
 }
 
-/** @throws PayloadInvalidError with the path and the message of each issue. */
+/**
+ * Returns the output of a successful validation.
+ *
+ * @throws PayloadInvalidError with the path and the message of each issue, if the validation failed.
+ */
 function outputOf(
   jobName: string,
   result: StandardSchemaV1.Result<unknown>,
@@ -144,9 +162,8 @@ async function ask(
     return await schema['~standard'].validate(value);
   } catch (error) {
     const { message } = describeError(error);
-    throw new PayloadInvalidError(jobName, [{ path: root, message: `the schema threw: ${message}` }], '', {
-      cause: error,
-    });
+    const issue = { path: root, message: `The schema threw an error: ${message}` };
+    throw new PayloadInvalidError(jobName, [issue], '', { cause: error });
   }
 }
 
@@ -156,10 +173,10 @@ function toIssue({ message, path = [] }: StandardSchemaV1.Issue, root: string): 
 }
 
 /**
- * The `metadata` option as JSON text; `undefined` for none.
+ * Returns the `metadata` option as JSON text, or undefined if there is no metadata.
  *
- * @param option - its path in the call.
- * @throws InvalidEnqueueOptionError
+ * @param option - The path of the option, for error messages.
+ * @throws InvalidEnqueueOptionError if the metadata is not JSON, is too large, or has a reserved key.
  */
 export function encodeMetadata(jobName: string, value: unknown, option = 'metadata'): string | undefined {
   if (value === undefined) return undefined;
@@ -172,15 +189,18 @@ export function encodeMetadata(jobName: string, value: unknown, option = 'metada
         jobName,
         option,
         value,
-        `at most ${JOB_LIMITS.metadataBytes} bytes of JSON`,
+        `JSON of at most ${JOB_LIMITS.metadataBytes} bytes`,
       );
     }
     if (!(error instanceof JsonFault)) throw error;
-    throw new InvalidEnqueueOptionError(jobName, option, value, `JSON, but ${error.message}`);
+    throw new InvalidEnqueueOptionError(jobName, option, value, `JSON. The value at ${error.message}`);
   }
 }
 
-/** A job that claims to be an occurrence would hold up the schedule that it names. */
+/**
+ * Rejects the metadata keys that mark a job as an occurrence of a schedule. A job with such a key would count as a live
+ * job of that schedule, and could block its next runs.
+ */
 function requireUnreserved(jobName: string, value: unknown, option: string): void {
   if (typeof value !== 'object' || value === null) return;
   const reserved = Object.values(RECURRENCE_KEYS).find((key) => Object.hasOwn(value, key));
@@ -189,27 +209,30 @@ function requireUnreserved(jobName: string, value: unknown, option: string): voi
     jobName,
     `${option}["${reserved}"]`,
     (value as Readonly<Record<string, unknown>>)[reserved],
-    'no such key: it is reserved for the jobs of recurring schedules; leave it out when you pass on the metadata of one',
+    'cannot be set, because this key is reserved for the jobs of recurring schedules. ' +
+      'Remove the key when you pass on the metadata of such a job.',
   );
 }
 
-/** JSON text that a database takes, whatever the value was, and what had to be given up for it. */
+/** The JSON text of a cleaned value. Every database accepts this text, whatever the original value was. */
 export interface CleanJson {
   readonly text: string;
-  /** Says that the value was replaced, and why; for a warning. */
+  /** The reason why the whole value was replaced by a marker, for a warning. Absent if the value was kept. */
   readonly replaced?: string;
 }
 
 /**
- * A handler's result as JSON text; `undefined` for none. Never throws: a job that is done must not fail because of what it
- * returned. NUL is removed, broken surrogates become U+FFFD, a bigint its digits, a `Map` its entries, a cycle
- * `"[circular]"`; what is too large becomes a small marker object.
+ * Returns a handler's result as JSON text, or undefined if there is no result. Never throws, because a finished job
+ * must not fail on account of its result.
+ *
+ * NUL characters are removed, and unpaired surrogates become U+FFFD. A bigint becomes a string, a `Map` an array of
+ * entries, and a circular reference `"[circular]"`. A result that is too large is replaced by a small marker object.
  */
 export function encodeResult(value: unknown, maxBytes: number): CleanJson | undefined {
   return value === undefined ? undefined : clean('result', value, maxBytes);
 }
 
-/** Why {@link encodeResult} put its marker in the place of a result; `undefined` for a result that was kept. */
+/** Returns the reason why `encodeResult` replaced a result with its marker, or undefined if the result was kept. */
 export function whyNotKept(result: unknown): string | undefined {
   if (typeof result !== 'object' || result === null) return undefined;
   const { ratchet, reason, ...rest } = result as Readonly<Record<string, unknown>>;
@@ -217,7 +240,10 @@ export function whyNotKept(result: unknown): string | undefined {
   return isMarker && Object.keys(rest).length === 0 ? reason : undefined;
 }
 
-/** A stored result for readers who expect the handler's type: the marker becomes `undefined`, with its reason beside it. */
+/**
+ * Prepares a stored result for callers that expect the handler's result type. A marker becomes `undefined`, and its
+ * reason is returned in `resultNotKept`.
+ */
 export function keptResult(stored: unknown): { readonly result: unknown; readonly resultNotKept?: string } {
   const resultNotKept = whyNotKept(stored);
   return resultNotKept === undefined ? { result: stored } : { result: undefined, resultNotKept };
@@ -227,7 +253,7 @@ function notKept(what: string): string {
   return `the ${what} was not kept`;
 }
 
-/** A `ctx.progress()` value as JSON text, cleaned as results are. Never throws. */
+/** Returns a `ctx.progress()` value as JSON text, cleaned in the same way as a result. Never throws. */
 export function encodeProgress(value: unknown): CleanJson {
   return clean('progress', value, JOB_LIMITS.progressBytes);
 }

@@ -1,33 +1,43 @@
-/** The five priorities, lowest first; the index is what the database keeps. */
+/**
+ * Declares the priorities of a job, and the order in which due jobs are claimed. Every store must claim in this order.
+ */
+
+/** The five priorities, lowest first. The database stores the index of a priority in this list. */
 export const JOB_PRIORITIES = ['lowest', 'low', 'normal', 'high', 'critical'] as const;
 
-/** How urgent a job is. Ageing lifts an overdue job by one level for each `priorityBoost` interval that it waits. */
+/**
+ * How urgent a job is. A due job rises by one level for each `priorityBoost` interval that it has waited, so low
+ * priorities do not starve.
+ */
 export type JobPriority = (typeof JOB_PRIORITIES)[number];
 
-/** A priority as the database keeps it: 0 (`lowest`) to 4 (`critical`). */
+/** A priority as the database stores it, from 0 (`lowest`) to 4 (`critical`). */
 export type PriorityRank = 0 | 1 | 2 | 3 | 4;
 
 export const PRIORITY_RANKS: readonly PriorityRank[] = [0, 1, 2, 3, 4];
 
-/** The rank that the database keeps for a priority. */
+/** Converts a priority to the number that the database stores. */
 export function rankOf(priority: JobPriority): PriorityRank {
   return JOB_PRIORITIES.indexOf(priority) as PriorityRank;
 }
 
-/** The priority of a rank read from the database. */
+/** Converts a number from the database to its priority. */
 export function priorityOf(rank: PriorityRank): JobPriority {
   return JOB_PRIORITIES[rank];
 }
 
-/** Beyond this many boost intervals a job rises no further: the oldest then go first. */
+/**
+ * The maximum number of levels that a waiting job can rise. Among jobs that end up at the same level, the oldest goes
+ * first.
+ */
 export const MAX_BOOSTS = 20;
 
 /**
- * The level at which a due job is claimed: its priority, lifted by one for each `boostMs` that it has waited. Higher goes
- * first, then the earlier due time. Every store claims in this order.
+ * Returns the level at which a due job is claimed: its priority, plus one for each `boostMs` that it has waited. Every
+ * store claims higher levels first, and within a level the earliest due time first.
  *
- * @param overdueMs - how long the job has been due; negative is not due.
- * @param boostMs - 0 lifts nothing.
+ * @param overdueMs - How long the job has been due. Negative if the job is not due yet.
+ * @param boostMs - The waiting time for one level. 0 turns boosting off.
  */
 export function claimOrder(priority: PriorityRank, overdueMs: number, boostMs: number): number {
   if (boostMs <= 0 || overdueMs <= 0) return priority;

@@ -1,15 +1,20 @@
-/** The type of a step's result. It must say what `JsonWriter` and `httpFormOf` store, and it checks the cases in the same order. */
+/**
+ * Declares the type that `ctx.step` returns. The type must match what `JsonWriter` and `httpFormOf` store, so it checks
+ * the cases in the same order as they do.
+ */
 import type { NODE_RESPONSE_KEYS, SUPERAGENT_RESPONSE_KEYS } from './http-values.js';
 import type { ObservableLike } from './lazy-values.js';
 
 /**
- * What the result of a step has become after its way through JSON. Of an Observable, that is its last value.
+ * The type of a step's result after a round trip through JSON. For an Observable, the result is its last value.
  *
- * - A `Date` and a `bigint` are strings. A `Set` is an array, and a `Map` is an array of entries.
- * - An `Error` keeps its name and message. An HTTP response keeps its status, headers and parsed body, and never its request.
- * - Methods are left out. In an array, `undefined` is `null`.
+ * - A `Date` and a `bigint` become strings. A `Set` becomes an array, and a `Map` an array of entries.
+ * - An `Error` keeps its name and message. An HTTP response keeps its status, headers and parsed body, but never its
+ *   request.
+ * - Methods are left out. In an array, `undefined` becomes `null`.
  *
- * The compiler cannot tell a getter of a class from a field, or `NaN` from a number. A step that loses those logs a warning.
+ * The type cannot show that the getters of a class are lost, or that `NaN` becomes `null`. A step that loses such
+ * values logs a warning.
  */
 export type Recorded<T> = unknown extends T
   ? T
@@ -28,7 +33,7 @@ type BoxedBigInt = BigInt;
 type AnyFunction = (...parameters: never) => unknown;
 type LeftOut = AnyFunction | (abstract new (...parameters: never) => unknown) | symbol;
 
-/** These have no data that JSON can see. */
+/** The objects whose data JSON cannot see. */
 type Opaque =
   | RegExp
   | ArrayBufferLike
@@ -70,13 +75,22 @@ type StoredObject<T> =
                   ? Record<number, Stored<Element>>
                   : Fields<T>;
 
-/** A contact form has a name and a message too, but no stack. */
+/**
+ * True for an `Error`. The type must also have a `stack`, because other data, such as a contact form, can have a name
+ * and a message too.
+ */
 type IsError<T> = T extends Error ? (keyof Error extends keyof T ? true : false) : false;
 
-/** A `toJSON` that is declared to return its own class would never end. */
+/**
+ * The stored form of a type with `toJSON`. If `toJSON` is declared to return its own class, the fields are used, to
+ * avoid endless recursion.
+ */
 type OwnForm<T, Json> = unknown extends Json ? Json : [Json, T] extends [T, Json] ? Fields<T> : Item<Json>;
 
-/** Only a tuple is mapped. The compiler resolves a mapped array at once, which never ends for a recursive type such as `JsonValue`. */
+/**
+ * The stored form of an array. Only tuples use a mapped type, because the compiler resolves a mapped array eagerly,
+ * which never ends for a recursive type such as `JsonValue`.
+ */
 type Items<T extends readonly unknown[]> = T[number][] extends T
   ? T extends unknown[]
     ? Item<T[number]>[]

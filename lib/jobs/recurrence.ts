@@ -1,41 +1,56 @@
-/** What a recurring schedule consists of, and how a job's metadata says which occurrence it is. */
+/**
+ * Declares the settings of a recurring schedule, and the metadata that marks a job as one of its occurrences.
+ * `schedules/`, the client and the stores share these types. The PostgreSQL store writes the same metadata in SQL.
+ */
 import type { ResolvedBackoff } from './backoff.js';
 import { isoText, jsonText } from './json-writer.js';
 import type { PriorityRank } from './priority.js';
 
-/** What to do with occurrences that were due while no node was there to see to them. */
+/** The policy for occurrences that were missed, because no node was running when they were due. */
 export type Misfire =
-  /** None of them runs. */
+  /** No missed occurrence runs. */
   | 'skip'
-  /** One run stands for them all; `ctx.missed` says how many more there were. */
+  /** One run replaces all missed occurrences. `ctx.missed` is the number of other occurrences that were missed. */
   | 'once'
-  /** The newest so many of them run, oldest first, one after the other unless `overlap` is `'allow'`. */
+  /**
+   * The most recent `catchUp` missed occurrences run, oldest first. They run one at a time, unless `overlap` is
+   * `'allow'`.
+   */
   | { readonly catchUp: number };
 
-/** What to do with an occurrence while a job of the same schedule is live: pending, running, paused, or waiting for its retry. */
+/**
+ * What to do if an occurrence is due while an earlier job of the same schedule has not ended. That includes a job that
+ * is pending, running, paused or waiting for a retry.
+ */
 export type Overlap =
-  /** It does not run, and is recorded as skipped. */
+  /** The occurrence does not run, and is recorded as skipped. */
   | 'skip'
-  /** It waits, and becomes a job when that one has ended. */
+  /** The occurrence waits, and its job is created when the earlier job has ended. */
   | 'queue'
-  /** It becomes a job at once. */
+  /** The job of the occurrence is created immediately. */
   | 'allow';
 
-/** `cluster`: one run for all nodes. `node`: each node that has the handler runs it for itself, in memory. */
+/**
+ * With `cluster`, each occurrence runs once in the whole cluster. With `node`, each occurrence runs on every node that
+ * has the handler, in memory and without a stored job.
+ */
 export type RecurringScope = 'cluster' | 'node';
 
-/** The occurrence of a recurring schedule that a job stands for. */
+/** The occurrence of a recurring schedule that a job runs for. */
 export interface Recurrence {
   readonly scheduleId: string;
-  /** The planned time: whatever the delay, the jitter, or the clock of this node. */
+  /** The planned time of the occurrence. Delays, jitter and the clock of this node do not affect it. */
   readonly scheduledFor: Date;
-  /** The planned time of the run before this one; `undefined` for the first. */
+  /** The planned time of the previous run. `undefined` for the first run. */
   readonly previous: Date | undefined;
-  /** How many occurrences were missed since then and have no run of their own. */
+  /** The number of occurrences since the previous run that were missed and will not run. */
   readonly missed: number;
 }
 
-/** Under these keys the metadata of a job says which occurrence it stands for. The first is indexed: see the store. */
+/**
+ * The metadata keys that mark a job as an occurrence of a schedule. PostgreSQL has an index on `ratchet:schedule`, to
+ * find a schedule's jobs.
+ */
 export const RECURRENCE_KEYS = {
   schedule: 'ratchet:schedule',
   scheduledFor: 'ratchet:scheduledFor',
@@ -43,10 +58,13 @@ export const RECURRENCE_KEYS = {
   missed: 'ratchet:missed',
 } as const;
 
-/** What follows the id of a schedule in the name of the jobs that it makes, unless the method has a `@Job` of its own. */
+/**
+ * A schedule's jobs are named after the schedule's id, followed by this suffix. If the method also has a `@Job`
+ * decorator, that job's name is used instead.
+ */
 export const RECURRING_SUFFIX = '#recurring';
 
-/** Read from a job's metadata; `undefined` for a job that nobody scheduled. */
+/** Reads the occurrence from a job's metadata. Returns undefined if no schedule created the job. */
 export function recurrenceOf(metadata: unknown): Recurrence | undefined {
   if (typeof metadata !== 'object' || metadata === null) return undefined;
   const of = metadata as Record<string, unknown>;
@@ -63,7 +81,7 @@ export function recurrenceOf(metadata: unknown): Recurrence | undefined {
   };
 }
 
-/** The metadata that {@link recurrenceOf} reads, as JSON text. */
+/** Returns the metadata that marks a job as this occurrence, as JSON text. `recurrenceOf` reads it back. */
 export function recurrenceMetadata({ scheduleId, scheduledFor, previous, missed }: Recurrence): string {
   return jsonText({
     [RECURRENCE_KEYS.schedule]: scheduleId,
@@ -73,31 +91,34 @@ export function recurrenceMetadata({ scheduleId, scheduledFor, previous, missed 
   });
 }
 
-/** What every occurrence of a schedule runs. */
+/** The job that a schedule creates for each occurrence. */
 export interface JobTemplate {
   readonly name: string;
   readonly version: number;
   readonly lane: string;
   readonly priority: PriorityRank;
-  /** JSON text. */
+  /** The payload as JSON text. */
   readonly payload: string;
-  /** Undefined: the running node's definition counts. */
+  /** If undefined, the value comes from the job's definition on the node that runs the job. */
   readonly maxRetries: number | undefined;
   readonly backoff: ResolvedBackoff | undefined;
   readonly timeoutMs: number | undefined;
   readonly tags: readonly string[];
 }
 
-/** What a schedule says. */
+/** The settings of a recurring schedule. */
 export interface ScheduleSpec {
   readonly id: string;
-  /** For people. */
+  /** The display name of the schedule. */
   readonly name: string;
-  /** As `RecurrenceRule.expression` writes it. */
+  /** When the schedule runs, in the normalized form of `RecurrenceRule.expression`. */
   readonly expression: string;
   readonly timeZone: string;
   readonly origin: 'annotation' | 'api';
-  /** `ReportJobs.daily`, of annotations. */
+  /**
+   * The decorated class and method, such as `ReportJobs.daily`. Undefined for a schedule that was created through the
+   * API.
+   */
   readonly owner: string | undefined;
   readonly template: JobTemplate;
   readonly misfire: Misfire;
@@ -108,20 +129,25 @@ export interface ScheduleSpec {
   readonly businessKey: string | undefined;
 }
 
-/** A schedule that a method of this process is annotated with, read and checked. */
+/** A validated schedule that a method in this process declares with a decorator. */
 export interface AnnotatedSchedule {
   readonly spec: ScheduleSpec;
-  /** The name of the method alone: a schedule whose class was renamed or minified is found again by it. */
+  /**
+   * The method name without its class. This name identifies the stored schedule after the class was renamed or
+   * minified.
+   */
   readonly method: string;
-  /** Scope `node`: calls the method; the job's handler, otherwise. */
+  /**
+   * The name under which the method's handler is registered. A schedule with scope `node` calls that handler directly.
+   */
   readonly jobName: string;
-  /** False: the method gets the context alone. */
+  /** False if the method receives only the context, without a payload. */
   readonly takesPayload: boolean;
-  /** Of a `@Cron` of @nestjs/schedule, by `adoptCron`. */
+  /** Present if the schedule comes from a `@Cron` decorator of @nestjs/schedule, through the option `adoptCron`. */
   readonly adopted?: {
-    /** It said no zone. */
+    /** True if the `@Cron` decorator has no time zone, so the time zone of the process applies. */
     readonly zoneOfProcess: boolean;
-    /** Its cron text, as it stands in the code. */
+    /** The cron expression as written in the decorator. */
     readonly text: string;
   };
 }

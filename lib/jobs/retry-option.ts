@@ -1,23 +1,29 @@
-/** The option `retry`: `maxRetries` and `backoff` as Nest's own packages spell them. It is read here, and nothing else knows it. */
+/**
+ * Reads the `retry` option, which expresses `maxRetries` and `backoff` in the style of Nest's own packages. Every
+ * options object with `retry` uses `readRetry`, so the rest of the code sees only `maxRetries` and `backoff`.
+ */
 import { defined } from '../support/collections/defined.js';
 import { accept, type Input, isPlainObject, type RulesFor } from '../support/input/reader.js';
 import { parseBoolean, parseInteger } from '../support/input/values.js';
 import type { Backoff, ResolvedBackoff } from './backoff.js';
 import { JOB_LIMITS, JOB_RULES } from './job-rules.js';
 
-/** How often a job is attempted, and the wait in between. */
+/** How many times a job is attempted, and the delay between attempts. */
 export interface RetryOptions {
-  /** Attempts in all, **the first one included**: `attempts: 3` is `maxRetries: 2`. Crashes and snoozes are not counted. */
+  /**
+   * The total number of attempts, **including the first**. `attempts: 3` equals `maxRetries: 2`. Crashes and snoozes do
+   * not count.
+   */
   attempts?: number | undefined;
-  /** The wait before each further attempt. */
+  /** The delay before each retry. */
   backoff?: Backoff | undefined;
 }
 
-/** For options that have `maxRetries` and `backoff`. */
+/** Adds the `retry` option to options that have `maxRetries` and `backoff`. */
 export interface WithRetry {
   /**
-   * Another way to say `maxRetries` and `backoff`, which **counts the first attempt**. A number is `{ attempts }`, and `false`
-   * is one attempt.
+   * An alternative to `maxRetries` and `backoff` that **counts the first attempt**. A number is short for
+   * `{ attempts }`, and `false` means one attempt without retries.
    *
    * @example
    * retry: { attempts: 5, backoff: { delay: '10s' } } // the first attempt and 4 retries
@@ -36,17 +42,20 @@ const RETRY_RULES = {
   attempts: accept.integer(
     1,
     MOST_ATTEMPTS,
-    `an integer from 1 to ${MOST_ATTEMPTS}; the first attempt counts`,
+    `an integer from 1 to ${MOST_ATTEMPTS}. The number includes the first attempt.`,
   ),
   backoff: JOB_RULES.backoff,
 } satisfies RulesFor<RetryOptions>;
 
-/** The rule of `retry`. It gives only keys that its neighbours leave out, so the result can be spread over theirs. */
+/**
+ * Converts `retry` to `maxRetries` and `backoff`. A setting that is also given directly is rejected, so callers can
+ * safely spread the result over the other options.
+ */
 export function readRetry(input: Input): Retries {
   const { attempts, backoff } = readAnyForm(input);
   const retries = defined({ maxRetries: attempts && attempts - 1, backoff });
   const twice = Object.keys(retries).find((key) => input.beside(key) !== undefined);
-  return twice ? input.refuse(`retry or ${twice}, not both`) : retries;
+  return twice ? input.refuse(`cannot be combined with ${twice}. Pass only one of them.`) : retries;
 }
 
 function readAnyForm(input: Input): { attempts?: number; backoff?: ResolvedBackoff } {
@@ -54,7 +63,13 @@ function readAnyForm(input: Input): { attempts?: number; backoff?: ResolvedBacko
   if (value === false) return { attempts: 1 };
   if (typeof value === 'number') return { attempts: RETRY_RULES.attempts(input) };
   if (isPlainObject(input.value) && input.value['retryIf'] !== undefined) {
-    input.at('retryIf').refuse('nothing; throw an UnrecoverableError, or give the module a retryPolicy');
+    input
+      .at('retryIf')
+      .refuse(
+        'is not supported. To prevent a retry, throw an UnrecoverableError, or give the module a retryPolicy.',
+      );
   }
-  return input.fields(RETRY_RULES, { allowed: '{ attempts, backoff }, a number of attempts, or false' });
+  return input.fields(RETRY_RULES, {
+    allowed: 'a number of attempts, false, or an object with the keys attempts and backoff',
+  });
 }

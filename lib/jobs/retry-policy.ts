@@ -1,23 +1,29 @@
-/** The port that decides what follows a failure, and its default. */
+/**
+ * Declares `RetryPolicy`, which apps can replace, and its default implementation. The worker calls the policy after
+ * each failure.
+ */
 import { describeError } from '../errors/describe-error.js';
 import { nextBackoffMs, type ResolvedBackoff } from './backoff.js';
 
-/** What a retry policy may look at. */
+/** The details of a failure that a retry policy receives. */
 export interface FailedExecution {
+  /** The name of the job. */
   readonly name: string;
+  /** The error that caused the failure. */
   readonly error: unknown;
-  /** Failures so far, this one included. */
+  /** The number of failures so far, including this failure. */
   readonly failures: number;
   readonly maxRetries: number;
   readonly backoff: ResolvedBackoff;
 }
 
-/** Decides what follows a failure: milliseconds until the next execution, or `undefined` for none (dead letter). */
+/** Decides whether and when a job is retried after a failure. */
 export abstract class RetryPolicy {
+  /** Returns the delay before the retry in milliseconds, or `undefined` to move the job to the dead letter. */
   abstract nextDelayMs(execution: FailedExecution): number | undefined;
 }
 
-/** Retries with the job's backoff until `maxRetries` is used up; never what is unrecoverable. */
+/** Retries a job with its backoff until `maxRetries` is used up. An `UnrecoverableError` is never retried. */
 export class DefaultRetryPolicy extends RetryPolicy {
   constructor(private readonly random: () => number = Math.random) {
     super();
@@ -29,7 +35,10 @@ export class DefaultRetryPolicy extends RetryPolicy {
   }
 }
 
-/** By code or name, so that a second copy of the package, or another library's error of that name, counts too. */
+/**
+ * True if the error must not be retried. Checking the code and the name, and not the class, also recognizes the errors
+ * of a second copy of this package, and another library's `UnrecoverableError`.
+ */
 export function isUnrecoverable(error: unknown): boolean {
   const { code, name } = describeError(error);
   return code === 'UNRECOVERABLE' || code === 'LAZY_VALUE' || name === 'UnrecoverableError';

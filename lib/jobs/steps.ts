@@ -1,4 +1,7 @@
-/** Steps and waits as a handler sees them, and signals. */
+/**
+ * Declares the public types of steps, waits and signals, and implements `defineSignal`. `worker/steps/` runs the steps.
+ * This file also defines the version markers that keep older releases from running jobs with steps.
+ */
 import type { StandardSchemaV1 } from '@standard-schema/spec';
 import type { EntityManager } from './transaction-types.js';
 import { InvalidStepError } from '../errors/step-errors.js';
@@ -12,84 +15,108 @@ import type { WithRetry } from './retry-option.js';
 import type { Transactional } from './transactional.js';
 
 /**
- * Added to the `version` in the row of a job with its first record. Nodes leave jobs of a newer version than theirs, so those of releases
- * without steps never run such a job from the top, also after they have rescued or redriven it. Nodes that know steps take it off.
+ * A marker that is added to a job's stored `version` when its first step is recorded. A node never runs a job whose
+ * version is newer than its own. So a release without steps never restarts such a job from the beginning, even after
+ * rescuing or redriving it. Releases with steps subtract the marker.
  */
 export const STEPS_MARK = 2_100_000_000;
 
 /**
- * Takes the place of `STEPS_MARK` before a step of the job gets an idempotency key in the hashed format. Nodes of schema 11 would give that
- * step another key. They do not know this mark, so they take the job for one of a newer version and leave it alone.
+ * A marker that replaces `STEPS_MARK` before a step of the job gets an idempotency key in the hashed format. Nodes of
+ * schema version 11 would give that step a different key. Those nodes do not know this marker, so they treat the job as
+ * a newer version and do not run it.
  */
 export const HASHED_KEYS_MARK = 2_050_000_000;
 
-/** With the mark it still fits the column. */
+/**
+ * The highest `version` of a job with steps. Adding `STEPS_MARK` to a higher version would overflow the integer column.
+ */
 export const MOST_STEPS_VERSION = JOB_LIMITS.version - STEPS_MARK;
 
-/** The version that stored the payload of a job, of the one in its row. `known`: that of its definition, where there is one. */
+/**
+ * Returns the version of a job's payload, by removing any marker from the stored version. `known` is the version of the
+ * job's definition, if the caller has the definition.
+ */
 export function ownVersion(stored: number, known = 0): number {
   if (stored <= known) return stored;
   if (stored > STEPS_MARK) return stored - STEPS_MARK;
-  // A definition whose version is too high for steps meets a newer plain job here, not a mark.
+  // If the definition's version is too high for steps, the job cannot have a marker. The stored number is then simply a
+  // newer version.
   const own = stored - HASHED_KEYS_MARK;
   return own > 0 && Math.max(own, known) <= MOST_STEPS_VERSION ? own : stored;
 }
 
-/** What the function of a step, or of its compensation, is given. */
+/** The context that the function of a step or of a compensation receives. */
 export interface StepContext {
-  /** The same for every attempt of this step: pass it on to systems that take one. */
+  /** A key that is the same for every attempt of this step. Pass it to APIs that accept an idempotency key. */
   readonly idempotencyKey: string;
-  /** 1 for the first. Crashes are not counted. */
+  /** The number of this attempt, starting at 1. Crashes do not count. */
   readonly attempt: number;
-  /** `ctx.signal`. */
+  /** The job's abort signal. This is the same object as `ctx.signal`. */
   readonly signal: AbortSignal;
 }
 
-/** The same of a step with `transactional`. */
+/** The context of a step with the option `transactional`. */
 export interface TransactionalStepContext<Transaction = EntityManager> extends StepContext {
-  /** What you write with it is committed together with the step's record. Of the `dataSource`, or of `handlerTransactions`. */
+  /**
+   * The step's transaction, from the module option `dataSource` or `handlerTransactions`. Your writes in it are
+   * committed together with the step's result.
+   */
   readonly transaction: Transaction;
 }
 
+/** The options of `ctx.step`. */
 export interface StepOptions<Result = unknown, Step = StepContext> extends WithRetry {
-  /** Failures of this step that are followed by another attempt. @defaultValue the job's */
+  /** How many times this step is retried after a failure. @defaultValue the job's `maxRetries` */
   maxRetries?: number | undefined;
-  /** @defaultValue the job's */
+  /** The delay before a retry of this step. @defaultValue the job's `backoff` */
   backoff?: Backoff | undefined;
-  /** Undoes the step when the job fails for good or is canceled. It is retried as the step is, and transactional if that is. */
+  /**
+   * Undoes the step if the job fails permanently or is canceled. The function uses the step's retry settings, and runs
+   * in a transaction if the step is transactional.
+   */
   compensate?: ((result: Recorded<Result>, step: Step) => unknown) | undefined;
 }
 
+/** The options of a step that runs in a transaction. */
 export interface TransactionalStepOptions<Result = unknown, Transaction = EntityManager> extends StepOptions<
   Result,
   TransactionalStepContext<Transaction>
 > {
-  /** The step runs in a transaction of the app's database client, which also records it: its rows are written exactly once. */
+  /**
+   * Runs the step in a transaction of the app's database client. The same transaction records the step, so its writes
+   * are committed exactly once.
+   */
   transactional: Transactional;
 }
 
-/** Something that `ctx.waitForAny` can wait for: `Signal.for(key)` or `ctx.timer(…)`. */
+/** A signal or a timer to pass to `ctx.waitForAny`. Create it with `Signal.for(key)` or `ctx.timer(…)`. */
 export type Wait<Value = unknown> = SignalWait<Value> | TimerWait<Value>;
 
 declare const value: unique symbol;
 
+/** A signal to wait for. Create it with the `for` method of a signal definition. */
 export interface SignalWait<Value = unknown> {
   readonly signal: string;
   readonly key: string;
   readonly sinceMs: number;
-  /** Never set: carries the type. */
+  /** Exists only for the compiler, and is never set at run time. */
   readonly [value]?: Value;
 }
 
+/** A timer to wait for. Create it with `ctx.timer`. */
 export interface TimerWait<Value = null> {
-  /** Counted from when the job first comes to the wait. */
+  /** The delay in milliseconds, counted from when the job first reaches the wait. */
   readonly delayMs?: number;
   readonly until?: Date;
-  /** Never set: carries the type. */
+  /** Exists only for the compiler, and is never set at run time. */
   readonly [value]?: Value;
 }
 
-/** What `ctx.waitForAny` answers: the name of what came first, with the payload of a signal, or null of a timer. */
+/**
+ * The result of `ctx.waitForAny`. `key` names the wait that ended first. `value` is the signal's payload, or null for a
+ * timer.
+ */
 export type WaitAnswer<Waits> = {
   [Key in keyof Waits & string]: {
     readonly key: Key;
@@ -97,50 +124,71 @@ export type WaitAnswer<Waits> = {
   };
 }[keyof Waits & string];
 
-/** A stretch of time, or its end. */
+/** How long to wait: a duration, or `{ until }` with a date. */
 export type SleepTime = Duration | { until: Date };
 
 export interface SignalWaitOptions {
-  /** Signals count that were sent up to so long before the job was enqueued. @defaultValue `0` */
+  /**
+   * Also accepts signals that were sent up to this long before the job was enqueued. At most 30 days. @defaultValue `0`
+   */
   since?: Duration | undefined;
 }
 
+/** The options of `ctx.waitForSignal`. */
 export interface WaitForSignalOptions extends SignalWaitOptions {
-  /** Of the signal, where its definition is given instead of `for(key)`. */
+  /** The key of the signal to wait for. Use it if you pass the signal's definition instead of `Signal.for(key)`. */
   key?: string | number | undefined;
-  /** After so long the wait answers null. @defaultValue none */
+  /** The longest time to wait. After this time, the wait returns null. @defaultValue no limit */
   timeout?: Duration | undefined;
 }
 
+/** The options for sending a signal. */
 export interface SignalOptions<Transaction> {
-  /** Whom it concerns: an order, a user. A text of 1 to 200 characters, or a number. @defaultValue none: the jobs that wait without a key */
+  /**
+   * Identifies what the signal is about, such as an order or a user. The key must be a string of 1 to 200 characters,
+   * or a number.
+   *
+   * @defaultValue none: the signal goes to the jobs that wait without a key
+   */
   key?: string | number | undefined;
-  /** Signals of one key with the same id count once. */
+  /** Deduplicates signals. Several signals with the same key and the same id count as one signal. */
   id?: string | number | undefined;
-  /** It is sent when that transaction commits. @defaultValue the one that the module option `transaction` finds */
+  /**
+   * Sends the signal when this transaction commits.
+   *
+   * @defaultValue the transaction that the module option `transaction` returns
+   */
   transaction?: Transaction | undefined;
 }
 
-/** A kind of signal: made by `defineSignal`, imported by whoever sends it and whoever waits for it. Frozen. */
+/**
+ * A kind of signal, as a frozen object. Create it with `defineSignal`, and import it both where you send the signal and
+ * where you wait for it.
+ */
 export interface SignalDefinition<Payload = unknown> {
   readonly name: string;
   readonly schema: StandardSchemaV1 | undefined;
-  /** The wait for the next such signal of a key. */
+  /** Describes a wait for the next signal with this key. Pass the result to `ctx.waitForSignal` or `ctx.waitForAny`. */
   for(key?: string | number, options?: SignalWaitOptions): SignalWait<Payload>;
 }
 
-/** Signals are kept so long. */
+/** How long signals are stored: 30 days. */
 export const SIGNAL_RETENTION_MS = 30 * 86_400_000;
 
-/** Reads an argument of a call that belongs to steps. */
+/**
+ * Validates an argument of a call such as `ctx.step` or `defineSignal`. Throws an `InvalidStepError` if the argument is
+ * invalid.
+ */
 export function readStepInput<T>(call: string, path: string, given: unknown, rule: InputRule<T>): T {
   return readInput(given, path, (...fault) => new InvalidStepError(call, ...fault), rule);
 }
 
-/** Of a step or a signal. */
+/** Validates the name of a step or a signal. */
 export function readStepName(input: Input): string {
   const name = accept.text(JOB_LIMITS.nameLength)(input);
-  return name.startsWith('@') ? input.refuse('a name that does not begin with "@"') : name;
+  return name.startsWith('@')
+    ? input.refuse('cannot start with "@", because Ratchet reserves such names.')
+    : name;
 }
 
 export const SIGNAL_RULES = {
@@ -148,16 +196,17 @@ export const SIGNAL_RULES = {
   since: accept.durationIn(
     0,
     SIGNAL_RETENTION_MS,
-    'a duration of at most 30 days, for which signals are kept',
+    'a duration of at most 30 days. Older signals are deleted',
   ),
 };
 
 /**
- * Says once what a kind of signal is.
+ * Defines a kind of signal that jobs can wait for.
  *
- * @typeParam Payload - what it carries; it must be JSON.
- * @param options - `schema`: any Standard Schema, which checks a payload when it is sent. What is sent is what a wait gets.
- * @throws InvalidStepError
+ * @typeParam Payload - The data that the signal carries. The data must be JSON.
+ * @param options - `schema` is any Standard Schema, and validates a payload when it is sent. The waiting job receives
+ * the payload as it was sent, not the schema's output.
+ * @throws InvalidStepError if the name or an option is invalid.
  *
  * @example
  * export const Delivered = defineSignal<{ signedBy: string }>('shipment.delivered');
@@ -170,13 +219,16 @@ export function defineSignal<Payload = void>(
   const isSchema = (given: unknown): given is StandardSchemaV1 =>
     typeof (given as Partial<StandardSchemaV1> | null)?.['~standard'] === 'object';
   const { schema } = readStepInput('defineSignal', 'options', options, (input) =>
-    input.orEmpty().fields({ schema: accept.when(isSchema, 'a Standard Schema (zod, valibot, arktype, …)') }),
+    input.orEmpty().fields({
+      schema: accept.when(isSchema, 'a Standard Schema, such as a zod, valibot or arktype schema'),
+    }),
   );
   const call = `${name}.for`;
   return Object.freeze({
     name,
     schema,
-    // By the number of arguments: an id that is undefined by mistake must not become a wait for everybody's signals.
+    // Count the arguments, so that a key that is undefined by mistake is rejected instead of becoming a wait without a
+    // key.
     for: (...given: [key?: unknown, options?: unknown]) => ({
       signal: name,
       key: given.length === 0 ? '' : readStepInput(call, 'key', given[0], SIGNAL_RULES.key),
@@ -188,21 +240,25 @@ export function defineSignal<Payload = void>(
   });
 }
 
-/** One recorded part of a job, as people see it. */
+/** A recorded step, wait or batch of a job. */
 export interface StepInfo {
-  /** Those that begin with `@` are Ratchet's own: `@undo`, and `@undo <step>` for a compensation. */
+  /**
+   * The name of the step. Names that start with `@` are Ratchet's own, such as `@undo`, or `@undo <step>` for a
+   * compensation.
+   */
   readonly name: string;
   readonly kind: StepKind;
-  /** `open`: it has begun, waits, or is to be tried again. */
+  /** `open` means that the step has started, is waiting, or will be retried. */
   readonly state: StepState;
-  /** What it answered; of an open wait, what it waits for. */
+  /** The recorded result. For a wait that is still open, this describes what the job waits for. */
   readonly value: unknown;
-  /** Of its last attempt that failed. */
+  /** The error of the last failed attempt. */
   readonly error: string | undefined;
-  /** Attempts that failed. */
+  /** The number of failed attempts. */
   readonly failures: number;
+  /** True if the step has a `compensate` function. */
   readonly compensates: boolean;
-  /** The compensation of this step has succeeded. Its `state` stays `succeeded`. */
+  /** True if the compensation of this step has succeeded. The step's `state` stays `succeeded`. */
   readonly undone?: true;
   readonly beganAt: Date;
   readonly endedAt: Date | undefined;

@@ -1,11 +1,17 @@
-/** The types of the handles that apps give as `transaction`. Clients are known by shape, so an app needs only its own installed. */
+/**
+ * Declares the types that apps can pass as `transaction`. Database clients are described by their shape, so an app
+ * needs to install only the client that it uses.
+ */
 
-// In this form the directive reaches the typings, which must compile in apps without TypeORM.
+// The directive below is a doc comment so that it is kept in the .d.ts file, which must compile without TypeORM.
 // eslint-disable-next-line @typescript-eslint/ban-ts-comment
 /** @ts-ignore an optional peer */
 import type * as TypeOrm from 'typeorm';
 
-/** What cannot be imported has every key. */
+/**
+ * Resolves to `Installed` if TypeORM is installed, and otherwise to `Missing`. A type that cannot be imported is `any`,
+ * which has every key.
+ */
 export type IfTypeOrm<Installed, Missing> = string extends keyof TypeOrm.QueryRunner ? Missing : Installed;
 
 export type DataSource = IfTypeOrm<TypeOrm.DataSource, never>;
@@ -13,7 +19,8 @@ export type EntityManager = IfTypeOrm<TypeOrm.EntityManager, never>;
 export type QueryRunner = IfTypeOrm<TypeOrm.QueryRunner, never>;
 
 /**
- * The handles that the option `transaction` takes, by client. The package of a store adds its own:
+ * The types that the `transaction` option accepts, by database client. A package that provides a store can add its own
+ * type:
  * `declare module 'nestjs-ratchet' { interface TransactionHandles { mongodb: ClientSession } }`.
  */
 export interface TransactionHandles {
@@ -28,48 +35,51 @@ export interface TransactionHandles {
 }
 
 /**
- * A transaction of TypeORM, Prisma, Drizzle, Kysely, Knex, MikroORM, pg, pg-promise or postgres.js. Most of them give root handles the same
- * type, so those are refused when the call is made.
+ * A transaction of TypeORM, Prisma, Drizzle, Kysely, Knex, MikroORM, pg, pg-promise or postgres.js. Most of these
+ * clients use the same type outside a transaction. Such an object compiles, but the call rejects it at run time.
  */
 export type AnyTransaction = TransactionHandles[keyof TransactionHandles];
 
-/** What `transaction` is in a type of options that names none. The calls themselves take {@link AnyTransaction}. */
+/**
+ * The type of `transaction` in an options type without a type argument. The methods themselves accept
+ * {@link AnyTransaction}.
+ */
 export type DefaultTransaction = IfTypeOrm<EntityManager | QueryRunner, AnyTransaction>;
 
-/** The same for the module option `transaction`. */
+/** The default type of the transaction that the module option `transaction` returns. */
 export type DefaultAmbient = IfTypeOrm<EntityManager, AnyTransaction>;
 
-/** A client of Prisma, inside a transaction or not. */
+/** A Prisma client or transaction. */
 export interface PrismaHandle {
   $queryRawUnsafe(text: string, ...parameters: unknown[]): PromiseLike<unknown>;
 }
 
-/** A database or a transaction of Drizzle. */
+/** A Drizzle database or transaction. */
 export interface DrizzleHandle {
   readonly _: object;
   transaction(work: never, config?: never): Promise<unknown>;
 }
 
-/** An instance or a transaction of Kysely. */
+/** A Kysely instance or transaction. */
 export interface KyselyHandle {
   readonly isTransaction: boolean;
   withoutPlugins(): unknown;
 }
 
-/** An instance or a transaction of Knex. */
+/** A Knex instance or transaction. */
 export interface KnexHandle {
   readonly isTransaction?: boolean;
   queryBuilder(): unknown;
 }
 
-/** An EntityManager of MikroORM. */
+/** A MikroORM `EntityManager`. */
 export interface MikroOrmHandle {
   getTransactionContext(): unknown;
 }
 
-/** A client of pg, or an executor's transaction. Its answer is the rows, or has them as `rows`. */
+/** A pg client, or a transaction of an SQL executor. `query` resolves to the rows, or to an object with `rows`. */
 export interface QueryHandle {
   query(text: string, parameters: never[]): PromiseLike<unknown>;
-  /** A DataSource or a repository of TypeORM is none. */
+  /** Excludes TypeORM's `DataSource` and repositories, which also have a `query` method but are not transactions. */
   readonly createQueryBuilder?: undefined;
 }

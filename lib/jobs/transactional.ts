@@ -1,32 +1,32 @@
-/** The option `transactional` of `@Job`: its types, and how it is read. */
+/** Declares and validates the `transactional` option, which `@Job` and `ctx.step` share. */
 import { type Input, isPlainObject } from '../support/input/reader.js';
 
-/** How far a transactional handler is kept apart from other transactions. */
+/** The isolation level of the transaction in which a handler or a step runs. */
 export type TransactionIsolation = 'READ COMMITTED' | 'REPEATABLE READ' | 'SERIALIZABLE';
 
 const ISOLATIONS: readonly TransactionIsolation[] = ['READ COMMITTED', 'REPEATABLE READ', 'SERIALIZABLE'];
 
-/** The handler runs in a transaction. */
+/** Runs a handler or a step in a transaction. Pass `true`, or an object with an isolation level. */
 export type Transactional =
   | true
   | {
-      /** @defaultValue the client's, usually `'READ COMMITTED'` */
+      /** The isolation level. @defaultValue the database client's default, usually `'READ COMMITTED'` */
       readonly isolation: TransactionIsolation;
     };
 
-/** What `@Job` takes beside the definition: what concerns the node that runs the job. */
+/** The options of `@Job`. Unlike the definition, they matter only to the node that runs the job. */
 export interface JobOptions<T extends Transactional | undefined = Transactional | undefined> {
   /**
-   * Runs the handler in a transaction of the app's database client, which also records the outcome: what it writes by
-   * `ctx.transaction` (or `ctx.manager`), the children that it enqueues by `ctx.enqueue`, and the job's completion are committed together, or not at
-   * all. Needs the module option `dataSource` or `handlerTransactions`.
+   * Runs the handler in a transaction of the app's database client. Writes through `ctx.transaction` (or
+   * `ctx.manager`), child jobs from `ctx.enqueue`, and the job's completion are committed together or not at all. Needs
+   * the module option `dataSource` or `handlerTransactions`.
    *
    * @defaultValue none: no transaction
    */
   transactional?: T;
 }
 
-/** {@link Transactional}, read. */
+/** The validated form of the `transactional` option. */
 export interface TransactionSettings {
   readonly isolation: TransactionIsolation | undefined;
 }

@@ -1,51 +1,72 @@
-/** Which turns a job needs before it may start: one at each of its limits, under the key that its payload gives. No I/O. */
+/**
+ * Computes the permits (`turns`) that a job needs before it may start: one for each of its limits, under the key that
+ * its payload gives. The client calls this at enqueue, and the worker checks the permits of a claimed job. This file
+ * does no I/O.
+ */
 import { describeError } from '../errors/describe-error.js';
 import { InvalidLimitKeyError } from '../errors/limit-errors.js';
 import type { JobDefinition } from './job-definition.js';
 import { KEY_WORDS, keyText, type LimitDefinition, type LimitKey, type LimitOrder } from './limits.js';
 import { decodePayload } from './payload-codec.js';
 
-/** Room at one limit. A key is empty where the limit is the same for all jobs. */
+/** A permit that a job needs at one limit. A key is an empty string if all jobs share the limit. */
 export interface Turn {
+  /** The name of the limit. */
   readonly limit: string;
-  /** Under which it counts as running. */
+  /** The key under which the job counts against the limit's `concurrency`. */
   readonly key: string;
-  /** Under which its start counts. */
+  /** The key under which the job counts against the limit's `rateLimit`. */
   readonly rateKey: string;
 }
 
-/** What a job waits for. It takes all of its turns at once or none, so no two jobs can wait for each other. */
+/**
+ * The permits that a job needs before it may start. A job takes all of its permits at once or none, so two jobs cannot
+ * deadlock.
+ */
 export interface JobTurns {
   readonly turns: readonly Turn[];
-  /** At the first of them. */
+  /** How the job is ordered at its first limit, `turns[0]`. */
   readonly order: LimitOrder;
 }
 
-/** A woken job with so many executions may be waiting in a loop, perhaps for a job behind it. Migration 14 contains this number. */
+/**
+ * A woken job with this many executions may be waiting in a loop, perhaps for a job that is queued behind it. Migration
+ * 14 contains this number.
+ */
 export const LOOP_EXECUTIONS = 10;
 
-/** In one of so many admissions, woken jobs that could starve the backlog do not go first. Migration 14 contains this number. */
+/**
+ * Woken jobs normally start before the backlog. In one of every 4 admissions, woken jobs that could starve the backlog
+ * lose that advantage. Migration 14 contains this number.
+ */
 export const FAIR_ROUND_EVERY = 4;
 
-/** The key by which a job is put on hold: that of the rate, or that of the concurrency if all jobs share the rate. */
+/**
+ * Returns the key under which a job is put on hold. This is the rate's key, or the concurrency's key if all jobs share
+ * the rate.
+ */
 export function holdKeyOf({ key, rateKey }: Pick<Turn, 'key' | 'rateKey'>): string {
   return rateKey || key;
 }
 
-/** Whether the jobs of a definition have keys that come from their payloads. */
+/** True if any limit of the definition computes a key from the payload. */
 export function hasKeyFunction({ limits = [] }: JobDefinition): boolean {
   return limits.some(({ concurrency, rateLimit }) => concurrency?.key ?? rateLimit?.key);
 }
 
-/** Whether `limitKey` means something: it stands for what key functions return, and without any it divides the job's own limit. */
+/**
+ * True if the `limitKey` option has an effect for this definition. `limitKey` replaces the results of the key
+ * functions. Without key functions, `limitKey` is the key of the job's own limit.
+ */
 export function takesLimitKey(definition: JobDefinition): boolean {
   return hasKeyFunction(definition) || (definition.limits ?? []).some(({ name }) => name === definition.name);
 }
 
 /**
- * @param payload - as the handler gets it.
- * @returns undefined for a definition without limits.
- * @throws InvalidLimitKeyError when a key function throws, or returns no key.
+ * Returns the permits that a job needs, or undefined if its definition has no limits.
+ *
+ * @param payload - The payload as the handler receives it.
+ * @throws InvalidLimitKeyError if a key function throws or returns an invalid key.
  */
 export function turnsOf(
   definition: JobDefinition,
@@ -65,7 +86,10 @@ export function turnsOf(
   return { turns, order: limits[0]?.concurrency?.order ?? 'none' };
 }
 
-/** {@link turnsOf} for a job as it is stored. Rejects as its payload or a key function does. */
+/**
+ * Like `turnsOf`, but for a stored job, whose payload must be decoded first. Rejects if the decoding or a key function
+ * fails.
+ */
 export async function turnsOfStored(
   definition: JobDefinition,
   { payload, version, limitKey }: { payload: unknown; version: number; limitKey?: string | undefined },
@@ -78,7 +102,9 @@ export async function turnsOfStored(
   );
 }
 
-/** Whether the turns that a job was given are still those that its definition asks for. More of them do no harm. */
+/**
+ * True if the permits that a job was stored with still cover all limits of its definition. Extra permits do no harm.
+ */
 export function coversLimits(definition: JobDefinition, turns: readonly Turn[] = []): boolean {
   return (definition.limits ?? []).every((limit) => {
     const turn = turns.find((one) => one.limit === limit.name);
@@ -89,7 +115,10 @@ export function coversLimits(definition: JobDefinition, turns: readonly Turn[] =
   });
 }
 
-/** Which keys of a limit are the same, empty one for every job of a definition. */
+/**
+ * Returns, for the concurrency key and the rate key of a limit, whether that key is empty for every job of the
+ * definition.
+ */
 export function sharedKeysOf(
   definition: JobDefinition,
   limit: LimitDefinition,
@@ -99,7 +128,10 @@ export function sharedKeysOf(
   return { key: isFixed && !by, rateKey: isFixed && !rateBy };
 }
 
-/** Ordered before others, then keyed before shared, then as given: a job keeps its order at the first of its limits. */
+/**
+ * Sorts a job's limits, because a job keeps its order only at the first limit. Ordered limits with a key come first,
+ * then ordered limits without a key, and then the rest in their given order.
+ */
 export function inTurnOrder(limits: readonly LimitDefinition[]): LimitDefinition[] {
   const rank = ({ concurrency }: LimitDefinition): number =>
     !concurrency || concurrency.order === 'none' ? 2 : concurrency.key ? 0 : 1;
@@ -110,7 +142,10 @@ function mayHaveOwnKey(definition: JobDefinition, limit: LimitDefinition): boole
   return limit.name === definition.name && !hasKeyFunction(definition);
 }
 
-/** A part that the code leaves out goes by the key of the other, so that it can be added at run time. */
+/**
+ * Returns the key functions for the concurrency and the rate. If the definition omits one of the two parts, that part
+ * uses the other's key function, so that it can still be added at run time.
+ */
 function keyFunctionsOf({
   concurrency,
   rateLimit,
@@ -127,7 +162,7 @@ function callKey(jobName: string, limit: string, keyOf: LimitKey<unknown>, paylo
   }
   const key = keyText(value);
   if (key !== undefined) return key;
-  // An async function: nobody else would hear of its failure.
+  // An async key function returns a promise. Catch its rejection, which would otherwise be unhandled.
   Promise.resolve(value).catch(() => undefined);
   throw InvalidLimitKeyError.returned(jobName, limit, value, KEY_WORDS);
 }
