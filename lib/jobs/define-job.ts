@@ -48,8 +48,8 @@ const POLICY_RULES = {
  * Defines a kind of job: its name, its payload type and its settings. Import the definition both where you enqueue the
  * job and where you handle it.
  *
- * @typeParam Payload - The payload that `enqueue` takes. The payload must be JSON. Omit this type if the job has no payload, or has a
- * `schema`.
+ * @typeParam Payload - The payload that `enqueue` takes. The payload must be JSON. Omit this type if the job
+ * has no payload, or has a `schema`.
  * @typeParam Result - The value that the handler returns. With a `schema`, declare it as `result: resultType<…>()`.
  * @throws InvalidJobDefinitionError if the name or an option is invalid.
  *

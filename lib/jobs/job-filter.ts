@@ -19,7 +19,8 @@ export interface TimeWindow {
 /**
  * Selects the jobs that meet all given conditions. The search covers live jobs, the history and the dead letter.
  *
- * `find` and `count` ignore a condition that is `undefined`. Actions such as `cancel` and `pause` reject such a condition, because the action would otherwise change more jobs than you intended.
+ * `find` and `count` ignore a condition that is `undefined`. Actions such as `cancel` and `pause` reject such a
+ * condition, because the action would otherwise change more jobs than you intended.
  *
  * @example
  * const filter: JobFilter = { name: SendInvoice, status: ['pending', 'paused'], created: { until: yesterday } };
