@@ -1,6 +1,7 @@
 /**
- * `classSchema`: a class of class-validator as a Standard Schema. It uses the public entry only, so it checks its options
- * itself.
+ * Implements `classSchema`, which turns a class with class-validator decorators into a Standard Schema. Apps pass the
+ * result to `defineJob`. This folder may import only the public entry of the package, so this file validates its
+ * options without the shared helpers.
  */
 import type { StandardSchemaV1 } from '@standard-schema/spec';
 import type { ClassTransformOptions } from 'class-transformer';
@@ -8,23 +9,25 @@ import type { ValidationError, ValidatorOptions } from 'class-validator';
 import { InvalidClassSchemaError } from '../index.js';
 import { loadPeers, type Peers } from './peers.js';
 
-/** What {@link classSchema} returns: takes the plain shape of a class, gives an instance. */
+/** The schema that {@link classSchema} returns. It accepts a plain object, and produces an instance of the class. */
 export type ClassSchema<Input, Dto> = StandardSchemaV1<Input, Dto>;
 
 /**
- * A class with class-validator's decorators as the schema of a payload. `enqueue` takes the plain shape of the class and
- * stores it as it was given; the handler receives an instance, methods and all. Validators may be asynchronous.
+ * Turns a class with class-validator decorators into a payload schema. `enqueue` accepts a plain object with the
+ * properties of the class, and stores that object unchanged. The handler receives an instance of the class, including
+ * its methods. Validators may be asynchronous.
  *
- * A `Date` needs `@Type(() => Date)`, an object of another class `@Type(() => Other)` and `@ValidateNested()`. What no
- * decorator names passes unchecked, unless `whitelist` says otherwise.
+ * A `Date` property needs `@Type(() => Date)`. A property that holds an instance of another class needs
+ * `@Type(() => Other)` and `@ValidateNested()`. Properties without a decorator are passed on unchecked, unless you set
+ * `whitelist`.
  *
- * @typeParam Dto - the class.
- * @typeParam Input - what `enqueue` takes, where it differs from the plain shape: a `@Transform` that makes a number of a
- *   text, a property with a default, a getter.
- * @param dto - a class with at least one validation decorator, whose constructor needs no arguments.
- * @param options - class-validator's own.
- * @throws ClassSchemaPackageMissingError when `class-validator` or `class-transformer` is not installed.
- * @throws InvalidClassSchemaError when this is no such class, or an option is none.
+ * @typeParam Dto - The class.
+ * @typeParam Input - The type that `enqueue` accepts. Set it if the input differs from the properties of the class, for
+ * example because of a default value, a getter, or a `@Transform` that converts a string to a number.
+ * @param dto - A class with at least one validation decorator. Its constructor must work without arguments.
+ * @param options - Options for class-validator.
+ * @throws ClassSchemaPackageMissingError if `class-validator` or `class-transformer` is not installed.
+ * @throws InvalidClassSchemaError if `dto` is not a class with validation decorators, or if an option is invalid.
  *
  * @example
  * class CreateUser {
@@ -44,13 +47,13 @@ export function classSchema<Dto extends object, Input = PlainOf<Dto>>(
 
   async function validate(value: unknown): Promise<StandardSchemaV1.Result<Dto>> {
     if (typeof value !== 'object' || value === null || Array.isArray(value)) {
-      return { issues: [{ message: `must be an object, the plain shape of ${dto.name}`, path: [] }] };
+      return { issues: [{ message: `must be an object with the properties of ${dto.name}`, path: [] }] };
     }
     const instance = peers.transformer.plainToInstance(dto, value, transformOptions);
     const errors = await peers.validator.validate(instance, {
       forbidUnknownValues: true,
       ...validatorOptions,
-      // The path needs to know what is an array.
+      // `issuesOf` needs the values, so that it can recognize arrays and put their indexes into the path as numbers.
       validationError: { target: false, value: true },
     });
     return errors.length === 0 ? { value: instance } : { issues: issuesOf(errors, instance) };
@@ -61,37 +64,45 @@ export function classSchema<Dto extends object, Input = PlainOf<Dto>>(
   });
 }
 
-/** Of a class without a decorator class-validator knows nothing: it would refuse every payload. */
+/** Throws if the class has no validation decorator. With such a class, class-validator would reject every payload. */
 function requireDecorated(dto: unknown, { validator }: Peers): void {
   const isClass = typeof dto === 'function' && typeof dto.prototype === 'object' && dto.prototype !== null;
-  if (!isClass) throw new InvalidClassSchemaError('class', dto, 'a class');
+  if (!isClass) throw new InvalidClassSchemaError('class', dto, 'a class constructor');
   const marks = validator.getMetadataStorage().getTargetValidationMetadatas(dto, '', true, false);
   if (marks.length > 0) return;
   throw new InvalidClassSchemaError(
     'class',
     dto,
-    'a class with a decorator of class-validator on at least one property (of the copy of the package that this process loads)',
+    'a class with a class-validator decorator on at least one property. ' +
+      'If the class has such a decorator, check that the app loads only one copy of class-validator.',
   );
 }
 
-/** What class-validator takes, with its own defaults, and `transformOptions` for class-transformer. */
+/** The options of class-validator, with their usual defaults, and `transformOptions` for class-transformer. */
 export interface ClassSchemaOptions extends Omit<ValidatorOptions, 'validationError'> {
   /**
-   * Leaves out properties that have no decorator.
+   * Removes properties that have no decorator from the instance that the handler receives.
+   *
    * @defaultValue `false`
    */
   whitelist?: boolean;
   /**
-   * With `whitelist`: refuses such properties, in place of leaving them out.
+   * Rejects a payload that has properties without a decorator, instead of removing them. Requires `whitelist: true`.
+   *
    * @defaultValue `false`
    */
   forbidNonWhitelisted?: boolean;
   /**
-   * Refuses objects of which class-validator knows nothing, such as an item without `@Type`.
+   * Rejects objects for which class-validator has no rules, such as a nested object without `@Type`.
+   *
    * @defaultValue `true`
    */
   forbidUnknownValues?: boolean;
-  /** Of `plainToInstance`. @defaultValue none */
+  /**
+   * Options for the `plainToInstance` function of class-transformer.
+   *
+   * @defaultValue none
+   */
   transformOptions?: ClassTransformOptions;
 }
 
@@ -111,25 +122,46 @@ const KEYS: Readonly<Record<keyof ClassSchemaOptions, 'boolean' | 'array' | 'obj
   whitelist: 'boolean',
 };
 
-/** @throws InvalidClassSchemaError for what is no option: a misspelt `whitelist` would let everything pass. */
+/**
+ * Validates the options. Unknown keys are rejected, because a misspelled `whitelist` would silently let every property
+ * through.
+ *
+ * @throws InvalidClassSchemaError if an option is unknown or invalid.
+ */
 function readClassSchemaOptions(given: unknown): ClassSchemaOptions {
   if (typeof given !== 'object' || given === null || Array.isArray(given)) {
-    throw new InvalidClassSchemaError('options', given, `an object with ${Object.keys(KEYS).join(', ')}`);
+    throw new InvalidClassSchemaError(
+      'options',
+      given,
+      `an object. The options are ${Object.keys(KEYS).join(', ')}.`,
+    );
   }
   const options = Object.fromEntries(Object.entries(given).filter(([, value]) => value !== undefined));
   for (const [key, value] of Object.entries(options)) {
     const kind = Object.hasOwn(KEYS, key) ? KEYS[key as keyof ClassSchemaOptions] : undefined;
     if (kind === undefined)
-      throw new InvalidClassSchemaError(key, value, `only ${Object.keys(KEYS).join(', ')}`);
+      throw new InvalidClassSchemaError(
+        key,
+        value,
+        `is not a known option. The options are ${Object.keys(KEYS).join(', ')}.`,
+      );
     if (!isOf(kind, value)) throw new InvalidClassSchemaError(key, value, WORDS[kind]);
   }
   if (options['forbidNonWhitelisted'] === true && options['whitelist'] !== true) {
-    throw new InvalidClassSchemaError('forbidNonWhitelisted', true, 'only together with whitelist: true');
+    throw new InvalidClassSchemaError(
+      'forbidNonWhitelisted',
+      true,
+      'needs whitelist: true. Set both options.',
+    );
   }
   return options;
 }
 
-const WORDS = { boolean: 'true or false', array: 'an array of texts', object: "class-transformer's options" };
+const WORDS = {
+  boolean: 'true or false',
+  array: 'an array of strings',
+  object: 'an object with class-transformer options',
+};
 
 function isOf(kind: keyof typeof WORDS, value: unknown): boolean {
   if (kind === 'boolean') return typeof value === 'boolean';
@@ -140,8 +172,8 @@ function isOf(kind: keyof typeof WORDS, value: unknown): boolean {
 type AnyFunction = (...parameters: never) => unknown;
 
 /**
- * The JSON shape of a class: its properties without its methods, and so for what they hold. A `Date` may be given as one, or
- * as its text.
+ * The JSON form of a class: its properties without its methods, at every depth. A `Date` property accepts either a
+ * `Date` or a string.
  */
 export type PlainOf<T> = unknown extends T
   ? T
@@ -162,9 +194,10 @@ export type PlainOf<T> = unknown extends T
               };
 
 /**
- * class-validator's tree of errors as a list, with the path of each: `['items', 2, 'price']`.
+ * Flattens the tree of class-validator errors into a list of issues. Each issue has a path, such as
+ * `['items', 2, 'price']`.
  *
- * @param owner - what holds the properties that the errors are of: an index of an array is a number.
+ * @param owner - The object or array whose properties the errors refer to. For an array, the path gets a number.
  */
 function issuesOf(
   errors: readonly ValidationError[],
@@ -173,7 +206,7 @@ function issuesOf(
 ): StandardSchemaV1.Issue[] {
   return errors.flatMap((error) => {
     const property = error.property as string | undefined;
-    // An object that it knows nothing of is told without a property.
+    // The error for an object that class-validator has no rules for comes without a property name.
     const here =
       property === undefined ? path : [...path, Array.isArray(owner) ? Number(property) : property];
     const messages = Object.values(error.constraints ?? {});

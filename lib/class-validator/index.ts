@@ -1,6 +1,6 @@
 /**
- * Classes that class-validator checks, as schemas of payloads. Needs the optional peers `class-validator` and
- * `class-transformer`.
+ * Lets you use classes with class-validator decorators as payload schemas. Requires the optional peer dependencies
+ * `class-validator` and `class-transformer`.
  *
  * @packageDocumentation
  */

@@ -1,3 +1,7 @@
+/**
+ * Loads the optional peer dependencies class-validator and class-transformer for `classSchema`. It must load the same
+ * copies as the app, because those copies hold the metadata of the app's decorators.
+ */
 import { Module } from 'node:module';
 import type * as ClassTransformer from 'class-transformer';
 import type * as ClassValidator from 'class-validator';
@@ -12,16 +16,17 @@ export interface Peers {
 type Require = typeof requirePeer;
 
 /**
- * The two optional packages. Both are CommonJS: `require` finds the very copies that the app's `import` finds, which hold
- * what its decorators said; and it is synchronous, so that a missing one is told where the schema is made.
+ * Loads class-validator and class-transformer. Both are CommonJS, so `require` finds the same copies as the app's
+ * `import`. `require` is also synchronous, so a missing package is reported by the call that creates the schema.
  *
- * @param places - how to look for them: beside this package, then from where the process runs (a linked package).
+ * @param loaders - The `require` functions to try in order. By default, the search starts at this package, and then at
+ * the working directory, which helps when this package is linked.
  * @throws ClassSchemaPackageMissingError
  */
 export function loadPeers(
   places: readonly Require[] = [
     requirePeer,
-    // By way of `Module`: webpack takes a bare `createRequire` for its own business.
+    // The call goes through `Module`, because webpack would try to process a bare `createRequire` call.
     Module.createRequire(`${process.cwd()}/package.json`),
   ],
 ): Peers {

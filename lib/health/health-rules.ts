@@ -1,107 +1,132 @@
-/** Judges a snapshot: whether the process is live, whether it is ready, and what is degraded. */
+/**
+ * Decides from a snapshot whether the process is live, whether it is ready, and what is degraded.
+ * `RatchetHealthIndicator` calls these functions, and returns their messages as `reason` and `degraded`.
+ */
 
 import type { RatchetSnapshot } from '../index.js';
 
-/** With fewer days of history partitions ahead, recording a job would soon have to make its own. */
+/**
+ * Health is degraded if history partitions exist for fewer days ahead than this. Once they run out, the node has to
+ * create a partition while it records the outcome of a job.
+ */
 const FEWEST_DAYS = 3;
 
-/** Why the process should be started again; undefined when it should not. What a restart does not mend is no reason. */
+/**
+ * Returns why the process should be restarted, or `undefined` if it is live. Only problems that a restart fixes count.
+ */
 export function whyNotLive({ state, startFault, eventLoop }: RatchetSnapshot): string | undefined {
-  if (startFault !== undefined) return `the node will never begin: ${startFault}`;
+  if (startFault !== undefined) return `The node cannot start: ${startFault}`;
   switch (state) {
     case 'idle':
     case 'starting':
     case 'running':
       break;
-    // Whoever drains it ends it: a restart would end its jobs.
+    // The code that started the drain also ends the process. A restart would interrupt the jobs that are finishing.
     case 'draining':
     case 'drained':
       return undefined;
     case 'closed':
-      return 'the engine is closed and cannot be started again';
+      return 'Ratchet is closed and cannot be started again in this process.';
     default:
-      return `the state ${String(state satisfies never)} is unknown`;
+      return `Ratchet is in the unknown state "${String(state satisfies never)}".`;
   }
   if (eventLoop && eventLoop.overdueMs > eventLoop.stallLimitMs) {
-    return `the engine's timer is ${eventLoop.overdueMs} ms overdue (heartbeat.stallLimit is ${eventLoop.stallLimitMs} ms)`;
+    return (
+      `The event loop is stalled. A timer is ${eventLoop.overdueMs} ms overdue, ` +
+      `and heartbeat.stallLimit is ${eventLoop.stallLimitMs} ms.`
+    );
   }
   return undefined;
 }
 
-/** Why it should get no work or traffic now; undefined when it should. */
+/** Returns why the process should not receive work or traffic right now, or `undefined` if it is ready. */
 export function whyNotReady(snapshot: RatchetSnapshot): string | undefined {
   const { state, startFault, worker, heartbeat, faults } = snapshot;
-  if (startFault !== undefined) return `the node will never begin: ${startFault}`;
+  if (startFault !== undefined) return `The node cannot start: ${startFault}`;
   if (state === 'idle' || state === 'starting') {
     return faults.standing.length > 0
-      ? `not started yet: ${faults.standing.join(', ')} fails and is tried again`
-      : 'not started yet';
+      ? `Ratchet has not started yet. ${describeFailing(faults.standing)}`
+      : 'Ratchet has not started yet.';
   }
-  if (state !== 'running') return `not running any more: ${state}`;
+  if (state !== 'running') return `Ratchet is no longer running. Its state is "${state}".`;
   if (!worker) return undefined;
-  if (!heartbeat) return 'the node has no heartbeat';
+  if (!heartbeat) return 'The node has no heartbeat.';
   if (!heartbeat.held) {
     const { acknowledgedAgeMs: ageMs, graceMs } = heartbeat;
-    const last = ageMs === undefined ? 'none so far' : `the last ${ageMs} ms ago`;
-    return `no heartbeat was acknowledged within ${graceMs} ms (${last}): other nodes may take its jobs back`;
+    const last =
+      ageMs === undefined ? 'None has succeeded so far' : `The last successful one was ${ageMs} ms ago`;
+    return `No heartbeat has succeeded within ${graceMs} ms. ${last}. Other nodes may take over the jobs of this node.`;
   }
   return undefined;
 }
 
-/** What is wrong although it works. */
+/** Returns a message for each problem that needs attention but does not make the health check fail. */
 export function degradations(snapshot: RatchetSnapshot): string[] {
   const { coordinator, partitions, faults, lanes, heartbeat, state, eventLoop } = snapshot;
   const found: string[] = [];
   if (state !== 'running') return found;
   if (coordinator.state === 'down') {
     const loss = snapshot.worker
-      ? 'messages of other nodes do not arrive'
-      : 'messages to other nodes are not sent';
-    found.push(`${loss} (${coordinator.detail ?? 'no reason given'}): work is found by polling`);
+      ? 'This node does not receive wakeups from other nodes, so it finds new jobs only by polling.'
+      : 'This process cannot send wakeups, so other nodes find its jobs only by polling.';
+    found.push(`The coordinator is down (${coordinator.detail ?? 'no reason given'}). ${loss}`);
   }
   if (faults.standing.length > 0) {
-    found.push(`fails and is tried again: ${faults.standing.join(', ')}`);
+    found.push(describeFailing(faults.standing));
   }
   if (faults.transactions !== undefined) {
-    found.push(`transactional handlers and steps are postponed: ${faults.transactions}`);
+    found.push(
+      `Transactional handlers and steps are postponed, because their transactions fail: ${faults.transactions}`,
+    );
   }
   for (const { lane, handlers, aborted, sinceMs } of snapshot.blocked ?? []) {
-    const deaf = aborted > 0 ? ` (${aborted} of them canceled or timed out)` : '';
+    const deaf =
+      aborted > 0
+        ? ` Of the running jobs, ${aborted} ${aborted === 1 ? 'was' : 'were'} canceled or timed out.`
+        : '';
     found.push(
-      `lane "${lane}" is blocked: jobs are due, and all slots have been held for ${Math.floor(sinceMs / 60_000)} minutes by ${handlers.join(', ')}${deaf}`,
+      `Lane "${lane}" is blocked. Jobs are due, but all slots have been held for ` +
+        `${Math.floor(sinceMs / 60_000)} minutes by ${handlers.join(', ')}.${deaf}`,
     );
   }
   for (const { lane, count, handlers, sinceMs } of snapshot.hung ?? []) {
     const slots = lanes.find((one) => one.lane === lane)?.slots ?? snapshot.slots ?? count;
     found.push(
-      `${count} of ${slots} slots of lane "${lane}" are held by hung handlers, which have ignored a timeout or cancel for up to ${Math.round(sinceMs / 1_000)} s: ${handlers.join(', ')}`,
+      `Hung handlers hold ${count} of ${slots} ${slots === 1 ? 'slot' : 'slots'} in lane "${lane}": ` +
+        `${handlers.join(', ')}. They have ignored a timeout or cancel for up to ${Math.round(sinceMs / 1_000)} s.`,
     );
   }
   if (partitions && partitions.daysAhead < FEWEST_DAYS) {
     found.push(
-      `history partitions exist for ${partitions.daysAhead} more ${partitions.daysAhead === 1 ? 'day' : 'days'} only`,
+      `History partitions exist for only ${partitions.daysAhead} more ${partitions.daysAhead === 1 ? 'day' : 'days'}.`,
     );
   }
   if (heartbeat) {
     const ageMs = heartbeat.acknowledgedAgeMs ?? 0;
     if (ageMs > heartbeat.graceMs / 2) {
-      found.push(`the last acknowledged heartbeat is ${ageMs} ms old`);
+      found.push(`The last successful heartbeat was ${ageMs} ms ago.`);
     }
   }
   if (eventLoop && heartbeat && eventLoop.worstMs > heartbeat.graceMs) {
-    found.push(`the event loop stood still for ${eventLoop.worstMs} ms within the last minute`);
+    found.push(`The event loop was blocked for ${eventLoop.worstMs} ms within the last minute.`);
   }
   for (const { lane, kind, status } of snapshot.buckets) {
     if (kind === 'fallback' && status === 'active') {
       found.push(
-        `jobs of lane "${lane}" run in a fallback bucket: let a node serve the lane and their priority (serveLanes, lanes)`,
+        `Jobs of lane "${lane}" are running in a fallback bucket, because no node serves their lane or priority. ` +
+          'Configure a node for them with the options serveLanes and lanes.',
       );
     }
   }
   for (const { lane, bucket } of lanes) {
     if (bucket === undefined) {
-      found.push(`lane "${lane}" has no bucket: nothing of it is claimed`);
+      found.push(`Lane "${lane}" has no bucket on this node, so this node claims no jobs from that lane.`);
     }
   }
   return found;
+}
+
+function describeFailing(operations: readonly string[]): string {
+  const subject = operations.length === 1 ? 'This operation is' : 'These operations are';
+  return `${subject} failing and will be retried: ${operations.join(', ')}.`;
 }

@@ -1,5 +1,5 @@
 /**
- * Health checks for `@nestjs/terminus`, an optional peer: 11 or 12.
+ * Health checks for `@nestjs/terminus`. Requires version 11 or 12 of that optional peer dependency.
  *
  * @packageDocumentation
  */

@@ -1,24 +1,39 @@
-/** The health indicator, its results, and the loading of terminus, which is an optional peer. */
+/**
+ * Defines `RatchetHealthIndicator`, which apps call from their health controller, and loads the optional peer
+ * dependency `@nestjs/terminus` for `RatchetHealthModule`. A check must never query the database.
+ */
 
 import { HealthPackageMissingError, type RatchetMonitor, type RatchetSnapshot } from '../index.js';
 import { degradations, whyNotLive, whyNotReady } from './health-rules.js';
 
-/** What a check says beside `status`: plain values, without payloads and addresses. */
+/**
+ * The details that a health check reports next to `status`. They are plain values, and contain no payloads or
+ * addresses.
+ */
 export interface HealthDetails extends Record<string, unknown> {
+  /** The id of this node. */
   readonly nodeId: string;
+  /** The lifecycle state of Ratchet in this process. */
   readonly state: RatchetSnapshot['state'];
+  /** The number of jobs that are running on this node. */
   readonly running: number;
-  /** Why it is down. */
+  /** The reason why the status is `down`. Absent if the status is `up`. */
   readonly reason?: string;
-  /** It works, and somebody should look: one sentence each. */
+  /**
+   * Problems that need attention but do not make the check fail, with one message for each. Absent if there are none.
+   */
   readonly degraded?: readonly string[];
 }
 
-/** The result of a check under its key, as terminus takes it. */
+/**
+ * The result of a health check in the form that terminus expects: an object with the key of the check as its only
+ * property.
+ */
 export type HealthResult<K extends string> = Record<K, { readonly status: 'up' | 'down' } & HealthDetails>;
 
 /**
- * Health checks for terminus, by what the process knows of its own engine: no check asks the database, waits, or throws.
+ * Health checks for `@nestjs/terminus`. The checks only read the in-memory state of this process. They never query the
+ * database, wait or throw.
  *
  * @example
  * ```ts
@@ -35,22 +50,24 @@ export class RatchetHealthIndicator {
   }
 
   /**
-   * Whether the process should go on. Down only when a restart is the mend: the engine's timer is overdue by more than
-   * `heartbeat.stallLimit`, the node will never begin, or the engine is closed. Up while it starts, drains, and while the
-   * database is away.
+   * The liveness check. It is down only if a restart would help: the event loop has stalled for longer than
+   * `heartbeat.stallLimit`, the node cannot start, or Ratchet is closed. It stays up during startup, during a drain,
+   * and while the database is unreachable.
    *
-   * @param key - under which the result stands. @defaultValue `ratchet`
+   * @param key - The key of the result in the health response. The default is `'ratchet'`.
    */
   isLive<const K extends string = 'ratchet'>(key?: K): HealthResult<K> {
     return this.#check(key, whyNotLive);
   }
 
   /**
-   * Whether the process works now. Down while it starts, from the first word of a shutdown on, and while no heartbeat is
-   * acknowledged within the grace. Up, with the reasons in `degraded`, when somebody should look: the coordinator is down,
-   * statements fail, history partitions end soon.
+   * The readiness check. It is down during startup, from the beginning of a shutdown, and while no heartbeat has
+   * succeeded within `heartbeat.grace`.
    *
-   * @param key - as for {@link RatchetHealthIndicator.isLive}.
+   * Smaller problems leave the status up and are listed in `degraded`. Examples are a coordinator that is down,
+   * database statements that keep failing, and history partitions that run out soon.
+   *
+   * @param key - The key of the result in the health response. The default is `'ratchet'`.
    */
   isReady<const K extends string = 'ratchet'>(key?: K): HealthResult<K> {
     return this.#check(key, whyNotReady);
@@ -98,7 +115,7 @@ function detailsOf(snapshot: RatchetSnapshot): HealthDetails {
   };
 }
 
-/** What is used of the `HealthIndicatorService` of terminus 11 and 12. */
+/** The part of the `HealthIndicatorService` of terminus 11 and 12 that Ratchet uses. */
 abstract class HealthSessions {
   abstract check<const K extends string>(
     key: K,
@@ -109,7 +126,8 @@ abstract class HealthSessions {
 }
 
 /**
- * The optional package, loaded when the module boots, so that a missing one can be named.
+ * Loads `@nestjs/terminus`. The import is dynamic and happens at boot, so that a missing package produces a clear
+ * error.
  *
  * @throws HealthPackageMissingError
  */
@@ -124,7 +142,7 @@ export async function loadTerminus(
     const { code } = error as { readonly code?: unknown };
     const absent = code === 'ERR_MODULE_NOT_FOUND' || code === 'MODULE_NOT_FOUND';
     throw new HealthPackageMissingError(
-      absent ? 'is not installed' : 'could not be loaded (11 or 12 is needed)',
+      absent ? 'is not installed' : 'could not be loaded (version 11 or 12 is required)',
       error,
     );
   }

@@ -1,10 +1,14 @@
+/** Defines `RatchetHealthModule`, the Nest module that apps import to get the health indicator. */
 import { Module } from '@nestjs/common';
 import { RatchetMonitor } from '../index.js';
 import { loadTerminus, RatchetHealthIndicator } from './ratchet-health.indicator.js';
 
 /**
- * Provides {@link RatchetHealthIndicator}. Import it, and terminus's own `TerminusModule`, where the health controller is. Needs
- * the optional peer `@nestjs/terminus`, 11 or 12; without it the boot fails with `HEALTH_PACKAGE_MISSING`.
+ * Provides {@link RatchetHealthIndicator}. Import this module and `TerminusModule` in the module of your health
+ * controller.
+ *
+ * Requires the optional peer dependency `@nestjs/terminus` 11 or 12. Without it, the boot fails with
+ * `HEALTH_PACKAGE_MISSING`.
  */
 @Module({
   providers: [

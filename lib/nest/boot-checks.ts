@@ -1,4 +1,8 @@
-/** Refuses at boot an app with two engines or two copies of the package, and knows which copy this is. */
+/**
+ * Fails the boot if the app imports `RatchetModule` twice, loads two copies of this package, or provides one of
+ * Ratchet's tokens in its own module. `RatchetModule` and the testing module run these checks. This file also reads the
+ * version of the package.
+ */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
@@ -14,13 +18,19 @@ import { RecurringScheduler } from '../client/schedules/recurring-scheduler.js';
 import { RatchetRuntime } from '../worker/runtime.js';
 import { PORT_TOKENS } from './ports.js';
 
-/** Where this package lies. A bundle has no such place, or names one that holds something else or is gone. */
+/** The folder of this package. In a bundle, the path is `undefined`, points to another folder, or no longer exists. */
 const PACKAGE_FOLDER = locate();
 
-/** Of this package, for the node's row and the boot line. `unknown` in a bundle, which has no package.json of ours. */
+/**
+ * The version of this package, as stored with the node and logged at boot. It is `unknown` in a bundle, which does not
+ * contain Ratchet's package.json.
+ */
 export const PACKAGE_VERSION = (PACKAGE_FOLDER && versionIn(PACKAGE_FOLDER)) ?? 'unknown';
 
-/** Tokens that only the core module may provide, with the option that replaces them where there is one. */
+/**
+ * The tokens that only the core module may provide. Each comes with the module option that replaces it, if there is
+ * one.
+ */
 const RESERVED: readonly (readonly [token: { readonly name: string }, option: string | undefined])[] = [
   ...Object.entries(PORT_TOKENS).map(([option, token]) => [token, option] as const),
   [JobScheduler, undefined],
@@ -30,8 +40,8 @@ const RESERVED: readonly (readonly [token: { readonly name: string }, option: st
 ];
 
 /**
- * Mistakes in the module graph that Nest would let pass and that would only show as jobs that do not run: two engines,
- * two copies of the package, a port provided where the engine does not look.
+ * Throws for mistakes in the module graph that Nest accepts, and whose only symptom would be that jobs do not run: two
+ * imports of `RatchetModule`, two copies of the package, or a Ratchet token that another module provides.
  */
 export function guardModuleGraph(modules: ModulesContainer, core: unknown): void {
   refuseSecondCopy();
@@ -54,10 +64,10 @@ const copies = (processWide[REGISTRY] ??= new Set());
 copies.add(PACKAGE_FOLDER ?? 'in a bundle');
 
 /**
- * Two copies of the package have different classes, so `JobScheduler` of one is no token of the other and Nest would
- * only say that it cannot be resolved.
+ * Throws if the process has loaded more than one copy of the package. Each copy has its own classes, and therefore its
+ * own injection tokens. Without this check, Nest would only report that it cannot resolve `JobScheduler`.
  *
- * @throws PackageLoadedTwiceError naming the folders.
+ * @throws PackageLoadedTwiceError with the folders of the copies.
  */
 export function refuseSecondCopy(): void {
   if (copies.size > 1) throw new PackageLoadedTwiceError([...copies]);
@@ -65,7 +75,7 @@ export function refuseSecondCopy(): void {
 
 function locate(): string | undefined {
   try {
-    // Not `new URL(…, import.meta.url)`, which bundlers take for an import.
+    // Do not use `new URL(…, import.meta.url)` here, because bundlers treat that as an import.
     return join(fileURLToPath(import.meta.url), '../../../');
   } catch {
     return undefined;

@@ -1,4 +1,7 @@
-/** What the log says at boot: what this process is, and what looks like a slip in its configuration. */
+/**
+ * Writes the log lines at boot: a summary of this process, and warnings about likely mistakes in its configuration.
+ * worker-providers.ts registers the provider, and Nest calls its bootstrap hook.
+ */
 import type { OnApplicationBootstrap } from '@nestjs/common';
 import { DynamicHeartbeatCalculator } from '../worker/heartbeat/dynamic-heartbeat-calculator.js';
 import { counted, escapeControls, showValue } from '../errors/wording.js';
@@ -9,14 +12,17 @@ import { PACKAGE_VERSION } from './boot-checks.js';
 import type { Services } from './services.js';
 
 interface BootFacts extends Services<['options', 'handlers', 'nodeId', 'transactions']> {
-  /** Name of its class. */
+  /** The class name of the coordinator. */
   readonly coordinator: string;
-  /** Connections of the engine's own, and what the server allows in all; undefined where another store is used. */
+  /**
+   * The number of connections that Ratchet always holds, the number that it may add under load, and the server's
+   * `max_connections`. It is `undefined` if the store does not report these numbers.
+   */
   readonly connections:
     { readonly engine: number; readonly underLoad: number; readonly max: number } | undefined;
 }
 
-/** One line at boot that says what this process is: what an operator compares when two nodes behave differently. */
+/** Logs a summary of this process at boot. Operators compare these summaries when two nodes behave differently. */
 export class BootReport implements OnApplicationBootstrap {
   readonly #logger = loggerOf('RatchetModule');
 
@@ -42,21 +48,25 @@ export class BootReport implements OnApplicationBootstrap {
     const { options, handlers, nodeId, coordinator, connections, transactions } = this.facts;
     const names = handlers.all().map(({ definition }) => definition.name);
     const { worker } = options.engine;
-    const who = worker === false ? 'enqueues only (worker: false)' : `node ${nodeId}`;
-    const runs =
-      worker === true
-        ? `, ${counted(names.length, 'handler')}${listed(names)}`
+    const role =
+      worker === false
+        ? 'This process only enqueues jobs (worker: false).'
         : worker === 'drain'
-          ? ", takes back the work of nodes that stopped and runs nothing (worker: 'drain')"
-          : '';
+          ? `Node ${nodeId} runs no jobs, but recovers the jobs of stopped nodes (worker: 'drain').`
+          : `Node ${nodeId} has ${counted(names.length, 'handler')}${listed(names)}.`;
+    const uses = ` It uses the schema ${options.schema} and the coordinator ${coordinator}.`;
     const opens = connections
-      ? `, ${counted(connections.engine, 'connection')} of its own (max_connections ${connections.max})${connections.underLoad > 0 ? `, up to ${connections.underLoad} more under load` : ''}`
+      ? ` It opens ${counted(connections.engine, 'dedicated connection')}` +
+        (connections.underLoad > 0 ? `, and up to ${connections.underLoad} more under load` : '') +
+        ` (max_connections is ${connections.max}).`
       : '';
     const { limit } = transactions;
     const within = limit
-      ? `, at most ${counted(limit.atOnce, 'transactional handler')} at once (the ${limit.option === 'dataSource' ? 'DataSource' : 'pool of handlerTransactions'} has ${limit.poolSize} connections)`
+      ? ` At most ${counted(limit.atOnce, 'transactional handler')} can run at once, because the ` +
+        `${limit.option === 'dataSource' ? 'DataSource' : 'pool of handlerTransactions'} ` +
+        `has ${counted(limit.poolSize, 'connection')}.`
       : '';
-    return `nestjs-ratchet ${PACKAGE_VERSION}: ${who}${runs}, schema ${options.schema}, ${coordinator}${opens}${within}`;
+    return `nestjs-ratchet ${PACKAGE_VERSION}: ${role}${uses}${opens}${within}`;
   }
 }
 
@@ -69,28 +79,29 @@ function listed(names: readonly string[]): string {
 const MOST_ADOPTED_SHOWN = 20;
 
 /**
- * The line at boot that says which `@Cron` methods `adoptCron` found, and in which zone each is read.
+ * Returns the log line that lists the `@Cron` methods that `adoptCron` found, each with its time zone.
  *
- * @param worker - the module option: only with `true` this process runs them.
+ * @param worker - The module option `worker`. This process runs the methods only if it is `true`.
  */
 function adoptedLine(schedules: readonly AnnotatedSchedule[], worker: boolean | 'drain'): string {
   const adopted = schedules.filter((schedule) => schedule.adopted);
-  if (adopted.length === 0) return 'adoptCron: no method of this app has a @Cron';
+  if (adopted.length === 0) return 'adoptCron is enabled, but no method in this app has a @Cron decorator.';
   const shown = adopted.slice(0, MOST_ADOPTED_SHOWN).map(({ spec, adopted: how }) => {
     const { id, owner, expression, timeZone, enabled } = spec;
     const method = owner === undefined || owner === id ? '' : `${owner}, `;
-    const zone = `${timeZone}${how?.zoneOfProcess ? ", this process's own zone" : ''}`;
+    const zone = `${timeZone}${how?.zoneOfProcess ? ' as the time zone of this process' : ''}`;
     return `${showValue(id, 200)} (${method}${showValue(expression)}, ${zone}${enabled ? '' : ', disabled'})`;
   });
   const more = adopted.length > MOST_ADOPTED_SHOWN ? `, and ${adopted.length - MOST_ADOPTED_SHOWN} more` : '';
   const run =
     worker === true
-      ? `${counted(adopted.length, '@Cron method runs', '@Cron methods run')} once for all nodes`
-      : `this process runs none (worker: ${worker === false ? 'false' : "'drain'"}); workers run ${counted(adopted.length, '@Cron method')} once for all nodes`;
-  return `adoptCron: ${run}: ${shown.join(', ')}${more}`;
+      ? 'Each occurrence runs once in the whole cluster.'
+      : `This process runs no jobs (worker: ${worker === false ? 'false' : "'drain'"}). ` +
+        'Worker nodes run each occurrence once in the whole cluster.';
+  return `adoptCron took over ${counted(adopted.length, '@Cron method')}: ${shown.join(', ')}${more}. ${run}`;
 }
 
-/** A warning for each `@Cron` whose text hardly means what its author thought. */
+/** Returns a warning for each adopted `@Cron` whose expression probably does not mean what its author intended. */
 function adoptedSlips(schedules: readonly AnnotatedSchedule[]): string[] {
   return schedules
     .filter(
@@ -98,8 +109,10 @@ function adoptedSlips(schedules: readonly AnnotatedSchedule[]): string[] {
     )
     .map(
       ({ spec, adopted }) =>
-        `adoptCron: ${spec.owner ?? spec.id}: ${showValue(adopted?.text)} runs as ${showValue(spec.expression)}, as it does under ` +
-        '@nestjs/schedule: a step wider than its field is the first value alone, and a name in another field is its number; ' +
-        'write that, or what was meant (an interval of any length is @Recurring({ every: "90m" }))',
+        `adoptCron: The cron expression ${showValue(adopted?.text)} of ${spec.owner ?? spec.id} runs as ` +
+        `${showValue(spec.expression)}, as it does with @nestjs/schedule. A step that is larger than the range of ` +
+        'its field matches only the first value, and a month or weekday name in the wrong field is read as its ' +
+        'number. Write the second expression, or the one that you intended. For an interval of any length, use ' +
+        '@Recurring({ every: "90m" }).',
     );
 }

@@ -1,6 +1,7 @@
 /**
- * The adapter between a `Store` and the released port `JobStore`, in both directions. An app can inject `JobStore` whichever store it
- * has. An app that replaces `JobStore` keeps working, without the features that the released ports cannot supply.
+ * Adapts between a `Store` and the public class `JobStore`, in both directions, for store-providers.ts. An app can
+ * inject `JobStore` with any store. An app that replaces `JobStore` must keep working, though without the features that
+ * need other parts of a store.
  */
 import { InvalidOptionError } from '../errors/boot-errors.js';
 import { StoreCapabilityError } from '../errors/store-capability-error.js';
@@ -14,15 +15,15 @@ import type { StoreConnection, StoreContext } from '../store/store.js';
 import { loadPostgresStore } from '../stores/postgres/lazy-store.js';
 import type { PostgresConnection } from '../stores/postgres/postgres-store.js';
 
-/** The name of a connection that was made of an app's own `JobStore`. */
+/** The `name` of a `StoreConnection` that was built from an app's custom `JobStore`. */
 const ADAPTED = 'jobStore';
 
-/** These methods of `JobStore` are about SQL, so other stores do not have them. */
+/** The methods of `JobStore` that depend on SQL. Calling one of them rejects if the store does not implement it. */
 const SQL_METHODS = ['enlist', 'reachedBy', 'stands', 'settleWithin', 'fateOf'];
 
 const jobStores = new WeakMap<StoreConnection, JobStore>();
 
-/** Returns the value of the token `JobStore` for a store. */
+/** Returns the object that apps get when they inject `JobStore`. The same connection always gives the same object. */
 export function jobStoreOf(connection: StoreConnection): JobStore {
   const { jobs, queue, nodes } = connection;
   const isOneObject = jobs instanceof JobStore && jobs === queue && jobs === nodes;
@@ -55,10 +56,11 @@ function forwardTo(connection: StoreConnection): JobStore {
 }
 
 /**
- * Returns the connection that the engine runs on, given the value of the token `JobStore`. Where an app has replaced that value, the
- * other parts of the store are left out, because they would work on other jobs.
+ * Returns the connection that Ratchet uses, given the value of the `JobStore` token. If the app has replaced
+ * `JobStore`, the other parts of the original connection are left out, because they would operate on a different set of
+ * jobs.
  *
- * @param connection - is `null` when the options name a `jobStore` and no database.
+ * @param connection - It is `null` if the options have a `jobStore` but no database.
  */
 export async function withJobStore(
   connection: StoreConnection | null,
@@ -79,17 +81,21 @@ export async function withJobStore(
 function partsOf(jobStore: JobStore): StoreConnection {
   const lacks = (option: string, problem: string) => () => new InvalidOptionError([{ option, problem }]);
   const needed = (option: string, advice: string) =>
-    lacks(option, `is not given, and the one for PostgreSQL needs its jobStore; ${advice} a ${option} too`);
+    lacks(
+      option,
+      `is missing. The default ${option} works only with the PostgreSQL jobStore. ${advice} a ${option} too.`,
+    );
   const noStatistics =
-    'is not the one for PostgreSQL, which RatchetStatistics needs; use find() and count() of JobScheduler';
+    'must be the PostgreSQL jobStore if you use RatchetStatistics. ' +
+    'With a custom jobStore, use find() and count() of JobScheduler instead.';
   return {
     name: ADAPTED,
     jobs: jobStore,
     queue: jobStore,
     nodes: jobStore,
-    locks: missingPart(LockStore, needed('lockStore', 'give')),
-    buckets: missingPart(BucketStore, needed('bucketStore', 'RatchetBuckets needs')),
-    schedules: missingPart(ScheduleStore, needed('scheduleStore', 'recurring schedules need')),
+    locks: missingPart(LockStore, needed('lockStore', 'With a custom jobStore, pass')),
+    buckets: missingPart(BucketStore, needed('bucketStore', 'To use RatchetBuckets, pass')),
+    schedules: missingPart(ScheduleStore, needed('scheduleStore', 'To use recurring schedules, pass')),
     statistics: missingPart(StatisticsStore, lacks('jobStore', noStatistics)),
     testing: { prepare: () => jobStore.ensurePartitions(1) },
     open: () => jobStore.open(),
@@ -97,7 +103,10 @@ function partsOf(jobStore: JobStore): StoreConnection {
   };
 }
 
-/** A `JobStore` says in its features whether it keeps jobs with limits. Other nodes may run them. */
+/**
+ * True if jobs with limits may be enqueued. For a custom `JobStore`, its `features` decide: this node cannot enforce
+ * the limits, but other nodes may be able to run those jobs.
+ */
 export function acceptsLimits({ name, limits, jobs }: StoreConnection): boolean {
   return name === ADAPTED ? jobs.features?.limits === true : limits !== undefined;
 }

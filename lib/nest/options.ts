@@ -1,4 +1,7 @@
-/** The options of `RatchetModule`, as users write them. */
+/**
+ * Declares the options of `RatchetModule` as users write them. Editors show these comments on hover. resolve-options.ts
+ * validates the options, and the defaults here must match settings/defaults.ts.
+ */
 import type { PostgresStoreOptions } from '../stores/postgres/options.js';
 import type { DefaultAmbient } from '../jobs/transaction-types.js';
 import type { HandlerTransactionSource } from '../stores/postgres/clients/client.js';
@@ -10,234 +13,434 @@ import type { JobPriority } from '../jobs/priority.js';
 import type { Store } from '../store/store.js';
 import type { Redact } from '../support/logging/redact-secrets.js';
 
-/** Settings of one lane on this node. */
+/** The settings of one lane on this node. A lane is a separate queue. */
 export interface LaneOptions {
   /**
-   * The most jobs of the lane that run at once on this node: 1 to the module's `concurrency`.
+   * The maximum number of jobs of this lane that run at once on this node, from 1 to the module's `concurrency`.
    *
-   * @defaultValue the module's `concurrency`, `10`
+   * @defaultValue the module's `concurrency`, which is `10` by default
    */
   concurrency?: number | undefined;
-  /** Slots of the node that are kept for this lane even while others have work: 0 to its `concurrency`. @defaultValue `0` */
+  /**
+   * The number of this node's slots that are reserved for this lane, from 0 to the lane's `concurrency`. Other lanes
+   * cannot use these slots, even while this lane is idle.
+   *
+   * @defaultValue `0`
+   */
   reserved?: number | undefined;
   /**
-   * How many buckets serve the lane on this node. A number: so many, each for all priorities, 1 to 50. By priority: so many for jobs
-   * of that priority alone, 0 to 50; one that is not named has one, and 0 switches the priority off on this node.
+   * The number of buckets for this lane on this node. A bucket claims and holds jobs, and busy buckets share the slots
+   * equally. One bucket is enough for most apps.
+   *
+   * - A number from 1 to 50 creates that many buckets, each for jobs of all priorities.
+   * - An object such as `{ critical: 2, lowest: 0 }` sets 0 to 50 buckets for each priority. A priority that you leave
+   *   out gets one bucket. With 0, this node does not serve that priority.
    *
    * @defaultValue `1`
    */
   buckets?: number | { readonly [P in JobPriority]?: number | undefined } | undefined;
   /**
-   * The most jobs that a bucket claims ahead of its free slots: 0 (never) to 10 000. How many it does follows from how quick its handlers are.
+   * The maximum number of jobs that a bucket claims in advance, before slots are free for them, from 0 to 10 000. The
+   * actual number depends on how fast the handlers are. `0` turns claiming in advance off.
    *
-   * @defaultValue `2_000`
+   * @defaultValue `2_000`, or `0` with `maxCrashRedeliveries: 0`
    */
   bufferSize?: number | undefined;
 }
 
-/** Where the jobs are kept: give exactly one option. `dataSource`, `connection` and `database` are short for the PostgreSQL store. */
+/**
+ * The options that choose where jobs are stored. Set exactly one of `dataSource`, `connection`, `database` and `store`.
+ * The first three are shorthands for the PostgreSQL store.
+ */
 export type RatchetDatabase =
   | (PostgresStoreOptions & { store?: Store | undefined })
   | {
-      /** Any store, such as `memoryStore()` of `nestjs-ratchet/memory`, or `postgresStore()` of `nestjs-ratchet/postgres`. */
+      /**
+       * The store that keeps the jobs, such as `memoryStore()` from `nestjs-ratchet/memory` or `postgresStore()` from
+       * `nestjs-ratchet/postgres`.
+       */
       store: Store;
       dataSource?: undefined;
       connection?: undefined;
       database?: undefined;
     };
 
-/** Everything but the way to the database. */
+/** All options of `RatchetModule`, except those that choose the database or replace a part of Ratchet. */
 export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
   /**
-   * What this process does beside enqueueing. `true`: it runs jobs. `'drain'`: it runs none, but takes back the work of nodes that
-   * stopped and looks after the tables. `false`: nothing, and it opens no connections of the engine.
+   * The role of this process. Every process can enqueue jobs.
+   *
+   * - `true`: The process also runs jobs and schedules.
+   * - `'drain'`: The process runs no jobs, but recovers the jobs of stopped nodes and maintains the tables.
+   * - `false`: The process only enqueues, queries and manages jobs. It opens no worker connections.
    *
    * @defaultValue `true`
    */
   worker?: boolean | 'drain' | undefined;
   /**
-   * Who this process is: at most 64 characters, unique among the processes that run at the same time. With a fixed one
-   * (a pod name) its work comes back at once when it starts again.
+   * The id of this node, with up to 64 characters. Two processes that run at the same time must not share an id. With a
+   * stable id, such as a pod name, a restarted process recovers its interrupted jobs immediately.
    *
-   * @defaultValue `hostname-pid-8hex`
+   * @defaultValue `<hostname>-<pid>-<8 hex digits>`
    */
   nodeId?: string | undefined;
-  /** The schema that Ratchet keeps its tables in. @defaultValue `'ratchet'` */
+  /**
+   * The PostgreSQL schema for Ratchet's tables. It can have up to 48 characters from `a-z`, `0-9` and `_`.
+   *
+   * @defaultValue `'ratchet'`
+   */
   schema?: string | undefined;
-  /** Bring the schema up to date at boot, only check that it is, or do neither. @defaultValue `'auto'` */
+  /**
+   * How Ratchet treats its database schema at boot.
+   *
+   * - `'auto'`: Applies pending migrations.
+   * - `'check'`: Only verifies that the schema is up to date.
+   * - `'off'`: Neither migrates nor verifies the schema.
+   *
+   * @defaultValue `'auto'`
+   */
   migrations?: 'auto' | 'check' | 'off' | undefined;
 
   /**
-   * How many jobs run at once on this node, in all its lanes, which share these slots by need: 1 to 10 000. For the whole cluster see
-   * `concurrency` of `defineJob`.
+   * The number of jobs that can run at once on this node, from 1 to 10 000. All lanes share these slots. To limit a job
+   * across the whole cluster, use the `concurrency` option of `defineJob`.
    *
    * @defaultValue `10`
    */
   concurrency?: number | undefined;
-  /** Short for `lanes.default.buckets`. @defaultValue `1` */
+  /**
+   * The number of buckets for the default lane. This is a shorthand for `lanes.default.buckets`, so do not set both.
+   *
+   * @defaultValue `1`
+   */
   buckets?: LaneOptions['buckets'];
-  /** Lanes that this node serves beside the default lane and those of its own handlers, unless `serveLanes` says otherwise. */
+  /**
+   * The settings of each lane on this node, by lane name. A lane is a separate queue. The node serves the lanes listed
+   * here, the default lane and the lanes of its handlers, unless you set `serveLanes`.
+   */
   lanes?: Record<string, LaneOptions> | undefined;
   /**
-   * The only lanes that this node serves, whatever its handlers and `lanes` name: the default lane only when `'default'` is among them. It
-   * makes no fallback bucket for others.
+   * Restricts this node to the listed lanes, even if its handlers or the option `lanes` name others. To serve the
+   * default lane, include `'default'`. The node also opens no fallback bucket for other lanes.
    *
-   * @defaultValue the default lane, those of `lanes` and those of its handlers
+   * @defaultValue the default lane, the lanes in `lanes`, and the lanes of this node's handlers
    */
   serveLanes?: readonly string[] | undefined;
-  /** Failures that are followed by another execution, unless the definition says otherwise. @defaultValue `3` */
+  /**
+   * How many times a failed job is retried after its first attempt. A job definition can override this.
+   *
+   * @defaultValue `3`
+   */
   maxRetries?: number | undefined;
-  /** The wait between them, unless the definition says otherwise. @defaultValue exponential from `'1s'` to `'1h'`, jitter `0.2` */
+  /**
+   * How long a failed job waits before each retry. A job definition can override this.
+   *
+   * @defaultValue exponential from `'1s'` up to `'1h'`, with a jitter of `0.2`
+   */
   backoff?: Backoff | undefined;
-  /** The longest that one execution may run, unless its definition, schedule or enqueue says otherwise. @defaultValue none */
+  /**
+   * The time limit for one execution of a job. A job definition, a schedule or an `enqueue` call can override this.
+   *
+   * @defaultValue none
+   */
   timeout?: Duration | undefined;
-  /** Ageing: an overdue job rises by one priority for each of these; `0` is off. @defaultValue `'15m'` */
+  /**
+   * An overdue job rises by one priority level each time it has waited this long, so that low priorities do not starve.
+   * The value must be at least `'1s'`. `0` turns the boost off.
+   *
+   * @defaultValue `'15m'`
+   */
   priorityBoost?: Duration | undefined;
-  /** How often each lane of a node looks for work that no wakeup told it of. Each at most as long as the next: `burst`, `min`, `max`, `deepIdle`. */
+  /**
+   * How often each lane polls the database for jobs, in case a wakeup was lost. The intervals must be between `'20ms'`
+   * and `'1h'`, and satisfy `burst` <= `min` <= `max` <= `deepIdle`.
+   */
   poll?:
     | {
-        /** While there is work, and for a moment after it or a wakeup. @defaultValue `'500ms'` */
+        /**
+         * The poll interval while the lane has work, and for a short time after work or a wakeup.
+         *
+         * @defaultValue `'500ms'`
+         */
         burst?: Duration | undefined;
-        /** When there is none; the wait grows with the time that there was none. @defaultValue `'2s'` */
+        /**
+         * The first poll interval once the lane is idle. The interval then grows with the idle time, up to `max`.
+         *
+         * @defaultValue `'2s'`
+         */
         min?: Duration | undefined;
-        /** The longest wait, unless in deep idle. @defaultValue `'10s'` */
+        /**
+         * The longest poll interval while the lane is idle, until it has been idle for `deepIdleAfter`.
+         *
+         * @defaultValue `'10s'`
+         */
         max?: Duration | undefined;
-        /** The longest wait in deep idle: no work for `deepIdleAfter`, and a coordinator that is connected. @defaultValue `'60s'` */
+        /**
+         * The longest poll interval after the lane has been idle for `deepIdleAfter`. It applies only while the
+         * coordinator is connected.
+         *
+         * @defaultValue `'60s'`
+         */
         deepIdle?: Duration | undefined;
-        /** @defaultValue `'5m'` */
+        /**
+         * How long a lane must be idle before the interval `deepIdle` applies, from `'1s'` to `'1d'`.
+         *
+         * @defaultValue `'5m'`
+         */
         deepIdleAfter?: Duration | undefined;
       }
     | undefined;
-  /** How this node says that it lives. Where nodes of a database differ in `grace`, the longer one counts between two of them. */
+  /** How this node proves that it is alive, and when other nodes consider it dead. */
   heartbeat?:
     | {
-        /** The wait between two, before it is fitted to the cluster's size and backlog: at most a third of the grace, and at least 5 s unless that third is less. @defaultValue `'10s'` */
+        /**
+         * The base time between two heartbeats. Ratchet adjusts it to the size and backlog of the cluster. The adjusted
+         * interval is at most a third of `grace`. It is at least 5 seconds, unless that third is shorter.
+         *
+         * @defaultValue `'10s'`
+         */
         interval?: Duration | undefined;
-        /** A node without one for longer counts as dead, and its jobs are taken back. @defaultValue `'30s'` */
+        /**
+         * A node that sends no heartbeat for this long is considered dead, and other nodes recover its jobs. The range
+         * is `'1s'` to `'1h'`. If two nodes have different values, the longer one applies between them.
+         *
+         * @defaultValue `'30s'`
+         */
         grace?: Duration | undefined;
-        /** A handler that blocks the event loop for longer than this makes its node count as dead. @defaultValue `'5m'` */
+        /**
+         * If a handler blocks the event loop for longer than this, its node is considered dead. The range is `'1s'` to
+         * `'1d'`.
+         *
+         * @defaultValue `'5m'`
+         */
         stallLimit?: Duration | undefined;
       }
     | undefined;
   /**
-   * Due jobs that no live node serves (their lane, or their priority in it) for longer get a fallback bucket on a node that has their
-   * handlers, and a warning that says what is missing in the configuration.
+   * How long due jobs wait if no live node serves their lane or their priority. After this time, a node that has their
+   * handlers runs them in a fallback bucket, and logs a warning that says what the configuration lacks.
    *
    * @defaultValue `'150s'`
    */
   fallbackAfter?: Duration | undefined;
   /**
-   * How often a job whose node died is run again before it goes to the dead letter; once more if it was claimed ahead. With 0 nothing is
-   * claimed ahead, unless a lane sets `bufferSize`.
+   * How many times a job runs again after its node has crashed. After that, the job moves to the dead letter.
+   *
+   * A job that was claimed in advance (see the lane option `bufferSize`) gets one extra run. With `0`, jobs are
+   * therefore not claimed in advance, unless a lane sets `bufferSize`.
    *
    * @defaultValue `3`
    */
   maxCrashRedeliveries?: number | undefined;
-  /** How long a drain waits for running jobs before it gives them back. @defaultValue `'25s'` */
+  /**
+   * How long a drain, for example at shutdown, waits for running jobs to finish. Jobs that are still running after this
+   * time are released and will run again.
+   *
+   * @defaultValue `'25s'`
+   */
   drainTimeout?: Duration | undefined;
   /**
-   * How long a handler that goes on after its timeout or cancel still counts for the `concurrency` of its limits. `0` lets the next job
-   * start at once.
+   * How long a handler that keeps running after a timeout or cancel still counts against the `concurrency` of its
+   * limits. With `0`, the next job can start immediately.
    *
    * @defaultValue `'60s'`
    */
   permitGrace?: Duration | undefined;
-  /** On SIGTERM or SIGINT, when nobody else in the process listens to it: drain, then send the signal again. @defaultValue `true` */
+  /**
+   * Whether Ratchet handles SIGTERM and SIGINT if the process has no other listener for them. Ratchet then drains the
+   * node, and sends the signal again to end the process.
+   *
+   * @defaultValue `true`
+   */
   shutdownSignals?: boolean | undefined;
-  /** How long an idempotency key is remembered unless it says otherwise. @defaultValue `'24h'` */
+  /**
+   * How long an idempotency key is remembered. A key can override this with its own `expiresIn`.
+   *
+   * @defaultValue `'24h'`
+   */
   idempotencyExpiry?: Duration | undefined;
-  /** What this process keeps in memory of jobs that were enqueued with `durability: 'buffered'` and are not saved yet. */
+  /** Limits for the in-memory buffer of jobs that were enqueued with `durability: 'buffered'` and are not saved yet. */
   intake?:
     | {
-        /** More make an enqueue wait for room; as many again may wait, and beyond that it is refused. @defaultValue `10_000` */
+        /**
+         * The maximum number of jobs in the buffer. When the buffer is full, `enqueue` waits for space. Once the same
+         * number of jobs is waiting too, further calls are rejected.
+         *
+         * @defaultValue `10_000`
+         */
         bufferedJobs?: number | undefined;
-        /** The same in bytes of their payloads and metadata. @defaultValue `16_000_000` */
+        /**
+         * The maximum size of the payloads and metadata in the buffer, in bytes. When the buffer is full, `enqueue`
+         * waits for space. Once the same amount is waiting too, further calls are rejected.
+         *
+         * @defaultValue `16_000_000`
+         */
         bufferedBytes?: number | undefined;
       }
     | undefined;
-  /** Keeps the lines of `ctx.logger` with each job whose definition does not say otherwise. @defaultValue `false` */
+  /**
+   * Stores the lines of `ctx.logger` with each job. A job definition can override this.
+   *
+   * @defaultValue `false`
+   */
   keepLogs?: boolean | undefined;
-  /** Sizes, in bytes of JSON or of text. Limits on how many jobs run or start are `limits` of `defineJob`. */
+  /**
+   * Size limits for the data that is stored with a job. To limit how many jobs run or start, use the `limits` option of
+   * `defineJob` instead.
+   */
   limits?:
     | {
-        /** A larger payload is refused at enqueue. @defaultValue `1_000_000` */
+        /**
+         * The maximum size of a payload, in bytes of JSON. `enqueue` rejects a larger payload.
+         *
+         * @defaultValue `1_000_000`
+         */
         payloadBytes?: number | undefined;
-        /** A larger result is replaced by a note of its size. @defaultValue `256_000` */
+        /**
+         * The maximum size of a result, in bytes of JSON. A larger result is replaced by a note of its size, and the
+         * job still succeeds.
+         *
+         * @defaultValue `256_000`
+         */
         resultBytes?: number | undefined;
-        /** Once the steps of a job have recorded so much, the job fails instead of starting another step. @defaultValue no limit */
+        /**
+         * The maximum total size of the step records of one job, in bytes. A job that has reached this size fails
+         * instead of starting another step.
+         *
+         * @defaultValue no limit
+         */
         stepBytes?: number | undefined;
-        /** A longer error text is cut. @defaultValue `16_000` */
+        /**
+         * The maximum size of a stored error text, in bytes. A longer text is truncated.
+         *
+         * @defaultValue `16_000`
+         */
         errorBytes?: number | undefined;
-        /** With `keepLogs`, a job keeps so many of its newest lines. @defaultValue `1_000` */
+        /**
+         * The maximum number of log lines that `keepLogs` stores for one job. The newest lines are kept.
+         *
+         * @defaultValue `1_000`
+         */
         logLines?: number | undefined;
-        /** The same in bytes of their messages. @defaultValue `256_000` */
+        /**
+         * The maximum total size of the log messages that `keepLogs` stores for one job, in bytes. The newest lines are
+         * kept.
+         *
+         * @defaultValue `256_000`
+         */
         logBytes?: number | undefined;
       }
     | undefined;
-  /** How long what has ended is kept. */
+  /** How long finished jobs and executions stay in the database. Each duration must be at least `'1h'`. */
   retention?:
     | {
-        /** Jobs that succeeded or were canceled. @defaultValue `'7d'` */
+        /**
+         * How long succeeded and canceled jobs are kept.
+         *
+         * @defaultValue `'7d'`
+         */
         history?: Duration | undefined;
         /**
-         * The same, in bytes: when the history tables and their indexes are larger, their oldest days are dropped, whatever their
-         * age; today's never. Payloads above 1 kB rest in a table of their own and are not counted.
+         * The maximum size of the history tables and their indexes, in bytes. Above this size, the oldest days are
+         * dropped early. Today's jobs are never dropped. Payloads above 1 kB are stored in a separate table and do not
+         * count.
          *
          * @defaultValue `20_000_000_000`
          */
         historyBytes?: number | undefined;
-        /** Executions that did not end their job. @defaultValue `'30d'` */
+        /**
+         * How long the records of executions that did not end their job are kept, such as attempts that were retried.
+         *
+         * @defaultValue `'30d'`
+         */
         executions?: Duration | undefined;
-        /** Jobs that failed for good. @defaultValue `'30d'` */
+        /**
+         * How long permanently failed jobs are kept in the dead letter.
+         *
+         * @defaultValue `'30d'`
+         */
         deadLetter?: Duration | undefined;
       }
     | undefined;
-  /** Connections. */
+  /** The sizes of Ratchet's database connection pools. */
   pool?:
     | {
-        /** The most that a busy node opens for outcomes, beside the four that it always holds. @defaultValue `1` */
+        /**
+         * The maximum number of extra connections that a busy node opens to record the outcomes of jobs, from 1 to 50.
+         * They come on top of the four connections that a node always holds.
+         *
+         * @defaultValue `1`
+         */
         exchange?: number | undefined;
-        /** For enqueues and queries, with `connection` or `database`. @defaultValue `4`, with `worker: false` `2` */
+        /**
+         * The size of the pool for enqueues and queries, from 1 to 200. It applies with `connection` or `database`, but
+         * not with `dataSource`.
+         *
+         * @defaultValue `4`, or `2` with `worker: false`
+         */
         client?: number | undefined;
       }
     | undefined;
-  /** What to do when the database is away at boot. */
+  /** What happens if the database is unreachable at boot. */
   startup?:
     | {
-        /** Wait for it up to the timeout, or fail at once. @defaultValue `'wait'` */
+        /**
+         * `'wait'` keeps trying to connect until `timeout` has passed. `'fail'` fails the boot immediately.
+         *
+         * @defaultValue `'wait'`
+         */
         onDatabaseDown?: 'wait' | 'fail' | undefined;
-        /** @defaultValue `'60s'` */
+        /**
+         * How long the boot waits for the database with `onDatabaseDown: 'wait'`.
+         *
+         * @defaultValue `'60s'`
+         */
         timeout?: Duration | undefined;
       }
     | undefined;
   /**
-   * Put the app's own guards and interceptors (global, of the class, of the method) before `@Job` and `@OnJobFailure` methods, with
-   * `context.getType() === 'ratchet'`. Those written for HTTP requests fail every job, so both are off. Pipes and filters
-   * never apply.
+   * Applies your app's global, class and method guards and interceptors to `@Job` and `@OnJobFailure` methods. Inside
+   * them, `context.getType()` returns `'ratchet'`.
+   *
+   * Both are off by default, because a guard or interceptor that expects an HTTP request would fail every job. Pipes
+   * and exception filters never apply.
    */
   enhancers?:
     | {
-        /** @defaultValue `false` */
+        /**
+         * Whether your app's interceptors apply to handlers.
+         *
+         * @defaultValue `false`
+         */
         interceptors?: boolean | undefined;
-        /** A guard that returns false is a failure of the execution. @defaultValue `false` */
+        /**
+         * Whether your app's guards apply to handlers. If a guard returns `false`, the execution fails.
+         *
+         * @defaultValue `false`
+         */
         guards?: boolean | undefined;
       }
     | undefined;
   /**
-   * What the dashboard and the command line show of payloads, results, progress, metadata, errors and logs. It changes nothing
-   * that is stored, or that `find` and `get` return.
+   * A function that hides secrets in the payloads, results, progress, metadata, errors and logs that the dashboard and
+   * the command line show. It does not change the stored data, or the jobs that `find` and `get` return.
    *
    * @defaultValue `redactSecrets`
    */
   redact?: Redact | undefined;
-  /** Recurring schedules. */
+  /** Settings for recurring schedules. */
   recurring?:
     | {
-        /** IANA time zone of schedules that do not say one. @defaultValue `'UTC'` */
+        /**
+         * The IANA time zone, such as `'Europe/Lisbon'`, for schedules that do not set their own.
+         *
+         * @defaultValue `'UTC'`
+         */
         timeZone?: string | undefined;
         /**
-         * How long no live node may have had an annotated schedule before it counts as removed from the code: longer than a deploy in
-         * which nodes of the old version and the new one run side by side. At most 30 days.
+         * When no live node has had a `@Recurring` decorator in its code for this long, Ratchet removes the schedule.
+         * Choose a time that is longer than a rolling deploy, in which old and new nodes run side by side. The maximum
+         * is 30 days.
          *
          * @defaultValue `'5m'`
          */
@@ -245,38 +448,49 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
       }
     | undefined;
   /**
-   * Makes recurring schedules of the cluster of all `@Cron` methods of @nestjs/schedule, as they stand: each occurrence runs once,
-   * on one node. Needs `ScheduleModule.forRoot({ cronJobs: false })`, or no ScheduleModule. `@Interval`, `@Timeout` and what is added to the
-   * SchedulerRegistry stay with each node.
+   * Turns all `@Cron` methods of `@nestjs/schedule` into cluster-wide recurring schedules, without changes to those
+   * methods. Each occurrence then runs once, on one node.
+   *
+   * If your app imports `ScheduleModule`, it must use `ScheduleModule.forRoot({ cronJobs: false })`. `@Interval`,
+   * `@Timeout` and anything that you add to the `SchedulerRegistry` still run on every node.
    *
    * @defaultValue `false`
    */
   adoptCron?: boolean | undefined;
-  /** The ambient transaction of apps with `@Transactional`: enqueues without an own `transaction` join it. A root handle counts as none. */
+  /**
+   * A function that returns the current transaction, for apps that use `@Transactional`. An `enqueue` call without its
+   * own `transaction` option joins that transaction. If the function returns `undefined`, or a client that is not in a
+   * transaction, the job is enqueued without one.
+   */
   transaction?: (() => Ambient | undefined) | undefined;
   /**
-   * The client in whose transactions transactional handlers run: `fromPrisma(prisma)`, `fromDrizzle(db)`, `fromKysely(db)`,
-   * `fromKnex(knex)`, `fromMikroOrm(orm)` or `fromPg(pool)`. Without it they run in those of `dataSource`.
+   * The database client that opens the transactions of transactional handlers: `fromPrisma(prisma)`, `fromDrizzle(db)`,
+   * `fromKysely(db)`, `fromKnex(knex)`, `fromMikroOrm(orm)` or `fromPg(pool)`. Without this option, those handlers use
+   * the transactions of `dataSource`.
    */
   handlerTransactions?: HandlerTransactionSource | undefined;
 }
 
 /**
- * What `RatchetModule.forRoot` takes, and what the factory of `forRootAsync` returns. Checked at boot: `INVALID_OPTION`
- * names every key that is wrong, its value, and what is allowed.
+ * The options that `RatchetModule.forRoot` takes, and that the factory of `forRootAsync` returns. Invalid options fail
+ * the boot with `INVALID_OPTION`. The error lists every invalid option, its value, and the allowed values.
  */
 export type RatchetOptions<Ambient = DefaultAmbient> = RatchetSettings<Ambient> & RatchetDatabase;
 
 /**
- * {@link RatchetOptions} as they may come from environment variables: each number, boolean and duration may also be a string, such
- * as `'20'`, `'false'` or `'5 min'`. An empty or invalid string fails the boot with `INVALID_OPTION`.
+ * {@link RatchetOptions} as they may come from environment variables. Each number, boolean and duration may also be a
+ * string, such as `'20'`, `'false'` or `'5 min'`. An empty or invalid string fails the boot with `INVALID_OPTION`.
  */
 export type RatchetOptionsInput<Ambient = DefaultAmbient> = WithStrings<
   RatchetOptions<Ambient>,
   'store' | 'dataSource' | 'extra' | 'handlerTransactions'
 >;
 
-/** What a `useClass` of `forRootAsync` implements. A class that returns strings for numbers declares `RatchetOptionsInput` as its result instead. */
+/**
+ * The interface for the class that you pass to `forRootAsync` as `useClass` or `useExisting`. If your class returns
+ * strings in place of numbers, omit this interface and declare `RatchetOptionsInput` as the return type.
+ */
 export interface RatchetOptionsFactory<Ambient = DefaultAmbient> {
+  /** Returns the options of `RatchetModule`. */
   createRatchetOptions(): RatchetOptions<Ambient> | Promise<RatchetOptions<Ambient>>;
 }

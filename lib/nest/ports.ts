@@ -1,4 +1,8 @@
-/** What an app can replace in the module (ports, and the extras that they need), and the injection tokens inside it. */
+/**
+ * Declares the ports, which are the parts of Ratchet that an app can replace, and the injection tokens of the core
+ * module. It also declares the extras: the options that Nest needs when it builds the module graph, before any factory
+ * has run. The provider files in this folder and the test kit build their providers with these tokens and helpers.
+ */
 import type {
   ClassProvider,
   ExistingProvider,
@@ -21,8 +25,8 @@ import { ScheduleStore } from '../store/schedule-store.js';
 import { Clock } from '../support/timing/clock.js';
 
 /**
- * Another implementation of a port: a class, or a provider without its token. It injects what `imports` and
- * `extraProviders` of the same call offer.
+ * Your replacement for a part of Ratchet: a class, or a Nest provider without its `provide` token. It can inject
+ * providers from the options `imports` and `extraProviders` of the same `forRoot` or `forRootAsync` call.
  */
 export type PortOverride<T> =
   | Type<T>
@@ -31,49 +35,96 @@ export type PortOverride<T> =
   | Omit<ExistingProvider<T>, 'provide'>
   | Omit<ValueProvider<T>, 'provide'>;
 
-/** The ports of the engine, each replaceable. All of them work with `overrideProvider` in tests as well. */
+/**
+ * The parts of Ratchet that you can replace, called ports. In tests, you can also replace them with `overrideProvider`.
+ */
 export interface RatchetPorts {
   /**
-   * Carries wakeups and cancels between nodes; {@link NoCoordinator} carries nothing, and nodes poll.
+   * Delivers wakeups and cancellations between nodes. With {@link NoCoordinator}, nothing is delivered and nodes rely
+   * on polling.
    *
-   * @defaultValue the store's, which on PostgreSQL uses LISTEN and NOTIFY
+   * @defaultValue the coordinator of the store, which uses LISTEN and NOTIFY on PostgreSQL
    */
   coordinator?: PortOverride<ClusterCoordinator> | undefined;
-  /** Where jobs are kept. @defaultValue the store's */
+  /**
+   * Stores the jobs.
+   *
+   * @defaultValue provided by the store
+   */
   jobStore?: PortOverride<JobStore> | undefined;
-  /** Leases for work that one node does for all. @defaultValue the store's */
+  /**
+   * Stores leases (locks that expire) for tasks that one node performs for the whole cluster.
+   *
+   * @defaultValue provided by the store
+   */
   lockStore?: PortOverride<LockStore> | undefined;
-  /** Where recurring schedules are kept. Its jobs go where the `jobStore` finds them. @defaultValue the store's */
+  /**
+   * Stores the recurring schedules. It must insert their jobs where the `jobStore` can find them.
+   *
+   * @defaultValue provided by the store
+   */
   scheduleStore?: PortOverride<ScheduleStore> | undefined;
-  /** What people do by hand with buckets, lanes and nodes, beside the `jobStore`. @defaultValue the store's */
+  /**
+   * Lists, pauses and drains buckets, lanes and nodes for `RatchetBuckets`. It must use the same data as the
+   * `jobStore`.
+   *
+   * @defaultValue provided by the store
+   */
   bucketStore?: PortOverride<BucketStore> | undefined;
-  /** Lets one replica do something at boot for all. @defaultValue by leases of the `lockStore` */
+  /**
+   * Lets one replica run a startup action on behalf of all replicas.
+   *
+   * @defaultValue an implementation that uses the leases of the `lockStore`
+   */
   startupCoordinator?: PortOverride<StartupCoordinator> | undefined;
-  /** Who this process is. @defaultValue the option `nodeId`, else `hostname-pid-8hex` */
+  /**
+   * Supplies the id of this node.
+   *
+   * @defaultValue the option `nodeId`, or else `<hostname>-<pid>-<8 hex digits>`
+   */
   nodeIdentity?: PortOverride<NodeIdentityProvider> | undefined;
-  /** What follows a failure. @defaultValue the job's `backoff` up to its `maxRetries` */
+  /**
+   * Decides whether and when a failed job is retried.
+   *
+   * @defaultValue retries with the job's `backoff`, up to its `maxRetries`
+   */
   retryPolicy?: PortOverride<RetryPolicy> | undefined;
-  /** Timers and log stamps. @defaultValue Node's own */
+  /**
+   * The clock for timers and for the timestamps of log lines.
+   *
+   * @defaultValue the system clock
+   */
   clock?: PortOverride<Clock> | undefined;
 }
 
-/** What must be known when the module graph is built, so `forRootAsync` takes it beside its factory and not from it. */
+/**
+ * The options that Nest needs when it builds the module graph. With `forRootAsync`, pass them next to `useFactory`, and
+ * do not return them from the factory.
+ */
 export interface RatchetExtras extends RatchetPorts {
-  /** Whether every module can inject `JobScheduler` without importing anything. @defaultValue `true` */
+  /**
+   * Makes `JobScheduler` and Ratchet's other providers available in every module, without an import.
+   *
+   * @defaultValue `true`
+   */
   isGlobal?: boolean | undefined;
-  /** Modules that offer what ports inject. */
+  /** Modules that export the providers that your replacement parts, such as a custom `retryPolicy`, inject. */
   imports?: NonNullable<ModuleMetadata['imports']> | undefined;
-  /** Providers that ports inject. */
+  /** Additional providers that your replacement parts, such as a custom `retryPolicy`, can inject. */
   extraProviders?: NonNullable<ModuleMetadata['providers']> | undefined;
 }
 
-/** {@link RatchetExtras} in which `isGlobal` may also be a string. */
+/** {@link RatchetExtras} in which `isGlobal` may also be a string, such as `'false'` from an environment variable. */
 export interface RatchetExtrasInput extends Omit<RatchetExtras, 'isGlobal'> {
-  /** Whether every module can inject `JobScheduler` without importing anything. @defaultValue `true` */
+  /**
+   * Makes `JobScheduler` and Ratchet's other providers available in every module, without an import.
+   *
+   * @defaultValue `true`
+   */
   isGlobal?: boolean | string | undefined;
 }
 
-/** Option and token of each port. */
+/** Maps the option name of each port to its injection token. */
 export const PORT_TOKENS = {
   coordinator: ClusterCoordinator,
   jobStore: JobStore,
@@ -88,7 +139,7 @@ export const PORT_TOKENS = {
 
 export type PortOf<K extends keyof RatchetPorts> = InstanceType<(typeof PORT_TOKENS)[K] & Type>;
 
-/** The user's provider of a port, or the module's own. */
+/** Returns the provider for a port: the app's replacement if there is one, and otherwise `fallback`. */
 export function portProvider<K extends keyof RatchetPorts>(
   ports: RatchetPorts,
   port: K,
@@ -101,7 +152,10 @@ export function portProvider<K extends keyof RatchetPorts>(
     : ({ ...override, provide } as Provider);
 }
 
-/** Whether the module itself made what stands behind a port, and so closes it: the app's own objects are the app's to close. */
+/**
+ * True if Ratchet's module created the instance of a port, and must therefore close it. An instance from `useValue` or
+ * `useExisting` belongs to the app, and the app closes it.
+ */
 export function isMadeHere(override: PortOverride<unknown> | undefined): boolean {
   return (
     override === undefined ||
@@ -110,12 +164,13 @@ export function isMadeHere(override: PortOverride<unknown> | undefined): boolean
   );
 }
 
-const PORT_WORDS = 'a class, or one of { useClass }, { useFactory }, { useValue }, { useExisting }';
+const PORT_WORDS = 'a class, or an object with exactly one of useClass, useFactory, useValue and useExisting';
 
 /**
- * Checks what Nest builds the module graph of: it would refuse these in its own words, which do not name the option.
+ * Validates the options from which Nest builds the module graph. Nest would reject invalid values too, but its errors
+ * do not name the option.
  *
- * @throws InvalidOptionError with everything that is wrong.
+ * @throws InvalidOptionError with every problem that was found.
  */
 export function readExtras(extras: RatchetExtrasInput): { readonly isGlobal: boolean } {
   return OptionSection.collect({ ...extras }, (options) => {
@@ -141,35 +196,45 @@ function isGiven(value: unknown): boolean {
 }
 
 /**
- * Token of the options as they were given. Overriding it replaces all of them, the database included; ports stay.
+ * The injection token of the module options, exactly as they were passed in. Overriding it replaces all options,
+ * including the database. Replacement parts, such as a custom `coordinator`, are not affected.
  *
  * @example
  * builder.overrideProvider(RATCHET_OPTIONS).useValue({ connection: testUrl, worker: false } satisfies RatchetOptions);
  */
 export const RATCHET_OPTIONS = Symbol('ratchet: options');
 
-/** The core module's own tokens. None is exported: what users inject are classes. */
+/**
+ * The token of the validated options, with their defaults. This token and the following ones are internal, because apps
+ * inject classes.
+ */
 export const RESOLVED_OPTIONS = Symbol('ratchet: resolved options');
 
 export const STORE_CONTEXT = Symbol('ratchet: store context');
 
-/** The `StoreConnection` as the store has returned it. */
+/** The token of the `StoreConnection` exactly as the store returned it. */
 export const CONNECTION = Symbol('ratchet: store connection');
 
-/** The `StoreConnection` with the app's own `JobStore`, if it has one. It is a string, because Nest cannot print a symbol when it reports a cycle. */
+/**
+ * The token of the `StoreConnection` that includes the app's custom `JobStore`, if there is one. The token is a string,
+ * because Nest cannot print a symbol when it reports a dependency cycle.
+ */
 export const STORE = 'ratchet: store';
 
-/** The same connection once it is open and migrated. A provider that injects it can be used from any hook. */
+/**
+ * The token of the `STORE` connection after it is opened and migrated. A provider that injects this token can use the
+ * store in any lifecycle hook.
+ */
 export const OPEN_STORE = Symbol('ratchet: open store');
 
 export const NODE_ID = Symbol('ratchet: node id');
 
-/** What the runtime is made of: the test kit makes another one of it. */
+/** The token of the parts that `RatchetRuntime` is built from. The test kit uses them to build its own runtime. */
 export const WORKER_PARTS = Symbol('ratchet: engine parts');
 
 export type Token<T> = string | symbol | (abstract new (...parameters: never[]) => T);
 
-/** A factory provider whose parameters are checked against what it injects. */
+/** Returns a factory provider. The compiler checks the parameters of the factory against the injected tokens. */
 export function made<T, Parts extends unknown[]>(
   provide: Token<T>,
   inject: { [Index in keyof Parts]: Token<Parts[Index]> },

@@ -1,6 +1,7 @@
 /**
- * How Ratchet is put together: the providers of the core module, from the options to the running worker (worker-providers.ts). `engineProviders` is
- * the table of contents, and the rest of the file follows its order.
+ * Lists the providers of `RatchetCoreModule`, from the options to the running worker. The test kit reuses several of
+ * them. Start reading at `engineProviders`, because the rest of the file follows its order. The providers for the store
+ * and the worker are in store-providers.ts and worker-providers.ts.
  */
 import type { FactoryProvider, Provider } from '@nestjs/common';
 import { DiscoveryService, ExternalContextCreator, ModulesContainer } from '@nestjs/core';
@@ -12,7 +13,7 @@ import { DefaultNodeIdentity, NodeIdentityProvider } from '../cluster/node-ident
 import { LeaseStartupCoordinator } from '../cluster/startup-coordinator.js';
 import { InvalidOptionError } from '../errors/boot-errors.js';
 import { describeError } from '../errors/describe-error.js';
-import { counted, showValue } from '../errors/wording.js';
+import { counted, wrongValue } from '../errors/wording.js';
 import { refuseLocalCron } from './handlers/adopted-cron.js';
 import { DiscoveredHandlers } from './handlers/invoker.js';
 import { HandlerEnhancers } from './handlers/enhancers.js';
@@ -70,7 +71,11 @@ import type { Transactions } from '../store/transactions.js';
 import { StreamEnds } from './stream-ends.js';
 import { workerProviders } from './worker-providers.js';
 
-/** @param core - the module that they are for, of which an app must have only one. */
+/**
+ * Returns all providers of the core module.
+ *
+ * @param core - The class of the core module. The boot fails if the app contains that module more than once.
+ */
 export function engineProviders(ports: RatchetPorts, core: unknown): Provider[] {
   return [
     made(RESOLVED_OPTIONS, [RATCHET_OPTIONS, ModulesContainer], (raw: RatchetOptions, modules) => {
@@ -83,14 +88,17 @@ export function engineProviders(ports: RatchetPorts, core: unknown): Provider[] 
     ...eventProviders(),
     handlersProvider(),
     ...enqueueProviders(),
-    // The figures of the cluster go by real time, as the database does.
+    // Statistics use real time instead of the replaceable clock, because the database uses real time too.
     made(RatchetStatistics, [StatisticsStore], (store) => new RatchetStatistics(store, realTime)),
     ...workerProviders(ports),
     operatorProvider(),
   ];
 }
 
-/** The ports, by the user's providers or our own. */
+/**
+ * Returns the providers of the ports (replaceable parts) that do not come from the store. Each is the app's own or the
+ * default.
+ */
 function portProviders(ports: RatchetPorts): Provider[] {
   return [
     portProvider(ports, 'clock', { useFactory: () => new SystemClock() }),
@@ -100,7 +108,8 @@ function portProviders(ports: RatchetPorts): Provider[] {
       useFactory: ({ nodeId }: ResolvedOptions) => new DefaultNodeIdentity(nodeId),
     }),
     portProvider(ports, 'startupCoordinator', {
-      // Also the open store: whoever is asked in a factory of the app's needs the table.
+      // Injecting OPEN_STORE waits for the migrations. A factory of the app may use the startup coordinator, and the
+      // table of locks must exist by then.
       inject: [LockStore, NODE_ID, OPEN_STORE],
       useFactory: (locks: LockStore, nodeId: string) => new LeaseStartupCoordinator(locks, nodeId),
     }),
@@ -112,13 +121,16 @@ function checkedNodeId(identity: NodeIdentityProvider): string {
   const fault = textFault(id, NODE_ID_LENGTH);
   if (fault) {
     throw new InvalidOptionError([
-      { option: 'nodeIdentity', problem: `nodeId() returned ${showValue(id)}; allowed: ${fault}` },
+      {
+        option: 'nodeIdentity',
+        problem: `returned an invalid id. The result of nodeId() ${wrongValue(id, fault)}`,
+      },
     ]);
   }
   return id as string;
 }
 
-/** How the parts tell each other, the app and other nodes what happens. */
+/** Returns the providers that pass events and messages within Ratchet, to the app, and to other nodes. */
 function eventProviders(): Provider[] {
   return [
     made(EngineEvents, [], engineEvents),
@@ -148,14 +160,20 @@ function eventProviders(): Provider[] {
 function engineEvents(): EngineEvents {
   const logger = loggerOf('RatchetEvents');
   return new EngineEvents((event, error) => {
-    logger.error(`a listener of "${event}" threw: ${redactedMessage(error)}`, describeError(error).stack);
+    logger.error(
+      `A listener of the internal event "${event}" threw an error: ${redactedMessage(error)}`,
+      describeError(error).stack,
+    );
   });
 }
 
-/** Between two lines about one event: a listener that fails for every job must not bury the log. */
+/**
+ * The minimum time between two log lines about failed listeners of the same event. A listener that fails for every job
+ * must not flood the log.
+ */
 const LINE_EVERY_MS = 1_000;
 
-/** The events of the application, whose listeners' errors are logged. */
+/** Creates the `RatchetEvents` that apps inject. Errors thrown by the app's listeners are logged. */
 export function ratchetEvents(engine: EngineEvents, clock: Clock = realTime): RatchetEvents {
   const logger = loggerOf('RatchetEvents');
   const lines = new Map<string, Throttle>();
@@ -165,9 +183,13 @@ export function ratchetEvents(engine: EngineEvents, clock: Clock = realTime): Ra
     if (!throttle.allows()) return;
     const heldBack = throttle.takeHeldBack();
     const { stack } = describeError(error);
-    const left = heldBack > 0 ? ` (and ${counted(heldBack, 'time')} since the line before)` : '';
+    const left =
+      heldBack > 0
+        ? ` Listeners of this event failed ${counted(heldBack, 'more time')} since the previous log line.`
+        : '';
     logger.error(
-      `a listener of '${event}' failed, which changes nothing else${left}: ${redactedMessage(error)}`,
+      `A listener of the event '${event}' failed. Jobs are not affected.${left} ` +
+        `The error was: ${redactedMessage(error)}`,
       stack,
     );
   };
@@ -175,7 +197,11 @@ export function ratchetEvents(engine: EngineEvents, clock: Clock = realTime): Ra
   return new RatchetEvents(engine, report, (error) => report('events$', error));
 }
 
-/** @param Registry - the test kit has a class of its own. */
+/**
+ * Returns the provider that discovers the app's handlers.
+ *
+ * @param Registry - The class of the registry. The test kit passes its own subclass.
+ */
 export function handlersProvider(Registry = DiscoveredHandlers): FactoryProvider {
   return made(
     HandlerRegistry,
@@ -183,7 +209,7 @@ export function handlersProvider(Registry = DiscoveredHandlers): FactoryProvider
     (discovery, creator, modules, options: ResolvedOptions) => {
       const { enhancers: wanted, recurringTimeZone: timeZone, engine, adoptCron } = options;
       const defaults = { timeZone, payloadBytes: engine.limits.payloadBytes };
-      // Without enhancers, nothing of Nest's comes between a job and its method.
+      // If guards and interceptors are both off, handlers are called directly, without Nest's context creator.
       const enhancers =
         wanted.guards || wanted.interceptors ? new HandlerEnhancers(creator, modules, wanted) : undefined;
       const explorer = new JobExplorer(discovery, new JobMetadataAccessor(adoptCron), enhancers, defaults);
@@ -194,7 +220,10 @@ export function handlersProvider(Registry = DiscoveredHandlers): FactoryProvider
   );
 }
 
-/** What every process has: the way of a job into the store, the wait for its result, and what apps inject for both. */
+/**
+ * Returns the providers that every process has, even with `worker: false`. They enqueue, query and manage jobs, and
+ * wait for results.
+ */
 function enqueueProviders(): Provider[] {
   const logger = loggerOf('RatchetIntake');
   return [
@@ -224,7 +253,8 @@ function enqueueProviders(): Provider[] {
       ResultWaiter,
       [...RESULT_SERVICES, 'boot'],
       ({ store, options, boot, ...rest }) =>
-        // A hook that awaits a result must not wait for claims that wait for the hook.
+        // Jobs are normally claimed only after all bootstrap hooks have finished. A hook that awaits a result would
+        // deadlock, so the first wait for a result lets claiming start.
         new ResultWaiter({
           ...rest,
           store: store.jobs,
@@ -263,7 +293,8 @@ function enqueueProviders(): Provider[] {
   ];
 }
 
-// The test kit makes its own versions of these four services, with the same lists and functions.
+// The dependencies of four services. The test kit builds its own versions of these services from the same lists and
+// functions.
 export const INTAKE_SERVICES = ['store', 'options', 'messages', 'events'] as const;
 export const RESULT_SERVICES = ['store', 'options', 'clock', 'events', 'messages', 'handlers'] as const;
 export const STEP_SERVICES = ['store', 'intake', 'maker', 'messages', 'events'] as const;
@@ -301,7 +332,10 @@ export function recurringScheduler(
   return new RecurringScheduler({ ...rest, store, timeZone: options.recurringTimeZone, transactions });
 }
 
-/** A store without transactions rejects each call that names one. */
+/**
+ * Returns the transaction support of a store. If the store has none, the result throws for every call that passes a
+ * transaction.
+ */
 function transactionsOf({ name, transactions }: StoreConnection): Transactions {
   return (
     transactions ?? {
@@ -314,7 +348,10 @@ function transactionsOf({ name, transactions }: StoreConnection): Transactions {
   );
 }
 
-/** Finds reasons through the other parts of a store. */
+/**
+ * Returns a `ReasonStore`, which explains why a job is waiting, for a store that has none of its own. It derives the
+ * reasons from the other parts of the store.
+ */
 export function portReasons(
   { store: { jobs, waitGraph }, buckets }: Services<['store', 'buckets']>,
   nodes: ReturnType<typeof listedNodes>,
@@ -322,7 +359,9 @@ export function portReasons(
   return new PortReasonStore({ store: jobs, nodes, buckets: unlessMissing(buckets), waitGraph });
 }
 
-/** What the dashboard and the command line read and act through. */
+/**
+ * Returns the provider of `Operator`, through which the dashboard and the command line read data and perform actions.
+ */
 function operatorProvider(): Provider {
   return madeOf(
     Operator,

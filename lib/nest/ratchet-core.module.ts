@@ -1,4 +1,7 @@
-/** The modules behind `RatchetModule`. They exist for the order in which Nest starts and stops things. */
+/**
+ * Defines the two internal modules that `RatchetModule` imports. They are separate modules to control the order in
+ * which Nest calls the startup and shutdown hooks.
+ */
 import {
   type DynamicModule,
   Inject,
@@ -23,8 +26,9 @@ import { PORT_TOKENS, type RatchetExtras } from './ports.js';
 import { engineProviders } from './providers.js';
 
 /**
- * Ends the boot. Nest has no hook after `onApplicationBootstrap`; it calls that one module by module, the farthest from the root
- * first, so this module places itself nearer than the root. That also makes it the first to hear of a shutdown.
+ * Tells `AppBoot` when the bootstrap hooks of all other modules have finished. Nest has no hook after
+ * `onApplicationBootstrap`, but it calls that hook module by module, starting farthest from the root. This module sets
+ * its distance to -1, so its bootstrap hook runs last and its shutdown hook runs first.
  */
 @Module({ providers: [AppBoot], exports: [AppBoot] })
 class RatchetBootModule implements OnApplicationBootstrap, OnModuleDestroy {
@@ -44,7 +48,7 @@ class RatchetBootModule implements OnApplicationBootstrap, OnModuleDestroy {
   }
 }
 
-/** What an app can inject. */
+/** The providers that an app can inject. */
 export const CORE_EXPORTS = [
   JobScheduler,
   RecurringScheduler,
@@ -59,13 +63,16 @@ export const CORE_EXPORTS = [
 ];
 
 /**
- * Holds the engine's providers. Not global, so that Nest stops it by its place in the graph, before the database of a
- * TypeOrmModule that was imported later. Users import `RatchetModule`, which imports and exports it.
+ * Holds all of Ratchet's providers. Apps import `RatchetModule`, which imports and re-exports this module. This module
+ * is not global, so Nest shuts it down according to its position in the module graph. It therefore stops before a
+ * `TypeOrmModule` that was imported later closes the database.
  */
 @Module({})
 export class RatchetCoreModule {
   /**
-   * @param options - the provider of the raw options, as the module builder made it.
+   * Creates the dynamic module.
+   *
+   * @param options - The providers of the unvalidated options, as `ConfigurableModuleBuilder` created them.
    */
   static make(
     options: readonly Provider[],

@@ -1,4 +1,7 @@
-/** `RatchetModule`, the one module that apps import. */
+/**
+ * Defines `RatchetModule`, the module that apps import. It is a thin shell around `RatchetCoreModule`, which holds the
+ * providers.
+ */
 import {
   type ConfigurableModuleAsyncOptions,
   ConfigurableModuleBuilder,
@@ -19,7 +22,10 @@ import {
 } from './ports.js';
 import { RatchetCoreModule } from './ratchet-core.module.js';
 
-/** Every extra must be listed: Nest takes any other key for an option. */
+/**
+ * The defaults of the extras, which are the options that shape the module graph. Every extra must be listed here,
+ * because Nest treats any other key as an ordinary option.
+ */
 const EXTRAS: { [Key in keyof Required<RatchetExtras>]: RatchetExtras[Key] } = {
   isGlobal: true,
   imports: [],
@@ -36,13 +42,13 @@ const EXTRAS: { [Key in keyof Required<RatchetExtras>]: RatchetExtras[Key] } = {
 };
 
 /**
- * A global shell over a core that is not global. Nest stops global modules last, after TypeOrmModule has closed the
- * database when that one was imported later; the core's place follows the graph, and with it the database is alive during
- * a drain in either order of imports.
+ * Builds a global module that wraps the non-global core module. Nest shuts global modules down last, possibly after
+ * `TypeOrmModule` has closed the database. The core module shuts down according to its position in the graph, so the
+ * database stays open during the drain, whichever module is imported first.
  */
 function shellOverCore(definition: DynamicModule, given: RatchetExtrasInput): DynamicModule {
   refuseSecondCopy();
-  // The imports of forRootAsync are its factory's too, so Nest has put them there.
+  // With forRootAsync, Nest has already put `imports` into the definition, because the options factory needs them too.
   const { isGlobal } = readExtras({ ...given, imports: definition.imports ?? given.imports });
   const extras = { ...given, isGlobal };
   const core = RatchetCoreModule.make(definition.providers ?? [], extras, [
@@ -65,10 +71,13 @@ export const { ConfigurableModuleClass } = new ConfigurableModuleBuilder<Ratchet
   .setExtras<RatchetExtras>(EXTRAS, shellOverCore)
   .build();
 
-/** What `RatchetModule.forRoot` takes: the options, and what must be known when the module graph is built. */
+/** The argument of `RatchetModule.forRoot`: the options, together with {@link RatchetExtras} such as `isGlobal`. */
 export type RatchetModuleOptions<Ambient = DefaultAmbient> = RatchetOptions<Ambient> & RatchetExtras;
 
-/** What `RatchetModule.forRootAsync` takes: where the options come from, and the same extras. */
+/**
+ * The argument of `RatchetModule.forRootAsync`: the source of the options, together with {@link RatchetExtras} such as
+ * `isGlobal`.
+ */
 export type RatchetModuleAsyncOptions<Ambient = DefaultAmbient> = ConfigurableModuleAsyncOptions<
   RatchetOptions<Ambient>,
   'createRatchetOptions'
@@ -76,10 +85,11 @@ export type RatchetModuleAsyncOptions<Ambient = DefaultAmbient> = ConfigurableMo
   RatchetExtras;
 
 /**
- * Durable background jobs on the PostgreSQL that the app already has. Import it once, in the root module; every module
- * can then inject `JobScheduler`, and methods marked with `@Job` run.
+ * Runs durable background jobs on your app's PostgreSQL database. Import this module once, in the root module. Every
+ * module can then inject `JobScheduler`, and methods with `@Job` run as handlers.
  *
- * It drains in `app.close()`, and on a SIGTERM or SIGINT that nobody else listens to.
+ * The node drains (lets its running jobs finish) on `app.close()`. It also drains on SIGTERM or SIGINT, if the process
+ * has no other listener for that signal.
  *
  * @example
  * ```ts
@@ -93,16 +103,21 @@ export type RatchetModuleAsyncOptions<Ambient = DefaultAmbient> = ConfigurableMo
 @Module({})
 export class RatchetModule extends ConfigurableModuleClass {
   /**
-   * @param options - {@link RatchetModuleOptions}, in which numbers, booleans and durations may be strings.
-   * @throws InvalidOptionError with everything that is wrong with the options: at boot, or at once where no module could be
-   *   built of them (there are none, a port is no provider).
+   * Configures Ratchet. Call this once, in the root module.
+   *
+   * @param options - The {@link RatchetModuleOptions}. Numbers, booleans and durations may also be strings.
+   * @throws InvalidOptionError with a list of all invalid options. Most options are checked at boot. The call itself
+   * throws if the module cannot be built, for example if `options` is missing or `coordinator` is not a provider.
    */
   static override forRoot(options: RatchetOptionsInput<AnyTransaction> & RatchetExtrasInput): DynamicModule;
-  /** An app with a `jobStore` of its own needs no database. */
+  /** Configures Ratchet with a custom `jobStore`. Such an app does not need a database option. */
   static override forRoot(
     options: RatchetSettings<AnyTransaction> & RatchetExtras & { jobStore: PortOverride<JobStore> },
   ): DynamicModule;
-  /** This overload takes no strings for numbers or booleans. It comes last, so that `Parameters<>` gives the exact option types. */
+  /**
+   * Configures Ratchet. This overload does not accept strings for numbers or booleans. It comes last, so that
+   * `Parameters<>` gives the exact option types.
+   */
   static override forRoot(options: RatchetModuleOptions<AnyTransaction>): DynamicModule;
   static override forRoot(options: object): DynamicModule {
     const given = options as RatchetModuleOptions<AnyTransaction>;
@@ -111,16 +126,19 @@ export class RatchetModule extends ConfigurableModuleClass {
   }
 
   /**
-   * The same with options that a factory makes: `{ useFactory, inject, imports }`, `{ useClass }` or `{ useExisting }` of
-   * a `RatchetOptionsFactory`.
+   * Configures Ratchet with options that are created at boot, for example from a `ConfigService`. Pass
+   * `{ useFactory, inject, imports }`, or pass a `RatchetOptionsFactory` as `useClass` or `useExisting`.
    *
-   * @throws InvalidOptionError with everything that is wrong with the options, as {@link RatchetModule.forRoot}.
+   * @throws InvalidOptionError with a list of all invalid options, as {@link RatchetModule.forRoot} does.
    */
   static override forRootAsync(
     options: ConfigurableModuleAsyncOptions<RatchetOptionsInput<AnyTransaction>, 'createRatchetOptions'> &
       RatchetExtrasInput,
   ): DynamicModule;
-  /** This overload takes no strings for numbers or booleans. It comes last, so that `Parameters<>` gives the exact option types. */
+  /**
+   * Configures Ratchet with options that are created at boot. This overload does not accept strings for numbers or
+   * booleans. It comes last, so that `Parameters<>` gives the exact option types.
+   */
   static override forRootAsync(options: RatchetModuleAsyncOptions<AnyTransaction>): DynamicModule;
   static override forRootAsync(
     options: ConfigurableModuleAsyncOptions<RatchetOptionsInput<AnyTransaction>, 'createRatchetOptions'> &

@@ -1,10 +1,13 @@
-/** Turns the module's options into the settings that the engine runs on. Each option is one line: its key, default and bounds. */
+/**
+ * Validates the options of `RatchetModule` and fills in the defaults. The core module, the test kit and the command
+ * line call `resolveOptions`. Each option is read in one place, which states its key, its default and its bounds.
+ */
 import type { HandlerTransactionSource } from '../stores/postgres/clients/client.js';
 import { at, hasMethods } from '../support/input/shapes.js';
 import { InvalidOptionError } from '../errors/boot-errors.js';
 import { describeError } from '../errors/describe-error.js';
 import { InvalidTimeZoneError } from '../errors/recurring-errors.js';
-import { showValue } from '../errors/wording.js';
+import { showValue, wrongValue } from '../errors/wording.js';
 import { OptionSection } from '../support/input/option-section.js';
 import { accept, type InputRefusal, isPlainObject, readInput } from '../support/input/reader.js';
 import { zoneName } from '../support/input/zone-name.js';
@@ -21,39 +24,42 @@ import type { RatchetOptionsInput } from './options.js';
 import { PORT_TOKENS } from './ports.js';
 import type { EnhancerSettings, WorkerSettings } from '../settings/worker-settings.js';
 
-/** The options with every default filled in: milliseconds, nothing undefined that has a default. */
+/** The validated options, with all defaults filled in and all durations in milliseconds. */
 export interface ResolvedOptions {
   readonly engine: WorkerSettings;
-  /** Undefined: the app has only a `jobStore` of its own. */
+  /** It is `undefined` if the app has a custom `jobStore` and no database. */
   readonly store: Store | undefined;
-  /** Undefined: the node makes up its own. */
+  /** It is `undefined` if the node should generate its own id. */
   readonly nodeId: string | undefined;
   readonly schema: string;
   readonly migrations: 'auto' | 'check' | 'off';
   readonly idempotencyExpiryMs: number;
-  /** What buffered enqueues may keep in memory. */
+  /** The limits of the in-memory buffer for jobs that are enqueued with `durability: 'buffered'`. */
   readonly intake: { readonly jobs: number; readonly bytes: number };
   readonly pool: { readonly exchange: number; readonly client: number };
   readonly startup: { readonly onDatabaseDown: 'wait' | 'fail'; readonly timeoutMs: number };
-  /** Which of the app's own stand before handlers. */
+  /** Whether the app's guards and interceptors apply to handlers. */
   readonly enhancers: EnhancerSettings;
   readonly redact: Redact;
-  /** Of schedules that do not say one. */
+  /** The time zone for schedules that do not set their own. */
   readonly recurringTimeZone: string;
-  /** `@Cron` methods are recurring schedules. */
+  /** True if `@Cron` methods are turned into recurring schedules. */
   readonly adoptCron: boolean;
   readonly transaction: (() => unknown) | undefined;
   readonly handlerTransactions: HandlerTransactionSource | undefined;
 }
 
-/** Given beside the options because the providers must be known before a factory of options has run. */
+/**
+ * The options that an options factory must not return. They define providers, so Nest needs them before the factory
+ * runs.
+ */
 const EXTRAS = new Set(['isGlobal', 'imports', 'extraProviders', ...Object.keys(PORT_TOKENS)]);
 
 /**
- * Checks the options and fills in the defaults: the one place where that happens, for `forRoot` and `forRootAsync` alike.
+ * Validates the options and fills in the defaults, for both `forRoot` and `forRootAsync`.
  *
- * @param hasJobStore - the app names a `jobStore`, so it needs no database.
- * @throws InvalidOptionError with everything that is wrong.
+ * @param hasJobStore - True if the app has a custom `jobStore`, and therefore needs no database.
+ * @throws InvalidOptionError with every problem that was found.
  */
 export function resolveOptions(raw: RatchetOptionsInput, hasJobStore = false): ResolvedOptions {
   requireOptions(raw);
@@ -62,7 +68,8 @@ export function resolveOptions(raw: RatchetOptionsInput, hasJobStore = false): R
       const resolved = read(reader, hasJobStore);
       reader.refuseUnasked((key) =>
         EXTRAS.has(key)
-          ? 'a factory of options comes too late for it; give it beside useFactory, useClass or useExisting'
+          ? 'cannot be returned by the options factory, because Nest needs it before the factory runs. ' +
+            'Pass it to forRootAsync, next to useFactory, useClass or useExisting.'
           : undefined,
       );
       return resolved;
@@ -70,40 +77,54 @@ export function resolveOptions(raw: RatchetOptionsInput, hasJobStore = false): R
   );
 }
 
-/** @throws InvalidOptionError when there are none. What was given instead is not shown: it may be a URL with a password. */
+/**
+ * Checks that the options are an object. The error does not show the value, because it could be a URL with a password.
+ *
+ * @throws InvalidOptionError
+ */
 export function requireOptions(raw: unknown): asserts raw is Record<string, unknown> {
   if (isPlainObject(raw)) return;
-  throw new InvalidOptionError([{ option: 'options', problem: 'there are none; give at least a database' }]);
+  const problem = 'must be an object that sets at least a database, such as { connection: url }.';
+  throw new InvalidOptionError([{ option: 'options', problem }]);
 }
 
-/** @throws InvalidOptionError when nothing makes the options. */
+/**
+ * Checks the argument of `forRootAsync`.
+ *
+ * @throws InvalidOptionError if it has no source for the options, or if `handlerTransactions` is in the wrong place.
+ */
 export function requireFactory(given: unknown): void {
   const { useFactory, useClass, useExisting, handlerTransactions } = isPlainObject(given) ? given : {};
   if (handlerTransactions !== undefined) {
     const problem =
-      'has no effect beside useFactory, useClass or useExisting; return it with the options that they make';
+      'has no effect next to useFactory, useClass or useExisting. ' +
+      'Return it from the factory, together with the other options.';
     throw new InvalidOptionError([{ option: 'handlerTransactions', problem }]);
   }
   if (typeof useFactory === 'function' || typeof useClass === 'function' || (useExisting ?? null) !== null)
     return;
-  const problem = 'nothing makes them; give forRootAsync one of useFactory, useClass, useExisting';
+  const problem = 'must come from a factory. Pass useFactory, useClass or useExisting to forRootAsync.';
   throw new InvalidOptionError([{ option: 'options', problem }]);
 }
 
-/** @throws InvalidOptionError when a getter or a proxy throws. */
+/**
+ * Runs `read`, and converts an error that a getter or a proxy in the options throws.
+ *
+ * @throws InvalidOptionError with the original error as its cause.
+ */
 export function readingOptions<T>(read: () => T): T {
   const refusal: InputRefusal = (option, _, allowed, thrown) =>
-    new InvalidOptionError([{ option, problem: `allowed: ${allowed}` }], thrown);
+    new InvalidOptionError([{ option, problem: wrongValue(undefined, allowed) }], thrown);
   return readInput(undefined, 'options', refusal, read);
 }
 
 const readRedact = accept.when(
   (value): value is Redact => typeof value === 'function',
-  'a function that returns what people may see of a value',
+  'a function that returns a value with its secrets hidden',
 );
 const readTransaction = accept.when(
   (value): value is () => unknown => typeof value === 'function',
-  'a function that returns the transaction under way',
+  'a function that returns the current transaction',
 );
 
 function read(reader: OptionSection, hasJobStore: boolean): ResolvedOptions {
@@ -118,13 +139,13 @@ function read(reader: OptionSection, hasJobStore: boolean): ResolvedOptions {
     nodeId: reader.text(
       'nodeId',
       (value) => value.length <= 64 && /\S/u.test(value) && /^[^\p{Cc}\p{Cs}]+$/u.test(value),
-      'a text of 1 to 64 characters without control characters',
+      'a string of 1 to 64 characters without control characters',
     ),
     schema:
       reader.text(
         'schema',
         (value) => /^[a-z_][a-z0-9_]{0,47}$/.test(value) && !/^(pg_.*|information_schema)$/.test(value),
-        'a PostgreSQL schema name of at most 48 of a-z, 0-9 and _, that does not begin with a digit or pg_',
+        'a PostgreSQL schema name of up to 48 characters (a-z, 0-9 and _) that does not start with a digit or pg_',
       ) ?? DEFAULTS.schema,
     migrations: reader.oneOf('migrations', ['auto', 'check', 'off'], DEFAULTS.migrations),
     idempotencyExpiryMs: reader.duration('idempotencyExpiry', DEFAULTS.idempotencyExpiry, '1s'),
@@ -140,11 +161,12 @@ function read(reader: OptionSection, hasJobStore: boolean): ResolvedOptions {
   };
 }
 
-/** Reads `store`, or one of the three options that are short for the PostgreSQL store. */
+/** Reads the option `store`, or one of the three options that are shorthands for the PostgreSQL store. */
 function readStore(reader: OptionSection, hasJobStore: boolean): Store | undefined {
   const shorthands = ['dataSource', 'connection', 'database'].filter((key) => reader.has(key));
   if (!reader.has('store')) {
-    // Transactions of `handlerTransactions` need a second connection to their database.
+    // `handlerTransactions` needs a database even with a custom `jobStore`, because Ratchet uses a second connection to
+    // the database of those transactions.
     const needsDatabase = reader.has('handlerTransactions') || reader.keys().includes('connection');
     if (hasJobStore && shorthands.length === 0 && !needsDatabase) return undefined;
     return new PostgresStore(readDatabase(reader));
@@ -158,7 +180,10 @@ function readStore(reader: OptionSection, hasJobStore: boolean): Store | undefin
   return store as Store;
 }
 
-/** A database client has a `connect` method too. */
+/**
+ * True if the value looks like a `Store`. A database client also has a `connect` method, so clients are ruled out by
+ * their `query` or `db` method.
+ */
 function isStore(value: unknown): boolean {
   return hasMethods(value, 'connect') && !['query', 'db'].some((name) => hasMethods(value, name));
 }
@@ -216,7 +241,10 @@ function readPoll(poll: OptionSection): WorkerSettings['poll'] {
   for (const [index, [longer, ms]] of steps.entries()) {
     const [shorter, shorterMs] = steps[index - 1] ?? [longer, 0];
     if (ms < shorterMs)
-      poll.refuse(longer, `${ms} ms are less than poll.${shorter} (${shorterMs} ms); allowed: at least that`);
+      poll.refuse(
+        longer,
+        `must be at least as long as poll.${shorter} (${shorterMs} ms), but it is ${ms} ms.`,
+      );
   }
   return read;
 }
@@ -230,17 +258,21 @@ function readHeartbeat(heartbeat: OptionSection): WorkerSettings['heartbeat'] {
   };
 }
 
-/** `0` is off; a boost of some milliseconds would only be a slow way to say "oldest first". */
+/**
+ * Reads `priorityBoost`, where `0` turns the boost off. Values below one second are rejected, because they would only
+ * be an expensive way to run the oldest job first.
+ */
 function readBoost(reader: OptionSection): number {
   const ms = reader.duration('priorityBoost', DEFAULTS.priorityBoost);
-  if (ms > 0 && ms < 1_000) reader.wrong('priorityBoost', '0 (off), or at least 1s');
+  if (ms > 0 && ms < 1_000)
+    reader.wrong('priorityBoost', 'a duration of at least 1s, or 0 to turn the boost off');
   return ms;
 }
 
 function readLimits(limits: OptionSection): WorkerSettings['limits'] {
   return {
     payloadBytes: limits.whole('payloadBytes', DEFAULTS.limits.payloadBytes, 100, 100_000_000),
-    // One exchange carries at most 1 MB of results.
+    // The upper bound is 1 MB, because one request that records outcomes carries at most 1 MB of results.
     resultBytes: limits.whole('resultBytes', DEFAULTS.limits.resultBytes, 100, 1_000_000),
     stepBytes: limits.whole('stepBytes', undefined, 100, Number.MAX_SAFE_INTEGER),
     errorBytes: limits.whole('errorBytes', DEFAULTS.limits.errorBytes, 100, 1_000_000),
@@ -306,10 +338,11 @@ function readHandlerTransactions(reader: OptionSection): HandlerTransactionSourc
   const source = reader.peek('handlerTransactions');
   if (source === undefined || (hasMethods(source, 'run') && Number.isInteger(at(source, 'poolSize'))))
     return source as HandlerTransactionSource | undefined;
-  // Not shown: a client holds its password.
+  // The message does not show the value, because a database client contains its password.
   reader.refuse(
     'handlerTransactions',
-    'is not wrapped; give the client to fromPrisma, fromDrizzle, fromKysely, fromKnex, fromMikroOrm or fromPg of nestjs-ratchet',
+    'must be a wrapped database client. Wrap your client with fromPrisma, fromDrizzle, fromKysely, fromKnex, ' +
+      'fromMikroOrm or fromPg from nestjs-ratchet.',
   );
   return undefined;
 }

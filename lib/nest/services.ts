@@ -1,4 +1,8 @@
-/** The services of the core module by name, so that a provider lists what it injects once, and need not match tokens to parameters. */
+/**
+ * Gives each service of the core module a short name. A provider lists the names that it needs and receives one object,
+ * so it does not have to keep tokens and parameters in the same order. The provider files in this folder and the test
+ * kit use this.
+ */
 import type { FactoryProvider } from '@nestjs/common';
 import { RatchetStatistics } from '../admin/statistics/ratchet-statistics.js';
 import { Intake } from '../client/intake/intake.js';
@@ -55,7 +59,7 @@ const TOKENS = {
   results: ResultWaiter,
   transactions: HandlerTransactions,
   logs: LogKeeper,
-  /** Is `null` when the store has no steps. */
+  /** The service is `null` if the store does not support steps. */
   steps: StepParts as Token<StepParts | null>,
   scheduler: JobScheduler,
   recurring: RecurringScheduler,
@@ -68,12 +72,12 @@ const TOKENS = {
 type Instance<Class> = Class extends abstract new (...parameters: never[]) => infer Service ? Service : never;
 type Names = readonly (keyof typeof TOKENS)[];
 
-/** The services that a list names. */
+/** An object with one property for each service in the list. */
 export type Services<List extends Names> = {
   readonly [Key in List[number]]: Instance<(typeof TOKENS)[Key]>;
 };
 
-/** A factory provider that gets the named services as one object. */
+/** Returns a factory provider whose factory receives the named services as one object. */
 export function madeOf<T, const List extends Names>(
   provide: Token<T>,
   names: List,

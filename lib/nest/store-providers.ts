@@ -1,4 +1,7 @@
-/** The providers that connect the app's store, open it, and offer its parts under the tokens that apps can inject or replace. */
+/**
+ * Lists the providers that connect to the app's store and open it. They also offer the parts of the store under the
+ * tokens that apps can inject or replace (the ports). `engineProviders` includes this list.
+ */
 import type { Provider } from '@nestjs/common';
 import { ModuleRef, ModulesContainer } from '@nestjs/core';
 import { InvalidOptionError } from '../errors/boot-errors.js';
@@ -35,8 +38,11 @@ const REQUIRED_PARTS = ['jobs', 'queue', 'nodes', 'locks', 'open', 'close'] as c
 
 export function storeProviders(ports: RatchetPorts): Provider[] {
   /**
-   * The default of a port. The store need not be open yet, because a port of the app's own may be built on this one. `JobStore` is
-   * named too, because Nest reports only a direct cycle. A `jobStore` that injects this port would otherwise hang the boot.
+   * Returns the provider of a port whose default is a part of the store. It does not wait for the store to open,
+   * because one of the app's custom ports may inject this port.
+   *
+   * It also injects `JobStore`, because Nest reports only direct dependency cycles. Without that, a custom `jobStore`
+   * that injects this port would hang the boot without an error.
    */
   const fromStore = <Port extends keyof RatchetPorts>(
     port: Port,
@@ -92,7 +98,8 @@ function storeContext(
     startup,
     handlerTransactions,
     graceMs: engine.heartbeat.graceMs,
-    // The clock is looked up late, because an app's own clock may inject `JobStore`.
+    // The clock is looked up on each use instead of being injected. A custom clock may inject `JobStore`, which would
+    // create a cycle.
     clock: { now: () => moduleRef.get(Clock).now() },
     modules,
     events,
@@ -100,7 +107,10 @@ function storeContext(
   };
 }
 
-/** Returns `null` for an app that has only a `jobStore` of its own. */
+/**
+ * Connects to the store, and checks that it has all required parts. Returns `null` if the app has a custom `jobStore`
+ * and no database.
+ */
 async function connect({ store }: ResolvedOptions, context: StoreContext): Promise<StoreConnection | null> {
   if (!store) return null;
   const connection = (await store.connect(context)) as Partial<StoreConnection> | undefined;
@@ -108,11 +118,16 @@ async function connect({ store }: ResolvedOptions, context: StoreContext): Promi
   if (connection?.steps && !connection.waitGraph) lacking.push('waitGraph');
   if (lacking.length === 0) return connection as StoreConnection;
   await connection?.disconnect?.();
-  const problem = `connect() must return an object with ${lacking.join(', ')}. See docs/writing-a-store.md.`;
+  const problem =
+    `returned an incomplete connection. The result of connect() must also have ${lacking.join(', ')}. ` +
+    'See docs/writing-a-store.md.';
   throw new InvalidOptionError([{ option: 'store', problem }]);
 }
 
-/** Closes the store when it cannot be opened, because Nest calls no shutdown hook of an app that did not start. */
+/**
+ * Opens the store. If that fails, the store is closed here, because Nest calls no shutdown hooks for an app that did
+ * not start.
+ */
 async function open(store: StoreConnection, options: ResolvedOptions): Promise<StoreConnection> {
   try {
     if (options.transaction && !store.transactions)
@@ -134,7 +149,7 @@ async function open(store: StoreConnection, options: ResolvedOptions): Promise<S
   }
 }
 
-/** The engine cannot run without locks, so an app that lacks them fails at boot. */
+/** Returns the lock store. Ratchet cannot run without locks, so a missing lock store fails the boot. */
 function requireLocks({ locks }: StoreConnection): StoreConnection['locks'] {
   requirePart(locks);
   return locks;

@@ -1,6 +1,7 @@
 /**
- * Completes `events$` and every `watch()` when the application closes. After the drain, so that they tell what it did; but not as late
- * as `onApplicationShutdown`: before that hook Nest waits for the HTTP server, and that waits for each open `@Sse` response.
+ * Completes `events$` and every `watch()` Observable when Nest shuts the app down. This must happen after the drain, so
+ * that subscribers still see the events of the drain. It cannot wait for `onApplicationShutdown`: Nest closes the HTTP
+ * server before that hook, and the server waits for every open `@Sse` response.
  */
 import type { Server } from 'node:http';
 import { setImmediate } from 'node:timers/promises';
@@ -19,7 +20,10 @@ export class StreamEnds implements BeforeApplicationShutdown {
     @Inject(HttpAdapterHost) private readonly http: Partial<HttpAdapterHost>,
   ) {}
 
-  /** Not awaited: the server would go on taking requests for as long as the drain lasts. Nothing in it may fail a shutdown. */
+  /**
+   * Starts to end the streams, but does not await that. Otherwise, the HTTP server would keep accepting requests for
+   * the whole drain. Errors are ignored, because they must not fail the shutdown.
+   */
   beforeApplicationShutdown(): void {
     this.#end().catch(() => undefined);
   }
@@ -28,8 +32,9 @@ export class StreamEnds implements BeforeApplicationShutdown {
     await this.runtime.drained();
     this.events.emit('closing', {});
     await this.results.endWatches();
-    // A closing server drops only the connections that were idle when it began. Ours are idle once their responses have ended, and
-    // would be kept alive: by fastify for over a minute, by a browser that reconnects for ever.
+    // A closing HTTP server drops only the connections that were already idle when it began to close. The SSE
+    // connections become idle later, so close them here. Otherwise, Fastify would keep them alive for over a minute,
+    // and a browser that reconnects would keep them alive forever.
     await setImmediate();
     const server = this.http.httpAdapter?.getHttpServer() as Partial<Server> | undefined;
     if (!server?.listening) server?.closeIdleConnections?.();

@@ -1,4 +1,7 @@
-/** The providers of the core module that run jobs, and that report on it. providers.ts has the others. */
+/**
+ * Lists the providers of the core module that run jobs and report on the worker. `engineProviders` in providers.ts
+ * includes this list.
+ */
 import type { Provider } from '@nestjs/common';
 import { beaterOf } from '../worker/heartbeat/worker-thread-beater.js';
 import { type NodeInfo, RatchetMonitor } from '../events/ratchet-monitor.js';
@@ -18,7 +21,10 @@ import { BootReport } from './boot-report.js';
 import { isMadeHere, made, OPEN_STORE, type RatchetPorts, RESOLVED_OPTIONS, WORKER_PARTS } from './ports.js';
 import { madeOf, type Services } from './services.js';
 
-/** The ports, and the services that the worker shares with the rest of the app. */
+/**
+ * The services that the worker is built from. They include the replaceable parts (ports), and the services that the
+ * worker shares with the rest of the app.
+ */
 const WORKER_SERVICES = [
   'options',
   'store',
@@ -44,14 +50,14 @@ const WORKER_SERVICES = [
   'steps',
 ] as const;
 
-/** The runtime starts and stops everything else. */
+/** Returns the providers of the worker. Only `RatchetRuntime` starts and stops the parts of the worker. */
 export function workerProviders(ports: RatchetPorts): Provider[] {
   return [
     madeOf(
       HandlerTransactions,
       ['options', 'store', 'handlers', 'events', 'debug'],
       ({ options, ...rest }) =>
-        // The clock is not the port, which stands still in tests, because transactions wait for a database.
+        // Transactions wait for a real database, so they use real time. The replaceable clock may be frozen in tests.
         new HandlerTransactions({ ...rest, worker: options.engine.worker === true, clock: realTime }),
     ),
     madeOf(
@@ -72,11 +78,11 @@ function workerParts(injected: Services<typeof WORKER_SERVICES>, ports: RatchetP
   const { options, store: connection, steps, results, retryPolicy, children, nodeId, ...services } = injected;
   const { clock, events, logs, transactions, intake, coordinator, handlers } = services;
   const settings = options.engine;
-  // The counts go by real time, as the database does.
+  // The counters use real time instead of the replaceable clock, because the database uses real time too.
   const tally = connection.tallies && new NodeTally(connection.tallies, realTime, events);
   const ownCoordinator = isMadeHere(ports.coordinator) ? coordinator : undefined;
   const disconnect = { close: async () => connection.disconnect?.() };
-  // The services may still write to the store while they close.
+  // These services are closed before the store, because they may still write to it while they close.
   const writers = [logs, results, transactions, intake, steps?.waker, tally];
   const resources = [...writers, ownCoordinator, connection, disconnect];
   const outages = connection.queue.features?.outages;
@@ -101,7 +107,7 @@ function ratchetRuntime(parts: WorkerParts): RatchetRuntime {
   return new RatchetRuntime(parts);
 }
 
-/** The monitor of an application: its own engine, and the list of nodes. */
+/** Creates the `RatchetMonitor`, which reports the state of this process and lists the nodes of the cluster. */
 function ratchetMonitor(
   runtime: RatchetRuntime,
   { nodes }: Pick<StoreConnection, 'nodes'>,

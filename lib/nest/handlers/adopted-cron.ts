@@ -1,20 +1,29 @@
-/** The option `adoptCron`: reads a `@Cron` of @nestjs/schedule as a recurring schedule. */
+/**
+ * Implements the module option `adoptCron`, which turns each `@Cron` method of @nestjs/schedule into a recurring
+ * schedule. Handler discovery calls this file. It must not import @nestjs/schedule, because apps need not have that
+ * package.
+ */
 import 'reflect-metadata';
 import type { ModulesContainer } from '@nestjs/core';
 import { CronNotAdoptableError, CronStillLocalError } from '../../errors/handler-errors.js';
-import { nearest, showValue } from '../../errors/wording.js';
+import { listOf, nearest, showValue, wrongValue } from '../../errors/wording.js';
 import { type InputRefusal, readInput } from '../../support/input/reader.js';
 import { defaultScheduleId, readScheduleId, SCHEDULE_RULES } from '../../schedules/schedule-options.js';
 import { withSlipsSpeltOut } from '../../schedules/time/cron-text.js';
 import type { RecurringDeclaration } from './marks.js';
 
-/** By the words of @nestjs/schedule 4 to 12, which is not imported: an app without it needs none of it. */
+/**
+ * The metadata keys and tokens of @nestjs/schedule 4 to 12. They are copied here, so that the package is not needed.
+ */
 const SCHEDULER_TYPE = 'SCHEDULER_TYPE';
 const CRON = 1;
 const SCHEDULE_CRON_OPTIONS = 'SCHEDULE_CRON_OPTIONS';
 const SCHEDULE_MODULE_OPTIONS = 'SCHEDULE_MODULE_OPTIONS';
 
-/** What `@Cron` was given, of a method that @nestjs/schedule would run by cron; `cronTime` is the expression. */
+/**
+ * Returns the options of the `@Cron` decorator on a method, or `undefined` if it has none. `cronTime` is the
+ * expression.
+ */
 export function cronOptionsOf(method: unknown): object | undefined {
   if (typeof method !== 'function' || Reflect.getMetadata(SCHEDULER_TYPE, method) !== CRON) return undefined;
   const options: unknown = Reflect.getMetadata(SCHEDULE_CRON_OPTIONS, method);
@@ -22,8 +31,9 @@ export function cronOptionsOf(method: unknown): object | undefined {
 }
 
 /**
- * Its timers have random names, so they cannot be taken over one by one: it is one or the other. Asked when all providers are
- * made, since the options may come of a factory.
+ * Throws if `ScheduleModule` also runs the `@Cron` methods. Its timers have random names, so Ratchet cannot stop them
+ * one by one. Call this after all providers are created, because the options of `ScheduleModule` may come from a
+ * factory.
  *
  * @throws CronStillLocalError
  */
@@ -35,42 +45,48 @@ export function refuseLocalCron(modules: ModulesContainer): void {
   }
 }
 
-/** A `@Cron` as the `@Recurring` that does the same. */
+/** A `@Cron` decorator, translated into the equivalent `@Recurring` declaration. */
 interface AdoptedCron {
   readonly declaration: RecurringDeclaration;
-  /** It said no zone. */
+  /** True if `@Cron` has no `timeZone`, so that the time zone of the process applies. */
   readonly zoneOfProcess: boolean;
-  /** Its cron text, as it stands in the code. */
+  /** The cron expression as it is written in the source code. */
   readonly text: string;
 }
 
-/** What says how the timer of a process behaves, and means nothing to a schedule of the cluster. */
+/**
+ * Options of `@Cron` that only configure the timer in one process. They have no meaning for a cluster-wide schedule.
+ */
 const IGNORED: readonly string[] = ['unrefTimeout'];
 const MAPPED: readonly string[] = ['cronTime', 'name', 'timeZone', 'disabled', 'waitForCompletion'];
 
-/** What cannot be done, and what to write instead. */
+/** Options of `@Cron` that cannot be adopted, each with the advice that ends its error message. */
 const REFUSED: Readonly<Record<string, string>> = {
   initialDelay:
-    'no node may delay what belongs to all of them; leave it out (jobs run when their node is ready), or use @Interval',
+    'One node cannot delay a schedule that all nodes share, and jobs only run once their node is ready. ' +
+    'Remove the option, or use @Interval.',
   threshold:
-    'leave it out: an occurrence counts as missed when no node saw to it within 10 s (misfire of @Recurring says what follows)',
-  utcOffset: 'give a timeZone, such as "Europe/Lisbon" or "Etc/GMT-2" (which is 2 h east of Greenwich)',
+    'Remove the option. An occurrence counts as missed if no node creates its job within 10 s. ' +
+    'To choose what happens then, use the misfire option of @Recurring.',
+  utcOffset: 'Set timeZone instead, for example to "Europe/Lisbon" or to "Etc/GMT-2" (2 hours ahead of UTC).',
 };
 
 const A_DATE =
-  'a time that comes once is no schedule: enqueue a job with runAt, or give a cron text such as "0 6 * * *"';
+  'A schedule must repeat. For a single run, enqueue a job with runAt. ' +
+  'Otherwise, pass a cron expression such as "0 6 * * *".';
 
 /**
- * Maps what `@Cron` says. What it does not say is as it was under @nestjs/schedule, so that nothing else changes: no retries, runs
- * may overlap, what nobody was there for is not made up, and times are those of the process's own zone.
+ * Translates the options of `@Cron` into a schedule declaration. The defaults match @nestjs/schedule, so that adopting
+ * a method changes nothing else: there are no retries, runs may overlap, missed occurrences are skipped, and the time
+ * zone of the process applies.
  *
- * @param owner - `ReportJobs.daily`: the class of the instance.
+ * @param owner - The class of the instance and the method, such as `ReportJobs.daily`.
  * @throws CronNotAdoptableError
  */
 export function adoptedCron(owner: string, options: object): AdoptedCron {
   const given = options as Readonly<Record<string, unknown>>;
   const refusal: InputRefusal = (path, value, allowed) =>
-    new CronNotAdoptableError(owner, path, value, `allowed: ${allowed}`);
+    new CronNotAdoptableError(owner, path, value, `The option ${path} ${wrongValue(value, allowed)}`);
   refuseOthers(owner, given);
   const { cronTime, name, timeZone } = given;
   if (typeof cronTime !== 'string') throw new CronNotAdoptableError(owner, 'cronTime', cronTime, A_DATE);
@@ -104,14 +120,16 @@ function refuseOthers(owner: string, given: object): void {
     if (value === undefined || value === null || IGNORED.includes(option) || MAPPED.includes(option))
       continue;
     const near = nearest(option, MAPPED);
-    const unknown = `adoptCron knows ${MAPPED.join(', ')}${near === undefined ? '' : `; did you mean ${near}?`}`;
+    const unknown =
+      `The supported options are ${listOf(MAPPED, 'and')}.` +
+      (near === undefined ? '' : ` Did you mean ${near}?`);
     throw new CronNotAdoptableError(owner, option, value, REFUSED[option] ?? unknown);
   }
 }
 
 /**
- * As the timers of the process read the clock on the wall. For a `TZ` that is empty, a path or a POSIX rule (`UTC0`, `JST-9`), Node.js has
- * no name of a zone, and goes by a fixed offset.
+ * Returns the time zone that the timers of this process use. If `TZ` is empty, a path or a POSIX rule (`UTC0`,
+ * `JST-9`), Node.js has no zone name and uses a fixed offset. The result is then the zone with that offset.
  */
 function zoneOf(owner: string): string {
   const name = new Intl.DateTimeFormat().resolvedOptions().timeZone as string | undefined;
@@ -119,6 +137,8 @@ function zoneOf(owner: string): string {
   const hoursWest = new Date().getTimezoneOffset() / 60;
   if (hoursWest === 0) return 'UTC';
   if (Number.isInteger(hoursWest)) return `Etc/GMT${hoursWest > 0 ? '+' : ''}${hoursWest}`;
-  const mend = `the zone of this process (TZ=${showValue(process.env['TZ'])}) has no name: give a timeZone, or set TZ to one such as "Asia/Kolkata"`;
+  const mend =
+    `The time zone of this process (TZ=${showValue(process.env['TZ'])}) has no IANA name. ` +
+    'Set timeZone in @Cron, or set TZ to a name such as "Asia/Kolkata".';
   throw new CronNotAdoptableError(owner, 'timeZone', undefined, mend);
 }

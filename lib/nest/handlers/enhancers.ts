@@ -1,3 +1,7 @@
+/**
+ * Applies the app's guards and interceptors (Nest calls them enhancers) to handlers. `JobExplorer` uses this file only
+ * if the module option `enhancers` turns one of them on. A guard must never be skipped silently.
+ */
 import type { Type } from '@nestjs/common';
 import {
   APP_GUARD,
@@ -22,10 +26,13 @@ import {
   type ProviderWrapper,
 } from './invoker.js';
 
-/** What `context.getType()` says in a guard or an interceptor. */
+/** The value that `context.getType()` returns in a guard or an interceptor. */
 const CONTEXT_TYPE = 'ratchet';
 
-/** By Nest's own words: what `UseGuards` and `UseInterceptors` leave behind, and the token of the global ones. */
+/**
+ * Nest's internal names for each kind of enhancer, such as the metadata key that `@UseGuards` or `@UseInterceptors`
+ * sets, and the token for global enhancers.
+ */
 const KINDS = [
   {
     option: 'guards',
@@ -47,16 +54,16 @@ const KINDS = [
 
 type Call = (...parameters: unknown[]) => Promise<unknown>;
 
-/** A handler as Nest knows it. */
+/** A handler method, together with Nest's record of its provider. */
 type Host = ProviderMethod & { readonly wrapper: ProviderWrapper };
 
 /**
- * Puts the app's own guards and interceptors before handlers, by Nest's ExternalContextCreator: those of the method, of its
- * class, and the global ones. Never pipes (a payload has a schema) nor filters (one that catches everything would make a
- * result of an error).
+ * Wraps handlers in the app's method, class and global guards and interceptors, using Nest's `ExternalContextCreator`.
+ * Pipes never apply, because a payload already has a schema. Exception filters never apply, because a catch-all filter
+ * would turn a failure into a success.
  *
- * Nest leaves out an enhancer whose instance it does not find. A guard must not be lost that way: what it would not find is
- * refused when handlers are discovered.
+ * Nest silently skips an enhancer whose instance it cannot find. That would disable a guard, so such an enhancer fails
+ * the boot during handler discovery.
  */
 export class HandlerEnhancers {
   readonly #kinds: readonly (typeof KINDS)[number][];
@@ -69,7 +76,11 @@ export class HandlerEnhancers {
     this.#kinds = KINDS.filter(({ option }) => settings[option]);
   }
 
-  /** @throws EnhancerUnreachableError */
+  /**
+   * Returns a function that calls the handler through its enhancers.
+   *
+   * @throws EnhancerUnreachableError if Nest would skip one of them.
+   */
   call(host: Host): CallMethod {
     this.#requireReachable(host);
     const isStatic = host.wrapper.isDependencyTreeStatic();
@@ -85,7 +96,10 @@ export class HandlerEnhancers {
     };
   }
 
-  /** Made at the first call, when the app has set all its global enhancers, and again when the method is another one. */
+  /**
+   * Returns a call that builds the enhancer chain once and reuses it. The chain is built at the first call, when the
+   * app has registered all its global enhancers. It is rebuilt if the method is replaced, for example by a spy.
+   */
   #shared(host: Host): CallMethod {
     const { instance, key } = host;
     let made: { readonly method: unknown; readonly call: Call } | undefined;
@@ -96,7 +110,12 @@ export class HandlerEnhancers {
     };
   }
 
-  /** @param extra - enhancers that do not come with the instance of the handler. */
+  /**
+   * Returns a call that builds the enhancer chain for each execution, as request-scoped and transient providers
+   * require.
+   *
+   * @param extra - The enhancers that Nest does not create together with the instance of the handler.
+   */
   #perExecution(host: Host, isStatic: boolean, extra: readonly ProviderWrapper[]): CallMethod {
     const { wrapper, instance } = host;
     const scoped = isStatic ? extra : [wrapper, ...extra];
@@ -124,7 +143,7 @@ export class HandlerEnhancers {
     ) as Call;
   }
 
-  /** Global enhancers of request or transient scope: Nest makes those for controllers only. */
+  /** Returns the global enhancers with request or transient scope. Nest itself creates these only for controllers. */
   #scopedGlobals(): readonly ProviderWrapper[] {
     const tokens = this.#kinds.map(({ token }) => `${token} (`);
     return [...this.modules.values()].flatMap(({ injectables }) =>
@@ -134,7 +153,7 @@ export class HandlerEnhancers {
     );
   }
 
-  /** Of a handler that is made once. Not every Nest makes those for it. */
+  /** Returns the transient enhancers of a singleton handler. Some versions of Nest do not create these themselves. */
   #transientOnes(wrapper: ProviderWrapper): readonly ProviderWrapper[] {
     const subtypes = this.#kinds.map(({ subtype }) => subtype);
     const isOurs = ({ isTransient, subtype }: ProviderWrapper): boolean =>
@@ -159,7 +178,10 @@ export class HandlerEnhancers {
   }
 }
 
-/** As Nest would for a controller: each host has a transient enhancer of its own. */
+/**
+ * Creates an enhancer for one execution. As with controllers in Nest, each provider gets its own instance of a
+ * transient enhancer.
+ */
 async function load(
   enhancer: ProviderWrapper,
   host: ProviderWrapper,
@@ -176,7 +198,7 @@ async function load(
   });
 }
 
-/** What Nest throws for a guard that said no. */
+/** True if this is the error that Nest throws when a guard returns `false`. */
 function isRefusal(error: unknown): boolean {
   const { name, message } = describeError(error);
   return name === 'ForbiddenException' && message === 'Forbidden resource';

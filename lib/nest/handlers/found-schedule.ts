@@ -1,4 +1,7 @@
-/** Makes a schedule of a `@Recurring`, once its provider and the module's options are known. */
+/**
+ * Builds a schedule from a `@Recurring` declaration. `JobExplorer` calls this at boot, because the provider and the
+ * module options are not yet known when the decorator runs.
+ */
 import { describeError } from '../../errors/describe-error.js';
 import type { RatchetError } from '../../errors/ratchet-error.js';
 import { InvalidRecurringOptionError, RecurringPayloadError } from '../../errors/recurring-errors.js';
@@ -10,27 +13,28 @@ import { defaultScheduleId, scheduleSpecOf, templateOf } from '../../schedules/s
 import { parseRule } from '../../schedules/time/recurrence-rule.js';
 import type { RecurringDeclaration } from './marks.js';
 
-/** What the module's options say of all schedules. */
+/** The module options that apply to all schedules. */
 export interface ScheduleDefaults {
   readonly timeZone: string;
   readonly payloadBytes: number;
 }
 
-/** Where a declaration was found. */
+/** The method on which a declaration was found. */
 interface DeclaredOn {
-  /** `ReportJobs.daily`: the class of the instance. */
+  /** The class of the instance and the method, such as `ReportJobs.daily`. */
   readonly owner: string;
   readonly method: string;
-  /** Of the `@Job` beside it. */
+  /** The definition of the `@Job` on the same method, if there is one. */
   readonly job: JobDefinition | undefined;
 }
 
-/** A `@Recurring` of one provider: its schedule, and the definition of the jobs that it makes. */
+/** The schedule for one `@Recurring` of a provider, and the definition of the jobs that the schedule creates. */
 export interface FoundSchedule {
   readonly schedule: AnnotatedSchedule;
   readonly definition: JobDefinition;
   /**
-   * Asks the schema of the definition, which may take its time.
+   * Validates the payload against the schema of the definition. This is a separate step, because a schema may be
+   * asynchronous.
    *
    * @throws RecurringPayloadError
    */
@@ -38,7 +42,7 @@ export interface FoundSchedule {
 }
 
 /**
- * Makes the schedule that a declaration stands for, in this app.
+ * Builds the schedule for a declaration, and fills in the defaults from the module options.
  *
  * @throws InvalidRecurringOptionError, InvalidRecurrenceError, InvalidTimeZoneError, RecurringPayloadError
  */
@@ -49,20 +53,28 @@ export function foundSchedule(
 ): FoundSchedule {
   const { source, options, scope, payload, keepLogs } = declaration;
   const refusal: InputRefusal = (path, value, allowed) =>
-    new InvalidRecurringOptionError(owner, path, value, `${allowed}; give the @Recurring an id of its own`);
+    new InvalidRecurringOptionError(
+      owner,
+      path,
+      value,
+      `${allowed.replace(/\.$/, '')}. Set the option id in @Recurring.`,
+    );
   const id = declaration.id ?? defaultScheduleId(owner, 'id', refusal);
   if (job && scope === 'node') {
-    const allowed = `'cluster': scope 'node' makes no jobs, so it needs a method without @Job("${job.name}")`;
+    const allowed =
+      `cannot be combined with @Job("${job.name}"), because this scope creates no jobs. ` +
+      "Use the scope 'cluster', or remove @Job from the method.";
     throw new InvalidRecurringOptionError(owner, 'scope', scope, allowed);
   }
   if (job && keepLogs !== undefined) {
-    const allowed = `nothing beside @Job("${job.name}"): say it in that definition`;
+    const allowed = `cannot be combined with @Job("${job.name}"). Set keepLogs in the definition of that job.`;
     throw new InvalidRecurringOptionError(owner, 'keepLogs', keepLogs, allowed);
   }
   const rule = parseRule(source, options.timeZone ?? defaults.timeZone, { hashSeed: id, owner });
   const definition = job ?? definitionOf(id, declaration);
   const text = readable(owner, id, () => payloadText(definition, payload?.value, defaults.payloadBytes));
-  // What the definition itself says need not be said of each job: a deploy mends those that wait, too.
+  // Without a `@Job`, the generated definition holds the retry and timeout settings, so they are not copied into each
+  // job. A deploy that changes these settings then also applies to jobs that are already waiting.
   const own = job ? options : { ...options, maxRetries: undefined, backoff: undefined, timeoutMs: undefined };
   const spec = scheduleSpecOf(
     { id, origin: 'annotation', owner, scope, businessKey: undefined },
@@ -84,7 +96,10 @@ export function foundSchedule(
   };
 }
 
-/** Of a method without `@Job`. Its name is longer than others may be. */
+/**
+ * Builds the job definition for a `@Recurring` method without `@Job`. It bypasses `defineJob`, because the generated
+ * name has a reserved suffix and may exceed the usual length limit.
+ */
 function definitionOf(id: string, { options, keepLogs }: RecurringDeclaration): JobDefinition {
   return Object.freeze({
     name: id + RECURRING_SUFFIX,
@@ -109,7 +124,10 @@ function readable<T>(owner: string, id: string, read: () => T): T {
   }
 }
 
-/** Its own errors name a job, which the reader of a boot error may never have heard of. */
+/**
+ * Wraps a payload error so that it names the method and the schedule. The original error names only the job, and the
+ * user may never have seen that generated name.
+ */
 function unreadable(owner: string, id: string, cause: unknown): RatchetError {
   return new RecurringPayloadError(owner, id, describeError(cause).message, { cause });
 }

@@ -1,6 +1,7 @@
 /**
- * Subscribes to the Observable of a handler's interceptors. Nest would do that with `lastValueFrom`, which never unsubscribes, so that
- * `finalize` would not run when the handler is left at a wait. `HandlerEnhancers` makes its calls with the creator from here.
+ * Subscribes to the Observable of a handler's interceptors. Nest would use `lastValueFrom`, which never unsubscribes,
+ * so an interceptor's `finalize` would not run when the handler is suspended at a wait. `HandlerEnhancers` builds its
+ * calls with the context creator from this file.
  */
 import { setImmediate } from 'node:timers';
 import type { ExternalContextCreator } from '@nestjs/core';
@@ -25,8 +26,9 @@ interface InterceptorsConsumer {
 }
 
 /**
- * Returns a creator whose calls run Observables themselves. The app's own creator is not changed. Wrapping the method instead would change
- * what `context.getHandler()` returns in guards and interceptors.
+ * Returns a copy of Nest's context creator in which Ratchet subscribes to the Observables. The app's own creator is not
+ * changed. Wrapping the handler method instead would change what `context.getHandler()` returns in guards and
+ * interceptors.
  */
 export function subscribingCreator(creator: ExternalContextCreator, owner: string): ExternalContextCreator {
   const { interceptorsConsumer: nest } = creator as unknown as { interceptorsConsumer: InterceptorsConsumer };
@@ -44,13 +46,14 @@ export function subscribingCreator(creator: ExternalContextCreator, owner: strin
 }
 
 /**
- * One call of a handler through its interceptors. An abort does not unsubscribe while the handler's own promise is pending: the slot must
- * stay taken, and an interceptor must not release a lock under a handler that still runs.
+ * One call of a handler through its interceptors. An abort does not unsubscribe while the handler's own promise is
+ * pending. The slot must stay occupied until then, and an interceptor must not release a lock while the handler still
+ * runs.
  */
 class Interception {
   readonly #source: LazySource;
   readonly #chain = new AbortController();
-  /** An interceptor may call the handler more than once. */
+  /** The number of handler calls in progress. An interceptor may call the handler more than once. */
   #runningCalls = 0;
   #failure: { readonly error: unknown } | undefined;
 
@@ -75,7 +78,8 @@ class Interception {
         ...this.#source,
         abortedBy: this.#chain,
         log: {
-          // A slow handler keeps the Observable of its interceptors open, so that does not deserve a warning.
+          // Suppress the warning about an open Observable while the handler runs. A slow handler naturally keeps the
+          // Observable of its interceptors open.
           warn: (line) => {
             if (this.#runningCalls === 0) log.warn(line);
           },
@@ -85,9 +89,11 @@ class Interception {
   }
 
   async #watch(callHandler: CallHandler): Promise<unknown> {
-    // A rejection would make an interceptor with retry() spin. The chain is about to be unsubscribed.
+    // After an abort, return a promise that never settles. A rejection would make an interceptor with retry() loop
+    // endlessly, and the chain is about to be unsubscribed anyway.
     if (this.context.signal.aborted) return new Promise(() => undefined);
-    // A second call would use the names of the steps again. The job's own retry replays the handler instead.
+    // An interceptor must not retry a handler that has run steps, because a second call would reuse the step names. The
+    // execution fails instead, and the job's own retry replays the handler.
     if (this.#failure && this.context.failIfItHasSteps?.(this.#failure.error))
       return new Promise(() => undefined);
     this.#runningCalls += 1;
@@ -106,7 +112,7 @@ class Interception {
       return returned;
     }
     this.context.signal.throwIfAborted();
-    // Nest 11 subscribes only to Observables of its own copy of rxjs.
+    // Wrap the Observable, because Nest 11 subscribes only to Observables from its own copy of rxjs.
     const observable = returned;
     return new Observable((subscriber) => observable.subscribe(subscriber));
   }
@@ -114,7 +120,7 @@ class Interception {
   #unsubscribeIfAborted(): void {
     const { signal } = this.context;
     if (!signal.aborted || this.#runningCalls > 0) return;
-    // The result or the error of the handler passes through the interceptors first.
+    // Unsubscribe on the next tick, so that the result or error of the handler passes through the interceptors first.
     setImmediate(() => this.#chain.abort(signal.reason));
   }
 }

@@ -1,4 +1,7 @@
-/** Handlers at run time: finding the one for a job's name, and calling its method on the right instance. */
+/**
+ * Finds the handler for a job name, and calls the handler method on the right instance. The worker and the client use
+ * `DiscoveredHandlers` as their `HandlerRegistry`. `JobExplorer` builds each handler from the other functions here.
+ */
 import { types } from 'node:util';
 import type { OnModuleInit } from '@nestjs/common';
 import { type ContextId, ContextIdFactory, type DiscoveryService, ModuleRef } from '@nestjs/core';
@@ -10,12 +13,12 @@ import type { AnnotatedSchedule } from '../../jobs/recurrence.js';
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
 import { declaredLimits } from '../../store/limit-store.js';
 
-/** What the methods of an app are marked as. */
+/** The handlers and schedules that discovery found in the app. */
 export interface Discovered {
   readonly handlers: ReadonlyMap<string, RegisteredHandler>;
   readonly schedules: readonly AnnotatedSchedule[];
   /**
-   * Checks what cannot be checked at once.
+   * Runs the asynchronous checks, which validate the payloads of the schedules.
    *
    * @throws RecurringPayloadError
    */
@@ -23,14 +26,16 @@ export interface Discovered {
 }
 
 /**
- * The handlers and the annotated schedules of this process. Discovered at init, when every provider is made; the engine starts
- * later, at bootstrap. Modules that are initialised before this one may enqueue by name in their own hooks, and find the
- * handlers too: asked earlier it looks at what is there, and looks again the next time.
+ * The registry of the handlers and `@Recurring` schedules of this process. Discovery runs in `onModuleInit`, when all
+ * providers exist. The worker starts later, at bootstrap.
+ *
+ * A module that is initialized earlier may enqueue a job by name in its own hook. Until `onModuleInit`, each lookup
+ * therefore scans the providers that exist at that moment, and the result is not cached.
  */
 export class DiscoveredHandlers extends HandlerRegistry implements OnModuleInit {
   #discovered: Discovered | undefined;
 
-  /** @param check - of the app, when every provider is made; throws what must not boot. */
+  /** @param check - Runs once all providers exist, and throws if the app must not boot. */
   constructor(
     private readonly explorer: { explore(): Discovered },
     private readonly check: () => void = () => undefined,
@@ -41,7 +46,7 @@ export class DiscoveredHandlers extends HandlerRegistry implements OnModuleInit 
   async onModuleInit(): Promise<void> {
     this.check();
     this.#discovered = this.explorer.explore();
-    // Throws when two limits of one name differ.
+    // This call is only a check. It throws if two limits have the same name but different settings.
     declaredLimits(this.all());
     await this.#discovered.verify();
   }
@@ -58,7 +63,10 @@ export class DiscoveredHandlers extends HandlerRegistry implements OnModuleInit 
     return this.#now().schedules;
   }
 
-  /** What there is before the init. */
+  /**
+   * Discovers the handlers for a lookup that comes before `onModuleInit`. The test kit overrides this to cache the
+   * result.
+   */
   protected early(): Discovered {
     return this.explorer.explore();
   }
@@ -68,23 +76,26 @@ export class DiscoveredHandlers extends HandlerRegistry implements OnModuleInit 
   }
 }
 
-/** Nest's record of a provider: what it knows of scope, host module and instance. */
+/** Nest's record of a provider, with its scope, its module and its instance. */
 export type ProviderWrapper = ReturnType<DiscoveryService['getProviders']>[number];
 
-/** A method of one object. */
+/** A method of one provider instance. */
 export interface ProviderMethod {
-  /** `InvoiceJobs.send`, for messages. */
+  /** The name that messages show for the method, such as `InvoiceJobs.send`. */
   readonly owner: string;
   readonly instance: object;
   readonly key: string | symbol;
 }
 
-/** Calls a marked method with these parameters, the context among them. */
+/**
+ * Calls a handler method. `context` is the context of the execution, which is usually also the last of the
+ * `parameters`.
+ */
 export type CallMethod = (parameters: readonly unknown[], context: JobContext) => unknown;
 
 type Method = (...parameters: unknown[]) => unknown;
 
-/** Calls a method with nothing of the app's in between. */
+/** Returns a function that calls the method directly, without the app's guards and interceptors. */
 export function directCall(wrapper: ProviderWrapper, { instance, key, owner }: ProviderMethod): CallMethod {
   const call = wrapper.isDependencyTreeStatic()
     ? callOnInstance(instance, key)
@@ -92,7 +103,10 @@ export function directCall(wrapper: ProviderWrapper, { instance, key, owner }: P
   return (parameters, context) => runHandlerResult(call(parameters, context), owner, context);
 }
 
-/** Runs an Observable that a handler returned. Every job passes here, and most return nothing, so those allocate no `LazySource`. */
+/**
+ * Subscribes to an Observable that a handler returned. Every job passes through here, and most handlers return nothing,
+ * so a `LazySource` is only allocated for an object or a function.
+ */
 export function runHandlerResult(returned: unknown, owner: string, context: JobContext): unknown {
   if (types.isPromise(returned)) return returned.then((value) => runHandlerResult(value, owner, context));
   const mayBeLazy = typeof returned === 'object' || typeof returned === 'function';
@@ -109,14 +123,14 @@ export function handlerSource(owner: string, context: JobContext): LazySource {
 }
 
 /**
- * Calls the method directly: no guard, pipe, interceptor or filter of the app comes between. Looks the method up at each
- * call, so that a spy put on the instance is called too.
+ * Returns a function that calls the method on a singleton provider, without guards, pipes, interceptors or filters. The
+ * method is looked up on each call, so that a spy that a test installs later is called too.
  */
 function callOnInstance(instance: object, key: string | symbol): CallMethod {
   return (parameters) => methodOf(instance, key).call(instance, ...parameters);
 }
 
-/** Makes an instance for each execution, and calls its method directly. */
+/** Returns a function that creates a provider instance for each execution, and calls the method on it directly. */
 function callOnOwnInstance(wrapper: ProviderWrapper, key: string | symbol): CallMethod {
   return async (parameters, context) => {
     const isDurable = wrapper.isDependencyTreeDurable();
@@ -127,8 +141,9 @@ function callOnOwnInstance(wrapper: ProviderWrapper, key: string | symbol): Call
 }
 
 /**
- * Opens the scope of one execution for whatever is request-scoped, by Nest's public way. `REQUEST` is the job's context, or,
- * in a durable tree, what the app's `ContextIdStrategy` made of it.
+ * Opens a request scope for one execution, using Nest's public API. Request-scoped providers get the job's context as
+ * `REQUEST`. In a durable provider tree, they get the payload from the app's `ContextIdStrategy` instead, if there is
+ * one.
  */
 export function executionScope(
   { host }: ProviderWrapper,
@@ -142,7 +157,10 @@ export function executionScope(
   return { moduleRef, contextId };
 }
 
-/** The host module's own ModuleRef is asked, since a token may mean another class in another module. */
+/**
+ * Resolves the provider for one execution. The lookup is limited to the provider's own module, because the same token
+ * may stand for a different class in another module.
+ */
 export function instanceIn(
   wrapper: ProviderWrapper,
   moduleRef: ModuleRef,
@@ -151,25 +169,33 @@ export function instanceIn(
   return moduleRef.resolve(wrapper.token as never, contextId, { strict: true });
 }
 
-/** As it is now: tests put spies on instances. */
+/** Returns the current value of a method. Do not cache the result, because tests replace methods with spies. */
 export function methodOf(instance: object, key: string | symbol): Method {
   const method = (instance as Record<string | symbol, Method | undefined>)[key];
-  if (method === undefined) throw new TypeError(`${String(key)} is no longer a method of its provider`);
+  if (method === undefined)
+    throw new TypeError(
+      `The handler ${String(key)} cannot be called, because its provider no longer has that method.`,
+    );
   return method;
 }
 
-/** Calls a `@Job` method. */
+/** Returns the `invoke` function for a `@Job` method, which passes the payload and the context. */
 export function jobInvoke(call: CallMethod): RegisteredHandler['invoke'] {
   return (payload, context) => call([payload, context], context);
 }
 
-/** How long the payload may take to be read. */
+/**
+ * The longest time that decoding the payload of a failed job may take. After that, the failure handler receives the
+ * payload as it was stored.
+ */
 const PATIENCE_MS = 10_000;
 
 /**
- * Calls an `@OnJobFailure` method with what the payload of its job holds.
+ * Returns the `invoke` function for an `@OnJobFailure` method, which passes the payload and the error of the failed
+ * job.
  *
- * @param definition - of that job.
+ * @param failureOf - The definition of the job that failed.
+ * @param definition - The definition of the failure handler's own job.
  */
 export function failureInvoke(
   failureOf: JobDefinition,
@@ -177,12 +203,16 @@ export function failureInvoke(
   call: CallMethod,
 ): RegisteredHandler['invoke'] {
   const { timeoutMs } = definition;
-  // The method needs the other half.
+  // Decoding the payload may use at most half of the timeout, so that the method has the other half.
   const patienceMs = timeoutMs === undefined ? PATIENCE_MS : Math.min(PATIENCE_MS, timeoutMs / 2);
   return async (failure, context) => {
     const { payload, error, unread } = await readFailure(failureOf, failure as JobFailure, patienceMs);
     if (unread !== undefined) {
-      warn(context, `the payload of job ${error.jobId} is given as it was stored: ${redactSecrets(unread)}`);
+      warn(
+        context,
+        `The payload of the failed job ${error.jobId} could not be decoded, so the failure handler receives it ` +
+          `as it was stored. The error was: ${redactSecrets(unread)}`,
+      );
     }
     return call([payload, error, context], context);
   };
@@ -192,6 +222,6 @@ function warn(context: JobContext, line: string): void {
   try {
     context.logger.warn(line);
   } catch {
-    // A logger of the app that throws must not change the outcome of the job.
+    // If the app's logger throws, that must not change the outcome of the job.
   }
 }

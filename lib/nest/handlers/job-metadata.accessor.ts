@@ -1,3 +1,7 @@
+/**
+ * Finds the methods of a class that have a mark, which is the metadata that `@Job`, `@OnJobFailure` and `@Recurring`
+ * store (see marks.ts). `JobExplorer` calls this for each provider and controller.
+ */
 import 'reflect-metadata';
 import { HandlerHiddenError } from '../../errors/handler-errors.js';
 import { cronOptionsOf } from './adopted-cron.js';
@@ -10,37 +14,38 @@ import {
   type RecurringMark,
 } from './marks.js';
 
-/** A method that `@Job`, `@OnJobFailure` or `@Recurring` marked, or a `@Cron` that is adopted. */
+/** A method with `@Job`, `@OnJobFailure` or `@Recurring`, or with a `@Cron` that `adoptCron` takes over. */
 export interface MarkedMethod {
   readonly key: string | symbol;
-  /** Of `@Job` or `@OnJobFailure`. */
+  /** The metadata of `@Job` or `@OnJobFailure`. */
   readonly mark: JobMark | undefined;
   readonly recurring: RecurringMark | undefined;
-  /** What `@Cron` was given, if those are asked for. */
+  /** The options of `@Cron`. They are only read if `adoptCron` is enabled. */
   readonly cron: object | undefined;
 }
 
-/** A method, and where it was found. */
+/** A method, and the prototype and key under which it was found. */
 interface Place {
   readonly prototype: object;
   readonly key: string | symbol;
   readonly method: unknown;
-  /** `InvoiceJobs.send`: the class that declares it. */
+  /** The class that declares the method and the name of the method, such as `InvoiceJobs.send`. */
   readonly found: string;
 }
 
 /**
- * The only reader of the marks that decorators leave. It walks the prototypes by their property descriptors: Nest's own
- * scanner does not see methods named by a symbol, and reading a property could run a getter of the user's.
+ * Reads the metadata of Ratchet's decorators for discovery. It walks the prototype chain by property descriptors,
+ * because Nest's own scanner misses methods with symbol keys, and because reading a property could run a getter of the
+ * app.
  */
 export class JobMetadataAccessor {
-  /** @param cron - `@Cron` of @nestjs/schedule counts as a mark. */
+  /** @param cron - Whether to also find methods with the `@Cron` decorator of @nestjs/schedule. */
   constructor(private readonly cron = false) {}
 
   /**
-   * The handlers that an object of this prototype has, inherited ones included.
+   * Returns the decorated methods of a prototype, including inherited ones.
    *
-   * @throws HandlerHiddenError when a marked method was replaced by one without a mark.
+   * @throws HandlerHiddenError if a decorated method was replaced by a function without the metadata.
    */
   markedMethods(prototype: object): MarkedMethod[] {
     const found: MarkedMethod[] = [];
@@ -72,7 +77,10 @@ function jobMark(place: Place): JobMark | undefined {
   return undefined;
 }
 
-/** There may be several: a decorator that stands between two of them hides the lower one only. */
+/**
+ * Returns the `@Recurring` metadata of a method. A method may have several `@Recurring` decorators. Another decorator
+ * between them that replaces the method hides only the lower ones, so each declaration is checked.
+ */
 function recurringMark(place: Place): RecurringMark | undefined {
   const onFunction = onFunctionOf<RecurringMark>(RECURRING_MARK, place);
   const onPlace = onPlaceOf<RecurringMark>(RECURRING_MARK, place);
@@ -93,7 +101,7 @@ function onPlaceOf<Mark>(mark: symbol, { prototype, key }: Place): Mark | undefi
   return Reflect.getMetadata(mark, prototype, key) as Mark | undefined;
 }
 
-/** How messages call the class of a prototype. */
+/** Returns the class name of a prototype, for messages. */
 export function classNameOf(prototype: object): string {
   const maker: unknown = Object.getOwnPropertyDescriptor(prototype, 'constructor')?.value;
   return typeof maker === 'function' && maker.name !== '' ? maker.name : 'an anonymous class';

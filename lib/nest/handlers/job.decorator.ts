@@ -1,4 +1,7 @@
-/** `@Job` and `@OnJobFailure`. They check their arguments and leave a mark for discovery. */
+/**
+ * Defines the decorators `@Job` and `@OnJobFailure`. They validate their arguments when the class is loaded, and store
+ * metadata that `JobExplorer` finds at boot.
+ */
 import { isPlainObject, readInput, type RulesFor } from '../../support/input/reader.js';
 import { definitionRefusal, makeDefinition } from '../../jobs/define-job.js';
 import type { JobDecorator, JobDefinition, JobPolicy, OfferedContext } from '../../jobs/job-definition.js';
@@ -11,19 +14,23 @@ import { type JobOptions, readTransactional, type Transactional } from '../../jo
 import { type JobMark, markMethod } from './marks.js';
 
 /**
- * Makes a provider's method the handler of a job.
+ * Makes a provider method the handler of a job.
  *
- * The method gets the payload (what the definition's schema made of it) and a {@link JobContext}; what it returns is the
- * job's result (of an Observable, the last value). It is called directly: guards and interceptors of the app apply only with the module option `enhancers`,
- * pipes and filters never. The instance is the provider's own, or one per execution when the provider is request-scoped
- * (`REQUEST` is then the job's context).
+ * The method receives the payload, as parsed by the schema of the definition, and a {@link JobContext}. Its return
+ * value becomes the result of the job. If it returns an Observable, the last emitted value is the result.
  *
- * Fails at boot with the class and method named: two handlers for one job, a transient provider, a decorator above this
- * one that replaces the method, an override without it.
+ * Guards and interceptors apply only with the module option `enhancers`. Pipes and exception filters never apply. A
+ * request-scoped provider gets a new instance for each execution, with the job's context as `REQUEST`.
  *
- * @param definition - what `defineJob` returned. Everything about the job is said there.
- * @param options - what concerns the node that runs it: `transactional`.
- * @throws InvalidJobDefinitionError when an option is unknown or cannot be right.
+ * The boot fails with an error that names the class and the method if:
+ * - another method handles the same job,
+ * - the provider is transient,
+ * - a decorator above `@Job` replaces the method, or
+ * - a subclass overrides the method without `@Job`.
+ *
+ * @param definition - The result of `defineJob`, which holds all settings of the job.
+ * @param options - How this node runs the handler. The only option is `transactional`.
+ * @throws InvalidJobDefinitionError if an option is unknown or invalid.
  *
  * @example
  * ```ts
@@ -41,12 +48,12 @@ export function Job<In, Out, Result, T extends Transactional | undefined = undef
   options?: JobOptions<T>,
 ): JobDecorator<Out, Result, OfferedContext<T, Out>>;
 /**
- * Defines the job in place, for jobs that the same process enqueues and runs. Others reach it by
- * `scheduler.enqueueNamed(name, payload)`.
+ * Defines a job and makes a provider method its handler, without a separate `defineJob`. Use this form for jobs that
+ * the same process enqueues and runs. Enqueue the job with `scheduler.enqueueNamed(name, payload)`.
  *
- * @param name - unique among all jobs of the database.
- * @param policy - as `defineJob` takes it, with the options of the form above.
- * @throws InvalidJobDefinitionError when the name or the policy cannot be right.
+ * @param name - The name of the job. It must be unique among all job definitions that use the database.
+ * @param policy - The options of `defineJob`, and `transactional`.
+ * @throws InvalidJobDefinitionError if the name or the policy is invalid.
  */
 export function Job<T extends Transactional | undefined = undefined>(
   name: string,
@@ -76,42 +83,48 @@ function inPlace(name: string, given: unknown): Pick<JobMark, 'definition' | 'tr
   });
 }
 
-/** What is no definition is refused on the method, by its name. */
+/**
+ * Validates the options of `@Job(definition, options)`. An invalid definition is tolerated here. `markMethod` rejects
+ * it later, when the error can name the method.
+ */
 function optionsOf(definition: Partial<JobDefinition> | undefined, given: unknown): JobMark['transactional'] {
   const refusal = definitionRefusal(typeof definition?.name === 'string' ? definition.name : '@Job');
   const rules = { transactional: readTransactional } satisfies RulesFor<JobOptions>;
   return readInput(given, 'options', refusal, (input) =>
     input.orEmpty().fields(rules, {
-      allowed: '{ transactional }',
+      allowed: 'an object such as { transactional: true }',
       refuseUndefined: 'unknown keys',
       onUnknown: (stray) =>
-        stray.refuse('only transactional beside a definition; say everything about the job in defineJob'),
+        stray.refuse(
+          'cannot be passed to @Job together with a definition. The only option there is transactional. ' +
+            'Set all other options in defineJob.',
+        ),
     }),
   ).transactional;
 }
 
 /**
- * Makes a provider's method the one that is told when a job fails for good: its retries are used up, it threw an
- * `UnrecoverableError`, or its crash budget is spent. Not for a job that was canceled.
+ * Makes a provider method the failure handler of a job. The method is called when a job fails permanently: it has used
+ * up its retries, thrown an `UnrecoverableError`, or crashed too often. It is not called for a canceled job.
  *
- * The method gets the payload, a `JobFailedError` that names the failed job, and the context of its own execution. It is a
- * durable job itself, `<name>#failed`, inserted by the statement that moves the failed job to the dead letter: it runs on any
- * node that has the method, at least once, and is retried by the policy given here. When it fails for good in its turn,
- * nobody is told but the log.
+ * The method receives the payload, a `JobFailedError` that identifies the failed job, and the context of its own
+ * execution. The call is itself a durable job named `<name>#failed`, which is created atomically with the move to the
+ * dead letter. That job runs at least once, on any node that has the method, and is retried according to `policy`. If
+ * the failure handler also fails permanently, that is only logged.
  *
- * The node that has it need not have the handler of the job. Discovery has the rules of {@link Job}: at boot it names two
- * methods for one definition, transient providers, overrides without the decorator.
+ * A node can have the failure handler without having the handler of the job. As with {@link Job}, the boot fails if a
+ * definition has two failure handlers, if the provider is transient, or if an override lacks the decorator.
  *
- * @param definition - what `defineJob` returned.
- * @param policy - of the failure job itself.
- * @throws InvalidJobDefinitionError when the policy cannot be right.
+ * @param definition - The result of `defineJob` for the job whose failures the method handles.
+ * @param policy - The settings of the failure handler's own job, such as its retries.
+ * @throws InvalidJobDefinitionError if the policy is invalid.
  *
  * @example
  * ```ts
  * @Injectable()
  * export class InvoiceFailures {
  *   @OnJobFailure(SendInvoice, { maxRetries: 10 })
- *   async tell({ orderId }: PayloadOf<typeof SendInvoice>, error: JobFailedError) {
+ *   async flagOrder({ orderId }: PayloadOf<typeof SendInvoice>, error: JobFailedError) {
  *     await this.orders.flag(orderId, error.message);
  *   }
  * }

@@ -1,4 +1,7 @@
-/** Discovery: turns the marked methods of an app into handlers and schedules. */
+/**
+ * Discovers the decorated methods of an app, and turns them into handlers and schedules. `DiscoveredHandlers` calls
+ * this at boot. A mistake in how a handler is declared must fail here, and not later when a job runs.
+ */
 import type { DiscoveryService } from '@nestjs/core';
 import {
   DuplicateHandlerError,
@@ -23,20 +26,24 @@ import {
 import { classNameOf, type JobMetadataAccessor, type MarkedMethod } from './job-metadata.accessor.js';
 import { decoratorOf, recurringDecoratorOf, type RecurringMark } from './marks.js';
 
-/** Where something was found: a method of one object. */
+/** The method of a provider instance on which a handler or schedule was found. */
 interface Place extends ProviderMethod {
-  /** The module that provides it, to tell two of one class apart. */
+  /** The name of the provider's module. Error messages use it to distinguish two providers of the same class. */
   readonly host: string;
 }
 
 type FoundHandler = RegisteredHandler & Place;
-/** `by`: what the decorator left. One mark seen twice is one schedule. */
+/**
+ * A discovered schedule. `by` is the metadata object of its decorator, which identifies a schedule that is found twice.
+ */
 type Scheduled = FoundSchedule & Place & { readonly by: object };
 
-/** What the decorators of one method declare. */
+/** The schedules and handlers that the decorators of one method declare. */
 interface FoundOnMethod {
   readonly schedules: readonly Scheduled[];
-  /** Without a `@Job` beside them: one for each. */
+  /**
+   * The handler for `@Job` or `@OnJobFailure`. A `@Recurring` without `@Job`, or a `@Cron`, adds a handler of its own.
+   */
   readonly handlers: readonly FoundHandler[];
 }
 
@@ -44,14 +51,14 @@ const NOTHING: FoundOnMethod = { schedules: [], handlers: [] };
 const DEFAULTS: ScheduleDefaults = { timeZone: 'UTC', payloadBytes: Infinity };
 
 /**
- * Finds the handlers among the app's providers and controllers, once, when all of them are made. Whatever could only go
- * wrong later (two handlers for one job, a handler that no job could reach) goes wrong here, by name.
+ * Finds the handlers among the app's providers and controllers, after Nest has created them. Mistakes such as two
+ * handlers for one job, or a handler that no job could reach, throw an error that names the method.
  */
 export class JobExplorer {
   constructor(
     private readonly discovery: DiscoveryService,
     private readonly accessor: JobMetadataAccessor,
-    /** Undefined: methods are called directly. */
+    /** Applies guards and interceptors. If it is `undefined`, methods are called directly. */
     private readonly enhancers?: HandlerEnhancers,
     private readonly defaults = DEFAULTS,
   ) {}
@@ -77,8 +84,8 @@ export class JobExplorer {
 
   #methodsOf(wrapper: ProviderWrapper): FoundOnMethod[] {
     const instance = wrapper.instance as unknown;
-    // An alias shows a provider that is found under its own token as well. Without an instance it is a scoped factory,
-    // whose class nobody knows before it is called.
+    // Skip an alias, because its provider is also found under its own token. A provider without an instance is a scoped
+    // factory, whose class is unknown until the factory is called.
     if (wrapper.isAlias || typeof instance !== 'object' || instance === null) return [];
     const prototype = prototypeOf(instance);
     if (!prototype) return [];
@@ -92,7 +99,8 @@ export class JobExplorer {
   #method(wrapper: ProviderWrapper, place: Place, { mark, recurring, cron }: MarkedMethod): FoundOnMethod {
     const [first] = recurring?.declarations ?? [];
     const decorator = mark ? decoratorOf(mark) : first ? recurringDecoratorOf(first) : '@Cron';
-    // Asked first: Nest calls a transient's tree static, and hands out a prototype whose constructor never ran.
+    // Check for a transient provider first. Nest reports its dependency tree as static, and exposes an instance whose
+    // constructor never ran.
     if (wrapper.isTransient) throw new TransientHandlerError(place.owner, decorator);
     const adopted = cron ? this.#adopted(wrapper, place, cron, recurring) : NOTHING;
     if (!mark && !recurring) return adopted;
@@ -117,7 +125,7 @@ export class JobExplorer {
     call: CallMethod,
   ): FoundOnMethod {
     if (mark?.failureOf) {
-      const problem = `stands beside ${decoratorOf(mark)}, whose method is called with a failure`;
+      const problem = `cannot be combined with ${decoratorOf(mark)}, because that method needs a failed job. Use a separate method.`;
       throw new JobDecoratorMisplacedError(place.owner, '@Recurring', problem);
     }
     const on = { owner: place.owner, method: String(place.key), job: mark?.definition };
@@ -136,7 +144,10 @@ export class JobExplorer {
     return { schedules: found, handlers };
   }
 
-  /** Called as @nestjs/schedule calls it: without parameters, and without anything of the app's in between. */
+  /**
+   * Builds the schedule and the handler for a `@Cron` method. As with @nestjs/schedule, the method is called without
+   * arguments, guards or interceptors.
+   */
   #adopted(
     wrapper: ProviderWrapper,
     place: Place,
@@ -144,7 +155,8 @@ export class JobExplorer {
     recurring: RecurringMark | undefined,
   ): FoundOnMethod {
     if (recurring) {
-      const problem = 'stands beside @Recurring, and adoptCron makes both of them schedules; remove one';
+      const problem =
+        'cannot be combined with @Recurring, because adoptCron turns both into schedules. Remove one of them.';
       throw new JobDecoratorMisplacedError(place.owner, '@Cron', problem);
     }
     const { owner, key } = place;
@@ -178,7 +190,10 @@ function addHandler(handlers: Map<string, FoundHandler>, handler: FoundHandler):
   handlers.set(handler.definition.name, handler);
 }
 
-/** One object under two tokens (a factory that hands on what it injects) is one handler. */
+/**
+ * True if both are the same method of the same instance. An instance appears under two tokens if a factory returns a
+ * provider that it injected, and must not count as a duplicate.
+ */
 function isSame(one: Place, other: Place): boolean {
   return one.instance === other.instance && one.key === other.key;
 }
@@ -197,7 +212,10 @@ function duplicate(earlier: FoundHandler, later: FoundHandler): DuplicateHandler
   });
 }
 
-/** Values of the app may be anything: objects without a prototype, revoked proxies. */
+/**
+ * Returns the prototype, or `null` if there is none or it cannot be read. A provider can be any value, even a revoked
+ * proxy.
+ */
 function prototypeOf(value: object): object | null {
   try {
     return Reflect.getPrototypeOf(value);

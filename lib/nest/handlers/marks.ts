@@ -1,4 +1,7 @@
-/** The metadata that the decorators leave on methods, and where a decorator may stand. */
+/**
+ * Defines the metadata ("marks") that `@Job`, `@OnJobFailure` and `@Recurring` store on a method, and checks that a
+ * decorator is on an instance method. The decorators write the marks, and `JobMetadataAccessor` reads them.
+ */
 import 'reflect-metadata';
 import { JobDecoratorMisplacedError } from '../../errors/handler-errors.js';
 import { showValue } from '../../errors/wording.js';
@@ -9,62 +12,68 @@ import type { ReadScheduleOptions } from '../../schedules/schedule-options.js';
 import type { RuleSource } from '../../schedules/time/recurrence-rule.js';
 
 /**
- * What `@Job` and `@OnJobFailure` leave behind. It is kept twice, on the function and on (prototype, method): where the
- * second exists without the first, somebody has put another function in the handler's place, and discovery says so.
+ * The metadata that `@Job` or `@OnJobFailure` stores. It is stored twice: on the function, and on the prototype under
+ * the method name. If only the second copy exists, something has replaced the method, and discovery throws an error.
  */
 export interface JobMark {
-  /** Of the jobs that the method runs. */
+  /** The definition of the jobs that the method runs. */
   readonly definition: JobDefinition;
-  /** `InvoiceJobs.send`, as it was decorated. */
+  /** The class and method that were decorated, such as `InvoiceJobs.send`. */
   readonly owner: string;
-  /** `@OnJobFailure`: what it is told the failures of. */
+  /** For `@OnJobFailure`, the definition of the job whose failures the method handles. */
   readonly failureOf?: JobDefinition;
-  /** It runs in a transaction of the app's. */
+  /** Set if the handler runs in a database transaction of the app. */
   readonly transactional?: TransactionSettings;
 }
 
-/** `Symbol.for`: the marks are the same for every copy of the package. */
+/** The metadata key of a `JobMark`. `Symbol.for` gives every copy of the package the same key. */
 export const JOB_MARK = Symbol.for('nestjs-ratchet:job');
 
-/** The decorator that left a mark, as messages show it. */
+/** Returns the decorator of a mark as error messages show it, such as `@Job("invoice.send")`. */
 export function decoratorOf({ definition, failureOf }: Pick<JobMark, 'definition' | 'failureOf'>): string {
   return failureOf ? `@OnJobFailure("${failureOf.name}")` : `@Job("${definition.name}")`;
 }
 
-/** One `@Recurring`, read and checked. What depends on the module's options is for discovery. */
+/** The validated arguments of one `@Recurring`. Discovery later adds the defaults that depend on the module options. */
 export interface RecurringDeclaration {
   readonly source: RuleSource;
-  /** Undefined: `Class.method`, of the class whose instance has it. */
+  /**
+   * The id of the schedule. If it is `undefined`, the id is `Class.method`, with the class of the provider instance.
+   */
   readonly id: string | undefined;
   readonly scope: RecurringScope;
   readonly options: ReadScheduleOptions;
   readonly keepLogs?: boolean | undefined;
-  /** Undefined: none was given, and the method takes the context alone. */
+  /** It is `undefined` if the decorator has no `payload` option. The method then receives only the context. */
   readonly payload: { readonly value: unknown } | undefined;
 }
 
-/** What the `@Recurring`s of one method leave behind. It is kept twice, as that of `@Job` is, for the same reason. */
+/**
+ * The metadata that all `@Recurring` decorators of one method store. Like a `JobMark`, it is stored on both the
+ * function and the prototype, so that discovery notices if the method was replaced.
+ */
 export interface RecurringMark {
-  /** `ReportJobs.daily`, as it was decorated. */
+  /** The class and method that were decorated, such as `ReportJobs.daily`. */
   readonly owner: string;
-  /** In the order in which they ran: the lowest decorator first. */
+  /** The declarations in the order in which the decorators ran, which is from bottom to top. */
   readonly declarations: readonly RecurringDeclaration[];
 }
 
-/** `Symbol.for`: the marks are the same for every copy of the package. */
+/** The metadata key of a `RecurringMark`. `Symbol.for` gives every copy of the package the same key. */
 export const RECURRING_MARK = Symbol.for('nestjs-ratchet:recurring');
 
-/** The decorator that left a declaration, as messages show it. */
+/** Returns the decorator of a declaration as error messages show it, such as `@Recurring("daily-digest")`. */
 export function recurringDecoratorOf({ id, source }: Pick<RecurringDeclaration, 'id' | 'source'>): string {
   return `@Recurring(${id === undefined ? showValue(source, 60) : showValue(id, 200)})`;
 }
 
 /**
- * Leaves the mark on a method and its place.
+ * Stores a `JobMark` on the method and on its prototype.
  *
- * @param decorator - its name, for messages.
- * @param definition - as it was given.
- * @param made - makes the mark's own part, once the place and the definition are known to be right.
+ * @param decorator - The name of the decorator, for error messages.
+ * @param definition - The argument of the decorator, which is not validated yet.
+ * @param createMark - Creates the rest of the mark. It is called only after the method and the definition are
+ * validated.
  * @throws JobDecoratorMisplacedError
  */
 export function markMethod(
@@ -78,19 +87,24 @@ export function markMethod(
     new JobDecoratorMisplacedError(owner, decorator, problem);
   if (!isDefinition(definition)) {
     const names =
-      decorator === '@Job' ? 'neither a definition (defineJob) nor a name' : 'no definition (defineJob)';
-    throw misplaced(`was given ${names}`);
+      decorator === '@Job' ? 'a definition from defineJob, or a job name' : 'a definition from defineJob';
+    throw misplaced(`must be given ${names}. If you passed a definition, check for a circular import.`);
   }
   const earlier = Reflect.getOwnMetadata(JOB_MARK, method) as JobMark | undefined;
   if (earlier) {
-    throw misplaced(`("${definition.name}") stands beside ${decoratorOf(earlier)}; a method handles one job`);
+    throw misplaced(
+      `for "${definition.name}" cannot be combined with ${decoratorOf(earlier)}. A method can handle only one job.`,
+    );
   }
   const mark: JobMark = { ...made(), owner };
   Reflect.defineMetadata(JOB_MARK, mark, method);
   Reflect.defineMetadata(JOB_MARK, mark, place.target, place.key);
 }
 
-/** JavaScript callers, and a definition of a circular import that is not there yet. */
+/**
+ * Checks a definition at run time. JavaScript callers can pass anything, and a circular import can leave it
+ * `undefined`.
+ */
 function isDefinition(value: unknown): value is JobDefinition {
   return typeof value === 'object' && value !== null && 'name' in value && 'version' in value;
 }
@@ -103,8 +117,10 @@ interface MarkedPlace {
 }
 
 /**
- * @param decorator - its name, for messages: `@Job`.
- * @returns the method, and its name as it was decorated: `InvoiceJobs.send`.
+ * Checks that a decorator is on an instance method.
+ *
+ * @param decorator - The name of the decorator for error messages, such as `@Job`.
+ * @returns The method, and its name with the class that was decorated, such as `InvoiceJobs.send`.
  * @throws JobDecoratorMisplacedError
  */
 export function decoratedMethod(
@@ -119,9 +135,9 @@ export function decoratedMethod(
     throw new JobDecoratorMisplacedError(
       owner,
       decorator,
-      'is on a static method; a handler needs an instance',
+      'cannot be used on a static method. Move it to an instance method.',
     );
   if (typeof method !== 'function')
-    throw new JobDecoratorMisplacedError(owner, decorator, 'belongs on a method');
+    throw new JobDecoratorMisplacedError(owner, decorator, 'can only be used on a method.');
   return { owner, method };
 }

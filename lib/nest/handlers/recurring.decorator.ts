@@ -1,4 +1,7 @@
-/** `@Recurring`. It checks its arguments and leaves a mark for discovery. */
+/**
+ * Defines the decorator `@Recurring`. It validates its arguments when the class is loaded, and stores metadata that
+ * `JobExplorer` finds at boot.
+ */
 import { JobDecoratorMisplacedError } from '../../errors/handler-errors.js';
 import { accept, readInput, type RulesFor } from '../../support/input/reader.js';
 import type { JobDefinition, RecurringContext, TransactionalJobContext } from '../../jobs/job-definition.js';
@@ -14,53 +17,70 @@ import {
 import { parseRule, type RuleSource } from '../../schedules/time/recurrence-rule.js';
 import { decoratedMethod, RECURRING_MARK, type RecurringDeclaration, type RecurringMark } from './marks.js';
 
-/** What `@Recurring` takes beside the expression. */
+/** The options of `@Recurring`. */
 export interface RecurringOptions extends ScheduleOptions {
   /**
-   * What the schedule is known by, for good: unique in the database, 1 to 200 characters. Give one. The default changes when
-   * somebody renames the class or the method, or minifies the program, and then it is another schedule.
+   * The permanent id of the schedule: 1 to 200 characters, unique in the database.
+   *
+   * Always set an id. The default changes when you rename the class or the method, or minify the code, and Ratchet then
+   * treats the schedule as a new one.
    *
    * @defaultValue `Class.method`
    */
   id?: string | undefined;
   /**
-   * `cluster`: one run of each occurrence for all nodes, as a job. `node`: each node calls the method for itself, in memory, without
-   * retries and without a trace in the database: for caches.
+   * Where the method runs.
+   *
+   * - `'cluster'`: Each occurrence runs as a job, once in the whole cluster.
+   * - `'node'`: Every node calls the method itself. There are no retries, and the runs are not stored in the database.
+   *   Use this to refresh a local cache, for example.
    *
    * @defaultValue `'cluster'`
    */
   scope?: RecurringScope | undefined;
-  /** Keeps the lines of `ctx.logger` with the job, for `scheduler.logs(id)`. @defaultValue the module option `keepLogs`: `false` */
+  /**
+   * Stores the lines of `ctx.logger` with each job, so that you can read them with `scheduler.logs(id)`.
+   *
+   * @defaultValue the module option `keepLogs`, which is `false` by default
+   */
   keepLogs?: boolean | undefined;
 }
 
-/** {@link RecurringOptions} of a method that takes a payload. */
+/** The {@link RecurringOptions} for a method that takes a payload. */
 export interface RecurringPayloadOptions<P> extends RecurringOptions {
   /**
-   * The first parameter of the method. JSON; beside a `@Job` it is what `enqueue` would take for that definition, and checked by its
-   * schema at boot: see {@link payloadFor} where that makes something else of it. For a `@Job` without a payload write
-   * `payload: undefined`.
+   * The value that the method receives as its first argument. It must be serializable as JSON.
+   *
+   * If the method also has `@Job`, pass what you would pass to `enqueue`. The schema of the definition validates the
+   * payload at boot. If that schema transforms the payload, wrap it in {@link payloadFor}. For a `@Job` without a
+   * payload, write `payload: undefined`.
    */
   payload: P;
 }
 
-/** A method that a schedule may call. It may do without the parameter. */
+/** A method that a schedule without a payload can call. The method may omit the `context` parameter. */
 export type RecurringHandler = (context: RecurringContext<undefined>) => unknown;
 
-/** A method that a schedule with a payload may call. Fewer parameters are fine. (The context is only transactional if a `@Job` beside says so.) */
+/**
+ * A method that a schedule with a payload can call. The method may omit parameters. The context has a transaction only
+ * if the method also has `@Job` with the option `transactional`.
+ */
 export type RecurringPayloadHandler<P> = (
   payload: P,
   context: RecurringContext<P> & TransactionalJobContext<P>,
 ) => unknown;
 
-/** What `@Recurring` returns: it only fits on a method that takes what the schedule gives. */
+/** The decorator that `@Recurring` returns. It compiles only on a method that accepts the arguments of the schedule. */
 export type RecurringDecorator<Handler extends (...parameters: never) => unknown> = <Method extends Handler>(
   target: object,
   key: string | symbol,
   descriptor: TypedPropertyDescriptor<Method>,
 ) => void;
 
-/** What the method gets. A payload is written as a literal, which the compiler takes for a constant: the method need not. */
+/**
+ * The type of the payload that a `@Recurring` method receives. TypeScript infers a literal payload as `readonly`. This
+ * type removes that modifier, so that the method can declare an ordinary type.
+ */
 export type GivenPayload<P> = P extends PayloadFor<infer Out> ? Out : Writable<P>;
 
 type Writable<T> = T extends (...parameters: never) => unknown
@@ -70,16 +90,21 @@ type Writable<T> = T extends (...parameters: never) => unknown
     : T;
 
 /**
- * Calls a provider's method again and again: once in the whole cluster for each occurrence, whatever the number of nodes, with
- * the next due time kept in the database. An occurrence is a job of its own (`<id>#recurring`), so everything that is known of
- * jobs is true of it: it is at least once, found by `scheduler.find`, and may be retried if you say so.
+ * Runs a provider method on a schedule. Each occurrence runs once in the whole cluster, however many nodes there are.
+ * The next due time is stored in the database.
  *
- * A method may have several, and beside them one `@Job`: then the jobs are that definition's, with the `payload`. Discovery has
- * the rules of {@link Job}. Wrong options, expressions and time zones fail when the class is loaded, by class and method; an id
- * that two methods have fails at boot.
+ * Each occurrence is an ordinary job named `<id>#recurring`. It runs at least once, `scheduler.find` lists it, and it
+ * is retried if you set `maxRetries`.
  *
- * @param expression - five or six fields of cron, an alias (`@daily`), a `CronExpression` of @nestjs/schedule, or an interval:
- *   `{ every: '15s' }`.
+ * A method can have several `@Recurring` decorators and one `@Job`. With `@Job`, the schedule creates jobs of that
+ * definition, with the option `payload` as their payload. The rules for providers and overrides are the same as for
+ * {@link Job}.
+ *
+ * An invalid option, expression or time zone throws when the class is loaded, and the error names the class and the
+ * method. If two methods use the same id, the boot fails.
+ *
+ * @param expression - A cron expression with five or six fields, an alias such as `@daily`, a `CronExpression` of
+ * `@nestjs/schedule`, or an interval such as `{ every: '15s' }`.
  * @throws InvalidRecurringOptionError, InvalidRecurrenceError, InvalidTimeZoneError, JobDecoratorMisplacedError
  *
  * @example
@@ -97,6 +122,14 @@ export function Recurring<const P>(
   expression: RuleSource,
   options: RecurringPayloadOptions<P>,
 ): RecurringDecorator<RecurringPayloadHandler<GivenPayload<P>>>;
+/**
+ * Runs a provider method on a schedule, without a payload. The method receives only the context. By default, each
+ * occurrence runs as a job, once in the whole cluster.
+ *
+ * @param expression - A cron expression with five or six fields, an alias such as `@daily`, a `CronExpression` of
+ * `@nestjs/schedule`, or an interval such as `{ every: '15s' }`.
+ * @throws InvalidRecurringOptionError, InvalidRecurrenceError, InvalidTimeZoneError, JobDecoratorMisplacedError
+ */
 export function Recurring(
   expression: RuleSource,
   options?: RecurringOptions & { payload?: never },
@@ -110,7 +143,8 @@ export function Recurring(expression: RuleSource, options?: RecurringOptions): R
       throw new JobDecoratorMisplacedError(
         owner,
         '@Recurring',
-        'stands beside another one without an id; give each an id, since the default is the same for both',
+        'is used twice on this method without an id, so both schedules would get the same default id. ' +
+          'Give each one its own id.',
       );
     }
     add({ owner, declarations: [declaration] }, method);
@@ -126,14 +160,15 @@ const RECURRING_RULES = {
   keepLogs: accept.flag,
 } satisfies RulesFor<RecurringPayloadOptions<unknown>>;
 
-/** What only a job has, and a run in the memory of a node has not. */
+/** The options that apply only to jobs. They are rejected with `scope: 'node'`, which creates no jobs. */
 const OF_JOBS = ['priority', 'lane', 'maxRetries', 'backoff', 'retry', 'misfire', 'keepLogs'] as const;
 
 /**
- * Reads one `@Recurring`. The rule is judged here, by the zone that is said or by UTC: another zone of the module's options
- * moves its times, and makes no right rule wrong.
+ * Validates the arguments of one `@Recurring`. The module's default time zone is not known yet, so an expression
+ * without a `timeZone` is checked in UTC. That is safe, because another zone shifts the times but cannot make a valid
+ * expression invalid.
  *
- * @param owner - `ReportJobs.daily`.
+ * @param owner - The class and the method, such as `ReportJobs.daily`.
  * @throws InvalidRecurringOptionError, InvalidRecurrenceError, InvalidTimeZoneError
  */
 function readRecurring(owner: string, source: RuleSource, given: object | undefined): RecurringDeclaration {
@@ -142,7 +177,11 @@ function readRecurring(owner: string, source: RuleSource, given: object | undefi
     const { id, scope = 'cluster', payload, keepLogs, ...options } = fields;
     const ofJobs = OF_JOBS.find((key) => key in fields);
     if (scope === 'node' && ofJobs) {
-      input.at(ofJobs).refuse("nothing with scope 'node': each node calls the method, and makes no job");
+      input
+        .at(ofJobs)
+        .refuse(
+          "cannot be combined with scope 'node', because each node then calls the method without creating a job.",
+        );
     }
     const rule = parseRule(source, options.timeZone ?? 'UTC', { hashSeed: id ?? owner, owner });
     refuseLongJitter(owner, options.jitter, rule);
@@ -157,7 +196,10 @@ function readRecurring(owner: string, source: RuleSource, given: object | undefi
   });
 }
 
-/** A decorator in between may have replaced the method: discovery compares what the two places have. */
+/**
+ * Appends declarations to the metadata of a function, or of a prototype and key. Another decorator may replace the
+ * method, and discovery detects that by comparing the metadata in those two places.
+ */
 function add(mark: RecurringMark, place: object, key?: string | symbol): void {
   const earlier = (
     key === undefined
@@ -171,17 +213,18 @@ function add(mark: RecurringMark, place: object, key?: string | symbol): void {
 
 declare const output: unique symbol;
 
-/** What a definition's schema takes, where what it makes of it is asked for: by {@link payloadFor}. */
+/** The result of {@link payloadFor}: a payload that carries the output type of a definition's schema. */
 export interface PayloadFor<out Out> {
-  /** Never set: carries the type. */
+  /** Exists only for the compiler, and is never set at run time. */
   readonly [output]: Out;
 }
 
 /**
- * The payload of a `@Recurring` beside a `@Job` whose schema makes something else of it: checked as `enqueue` checks it, where
- * the method takes what the schema makes. For the compiler only; at run time it is the payload itself.
+ * Types the `payload` of a `@Recurring` on a method whose `@Job` has a schema that transforms the payload. The compiler
+ * checks the payload against the input type of the schema, and the method against the output type. At run time, this
+ * function returns the payload unchanged.
  *
- * @param _definition - of the `@Job` beside it.
+ * @param _definition - The definition of the `@Job` on the same method.
  *
  * @example
  * ```ts
