@@ -1,6 +1,7 @@
 /**
- * Keeps the functions that a handler gave to `ctx.defer`. The execution runs them when it ends, for whatever reason.
- * A cleanup never changes the outcome of the job: an error is logged, and a cleanup that hangs is left behind.
+ * Keeps the cleanup functions that a handler passed to `ctx.defer`. The context runs them when the execution ends, for
+ * any reason. A cleanup never changes the outcome of the job: an error is logged, and a cleanup that hangs is not
+ * awaited any longer.
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { types } from 'node:util';
@@ -18,27 +19,33 @@ export class Cleanups {
 
   constructor(private readonly log: ExecutionLog) {}
 
-  /** The cleanup runs in the async context of this call. After the end of the execution it runs at once. */
+  /**
+   * Adds a cleanup, which will run in the caller's async context. If the execution has already ended, the cleanup runs
+   * immediately.
+   */
   add(cleanup: () => unknown): void {
     const inCallersContext = AsyncLocalStorage.snapshot();
     this.#pending.push(() => inCallersContext(() => this.#call(cleanup)));
     if (this.#hasRun) void this.run();
   }
 
-  /** Runs the cleanups one after the other, the last one first. Never rejects. */
+  /** Runs the cleanups one at a time, in the reverse order of registration. Never rejects. */
   async run(): Promise<void> {
     this.#hasRun = false;
     for (let cleanup = this.#pending.pop(); cleanup; cleanup = this.#pending.pop()) {
       const running = cleanup();
       if (!running || (await within(realTime, MAX_CLEANUP_MS, running))) continue;
       this.log.warn(
-        `A function given to ctx.defer was still running after ${MAX_CLEANUP_MS / 1_000} s. The job goes on without waiting for it.`,
+        `A function given to ctx.defer was still running after ${MAX_CLEANUP_MS / 1_000} s. The job continues without waiting for it.`,
       );
     }
     this.#hasRun = true;
   }
 
-  /** Returns undefined when the cleanup has finished already. The promise never rejects. */
+  /**
+   * Calls one cleanup. Returns undefined if the cleanup finished synchronously, and otherwise a promise that never
+   * rejects.
+   */
   #call(cleanup: () => unknown): Promise<unknown> | undefined {
     try {
       const result = runLazy(cleanup(), { subject: 'A function given to ctx.defer', log: this.log });

@@ -1,4 +1,7 @@
-/** What a handler is given, and how the code that it calls finds it. */
+/**
+ * Implements `ctx`, the `JobContext` that a handler receives, and makes it available to `currentJob()`. `Execution`
+ * creates one context for each run of a handler. Every job pays for that, so creating a context must stay cheap.
+ */
 
 import { AsyncResource } from 'node:async_hooks';
 import { setMaxListeners } from 'node:events';
@@ -42,27 +45,35 @@ import { JobLogger } from './job-logger.js';
 import type { KeptLog } from './log-keeper.js';
 import type { ExecutionLog } from './outcome.js';
 
-/** No job of that key starts under the limit for so long. */
+/** Holds a limit, so that no job with this key starts under the limit for `forMs` milliseconds. */
 export type HoldLimit = (name: string, key: string, forMs: number) => Promise<void>;
 
-/** What all contexts of a node share. */
+/** The dependencies that all contexts of a node share. */
 interface ContextParts {
   readonly children: ChildIntake;
   readonly nodeId: string;
   readonly holdLimit: HoldLimit;
 }
 
-/** The execution that a context belongs to. */
+/** The members that a context needs from its `Execution`. */
 interface StepsOwner extends HoldFallback {
-  /** @throws StepsUnsupportedError */
+  /**
+   * Returns the object that runs the job's steps, and creates it on the first call.
+   *
+   * @throws StepsUnsupportedError if this job cannot have steps.
+   */
   stepsFor(method: string): JobSteps;
-  /** Set from the first step on, or from the start of a job that has records. */
+  /** Undefined until the handler calls its first step. For a job that has step records, this is set from the start. */
   readonly steps: JobSteps | undefined;
 }
 
-/** Runs `work` and all that it starts as part of a job, and of nothing else: whoever woke the worker is no part of it. */
+/**
+ * Runs `work`, and everything that `work` starts, in the async context of the job. The job inherits no async context
+ * from the request that happened to wake the worker.
+ */
 export function runInJob<T>(context: JobContext, work: () => T): T {
-  // A resource of its own: what a handler enters with `enterWith` must not stay behind for the next one.
+  // Each job gets its own AsyncResource, so that a value that a handler sets with `enterWith` cannot leak into the next
+  // job.
   return inOwnContext(() =>
     new AsyncResource('RatchetJob').runInAsyncScope(() =>
       jobStorage.run({ job: context, step: undefined }, work),
@@ -70,22 +81,22 @@ export function runInJob<T>(context: JobContext, work: () => T): T {
   );
 }
 
-/** Makes the compiler ask for each attribute of a job, in `JobContext` and in `ExecutionContext`. */
+/** Makes the compiler check that both `JobContext` and `ExecutionContext` have a getter for every job attribute. */
 type AttributeGetters = Pick<JobContext, ContextAttribute> & Record<ContextAttribute, unknown>;
 
 /**
- * The context of one execution: a `JobContext`, which is a `RecurringContext` when it stands for an occurrence. Cheap to make:
- * signal and logger come into being when a handler asks for them.
+ * The context of one execution. For a job that a schedule created, it also serves as the `RecurringContext`. The abort
+ * signal and the logger are created on first use, which keeps the context cheap.
  */
 export class ExecutionContext
   extends JobContext
   implements RecurringContext, StepsContext, StepsAwareContext, AttributeGetters
 {
-  /** Set once the payload has been decoded, before the handler's first line. */
+  /** The decoded payload. `Execution` sets this before it calls the handler. */
   override payload: unknown = undefined;
-  /** Set once the timeout runs. */
+  /** The time at which the execution times out. `Execution` sets this when it starts the timeout. */
   override deadline: Date | undefined = undefined;
-  /** Set before the handler's first line. */
+  /** The id of the execution's trace, if tracing is on. `Execution` sets this before it calls the handler. */
   override traceId: string | undefined = undefined;
   override readonly idempotencyKey: string | undefined;
   readonly #job: ClaimedJob;
@@ -94,7 +105,10 @@ export class ExecutionContext
   readonly #log: ExecutionLog;
   readonly #kept: KeptLog | undefined;
   readonly #owner: StepsOwner;
-  /** Null: there is none. */
+  /**
+   * Caches the schedule data from the job's metadata. Undefined means not read yet, and null means that the job has no
+   * schedule.
+   */
   #recurrence: Recurrence | null | undefined;
   #controller: AbortController | undefined;
   #abortReason: Error | undefined;
@@ -160,7 +174,10 @@ export class ExecutionContext
     if (this.#recurrence === undefined) this.#recurrence = recurrenceOf(this.#job.metadata) ?? null;
     return this.#recurrence ?? undefined;
   }
-  /** Only jobs of schedules have one, and only methods of these see it. */
+  /**
+   * The id of the schedule that created the job. Other jobs get an empty string, but their context type hides this
+   * getter.
+   */
   get scheduleId(): string {
     return this.recurrence?.scheduleId ?? '';
   }
@@ -174,12 +191,14 @@ export class ExecutionContext
   override get signal(): AbortSignal {
     if (!this.#controller) {
       this.#controller = new AbortController();
-      // A handler may hand it to any number of requests at once, and it ends with its execution: no leak to warn of.
+      // Turn off Node's warning about too many listeners. A handler may pass the signal to many parallel requests, and
+      // the listeners cannot leak, because the signal lives only as long as the execution.
       setMaxListeners(Number.POSITIVE_INFINITY, this.#controller.signal);
       guardListeners(this.#controller.signal, (error) => {
         const [place = ''] = /(?<=\n {3}) at .*/.exec(describeError(error).stack ?? '') ?? [];
         this.#log.error(
-          `a listener of its ctx.signal failed; the outcome of the job is not touched by it: ${redactedHeadline(error)}${redactSecrets(place)}`,
+          'A listener on ctx.signal failed. This does not change the outcome of the job. ' +
+            `${redactedHeadline(error)}${redactSecrets(place)}`,
         );
       });
       if (this.#abortReason) this.#controller.abort(this.#abortReason);
@@ -195,7 +214,7 @@ export class ExecutionContext
     }));
   }
 
-  /** The wish of the last `snooze`; undefined for none. */
+  /** The delay that the last call of `snooze` asked for. Undefined if the handler has not called `snooze`. */
   get snoozeMs(): number | undefined {
     return this.#snoozeMs;
   }
@@ -209,7 +228,9 @@ export class ExecutionContext
     if (ms === undefined) throw new InvalidSnoozeError(this.name, delay, DURATION_WORDS);
     const step = this.currentStep();
     if (step && !step.isOver) {
-      const allowed = `a call in the handler itself: the step "${step.name}" would be recorded as done. To try it later, throw an error with retryAfter`;
+      const allowed =
+        `cannot be set inside step "${step.name}", because the step would be recorded as done. ` +
+        'Call ctx.snooze outside the step. To run the step again later, throw an error with retryAfter.';
       throw new InvalidStepError('ctx.snooze', 'delay', delay, allowed);
     }
     this.#snoozeMs = ms;
@@ -231,7 +252,9 @@ export class ExecutionContext
         const { call, ...hold } = readHold(turn, turns, duration, options, this.#log, this.#owner);
         const holding = inOwnContext(() => this.#parts.holdLimit(hold.limit, hold.key, hold.forMs));
         return holding.catch((error: unknown) =>
-          this.#log.warn(`${call} was not written, so other jobs go on starting: ${redactedMessage(error)}`),
+          this.#log.warn(
+            `${call} could not be saved, so other jobs of the limit keep starting. Cause: ${redactedMessage(error)}`,
+          ),
         );
       },
     };
@@ -256,7 +279,8 @@ export class ExecutionContext
 
   override waitForSignal(name: string, signal: unknown, options?: unknown): Promise<never> {
     const branchesOf = (label: string) => readSignalBranches(label, signal, options);
-    // JSON has turned a signal without a payload into null, and null means the timeout.
+    // A signal without a payload is stored as JSON null. Return undefined for that signal, because null tells the
+    // handler that the wait timed out.
     const result: WaitResult<never> = ({ key, value }) =>
       (key === 'signal' ? (value ?? undefined) : null) as never;
     return this.#withSteps('waitForSignal', (steps) => steps.wait('waitForSignal', name, branchesOf, result));
@@ -299,7 +323,10 @@ export class ExecutionContext
     if (isFirst && this.#hasEnded) void this.#cleanups.run();
   }
 
-  /** Runs what the handler gave to `defer`. Returns undefined when there is nothing to wait for. Never rejects. */
+  /**
+   * Runs the cleanups that the handler passed to `defer`. Returns undefined if there is nothing to wait for. Never
+   * rejects.
+   */
   cleanUp(): Promise<void> | undefined {
     if (this.#hasEnded) return undefined;
     this.#hasEnded = true;
@@ -329,12 +356,16 @@ export class ExecutionContext
     return this.#progress.hold();
   }
 
-  /** The handler gets the very promise that the steps have made, so that they can mark its rejection after an abort as handled. */
+  /**
+   * Passes a call such as `ctx.step` on to `JobSteps`. This method is not `async`, because the handler must get the
+   * same promise object that `JobSteps` created. Only then can `JobSteps` mark a rejection after an abort as handled.
+   */
   #withSteps<T>(method: string, call: (steps: JobSteps) => Promise<T>): Promise<T> {
     try {
       return call(this.#owner.stepsFor(method));
     } catch (error) {
-      // A loop that catches the error and calls again must not block the event loop.
+      // From the second failed call on, reject in a later tick. Otherwise a handler that catches the error and calls
+      // again in a loop would block the event loop.
       const turn = this.#hasRefusedCall ? new Promise(setImmediate) : Promise.resolve();
       this.#hasRefusedCall = true;
       return turn.then(() => {
@@ -343,7 +374,11 @@ export class ExecutionContext
     }
   }
 
-  /** A handler whose step was rejected because the execution ended can record nothing more. The steps that still run are not affected. */
+  /**
+   * Returns the error that stopped the handler, if a step call was rejected because the execution ended. Such a handler
+   * may no longer report progress or enqueue children. Code inside a step that is still running may do both, and gets
+   * undefined.
+   */
   #stopReason(): Error | undefined {
     const reason = this.#owner.steps?.stopReason;
     return reason && this.currentStep()?.isOver !== false ? reason : undefined;
@@ -359,23 +394,29 @@ export class ExecutionContext
     return await this.#parts.children.enqueueChild(this.parent(), definition, payload, options);
   }
 
-  /** On whose behalf children are enqueued; inside a transactional step, in its transaction. */
+  /**
+   * Returns the claim under which child jobs are enqueued. Inside a transactional step, the result includes the step's
+   * transaction.
+   */
   protected parent(): ParentClaim {
     const transaction = this.currentStep()?.transaction;
     const claim = { id: this.jobId, claimSeq: this.claimSeq };
     return transaction ? { ...claim, transaction } : claim;
   }
 
-  /** Not thrown: the body may be cleaning up after its signal was aborted. */
+  /** Logs a warning instead of throwing, because the handler may be cleaning up after its signal was aborted. */
   #warnOfLateSnooze(): void {
     if (this.#warned) return;
     this.#warned = true;
     this.#log.warn(
-      'ctx.snooze() came after the execution had ended or was aborted, and does nothing; await what the handler starts',
+      'ctx.snooze() has no effect, because it was called after the execution had ended or was aborted. ' +
+        'Await everything that the handler starts.',
     );
   }
 
-  /** Aborts the signal, also one that nobody has asked for yet. */
+  /**
+   * Aborts `ctx.signal`. If the handler has not read the signal yet, the signal will be created in the aborted state.
+   */
   abort(reason: Error): void {
     this.#abortReason ??= reason;
     this.#controller?.abort(reason);
@@ -388,7 +429,7 @@ export class TransactionalExecutionContext extends ExecutionContext implements T
   declare manager: EntityManager;
   readonly #children = new HandlerChildren();
 
-  /** Once the transaction has begun, before the handler's first line. */
+  /** Sets `ctx.transaction` and `ctx.manager`. Called after the transaction has started and before the handler runs. */
   enter({ handle, manager }: Pick<AppTransaction, 'handle' | 'manager'>): void {
     this.transaction = handle;
     const refuse = (): never => {
@@ -405,7 +446,10 @@ export class TransactionalExecutionContext extends ExecutionContext implements T
     return this.#children.watch(super.enqueue(definition, ...rest));
   }
 
-  /** Once the handler has ended and its children are in: the first refusal that it did not look at. */
+  /**
+   * Waits for the handler's pending `ctx.enqueue` calls, and returns the first rejection that the handler neither
+   * awaited nor caught. Called after the handler has ended.
+   */
   missedRefusal(): Promise<{ readonly error: unknown } | undefined> {
     return this.#children.missedRefusal();
   }
@@ -416,7 +460,8 @@ export class TransactionalExecutionContext extends ExecutionContext implements T
 }
 
 /**
- * The context of a run of scope `node`, which has no job: what needs one is refused, and its progress is kept nowhere.
+ * The context for a run of a schedule with scope `node`. Such a run has no stored job, so methods that need a job fail,
+ * and progress is not saved.
  */
 export class NodeRunContext extends ExecutionContext {
   override snooze(): void {
@@ -429,10 +474,13 @@ export class NodeRunContext extends ExecutionContext {
   }
 }
 
-/** The shortest time between two reports of one execution. */
+/** The minimum time between two progress reports of one execution. */
 const REPORT_EVERY_MS = 1_000;
 
-/** Keeps the last `ctx.progress()` value of one execution, and hands it on at most once a second: the first at once. */
+/**
+ * Keeps the last `ctx.progress()` value of one execution, and reports it at most once a second. The first value is
+ * reported immediately.
+ */
 export class ExecutionProgress {
   #last: CleanJson | undefined;
   #alarm: Alarm | undefined;
@@ -447,31 +495,33 @@ export class ExecutionProgress {
     private readonly log: ExecutionLog,
   ) {}
 
-  /** The last value as JSON text. */
+  /** The last progress value, as a JSON string. */
   get last(): string | undefined {
     return this.#last?.text;
   }
 
-  /** The execution is settled, or its claim is lost: nothing that its body says counts any more. */
+  /** True once the execution is settled or has lost its claim. Later progress values are ignored. */
   get stopped(): boolean {
     return this.#stopped;
   }
 
   set(value: unknown): void {
     if (this.#stopped) return;
-    // Written now, not when it is reported: the handler may go on changing the object.
+    // Serialize the value immediately, because the handler may change the object before the report is sent.
     this.#last = encodeProgress(value === undefined ? null : value);
     if (this.#last.replaced !== undefined && !this.#warned) {
       this.#warned = true;
-      this.log.warn(`ctx.progress: the value is ${redactSecrets(this.#last.replaced)} and is not kept`);
+      this.log.warn(
+        `The value given to ctx.progress is not stored, because it is ${redactSecrets(this.#last.replaced)}.`,
+      );
     }
     if (this.#holdCount > 0 || this.#alarm?.isSet) this.#pending = true;
     else this.#hand();
   }
 
   /**
-   * Stops the reports until the returned function is called. A report changes the job, so a handler's or step's transaction that
-   * reads from a snapshot would fail at its last write.
+   * Pauses progress reports until the returned function is called. A report updates the stored job. If a handler or
+   * step runs in a transaction that reads from a snapshot, that update would make the transaction's last write fail.
    */
   hold(): () => void {
     this.#holdCount += 1;
@@ -481,7 +531,10 @@ export class ExecutionProgress {
     };
   }
 
-  /** No more reports: the settlement carries the last value, or the claim is no longer ours. */
+  /**
+   * Stops progress reports permanently. Either the settlement carries the last value, or this node no longer holds the
+   * claim.
+   */
   stop(): void {
     this.#stopped = true;
     this.#alarm?.clear();

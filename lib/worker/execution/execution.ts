@@ -1,4 +1,8 @@
-/** One attempt at one job, from the call of its handler to its settlement. */
+/**
+ * Runs one claimed job, from the call of its handler to its settlement (the outcome that will be recorded).
+ * `RunningJobs` and the test kit start jobs through `Executor`. An error of a handler must never escape from here. If a
+ * handler ends after a timeout or abort, its result is a "late outcome", which does not change the job.
+ */
 import {
   type AbortKind,
   ClaimLostError,
@@ -39,11 +43,12 @@ import { type Affected, Setbacks } from './setbacks.js';
 import { Stragglers } from './stragglers.js';
 
 const NOT_IN_TRANSACTION =
-  'cannot run in a transactional handler, whose rollback would undo what is recorded as done; leave transactional out of @Job, and give it to the steps';
+  'cannot run in a transactional handler, because a rollback would undo work that is recorded as done. ' +
+  'Remove the option transactional from @Job, and set it on the steps instead.';
 
-/** The part of a timeout after which the handler's owner is warned. */
+/** The fraction of the timeout after which a warning is logged. */
 const SOFT_LIMIT = 0.8;
-/** A job that came to a node without its handler tries again after this long, on whatever node claims it then. */
+/** The time for which a job is snoozed if this node has no handler for it. Afterwards any node can claim the job. */
 const NO_HANDLER_DELAY_MS = 30_000;
 
 export interface ExecutorParts {
@@ -55,36 +60,44 @@ export interface ExecutorParts {
   readonly nodeId: string;
   readonly logs: Pick<LogKeeper, 'open' | 'deleteAfterSuccess'>;
   readonly events: EngineEvents;
-  /** The store keeps count of outages, so that errors with `retryAfter` may snooze. */
+  /**
+   * True if the store tracks how long a job's outage has lasted. Only then may an error with `retryAfter` snooze the
+   * job.
+   */
   readonly outages?: boolean;
-  /** Without it handlers have no steps. */
+  /** Undefined if the store does not support steps. */
   readonly steps?: NodeSteps | undefined;
-  /** For `ctx.limit()`. */
+  /** Implements `ctx.limit().hold()`. */
   readonly holdLimit: HoldLimit;
   readonly transactions: StepTransactionSource;
 }
 
-/** What an execution tells its owner. None of it may throw. */
+/** The callbacks through which an execution reports to the code that started it. They must not throw. */
 export interface ExecutionListener {
-  /** At most once a second; the last value rides on the settlement too. */
+  /** Reports progress, at most once a second. The settlement also carries the last value. */
   progressed(report: ProgressReport): void;
-  /** A transactional handler has its transaction, and was called. */
+  /** Called when a transactional handler has received its transaction and has been invoked. */
   began?(execution: Execution): void;
-  /** What to record, as soon as that is known: the handler's end, or its timeout. Never called for one that was aborted before. */
+  /**
+   * Delivers the settlement as soon as the handler ends or times out. Never called if the execution was aborted first.
+   */
   decided(execution: Execution, settlement: Settlement): void;
-  /** The handler has ended, perhaps long after a timeout. `late` is what it said, when the settlement did not carry that. */
+  /**
+   * Called when the handler has ended, perhaps long after a timeout. `late` is the handler's outcome, if no settlement
+   * carried it.
+   */
   ended(execution: Execution, late: LateOutcome | undefined): void;
 }
 
-/** An execution with promises in place of a listener. They never reject. */
+/** An execution that reports through promises instead of a listener. The promises never reject. */
 export type RunningExecution = Execution & {
   readonly settlement: Promise<Settlement>;
   readonly ended: Promise<LateOutcome | undefined>;
 };
 
 /**
- * Runs claimed jobs: decodes the payload, calls the handler, and makes of what it does the settlement to record. It knows no store and
- * no loop, so that the test kit runs jobs by the same code. Nothing that a handler does escapes it.
+ * Runs claimed jobs: decodes the payload, calls the handler, and turns the result or error into a settlement. The
+ * executor depends on neither the store nor the worker's loops, so that the test kit can run jobs with the same code.
  */
 export class Executor {
   readonly #parts: ExecutionParts;
@@ -100,7 +113,7 @@ export class Executor {
     };
   }
 
-  /** The node drains. Jobs start no new step in the second half of that time. */
+  /** Sets the deadline of the node's drain. Jobs start no new step in the second half of the drain. */
   drainsUntil(deadline: { readonly isHalfOver: boolean }): void {
     this.#drain = deadline;
   }
@@ -109,14 +122,14 @@ export class Executor {
     return this.#parts.stragglers;
   }
 
-  /** The owner takes note of it, and then calls {@link Execution.run}. */
+  /** Creates an execution without starting it, so that the caller can register it before calling `run()`. */
   prepare(job: ClaimedJob, listener: ExecutionListener): Execution {
     this.#started.add(job.name);
     const handler = this.#parts.handlers.find(job.name) ?? missingHandler(job);
     return new Execution(this.#parts, job, handler, listener);
   }
 
-  /** For those who run few jobs, and would rather await them. */
+  /** Starts an execution that reports through promises. This suits callers that run few jobs and want to await them. */
   start(job: ClaimedJob, progressed: ExecutionListener['progressed'] = () => {}): RunningExecution {
     const listener: ExecutionListener = { progressed, decided: () => {}, ended: () => {} };
     const execution = Object.assign(this.prepare(job, listener), {
@@ -129,7 +142,7 @@ export class Executor {
     return execution;
   }
 
-  /** The names of the jobs that it started since it was last asked. */
+  /** Returns the names of the jobs that were started since the last call. */
   takeStarted(): string[] {
     const names = [...this.#started];
     this.#started.clear();
@@ -137,10 +150,14 @@ export class Executor {
   }
 }
 
-/** Claims ask for the handlers that a node has, so this is a fault; it must cost the job nothing and must not spin. */
+/**
+ * Returns a substitute handler that snoozes the job. A node claims only jobs that it has a handler for, so this should
+ * not happen. Snoozing uses no retry, and keeps the job from being claimed in a tight loop.
+ */
 function missingHandler(job: ClaimedJob): RegisteredHandler {
   new ExecutionLog(job).warn(
-    `this node has no handler for it; given back for ${NO_HANDLER_DELAY_MS / 1_000} s`,
+    `This node has no handler for the job. The job can be claimed again in ${NO_HANDLER_DELAY_MS / 1_000} s. ` +
+      'This does not use a retry.',
   );
   return {
     definition: makeDefinition('missing', {}),
@@ -156,21 +173,25 @@ type ExecutionParts = ExecutorParts & {
 };
 
 /**
- * One attempt at one job.
+ * One attempt at one job. An execution is in one of three states:
  *
- * - `open`: the body runs and its end will be the settlement.
- * - `settled`: the settlement is given: by the body's end, or by the timeout while the body goes on.
- * - `cut`: aborted before it was settled; nothing will be recorded under its claim.
+ * - `open`: the handler is running, and its result or error will become the settlement.
+ * - `settled`: the settlement is decided, because the handler has ended or timed out. After a timeout the handler may
+ *   still run.
+ * - `cut`: the execution was aborted or released before it was settled, and will record nothing.
  *
- * Whatever the body does once it is no longer `open` is a late outcome. The slot is free when the body ends, not before.
+ * A handler that ends after the `open` state produces a late outcome. The slot is not free until the handler ends.
  *
- * In a transaction a success is settled by the transaction's own last write: while that may be under way (`commit` is
- * `pending`) nothing cuts the execution off any more, and the job's lock decides. Until then the body counts as running, since what
- * it left behind is waited for. Everything else rolls back first, and is then settled as ever; what is aborted or timed out is
- * rolled back at once, however long its body goes on: it must not keep its locks from the next execution.
+ * A transactional handler records its success as the last write of its own transaction. While that write may be in
+ * flight (`commit` is `pending`), the execution cannot be aborted, and the lock on the job decides the outcome. Until
+ * then the handler counts as running, because the statements and child jobs that it started are still awaited.
+ *
+ * After a failure, the transaction is rolled back first, and the job is then settled as usual. After an abort or
+ * timeout it is rolled back immediately, even if the handler still runs, so that its locks cannot block the next
+ * execution.
  */
 export class Execution {
-  /** On the monotonic clock. */
+  /** The time at which the execution was created, on the monotonic clock. */
   readonly beganMs: number;
   readonly #context: ExecutionContext;
   readonly #progress: ExecutionProgress;
@@ -179,17 +200,20 @@ export class Execution {
   readonly #kept: KeptLog | undefined;
   readonly #timeoutMs: number | undefined;
   #state: 'open' | 'settled' | 'cut' = 'open';
-  /** `waiting`: for its transaction. */
+  /**
+   * The state of the handler. `waiting` means that the handler has not been called, because its transaction has not
+   * started.
+   */
   #body: 'waiting' | 'running' | 'ended' = 'waiting';
   #commit: Execution['commit'];
   #abortReason: Error | undefined;
   #trace: ExecutionTrace | undefined;
   #transaction: HandlerTransaction | undefined;
-  /** From the first step on, or from the start of a job that has records. */
+  /** Undefined until the handler calls its first step. For a job that has step records, this is set from the start. */
   #steps: JobSteps | undefined;
-  /** Ends what watches the body: its timeout, or once it was aborted the look whether it goes on all the same. */
+  /** Cancels the timeout or, after an abort, the check for a hung handler. */
   #unwatch: (() => void) | undefined;
-  /** Rings when the permits that it keeps after a timeout or cancel expire. */
+  /** Fires when `permitGrace` is over, which is how long a handler keeps its permits after a timeout or cancel. */
   #permitAlarm: Alarm | undefined;
 
   constructor(
@@ -223,8 +247,12 @@ export class Execution {
   }
 
   /**
-   * Of an execution that records its outcome itself, in its own transaction. `pending`: that may be happening now, so that only
-   * the database knows, and nobody else may speak for the claim. `done`: its settlement is recorded. Undefined for all others.
+   * The commit state of a transactional handler, which records its own outcome. Undefined for other handlers.
+   *
+   * - `none`: the transaction has not recorded an outcome.
+   * - `pending`: the commit may be in flight. Only the database knows the result, so no other code may settle or
+   *   release the claim.
+   * - `done`: the outcome is committed.
    */
   get commit(): 'none' | 'pending' | 'done' | undefined {
     return this.#commit;
@@ -238,7 +266,7 @@ export class Execution {
     return this.#body === 'waiting';
   }
 
-  /** Its end is told later, never within this call, and in the async context of this call. */
+  /** Starts the execution. The listener is notified of the end asynchronously, in the async context of this call. */
   run(): void {
     const context = this.#context;
     this.#trace = this.parts.events.tracer?.execute(this.job);
@@ -255,7 +283,10 @@ export class Execution {
     else this.#runBody();
   }
 
-  /** For its context. @throws StepsUnsupportedError */
+  /**
+   * Returns the job's steps, for a call such as `ctx.step`. @throws StepsUnsupportedError if this job cannot have
+   * steps.
+   */
   stepsFor(method: string): JobSteps {
     if (this.#steps) return this.#steps;
     const { job, handler } = this;
@@ -264,9 +295,9 @@ export class Execution {
       throw new StepsUnsupportedError(`ctx.${method}`, why);
     };
     if (handler.transactional) refuse(NOT_IN_TRANSACTION);
-    if (handler.ofNode) refuse("needs a job, and a schedule of scope 'node' makes none");
+    if (handler.ofNode) refuse("needs a job, but a schedule with scope 'node' does not create jobs.");
     if (ownVersion(job.version, handler.definition.version) > MOST_STEPS_VERSION)
-      refuse(`needs a version of at most ${MOST_STEPS_VERSION}`);
+      refuse(`needs a job whose version is at most ${MOST_STEPS_VERSION}.`);
     if (handler.definition.history === 'drop') this.parts.logs.deleteAfterSuccess(job.name, 'steps');
     this.#steps = new JobSteps({
       node: node ?? refuse(),
@@ -290,26 +321,32 @@ export class Execution {
       },
       onEnd: (end) => this.#end(end),
     });
-    // The first call may come late: after the handler has ended, or after the claim was released.
+    // The first step can be called after the handler has ended or the claim was released. Such a step must not run.
     if (this.#body === 'ended') this.#steps.handlerEnded({ result: undefined }, false);
     else if (this.#state !== 'open')
       this.#steps.abort(this.#abortReason ?? new RatchetAbort('shutdown', job.name, job.id));
     return this.#steps;
   }
 
-  /** Aborts the handler's signal. It settles nothing: the claim is no longer ours to settle. */
+  /** Aborts the handler's signal. Nothing is recorded, because this execution no longer holds the claim. */
   abort(kind: AbortKind): void {
     if (this.#body === 'ended') return;
     this.#cut();
     this.#stop(kind);
   }
 
-  /** The claim is being given back; the body may go on until it is aborted, but a transaction is not committed. */
+  /**
+   * Notes that the claim is being released. The handler may run until it is aborted, but its transaction will not
+   * commit.
+   */
   handedBack(): void {
     if (this.#body !== 'ended') this.#cut();
   }
 
-  /** Only the mark of steps makes a claimed job newer than its handler. */
+  /**
+   * True if the job has step records. The first record adds a large mark to the job's version, and only that mark can
+   * make the version of a claimed job higher than the version of its handler.
+   */
   #hasRecords(): boolean {
     return this.job.version > this.handler.definition.version && this.job.version > HASHED_KEYS_MARK;
   }
@@ -329,7 +366,7 @@ export class Execution {
     if (this.#body === 'ended') return;
     this.#bodyDone();
     this.#steps?.close();
-    // The cleanups come before the settlement, so that the next execution of the job does not find a lock still held.
+    // Run the cleanups before the settlement, so that the job's next execution does not find a lock that is still held.
     const cleaning = this.#context.cleanUp();
     if (cleaning) void cleaning.then(() => this.#report(how));
     else this.#report(how);
@@ -349,7 +386,7 @@ export class Execution {
   #settlementOfLeft(end: Extract<ReplayEnd, { left: string }>): Settlement {
     if (end.left === 'lost') return this.parts.setbacks.lostClaim(this.#affected());
     return end.left === 'outage'
-      ? this.#outage('its steps could not go on', end.cause)
+      ? this.#outage("the job's steps could not continue", end.cause)
       : this.#outcome.left(end);
   }
 
@@ -366,7 +403,7 @@ export class Execution {
     return runInJob(this.#context, trace ? () => trace.run(work) : work);
   }
 
-  /** With nothing to decode, the handler's first line runs within this call. */
+  /** Decodes the payload and calls the handler. If there is nothing to decode, the handler starts synchronously. */
   #invoke(): Promise<unknown> {
     const { definition } = this.handler;
     const { payload } = this.job;
@@ -375,14 +412,17 @@ export class Execution {
     return decodePayload(definition, payload, version).then((decoded) => this.#call(decoded));
   }
 
-  /** Not `async`: each promise costs every job the hooks of the async context. */
+  /**
+   * Calls the handler. This method is not `async`, because each extra promise runs the async context hooks for every
+   * job.
+   */
   #call(payload: unknown): Promise<unknown> {
     const context = this.#context;
     try {
-      // A schema or an upcast may end after the timeout, or after a cancel: too late to begin.
+      // Validating or upcasting the payload can outlast a timeout or cancel. The handler must not start in that case.
       if (this.#abortReason) throw this.#abortReason;
       if (this.handler.transactional && this.#hasRecords())
-        throw new StepsUnsupportedError('a job with recorded steps', NOT_IN_TRANSACTION);
+        throw new StepsUnsupportedError('A job with recorded steps', NOT_IN_TRANSACTION);
       context.payload = payload;
       return Promise.resolve(this.handler.invoke(payload, context));
     } catch (error) {
@@ -414,7 +454,10 @@ export class Execution {
     return this.#undo(end, transaction);
   }
 
-  /** Undefined: there is nothing to run. */
+  /**
+   * Starts the handler's transaction. Returns undefined if the handler must not run, for example because the claim is
+   * lost.
+   */
   async #begin(): Promise<HandlerTransaction | undefined> {
     const { transactions } = this.parts;
     try {
@@ -424,7 +467,7 @@ export class Execution {
       if (this.#state === 'open') this.#record(this.parts.setbacks.lostClaim(this.#affected()));
     } catch (error) {
       if (this.#state === 'open' && isOutage(error))
-        this.#record(this.#outage('its transaction could not begin', error));
+        this.#record(this.#outage("the job's transaction could not be started", error));
       else if (this.#state === 'open') this.#record(this.#outcome.failed(error));
     }
     this.#bodyDone();
@@ -452,13 +495,13 @@ export class Execution {
       if (completed === 'recorded') {
         this.#state = 'settled';
         this.#trace?.end(settlement.outcome);
-        // Listeners of events are no part of the job.
+        // Leave the job's async context, because the event listeners that this call triggers are not part of the job.
         inOwnContext(() => this.listener.decided(this, settlement));
         return undefined;
       }
       if (completed !== 'lost') return this.#givenBack(completed.excused);
     } catch (error) {
-      // Nobody will know any more, here: it stays pending.
+      // The node is stopping and will never learn whether the commit succeeded, so `commit` stays `pending`.
       if (error instanceof NodeStopping) return undefined;
       this.#commit = 'none';
       this.#bodyDone();
@@ -473,7 +516,7 @@ export class Execution {
 
   async #undo(end: HandlerEnd, transaction: HandlerTransaction): Promise<LateOutcome | undefined> {
     this.#bodyDone();
-    // Before its failure is recorded: the next execution must not wait for what this one holds.
+    // Roll back before the failure is recorded, so that the next execution does not wait for this transaction's locks.
     await transaction.rollBack();
     this.#commit = 'none';
     if (this.#isCut() || !('error' in end)) return this.#ended(end);
@@ -484,9 +527,11 @@ export class Execution {
     return undefined;
   }
 
-  /** Not the handler's doing: uncharged, and due at once. */
+  /** Releases the job after an error that the handler did not cause. The job is due immediately, and uses no retry. */
   #givenBack(cause: unknown): undefined {
-    this.#log.warn(`it is given back, uncharged: ${redactedMessage(cause)}`);
+    this.#log.warn(
+      `The job is released and will run again. This does not use a retry. Cause: ${redactedMessage(cause)}`,
+    );
     this.#record(this.#outcome.released(cause));
   }
 
@@ -505,17 +550,20 @@ export class Execution {
       else this.#timedOut(timeoutMs);
     };
     alarm.set(softMs, () => {
-      this.#log.warn(`${this.handler.owner} has used ${softMs} ms of its timeout of ${timeoutMs} ms`);
+      this.#log.warn(`${this.handler.owner} has used ${softMs} ms of its timeout of ${timeoutMs} ms.`);
       alarm.set(timeoutMs - softMs, expire);
     });
   }
 
-  /** A method, since TypeScript takes a state that was looked at before an `await` for granted. */
+  /**
+   * True if the state is no longer `open`. This is a method because TypeScript would keep `#state` narrowed across an
+   * `await`.
+   */
   #isCut(): boolean {
     return this.#state !== 'open';
   }
 
-  /** There is no body any more, or will never be one. */
+  /** Notes that the handler has ended, or will never be called. */
   #bodyDone(): void {
     this.#body = 'ended';
     this.#kept?.end();
@@ -529,7 +577,7 @@ export class Execution {
     this.#progress.stop();
   }
 
-  /** The settlement, given at once; what comes after it is late. */
+  /** Passes the settlement to the listener immediately. If the handler ends after this, its outcome is late. */
   #record(settlement: Settlement): void {
     this.#state = 'settled';
     this.#progress.stop();
@@ -542,7 +590,7 @@ export class Execution {
     return last === undefined ? settlement : { ...settlement, progress: last };
   }
 
-  /** With the time since it began, where the database does not know it. */
+  /** Adds the run time to the settlement, if the database has no start time for the job. */
   #withRun(settlement: SettlementWithin): SettlementWithin {
     return this.job.begun
       ? settlement
@@ -550,7 +598,7 @@ export class Execution {
   }
 
   #settlementOf(end: HandlerEnd): Settlement {
-    // The application's RetryPolicy is a part of the job.
+    // Handle the error in the job's async context, so that the app's RetryPolicy runs as part of the job.
     if ('error' in end) return this.#inJob(() => this.#threw(end.error));
     const { snoozeMs } = this.#context;
     return snoozeMs === undefined ? this.#outcome.succeeded(end.result) : this.#outcome.snoozed(snoozeMs);
@@ -567,12 +615,15 @@ export class Execution {
       : this.#outcome.failed(error);
   }
 
-  /** For the closed execution; the job is past it, so nobody is asked for a retry. */
+  /**
+   * Returns the late outcome of a handler whose execution is already closed. The retry policy is not called, because
+   * the job has moved on.
+   */
   #late(end: HandlerEnd): LateOutcome {
     const { job } = this;
     const claim = { jobId: job.id, claimSeq: job.claimSeq };
     if ('error' in end) return { ...claim, outcome: 'failed', error: this.#outcome.errorOf(end.error) };
-    // It returned, and nothing of it was kept.
+    // A transactional handler that returns late counts as failed, because all of its writes were rolled back.
     if (this.handler.transactional)
       return {
         ...claim,
@@ -584,12 +635,12 @@ export class Execution {
 
   #timedOut(timeoutMs: number): void {
     if (this.#state !== 'open') return;
-    // Settled first: what listens on the signal runs within abort().
+    // Record the settlement before aborting, because listeners on the signal run synchronously inside abort().
     const timeout = new JobTimeoutError(this.job.name, timeoutMs);
     const excuse = this.#steps?.awaitsTransactionOnly
-      ? 'the transaction of its step could not begin before the timeout'
+      ? "a step's transaction could not be started before the timeout"
       : this.#steps && this.parts.steps?.journal.awaitsServer(this.job.id)
-        ? 'the database could not record its steps before the timeout'
+        ? "the database could not record the job's steps before the timeout"
         : undefined;
     this.#record(excuse ? this.#outage(excuse, timeout) : this.#outcome.failed(timeout));
     this.#stop('timeout');
@@ -597,11 +648,11 @@ export class Execution {
 
   #stop(kind: AbortKind): void {
     this.#unwatch?.();
-    // One that waits for its transaction ignores nothing: it never begins.
+    // Only a running handler can hang. A handler that still waits for its transaction will never be called.
     if (this.#body === 'running')
       this.#unwatch = this.parts.stragglers.watch({ job: this.job, kind, owner: this.handler.owner });
     if (kind === 'timeout' || kind === 'canceled') this.#warnWhenPermitsExpire();
-    // Listeners on the signal are part of the job, whoever canceled it.
+    // Abort in the job's async context, so that listeners on the signal run as part of the job and not of the caller.
     const reason = new RatchetAbort(kind, this.job.name, this.job.id);
     this.#abortReason ??= reason;
     this.#inJob(() => this.#context.abort(reason));
@@ -616,14 +667,15 @@ export class Execution {
     this.#permitAlarm = new Alarm(clock, { background: true });
     this.#permitAlarm.set(graceMs, () =>
       this.#log.warn(
-        `${this.handler.owner} is still running at the end of permitGrace, ${graceMs} ms after its timeout or cancel. Its permits are ` +
-          'released, so the next job of its limits may overlap it. Let it stop at ctx.signal, or raise permitGrace.',
+        `${this.handler.owner} is still running at the end of permitGrace, ${graceMs} ms after its timeout or cancel. ` +
+          'Its permits are released, so the next job under the same limits may run at the same time. ' +
+          'Make the handler stop when ctx.signal is aborted, or raise permitGrace.',
       ),
     );
   }
 }
 
-/** Undefined when it was aborted first. */
+/** Waits for `work`, but resolves to undefined as soon as the signal is aborted. */
 function unlessAborted<T>(signal: AbortSignal, work: Promise<T>): Promise<T | undefined> {
   if (signal.aborted) return Promise.resolve(undefined);
   return new Promise((resolve, reject) => {

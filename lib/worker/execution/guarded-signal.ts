@@ -1,13 +1,19 @@
+/**
+ * Keeps an error in a listener on `ctx.signal` from ending the process. `ExecutionContext` applies this to each signal
+ * that it creates.
+ */
 type Listener = Parameters<AbortSignal['addEventListener']>[1];
 type Options = Parameters<AbortSignal['addEventListener']>[2];
 
 /**
- * Makes the listeners of one signal harmless: what they throw, or reject with, goes to `onError`. Node rethrows errors of
- * event listeners in a tick of their own, where nothing can catch them, so that one handler's careless listener would end
- * the process with all its jobs. The signal stays what it is: libraries, `AbortSignal.any` and `instanceof` see no difference.
+ * Wraps every listener that is added to the signal, so that its errors and rejections go to `onError`. Node rethrows a
+ * listener's error in a separate tick, where no code can catch it. One faulty listener would then end the process with
+ * all of its jobs.
+ *
+ * The signal remains a real `AbortSignal`, so libraries, `AbortSignal.any` and `instanceof` work as usual.
  */
 export function guardListeners(signal: AbortSignal, onError: (error: unknown) => void): AbortSignal {
-  // The same listener is always the same wrapper, so that adding twice and removing work as ever.
+  // Each listener always gets the same wrapper, so that removing a listener, or adding it twice, works as usual.
   const wrappers = new WeakMap<object, (event: Event) => void>();
   const wrapped = (listener: Listener): ((event: Event) => void) => {
     const wrapper =

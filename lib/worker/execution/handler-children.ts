@@ -1,15 +1,17 @@
 /**
- * The children that a transactional handler enqueues. They are committed with its writes, so one that is refused must not be
- * missed: unless the handler itself looks for the refusal (it awaits the promise, or catches on it), its execution fails.
+ * Tracks the child jobs that a transactional handler or step enqueues. The children are committed together with the
+ * handler's writes, so a rejected enqueue must not go unnoticed. Unless the handler awaits or catches the rejection,
+ * the execution or step fails. `TransactionalExecutionContext` and `StepTransactions` use this class.
  */
 export class HandlerChildren {
   readonly #pending = new Set<Promise<unknown>>();
   readonly #refused: { readonly child: Child<unknown>; readonly error: unknown }[] = [];
   #over = false;
 
-  /** What the handler gets for a child. */
+  /** Tracks one `ctx.enqueue` call, and returns the promise to give to the handler. */
   watch<T>(enqueued: Promise<T>): Promise<T> {
-    // Asked for by something that outlived its handler: nobody waits for it, and a rejection is told as any that is left behind.
+    // The handler has already ended, so this call is not tracked. A rejection is logged like any other unhandled
+    // rejection of a job.
     if (this.#over) return enqueued;
     const child = new Child<T>((resolve, reject) => {
       enqueued.then(resolve, reject);
@@ -25,7 +27,10 @@ export class HandlerChildren {
     return child;
   }
 
-  /** Once the handler has ended: waits for those that are under way. The first refusal that nobody looked at. */
+  /**
+   * Waits for the pending enqueues, and returns the first rejection that the handler neither awaited nor caught. Called
+   * after the handler has ended.
+   */
   async missedRefusal(): Promise<{ readonly error: unknown } | undefined> {
     this.#over = true;
     await Promise.all(this.#pending);
@@ -33,7 +38,10 @@ export class HandlerChildren {
   }
 }
 
-/** A promise that knows whether somebody will hear of its rejection. `await` calls `then` of any promise that is not a plain one. */
+/**
+ * A promise that knows whether a rejection handler was attached. This includes `await`, which calls `then` on
+ * subclasses of `Promise`.
+ */
 class Child<T> extends Promise<T> {
   static override get [Symbol.species](): PromiseConstructor {
     return Promise;
@@ -49,7 +57,7 @@ class Child<T> extends Promise<T> {
     return super.then(onFulfilled, onRejected);
   }
 
-  /** To watch it without being the one who looks. */
+  /** Returns a promise with the same result, without marking the rejection as handled. */
   quietly(): Promise<T> {
     return super.then((value) => value);
   }

@@ -1,3 +1,8 @@
+/**
+ * Commits or rolls back the transaction of one transactional handler or step, and decides whether a failure counts
+ * against the job. A failure is "excused" if the handler did not cause it. An excused failure uses no retry.
+ * `HandlerTransactions` creates these objects for `Execution` and `StepTransactions`.
+ */
 import { describeError } from '../../errors/describe-error.js';
 import {
   TransactionBrokenError,
@@ -18,10 +23,13 @@ import type {
 import type { StoreRetries } from '../store-retries.js';
 import type { TransactionTrouble } from './transaction-trouble.js';
 
-/** What the last write may meet that is nobody's fault: others have written the same data, or a lock was held. */
+/**
+ * The failures of the transaction's last write that are not the handler's fault, such as a write conflict or a held
+ * lock.
+ */
 const EXCUSED: readonly StoreFaultKind[] = ['rolled_back', 'unavailable'];
 
-/** `excused`: rolled back for a reason that is not the handler's, and not too often yet. */
+/** The result of a commit. `excused` holds an error that rolled the transaction back but uses no retry. */
 export type Completed = 'recorded' | 'lost' | { readonly excused: unknown };
 
 export interface HandlerTransactionParts {
@@ -34,31 +42,34 @@ export interface HandlerTransactionParts {
   readonly retries: StoreRetries;
   readonly uncharged: UnchargedTries;
   readonly trouble: TransactionTrouble;
-  /** Called once, when its connection is free again. */
+  /** Called once, when the transaction's connection is free again. */
   readonly onEnd: () => void;
 }
 
 /**
- * The transaction of one execution. It holds no lock on its job while the handler works, so that nobody waits for a handler: the row
- * is taken by the last statement, which records the outcome if the claim still stands, and the COMMIT follows at once.
+ * The transaction of one execution. The job's row is not locked while the handler runs, so that no other statement has
+ * to wait for a handler. Only the last statement locks the row. That statement records the outcome if the claim is
+ * still held, and the COMMIT follows immediately.
  */
 export class HandlerTransaction {
   #over = false;
 
   constructor(private readonly parts: HandlerTransactionParts) {}
 
-  /** What the handler works with. */
+  /** The parts of the transaction that the handler's context needs. */
   get begun(): Pick<AppTransaction, 'handle' | 'manager' | 'isStrict'> {
     return this.parts.transaction;
   }
 
-  /** Never rejects. `reason`: what a handler that goes on gets from its manager. */
+  /**
+   * Rolls the transaction back. If the handler sends further queries, they are rejected with `reason`. Never rejects.
+   */
   async rollBack(reason?: Error): Promise<void> {
     await this.parts.transaction.end(reason);
     this.#ended();
   }
 
-  /** Whatever it is doing, also a commit, which stays in doubt. Never rejects. */
+  /** Ends the transaction immediately, even during a commit, whose result then stays unknown. Never rejects. */
   async abandon(reason: Error): Promise<void> {
     await this.parts.transaction.abandon(reason);
     this.#ended();
@@ -71,11 +82,12 @@ export class HandlerTransaction {
   }
 
   /**
-   * Records the outcome and commits. `lost`: the claim no longer stood, and all is rolled back. `settlementOf` is asked when all that
-   * the handler sent is answered: from then on only the database decides.
+   * Records the outcome and commits. Returns `lost` if the claim was no longer held, in which case everything is rolled
+   * back. `settlementOf` is called after all of the handler's statements have finished. From then on, only the database
+   * decides the outcome.
    *
-   * @throws what kept it from being committed, once it is certain that it is rolled back.
-   * @throws NodeStopping when that cannot be learned any more.
+   * @throws the error that prevented the commit, once the rollback is certain.
+   * @throws NodeStopping if the node stops before the result of the commit is known.
    */
   async complete(settlementOf: () => SettlementWithin): Promise<Completed> {
     const { job, uncharged } = this.parts;
@@ -98,9 +110,10 @@ export class HandlerTransaction {
   }
 
   /**
-   * Commits with another last statement than an outcome: the record of a step. False: `last` said no, or nobody knows whether it is committed.
+   * Commits the transaction of a step. `last` writes the step's record as the last statement. Returns false if `last`
+   * returned false, or if the result of the commit is unknown.
    *
-   * @throws what kept it from being committed, once it is certain that it is rolled back.
+   * @throws the error that prevented the commit, once the rollback is certain.
    */
   async commitWith(
     last: (transaction: unknown) => Promise<boolean>,
@@ -124,34 +137,41 @@ export class HandlerTransaction {
   }
 
   /**
-   * After the rollback: whether what the handler threw is a fault that the store repairs, and not too often yet. The handler
-   * can meet such a fault when it enqueues a child.
+   * Returns true if the handler's error should not use a retry. That is the case for a failure that the store can
+   * repair, which a handler can run into when it enqueues a child. Only a few errors in a row are excused. Called after
+   * the rollback.
    */
   async excuses(error: unknown): Promise<boolean> {
     const { uncharged, job } = this.parts;
-    // The transaction was writable when it began. So either the handler has made it READ ONLY, which no waiting fixes, or has written
-    // through another connection, which may still lead to an old primary. A few more tries cover the second case.
+    // The transaction was writable at its start, so a read-only error has two possible causes. Either the handler ran
+    // SET TRANSACTION READ ONLY, which waiting cannot fix, or it wrote through another connection that still leads to
+    // an old primary. A few extra tries cover the second case.
     if (this.#faultIn(error) === 'read_only') return uncharged.take(job.id);
     return this.#excuses(error, []);
   }
 
   /**
-   * After the rollback: says how the server is to blame for the error of the handler or the commit, if it is. The error cannot show that the
-   * server went away, because handlers wrap errors, and a handler can also break its own connection.
+   * Returns a description if the database server caused the error of the handler or the commit, and otherwise
+   * undefined. Called after the rollback. The server is checked directly, because the error cannot prove that the
+   * server is unavailable: handlers wrap errors, and a handler can also break its own connection.
    */
   async serverFault(error: unknown): Promise<string | undefined> {
     const { source, trouble } = this.parts;
     if (this.#faultIn(error) === 'out_of_resources') {
       trouble.failed('commit', error);
-      return 'the database lacks resources for its transaction';
+      return "the database does not have enough resources for the job's transaction";
     }
-    return (await source.hasLostServer?.()) ? 'the database went away during its transaction' : undefined;
+    return (await source.hasLostServer?.())
+      ? "the database became unavailable during the job's transaction"
+      : undefined;
   }
 
   /**
-   * After the rollback of a step: whether Ratchet's own statements or the connection caused the error, so that the step is not charged.
+   * Returns true if Ratchet's own statements or the connection caused a step's error, so that the error does not count
+   * as an attempt of the step. Called after the rollback.
    *
-   * @param hasReturned - the function of the step has returned, so the error comes from the record or the commit.
+   * @param hasReturned - true if the step's function has returned, so that the error comes from writing the record or
+   * from the commit.
    */
   async excusesStep(error: unknown, hasReturned: boolean): Promise<boolean> {
     const { code } = describeError(error);
@@ -165,7 +185,7 @@ export class HandlerTransaction {
     );
   }
 
-  /** `onFault` is told what our own last statement met. */
+  /** Writes the outcome and commits. `onFault` is called if the statement that writes the outcome fails. */
   async #commit(
     settlementOf: () => SettlementWithin,
     onFault: (error: unknown) => void,
@@ -201,7 +221,7 @@ export class HandlerTransaction {
     const { store, uncharged, job } = this.parts;
     const repair = store.repairFor?.(error);
     if (!(repair || kinds.includes(faultKindOf(error))) || !uncharged.take(job.id)) return false;
-    // The repair comes after the rollback, because it may wait for a lock that this transaction has held.
+    // The repair must run after the rollback, because it may need a lock that this transaction held.
     await repair?.run('minimal').catch(() => undefined);
     return true;
   }
@@ -210,7 +230,10 @@ export class HandlerTransaction {
     return this.parts.store.transactions?.faultIn?.(error);
   }
 
-  /** The commit was not answered. The row's lock tells when it is over, and the rows tell how. */
+  /**
+   * Finds out what happened to a commit that got no reply. The store waits for the lock on the job's row, and then
+   * reads whether the outcome was recorded.
+   */
   async #fate({ id, claimSeq, drop }: Settlement, cause: unknown): Promise<'recorded' | 'lost'> {
     const { retries, source, owner } = this.parts;
     const claim = { id, claimSeq, ...(drop ? { drop } : {}) };
@@ -222,25 +245,31 @@ export class HandlerTransaction {
   #named(error: unknown): unknown {
     const { owner } = this.parts;
     if (describeError(error).code === 'TRANSACTION_NOT_ACTIVE')
-      return new TransactionEndedByHandlerError(owner, 'a COMMIT or ROLLBACK of its own');
+      return new TransactionEndedByHandlerError(owner, 'a manual COMMIT or ROLLBACK');
     if (faultReasonOf(error) === 'aborted') return new TransactionBrokenError(owner, { cause: error });
     return faultKindOf(error) === 'unknown' ? new TransactionCutOffError(owner, { cause: error }) : error;
   }
 }
 
-/** So many times in a row a job is given back for what is not its handler's doing; the next time it counts. */
+/**
+ * The number of times in a row that a job can be released for an error that its handler did not cause. The next error
+ * uses a retry.
+ */
 export const UNCHARGED_TRIES = 3;
-/** More are not kept in mind. Jobs that other nodes go on with are never told to have ended. */
+/**
+ * The maximum number of jobs to track. A cap is needed because this node never learns that a job has ended on another
+ * node.
+ */
 const MOST_JOBS = 1_000;
 
 /**
- * Which jobs were given back uncharged, and how often in a row. Counted by each node for itself: it keeps a storm of conflicts
- * from going round for ever, and need not be exact.
+ * Counts how many times in a row each job was released without using a retry. The count keeps a job from repeating for
+ * ever when conflicts do not stop. It does not need to be exact, so each node counts separately.
  */
 export class UnchargedTries {
   readonly #tries = new Map<string, number>();
 
-  /** False: there were enough. */
+  /** Counts one more excused try. Returns false if the job has used up its excused tries. */
   take(jobId: string): boolean {
     const tries = (this.#tries.get(jobId) ?? 0) + 1;
     this.#tries.delete(jobId);
@@ -251,7 +280,7 @@ export class UnchargedTries {
     return true;
   }
 
-  /** Its outcome is recorded, or counts. */
+  /** Resets the job's count, after an outcome or a failure that uses a retry. */
   forget(jobId: string): void {
     this.#tries.delete(jobId);
   }

@@ -1,3 +1,7 @@
+/**
+ * Starts the transactions of transactional handlers and steps, on connections from the app's pool. `Execution` and
+ * `StepTransactions` call this. The transactions must never take every connection of the pool.
+ */
 import type { OnModuleInit } from '@nestjs/common';
 import { describeError } from '../../errors/describe-error.js';
 import { RatchetAbort, TransactionalPoolTooSmallError } from '../../errors/execution-errors.js';
@@ -22,30 +26,33 @@ import { NodeStopping, StoreRetries } from '../store-retries.js';
 import { HandlerTransaction, UnchargedTries } from './handler-transaction.js';
 import { TransactionTrouble } from './transaction-trouble.js';
 
-/** Left for what runs beside transactional handlers: with all connections in their hands, two that ask for one more deadlock. */
+/**
+ * The number of pool connections that transactional handlers leave free. If the handlers held all connections, handlers
+ * that each need a second connection would deadlock.
+ */
 const LEFT_TO_OTHERS = 2;
 const LEAST_POOL_SIZE = LEFT_TO_OTHERS + 1;
-/** While no writable connection is to be had, the whole pool is searched for one at most this often. */
+/** While the pool has no writable connection, a search of the whole pool starts at most once in this time. */
 const SEARCH_GAP_MS = 1_000;
 
-/** What executions need. The test kit without a database only has `begin`. */
+/** The methods that executions need. Without a database, the test kit provides only `begin`. */
 export type StepTransactionSource = Pick<HandlerTransactions, 'begin'> &
   Partial<Pick<HandlerTransactions, 'mayBeStrict'>>;
 
 export interface HandlerTransactionsParts {
   readonly store: Pick<StoreConnection, 'name' | 'transactions' | 'repairFor'>;
   readonly handlers: HandlerRegistry;
-  /** False: nothing runs here, and nothing is needed for it. */
+  /** False if this process runs no jobs. The store and the pool size are then not checked at startup. */
   readonly worker: boolean;
-  /** Of real time: it waits for the database. */
+  /** A clock that follows real time, because it times waits for the database. */
   readonly clock: Clock;
   readonly events: EngineEvents;
   readonly debug: DebugPoints;
 }
 
 /**
- * The transactions that transactional handlers run in: begins them, as many at once as the app's pool allows, and asks for the
- * fate of those whose commit was not answered.
+ * Starts the transactions of transactional handlers, as many at a time as the app's pool allows. It also owns the
+ * retries that find out what happened to a commit that got no reply.
  */
 export class HandlerTransactions implements OnModuleInit {
   readonly #source: AppTransactions | undefined;
@@ -64,12 +71,15 @@ export class HandlerTransactions implements OnModuleInit {
     this.#trouble = new TransactionTrouble(clock, events);
   }
 
-  /** Why transactions fail at present, for a reason that is not their handlers'. */
+  /** The error with which transactions currently fail, if the handlers are not the cause. */
   get fault(): string | undefined {
     return this.#trouble.message;
   }
 
-  /** How many run at once; undefined without transactional handlers. */
+  /**
+   * The number of transactions that can run at a time, and the size of their pool. Undefined without transactional
+   * handlers.
+   */
   get limit(): ({ readonly atOnce: number } & TransactionPool) | undefined {
     const { handlers, worker } = this.parts;
     const pool = this.#source?.pool;
@@ -77,18 +87,22 @@ export class HandlerTransactions implements OnModuleInit {
     return { atOnce: atOnceOf(pool), poolSize: pool.poolSize, option: pool.option };
   }
 
-  /** Their pool, while some wait for it though their turn has come. */
+  /** The load of the handlers' pool, if callers are waiting for one of its connections. Otherwise undefined. */
   get exhaustedPool(): PoolLoad | undefined {
     const pool = this.#source?.pool;
     return pool?.waiting ? { size: pool.poolSize, waiting: pool.waiting } : undefined;
   }
 
-  /** False only when a transaction with these settings is known not to work on a snapshot. */
+  /** Returns false only if a transaction with these settings is known not to read from a snapshot. */
   mayBeStrict({ isolation }: TransactionSettings): boolean {
     return this.#source?.mayBeStrict(isolation) ?? false;
   }
 
-  /** @throws TransactionalNeedsDataSourceError, StoreCapabilityError, TransactionalPoolTooSmallError */
+  /**
+   * Checks at startup that the store and the pool can run the app's transactional handlers.
+   *
+   * @throws TransactionalNeedsDataSourceError, StoreCapabilityError, TransactionalPoolTooSmallError
+   */
   onModuleInit(): void {
     const { handlers, worker } = this.parts;
     const transactional = worker ? transactionalOf(handlers) : [];
@@ -96,9 +110,10 @@ export class HandlerTransactions implements OnModuleInit {
   }
 
   /**
-   * Begins one when its turn has come. `undefined`: the claim no longer stands, and there is nothing to run.
+   * Waits for a free permit, and then starts a transaction. Returns undefined if the claim is no longer held, in which
+   * case the handler must not run.
    *
-   * @throws StoreError when there is no connection to be had, the signal's reason when it is aborted first.
+   * @throws StoreError if no connection is available, or the signal's reason if the signal is aborted first.
    */
   async begin(
     job: ClaimedJob,
@@ -144,7 +159,10 @@ export class HandlerTransactions implements OnModuleInit {
     }
   }
 
-  /** After a failover, every connection of the pool may lead to the old primary. The source discards each one that it finds read-only. */
+  /**
+   * Starts a transaction, and tries the pool's other connections if the first is read-only. After a failover, every
+   * connection may still lead to the old primary. The source discards each read-only connection that it finds.
+   */
   async #beginOnPrimary(
     source: AppTransactions,
     signal: AbortSignal,
@@ -164,15 +182,16 @@ export class HandlerTransactions implements OnModuleInit {
     return [...this.#open.values()].map(({ id }) => id);
   }
 
-  /** After a failover, the open transactions are on the old server, which may never answer them. */
+  /** Abandons all open transactions after a failover. They are on the old server, which may never reply. */
   abandonAll(): void {
     for (const [transaction, { name, id }] of this.#open)
       void transaction.abandon(new RatchetAbort('lost', name, id));
   }
 
   /**
-   * After the drain: nothing that is still open may keep its locks, nor the application's pool from its end. What is in doubt stays
-   * so: the database knows, and whoever takes the job's row next finds it as it is.
+   * Abandons the transactions that are still open after the drain, so that they neither keep their locks nor keep the
+   * app's pool from closing. The result of a commit in flight stays unknown here. That is safe, because the next node
+   * that locks the job's row sees the true state.
    */
   async close(): Promise<void> {
     this.#retries.stop();
@@ -205,7 +224,7 @@ function transactionalOf(handlers: HandlerRegistry): readonly RegisteredHandler[
   return handlers.all().filter(({ transactional }) => transactional !== undefined);
 }
 
-/** So many at once, first come, first served. */
+/** A semaphore. Waiting callers get their permits in the order of arrival. */
 export class Permits {
   #free: number;
   readonly #waiting = new Set<() => void>();
@@ -214,7 +233,7 @@ export class Permits {
     this.#free = count;
   }
 
-  /** Rejects with the signal's reason when it is aborted first. */
+  /** Waits for a permit. Rejects with the signal's reason if the signal is aborted first. */
   async take(signal: AbortSignal): Promise<void> {
     signal.throwIfAborted();
     if (this.#free > 0) {

@@ -1,6 +1,7 @@
 /**
- * Reads the arguments of `ctx.limit().hold()`. The duration is often a header that another server wrote, so no value of a header may
- * throw, or stop a limit for longer than its job would snooze.
+ * Validates the arguments of `ctx.limit().hold()` for `ExecutionContext`. The duration is often a `Retry-After` header
+ * from another server. So no header value may cause an error, or hold a limit for longer than the job itself would
+ * snooze.
  */
 import { InvalidLimitError } from '../../errors/limit-errors.js';
 import { showValue } from '../../errors/wording.js';
@@ -13,7 +14,7 @@ import { redactSecrets } from '../../support/logging/redact-secrets.js';
 import type { ExecutionLog } from './outcome.js';
 
 export interface HoldFallback {
-  /** The milliseconds to hold for when the duration is not a time. */
+  /** Returns the number of milliseconds to hold the limit for when the duration cannot be read as a time. */
   backoffInsteadOf(retryAfter: unknown): number;
 }
 
@@ -27,14 +28,15 @@ const HOLD_RULES = { scope: accept.oneOf(['key', 'all']) } satisfies RulesFor<Ho
 const readDuration = accept.when(
   (value): value is number | string | null | undefined =>
     value === null || ['number', 'string', 'undefined'].includes(typeof value),
-  "milliseconds, a duration like '30s', or the value of the header Retry-After",
+  "a number of milliseconds, a duration such as '30s', or the value of a Retry-After header",
 );
 
 /**
- * @param turn - the job's place at the limit that the handler has named.
- * @param turns - its places at all of its limits.
- * @returns the limit and key to hold. The empty key stands for all jobs of the limit.
- * @throws InvalidLimitError
+ * Returns the limit and key to hold, and for how long. An empty key means all jobs of the limit.
+ *
+ * @param turn - the permit that the job needs at the limit that the handler named.
+ * @param turns - the permits that the job needs at all of its limits.
+ * @throws InvalidLimitError if the duration has the wrong type, or the options are invalid.
  */
 export function readHold(
   turn: Turn,
@@ -59,33 +61,40 @@ export function readHold(
     const forMs = fallback.backoffInsteadOf(duration);
     if (duration !== null && duration !== undefined)
       log.warn(
-        `${call} got ${redactSecrets(showValue(duration))}, which is not a time. It holds for the job's backoff, ${forMs} ms.`,
+        `${call} received ${redactSecrets(showValue(duration))}, which is not a duration or date. ` +
+          `The limit is held for the job's backoff instead, which is ${forMs} ms.`,
       );
     return { ...target, call, forMs };
   }
-  // A number is the app's own, and may stand for a monthly quota. A header can look like '300d', but released programs pass '7d'
-  // without a scope and rely on it.
+  // A value that may be a header is capped at a day, and other values at a year. A number comes from the app, and may
+  // be meant for a monthly quota. A header can look like '300d', but existing apps pass '7d' without a scope and rely
+  // on the full duration.
   const mayBeHeader = typeof duration === 'string' && scope !== undefined;
   const maxMs = mayBeHeader || durationMs(duration) === undefined ? LONGEST_OUTAGE_MS : YEAR_MS;
   if (askedMs <= maxMs) return { ...target, call, forMs: Math.round(askedMs) };
   log.warn(
-    `${call} got ${redactSecrets(showValue(duration))}, which is too long. It holds for a day. For a longer hold, of up to a year, pass milliseconds. ` +
-      `To end the hold sooner, run resume-limit for ${showValue(target.limit)}${target.key ? ' with --key' : ''}. ` +
-      'If this job was snoozed, it also needs run-now.',
+    `${call} received ${redactSecrets(showValue(duration))}, which is too long. The limit is held for one day instead. ` +
+      'For a longer hold, of up to a year, pass a number of milliseconds. ' +
+      `To end the hold sooner, run the command resume-limit for ${showValue(target.limit)}${target.key ? ' with --key' : ''}. ` +
+      'If this job was snoozed, also use run-now on the job.',
   );
   return { ...target, call, forMs: LONGEST_OUTAGE_MS };
 }
 
-/** The handler wants to hold only its own customer. If the named limit has no key, the job's only other key stands for that customer. */
+/**
+ * Finds the key to hold for scope `key`, with which a handler holds only the jobs of its own customer. If the named
+ * limit has no key, and exactly one other limit of the job has a key, that key is taken to identify the customer.
+ */
 function keyedTarget(turn: Turn, turns: readonly Turn[], call: string, log: ExecutionLog): HoldTarget {
   const keyed = holdKeyOf(turn) ? [turn] : turns.filter(holdKeyOf);
   const [only] = keyed;
   if (only && keyed.length === 1) return { limit: only.limit, key: holdKeyOf(only) };
   const fix = only
     ? `call hold on ${keyed.map(({ limit }) => showValue(limit)).join(' or ')} instead`
-    : 'give the job a concurrency with a key';
+    : 'give the job a concurrency limit with a key';
   log.warn(
-    `${call} holds all jobs of the limit, because this job has no key there. To hold only one key, ${fix}. To hold all jobs, use scope 'all'.`,
+    `${call} holds all jobs of the limit, because this job has no key for that limit. ` +
+      `To hold only one key, ${fix}. To hold all jobs, use scope 'all'.`,
   );
   return { limit: turn.limit, key: '' };
 }

@@ -1,4 +1,7 @@
-/** `ctx.logger`: Nest's own logger, under a context that names the execution. It also hands its lines to whoever keeps them. */
+/**
+ * Implements `ctx.logger`: a Nest logger whose context names the job and the execution. `ExecutionContext` creates it.
+ * For a job with `keepLogs`, each line is also passed to `LogKeeper`. Logging must never fail the job.
+ */
 import { inspect, types } from 'node:util';
 import { Logger } from '@nestjs/common';
 import { errorText } from '../../errors/describe-error.js';
@@ -14,7 +17,7 @@ export class JobLogger extends Logger {
   readonly #kept: KeptLog | undefined;
   readonly #unlessRepeated: (write: () => void) => void;
 
-  /** @param unlessRepeated - calls `write`, unless a replay repeats the line. */
+  /** @param unlessRepeated - calls `write`, except when a replay repeats a line that was already logged. */
   constructor(
     { name, jobId, execution, traceId }: Pick<JobContext, 'name' | 'jobId' | 'execution' | 'traceId'>,
     node: string,
@@ -57,13 +60,17 @@ export class JobLogger extends Logger {
     try {
       super[level](...said);
     } catch {
-      // An application's logger that stumbles over a cycle or a BigInt must not fail the job.
+      // The app's logger may throw on a circular object or a BigInt. That must not fail the job, so log a plain string
+      // instead.
       neverThrowing(() => super[level](said.map(textOf).join(' ')))();
     }
   }
 }
 
-/** Of an error its stack and causes, and not its properties: those of an HTTP client hold the request, with its credentials. */
+/**
+ * Formats one argument of a log call. An error is shown with its stack and causes, but without its other properties,
+ * because the error of an HTTP client contains the request with its credentials.
+ */
 function textOf(value: unknown): string {
   if (typeof value === 'string') return value;
   try {

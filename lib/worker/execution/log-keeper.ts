@@ -1,6 +1,7 @@
 /**
- * Takes the lines of jobs with `keepLogs` to the store, and reads them back. No handler and no outcome ever waits for it: when the
- * store does not keep up, lines are dropped and counted. Without lines it has no timer and sends nothing.
+ * Writes the `ctx.logger` lines of jobs with `keepLogs` to the store, and reads them back. Each such execution opens a
+ * log here. Handlers and outcomes never wait for these writes: if the store cannot keep up, lines are dropped and
+ * counted. While there is nothing to write, no timer runs and no request is sent.
  */
 import { defined } from '../../support/collections/defined.js';
 import { withoutUrlCredentials } from '../../errors/credentials.js';
@@ -19,12 +20,14 @@ import { isOutage } from '../../store/store-fault.js';
 import { Alarm, type Clock, inOwnContext, realTime, within } from '../../support/timing/clock.js';
 import { faultDelayMs, retry } from '../../support/timing/retry.js';
 
-/** Ids of jobs that have succeeded with `history: 'drop'`. */
+/** The ids of succeeded jobs with `history: 'drop'`, whose logs or step records must still be deleted. */
 type Leftovers = Record<'logs' | 'steps', string[]>;
 
 export interface LogKeeperParts {
   readonly store: Pick<JobRecords, 'appendLogs' | 'deleteLogs' | 'deleteSteps' | 'logs'>;
-  /** Stamps the lines. Writes go by the real time: this one stands still in tests. */
+  /**
+   * Provides the timestamps of the lines. Writes are scheduled in real time, because this clock may be frozen in tests.
+   */
   readonly clock: Clock;
   readonly events: EngineEvents;
   readonly nodeId: string;
@@ -34,19 +37,25 @@ export interface LogKeeperParts {
 /** The log of one execution. */
 export interface KeptLog {
   add(level: JobLogLevel, message: string, traceId: string | undefined): void;
-  /** The handler has ended: its lines go now. What it has left running may still add some. */
+  /**
+   * Starts to write the buffered lines, because the handler has ended. Code that outlives the handler may still add
+   * lines.
+   */
   end(): void;
 }
 
 const WRITE_AFTER_MS = 500;
-/** How long a reader, and the close, wait for what is still in memory. */
+/** The maximum time for which `read` and `close` wait until the buffered lines are written. */
 const PATIENCE_MS = { read: 2_000, close: 250 };
 const LONGEST_LINE_BYTES = 16_000;
-/** What a line weighs beside its message, about. */
+/** The approximate size of a line without its message. */
 const LINE_BYTES = 250;
-/** One request. */
+/** The limits for one write request. */
 const BATCH = { executions: 250, bytes: 1_000_000 };
-/** Beyond `tight` an execution keeps its last line only; beyond `full` none is taken. */
+/**
+ * The limits for buffered lines. Above `tight`, each execution keeps only its last line. Above `full`, new lines are
+ * dropped.
+ */
 const MEMORY_BYTES = { tight: 16_000_000, full: 32_000_000 };
 const WHERE = 'saving the logs of jobs';
 
@@ -58,12 +67,13 @@ export class LogKeeper {
   readonly #nextRound = new Alarm(realTime, { background: true });
   readonly #closed = new AbortController();
   readonly #faults: FaultLog;
-  /** Names of the jobs with `history: 'drop'`, and what they leave behind. */
+  /** Maps the name of each job with `history: 'drop'` to the data that must be deleted after a success. */
   readonly #dropping = new Map<string, Set<keyof Leftovers>>();
-  /** For the next round: lines by execution, and the jobs whose lines or steps are to go. */
+  /** The buffered lines of each execution, which the next round of writes will send. */
   #waiting = new Map<KeptLog, Tail>();
+  /** The jobs whose logs or step records the next round of writes will delete. */
   #gone: Leftovers = { logs: [], steps: [] };
-  /** What waits, and what is being written. */
+  /** The size of all lines that are buffered or being written. */
   #heldBytes = 0;
   #lastRound: Promise<void> = Promise.resolve();
   #roundIsQueued = false;
@@ -84,7 +94,7 @@ export class LogKeeper {
       add: (level, text, traceId) => {
         number += 1;
         const maxBytes = Math.min(LONGEST_LINE_BYTES, limits.logBytes);
-        // `[redacted]` can be longer than the password, so the line is measured again.
+        // Truncate again after redacting, because `[redacted]` can be longer than the password that it replaces.
         const message = cleanText(withoutUrlCredentials(cleanText(text, maxBytes)), maxBytes);
         const line = {
           jobId,
@@ -107,19 +117,24 @@ export class LogKeeper {
     return log;
   }
 
-  /** Oldest first, with a note wherever lines are missing. */
+  /** Returns the stored lines of a job, oldest first. A warning line is inserted wherever lines were dropped. */
   async read(id: string): Promise<JobLogLine[]> {
     if (this.#heldBytes > 0) await within(realTime, PATIENCE_MS.read, this.flush());
     const lines = await this.parts.store.logs(id);
     return lines.flatMap(({ at, execution, node, level, message, traceId, gap }): JobLogLine[] => {
       const line = defined({ at, execution, node, level, message, traceId });
       if (gap === 0) return [line];
-      const note = `${counted(gap, 'line')} dropped here: over limits.logLines or limits.logBytes, or the database did not keep up`;
+      const note =
+        `${counted(gap, 'line was', 'lines were')} dropped here. ` +
+        'The log exceeded limits.logLines or limits.logBytes, or the database could not keep up.';
       return [{ at, execution, node, level: 'warn', message: note, dropped: gap }, line];
     });
   }
 
-  /** Resolves when all that was said until now is written, or given up. One round runs at a time. Never rejects. */
+  /**
+   * Resolves when every line logged so far is written or dropped. Only one round of writes runs at a time. Never
+   * rejects.
+   */
   flush(): Promise<void> {
     this.#nextRound.clear();
     if (!this.#roundIsQueued) {
@@ -132,17 +147,17 @@ export class LogKeeper {
   async close(): Promise<void> {
     await within(realTime, PATIENCE_MS.close, this.flush());
     this.#closed.abort();
-    if (this.#heldBytes > 0) this.#warn('close', 'the application closed before the database took them');
+    if (this.#heldBytes > 0) this.#warn('close', 'The app closed before the lines could be written.');
   }
 
-  /** False: there is no room for it. */
+  /** Buffers a line. Returns false if the line was dropped, because the buffer is full or the keeper is closed. */
   #hold(log: KeptLog, line: StoredLogLine): boolean {
     if (this.#closed.signal.aborted) return false;
     const isTight = this.#heldBytes > MEMORY_BYTES.tight;
     if (isTight)
       this.#warn(
         'memory',
-        `over ${MEMORY_BYTES.tight / 1e6} MB wait for the database; if it is up, log less`,
+        `More than ${MEMORY_BYTES.tight / 1e6} MB of lines are waiting to be written. If the database is available, log less.`,
       );
     if (this.#heldBytes > MEMORY_BYTES.full) return false;
     const { logLines, logBytes } = this.parts.limits;
@@ -155,7 +170,10 @@ export class LogKeeper {
     return true;
   }
 
-  /** Not in the request that records the success: jobs without logs and steps would pay for it. */
+  /**
+   * Deletes the logs or step records of each job with this name after it succeeds. The deletion is a separate request,
+   * because in the request that records the success it would also slow down jobs without logs or steps.
+   */
   deleteAfterSuccess(jobName: string, what: keyof Leftovers): void {
     if (this.#dropping.size === 0) {
       this.parts.events.on('settled', ({ jobId, name, outcome }) => {
@@ -188,7 +206,10 @@ export class LogKeeper {
     if (gone.steps.length > 0) await this.#send(() => store.deleteSteps(gone.steps));
   }
 
-  /** Waits out an outage. What the store refuses is given up. */
+  /**
+   * Sends one write, and retries while the database is unavailable. After any other error, the write is dropped with a
+   * warning.
+   */
   async #send(write: () => Promise<void>): Promise<void> {
     const { signal } = this.#closed;
     const delayMs = (error: unknown, failures: number): number | undefined => {
@@ -201,13 +222,13 @@ export class LogKeeper {
       await retry(write, { clock: realTime, delayMs, signal });
       this.#faults.worked(WHERE);
     } catch (error) {
-      if (!signal.aborted) this.#warn('refused', redactedMessage(error));
+      if (!signal.aborted) this.#warn('refused', `The write failed: ${redactedMessage(error)}`);
     }
   }
 
   #warn(kind: 'close' | 'memory' | 'refused', why: string): void {
     if (this.#warnings.allows(kind))
-      this.#logger.warn(`lines of ctx.logger are not kept with their jobs: ${why}`);
+      this.#logger.warn(`Some ctx.logger lines are not stored with their jobs. ${why}`);
   }
 }
 

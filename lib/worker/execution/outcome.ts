@@ -1,4 +1,8 @@
-/** From what a handler returned or threw to the settlement that is recorded, and the log lines about it. */
+/**
+ * Turns the result or error of a handler into a settlement, which is the outcome that the store records. This includes
+ * the decision whether and when to retry. `Execution` and the code for steps call this. The file also has the logger
+ * for lines about one execution.
+ */
 import { describeError, errorText } from '../../errors/describe-error.js';
 import { cleanText, showValue } from '../../errors/wording.js';
 import { MAX_DURATION_MS } from '../../support/input/values.js';
@@ -25,7 +29,10 @@ export type ExecutionSettings = Pick<
   'maxRetries' | 'backoff' | 'timeoutMs' | 'limits' | 'keepLogs' | 'permitGraceMs'
 >;
 
-/** They come from a record or from the code, so each replay would throw them again. */
+/**
+ * The codes of errors that are never retried. These errors come from a step record or from the handler's code, so every
+ * replay would throw them again.
+ */
 const ALWAYS_AGAIN = new Set([
   'STEP_FAILED',
   'BATCH_FAILED',
@@ -34,19 +41,19 @@ const ALWAYS_AGAIN = new Set([
   'STEPS_TOO_LARGE',
 ]);
 
-/** Of a step, where it says something else than its job. */
+/** The retry settings with which a step overrides the settings of its job. */
 type RetrySettings = Pick<Step, 'maxRetries' | 'backoff'>;
 
 const FALLBACK_POLICY = new DefaultRetryPolicy();
 
 /**
- * Makes settlements of what a handler did. No I/O; never throws, whatever was returned or thrown. The job's own setting counts
- * first, then that of the handler's definition, then the module's.
+ * Builds the settlements of one execution. This class does no I/O and never throws, regardless of what the handler
+ * returned or threw. A setting is taken from the job first, then from the job's definition, and then from the module.
  */
 export class SettlementMaker {
-  /** A step was recorded: the failures before it count no more. */
+  /** True once this execution has recorded a step. The job's failures from before that step no longer count. */
   hasAdvanced = false;
-  /** What the handler last passed to `hold` that was not a time. */
+  /** The last value that the handler passed to `hold` and that could not be read as a time. */
   #unreadable: { readonly retryAfter: unknown } | undefined;
 
   constructor(
@@ -61,7 +68,7 @@ export class SettlementMaker {
     const drop = this.definition.history === 'drop';
     const result = drop ? undefined : encodeResult(value, this.settings.limits.resultBytes);
     if (result?.replaced !== undefined)
-      this.log.warn(`the result is ${redactSecrets(result.replaced)} and is not kept`);
+      this.log.warn(`The job's result is not stored, because it is ${redactSecrets(result.replaced)}.`);
     const { id, claimSeq } = this.job;
     const outcome = 'succeeded';
     if (result) return { id, claimSeq, outcome, result: result.text };
@@ -72,12 +79,15 @@ export class SettlementMaker {
     return { ...this.#claim(), outcome: 'snoozed', delayMs };
   }
 
-  /** Given back as it was, due when it was. */
+  /** Returns a settlement that releases the job, with its counters and due time unchanged. */
   released(cause: unknown): Settlement {
     return { ...this.#claim(), outcome: 'released', error: this.errorOf(cause) };
   }
 
-  /** As {@link SettlementMaker.failed}; but an error that says that a service is down snoozes the job, for a day in a row at most. */
+  /**
+   * Works like `failed`, except that an error that reports the outage of a service snoozes the job. After a day of
+   * continuous outage, such an error counts as a failure.
+   */
   threw(error: unknown, nowMs: number): Settlement {
     const outage = this.#outageOf(error, nowMs);
     if (!outage) return this.failed(error);
@@ -94,7 +104,10 @@ export class SettlementMaker {
       : { ...this.#claim(), outcome: 'retried', error: text, delayMs };
   }
 
-  /** What follows an attempt of a step that threw, by the same rules. Without a delay: nothing. */
+  /**
+   * Decides how to retry a step that threw, by the same rules as for a job. `delayMs` is undefined if the step is not
+   * retried.
+   */
   stepDelay(
     error: unknown,
     step: RetrySettings & { readonly failures: number; readonly outageMs: number },
@@ -110,15 +123,16 @@ export class SettlementMaker {
   }
 
   /**
-   * How long to hold a limit for a `Retry-After` that is not a time. By holding, the handler has said that its service wants a pause. So
-   * if its next error has the same `retryAfter`, that error snoozes too, where it would otherwise use a retry.
+   * Returns how long to hold a limit when the `Retry-After` value cannot be read as a time. By calling `hold`, the
+   * handler has shown that its service needs a pause. So if the handler's next error has the same `retryAfter`, that
+   * error snoozes the job instead of using a retry.
    */
   backoffInsteadOf(retryAfter: unknown): number {
     this.#unreadable = { retryAfter };
     return outageDelayMs(UNTIMED_OUTAGE, this.job.outageMs ?? 0, this.#backoff()) ?? 0;
   }
 
-  /** Snoozed by the engine, as a part of an outage. */
+  /** Returns a settlement with which Ratchet itself snoozes the job during an outage. */
   snoozedFor(why: string, delayMs: number): Settlement {
     return { ...this.snoozed(delayMs), error: cleanText(why, this.settings.limits.errorBytes), outage: true };
   }
@@ -127,7 +141,10 @@ export class SettlementMaker {
     return { ...this.#claim(), outcome: 'released', error: `${why}; job released` };
   }
 
-  /** Of an execution whose handler was left. For `lost` and `outage`, see setbacks.ts. */
+  /**
+   * Returns the settlement for a job with steps that ends its execution without a result, for example at a wait.
+   * `Setbacks` handles the cases `lost` and `outage`.
+   */
   left(end: Exclude<Extract<ReplayEnd, { left: string }>, { left: 'lost' | 'outage' }>): Settlement {
     switch (end.left) {
       case 'waiting':
@@ -146,7 +163,7 @@ export class SettlementMaker {
     }
   }
 
-  /** The text to store for an error. */
+  /** Returns the string to store for an error, truncated to `limits.errorBytes`. */
   errorOf(error: unknown): string {
     return cleanText(errorText(error), this.settings.limits.errorBytes);
   }
@@ -180,10 +197,13 @@ export class SettlementMaker {
       if (typeof delayMs === 'number' && delayMs >= 0 && delayMs <= MAX_DURATION_MS)
         return Math.round(delayMs);
       this.log.warn(
-        `the RetryPolicy answered ${redactSecrets(showValue(delayMs))}, which is no delay in milliseconds; the default one decides`,
+        `The RetryPolicy returned ${redactSecrets(showValue(delayMs))}, which is not a valid delay in milliseconds. ` +
+          'The default policy is used instead.',
       );
     } catch (fault) {
-      this.log.warn(`the RetryPolicy threw (${redactedHeadline(fault)}); the default one decides`);
+      this.log.warn(
+        `The RetryPolicy threw an error, so the default policy is used instead. ${redactedHeadline(fault)}`,
+      );
     }
     return FALLBACK_POLICY.nextDelayMs(failure);
   }
@@ -194,13 +214,16 @@ export class SettlementMaker {
   }
 }
 
-/** As people see it. To a store a wait is a kind of snooze, and the end of a cancel's undo a kind of failure. */
+/**
+ * Returns the outcome that users see. The store records a wait as a snooze, and the finished undo of a canceled job as
+ * a failure.
+ */
 export function outcomeOf({ outcome, steps }: Settlement): Settlement['outcome'] | 'waited' | 'undone' {
   if (steps === 'waits') return 'waited';
   return steps === 'canceled' ? 'undone' : outcome;
 }
 
-/** Says what became of a failure that is recorded. `failures` includes it. */
+/** Logs what happens to a job after its failure has been recorded. `failures` includes this failure. */
 export function logFailure(
   job: Pick<ClaimedJob, 'id' | 'name'>,
   { error = '', delayMs, steps }: Settlement,
@@ -209,14 +232,16 @@ export function logFailure(
 ): void {
   const log = new ExecutionLog(job);
   const first = redactErrorText(error.split('\n', 1).join()).slice(0, 500);
-  const which = `failure ${failures}, ${first}`;
-  if (steps === 'final') log.warn(`it is in the dead letter now (${first})`);
-  else if (outcome === 'failed') log.warn(`failed for good (${which}); it is in the dead letter`);
-  else if (outcome === 'undoing') log.warn(`failed for good (${which}); its steps are undone now`);
-  else if (outcome === 'retried') log.debug(`is tried again in ${delayMs} ms (${which})`);
+  const which = `Failure ${failures}: ${first}`;
+  if (steps === 'final') log.warn(`The job was moved to the dead letter. Cause: ${first}`);
+  else if (outcome === 'failed')
+    log.warn(`The job failed permanently and was moved to the dead letter. ${which}`);
+  else if (outcome === 'undoing')
+    log.warn(`The job failed permanently, and its steps are being undone. ${which}`);
+  else if (outcome === 'retried') log.debug(`The job will be retried in ${delayMs} ms. ${which}`);
 }
 
-/** The worker's lines about one execution. */
+/** Logs the worker's own lines about one execution. Each line starts with the job's name and id. */
 export class ExecutionLog {
   static readonly #logger = loggerOf('RatchetExecutor');
 
@@ -235,6 +260,6 @@ export class ExecutionLog {
   }
 
   #say(level: keyof LineLogger, line: string, stack?: string): void {
-    ExecutionLog.#logger[level](`${this.job.name} (${this.job.id}): ${line}`, stack);
+    ExecutionLog.#logger[level](`Job "${this.job.name}" (${this.job.id}): ${line}`, stack);
   }
 }

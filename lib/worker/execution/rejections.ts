@@ -1,3 +1,7 @@
+/**
+ * Logs the unhandled promise rejections of handlers, so that they do not end the process. `RatchetRuntime` turns this
+ * on while a worker runs. A rejection from outside a job must behave as it would without Ratchet.
+ */
 import { setImmediate } from 'node:timers';
 import { describeError, errorText } from '../../errors/describe-error.js';
 import type { JobContext } from '../../jobs/job-definition.js';
@@ -5,16 +9,16 @@ import type { LineLogger } from '../../support/logging/line-logger.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
 import { currentJob } from '../../jobs/current-job.js';
 
-/** Cannot throw: here that would end the process. */
+/** The logger must not throw, because an error inside an `unhandledRejection` listener ends the process. */
 type RejectionLogger = Pick<LineLogger, 'error'>;
 
 const watchers = new Set<RejectionLogger>();
 
 /**
- * While a worker runs: a promise that a handler left behind and that rejects is logged with its job, and does not end the
- * process, as it would by Node's default. Rejections of other code keep that default, or go to the app's own listeners.
+ * Starts to log each unhandled rejection of a handler together with its job. By default, Node would end the process.
+ * Rejections of other code keep that default, or go to the app's own listeners.
  *
- * One listener for all workers of the process. Returns the function that takes it away again.
+ * All workers of the process share one listener. Returns a function that stops the watching.
  */
 export function watchRejections(logger: RejectionLogger): () => void {
   if (watchers.size === 0) process.on('unhandledRejection', onRejection);
@@ -25,26 +29,30 @@ export function watchRejections(logger: RejectionLogger): () => void {
 }
 
 function onRejection(reason: unknown, promise: Promise<unknown>): void {
-  // Node runs the listener in the async context in which the promise was made.
+  // Node runs this listener in the async context in which the promise was created, so `currentJob()` finds the
+  // promise's job.
   const job = currentJob();
   if (job) report(job, reason);
   else if (process.listenerCount('unhandledRejection') === 1) rejectByDefault(promise);
 }
 
 function report(job: JobContext, reason: unknown): void {
-  // The steps of a branch that nobody awaits reject with these codes when their execution ends. That is not a fault of the handler.
+  // When an execution ends, steps that the handler has not awaited reject with these codes. That is not a bug in the
+  // handler.
   if (['EXECUTION_ENDED', 'JOB_ABORTED'].includes(describeError(reason).code ?? '')) return;
   const [logger] = watchers;
   logger?.error(
-    `${job.name} (${job.jobId}): a promise that its handler did not await was rejected: ${redactedMessage(reason)}; ` +
-      `the outcome of the job is not touched by it: await the promise, or catch its error`,
+    `Job "${job.name}" (${job.jobId}): A promise that the handler did not await was rejected. ` +
+      'This does not change the outcome of the job. Await the promise, or catch its error. ' +
+      `Cause: ${redactedMessage(reason)}`,
     errorText(reason),
   );
 }
 
 /**
- * A listener, whatever it does, turns Node's default off (end the process, or what `--unhandled-rejections` says). So the
- * rejection is passed on to a promise of its own, without one.
+ * Applies Node's default behaviour to a rejection, which is to end the process or follow `--unhandled-rejections`. Any
+ * listener turns that default off. So this function removes Ratchet's listener for one tick, and passes the rejection
+ * on to a new promise.
  */
 function rejectByDefault(promise: Promise<unknown>): void {
   process.off('unhandledRejection', onRejection);

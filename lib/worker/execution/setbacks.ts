@@ -1,6 +1,7 @@
 /**
- * Settles executions that could not go on because of the database or the app's client. That is not the job's fault, so it uses no
- * retry. But the job must not spin either: it pauses for a growing time, the log says why, and after a day in a row it counts as a failure.
+ * Settles executions that could not continue because of the database or the app's database client. `Execution` calls
+ * this. Such a setback is not the job's fault, so it uses no retry. To avoid a tight loop, the job pauses for a growing
+ * time, and the reason is logged. After a day of continuous setbacks, the next setback counts as a failure.
  */
 import { describeError } from '../../errors/describe-error.js';
 import { DATABASE_FAULT, LONGEST_OUTAGE_MS } from '../../jobs/outage.js';
@@ -14,14 +15,14 @@ import type { ExecutionLog, SettlementMaker } from './outcome.js';
 const MIN_PAUSE_MS = 5_000;
 export const MAX_PAUSE_MS = 60_000;
 const AFTER_LOST_CLAIMS = { firstMs: 500, mostMs: MAX_PAUSE_MS, jitter: 0 };
-/** Lost claims of one job that are further apart than this do not count as a series. */
+/** Two lost claims of one job count as consecutive only if they are less than this time apart. */
 const SERIES_GAP_MS = 10 * MAX_PAUSE_MS;
 const MAX_REMEMBERED_JOBS = 10_000;
 const WARN_EVERY_MS = 10_000;
 
-const UNCONFIRMED = 'the node could not confirm its claim or its last write';
+const UNCONFIRMED = 'the node could not confirm its claim on the job or its last write';
 
-/** The parts of the execution that has met the setback. */
+/** The parts of the execution that the setback affects. */
 export interface Affected {
   readonly job: ClaimedJob;
   readonly outcome: SettlementMaker;
@@ -36,15 +37,20 @@ export class Setbacks {
     this.#warnings = new Throttle({ clock, gapMs: WARN_EVERY_MS });
   }
 
-  /** @param what - a clause such as "its transaction could not begin". */
+  /**
+   * Snoozes the job for half as long as the outage has lasted, but for at least 5 s and at most a minute.
+   *
+   * @param what - a clause that says what failed, such as "the job's transaction could not be started".
+   */
   outage(affected: Affected, what: string, cause: unknown): Settlement {
     const pauseMs = Math.min(MAX_PAUSE_MS, Math.max(MIN_PAUSE_MS, Math.round(outageMsOf(affected) / 2)));
     return this.#pause(affected, `${what}: ${describeError(cause).message}`, pauseMs, cause);
   }
 
   /**
-   * A check has said that the claim is lost, or a commit is in doubt. The check may have run on an old primary, so the job is released
-   * in any case, and the primary's fence decides. From the second time in a row the job pauses.
+   * Settles an execution whose claim seems to be lost, or whose commit has an unknown result. The check of the claim
+   * may have run on an old primary, so the job is released anyway, and the fence on the real primary decides. If this
+   * happens twice or more in a row, the job pauses.
    */
   lostClaim(affected: Affected): Settlement {
     const { job, outcome, log } = affected;
@@ -54,12 +60,13 @@ export class Setbacks {
     if (this.#lostClaims.size >= MAX_REMEMBERED_JOBS) this.#lostClaims.clear();
     this.#lostClaims.set(job.id, { count, atMs: nowMs });
     if (count > 1) {
-      const why = `${UNCONFIRMED}, ${count} times in a row. Check that all connections of the app lead to the primary`;
+      const why = `${UNCONFIRMED}, ${count} times in a row. Check that all of the app's connections lead to the primary database.`;
       return this.#pause(affected, why, retryDelayMs(AFTER_LOST_CLAIMS, count - 1), new Error(why));
     }
     if (this.#warnings.allows('lost'))
       log.warn(
-        `The execution has stopped, because ${UNCONFIRMED}. If the job is still this node's, it is released. This does not use a retry.`,
+        `The execution was stopped, because ${UNCONFIRMED}. ` +
+          'If this node still holds the job, the job is released. This does not use a retry.',
       );
     return outcome.releasedFor(UNCONFIRMED);
   }
@@ -69,7 +76,7 @@ export class Setbacks {
     if (outageMsOf(affected) >= LONGEST_OUTAGE_MS) return { ...outcome.failed(cause), outage: true };
     if (this.#warnings.allows(`job ${job.name}`))
       log.warn(
-        `The job runs again in ${pauseMs / 1_000} s, which does not use a retry. The reason is that ${redactSecrets(why)}`,
+        `The job will run again in ${pauseMs / 1_000} s. This does not use a retry. The reason is that ${redactSecrets(why)}`,
       );
     return outcome.snoozedFor(DATABASE_FAULT + why, pauseMs);
   }

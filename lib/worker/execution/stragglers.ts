@@ -1,17 +1,27 @@
+/**
+ * Tracks hung handlers: handlers that keep running after their signal was aborted. `Execution` registers them here.
+ * They are logged, and listed in the node's snapshot and stats.
+ */
 import type { AbortKind } from '../../errors/execution-errors.js';
 import { tally } from '../../errors/wording.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
 import type { HungHandlers } from '../../events/ratchet-monitor.js';
 import { Alarm, type Clock } from '../../support/timing/clock.js';
 
-/** How long an aborted body may take before it is reported, and the least gap between two lines. The wait doubles from report to report. */
+/**
+ * The time for which an aborted handler may run before the first warning, and the minimum time between two warnings.
+ * The wait doubles after each warning about a handler.
+ */
 const FIRST_MS = 5_000;
-/** The same for a node that stops, which says it once: afterwards there is no slot to keep. */
+/**
+ * The time for which an aborted handler may run at shutdown before the warning. That warning is not repeated, because a
+ * stopped node needs no slots.
+ */
 const AT_SHUTDOWN_MS = 400;
-/** Bodies that were aborted within this time share a line. */
+/** Handlers whose warnings are due within this time of each other share one log line. */
 const TOGETHER_MS = 300;
 
-/** An execution whose signal was aborted while its body ran. */
+/** An execution whose signal was aborted while its handler was running. */
 export interface Aborted {
   readonly job: { readonly id: string; readonly name: string; readonly lane: string };
   readonly owner: string;
@@ -23,7 +33,10 @@ interface Straggler extends Aborted {
   dueMs: number;
 }
 
-/** Reports the handlers of a node that go on after their signal was aborted: one line for all, however many they are. */
+/**
+ * Warns about the handlers of a node that keep running after their signal was aborted. One log line covers any number
+ * of handlers.
+ */
 export class Stragglers {
   readonly #logger = loggerOf('RatchetExecutor');
   readonly #all = new Set<Straggler>();
@@ -33,7 +46,7 @@ export class Stragglers {
     this.#alarm = new Alarm(clock, { background: true });
   }
 
-  /** Returns the function to call when the body has ended. */
+  /** Starts to watch an aborted handler. Returns the function to call when the handler has ended. */
   watch(aborted: Aborted): () => void {
     const abortedMs = this.clock.monotonicMs();
     const dueMs = abortedMs + (aborted.kind === 'shutdown' ? AT_SHUTDOWN_MS : FIRST_MS);
@@ -46,7 +59,7 @@ export class Stragglers {
     };
   }
 
-  /** By lane, those that were aborted at least so long ago. */
+  /** Returns the handlers that were aborted at least `agoMs` ago and are still running, grouped by lane. */
   report(agoMs = FIRST_MS): HungHandlers[] {
     const nowMs = this.clock.monotonicMs();
     const lanes = new Map<string, HungHandlers>();
@@ -90,11 +103,14 @@ function lineOf(
 ): string {
   const when =
     kind === 'shutdown'
-      ? 'although the node stops'
-      : `${Math.round((nowMs - abortedMs) / 1_000)} s after its signal was aborted (${kind}) and keeps its slot`;
+      ? 'although the node is shutting down'
+      : `${Math.round((nowMs - abortedMs) / 1_000)} s after its signal was aborted (${kind}), and still occupies a slot`;
   const others =
     all.length > 1
-      ? `; ${all.length} handlers ignore their signal: ${tally(all.map((one) => one.owner))}`
+      ? ` In total, ${all.length} handlers are ignoring their signal: ${tally(all.map((one) => one.owner))}.`
       : '';
-  return `${job.name} (${job.id}): ${owner} goes on ${when}; let it stop at ctx.signal${others}`;
+  return (
+    `Job "${job.name}" (${job.id}): ${owner} is still running ${when}. ` +
+    `Make the handler stop when ctx.signal is aborted.${others}`
+  );
 }

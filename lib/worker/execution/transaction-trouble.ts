@@ -1,4 +1,7 @@
-/** Remembers why the transactions of handlers and steps fail on this node, for health and `diagnose`. */
+/**
+ * Remembers why the transactions of handlers and steps fail on this node, so that the health check and `diagnose` can
+ * show the reason. `HandlerTransactions` and `HandlerTransaction` report their failures and successes here.
+ */
 import { describeError } from '../../errors/describe-error.js';
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
 import type { EngineEvents } from '../../events/engine-events.js';
@@ -6,7 +9,10 @@ import { faultKindOf } from '../../store/store-fault.js';
 import type { Clock } from '../../support/timing/clock.js';
 import { MAX_PAUSE_MS } from './setbacks.js';
 
-/** An affected job would have come back by then, so it has ended or runs on another node. */
+/**
+ * A failure is forgotten after this time. An affected job would have run again by then, so the job has ended or moved
+ * to another node.
+ */
 const FORGET_AFTER_MS = 3 * MAX_PAUSE_MS;
 const MAX_MESSAGE_LENGTH = 1_000;
 
@@ -20,12 +26,12 @@ export class TransactionTrouble {
     private readonly events: EngineEvents,
   ) {}
 
-  /** Undefined while transactions work. */
+  /** The message of the last failure. Undefined while transactions work. */
   get message(): string | undefined {
     return this.ageMs < FORGET_AFTER_MS ? this.#last?.message : undefined;
   }
 
-  /** The time since the last failure; Infinity once a transaction has got past that stage. */
+  /** The time since the last failure. Infinity once a later transaction has passed the stage that failed. */
   get ageMs(): number {
     return this.clock.monotonicMs() - (this.#last?.atMs ?? -Infinity);
   }

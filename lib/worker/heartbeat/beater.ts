@@ -1,52 +1,60 @@
-/** What sends the heartbeats of a node: the interface, and the plain implementation in the main thread. */
+/**
+ * Declares the `Beater`, which sends the heartbeats of a node, and implements it for the main thread. `Heartbeat` gives
+ * a beater the data to send, and interprets the replies.
+ */
 
 import type { BeatAnswer, BeatRequest } from '../../store/membership.js';
 import { Alarm, type Clock, inOwnContext } from '../../support/timing/clock.js';
 
-/** How a node is just now, for its next beat. Cheap to make: it is asked every second. */
+/**
+ * The current state of a node, for its next heartbeat. This must be cheap to build, because it is built every second.
+ */
 export interface BeatState extends BeatRequest {
-  /** How long to wait after a beat. */
+  /** The time to wait between two heartbeats. */
   readonly intervalMs: number;
 }
 
-/** Hears what became of the beats. Called in the main thread, never twice at once. */
+/** Receives the results of heartbeats. The methods are called in the main thread, one at a time. */
 export interface BeatListener {
   answered(answer: BeatAnswer): void;
   failed(error: unknown): void;
-  /** The main thread showed no sign of life for so long that the heartbeat was stopped on purpose. Told when it is back. */
+  /**
+   * Reports that heartbeats were stopped on purpose, because the main thread was blocked for too long. Called when the
+   * main thread runs again.
+   */
   silenced(aliveAgoMs: number): void;
-  /** It goes on in another way, and says what that means. */
+  /** Reports that heartbeats are sent in a different way from here on. `message` is a warning for the log. */
   changed(message: string): void;
 }
 
-/**
- * Sends the heartbeats of a node until it is stopped. It knows nothing of what they mean.
- */
+/** Sends the heartbeats of a node until it is stopped. A beater does not interpret the replies. */
 export interface Beater {
   start(listener: BeatListener): void;
-  /** The state for the beats to come; also the sign that the main thread is alive. */
+  /** Sets the state for the next heartbeats. The call also proves that the main thread is not blocked. */
   update(state: BeatState): void;
   /**
-   * When the last beat that the database acknowledged was sent, on the clock's monotonic time: what the database noted is not
-   * earlier. Only of the node of the last {@link Beater.update}, and only beats that found it alive. Up to date although the main
-   * thread may have been blocked.
+   * The time at which the last acknowledged heartbeat was sent, on the monotonic clock. The database cannot have stored
+   * that heartbeat any earlier. A heartbeat counts only if it was sent for the node of the last `update`, and the
+   * database found that node alive. The value is current even right after the main thread was blocked.
    */
   readonly acknowledgedAtMs: number | undefined;
-  /** Beats at once: a node that has just learned something should not wait. */
+  /** Sends a heartbeat immediately, for when the node has news or needs a fresh reply. */
   beatNow(): void;
   stop(): Promise<void>;
 }
 
-/** Ends each line that says why the thread does not beat. */
+/** The part that all warnings about a missing or failing heartbeat thread share. */
 export const MAIN_THREAD_BEATS =
-  'heartbeats are sent by the main thread, so a handler that blocks the event loop for longer than the grace makes this node look dead';
+  'Heartbeats are sent from the main thread instead, so this node will look dead to other nodes ' +
+  'if a handler blocks the event loop for longer than heartbeat.grace.';
 
-/** After a beat that failed the next one comes sooner, so that a short outage costs one beat and not the lease. */
+/** The maximum wait after a failed heartbeat. A quick retry keeps a short outage from costing the node its lease. */
 const RETRY_MS = 1_000;
 
 /**
- * Beats in the main thread, by the store: for stores that have no program for a worker thread, and for connections whose settings
- * cannot be given to one. A handler that blocks the event loop blocks it too.
+ * Sends heartbeats through the store, from the main thread. This is used if the store has no script for a worker
+ * thread, or if the connection settings cannot be passed to a thread. A handler that blocks the event loop also blocks
+ * these heartbeats.
  */
 export class MainThreadBeater implements Beater {
   acknowledgedAtMs: number | undefined;
@@ -99,7 +107,8 @@ export class MainThreadBeater implements Beater {
     try {
       const answer = await this.store.beat(state);
       this.#busy = false;
-      // The answer to a beat under an epoch that this process has left says nothing of it.
+      // Ignore the reply if the node has registered again since the heartbeat was sent. The reply is about the old
+      // epoch.
       if (state.node.epoch === this.#state?.node.epoch) {
         if (answer.alive) this.acknowledgedAtMs = sentAtMs;
         if (!this.#stopped) this.#listener?.answered(answer);

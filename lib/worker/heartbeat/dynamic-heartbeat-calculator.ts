@@ -1,30 +1,42 @@
-/** What the wait between two heartbeats is made of. */
+/**
+ * Calculates the interval between heartbeats from the cluster's size and the node's backlog. `Heartbeat` and the boot
+ * report call this. The interval is never more than a third of the grace period.
+ */
+
+/** The facts about the cluster and the node on which the heartbeat interval depends. */
 export interface HeartbeatConditions {
-  /** Nodes of the cluster, this one included. */
+  /** The number of nodes in the cluster, including this node. */
   readonly nodes: number;
-  /** Jobs that run on this node, and those that it knows to be due. */
+  /** The number of jobs that are running on this node, plus the jobs that the node knows to be due. */
   readonly backlog: number;
 }
 
 export interface HeartbeatLimits {
-  /** The wait of two or three nodes with little to do. */
+  /** The base interval, which applies to a cluster of two or three nodes with a small backlog. */
   readonly baseMs: number;
-  /** A node without a heartbeat for longer counts as dead. */
+  /** The grace period. A node that sends no heartbeat for longer than this counts as dead. */
   readonly graceMs: number;
 }
 
-/** The shortest wait that is worth a request, unless the grace is short. */
+/**
+ * The minimum interval, unless a third of the grace period is shorter. More frequent heartbeats are not worth the
+ * requests.
+ */
 const SHORTEST_MS = 5_000;
-/** The shortest grace that the options accept. */
+/** The smallest value that the option `heartbeat.grace` accepts. */
 const LEAST_GRACE_MS = 1_000;
-/** Of the grace: two beats may be lost, and a third on its way, before anybody counts as dead. */
+/**
+ * The minimum number of heartbeats in each grace period. Two can be lost, with a third in flight, before a node counts
+ * as dead.
+ */
 const PARTS_OF_GRACE = 3;
 
 /**
- * How long a node waits between two heartbeats: the more nodes watch and the more work would be lost, the shorter; between
- * min(5 s, grace / 3) and grace / 3, so that one lost beat kills nobody, whatever the cluster's size and backlog.
+ * Calculates how long a node waits between two heartbeats. The interval gets shorter with more nodes, and with more
+ * work that a crash would interrupt. It stays between min(5 s, grace / 3) and grace / 3, so that one lost heartbeat
+ * never gets a node declared dead.
  *
- * The factors are Ratchet's (the seed of this project), the bounds are our own.
+ * The scaling factors come from the original Ratchet project, on which this package is based. The bounds do not.
  */
 export class DynamicHeartbeatCalculator {
   constructor(private readonly limits: HeartbeatLimits) {}
@@ -37,26 +49,30 @@ export class DynamicHeartbeatCalculator {
     return Math.min(longest, Math.max(shortest, wished));
   }
 
-  /** What becomes of the option `heartbeat.interval`, as a line for the log; undefined: it is kept as it is. */
+  /**
+   * Returns a log line that explains how the option `heartbeat.interval` is adjusted. Returns undefined if the option
+   * is used unchanged.
+   */
   adjustment(): { readonly level: 'log' | 'warn'; readonly line: string } | undefined {
     const { baseMs, graceMs } = this.limits;
     const least = Math.round(this.intervalMs({ nodes: Infinity, backlog: Infinity }));
     const most = Math.round(this.intervalMs({ nodes: 1, backlog: 0 }));
     if (least === baseMs && most === baseMs) return undefined;
-    const beats = `this node beats every ${least === most ? least : `${least} to ${most}`} ms`;
+    const beats = `This node sends a heartbeat every ${least === most ? least : `${least} to ${most}`} ms.`;
     if (least <= baseMs && baseMs <= most) {
       return {
         level: 'log',
-        line: `heartbeat.interval: ${baseMs} ms is fitted to the cluster's size and backlog: ${beats}`,
+        line: `heartbeat.interval (${baseMs} ms) is adjusted to the cluster's size and backlog. ${beats}`,
       };
     }
     const fitting = baseMs * PARTS_OF_GRACE;
     return {
       level: 'warn',
       line:
-        `heartbeat.interval: ${baseMs} ms is not kept: ${beats}, since the wait is at most a third of the grace (${graceMs} ms), and at ` +
-        `least ${SHORTEST_MS} ms unless that third is less; leave the interval out` +
-        (fitting < LEAST_GRACE_MS ? '' : `, or set heartbeat.grace to ${fitting} ms`),
+        `heartbeat.interval (${baseMs} ms) is outside the usable range. ${beats} ` +
+        `The interval is at most a third of the grace period of ${graceMs} ms, ` +
+        `and at least ${SHORTEST_MS} ms unless that third is shorter. Remove heartbeat.interval` +
+        (fitting < LEAST_GRACE_MS ? '.' : `, or set heartbeat.grace to ${fitting} ms.`),
     };
   }
 }

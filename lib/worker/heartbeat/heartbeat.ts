@@ -1,4 +1,8 @@
-/** What a node's heartbeats say and what their answers mean, with the measurement of event loop lag that they report. */
+/**
+ * Decides what the heartbeats of a node report, interprets the replies, and measures the lag of the event loop.
+ * `WorkerNode` owns the `Heartbeat`, and a `Beater` does the sending. The node holds its lease, and may claim jobs,
+ * only while a heartbeat was acknowledged within the grace period.
+ */
 
 import { Throttle } from '../../support/logging/throttle.js';
 import type { EventLoopSnapshot, HeartbeatSnapshot } from '../../events/ratchet-monitor.js';
@@ -8,37 +12,43 @@ import type { Beater } from './beater.js';
 import { DynamicHeartbeatCalculator, type HeartbeatLimits } from './dynamic-heartbeat-calculator.js';
 import type { NodeBasics } from '../node-basics.js';
 
-/** What a node tells its heartbeat of itself. */
+/** The data that a node reports in its heartbeats. */
 export interface NodeLoad {
-  /** Executions whose bodies have not ended. */
+  /** The number of executions whose handlers have not ended. */
   readonly running: number;
-  /** These, and the due jobs that the node knows of. */
+  /** The number of running executions, plus the due jobs that the node knows of. */
   readonly backlog: number;
   readonly vitals?: BeatVitals;
-  /** They should not wait for the next regular beat. */
+  /** True if the node's stats (`vitals`) have news that should not wait for the next regular heartbeat. */
   readonly urgent?: boolean;
 }
 
-/** What a heartbeat tells its node. */
+/** The callbacks through which the heartbeat reads the node's state and reports replies. */
 export interface HeartbeatListener {
   load(): NodeLoad;
-  /** Names of the handlers that ran since the last time it was asked: one of them blocked the event loop. */
+  /**
+   * Returns the names of the jobs that ran since the last call. If the event loop was blocked, their handlers are the
+   * likely cause.
+   */
   recentHandlers(): readonly string[];
   /**
-   * Something is to be taken back. `mayDeclare`: this node has been in touch with the database for long enough to judge by their
-   * heartbeats that others are dead.
+   * Reports that there are jobs to rescue. `mayDeclare` is true if this node has been connected to the database for
+   * long enough to declare other nodes dead because of their missing heartbeats.
    */
   lost(mayDeclare: boolean): void;
   noticed(notices: readonly Notice[]): void;
-  /** Whether somebody has drained the node by hand: told with each beat that found it alive. */
+  /** Reports whether an operator has drained the node. Called after each heartbeat that found the node alive. */
   cordoned(yes: boolean): void;
-  /** A recurring schedule is due in so many milliseconds; 0 also when an occurrence that waited can become a job. */
+  /**
+   * Reports that a schedule is due in `inMs` milliseconds. The value is also 0 when a waiting occurrence can become a
+   * job.
+   */
   scheduled(inMs: number): void;
-  /** Others declared this node dead, and take its claims back. */
+  /** Reports that other nodes have declared this node dead, and are rescuing its jobs. */
   declaredDead(node: NodeRef): void;
   /**
-   * False: no heartbeat was acknowledged within the grace, so that others may be taking the claims back: claim nothing. True: they
-   * are again.
+   * Reports that the lease was lost or regained. `held` is false if no heartbeat was acknowledged within the grace
+   * period. The node must then stop claiming, because other nodes may be rescuing its jobs.
    */
   lease(held: boolean): void;
 }
@@ -48,25 +58,26 @@ export interface HeartbeatParts extends Pick<NodeBasics, 'clock' | 'events' | 'l
   readonly limits: HeartbeatLimits;
   readonly listener: HeartbeatListener;
   readonly onFault: (error: unknown) => void;
-  /** The first beat after faults that the database answered. */
+  /** Called for the first heartbeat that succeeds after a failure. */
   readonly onWell: () => void;
 }
 
 const TICK_MS = 1_000;
 /**
- * The part of the grace for which a node's own beats must have been answered before it declares others dead: after an outage of
- * the database, or a pause of the whole machine, everybody's last beat is old, and whoever comes back first must let the others come.
+ * The fraction of the grace period for which a node's own heartbeats must have succeeded before it may declare other
+ * nodes dead. After a database outage or a pause of the machine, the last heartbeat of every node is old. The first
+ * node to recover must give the others time to recover too.
  */
 const STEADY_PART = 1 / 2;
-/** A wait between two answers that is longer than this part of the grace was no ordinary one. */
+/** A gap between two heartbeat replies counts as a pause if it is longer than this fraction of the grace period. */
 const PAUSE_PART = 2 / 3;
-/** From here on a blocked event loop is worth a line. */
+/** The minimum event loop lag that is logged. */
 const LAG_WORTH_A_LINE_MS = 1_000;
 const LAG_LINE_EVERY_MS = 10_000;
 
 /**
- * The heartbeat of a node, seen from the main thread: what the next beats say, and what the answers mean. It decides by its own
- * monotonic clock whether the node's lease on its claims still stands, and never compares that with the database's.
+ * The main thread's side of a node's heartbeat. It decides whether the node still holds the lease on its claims. That
+ * decision uses only the local monotonic clock, which is never compared with the database's clock.
  */
 export class Heartbeat {
   readonly #parts: HeartbeatParts;
@@ -74,17 +85,20 @@ export class Heartbeat {
   readonly #lag: LoopLag;
   readonly #worst = new WorstOfMinute();
   #node: NodeRef;
-  /** Since when it has its name: the first registration counts as a beat, a later one does not. */
+  /**
+   * The time at which the node got its current id and epoch. The first registration counts as a heartbeat, but later
+   * ones do not.
+   */
   #namedMs: number;
   #renamed = false;
   #nodes = 1;
   #worstLagMs = 0;
   #held = true;
-  /** The loss of the lease was logged: so is its return. */
+  /** True if the loss of the lease was logged. The recovery is logged only in that case. */
   #toldLoss = false;
   #dead = false;
   #faults = 0;
-  /** Since when every beat was answered, without a pause. */
+  /** The time since which every heartbeat has succeeded without a pause. */
   #steadySinceMs: number | undefined;
   #answeredMs: number | undefined;
   readonly #lagLines: Throttle;
@@ -98,12 +112,14 @@ export class Heartbeat {
     this.#namedMs = parts.clock.monotonicMs();
   }
 
-  /** Whether a beat was acknowledged within the grace. */
+  /** True if a heartbeat was acknowledged within the grace period, as of the last check. */
   get held(): boolean {
     return this.#held;
   }
 
-  /** As of now, not of the last look. */
+  /**
+   * Returns the state of the heartbeat. The lease is checked again, because the last periodic check may be out of date.
+   */
   report(): HeartbeatSnapshot {
     const { beater, clock, limits } = this.#parts;
     const { graceMs } = limits;
@@ -128,13 +144,16 @@ export class Heartbeat {
       answered: (answer) => this.#answered(answer),
       failed: (error) => this.#failed(error),
       silenced: (aliveAgoMs) => this.#silenced(aliveAgoMs),
-      changed: (message) => this.#parts.logger.warn(`node ${this.#node.id}: ${message}`),
+      changed: (message) => this.#parts.logger.warn(`Node ${this.#node.id}: ${message}`),
     });
     this.#update();
     this.#lag.start((lagMs) => this.#tick(lagMs));
   }
 
-  /** The node has another name or epoch from now on. It has no lease until a beat of that is acknowledged. */
+  /**
+   * Switches to the node's new id or epoch. The node has no lease until a heartbeat with the new identity is
+   * acknowledged.
+   */
   rename(node: NodeRef): void {
     this.#node = node;
     this.#dead = false;
@@ -172,7 +191,7 @@ export class Heartbeat {
     if (urgent) beater.beatNow();
   }
 
-  /** Whether a beat under the node's present name was acknowledged within the grace. */
+  /** Returns true if a heartbeat with the node's current id and epoch was acknowledged within the grace period. */
   #isAcknowledged(): boolean {
     const { beater, clock, limits } = this.#parts;
     const atMs = beater.acknowledgedAtMs ?? (this.#renamed ? -Infinity : this.#namedMs);
@@ -189,19 +208,25 @@ export class Heartbeat {
     listener.lease(held);
   }
 
-  /** A node that has just registered again waits for a beat, which is no news before the grace is over. */
+  /**
+   * Logs the loss or recovery of the lease. A node that has just registered again has no lease yet. That is normal, and
+   * is logged only once the grace period is over.
+   */
   #tellLease(held: boolean): void {
     const { beater, clock, limits, logger } = this.#parts;
     if (held && this.#toldLoss) {
-      logger.log(`node ${this.#node.id}: heartbeats are acknowledged again; it claims again`);
+      logger.log(
+        `Node ${this.#node.id}: Heartbeats are acknowledged again, so the node resumes claiming jobs.`,
+      );
       this.#toldLoss = false;
     }
     const ageMs = clock.monotonicMs() - (beater.acknowledgedAtMs ?? this.#namedMs);
     if (held || this.#toldLoss || ageMs <= limits.graceMs) return;
     this.#toldLoss = true;
     logger.warn(
-      `node ${this.#node.id}: no heartbeat was acknowledged for ${Math.round(ageMs)} ms (the grace is ${limits.graceMs} ms): ` +
-        'it claims nothing until one is; other nodes may take its jobs back',
+      `Node ${this.#node.id}: The database has not acknowledged a heartbeat for ${Math.round(ageMs)} ms ` +
+        `(heartbeat.grace is ${limits.graceMs} ms). The node claims no jobs until a heartbeat succeeds, ` +
+        'and other nodes may take over its running jobs.',
     );
   }
 
@@ -214,7 +239,7 @@ export class Heartbeat {
     this.#noteSteady();
     if (notices.length > 0) listener.noticed(notices);
     if (!alive) {
-      // Said once: the node is told, and comes back under another epoch.
+      // Notify the node only once. The node then registers again with a new epoch.
       if (!this.#dead) listener.declaredDead(this.#node);
       this.#dead = true;
       return;
@@ -251,8 +276,9 @@ export class Heartbeat {
 
   #silenced(aliveAgoMs: number): void {
     this.#parts.logger.error(
-      `node ${this.#node.id}: its event loop stood still for ${Math.round(aliveAgoMs / 1_000)} s, beyond the stall limit, so its heartbeat ` +
-        'was stopped and other nodes take its jobs back',
+      `Node ${this.#node.id}: The event loop was blocked for ${Math.round(aliveAgoMs / 1_000)} s, ` +
+        'which is longer than heartbeat.stallLimit. ' +
+        "The node's heartbeats were stopped, so other nodes will take over its jobs.",
     );
   }
 
@@ -262,15 +288,18 @@ export class Heartbeat {
     if (lagMs < LAG_WORTH_A_LINE_MS) return;
     events.emit('loop_lag', { node: this.#node.id, lagMs: Math.round(lagMs), handlers });
     if (!this.#lagLines.allows()) return;
-    const which = handlers.length === 0 ? 'no handler ran' : `these handlers ran: ${handlers.join(', ')}`;
+    const which =
+      handlers.length === 0
+        ? 'No job ran in that time'
+        : `Jobs that ran in that time: ${handlers.join(', ')}`;
     logger.warn(
-      `node ${this.#node.id}: the event loop stood still for ${Math.round(lagMs)} ms while ${which}; ` +
-        'move work that keeps the CPU busy to a worker thread',
+      `Node ${this.#node.id}: The event loop was blocked for ${Math.round(lagMs)} ms. ${which}. ` +
+        'Move CPU-intensive work to a worker thread.',
     );
   }
 }
 
-/** Measures how late a timer comes that should come every `everyMs`: so long did the event loop stand still. */
+/** Measures how long the event loop was blocked, by how late a timer fires that is due every `everyMs`. */
 class LoopLag {
   #dueMs: number | undefined;
   readonly #nextTick: Alarm;
@@ -282,7 +311,7 @@ class LoopLag {
     this.#nextTick = new Alarm(clock);
   }
 
-  /** Calls back at each tick, with the lateness of this one. */
+  /** Calls `onTick` each time the timer fires, with the number of milliseconds by which the timer was late. */
   start(onTick: (lagMs: number) => void): void {
     this.#dueMs = this.clock.monotonicMs() + this.everyMs;
     this.#nextTick.set(this.everyMs, () => {
@@ -292,7 +321,7 @@ class LoopLag {
     });
   }
 
-  /** How long the next tick is overdue. */
+  /** The time by which the next tick is already late. */
   get overdueMs(): number {
     return this.#dueMs === undefined ? 0 : Math.max(0, this.clock.monotonicMs() - this.#dueMs);
   }
@@ -306,7 +335,7 @@ class LoopLag {
 const SLICE_MS = 10_000;
 const SLICES = 6;
 
-/** The largest of the values of the last minute, to the nearest ten seconds. */
+/** Tracks the largest value of the last minute, in slices of ten seconds. */
 class WorstOfMinute {
   readonly #slices: { number: number; worst: number }[] = [];
 

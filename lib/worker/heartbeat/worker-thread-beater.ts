@@ -1,4 +1,8 @@
-/** Heartbeats from a worker thread, so that a handler that blocks the event loop does not make its node look dead. */
+/**
+ * Sends heartbeats from a worker thread, so that a handler that blocks the event loop does not make its node look dead.
+ * The store supplies the thread's script, and nest/worker-providers.ts creates the beater. A node that can reach its
+ * database must never lose its lease, so the main thread takes over whenever the worker thread fails.
+ */
 
 import { performance } from 'node:perf_hooks';
 import { Worker } from 'node:worker_threads';
@@ -20,37 +24,55 @@ import {
 export interface WorkerThreadBeaterOptions {
   readonly program: HeartbeatThread;
   readonly clock: Clock;
-  /** For the first connect, if this thread cannot be asked. */
+  /**
+   * The connection settings for the thread's first connection, in case the main thread is blocked and cannot supply
+   * them.
+   */
   readonly settings?: object;
-  /** The worker goes on so long without a sign of life of the main thread. */
+  /** The time for which the worker thread keeps sending heartbeats while the main thread is blocked. */
   readonly stallMs: number;
-  /** Takes over when no thread can be started. */
+  /** The beater that takes over if no worker thread can be started. */
   readonly fallback: Beater;
 }
 
-/** Indexes of the shared memory. A store's script has the same. */
+/**
+ * The indexes of the cells in the shared memory. The thread's script, which the store supplies, must use the same
+ * indexes.
+ */
 const ALIVE_AT = 0;
 const RUNNING = 1;
 const LAG = 2;
 const INTERVAL = 3;
-/** The time in the lower bits, above them the number of the node's name under which it was sent: one write for both. */
+/**
+ * This cell describes the last acknowledged heartbeat. The lower bits hold the time at which it was sent, and the upper
+ * bits hold the number of the node's identity (`naming`). Sharing a cell lets the thread write both atomically.
+ */
 const ACKNOWLEDGED = 4;
-/** Number of the last start that came to life. */
+/** This cell holds the start number of the last thread that started running. */
 const STARTED = 5;
 const CELLS = 6;
 const TIME_BITS = 44n;
 
 const STOP_MS = 1_500;
 const RESTART_MS = 1_000;
-/** A thread that shows no life for so long after its start is ended. */
+/** A thread that is still not running this long after its start is terminated. */
 const START_MS = 10_000;
-/** After so many starts in a row without life there will be none. */
+/** After this many failed thread starts in a row, the main thread takes over permanently. */
 const MOST_LIFELESS = 3;
-/** Nor after one of these: the script or its driver is not there, or threads are forbidden. */
+/**
+ * The error codes after which another start is pointless: the script or the driver is missing, or threads are
+ * forbidden.
+ */
 const HOPELESS = /MODULE_NOT_FOUND|ERR_ACCESS_DENIED/;
-/** When the main thread got through so often in a row where the worker did not, it is no outage that has just ended. */
+/**
+ * A warning is logged after the main thread has replaced this many failed heartbeats in a row. A single success proves
+ * nothing about the worker thread, because an outage may just have ended.
+ */
 const COVERED_WORTH_A_LINE = 3;
-/** A password function that hangs for longer is asked again. */
+/**
+ * If a request for the connection settings hangs for this long, for example in a password function, a new request is
+ * allowed.
+ */
 const SETTINGS_MS = 60_000;
 
 interface FromWorker {
@@ -61,38 +83,51 @@ interface FromWorker {
   readonly error?: { readonly message: string; readonly code?: string };
 }
 
-/** Beats in a worker thread if the store supplies one, and otherwise in the main thread. */
+/**
+ * Creates the beater for a store. It uses a worker thread if the store supplies a script, and otherwise the main
+ * thread.
+ */
 export async function beaterOf(store: StoreConnection, clock: Clock, stallMs: number): Promise<Beater> {
   const program = await store.heartbeatThread?.();
   const fallback = new MainThreadBeater(store.nodes, clock);
   if (!program || 'reason' in program) {
-    if (program) loggerOf('RatchetCluster').warn(`${program.reason}: ${MAIN_THREAD_BEATS}`);
+    if (program)
+      loggerOf('RatchetCluster').warn(
+        `The heartbeat cannot run in a worker thread: ${program.reason}. ${MAIN_THREAD_BEATS}`,
+      );
     return fallback;
   }
-  // Given its first settings, the thread can connect even if a handler blocks the main thread right away.
+  // Fetch the connection settings in advance, so that the thread can connect even if a handler blocks the main thread
+  // right away.
   const settings = await program.settings().catch(() => undefined);
   return new WorkerThreadBeater({ program, clock, stallMs, fallback, settings });
 }
 
 /**
- * Beats in a worker thread, with the store's script. A thread that dies is started again; where none can be started (a bundler left the
- * file out, the permission model forbids threads, the process has too many) the fallback beats. Each beat that fails in
- * the thread is sent again by the main thread: a node that reaches its database must never lose its lease.
+ * Sends heartbeats from a worker thread that runs the store's script. A thread that dies is restarted, and the main
+ * thread resends each heartbeat that fails in the thread.
+ *
+ * The fallback beater takes over if no thread can be started. That happens if a bundler left the script out, Node's
+ * permission model forbids threads, or the process has too many threads.
  */
 export class WorkerThreadBeater implements Beater {
   readonly #shared = new BigInt64Array(new SharedArrayBuffer(CELLS * BigInt64Array.BYTES_PER_ELEMENT));
   #listener: BeatListener | undefined;
   #state: BeatState | undefined;
   #worker: Worker | undefined;
-  /** For the first sign of life of a thread, or for the start of the next. */
+  /** Times either the check that a new thread has started running, or the restart of a thread that has ended. */
   readonly #alarm: Alarm;
   #starts = 0;
   #lifeless = 0;
+  /**
+   * The number of times that the node's epoch has changed. The thread stores this number with each acknowledged
+   * heartbeat.
+   */
   #naming = 0;
   #standingIn = false;
-  /** Beats in a row that the main thread sent with success in place of the worker. */
+  /** The number of heartbeats in a row that the main thread has sent successfully in place of the worker thread. */
   #covered = 0;
-  /** When the last of them that was acknowledged was sent. */
+  /** The time at which the main thread sent its last acknowledged heartbeat in place of the worker thread. */
   #coveredAtMs: number | undefined;
   #fallenBack = false;
   #asking = false;
@@ -113,7 +148,8 @@ export class WorkerThreadBeater implements Beater {
     const { clock } = this.options;
     const acknowledged = Atomics.load(this.#shared, ACKNOWLEDGED);
     if (acknowledged === 0n || acknowledged >> TIME_BITS !== BigInt(this.#naming)) return undefined;
-    // Threads share the process's clock; ours counts from another beginning.
+    // The thread stores the time on a clock that all threads share. Convert it to the injected clock, which has a
+    // different origin.
     return clock.monotonicMs() - (monotonicMs() - Number(BigInt.asUintN(Number(TIME_BITS), acknowledged)));
   }
 
@@ -201,7 +237,10 @@ export class WorkerThreadBeater implements Beater {
     this.#alarm.set(START_MS, endIfLifeless, { background: true });
   }
 
-  /** Seen without a message, which would wait behind a blocked event loop. */
+  /**
+   * Returns true if the latest thread has started running. This reads shared memory, because a message would be delayed by
+   * a blocked event loop.
+   */
   #isLive(): boolean {
     return Atomics.load(this.#shared, STARTED) === BigInt(this.#starts);
   }
@@ -210,8 +249,8 @@ export class WorkerThreadBeater implements Beater {
     this.#alarm.clear();
     if (this.#stopped || !this.#state) return;
     this.#lifeless = this.#isLive() ? 0 : this.#lifeless + 1;
-    // Node lists where it has looked in the lines that follow.
-    const why = cause?.message.split('\n')[0] ?? 'it shows no life';
+    // Keep only the first line. In an error about a missing module, the other lines list where Node searched.
+    const why = cause?.message.split('\n')[0] ?? 'the thread does not respond';
     if (this.#lifeless >= MOST_LIFELESS || HOPELESS.test(cause?.code ?? '')) {
       this.#fallBack(this.#state, why);
       return;
@@ -225,8 +264,8 @@ export class WorkerThreadBeater implements Beater {
   #fallBack(state: BeatState, why: string): void {
     const { fallback } = this.options;
     this.#listener?.changed(
-      `the worker thread of the heartbeat does not start (${redactSecrets(why)}): ${MAIN_THREAD_BEATS}; ` +
-        'if you bundle the application, keep nestjs-ratchet external',
+      `The heartbeat's worker thread cannot be started (${redactSecrets(why)}). ${MAIN_THREAD_BEATS} ` +
+        'If you bundle the app, mark nestjs-ratchet as external.',
     );
     this.#fallenBack = true;
     if (this.#listener) fallback.start(this.#listener);
@@ -245,13 +284,15 @@ export class WorkerThreadBeater implements Beater {
       void this.#standIn(message.error.message);
     }
     if (message.type === 'answered') this.#setCovered(0);
-    // The answer to a beat under an epoch that this process has left says nothing of it.
+    // Ignore the reply if the node has registered again since the heartbeat was sent. The reply is about the old epoch.
     if (message.type === 'answered' && message.node?.epoch === this.#state?.node.epoch) {
       this.#listener?.answered(this.options.program.decode(message.reply));
     }
   }
 
-  /** While the main thread gets through, the node's heartbeat has not failed. */
+  /**
+   * Reports a failure of the worker thread, unless the main thread is successfully sending the heartbeats in its place.
+   */
   #failed(error: unknown): void {
     if (!this.#stopped && this.#covered === 0) this.#listener?.failed(error);
   }
@@ -262,7 +303,7 @@ export class WorkerThreadBeater implements Beater {
     if (this.#standingIn || !state) return;
     this.#standingIn = true;
     const sentAtMs = clock.monotonicMs();
-    // When it fails here too, the worker's faults tell of it.
+    // An error here can be ignored, because the worker thread's own failures are reported.
     const answer = await program.standIn?.(state).catch(() => undefined);
     this.#standingIn = false;
     if (this.#stopped || state.node.epoch !== this.#state?.node.epoch) return;
@@ -271,8 +312,9 @@ export class WorkerThreadBeater implements Beater {
     if (answer.alive) this.#coveredAtMs = sentAtMs;
     if (this.#covered === COVERED_WORTH_A_LINE) {
       this.#listener?.changed(
-        `the worker thread of the heartbeat fails (${redactSecrets(why)}) while the other connections work: until it gets through, ${MAIN_THREAD_BEATS}; ` +
-          `it needs one connection of its own, and sees nothing that the application has patched in ${program.driver}, dns or tls`,
+        `The heartbeat's worker thread keeps failing (${redactSecrets(why)}), although other connections work. ` +
+          `${MAIN_THREAD_BEATS} This lasts until the thread works again. The thread needs one connection of its own, ` +
+          `and does not see any patches that the app has applied to ${program.driver}, dns or tls.`,
       );
     }
     this.#listener?.answered(answer);
@@ -284,7 +326,10 @@ export class WorkerThreadBeater implements Beater {
     this.#post({ type: 'covered', covered: beats >= COVERED_WORTH_A_LINE });
   }
 
-  /** One question at a time. Without an answer the worker takes the last ones, or reports that there are none. */
+  /**
+   * Sends fresh connection settings to the worker thread, one request at a time. Without a reply, the thread uses its
+   * previous settings, or reports that it has none.
+   */
   async #answerSettings(): Promise<void> {
     if (this.#asking) return;
     this.#asking = true;
@@ -308,26 +353,29 @@ export class WorkerThreadBeater implements Beater {
   }
 }
 
-/** The same in all threads of the process. Not `process.hrtime`, which fake timers stop in this one. */
+/**
+ * Returns a time that is the same in all threads of the process. `process.hrtime` is avoided, because fake timers
+ * freeze it in the main thread.
+ */
 function monotonicMs(): number {
   return Math.floor(performance.timeOrigin + performance.now());
 }
 
-/** With their time as the thread counts it. */
+/** Returns the node's stats, with their timestamp converted to the clock that the worker thread uses. */
 function vitalsOf({ vitals }: BeatState): BeatState['vitals'] {
   return vitals && { text: vitals.text, takenMs: performance.timeOrigin + vitals.takenMs };
 }
 
 const PRELOAD = /^(-r|--require|--import|--loader|--experimental-loader)$/;
-/** Without these, nothing can be imported under Yarn's Plug'n'Play. */
+/** Matches the preload files of Yarn's Plug'n'Play, without which the thread could not import any package. */
 const OF_YARN = /(^|[/\\])\.pnp\.[^/\\]+$/;
 const SWITCH =
   /^--(preserve-symlinks|tls-(min|max)-v1\.\d|no-(network-family-autoselection|warnings|deprecation))$/;
 
 /**
- * Which of the process's flags the heartbeat's thread gets. Node would run every preload in it a second time (an agent, a metrics
- * server on the same port), and refuses to start a thread that is given a flag of the whole process. So it gets only what it needs
- * to find the driver and the database as the main thread does.
+ * Selects the Node flags for the heartbeat's thread. The thread gets only the flags that it needs to find the driver
+ * and the database in the same way as the main thread. With all flags, Node would run every preloaded module a second
+ * time, such as an APM agent or a metrics server on a fixed port. Node also rejects process-wide flags for a thread.
  */
 function threadFlags(): { execArgv: string[]; env: NodeJS.ProcessEnv } {
   const words = [...wordsOf(process.env['NODE_OPTIONS'] ?? ''), ...process.execArgv];
@@ -340,7 +388,10 @@ function threadFlags(): { execArgv: string[]; env: NodeJS.ProcessEnv } {
   return { execArgv, env: { ...process.env, NODE_OPTIONS: '' } };
 }
 
-/** As Node reads them: spaces separate, but not within double quotes, where a backslash escapes. */
+/**
+ * Splits NODE_OPTIONS as Node does. Spaces separate words, except inside double quotes, where a backslash escapes the
+ * next character.
+ */
 function wordsOf(options: string): string[] {
   const unquote = (quoted: string): string => quoted.slice(1, -1).replace(/\\(.)/g, '$1');
   const words = options.match(/(?:[^\s"]|"(?:\\.|[^"\\])*")+/g) ?? [];

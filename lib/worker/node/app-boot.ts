@@ -1,28 +1,34 @@
+/**
+ * Tracks the boot of the Nest app, because jobs start to run only after all bootstrap hooks have finished. The core
+ * module and `RatchetRuntime` report to this class.
+ */
 import type { LineLogger } from '../../support/logging/line-logger.js';
 import type { EngineEvents } from '../../events/engine-events.js';
 import type { Clock } from '../../support/timing/clock.js';
 
-/** An app that is not initialized is told so this long after it was made, or after its first enqueue. */
+/** The time after which an app that is not initialized gets a warning, counted from the app's creation. */
 const NO_INIT_MS = 10_000;
+/** The time after which an app that is not initialized gets a warning, counted from its first enqueue. */
 const NO_INIT_AFTER_ENQUEUE_MS = 2_000;
-/** Claims that wait for the hooks of other modules are worth a line after this long. */
+/** The time after which a warning is logged if jobs are still waiting for the bootstrap hooks of other modules. */
 const LONG_HOOKS_MS = 10_000;
 
-/** The boot of the app around a node. Jobs run when it is over; one that never begins or never ends must not pass in silence. */
+/** Delays jobs until the app has booted, and logs a warning if the boot never starts or never ends. */
 export class AppBoot {
-  /** Awaited at shutdown, before the hooks of all other modules. */
+  /** A callback that the core module awaits at shutdown, before the hooks of all other modules. */
   beforeShutdown: (() => Promise<void>) | undefined;
   #over = false;
   #onOver: (() => void) | undefined;
   readonly #reminders: (() => void)[] = [];
 
-  /** Warns unless {@link AppBoot.forgetReminders} comes soon. */
+  /** Logs a warning unless the app is initialized soon, which calls `forgetReminders`. */
   expectInit(clock: Clock, events: EngineEvents, logger: LineLogger): void {
     const warn = (): void => {
       this.forgetReminders();
       logger.warn(
-        'the app is not initialized yet, so this process takes jobs and runs none: call app.listen() or app.init() ' +
-          '(startAllMicroservices() alone does not do it), or set worker: false',
+        'The app is not initialized yet, so this process can enqueue jobs but does not run any. ' +
+          'Call app.listen() or app.init(), because startAllMicroservices() alone does not initialize the app. ' +
+          'If this process should only enqueue, set worker: false.',
       );
     };
     const off = events.on('enqueued', () => {
@@ -32,19 +38,22 @@ export class AppBoot {
     this.#reminders.push(off, clock.timer(NO_INIT_MS, warn, true));
   }
 
-  /** Calls `serve` when the boot is over: at once, if it is. */
+  /** Calls `serve` when the app has booted, or immediately if it has booted already. */
   whenOver(serve: () => void, clock: Clock, logger: LineLogger): void {
     if (this.#over) return serve();
     this.#onOver = serve;
     const warn = (): void =>
       logger.warn(
-        `no job runs yet: the onApplicationBootstrap hooks of the app have not ended after ${LONG_HOOKS_MS / 1_000} s; ` +
-          'a hook that needs jobs to run calls RatchetRuntime.start() first',
+        `No jobs are running yet, because the app's onApplicationBootstrap hooks have not finished after ${LONG_HOOKS_MS / 1_000} s. ` +
+          'If a hook needs jobs to run, call RatchetRuntime.start() at the beginning of that hook.',
       );
     this.#reminders.push(clock.timer(LONG_HOOKS_MS, warn, true));
   }
 
-  /** The last hook has ended, or one of them needs jobs to run. */
+  /**
+   * Lets jobs run. Called when the last bootstrap hook has finished, or earlier if a hook calls
+   * `RatchetRuntime.start()`.
+   */
   end(): void {
     if (this.#over) return;
     this.#over = true;

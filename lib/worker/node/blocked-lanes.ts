@@ -1,3 +1,7 @@
+/**
+ * Detects blocked lanes: lanes whose due jobs cannot start, because long-running handlers occupy every slot.
+ * `WorkerNode` starts the periodic check, and includes the result in its snapshot.
+ */
 import { tally } from '../../errors/wording.js';
 import type { LaneBlockedEvent } from '../../events/ratchet-event-map.js';
 import type { HandlerRegistry } from '../../jobs/handler-registry.js';
@@ -12,7 +16,7 @@ import type { SlotHolder } from '../running.js';
 import type { LaneSlots } from '../slots.js';
 import type { NodeBasics } from '../node-basics.js';
 
-/** A lane is blocked when none of its slots has come free for this long while work is due. */
+/** A lane counts as blocked if jobs are due and none of its slots has become free for this long. */
 const BLOCKED_AFTER_MS = 5 * 60_000;
 const LOOK_EVERY_MS = 10_000;
 
@@ -28,12 +32,12 @@ export interface BlockedLanesParts extends Pick<NodeBasics, 'clock' | 'events' |
 }
 
 /**
- * Notices lanes whose due jobs cannot start because handlers that do not end hold every slot. It only tells: nobody can stop a
- * function from outside. The database is asked only while slots are held so.
+ * Reports blocked lanes with an event and a warning. It cannot free a slot, because a running function cannot be
+ * stopped from outside. The database is queried only while long-running handlers occupy all slots of a lane.
  */
 export class BlockedLanes {
   readonly task: PeriodicTask;
-  /** As of the last look. */
+  /** The lanes that were blocked at the last check. */
   readonly #blocked = new Set<LaneSlots>();
 
   constructor(private readonly parts: BlockedLanesParts) {
@@ -41,11 +45,13 @@ export class BlockedLanes {
       clock: parts.clock,
       everyMs: LOOK_EVERY_MS,
       run: () => this.#look(),
-      onError: (error) => void parts.faults.failed('the look for blocked lanes', error),
+      onError: (error) => void parts.faults.failed('check for blocked lanes', error),
     });
   }
 
-  /** A lane is no longer among them from the moment in which a slot is free. */
+  /**
+   * Returns the blocked lanes. A lane is left out as soon as it has a free slot, without waiting for the next check.
+   */
   report(): readonly LaneBlockedEvent[] {
     return [...this.#blocked].flatMap((lane) => {
       const holders = this.#blockers(lane);
@@ -61,7 +67,9 @@ export class BlockedLanes {
     }
   }
 
-  /** The old executions that by themselves leave the lane no slot; none when they leave one. */
+  /**
+   * Returns the long-running executions, if they alone leave the lane without a slot. Otherwise returns an empty list.
+   */
   #blockers({ lane, concurrency }: LaneSlots): readonly SlotHolder[] {
     const old = this.parts.buckets.all
       .flatMap(({ running }) => running.holders())
@@ -76,7 +84,7 @@ export class BlockedLanes {
 
   async #hasDueWork({ lane }: LaneSlots): Promise<boolean> {
     const { jobs, bucketStore, buckets, handlers } = this.parts;
-    // Drained by hand, or paused: it would not start with a free slot either.
+    // A lane that is drained or paused is not blocked, because its jobs would not start even with a free slot.
     const active = buckets.all.filter(({ ref, row }) => ref.lane === lane && row.status === 'active');
     if (active.length === 0) return false;
     if ((await bucketStore?.lanes())?.some((one) => one.name === lane && one.pausedAt)) return false;
@@ -86,7 +94,7 @@ export class BlockedLanes {
     const due = { lanes: [lane], names, scheduled };
     if ((await jobs.find({ ...due, statuses: ['pending'] }, { limit: 1 })).jobs.length > 0) return true;
     if (!this.parts.limits.isActive) return false;
-    // Only those whose limits have room wait for a slot.
+    // A job with limits is waiting for a slot only if its limits would allow it to start.
     const startable = (await this.parts.limitStore?.startableNames(lane)) ?? [];
     return startable.some((name) => names.includes(name));
   }
@@ -97,9 +105,10 @@ export class BlockedLanes {
     this.#blocked.add(lane);
     events.emit('lane_blocked', blocked);
     logger.warn(
-      `lane "${lane.lane}" is blocked: jobs are due, all slots are taken, and none has come free for ${Math.floor(blocked.sinceMs / 60_000)} minutes; ` +
-        `held by ${tally(holders.map(({ job }) => job.name))}; if they hang, restart this process, give them a timeout and ` +
-        'let them stop at ctx.signal; if they are slow, raise concurrency or give them a lane of their own',
+      `Lane "${lane.lane}" is blocked. Jobs are due, but no slot has become free for ${Math.floor(blocked.sinceMs / 60_000)} minutes. ` +
+        `The slots are occupied by ${tally(holders.map(({ job }) => job.name))}. ` +
+        'If these jobs hang, restart this process, give them a timeout, and make them stop when ctx.signal is aborted. ' +
+        'If they are only slow, raise concurrency or move them to a separate lane.',
     );
   }
 }

@@ -1,3 +1,8 @@
+/**
+ * Opens, replaces and removes the buckets of one node, for `WorkerNode` and `FallbackBuckets`. At shutdown it also
+ * stops the claimer and the recorder, the two loops that claim jobs and record outcomes for all buckets. A fallback
+ * bucket is a temporary extra bucket that is not part of the node's plan.
+ */
 import { uuidv7 } from 'uuidv7';
 import type { NodeRegistry } from '../../store/node-registry.js';
 import type { FallbackHost } from '../buckets/fallback-buckets.js';
@@ -14,7 +19,9 @@ import type { StoreRetries } from '../store-retries.js';
 import type { OtherProcess, Registration } from './registration.js';
 import type { NodeBasics } from '../node-basics.js';
 
-/** A node that is drained by hand asks so often at most whether it still is. */
+/**
+ * The minimum time between two extra heartbeats with which a manually drained node checks whether it is still drained.
+ */
 const ASK_EVERY_MS = 1_000;
 
 export interface NodeBucketsParts extends Pick<
@@ -28,26 +35,30 @@ export interface NodeBucketsParts extends Pick<
   readonly claimer: Claimer;
   readonly recorder: Recorder;
   readonly createBucket: (options: BucketOptions) => WorkerBucket;
-  /** Its answer says whether the node is drained by hand. */
+  /** Sends a heartbeat immediately. The reply says whether an operator has drained the node. */
   readonly beatNow: () => void;
 }
 
-/** A place in the plan of a node. It has one bucket after the other. */
+/** One entry in the node's plan of buckets. When the entry's bucket ends, a new bucket replaces it. */
 interface Place extends PlannedBucket {
   readonly name: string;
   readonly bufferSize: number;
 }
 
 /**
- * The buckets of a node, and the two loops that serve them. It opens one for each place of the plan, and another whenever that one is
- * taken away or drained by hand; fallback buckets come and go beside them. A bucket that has ended is removed once it is idle.
+ * Keeps one bucket open for each entry in the node's plan. A bucket is replaced when another node takes it over or an
+ * operator drains it. Fallback buckets are opened and closed in addition to the plan. A bucket that has ended is
+ * removed once it is idle.
  */
 export class NodeBuckets implements FallbackHost {
-  /** Opened, and not claimed into: the app still boots, or the node leaves. */
+  /**
+   * The buckets that are open in the store but claim no jobs, because the app is still booting or the node is shutting
+   * down.
+   */
   readonly #unused = new Map<Bucket, Place>();
-  /** Those that have ended, until the store has removed them. */
+  /** The buckets that have ended, but that the store has not removed yet. */
   readonly #retiring = new Set<WorkerBucket>();
-  /** Openings, moves and removals that a leave waits for. */
+  /** The store requests in flight that open, update or remove a bucket. `leave` waits for them. */
   readonly #pending = new Set<Promise<unknown>>();
   readonly #undrained = new Waiters();
   readonly #drainedLine = new Throttle();
@@ -58,7 +69,10 @@ export class NodeBuckets implements FallbackHost {
   #held = false;
   #state: 'opening' | 'serving' | 'leaving' | 'stopped' = 'opening';
 
-  /** @param members - is shared with the loops. It holds the buckets that serve, and those that have ended and are not idle yet. */
+  /**
+   * @param members - the buckets that are serving, or have ended but are not idle yet. The claimer and the recorder
+   * share this set.
+   */
   constructor(
     private readonly parts: NodeBucketsParts,
     private readonly members: Set<WorkerBucket>,
@@ -70,12 +84,18 @@ export class NodeBuckets implements FallbackHost {
     return [...this.members];
   }
 
-  /** As far as this process knows. The node opens no bucket until somebody undrains it. */
+  /**
+   * True if an operator has drained the node, as far as this process knows. A drained node opens no buckets until it is
+   * undrained.
+   */
   get isDrainedByHand(): boolean {
     return this.#drainedByHand;
   }
 
-  /** Each place has its bucket, or waits by itself until the node is undrained. Rejects as {@link StoreRetries} do. */
+  /**
+   * Opens a bucket for each entry in the plan. On a drained node, the buckets are opened in the background after the
+   * undrain. Rejects in the same cases as `StoreRetries.until`.
+   */
   async openAll(): Promise<void> {
     for (const { lane, planned, bufferSize } of this.parts.lanes) {
       for (const [index, bucket] of planned.entries())
@@ -90,31 +110,34 @@ export class NodeBuckets implements FallbackHost {
     this.parts.claimer.listen();
   }
 
-  /** While no heartbeat of the node is acknowledged. */
+  /** Pauses or resumes claims in all buckets. Claims are paused while the node's heartbeats are not acknowledged. */
   hold(held: boolean): void {
     this.#held = held;
     for (const bucket of this.members) bucket.hold(held);
   }
 
-  /** What a heartbeat was answered. */
+  /** Takes from a heartbeat's reply whether an operator has drained the node. */
   heardDrained(drained: boolean): void {
     this.#drainedByHand = drained;
     if (!drained) this.#endWaitForUndrain();
   }
 
-  /** No further claim and no further bucket. */
+  /** Stops claiming jobs and opening buckets. */
   stopClaims(): void {
     this.#state = 'leaving';
     for (const bucket of this.members) bucket.finish();
     this.#endWaitForUndrain();
   }
 
-  /** Removes the buckets from the store. False: what some bucket holds could not be recorded, and waits for whoever rescues it. */
+  /**
+   * Removes the buckets from the store. Returns false if a bucket remains, for example because its outcomes could not
+   * be recorded. That bucket is rescued later.
+   */
   async leave(): Promise<boolean> {
     await Promise.allSettled(this.#pending);
     this.#stopLoops();
     const removals = this.all.map(async ({ state, row, isRecorded, outbox }) => {
-      // What a lost one held is somebody else's.
+      // The jobs of a lost bucket belong to the node that took it over, so a lost bucket never counts as left behind.
       if (state === 'lost') return this.#removeOnce(row).then(() => true);
       return isRecorded && outbox.size === 0 && this.#removeOnce(row);
     });
@@ -126,13 +149,13 @@ export class NodeBuckets implements FallbackHost {
     return !removed.includes(false);
   }
 
-  /** Nothing is asked of the database from now on. */
+  /** Stops all requests to the database. */
   stop(): void {
     this.#state = 'stopped';
     this.#stopLoops();
   }
 
-  // What FallbackBuckets needs: see FallbackHost.
+  // The following members implement FallbackHost, which FallbackBuckets uses.
 
   get buckets(): readonly Bucket[] {
     return this.all.flatMap(({ isFallback, row, hasEnded }) => (isFallback && !hasEnded ? [row] : []));
@@ -157,7 +180,8 @@ export class NodeBuckets implements FallbackHost {
     const bucket = this.all.find((one) => one.row === row);
     if (!bucket || bucket.hasEnded) return;
     bucket.finish();
-    // While the store says `active`, nobody else makes a bucket for what it serves.
+    // Mark the bucket as `completing`. While the store shows it as `active`, no other node opens a fallback bucket for
+    // the same jobs.
     const complete = async (): Promise<unknown> => row.status !== 'active' || row.moveTo('completing');
     const completed = retries.logged(
       'end of a bucket',
@@ -174,7 +198,8 @@ export class NodeBuckets implements FallbackHost {
       void this.#whenUndrained().then(() => this.#fillInBackground(place));
       return;
     }
-    if (this.#drainedLine.forget()) logger.log('the node was undrained: it opens buckets again');
+    if (this.#drainedLine.forget())
+      logger.log('The node was undrained. It opens buckets and claims jobs again.');
     const row = new Bucket(ref, nodes, events);
     if (this.#state === 'serving') this.#use(row, place);
     else this.#unused.set(row, place);
@@ -184,25 +209,33 @@ export class NodeBuckets implements FallbackHost {
     void this.#track(this.parts.retries.logged('opening of a bucket', this.#fill(place)));
   }
 
-  /** Under a new id of the node, if the old one is somebody else's by now. Undefined: the node is drained by hand. */
+  /**
+   * Opens a bucket in the store. If the node's registration is no longer valid, the node registers again first. Returns
+   * undefined if an operator has drained the node.
+   */
   async #openRow({ lane, priority, name }: Place): Promise<BucketRef | undefined> {
     const { retries, registration } = this.parts;
     for (let renames = 0; ; renames += 1) {
       const node = registration.node as NodeRef;
-      // One id for all attempts: what one of them has opened whose answer was lost is found by the next.
+      // Use the same bucket id for all retries. If an attempt opened the bucket but its reply was lost, the next
+      // attempt finds that bucket.
       const id = uuidv7();
       const open = (): Promise<BucketRef | Refusal> =>
         this.parts.nodes.openBucket(node, lane, priority, id).catch(refusalOf);
       const answer = await retries.until('opening of a bucket', open, name);
       if ('id' in answer) return answer;
       if (answer.drained) return undefined;
-      // That the new id is taken as well should not be; if it is, then not as fast as the network allows.
+      // The new node id should never be taken as well. If that happens anyway, pause so that this loop does not flood
+      // the database.
       if (renames > 0) await retries.pause(renames);
       await registration.instead(node, answer.by);
     }
   }
 
-  /** Without a place it is a fallback bucket, which claims nothing ahead and has no successor. */
+  /**
+   * Starts to claim jobs into a bucket. A bucket without a plan entry is a fallback bucket, which has no buffer and is
+   * not replaced when it ends.
+   */
   #use(row: Bucket, place: Place | undefined): void {
     const bucket: WorkerBucket = this.parts.createBucket({
       row,
@@ -222,28 +255,29 @@ export class NodeBuckets implements FallbackHost {
     const { id, lane, node } = bucket.ref;
     const what =
       how === 'lost'
-        ? `taken away from node ${node.id}; its executions were told`
-        : 'drained by hand; it finishes what runs';
+        ? `taken away from node ${node.id}. Its running jobs were aborted.`
+        : 'drained manually. Its running jobs will finish.';
     this.parts.logger.warn(
-      `bucket ${id} of lane "${lane}" was ${what}${place ? ', a new bucket follows' : ''}`,
+      `Bucket ${id} of lane "${lane}" was ${what}${place ? ' A new bucket will replace it.' : ''}`,
     );
     if (place) this.#fillInBackground(place);
   }
 
-  /** Never rejects. */
+  /** Waits until a bucket that has ended is idle, and then removes it from the store. Never rejects. */
   async #removeWhenIdle(bucket: WorkerBucket, after?: Promise<void>): Promise<void> {
     const { row, outbox } = bucket;
     this.#retiring.add(bucket);
     await after;
     await bucket.whenIdle();
-    // What the database refuses to record is given back: nobody would ever remove the bucket.
+    // Release the jobs whose outcomes the database keeps rejecting. Otherwise the bucket could never be removed.
     if (outbox.parked > 0 && bucket.state !== 'lost') {
       bucket.release();
       await bucket.whenRecorded();
     }
     bucket.close();
     this.members.delete(bucket);
-    // Whoever took a bucket removes it. One of our own is not left behind for a fault that passes.
+    // A lost bucket gets one attempt, because the node that took it over removes it too. For the node's own bucket,
+    // retry, so that a temporary failure does not leave the bucket behind.
     const removal =
       bucket.state === 'lost'
         ? this.#removeOnce(row)
@@ -257,19 +291,23 @@ export class NodeBuckets implements FallbackHost {
   async #removeOnce(row: Bucket): Promise<boolean> {
     if (this.#state === 'stopped') return false;
     return row.remove().catch((error: unknown) => {
-      // One whose connections were closed over it is no news: the bucket stays, and is said to.
+      // After the stop, this error is expected, because the connections are closed. The shutdown logs that the node's
+      // rows remain.
       if (this.#state !== 'stopped') this.parts.faults.failed('drain', error);
       return false;
     });
   }
 
-  /** Or when the node leaves. Whoever undrains a node sends wakeups for its lanes; a heartbeat tells whether one meant that. */
+  /**
+   * Resolves when the node is undrained or shuts down. An undrain sends wakeups for the node's lanes, but so does new
+   * work. So a wakeup triggers a heartbeat, whose reply says whether the node is still drained.
+   */
   #whenUndrained(): Promise<void> {
     const { messages, logger, clock, lanes, registration, beatNow } = this.parts;
     if (this.#state === 'leaving' || this.#state === 'stopped') return Promise.resolve();
     if (this.#drainedLine.allows()) {
       logger.warn(
-        `node ${registration.node?.id ?? ''} was drained by hand: it opens no bucket until somebody undrains it`,
+        `Node ${registration.node?.id ?? ''} was drained manually. It opens no buckets and claims no jobs until you undrain it.`,
       );
     }
     this.#unregister ??= messages.onWakeup((wakeup) => {
@@ -302,7 +340,10 @@ export class NodeBuckets implements FallbackHost {
   }
 }
 
-/** Why a node gets no bucket: it is drained by hand, or its id is another process's. */
+/**
+ * The reason why the store did not open a bucket: an operator has drained the node, or the node's registration is no
+ * longer valid.
+ */
 interface Refusal {
   readonly drained: boolean;
   readonly by: OtherProcess;

@@ -1,6 +1,7 @@
 /**
- * Counts in memory what this node's executions do, and adds it to the cluster's tallies once in each step. A job costs a few additions,
- * and an idle node has no timer. Counts that cannot be written are dropped: they must never hold up a job or a shutdown.
+ * Counts this node's executions in memory, and adds the counts to the cluster's statistics once in each interval
+ * (`STEP_MS`). `RunningJobs` and the recorder report to this class. A job costs a few additions, and an idle node runs
+ * no timer. Counts that cannot be written are dropped, because statistics must never delay a job or a shutdown.
  */
 import { loggerOf } from '../../support/logging/line-logger.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
@@ -14,15 +15,21 @@ const [STEP_MS] = TALLY_STEPS_MS;
 const HOUR_MS = 3_600_000;
 const CLOSE_MS = 250;
 
-/** It is called directly, since events would cost each job two objects. */
+/**
+ * The statistics counters of one node. Starts and outcomes are reported by direct calls, because events would allocate
+ * two objects for each job.
+ */
 export class NodeTally {
   readonly #logger = loggerOf('RatchetStatistics');
   readonly #lanes = new Map<string, LaneTally>();
   readonly #alarm: Alarm;
   readonly #hourly: Throttle;
-  /** Writes keep to whole steps from here. If they drifted, a step would now and then get none, and charts would dip. */
+  /**
+   * The time from which writes are scheduled, at whole multiples of `STEP_MS`. If the writes drifted, some intervals
+   * would get no write, and charts would show false dips.
+   */
   #firstMs: number | undefined;
-  /** Its last sample had due jobs, so it takes another when the work ends. */
+  /** True if the last backlog sample found due jobs. The node then takes one more sample when the work ends. */
   #sawBacklog = false;
   #leaving = false;
   #writing = Promise.resolve();
@@ -47,7 +54,7 @@ export class NodeTally {
     if (waitedMs > tally.maxWaitMs) tally.maxWaitMs = waitedMs;
   }
 
-  /** Is called once the outcome is durable. */
+  /** Counts an outcome. Called after the outcome has been committed. */
   settled(lane: string, outcome: string, tookMs: number | undefined): void {
     const tally = this.#lanes.get(lane) ?? this.#open(lane);
     if (outcome === 'succeeded' || outcome === 'failed' || outcome === 'retried') tally[outcome] += 1;
@@ -56,7 +63,7 @@ export class NodeTally {
     tally.durationMs += tookMs;
   }
 
-  /** Writes what is counted, after any write that is under way. Never rejects. */
+  /** Writes the current counts, after any write that is already in flight. Never rejects. */
   flush(): Promise<void> {
     this.#alarm.clear();
     this.#writing = this.#writing.then(() => this.#write()).catch((error: unknown) => this.#tell(error));
@@ -103,14 +110,20 @@ export class NodeTally {
     if (isBusy && this.#hourly.allows('forget')) await this.store.forget();
   }
 
-  /** The worker's loops already tell of a database that is away. */
+  /**
+   * Logs a failed write, at most once an hour. An unreachable database is not logged here, because the worker's loops
+   * already log that.
+   */
   #tell(error: unknown): void {
     const isLocked = isLockTimeout(error);
     const isAway = !isLocked && isUnanswered(error);
     if (this.#leaving || isAway || !this.#hourly.allows('warn')) return;
     const mend = isLocked
-      ? 'End the transaction that locks the table "tally" or "job"'
-      : 'Apply the migrations, and give the role the same rights on the table "tally" as on "job"';
-    this.#logger.warn(`Jobs run, but charts lack this node's counts: ${redactedMessage(error)}. ${mend}`);
+      ? 'End the transaction that locks the table "tally" or "job".'
+      : 'Apply the migrations, and give the database role the same privileges on the table "tally" as on "job".';
+    this.#logger.warn(
+      `This node could not save its statistics: ${redactedMessage(error)}. ` +
+        `Jobs still run, but this node's counts are missing from the charts. ${mend}`,
+    );
   }
 }

@@ -1,3 +1,8 @@
+/**
+ * Registers this process as a node in the store, and registers it again if its row is removed or another process takes
+ * its id. `WorkerNode` and `NodeBuckets` call this. A process never takes an id back from a process that registered
+ * later.
+ */
 import { randomBytes, randomUUID } from 'node:crypto';
 import { hostname } from 'node:os';
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
@@ -11,7 +16,7 @@ import type { NodeRegistry } from '../../store/node-registry.js';
 import type { StoreRetries } from '../store-retries.js';
 import type { NodeBasics } from '../node-basics.js';
 
-/** The other process, where the database knows it. */
+/** The process that has taken this node's id. Undefined if the database does not know such a process. */
 export type OtherProcess = { readonly host: string; readonly pid: number } | undefined;
 
 type NodeDescription = Omit<NodeRegistration, 'id' | 'host' | 'pid' | 'process' | 'cordoned'>;
@@ -19,18 +24,20 @@ type NodeDescription = Omit<NodeRegistration, 'id' | 'host' | 'pid' | 'process' 
 export interface RegistrationParts extends Pick<NodeBasics, 'events' | 'logger'> {
   readonly id: string;
   readonly description: NodeDescription;
-  /** Somebody has drained this process by hand: it stays so under another epoch. */
+  /** Returns true if an operator has drained this node. The node stays drained when it registers again. */
   readonly isDrainedByHand: () => boolean;
   readonly store: NodeRegistry;
   readonly retries: StoreRetries;
-  /** The node has another id from now on. */
+  /** Called when the node has registered again, with a new id or epoch. */
   readonly onRenamed: (node: NodeRef) => void;
 }
 
 /**
- * Who this process is in the database. It registers under its id once, and never takes the id back from a process that
- * registered after it, because two live ones that both insisted would depose each other for ever: it goes on under an id of
- * its own. That an id is gone says nothing about the buckets that were opened under it: each is lost when the database says so.
+ * The identity of this process in the database. If a later process registers with the same id, this process continues
+ * under a new id. Taking the id back would make two live processes supersede each other for ever.
+ *
+ * Losing the id does not by itself end the buckets that were opened under that id. The database reports the loss of
+ * each bucket separately.
  */
 export class Registration {
   readonly #process = randomUUID();
@@ -40,12 +47,12 @@ export class Registration {
 
   constructor(private readonly parts: RegistrationParts) {}
 
-  /** Undefined until registered. */
+  /** The node's current id and epoch. Undefined until the node is registered. */
   get node(): NodeRef | undefined {
     return this.#node;
   }
 
-  /** All that this process has been. */
+  /** Every id and epoch under which this process has been registered. */
   get all(): readonly NodeRef[] {
     return this.#node ? [...this.#past, this.#node] : this.#past;
   }
@@ -55,7 +62,10 @@ export class Registration {
     return this.#node;
   }
 
-  /** What to be instead of `old`, which another process has taken: one new id, however many buckets notice, and however late. */
+  /**
+   * Replaces the registration `old`, which is no longer valid, and returns the new one. The node registers only once
+   * for each `old`, even if many buckets report the loss, or report it late.
+   */
   instead(old: NodeRef, by: OtherProcess): Promise<NodeRef> {
     if (this.#node && old !== this.#node) return Promise.resolve(this.#node);
     this.#renaming ??= this.#rename(old, by).finally(() => (this.#renaming = undefined));
@@ -69,18 +79,21 @@ export class Registration {
     this.#node = node;
     const { logger, onRenamed } = this.parts;
     if (again)
-      logger.warn(`the row of node ${old.id} was gone (declared dead, or deleted): it registered again`);
+      logger.warn(
+        `Node ${old.id} has registered again, because it had been declared dead or deleted from the database.`,
+      );
     else void this.#tellClash(old, node, by);
     onRenamed(node);
     return node;
   }
 
-  /** Never rejects. Nobody waits for a line of the log. */
+  /** Logs that another process uses the same node id. Never rejects, because the caller does not await this. */
   async #tellClash(old: NodeRef, node: NodeRef, by: OtherProcess): Promise<void> {
     const other = by ?? (await this.#holderOf(old.id));
     const who = other ? ` (host ${other.host}, pid ${other.pid})` : '';
     this.parts.logger.error(
-      `another process registered as node ${old.id}${who}; this one goes on as ${node.id}; give each process a nodeId of its own`,
+      `Another process${who} has registered as node ${old.id}. This process continues as node ${node.id}. ` +
+        'Give each process a unique nodeId.',
     );
   }
 
@@ -91,13 +104,13 @@ export class Registration {
     );
   }
 
-  /** For a line of the log, so that a failure costs no more than that. */
+  /** Looks up the process that has this node id. The result is only for a log line, so errors are ignored. */
   async #holderOf(id: string): Promise<OtherProcess> {
     const nodes = await this.parts.store.nodes().catch(() => []);
     return nodes.find((node) => node.id === id);
   }
 
-  /** Under the same id, while no other process has it. */
+  /** Registers again with the same id. Returns undefined if another process has that id. */
   async #return(id: string): Promise<NodeRef | undefined> {
     const { store, retries } = this.parts;
     const node = await retries.until('registration', () => store.returnNode(this.#registrationOf(id)));
@@ -122,7 +135,7 @@ export class Registration {
   }
 }
 
-/** Returns what a node tells the cluster about the work that it can do. */
+/** Returns the data with which a node registers: its lanes, handlers, schedules and capacity. */
 export function describeNode(
   version: string,
   settings: WorkerSettings,

@@ -1,15 +1,21 @@
-/** What begins and ends a shutdown from outside: its deadline, and the signals of the process. Its steps are in runtime.ts. */
+/**
+ * Provides the deadline of a shutdown, and handles SIGTERM and SIGINT. The steps of the shutdown are in runtime.ts,
+ * which uses this file. Listening for a signal must never keep that signal from ending the process.
+ */
 
 import { Alarm, type Clock } from '../../support/timing/clock.js';
 
-/** How long a step of the shutdown may take. */
+/** The time limits for one step of the shutdown. */
 export interface StepLimit {
   readonly mostMs: number;
-  /** It also ends so long after the drain's timeout. */
+  /** The time by which the step may run past the drain's deadline. */
   readonly overtimeMs: number;
 }
 
-/** The one deadline of a shutdown: every step counts from it, so that waits for a silent database do not add up. */
+/**
+ * The single deadline of a shutdown. All steps share it, so that their waits for an unresponsive database do not add
+ * up.
+ */
 export class DrainDeadline {
   readonly #startedMs: number;
   #atMs: number;
@@ -31,13 +37,16 @@ export class DrainDeadline {
     return Math.max(0, this.#atMs - this.clock.monotonicMs());
   }
 
-  /** Also for the waits that are under way. */
+  /** Moves the deadline to `inMs` from now. This also affects waits that have already started. */
   moveTo(inMs: number): void {
     this.#atMs = this.clock.monotonicMs() + inMs;
     for (const arm of this.#waits) arm();
   }
 
-  /** False: the time was up (the work goes on). A rejection counts as done. */
+  /**
+   * Waits for `work`, and returns true if it resolves or rejects in time. Returns false if the time runs out, but does
+   * not stop the work.
+   */
   wait(work: Promise<unknown>, { mostMs, overtimeMs }: StepLimit): Promise<boolean> {
     const alarm = new Alarm(this.clock);
     const latestMs = this.clock.monotonicMs() + mostMs;
@@ -61,13 +70,16 @@ export class DrainDeadline {
 const SIGNALS = ['SIGTERM', 'SIGINT'] as const;
 type Signal = NodeJS.Signals;
 
-/** Listeners of this kind, of every runtime of the process: they are no reason for a signal not to end it. */
+/** The signal listeners of all Ratchet runtimes in this process. They do not count as listeners of the app. */
 const ours = new WeakSet<object>();
 
-/** Where the package signal-exit, in versions 4 and 3, counts its listeners. */
+/** The shape of the objects on which versions 3 and 4 of the package signal-exit count their listeners. */
 type ExitEmitters = Record<string | symbol, { readonly count?: number } | undefined>;
 
-/** Listeners of signal-exit, which many tools load, do not count: they too act only when nobody else listens. */
+/**
+ * Returns true if the app has its own listener for the signal. Listeners of the package signal-exit, which many tools
+ * load, do not count, because they also act only when there is no other listener.
+ */
 function othersListen(on: NodeJS.Process, signal: Signal): boolean {
   const bystanders =
     ((globalThis as unknown as ExitEmitters)[Symbol.for('signal-exit emitter')]?.count ?? 0) +
@@ -75,15 +87,17 @@ function othersListen(on: NodeJS.Process, signal: Signal): boolean {
   return on.listeners(signal).filter((listener) => !ours.has(listener)).length > bystanders;
 }
 
-/** Whether the app handles the signal itself, as it does after `enableShutdownHooks()`. */
+/** Returns true if the app handles the signal itself, as it does after `enableShutdownHooks()`. */
 export const appHears = (signal: Signal): boolean => othersListen(process, signal);
 
-/** What is to be done before a signal ends the process: one for each runtime that has not begun to drain. */
+/**
+ * The callbacks to await before a signal ends the process. Each runtime that has not started to drain has one callback.
+ */
 const shutdowns = new Set<(signal: Signal) => Promise<void>>();
 
 /**
- * On a signal that nobody else listens to, awaits `shutDown` and sends the signal again, so that the process ends as it would have.
- * Returns the function that takes it back.
+ * Handles a signal for which the app has no listener: awaits `shutDown`, and then sends the signal again, so that the
+ * process ends as it would without Ratchet. Returns a function that unregisters `shutDown`.
  */
 export function onUnheardSignal(shutDown: (signal: Signal) => Promise<void>): () => void {
   shutdowns.add(shutDown);
@@ -97,7 +111,8 @@ export function onUnheardSignal(shutDown: (signal: Signal) => Promise<void>): ()
 function listenIfNeeded(): void {
   for (const signal of SIGNALS) {
     if (shutdowns.size === 0) process.off(signal, hear);
-    // In front: a listener of `process.once` is gone by the time that those behind it are called.
+    // Prepend the listener, so that it can still see the app's `process.once` listeners. Node removes those as it calls
+    // them.
     else if (!process.listeners(signal).includes(hear)) process.prependListener(signal, hear);
   }
   ours.add(hear);
@@ -105,12 +120,14 @@ function listenIfNeeded(): void {
 
 function hear(signal: Signal): void {
   if (othersListen(process, signal)) {
-    // They find the process as it is without us: some end it only when they are its last listener.
+    // Remove this listener while the others run, because some listeners end the process only if they are the last one
+    // registered.
     process.off(signal, hear);
     void Promise.resolve().then(listenIfNeeded);
     return;
   }
-  // After the listeners of signal-exit, which would end the process once they find us gone.
+  // Start the shutdown after the listeners of signal-exit have run. A drain removes this listener, and signal-exit
+  // would then end the process immediately.
   void Promise.resolve().then(() => {
     const all = [...shutdowns].map((shutDown) => shutDown(signal));
     void Promise.allSettled(all).then(() => process.kill(process.pid, signal));
@@ -118,12 +135,12 @@ function hear(signal: Signal): void {
 }
 
 /**
- * Hears the signals that come while a node drains: whoever sends a second one does not want to wait any longer. Lives only while
- * the drain runs, since a listener for a signal keeps that signal from ending the process; for the same reason a signal that
- * nobody else listens to is sent again when the drain is over.
+ * Listens for signals during a drain, because a second signal means that the sender does not want to wait any longer. A
+ * listener keeps a signal from ending the process. So this listener is removed after the drain, and a signal for which
+ * the app has no listener is then sent again.
  */
 export class DrainSignals {
-  /** Resolves when the first signal comes. */
+  /** Resolves when the first signal arrives during the drain. */
   readonly hurried: Promise<void>;
   readonly #listener: (signal: Signal) => void;
   #heard: Signal | undefined;
@@ -141,12 +158,12 @@ export class DrainSignals {
     for (const signal of SIGNALS) on.prependListener(signal, this.#listener);
   }
 
-  /** The first signal, if one came. */
+  /** The first signal that arrived during the drain, if any. */
   get heard(): Signal | undefined {
     return this.#heard;
   }
 
-  /** The drain is over. */
+  /** Stops listening after the drain, and sends a signal again if the app had no listener for it. */
   end(): void {
     for (const signal of SIGNALS) this.on.off(signal, this.#listener);
     if (this.#again) this.on.kill(this.on.pid, this.#again);

@@ -1,4 +1,7 @@
-/** Builds what `RatchetMonitor.snapshot()` returns from the state of a node, its lanes and its buckets. */
+/**
+ * Builds the result of `RatchetMonitor.snapshot()` from the state of a node, its lanes and its buckets.
+ * `RatchetRuntime` and `WorkerNode` call this. Building a snapshot must never throw or query the database.
+ */
 
 import type { NodeIdentityProvider } from '../../cluster/node-identity.js';
 import { describeError } from '../../errors/describe-error.js';
@@ -8,7 +11,7 @@ import type { ServedLane } from '../../settings/lanes.js';
 import type { ClusterCoordinator } from '../../store/cluster-coordinator.js';
 import type { WorkerBucket } from '../bucket.js';
 
-/** The parts of a snapshot that a node knows. */
+/** The parts of a snapshot that `WorkerNode` supplies. */
 export type NodeReport = Pick<
   RatchetSnapshot,
   'heartbeat' | 'eventLoop' | 'slots' | 'lanes' | 'buckets' | 'blocked' | 'hung' | 'faults' | 'partitions'
@@ -16,7 +19,9 @@ export type NodeReport = Pick<
 
 const NOTHING: NodeReport = { node: undefined, lanes: [], buckets: [], faults: { standing: [] } };
 
-/** Puts a snapshot together. Nothing that was given to us (an identity, a coordinator) may break it. */
+/**
+ * Assembles a snapshot. The identity provider and the coordinator may come from the app, so their errors are caught.
+ */
 export function snapshotOf(
   identity: NodeIdentityProvider,
   coordinator: ClusterCoordinator,
@@ -47,11 +52,15 @@ export function snapshotOf(
 export function coordinatorHealth(coordinator: ClusterCoordinator): RatchetSnapshot['coordinator'] {
   return attempt(
     () => coordinator.health(),
-    (message) => ({ state: 'down', detail: `health() threw: ${message}` }) as const,
+    (message) =>
+      ({ state: 'down', detail: `The coordinator's health() method threw an error: ${message}` }) as const,
   );
 }
 
-/** Of one bucket that the node has, or of one that was taken away and whose executions have not ended. */
+/**
+ * Returns the snapshot of one bucket. This can be a bucket that was taken from the node and still has running
+ * executions.
+ */
 export function bucketSnapshot({
   ref,
   row,
@@ -77,7 +86,10 @@ export function bucketSnapshot({
   };
 }
 
-/** Of one lane: what its buckets, those that claim and those before them, have in hand. */
+/**
+ * Returns the snapshot of one lane. The counts include buckets that have ended but still hold jobs, and exclude
+ * fallback buckets.
+ */
 export function laneSnapshot(
   { lane, concurrency }: ServedLane,
   all: readonly BucketSnapshot[],

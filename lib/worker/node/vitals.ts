@@ -1,4 +1,8 @@
-/** Takes the vitals of a node for its next heartbeat, about once a second. It asks nobody, and adds nothing to the path of a job. */
+/**
+ * Collects the node stats (`vitals`) that each heartbeat carries: facts that only this node knows, such as hung
+ * handlers and the load of the pool. `WorkerNode` calls this about once a second. Collecting makes no requests, and
+ * adds no work to the path of a job.
+ */
 import { describeError } from '../../errors/describe-error.js';
 import { jsonText } from '../../jobs/json-writer.js';
 import type { WorkerSettings } from '../../settings/worker-settings.js';
@@ -14,10 +18,16 @@ import type { SlotHolder } from '../running.js';
 import { appHears } from './shutdown.js';
 import { coordinatorHealth, type NodeReport } from './snapshot.js';
 
-/** Of a shorter job nobody asks for how long it runs. */
+/**
+ * A job is listed in the node stats only after it has run for this long. The run time of a shorter job is of no
+ * interest.
+ */
 const LONG_MS = 1_000;
 const MOST_LONG_JOBS = 200;
-/** A shorter queue at the pool is a burst. */
+/**
+ * The pool counts as exhausted once callers have been waiting for connections for this long. A shorter wait is only a
+ * burst.
+ */
 const EXHAUSTED_AFTER_MS = 3_000;
 const SLOW_BOOT_MS = 10_000;
 const MOST_FAULT_LENGTH = 1_000;
@@ -40,7 +50,10 @@ export class Vitals {
     this.#beganMs = this.#poolFreeMs = parts.clock.monotonicMs();
   }
 
-  /** `urgent`: a trouble has begun or ended, which should not wait for the next regular beat. */
+  /**
+   * Collects the current stats. `urgent` is true if a problem or a long job has started or ended, which should not wait
+   * for the next regular heartbeat.
+   */
   take(
     report: NodeReport,
     holders: readonly SlotHolder[],
@@ -113,12 +126,18 @@ export class Vitals {
 
 const keyOf = ({ job }: SlotHolder): string => `${job.id}/${job.claimSeq}`;
 
-/** What a coordinator says is the app's, and may be the very error that it caught. */
+/**
+ * Returns a redacted and truncated string for a value from the coordinator. A coordinator can be the app's own code,
+ * and may pass on an error object that it caught.
+ */
 function textOf(said: unknown): string {
   return redactSecrets(describeError(said).message).slice(0, MOST_FAULT_LENGTH);
 }
 
-/** A character that the database cannot store must never cost a heartbeat. */
+/**
+ * Returns JSON with all non-ASCII characters escaped, so that a character that the database cannot store never fails a
+ * heartbeat.
+ */
 function asciiJson(vitals: NodeVitals): string {
   return jsonText(vitals).replace(
     /[^ -~]/g,

@@ -1,3 +1,7 @@
+/**
+ * Coordinates the life of one node: registration, heartbeats, buckets, background tasks and shutdown.
+ * assemble-worker.ts builds the node, and `RatchetRuntime` calls its methods in the order of startup and shutdown.
+ */
 import type { AwaitedEnds } from '../../cluster/awaited-ends.js';
 import type { NodeRecurring } from '../../schedules/node-recurring.js';
 import type { WorkerSettings } from '../../settings/worker-settings.js';
@@ -26,10 +30,13 @@ import { bucketSnapshot, laneSnapshot, type NodeReport } from './snapshot.js';
 import type { Vitals } from './vitals.js';
 import type { NodeBasics } from '../node-basics.js';
 
-/** A bucket whose last claim came back full counts as so much backlog, which hastens the heartbeat. */
+/**
+ * The backlog to assume if a bucket's last claim got all the jobs that it asked for. A larger backlog shortens the
+ * heartbeat interval.
+ */
 const FULL_CLAIM_BACKLOG = 200;
 
-/** The methods that a worker needs of the intake of its own process. */
+/** The methods that a worker needs from the intake, which writes the jobs that this process enqueues. */
 export interface WorkerIntake {
   offerTo(taker: Pick<Claimer, 'insertClaimed'>): void;
   flush(): Promise<void>;
@@ -48,15 +55,15 @@ export interface WorkerNodeParts extends NodeBasics {
   readonly executor: Executor;
   readonly limits: NodeLimits;
   readonly lateOutcomes: LateOutcomes;
-  /** Is `undefined` on a node that runs no jobs, or whose store has no schedules. */
+  /** Undefined if the node runs no jobs, or if the store does not support schedules. */
   readonly recurring: NodeRecurring | undefined;
   readonly rescuer: Rescuer;
   readonly awaitedEnds: AwaitedEnds;
   readonly blocked: BlockedLanes;
-  /** Is `undefined` on a node without handlers. */
+  /** Undefined if the node has no handlers. */
   readonly fallback: FallbackBuckets | undefined;
   readonly upkeep: StoreUpkeep | undefined;
-  /** Wakes jobs whose signal or batch nobody has announced. Is `undefined` if the store has no steps. */
+  /** Wakes jobs whose signal or finished batch was never announced. Undefined if the store does not support steps. */
   readonly sweep: PeriodicTask | undefined;
   readonly createMaintenance: (node: NodeRef) => Maintenance;
   readonly intake: WorkerIntake;
@@ -66,9 +73,11 @@ export interface WorkerNodeParts extends NodeBasics {
 }
 
 /**
- * One node: it registers, says that it lives, has buckets, and takes back the work of nodes that stopped. It is `opening` until it has
- * its buckets, `ready` while the app boots, then `serving`, and `leaving` from the first word of a drain on. Who it is and which
- * buckets it has may change at any time: see {@link Registration} and {@link NodeBuckets}.
+ * One node. It registers, sends heartbeats, owns buckets, and rescues the jobs of nodes that have stopped.
+ *
+ * The state is `opening` until the buckets are open, `ready` while the app boots, then `serving`, `leaving` from the
+ * start of a drain, and finally `stopped`. The node's id and buckets can change at any time: see `Registration` and
+ * `NodeBuckets`.
  */
 export class WorkerNode {
   readonly lanes: readonly ServedLane[];
@@ -87,29 +96,32 @@ export class WorkerNode {
     );
   }
 
-  /** Undefined until registered. */
+  /** The node's current id and epoch. Undefined until the node is registered. */
   get ref(): NodeRef | undefined {
     return this.parts.registration.node;
   }
 
-  /** Handlers that have not ended. */
+  /** The number of handlers that are still running. */
   get running(): number {
     return this.#sum(({ running }) => running.size) + (this.parts.recurring?.running ?? 0);
   }
 
-  /** Outcomes that the database refused, each although it stood alone. */
+  /** The number of outcomes that the database has rejected even when they were sent alone. */
   get refused(): number {
     return this.#sum(({ outbox }) => outbox.parked);
   }
 
-  /** The database may still have claims of this node: some are not recorded, or an answer is missing. */
+  /**
+   * True if the database may still have claims of this node, because an outcome is not recorded yet or a reply is
+   * missing.
+   */
   get holdsClaims(): boolean {
     return this.parts.buckets.all.some(
       ({ state, isRecorded, outbox }) => state !== 'lost' && (!isRecorded || outbox.size > 0),
     );
   }
 
-  /** What it knows of itself; asks nobody. */
+  /** Returns the node's state from memory, without querying the database. */
   report(): NodeReport {
     const { settings, faults, executor } = this.parts;
     const { ref } = this;
@@ -134,29 +146,35 @@ export class WorkerNode {
     };
   }
 
-  /** {@link WorkerNode.open} had to wait: from now on it throws nothing that waiting may mend. */
+  /**
+   * Resolves when `open` continues in the background, because it had to wait for the database. From then on, `open`
+   * retries instead of throwing.
+   */
   whenInBackground(): Promise<void> {
     return this.parts.retries.whenInBackground();
   }
 
   /**
-   * Registers the node and its schedules, takes back what an earlier process of this id held, and opens the buckets.
+   * Registers the node and its schedules, rescues the jobs of an earlier process with the same id, and opens the
+   * buckets.
    *
-   * @throws NodeStopping, and, until it has waited for the first time, a fault that no waiting mends: then nothing of the node is left.
+   * @throws NodeStopping if the node shuts down first.
+   * @throws an error that waiting cannot fix, unless `open` has already moved to the background. The node is then
+   * removed from the store.
    */
   async open(): Promise<void> {
     try {
       await this.#open();
     } catch (error) {
       if (error instanceof NodeStopping) throw error;
-      // A process that lives on without its node must not look like one that serves.
+      // Remove the node from the store. The process may keep running, and must not look like a node that serves jobs.
       this.stopClaims();
       await Promise.all([this.stopTimers(), this.leave()]);
       throw error;
     }
   }
 
-  /** Begins to claim and to fire schedules. */
+  /** Starts to claim jobs and to fire schedules. */
   serve(): void {
     if (this.#state !== 'ready' || !this.ref) return;
     const { intake, messages } = this.parts;
@@ -164,24 +182,24 @@ export class WorkerNode {
     this.parts.buckets.serve();
     this.parts.strayWatch.start();
     intake.offerTo(this.parts.claimer);
-    // Cancels that were missed come with the heartbeat.
+    // If cluster messages may have been missed, send a heartbeat immediately. Its reply delivers any missed cancels.
     this.#unregister = messages.onCatchUp(() => this.beatNow());
     this.#startTimers(this.ref);
   }
 
-  /** No further claim; also ends the waits of {@link WorkerNode.open}. Synchronous. */
+  /** Stops claiming jobs, synchronously. This also ends any wait inside `open`. */
   stopClaims(): void {
     this.#state = 'leaving';
     this.parts.retries.stop();
     this.parts.buckets.stopClaims();
   }
 
-  /** Jobs start no new step once half of the time until this deadline is over. */
+  /** Sets the deadline of the drain. Jobs start no new step in the second half of the drain. */
   drainsUntil(deadline: { readonly isHalfOver: boolean }): void {
     this.parts.executor.drainsUntil(deadline);
   }
 
-  /** Tells the database that this node only finishes. Best effort. */
+  /** Marks the node as `draining` and its buckets as `completing` in the database. Errors are only logged. */
   async announceDrain(): Promise<void> {
     const { ref } = this;
     if (!ref) return;
@@ -190,7 +208,10 @@ export class WorkerNode {
     await Promise.all(active.map(({ row }) => this.#quietly(() => row.moveTo('completing'))));
   }
 
-  /** Stops what acts by itself. The heartbeat goes on, and cancels are still heard, so that a canceled job does not hold up the drain. */
+  /**
+   * Stops the background tasks. Heartbeats continue and cancels are still received, so that a canceled job does not
+   * delay the drain.
+   */
   async stopTimers(): Promise<void> {
     const { strayWatch, recurring, fallback, blocked, limits, sweep, rescuer } = this.parts;
     const tasks = [
@@ -213,7 +234,10 @@ export class WorkerNode {
     ]);
   }
 
-  /** Gives back what is unfinished, and what was refused. Returns how many were unfinished. */
+  /**
+   * Releases the unfinished jobs, and the jobs whose outcome the database rejected. Returns the number of unfinished
+   * jobs.
+   */
   release(): number {
     return this.#sum((bucket) => bucket.release());
   }
@@ -227,7 +251,7 @@ export class WorkerNode {
     this.parts.recurring?.abort();
   }
 
-  /** The handlers that obey their signal have ended. */
+  /** Resolves when all handlers have ended. A handler that ignores its signal can delay this indefinitely. */
   async whenEnded(): Promise<void> {
     await Promise.all([
       ...this.parts.buckets.all.map(({ running }) => running.whenEmpty()),
@@ -235,7 +259,7 @@ export class WorkerNode {
     ]);
   }
 
-  /** What they said then is noted. */
+  /** Resolves when the late outcomes, which come from handlers that ended after an abort, have been written. */
   whenLateOutcomesNoted(): Promise<void> {
     return this.parts.lateOutcomes.settled();
   }
@@ -245,9 +269,13 @@ export class WorkerNode {
     this.#unregister?.();
   }
 
-  /** Removes what the database knows of this node. What could not be recorded stays there for whoever rescues it. */
+  /**
+   * Removes the node and its buckets from the database. Returns false if they must stay to be rescued, for example
+   * because outcomes could not be recorded.
+   */
   async leave(): Promise<boolean> {
-    // Its thread may take a while to end, on a connection that is away; what it hears from now on counts for nothing.
+    // Do not await the heartbeat's thread, which can be slow to end if the database is unreachable. Its later replies
+    // are ignored.
     void this.#heartbeat?.stop();
     if (this.#state === 'stopped' || !(await this.parts.buckets.leave())) return false;
     for (const node of this.parts.registration.all)
@@ -255,7 +283,7 @@ export class WorkerNode {
     return true;
   }
 
-  /** Nothing is asked of the database from now on. Resolves when the heartbeat's connection is closed. */
+  /** Stops all requests to the database. Resolves when the heartbeat's connection is closed. */
   async stop(): Promise<void> {
     this.#state = 'stopped';
     this.parts.buckets.stop();
@@ -269,7 +297,7 @@ export class WorkerNode {
     this.#beater?.beatNow();
   }
 
-  /** The database has crashed or failed over. */
+  /** Handles a crash or failover of the database: gives up the claims and transactions that are no longer valid. */
   failedOver({ wentBackInTime, released }: Failover): void {
     const { events, limits, retries } = this.parts;
     const releasedSeqs = new Map(released.map(({ id, claimSeq }) => [id, claimSeq]));
@@ -278,7 +306,7 @@ export class WorkerNode {
     this.parts.transactions.abandonAll();
     events.emit('failover', { wentBackInTime, released: released.length });
     if (!wentBackInTime || this.#state !== 'serving') return;
-    // What the node declared at its boot may be among the lost commits.
+    // Declare the limits and schedules again, because the commits that declared them at startup may have been lost.
     void retries.logged(
       'declaration of limits',
       retries.until('declaration of limits', () => limits.declare()),
@@ -286,13 +314,13 @@ export class WorkerNode {
     this.#restoreSchedules();
   }
 
-  /** The node has another id or epoch from now on. */
+  /** Switches the heartbeat, background tasks and schedules to the node's new id or epoch. */
   renamed(node: NodeRef): void {
     this.#heartbeat?.rename(node);
     if (this.#state === 'serving') this.#startTimers(node);
     else if (this.#state !== 'ready') return;
     this.#restoreSchedules();
-    // They have no owner any more: whoever looks first takes them back.
+    // Buckets of the old epoch no longer have an owner. The first node that notices them rescues their jobs.
     for (const bucket of this.parts.buckets.all) if (bucket.ref.node.epoch !== node.epoch) bucket.lose();
   }
 
@@ -304,9 +332,11 @@ export class WorkerNode {
   async #open(): Promise<void> {
     const { debug, nodes, settings, events, logger, retries } = this.parts;
     const node = await this.parts.registration.first();
-    // A shutdown may have given up waiting for the answer: no heartbeat must outlive it.
+    // A shutdown may have stopped waiting for the registration. Do not start a heartbeat that would outlive that
+    // shutdown.
     retries.throwIfStopped();
-    // From the registration on: what follows may take longer than the grace.
+    // Start the heartbeat right after the registration, because the remaining steps may take longer than the grace
+    // period.
     await this.#startHeartbeat(node);
     await debug.reach('start.registered', node.id);
     const rescued = await retries.until('rescue of own claims', () =>
@@ -316,7 +346,7 @@ export class WorkerNode {
     tellRescued(events, rescued);
     if (taken(rescued) > 0) {
       logger.warn(
-        `an earlier process of node ${node.id} stopped without a drain: ${rescuedLine(rescued)}; ${NO_DRAIN_CAUSES}`,
+        `An earlier process of node ${node.id} stopped without a drain. ${rescuedLine(rescued)}. ${NO_DRAIN_CAUSES}`,
       );
     }
     await retries.until('declaration of limits', () => this.parts.limits.declare());
@@ -327,7 +357,10 @@ export class WorkerNode {
     this.#state = 'ready';
   }
 
-  /** Starts what the node does beside its jobs, or lets it go on under another name. */
+  /**
+   * Starts the node's background tasks. After the node has registered again, this switches the tasks to the new
+   * identity.
+   */
   #startTimers(ref: NodeRef): void {
     const { createMaintenance, recurring, fallback, awaitedEnds, blocked, limits, sweep } = this.parts;
     void this.#maintenance?.stop();
@@ -367,7 +400,8 @@ export class WorkerNode {
         lost: (mayDeclare) => void rescuer.run(this.ref ?? node, mayDeclare),
         noticed: (notices) => {
           for (const { jobId: id, claimSeq } of notices) {
-            // The node may never have known the claim, if the reply that brought it was lost.
+            // The node may not know this claim, if the reply that carried it was lost. The canceled job's permits must
+            // still be released.
             if (!this.parts.claimer.cancel(id, claimSeq)) this.parts.limits.releaseKept({ id, claimSeq });
           }
         },
@@ -384,7 +418,10 @@ export class WorkerNode {
     buckets.hold(!this.#heartbeat.held);
   }
 
-  /** For the report of a blocked event loop. Those that ran at the last look are among them: the culprit may have ended since. */
+  /**
+   * Returns the names of the jobs that may have blocked the event loop. This includes the jobs that were running at the
+   * last check, because the blocking handler may have ended since.
+   */
   #recentHandlers(): readonly string[] {
     const running = this.parts.buckets.all.flatMap((bucket) =>
       bucket.running.holders().map(({ job }) => job.name),
@@ -398,8 +435,8 @@ export class WorkerNode {
     const { events, logger } = this.parts;
     events.emit('declared_dead', { node: node.id, epoch: node.epoch });
     logger.error(
-      `node ${node.id}: others declared it dead, because its heartbeats did not arrive within the grace, and take its jobs back: ` +
-        'its executions are told (reason "lost") and it registers again',
+      `Node ${node.id} was declared dead, because its heartbeats did not arrive within heartbeat.grace. ` +
+        'Other nodes are taking over its jobs. This node aborts its running handlers with the reason "lost", and registers again.',
     );
     for (const bucket of this.parts.buckets.all) bucket.lose();
     void this.parts.retries.logged('registration', this.parts.registration.instead(node, undefined));
@@ -409,7 +446,10 @@ export class WorkerNode {
     return this.parts.buckets.all.reduce((sum, bucket) => sum + count(bucket), 0);
   }
 
-  /** Not at all once the node has stopped: the store may be closed. */
+  /**
+   * Runs a store request and logs its error instead of throwing. Does nothing after the node has stopped, because the
+   * store may be closed.
+   */
   async #quietly(work: () => Promise<unknown>): Promise<void> {
     if (this.#state === 'stopped') return;
     await work().catch((error: unknown) => {
