@@ -36,7 +36,8 @@ export class Cleanups {
       const running = cleanup();
       if (!running || (await within(realTime, MAX_CLEANUP_MS, running))) continue;
       this.log.warn(
-        `A function given to ctx.defer was still running after ${MAX_CLEANUP_MS / 1_000} s. The job continues without waiting for it.`,
+        `A function given to ctx.defer was still running after ${MAX_CLEANUP_MS / 1_000} s. ` +
+          'The job continues without waiting for it.',
       );
     }
     this.#hasRun = true;

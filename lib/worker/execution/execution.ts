@@ -667,7 +667,8 @@ export class Execution {
     this.#permitAlarm = new Alarm(clock, { background: true });
     this.#permitAlarm.set(graceMs, () =>
       this.#log.warn(
-        `${this.handler.owner} is still running at the end of permitGrace, ${graceMs} ms after its timeout or cancel. ` +
+        `${this.handler.owner} is still running at the end of permitGrace, ` +
+          `${graceMs} ms after its timeout or cancel. ` +
           'Its permits are released, so the next job under the same limits may run at the same time. ' +
           'Make the handler stop when ctx.signal is aborted, or raise permitGrace.',
       ),

@@ -73,9 +73,11 @@ export function readHold(
   const maxMs = mayBeHeader || durationMs(duration) === undefined ? LONGEST_OUTAGE_MS : YEAR_MS;
   if (askedMs <= maxMs) return { ...target, call, forMs: Math.round(askedMs) };
   log.warn(
-    `${call} received ${redactSecrets(showValue(duration))}, which is too long. The limit is held for one day instead. ` +
+    `${call} received ${redactSecrets(showValue(duration))}, which is too long. ` +
+      'The limit is held for one day instead. ' +
       'For a longer hold, of up to a year, pass a number of milliseconds. ' +
-      `To end the hold sooner, run the command resume-limit for ${showValue(target.limit)}${target.key ? ' with --key' : ''}. ` +
+      `To end the hold sooner, run the command resume-limit ` +
+      `for ${showValue(target.limit)}${target.key ? ' with --key' : ''}. ` +
       'If this job was snoozed, also use run-now on the job.',
   );
   return { ...target, call, forMs: LONGEST_OUTAGE_MS };

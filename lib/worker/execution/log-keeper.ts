@@ -157,7 +157,8 @@ export class LogKeeper {
     if (isTight)
       this.#warn(
         'memory',
-        `More than ${MEMORY_BYTES.tight / 1e6} MB of lines are waiting to be written. If the database is available, log less.`,
+        `More than ${MEMORY_BYTES.tight / 1e6} MB of lines are waiting to be written. ` +
+          'If the database is available, log less.',
       );
     if (this.#heldBytes > MEMORY_BYTES.full) return false;
     const { logLines, logBytes } = this.parts.limits;

@@ -60,7 +60,9 @@ export class Setbacks {
     if (this.#lostClaims.size >= MAX_REMEMBERED_JOBS) this.#lostClaims.clear();
     this.#lostClaims.set(job.id, { count, atMs: nowMs });
     if (count > 1) {
-      const why = `${UNCONFIRMED}, ${count} times in a row. Check that all of the app's connections lead to the primary database.`;
+      const why =
+        `${UNCONFIRMED}, ${count} times in a row. ` +
+        "Check that all of the app's connections lead to the primary database.";
       return this.#pause(affected, why, retryDelayMs(AFTER_LOST_CLAIMS, count - 1), new Error(why));
     }
     if (this.#warnings.allows('lost'))
@@ -76,7 +78,8 @@ export class Setbacks {
     if (outageMsOf(affected) >= LONGEST_OUTAGE_MS) return { ...outcome.failed(cause), outage: true };
     if (this.#warnings.allows(`job ${job.name}`))
       log.warn(
-        `The job will run again in ${pauseMs / 1_000} s. This does not use a retry. The reason is that ${redactSecrets(why)}`,
+        `The job will run again in ${pauseMs / 1_000} s. This does not use a retry. ` +
+          `The reason is that ${redactSecrets(why)}`,
       );
     return outcome.snoozedFor(DATABASE_FAULT + why, pauseMs);
   }

@@ -104,7 +104,8 @@ function lineOf(
   const when =
     kind === 'shutdown'
       ? 'although the node is shutting down'
-      : `${Math.round((nowMs - abortedMs) / 1_000)} s after its signal was aborted (${kind}), and still occupies a slot`;
+      : `${Math.round((nowMs - abortedMs) / 1_000)} s after its signal was aborted (${kind}), ` +
+        'and still occupies a slot';
   const others =
     all.length > 1
       ? ` In total, ${all.length} handlers are ignoring their signal: ${tally(all.map((one) => one.owner))}.`

@@ -238,8 +238,8 @@ export class WorkerThreadBeater implements Beater {
   }
 
   /**
-   * Returns true if the latest thread has started running. This reads shared memory, because a message would be delayed by
-   * a blocked event loop.
+   * Returns true if the latest thread has started running. This reads shared memory, because a message would be delayed
+   * by a blocked event loop.
    */
   #isLive(): boolean {
     return Atomics.load(this.#shared, STARTED) === BigInt(this.#starts);

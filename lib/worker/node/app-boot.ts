@@ -44,7 +44,8 @@ export class AppBoot {
     this.#onOver = serve;
     const warn = (): void =>
       logger.warn(
-        `No jobs are running yet, because the app's onApplicationBootstrap hooks have not finished after ${LONG_HOOKS_MS / 1_000} s. ` +
+        `No jobs are running yet, because the app's onApplicationBootstrap hooks ` +
+          `have not finished after ${LONG_HOOKS_MS / 1_000} s. ` +
           'If a hook needs jobs to run, call RatchetRuntime.start() at the beginning of that hook.',
       );
     this.#reminders.push(clock.timer(LONG_HOOKS_MS, warn, true));

@@ -105,9 +105,11 @@ export class BlockedLanes {
     this.#blocked.add(lane);
     events.emit('lane_blocked', blocked);
     logger.warn(
-      `Lane "${lane.lane}" is blocked. Jobs are due, but no slot has become free for ${Math.floor(blocked.sinceMs / 60_000)} minutes. ` +
+      `Lane "${lane.lane}" is blocked. Jobs are due, but no slot has become free ` +
+        `for ${Math.floor(blocked.sinceMs / 60_000)} minutes. ` +
         `The slots are occupied by ${tally(holders.map(({ job }) => job.name))}. ` +
-        'If these jobs hang, restart this process, give them a timeout, and make them stop when ctx.signal is aborted. ' +
+        'If these jobs hang, restart this process, give them a timeout, ' +
+        'and make them stop when ctx.signal is aborted. ' +
         'If they are only slow, raise concurrency or move them to a separate lane.',
     );
   }

@@ -307,7 +307,8 @@ export class NodeBuckets implements FallbackHost {
     if (this.#state === 'leaving' || this.#state === 'stopped') return Promise.resolve();
     if (this.#drainedLine.allows()) {
       logger.warn(
-        `Node ${registration.node?.id ?? ''} was drained manually. It opens no buckets and claims no jobs until you undrain it.`,
+        `Node ${registration.node?.id ?? ''} was drained manually. ` +
+          'It opens no buckets and claims no jobs until you undrain it.',
       );
     }
     this.#unregister ??= messages.onWakeup((wakeup) => {

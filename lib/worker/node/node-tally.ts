@@ -122,8 +122,8 @@ export class NodeTally {
       ? 'End the transaction that locks the table "tally" or "job".'
       : 'Apply the migrations, and give the database role the same privileges on the table "tally" as on "job".';
     this.#logger.warn(
-      `This node could not save its statistics: ${redactedMessage(error)}. ` +
-        `Jobs still run, but this node's counts are missing from the charts. ${mend}`,
+      'This node could not save its statistics. Jobs still run, but their counts are missing from the charts. ' +
+        `${mend} Cause: ${redactedMessage(error)}`,
     );
   }
 }

@@ -436,7 +436,8 @@ export class WorkerNode {
     events.emit('declared_dead', { node: node.id, epoch: node.epoch });
     logger.error(
       `Node ${node.id} was declared dead, because its heartbeats did not arrive within heartbeat.grace. ` +
-        'Other nodes are taking over its jobs. This node aborts its running handlers with the reason "lost", and registers again.',
+        'Other nodes are taking over its jobs. ' +
+        'This node aborts its running handlers with the reason "lost", and registers again.',
     );
     for (const bucket of this.parts.buckets.all) bucket.lose();
     void this.parts.retries.logged('registration', this.parts.registration.instead(node, undefined));
