@@ -9,7 +9,10 @@ import type { ValidationError, ValidatorOptions } from 'class-validator';
 import { InvalidClassSchemaError } from '../index.js';
 import { loadPeers, type Peers } from './peers.js';
 
-/** The schema that {@link classSchema} returns. It accepts a plain object, and produces an instance of the class. */
+/**
+ * The schema that {@link classSchema} returns. The schema accepts a plain object, and produces an instance of the
+ * class.
+ */
 export type ClassSchema<Input, Dto> = StandardSchemaV1<Input, Dto>;
 
 /**
@@ -22,9 +25,9 @@ export type ClassSchema<Input, Dto> = StandardSchemaV1<Input, Dto>;
  * `whitelist`.
  *
  * @typeParam Dto - The class.
- * @typeParam Input - The type that `enqueue` accepts. Set it if the input differs from the properties of the class, for
- * example because of a default value, a getter, or a `@Transform` that converts a string to a number.
- * @param dto - A class with at least one validation decorator. Its constructor must work without arguments.
+ * @typeParam Input - The type that `enqueue` accepts. Set this type if the input differs from the properties of the
+ * class, for example because of a default value, a getter, or a `@Transform` that converts a string to a number.
+ * @param dto - A class with at least one validation decorator. The constructor must work without arguments.
  * @param options - Options for class-validator.
  * @throws ClassSchemaPackageMissingError if `class-validator` or `class-transformer` is not installed.
  * @throws InvalidClassSchemaError if `dto` is not a class with validation decorators, or if an option is invalid.
@@ -53,7 +56,7 @@ export function classSchema<Dto extends object, Input = PlainOf<Dto>>(
     const errors = await peers.validator.validate(instance, {
       forbidUnknownValues: true,
       ...validatorOptions,
-      // `issuesOf` needs the values, so that it can recognize arrays and put their indexes into the path as numbers.
+      // `issuesOf` needs the values, to recognize arrays and to put array indexes into the path as numbers.
       validationError: { target: false, value: true },
     });
     return errors.length === 0 ? { value: instance } : { issues: issuesOf(errors, instance) };

@@ -1,6 +1,6 @@
 /**
- * Loads the optional peer dependencies class-validator and class-transformer for `classSchema`. It must load the same
- * copies as the app, because those copies hold the metadata of the app's decorators.
+ * Loads the optional peer dependencies class-validator and class-transformer for `classSchema`. This file must load the
+ * same copies as the app, because those copies hold the metadata of the app's decorators.
  */
 import { Module } from 'node:module';
 import type * as ClassTransformer from 'class-transformer';

@@ -7,7 +7,7 @@ import { HealthPackageMissingError, type RatchetMonitor, type RatchetSnapshot } 
 import { degradations, whyNotLive, whyNotReady } from './health-rules.js';
 
 /**
- * The details that a health check reports next to `status`. They are plain values, and contain no payloads or
+ * The details that a health check reports next to `status`. The details are plain values, and contain no payloads or
  * addresses.
  */
 export interface HealthDetails extends Record<string, unknown> {
@@ -32,8 +32,8 @@ export interface HealthDetails extends Record<string, unknown> {
 export type HealthResult<K extends string> = Record<K, { readonly status: 'up' | 'down' } & HealthDetails>;
 
 /**
- * Health checks for `@nestjs/terminus`. The checks only read the in-memory state of this process. They never query the
- * database, wait or throw.
+ * Health checks for `@nestjs/terminus`. The checks only read the in-memory state of this process. A check never queries
+ * the database, waits or throws.
  *
  * @example
  * ```ts
@@ -50,9 +50,9 @@ export class RatchetHealthIndicator {
   }
 
   /**
-   * The liveness check. It is down only if a restart would help: the event loop has stalled for longer than
-   * `heartbeat.stallLimit`, the node cannot start, or Ratchet is closed. It stays up during startup, during a drain,
-   * and while the database is unreachable.
+   * The liveness check. The status is down only if a restart would help: the event loop has stalled for longer than
+   * `heartbeat.stallLimit`, the node cannot start, or Ratchet is closed. The status stays up during startup, during a
+   * drain, and while the database is unreachable.
    *
    * @param key - The key of the result in the health response. The default is `'ratchet'`.
    */
@@ -61,8 +61,8 @@ export class RatchetHealthIndicator {
   }
 
   /**
-   * The readiness check. It is down during startup, from the beginning of a shutdown, and while no heartbeat has
-   * succeeded within `heartbeat.grace`.
+   * The readiness check. The status is down during startup, from the beginning of a shutdown, and while no heartbeat
+   * has succeeded within `heartbeat.grace`.
    *
    * Smaller problems leave the status up and are listed in `degraded`. Examples are a coordinator that is down,
    * database statements that keep failing, and history partitions that run out soon.

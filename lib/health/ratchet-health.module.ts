@@ -7,7 +7,7 @@ import { loadTerminus, RatchetHealthIndicator } from './ratchet-health.indicator
  * Provides {@link RatchetHealthIndicator}. Import this module and `TerminusModule` in the module of your health
  * controller.
  *
- * Requires the optional peer dependency `@nestjs/terminus` 11 or 12. Without it, the boot fails with
+ * Requires the optional peer dependency `@nestjs/terminus` 11 or 12. Without that package, the boot fails with
  * `HEALTH_PACKAGE_MISSING`.
  */
 @Module({

@@ -22,8 +22,8 @@ import { PORT_TOKENS } from './ports.js';
 const PACKAGE_FOLDER = locate();
 
 /**
- * The version of this package, as stored with the node and logged at boot. It is `unknown` in a bundle, which does not
- * contain Ratchet's package.json.
+ * The version of this package, as stored with the node and logged at boot. The value is `unknown` in a bundle, which
+ * does not contain Ratchet's package.json.
  */
 export const PACKAGE_VERSION = (PACKAGE_FOLDER && versionIn(PACKAGE_FOLDER)) ?? 'unknown';
 
@@ -64,8 +64,8 @@ const copies = (processWide[REGISTRY] ??= new Set());
 copies.add(PACKAGE_FOLDER ?? 'in a bundle');
 
 /**
- * Throws if the process has loaded more than one copy of the package. Each copy has its own classes, and therefore its
- * own injection tokens. Without this check, Nest would only report that it cannot resolve `JobScheduler`.
+ * Throws if the process has loaded more than one copy of the package. Each copy has separate classes, and therefore
+ * separate injection tokens. Without this check, Nest would only report that it cannot resolve `JobScheduler`.
  *
  * @throws PackageLoadedTwiceError with the folders of the copies.
  */

@@ -16,7 +16,7 @@ interface BootFacts extends Services<['options', 'handlers', 'nodeId', 'transact
   readonly coordinator: string;
   /**
    * The number of connections that Ratchet always holds, the number that it may add under load, and the server's
-   * `max_connections`. It is `undefined` if the store does not report these numbers.
+   * `max_connections`. The value is `undefined` if the store does not report these numbers.
    */
   readonly connections:
     { readonly engine: number; readonly underLoad: number; readonly max: number } | undefined;
@@ -81,7 +81,7 @@ const MOST_ADOPTED_SHOWN = 20;
 /**
  * Returns the log line that lists the `@Cron` methods that `adoptCron` found, each with its time zone.
  *
- * @param worker - The module option `worker`. This process runs the methods only if it is `true`.
+ * @param worker - The module option `worker`. This process runs the methods only with `worker: true`.
  */
 function adoptedLine(schedules: readonly AnnotatedSchedule[], worker: boolean | 'drain'): string {
   const adopted = schedules.filter((schedule) => schedule.adopted);

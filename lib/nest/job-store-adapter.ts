@@ -18,7 +18,10 @@ import type { PostgresConnection } from '../stores/postgres/postgres-store.js';
 /** The `name` of a `StoreConnection` that was built from an app's custom `JobStore`. */
 const ADAPTED = 'jobStore';
 
-/** The methods of `JobStore` that depend on SQL. Calling one of them rejects if the store does not implement it. */
+/**
+ * The methods of `JobStore` that depend on SQL. A call to such a method rejects if the store does not implement the
+ * method.
+ */
 const SQL_METHODS = ['enlist', 'reachedBy', 'stands', 'settleWithin', 'fateOf'];
 
 const jobStores = new WeakMap<StoreConnection, JobStore>();
@@ -60,7 +63,7 @@ function forwardTo(connection: StoreConnection): JobStore {
  * `JobStore`, the other parts of the original connection are left out, because they would operate on a different set of
  * jobs.
  *
- * @param connection - It is `null` if the options have a `jobStore` but no database.
+ * @param connection - The original connection, or `null` if the options have a `jobStore` but no database.
  */
 export async function withJobStore(
   connection: StoreConnection | null,

@@ -72,7 +72,7 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
    *
    * - `true`: The process also runs jobs and schedules.
    * - `'drain'`: The process runs no jobs, but recovers the jobs of stopped nodes and maintains the tables.
-   * - `false`: The process only enqueues, queries and manages jobs. It opens no worker connections.
+   * - `false`: The process only enqueues, queries and manages jobs. No worker connections are opened.
    *
    * @defaultValue `true`
    */
@@ -85,7 +85,7 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
    */
   nodeId?: string | undefined;
   /**
-   * The PostgreSQL schema for Ratchet's tables. It can have up to 48 characters from `a-z`, `0-9` and `_`.
+   * The PostgreSQL schema for Ratchet's tables. The name can have up to 48 characters from `a-z`, `0-9` and `_`.
    *
    * @defaultValue `'ratchet'`
    */
@@ -145,7 +145,7 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
    */
   timeout?: Duration | undefined;
   /**
-   * An overdue job rises by one priority level each time it has waited this long, so that low priorities do not starve.
+   * An overdue job rises by one priority level after each period of this length, so that low priorities do not starve.
    * The value must be at least `'1s'`. `0` turns the boost off.
    *
    * @defaultValue `'15m'`
@@ -176,8 +176,8 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
          */
         max?: Duration | undefined;
         /**
-         * The longest poll interval after the lane has been idle for `deepIdleAfter`. It applies only while the
-         * coordinator is connected.
+         * The longest poll interval after the lane has been idle for `deepIdleAfter`. This interval applies only while
+         * the coordinator is connected.
          *
          * @defaultValue `'60s'`
          */
@@ -194,8 +194,8 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
   heartbeat?:
     | {
         /**
-         * The base time between two heartbeats. Ratchet adjusts it to the size and backlog of the cluster. The adjusted
-         * interval is at most a third of `grace`. It is at least 5 seconds, unless that third is shorter.
+         * The base time between two heartbeats. Ratchet adjusts the interval to the size and backlog of the cluster.
+         * The result is at most a third of `grace`, and at least 5 seconds unless that third is shorter.
          *
          * @defaultValue `'10s'`
          */
@@ -367,21 +367,21 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
     | {
         /**
          * The maximum number of extra connections that a busy node opens to record the outcomes of jobs, from 1 to 50.
-         * They come on top of the four connections that a node always holds.
+         * These are in addition to the four connections that a node always holds.
          *
          * @defaultValue `1`
          */
         exchange?: number | undefined;
         /**
-         * The size of the pool for enqueues and queries, from 1 to 200. It applies with `connection` or `database`, but
-         * not with `dataSource`.
+         * The size of the pool for enqueues and queries, from 1 to 200. This option applies with `connection` or
+         * `database`, but not with `dataSource`.
          *
          * @defaultValue `4`, or `2` with `worker: false`
          */
         client?: number | undefined;
       }
     | undefined;
-  /** What happens if the database is unreachable at boot. */
+  /** Controls how the boot handles an unreachable database. */
   startup?:
     | {
         /**
@@ -399,8 +399,8 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
       }
     | undefined;
   /**
-   * Applies your app's global, class and method guards and interceptors to `@Job` and `@OnJobFailure` methods. Inside
-   * them, `context.getType()` returns `'ratchet'`.
+   * Applies your app's global, class and method guards and interceptors to `@Job`, `@OnJobFailure` and `@Recurring`
+   * methods. Inside a guard or interceptor, `context.getType()` returns `'ratchet'`.
    *
    * Both are off by default, because a guard or interceptor that expects an HTTP request would fail every job. Pipes
    * and exception filters never apply.
@@ -423,7 +423,7 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
     | undefined;
   /**
    * A function that hides secrets in the payloads, results, progress, metadata, errors and logs that the dashboard and
-   * the command line show. It does not change the stored data, or the jobs that `find` and `get` return.
+   * the command line show. The function does not change the stored data, or the jobs that `find` and `get` return.
    *
    * @defaultValue `redactSecrets`
    */

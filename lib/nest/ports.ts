@@ -1,7 +1,8 @@
 /**
  * Declares the ports, which are the parts of Ratchet that an app can replace, and the injection tokens of the core
- * module. It also declares the extras: the options that Nest needs when it builds the module graph, before any factory
- * has run. The provider files in this folder and the test kit build their providers with these tokens and helpers.
+ * module. This file also declares the extras: the options that Nest needs when it builds the module graph, before any
+ * factory has run. The provider files in this folder and the test kit build their providers with these tokens and
+ * helpers.
  */
 import type {
   ClassProvider,
@@ -25,8 +26,8 @@ import { ScheduleStore } from '../store/schedule-store.js';
 import { Clock } from '../support/timing/clock.js';
 
 /**
- * Your replacement for a part of Ratchet: a class, or a Nest provider without its `provide` token. It can inject
- * providers from the options `imports` and `extraProviders` of the same `forRoot` or `forRootAsync` call.
+ * Your replacement for a part of Ratchet: a class, or a Nest provider without its `provide` token. The replacement can
+ * inject providers from the options `imports` and `extraProviders` of the same `forRoot` or `forRootAsync` call.
  */
 export type PortOverride<T> =
   | Type<T>
@@ -59,13 +60,13 @@ export interface RatchetPorts {
    */
   lockStore?: PortOverride<LockStore> | undefined;
   /**
-   * Stores the recurring schedules. It must insert their jobs where the `jobStore` can find them.
+   * Stores the recurring schedules. The jobs that a schedule creates must be visible to the `jobStore`.
    *
    * @defaultValue provided by the store
    */
   scheduleStore?: PortOverride<ScheduleStore> | undefined;
   /**
-   * Lists, pauses and drains buckets, lanes and nodes for `RatchetBuckets`. It must use the same data as the
+   * Lists, pauses and drains buckets, lanes and nodes for `RatchetBuckets`. This store must use the same data as the
    * `jobStore`.
    *
    * @defaultValue provided by the store
@@ -196,8 +197,8 @@ function isGiven(value: unknown): boolean {
 }
 
 /**
- * The injection token of the module options, exactly as they were passed in. Overriding it replaces all options,
- * including the database. Replacement parts, such as a custom `coordinator`, are not affected.
+ * The injection token of the module options, exactly as they were passed in. Overriding this token replaces all
+ * options, including the database. Replacement parts, such as a custom `coordinator`, are not affected.
  *
  * @example
  * builder.overrideProvider(RATCHET_OPTIONS).useValue({ connection: testUrl, worker: false } satisfies RatchetOptions);
@@ -229,7 +230,9 @@ export const OPEN_STORE = Symbol('ratchet: open store');
 
 export const NODE_ID = Symbol('ratchet: node id');
 
-/** The token of the parts that `RatchetRuntime` is built from. The test kit uses them to build its own runtime. */
+/**
+ * The token of the parts that `RatchetRuntime` is built from. The test kit builds a second runtime from these parts.
+ */
 export const WORKER_PARTS = Symbol('ratchet: engine parts');
 
 export type Token<T> = string | symbol | (abstract new (...parameters: never[]) => T);

@@ -221,8 +221,8 @@ export function handlersProvider(Registry = DiscoveredHandlers): FactoryProvider
 }
 
 /**
- * Returns the providers that every process has, even with `worker: false`. They enqueue, query and manage jobs, and
- * wait for results.
+ * Returns the providers that every process has, even with `worker: false`. These providers enqueue, query and manage
+ * jobs, and wait for results.
  */
 function enqueueProviders(): Provider[] {
   const logger = loggerOf('RatchetIntake');
@@ -349,8 +349,8 @@ function transactionsOf({ name, transactions }: StoreConnection): Transactions {
 }
 
 /**
- * Returns a `ReasonStore`, which explains why a job is waiting, for a store that has none of its own. It derives the
- * reasons from the other parts of the store.
+ * Returns a `ReasonStore`, which explains why a job is waiting, for a store that has none of its own. The reasons are
+ * derived from the other parts of the store.
  */
 export function portReasons(
   { store: { jobs, waitGraph }, buckets }: Services<['store', 'buckets']>,

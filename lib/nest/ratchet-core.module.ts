@@ -1,5 +1,5 @@
 /**
- * Defines the two internal modules that `RatchetModule` imports. They are separate modules to control the order in
+ * Defines the two internal modules that `RatchetModule` imports. The split into modules controls the order in
  * which Nest calls the startup and shutdown hooks.
  */
 import {
@@ -26,7 +26,7 @@ import { PORT_TOKENS, type RatchetExtras } from './ports.js';
 import { engineProviders } from './providers.js';
 
 /**
- * Tells `AppBoot` when the bootstrap hooks of all other modules have finished. Nest has no hook after
+ * Notifies `AppBoot` when the bootstrap hooks of all other modules have finished. Nest has no hook after
  * `onApplicationBootstrap`, but it calls that hook module by module, starting farthest from the root. This module sets
  * its distance to -1, so its bootstrap hook runs last and its shutdown hook runs first.
  */
@@ -64,7 +64,7 @@ export const CORE_EXPORTS = [
 
 /**
  * Holds all of Ratchet's providers. Apps import `RatchetModule`, which imports and re-exports this module. This module
- * is not global, so Nest shuts it down according to its position in the module graph. It therefore stops before a
+ * is not global, so Nest shuts it down according to its position in the module graph. Ratchet therefore stops before a
  * `TypeOrmModule` that was imported later closes the database.
  */
 @Module({})

@@ -1,6 +1,6 @@
 /**
- * Defines `RatchetModule`, the module that apps import. It is a thin shell around `RatchetCoreModule`, which holds the
- * providers.
+ * Defines `RatchetModule`, the module that apps import. The module is a thin shell around `RatchetCoreModule`, which
+ * holds the providers.
  */
 import {
   type ConfigurableModuleAsyncOptions,
@@ -88,8 +88,8 @@ export type RatchetModuleAsyncOptions<Ambient = DefaultAmbient> = ConfigurableMo
  * Runs durable background jobs on your app's PostgreSQL database. Import this module once, in the root module. Every
  * module can then inject `JobScheduler`, and methods with `@Job` run as handlers.
  *
- * The node drains (lets its running jobs finish) on `app.close()`. It also drains on SIGTERM or SIGINT, if the process
- * has no other listener for that signal.
+ * The node drains (lets its running jobs finish) on `app.close()`. The node also drains on SIGTERM or SIGINT, if the
+ * process has no other listener for that signal.
  *
  * @example
  * ```ts
@@ -115,7 +115,7 @@ export class RatchetModule extends ConfigurableModuleClass {
     options: RatchetSettings<AnyTransaction> & RatchetExtras & { jobStore: PortOverride<JobStore> },
   ): DynamicModule;
   /**
-   * Configures Ratchet. This overload does not accept strings for numbers or booleans. It comes last, so that
+   * Configures Ratchet. This overload does not accept strings for numbers or booleans. The overload comes last, so that
    * `Parameters<>` gives the exact option types.
    */
   static override forRoot(options: RatchetModuleOptions<AnyTransaction>): DynamicModule;
@@ -137,7 +137,7 @@ export class RatchetModule extends ConfigurableModuleClass {
   ): DynamicModule;
   /**
    * Configures Ratchet with options that are created at boot. This overload does not accept strings for numbers or
-   * booleans. It comes last, so that `Parameters<>` gives the exact option types.
+   * booleans. The overload comes last, so that `Parameters<>` gives the exact option types.
    */
   static override forRootAsync(options: RatchetModuleAsyncOptions<AnyTransaction>): DynamicModule;
   static override forRootAsync(

@@ -1,6 +1,6 @@
 /**
  * Validates the options of `RatchetModule` and fills in the defaults. The core module, the test kit and the command
- * line call `resolveOptions`. Each option is read in one place, which states its key, its default and its bounds.
+ * line call `resolveOptions`. Each option is read in one place, which states the key, the default and the bounds.
  */
 import type { HandlerTransactionSource } from '../stores/postgres/clients/client.js';
 import { at, hasMethods } from '../support/input/shapes.js';
@@ -27,9 +27,9 @@ import type { EnhancerSettings, WorkerSettings } from '../settings/worker-settin
 /** The validated options, with all defaults filled in and all durations in milliseconds. */
 export interface ResolvedOptions {
   readonly engine: WorkerSettings;
-  /** It is `undefined` if the app has a custom `jobStore` and no database. */
+  /** The store, or `undefined` if the app has a custom `jobStore` and no database. */
   readonly store: Store | undefined;
-  /** It is `undefined` if the node should generate its own id. */
+  /** The option `nodeId`, or `undefined` if the node should generate an id. */
   readonly nodeId: string | undefined;
   readonly schema: string;
   readonly migrations: 'auto' | 'check' | 'off';
@@ -50,8 +50,8 @@ export interface ResolvedOptions {
 }
 
 /**
- * The options that an options factory must not return. They define providers, so Nest needs them before the factory
- * runs.
+ * The options that an options factory must not return. These options define providers, so Nest needs them before the
+ * factory runs.
  */
 const EXTRAS = new Set(['isGlobal', 'imports', 'extraProviders', ...Object.keys(PORT_TOKENS)]);
 

@@ -1,6 +1,6 @@
 /**
- * Gives the command line access to a store, because it has only a URL and no module options. So far, the store is
- * always PostgreSQL. To support another store, add its URL scheme here.
+ * Gives the command line access to a store, because the command line has only a URL and no module options. So far, the
+ * store is always PostgreSQL. To support another store, add its URL scheme here.
  */
 import type { Migrations } from '../store/migrations.js';
 import { standaloneContext } from '../store/standalone-context.js';
@@ -10,7 +10,9 @@ export { SCHEMA_VERSION as SQL_VERSION } from '../stores/postgres/migrations/ind
 export { migrationSql } from '../stores/postgres/migrations/migration-sql.js';
 export { explainRefusal } from '../stores/postgres/refusals.js';
 
-/** Returns the migrations of the store at a URL. They use a single connection, which is opened on first use. */
+/**
+ * Returns the migrations of the store at a URL. The migrations use a single connection, which is opened on first use.
+ */
 export async function migrationsAt(
   url: string,
   schema: string,

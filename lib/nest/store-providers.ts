@@ -1,6 +1,6 @@
 /**
- * Lists the providers that connect to the app's store and open it. They also offer the parts of the store under the
- * tokens that apps can inject or replace (the ports). `engineProviders` includes this list.
+ * Lists the providers that connect to the app's store and open it. These providers also offer the parts of the store
+ * under the tokens that apps can inject or replace (the ports). `engineProviders` includes this list.
  */
 import type { Provider } from '@nestjs/common';
 import { ModuleRef, ModulesContainer } from '@nestjs/core';
@@ -38,11 +38,11 @@ const REQUIRED_PARTS = ['jobs', 'queue', 'nodes', 'locks', 'open', 'close'] as c
 
 export function storeProviders(ports: RatchetPorts): Provider[] {
   /**
-   * Returns the provider of a port whose default is a part of the store. It does not wait for the store to open,
-   * because one of the app's custom ports may inject this port.
+   * Returns the provider of a port whose default is a part of the store. The provider does not wait for the store to
+   * open, because one of the app's custom ports may inject this port.
    *
-   * It also injects `JobStore`, because Nest reports only direct dependency cycles. Without that, a custom `jobStore`
-   * that injects this port would hang the boot without an error.
+   * The provider also injects `JobStore`, because Nest reports only direct dependency cycles. Without that, a custom
+   * `jobStore` that injects this port would hang the boot without an error.
    */
   const fromStore = <Port extends keyof RatchetPorts>(
     port: Port,

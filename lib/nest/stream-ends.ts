@@ -1,7 +1,7 @@
 /**
  * Completes `events$` and every `watch()` Observable when Nest shuts the app down. This must happen after the drain, so
- * that subscribers still see the events of the drain. It cannot wait for `onApplicationShutdown`: Nest closes the HTTP
- * server before that hook, and the server waits for every open `@Sse` response.
+ * that subscribers still see the events of the drain. But this cannot wait for `onApplicationShutdown`: Nest closes the
+ * HTTP server before that hook, and the server waits for every open `@Sse` response.
  */
 import type { Server } from 'node:http';
 import { setImmediate } from 'node:timers/promises';

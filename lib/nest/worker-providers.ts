@@ -22,7 +22,7 @@ import { isMadeHere, made, OPEN_STORE, type RatchetPorts, RESOLVED_OPTIONS, WORK
 import { madeOf, type Services } from './services.js';
 
 /**
- * The services that the worker is built from. They include the replaceable parts (ports), and the services that the
+ * The services that the worker is built from. The list has the replaceable parts (ports), and the services that the
  * worker shares with the rest of the app.
  */
 const WORKER_SERVICES = [
@@ -82,7 +82,7 @@ function workerParts(injected: Services<typeof WORKER_SERVICES>, ports: RatchetP
   const tally = connection.tallies && new NodeTally(connection.tallies, realTime, events);
   const ownCoordinator = isMadeHere(ports.coordinator) ? coordinator : undefined;
   const disconnect = { close: async () => connection.disconnect?.() };
-  // These services are closed before the store, because they may still write to it while they close.
+  // These services may still write to the store while closing, so the store is closed after them.
   const writers = [logs, results, transactions, intake, steps?.waker, tally];
   const resources = [...writers, ownCoordinator, connection, disconnect];
   const outages = connection.queue.features?.outages;

@@ -1,7 +1,7 @@
 /**
  * Implements the module option `adoptCron`, which turns each `@Cron` method of @nestjs/schedule into a recurring
- * schedule. Handler discovery calls this file. It must not import @nestjs/schedule, because apps need not have that
- * package.
+ * schedule. Handler discovery calls this file. This file must not import @nestjs/schedule, because apps need not have
+ * that package.
  */
 import 'reflect-metadata';
 import type { ModulesContainer } from '@nestjs/core';
@@ -13,7 +13,8 @@ import { withSlipsSpeltOut } from '../../schedules/time/cron-text.js';
 import type { RecurringDeclaration } from './marks.js';
 
 /**
- * The metadata keys and tokens of @nestjs/schedule 4 to 12. They are copied here, so that the package is not needed.
+ * The metadata keys and tokens of @nestjs/schedule 4 to 12. The values are copied here, so that the package is not
+ * needed.
  */
 const SCHEDULER_TYPE = 'SCHEDULER_TYPE';
 const CRON = 1;
@@ -31,9 +32,9 @@ export function cronOptionsOf(method: unknown): object | undefined {
 }
 
 /**
- * Throws if `ScheduleModule` also runs the `@Cron` methods. Its timers have random names, so Ratchet cannot stop them
- * one by one. Call this after all providers are created, because the options of `ScheduleModule` may come from a
- * factory.
+ * Throws if `ScheduleModule` also runs the `@Cron` methods. The timers of that module have random names, so Ratchet
+ * cannot stop individual timers. Call this after all providers are created, because the options of `ScheduleModule` may
+ * come from a factory.
  *
  * @throws CronStillLocalError
  */
@@ -55,7 +56,8 @@ interface AdoptedCron {
 }
 
 /**
- * Options of `@Cron` that only configure the timer in one process. They have no meaning for a cluster-wide schedule.
+ * Options of `@Cron` that only configure the timer in one process. These options have no meaning for a cluster-wide
+ * schedule.
  */
 const IGNORED: readonly string[] = ['unrefTimeout'];
 const MAPPED: readonly string[] = ['cronTime', 'name', 'timeZone', 'disabled', 'waitForCompletion'];

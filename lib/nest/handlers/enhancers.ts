@@ -1,6 +1,6 @@
 /**
  * Applies the app's guards and interceptors (Nest calls them enhancers) to handlers. `JobExplorer` uses this file only
- * if the module option `enhancers` turns one of them on. A guard must never be skipped silently.
+ * if the module option `enhancers` turns guards or interceptors on. A guard must never be skipped silently.
  */
 import type { Type } from '@nestjs/common';
 import {
@@ -79,7 +79,7 @@ export class HandlerEnhancers {
   /**
    * Returns a function that calls the handler through its enhancers.
    *
-   * @throws EnhancerUnreachableError if Nest would skip one of them.
+   * @throws EnhancerUnreachableError if Nest would skip an enhancer.
    */
   call(host: Host): CallMethod {
     this.#requireReachable(host);
@@ -98,7 +98,7 @@ export class HandlerEnhancers {
 
   /**
    * Returns a call that builds the enhancer chain once and reuses it. The chain is built at the first call, when the
-   * app has registered all its global enhancers. It is rebuilt if the method is replaced, for example by a spy.
+   * app has registered all its global enhancers. The chain is rebuilt if the method is replaced, for example by a spy.
    */
   #shared(host: Host): CallMethod {
     const { instance, key } = host;

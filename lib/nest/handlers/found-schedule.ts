@@ -73,8 +73,8 @@ export function foundSchedule(
   const rule = parseRule(source, options.timeZone ?? defaults.timeZone, { hashSeed: id, owner });
   const definition = job ?? definitionOf(id, declaration);
   const text = readable(owner, id, () => payloadText(definition, payload?.value, defaults.payloadBytes));
-  // Without a `@Job`, the generated definition holds the retry and timeout settings, so they are not copied into each
-  // job. A deploy that changes these settings then also applies to jobs that are already waiting.
+  // Without a `@Job`, the generated definition holds the retry and timeout settings, so these settings are not copied
+  // into each job. A deploy that changes these settings then also applies to jobs that are already waiting.
   const own = job ? options : { ...options, maxRetries: undefined, backoff: undefined, timeoutMs: undefined };
   const spec = scheduleSpecOf(
     { id, origin: 'annotation', owner, scope, businessKey: undefined },
@@ -97,8 +97,8 @@ export function foundSchedule(
 }
 
 /**
- * Builds the job definition for a `@Recurring` method without `@Job`. It bypasses `defineJob`, because the generated
- * name has a reserved suffix and may exceed the usual length limit.
+ * Builds the job definition for a `@Recurring` method without `@Job`. This function bypasses `defineJob`, because the
+ * generated name has a reserved suffix and may exceed the usual length limit.
  */
 function definitionOf(id: string, { options, keepLogs }: RecurringDeclaration): JobDefinition {
   return Object.freeze({

@@ -46,7 +46,7 @@ export class DiscoveredHandlers extends HandlerRegistry implements OnModuleInit 
   async onModuleInit(): Promise<void> {
     this.check();
     this.#discovered = this.explorer.explore();
-    // This call is only a check. It throws if two limits have the same name but different settings.
+    // This call is only a check. `declaredLimits` throws if two limits have the same name but different settings.
     declaredLimits(this.all());
     await this.#discovered.verify();
   }
@@ -76,7 +76,7 @@ export class DiscoveredHandlers extends HandlerRegistry implements OnModuleInit 
   }
 }
 
-/** Nest's record of a provider, with its scope, its module and its instance. */
+/** Nest's record of a provider, with the scope, the module and the instance. */
 export type ProviderWrapper = ReturnType<DiscoveryService['getProviders']>[number];
 
 /** A method of one provider instance. */
@@ -142,8 +142,8 @@ function callOnOwnInstance(wrapper: ProviderWrapper, key: string | symbol): Call
 
 /**
  * Opens a request scope for one execution, using Nest's public API. Request-scoped providers get the job's context as
- * `REQUEST`. In a durable provider tree, they get the payload from the app's `ContextIdStrategy` instead, if there is
- * one.
+ * `REQUEST`. In a durable provider tree, `REQUEST` is the payload from the app's `ContextIdStrategy` instead, if there
+ * is one.
  */
 export function executionScope(
   { host }: ProviderWrapper,

@@ -20,7 +20,7 @@ export interface MarkedMethod {
   /** The metadata of `@Job` or `@OnJobFailure`. */
   readonly mark: JobMark | undefined;
   readonly recurring: RecurringMark | undefined;
-  /** The options of `@Cron`. They are only read if `adoptCron` is enabled. */
+  /** The options of `@Cron`. These options are only read if `adoptCron` is enabled. */
   readonly cron: object | undefined;
 }
 
@@ -34,9 +34,9 @@ interface Place {
 }
 
 /**
- * Reads the metadata of Ratchet's decorators for discovery. It walks the prototype chain by property descriptors,
- * because Nest's own scanner misses methods with symbol keys, and because reading a property could run a getter of the
- * app.
+ * Reads the metadata of Ratchet's decorators for discovery. This class walks the prototype chain by property
+ * descriptors, because Nest's own scanner misses methods with symbol keys, and because reading a property could run a
+ * getter of the app.
  */
 export class JobMetadataAccessor {
   /** @param cron - Whether to also find methods with the `@Cron` decorator of @nestjs/schedule. */

@@ -1,5 +1,5 @@
 /**
- * Defines the decorators `@Job` and `@OnJobFailure`. They validate their arguments when the class is loaded, and store
+ * Defines the decorators `@Job` and `@OnJobFailure`. Both validate the arguments when the class is loaded, and store
  * metadata that `JobExplorer` finds at boot.
  */
 import { isPlainObject, readInput, type RulesFor } from '../../support/input/reader.js';
@@ -16,8 +16,8 @@ import { type JobMark, markMethod } from './marks.js';
 /**
  * Makes a provider method the handler of a job.
  *
- * The method receives the payload, as parsed by the schema of the definition, and a {@link JobContext}. Its return
- * value becomes the result of the job. If it returns an Observable, the last emitted value is the result.
+ * The method receives the payload, as parsed by the schema of the definition, and a {@link JobContext}. The return
+ * value becomes the result of the job. If the method returns an Observable, the last emitted value is the result.
  *
  * Guards and interceptors apply only with the module option `enhancers`. Pipes and exception filters never apply. A
  * request-scoped provider gets a new instance for each execution, with the job's context as `REQUEST`.
@@ -51,7 +51,7 @@ export function Job<In, Out, Result, T extends Transactional | undefined = undef
  * Defines a job and makes a provider method its handler, without a separate `defineJob`. Use this form for jobs that
  * the same process enqueues and runs. Enqueue the job with `scheduler.enqueueNamed(name, payload)`.
  *
- * @param name - The name of the job. It must be unique among all job definitions that use the database.
+ * @param name - The name of the job. The name must be unique among all job definitions that use the database.
  * @param policy - The options of `defineJob`, and `transactional`.
  * @throws InvalidJobDefinitionError if the name or the policy is invalid.
  */
@@ -104,8 +104,9 @@ function optionsOf(definition: Partial<JobDefinition> | undefined, given: unknow
 }
 
 /**
- * Makes a provider method the failure handler of a job. The method is called when a job fails permanently: it has used
- * up its retries, thrown an `UnrecoverableError`, or crashed too often. It is not called for a canceled job.
+ * Makes a provider method the failure handler of a job. The method is called when a job fails permanently: the job has
+ * used up its retries, thrown an `UnrecoverableError`, or crashed too often. The method is not called for a canceled
+ * job.
  *
  * The method receives the payload, a `JobFailedError` that identifies the failed job, and the context of its own
  * execution. The call is itself a durable job named `<name>#failed`, which is created atomically with the move to the

@@ -28,7 +28,7 @@ import { decoratorOf, recurringDecoratorOf, type RecurringMark } from './marks.j
 
 /** The method of a provider instance on which a handler or schedule was found. */
 interface Place extends ProviderMethod {
-  /** The name of the provider's module. Error messages use it to distinguish two providers of the same class. */
+  /** The name of the provider's module. Error messages use this name to distinguish two providers of the same class. */
   readonly host: string;
 }
 
@@ -58,7 +58,7 @@ export class JobExplorer {
   constructor(
     private readonly discovery: DiscoveryService,
     private readonly accessor: JobMetadataAccessor,
-    /** Applies guards and interceptors. If it is `undefined`, methods are called directly. */
+    /** Applies guards and interceptors. Without this object, methods are called directly. */
     private readonly enhancers?: HandlerEnhancers,
     private readonly defaults = DEFAULTS,
   ) {}
@@ -99,8 +99,8 @@ export class JobExplorer {
   #method(wrapper: ProviderWrapper, place: Place, { mark, recurring, cron }: MarkedMethod): FoundOnMethod {
     const [first] = recurring?.declarations ?? [];
     const decorator = mark ? decoratorOf(mark) : first ? recurringDecoratorOf(first) : '@Cron';
-    // Check for a transient provider first. Nest reports its dependency tree as static, and exposes an instance whose
-    // constructor never ran.
+    // Check for a transient provider first. Nest reports the dependency tree of such a provider as static, and exposes
+    // an instance whose constructor never ran.
     if (wrapper.isTransient) throw new TransientHandlerError(place.owner, decorator);
     const adopted = cron ? this.#adopted(wrapper, place, cron, recurring) : NOTHING;
     if (!mark && !recurring) return adopted;
@@ -125,7 +125,9 @@ export class JobExplorer {
     call: CallMethod,
   ): FoundOnMethod {
     if (mark?.failureOf) {
-      const problem = `cannot be combined with ${decoratorOf(mark)}, because that method needs a failed job. Use a separate method.`;
+      const problem =
+        `cannot be combined with ${decoratorOf(mark)}, because a failure handler is called with a failed job. ` +
+        'Use a separate method.';
       throw new JobDecoratorMisplacedError(place.owner, '@Recurring', problem);
     }
     const on = { owner: place.owner, method: String(place.key), job: mark?.definition };

@@ -12,8 +12,9 @@ import type { ReadScheduleOptions } from '../../schedules/schedule-options.js';
 import type { RuleSource } from '../../schedules/time/recurrence-rule.js';
 
 /**
- * The metadata that `@Job` or `@OnJobFailure` stores. It is stored twice: on the function, and on the prototype under
- * the method name. If only the second copy exists, something has replaced the method, and discovery throws an error.
+ * The metadata that `@Job` or `@OnJobFailure` stores. The mark is stored twice: on the function, and on the prototype
+ * under the method name. If only the second copy exists, something has replaced the method, and discovery throws an
+ * error.
  */
 export interface JobMark {
   /** The definition of the jobs that the method runs. */
@@ -38,18 +39,21 @@ export function decoratorOf({ definition, failureOf }: Pick<JobMark, 'definition
 export interface RecurringDeclaration {
   readonly source: RuleSource;
   /**
-   * The id of the schedule. If it is `undefined`, the id is `Class.method`, with the class of the provider instance.
+   * The id of the schedule. If `undefined`, the id is `Class.method`, with the class of the provider instance.
    */
   readonly id: string | undefined;
   readonly scope: RecurringScope;
   readonly options: ReadScheduleOptions;
   readonly keepLogs?: boolean | undefined;
-  /** It is `undefined` if the decorator has no `payload` option. The method then receives only the context. */
+  /**
+   * The `payload` option, or `undefined` if the decorator has none. Without a payload, the method receives only the
+   * context.
+   */
   readonly payload: { readonly value: unknown } | undefined;
 }
 
 /**
- * The metadata that all `@Recurring` decorators of one method store. Like a `JobMark`, it is stored on both the
+ * The metadata that all `@Recurring` decorators of one method store. Like a `JobMark`, this mark is stored on both the
  * function and the prototype, so that discovery notices if the method was replaced.
  */
 export interface RecurringMark {
@@ -72,7 +76,7 @@ export function recurringDecoratorOf({ id, source }: Pick<RecurringDeclaration, 
  *
  * @param decorator - The name of the decorator, for error messages.
  * @param definition - The argument of the decorator, which is not validated yet.
- * @param createMark - Creates the rest of the mark. It is called only after the method and the definition are
+ * @param createMark - Creates the rest of the mark. Called only after the method and the definition are
  * validated.
  * @throws JobDecoratorMisplacedError
  */

@@ -1,6 +1,6 @@
 /**
- * Defines the decorator `@Recurring`. It validates its arguments when the class is loaded, and stores metadata that
- * `JobExplorer` finds at boot.
+ * Defines the decorator `@Recurring`. The decorator validates the arguments when the class is loaded, and stores
+ * metadata that `JobExplorer` finds at boot.
  */
 import { JobDecoratorMisplacedError } from '../../errors/handler-errors.js';
 import { accept, readInput, type RulesFor } from '../../support/input/reader.js';
@@ -49,7 +49,7 @@ export interface RecurringOptions extends ScheduleOptions {
 /** The {@link RecurringOptions} for a method that takes a payload. */
 export interface RecurringPayloadOptions<P> extends RecurringOptions {
   /**
-   * The value that the method receives as its first argument. It must be serializable as JSON.
+   * The value that the method receives as its first argument. The value must be serializable as JSON.
    *
    * If the method also has `@Job`, pass what you would pass to `enqueue`. The schema of the definition validates the
    * payload at boot. If that schema transforms the payload, wrap it in {@link payloadFor}. For a `@Job` without a
@@ -93,8 +93,8 @@ type Writable<T> = T extends (...parameters: never) => unknown
  * Runs a provider method on a schedule. Each occurrence runs once in the whole cluster, however many nodes there are.
  * The next due time is stored in the database.
  *
- * Each occurrence is an ordinary job named `<id>#recurring`. It runs at least once, `scheduler.find` lists it, and it
- * is retried if you set `maxRetries`.
+ * Each occurrence is an ordinary job named `<id>#recurring`. The job runs at least once, appears in `scheduler.find`,
+ * and is retried if you set `maxRetries`.
  *
  * A method can have several `@Recurring` decorators and one `@Job`. With `@Job`, the schedule creates jobs of that
  * definition, with the option `payload` as their payload. The rules for providers and overrides are the same as for
@@ -160,7 +160,7 @@ const RECURRING_RULES = {
   keepLogs: accept.flag,
 } satisfies RulesFor<RecurringPayloadOptions<unknown>>;
 
-/** The options that apply only to jobs. They are rejected with `scope: 'node'`, which creates no jobs. */
+/** The options that apply only to jobs. These options are rejected with `scope: 'node'`, which creates no jobs. */
 const OF_JOBS = ['priority', 'lane', 'maxRetries', 'backoff', 'retry', 'misfire', 'keepLogs'] as const;
 
 /**
