@@ -1,6 +1,7 @@
 /**
- * Builds a worker from the app's ports and services. It is the only file that knows all pieces of a node, and it gives each piece
- * what its constructor names. The core module calls it once. Nothing is started here: the runtime and the node do that, in order.
+ * Builds a worker from the app's store and services, for `nest/worker-providers.ts`. This is the only file that knows
+ * all parts of a node and passes each part its dependencies.
+ * Nothing may be started here: `RatchetRuntime` and `WorkerNode` start the parts, in the right order.
  */
 import { AwaitedEnds } from '../cluster/awaited-ends.js';
 import type { ClusterMessages } from '../cluster/cluster-messages.js';
@@ -47,10 +48,10 @@ import { NodeSlots, Suspects } from './slots.js';
 import { StoreRetries } from './store-retries.js';
 import { Strays } from './strays.js';
 
-/** The services that the app supplies: the runtime's own parts, and the further ones that its node needs. */
+/** The services that the app supplies: everything that `RatchetRuntime` needs, plus the dependencies of its node. */
 export interface WorkerInput extends Omit<WorkerParts, 'createNode'> {
   readonly store: StoreConnection;
-  /** An app can replace these four parts of the store. */
+  /** `locks`, `schedules`, `buckets` and `limits` are passed apart from `store`, because an app can replace them. */
   readonly locks: LockStore;
   readonly schedules: ScheduleStore | undefined;
   readonly buckets: BucketStore | undefined;
@@ -60,9 +61,9 @@ export interface WorkerInput extends Omit<WorkerParts, 'createNode'> {
     HandlerTransactions,
     'fault' | 'openJobIds' | 'abandonAll' | 'exhaustedPool' | 'limit'
   >;
-  /** Is `undefined` if the store has no steps. */
+  /** Wakes jobs that wait at a step. It is `undefined` if the store does not support steps. */
   readonly waker: (ParentWaker & { readonly sweep: PeriodicTask }) | undefined;
-  /** Is `undefined` if the store keeps no tallies. */
+  /** Counts outcomes for the statistics. It is `undefined` if the store keeps no such counters. */
   readonly tally: NodeTally | undefined;
   /** The version of this package. */
   readonly version: string;
@@ -70,7 +71,10 @@ export interface WorkerInput extends Omit<WorkerParts, 'createNode'> {
   readonly createBeater: () => Promise<Beater>;
 }
 
-/** The node is built when the runtime starts, because discovery has found the handlers only by then. */
+/**
+ * Returns the parts for `RatchetRuntime`. The node itself is built only when the runtime starts, because the handlers
+ * have not been discovered before that.
+ */
 export function assembleWorker(input: WorkerInput): WorkerParts {
   return { ...input, createNode: (logger) => assembleNode(input, logger) };
 }
@@ -83,7 +87,7 @@ function assembleNode(input: WorkerInput, logger: LineLogger): WorkerNode {
   const { graceMs } = settings.heartbeat;
   const limitStore = unlessMissing(input.limits);
   const bucketStore = unlessMissing(input.buckets);
-  // A node that only drains announces no handlers.
+  // A node with `worker: 'drain'` only rescues the jobs of stopped nodes, so it announces no handlers.
   const runsJobs = settings.worker === true;
   const own = runsJobs ? handlers.all() : [];
   const annotated = runsJobs ? handlers.schedules() : [];
@@ -93,7 +97,7 @@ function assembleNode(input: WorkerInput, logger: LineLogger): WorkerNode {
   const retries = new StoreRetries(clock, faults);
   const basics = { clock, events, debug, logger, faults, messages };
 
-  // The path of a job: the claimer fills the buckets, and the recorder empties them.
+  // These parts move the jobs: the claimer fills the buckets with jobs, and the recorder writes their outcomes.
   const wake = (): void => claimer.wake();
   const limits = new NodeLimits({ ...basics, store: limitStore, handlers: own, wake });
   const executor = input.createExecutor((name, key, forMs) => limits.hold(name, key, forMs));
@@ -112,7 +116,7 @@ function assembleNode(input: WorkerInput, logger: LineLogger): WorkerNode {
   const createBucket = (options: BucketOptions) =>
     new WorkerBucket({ ...bucketParts, running, places }, options);
 
-  // Who the node is, and which buckets it has.
+  // These parts register the node in the cluster and manage its buckets.
   const registration = new Registration({
     ...basics,
     store: nodes,
@@ -130,7 +134,8 @@ function assembleNode(input: WorkerInput, logger: LineLogger): WorkerNode {
 
   // These are the node's background tasks.
   const scheduleStore = unlessMissing(input.schedules);
-  // If the store lacks schedules, a node with annotated ones gets the stand-in's error when it registers them.
+  // If the store does not support schedules, `input.schedules` is a placeholder that throws. A node with schedules from
+  // decorators uses that placeholder on purpose, so that registering them reports the error.
   const firedFrom = annotated.length > 0 ? input.schedules : scheduleStore;
   const recurring =
     runsJobs && firedFrom
@@ -145,7 +150,7 @@ function assembleNode(input: WorkerInput, logger: LineLogger): WorkerNode {
         })
       : undefined;
   const failureLanes = failureHandlersOf(handlers.all()).map(({ lane }) => lane);
-  // One wakeup for each lane wakes every stream of it.
+  // One wakeup for each lane is enough, because a wakeup reaches the jobs of all priorities in the lane.
   const wakeLanes = (names: readonly string[]): void => {
     for (const lane of new Set(names)) messages.newWork(lane, rankOf('normal'), { behind: true });
   };
@@ -157,7 +162,8 @@ function assembleNode(input: WorkerInput, logger: LineLogger): WorkerNode {
     onWork: wakeLanes,
     onFault: (error) => void faults.failed('rescue', error),
   });
-  // A rescue does not say which jobs of failure handlers it has inserted.
+  // A rescue that dead-letters a job may insert a job for a failure handler, but does not report in which lane. So wake
+  // the lanes of all failure handlers.
   events.on('rescued', ({ failed }) => {
     if (failed > 0) wakeLanes(failureLanes);
   });
@@ -169,7 +175,7 @@ function assembleNode(input: WorkerInput, logger: LineLogger): WorkerNode {
     handlers: runnable,
     lanes: laneWatch,
     afterMs: settings.fallbackAfterMs,
-    onFault: (error) => void faults.failed('the look for lanes that nobody serves', error),
+    onFault: (error) => void faults.failed('check for unserved lanes', error),
   });
   const watched = { jobs, bucketStore, limitStore, settings, handlers, limits, lanes, buckets };
   const upkeep = store.upkeep?.(clock, logger);
@@ -214,7 +220,11 @@ function assembleNode(input: WorkerInput, logger: LineLogger): WorkerNode {
   return node;
 }
 
-/** The claimer and the recorder do not wait for each other. A queue without `concurrentExchanges` gets their exchanges one at a time. */
+/**
+ * Returns the object through which the claimer and the recorder send their exchanges (requests that claim jobs or
+ * record outcomes). The two loops do not wait for each other, so a mutex sends the requests one at a time unless the
+ * store has the feature `concurrentExchanges`.
+ */
 function exchangerOf(queue: JobQueue): Pick<JobQueue, 'exchange'> {
   if (queue.features?.concurrentExchanges) return queue;
   const turns = new Turns();

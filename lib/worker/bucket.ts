@@ -1,18 +1,9 @@
 /**
- * A bucket as its node works in it. The claimer fills it, the recorder empties it, and they meet nowhere else:
+ * The in-memory side of a bucket, which holds the jobs that this node has claimed from one lane. `NodeBuckets` opens
+ * and removes buckets. The claimer (the loop that claims jobs) fills a bucket, and the recorder (the loop that writes
+ * outcomes) empties it. The outbox holds the outcomes that are not written yet.
  *
  *     claimer → buffer → running → outbox → recorder
- *
- * Its states, in memory (the store says `active` in the first two, and `completing` or later in the third):
- *
- * - `serving`: it is claimed into, and a slot that comes free starts the next job of its buffer.
- * - `held`: no heartbeat of the node was acknowledged within the grace. Nothing is claimed, or started from the buffer, until one is;
- *   then `serving`.
- * - `finishing`: the node drains, somebody drained the bucket by hand, or a fallback bucket is not needed any more. Its buffer goes
- *   back, as does what a claim in flight still brings; what runs may end. Once idle it is removed.
- * - `lost`: somebody took it away, with all its claims. Its executions are aborted, and keep their slots until they end.
- *
- * The last two are final. Outcomes are offered to the database in every state: the fence decides.
  */
 
 import { setImmediate } from 'node:timers';
@@ -43,9 +34,25 @@ import type { BucketSlots, NodeSlots } from './slots.js';
 import { StreamPlaces, type StreamPlacesParts } from './stream-places.js';
 import type { NodeBasics } from './node-basics.js';
 
+/**
+ * The state of a bucket in memory. The store has the status `active` for the first two, and `completing` or a later
+ * status for `finishing`.
+ *
+ * - `serving`: The bucket claims jobs, and a slot that becomes free starts the next job from the buffer.
+ * - `held`: No heartbeat of the node was acknowledged within the grace period. The bucket neither claims jobs nor
+ *   starts buffered jobs. The next acknowledged heartbeat makes it `serving` again.
+ * - `finishing`: The node is draining, the bucket was drained by hand, or it is a fallback bucket that is no longer
+ *   needed. Buffered jobs and jobs that still arrive are released. Running jobs may finish, and then the bucket is
+ *   removed.
+ * - `lost`: The bucket and all of its claims were taken away from this node. Running jobs are aborted, but keep their
+ *   slots until their handlers return.
+ *
+ * A bucket that is `finishing` or `lost` never serves again. Outcomes are sent in every state, because the fence in the
+ * database decides whether they still count.
+ */
 export type BucketState = 'serving' | 'held' | 'finishing' | 'lost';
 
-/** Jobs start one from the end of the other for no longer than this; then the rest of the process has its turn. */
+/** A bucket starts buffered jobs back to back for at most this long. Then it yields to the event loop. */
 const TIME_SLICE_MS = 5;
 
 export interface BucketParts extends Pick<NodeBasics, 'clock' | 'events' | 'faults' | 'messages'> {
@@ -64,13 +71,13 @@ export interface BucketOptions {
   readonly row: Bucket;
   readonly isFallback: boolean;
   readonly bufferSize: number;
-  /** Somebody else has ended its serving. */
+  /** Called when the bucket was ended from outside this node: it was taken away, or drained by hand. */
   readonly onEnded: (how: 'lost' | 'drained') => void;
 }
 
 export class WorkerBucket {
   readonly ref: BucketRef;
-  /** Its record in the store, and the status that this node gave it. */
+  /** The bucket's row in the store, with the status that this node last gave it. */
   readonly row: Bucket;
   readonly isFallback: boolean;
   readonly slots: BucketSlots;
@@ -82,22 +89,34 @@ export class WorkerBucket {
   readonly claimFailures: FailureStreak;
   readonly recordFailures: FailureStreak;
 
-  /** Why the database may have claims for it that it does not know. They are looked for before the next claim. */
+  /**
+   * Set when the database may hold claims for this bucket that the node does not know about, and says why. The claimer
+   * looks for these orphaned claims before it claims again.
+   */
   unsure: 'unknown_commit' | 'interval' | undefined;
-  /** Its lane, as of the last answer. */
+  /** True if the bucket's lane is paused, according to the latest reply from the database. */
   paused = false;
-  /** Its last admission has counted starts, and the next one must say that they have happened. */
+  /**
+   * True if the last admission (a claim of jobs with limits) counted starts against a rate limit. The next admission
+   * must confirm that those jobs have started.
+   */
   countedStarts = false;
-  /** Its last admission left slots to jobs without limits that could not be had. */
+  /**
+   * True if the last admission (a claim of jobs with limits) left slots free for jobs without limits, but the claim
+   * that followed could not fill them. The next admission then leaves no slots free.
+   */
   yieldedInVain = false;
-  /** Claims whose turns are being found. */
+  /** Jobs that were claimed without the required permits. A job stays here while the node computes its limit keys. */
   readonly #lackingTurns = new Set<ClaimedJob>();
   readonly #idleWaiters = new Waiters();
   readonly #recordedWaiters = new Waiters();
   #state: BucketState = 'serving';
   #sliceEndsMs: number | undefined;
   #toldIdle = false;
-  /** The claimer's request that is on its way, with the cancels that have overtaken its answer. */
+  /**
+   * The claim request in flight: the number of reserved slots, and the cancellations (job id to `claimSeq`) that
+   * arrived before the reply.
+   */
   #request: { slots: number; readonly canceled: Map<string, string | undefined> } | undefined;
 
   constructor(
@@ -109,9 +128,10 @@ export class WorkerBucket {
     this.row = row;
     this.isFallback = options.isFallback;
     this.ref = ref;
-    // A fallback bucket comes first: nobody else runs what waits there.
     this.slots = parts.slots.of(ref.lane, {
-      first: options.isFallback, // Told in the midst of another bucket's step: it goes on in the next turn of the event loop.
+      // A fallback bucket gets free slots first, because no other bucket runs the jobs of its lane.
+      first: options.isFallback,
+      // This callback can run in the middle of another bucket's work, so continue in the next event loop tick.
       onRoom: () => this.#beginTimeSlice(),
     });
     this.poll = new Poll(parts.settings.poll);
@@ -134,17 +154,20 @@ export class WorkerBucket {
     return this.#state;
   }
 
-  /** A request that may bring claims is on its way. There is never more than one. */
+  /** True while a request that may return claimed jobs is in flight. A bucket has at most one such request. */
   get isAsking(): boolean {
     return this.#request !== undefined;
   }
 
-  /** `finishing` or `lost`. */
+  /** True if the bucket is `finishing` or `lost`, so it will never claim again. */
   get hasEnded(): boolean {
     return this.#state === 'finishing' || this.#state === 'lost';
   }
 
-  /** Nothing is on its way from the database or to it, but for outcomes that it refuses. */
+  /**
+   * True if the database is up to date: no claim or commit is in flight or in doubt, and all outcomes are written.
+   * Parked outcomes, which the database keeps rejecting, are ignored.
+   */
   get isRecorded(): boolean {
     return (
       this.outbox.size === this.outbox.parked && !this.isAsking && !this.unsure && !this.running.committing
@@ -155,7 +178,10 @@ export class WorkerBucket {
     return this.running.size + this.buffer.size + this.#lackingTurns.size === 0 && this.isRecorded;
   }
 
-  /** Slots that a claim may fill. What waits in the buffer is more urgent, and what could not be recorded must not begin. */
+  /**
+   * The number of slots that a claim may fill. Buffered jobs go first, so this is 0 while the buffer has jobs. The
+   * outbox's capacity is another cap, because a job must not start if the outbox could not take its outcome.
+   */
   get freeSlots(): number {
     return this.buffer.size > 0 ? 0 : Math.min(this.slots.free, this.outbox.room);
   }
@@ -163,7 +189,8 @@ export class WorkerBucket {
   get pollSituation(): PollSituation {
     return {
       claiming: this.#state === 'serving',
-      // Only one that wants to claim is told of room: what other buckets have taken must not keep it from looking.
+      // A bucket is notified of free slots only while it wants to claim. So a bucket that knows of no work must keep
+      // polling, even if other buckets have taken all slots.
       freeSlots: this.poll.mayHaveWork ? this.freeSlots : Infinity,
       wakeupsExpected: this.parts.messages.connected,
     };
@@ -177,7 +204,7 @@ export class WorkerBucket {
     return this.#idleWaiters.wait(this.isIdle);
   }
 
-  /** Every claim that it has an account of. */
+  /** Returns every claim that this bucket knows about, whether the job is buffered, running or finished. */
   known(): ClaimRef[] {
     const all = [
       ...this.buffer.jobs(),
@@ -188,7 +215,7 @@ export class WorkerBucket {
     return all.map(({ id, claimSeq }) => ({ id, claimSeq }));
   }
 
-  /** Some of the slots that the request has kept are in use now. */
+  /** Ends the reservation of this many slots for the request in flight, because started jobs use them by now. */
   filled(slots: number): void {
     if (!this.#request) return;
     const count = Math.min(slots, this.#request.slots);
@@ -196,7 +223,7 @@ export class WorkerBucket {
     this.slots.unreserve(count);
   }
 
-  /** A request for nothing, for either loop to fill in. */
+  /** Builds a request for this bucket. Fields that the caller leaves out claim nothing and record nothing. */
   request(asked: Partial<ExchangeRequest>): ExchangeRequest {
     const {
       runnable: handlers,
@@ -216,7 +243,7 @@ export class WorkerBucket {
     };
   }
 
-  /** Keeps so many slots for what it brings, until {@link WorkerBucket.endRequest}. */
+  /** Marks a claim request as in flight, and reserves `slots` slots for its jobs until `endRequest` is called. */
   beginRequest(slots: number, mayFillBuffer: boolean): void {
     if (mayFillBuffer) this.buffer.expect(this.parts.clock.monotonicMs());
     this.#request = { slots: this.slots.reserve(slots), canceled: new Map() };
@@ -229,7 +256,10 @@ export class WorkerBucket {
     this.changed();
   }
 
-  /** What every answer says of the bucket itself, whichever loop has asked. */
+  /**
+   * Applies the bucket's status from a reply: lost, drained or paused. Both the claimer and the recorder call this for
+   * every reply.
+   */
   answered(request: ExchangeRequest, answer: ExchangeAnswer, tookMs: number): void {
     this.paused = answer.paused;
     if (!answer.owned) this.lose();
@@ -251,12 +281,15 @@ export class WorkerBucket {
     });
   }
 
-  /** Not before the starts that the last admission has counted have happened: the next one says that they have. */
+  /**
+   * True if the bucket may send another admission (a claim of jobs with limits). An admission confirms that the
+   * previously admitted jobs have started, so the bucket must wait until those handlers have really been called.
+   */
   get mayAdmit(): boolean {
     return !(this.countedStarts && this.running.awaitsStart);
   }
 
-  /** New claims: what has begun by its claim starts now, the rest waits. */
+  /** Takes newly claimed jobs. Jobs claimed for a free slot start at once, and jobs claimed ahead go to the buffer. */
   accept(jobs: readonly ClaimedJob[]): void {
     const nowMs = this.parts.clock.monotonicMs();
     const { limits } = this.parts;
@@ -271,13 +304,16 @@ export class WorkerBucket {
     }
   }
 
-  /** Claims whose handlers were never called go back, uncharged. */
+  /** Releases claimed jobs whose handlers were never called. This does not count as an attempt. */
   giveBack(jobs: readonly ClaimedJob[]): void {
     for (const job of jobs) this.outbox.add(job, releaseOf(job, this.ref));
     this.parts.recorder.poke();
   }
 
-  /** There may be work: now, later, or behind the floors. */
+  /**
+   * Notifies the bucket that there may be work, now or after `dueInMs`. `behind` means that the job may lie before the
+   * scan cursors, where claims would not see it.
+   */
   wake({ dueInMs = 0, behind }: WakeupHint = {}): void {
     if (behind) this.places.behind();
     if (dueInMs > 0) this.poll.dueIn(this.parts.clock.monotonicMs(), dueInMs);
@@ -285,14 +321,20 @@ export class WorkerBucket {
     this.parts.claimer.poke();
   }
 
-  /** A job that it had is pending again: after a delay or, released, in its old place. */
+  /**
+   * Notes that a job of this bucket is pending again, and is due after `delayMs`. If `delayMs` is `undefined`, the job
+   * has kept its old due time, as after a release.
+   */
   dueAgain(delayMs: number | undefined): void {
     const hint = delayMs === undefined ? { behind: true } : { dueInMs: delayMs };
     this.wake(hint);
     if (delayMs === undefined || this.hasEnded) this.#tellOthers(hint);
   }
 
-  /** Without `claimSeq`: whatever claim of the job. True when it was here. */
+  /**
+   * Cancels a job in this bucket, and returns true if the job was running or buffered here. Without `claimSeq`, any
+   * claim of the job matches.
+   */
   cancel(jobId: string, claimSeq: string | undefined): boolean {
     const isIt = (job: ClaimRef): boolean => job.id === jobId && (claimSeq ?? job.claimSeq) === job.claimSeq;
     const buffered = this.buffer.takeAll(isIt);
@@ -303,8 +345,9 @@ export class WorkerBucket {
   }
 
   /**
-   * The database has crashed or failed over, and the claims that `isVoid` picks are no longer held. A job whose outcome was lost may be
-   * claimed for this bucket again, and a job whose claim was lost is behind the cursors.
+   * Drops the claims that `isVoid` selects, after the database has crashed or failed over. Then the bucket checks for
+   * work that the failover has brought back: a job whose outcome was lost may be assigned to this bucket again, and a
+   * job whose claim was lost is pending before the scan cursors.
    */
   afterFailover(isVoid: (claim: ClaimRef) => boolean): void {
     this.buffer.takeAll(isVoid);
@@ -313,14 +356,14 @@ export class WorkerBucket {
     this.dueAgain(undefined);
   }
 
-  /** Between `serving` and `held`. */
+  /** Switches the bucket between the states `serving` and `held`. */
   hold(held: boolean): void {
     if (this.hasEnded) return;
     this.#state = held ? 'held' : 'serving';
     this.wake();
   }
 
-  /** To `finishing`. */
+  /** Moves the bucket to the state `finishing`, which stops claims and releases the buffered jobs. */
   finish(): void {
     if (this.hasEnded) return;
     this.#state = 'finishing';
@@ -328,12 +371,12 @@ export class WorkerBucket {
     this.giveBack(this.buffer.takeAll());
     this.slots.wants(false);
     this.parts.claimer.poke();
-    // It may have been the only one who knew.
+    // This bucket may be the only one that knows when the next job is due, so pass that time on to other nodes.
     const dueInMs = this.poll.dueInMs(this.parts.clock.monotonicMs());
     if (dueInMs < Infinity) this.#tellOthers({ dueInMs });
   }
 
-  /** To `lost`. */
+  /** Moves the bucket to the state `lost`, which drops the buffered jobs and aborts the running jobs. */
   lose(): void {
     if (this.#state === 'lost') return;
     this.buffer.takeAll();
@@ -344,14 +387,17 @@ export class WorkerBucket {
     this.options.onEnded('lost');
   }
 
-  /** The last step of `finishing`: gives back what still runs, and what the database refuses to record. Returns how many ran. */
+  /**
+   * Releases the jobs that are still running, and the jobs whose outcomes the database rejects. This is the last step
+   * of a `finishing` bucket. Returns the number of running jobs that were released.
+   */
   release(): number {
     this.outbox.beginLastFlush();
     this.parts.recorder.poke();
     return this.running.release();
   }
 
-  /** Neither loop serves it any more. */
+  /** Cleans up when the claimer and the recorder no longer serve this bucket. */
   close(): void {
     this.finish();
     this.claimFailures.forget();
@@ -359,13 +405,13 @@ export class WorkerBucket {
     this.parts.faults.forget(this.ref.id);
   }
 
-  /** A loop has worked an answer in, or a failure. */
+  /** Starts jobs and notifies waiters after the bucket has changed, for example after a reply or a failed request. */
   changed(): void {
     this.advance();
     this.#tellWaiters();
   }
 
-  /** Starts what can start, and asks for the slots that it lacks. */
+  /** Starts as many buffered jobs as possible, and reports to the node's slots whether the bucket wants more. */
   advance(): void {
     const nowMs = this.parts.clock.monotonicMs();
     this.#startBuffered(nowMs);
@@ -373,7 +419,10 @@ export class WorkerBucket {
     this.slots.wants(this.#mayStart() && (mayClaim || this.buffer.size > 0));
   }
 
-  /** The claimer has nothing to ask for it. Returns for how many milliseconds. */
+  /**
+   * Called when the claimer has no request to send for this bucket. Emits the `pace` and `idle` events if needed, and
+   * returns the milliseconds until the next poll.
+   */
   rest(nowMs: number): number {
     const { events } = this.parts;
     const { id, lane } = this.ref;
@@ -387,14 +436,17 @@ export class WorkerBucket {
     return this.poll.mayHaveWork ? Infinity : this.poll.nextInMs(nowMs, situation);
   }
 
-  /** Gives a claim back, to wait for its limits. A job for which no key can be found fails. Never rejects. */
+  /**
+   * Releases a job that was claimed without the required permits, so that the job waits for its limits. The job fails
+   * if the limit keys cannot be computed. Never rejects.
+   */
   async #sendToWait(job: ClaimedJob): Promise<void> {
     const { limits, settings } = this.parts;
     const { id, claimSeq, name, version, lane, priority } = job;
     this.#lackingTurns.add(job);
     try {
       const turns = await limits.turnsFor(job);
-      // Not begun: should its claim be lost, there was no execution to lose.
+      // The job is marked as not started, so that losing this claim is not reported as a lost execution.
       const waits = turns && { ...turns, name, version, lane, priority };
       this.outbox.add({ ...job, begun: false }, { id, claimSeq, outcome: 'released', limits: waits });
     } catch (error) {
@@ -409,7 +461,10 @@ export class WorkerBucket {
     this.parts.recorder.poke();
   }
 
-  /** The cancel has kept the permits of the claim, because the database cannot know that its handler was never called. */
+  /**
+   * Drops a job that was canceled before starting, and frees the job's permits. The cancellation has kept the permits,
+   * because the database cannot know that the handler was never called.
+   */
   #dropCanceled(job: ClaimedJob): void {
     if (job.turns) this.parts.limits.releaseKept(job);
   }
@@ -434,12 +489,15 @@ export class WorkerBucket {
     ) {
       const { job, sinceMs } = this.buffer.next();
       this.running.start(job, nowMs - sinceMs);
-      // Its handler may have blocked the process.
+      // Read the clock again, because the handler may have blocked the event loop.
       nowMs = this.parts.clock.monotonicMs();
     }
   }
 
-  /** Unless one is running. Returns its end; whatever is left then goes on in the next turn of the event loop. */
+  /**
+   * Opens a time slice for starting jobs if none is open, and returns the end time of the slice. Jobs that do not fit
+   * into the slice start in the next event loop tick.
+   */
   #beginTimeSlice(): number {
     if (this.#sliceEndsMs !== undefined) return this.#sliceEndsMs;
     setImmediate(() => {

@@ -1,26 +1,28 @@
 /**
- * The jobs that a bucket has claimed ahead of its slots, in claim order, and how many are worth it. They are meant to wait for
- * moments only, since nothing is asked or written when one of them begins:
- *
- * - As many are worth it as the bucket started and saw end in the last 50 ms: none with slow handlers, hundreds with quick ones. Five
- *   times as many while claims come back full: then there is enough for every node, and larger claims cost less.
- * - When a job has waited for half a second, handlers have turned slow: all that is not worth it any more goes back.
- * - After the process stood still, or heard that something may be paused, the buffer is *in doubt*: nothing of it starts before the
- *   claimer has compared it with the database.
+ * Holds the jobs that a bucket has claimed ahead, in claim order, until slots become free. It also decides how many
+ * jobs to claim ahead. Each `WorkerBucket` has one buffer. Jobs must wait here only briefly, because a buffered job
+ * starts without any request to the database.
  */
 
 import type { ClaimedJob, ClaimRef } from '../store/exchange.js';
 import { Alarm, type Clock } from '../support/timing/clock.js';
 
+/** The buffer's target size is the number of jobs that both started and ended within this time. */
 const WINDOW_MS = 50;
+/** The target size is multiplied by this factor while claims return as many jobs as they asked for. */
 const WHILE_FULL = 5;
-/** Executions are counted in cells of this length. */
+/** Finished executions are counted in time cells of this length. */
 const CELL_MS = 10;
+/** When a job has waited this long, the jobs above the buffer's target size are released. */
 const LONGEST_WAIT_MS = 500;
-/** While jobs wait or are on their way, a timer rings this often. When it has not rung for the second time span, the process stood still. */
+/** While jobs are buffered or being claimed, a timer fires at this interval to detect a frozen process. */
 const TICK_MS = 50;
+/** If the buffer's timer has not fired for this long, the process was frozen. */
 const STOOD_STILL_MS = 150;
-/** Messages may come all the time, and nothing starts during a check: beyond so many in a second, jobs start for a while between two. */
+/**
+ * No buffered job starts during a check against the database, so a flood of messages that each require a check could
+ * block the buffer. Above this many messages per second, checks are `BETWEEN_CHECKS_MS` apart.
+ */
 const DOUBTS_A_SECOND = 20;
 const BETWEEN_CHECKS_MS = 100;
 
@@ -30,18 +32,34 @@ export interface BufferedJob {
 }
 
 export interface BufferListener {
-  /** They have waited too long, and have left the buffer. */
+  /**
+   * Called with jobs that were removed from the buffer after waiting too long. The listener must release these jobs.
+   */
   readonly onSurplus: (jobs: readonly ClaimedJob[]) => void;
+  /** Called when the buffered jobs must be checked against the database before any of them starts. */
   readonly onDoubt: () => void;
 }
 
+/**
+ * The buffer follows three rules:
+ *
+ * - Its target size is the number of jobs that the bucket started and finished in the last 50 ms. That is zero with
+ *   slow handlers, and hundreds with fast ones. The target is five times larger while claims come back full, because
+ *   then there are enough jobs for every node, and larger claims cost less.
+ * - If a job has waited for half a second, the handlers have become slow. Jobs above the target size are released.
+ * - After the process was frozen, or after a message that something may be paused, the buffer is *in doubt*. No
+ *   buffered job starts until the claimer has checked the jobs against the database.
+ */
 export class JobBuffer {
   readonly #alarm: Alarm;
-  /** Quick executions by when they ended, oldest first. */
+  /** The counts of fast executions, grouped by the time at which they ended, oldest first. */
   readonly #cells: { readonly fromMs: number; count: number }[] = [];
   #waiting: BufferedJob[] = [];
   #lastClaim: 'short' | 'full' | 'cut_off' = 'short';
-  /** A claim that is cut off has locked the rest in vain, so the next one asks for little more than it got. */
+  /**
+   * The maximum number of jobs to claim ahead. A claim that is cut off has locked the remaining rows for nothing, so
+   * the next claim asks for only about twice as many jobs as that claim got.
+   */
   #most = Infinity;
   #expecting = false;
   #tickMs = 0;
@@ -75,7 +93,7 @@ export class JobBuffer {
     if (!this.#alarm.isSet) this.#watch(nowMs);
   }
 
-  /** Whether a job may start now. */
+  /** Returns true if the buffer has a job that may start now. */
   hasNext(nowMs: number): boolean {
     if (this.size === 0) return false;
     this.#noticeStandstill(nowMs);
@@ -92,7 +110,7 @@ export class JobBuffer {
     return taken;
   }
 
-  /** An execution has ended. */
+  /** Counts an execution that has ended. Only fast executions raise the buffer's target size. */
   count(tookMs: number, nowMs: number): void {
     if (tookMs > WINDOW_MS) return;
     const last = this.#cells.at(-1);
@@ -101,14 +119,20 @@ export class JobBuffer {
       this.#cells.shift();
   }
 
-  /** How many to claim ahead now. Without a free slot a claim is worth its cost only when half of the buffer is gone. */
+  /**
+   * Returns how many jobs to claim ahead now. Without a free slot, a claim is worth its cost only when the buffer is at
+   * most half full.
+   */
   wanted(nowMs: number, hasFreeSlot: boolean): number {
     const worth = this.#worth(nowMs);
     if (!hasFreeSlot && (this.#lastClaim === 'cut_off' || this.size * 2 > worth)) return 0;
     return Math.min(worth - this.size, this.#most);
   }
 
-  /** A request leaves that may bring jobs for it: they are as old as this moment. Ends with {@link JobBuffer.expectNone}. */
+  /**
+   * Notes that a request that may return jobs for the buffer is being sent. Detection of a frozen process starts here,
+   * because the jobs can become outdated before the reply is read. `expectNone` ends this state.
+   */
   expect(nowMs: number): void {
     this.#expecting = true;
     if (this.size > 0) return;
@@ -121,13 +145,16 @@ export class JobBuffer {
     this.#expecting = false;
   }
 
-  /** How a claim came back. `cut_off`: more is due, but the next job needs a free slot, or payloads are large. */
+  /**
+   * Notes the result of a claim. `cut_off` means that more jobs are due, but the claim ended early because the next job
+   * needs a free slot or the payloads are large.
+   */
   claimed(how: 'short' | 'full' | 'cut_off', count: number): void {
     this.#lastClaim = how;
     this.#most = 2 * (how === 'cut_off' ? count + 1 : this.#most);
   }
 
-  /** A message says that something of it may be paused. */
+  /** Requests a check against the database, because a message says that buffered jobs may have been paused. */
   doubt(): void {
     if (this.#trust === 'in_doubt') return;
     const nowMs = this.clock.monotonicMs();
@@ -138,20 +165,20 @@ export class JobBuffer {
     else this.requireCheck();
   }
 
-  /** Nothing of it starts before a check that leaves from now on. */
+  /** Blocks all buffered jobs until a check against the database, sent after this call, has confirmed them. */
   requireCheck(): void {
     this.#trust = 'in_doubt';
     this.#checkLater = false;
     this.listener.onDoubt();
   }
 
-  /** What to compare with the database. */
+  /** Begins a check against the database, and returns the claims to check. */
   beginCheck(): ClaimRef[] {
     this.#trust = 'checking';
     return this.#waiting.map(({ job: { id, claimSeq } }) => ({ id, claimSeq }));
   }
 
-  /** Returns those that must not begin: they have left the buffer. */
+  /** Ends a check. Removes and returns the jobs whose ids are in `gone`, because those jobs must not start. */
   checked(gone: readonly string[], nowMs: number): ClaimedJob[] {
     if (this.#trust === 'checking') this.#trust = 'trusted';
     this.#checkedMs = nowMs;
@@ -162,7 +189,8 @@ export class JobBuffer {
   #worth(nowMs: number): number {
     const recent = this.#endedSince(nowMs - WINDOW_MS);
     if (this.#lastClaim !== 'full') return Math.min(this.ceiling, recent);
-    // The longer look back bridges the wait for a large claim.
+    // Few jobs end while the bucket waits for a large claim. The longer window keeps the target size from dropping
+    // during that wait.
     return Math.min(
       this.ceiling,
       Math.max(WHILE_FULL * recent, this.#endedSince(nowMs - WHILE_FULL * WINDOW_MS)),

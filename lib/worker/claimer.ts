@@ -1,4 +1,9 @@
-/** The first of the two loops: it claims jobs. */
+/**
+ * The claimer is the loop that claims jobs for all buckets of a node, when a bucket or a wakeup triggers a round. It
+ * sends exchanges (requests for jobs without limits) and admissions (requests for jobs with limits).
+ * After a lost reply, the bucket must be compared with the database before the next claim. Otherwise the jobs in the
+ * lost reply would stay claimed and not run.
+ */
 import { setImmediate } from 'node:timers';
 import type { HandlerRegistry } from '../jobs/handler-registry.js';
 import type { Wakeup, WakeupHint } from '../store/cluster-coordinator.js';
@@ -17,10 +22,17 @@ import { Suspects } from './slots.js';
 import type { Strays } from './strays.js';
 import type { NodeBasics } from './node-basics.js';
 
-/** One claim takes no more, however many slots are free: its reply must arrive in time, and the next one leaves at once. */
+/**
+ * A claim takes at most this many jobs, however many slots are free, so that the reply arrives in time. The next claim
+ * follows at once.
+ */
 export const MOST_CLAIMS = 1_000;
 
-/** The database counts a start for a rate 5 s beyond its window. A node that hears of it later, as after a freeze, must not make it. */
+/**
+ * The database counts a granted start against a rate limit for only 5 s longer than the limit's window. If the reply
+ * takes longer than this, for example because the process froze, starting the job could exceed the rate. The job is
+ * released instead.
+ */
 const COUNTED_FOR_MS = 4_500;
 
 export interface ClaimerParts extends NodeBasics {
@@ -33,15 +45,16 @@ export interface ClaimerParts extends NodeBasics {
 }
 
 /**
- * The loop that keeps a node supplied. In each round every bucket that may have work, and has room for it, sends one claim; they
- * travel together. A saturated bucket does not poll; an idle one waits for a wakeup, its next due job or its poll.
- *
- * It must never claim for a bucket whose last claim has an unknown commit: a blind retry would strand what the lost reply had claimed.
+ * In each round, every bucket that may have work and has capacity sends a claim, and these claims run concurrently. A
+ * bucket without free slots does not poll. An idle bucket waits for a wakeup, the next due job or the next poll.
  */
 export class Claimer extends Loop {
   #unregister: (() => void)[] = [];
   #rounds = 0;
-  /** Rises when a limit may have been paused, held or lowered. */
+  /**
+   * Incremented whenever a limit may have been paused, held or lowered. The claimer compares this counter to detect a
+   * change while an admission was in flight.
+   */
   #limitChanges = 0;
   readonly #insertFault = new Throttle();
   readonly #exchange = (request: ExchangeRequest): Promise<ExchangeAnswer> =>
@@ -51,10 +64,10 @@ export class Claimer extends Loop {
     private readonly parts: ClaimerParts,
     private readonly buckets: ReadonlySet<WorkerBucket>,
   ) {
-    super(parts.clock, (error) => void parts.faults.failed('turn', error));
+    super(parts.clock, (error) => void parts.faults.failed('worker loop', error));
   }
 
-  /** Hears of work and of cancels, in this process and the cluster. */
+  /** Subscribes to wakeups and cancellations, from this process and from other nodes. */
   listen(): void {
     const { messages, events } = this.parts;
     this.#unregister = [
@@ -67,7 +80,8 @@ export class Claimer extends Loop {
       messages.onSignal((signal) => {
         if (signal.kind === 'cancel') this.cancel(signal.jobId, signal.claimSeq);
       }),
-      // Without wakeups buckets poll more often.
+      // Buckets poll more often while wakeups cannot arrive, so recompute the poll times when the coordinator's
+      // connection changes.
       events.on('coordinator', this.poke),
     ];
   }
@@ -76,17 +90,17 @@ export class Claimer extends Loop {
     for (const unregister of this.#unregister.splice(0)) unregister();
   }
 
-  /** The buckets of one lane, or all. */
+  /** Wakes the buckets of one lane, or all buckets if `lane` is left out. */
   wake(hint: WakeupHint = {}, lane?: string): void {
     for (const bucket of this.buckets) {
       if (lane !== undefined && bucket.ref.lane !== lane) continue;
-      // Whoever pauses or drains something says `behind`.
+      // A pause or a drain sends a wakeup with `behind`, so the buffered jobs may no longer be allowed to start.
       if (hint.behind) bucket.buffer.doubt();
       bucket.wake(hint);
     }
   }
 
-  /** Returns whether the job was running or buffered on this node. */
+  /** Cancels a job on this node. Returns true if the job was running or buffered here. */
   cancel(jobId: string, claimSeq: string | undefined): boolean {
     let wasHere = false;
     for (const bucket of this.buckets) {
@@ -97,19 +111,25 @@ export class Claimer extends Loop {
     return wasHere;
   }
 
-  /** Takes new jobs of this process as its own claims, if it can start them now. `JobTaker` of the intake describes the result. */
+  /**
+   * Inserts new jobs as already claimed by this node, if the node can start all of them now. `JobTaker` in
+   * `client/intake/intake.ts` describes the result.
+   */
   insertClaimed(jobs: readonly NewJob[]): Promise<boolean> | undefined {
     const bucket = this.parts.queue.insertClaimed && this.#bucketFor(jobs);
     return bucket && inOwnContext(() => this.#insertClaimed(bucket, jobs));
   }
 
-  /** A turn may be free for any lane: also after a rescue or a release, which say `behind`. */
+  /**
+   * Wakes the buckets of all lanes if a permit may have become free, because a limit can span lanes. That is the case
+   * after a wakeup for `LIMITS_LANE`, and after a rescue or release, whose wakeups have `behind` set.
+   */
   #wakeForLimits({ lane, behind }: Wakeup): void {
     if (lane !== LIMITS_LANE && !behind) return;
     const hasChanged = lane === LIMITS_LANE && behind;
     if (hasChanged) this.#limitChanges += 1;
     for (const bucket of this.buckets) {
-      // What was admitted and has not begun gives its turns back.
+      // The permits of buffered jobs were granted before the limit changed, so release these jobs and their permits.
       if (hasChanged) bucket.giveBack(bucket.buffer.takeAll(({ turns }) => turns !== undefined));
       bucket.wake();
     }
@@ -119,7 +139,8 @@ export class Claimer extends Loop {
     const buckets = [...this.buckets];
     const requests: Promise<void>[] = [];
     let restMs = Infinity;
-    // They take turns at being the first, who finds the free slots and may ask for a suspect.
+    // Rotate the order of the buckets, because the first bucket gets the free slots and may claim a suspect (a job that
+    // was running in repeated crashes).
     for (const bucket of [...buckets.splice(this.#rounds % buckets.length), ...buckets]) {
       const next = this.#serve(bucket);
       if (typeof next === 'number') restMs = Math.min(restMs, next);
@@ -130,7 +151,7 @@ export class Claimer extends Loop {
     return Promise.all(requests);
   }
 
-  /** Sends what the bucket needs most, or says in how many milliseconds it will need something. */
+  /** Sends the bucket's most urgent request. If none is needed, returns the milliseconds until one will be. */
   #serve(bucket: WorkerBucket): Promise<void> | number {
     const { poll, buffer, outbox, claimFailures } = bucket;
     const nowMs = this.parts.clock.monotonicMs();
@@ -139,7 +160,7 @@ export class Claimer extends Loop {
     if (bucket.isAsking) return Infinity;
     if (claimFailures.waitMs(nowMs) > 0) return claimFailures.waitMs(nowMs);
     if (bucket.unsure) {
-      // Not awaited, because the other buckets need not wait for it.
+      // The search for orphaned claims is not awaited, because the other buckets do not need to wait for it.
       void this.parts.strays.adopt(bucket);
       return Infinity;
     }
@@ -148,16 +169,21 @@ export class Claimer extends Loop {
     if (poll.mayHaveWork) {
       const want = Math.min(bucket.freeSlots, MOST_CLAIMS);
       const wantAhead = Math.min(buffer.wanted(nowMs, want > 0), MOST_CLAIMS - want);
-      // What could not start for a full outbox would only wait here.
+      // Do not claim more jobs than the outbox has capacity for. Such jobs could not start and would only wait.
       const fits = buffer.size + want + wantAhead <= outbox.room;
       if (fits && want + wantAhead > 0) return this.#claim(bucket, want, wantAhead);
     }
     if (bucket.countedStarts && bucket.mayAdmit) return this.#confirmStarts(bucket);
-    // With all slots taken it would not learn that a fault is over.
+    // After a failed request, send a check even if no slot is free. Otherwise the node would not learn that the
+    // database works again.
     return claimFailures.count > 0 ? this.#check(bucket) : bucket.rest(nowMs);
   }
 
-  /** On a node with limits an admission goes first. It leaves the slots free that belong to jobs without limits, by claim order. */
+  /**
+   * Claims up to `want` jobs for free slots and `wantAhead` jobs for the buffer. On a node with limits, an admission
+   * claims jobs with limits first. It leaves slots free for jobs without limits that come earlier in claim order, and a
+   * normal claim then fills those slots.
+   */
   async #claim(bucket: WorkerBucket, want: number, wantAhead: number): Promise<void> {
     const { suspects, limits, clock } = this.parts;
     const { poll, places, buffer } = bucket;
@@ -199,7 +225,7 @@ export class Claimer extends Loop {
     bucket.endRequest();
   }
 
-  /** Undefined: it failed. */
+  /** Sends an admission, which claims jobs with limits. Resolves to `undefined` if the request failed. */
   #admit(bucket: WorkerBucket, asked: Partial<ExchangeRequest>): Promise<AdmissionAnswer | undefined> {
     const admit = (request: ExchangeRequest) => this.parts.limits.admit(request, bucket.yieldedInVain);
     const sentMs = this.parts.clock.monotonicMs();
@@ -215,24 +241,26 @@ export class Claimer extends Loop {
     });
   }
 
-  /** An admission of nothing. */
+  /** Sends an admission that claims no jobs, only to confirm that the jobs of the previous admission have started. */
   async #confirmStarts(bucket: WorkerBucket): Promise<void> {
     bucket.beginRequest(0, false);
     await this.#admit(bucket, {});
     bucket.endRequest();
   }
 
+  /** Checks against the database whether the buffered jobs may still start, and releases the jobs that may not. */
   async #check(bucket: WorkerBucket): Promise<void> {
     const { buffer } = bucket;
     bucket.beginRequest(0, false);
     await this.#ask(bucket, { check: buffer.beginCheck() }, this.#exchange, ({ gone, owned }, nowMs) => {
-      // One that is to pause does so when it is given back; the fence drops the others.
+      // Releasing a job with a pending pause makes it paused. For a claim that is no longer held, the fence ignores the
+      // release.
       if (owned) bucket.giveBack(buffer.checked(gone, nowMs));
     });
     bucket.endRequest();
   }
 
-  /** Never rejects. Undefined: it failed. */
+  /** Sends a request for the bucket and applies the reply. Never rejects, and resolves to `undefined` on failure. */
   async #ask<Answer extends ExchangeAnswer>(
     bucket: WorkerBucket,
     asked: Partial<ExchangeRequest>,
@@ -254,14 +282,17 @@ export class Claimer extends Loop {
       bucket.claimFailures.worked('exchange');
       return answer;
     } catch (error) {
-      // An answer that was not worked in to its end is as good as a lost one.
+      // A reply that was only partly applied is treated like a lost reply: both can leave orphaned claims.
       if (answer || faultKindOf(error) === 'unknown') bucket.unsure = 'unknown_commit';
       bucket.claimFailures.failed('exchange', error, clock.monotonicMs());
       return undefined;
     }
   }
 
-  /** One that could start all of them now, without passing a job that this node knows to be waiting, or a poll that is due. */
+  /**
+   * Returns a bucket that can start all of these jobs now. Returns `undefined` if there is none, or if the jobs could
+   * overtake older ones, because the lane may have waiting jobs or a poll is due.
+   */
   #bucketFor(jobs: readonly NewJob[]): WorkerBucket | undefined {
     const { handlers, clock } = this.parts;
     const nowMs = clock.monotonicMs();
@@ -311,16 +342,19 @@ export class Claimer extends Loop {
       const kind = faultKindOf(error);
       if (kind === 'fatal' && !mayBeOneRow(error) && this.#insertFault.allows()) {
         logger.warn(
-          `a job could not be inserted as a claim: ${redactedMessage(error)}; it takes the usual way, which is slower (said once)`,
+          `A job could not be inserted and claimed in one step: ${redactedMessage(error)}. ` +
+            'The job is enqueued the normal way instead, which is slower. This warning is logged only once.',
         );
       }
-      // What is wrong with the job the usual insert meets again, and tells the caller.
+      // Fall back to the normal insert. If the job itself is invalid, that insert fails too and reports the error to
+      // the caller.
       if (kind !== 'unknown') return false;
       bucket.unsure = 'unknown_commit';
       bucket.claimFailures.failed('exchange', error, clock.monotonicMs());
       throw error;
     } finally {
-      // The caller has its handle, and listeners have heard of the enqueue, before the handler's first line.
+      // Start the jobs in the next tick, so that the caller gets its job handle and listeners get the `enqueued` event
+      // before the handler runs.
       setImmediate(() => {
         bucket.accept(claimed);
         bucket.endRequest();
@@ -331,12 +365,15 @@ export class Claimer extends Loop {
 
 type Wanted = Pick<ExchangeRequest, 'want' | 'suspect'> & { readonly wantAhead: number };
 
-/** What to ask for among the jobs without limits. Undefined: nothing, or none of them is due. */
+/**
+ * Returns the request for jobs without limits that fills the capacity left by an admission. Returns `undefined` if no
+ * capacity is left, or if no job without limits is due.
+ */
 function leftBy<Asked extends Wanted>(admission: AdmissionAnswer, asked: Asked): Asked | undefined {
   const { claimed, cutOff, pendingInMs = Infinity } = admission;
   const begun = claimed.filter((job) => job.begun).length;
   const want = asked.want - begun;
-  // Nothing is claimed ahead past a job that waits for a slot.
+  // An admission that was cut off may have left a job that waits for a slot. Claiming ahead would overtake that job.
   const wantAhead = cutOff ? 0 : asked.wantAhead - (claimed.length - begun);
   if (pendingInMs > 0 || want + wantAhead === 0) return undefined;
   return { ...asked, want, wantAhead, suspect: asked.suspect && !claimed.some((job) => Suspects.is(job)) };

@@ -1,3 +1,8 @@
+/**
+ * Stores and logs late outcomes for `RunningJobs` and the recorder. An outcome is late if the handler ended after the
+ * claim was closed, for example by a timeout or a cancellation. A late outcome is only a note on the execution, and
+ * must never change the job.
+ */
 import { defined } from '../support/collections/defined.js';
 import { loggerOf } from '../support/logging/line-logger.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
@@ -7,7 +12,10 @@ import type { JobQueue, LateOutcome } from '../store/job-queue.js';
 import type { Settlement } from '../store/exchange.js';
 import { faultKindOf } from '../store/store-fault.js';
 
-/** Why an outcome is late: its job was canceled, or its claim does not stand any more. Otherwise it timed out, or was given back. */
+/**
+ * Why an outcome is late: the job was canceled, or its claim was lost. A late outcome without a cause belongs to a job
+ * that timed out or was released.
+ */
 export type LateCause = 'canceled' | 'lost';
 
 export function lateOf({ id, claimSeq, outcome, error }: Settlement): LateOutcome {
@@ -15,8 +23,8 @@ export function lateOf({ id, claimSeq, outcome, error }: Settlement): LateOutcom
 }
 
 /**
- * Notes what a handler said after its claim was closed without it: in its own execution and nothing else. Best effort, away from
- * the hot path; the job's truth is recorded already. One at a time, so that hundreds of them keep nothing else waiting for the connection.
+ * Writes late outcomes on a best-effort basis, because the state of the job is already recorded. The writes run in
+ * sequence, so that hundreds of late outcomes cannot block the connection for other work.
  */
 export class LateOutcomes {
   readonly #logger = loggerOf('RatchetExecutor');
@@ -36,12 +44,12 @@ export class LateOutcomes {
     );
   }
 
-  /** What was handed in so far is answered. */
+  /** Resolves when all late outcomes that were passed to `record` so far have been processed. */
   settled(): Promise<void> {
     return this.#last;
   }
 
-  /** Nothing is sent from now on. */
+  /** Stops writing. Late outcomes that are still queued are not sent to the database. */
   close(): void {
     this.#closed = true;
   }
@@ -50,11 +58,13 @@ export class LateOutcomes {
     try {
       return await this.store.recordLate(late);
     } catch (error) {
-      // A database that is away is told of elsewhere; one that says no will say it each time.
+      // An unreachable database is logged elsewhere. A rejected write would be rejected every time, so log it only
+      // once.
       if (!this.#closed && ['fatal', 'bad_row'].includes(faultKindOf(error)) && this.#refusal.allows()) {
         this.#logger.warn(
-          `job ${late.jobId}: its late outcome was not noted: ${redactedMessage(error)}; ` +
-            'the node must be able to update the tables "execution" and "dead_letter" (said once)',
+          `The handler of job ${late.jobId} ended late, and its outcome could not be noted: ${redactedMessage(error)}. ` +
+            'Make sure that the node may update the tables "execution" and "dead_letter". ' +
+            'This warning is logged only once.',
         );
       }
       return false;
@@ -64,10 +74,11 @@ export class LateOutcomes {
   #tell({ jobId, claimSeq, outcome }: LateOutcome, recorded: boolean, cause?: LateCause): void {
     const after =
       cause === 'canceled' ? 'the job was canceled' : `its claim ${claimSeq} was ${cause ?? 'closed'}`;
-    const kept = recorded ? 'its execution keeps a note of it' : 'nothing keeps a note of it';
-    // What comes after a timeout or a shutdown was told there, or is a part of every deploy.
+    const kept = recorded ? 'is only noted on the execution' : 'is not stored';
+    // Without a cause, use the debug level: a timeout was already logged, and a release is normal at every deploy.
     this.#logger[cause ? 'log' : 'debug'](
-      `job ${jobId}: the handler ended (${outcome}) after ${after}: discarded, ${kept}`,
+      `The handler of job ${jobId} ended with the outcome "${outcome}" after ${after}. ` +
+        `This outcome does not change the job, and ${kept}.`,
     );
     this.events.emit('late', { jobId, claimSeq, outcome, recorded });
   }

@@ -1,4 +1,7 @@
-/** The services that many pieces of a node use. Each piece picks by name those that it needs. */
+/**
+ * The services that many parts of a node share, supplied by `assemble-worker.ts`. Each part picks the services that it
+ * needs by name.
+ */
 import type { ClusterMessages } from '../cluster/cluster-messages.js';
 import type { DebugPoints, EngineEvents } from '../events/engine-events.js';
 import type { FaultLog } from '../store/fault-log.js';

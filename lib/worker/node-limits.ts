@@ -1,6 +1,8 @@
 /**
- * A node's part in the limits of the cluster. The database decides who starts; this asks it, and sees to it that somebody asks
- * whenever a turn has come free. A node none of whose jobs has limits sends no admission.
+ * Handles cluster-wide limits for one node. The database decides which jobs get permits, in a request called an
+ * admission. The claimer sends admissions through this class, and finished jobs report their free permits here.
+ * Whenever a permit becomes free, some node must be woken to use it. A node that has no jobs with limits sends no
+ * admissions.
  */
 import { LimitsUnsupportedError } from '../errors/limit-errors.js';
 import { showValue } from '../errors/wording.js';
@@ -23,11 +25,17 @@ import { PeriodicTask } from '../support/timing/periodic-task.js';
 import { faultDelayMs, retry } from '../support/timing/retry.js';
 import type { NodeBasics } from './node-basics.js';
 
-/** A turn that this node has not taken again by its next admission, or after so long, is offered to the others. */
+/**
+ * If this node has not reused a freed permit by the next admission, or within this time, the other nodes are woken to
+ * use the permit.
+ */
 const OFFER_AFTER_MS = 3;
-/** So often it says which limits it has, and looks for waiting jobs that it has none for. */
+/**
+ * At this interval, the node declares its limits to the store, and checks for jobs that wait for limits that the
+ * handlers on this node do not have.
+ */
 const ATTEND_EVERY_MS = 30_000;
-/** So many admissions in a row that did not get their lock are worth a line. */
+/** A warning is logged when this many admissions in a row could not get their lock. */
 const BUSY_IN_A_ROW = 3;
 
 const RELEASE = 'release of kept permits';
@@ -38,31 +46,34 @@ export interface NodeLimitsParts extends Pick<
   NodeBasics,
   'clock' | 'events' | 'logger' | 'faults' | 'messages'
 > {
-  /** Undefined: the job store knows no limits. */
+  /** The store for limits, or `undefined` if the app's store does not support limits. */
   readonly store: LimitStore | undefined;
-  /** Those that the node runs. */
+  /** The handlers that this node runs. */
   readonly handlers: readonly RegisteredHandler[];
-  /** All buckets are to claim. */
+  /** Wakes all buckets of the node, so that they claim again. */
   readonly wake: () => void;
 }
 
 export class NodeLimits {
-  /** Each claim of the node begins with an admission. Never turns false again. */
+  /** True if each claim of this node begins with an admission. Once true, it never becomes false again. */
   isActive: boolean;
   readonly task: PeriodicTask;
   readonly #declared: readonly DeclaredLimit[];
   readonly #limited = new Map<string, JobDefinition>();
-  /** Turns that have come free here and were not taken again here. */
+  /** Counts, by limit and key, the permits that this node has freed and not taken again. */
   readonly #freed = new Map<string, number>();
   readonly #offer: Alarm;
   readonly #said = new Throttle();
-  /** Claims whose kept permits are still to be released. The first ones may be on their way. */
+  /** Claims that may still keep permits that must be released. The first entries may be in a request in flight. */
   readonly #toRelease: ClaimRef[] = [];
   readonly #stop = new AbortController();
   #holdsInFlight = 0;
   #busy = 0;
 
-  /** @throws LimitsUnsupportedError, DuplicateLimitError */
+  /**
+   * @throws LimitsUnsupportedError if a handler has limits, but the store does not support them.
+   * @throws DuplicateLimitError if two different limits have the same name.
+   */
   constructor(private readonly parts: NodeLimitsParts) {
     const { handlers, store, clock, faults } = parts;
     for (const { definition, owner } of handlers) {
@@ -79,7 +90,7 @@ export class NodeLimits {
         await this.declare();
         await this.#lookForUnknown();
       },
-      onError: (error) => void faults.failed('the look at limits', error),
+      onError: (error) => void faults.failed('check of limits', error),
     });
   }
 
@@ -87,12 +98,19 @@ export class NodeLimits {
     if (this.#declared.length > 0) await this.parts.store?.declare(this.#declared);
   }
 
-  /** False while a hold of one of its handlers is on its way: an admission could overtake it. */
+  /**
+   * False while a handler's call of `ctx.limit().hold()` is being written. An admission could overtake that write, and
+   * start a job that the hold is meant to stop.
+   */
   get mayAdmit(): boolean {
     return this.#holdsInFlight === 0;
   }
 
-  /** @param alone - see {@link AdmissionRequest}. */
+  /**
+   * Sends an admission, which claims jobs that can get all of their permits.
+   *
+   * @param alone - If true, the admission leaves no slots free for jobs without limits.
+   */
   async admit(request: ExchangeRequest, alone: boolean): Promise<AdmissionAnswer & ExchangeAnswer> {
     const { store, logger } = this.parts;
     if (!store) throw new LimitsUnsupportedError('admission');
@@ -108,41 +126,50 @@ export class NodeLimits {
     this.#busy = answer.busy ? this.#busy + 1 : 0;
     if (this.#busy === BUSY_IN_A_ROW) {
       logger.warn(
-        'jobs with limits cannot start, because the admission of another node does not end; the database ends that of a frozen node ' +
-          'within 30 s; otherwise look for who holds an advisory lock in pg_locks',
+        'Jobs with limits cannot start, because another node holds the lock that is needed to start them. ' +
+          'If that node is frozen, the database frees the lock within 30 s. ' +
+          'Otherwise, look in pg_locks for the session that holds an advisory lock.',
       );
     }
     return { ...answer, ...NO_OUTCOMES };
   }
 
-  /** A claim with these turns is over. */
+  /**
+   * Notes that a claim with these permits has ended. This node tries to reuse the permits before waking other nodes.
+   */
   freed(turns: readonly Turn[]): void {
     this.#count(turns, 1);
     this.parts.wake();
     if (!this.#offer.isSet) this.#offer.set(OFFER_AFTER_MS, () => this.#offerFreed());
   }
 
-  /** The handler of a claim that was canceled or has timed out is not running any more. Does no harm if the claim has kept no permits. */
+  /**
+   * Frees the permits that a claim has kept after a cancellation or timeout, once the handler is no longer running. The
+   * call is harmless if the claim has kept no permits.
+   */
   releaseKept({ id, claimSeq }: ClaimRef): void {
     if (!this.isActive || this.#stop.signal.aborted) return;
     if (this.#toRelease.push({ id, claimSeq }) === 1) void inOwnContext(() => this.#sendReleases());
   }
 
-  /** Nothing is sent from now on. Permits that are still kept end with the node's buckets. */
+  /** Stops releasing kept permits. The remaining ones become free when the node's buckets are removed. */
   stop(): void {
     this.#stop.abort();
   }
 
   /**
-   * Whether a job was claimed without the turns that its definition asks for here: it was made by a schedule, by name, by an older
-   * release, or before a deploy changed its limits.
+   * Returns true if a job was claimed without the permits that its definition on this node requires. This happens when
+   * the job was created by a schedule, by name, by an older release, or before a deploy changed its limits.
    */
   lacksTurns(job: ClaimedJob): boolean {
     const definition = this.#limited.get(job.name);
     return definition !== undefined && !coversLimits(definition, job.turns);
   }
 
-  /** Of a job that lacks them. Rejects as its payload or a key function does. */
+  /**
+   * Computes the permits for a job that was claimed without them. Rejects if the payload cannot be decoded or a key
+   * function throws.
+   */
   async turnsFor(job: ClaimedJob): Promise<JobTurns | undefined> {
     const definition = this.#limited.get(job.name);
     return (
@@ -151,7 +178,7 @@ export class NodeLimits {
     );
   }
 
-  /** For `ctx.limit().hold()`. */
+  /** Implements `ctx.limit().hold()`: no job with this key starts under the limit for `forMs` milliseconds. */
   async hold(name: string, key: string, forMs: number): Promise<void> {
     const { store, messages, events, wake } = this.parts;
     this.#holdsInFlight += 1;
@@ -165,7 +192,10 @@ export class NodeLimits {
     }
   }
 
-  /** Jobs may wait for limits that their handlers here do not have. Unless the node admits them, they would wait for ever. */
+  /**
+   * Checks for jobs that wait for limits although the handler on this node has no limits. If there are any, the node
+   * starts to send admissions, because otherwise the jobs would wait forever.
+   */
   async #lookForUnknown(): Promise<void> {
     const { store, handlers, logger, wake } = this.parts;
     const names = handlers.flatMap(({ definition }) => (definition.limits ? [] : [definition.name]));
@@ -175,13 +205,14 @@ export class NodeLimits {
       wake();
       if (!this.#said.allows(name)) continue;
       logger.warn(
-        `jobs ${showValue(name)} were enqueued with limits, but their handler on this node has none, so they run without; ` +
-          'unless the limits were removed on purpose, give the handler the definition that is enqueued (said once)',
+        `Jobs named ${showValue(name)} were enqueued with limits, but their handler on this node has no limits, ` +
+          'so they run without limits. Unless you removed the limits on purpose, give the handler the same ' +
+          'definition that you enqueue. This warning is logged only once.',
       );
     }
   }
 
-  /** Never rejects. */
+  /** Releases the kept permits of all queued claims, and retries after errors. Never rejects. */
   async #sendReleases(): Promise<void> {
     const { store, clock, faults, messages } = this.parts;
     const { signal } = this.#stop;

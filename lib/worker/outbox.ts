@@ -1,13 +1,8 @@
 /**
- * What has ended in a bucket and is not durable yet, and the last progress of what runs. An outcome leaves only by an answer of the
- * database: recorded, or lost to a newer claim. Nearly all go with the next batch, and that is it. The others:
- *
- * - *Skipped*: somebody has locked its job. It travels again; after five times it goes apart, in a request that waits.
- * - *Refused*: its batch failed for one of its outcomes, and is halved until that outcome stands alone. If the fault may pass, the outcome
- *   *rests* between further tries. Then it becomes a failure that says why. If even that is refused it is *parked*, and tried every minute.
- *   An outcome for which the server lacks resources rests for as long as that lasts, and never becomes a failure.
- *
- * It knows no clock and no database.
+ * The outbox holds a bucket's outcomes that are not written to the database yet, and the latest progress of the running
+ * jobs. `RunningJobs` and the bucket add outcomes, and the recorder takes them out in batches.
+ * An outcome may be removed only after the database has recorded the outcome or reported the claim as lost. This file
+ * uses no clock and no database.
  */
 
 import type { ClaimedJob, ClaimRef, ProgressReport, Settlement } from '../store/exchange.js';
@@ -15,29 +10,43 @@ import type { LateOutcome } from '../store/job-queue.js';
 import { faultDelayMs, retryDelayMs, type RetryPace } from '../support/timing/retry.js';
 import { Suspects } from './slots.js';
 
-/** With so much in hand nothing more starts in the bucket: a crash would make it all run again. */
+/**
+ * With this many unrecorded outcomes, the bucket starts no more jobs, because a crash would make all of those jobs run
+ * again.
+ */
 export const MOST_UNRECORDED = 4_000;
 const MOST_UNRECORDED_BYTES = 16_000_000;
 const MOST_RESTING = 100;
 const MOST_PARKED = 1_000;
 
-/** A batch carries at most so much of results, errors and progress, unless a single one is larger. */
+/** A batch carries at most this many bytes of results, errors and progress, unless a single item is larger. */
 export const MOST_SENT_BYTES = 1_000_000;
 export const SKIPS_BEFORE_WAITING = 5;
-/** A wait for locked jobs that was in vain is not repeated before this; meanwhile they are tried at this pace. */
+/** After a request has waited for locked jobs without success, no request waits again for this long. */
 const WAIT_AGAIN_MS = 30_000;
+/** The backoff for outcomes of locked jobs while no request may wait for the locks. */
 const WHILE_HELD: RetryPace = { firstMs: 20, mostMs: 1_000, jitter: 0 };
-/** How often an outcome is sent alone, and refused by a fault that may pass, before it counts as unrecordable. */
+/**
+ * An outcome that fails alone with a possibly temporary error is tried this many times before it counts as
+ * unrecordable.
+ */
 const TRIES_ALONE = 5;
-/** How long it is tried while the fault may be everybody's: a lock on all history, or a broken rule of the database. */
+/**
+ * An outcome is retried for this long while its error might affect all outcomes, such as a lock on the whole history
+ * table or a broken trigger.
+ */
 const WITHOUT_PROOF_MS = 5 * 60_000;
-/** With the result, then without it, then without the reason. */
+/**
+ * A rejected outcome is first replaced by a failure that includes the database's error, and then by a failure without
+ * it. If both replacements are rejected too, the outcome is parked.
+ */
 const REFUSALS_BEFORE_PARKING = 2;
+/** A parked outcome is tried again at this interval. */
 export const PARKED_MS = 60_000;
 
-const UNRECORDABLE = 'the outcome could not be recorded';
+const UNRECORDABLE = 'The outcome could not be recorded';
 
-/** What is kept of a job after its handler: not its payload, which may be large. */
+/** The fields of a job that are kept after the handler has ended. The payload may be large, so it is left out. */
 export type JobFacts = Pick<
   ClaimedJob,
   | 'id'
@@ -56,55 +65,85 @@ export type JobFacts = Pick<
 export interface Outcome {
   readonly job: JobFacts;
   settlement: Settlement;
-  /** When its handler was called, if it was, and how long it took, if it was let finish. */
+  /** When the handler was called, or `undefined` if it was never called. */
   readonly beganMs: number | undefined;
+  /** How long the execution took, or `undefined` if the job was released or never started. */
   readonly tookMs: number | undefined;
   readonly bytes: number;
-  /** `unknown`: a reply was lost, so it is looked up before it is sent again. `looked_up`: it was not there, but may still arrive. */
+  /**
+   * What the node knows about the write of this outcome:
+   *
+   * - `none`: The outcome has not been written.
+   * - `unknown`: A reply was lost, so the outcome must be looked up before it is sent again.
+   * - `looked_up`: The lookup did not find the outcome, but the earlier request may still commit.
+   * - `answered`: The database has recorded the outcome, or reported that its claim was lost.
+   */
   commit: 'none' | 'unknown' | 'looked_up' | 'answered';
   skips: number;
   refused: Refusals | undefined;
-  /** What the handler said after this was decided: noted once there is a closed execution to take it. */
+  /**
+   * A result that the handler returned after this outcome was decided, as after a timeout. That result is stored once
+   * this outcome has closed the execution.
+   */
   late: LateOutcome | undefined;
-  /** Its handler has not ended yet, as after a timeout. */
+  /** True while the handler is still running although the outcome is decided, as after a timeout. */
   isHandlerRunning: boolean;
-  /** It was sent while its handler was running, so the database may have kept its permits. */
+  /** True if the outcome was sent while its handler was running, so the database may have kept the job's permits. */
   mayKeepPermits: boolean;
 }
 
 interface Refusals {
-  /** How many batches had passed when it was first in one that failed. */
+  /** The number of successful batches at the time when this outcome was first part of a failed batch. */
   readonly since: number;
-  /** Alone, by faults that may pass. */
+  /** How often the outcome has failed alone with an error that may be temporary. */
   tries: number;
   firstTryMs: number | undefined;
-  /** Alone, by faults of the server. These only set the pace. */
+  /** How often the outcome has failed alone because of the server's state. This count only sets the backoff. */
   serverFaults: number;
-  /** Alone, for good. */
+  /** How often the outcome, or the failure that replaced it, was rejected permanently. */
   count: number;
 }
 
 export interface Batch {
-  /** `split`: a part of one that failed for one of its outcomes. `locked`: skipped too often. */
+  /**
+   * A `split` batch is a part of a batch that failed because of a rejected outcome. A `locked` batch has outcomes that
+   * were skipped too often, so the request waits for the row locks.
+   */
   readonly kind: 'usual' | 'split' | 'locked';
-  /** Each job once, because answers are by job id. */
+  /** A batch has at most one outcome for each job, because the reply identifies outcomes by job id. */
   readonly outcomes: readonly Outcome[];
   readonly progress: readonly ProgressReport[];
 }
 
+/**
+ * Nearly all outcomes are written with the next batch. There are two exceptions:
+ *
+ * - *Skipped*: Another transaction has locked the job's row. The outcome is sent again. After five skips, it is sent in
+ *   a separate request that waits for the lock.
+ * - *Rejected*: A batch failed because of one of its outcomes. The batch is halved until that outcome is alone. If the
+ *   error may be temporary, the outcome is retried with a backoff. After that it is replaced by a failure that gives
+ *   the reason. If the database rejects the failure too, the outcome is *parked* and tried once a minute.
+ *
+ * While the server lacks resources, an outcome is retried without limit and is never replaced by a failure.
+ */
 export class Outbox {
   #fresh: Outcome[] = [];
-  /** They go first, each by itself. */
+  /** Batches that are sent before new outcomes, each in a request of its own. */
   readonly #apart: Batch[] = [];
   readonly #sent = new Set<Batch>();
-  /** Out of the way until a time. */
+  /** Outcomes of locked jobs, each with the time of its next try. */
   readonly #held = new Map<Outcome, number>();
+  /** Outcomes that failed alone with a possibly temporary error, each with the time of its next try. */
   readonly #resting = new Map<Outcome, number>();
+  /** Outcomes that the database has rejected in every form, each with the time of its next try. */
   readonly #parked = new Map<Outcome, number>();
-  /** Parked at some time, and still here. */
+  /** Outcomes that have been parked at least once and are still not recorded. */
   readonly #stuck = new Set<Outcome>();
   readonly #progress = new Map<string, ProgressReport>();
-  /** The last batch that passed with an outcome of each sort. Kept up only while some outcome is refused. */
+  /**
+   * For each kind of outcome, the number of the last successful batch that had such an outcome. It is updated only
+   * while some outcome is being retried alone or in a separate batch.
+   */
   readonly #passedAt = new Map<string, number>();
   #passed = 0;
   #size = 0;
@@ -125,7 +164,10 @@ export class Outbox {
     return this.#stuck.size > 0;
   }
 
-  /** The outcome of one of the {@link Suspects} is here: until it is recorded, a crash is still charged to that job. */
+  /**
+   * True if the outbox has the outcome of a suspect (a job that was running in repeated crashes). Until that outcome is
+   * recorded, another crash would still count against the job.
+   */
   get hasSuspect(): boolean {
     return this.#suspects > 0;
   }
@@ -134,7 +176,7 @@ export class Outbox {
     return this.#lastFlush;
   }
 
-  /** How many more executions may start. */
+  /** The number of further jobs that may start before the outbox is full. */
   get room(): number {
     const isFull =
       this.#bytes >= MOST_UNRECORDED_BYTES ||
@@ -180,17 +222,23 @@ export class Outbox {
     this.#size += 1;
     if (Suspects.is(job)) this.#suspects += 1;
     this.#bytes += bytes;
-    // An outcome carries its own.
+    // Drop the job's unsent progress report, because the outcome carries the latest progress.
     if (this.#progress.size > 0) this.#progress.delete(id);
     return outcome;
   }
 
-  /** Losing one costs nothing but a display. */
+  /**
+   * Queues a progress report, and replaces an unsent report of the same job. Progress is only for display, so losing a
+   * report does no harm.
+   */
   report(progress: ProgressReport): void {
     this.#progress.set(progress.id, progress);
   }
 
-  /** What goes next. Each of its outcomes is then removed or put back in some way; it ends with {@link Outbox.landed}. */
+  /**
+   * Returns the next batch to send. The caller must then remove or requeue each of its outcomes, and finally call
+   * `endBatch`.
+   */
   take(nowMs: number): Batch | undefined {
     this.#wake(nowMs);
     const batch = this.#apart.shift() ?? this.#usual();
@@ -202,30 +250,30 @@ export class Outbox {
     this.#sent.delete(batch);
   }
 
-  /** When something that is out of the way comes back. */
+  /** Returns the earliest time at which a delayed outcome is due for another try, or `Infinity` if there is none. */
   dueAtMs(): number {
     return Math.min(...this.#held.values(), ...this.#resting.values(), ...this.#parked.values());
   }
 
-  /** The database has answered for it. */
+  /** Removes an outcome that the database has recorded, or whose claim the database has reported as lost. */
   remove(outcome: Outcome): void {
     outcome.commit = 'answered';
     this.#size -= 1;
     if (!outcome.refused || !this.#stuck.delete(outcome)) this.#discount(outcome);
   }
 
-  /** A request with these outcomes went through. */
+  /** Notes that a request with these outcomes succeeded. This shows that outcomes of their kind can be written. */
   passed(outcomes: readonly Outcome[]): void {
     if (this.#apart.length === 0 && this.#resting.size === 0) return;
     this.#passed += 1;
     for (const { settlement } of outcomes) this.#passedAt.set(sortOf(settlement), this.#passed);
   }
 
-  /** Somebody had locked their jobs. */
+  /** Requeues outcomes that the database skipped because another transaction had locked their jobs. */
   skipped(outcomes: readonly Outcome[], nowMs: number): void {
     if (outcomes.length === 0) return;
     const locked: Outcome[] = [];
-    // One wait at a time: each keeps a connection for seconds.
+    // Only one request at a time may wait for locks, because each such request blocks a connection for seconds.
     const mayWait =
       nowMs >= this.#waitAgainMs && ![...this.#apart, ...this.#sent].some(({ kind }) => kind === 'locked');
     for (const outcome of outcomes) {
@@ -242,14 +290,14 @@ export class Outbox {
     this.#waitAgainMs = nowMs + WAIT_AGAIN_MS;
   }
 
-  /** It failed for no fault of its outcomes. */
+  /** Requeues a batch whose failure was not caused by any of its outcomes. */
   putBack({ kind, outcomes, progress }: Batch): void {
     if (kind === 'split') this.#sendApart(outcomes);
     else this.#fresh = [...outcomes, ...this.#fresh];
     for (const report of progress) if (!this.#progress.has(report.id)) this.report(report);
   }
 
-  /** One of them may be refused: each half travels by itself. */
+  /** Splits a failed batch into two halves that are sent separately, to find the outcome that the database rejects. */
   halve(outcomes: readonly Outcome[]): void {
     for (const outcome of outcomes) this.#refusalsOf(outcome);
     const middle = Math.ceil(outcomes.length / 2);
@@ -258,8 +306,11 @@ export class Outbox {
   }
 
   /**
-   * It was refused alone, by a fault that may pass. False: its tries are used up. A fault that `mayBeGeneral` counts as the outcome's own
-   * once an outcome of the same sort has been recorded beside it.
+   * Schedules another try for an outcome that failed alone with a possibly temporary error. Returns false if the
+   * outcome has no tries left.
+   *
+   * If the error might affect all outcomes (`mayBeGeneral`), the tries go on for `GENERAL_ERROR_RETRY_MS`, unless
+   * another outcome of the same kind has been recorded in the meantime.
    */
   rest(outcome: Outcome, mayBeGeneral: boolean, nowMs: number): boolean {
     const refused = this.#refusalsOf(outcome);
@@ -272,17 +323,23 @@ export class Outbox {
     return true;
   }
 
-  /** The outcome failed alone because of the server's state. It is tried again without limit. */
+  /**
+   * Schedules another try for an outcome that failed alone because of the server's state. These tries have no limit.
+   */
   waitForServer(outcome: Outcome, nowMs: number): void {
     const refused = this.#refusalsOf(outcome);
     refused.serverFaults += 1;
-    // The time of the server's trouble must not count against the outcome when another fault follows.
+    // Reset the tries, so that the time of the outage does not count against the outcome if another error follows.
     refused.tries = 0;
     refused.firstTryMs = undefined;
     this.#restUntil(outcome, nowMs + faultDelayMs(refused.serverFaults));
   }
 
-  /** It cannot be recorded as it is: the job fails instead. True when that has been refused too, and it is parked for the first time. */
+  /**
+   * Replaces an outcome that cannot be recorded with a failure of the job. If the database has rejected the failure
+   * too, the outcome is parked, or its job is released when the bucket is closing. Returns true if the outcome was
+   * parked for the first time.
+   */
   giveUp(outcome: Outcome, reason: string, nowMs: number): boolean {
     const { id, claimSeq } = outcome.job;
     const count = (this.#refusalsOf(outcome).count += 1);
@@ -291,7 +348,7 @@ export class Outbox {
         id,
         claimSeq,
         outcome: 'failed',
-        error: count === 1 ? `${UNRECORDABLE}: ${reason}` : UNRECORDABLE,
+        error: count === 1 ? `${UNRECORDABLE}: ${reason}` : `${UNRECORDABLE}.`,
       };
     } else if (this.#lastFlush && outcome.settlement.outcome !== 'released')
       outcome.settlement = givenBack(outcome.job);
@@ -300,7 +357,10 @@ export class Outbox {
     return false;
   }
 
-  /** The bucket goes: locked jobs are waited for, and a job whose outcome is refused is given back, to run again elsewhere. */
+  /**
+   * Begins the last flush before the bucket is removed. From here on, requests wait for locked jobs, and a job whose
+   * outcome is rejected is released, so that it can run again elsewhere.
+   */
   beginLastFlush(): void {
     this.#lastFlush = true;
     for (const outcome of this.#parked.keys()) outcome.settlement = givenBack(outcome.job);
@@ -344,7 +404,8 @@ export class Outbox {
     this.#parked.set(outcome, nowMs + PARKED_MS);
     if (this.#stuck.has(outcome)) return false;
     this.#stuck.add(outcome);
-    // Its result is gone, and nobody can wait for it.
+    // A parked outcome no longer counts towards the byte limit, because the result was dropped. A suspect's parked
+    // outcome may never be recorded, so it must not block other suspects either.
     this.#discount(outcome);
     return true;
   }
@@ -369,11 +430,11 @@ export class Outbox {
   }
 }
 
-/** Outcomes of one sort are written to the same places. */
+/** Returns the kind of an outcome. Outcomes of the same kind are written to the same tables. */
 function sortOf({ outcome, drop }: Settlement): string {
   return drop ? 'dropped' : outcome;
 }
 
 function givenBack({ id, claimSeq }: ClaimRef): Settlement {
-  return { id, claimSeq, outcome: 'released', error: `${UNRECORDABLE}; job released` };
+  return { id, claimSeq, outcome: 'released', error: `${UNRECORDABLE}, so the job was released.` };
 }

@@ -1,73 +1,82 @@
-/** When a bucket looks for work without having been woken. */
+/**
+ * Decides when a bucket polls for jobs without having received a wakeup. Each `WorkerBucket` has one `Poll`, which the
+ * claimer reads and updates. This file reads no clock and sets no timer: callers pass monotonic milliseconds.
+ */
 import type { PollSettings } from '../settings/worker-settings.js';
 
 /**
- * What a bucket does between its looks for work.
+ * How often a bucket polls for jobs.
  *
- * - `burst`: there was work, or a wakeup, a moment ago, or slots have just become free.
- * - `idle`: there was none since; the longer ago, the longer it waits.
- * - `deep_idle`: there was none for so long that it relies on wakeups; never while none can be expected.
- * - `saturated`: every slot is taken, so it does not look. That is not idleness: when one is free again it is `burst`.
- * - `held`: it may not claim, because the node leaves or its heartbeats are not acknowledged.
+ * - `burst`: The bucket has just found work, received a wakeup or got free slots, so it polls often.
+ * - `idle`: The bucket has found no work since its last burst. The interval grows with the idle time.
+ * - `deep_idle`: The bucket has been idle for so long that it relies on wakeups. This state is not used while wakeups
+ *   cannot arrive.
+ * - `saturated`: Every slot is taken, so the bucket does not poll. A free slot starts a new `burst`.
+ * - `held`: The bucket may not claim, because the node is shutting down or its heartbeats are not acknowledged.
  */
 export type PollState = 'burst' | 'idle' | 'deep_idle' | 'saturated' | 'held';
 
 export interface Pace {
   readonly state: PollState;
-  /** The longest wait for the next look; undefined while it does not look by itself. */
+  /** The longest wait until the next poll, or `undefined` while the bucket does not poll. */
   readonly waitMs: number | undefined;
 }
 
-/** What the pace depends on beside time. */
+/** The facts, other than time, that the poll interval depends on. */
 export interface PollSituation {
   readonly claiming: boolean;
   readonly freeSlots: number;
-  /** Other nodes' messages arrive, so that work need not be looked for. */
+  /** True if wakeups from other nodes arrive, so that the bucket can poll less often. */
   readonly wakeupsExpected: boolean;
 }
 
-/** So many looks without a find before a burst is over. */
+/** A burst ends after this many polls that found no job. */
 const BURST_LOOKS = 3;
-/** The part of a wait that is random: nodes that were woken together do not look together for ever. */
+/** The fraction of the interval that is random, so that nodes that were woken together do not keep polling together. */
 const JITTER = 0.1;
 
-/** The pace after `quietMs` without a sign of work. Never shorter than after a shorter quiet. */
+/**
+ * Returns the poll state and interval after `quietMs` without activity. A longer quiet time never gives a shorter
+ * interval.
+ */
 export function paceOf(settings: PollSettings, quietMs: number, wakeupsExpected: boolean): Pace {
   const { burstMs, minMs, maxMs, deepIdleMs, deepIdleAfterMs } = settings;
   if (quietMs < BURST_LOOKS * burstMs && quietMs < deepIdleAfterMs)
     return { state: 'burst', waitMs: burstMs };
   if (quietMs >= deepIdleAfterMs && wakeupsExpected) {
-    // As long again as it has been so quiet: the waits double.
+    // The interval equals the time already spent in deep idle, so it doubles with each poll.
     return { state: 'deep_idle', waitMs: clamp(maxMs, quietMs - deepIdleAfterMs, deepIdleMs) };
   }
   return { state: 'idle', waitMs: clamp(minMs, quietMs, maxMs) };
 }
 
 /**
- * When a bucket polls. Everything follows from two times, that of the last look and that of the last sign of work before it,
- * so there are no counters that could get out of step. Monotonic milliseconds; knows no clock and sets no timer.
+ * Computes the time of a bucket's next poll from two times: the last poll, and the last activity (a wakeup, a found job
+ * or newly free slots). It uses no counters, which could get out of step.
  */
 export class PollPace {
   #lastLookMs = Number.NEGATIVE_INFINITY;
   #lastSignMs = Number.NEGATIVE_INFINITY;
-  /** Since the last look. Nobody knows what was before the first one. */
+  /**
+   * True if there was activity since the last poll. It starts as true, because nothing is known before the first poll.
+   */
   #signed = true;
   #saturated = false;
-  /** Of the wait that follows the last look. */
+  /** The random factor for the interval that follows the last poll. */
   #share = 1;
 
-  /** @param random - from 0 to 1. */
+  /** @param random - Returns a number from 0 to 1. */
   constructor(
     private readonly settings: PollSettings,
     private readonly random: () => number = Math.random,
   ) {}
 
-  /** There is work, or somebody says so. */
+  /** Notes that there may be work, which starts a new burst of polls. */
   sign(): void {
     this.#signed = true;
   }
 
-  /** A claim was answered. */
+  /** Notes that the reply to a claim has arrived. */
   looked(nowMs: number, found: boolean): void {
     if (found || this.#signed) this.#lastSignMs = nowMs;
     this.#signed = false;
@@ -75,7 +84,7 @@ export class PollPace {
     this.#share = 1 - JITTER * this.random();
   }
 
-  /** What it does now. Also notices that slots are taken, and free again. */
+  /** Returns the current poll state and interval. Also starts a new burst if slots became free after all were taken. */
   now(situation: PollSituation): Pace {
     const saturated = situation.freeSlots === 0;
     if (this.#saturated && !saturated) this.sign();
@@ -83,20 +92,23 @@ export class PollPace {
     return this.peek(situation);
   }
 
-  /** Notices nothing: an onlooker may come while a claim has reserved all slots, which is no sign of work. */
+  /**
+   * Returns the current poll state and interval without changing anything. A snapshot may be taken while a claim has
+   * reserved all slots, and that must not start a burst.
+   */
   peek({ claiming, freeSlots, wakeupsExpected }: PollSituation): Pace {
     if (freeSlots === 0) return { state: 'saturated', waitMs: undefined };
     if (!claiming) return { state: 'held', waitMs: undefined };
     return paceOf(this.settings, this.#saturated ? 0 : this.#quietMs(), wakeupsExpected);
   }
 
-  /** Milliseconds until the next look; undefined while it does not look by itself. */
+  /** Returns the milliseconds until the next poll, or `undefined` while the bucket does not poll. */
   nextInMs(nowMs: number, situation: PollSituation): number | undefined {
     const { waitMs } = this.now(situation);
     return waitMs === undefined ? undefined : Math.max(0, this.#lastLookMs + waitMs * this.#share - nowMs);
   }
 
-  /** As of the last look; a sign since then ends it. */
+  /** Returns how long there had been no activity at the time of the last poll, or 0 if there was activity since. */
   #quietMs(): number {
     return this.#signed ? 0 : this.#lastLookMs - this.#lastSignMs;
   }
@@ -106,26 +118,29 @@ function clamp(least: number, value: number, most: number): number {
   return Math.min(most, Math.max(least, value));
 }
 
-/** What a claim has learnt. */
+/** The result of a claim, as far as it affects the next poll. */
 export interface Look {
   readonly found: boolean;
-  /** It has left jobs that are due. Otherwise it knows when the next one is. */
+  /** True if the claim left due jobs unclaimed. Otherwise `nextDueInMs` says when the next job is due. */
   readonly more: boolean;
   readonly nextDueInMs: number | undefined;
 }
 
 /**
- * Whether a claim is worth it for a bucket: after a wakeup, after a claim that left work, when a job that it knows of is due, and at
- * its pace at the latest. What it is told while a claim is on its way outlives the answer, whose snapshot may be older. Relative
- * delays on the monotonic clock only: no clocks are compared.
+ * Tracks whether a bucket should claim. It should after a wakeup, after a claim that left due jobs, when a known job
+ * becomes due, and at the latest when the poll interval is over.
+ *
+ * A wakeup that arrives during a claim stays valid after the reply, because the claim may not have seen the new job.
+ * Only relative delays are used, so the clocks of the node and the database are never compared.
  */
 export class Poll {
   readonly #pace: PollPace;
   #mayHaveWork = true;
   #hasBacklog = false;
   #dueAtMs = Infinity;
-  /** Since the last claim left. */
+  /** True if a wakeup has arrived since the last claim was sent. */
   #woken = false;
+  /** The earliest due time that was reported since the last claim was sent. */
   #toldAtMs = Infinity;
   #lastPace: Pace | undefined;
 
@@ -137,7 +152,7 @@ export class Poll {
     return this.#mayHaveWork;
   }
 
-  /** The last claim left jobs that are due. */
+  /** True if the last claim left due jobs unclaimed. */
   get hasBacklog(): boolean {
     return this.#hasBacklog;
   }
@@ -148,18 +163,18 @@ export class Poll {
     this.#pace.sign();
   }
 
-  /** A job becomes due in so many milliseconds. */
+  /** Notes that a job becomes due in `delayMs` milliseconds. */
   dueIn(nowMs: number, delayMs: number): void {
     this.#dueAtMs = Math.min(this.#dueAtMs, nowMs + delayMs);
     this.#toldAtMs = Math.min(this.#toldAtMs, nowMs + delayMs);
   }
 
-  /** Infinity: it knows of none. */
+  /** Returns the milliseconds until the next known job is due, or `Infinity` if the bucket knows of none. */
   dueInMs(nowMs: number): number {
     return Math.max(0, this.#dueAtMs - nowMs);
   }
 
-  /** Infinity: it does not look by itself. */
+  /** Returns the milliseconds until the next poll or due job, or `Infinity` while the bucket does not poll. */
   nextInMs(nowMs: number, situation: PollSituation): number {
     const pollInMs = this.#pace.nextInMs(nowMs, situation);
     return pollInMs === undefined ? Infinity : Math.min(pollInMs, this.dueInMs(nowMs));
@@ -169,7 +184,7 @@ export class Poll {
     if (this.nextInMs(nowMs, situation) === 0) this.#mayHaveWork = true;
   }
 
-  /** A claim leaves now. */
+  /** Notes that a claim is being sent. */
   looking(): void {
     this.#woken = false;
     this.#toldAtMs = Infinity;
@@ -179,16 +194,16 @@ export class Poll {
     this.#hasBacklog = more;
     this.#mayHaveWork = more || this.#woken;
     this.#pace.looked(nowMs, found);
-    // One millisecond later rather than a claim that comes a fraction too early and finds nothing.
+    // Add one millisecond, because a claim that comes slightly too early would find nothing.
     if (!more) this.#dueAtMs = Math.min(nowMs + Math.max(0, nextDueInMs) + 1, this.#toldAtMs);
   }
 
-  /** For snapshots: changes nothing. */
+  /** Returns the current poll state and interval for a snapshot, without changing anything. */
   pace(situation: PollSituation): Pace {
     return this.#pace.peek(situation);
   }
 
-  /** The pace, unless it is what this returned last. */
+  /** Returns the poll state and interval if they have changed since the last call, and otherwise `undefined`. */
   newPace(situation: PollSituation): Pace | undefined {
     const pace = this.#pace.now(situation);
     if (this.#lastPace?.state === pace.state && this.#lastPace.waitMs === pace.waitMs) return undefined;

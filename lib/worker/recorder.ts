@@ -1,4 +1,8 @@
-/** The second of the two loops: it records outcomes. */
+/**
+ * The recorder is the loop that writes the outcomes and progress of a node's jobs, when a bucket triggers a round. It
+ * takes batches from each bucket's outbox and sends each batch as a single request (an exchange).
+ * No outcome may be dropped before the database has replied, and a rejected outcome must not hold up the others.
+ */
 import type { WorkerSettings } from '../settings/worker-settings.js';
 import type { JobQueue } from '../store/job-queue.js';
 import type { StoreConnection } from '../store/store.js';
@@ -18,11 +22,17 @@ import { type ParentWaker, tellLost, tellSettled } from './running.js';
 import type { Strays } from './strays.js';
 import type { NodeBasics } from './node-basics.js';
 
-/** After so many failures in a row the outcomes are suspected, whatever the fault says of itself. */
+/**
+ * After this many failed requests in a row, the recorder tests whether the outcomes are the cause, whatever kind of
+ * error it got.
+ */
 const FAILURES_BEFORE_SUSPICION = 4;
-/** A request that took this long may have inserted jobs behind a claim that has passed their due time. */
+/**
+ * If a request that inserts jobs takes this long, claims may have moved the scan cursors past the new jobs before the
+ * commit.
+ */
 const SLOW_EXCHANGE_MS = 100;
-/** The fault that stands while an outcome is refused in every form. */
+/** The name of the error that the node's health shows while the database rejects an outcome in every form. */
 const STUCK = 'recording of an outcome';
 
 export interface RecorderParts extends Pick<
@@ -40,20 +50,18 @@ export interface RecorderParts extends Pick<
 }
 
 /**
- * The loop that writes outcomes and progress. In each round every bucket sends all that has come since the last one, and the batches
- * travel together: they grow with the load, and a lone outcome waits for nothing. There is no timer for batching.
- *
- * It must never drop an outcome for which the database has not answered, nor let one that is refused hold up the others.
+ * In each round, every bucket sends the outcomes that it has collected since the last round, and these requests run
+ * concurrently. There is no batching timer: batches grow with the load, and a single outcome is sent at once.
  */
 export class Recorder extends Loop {
-  /** Those whose batch is sent beside the rounds, and comes before their next. */
+  /** Buckets with a batch in flight outside the rounds. Such a bucket sends nothing more until that batch is done. */
   readonly #away = new Set<WorkerBucket>();
 
   constructor(
     private readonly parts: RecorderParts,
     private readonly buckets: ReadonlySet<WorkerBucket>,
   ) {
-    super(parts.clock, (error) => void parts.faults.failed('turn', error));
+    super(parts.clock, (error) => void parts.faults.failed('worker loop', error));
   }
 
   protected override round(): Promise<unknown> | number {
@@ -71,7 +79,7 @@ export class Recorder extends Loop {
     return writes.length > 0 ? Promise.all(writes) : restMs;
   }
 
-  /** It may wait for seconds, and the rounds go on. */
+  /** Sends a batch outside the rounds, because its request may take seconds and must not delay other buckets. */
   async #recordBeside(bucket: WorkerBucket, batch: Batch): Promise<void> {
     const comesFirst = batch.kind !== 'locked';
     if (comesFirst) this.#away.add(bucket);
@@ -81,7 +89,7 @@ export class Recorder extends Loop {
     this.poke();
   }
 
-  /** Never rejects. */
+  /** Writes a batch, or first looks up its outcomes if an earlier reply was lost. Never rejects. */
   async #record(bucket: WorkerBucket, batch: Batch): Promise<void> {
     const { outbox, ref } = bucket;
     const had = { stuck: outbox.hasStuck, suspect: outbox.hasSuspect };
@@ -115,7 +123,11 @@ export class Recorder extends Loop {
     }
   }
 
-  /** A handler that stops at its signal has usually ended by now, and then its outcome frees its permits without a further request. */
+  /**
+   * Asks the store to keep the job's permits if its handler is still running, as after a timeout. This is decided just
+   * before sending, because a handler that obeys its abort signal has usually ended by then. In that case the outcome
+   * frees the permits without an extra request.
+   */
   #keepingPermits(outcome: Outcome, settlement: Settlement): Settlement {
     const keepPermitsMs = this.parts.settings.permitGraceMs;
     if (!outcome.isHandlerRunning || !outcome.job.turns || keepPermitsMs === 0) return settlement;
@@ -135,7 +147,8 @@ export class Recorder extends Loop {
       else if (!lost.has(id)) this.#recorded(bucket, outcome, answer);
       else if (outcome.commit !== 'looked_up') this.#lost(bucket, outcome);
       else {
-        // It may have lost to itself: the request whose reply was lost may have been committed after the look.
+        // The earlier request, whose reply was lost, may have committed this outcome after the lookup. That would also
+        // be reported as a lost claim, so look the outcome up again.
         outcome.commit = 'unknown';
         again.push(outcome);
       }
@@ -147,7 +160,10 @@ export class Recorder extends Loop {
     outbox.skipped(again, nowMs);
   }
 
-  /** After a lost reply: finds out which outcomes were committed. The rest of the batch goes with the next round. */
+  /**
+   * Finds out which outcomes were committed by a request whose reply was lost. The rest of the batch is sent in the
+   * next round.
+   */
   async #lookUp(bucket: WorkerBucket, batch: Batch, unknown: readonly Outcome[]): Promise<void> {
     const { events, clock } = this.parts;
     const { outbox, recordFailures, ref } = bucket;
@@ -166,7 +182,7 @@ export class Recorder extends Loop {
       this.#tellReleases(bucket, unknown);
       recordFailures.worked('reconcile');
       if (recorded.size + lost.size === unknown.length) recordFailures.worked('exchange');
-      // The lost reply may have told of failure handlers.
+      // The lost reply may have reported new jobs for failure handlers, so check for work.
       if (recorded.size > 0) bucket.wake();
       events.emit('reconciled', {
         cause: 'unknown_commit',
@@ -187,7 +203,7 @@ export class Recorder extends Loop {
     bucket.outbox.remove(outcome);
     if (outcome.mayKeepPermits) this.#releaseKept(outcome);
     if (outcome.job.turns) this.parts.limits.freed(outcome.job.turns);
-    // It was only sent to wait: nothing has happened to it that anybody would want to hear of.
+    // The job was only released to wait for its limits and has not run, so there is nothing to count or emit.
     if (settlement.limits) return;
     if (outcome.job.parentId) this.parts.waker?.childEnded(outcome.job.id);
     const beginsUndo = undoing?.includes(outcome.job.id);
@@ -198,9 +214,9 @@ export class Recorder extends Loop {
     );
     tellSettled(events, outcome, settlement, bucket.ref, beginsUndo);
     if (late) lateOutcomes.record(late);
-    // No claim in flight can have seen it.
+    // Pass the job's new due time to the bucket, because a claim that is already in flight cannot have seen it.
     if (settlement.delayMs !== undefined) bucket.dueAgain(settlement.delayMs);
-    // Its undo is another execution, due in its old place.
+    // The undo runs as another execution of the job, which keeps its old due time.
     else if (beginsUndo) bucket.dueAgain(undefined);
   }
 
@@ -208,9 +224,9 @@ export class Recorder extends Loop {
     const { events, lateOutcomes } = this.parts;
     const { job, settlement, beganMs, late } = outcome;
     bucket.outbox.remove(outcome);
-    // A cancel may have taken the claim, and has then kept its permits.
+    // The claim may have been lost to a cancellation, which keeps the job's permits until this node releases them.
     this.#releaseKept(outcome);
-    // It only waited: there was no execution to lose.
+    // The job never started, so there is no lost execution to report.
     if (!job.begun && beganMs === undefined) return;
     tellLost(events, job, 'claim', bucket.ref);
     if (late ?? settlement.outcome !== 'released') lateOutcomes.record(late ?? lateOf(settlement), 'lost');
@@ -220,13 +236,19 @@ export class Recorder extends Loop {
     if (job.turns && !isHandlerRunning) this.parts.limits.releaseKept(job);
   }
 
-  /** Once for a batch. Also of those that count as lost: a release of what never began leaves no trace to look up. */
+  /**
+   * Wakes this bucket and other nodes, once for the whole batch, if jobs were released. Releases that were reported as
+   * lost count too, because the release of a job that never started leaves no record that a lookup could find.
+   */
   #tellReleases(bucket: WorkerBucket, outcomes: readonly Outcome[]): void {
     if (outcomes.some(({ settlement, commit }) => settlement.outcome === 'released' && commit === 'answered'))
       bucket.dueAgain(undefined);
   }
 
-  /** Their jobs are inserted by the request that buries a job, so that no intake tells of them. */
+  /**
+   * Sends wakeups for the jobs of failure handlers. These jobs are inserted by the request that dead-letters the failed
+   * job, so the normal enqueue path sends no wakeup.
+   */
   #wakeFailureHandlers(jobs: ExchangeAnswer['spawned'], tookMs: number): void {
     const streams = new Map(jobs.map((job) => [`${job.priority}${job.lane}`, job]));
     const hint = tookMs > SLOW_EXCHANGE_MS ? { behind: true } : {};
@@ -240,7 +262,8 @@ export class Recorder extends Loop {
     recordFailures.failed('exchange', error, this.parts.clock.monotonicMs(), kind === 'bad_row');
     if (kind === 'unknown') for (const outcome of outcomes) outcome.commit = 'unknown';
     if (!(await this.#isFaultOfOutcomes(bucket, batch, error))) return outbox.putBack(batch);
-    // Each step brings an outcome nearer to its end, and the others wait meanwhile. Progress is not worth a second try.
+    // Retry without a backoff, because each try narrows down the rejected outcome and the other outcomes are waiting.
+    // The batch's progress reports are dropped, because they are not worth a second try.
     recordFailures.endWait();
     const [only] = outcomes;
     if (!only) recordFailures.worked('exchange');
@@ -249,8 +272,9 @@ export class Recorder extends Loop {
   }
 
   /**
-   * A database's own rules may raise any error, so the error does not say whether one outcome or everything is refused. An empty
-   * exchange does. The store first repairs what it can.
+   * Returns true if the outcomes caused the batch to fail, and false if every request would fail. The error cannot show
+   * that, because a trigger may raise any error, so the test is whether an empty request succeeds. Before that test,
+   * the store gets a chance to repair the cause.
    */
   async #isFaultOfOutcomes(bucket: WorkerBucket, batch: Batch, error: unknown): Promise<boolean> {
     const { exchanger, clock } = this.parts;
@@ -285,7 +309,8 @@ export class Recorder extends Loop {
   #refusedAlone({ outbox, ref }: WorkerBucket, outcome: Outcome, error: unknown): void {
     const { clock, faults } = this.parts;
     const nowMs = clock.monotonicMs();
-    // On a full disk a smaller outcome may still fit, so the success of a neighbour proves nothing against this one.
+    // A server error never counts against the outcome, even if other outcomes succeed: on a full disk, smaller outcomes
+    // may still fit.
     if (isServerFault(error)) return outbox.waitForServer(outcome, nowMs);
     const kind = faultKindOf(error);
     const mayBeGeneral =
@@ -293,17 +318,25 @@ export class Recorder extends Loop {
     if (kind !== 'bad_row' && outbox.rest(outcome, mayBeGeneral, nowMs)) return;
     const { message } = describeError(error);
     if (!outbox.giveUp(outcome, message, nowMs)) return;
-    const line = `job ${outcome.job.id} has ended, but stays running until the trigger or constraint that refuses even its failure is mended: ${message}`;
+    const line =
+      `Job ${outcome.job.id} has ended, but its status stays "running", because the database rejects even ` +
+      `the attempt to mark it as failed. Fix the trigger or constraint that raises this error: ${message}`;
     faults.failed(STUCK, new Error(line), PARKED_MS, ref.id);
   }
 }
 
-/** With the time since it began, where the database does not know when that was. */
+/**
+ * Returns the settlement to send. For a job that was claimed ahead, it adds how long ago the handler started, because
+ * the database does not know that.
+ */
 function settlementOf({ settlement, job, beganMs }: Outcome, nowMs: number): Settlement {
   return job.begun || beganMs === undefined ? settlement : { ranMs: nowMs - beganMs, ...settlement };
 }
 
-/** To wait for locked jobs, or to look up an unknown commit. */
+/**
+ * Returns true if the batch's request may take long, because it waits for locked jobs or looks up outcomes after a lost
+ * reply.
+ */
 function needsService({ outbox }: WorkerBucket, { kind, outcomes }: Batch): boolean {
   return kind === 'locked' || outbox.isLastFlush || outcomes.some(({ commit }) => commit === 'unknown');
 }

@@ -1,4 +1,8 @@
-/** The executions that hold slots, and the events that tell of them. */
+/**
+ * Tracks the running jobs of a bucket, and emits the execution events. `WorkerBucket` starts jobs here. Outcomes go to
+ * the outbox and wait there for the recorder.
+ * Each claim must get at most one outcome, and a slot stays taken until the handler has ended.
+ */
 import { RenewedMap } from '../support/collections/renewed-map.js';
 import { recurrenceOf } from '../jobs/recurrence.js';
 import type { EngineEvents } from '../events/engine-events.js';
@@ -20,7 +24,7 @@ import type { NodeBasics } from './node-basics.js';
 export interface SlotHolder {
   readonly job: ClaimedJob;
   readonly ageMs: number;
-  /** It was canceled, timed out or lost, and goes on. */
+  /** True if the handler is still running after a cancellation, a timeout, a release or the loss of the claim. */
   readonly aborted: boolean;
   readonly awaitsTransaction: boolean;
 }
@@ -40,19 +44,26 @@ export interface RunningParts extends Pick<NodeBasics, 'clock' | 'events'> {
 }
 
 export interface RunningListener {
-  /** There is something new in the outbox. */
+  /** Called when an outcome or a progress report was added to the outbox. */
   readonly onReport: () => void;
-  /** A job with limits no longer waits for its transaction. */
+  /** Called when the transaction of a transactional job with limits has opened, and the handler was called. */
   readonly onLateStart: () => void;
   readonly onSlotFree: (tookMs: number, nowMs: number) => void;
-  /** A job was given back by a transaction of its own, and is due again after that. */
+  /** Called when a handler's own transaction has committed an outcome that makes the job due again after `delayMs`. */
   readonly onDueIn: (delayMs: number) => void;
 }
 
-/** A claim `stands` until an outcome speaks for it, its own transaction has `committed` one, or it is no longer ours. */
+/**
+ * The state of a running job's claim:
+ *
+ * - `stands`: The claim is still held and has no outcome yet.
+ * - An `Outcome`: This outcome was added to the outbox.
+ * - `committed`: The handler's own transaction has committed the outcome.
+ * - `canceled` or `lost`: This node no longer holds the claim.
+ */
 type ClaimState = 'stands' | Outcome | 'committed' | LateCause;
 
-/** The executions of one bucket, each with a slot until its handler ends. What they report goes into the outbox: one outcome a claim. */
+/** The executions of one bucket whose handlers have not ended. */
 export class RunningJobs implements ExecutionListener {
   readonly #claims = new RenewedMap<Execution, ClaimState>();
   readonly #emptyWaiters = new Waiters();
@@ -69,13 +80,13 @@ export class RunningJobs implements ExecutionListener {
     return this.#claims.size;
   }
 
-  /** A handler's own transaction may be committing its outcome now. */
+  /** True if the transaction of some handler may be committing its job's outcome right now. */
   get committing(): boolean {
     for (const { commit } of this.#claims.keys()) if (commit === 'pending') return true;
     return false;
   }
 
-  /** A job with limits still waits for its transaction, so its handler has not been called. */
+  /** True if some job with limits still waits for a transaction, so the handler has not been called yet. */
   get awaitsStart(): boolean {
     for (const { job, awaitsTransaction } of this.#claims.keys())
       if (job.turns && awaitsTransaction) return true;
@@ -92,7 +103,7 @@ export class RunningJobs implements ExecutionListener {
     }));
   }
 
-  /** Claims that are ours and have no outcome yet. */
+  /** Returns the claims that this node still holds and that have no outcome yet. */
   standing(): ClaimRef[] {
     return this.holders().flatMap(({ job, aborted }) => (aborted ? [] : [job]));
   }
@@ -101,7 +112,7 @@ export class RunningJobs implements ExecutionListener {
     return this.#emptyWaiters.wait(this.size === 0);
   }
 
-  /** Calls the handler before it returns. */
+  /** Takes a slot and starts the job. The execution begins synchronously, before this method returns. */
   start(job: ClaimedJob, bufferedMs: number): void {
     const { executor, events, suspects } = this.parts;
     const execution = executor.prepare(job, this);
@@ -113,7 +124,7 @@ export class RunningJobs implements ExecutionListener {
     execution.run();
   }
 
-  /** True when something was told to stop. */
+  /** Aborts the running jobs that `which` selects. Returns true if at least one job was aborted. */
   abort(kind: LateCause | 'shutdown', which: (job: ClaimedJob) => boolean = () => true): boolean {
     const told = this.#interruptible().filter(({ job }) => which(job));
     for (const execution of told) {
@@ -123,7 +134,10 @@ export class RunningJobs implements ExecutionListener {
     return told.length > 0;
   }
 
-  /** Gives the claims back, uncharged, and returns how many. Their handlers go on until they are aborted, but speak for nothing. */
+  /**
+   * Releases all claims that have no outcome yet, and returns how many. This does not count as an attempt. The handlers
+   * keep running until they are aborted, but can no longer change the jobs.
+   */
   release(): number {
     const standing = this.#interruptible().filter((execution) => this.#stands(execution));
     for (const execution of standing) {
@@ -162,7 +176,8 @@ export class RunningJobs implements ExecutionListener {
   }
 
   ended(execution: Execution, late: LateOutcome | undefined): void {
-    // A transaction that found its claim gone, before or after its handler.
+    // A transactional execution ends without an outcome only if the claim turned out to be lost, before or after the
+    // handler ran.
     if (execution.commit === 'none' && this.#stands(execution)) this.#lose(execution, 'lost');
     if (late) this.#late(execution, late);
     this.#handlerEnded(execution);
@@ -174,7 +189,10 @@ export class RunningJobs implements ExecutionListener {
     if (this.size === 0) this.#emptyWaiters.tell();
   }
 
-  /** Releases the permits that the handler has kept. While its outcome has no answer, the recorder does that later. */
+  /**
+   * Releases the permits that were kept for a handler that has now ended. If the job's outcome is not written yet, the
+   * recorder releases them later.
+   */
   #handlerEnded(execution: Execution): void {
     const state = this.#claims.get(execution);
     if (typeof state === 'object') state.isHandlerRunning = false;
@@ -186,7 +204,10 @@ export class RunningJobs implements ExecutionListener {
     return this.#claims.get(execution) === 'stands';
   }
 
-  /** One that may be committing is the database's to decide: it is recorded, or a failure follows soon. */
+  /**
+   * Returns the executions that may be aborted or released. An execution that may be committing is left out, because
+   * only the database knows its result: either the outcome is recorded, or a failure follows soon.
+   */
   #interruptible(): Execution[] {
     return [...this.#claims.keys()].filter(({ commit }) => commit !== 'pending');
   }
@@ -203,15 +224,18 @@ export class RunningJobs implements ExecutionListener {
   }
 }
 
-/** The text is kept only of a claim that had begun, and as a rule those are given back by a node that stops. */
+/**
+ * Returns the outcome that releases a claim. The text names a shutdown, because the text is stored only for started
+ * jobs, and started jobs are normally released by a node that shuts down.
+ */
 export function releaseOf({ id, claimSeq }: ClaimRef, { node }: BucketRef): Settlement {
-  return { id, claimSeq, outcome: 'released', error: `node ${node.id} shut down; job released` };
+  return { id, claimSeq, outcome: 'released', error: `Node ${node.id} shut down, so the job was released.` };
 }
 
-/** Whose claim it is. */
+/** The bucket and the node that hold a claim. */
 type Holder = Pick<BucketRef, 'id' | 'node'>;
 
-/** The events of an execution are made only when somebody listens. */
+/** Reports the start of an execution. To save work, the event object is built only if the event has listeners. */
 export function tellStarted(events: EngineEvents, job: ClaimedJob, waitedMs: number, bucket: Holder): void {
   events.meter?.started(job, waitedMs);
   if (events.heard('claimed')) events.emit('claimed', Object.assign(eventOf(job, bucket), { waitedMs }));
@@ -227,9 +251,10 @@ export function tellLost(
 }
 
 /**
- * Only once the outcome is durable: until then a node that dies makes it untrue.
+ * Logs and emits the outcome of an execution. Call it only after the outcome is committed, because a crash before the
+ * commit would make the events untrue.
  *
- * @param beginsUndo - the store has answered that this failure leaves the job live, to be undone.
+ * @param beginsUndo - True if the store has replied that this failed job stays live to run its undo.
  */
 export function tellSettled(
   events: EngineEvents,

@@ -1,3 +1,8 @@
+/**
+ * `RatchetRuntime` starts, drains and closes the worker of this process, and is the only owner of the worker's loops.
+ * Nest calls its lifecycle hooks, and apps can call its methods directly.
+ * A shutdown must end within 2 s after the drain timeout, even if the database does not reply.
+ */
 import type {
   OnApplicationBootstrap,
   OnApplicationShutdown,
@@ -24,11 +29,19 @@ import { snapshotOf } from './node/snapshot.js';
 import type { WorkerIntake, WorkerNode } from './node/worker-node.js';
 import { NodeStopping } from './store-retries.js';
 
-/** What a {@link RatchetRuntime} is doing. `draining` begins at once and never goes back. */
+/**
+ * The state of a {@link RatchetRuntime}. It becomes `draining` as soon as a drain begins, and never returns to an
+ * earlier state.
+ */
 export type RuntimeState = 'idle' | 'starting' | 'running' | 'draining' | 'drained' | 'closed';
 
+/** Options for {@link RatchetRuntime.drain}. */
 export interface DrainOptions {
-  /** How long running jobs may take to finish. @defaultValue the module option `drainTimeout` */
+  /**
+   * How long running jobs may take to finish, in milliseconds or as a string such as `'30s'`.
+   *
+   * @defaultValue the module option `drainTimeout`
+   */
   readonly timeout?: Duration;
 }
 
@@ -37,15 +50,18 @@ export interface WorkerParts {
   readonly handlers: HandlerRegistry;
   readonly identity: NodeIdentityProvider;
   readonly coordinator: ClusterCoordinator;
-  /** It is flushed first at a drain. */
+  /** Holds enqueued jobs that are not saved yet. A drain flushes it first. */
   readonly intake: WorkerIntake;
-  /** It is flushed last at a drain. */
+  /** Holds job logs that are not saved yet. A drain flushes it last. */
   readonly logs: Pick<LogKeeper, 'flush'>;
-  /** Claims wait for its end. */
+  /** Tracks the app's startup. The node claims no jobs until the startup has ended. */
   readonly boot: AppBoot;
-  /** Handlers run on a client that the app closes in a hook of its own, so the drain must end before any of those. */
+  /**
+   * True if the drain must end before any shutdown hook of the app runs, because handlers use a database client that
+   * the app closes in such a hook.
+   */
   readonly drainsFirst: boolean;
-  /** They are closed last, in this order, and each within a bounded time. */
+  /** The resources that are closed at the end of a shutdown, in this order and each with a time limit. */
   readonly resources: readonly { close(): Promise<void> }[];
   readonly createNode: (logger: LineLogger) => WorkerNode;
   readonly clock: Clock;
@@ -53,7 +69,10 @@ export interface WorkerParts {
   readonly debug: DebugPoints;
 }
 
-/** All is over within 2 s after the timeout, whatever the database does. Most of that is for giving jobs back. */
+/**
+ * The time limits of the shutdown steps. All steps end within 2 s after the drain timeout, whatever the database does.
+ * Most of those 2 s are for releasing jobs.
+ */
 const LIMITS = {
   opening: { mostMs: 1_000, overtimeMs: 1_000 },
   wait: { mostMs: Number.POSITIVE_INFINITY, overtimeMs: 0 },
@@ -63,19 +82,28 @@ const LIMITS = {
   close: { mostMs: 1_500, overtimeMs: 1_750 },
 } satisfies Record<string, StepLimit>;
 
-/** Nest lets a close wait for the boot, so the boot waits for the node no longer than the drain's timeout and this. */
+/**
+ * The app's startup waits for the node for at most the drain timeout plus this time. The limit is needed because Nest
+ * makes `app.close()` wait for the startup.
+ */
 const BOOT_OVERTIME_MS = 1_500;
-/** A shutdown that goes no further after the drain is worth a line after this long. */
+/** A warning is logged if the app has not begun to close this long after the drain. */
 const NOT_CLOSED_MS = 5_000;
 
 /**
- * Starts, drains and closes the worker of this process: the only owner of its loops. Nest calls it by its hooks; call
- * {@link RatchetRuntime.drain} yourself, before `app.close()`, when jobs use clients that other modules close in
+ * Starts, drains and closes the worker of this process. Nest does this through its lifecycle hooks. Call
+ * {@link RatchetRuntime.drain} yourself, before `app.close()`, if your jobs use clients that other modules close in
  * `onModuleDestroy`.
  *
- * Shutdown, in order, each step logged: no further claims; own timers stop; enqueued jobs are saved; running executions may
- * finish within the timeout; what is left is given back uncharged; then its signals are aborted; the node is unregistered;
- * connections close. Every method tolerates being called twice, too early, or during another.
+ * A shutdown has these steps, and each step is logged:
+ *
+ * 1. The node stops claiming jobs, and stops its timers.
+ * 2. Jobs that were enqueued but not saved yet are saved.
+ * 3. Running jobs may finish until the drain timeout.
+ * 4. The remaining jobs are released without using a retry, and their `ctx.signal` is aborted.
+ * 5. The node is unregistered, and its connections are closed.
+ *
+ * You can safely call every method twice, before the start, or while another method is in progress.
  */
 export class RatchetRuntime
   implements OnModuleInit, OnApplicationBootstrap, OnModuleDestroy, OnApplicationShutdown
@@ -86,10 +114,13 @@ export class RatchetRuntime
   #node: WorkerNode | undefined;
   #opening: Promise<void> = Promise.resolve();
   #startFault: string | undefined;
-  /** How long the boot waited for a node that has not opened yet. A close may have waited with it. */
+  /**
+   * How long the app's startup has waited for a node that is not open yet. An `app.close()` may have waited just as
+   * long, so this time is subtracted from the drain timeout.
+   */
   #bootWaitMs = 0;
   #deadline: DrainDeadline | undefined;
-  /** The drain was begun by Nest, and nobody has asked for one since. */
+  /** True if Nest started the drain, and `drain()` has not been called since. */
   #unasked = false;
   #starting: Promise<void> | undefined;
   #draining: Promise<void> | undefined;
@@ -109,16 +140,17 @@ export class RatchetRuntime
     }
   }
 
+  /** The current state of the worker. */
   get state(): RuntimeState {
     return this.#state;
   }
 
-  /** Executions whose handlers have not returned. */
+  /** The number of jobs whose handlers are running in this process. */
   get running(): number {
     return this.#node?.running ?? 0;
   }
 
-  /** What {@link RatchetMonitor.snapshot} returns. Asks nobody and never throws. */
+  /** Returns the same snapshot as {@link RatchetMonitor.snapshot}. It does not query the database and never throws. */
   snapshot(): RatchetSnapshot {
     const { identity, coordinator, settings } = this.#parts;
     const own = {
@@ -130,16 +162,22 @@ export class RatchetRuntime
     return snapshotOf(identity, coordinator, own, this.#node?.report());
   }
 
-  /** Resolves when a drain, whoever began it, is over. */
+  /**
+   * Resolves when a drain has ended, whether Nest or your code started the drain. This method does not start a drain.
+   */
   drained(): Promise<void> {
     return this.#drained.wait(this.#state === 'drained' || this.#state === 'closed');
   }
 
+  /** Nest calls this hook. It cancels the warning that the app was never initialized. */
   onModuleInit(): void {
     this.#parts.boot.forgetReminders();
   }
 
-  /** Registers the node. It claims when the hooks of all other modules have ended. */
+  /**
+   * Nest calls this hook. It registers the node, which starts to claim jobs when the `onApplicationBootstrap` hooks of
+   * all other modules have ended.
+   */
   async onApplicationBootstrap(): Promise<void> {
     const { clock, settings } = this.#parts;
     const beganMs = clock.monotonicMs();
@@ -147,40 +185,48 @@ export class RatchetRuntime
     const inTime = await within(clock, settings.drainTimeoutMs + BOOT_OVERTIME_MS, starting);
     if (this.#state === 'starting') {
       this.#bootWaitMs = clock.monotonicMs() - beganMs;
-      // A close that has waited follows at once.
+      // An `app.close()` that was waiting for the startup follows at once. Any later drain gets its full timeout.
       clock.timer(BOOT_OVERTIME_MS, () => (this.#bootWaitMs = 0), true);
     }
     if (inTime) return starting;
     this.#logger.warn(
-      `the node is not registered after ${Math.round(clock.monotonicMs() - beganMs)} ms: the app boots, and jobs run when the database answers`,
+      `The node is still not registered after ${Math.round(clock.monotonicMs() - beganMs)} ms. ` +
+        'The app continues to start, and jobs will run as soon as the database replies.',
     );
     void starting.catch((error: unknown) => this.#couldNotBegin(error));
   }
 
-  /** Not awaited: before its next hook Nest waits for the HTTP server, which one open stream keeps from closing. */
+  /**
+   * Nest calls this hook to start the drain. The hook does not wait for the drain to end. Before the next hook, Nest
+   * waits for the HTTP server to close, and a single open stream can block that.
+   */
   onModuleDestroy(): void {
     if (this.#draining) return;
     void this.drain().then(() => this.#expectClose());
     this.#unasked = true;
   }
 
+  /** Nest calls this hook. It calls {@link RatchetRuntime.close}. */
   onApplicationShutdown(): Promise<void> {
     return this.close();
   }
 
   /**
-   * Registers the node and begins to claim; with `worker: 'drain'` it only looks after others, with `worker: false` it does
-   * nothing. When the database is away it returns after the first failed try and goes on in the background: the application
-   * must be able to boot and to say so. Called in an `onApplicationBootstrap` hook, it lets jobs run before the other hooks have ended.
+   * Registers the node and starts to claim jobs. Call it in an `onApplicationBootstrap` hook if jobs must run before
+   * the remaining hooks have ended. With `worker: 'drain'`, the node only rescues the jobs of stopped nodes. With
+   * `worker: false`, no node is started.
    *
-   * @throws what the database says when no waiting mends it (such as a missing permission).
+   * If the database is unreachable, this method returns after the first failed attempt and keeps trying in the
+   * background, so that your app can start and report the problem.
+   *
+   * @throws The error of the database if retrying cannot fix it, for example a missing permission.
    */
   start(): Promise<void> {
     this.#parts.boot.end();
     return this.#startOnce();
   }
 
-  /** Stops claiming, at once and synchronously. Running executions go on. */
+  /** Stops claiming jobs, immediately and synchronously. Running jobs continue. */
   beginDrain(): void {
     if (this.#state !== 'idle' && this.#state !== 'starting' && this.#state !== 'running') return;
     this.#state = 'draining';
@@ -193,8 +239,11 @@ export class RatchetRuntime
   }
 
   /**
-   * Stops politely: running executions may finish within the timeout, the rest is given back uncharged and aborted.
-   * Never rejects. A second call waits for the first, whatever its timeout.
+   * Stops claiming jobs and lets running jobs finish. Jobs that are still running at the timeout are aborted and
+   * released, which does not use a retry. Never rejects.
+   *
+   * A second call waits for the first drain, and its own timeout is ignored. But if Nest started the drain, your first
+   * call can still set the timeout.
    */
   drain(options: DrainOptions = {}): Promise<void> {
     this.beginDrain();
@@ -205,27 +254,31 @@ export class RatchetRuntime
       );
       this.#draining = this.#drain(this.#deadline);
     } else if (this.#unasked && options.timeout !== undefined) {
-      // From a hook of the app that Nest calls after ours.
+      // This call comes from a hook of the app that Nest runs after Ratchet's hook, so the app's timeout applies.
       this.#deadline?.moveTo(this.#timeoutMs(options.timeout));
     }
     this.#unasked = false;
     return this.#draining;
   }
 
-  /** Drains if nobody has, then closes what the worker opened. Takes the drain's timeout and 2 s at most. Never rejects. */
+  /**
+   * Drains the worker if that has not happened yet, and then closes its connections. Takes at most the drain timeout
+   * plus 2 seconds. Never rejects.
+   */
   close(): Promise<void> {
     this.#closing ??= this.#close();
     return this.#closing;
   }
 
-  /** A drain must not fail for a misspelt timeout: it is told, and the default counts. */
+  /** Returns the drain timeout. An invalid value must not fail the drain, so it is logged and the default is used. */
   #timeoutMs(timeout: Duration | undefined): number {
     const { drainTimeoutMs } = this.#parts.settings;
     if (timeout === undefined) return drainTimeoutMs;
     const ms = durationMs(timeout);
     if (ms === undefined) {
       this.#logger.error(
-        `drain: timeout ${showValue(timeout)} is no duration (milliseconds or '30s'); ${drainTimeoutMs} ms count`,
+        "The timeout of drain() must be a number of milliseconds or a duration such as '30s', " +
+          `but it is ${showValue(timeout)}. The drain uses drainTimeout (${drainTimeoutMs} ms) instead.`,
       );
     }
     return ms ?? drainTimeoutMs;
@@ -259,10 +312,13 @@ export class RatchetRuntime
     void opening.catch((error: unknown) => this.#couldNotBegin(error));
   }
 
-  /** Nest has been told that the boot is done: all that is left is to say it. */
+  /**
+   * Logs and remembers a start error for snapshots. The error cannot be thrown, because Nest's startup has already
+   * continued.
+   */
   #couldNotBegin(error: unknown): void {
     this.#startFault = describeError(error).message;
-    this.#logger.error(`the node could not begin: ${redactedMessage(error)}`);
+    this.#logger.error(`The node could not start, so it runs no jobs: ${redactedMessage(error)}`);
   }
 
   #opened(node: WorkerNode): void {
@@ -273,26 +329,32 @@ export class RatchetRuntime
     const lanes = node.lanes.map(({ lane }) => lane);
     if (this.#parts.settings.worker === 'drain') {
       this.#logger.log(
-        `node ${node.ref?.id ?? ''} (epoch ${node.ref?.epoch ?? ''}) takes back the work of nodes that stopped, and runs nothing`,
+        `Node ${node.ref?.id ?? ''} (epoch ${node.ref?.epoch ?? ''}) has started. ` +
+          'It only rescues the jobs of stopped nodes, and runs no jobs itself.',
       );
       return;
     }
     if (lanes.length === 0) {
-      // What each node runs for itself needs no lane.
+      // Schedules with the scope `node` run without a lane, so a node that has only such schedules needs no warning.
       if (this.#parts.handlers.schedules().length > 0) return;
-      this.#logger.warn(`node ${node.ref?.id ?? ''} has no @Job handler: it enqueues, but runs nothing`);
+      this.#logger.warn(
+        `Node ${node.ref?.id ?? ''} has no @Job handler. It can enqueue jobs, but does not run any.`,
+      );
       return;
     }
     this.#logger.log(
-      `node ${node.ref?.id ?? ''} (epoch ${node.ref?.epoch ?? ''}) serves ${lanes.join(', ')}`,
+      `Node ${node.ref?.id ?? ''} (epoch ${node.ref?.epoch ?? ''}) serves the ` +
+        `${lanes.length === 1 ? 'lane' : 'lanes'} ${lanes.join(', ')}.`,
     );
   }
 
   #shutDown(signal: string): Promise<void> {
     this.#logger.log(
-      `${signal}, and nobody else listens: draining before the process ends; app.enableShutdownHooks() would close the rest of the app too`,
+      `Received ${signal}, and the app has no listener for it. Ratchet drains its jobs before the process exits. ` +
+        'Call app.enableShutdownHooks() to close the rest of the app too.',
     );
-    // The first process of a container outlives a signal that it does not handle, and may still enqueue.
+    // A process with PID 1, as in a container, survives an unhandled signal and may still enqueue jobs. So the
+    // connections stay open in that case.
     return process.pid === 1 ? this.drain() : this.close();
   }
 
@@ -303,7 +365,7 @@ export class RatchetRuntime
       if (this.#node && signals) await this.#drainNode(this.#node, deadline, signals);
       else await this.#saveOrAbandon(deadline, LIMITS.wait);
     } catch (error) {
-      this.#logger.error(`shutdown: ${redactedMessage(error)}; going on`);
+      this.#logger.error(`The drain failed, but the shutdown continues: ${redactedMessage(error)}`);
     } finally {
       this.#state = 'drained';
       this.#drained.tell();
@@ -318,13 +380,14 @@ export class RatchetRuntime
     void signals.hurried.then(() => {
       if (deadline.leftMs > 0) deadline.moveTo(0);
     });
-    // A start in progress stops at its next step.
+    // If the node is still starting, the start ends at its next step. Wait briefly for that.
     await deadline.wait(this.#opening, LIMITS.opening);
     void node.stopTimers();
     this.#step('timers', beganMs);
-    // First of all: what is only in memory is lost with the process.
+    // Save enqueued jobs first, because jobs that are only in memory are lost when the process exits.
     this.#step('intake', beganMs, await deadline.wait(this.#parts.intake.flush(), LIMITS.wait));
-    // The overtime counts from now: a handler that blocked the event loop must not have used it up.
+    // If the wait times out, move the deadline to now. A handler that blocked the event loop past the deadline must not
+    // use up the extra time of the remaining steps.
     if (!(await deadline.wait(node.whenIdle(), LIMITS.wait))) deadline.moveTo(0);
     this.#step('wait', beganMs);
     await debug.reach('drain.releasing', node.ref?.id ?? '');
@@ -338,7 +401,7 @@ export class RatchetRuntime
     node.stopListening();
     const [left] = await Promise.all([
       this.#leave(node, deadline),
-      // Handlers may have enqueued since.
+      // Handlers may have enqueued more jobs since the first flush.
       this.#saveOrAbandon(deadline, LIMITS.leave),
       deadline.wait(node.whenLateOutcomesNoted(), LIMITS.leave),
       deadline.wait(logs.flush(), LIMITS.leave),
@@ -346,7 +409,10 @@ export class RatchetRuntime
     this.#step('deregister', beganMs, left);
   }
 
-  /** Nothing is given up while the database takes it: requests that are still served go on enqueueing. */
+  /**
+   * Saves the enqueued jobs that are still in memory. They are abandoned only if saving times out, because HTTP
+   * requests that are still being served must be able to enqueue.
+   */
   async #saveOrAbandon(deadline: DrainDeadline, limit: StepLimit): Promise<void> {
     if (!(await deadline.wait(this.#parts.intake.flush(), limit))) this.#parts.intake.abandon();
   }
@@ -356,11 +422,15 @@ export class RatchetRuntime
     const left = node.release();
     if (left > 0)
       this.#logger.warn(
-        `${counted(left, 'execution')} did not finish within ${Math.round(this.#parts.clock.monotonicMs() - beganMs)} ms${signal ? ` (${signal} ended the wait)` : ''}: given back, uncharged`,
+        `${counted(left, 'job was', 'jobs were')} still running after ` +
+          `${Math.round(this.#parts.clock.monotonicMs() - beganMs)} ms${signal ? `, when ${signal} ended the wait` : ''}. ` +
+          `${left === 1 ? 'It was' : 'They were'} released and will run again. This does not use a retry.`,
       );
     if (refused > 0)
       this.#logger.error(
-        `the database refuses to record ${counted(refused, 'outcome')} (see the lines before): their jobs are given back and run again`,
+        `The database refuses to record the outcome of ${counted(refused, 'job')}. ` +
+          `${refused === 1 ? 'This job is' : 'These jobs are'} released and will run again. ` +
+          'Earlier log lines show the error.',
       );
   }
 
@@ -370,8 +440,11 @@ export class RatchetRuntime
     if (!node.ref) return false;
     this.#logger.warn(
       node.holdsClaims
-        ? `not everything of node ${node.ref.id} could be recorded: its jobs come back when a node of this id starts again, or when another finds it silent for longer than the grace, charged as after a crash`
-        : `node ${node.ref.id} could not sign off in time; it holds no job, and another node removes its rows after the grace`,
+        ? `Node ${node.ref.id} could not record the state of all its jobs before it stopped. ` +
+            'Those jobs are rescued when a node with the same id starts, or by another node after the ' +
+            'heartbeat grace period. This counts as a crash for them.'
+        : `Node ${node.ref.id} could not unregister in time. It holds no jobs, and another node will remove ` +
+            'its rows after the heartbeat grace period.',
     );
     return false;
   }
@@ -381,8 +454,9 @@ export class RatchetRuntime
     const warn = (): void => {
       if (this.#closing) return;
       this.#logger.warn(
-        'shutdown: the drain is over, but the app does not close: a hook is slow, or Nest waits for an open HTTP connection ' +
-          '(a stream, a long poll); end those in onModuleDestroy, or create the app with forceCloseConnections: true',
+        'The drain has ended, but the app is not closing. Either a shutdown hook is slow, or Nest is waiting for ' +
+          'an open HTTP connection, such as a stream or a long poll. End such connections in onModuleDestroy, ' +
+          'or create the app with forceCloseConnections: true.',
       );
     };
     this.#parts.clock.timer(NOT_CLOSED_MS, warn, true);
@@ -393,13 +467,13 @@ export class RatchetRuntime
     const drainedBefore = this.#state === 'drained';
     await this.drain();
     const deadline = this.#deadline as DrainDeadline;
-    // That may be long ago.
+    // The deadline of an earlier drain may have passed long ago. Move it, so that the closing steps still get time.
     if (drainedBefore) deadline.moveTo(Math.min(deadline.leftMs, settings.drainTimeoutMs));
     const beganMs = clock.monotonicMs();
     const stopped = this.#node?.stop() ?? Promise.resolve();
     await Promise.all([
       deadline.wait(stopped, LIMITS.close),
-      // What the last requests enqueued after the drain.
+      // Save the jobs that the last HTTP requests enqueued after the drain.
       this.#saveOrAbandon(deadline, { ...LIMITS.release, mostMs: Number.POSITIVE_INFINITY }),
     ]);
     for (const resource of resources) {
@@ -408,35 +482,41 @@ export class RatchetRuntime
     this.#state = 'closed';
     if (!this.#node) return;
     this.#step('close', beganMs);
-    // A body that outlives the drain may still leave a promise behind.
+    // Keep watching for unhandled rejections until all handlers have ended, because a handler that outlives the drain
+    // can still cause one.
     void this.#node.whenEnded().then(this.#unwatchRejections);
   }
 
-  /** One that cannot be closed must not keep the others open. */
+  /** Closes one resource. An error is only logged, so that the other resources are still closed. */
   async #closeOne(resource: { close(): Promise<void> }): Promise<void> {
     try {
       await resource.close();
     } catch (error) {
-      this.#logger.warn(`shutdown: ${redactedMessage(error)}; going on`);
+      this.#logger.warn(
+        `A resource could not be closed, but the shutdown continues: ${redactedMessage(error)}`,
+      );
     }
   }
 
-  /** `done`: there was something to do, and it was done; else its line would not be true. */
+  /**
+   * Emits the event for a shutdown step, and logs the step. Pass `done` as false if the step had nothing to do or did
+   * not finish, because its log line would then be untrue.
+   */
   #step(step: DrainStep, beganMs: number, done = true): void {
     const { clock, events } = this.#parts;
     const tookMs = beganMs === 0 ? 0 : Math.round(clock.monotonicMs() - beganMs);
     events.emit('drain', { step, running: this.running, tookMs });
-    if (done) this.#logger.log(`shutdown: ${STEP_LINES[step]} (${this.running} running, ${tookMs} ms)`);
+    if (done) this.#logger.log(`Shutdown: ${STEP_LINES[step]} (${this.running} running, ${tookMs} ms).`);
   }
 }
 
 const STEP_LINES: Record<DrainStep, string> = {
-  claims: 'no further claims',
-  timers: 'own timers stopped',
-  intake: 'what was enqueued is saved',
-  wait: 'waited for running executions',
-  release: 'the rest is given back',
-  abort: 'the rest is aborted',
-  deregister: 'the node has left',
-  close: 'connections closed',
+  claims: 'Stopped claiming jobs',
+  timers: "Stopped the node's timers",
+  intake: 'Saved all enqueued jobs',
+  wait: 'Finished waiting for running jobs',
+  release: 'Released the unfinished jobs',
+  abort: 'Aborted the handlers that were still running',
+  deregister: 'Unregistered the node',
+  close: 'Closed the connections',
 };

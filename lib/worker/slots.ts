@@ -1,63 +1,74 @@
-/** How many jobs may run at once: on a node, in a lane, in a bucket. */
+/**
+ * Decides how many jobs may run at once on a node, in a lane and in a bucket. Buckets reserve and take their slots from
+ * `NodeSlots`. `Suspects` lets a node run only one suspect at a time: a job that was running in two or more crashes.
+ */
 import type { ClaimedJob } from '../store/exchange.js';
 
 /**
- * Room for running executions, as one bucket sees it. A slot is free again the moment its handler ends. A claim on its way holds a
- * reservation of the slots that it may fill, so that two buckets never claim for the same slots.
+ * A bucket's view of the node's slots. A slot is free again as soon as the handler ends. A claim in flight reserves the
+ * slots that it may fill, so that two buckets never claim jobs for the same slots.
  */
 export interface BucketSlots {
-  /** What this bucket may claim for now: neither taken nor reserved, nor kept for another. */
+  /**
+   * The number of slots that this bucket may fill now: slots that are not taken, reserved or kept for another bucket.
+   */
   readonly free: number;
-  /** Holds up to `most` of {@link BucketSlots.free}, and returns how many; ends with {@link BucketSlots.unreserve}. */
+  /** Reserves up to `max` free slots until `unreserve` is called, and returns how many it reserved. */
   reserve(most: number): number;
   unreserve(count: number): void;
-  /** An adopted claim may overfill: it has to run somewhere. */
+  /** Takes a slot, even if none is free, because an orphaned claim that the node has adopted must still run. */
   take(): void;
   giveBack(): void;
   /**
-   * Whether the bucket would use more slots than it has. Said whenever it comes to rest: one that wants and finds none free is told
-   * when there is room for it, and until then it counts where others take what is free. One that will not claim any more says no.
+   * Sets whether the bucket wants more slots. The bucket calls this after every change, and passes false after it has
+   * stopped claiming.
+   *
+   * A bucket that wants slots and finds none is notified when a slot becomes free. Until then, the waiting bucket's
+   * fair share limits how many slots other buckets may take.
    */
   wants(yes: boolean): void;
 }
 
-/** Of one lane, in slots. */
+/** The slot settings of one lane. */
 export interface LaneSlots {
   readonly lane: string;
-  /** It never has more. */
+  /** The maximum number of slots that the lane may use. */
   readonly concurrency: number;
-  /** Kept for it. */
+  /** The number of slots that only this lane may use. */
   readonly reserved: number;
 }
 
 export interface BucketShareOptions {
-  /** It is served before all others that wait. */
+  /** If true, this bucket gets free slots before the other waiting buckets. */
   readonly first?: boolean;
-  /** There is room for it now, after it wanted some and found none. */
+  /** Called when slots become free for a bucket that wanted slots and found none. */
   readonly onRoom: () => void;
 }
 
 /**
- * The slots of a node, shared by its buckets by need:
+ * Shares the slots of a node among its buckets, according to their demand:
  *
- * - A lane has at most its `concurrency`, and what is reserved for it and not in use is free for nobody else.
- * - While no bucket waits, all that is free is lent to whoever asks.
- * - A bucket **waits** when it wants slots and finds none free. One that waits with less than its fair share is **short**: until it
- *   is served, those that have their fair share get nothing more, and the others no more than is missing to theirs. What comes free
- *   goes to those who are short, the one that waits longest first.
- * - A **fair share** is the same part, at least one slot, for each bucket that holds or wants some, of the node and of its lane.
+ * - A lane uses at most its `concurrency`. Slots that are reserved for a lane are never given to another lane.
+ * - While no bucket is waiting, any bucket may take all free slots.
+ * - A bucket is **waiting** when it wants slots and finds none free. A waiting bucket with less than its fair share is
+ *   **short**. While a bucket is short, other buckets can take slots only up to their own fair share. Free slots go to
+ *   the short buckets first, starting with the bucket that has waited longest.
+ * - The **fair share** is an equal part of the slots of the node and of the lane, for each bucket that holds or wants
+ *   slots. It is at least one slot.
  *
- * Nothing is taken away from a bucket: a share evens out as executions end. As long as nobody waits, every step costs the same
- * however many buckets there are.
+ * Slots are never taken away from a bucket, so the shares even out only as jobs end. While no bucket is waiting, every
+ * operation takes constant time.
  */
 export class NodeSlots {
   readonly #lanes = new Map<string, Lane>();
-  /** Those that wait: the first ones first, then as long as they wait. */
+  /**
+   * The buckets that wait for slots. Buckets with `first` are at the front, and otherwise the longest wait is first.
+   */
   readonly #queue: Share[] = [];
   #used = 0;
-  /** Reserved and not in use, of all lanes. */
+  /** The number of slots that are reserved for a lane and not in use, summed over all lanes. */
   #kept = 0;
-  /** Buckets that hold or want slots. */
+  /** The number of buckets that hold or want slots. */
   #active = 0;
 
   constructor(
@@ -70,14 +81,14 @@ export class NodeSlots {
     }
   }
 
-  /** Taken, or reserved by a claim that is on its way. */
+  /** The number of slots that are taken, or reserved by a claim in flight. */
   get used(): number {
     return this.#used;
   }
 
   /**
-   * The slots of a bucket that begins. What it has taken stays taken until it is given back, also when the bucket itself is gone: bodies
-   * that do not heed their signal keep their slots.
+   * Creates the slots of a new bucket. A taken slot stays taken until `release` is called, even after the bucket is
+   * gone, because a handler that ignores the abort signal keeps running.
    */
   of(laneName: string, { first = false, onRoom }: BucketShareOptions): BucketSlots {
     const lane = this.#lanes.get(laneName) ?? new Lane(this.capacity, 0);
@@ -129,7 +140,7 @@ export class NodeSlots {
     this.#offer();
   }
 
-  /** Whether it is one of those that hold or want slots. */
+  /** Updates the counts of active buckets. A bucket is active while it holds or wants slots. */
   #count(share: Share): void {
     const active = share.held > 0 || share.wanting;
     if (active === share.active) return;
@@ -149,7 +160,7 @@ export class NodeSlots {
     if (place >= 0) this.#queue.splice(place, 1);
   }
 
-  /** Tells those that wait and see room by now. */
+  /** Notifies the waiting buckets for which slots have become free. */
   #offer(): void {
     if (this.#queue.length === 0 || this.#used >= this.capacity) return;
     for (const share of [...this.#queue]) {
@@ -167,11 +178,12 @@ export class NodeSlots {
     return this.#queue.length === 0 ? room : this.#fairPart(share, room);
   }
 
+  /** Returns how many of the available slots a bucket may take while some buckets are waiting. */
   #fairPart(share: Share, room: number): number {
     const { lane } = share;
     const missing = this.#fairShare(share) - share.held;
     let others = false;
-    /** Those that are short and are served before it. */
+    /** The number of waiting buckets that have less than their fair share and get slots before this bucket. */
     let before = 0;
     let beforeOfLane = 0;
     let passed = false;
@@ -186,7 +198,7 @@ export class NodeSlots {
     }
     if (!others) return room;
     const fair = missing > 0 ? Math.min(room - before, missing) : 0;
-    // No other lane can use them.
+    // The lane's reserved slots are available beyond the fair share, because no other lane can use them.
     const reserved = Math.min(room, lane.kept - beforeOfLane);
     return Math.max(0, fair, reserved);
   }
@@ -216,7 +228,7 @@ class Share {
   held = 0;
   wanting = false;
   active = false;
-  /** It knows that there is room. */
+  /** True if the bucket already knows that slots are free for it. */
   told = false;
 
   constructor(
@@ -226,32 +238,36 @@ class Share {
   ) {}
 }
 
-/** Crash charges from which on a job is run apart. */
+/** A job with this many crashes or more is a suspect. A node runs only one suspect at a time. */
 const SUSPECT_CRASHES = 2;
 
 /**
- * Jobs that were running in two crashes or more: one of them may be a poison pill. A node runs at most one at a time, so that
- * its next crash is charged to the culprit and to bystanders that have budget left, never to the same innocents again.
+ * Suspects are jobs that were running in two or more crashes, so a suspect may be the job that crashes the process. A
+ * node runs at most one suspect at a time. The next crash then counts against only that suspect and against jobs with
+ * few crashes, and not against the same group of innocent jobs again.
  */
 export class Suspects {
   #running = 0;
   #asking = false;
 
-  /** `onFree`: another one may be claimed now, by any bucket. */
+  /** @param onFree - Called when no suspect is running any more, so that any bucket may claim the next one. */
   constructor(private readonly onFree: () => void) {}
 
   static is(job: Pick<ClaimedJob, 'crashes'>): boolean {
     return job.crashes >= SUSPECT_CRASHES;
   }
 
-  /** True for one claim at a time, and only while none runs: it may claim one. Ends with {@link Suspects.asked}. */
+  /**
+   * Returns true if the caller's claim may include one suspect. Only one claim at a time gets this permission, and only
+   * while no suspect is running. The caller must then call `endClaim`.
+   */
   ask(): boolean {
     if (this.#running > 0 || this.#asking) return false;
     this.#asking = true;
     return true;
   }
 
-  /** The claim that was allowed to ask is over. */
+  /** Notes that the claim that was allowed to include a suspect has ended. */
   asked(): void {
     this.#asking = false;
   }

@@ -1,18 +1,23 @@
+/**
+ * Retries the database calls that a node cannot work without, such as registering itself or opening a bucket.
+ * `WorkerNode`, `Registration` and `NodeBuckets` use it. Once the app has started, it must never give up until the node
+ * stops.
+ */
 import { setMaxListeners } from 'node:events';
 import type { FaultLog } from '../store/fault-log.js';
 import { isOutage } from '../store/store-fault.js';
 import { type Clock, sleep, Waiters } from '../support/timing/clock.js';
 import { faultDelayMs, retry } from '../support/timing/retry.js';
 
-/** Thrown in place of a further try. */
+/** Thrown instead of another retry when the node is stopping. */
 export class NodeStopping extends Error {
   override readonly name = 'NodeStopping';
 }
 
 /**
- * Repeats the steps that a node cannot do without, until the database lets them through. While the boot of the application still waits
- * for them, a fault that no waiting mends is thrown. In the background nobody would hear it, so everything is waited out: a password,
- * a grant or a database that went can come back, and a node that gave up would be dead for ever.
+ * While the app's startup still waits for a call, an error that retrying cannot fix is thrown. In the background, no
+ * caller would see that error, so every error is retried. A password, a permission or a database can be restored, and a
+ * node that had given up would never work again.
  */
 export class StoreRetries {
   readonly #stop = new AbortController();
@@ -23,22 +28,25 @@ export class StoreRetries {
     private readonly clock: Clock,
     private readonly faults: FaultLog,
   ) {
-    // One for each bucket that waits.
+    // Each bucket that waits for a retry adds a listener, so there can be more than Node's default limit.
     setMaxListeners(Infinity, this.#stop.signal);
   }
 
-  /** The first wait has begun, or the steps of the boot are done. */
+  /**
+   * Resolves when the app's startup need not wait any longer: a call has failed and is being retried, or all startup
+   * calls have succeeded.
+   */
   whenInBackground(): Promise<void> {
     return this.#boot.wait(this.#inBackground);
   }
 
-  /** From now on nothing but {@link NodeStopping} is thrown. */
+  /** Switches to background mode, in which every error is retried and only `NodeStopping` is thrown. */
   moveToBackground(): void {
     this.#inBackground = true;
     this.#boot.tell();
   }
 
-  /** Every wait ends now. */
+  /** Ends all waits for a retry. The waiting calls reject with `NodeStopping`. */
   stop(): void {
     this.#stop.abort(new NodeStopping());
   }
@@ -47,7 +55,10 @@ export class StoreRetries {
     this.#stop.signal.throwIfAborted();
   }
 
-  /** `who`: which of several that take the same step. */
+  /**
+   * Runs `step` until it succeeds. `what` names the step in logs and health. `who` identifies the caller if several
+   * callers run the same step.
+   */
   readonly until = async <T>(what: string, step: () => Promise<T>, who = ''): Promise<T> => {
     const delayMs = (error: unknown, failures: number): number | undefined => {
       this.throwIfStopped();
@@ -62,13 +73,13 @@ export class StoreRetries {
     return value;
   };
 
-  /** The wait after the n-th failure in a row, for whoever repeats more than one step. */
+  /** Waits for the backoff after `failures` failures in a row. It is for callers that repeat several steps together. */
   async pause(failures: number): Promise<void> {
     await sleep(this.clock, faultDelayMs(failures), this.#stop.signal);
     this.throwIfStopped();
   }
 
-  /** For work that nobody could answer for: its failure is logged, unless the node stops. */
+  /** Awaits background work whose error no caller could handle. The error is logged, unless the node is stopping. */
   async logged(what: string, work: Promise<unknown>): Promise<void> {
     await work.catch((error: unknown) => {
       if (!(error instanceof NodeStopping)) this.faults.failed(what, error);

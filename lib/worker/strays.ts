@@ -1,5 +1,10 @@
-/** Strays are claims that the database has for a bucket and that its node does not know. Nobody else would ever run them. */
+/**
+ * Finds orphaned claims: jobs that the database has assigned to a bucket of this node, but that the node does not know
+ * about. This happens when the reply to a claim is lost. The claimer calls this before it claims again, and a scan runs
+ * once a minute. No other node rescues these jobs, because this node is still alive.
+ */
 
+import { counted } from '../errors/wording.js';
 import type { JobQueue } from '../store/job-queue.js';
 import type { ReconcileAnswer, ReconcileRequest } from '../store/exchange.js';
 import { PeriodicTask } from '../support/timing/periodic-task.js';
@@ -27,7 +32,10 @@ export class Strays {
     });
   }
 
-  /** Takes the place of a claim of the bucket, so that what the node knows cannot grow meanwhile. Never rejects. */
+  /**
+   * Finds and adopts the bucket's orphaned claims. This counts as the bucket's request in flight, so the bucket cannot
+   * get new claims during the comparison. Never rejects.
+   */
   async adopt(bucket: WorkerBucket): Promise<void> {
     const { clock, events, logger } = this.parts;
     const { unsure: cause = 'interval', ref } = bucket;
@@ -39,15 +47,16 @@ export class Strays {
 
       const jobs = strays.map(({ job }) => job);
       bucket.accept(jobs.filter(({ turns }) => !turns));
-      // Their admission is old: its starts may no longer count for a rate, and a limit may have been paused since.
+      // Jobs with limits are released and not run. The permits were granted a while ago, so the starts may no longer
+      // count against a rate limit, and a limit may have been paused since.
       bucket.giveBack(jobs.filter(({ turns }) => turns));
-      // They may have been paused while nobody knew of them.
+      // The adopted jobs may have been paused while the node did not know about them.
       bucket.buffer.requireCheck();
       events.emit('reconciled', { cause, buckets: 1, strays: jobs.length, recorded: 0, lost: 0 });
       if (cause === 'interval' && jobs.length > 0) {
         logger.error(
-          `${jobs.length} claimed jobs were known to nobody on this node and are run now; no work was lost, ` +
-            `but please report it with the log lines before this one`,
+          `This node had lost track of ${counted(jobs.length, 'claimed job')}, which will run now. No work was lost. ` +
+            'Please report this as a bug, and include the log lines before this one.',
         );
       }
     } catch (error) {
@@ -56,7 +65,10 @@ export class Strays {
     bucket.endRequest();
   }
 
-  /** Compares what buckets know with the database; those that are no longer ours are told. `who` asks: for debug points. */
+  /**
+   * Compares the claims that the buckets know about with the database. A bucket that this node no longer owns is marked
+   * as lost. `who` identifies the caller at debug points.
+   */
   async reconcile(
     buckets: readonly WorkerBucket[],
     who: string,
@@ -72,8 +84,9 @@ export class Strays {
   }
 
   /**
-   * The safety net: once a minute it looks for strays in all buckets at once, while they go on claiming. What it finds may have been
-   * claimed meanwhile, so it looks twice before it asks the claimer to stop and {@link Strays.adopt}.
+   * Scans all buckets for orphaned claims, as a safety net that runs once a minute. The buckets keep claiming
+   * meanwhile, so a job that was only just claimed can look orphaned. For that reason, a job must appear in two queries
+   * in a row before the claimer is asked to pause and call `adopt`.
    */
   async #scan(): Promise<void> {
     const buckets = [...this.all];

@@ -1,7 +1,9 @@
 /**
- * Where in its streams the claims of a bucket start. As a rule at their heads; but two things may lie there that each claim would have
- * to walk over: dead index entries ({@link Floors}), and jobs for other nodes ({@link PassOver}). Those two only reckon;
- * {@link StreamPlaces} asks the database for them, away from the hot path.
+ * Decides where a bucket's claims start to scan each stream (the pending jobs of one lane and priority, in due order).
+ * Claims normally start at the head, but two things there can slow down every claim: dead index entries (`ScanCursors`)
+ * and jobs that this node has no handler for (`PassOver`).
+ * Each bucket has one `StreamCursors`, which runs the background queries for both. A probe is the query that finds the
+ * oldest runnable job of a stream. A job before a cursor must always be found again.
  */
 
 import { isDeepStrictEqual } from 'node:util';
@@ -21,19 +23,25 @@ import { Alarm } from '../support/timing/clock.js';
 import { Suspects } from './slots.js';
 import type { NodeBasics } from './node-basics.js';
 
-/** A probe that takes less found nothing pinned. */
+/** A probe that is faster than this did not have to read past many dead index entries. */
 export const FAST_PROBE_MS = 1;
-/** Slow answers in a row before a floor is set. */
+/** A scan cursor is set after this many slow probes in a row. */
 const SLOW_BEFORE_FLOOR = 2;
 const LEAST_INTERVAL_MS = 1_000;
-/** Each claimed job leaves a dead entry: after so many, a bucket without floors does not wait for that interval. */
+/**
+ * Each claimed job leaves a dead index entry. After this many jobs, a bucket without scan cursors probes without
+ * waiting for `MIN_PROBE_INTERVAL_MS`.
+ */
 const JOBS_BEFORE_PROBE = 3_000;
-/** A probe may use one twentieth of the time. */
+/** The pause after a probe is at least this many times its duration, so probes use at most about 5 % of the time. */
 const INTERVAL_BY_DURATION = 20;
 
 export type Places = Partial<Record<PriorityRank, StreamPlace>>;
 
-/** Where claims start, and when that was decided: claims sent before a floor was lowered must not raise it again. */
+/**
+ * The scan cursors (`floors`) that a claim uses. `generation` rises whenever a probe moves a cursor back, so that a
+ * claim that was sent earlier cannot move the cursor forward again.
+ */
 export interface FloorsInUse {
   readonly floors: Places;
   readonly generation: number;
@@ -50,23 +58,31 @@ export interface FloorChange {
 }
 
 interface Stream {
-  /** The place of the last claim. */
+  /** The position of the last job that was claimed from this stream. */
   noted: StreamPlace;
+  /** The position at which claims start to scan, or `undefined` if they start at the head of the stream. */
   floor: StreamPlace | undefined;
-  /** How far claims had come when the floor was lowered. Probes read up to there, and lead the floor back. */
+  /**
+   * The position that claims had reached when the cursor was moved back. Probes read up to here, so that they can move
+   * the cursor forward again.
+   */
   high: StreamPlace | undefined;
   slowInRow: number;
 }
 
 /**
- * Where the claims of one bucket start in each stream. Somebody's long transaction keeps dead index entries at the head of
- * the streams, and every claim would walk over them; a floor skips them. Pure: it knows no clock and no database.
+ * Computes the scan cursors of one bucket, without a clock or a database. A long transaction of any session keeps dead
+ * index entries at the head of each stream, and every claim would have to read past them. A scan cursor skips them. A
+ * stream goes through three stages:
  *
- * - `quiet`: no floor. After claims that found work, a probe reads up to the last claimed place; fast means that nothing is pinned.
- * - `slow`: one slow probe.
- * - `floored`: two slow probes. Claims start at the floor and take it along; probes go on, idle or not, and lower the floor
- *   to any job that they find behind it. Only a fast probe drops the floor: the hot path never does, because under a
- *   trickle every answer is short and dropping it would bring the long walk back at each claim.
+ * 1. There is no cursor. After claims that found jobs, a probe reads up to the last claimed position. A fast probe
+ *    means that no dead entries have piled up.
+ * 2. One probe was slow. There is still no cursor.
+ * 3. Two probes in a row were slow. Claims start at the cursor and move it forward. Probes continue even while the
+ *    bucket is idle, and move the cursor back to any job that they find before it.
+ *
+ * Only a fast probe drops the cursor. A claim that finds few jobs does not: at low load every claim finds few jobs, and
+ * each claim would have to read past the dead entries again.
  */
 export class Floors {
   readonly #streams = new Map<PriorityRank, Stream>();
@@ -85,7 +101,7 @@ export class Floors {
     return { floors, generation: this.#generation };
   }
 
-  /** A claim was answered: `last` has the last claimed place per stream, in claim order. */
+  /** Notes the reply to a claim. `last` has the position of the last claimed job in each stream. */
   claimed(used: FloorsInUse, last: Places, jobs = 0): void {
     this.#jobsSinceProbe += jobs;
     for (const [priority, place] of entries(last)) {
@@ -95,29 +111,31 @@ export class Floors {
         this.#streams.set(priority, { noted: place, floor: undefined, high: undefined, slowInRow: 0 });
       else {
         stream.noted = place;
-        // A claim that left before the floor was lowered has not seen the job for which it was lowered.
+        // A claim that was sent before the cursor was moved back has not seen the job at the new position, so it must
+        // not move the cursor forward.
         if (stream.floor !== undefined && used.generation === this.#generation) stream.floor = place;
       }
     }
   }
 
-  /** Something may have become claimable behind a floor: look at once. */
+  /** Requests a probe as soon as possible, because a job before a scan cursor may have become claimable. */
   behind(): void {
     if (this.#floored()) this.#behind = true;
   }
 
-  /** Milliseconds until the next probe is due; `undefined` while none is needed. */
+  /** Returns the milliseconds until the next probe is due, or `undefined` while no probe is needed. */
   nextProbeInMs(nowMs: number): number | undefined {
     if (this.#probing || this.#streams.size === 0) return undefined;
     const since = nowMs - this.#lastEndMs;
-    // Even a probe asked for at once leaves the connection to others half of the time.
+    // Even an urgent probe waits as long as the last probe took, so that probes use the connection at most half of the
+    // time.
     if (this.#behind) return Math.max(0, this.#lastTookMs - since);
     if (!this.#claimedSinceProbe && !this.#floored()) return undefined;
     const leastMs = this.#jobsSinceProbe >= JOBS_BEFORE_PROBE && !this.#floored() ? 0 : LEAST_INTERVAL_MS;
     return Math.max(0, Math.max(leastMs, INTERVAL_BY_DURATION * this.#lastTookMs) - since);
   }
 
-  /** Begins a probe; the answer goes to {@link Floors.probed}, a failure to {@link Floors.probeFailed}. */
+  /** Begins a probe. The caller must pass the reply to `probed`, or call `probeFailed`. */
   beginProbe(): FloorProbe {
     this.#probing = true;
     this.#jobsSinceProbe = 0;
@@ -173,7 +191,8 @@ export class Floors {
         ? []
         : [{ priority, change: before === undefined ? 'raised' : 'lowered', place: oldest }];
     }
-    // Nothing waits up to the asked place. Claims that came in meanwhile may have taken the floor further already.
+    // The probe found no job up to `upTo`, so the cursor can move there. But claims that ran in the meantime may
+    // already have moved the cursor further, and then it stays.
     if (before === undefined || stream.high === upTo || stream.noted === upTo) stream.floor = upTo;
     stream.high = undefined;
     return before === stream.floor ? [] : [{ priority, change: 'raised', place: stream.floor }];
@@ -189,18 +208,28 @@ function entries(places: Places): [PriorityRank, StreamPlace][] {
   return Object.entries(places).map(([priority, place]) => [Number(priority) as PriorityRank, place]);
 }
 
-/** The longest that claims start behind jobs of other nodes without a look from the heads of the streams. */
+/**
+ * Claims skip the jobs that this node cannot run for at most this long, unless a new scan from the head of the streams
+ * confirms them.
+ */
 export const PASS_OVER_MS = 30_000;
-/** A look follows every claim within this time. */
+/** Every claim is followed within this time by a scan for jobs that this node cannot run. */
 const LOOK_EVERY_MS = 1_000;
-/** Sooner where claims come back short while theirs stand in the way. */
+/**
+ * The shortest interval between scans, used when claims get fewer jobs than requested while jobs that this node cannot
+ * run are in the way.
+ */
 const LOOK_AGAIN_MS = 100;
-/** A look is worth so many times its own duration: until then the next ones go on from where it ended. */
+/**
+ * A scan from the head of the streams is repeated only after this many times the scan's duration. Until then, further
+ * scans continue from the last position.
+ */
 const LOOK_AGAIN_FACTOR = 20;
 
 /**
- * A lane full of jobs that this node has no handler for would cost each claim a long walk, and would hide our own jobs
- * behind it. After claims somebody looks what stands at the heads of the streams; claims then start behind it. Pure.
+ * Computes where claims start in order to skip the jobs that this node has no handler for. Many such jobs would slow
+ * down every claim, and would hide this node's own jobs that come after them. After claims, a scan checks which jobs
+ * are at the head of each stream. This class uses no clock and no database.
  */
 export class PassOver {
   #places: Places = {};
@@ -209,40 +238,43 @@ export class PassOver {
   #lookedMs = Number.NEGATIVE_INFINITY;
   #gapAfterShortMs = LOOK_EVERY_MS;
   #fromHeadsAtMs = Number.NEGATIVE_INFINITY;
-  /** The look that is under way. */
+  /** Where the scan in progress has started: at the head of the streams, or where the previous scan ended. */
   #look: 'from_heads' | 'onward' = 'from_heads';
 
-  /** Where claims start instead, while it holds. */
+  /** Returns the positions at which claims start in order to skip other nodes' jobs, or none if they have expired. */
   places(nowMs: number): Places {
     if (nowMs >= this.#untilMs) this.#forget();
     return this.#places;
   }
 
-  /** Jobs that a claim must read, beyond what it wants, to come to ours. */
+  /** The number of extra rows that a claim must read before it reaches jobs that this node can run. */
   get hidden(): number {
     return this.#hidden;
   }
 
-  /** When to look after a claim. Also after a full one: another stream may have filled it. */
+  /**
+   * Returns the time for the scan that follows a claim. A full claim needs a scan too, because a single stream may have
+   * filled the claim while another stream is blocked.
+   */
   lookAtMs(short: boolean): number {
     return this.#lookedMs + (short ? this.#gapAfterShortMs : LOOK_EVERY_MS);
   }
 
-  /** Returns where the look starts. */
+  /** Begins a scan, and returns the positions at which it starts. */
   beginLook(nowMs: number): Places {
     this.#lookedMs = nowMs;
     this.#look = nowMs >= this.#fromHeadsAtMs ? 'from_heads' : 'onward';
     return this.#look === 'onward' ? { ...this.places(nowMs) } : {};
   }
 
-  /** What the look found, and how long it took. True: a claim may find more now. */
+  /** Applies the result of a scan. Returns true if a new claim may find more jobs than the last claim did. */
   looked(streams: readonly ForeignStream[], nowMs: number, tookMs: number): boolean {
     const before = { ...this.#places };
     const worthMs = LOOK_AGAIN_FACTOR * tookMs;
     if (this.#look === 'from_heads') {
       this.#forget();
       this.#untilMs = nowMs + PASS_OVER_MS;
-      // Stays in the past when all was cleared during this look.
+      // If `clear` was called during this scan, this time stays in the past, so the next scan starts at the head again.
       this.#fromHeadsAtMs = this.#lookedMs + Math.min(worthMs, PASS_OVER_MS);
     }
     for (const stream of streams) {
@@ -254,14 +286,14 @@ export class PassOver {
     return streams.some(({ own }) => own) || !isDeepStrictEqual(this.#places, before);
   }
 
-  /** Claims took the place further. */
+  /** Moves the start positions forward to the last claimed jobs. */
   claimed(last: Places): void {
     for (const [priority, place] of entries(last)) {
       if (this.#places[priority] !== undefined) this.#places[priority] = place;
     }
   }
 
-  /** Something of ours may stand among the passed-over ones. */
+  /** Forgets the start positions, because a job that this node can run may be among the skipped jobs. */
   clear(): void {
     this.#forget();
     this.#lookedMs = Number.NEGATIVE_INFINITY;
@@ -280,25 +312,32 @@ export interface StreamPlacesParts extends Pick<
 > {
   readonly queue: Pick<JobQueue, 'probe' | 'foreign'>;
   readonly runnable: readonly HandlerFilter[];
-  /** Is shared by all buckets, so that each name without a handler is logged once. */
+  /** All buckets share this throttle, so that each job name without a handler is logged only once for each lane. */
   readonly passedOver: Throttle;
 }
 
+/** Combines `ScanCursors` and `PassOver` for a bucket, and sends the probes and scans apart from the claims. */
 export class StreamPlaces {
   readonly #floors = new Floors();
   readonly #passOver = new PassOver();
   readonly #probeAlarm: Alarm;
   readonly #lookAlarm: Alarm;
-  /** How the claims came back that no look has followed yet. */
+  /**
+   * Set while claims have not been followed by a scan yet. The value is `short` if any such claim got fewer jobs than
+   * requested.
+   */
   #owed: 'short' | 'full' | undefined;
-  /** As of the last look, no jobs of other nodes stand in the way. */
+  /** True if the last scan found no jobs in the way that this node cannot run. */
   #isClear = false;
-  /** Of each stream, for floors within thousands of jobs that are due at the same time. */
+  /**
+   * The last claimed job of each stream. Its id lets a scan cursor advance among thousands of jobs that have the same
+   * due time.
+   */
   readonly #lastClaimed = new Map<PriorityRank, { id: string; place: StreamPlace; generation: number }>();
   #looking = false;
   #stopped = false;
 
-  /** @param onChange - claims start elsewhere now, so that another is worth it. */
+  /** @param onChange - Called when the start positions have changed, so that another claim may find jobs. */
   constructor(
     private readonly parts: StreamPlacesParts,
     private readonly bucket: BucketRef,
@@ -308,22 +347,26 @@ export class StreamPlaces {
     this.#lookAlarm = new Alarm(parts.clock);
   }
 
-  /** Where the next claim starts, and how many jobs it may have to read past. */
+  /** Returns where the next claim starts, and how many jobs it may have to read past. */
   inUse(): FloorsInUse & Pick<ExchangeRequest, 'floorIds' | 'readPast' | 'readAll'> {
     const { floors: own, generation } = this.#floors.inUse();
     const floors = { ...own, ...this.#passOver.places(this.#nowMs()) };
     const floorIds: Partial<Record<PriorityRank, string>> = {};
     for (const [priority, last] of this.#lastClaimed) {
-      // Until a probe has found a job behind the floor.
+      // The last claimed id is valid only until a probe finds a job before the cursor, which raises `generation`.
       if (this.#isClear && last.place === own[priority] && last.generation === generation)
         floorIds[priority] = last.id;
     }
     return { floors, floorIds, generation, readPast: this.#passOver.hidden, readAll: this.#isClear };
   }
 
-  /** A claim was answered. A look for jobs of other nodes that would come too soon is put off, never left out. */
+  /**
+   * Notes the reply to a claim, and plans the next probe and the next scan for jobs that this node cannot run. A scan
+   * that would come too soon is delayed, but never skipped.
+   */
   claimed(used: FloorsInUse, claimed: readonly ClaimedJob[], short: boolean): void {
-    // A suspect is taken from anywhere in its stream: what stands before it was passed over by nobody.
+    // A suspect (a job that was running in repeated crashes) must not move a cursor. A suspect can be claimed from
+    // anywhere in the stream, so earlier jobs may still be pending.
     const ofStream = new Map<PriorityRank, ClaimedJob>();
     for (const job of claimed) if (!Suspects.is(job)) ofStream.set(job.priority, job);
     const last: Places = {};
@@ -338,7 +381,7 @@ export class StreamPlaces {
     this.#planLook();
   }
 
-  /** Something may have become claimable behind these places. */
+  /** Notes that a job before the current start positions may have become claimable. */
   behind(): void {
     this.#passOver.clear();
     this.#floors.behind();
@@ -373,7 +416,7 @@ export class StreamPlaces {
       const changes = this.#floors.probed(probe, answer, this.#nowMs());
       events.emit('probe', { bucket, lane, streams: probe.streams.length, tookMs: answer.tookMs });
       for (const change of changes) events.emit('floor', { bucket, lane, ...change });
-      // A job may also lie behind a floor by its id alone.
+      // Claim again even if no cursor has moved: a job can have the cursor's due time but an id before the cursor's id.
       const behind = Object.keys(answer.oldest).some((priority) => priority in this.#floors.inUse().floors);
       if (behind || changes.some(({ change }) => change !== 'raised')) this.onChange();
     } catch (error) {
@@ -414,7 +457,7 @@ export class StreamPlaces {
       this.#isClear = streams.length === 0 && fromHeads;
       if (streams.length > 0) this.#tellPassedOver(streams);
     } catch (error) {
-      faults.failed('look for jobs of other nodes', error);
+      faults.failed('scan for jobs without a handler', error);
     }
     this.#looking = false;
     this.#planLook();
@@ -429,8 +472,9 @@ export class StreamPlaces {
     const fresh = names.filter((name) => passedOver.allows(`${lane}\n${name}`));
     if (fresh.length === 0) return;
     logger.warn(
-      `lane "${lane}": due jobs that this node has no handler for (or only an older version of it) are passed over: ` +
-        `${fresh.sort().join(', ')} (${jobs} or more in all); run a node that has their handlers, give them a lane of their own, or cancel them`,
+      `Lane "${lane}" has due jobs that this node skips, because it has no handler for them or only an older ` +
+        `version of the handler: ${fresh.sort().join(', ')} (${jobs} or more in total). ` +
+        'Run a node that has their handlers, move them to a lane of their own, or cancel them.',
     );
   }
 }

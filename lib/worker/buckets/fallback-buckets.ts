@@ -1,3 +1,7 @@
+/**
+ * Opens and closes fallback buckets, which run due jobs that no bucket of a live node serves. `WorkerNode` starts the
+ * periodic check. The store allows only one fallback bucket for each lane in the whole cluster.
+ */
 import type { LineLogger } from '../../support/logging/line-logger.js';
 import type { HandlerFilter } from '../../store/exchange.js';
 import type { NodeRef } from '../../store/membership.js';
@@ -9,51 +13,53 @@ import type { LaneWatch } from '../../cluster/lane-watch.js';
 import { Bucket } from './owned-bucket.js';
 import type { NodeBasics } from '../node-basics.js';
 
-/** A node looks at least this often, and five times while a job comes to be due for long. */
+/** A node checks for unserved lanes five times within `afterMs`, and at least every 30 seconds. */
 const LONGEST_WAIT_MS = 30_000;
 const LOOKS = 5;
-/** Part of a wait that is random: nodes that started together do not look as one. */
+/** The fraction of the interval that is random, so that nodes that started together do not check together. */
 const JITTER = 0.2;
-/** After so many looks that found nothing for it, a fallback bucket ends. */
+/** A fallback bucket is closed after this many checks in a row have found no job for it. */
 const IDLE_LOOKS = 3;
 
-/** Who runs the jobs of a fallback bucket. */
+/** Runs the jobs of fallback buckets. `NodeBuckets` implements it. */
 export interface FallbackHost {
-  /** Those that claim. */
+  /** The fallback buckets that still claim jobs. */
   readonly buckets: readonly Bucket[];
-  /** The ids of all that are not removed yet: also of those that only finish. */
+  /** The ids of all fallback buckets that are not removed yet, including buckets that only finish their jobs. */
   readonly known: readonly string[];
-  /** Whether executions are in it. */
+  /** Returns true if the bucket has running jobs or unrecorded outcomes. */
   busy(bucket: Bucket): boolean;
-  /** Claims into it from now on. */
+  /** Starts to claim jobs into the bucket. */
   open(bucket: Bucket): void;
-  /** It claims no more, ends what runs, and goes. */
+  /** Stops claiming, lets the running jobs finish, and then removes the bucket. */
   retire(bucket: Bucket): void;
 }
 
 export interface FallbackBucketsParts extends Pick<NodeBasics, 'clock' | 'events'> {
   readonly store: Pick<NodeRegistry, 'starving' | 'openFallback' | 'fallbackNeeded' | 'setBucketStatus'>;
   readonly host: FallbackHost;
-  /** What the node can run. */
+  /** The names and versions of the jobs that this node can run. */
   readonly handlers: readonly HandlerFilter[];
   readonly lanes: LaneWatch;
+  /** A lane is starving when no bucket serves jobs that have been due for this long. */
   readonly afterMs: number;
   readonly logger: Pick<LineLogger, 'log'>;
   readonly onFault: (error: unknown) => void;
 }
 
 /**
- * Gets due jobs run that no bucket of a live node serves. When {@link LaneWatch} finds that a lane starves, a node that has the handlers
- * opens a fallback bucket for it: one in the whole cluster, for every priority.
+ * When `LaneWatch` finds that a lane is starving, a node that has the handlers opens a fallback bucket for the lane.
+ * That bucket runs jobs of every priority.
  *
- * The bucket ends when other buckets serve all that it could run, or when there has been nothing to run for a while; when its node
- * leaves or dies, it goes the way of that node's other buckets, and another node's next look makes the next one.
+ * The fallback bucket is closed when other buckets serve the same jobs, or after being idle for a while. If the node
+ * leaves or dies, the bucket is removed or rescued like any other, and another node opens a new fallback bucket at the
+ * next check.
  */
 export class FallbackBuckets {
   #node: NodeRef | undefined;
   readonly #looks: PeriodicTask;
   #stopped = false;
-  /** Looks in a row that found nothing for a bucket. */
+  /** For each bucket id, the number of checks in a row that found no job for the bucket. */
   readonly #idleLooks = new Map<string, number>();
 
   constructor(private readonly parts: FallbackBucketsParts) {
@@ -66,19 +72,19 @@ export class FallbackBuckets {
     });
   }
 
-  /** Begins, or goes on under another name. */
+  /** Starts the periodic checks. It is called again when the node has registered under a new id. */
   attend(node: NodeRef): void {
     this.#node = node;
     if (!this.#stopped) this.#looks.start();
   }
 
-  /** No further look; resolves when the one under way has ended. */
+  /** Stops the periodic checks. Resolves when the check in progress has ended. */
   async stop(): Promise<void> {
     this.#stopped = true;
     await this.#looks.stop();
   }
 
-  /** One look. Never rejects. */
+  /** Runs one check. Never rejects. */
   runOnce(): Promise<void> {
     return this.#looks.runOnce();
   }
@@ -87,7 +93,7 @@ export class FallbackBuckets {
     const { store, host, handlers, lanes, afterMs, events } = this.parts;
     const node = this.#node;
     if (!node) return;
-    // One that fails does not keep the look from the others.
+    // Errors are caught for each bucket and lane, so that one failure does not skip the rest of the check.
     const failed = (error: unknown): void => this.#failed(error);
     for (const bucket of host.buckets) await this.#judge(bucket).catch(failed);
     const answer = await store.starving({ node, handlers, afterMs, known: host.known });
@@ -115,11 +121,11 @@ export class FallbackBuckets {
     const { store, host, handlers } = this.parts;
     const { id } = bucket.ref;
     const need = await store.fallbackNeeded({ bucket: bucket.ref, handlers });
-    // What runs may come back for a retry.
+    // A bucket with running jobs does not count as idle, because those jobs may come back for a retry.
     const idleLooks = need === 'idle' && !host.busy(bucket) ? (this.#idleLooks.get(id) ?? 0) + 1 : 0;
     this.#idleLooks.set(id, idleLooks);
-    if (need === 'served') this.#retire(bucket, 'a live node serves it again');
-    if (idleLooks >= IDLE_LOOKS) this.#retire(bucket, 'nothing is left to run');
+    if (need === 'served') this.#retire(bucket, 'a live node serves the lane again');
+    if (idleLooks >= IDLE_LOOKS) this.#retire(bucket, 'no jobs are left to run');
   }
 
   #retire(bucket: Bucket, why: string): void {
@@ -128,7 +134,7 @@ export class FallbackBuckets {
     this.#idleLooks.delete(id);
     if (this.#stopped) return;
     events.emit('fallback', { bucket: id, lane, change: 'retired' });
-    logger.log(`lane "${lane}": ${why}: its fallback bucket on this node ends`);
+    logger.log(`This node is closing its fallback bucket for lane "${lane}", because ${why}.`);
     host.retire(bucket);
   }
 }

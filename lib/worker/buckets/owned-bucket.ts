@@ -1,12 +1,14 @@
+/**
+ * Changes the stored status of a bucket that this node owns. `NodeBuckets`, `FallbackBuckets` and the test kit create
+ * these objects. Every status change must be allowed by `store/bucket-transitions.ts`, is a compare-and-set in the
+ * database, and emits a `bucket` event.
+ */
 import type { EngineEvents } from '../../events/engine-events.js';
 import { mayMove, OWNER_LEAVES } from '../../store/bucket-transitions.js';
 import type { BucketRef, BucketStatus } from '../../store/membership.js';
 import type { NodeRegistry } from '../../store/node-registry.js';
 
-/**
- * A bucket that this node owns: its key in the database and the status that we last gave it. Every move goes through the
- * one table of transitions, is a compare-and-set in the database, and is told.
- */
+/** A bucket that this node owns, with the database key and the last status that this node has set. */
 export class Bucket {
   #status: BucketStatus = 'active';
   #removal: Promise<boolean> | undefined;
@@ -21,22 +23,32 @@ export class Bucket {
     return this.#status;
   }
 
-  /** May be repeated when it fails. False: somebody else moved it meanwhile; it is not ours any more. */
+  /**
+   * Changes the bucket's status, and can be called again after an error. Returns false if the status was changed from
+   * outside in the meantime, which means that this node no longer owns the bucket.
+   */
   async moveTo(to: BucketStatus): Promise<boolean> {
     const from = this.#status;
-    if (!mayMove(from, to, 'owner')) throw new RangeError(`a bucket never goes from ${from} to ${to}`);
+    if (!mayMove(from, to, 'owner'))
+      throw new RangeError(`The status of a bucket cannot change from "${from}" to "${to}".`);
     if (!(await this.store.setBucketStatus(this.ref, from, to))) return false;
     this.#status = to;
     this.events.emit('bucket', { bucket: this.ref.id, lane: this.ref.lane, from, to });
     return true;
   }
 
-  /** The database says that somebody has moved it to `completing`. Whoever did has told it. */
+  /**
+   * Notes that the bucket was drained by hand, so the stored status is `completing`. No event is emitted, because the
+   * process that changed the status has already emitted the event.
+   */
   completesByHand(): void {
     if (this.#status === 'active') this.#status = 'completing';
   }
 
-  /** Walks an idle bucket to its removal. False: not ours any more, or it still holds jobs. */
+  /**
+   * Takes an idle bucket through the remaining statuses up to removal. Resolves to false if this node no longer owns
+   * the bucket, or if the bucket still holds jobs.
+   */
   remove(): Promise<boolean> {
     this.#removal ??= this.#remove().finally(() => (this.#removal = undefined));
     return this.#removal;

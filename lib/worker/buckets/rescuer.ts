@@ -1,3 +1,8 @@
+/**
+ * Rescues the jobs of nodes that have stopped, and logs the result. `WorkerNode` starts a rescue when a heartbeat
+ * reports stopped nodes or lost buckets. Many nodes may rescue at the same time, because the store gives each lost
+ * bucket to a single node.
+ */
 import { counted } from '../../errors/wording.js';
 import type { LineLogger } from '../../support/logging/line-logger.js';
 import { Throttle } from '../../support/logging/throttle.js';
@@ -11,23 +16,23 @@ export interface RescuerParts extends Pick<NodeBasics, 'clock' | 'events'> {
   readonly graceMs: number;
   readonly maxCrashRedeliveries: number;
   readonly logger: Pick<LineLogger, 'warn' | 'error'>;
-  /** Jobs of these lanes are due again. */
+  /** Called with the lanes in which rescued jobs are due again. */
   readonly onWork: (lanes: readonly string[]) => void;
   readonly onFault: (error: unknown) => void;
 }
 
-/** Why a node leaves jobs behind. */
+/** Advice for the log when a node has stopped without releasing its jobs. */
 export const NO_DRAIN_CAUSES =
-  'if that happens at every deploy, the process ends before its drain: call app.enableShutdownHooks(), let no signal handler call ' +
-  'process.exit() first, start node without a shell or npm in between, and allow more than drainTimeout before SIGKILL';
+  'If this happens at every deploy, the process exits before it can drain. ' +
+  'Call app.enableShutdownHooks(), and do not call process.exit() earlier in a signal handler. ' +
+  'Start node directly, without a shell or npm, and wait longer than drainTimeout before SIGKILL.';
 
-/** What cannot be taken back is said again after so long. */
+/** The error about jobs that cannot be rescued is logged at most once in this time. */
 const STUCK_LINE_EVERY_MS = 60_000;
 
 /**
- * Takes back the work of nodes that stopped, when a heartbeat has seen that there is some. One round at a time; a call during
- * one asks for another. Every healthy node may do it at once: the store gives each bucket to one of them, and leaves one with jobs
- * that could not be taken back alone for a while.
+ * Runs one round of rescues at a time. A call during a round schedules one more round. If some jobs of a bucket cannot
+ * be rescued, the store skips that bucket for a while.
  */
 export class Rescuer {
   readonly #stopping = new AbortController();
@@ -41,7 +46,10 @@ export class Rescuer {
     this.#stuckLines = new Throttle({ clock: parts.clock, gapMs: STUCK_LINE_EVERY_MS });
   }
 
-  /** Never rejects. `mayDeclare`: not only what has no owner is taken back, nodes past the grace are declared dead first. */
+  /**
+   * Rescues the buckets that have no live owner. If `mayDeclare` is true, nodes that sent no heartbeat within the grace
+   * period are declared dead first, so their buckets are rescued too. Never rejects.
+   */
   run(node: NodeRef, mayDeclare: boolean): Promise<void> {
     this.#node = node;
     this.#mayDeclare = mayDeclare;
@@ -51,7 +59,7 @@ export class Rescuer {
     return this.#round;
   }
 
-  /** Ends a round between two requests. What is left is for the next node. */
+  /** Stops the current round after its request in flight. Another node rescues the remaining jobs. */
   async stop(): Promise<void> {
     this.#stopping.abort();
     await this.#round;
@@ -84,7 +92,9 @@ export class Rescuer {
     for (const { id, epoch, host, pid, heartbeatAgeMs } of dead) {
       events.emit('node_dead', { node: id, epoch, heartbeatAgeMs });
       logger.warn(
-        `node ${id} (host ${host}, pid ${pid}) sent no heartbeat for ${Math.round(heartbeatAgeMs / 1_000)} s: declared dead, its jobs are taken back; it is cut off, or stopped without a drain; ${NO_DRAIN_CAUSES}`,
+        `Node ${id} (host ${host}, pid ${pid}) sent no heartbeat for ${Math.round(heartbeatAgeMs / 1_000)} s. ` +
+          'It was declared dead, and its jobs are being rescued. ' +
+          `The node either cannot reach the database or stopped without a drain. ${NO_DRAIN_CAUSES}`,
       );
     }
     for (const bucket of drained) this.#tellBucket(bucket);
@@ -98,7 +108,7 @@ export class Rescuer {
   #tellBucket(bucket: DrainedBucket): void {
     const { events, logger } = this.parts;
     const { id, lane, node, was, recovered, failed, unbegun = 0, buried, stuck } = bucket;
-    // Tried in vain, once more.
+    // This attempt rescued none of the bucket's stuck jobs, so there is no change to report.
     if (taken(bucket) === 0 && stuck.length > 0) return;
     const way = [...(was ? [was] : []), 'lost', 'draining', stuck.length > 0 ? 'lost' : 'ready_to_delete'];
     for (const [index, to] of way.slice(1).entries()) {
@@ -107,31 +117,36 @@ export class Rescuer {
     if (taken(bucket) === 0) return;
     const counts = { recovered, failed, ...(unbegun > 0 ? { unbegun } : {}) };
     tellRescued(events, { buckets: 1, ...counts, buried });
-    logger.warn(`bucket ${id} of lane "${lane}", lost by node ${node.id}: ${rescuedLine(counts)}`);
+    logger.warn(`Rescued bucket ${id} of lane "${lane}" from node ${node.id}. ${rescuedLine(counts)}.`);
   }
 
   #tellStuck(drained: readonly DrainedBucket[]): void {
     const stuck = drained.flatMap((bucket) => bucket.stuck);
     if (stuck.length === 0 || !this.#stuckLines.allows()) return;
     this.parts.logger.error(
-      `${counted(stuck.length, 'job')} of nodes that stopped cannot be taken back (${stuck.slice(0, 3).join(', ')}): a transaction holds their rows, ` +
-        'or the rows are broken; the others run again, these are tried again every few seconds',
+      `Could not rescue ${counted(stuck.length, 'job')} from stopped nodes (${stuck.slice(0, 3).join(', ')}). ` +
+        'Either an open transaction has locked the rows, or the rows are damaged. ' +
+        'All other jobs run again, and the rescue is retried every few seconds.',
     );
   }
 }
 
 type Counts = Pick<RescueReport, 'recovered' | 'failed' | 'unbegun'>;
 
-/** Jobs that were given back, or given up. */
+/** Returns the number of jobs that a rescue has made pending again or moved to the dead letter. */
 export const taken = ({ recovered, failed, unbegun = 0 }: Counts): number => recovered + failed + unbegun;
 
-/** What became of them, for people. */
+/** Describes for the log what happened to the rescued jobs. The caller adds the final full stop. */
 export function rescuedLine({ recovered, failed, unbegun = 0 }: Counts): string {
-  const waited = unbegun > 0 ? `; ${counted(unbegun, 'job')} claimed ahead and given back uncharged` : '';
-  return `${counted(recovered, 'job')} to run again, ${failed} over the crash budget and in the dead letter${waited}`;
+  const waited =
+    unbegun > 0 ? `. ${counted(unbegun, 'job')} claimed ahead will also run, without counting a crash` : '';
+  return (
+    `${counted(recovered, 'job')} will run again, and ${counted(failed, 'job')} ` +
+    `exceeded maxCrashRedeliveries and went to the dead letter${waited}`
+  );
 }
 
-/** What every rescue tells, whichever it is. */
+/** Emits the events of a rescue. Every kind of rescue calls this, including a node's rescue of its own old jobs. */
 export function tellRescued(events: EngineEvents, { buried = [], ...counts }: RescueReport): void {
   events.emit('rescued', counts);
   for (const { id, executions, node, undoing, ...job } of buried) {
