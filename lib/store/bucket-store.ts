@@ -1,121 +1,137 @@
+/** Declares the optional part of a store behind `RatchetBuckets`, and the types that its methods use. */
 import type { PriorityRank } from '../jobs/priority.js';
 import type { BucketKind, BucketStatus, NodeRef } from './membership.js';
 
 /**
- * The port for people who look after buckets, lanes and nodes by hand, from any process. It never does a node's work: it says in the
- * database what is wanted, and the node that owns the bucket sees it at its next exchange or heartbeat and acts.
+ * Lets an operator list, pause, drain and move buckets, lanes and nodes from any process. The methods only record the
+ * request in the database. The node that owns the bucket sees the request at its next claim or heartbeat, and acts on
+ * it.
  *
- * Every act may be done again without harm, says what it has changed, and changes no epoch: an owner stays the owner until it lets go.
+ * Every method can safely be repeated, and reports what it changed. No method changes an epoch, so a node keeps its
+ * bucket until the node itself gives the bucket up.
  */
 export abstract class BucketStore {
-  /** Every bucket that has a row, by lane, then age. Cheap while a hundred thousand jobs run. */
+  /** Lists all buckets, sorted by lane and then by age. Must stay cheap while 100,000 jobs are running. */
   abstract buckets(): Promise<readonly BucketView[]>;
-  /** Every lane that somebody has spoken of, that a node serves, or that has live jobs; by name. */
+  /** Lists, sorted by name, every lane that has stored settings, is served by a node, or has live jobs. */
   abstract lanes(): Promise<readonly LaneView[]>;
 
-  /** From now on nothing of the lane is claimed, by any node. False: it was paused already. */
+  /** Stops all nodes from claiming jobs of the lane. Returns `false` if the lane was already paused. */
   abstract pauseLane(lane: string): Promise<boolean>;
-  /** False: it was not paused. */
+  /** Lets nodes claim jobs of the lane again. Returns `false` if the lane was not paused. */
   abstract resumeLane(lane: string): Promise<boolean>;
 
-  /** From `active` to `completing`, if it is active. Undefined: there is no such bucket. */
+  /** Changes the status of an `active` bucket to `completing`. Returns `undefined` if the bucket does not exist. */
   abstract drainBucket(id: string): Promise<Drained | undefined>;
-  /** The same with every active bucket of a lane. */
+  /** Changes the status of every `active` bucket of the lane to `completing`. */
   abstract drainLane(lane: string): Promise<Drained>;
   /**
-   * The node opens no bucket from now on, and its active ones go to `completing`: none is left out, one that it is just opening
-   * included. Undefined: there is no such node.
+   * Stops the node from opening buckets, and changes its `active` buckets to `completing`. This must include a bucket
+   * that the node is opening at the same moment. Returns `undefined` if the node does not exist.
    */
   abstract drainNode(id: string): Promise<DrainedNode | undefined>;
-  /** The node may open buckets again. Undefined: there is no such node. */
+  /** Allows a drained node to open buckets again. Returns `undefined` if the node does not exist. */
   abstract undrainNode(id: string): Promise<DrainedNode | undefined>;
 
-  /** Whether jobs may be moved so: what stands in the way, if anything does. */
+  /**
+   * Lists the priorities that prevent a move, because the target lane has disabled them. An empty list means that the
+   * move is allowed.
+   */
   abstract moveObstacles(move: LaneMove): Promise<readonly SwitchedOff[]>;
-  /** Up to a thousand pending, waiting or paused jobs change their lane, at once, and nothing else of them. Those that somebody holds are left. */
+  /**
+   * Moves up to 1,000 pending, waiting or paused jobs to another lane in one write, and changes nothing else about
+   * them. Skips jobs that another session has locked.
+   */
   abstract move(move: LaneMove): Promise<MoveStep>;
 
   /**
-   * Writes down, for each lane, which priorities every node that serves it has switched off. Whoever changes the list of nodes does it
-   * too; this puts right what was missed.
+   * Records, for each lane, the priorities that all of its nodes have disabled. A store also does this whenever the
+   * list of nodes changes, so this method only repairs missed updates.
    */
   abstract agreeOnPriorities(): Promise<void>;
 }
 
-/** A bucket, as the database knows it. Times and ages are by the database's clock. */
+/** A bucket as the database sees it. All times and ages use the database's clock. */
 export interface BucketView {
   readonly id: string;
   readonly lane: string;
-  /** It claims jobs of this priority alone. Absent: of all. */
+  /** The only priority that the bucket claims. Absent if the bucket claims all priorities. */
   readonly priority?: PriorityRank;
   readonly kind: BucketKind;
   readonly status: BucketStatus;
-  /** Who owns it, or did. */
+  /** The node that owns the bucket, or that owned it last. */
   readonly node: NodeRef;
-  /** Who gives its jobs back, because its owner is gone. */
+  /** The node that is rescuing the bucket's jobs because the owner is gone. */
   readonly drainer?: NodeRef;
   readonly createdAt: Date;
-  /** When it came to its status. */
+  /** When the bucket entered its current status. */
   readonly statusAt: Date;
   readonly ageMs: number;
   readonly statusAgeMs: number;
-  /** Jobs that began by their claim. */
+  /** The number of jobs that started as soon as they were claimed. */
   readonly begun: number;
-  /** Jobs that were claimed ahead. Some of them may have begun since: only their node knows. */
+  /**
+   * The number of jobs that were claimed ahead into the node's buffer. Some may have started since then, which only
+   * their node knows.
+   */
   readonly buffered: number;
-  /** How long the oldest of `begun` has run; absent when there is none. */
+  /** How long the oldest of the started jobs (`begun`) has been running. Absent if `begun` is 0. */
   readonly oldestBegunMs?: number;
   readonly lanePaused: boolean;
 }
 
-/** A lane, as the database knows it. */
+/** A lane as the database sees it. */
 export interface LaneView {
   readonly name: string;
-  /** Since when nothing of it is claimed. */
+  /** When the lane was paused. Absent if the lane is not paused. */
   readonly pausedAt?: Date;
-  /** Priorities that every node which serves it has switched off: an enqueue is refused. */
+  /** The priorities that all nodes of the lane have disabled. An enqueue with such a priority is rejected. */
   readonly disabled: readonly PriorityRank[];
-  /** Ids of the nodes that serve it, those that drain included. */
+  /** The ids of the nodes that serve the lane, including nodes that are draining. */
   readonly nodes: readonly string[];
+  /** The number of buckets in the lane. */
   readonly buckets: number;
 }
 
-/** A bucket that was moved by hand, always from `active` to `completing`. */
+/** A bucket whose status an operator has changed from `active` to `completing`. */
 export interface DrainedByHand {
   readonly id: string;
   readonly lane: string;
   readonly node: NodeRef;
 }
 
+/** The result of draining a bucket, a lane or a node. */
 export interface Drained {
+  /** The buckets whose status this call changed. */
   readonly moved: readonly DrainedByHand[];
 }
 
 export interface DrainedNode extends Drained {
   readonly node: NodeRef;
-  /** Lanes that the node serves. */
+  /** The lanes that the node serves. */
   readonly lanes: readonly string[];
-  /** False: it was so already. */
+  /** False if the node was already in the requested state. */
   readonly changed: boolean;
 }
 
-/** Which jobs go where. */
+/** A request to move jobs from one lane to another. */
 export interface LaneMove {
   readonly from: string;
   readonly to: string;
-  /** Only these. */
+  /** If set, only jobs of this priority are moved. */
   readonly priority?: PriorityRank;
 }
 
-/** A priority that every node which serves a lane has switched off, although there are jobs to move into it. */
+/** A priority of jobs that should be moved, but that all nodes of the target lane have disabled. */
 export interface SwitchedOff {
   readonly priority: PriorityRank;
-  /** Ids of those nodes. */
+  /** The ids of the nodes that have disabled the priority. */
   readonly nodes: readonly string[];
 }
 
 export interface MoveStep {
+  /** The number of jobs that this call moved. */
   readonly moved: number;
-  /** More may be there: call it again. */
+  /** True if more jobs may be left to move, so that `move` must be called again. */
   readonly more: boolean;
 }

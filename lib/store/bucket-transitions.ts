@@ -1,9 +1,16 @@
-/** The steps that a bucket may take from status to status, and who may take each. */
+/**
+ * Lists the allowed status changes of a bucket, and who may make each change. The worker checks its own changes against
+ * this list, and the PostgreSQL store builds SQL conditions from it. A test keeps the diagram in docs/buckets.md equal
+ * to the list.
+ */
 import type { BucketStatus } from './membership.js';
 
 /**
- * Who may move a bucket: the node that owns it, a person who asks for its end, a healthy peer that watches heartbeats, or the peer that
- * took it over.
+ * Who changes the status of a bucket:
+ * - `owner`: the node that owns the bucket.
+ * - `operator`: a person who drains the bucket.
+ * - `watcher`: another node, which notices that the owner's heartbeats have stopped.
+ * - `drainer`: the node that has taken over the bucket to rescue its jobs.
  */
 export type BucketActor = 'owner' | 'operator' | 'watcher' | 'drainer';
 
@@ -14,9 +21,9 @@ export interface BucketTransition {
 }
 
 /**
- * The life of a bucket, all of it: `active` claims, `completing` only finishes, `ready_to_drain` holds no execution,
- * `draining` gives back what is left, `ready_to_delete` holds no job. A stale owner's bucket is `lost` until a healthy node
- * drains it.
+ * Every allowed status change of a bucket. An `active` bucket claims jobs, and a `completing` bucket only finishes
+ * them. In `ready_to_drain` nothing is running, `draining` releases the remaining jobs, and `ready_to_delete` is empty.
+ * The bucket of a dead node is `lost` until a healthy node drains it.
  */
 export const BUCKET_TRANSITIONS: readonly BucketTransition[] = [
   { from: 'active', to: 'completing', by: 'owner' },
@@ -29,18 +36,21 @@ export const BUCKET_TRANSITIONS: readonly BucketTransition[] = [
   { from: 'draining', to: 'lost', by: 'watcher' },
   { from: 'ready_to_delete', to: 'lost', by: 'watcher' },
   { from: 'lost', to: 'draining', by: 'drainer' },
-  // It could not give everything back, or stops.
+  // The rescuing node could not release all of the jobs, or is shutting down.
   { from: 'draining', to: 'lost', by: 'drainer' },
   { from: 'draining', to: 'ready_to_delete', by: 'owner' },
-  // Told as a step; in the database one statement deletes it from `draining`.
+  // This change is only reported. In the database, one statement deletes the bucket while it is `draining`.
   { from: 'draining', to: 'ready_to_delete', by: 'drainer' },
-  // It leaves, its row is gone, and this could not be ended.
+  // The owner is shutting down and has removed its node row, but could not finish draining this bucket.
   ...(['active', 'completing', 'ready_to_drain', 'draining', 'ready_to_delete'] as const).map(
     (from): BucketTransition => ({ from, to: 'lost', by: 'owner' }),
   ),
 ];
 
-/** From where a bucket's row is deleted, and by whom; always one that holds no job. An owner that leaves deletes what it has just lost. */
+/**
+ * The statuses in which a bucket may be deleted, and who may delete it. Only an empty bucket is ever deleted. An owner
+ * that shuts down marks its buckets as `lost`, and then deletes the empty ones.
+ */
 export const BUCKET_ENDS: readonly Omit<BucketTransition, 'to'>[] = [
   { from: 'ready_to_delete', by: 'owner' },
   { from: 'draining', by: 'drainer' },
@@ -51,7 +61,7 @@ export function mayMove(from: BucketStatus, to: BucketStatus, by: BucketActor): 
   return BUCKET_TRANSITIONS.some((step) => step.from === from && step.to === to && step.by === by);
 }
 
-/** The statuses that the owner of an idle bucket walks through to remove it. */
+/** The statuses, in order, through which an owner moves an idle bucket to remove it. */
 export const OWNER_LEAVES: readonly BucketStatus[] = [
   'active',
   'completing',

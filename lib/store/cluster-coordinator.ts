@@ -1,45 +1,53 @@
-/** The port that carries wakeups and signals between nodes, and what travels through it. */
+/**
+ * Declares `ClusterCoordinator`, which carries wakeups and signals between nodes, and the types of those messages.
+ * `cluster/cluster-messages.ts` is its main caller. Any message may be lost, so correctness must never depend on one.
+ */
 import type { PriorityRank } from '../jobs/priority.js';
 
-/** What may be told with a wakeup. Times are relative: no clocks are compared. */
+/** Optional details of a wakeup. Times are relative, so the clocks of different nodes are never compared. */
 export interface WakeupHint {
-  /** The job is due only in so many milliseconds. */
+  /** The number of milliseconds until the job is due. */
   readonly dueInMs?: number;
-  /** The job lies behind what claims have already passed: floors must look back. */
+  /**
+   * True if the job sorts before jobs that nodes have already claimed, so nodes must scan the lane from an earlier
+   * position.
+   */
   readonly behind?: boolean;
 }
 
 /**
- * There is, or will be, work in a lane. One wakeup may stand for several: then it has the highest of their priorities, the
- * earliest of their times, and `behind` if one of them had it.
+ * Announces that a lane has work, or will have work soon. Several wakeups may be merged into one. The merged wakeup has
+ * the highest priority and the earliest due time, and has `behind` if any of the original wakeups had it.
  */
 export interface Wakeup extends WakeupHint {
   readonly lane: string;
   readonly priority: PriorityRank;
-  /** Node id of the sender, for people. Two processes may have the same one for a while. */
+  /** The sender's node id, for diagnostics only. Two processes can have the same id for a short time. */
   readonly source: string;
 }
 
 /**
- * Something about one job. `cancel`: it was canceled, stop its execution. `awaited`: somebody has awaited its result for a while.
- * `ended`: it ended, and somebody had said that it is awaited.
+ * A message about one job. The kinds are:
+ * - `cancel`: the job was canceled, so its node should abort the execution.
+ * - `awaited`: a caller has been waiting for the job's result for a while.
+ * - `ended`: a job that was announced as `awaited` has ended.
  */
 export interface JobSignal {
   readonly kind: 'cancel' | 'awaited' | 'ended';
-  /** Node id of the sender, for people. */
+  /** The sender's node id, for diagnostics only. */
   readonly source: string;
   readonly jobId: string;
   readonly claimSeq?: string;
 }
 
 /**
- * A node has free slots in a lane and found nothing due.
+ * Announces that a node has free slots in a lane, but found no due jobs.
  *
- * @deprecated Only nodes of earlier releases send or heed it: a buffer now holds the work of moments.
+ * @deprecated Only nodes of earlier releases send this signal or react to it. Buffers are too small to need it.
  */
 export interface HungrySignal {
   readonly kind: 'hungry';
-  /** Node id of the sender, for people. */
+  /** The sender's node id, for diagnostics only. */
   readonly source: string;
   readonly lane: string;
 }
@@ -47,47 +55,59 @@ export interface HungrySignal {
 // eslint-disable-next-line @typescript-eslint/no-deprecated -- older nodes may be in the cluster
 export type ClusterSignal = JobSignal | HungrySignal;
 
-/** How a coordinator is. */
+/** The connection state of a coordinator. */
 export interface CoordinatorHealth {
   /**
-   * `connected`: messages of others arrive or, in a process that only enqueues, its own reach the broker. `connecting`: not yet,
-   * for the first time. `down`: not at present, so that nodes find each other's work when they poll.
-   * `none`: there is nothing that could be up or down, or it does not say.
+   * - `connected`: messages from other processes arrive. In a process that only enqueues, its own messages reach the
+   *   broker.
+   * - `connecting`: the first connection has not been established yet.
+   * - `down`: the connection is lost, so nodes find new work by polling.
+   * - `none`: the coordinator has no connection, or does not report its state.
    */
   readonly state: 'none' | 'connected' | 'connecting' | 'down';
-  /** When that state began. */
+  /** When the current state began. */
   readonly since?: Date;
-  /** For people: why it is down. */
+  /** A human-readable reason why the coordinator is down. */
   readonly detail?: string;
-  /** For people: what carries the messages, where that is not the database. `Redis at cache:6379`. */
+  /**
+   * A human-readable name of the broker, such as `Redis at cache:6379`. Absent if the database carries the messages.
+   */
   readonly broker?: string;
 }
 
 /**
- * Carries hints between nodes. A hint that is lost costs latency, never work, so nothing here may throw into the caller,
- * and nothing may be correct because of it.
+ * Carries wakeups and signals between nodes. These messages are only hints: a lost message delays a job, but never
+ * loses it. No method may throw, and correctness must never depend on a message.
  *
- * Write your own with {@link BroadcastCoordinator}, and examine it with `describeCoordinatorContract` of
- * `nestjs-ratchet/testing`.
+ * To write your own coordinator, extend {@link BroadcastCoordinator}, and test it with `describeCoordinatorContract`
+ * from `nestjs-ratchet/testing`.
  */
 export abstract class ClusterCoordinator {
-  /** Tells other nodes of work, soon. Called after the commit, from any process. Must return at once. */
+  /**
+   * Sends a wakeup to the other nodes in the background. Any process may call this method after it has committed new
+   * jobs. Must return immediately.
+   */
   abstract notifyNewWork(priority: PriorityRank, source: string, lane: string, hint?: WakeupHint): void;
   /**
-   * Hears wakeups of other processes, never this one's own. Returns the function that unregisters. Listeners must not throw; a
-   * coordinator guards against those that do.
+   * Registers a listener for the wakeups of other processes, and returns a function that removes the listener. The
+   * listener never receives this process's own wakeups. Listeners must not throw, but a coordinator has to catch their
+   * errors anyway.
    */
   abstract registerWakeupListener(listener: (wakeup: Wakeup) => void): () => void;
-  /** Tells other nodes of one job, soon. Must return at once. */
+  /** Sends a signal about one job to the other nodes in the background. Must return immediately. */
   abstract publish(signal: ClusterSignal): void;
-  /** As {@link registerWakeupListener}, for signals. */
+  /** Registers a listener for the signals of other processes. The rules of {@link registerWakeupListener} apply. */
   abstract registerSignalListener(listener: (signal: ClusterSignal) => void): () => void;
-  /** Releases what the coordinator opened, in bounded time, also while the transport is away. Idempotent. */
+  /**
+   * Closes everything that the coordinator opened. Must finish in bounded time even if the broker is unreachable, and
+   * may be called more than once.
+   */
   abstract close(): Promise<void>;
 
   /**
-   * Hears that messages may have been missed: the transport is there again after a time in which it was not. The engine then
-   * looks for itself. A transport that cannot know is none the worse: nodes poll. The default tells nobody.
+   * Registers a listener that is called after a reconnect, when messages may have been missed. Ratchet then checks the
+   * database for new work. A coordinator that cannot detect a reconnect can keep the default, which never calls the
+   * listener, because nodes also poll.
    */
   // eslint-disable-next-line @typescript-eslint/no-unused-vars -- named for those who override it
   registerCatchUpListener(listener: () => void): () => void {
@@ -95,8 +115,9 @@ export abstract class ClusterCoordinator {
   }
 
   /**
-   * How it is. Must not throw, and must ask nobody. While it says `connected`, nodes without work rely on messages and look for
-   * themselves once a minute only: say so only while texts are known to arrive.
+   * Returns the current connection state. Must not throw, and must not send a request. While the state is `connected`,
+   * idle nodes rely on wakeups and poll only once a minute. So report `connected` only while messages are known to
+   * arrive.
    *
    * @defaultValue `none`
    */
@@ -105,7 +126,7 @@ export abstract class ClusterCoordinator {
   }
 }
 
-/** One node, or nodes that are content to poll: tells nobody anything. */
+/** A coordinator that sends no messages. Use it with a single node, or when polling is fast enough. */
 export class NoCoordinator extends ClusterCoordinator {
   override notifyNewWork(): void {}
   override registerWakeupListener(): () => void {

@@ -1,4 +1,9 @@
-/** What a worker asks for a bucket and what it hears, and what keeps it right: parts of the port `JobStore`. */
+/**
+ * Declares the requests and replies of `JobQueue`, which the worker uses to claim jobs and to record outcomes.
+ * An exchange is one request that settles finished jobs, claims new ones, or both. A stream is the pending jobs of one
+ * lane and one priority, in due order. A job is claimed ahead when it waits in the node's buffer instead of starting in
+ * a free slot.
+ */
 
 import type { JobAttributes } from '../jobs/job-attributes.js';
 import type { ExecutionOutcome } from '../jobs/job-status.js';
@@ -6,222 +11,307 @@ import type { PriorityRank } from '../jobs/priority.js';
 import type { JobTurns, Turn } from '../jobs/turns.js';
 import type { BucketRef } from './membership.js';
 
-/** A handler that a node has: it runs jobs of `name` up to `version`. */
+/** A handler of a node. It can run jobs called `name` whose version is at most `version`. */
 export interface HandlerFilter {
   readonly name: string;
   readonly version: number;
 }
 
-/** One claim of a job. */
+/** Identifies one claim of a job. Each new claim of the same job has a higher `claimSeq`. */
 export interface ClaimRef {
   readonly id: string;
   readonly claimSeq: string;
 }
 
-/** One finished (or reported) execution, matched by `(id, claimSeq)`. */
+/** The outcome of one execution. The store records it only if `id` and `claimSeq` match the job's current claim. */
 export interface Settlement {
   readonly id: string;
   readonly claimSeq: string;
   readonly outcome: Exclude<ExecutionOutcome, 'crashed' | 'canceled' | 'waited' | 'undone'>;
-  /** JSON text, `succeeded` only. */
+  /** The handler's result as JSON text. Only for the outcome `succeeded`. */
   readonly result?: string;
-  /** Cleaned text; `failed` and `retried`, also kept as the job's last error. */
+  /**
+   * The error text, without characters that a store cannot keep. For `failed` and `retried`, the store also saves it as
+   * the job's last error.
+   */
   readonly error?: string;
-  /** `retried`, `snoozed`: due again after this long. `released` keeps its due time. */
+  /** For `retried` and `snoozed`, the milliseconds until the job is due again. A `released` job keeps its due time. */
   readonly delayMs?: number;
-  /** `history: 'drop'`: keep nothing of a success. */
+  /** True if the job has `history: 'drop'`, so the store keeps nothing after a success. */
   readonly drop?: boolean;
-  /** The last `ctx.progress()` value, JSON text. */
+  /** The last value passed to `ctx.progress()`, as JSON text. */
   readonly progress?: string;
-  /** Of a job that was claimed ahead: how long ago its handler began. Absent: it never did, and is only `released`. */
+  /**
+   * How long ago the handler started, for a job that was claimed ahead (buffered on the node). Absent if the handler
+   * never started, in which case the outcome is `released`.
+   */
   readonly ranMs?: number;
-  /** Its error said that a service is down. The next claim tells for how long outcomes have said so in a row; a release breaks no row. */
+  /**
+   * True if the handler's error reported that a service is down. Later claims return in `outageMs` how long such
+   * outcomes have followed each other. A `released` outcome does not interrupt that series.
+   */
   readonly outage?: boolean;
   /**
-   * Of a job with steps. `waits`, with `snoozed`: until one of its waits may be over. `canceled`, with `failed`: its undo is complete, and it
-   * ends as canceled. `final`, with `failed`: no undo follows. Any other `failed` job that is owed an undo stays live for it.
+   * Refines the outcome of a job with steps:
+   * - `waits`, with `snoozed`: the job sleeps until one of its waits may have ended.
+   * - `canceled`, with `failed`: the undo is complete, and the job ends as canceled.
+   * - `final`, with `failed`: the job fails without an undo.
+   *
+   * In every other case, a `failed` job that needs an undo stays live so that the undo can run.
    */
   readonly steps?: 'waits' | 'canceled' | 'final';
-  /** For events, not for the store: a step was recorded, so the failures and crashes of the claim count no more. */
+  /**
+   * True if the execution recorded a step, which reset the job's counts of failures and crashes. Only events use this
+   * field, so a store ignores it.
+   */
   readonly advanced?: true;
-  /** The handler is still running, so the claim keeps the permits of its limits until they are released, for at most this long. */
+  /**
+   * Set if the handler is still running. The claim then keeps its limit permits until the node releases them, but at
+   * most this long.
+   */
   readonly keepPermitsMs?: number;
-  /** `released` before its handler was called, to wait for these limits: the claim counts as no execution. */
+  /**
+   * Set if the job is `released` before its handler was called, because it must first wait for these limits. The claim
+   * does not count as an execution.
+   */
   readonly limits?: JobTurns & Pick<ClaimedJob, 'name' | 'version' | 'lane' | 'priority'>;
 }
 
+/** The latest `ctx.progress()` value of a running job. */
 export interface ProgressReport {
   readonly id: string;
   readonly claimSeq: string;
-  /** JSON text. */
+  /** The progress value as JSON text. */
   readonly value: string;
 }
 
-/** A place in a stream: the database's own text of a `scheduled_at`, never a JS Date (it would lose microseconds). */
+/**
+ * A position among the pending jobs of one lane and priority. It is a due time in the database's own text format,
+ * because a JavaScript `Date` would lose the microseconds.
+ */
 export type StreamPlace = string;
 
+/** One request of a worker for one bucket. It records outcomes and progress, claims jobs, or does both. */
 export interface ExchangeRequest {
   readonly bucket: BucketRef;
+  /** The outcomes to record. */
   readonly settle: readonly Settlement[];
   readonly progress: readonly ProgressReport[];
-  /** How many jobs to claim at most for free slots: they begin by their claim. */
+  /** The maximum number of jobs to claim for free slots. These jobs count as started as soon as they are claimed. */
   readonly want: number;
   /**
-   * How many more to claim ahead, in the same order. The claim ends before the first of them that ran before, and `nextDueInMs` is 0.
-   * Only for stores with {@link JobStoreFeatures.claimAhead}.
+   * The number of additional jobs to claim ahead for the node's buffer, in the same order. A job that has run before
+   * must not be claimed ahead: the claim stops before that job, and returns a `nextDueInMs` of 0. Only sent to stores
+   * with {@link JobStoreFeatures.claimAhead}.
    */
   readonly wantAhead?: number;
-  /** Claims that wait in a buffer: `gone` names those that must not begin. Writes nothing. For the same stores. */
+  /**
+   * Buffered claims to verify without writing anything. The reply lists the jobs that must not start in `gone`. Only
+   * sent to stores with {@link JobStoreFeatures.claimAhead}.
+   */
   readonly check?: readonly ClaimRef[];
+  /** The node's handlers. The store claims only jobs that one of these handlers can run. */
   readonly handlers: readonly HandlerFilter[];
-  /** For `manualRatchet`: only these jobs and their children are claimed, and count for `nextDueInMs`. */
+  /** Restricts the claim and `nextDueInMs` to these jobs and their children. Only `manualRatchet` sets it. */
   readonly only?: readonly string[];
-  /** Claims of a stream start at its floor. */
+  /** The scan cursor for each priority: the position at which the claim starts to search for pending jobs. */
   readonly floors: Partial<Record<PriorityRank, StreamPlace>>;
-  /** Among the jobs that are due at a floor, those with smaller ids may be passed too. A store may ignore it. */
+  /**
+   * A job id for each cursor in `floors`. Among jobs that are due exactly at the cursor, the claim may skip those with
+   * smaller ids. A store may ignore this field.
+   */
   readonly floorIds?: Partial<Record<PriorityRank, string>>;
-  /** May one job be claimed that was running in two crashes or more? A node runs at most one of those at a time. */
+  /**
+   * True if the claim may include one job that was running in two or more crashes. A node runs at most one such job at
+   * a time.
+   */
   readonly suspect: boolean;
-  /** Jobs of other nodes that stand at a floor, before ours: the claim reads so many rows more than it usually would. */
+  /**
+   * The number of extra rows that the claim should read. This many jobs that the node has no handler for lie at a scan
+   * cursor, ahead of the jobs that it can run.
+   */
   readonly readPast?: number;
   /**
-   * No such jobs were seen of late, so the claim may read on until it is full. One that gave up at the thousands of rows which other
-   * nodes are claiming at that moment would take a backlog for an empty lane.
+   * True if the claim may keep reading until it has enough jobs. The worker sets this when it has recently seen no jobs
+   * that it cannot run. A claim with a row limit could read only rows that other nodes are claiming, and mistake a
+   * backlog for an empty lane.
    */
   readonly readAll?: boolean;
-  /** @deprecated Claims ahead with start marks, which no worker asks for any more: see `wantAhead`. */
+  /**
+   * @deprecated Workers no longer send this field, which claimed jobs ahead and recorded their starts in start marks.
+   * Use `wantAhead`.
+   */
   readonly ahead?: {
-    /** So many of the claimed jobs, the first ones in claim order, begin at once; the others only wait in the node's buffer. */
+    /**
+     * The number of claimed jobs that start immediately, counted in claim order. The other jobs wait in the node's
+     * buffer.
+     */
     readonly beginNow: number;
-    /** Jobs that were claimed ahead before: their start becomes durable now. */
+    /** Jobs that were claimed ahead earlier, and whose start this request records. */
     readonly begin: readonly { readonly id: string; readonly claimSeq: string }[];
-    /** The number of the start mark that names them; each is used once in the life of a bucket. */
+    /**
+     * The number of the start mark, which is the record that lists the jobs in `begin`. A bucket uses each number only
+     * once.
+     */
     readonly mark: number;
-    /** Start marks all of whose jobs are answered for. */
+    /** The start marks to delete, because the outcomes of all their jobs have been recorded. */
     readonly forget: readonly number[];
   };
-  /** Wait for locked rows instead of skipping them (after five skips, and in the last flush of a drain). */
+  /**
+   * True if the store must wait for locked rows instead of skipping them. The worker sets this after five skips, and
+   * for the last request of a drain.
+   */
   readonly wait: boolean;
-  /** Ageing: one level for each of these; 0 is none. */
+  /** A due job rises by one priority level each time that it has waited this many milliseconds. 0 turns this off. */
   readonly priorityBoostMs: number;
 }
 
+/** The store's reply to an {@link ExchangeRequest}. */
 export interface ExchangeAnswer {
-  /** False: the bucket is no longer ours (deposed); nothing was claimed, settles were still tried. */
+  /**
+   * False if the node no longer owns the bucket. The store then claims nothing, but still tries to record the outcomes.
+   */
   readonly owned: boolean;
-  /** Somebody asked for its end: it claims nothing any more. */
+  /** True if the bucket is being drained, so it claims no more jobs. */
   readonly completing: boolean;
-  /** Its lane is paused: nothing is claimed, and nothing that was claimed ahead may begin. Told at least to requests that claim or check. */
+  /**
+   * True if the bucket's lane is paused. Nothing is claimed, and buffered jobs must not start. Must be accurate at
+   * least for requests that claim jobs or have `check`.
+   */
   readonly paused: boolean;
-  /** Of those that were checked: their claims stand no more, or a pause was asked for. They must not begin. */
+  /** The ids from `check` that must not start, because the claim is no longer held or a pause was requested. */
   readonly gone: readonly string[];
-  /** Ids that were recorded. */
+  /** The ids of the jobs whose outcomes were recorded. */
   readonly recorded: readonly string[];
-  /** Locked by somebody: send again. */
+  /** The ids of the jobs that another session had locked. The worker sends their outcomes again. */
   readonly skipped: readonly string[];
-  /** The claim no longer stands: the outcome was discarded. Also names progress reports of lost claims. */
+  /** The ids of the jobs whose outcome or progress report was discarded, because the claim is no longer held. */
   readonly lost: readonly string[];
-  /** Of those that were recorded as `failed`: they are due again, to be undone first. */
+  /** The ids of the jobs that were recorded as `failed`, but are due again because their steps must be undone first. */
   readonly undoing?: readonly string[];
-  /** In claim order. */
+  /** The newly claimed jobs, in claim order. */
   readonly claimed: readonly ClaimedJob[];
-  /** Where jobs became due that this statement inserted: those of failure handlers. */
+  /** The lanes and priorities in which this request inserted jobs for failure handlers. */
   readonly spawned: readonly { readonly lane: string; readonly priority: PriorityRank }[];
   /**
-   * Milliseconds until the next pending job of the lane is due; `undefined` when there is none. Does not see this statement's
-   * own retries. 0: more are due than the answer had room for, because of their payloads or because the next one needs a free slot.
+   * The milliseconds until the next pending job of the lane is due, or `undefined` if there is none. Retries recorded
+   * by this same request are not considered. 0 means that due jobs were left out, because the payloads were too large
+   * or because the next job cannot be claimed ahead.
    */
   readonly nextDueInMs: number | undefined;
 }
 
-/** A job that this node may run now. */
+/** A job that a node has claimed and may run. */
 export interface ClaimedJob extends JobAttributes {
   readonly id: string;
   readonly name: string;
-  /** As in its row: above that of its handler when it has recorded steps (`STEPS_MARK`). */
+  /**
+   * The version as it is stored. Once the job has recorded steps, it includes a large offset (`STEPS_MARK`), so that
+   * nodes without support for steps do not claim the job.
+   */
   readonly version: number;
   readonly lane: string;
   readonly priority: PriorityRank;
   readonly claimSeq: string;
-  /** Parsed JSON. */
+  /** The payload, parsed from JSON. */
   readonly payload: unknown;
   readonly scheduledAt: Date;
-  /** The database's text of `scheduledAt`, for floors. */
+  /** `scheduledAt` in the database's own text format. The worker uses it for its scan cursors (`floors`). */
   readonly place: StreamPlace;
   readonly createdAt: Date;
-  /** By its claim. False: it was claimed ahead. Its outcome says when it began. */
+  /**
+   * True if the job counts as started by this claim. False if it was claimed ahead, in which case its outcome reports
+   * when it started.
+   */
   readonly begun: boolean;
-  /** From its due time to this claim. */
+  /** The time between the job's due time and this claim. */
   readonly waitedMs: number;
-  /** Begun executions, this one included: `ctx.execution`. */
+  /** The number of started executions, including this one. The handler sees it as `ctx.execution`. */
   readonly executions: number;
   readonly failures: number;
   readonly crashes: number;
-  /** As it was enqueued. The job of a failure handler has that of the failed job. */
+  /** The trace context of the enqueue. The job of a failure handler has the trace context of the failed job. */
   readonly trace?: string | undefined;
   readonly lastError: string | undefined;
-  /** Since the first of the outcomes in a row that had `outage`. */
+  /** The time since the first outcome in the current series of outcomes with `outage`. */
   readonly outageMs?: number | undefined;
-  /** What it holds while this claim stands. */
+  /** The limit permits that the job holds for as long as this claim is held. */
   readonly turns?: readonly Turn[] | undefined;
   readonly limitKey?: string | undefined;
 }
 
+/** Asks for the oldest pending jobs that a node can run, so that the node can set its scan cursors. */
 export interface ProbeRequest {
   readonly lane: string;
   readonly handlers: readonly HandlerFilter[];
-  /** The streams to look at, each up to a place: where is the oldest pending row that we could run? */
+  /** The priorities to search. Each is searched up to the position `upTo`. */
   readonly streams: readonly { readonly priority: PriorityRank; readonly upTo: StreamPlace }[];
 }
 
 export interface ProbeAnswer {
-  /** The oldest runnable pending row per asked stream, at or before `upTo`. */
+  /** For each requested priority, the position of the oldest pending job that the node can run, at or before `upTo`. */
   readonly oldest: Partial<Record<PriorityRank, StreamPlace>>;
-  /** How long the database took, by its own clock: without the network and without our queue. */
+  /** How long the query took by the database's own clock. Network time and waiting in the client are not included. */
   readonly tookMs: number;
 }
 
-/** Asked when a claim came back short: is the head of a stream full of jobs that this node has no handler for? */
+/**
+ * Asks whether the front of a lane is filled with jobs that this node has no handler for. The worker asks this when a
+ * claim returned fewer jobs than requested.
+ */
 export interface ForeignRequest {
   readonly lane: string;
-  /** Only this stream. Absent: all. */
+  /** The only priority to check. If absent, all priorities are checked. */
   readonly priority?: PriorityRank;
   readonly handlers: readonly HandlerFilter[];
+  /** The scan cursor for each priority, as in {@link ExchangeRequest.floors}. */
   readonly floors: Partial<Record<PriorityRank, StreamPlace>>;
 }
 
-/** A stream at whose head due jobs stand that this node cannot run. */
+/** One priority of a lane whose first due jobs this node has no handler for. */
 export interface ForeignStream {
   readonly priority: PriorityRank;
-  /** How many, among the rows that one claim reads. */
+  /** The number of jobs that the node cannot run, among the rows that one claim reads. */
   readonly foreign: number;
-  /** Some of their names, and of the newest such jobs behind them. */
+  /** Sample names of the jobs that the node cannot run, taken from the front and from the newest such jobs. */
   readonly names: readonly string[];
-  /** Whether a job that this node can run stands behind them. */
+  /** True if a job that the node can run comes after the jobs that it cannot run. */
   readonly own: boolean;
-  /** Where that one is, or the last row read when there is none: claims may start here for a while. */
+  /**
+   * The position of the first job that the node can run, or of the last row read if there is no such job. Claims may
+   * start here for a while.
+   */
   readonly resumeAt: StreamPlace;
-  /** Jobs of the same due time that a claim from `resumeAt` still has to read before it comes to ours. */
+  /**
+   * The number of jobs with the same due time that a claim from `resumeAt` must skip before it reaches a job that the
+   * node can run.
+   */
   readonly hidden: number;
 }
 
+/** Asks the store to compare a node's claims with its own records, after a reply was lost. */
 export interface ReconcileRequest {
   readonly buckets: readonly BucketRef[];
-  /** Claims that the node knows: running, or finished and not yet recorded. */
+  /**
+   * The claims that the node knows about: jobs that are running, and finished jobs whose outcome is not recorded yet.
+   */
   readonly known: readonly { readonly id: string; readonly claimSeq: string }[];
-  /** Of these, the finished ones whose settle may or may not have been committed. */
+  /** The finished claims in `known` whose outcome was sent, but may not have been committed. */
   readonly unsettled: readonly { readonly id: string; readonly claimSeq: string; readonly drop?: boolean }[];
 }
 
 export interface ReconcileAnswer {
-  /** Claimed for our buckets, unknown to us: adopt them. With the bucket they belong to. */
+  /**
+   * Orphaned claims, each with its bucket: jobs that are claimed for the node's buckets, but are not in `known`. The
+   * node takes them over.
+   */
   readonly strays: readonly { readonly bucketId: string; readonly job: ClaimedJob }[];
-  /** Their outcome was committed. */
+  /** The ids from `unsettled` whose outcome was committed. */
   readonly recorded: readonly string[];
-  /** Of these, the failures that began an undo; absent when there are none. */
+  /** The ids from `recorded` whose failure started an undo. Absent if there are none. */
   readonly undoing?: readonly string[];
-  /** Neither live under this claim nor recorded by it: somebody else owns the job now. */
+  /** The ids of the jobs whose claim is no longer held, and whose outcome was not recorded under that claim. */
   readonly lost: readonly string[];
-  /** Buckets that are no longer ours. */
+  /** The ids of the buckets that the node no longer owns. */
   readonly deposed: readonly string[];
 }

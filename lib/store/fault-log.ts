@@ -1,5 +1,10 @@
-/** What a node does when the store fails: it logs the fault without flooding, shows it in health, and waits before it tries again. */
+/**
+ * Handles failed store requests on a node: logs them without flooding the log, reports them to the health check, and
+ * computes the delay before a retry. The worker, the schedule runners and the result waiter report their failures here.
+ * An exchange is one request that settles finished jobs or claims new ones.
+ */
 import { describeError } from '../errors/describe-error.js';
+import { counted } from '../errors/wording.js';
 import type { LineLogger } from '../support/logging/line-logger.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
 import { Throttle } from '../support/logging/throttle.js';
@@ -11,22 +16,22 @@ import { meaningOfSqlState } from './sql-states.js';
 import { faultKindOf, faultReasonOf, type StoreFaultKind, type StoreFaultReason } from './store-fault.js';
 
 const LEAST_GAP_MS = 1_000;
-/** So many faults that wait for a person, all different, may be told within one gap. */
+/** The maximum number of different fatal errors that are logged within one `MIN_GAP_MS`. */
 const MOST_FATAL_LINES = 5;
 
 /**
- * The one place that logs failed statements: at most one line a second for the whole node, however many buckets fail, with
- * a count of what it left out (only a fault that waits for a person is never left out); and one line when statements work
- * again.
+ * Logs the failed store requests of a node. It writes at most one line per second, however many buckets fail, and
+ * counts the lines that it suppressed. Fatal errors need an operator, so a few different ones may be logged within the
+ * same second. One more line is logged when all requests succeed again.
  */
 export class FaultLog {
   readonly #lines: Throttle;
   #suppressed = 0;
   readonly #fatal = new Set<string>();
-  /** Failures in a row, by owner and statement. */
+  /** The number of consecutive failures, by owner and then by operation. */
   readonly #failing = new Map<string, Map<string, number>>();
   #last: { readonly where: string; readonly kind: StoreFaultKind; readonly atMs: number } | undefined;
-  /** Something failed since the last time that all worked. */
+  /** True if an operation has failed and the recovery has not been logged yet. */
   #down = false;
 
   constructor(
@@ -38,8 +43,11 @@ export class FaultLog {
   }
 
   /**
-   * Notes a failed statement. With `retryInMs` its owner tries again and says {@link FaultLog.worked} in the end, or
-   * {@link FaultLog.forget} (`who`: which of several owners); without, it is tried again by its own interval, or at once.
+   * Records a failed operation, and returns the kind of the failure.
+   *
+   * With `retryInMs`, the failure counts as ongoing until the caller calls `worked` or `forget`. Without it, the caller
+   * retries immediately or at its next interval, and need not report back. `owner` distinguishes callers that run the
+   * same operation.
    */
   failed(where: string, error: unknown, retryInMs = 0, who = ''): StoreFaultKind {
     const kind = faultKindOf(error);
@@ -47,9 +55,12 @@ export class FaultLog {
     this.#last = { where, kind, atMs: this.clock.monotonicMs() };
     this.events.emit('fault', { where, kind, message, retryInMs });
     if (retryInMs > 0) this.#note(where, who);
-    // One deadlock is not worth a line: it is mended at once. Counted above.
-    if (kind !== 'rolled_back' || retryInMs > 0)
-      this.#say(where, kind, `${redactedMessage(error)}; ${adviceFor(error)}`);
+    // A rollback that is retried immediately, such as a deadlock, is not worth a log line.
+    // The `fault` event is still emitted.
+    if (kind !== 'rolled_back' || retryInMs > 0) {
+      const text = redactedMessage(error);
+      this.#say(where, kind, `${text}${/[.?!]$/.test(text) ? '' : '.'} ${adviceFor(error)}`);
+    }
     return kind;
   }
 
@@ -63,7 +74,7 @@ export class FaultLog {
     };
   }
 
-  /** The statement works (again). */
+  /** Records that an operation succeeded, and logs the recovery once no operation is failing any more. */
   worked(where: string, who = ''): void {
     if (!this.#down) return;
     const own = this.#failing.get(who);
@@ -76,11 +87,13 @@ export class FaultLog {
     if (this.#failing.size > 0) return;
     this.#down = false;
     this.logger.log(
-      `the database works again (${where}${failures === undefined ? '' : ` had failed ${failures} times`})`,
+      failures === undefined
+        ? `The database works again (${where} succeeded).`
+        : `The database works again (${where} had failed ${counted(failures, 'time')}).`,
     );
   }
 
-  /** This owner is no more: it will not say that its statements work. */
+  /** Drops the ongoing failures of an owner that has stopped, and so will never call `worked`. */
   forget(who: string): void {
     this.#failing.delete(who);
   }
@@ -98,7 +111,7 @@ export class FaultLog {
       this.#suppressed += 1;
       return;
     }
-    const more = this.#suppressed > 0 ? ` (${this.#suppressed} more not shown)` : '';
+    const more = this.#suppressed > 0 ? ` (${counted(this.#suppressed, 'earlier failure')} not shown)` : '';
     this.#suppressed = 0;
     if (kind === 'fatal') this.logger.error(line + more);
     else this.logger.warn(line + more);
@@ -115,40 +128,45 @@ export class FaultLog {
 }
 
 const BY_KIND: Record<StoreFaultKind, string> = {
-  rolled_back: 'it was rolled back and is sent again',
-  unknown: 'the reply was lost; claims are compared with the database before going on',
-  unavailable: 'the database is away; trying again',
-  missing_partition: 'a day partition is missing; making it',
-  bad_row: 'one row cannot be recorded; it is being singled out',
-  fatal: 'trying again',
+  rolled_back: 'The request was rolled back and will be sent again.',
+  unknown: 'The reply was lost, so this node checks its claims against the database before it continues.',
+  unavailable: 'The database is unavailable. Ratchet will try again.',
+  missing_partition: 'The partition for a day is missing. Ratchet will create it.',
+  bad_row: 'One row cannot be written. Ratchet will separate it from the other rows.',
+  fatal: 'Ratchet will try again.',
 };
 
-/** What a person must fix is a part of the message already. */
+/**
+ * Names the cause of a temporary failure. If an operator must fix something, the store's error message already says so.
+ */
 const BY_REASON: Partial<Record<StoreFaultReason, string>> = {
-  locked: 'somebody holds a lock that it needs',
-  timed_out: 'it took longer than it may',
-  read_only: 'the database refuses writes',
-  out_of_resources: 'the server is short of connections, memory or disk',
+  locked: 'Another session holds a lock that the request needs',
+  timed_out: 'The request exceeded its time limit',
+  read_only: 'The database does not accept writes',
+  out_of_resources: 'The database server is running out of connections, memory or disk space',
 };
 
-/** What is done about a failed statement, and what a person can do. */
+/** Returns the end of a log line, which says why the request failed and what Ratchet does next. */
 function adviceFor(error: unknown): string {
   const reason = faultReasonOf(error);
   const cause = reason && BY_REASON[reason];
   return cause
-    ? `${cause}${meaningOfSqlState(error)?.hint ?? ''}; trying again`
+    ? `${cause}${meaningOfSqlState(error)?.hint ?? ''}. Ratchet will try again.`
     : BY_KIND[faultKindOf(error)];
 }
 
-/** Certain rollbacks are tried again at once, so many times in a row. */
+/** A request that was certainly rolled back is retried without a delay, up to this many times in a row. */
 const ROLLBACKS_AT_ONCE = 10;
 
-/** The failures in a row of one sender of exchanges, and when it may try again. They stand in the node's health until they are over. */
+/**
+ * Counts the consecutive failures of one sender of exchanges, and computes when the sender may retry. The node's health
+ * shows these failures until a request succeeds.
+ */
 export class FailureStreak {
   #count = 0;
   #untilMs = 0;
 
-  /** @param who - tells it from the other senders. */
+  /** @param owner - Distinguishes this sender from other senders in the fault log. */
   constructor(
     private readonly faults: FaultLog,
     private readonly who: string,
@@ -162,7 +180,7 @@ export class FailureStreak {
     return Math.max(0, this.#untilMs - nowMs);
   }
 
-  /** @param atOnce - the sender knows what to do about it. */
+  /** @param atOnce - True to retry without a delay, because the sender knows how to handle this error. */
   failed(where: 'exchange' | 'reconcile', error: unknown, nowMs: number, atOnce = false): void {
     this.#count += 1;
     const delayMs = atOnce || this.#passesAtOnce(faultKindOf(error)) ? 0 : faultDelayMs(this.#count);
@@ -179,12 +197,15 @@ export class FailureStreak {
     this.faults.worked(where, this.who);
   }
 
-  /** The sender is no more. */
+  /** Removes this sender's failures from the node's health, because the sender has stopped. */
   forget(): void {
     this.faults.forget(this.who);
   }
 
-  /** A cut connection is opened again by the next statement, and a missing partition is made before it. */
+  /**
+   * True if a retry needs no delay. The next request reopens a broken connection, and a missing partition is created
+   * before the retry.
+   */
   #passesAtOnce(kind: StoreFaultKind): boolean {
     if (kind === 'rolled_back') return this.#count <= ROLLBACKS_AT_ONCE;
     return this.#count === 1 && (kind === 'unknown' || kind === 'missing_partition');

@@ -1,6 +1,7 @@
 /**
- * The interface between Ratchet and a database, for authors of stores: see docs/writing-a-store.md. Start at {@link Store}.
- * It is experimental, and may change in any release until a second database has passed its contract.
+ * The interface between Ratchet and a database, for authors of stores. Start at {@link Store}, and see
+ * docs/writing-a-store.md. The interface is experimental, and may change in any release until a second database has
+ * passed the contract tests.
  *
  * @experimental
  * @packageDocumentation

@@ -1,9 +1,12 @@
-/** Questions about jobs, what is done to jobs, and what comes of it: parts of the port `JobStore`. */
+/**
+ * Declares the queries, actions and results of `JobRecords`, which `client/` uses to read and change jobs. `JobStore`
+ * uses the same types.
+ */
 import type { ShownAttributes } from '../jobs/job-attributes.js';
 import type { ExecutionOutcome, JobStatus, TerminalJobStatus } from '../jobs/job-status.js';
 import type { PriorityRank } from '../jobs/priority.js';
 
-/** A job as people ask for it: live, finished, or in the dead letter. */
+/** A job as the store returns it. The job may be live, in the history or in the dead letter. */
 export interface JobView extends ShownAttributes {
   readonly id: string;
   readonly name: string;
@@ -17,70 +20,99 @@ export interface JobView extends ShownAttributes {
   readonly progress: unknown;
   readonly scheduledAt: Date;
   readonly createdAt: Date;
-  /** Of a job that was claimed ahead it is known only with its outcome, and `executions` is 0 until then. */
+  /**
+   * When the execution started. For a job that was claimed ahead (buffered on a node), this time is unknown and
+   * `executions` is 0 until the outcome is recorded.
+   */
   readonly begunAt: Date | undefined;
   readonly endedAt: Date | undefined;
-  /** The node that runs it now, or ran it last. */
+  /** The node that is running the job, or that ran it last. */
   readonly node: string | undefined;
   readonly executions: number;
   readonly failures: number;
   readonly crashes: number;
   readonly claimSeq: string;
-  /** It runs, and is paused when this execution ends without ending the job. */
+  /**
+   * True if a pause was requested while the job is running. The job is paused after the current execution, unless that
+   * execution ends the job.
+   */
   readonly pauseRequested: boolean;
-  /** Of a job that is `waiting`, unless it has ended while it was being read. */
+  /** Why the job is waiting. Set for the status `waiting`, unless the job ended while it was being read. */
   readonly waitingFor?: WaitingFor | undefined;
-  /** It was canceled or has failed for good, and stays live until its steps are undone. */
+  /** Set if the job was canceled or has failed permanently, but stays live until its steps are undone. */
   readonly undoing?: true;
 }
 
-/** What a job waits for. Look at `reason` first: there may be others in later releases. */
+/** The reason why a job is `waiting`. Check `reason` first, because later releases may add more reasons. */
 export type WaitingFor = WaitingForLimit | WaitingAtStep;
 
-/** Its handler has left at a wait, and goes on with the first of `waits` that ends. It has none of the fields of a limit. */
+/**
+ * The job's handler is suspended at a wait, and continues when the first of `waits` ends. The fields of
+ * {@link WaitingForLimit} are `undefined` here.
+ */
 export interface WaitingAtStep extends Partial<Record<Exclude<keyof WaitingForLimit, 'reason'>, undefined>> {
   readonly reason: 'step';
-  /** In the order in which they began, up to 100. A wait for several things, or with a timeout, has an entry for each. */
+  /**
+   * Up to 100 open waits, in the order in which they began. A wait for several things, or with a timeout, has one entry
+   * for each.
+   */
   readonly waits: readonly StepWait[];
 }
 
-/** A signal, a time, or the end of a batch. */
+/** One thing that a job waits for: a signal, a time, or the end of a batch. */
 export interface StepWait {
-  /** The name that the handler gave to the wait, step or batch; `@undo <step>` for the retry of a compensation. */
+  /**
+   * The name that the handler gave to the wait, step or batch. For the retry of a compensation, the name is
+   * `@undo <step>`.
+   */
   readonly step: string;
   readonly signal?: string;
-  /** Of the signal, if it has one. */
+  /** The key of the signal, if it has one. */
   readonly key?: string;
   readonly until?: Date;
   readonly batchId?: string;
-  /** The step has failed, and `until` is its next attempt. */
+  /** Set if the step has failed and waits for a retry. `until` is the time of the next attempt. */
   readonly retry?: true;
 }
 
-/** Which limit holds a job back, and behind whom. */
+/** Describes which limit keeps a job from starting, and which jobs are ahead of it. */
 export interface WaitingForLimit {
   readonly reason: 'limit';
-  /** The one that holds it back; of several, the one that will for longest, as far as that is known. */
+  /**
+   * The name of the limit that holds the job back. If several limits do, this is the one that is expected to hold it
+   * longest.
+   */
   readonly limit: string;
-  /** The job's key there. Undefined: the limit is the same for all jobs. */
+  /** The job's key under this limit, or `undefined` if the limit has no keys. */
   readonly key: string | undefined;
   /**
-   * - `paused`, `hold`: somebody has stopped the limit, for good or `until` a time.
-   * - `blocked`: a failed or paused job holds its line, by `onFailure: 'hold'`.
-   * - `rate`: the starts of the window are used up `until` a time.
-   * - `order`: earlier jobs of its key wait too; `until` the first of them is due, if it is not.
-   * - `concurrency`: all permits are taken; `until` the first one of `keptBy` ends at the latest.
-   * - `claim`: its limits have room, and no node has taken it yet.
+   * Why the limit holds the job back:
+   * - `paused`: the limit is paused until someone resumes it.
+   * - `hold`: the limit or the key is on hold until the time in `until`.
+   * - `blocked`: a failed or paused job blocks the jobs of this key, because of `onFailure: 'hold'`.
+   * - `rate`: the rate limit allows no more starts before `until`.
+   * - `order`: earlier jobs of the same key are waiting too. If the first of them is not due yet, `until` is its due
+   *   time.
+   * - `concurrency`: all permits are taken. With `keptBy`, the first of those permits becomes free at `until` at the
+   *   latest.
+   * - `claim`: the limits allow the job to start, but no node has claimed it yet.
    */
   readonly cause: 'paused' | 'hold' | 'blocked' | 'rate' | 'order' | 'concurrency' | 'claim';
-  /** Ids of up to five jobs that are in its way: those that hold the turn, or stand first in its line. */
+  /**
+   * The ids of up to five jobs that this job waits for. They hold the permit, or are ahead of it in the queue of its
+   * key.
+   */
   readonly behind: readonly string[];
-  /** Ids of up to five jobs that have timed out or were canceled, and keep a permit because their handlers are still running. */
+  /**
+   * The ids of up to five jobs that timed out or were canceled, but keep a permit because their handlers are still
+   * running.
+   */
   readonly keptBy?: readonly string[] | undefined;
+  /** When the cause is expected to end, if that is known. See `cause`. */
   readonly until: Date | undefined;
 }
 
-/** One attempt, from the uniting view. */
+/** One execution of a job, either running or finished. */
 export interface ExecutionView {
   readonly jobId: string;
   readonly claimSeq: string;
@@ -88,25 +120,33 @@ export interface ExecutionView {
   readonly node: string | undefined;
   readonly outcome: ExecutionOutcome | 'running';
   readonly error: string | undefined;
-  /** Undefined: its node died with the job claimed ahead, so that it may or may not have begun. */
+  /**
+   * When the execution started. Undefined if the node died while the job was claimed ahead (buffered), so that the job
+   * may or may not have started.
+   */
   readonly beganAt: Date | undefined;
   readonly endedAt: Date | undefined;
+  /** The outcome that the worker reported after this execution had already been closed, for example by a timeout. */
   readonly lateOutcome: string | undefined;
   readonly lateError: string | undefined;
   readonly lateAt: Date | undefined;
 }
 
+/** The result of canceling one job. */
 export type Canceled =
-  /** `limited`: it had limits, so that another job may start now. */
+  /** The job was not running. `limited` is set if the job had limits, so another job may be able to start now. */
   | {
       readonly outcome: 'canceled';
       readonly lane: string;
       readonly name: string;
       readonly limited?: true;
-      /** It stays live, and ends as canceled once its steps are undone. */
+      /** Set if the job stays live until its steps are undone. It then ends as canceled. */
       readonly undoing?: true;
     }
-  /** It was running: its owner must hear of it (a notice row was left too). `claimSeq` is the claim that was cut off. */
+  /**
+   * The job was running, so its node must be notified. The store has also left a notice for that node's next heartbeat.
+   * `claimSeq` identifies the canceled claim.
+   */
   | {
       readonly outcome: 'canceled_running';
       readonly lane: string;
@@ -114,19 +154,23 @@ export type Canceled =
       readonly claimSeq: string;
       readonly node: string | undefined;
       readonly limited?: true;
-      /** It stays live, and ends as canceled once its steps are undone. */
+      /** Set if the job stays live until its steps are undone. It then ends as canceled. */
       readonly undoing?: true;
     }
   | { readonly outcome: 'ended'; readonly status: JobStatus }
   | { readonly outcome: 'not_found' };
 
+/** The result of redriving one job. `held` means that a live job (`holder`) has the same business key. */
 export type Redriven =
   | { readonly outcome: 'redriven'; readonly lane: string; readonly priority: PriorityRank }
   | { readonly outcome: 'not_failed'; readonly status: JobStatus }
   | { readonly outcome: 'held'; readonly holder: string | undefined; readonly businessKey: string }
   | { readonly outcome: 'not_found' };
 
-/** Conditions on jobs, all of which must hold; none is every job. Lists are alternatives, except `tags`, of which a job has all. */
+/**
+ * A filter for jobs. A job must match all conditions, and an empty query matches every job. A list matches if any of
+ * its values matches, except for `tags`: a job must have all of the tags.
+ */
 export interface JobQuery {
   readonly ids?: readonly string[];
   readonly statuses?: readonly JobStatus[];
@@ -136,15 +180,18 @@ export interface JobQuery {
   readonly tags?: readonly string[];
   readonly businessKeys?: readonly string[];
   readonly parentId?: string;
-  /** For stores with the feature `steps`. */
+  /** Matches the jobs of this batch. Only sent to stores with the feature `steps`. */
   readonly batchId?: string;
-  /** Only failed jobs have one. For stores with the feature of that name. */
+  /** Matches failed jobs in these error groups. Only sent to stores with the feature `errorGroups`. */
   readonly errorGroups?: readonly string[];
-  /** Live and failed jobs with a turn at this limit; history keeps no turns. For stores with the feature `limits`. */
+  /**
+   * Matches live and failed jobs under this limit. The history does not keep limits. Only sent to stores with the
+   * feature `limits`.
+   */
   readonly limit?: string;
-  /** Only with `limit`: their key there, that of its concurrency or of its rate. */
+  /** Matches jobs with this concurrency key or rate key. Only used together with `limit`. */
   readonly limitKey?: string;
-  /** Half-open: from ≤ time < until. A live job has not ended. */
+  /** The time ranges include `from` and exclude `until`. A live job never matches `ended`. */
   readonly created?: TimeRange;
   readonly scheduled?: TimeRange;
   readonly ended?: TimeRange;
@@ -155,89 +202,102 @@ export interface TimeRange {
   readonly until?: Date;
 }
 
-/** A page of {@link JobStore.find}: newest ids first. */
+/** Selects one page of {@link JobStore.find}, which returns the newest ids first. */
 export interface PageRequest {
-  /** At most so many jobs. */
+  /** The maximum number of jobs to return. */
   readonly limit: number;
-  /** The last id of the page before. */
+  /** The last id of the previous page. */
   readonly before?: string;
 }
 
-/** A page. It has fewer jobs than were asked for when they are large, but one at least if any is left. */
+/**
+ * One page of jobs. If the jobs are large, the page may be shorter than requested, but it has at least one job if any
+ * is left.
+ */
 export interface FoundJobs {
   readonly jobs: readonly JobView[];
-  /** Others come behind these. */
+  /** True if more matching jobs follow this page. */
   readonly more: boolean;
 }
 
-/** What may be done to many jobs. `ACTS_ON` lists the statuses that each action applies to. */
+/**
+ * An action that can be applied to many jobs at once. Each action applies only to certain statuses, which `ACTS_ON`
+ * lists.
+ */
 export type ControlAction =
-  /** `abandon`: they end at once, also those that are owed an undo or are in one. */
+  /** With `abandon`, the jobs end immediately, even if they need an undo or are being undone. */
   | { readonly kind: 'cancel'; readonly abandon?: boolean }
-  /** A running job is marked, and paused when its execution gives it back. */
+  /** A running job is only marked. It is paused when its current execution ends without ending the job. */
   | { readonly kind: 'pause' }
-  /** Also takes back the mark of a running one. */
+  /** Resumes paused jobs, and withdraws the pause request of running jobs. */
   | { readonly kind: 'resume' }
   | { readonly kind: 'redrive' }
-  /** Pending and paused jobs. `runAt` wins over `delayMs`. */
+  /** Changes the due time of pending and paused jobs. `runAt` takes precedence over `delayMs`. */
   | { readonly kind: 'reschedule'; readonly delayMs: number; readonly runAt?: Date };
 
-/** How far a {@link JobStore.control} has come. */
+/** The cursor of a bulk action. The engine passes it from one call of {@link JobStore.control} to the next. */
 export interface ControlPlace {
-  /** The last id that was looked at. */
+  /** The id of the last job that was scanned. */
   readonly after: string;
   /**
-   * The database's text of the moment when it began: what came into being (`redrive`: failed) later is left alone, so that it
-   * ends. Does not count for jobs that the query names by their ids.
+   * The time at which the bulk action began, in the database's own text format. Jobs that were created later (for
+   * `redrive`, that failed later) are ignored, so that the action always finishes. This does not apply to jobs that the
+   * query names by id.
    */
   readonly asOf: string;
-  /** `redrive`: parents that come last, after their children. `depth` is greater for a job that is below another. */
+  /**
+   * For `redrive`, the parents that are postponed until their children have been redriven. A job has a greater `depth`
+   * than its ancestors.
+   */
   readonly deferred?: readonly { readonly id: string; readonly depth: number }[];
-  /** Only the `deferred` jobs are left. */
+  /** True if the scan is complete, and only the `deferred` jobs are left. */
   readonly isScanned?: boolean;
 }
 
+/** A job that a bulk action has changed. */
 export interface ControlledJob {
   readonly id: string;
   readonly name: string;
   readonly lane: string;
   readonly priority: PriorityRank;
-  /** The claim that was cut off (`cancel`) or marked (`pause`, `resume`): the job was running. */
+  /**
+   * Set if the job was running. It identifies the claim that was canceled, or whose pause request was set or withdrawn.
+   */
   readonly claimSeq?: string;
-  /** It has limits, so that other jobs may depend on what was done to it. */
+  /** Set if the job has limits, so the change may affect when other jobs can start. */
   readonly limited?: true;
-  /** It stays live, and ends as canceled once its steps are undone. */
+  /** Set if the job stays live until its steps are undone. It then ends as canceled. */
   readonly undoing?: true;
 }
 
-/** What one step of {@link JobStore.control} did. */
+/** The result of one call of {@link JobStore.control}. */
 export interface ControlStep {
-  /** Jobs of this step that the query means and the action could act on. */
+  /** The number of jobs in this call that matched the query and had a status to which the action applies. */
   readonly matched: number;
   /**
-   * Those that it changed. The others changed before their turn, stayed locked by somebody for longer than a step waits, or
-   * (`redrive`) have a business key that a live job holds.
+   * The jobs that were changed. A matched job is missing here if its status changed in the meantime, or if another
+   * session kept it locked for too long. For `redrive`, a job is also missing if a live job holds its business key.
    */
   readonly changed: readonly ControlledJob[];
-  /** `redrive`: how many of the matched jobs were not changed because their parent was undone. */
+  /** For `redrive`, the number of matched jobs that were not changed because their parent was undone. */
   readonly leftOut?: number;
-  /** `undefined`: that was the last step. */
+  /** The cursor for the next call, or `undefined` if the bulk action is complete. */
   readonly next: ControlPlace | undefined;
   /**
-   * It failed with this after it had changed some, or may have: `changed` are those for certain. A step that fails before that
-   * rejects.
+   * Set if the call failed after it may have changed some jobs. `changed` then lists the jobs that certainly changed. A
+   * call that fails before it changes anything rejects instead.
    */
   readonly failure?: { readonly cause: unknown };
 }
 
-/** How a job ended, for those who await it. */
+/** Describes how a job ended, for callers that await its result. */
 export interface EndedJob {
   readonly id: string;
   readonly name: string;
   readonly status: TerminalJobStatus;
-  /** Of a job that is watched. */
+  /** The last progress value. Only set for a job that is being watched. */
   readonly progress?: unknown;
-  /** Parsed JSON; `succeeded` only. */
+  /** The result, parsed from JSON. Only set if the job succeeded. */
   readonly result: unknown;
   readonly error: string | undefined;
   readonly executions: number;
@@ -247,8 +307,14 @@ export interface EndedJob {
 
 export interface EndedAnswer {
   readonly ended: readonly EndedJob[];
-  /** Ended too, but the answer had no more room for their results: ask again. None, when `ended` is empty. */
+  /**
+   * The ids of ended jobs whose results did not fit into this reply. The engine asks for them again. Must be empty if
+   * `ended` is empty.
+   */
   readonly postponed: readonly string[];
-  /** Neither live, nor in history, nor in the dead letter: never committed, dropped, or forgotten. */
+  /**
+   * The ids that are not live, not in the history and not in the dead letter. Such a job was never committed, kept no
+   * history, or has been deleted.
+   */
   readonly absent: readonly string[];
 }

@@ -1,33 +1,38 @@
-/** The lines of `ctx.logger` that are kept with their job: parts of the port `JobStore`. */
+/**
+ * Declares the `ctx.logger` lines that are stored with their job. The worker writes them with `JobRecords.appendLogs`,
+ * and `JobScheduler` reads them.
+ */
 
 export type JobLogLevel = 'verbose' | 'debug' | 'log' | 'warn' | 'error' | 'fatal';
 
 /** One call of `ctx.logger`, or a note that lines were dropped. */
 export interface JobLogLine {
-  /** By the clock of the node. */
+  /** When the line was logged, by the node's clock. */
   readonly at: Date;
-  /** As `ctx.execution`. */
+  /** The number of the execution that logged the line, as in `ctx.execution`. */
   readonly execution: number;
   readonly node: string;
   readonly level: JobLogLevel;
   /** All arguments of the call, as text. */
   readonly message: string;
   readonly traceId?: string;
-  /** Only in a note: how many lines it stands for. */
+  /** The number of dropped lines. Only set in a note about dropped lines. */
   readonly dropped?: number;
 }
 
-/** A line in the store. Job, claim and number name it, and give the order. */
+/**
+ * A log line as the store keeps it. `jobId`, `claimSeq` and `number` together identify the line and define the order.
+ */
 export interface StoredLogLine extends Omit<JobLogLine, 'dropped'> {
   readonly jobId: string;
   readonly claimSeq: string;
-  /** Within its claim. */
+  /** The position of the line among the lines of its claim. */
   readonly number: number;
-  /** How many lines are missing right before it. */
+  /** The number of lines that were dropped directly before this line. */
   readonly gap: number;
 }
 
-/** What one job may keep, over all its executions. Bytes are those of the messages. */
+/** The maximum log size of one job, across all of its executions. `logBytes` counts only the messages. */
 export interface LogLimits {
   readonly logLines: number;
   readonly logBytes: number;

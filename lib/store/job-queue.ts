@@ -1,4 +1,7 @@
-/** The part of a store that workers use to claim jobs and to record their outcomes. Every write is fenced by `(id, claimSeq)`. */
+/**
+ * Declares the part of a store that workers use to claim jobs and to record their outcomes. Every write is fenced: it
+ * takes effect only while `(id, claimSeq)` matches the job's current claim.
+ */
 import type {
   ClaimedJob,
   ExchangeAnswer,
@@ -14,59 +17,93 @@ import type { ExecutionOutcome } from '../jobs/job-status.js';
 import type { BucketRef } from './membership.js';
 import type { NewJob } from './new-job.js';
 
+/**
+ * Claims jobs for workers and records their outcomes. A write must take effect only while its `claimSeq` is the job's
+ * current claim.
+ */
 export interface JobQueue {
   readonly features?: QueueFeatures;
 
-  /** Records outcomes and progress, or claims jobs, for one bucket. It does all of the request or nothing. */
+  /**
+   * Records outcomes and progress, claims jobs, or does both, for one bucket. Must apply the whole request or nothing.
+   */
   exchange(request: ExchangeRequest): Promise<ExchangeAnswer>;
-  /** Compares the claims that a node knows with those in the store. The worker calls it after a lost reply. */
+  /**
+   * Compares the claims that a node knows about with the claims in the store. The worker calls this method after a lost
+   * reply.
+   */
   reconcile(request: ReconcileRequest): Promise<ReconcileAnswer>;
   /**
-   * Adds a worker's outcome to an execution that was closed without it, by a crash, release, cancel or timeout. It does so once, changes
-   * nothing else, and returns whether it did.
+   * Adds a worker's late outcome to an execution that a crash, release, cancel or timeout has already closed. Only the
+   * first late outcome is stored, and nothing else changes. Returns `true` if the outcome was stored.
    */
   recordLate(late: LateOutcome): Promise<boolean>;
 
   /**
-   * Inserts jobs that have no keys and are due now, as started claims of a bucket: all of them or none. It may decline for any reason, by
-   * returning no claims. It must decline when the bucket could not claim the jobs, or when a parent's claim is lost.
+   * Inserts jobs and claims them for a bucket in one write, so that they start immediately. The jobs have no keys and
+   * are due now. The store inserts all of them or none, and may decline for any reason by returning an empty list. It
+   * must decline if the bucket could not claim the jobs, or if the claim of a parent job is lost.
    */
   insertClaimed?(bucket: BucketRef, jobs: readonly NewJob[]): Promise<readonly ClaimedJob[]>;
-  /** Finds the oldest job that a node could claim, so that its claims can start at a cursor. It is only for speed. */
+  /**
+   * Finds the oldest job that a node could claim, so that later claims can start their scan there. This is only an
+   * optimization.
+   */
   probe?(request: ProbeRequest): Promise<ProbeAnswer>;
-  /** Finds due jobs at the front of a lane that the node has no handler for. Without it, a claim must skip any number of them. */
+  /**
+   * Finds due jobs at the front of a lane that the node has no handler for. Without this method, a claim must be able
+   * to skip any number of such jobs.
+   */
   foreign?(request: ForeignRequest): Promise<readonly ForeignStream[]>;
-  /** Sets who is notified when the database has crashed or failed over. A store that cannot lose commits does not need it. */
+  /**
+   * Registers the watcher to notify after a crash or failover of the database. A store that cannot lose commits does
+   * not need this method.
+   */
   watchFailovers?(watcher: FailoverWatcher): void;
 }
 
 /** The optional abilities of a queue. */
 export interface QueueFeatures {
-  /** It takes several exchanges at once, also of one bucket. Otherwise it gets one at a time. */
+  /**
+   * True if the store accepts concurrent `exchange` calls, even for the same bucket. Otherwise the worker sends one
+   * call at a time.
+   */
   readonly concurrentExchanges?: boolean;
-  /** It knows `wantAhead` and `check`, and its rescue counts an execution for a job that was claimed ahead. Otherwise nothing is claimed ahead. */
+  /**
+   * True if the store supports `wantAhead` and `check`, which let a node claim more jobs than it has free slots. A
+   * rescue must then count an execution for each job that was claimed ahead.
+   */
   readonly claimAhead?: boolean;
-  /** It keeps `outage` of a settlement, and returns `outageMs` with a claim. Otherwise an error with `retryAfter` is an ordinary failure. */
+  /**
+   * True if the store keeps the `outage` flag of a settlement, and returns `outageMs` with a claim. Otherwise an error
+   * with `retryAfter` is an ordinary failure.
+   */
   readonly outages?: boolean;
 }
 
-/** The node's side of a crash or failover of the database. Its methods do not throw. */
+/** The callbacks with which a store tells a node about a crash or failover of the database. They do not throw. */
 export interface FailoverWatcher {
-  /** Returns the running jobs with an open transaction. Those transactions began on the old server, and can never commit on the new one. */
+  /**
+   * Returns the ids of the running jobs that have an open transaction. Those transactions began on the old server, and
+   * can never commit on the new one.
+   */
   jobIdsInTransaction(): readonly string[];
-  /** The store calls this once it rejects every write under a claim that built on a lost commit. */
+  /**
+   * Reports a failover. Before calling this method, the store must already reject all writes under claims that may
+   * depend on a lost commit.
+   */
   failedOver(failover: Failover): void;
 }
 
-/** What a store has found after a crash or failover of its database. */
+/** The result of a store's check after a crash or failover of its database. */
 export interface Failover {
-  /** Acknowledged commits are gone, and this process holds no claim any more. */
+  /** True if acknowledged commits were lost. This process then no longer holds any claim. */
   readonly wentBackInTime: boolean;
-  /** The claims that the store has released, because they may have built on a lost commit. */
+  /** The claims that the store has released, because they may depend on a lost commit. */
   readonly released: readonly { readonly id: string; readonly claimSeq: string }[];
 }
 
-/** What a late worker has to say of a claim that was closed without it. */
+/** The outcome that a worker reports for an execution that has already been closed. */
 export interface LateOutcome {
   readonly jobId: string;
   readonly claimSeq: string;

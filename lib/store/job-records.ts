@@ -1,4 +1,7 @@
-/** The part of a store that apps use through `JobScheduler`: it inserts jobs, reads them and changes them by hand. */
+/**
+ * Declares the part of a store that inserts, reads, changes and deletes jobs. `client/` calls it for `JobScheduler`,
+ * and the worker calls it for job logs and retention.
+ */
 import type { RowHolder } from '../errors/control-errors.js';
 import type { WorkflowCounts } from '../jobs/job-filter.js';
 import type {
@@ -19,49 +22,66 @@ import type { Inserted, NewJob } from './new-job.js';
 import type { RetentionRequest, RetentionResult } from './upkeep.js';
 import type { WatchedAnswer, WatchMarks } from './watched-jobs.js';
 
+/**
+ * Inserts, reads, changes and deletes jobs, and keeps their logs. `Tx` is the store's own type for a transaction of the
+ * app.
+ */
 export interface JobRecords<Tx = unknown> {
-  /** The conditions of a `JobQuery` that the store understands: `errorGroups`, `limit` and `batchId`. The engine rejects the others. */
+  /**
+   * The optional filters of a `JobQuery` that the store supports: `errorGroups`, `limit` (with `limits`) and `batchId`
+   * (with `steps`). The engine rejects a query with an unsupported filter.
+   */
   readonly features?: { readonly errorGroups?: boolean; readonly limits?: boolean; readonly steps?: boolean };
 
   /**
-   * Inserts all of the jobs or none. If one job is `held`, `fenced` or `disabled`, nothing is inserted.
-   * With `transaction`, the insert happens inside it, and the transaction stays usable when a job is rejected.
-   * An error that is not a `StoreError` reaches the app unchanged, for a driver that retries a transaction only after its own errors.
+   * Inserts all of the jobs or none, and returns one result for each job. If any result is `held`, `fenced` or
+   * `disabled`, nothing is inserted.
+   *
+   * With `transaction`, the insert runs inside that transaction, which must stay usable when a job is rejected. An
+   * error that is not a `StoreError` reaches the app unchanged. This lets a driver recognize its own errors and retry
+   * the transaction.
    */
   insert(jobs: readonly NewJob[], transaction?: Tx): Promise<readonly Inserted[]>;
 
+  /** Returns a live or ended job, or `undefined` if the job does not exist. */
   get(id: string): Promise<JobView | undefined>;
-  /** Lists the executions of a job, oldest first. With `last`, all but that many may be left out. */
+  /**
+   * Lists the executions of a job, oldest first. With `last`, the store may return only that many of the newest
+   * executions.
+   */
   executions(id: string, last?: number): Promise<readonly ExecutionView[]>;
-  /** Returns one page, newest ids first. */
+  /** Returns one page of matching jobs, newest ids first. */
   find(query: JobQuery, page: PageRequest): Promise<FoundJobs>;
-  /** Counts exactly. */
+  /** Returns the exact number of matching jobs. */
   count(query: JobQuery): Promise<number>;
   /**
-   * Says which of up to a few thousand jobs have ended or do not exist. It must be cheap while most of them are live. Without
-   * `everywhere`, the store may search only the times that the ids suggest, so a job that is reported as `absent` may exist.
+   * Reports which of the jobs have ended or do not exist. The list can have a few thousand ids, and the call must be
+   * cheap while most of the jobs are live. Without `everywhere`, the store may search only around the times encoded in
+   * the ids, so a job that is reported as `absent` may still exist.
    */
   ended(ids: readonly string[], everywhere?: boolean): Promise<EndedAnswer>;
-  /** Answers like {@link JobRecords.ended}, and adds the state and progress of the jobs in `marks`. */
+  /** Works like {@link JobRecords.ended}, and also returns the status and progress of the jobs in `marks`. */
   watched(ids: readonly string[], everywhere: boolean, marks: WatchMarks): Promise<WatchedAnswer>;
 
+  /** Cancels one live job. */
   cancel(id: string): Promise<Canceled>;
+  /** Moves one failed job out of the dead letter, so that it runs again. */
   redrive(id: string): Promise<Redriven>;
   /**
-   * Applies an action to some hundreds of the matching jobs at once. The engine calls it again with `next` until that is `undefined`.
-   * It waits only briefly for a job that is locked.
+   * Applies an action to the next few hundred matching jobs. The engine calls this method again with the returned
+   * `next`, until `next` is `undefined`. The store must wait only briefly for a locked job.
    */
   control(action: ControlAction, query: JobQuery, place?: ControlPlace): Promise<ControlStep>;
   /** Counts the jobs that {@link JobRecords.control} would change now. */
   countControllable(action: ControlAction['kind'], query: JobQuery): Promise<number>;
-  /** Counts what the action would mean for the matching jobs that have steps. */
+  /** Counts how the action would affect the matching jobs that have steps. */
   countWorkflows?(action: 'cancel' | 'redrive', query: JobQuery): Promise<WorkflowCounts>;
-  /** Names the session that holds a lock on a job, for error messages. */
+  /** Returns the database session that holds a lock on the job, for error messages. */
   holderOf?(id: string): Promise<RowHolder | undefined>;
 
   /**
-   * Keeps log lines for as long as their job, and skips lines that it already has. It then drops the oldest lines beyond `limits`, and
-   * adds their number to the `gap` of the next line.
+   * Stores log lines for as long as their job exists, and skips lines that are already stored. If a job then exceeds
+   * `limits`, the store deletes the job's oldest lines, and adds their number to the `gap` of the next line.
    */
   appendLogs(lines: readonly StoredLogLine[], limits: LogLimits): Promise<void>;
   /** Lists the log lines of a job, oldest first. */
@@ -71,11 +91,17 @@ export interface JobRecords<Tx = unknown> {
   /** Deletes the step records of jobs that have succeeded with `history: 'drop'`. */
   deleteSteps(ids: readonly string[]): Promise<void>;
 
-  /** Deletes what is older than its retention. When `signal` aborts, it stops soon, and the next call does the rest. */
+  /**
+   * Deletes data that is older than its retention period. When `signal` aborts, the method stops soon, and the next
+   * call deletes the rest.
+   */
   retain(request: RetentionRequest, signal?: AbortSignal): Promise<RetentionResult>;
 
-  /** Reads the store's clock. */
+  /** Returns the current time of the store's clock. */
   now(): Promise<Date>;
-  /** Sets the offset that this connection adds to the store's clock. It is for tests, and throws under `NODE_ENV=production`. */
+  /**
+   * Sets an offset that this connection adds to the store's clock. Only for tests: it throws under
+   * `NODE_ENV=production`.
+   */
   travel(offsetMs: number): void;
 }

@@ -1,3 +1,8 @@
+/**
+ * Declares `JobStore`, the released class that apps can inject or replace. It predates `Store`, and
+ * `nest/job-store-adapter.ts` converts between the two. Apps extend this class, so a new method needs a default or must
+ * be optional.
+ */
 import { InvalidOptionError } from '../errors/boot-errors.js';
 import type { RowHolder } from '../errors/control-errors.js';
 import type { WorkflowCounts } from '../jobs/job-filter.js';
@@ -58,17 +63,25 @@ import type { StoreTransaction } from './sql-transaction.js';
 import { type WatchedAnswer, type WatchMarks, withFoundStates } from './watched-jobs.js';
 
 /**
- * The jobs, the queue and the nodes of a store in one class, with the methods for SQL transactions. An app can inject it, or replace it
- * with a class that passes `describeJobStoreContract` (nestjs-ratchet/testing). The three interfaces describe its methods.
- * A new store implements `Store` of `nestjs-ratchet/store` instead.
+ * Combines {@link JobRecords}, {@link JobQueue} and {@link NodeRegistry} in one class, and adds methods for SQL
+ * transactions. Those three interfaces document most of the methods. An app can inject this class, or replace it with a
+ * class that passes `describeJobStoreContract` from `nestjs-ratchet/testing`.
+ *
+ * A new store should implement `Store` from `nestjs-ratchet/store` instead.
  */
 export abstract class JobStore implements JobRecords<StoreTransaction>, JobQueue, NodeRegistry {
-  /** Absent: none. */
+  /** The optional features that the store supports. If absent, the store supports none. */
   declare readonly features?: JobStoreFeatures;
 
-  /** Prepares connections and the schema (migrations by mode). Called once, before any other method. Safe from many nodes at once. */
+  /**
+   * Prepares the connections, and creates or checks the schema as the option `migrations` says. Ratchet calls this
+   * method once, before any other. Many nodes may call it at the same time.
+   */
   abstract open(): Promise<void>;
-  /** Closes what the store opened itself; bounded in time, also while the database is away; idempotent. */
+  /**
+   * Closes the connections that the store itself opened. Must finish in bounded time even if the database is
+   * unreachable, and may be called more than once.
+   */
   abstract close(): Promise<void>;
 
   abstract registerNode(node: NodeRegistration): Promise<NodeRef>;
@@ -95,28 +108,39 @@ export abstract class JobStore implements JobRecords<StoreTransaction>, JobQueue
   }
 
   /**
-   * Told when a caller's transaction (or savepoint) is joined, before anything else is sent to it; sends its statement within
-   * the call. From then on an insert with the same `mark` writes inside it, or nothing: once it has been rolled back or
-   * committed, whatever the connection is used for by then, the insert rejects with `TransactionNotActiveError` and leaves
-   * the transaction usable that it met instead.
+   * Joins a transaction or savepoint of the app. Ratchet calls this method before it sends anything else to the
+   * transaction, and the store must send its statement before the call returns.
    *
-   * @returns its isolation level, as PostgreSQL writes it: `read committed`; and for one that is `unheard`, the `id` by which
-   *   {@link JobStore.transactionEnds} knows it. Without an id its jobs wait for the next poll.
+   * Afterwards, an insert with the same `mark` writes inside that transaction or not at all. After a commit or
+   * rollback, the insert rejects with `TransactionNotActiveError`. If the connection is in another transaction by then,
+   * that transaction must stay usable.
+   *
+   * @returns The isolation level as PostgreSQL spells it, such as `read committed`. For a transaction with `unheard`,
+   * also the `id` to pass to {@link JobStore.transactionEnds}. Without an id, the transaction's jobs start only at the
+   * next poll.
    */
   abstract enlist(
     transaction: StoreTransaction,
   ): Promise<{ readonly isolation: string; readonly id?: string }>;
-  /** Those of these transactions and savepoints that are over. The default is for stores that give no ids. */
+  /**
+   * Returns which of the given transactions and savepoints have ended. The default suits a store whose `enlist` returns
+   * no ids.
+   */
   // eslint-disable-next-line @typescript-eslint/no-unused-vars
   transactionEnds(ids: readonly string[]): Promise<readonly EndedTransaction[]> {
     return Promise.resolve([]);
   }
-  /** The id of the savepoint, or else the transaction, in which a job has just been inserted. The default does not know. */
+  /**
+   * Returns the id of the savepoint, or else of the transaction, in which the job has just been inserted. The default
+   * returns `undefined`.
+   */
   // eslint-disable-next-line @typescript-eslint/no-unused-vars
   writerOf(transaction: StoreTransaction, jobId: string): Promise<string | undefined> {
     return Promise.resolve(undefined);
   }
-  /** Whether statements of a caller's transaction reach this store's own tables. Leaves that transaction usable. */
+  /**
+   * Checks whether statements in the app's transaction reach this store's own tables. The transaction must stay usable.
+   */
   abstract reachedBy(transaction: StoreTransaction): Promise<boolean>;
 
   abstract exchange(request: ExchangeRequest): Promise<ExchangeAnswer>;
@@ -143,7 +167,7 @@ export abstract class JobStore implements JobRecords<StoreTransaction>, JobQueue
   /* eslint-disable @typescript-eslint/no-unused-vars */
   appendLogs(lines: readonly StoredLogLine[], limits: LogLimits): Promise<void> {
     const problem =
-      'the jobStore keeps no logs; give it appendLogs, logs and deleteLogs, or leave keepLogs out';
+      'needs a jobStore that keeps logs. Implement appendLogs, logs and deleteLogs in your jobStore, or remove keepLogs.';
     return Promise.reject(new InvalidOptionError([{ option: 'keepLogs', problem }]));
   }
   logs(id: string): Promise<readonly StoredLogLine[]> {
@@ -157,31 +181,41 @@ export abstract class JobStore implements JobRecords<StoreTransaction>, JobQueue
   }
   /* eslint-enable @typescript-eslint/no-unused-vars */
 
-  /** Whether a claim stands, by a plain read that locks nothing, on the caller's own connection. */
+  /** Checks whether a claim is still held. The check runs on the given connection, and takes no locks. */
   abstract stands(
     claim: { readonly id: string; readonly claimSeq: string },
     connection: StoreTransaction,
   ): Promise<boolean>;
   /**
-   * Records the outcome of a claim inside a transaction of the application, so that it is committed together with what the
-   * handler wrote. Takes the job's row; false when the claim no longer stands: roll back. Such a transaction that then stands
-   * still is ended by the server, so that a frozen process cannot hold the row. Without its `ranMs`, when a job that was claimed ahead
-   * began is looked up.
+   * Records the outcome of a claim inside a transaction of the app, so that the outcome commits together with the
+   * handler's writes. Returns `false` if the claim is no longer held, and the caller must then roll back.
    *
-   * @throws TransactionNotActiveError when the marked transaction is over, StoreError when it is broken (25P02).
+   * This method locks the job's row. The server ends the transaction if it then stays idle, so that a frozen process
+   * cannot keep the lock. If a job was claimed ahead and the settlement has no `ranMs`, the store looks up when the job
+   * started.
+   *
+   * @throws TransactionNotActiveError if the marked transaction has ended.
+   * @throws StoreError if an earlier error has aborted the transaction (SQLSTATE 25P02).
    */
   abstract settleWithin(
     transaction: StoreTransaction,
     settlement: Settlement & { readonly outcome: 'succeeded' | 'snoozed' },
   ): Promise<boolean>;
-  /** The transaction of this {@link JobStore.settleWithin} has committed. A store can look for the outcome after a failover. */
+  /**
+   * Called after the transaction of a {@link JobStore.settleWithin} has committed, so that the store can check after a
+   * failover that the outcome still exists.
+   */
   noteCommitted?(settlement: Settlement): void;
   watchFailovers?(watcher: FailoverWatcher): void;
-  /** Whether the server is away, read-only or replaced at this moment. A transaction that failed just now is then not charged. Never rejects. */
+  /**
+   * Checks whether the server is currently unreachable, read-only or replaced. If so, a transaction that has just
+   * failed does not count as an attempt. Never rejects.
+   */
   hasLostServer?(): Promise<boolean>;
   /**
-   * What became of a {@link JobStore.settleWithin} whose commit is unknown. Waits for that transaction to end on the server.
-   * `standing`: it was rolled back.
+   * Finds out whether a {@link JobStore.settleWithin} was committed, when the result of the commit is unknown. Waits
+   * until that transaction has ended on the server. `standing` means that the transaction was rolled back and the claim
+   * is still held.
    */
   abstract fateOf(claim: {
     readonly id: string;
@@ -193,7 +227,10 @@ export abstract class JobStore implements JobRecords<StoreTransaction>, JobQueue
 
   abstract forgetFailureHandlers(ageMs: number): Promise<readonly string[]>;
 
-  /** Makes the day partitions that are missing, `days` ahead. Returns how many days ahead now exist. */
+  /**
+   * Creates the missing daily partitions for the next `days` days. Returns the number of days ahead for which
+   * partitions exist.
+   */
   abstract ensurePartitions(days: number): Promise<number>;
   abstract retain(request: RetentionRequest, signal?: AbortSignal): Promise<RetentionReport>;
 
@@ -206,18 +243,27 @@ export interface EndedTransaction {
   readonly committed: boolean;
 }
 
-/** What a store can do beyond what every store must. */
+/** The optional features of a {@link JobStore}. */
 export interface JobStoreFeatures {
-  /** It takes several exchanges at once, also of one bucket. Otherwise it gets one at a time. */
+  /**
+   * True if the store accepts concurrent `exchange` calls, even for the same bucket. Otherwise the worker sends one
+   * call at a time.
+   */
   readonly concurrentExchanges?: boolean;
-  /** It knows `wantAhead` and `check`, and its rescue counts an execution for what was claimed ahead. Otherwise nothing is. */
+  /**
+   * True if the store supports `wantAhead` and `check`, which let a node claim more jobs than it has free slots. A
+   * rescue must then count an execution for each job that was claimed ahead.
+   */
   readonly claimAhead?: boolean;
-  /** It knows `errorGroups` of a query. Otherwise such a filter is refused. */
+  /** True if the store supports the filter `errorGroups`. Otherwise a query with that filter is rejected. */
   readonly errorGroups?: boolean;
-  /** It keeps `outage` of a settlement, and tells `outageMs` of a claim. Otherwise an error with `retryAfter` is a failure like any. */
+  /**
+   * True if the store keeps the `outage` flag of a settlement, and returns `outageMs` with a claim. Otherwise an error
+   * with `retryAfter` is an ordinary failure.
+   */
   readonly outages?: boolean;
-  /** Jobs may have limits for the whole cluster. Running them needs a `Store` with `limits`. */
+  /** True if jobs may have cluster-wide limits. Running such jobs needs a `Store` with the part `limits`. */
   readonly limits?: boolean;
-  /** Jobs may have steps, signals and batches. Running them needs a `Store` with `steps`. */
+  /** True if jobs may have steps, signals and batches. Running such jobs needs a `Store` with the part `steps`. */
   readonly steps?: boolean;
 }

@@ -1,4 +1,7 @@
-/** The port for limits of the whole cluster: admitting jobs under them, and what people see of them and do to them. */
+/**
+ * Declares the optional part of a store for cluster-wide limits. The worker uses it for admissions, which are claims of
+ * jobs that need a permit from a limit. `RatchetLimits` uses it to list and change limits.
+ */
 import { DuplicateLimitError } from '../errors/limit-errors.js';
 import type { RegisteredHandler } from '../jobs/handler-registry.js';
 import { areSameLimit, type LimitDefinition } from '../jobs/limits.js';
@@ -7,38 +10,50 @@ import { sharedKeysOf } from '../jobs/turns.js';
 import type { ClaimedJob, ClaimRef, HandlerFilter, StreamPlace } from './exchange.js';
 import type { BucketRef } from './membership.js';
 
-/** The numbers of a limit. */
+/** The concurrency and the rate of a limit. */
 export interface LimitNumbers {
-  /** Jobs at once; of a limit by key, for each key. */
+  /** The maximum number of jobs that run at the same time. If the limit has keys, the maximum applies to each key. */
   readonly concurrency?: number | undefined;
-  /** Starts within any stretch of that length; of a limit by key, for each key. */
+  /**
+   * Allows at most `max` starts within any period of `durationMs`. If the limit has keys, the maximum applies to each
+   * key.
+   */
   readonly rateLimit?: { readonly max: number; readonly durationMs: number } | undefined;
 }
 
-/** A limit as the code of one node has it. */
+/** A limit as the code of one node declares it. */
 export interface DeclaredLimit extends LimitNumbers {
   readonly name: string;
-  /** Whether its concurrency, and its rate, go by a key function. */
+  /** Whether the concurrency and the rate are counted per key, using a key function. */
   readonly keyed: { readonly concurrency: boolean; readonly rateLimit: boolean };
-  /** The jobs under it. `shared`: which of its keys are the empty one for all jobs of that name. */
+  /**
+   * The jobs that use the limit. `shared` says whether the concurrency key and the rate key are empty for all jobs of
+   * that name.
+   */
   readonly jobs: readonly {
     readonly name: string;
     readonly shared: { readonly key: boolean; readonly rateKey: boolean };
   }[];
 }
 
-/** A claim among the jobs that wait for limits. */
+/** A request for an admission, which claims jobs that are waiting for the permits of their limits. */
 export interface AdmissionRequest {
   readonly bucket: BucketRef;
-  /** As in an exchange. Both may be 0. Only jobs whose limits are all by key, and have no rate, are claimed ahead. */
+  /**
+   * `want` and `wantAhead` mean the same as in {@link ExchangeRequest}, and both may be 0. A job may be claimed ahead
+   * only if all of its limits have keys and none has a rate.
+   */
   readonly want: number;
   readonly wantAhead: number;
   readonly handlers: readonly HandlerFilter[];
-  /** Those of the handlers. A limit of a job that is not among them does not hold that job back. */
+  /** The limits that the handlers declare. A limit that is not in this list does not hold any job back. */
   readonly limits: readonly DeclaredLimit[];
-  /** Leaves no slots to jobs without limits that come first in claim order. */
+  /**
+   * True if the admission may fill all slots. Otherwise it leaves slots free for jobs without limits that come earlier
+   * in claim order.
+   */
   readonly alone?: boolean;
-  /** The rest is as in an exchange. */
+  /** This field and the following ones mean the same as in {@link ExchangeRequest}. */
   readonly floors: Partial<Record<PriorityRank, StreamPlace>>;
   readonly suspect: boolean;
   readonly priorityBoostMs: number;
@@ -46,109 +61,145 @@ export interface AdmissionRequest {
 }
 
 export interface AdmissionAnswer {
-  /** As in an exchange. */
+  /** `owned`, `completing`, `paused` and `claimed` mean the same as in {@link ExchangeAnswer}. */
   readonly owned: boolean;
   readonly completing: boolean;
   readonly paused: boolean;
   readonly claimed: readonly ClaimedJob[];
-  /** It ended before a job that needs a free slot, or that would make the answer too large. */
+  /**
+   * True if the admission stopped early, because the next job cannot be claimed ahead or would make the reply too
+   * large.
+   */
   readonly cutOff: boolean;
   /**
-   * It counted starts for a rate. They count for some seconds longer, unless the next admission of the bucket follows at once: that one
-   * says that their handlers have been called, and counts them from then.
+   * True if the admission counted starts against a rate limit. The bucket's next admission confirms that the handlers
+   * were called, and the starts count from that moment. Until that confirmation, the starts count for a few seconds
+   * longer than the rate's window.
    */
   readonly counted: boolean;
-  /** Another admission did not end in time, so this one did nothing. */
+  /** True if this admission did nothing, because another admission did not finish in time. */
   readonly busy: boolean;
-  /** When to ask again. 0: there may be more now. Undefined: nothing waits. */
+  /**
+   * The milliseconds until the worker should ask again. 0 means that more jobs may be ready now, and `undefined` means
+   * that no job is waiting.
+   */
   readonly nextDueInMs: number | undefined;
-  /** When the first job without limits is due; 0 or less: now. Undefined: there is none. */
+  /**
+   * The milliseconds until the first job without limits is due. 0 or less means that it is due now, and `undefined`
+   * means that there is no such job.
+   */
   readonly pendingInMs: number | undefined;
 }
 
-/** How a limit stands, or one key of it. */
+/** The current usage of a limit, or of one of its keys. */
 export interface LimitUse {
-  /** Jobs that hold a permit. That includes handlers that go on after a timeout or cancel, for up to `permitGrace`. */
+  /**
+   * The number of jobs that hold a permit. This includes handlers that keep running after a timeout or cancel, for up
+   * to `permitGrace`.
+   */
   readonly running: number;
-  /** Jobs that are due and have none. */
+  /** The number of jobs that are due, but have no permit yet. */
   readonly waiting: number;
-  /** There are more than were counted: `waiting` is a lower bound or an estimate. */
+  /** True if there were too many jobs to count, so `waiting` is a lower bound or an estimate. */
   readonly approximate: boolean;
-  /** Nothing starts before this, by a hold. */
+  /** The end of the current hold, before which no job starts. Undefined if there is no hold. */
   readonly heldUntil: Date | undefined;
-  /** When rate and hold allow the next start. Undefined: they do now. */
+  /** When the rate limit and any hold allow the next start. Undefined if a job may start now. */
   readonly nextFreeAt: Date | undefined;
 }
 
-/** A limit as it stands. Its numbers are those in force. */
+/** The current state of a limit. `concurrency` and `rateLimit` are the values that apply now. */
 export interface LimitInfo extends LimitNumbers, LimitUse {
   readonly name: string;
-  /** Names of the jobs under it. */
+  /** The names of the jobs that use the limit. */
   readonly jobs: readonly string[];
   readonly keyed: DeclaredLimit['keyed'];
-  /** What the code says. */
+  /** The values that are declared in the code. */
   readonly declared: LimitNumbers;
-  /** What was set at run time, and beats the code. */
+  /** The values that were set at run time. They override `declared`. */
   readonly changed: LimitNumbers | undefined;
   readonly pausedAt: Date | undefined;
 }
 
-/** One key of a limit. */
+/** The current state of one key of a limit. */
 export interface LimitKeyInfo extends LimitUse {
   readonly key: string;
-  /** The failed or paused job that stops its line, with `onFailure: 'hold'`. */
+  /** The id of the failed or paused job that blocks the other jobs of this key, because of `onFailure: 'hold'`. */
   readonly heldBy: string | undefined;
 }
 
-/** What is done to a limit at run time. */
+/** A change to a limit at run time. */
 export type LimitChange =
   | { readonly kind: 'pause' }
-  /** Also ends its holds. With a `key`, it ends only the hold of that key. */
+  /** Resumes the limit and ends all of its holds. With `key`, it only ends the hold on that key. */
   | { readonly kind: 'resume'; readonly key?: string | undefined }
-  /** A part that is left out stays as it is. */
+  /** Overrides the concurrency, the rate or both. A value that is left out stays unchanged. */
   | { readonly kind: 'set'; readonly numbers: LimitNumbers }
   | { readonly kind: 'clear' }
-  /** The jobs of that key in the dead letter hold its line no more. */
+  /** Stops the failed jobs of this key from blocking the key's other jobs. */
   | { readonly kind: 'unblock'; readonly key: string };
 
-/** All methods may reject with `StoreError`. Times are the database's, plus the offset of `JobStore.travel`. */
+/**
+ * Enforces cluster-wide limits, and lists and changes them. Every method may reject with a `StoreError`. All times use
+ * the database's clock, plus the offset set by `JobStore.travel`.
+ */
 export abstract class LimitStore {
-  /** Takes jobs that have a turn at all of their limits, as claims of the bucket. All or nothing. */
+  /**
+   * Claims, for the bucket, jobs that can get a permit from every one of their limits. Must apply the whole request or
+   * nothing.
+   */
   abstract admit(request: AdmissionRequest): Promise<AdmissionAnswer>;
-  /** Frees the permits that these claims have kept after a timeout or cancel. Returns whether there were any. */
+  /**
+   * Frees the permits that these claims have kept after a timeout or cancel. Returns `true` if any permit was freed.
+   */
   abstract releasePermits(claims: readonly ClaimRef[]): Promise<boolean>;
-  /** Writes down what the code of a node says, for people; admissions go by their request. Forgets what no node has said for long. */
+  /**
+   * Stores the limits that a node's code declares, and deletes limits that no node has declared for a long time. The
+   * stored limits are only for display, because each admission uses the limits in its own request.
+   */
   abstract declare(limits: readonly DeclaredLimit[]): Promise<void>;
-  /** Those of these names of which jobs wait for limits. */
+  /** Returns the job names from `names` for which at least one job is waiting for a limit. */
   abstract waitingNames(names: readonly string[]): Promise<readonly string[]>;
-  /** No job of that key (see `holdKeyOf`) starts for so long; with the empty key, no job at all. Never shortens a hold. */
+  /**
+   * Keeps the jobs of a key from starting for `forMs`. A job's key is its rate key, or its concurrency key if the rate
+   * key is empty. An empty `key` holds all jobs of the limit. This method never shortens an existing hold.
+   */
   abstract hold(name: string, key: string, forMs: number): Promise<void>;
 
-  /** The names of those that were declared. */
+  /** Returns the names of all declared limits. */
   abstract names(): Promise<readonly string[]>;
-  /** By name; all, or the one. Bounded in time, however many jobs wait. */
+  /**
+   * Lists all limits sorted by name, or only the named limit. Must finish in bounded time, however many jobs are
+   * waiting.
+   */
   abstract list(name?: string): Promise<readonly LimitInfo[]>;
-  /** The busiest keys of a limit, or the one that is asked for, which is there also when it has no job. */
+  /** Lists up to `most` of the busiest keys of a limit. With `key`, returns only that key, even if it has no jobs. */
   abstract keys(
     name: string,
     which: { readonly most: number; readonly key?: string },
   ): Promise<readonly LimitKeyInfo[]>;
-  /** The names of the jobs with limits in a lane that lack only a slot. Bounded in time, however many jobs wait. */
+  /**
+   * Returns the names of the jobs in a lane that their limits allow to start, and that only need a free slot. Must
+   * finish in bounded time, however many jobs are waiting.
+   */
   // eslint-disable-next-line @typescript-eslint/no-unused-vars -- named for those who override it
   startableNames(_lane: string): Promise<readonly string[]> {
     return Promise.resolve([]);
   }
-  /** Of one that was declared. False: it was so already. */
+  /** Applies a change to a declared limit. Returns `false` if the limit was already in that state. */
   abstract change(name: string, change: LimitChange): Promise<boolean>;
 }
 
-/** Wakeups of this lane are about limits: a turn is free or, with `behind`, a limit was changed. No job is in it. */
+/**
+ * A pseudo lane for wakeups about limits, which never contains jobs. Such a wakeup means that a permit is free or, with
+ * `behind`, that a limit was changed.
+ */
 export const LIMITS_LANE = '#limits';
 
 /**
- * The limits that some handlers are under, by name.
+ * Collects the limits that the handlers use, with one entry for each limit name.
  *
- * @throws DuplicateLimitError when two of one name differ.
+ * @throws DuplicateLimitError if two different limits have the same name.
  */
 export function declaredLimits(
   handlers: readonly Pick<RegisteredHandler, 'definition' | 'owner'>[],

@@ -1,14 +1,17 @@
-/** Who is a member of the cluster, and what becomes of the work of those who are not any more: parts of the port `JobStore`. */
+/**
+ * Declares the requests and replies of `NodeRegistry`: registering nodes, sending heartbeats and rescuing the jobs of
+ * dead nodes. The worker is the main caller.
+ */
 
 import type { PriorityRank } from '../jobs/priority.js';
 
-/** A process, as the database knows it. The epoch rises at each registration and never repeats. */
+/** Identifies one run of a node. The epoch increases with each registration, and is never reused. */
 export interface NodeRef {
   readonly id: string;
   readonly epoch: string;
 }
 
-/** What a node says of itself when it registers. */
+/** The description that a node sends when it registers. */
 export interface NodeRegistration {
   readonly id: string;
   readonly host: string;
@@ -16,31 +19,44 @@ export interface NodeRegistration {
   readonly version: string;
   readonly lanes: readonly string[];
   readonly handlers: readonly string[];
-  /** Told apart from every other process by this, whatever its host and pid: a text of its own. */
+  /** A string that is unique to this process. It distinguishes processes even if they have the same host and pid. */
   readonly process?: string;
-  /** Jobs whose failure it handles, each with the lane in which the job `<name>#failed` is to run. */
+  /**
+   * The jobs for which the node has a failure handler. `lane` is where the handler's job, `<name>#failed`, must run.
+   */
   readonly failureHandlers?: readonly { readonly jobName: string; readonly lane: string }[];
-  /** Ids of the recurring schedules that its methods are annotated with: those that no node has are removed after a while. */
+  /**
+   * The ids of the node's `@Recurring` schedules. A schedule that no node declares any more is removed after a while.
+   */
   readonly schedules?: readonly string[];
-  /** Priorities that it has switched off, by lane. */
+  /** The priorities that the node has disabled, by lane. */
   readonly disabled?: Readonly<Record<string, readonly PriorityRank[]>>;
-  /** Said by nodes of earlier releases: it gives jobs back when it hears `hungry`. */
+  /**
+   * Only nodes of earlier releases set this field. It means that the node releases buffered jobs when it receives a
+   * `hungry` signal.
+   */
   readonly buffers?: boolean;
-  /** It was drained by hand, and was declared dead since: it stays drained. */
+  /**
+   * True if an operator had drained the node before it was declared dead. The node then stays drained when it registers
+   * again.
+   */
   readonly cordoned?: boolean;
-  /** By which it sends its heartbeats: who has a shorter one judges it by this. Default: by that of whoever judges. */
+  /**
+   * The grace period on which the node bases its heartbeat interval. A node with a shorter grace period must use this
+   * value to decide whether this node is dead. If absent, the deciding node uses its own.
+   */
   readonly graceMs?: number;
-  /** For `explain`; a store may ignore it. */
+  /** Details for `explain`. A store may ignore them. */
   readonly profile?: NodeProfile;
 }
 
-/** What a node can run, and how much of it at once. */
+/** Describes which jobs a node can run, and how many at the same time. */
 export interface NodeProfile {
-  /** Of its handlers, in their order. */
+  /** The versions of the node's handlers, in the same order as `handlers` in the registration. */
   readonly versions: readonly number[];
-  /** Its release knows steps. */
+  /** Set if the node's release supports steps. */
   readonly steps?: true;
-  /** Its release can run jobs whose steps have idempotency keys in the hashed format. */
+  /** Set if the node's release can run jobs whose steps have idempotency keys in the hashed format. */
   readonly hashedKeys?: true;
   /** A job that is canceled on this node keeps its permits until the node releases them, for at most this long. */
   readonly permitGraceMs?: number;
@@ -52,17 +68,23 @@ export interface NodeProfile {
   }[];
 }
 
-/** `fallback`: made for due jobs that no other bucket serves; one for each lane in the cluster. */
+/**
+ * The kind of a bucket. A `fallback` bucket is opened for due jobs that no other bucket serves. Each lane has at most
+ * one in the whole cluster.
+ */
 export type BucketKind = 'standard' | 'fallback';
 
-/** The owner's key to a bucket: the epoch rises when somebody takes the bucket away. */
+/**
+ * Identifies a bucket and its owner. The epoch increases when the bucket is taken from its owner, which invalidates
+ * older references.
+ */
 export interface BucketRef {
   readonly id: string;
   readonly epoch: number;
   readonly lane: string;
-  /** It claims jobs of this priority alone. Absent: of all. */
+  /** The only priority that the bucket claims. Absent if the bucket claims all priorities. */
   readonly priority?: PriorityRank;
-  /** Default `standard`. */
+  /** The kind of the bucket. The default is `standard`. */
   readonly kind?: BucketKind;
   readonly node: NodeRef;
 }
@@ -70,54 +92,59 @@ export interface BucketRef {
 export type BucketStatus =
   'active' | 'completing' | 'ready_to_drain' | 'lost' | 'draining' | 'ready_to_delete';
 
-/** A message to the owner of a running claim. */
+/** Tells a node that one of its running jobs was canceled. The node receives notices in the reply to a heartbeat. */
 export interface Notice {
   readonly jobId: string;
   readonly claimSeq: string;
   readonly reason: 'canceled';
 }
 
+/** A heartbeat, which tells the store that a node is alive. */
 export interface BeatRequest {
   readonly node: NodeRef;
-  /** A node whose last heartbeat is older counts as dead. */
+  /** A node counts as dead when its last heartbeat is older than this. */
   readonly graceMs: number;
-  /** Executions that run on the node now, for those who look at the list of nodes. */
+  /** The number of executions that are running on the node, for display in the list of nodes. */
   readonly running: number;
-  /** How late its event loop was at worst since the last beat. */
+  /** The longest delay of the node's event loop since the previous heartbeat. */
   readonly lagMs: number;
-  /** For `explain` and `diagnose`; a store may ignore them. */
+  /** Node stats for `explain` and `diagnose`. A store may ignore them. */
   readonly vitals?: BeatVitals | undefined;
 }
 
-/** What only the node knows of itself. */
+/** The stats that a node sends with a heartbeat, because no other process can know them. */
 export interface BeatVitals {
-  /** JSON, in ASCII. */
+  /** The stats as JSON text that contains only ASCII characters. */
   readonly text: string;
-  /** When they were taken, by `performance.now()`. */
+  /** When the stats were collected, as a `performance.now()` value. */
   readonly takenMs: number;
 }
 
+/** The store's reply to a heartbeat. */
 export interface BeatAnswer {
-  /** False: the node's row is gone or belongs to a later epoch. It was declared dead, and its claims are being taken back. */
+  /**
+   * False if the node is no longer registered under this epoch. The node was declared dead, and its jobs are being
+   * rescued.
+   */
   readonly alive: boolean;
-  /** Nodes with a row, this one included. */
+  /** The number of registered nodes, including this one. */
   readonly nodes: number;
-  /** Some nodes are past the grace, or a bucket has no living owner: there is something to rescue. */
+  /** True if a rescue is needed, because a node has exceeded its grace period or a bucket has no live owner. */
   readonly lost: boolean;
-  /** Deleted with this beat: they are told once. */
+  /** The notices for this node. The heartbeat deletes them, so each notice is delivered only once. */
   readonly notices: readonly Notice[];
   /**
-   * Milliseconds until the next recurring schedule of the cluster is due; 0 also when an occurrence that waited can become a job;
-   * undefined: none will be, as things are.
+   * The milliseconds until the next recurring schedule in the cluster is due, or `undefined` if none will be due. The
+   * value is also 0 if a waiting occurrence can become a job.
    */
   readonly scheduleInMs: number | undefined;
-  /** Somebody has drained this node by hand: it is to have no buckets. */
+  /** True if an operator has drained this node, so it must not have any buckets. */
   readonly cordoned?: boolean;
-  /** Other nodes have registered with `buffers`. Only nodes of earlier releases read it. */
+  /** True if other nodes have registered with `buffers`. Only nodes of earlier releases read this field. */
   readonly buffersElsewhere?: boolean;
 }
 
-/** A row of the list of nodes. */
+/** One entry in the list of registered nodes. */
 export interface NodeView {
   readonly id: string;
   readonly epoch: string;
@@ -128,87 +155,108 @@ export interface NodeView {
   readonly handlers: readonly string[];
   readonly schedules: readonly string[];
   readonly state: 'running' | 'draining';
-  /** Since when somebody has drained it by hand. */
+  /** When an operator drained the node. Absent if the node is not drained. */
   readonly drainedAt?: Date;
   readonly startedAt: Date;
   readonly heartbeatAt: Date;
-  /** By the database's clock. */
+  /** The time since the last heartbeat, by the database's clock. */
   readonly heartbeatAgeMs: number;
-  /** As it registered. Of its own and that of whoever looks, the longer one counts. */
+  /**
+   * The grace period with which the node registered. A reader compares it with its own grace period, and uses the
+   * longer one.
+   */
   readonly graceMs?: number;
-  /** Running executions, as of its last heartbeat. */
+  /** The number of running executions at the node's last heartbeat. */
   readonly running: number;
-  /** How late its event loop was at worst before its last heartbeat. */
+  /** The longest delay of the node's event loop before its last heartbeat. */
   readonly lagMs: number;
 }
 
 export interface RescueRequest {
-  /** Who does it. */
+  /** The node that performs the rescue. */
   readonly node: NodeRef;
   readonly maxCrashRedeliveries: number;
-  /** Nodes without a heartbeat for longer are declared dead first. Without it only what has no owner at all is taken back. */
+  /**
+   * If set, nodes whose last heartbeat is older than this are declared dead first. Otherwise, only buckets that already
+   * have no owner are rescued.
+   */
   readonly graceMs?: number;
 }
 
-/** A node that was declared dead: its row is gone. */
+/** A node that was declared dead and removed from the list of nodes. */
 export interface DeadNode extends NodeRef {
   readonly host: string;
   readonly pid: number;
   readonly heartbeatAgeMs: number;
 }
 
-/** A job that a rescue moved to the dead letter, because its nodes stopped more often than the crash budget allows. */
+/**
+ * A job that a rescue moved to the dead letter, because it was running in more crashes than `maxCrashRedeliveries`
+ * allows.
+ */
 export interface BuriedJob {
   readonly id: string;
   readonly name: string;
   readonly lane: string;
-  /** The claim that was lost. */
+  /** The claim that was lost in the last crash. */
   readonly claimSeq: string;
-  /** Who had it; null when nobody knows. */
+  /** The node that had claimed the job, or `null` if that node is unknown. */
   readonly node: string | null;
   readonly error: string;
   readonly executions: number;
   readonly failures: number;
   readonly crashes: number;
-  /** It is not in the dead letter yet, and counts as recovered: its steps are undone first. */
+  /**
+   * Set if the job is not in the dead letter yet, because its steps must be undone first. Such a job is counted under
+   * `recovered`.
+   */
   readonly undoing?: true;
 }
 
 export interface RescueReport {
+  /** The number of buckets that were rescued. */
   readonly buckets: number;
-  /** Back to pending, with one crash charge. */
+  /** The number of jobs that are pending again. One crash was counted for each. */
   readonly recovered: number;
-  /** Over the crash budget: moved to the dead letter. */
+  /** The number of jobs that exceeded `maxCrashRedeliveries` and were moved to the dead letter. */
   readonly failed: number;
-  /** Claimed ahead, so not known to have begun: back to pending, uncharged. Absent when there are none. */
+  /**
+   * The number of buffered jobs (claimed ahead) that are pending again. No crash was counted, because they may not have
+   * started. Absent if there are none.
+   */
   readonly unbegun?: number;
-  /** Those; absent when there are none. */
+  /** The jobs that exceeded `maxCrashRedeliveries`. Absent if there are none. */
   readonly buried?: readonly BuriedJob[];
 }
 
-/** A bucket that this rescue drained. */
+/** A bucket whose jobs this rescue has recovered. */
 export interface DrainedBucket {
   readonly id: string;
   readonly lane: string;
-  /** Who owned it. */
+  /** The node that owned the bucket. */
   readonly node: NodeRef;
-  /** What it was before this rescue called it lost; absent when it was lost already. */
+  /** The bucket's status before this rescue changed it to `lost`. Absent if the bucket was already `lost`. */
   readonly was?: BucketStatus;
-  /** Back to work, with one crash charge. */
+  /** The number of jobs that will run again. One crash was counted for each. */
   readonly recovered: number;
-  /** Over the crash budget: in the dead letter. */
+  /** The number of jobs that exceeded `maxCrashRedeliveries` and were moved to the dead letter. */
   readonly failed: number;
-  /** Claimed ahead, so not known to have begun: back to work, uncharged. Absent when there are none. */
+  /**
+   * The number of buffered jobs (claimed ahead) that will run again. No crash was counted, because they may not have
+   * started. Absent if there are none.
+   */
   readonly unbegun?: number;
-  /** Those; absent when there are none. */
+  /** The jobs that exceeded `maxCrashRedeliveries`. Absent if there are none. */
   readonly buried?: readonly BuriedJob[];
-  /** Rows that could not be taken back: the bucket stays, and after a few seconds the next rescue, of any node, tries again. */
+  /**
+   * The jobs that could not be rescued. The bucket then remains, and any node's rescue tries again after a few seconds.
+   */
   readonly stuck: readonly string[];
 }
 
 export interface LostReport {
   readonly dead: readonly DeadNode[];
   readonly drained: readonly DrainedBucket[];
-  /** What could not be done now; the next rescue tries again. */
+  /** The parts of the rescue that failed. The next rescue tries them again. */
   readonly faults: readonly { readonly what: string; readonly error: unknown }[];
 }

@@ -1,15 +1,20 @@
-/** The part of a store behind the commands `migrate` and `status`. It can be used before `open`, on a database without Ratchet's tables. */
+/** Declares the optional part of a store that the command line uses to inspect and migrate the schema. */
+
+/**
+ * Serves the commands `migrate` and `status`. The methods must work before `open`, and on a database that has none of
+ * Ratchet's tables.
+ */
 export interface Migrations {
-  /** The migrations of this release, oldest first. Their versions count from 1. */
+  /** The migrations of this release, oldest first. Versions start at 1. */
   readonly all: readonly { readonly version: number; readonly name: string }[];
-  /** Says who is connected to which database. It needs no rights. */
+  /** Returns the role and the database of the connection. Must work without any privileges. */
   login(): Promise<Login>;
-  /** Returns the last migration that the database has, or 0. */
+  /** Returns the version of the last migration that was applied to the database, or 0 if none was applied. */
   version(): Promise<number>;
   /**
-   * Applies the missing migrations, whatever the option `migrations` says.
+   * Applies the missing migrations, regardless of the option `migrations`.
    *
-   * @throws SchemaPrivilegeError when the role may not do that.
+   * @throws SchemaPrivilegeError if the role lacks the privileges to migrate.
    */
   migrate(): Promise<void>;
 }
@@ -17,6 +22,6 @@ export interface Migrations {
 export interface Login {
   readonly role: string;
   readonly database: string;
-  /** Some of the schemas that hold Ratchet's tables, as a hint for someone who has named the wrong one. */
+  /** Some of the schemas that contain Ratchet's tables, as a hint for a user who has named the wrong schema. */
   readonly schemas: readonly string[];
 }

@@ -1,13 +1,20 @@
 /**
- * Stands in for a part that a store lacks, because Nest needs a value for each token. An app that never uses the part is not
- * affected. Every call of it rejects with the error that says what is missing.
+ * Creates placeholders for the optional parts that a store lacks, because Nest needs a value for each token. `nest/` and the
+ * test kit provide them. Every method of a placeholder rejects with an error that names the missing part, so an app that
+ * never uses the part is not affected.
  */
 const missingParts = new WeakMap<object, (method: string) => Error>();
 
-/** Nest, `await` and printers read these properties of every object. */
+/**
+ * Nest, `await` and loggers read these properties of any object, so a placeholder must not treat them as its methods.
+ */
 const NOT_METHODS = /^(then|constructor|toJSON|toString|(on|before)(Module|Application)\w+)$/;
 
-/** @param errorFor - makes the error for a call of that method. */
+/**
+ * Returns a placeholder for a missing part.
+ *
+ * @param errorFor - Creates the error for a call of the named method.
+ */
 export function missingPart<Part extends object>(
   port: { readonly prototype: Part },
   errorFor: (method: string) => Error,
@@ -22,12 +29,12 @@ export function missingPart<Part extends object>(
   return part;
 }
 
-/** Returns `undefined` for a stand-in. */
+/** Returns the part, or `undefined` if it is only a placeholder. */
 export function unlessMissing<Part extends object>(part: Part | undefined): Part | undefined {
   return part && !missingParts.has(part) ? part : undefined;
 }
 
-/** Throws the error of a stand-in at once. */
+/** Throws the placeholder's error synchronously if `part` is a placeholder. */
 export function requirePart(part: object): void {
   const errorFor = missingParts.get(part);
   if (errorFor) throw errorFor('');

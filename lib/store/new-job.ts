@@ -1,72 +1,92 @@
-/** A job on its way into a store, and what the store answers for it. */
+/** Declares the input and the result of `JobRecords.insert`. `client/` builds a `NewJob` for each enqueue. */
 import type { ResolvedBackoff } from '../jobs/backoff.js';
 import type { PlainAttributes } from '../jobs/job-attributes.js';
 import type { PriorityRank } from '../jobs/priority.js';
 import type { JobTurns } from '../jobs/turns.js';
 
-/** A job that enters the live table. */
+/** A validated job that is ready to be inserted. */
 export interface NewJob extends Readonly<PlainAttributes> {
-  /** UUIDv7. */
+  /** The job's id, a UUIDv7. */
   readonly id: string;
   readonly name: string;
   readonly version: number;
   readonly lane: string;
   readonly priority: PriorityRank;
-  /** The payload as JSON text, already checked by the codec. */
+  /** The payload as JSON text. It has already been validated. */
   readonly payload: string;
-  /** Due this long after the insert (database clock); 0 is now. Exactly one of `delayMs` and `runAt` counts: `runAt` wins. */
+  /**
+   * The job is due this long after the insert, by the database's clock. 0 means immediately. Ignored if `runAt` is set.
+   */
   readonly delayMs: number;
-  /** An absolute due time. */
+  /** An absolute due time, which takes precedence over `delayMs`. */
   readonly runAt?: Date;
   readonly maxRetries?: number;
   readonly backoff?: ResolvedBackoff;
   readonly timeoutMs?: number;
   readonly businessKey?: string;
-  /** What happens when a live job holds the business key. Default `reject`. */
+  /** Decides what happens if a live job already holds the business key. The default is `reject`. */
   readonly onConflict?: 'reject' | 'return' | 'replace';
   readonly idempotencyKey?: { readonly key: string; readonly expiresInMs: number };
   readonly tags: readonly string[];
-  /** JSON text. */
+  /** The metadata as JSON text. */
   readonly metadata?: string;
-  /** The trace context of the enqueue, in ASCII, to be given back with each claim. A store that drops it cuts traces in two. */
+  /**
+   * The trace context of the enqueue, in ASCII. The store must return it with each claim, or the execution is not
+   * linked to the trace of the enqueue.
+   */
   readonly trace?: string;
-  /** It enters as `waiting`, and starts by an admission. For stores with the feature `limits`, as is the next. */
+  /**
+   * The permits that the job needs. Such a job is inserted as `waiting`, and only `LimitStore.admit` claims it. Only
+   * sent to stores with the feature `limits`.
+   */
   readonly limits?: JobTurns;
-  /** As the caller gave it: kept for the node that has to find the job's turns. */
+  /**
+   * The `limitKey` that the caller passed. It is stored because a node may have to compute the job's permits later.
+   * Only sent to stores with the feature `limits`.
+   */
   readonly limitKey?: string;
   /**
-   * Its place in a batch. The jobs of one call are the next ones of one batch, and are `fenced` if it has others in these places or
-   * takes no more. For stores with the feature `steps`.
+   * The job's batch, and its position in that batch. All jobs of one insert are consecutive jobs of the same batch. The
+   * result is `fenced` if the batch already has other jobs at these positions, or accepts no more jobs. Only sent to
+   * stores with the feature `steps`.
    */
   readonly batch?: { readonly id: string; readonly index: number };
   /**
-   * `performance.now()` at the call of the enqueue. Signals count from that moment, so a store with the feature `steps` dates the
-   * job's creation back to it.
+   * The value of `performance.now()` when the enqueue was called. The job can receive signals sent from that moment on,
+   * so a store with the feature `steps` backdates the job's creation to it.
    */
   readonly calledAtMs?: number;
-  /** The call has returned before the job is saved, so its caller may already have sent a signal. */
+  /** Set if the enqueue returned before the job was saved, so the caller may already have sent a signal. */
   readonly isBuffered?: true;
-  /** Its definition has `history: 'drop'`, or is unknown. So the job may leave no row once it has succeeded. */
+  /**
+   * Set if the job's definition has `history: 'drop'` or is unknown. The job may then leave no row after it succeeds.
+   */
   readonly mayDropHistory?: true;
-  /** With it the insert is fenced: it happens only while that claim stands, and records the parent. */
+  /**
+   * The claim of the job that enqueues this one. The store inserts the job only while that claim is still held, and
+   * records the parent's id.
+   */
   readonly parent?: { readonly id: string; readonly claimSeq: string };
 }
 
-/** What became of one {@link NewJob}. */
+/** The result of inserting one {@link NewJob}. */
 export type Inserted =
   | { readonly outcome: 'created'; readonly id: string; readonly replaced?: string }
-  /** An idempotent repeat, or `onConflict: 'return'`. */
+  /** An existing job is returned instead, because of the same idempotency key or because of `onConflict: 'return'`. */
   | { readonly outcome: 'existing'; readonly id: string }
-  /** A live job holds the business key (`running`: `replace` refuses to touch it). */
+  /** A live job holds the business key. If `running` is true, even `onConflict: 'replace'` cannot replace that job. */
   | { readonly outcome: 'held'; readonly holder?: string; readonly running: boolean }
-  /** The parent's claim no longer stands. */
+  /** The parent's claim is no longer held. */
   | { readonly outcome: 'fenced' }
-  /** Every live node that serves the lane has switched the priority off: `nodes` are their ids. */
+  /** All live nodes of the lane have disabled the job's priority. `nodes` lists their ids. */
   | { readonly outcome: 'disabled'; readonly nodes: readonly string[] }
-  /** Nothing is wrong with it, but another job of the call is `held` or `disabled`. */
+  /** The job is valid, but was not inserted because another job of the same call is `held` or `disabled`. */
   | { readonly outcome: 'left_out' };
 
-/** The answers of one call, of those that its jobs would have had alone: beside one that is `held`, none is created. */
+/**
+ * Turns the results that the jobs would have had individually into the results of one atomic insert. If any job is
+ * `held`, the jobs that would have been created become `left_out`.
+ */
 export function allOrNothing(answers: readonly Inserted[]): readonly Inserted[] {
   if (!answers.some(({ outcome }) => outcome === 'held')) return answers;
   const unborn = new Set(answers.flatMap((answer) => (answer.outcome === 'created' ? [answer.id] : [])));

@@ -1,4 +1,7 @@
-/** The part of a store that knows the nodes and their buckets, and takes back the jobs of nodes that have died. */
+/**
+ * Declares the part of a store that tracks nodes and their buckets, and rescues the jobs of dead nodes. The worker is
+ * its main caller.
+ */
 import type { PriorityRank } from '../jobs/priority.js';
 import type {
   BeatAnswer,
@@ -21,54 +24,72 @@ import type {
   UnservedLane,
 } from './upkeep.js';
 
+/** Tracks nodes and their buckets, and rescues the jobs of dead nodes. */
 export interface NodeRegistry {
-  /** Registers a node. Each registration gets a new epoch, also under an id that is known. */
+  /** Registers a node. Each registration gets a new epoch, even if the id is already known. */
   registerNode(node: NodeRegistration): Promise<NodeRef>;
   /** Registers a node again after it was declared dead. Returns `undefined` if another process has taken its id. */
   returnNode(node: NodeRegistration): Promise<NodeRef | undefined>;
-  /** Records that a node is alive, and returns what it must know. It should take one round trip. */
+  /**
+   * Records a heartbeat, and returns the node's notices and the state of the cluster. Should take only one round trip.
+   */
   beat(request: BeatRequest): Promise<BeatAnswer>;
   /** Lists the registered nodes, oldest first. */
   nodes(): Promise<readonly NodeView[]>;
   setNodeState(node: NodeRef, state: 'running' | 'draining'): Promise<void>;
-  /** Removes a node if its epoch still matches, with its notices and its empty buckets. */
+  /** Removes a node together with its notices and its empty buckets, if the node's epoch still matches. */
   removeNode(node: NodeRef): Promise<void>;
-  /** Forgets the failure handlers that no node has had for so long, and returns the names of their jobs. */
+  /** Deletes the failure handlers that no node has had for `ageMs`, and returns the names of their jobs. */
   forgetFailureHandlers(ageMs: number): Promise<readonly string[]>;
 
   /**
-   * Opens a bucket. A second call with the same `id` returns the same bucket, so the call can be repeated after a lost reply.
+   * Opens a bucket. A second call with the same `id` returns the same bucket, so the call can be repeated after a lost
+   * reply.
    *
-   * @throws NodeDeposedError when the node's id has a newer epoch, NodeCordonedError while the node is drained by hand.
+   * @throws NodeDeposedError if the node's id has been registered with a newer epoch.
+   * @throws NodeCordonedError if an operator has drained the node.
    */
   openBucket(node: NodeRef, lane: string, priority?: PriorityRank, id?: string): Promise<BucketRef>;
   /**
-   * Changes a bucket's status if its epoch and status still match, and returns whether the bucket is now at `to`. `ready_to_delete`
-   * deletes the bucket, unless it still holds jobs. The call can be repeated.
+   * Changes a bucket's status if its epoch matches and its status is `from`. Returns `true` if the status is `to`
+   * afterwards. A change to `ready_to_delete` deletes the bucket, unless the bucket still holds jobs. The call can be
+   * repeated.
    */
   setBucketStatus(bucket: BucketRef, from: BucketStatus, to: BucketStatus): Promise<boolean>;
 
-  /** Lists lanes with due jobs that no running node serves. It may leave some out, and must be cheap at any backlog. */
+  /**
+   * Lists the lanes that have due jobs, but that no running node serves. The list may be incomplete, and the call must
+   * be cheap for a backlog of any size.
+   */
   unservedLanes(): Promise<readonly UnservedLane[]>;
   /**
-   * Lists the lanes and priorities whose jobs have been due for long, and that no active bucket of a live node serves. Paused lanes
-   * are left out, and so are lanes with an active fallback bucket, unless the asking node owns that bucket without knowing it.
+   * Lists the lanes and priorities that need a fallback bucket: their jobs have been due for longer than `afterMs`, and
+   * no active bucket of a live node serves them. Paused lanes are left out. Lanes with an active fallback bucket are
+   * left out too, unless that bucket belongs to the requesting node and is missing from `known`.
    */
   starving(request: StarvingRequest): Promise<StarvingAnswer>;
-  /** Opens the one fallback bucket that a lane may have. Returns `undefined` if the lane has one, or the node may open none. */
+  /**
+   * Opens a lane's fallback bucket. Returns `undefined` if the lane already has one, or if the node may not open
+   * buckets.
+   */
   openFallback(request: FallbackRequest): Promise<BucketRef | undefined>;
+  /** Reports whether a fallback bucket is still needed. */
   fallbackNeeded(request: FallbackNeedRequest): Promise<FallbackNeed>;
 
   /**
-   * Takes back the jobs of older epochs of `node.id`. Each started job counts one crash, and goes to the dead letter when it has more
-   * than `maxCrashRedeliveries`.
+   * Rescues the jobs that were claimed under older epochs of `node.id`. One crash is counted for each started job. A
+   * job with more crashes than `maxCrashRedeliveries` moves to the dead letter.
    */
   rescueOwn(node: NodeRef, maxCrashRedeliveries: number): Promise<RescueReport>;
   /**
-   * Takes back the jobs of nodes that are past the grace or gone, by the same rules. Many nodes may call it at once, and one of them
-   * drains each bucket. What fails is reported and left to the next call.
+   * Rescues the jobs of nodes that are gone or have exceeded the grace period, by the rules of `rescueOwn`. Many nodes
+   * may call this method at the same time, but only one node drains each bucket. Failures are reported in the result,
+   * and the next call tries again.
    */
   rescueLost(request: RescueRequest, signal?: AbortSignal): Promise<LostReport>;
-  /** Takes back running jobs whose bucket does not exist, by the same rules. It must be cheap when there are none. */
+  /**
+   * Rescues running jobs whose bucket no longer exists, by the rules of `rescueOwn`. Must be cheap when there are no
+   * such jobs.
+   */
   rescueOrphans(maxCrashRedeliveries: number, signal?: AbortSignal): Promise<RescueReport>;
 }

@@ -1,42 +1,57 @@
-/** What only a node knows of itself. It travels with each heartbeat, so that any process can explain and diagnose. */
+/**
+ * Declares the node stats: facts that only the node itself knows. `worker/node/` sends them with each heartbeat, so
+ * that `explain` and `diagnose` can use them in any process.
+ */
 import type { LaneBlockedEvent } from '../events/ratchet-event-map.js';
 import type { HungHandlers } from '../events/ratchet-monitor.js';
 
-/** Nodes of other releases read and write it: add optional fields only. */
+/**
+ * The stats that a node sends with each heartbeat. Nodes of other releases read and write this format, so new fields
+ * must be optional.
+ */
 export interface NodeVitals {
-  /** Its wall clock, in milliseconds since 1970. */
+  /** The node's wall clock, in milliseconds since 1970. */
   readonly clockMs: number;
-  /** For how long jobs that were claimed ahead have run, by `id/claimSeq`: their rows do not say. */
+  /**
+   * How long each job that was claimed ahead has been running, keyed by `id/claimSeq`. The database has no start time
+   * for these jobs.
+   */
   readonly runningMs: Readonly<Record<string, number>>;
-  /** Jobs that have a slot, and whose handlers wait for a transaction, by the same key. */
+  /** The jobs that have a slot, but whose handlers are waiting for a transaction. Each entry is `id/claimSeq`. */
   readonly awaitingTransaction?: readonly string[] | undefined;
-  /** Handlers that go on after their signal was aborted, however briefly. No row shows the slots that they hold. */
+  /**
+   * All handlers that are still running after their signal was aborted, even if only briefly. The database does not
+   * show the slots that they occupy.
+   */
   readonly aborted: readonly HungHandlers[];
+  /** The handlers that have ignored their aborted signal for long enough to be reported as hung. */
   readonly hung: readonly HungHandlers[];
+  /** The lanes that have due jobs, but whose slots have all been occupied for a long time. */
   readonly blocked: readonly LaneBlockedEvent[];
-  /** The longest that the event loop stood still within the last minute. */
+  /** The longest time for which the event loop was blocked within the last minute. */
   readonly lagMs: number;
-  /** What fails and is tried again. */
+  /** The names of the operations that are currently failing and being retried. */
   readonly faults: readonly string[];
-  /** Why the transactions of its handlers and steps cannot begin or commit. */
+  /** The reason why the transactions of handlers and steps cannot begin or commit. */
   readonly transactionFault?: string | undefined;
-  /** For how long it has waited for its app to boot, if that is long. */
+  /** How long the node has been waiting for its app to boot. Only set if the boot is slow. */
   readonly bootingMs?: number | undefined;
-  /** Why its coordinator is down. */
+  /** The reason why the node's coordinator is down. */
   readonly coordinatorFault?: string | undefined;
-  /** What carries its wakeups, where that is not the database. */
+  /** The broker that carries the node's wakeups. Absent if the database carries them. */
   readonly broker?: string | undefined;
+  /** True if the node reaches the database through a connection pooler. */
   readonly pooled?: boolean | undefined;
-  /** Its pool, while callers have had to wait for it without a break. */
+  /** The load of the node's connection pool. Only set if callers have been waiting for connections continuously. */
   readonly exhaustedPool?: PoolLoad | undefined;
-  /** How many transactional handlers its pool lets run at once. */
+  /** The number of transactional handlers that the pool allows to run at the same time, and the size of the pool. */
   readonly transactional?: { readonly atOnce: number; readonly poolSize: number } | undefined;
-  /** SIGTERM would end it without a drain. */
+  /** True if SIGTERM would end the process without draining its jobs. */
   readonly diesOnSignal: boolean;
 }
 
 export interface PoolLoad {
   readonly size: number;
-  /** Callers that wait for a connection. */
+  /** The number of callers that are waiting for a connection. */
   readonly waiting: number;
 }

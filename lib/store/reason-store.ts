@@ -1,6 +1,6 @@
 /**
- * The port behind `explain` and `diagnose`: facts about nodes and jobs, which the engine judges. Every read is bounded, changes nothing, and may reject.
- * All times are the store's.
+ * Declares the optional part of a store that reads the facts for `explain` and `diagnose`. `client/reasons/` turns the
+ * facts into explanations and findings.
  */
 import type { RowHolder } from '../errors/control-errors.js';
 import type { BatchProgress } from '../jobs/batches.js';
@@ -14,74 +14,90 @@ import type { WaitCycle } from './wait-graph.js';
 
 export { MOST_COUNTED } from './findings/words.js';
 
+/**
+ * Reads facts about jobs and nodes for `explain` and `diagnose`. Every read must do a bounded amount of work and change
+ * nothing, and any read may reject. All times use the store's clock.
+ */
 export abstract class ReasonStore {
-  /** Undefined: there is no such job. */
+  /** Returns the facts about one job, or `undefined` if the job does not exist. */
   abstract job(id: string): Promise<JobFacts | undefined>;
-  /** Undefined: this store cannot be examined. */
+  /** The checks for `diagnose`, or `undefined` if this store does not support them. */
   abstract readonly examination: Examination | undefined;
 }
 
-/** One method for each subject of a diagnosis, so that one that fails leaves the others. */
+/**
+ * The reads behind `diagnose`. Each subject has its own method, so that one failed read does not prevent the others.
+ */
 export interface Examination {
-  /** Judges whether the tables are up to date. After any finding, nodes and jobs are not checked. */
+  /**
+   * Checks whether the tables are up to date. If this method returns any finding, `diagnose` does not check nodes and
+   * jobs.
+   */
   schema(): Promise<readonly Finding[]>;
-  /** Judges the server. It needs no table of Ratchet's. */
+  /** Checks the database server. Must work without Ratchet's tables. */
   server(): Promise<readonly Finding[]>;
   nodes(): Promise<NodesFacts>;
   jobs(): Promise<JobsFacts>;
 }
 
-/** What decides which nodes can run a job. */
+/** The attributes of a job that decide which nodes can run it. */
 export type Work = Pick<JobView, 'name' | 'version' | 'lane' | 'priority'> & {
-  /** It has recorded some, so that nodes of releases without steps leave it. */
+  /** True if the job has recorded steps, so nodes whose release does not support steps will not claim it. */
   readonly hasSteps?: boolean;
-  /** The version in its row, if that may contain `HASHED_KEYS_MARK`. */
+  /**
+   * The job's version as it is stored. Set if that version may include `HASHED_KEYS_MARK`, the offset for jobs with
+   * hashed idempotency keys.
+   */
   readonly hashedVersion?: number;
 };
 
+/** The facts that `explain` needs about one job. */
 export interface JobFacts {
   readonly now: Date;
   readonly job: Work &
     Pick<JobView, 'id' | 'status' | 'error' | 'node' | 'claimSeq' | 'pauseRequested'> &
     Pick<JobView, 'scheduledAt' | 'begunAt' | 'endedAt' | 'executions' | 'failures' | 'crashes'> &
     Pick<JobView, 'waitingFor' | 'undoing'>;
-  /** Its undo is complete. */
+  /** True if the job's undo is complete. */
   readonly isUndone?: boolean | undefined;
-  /** Of a job that is at a wait, or being undone. */
+  /** Details of the job's steps. Only set if the job is at a wait or is being undone. */
   readonly steps?: StepFacts | undefined;
-  /** The cycle that it is in, or waits behind. */
+  /** A cycle of jobs that wait for each other. The job is part of the cycle, or waits for a job in it. */
   readonly cycle?: WaitCycle | undefined;
-  /** Of a pending job. A snooze has an error only when a service was down. */
+  /** The last execution of a pending job. A `snoozed` execution has an error only if a service was down. */
   readonly lastExecution?:
     (Pick<ExecutionView, 'outcome' | 'node'> & { readonly error?: string | undefined }) | undefined;
-  /** The first of the snoozes in a row for a service that is down. */
+  /** When the job was first snoozed because of the current outage of a service. */
   readonly outageAt?: Date;
-  /** It is running, and the process that claimed it is no longer registered or has lost the bucket. */
+  /** True if the job is `running`, but the process that claimed it is no longer registered or has lost the bucket. */
   readonly orphaned?: boolean;
-  /** Who keeps the row of a due job locked. */
+  /** The database session that keeps the row of this due job locked. */
   readonly holder?: RowHolder | undefined;
-  /** How to end that lock in this database. */
+  /** Advice on how to end the lock of `holder` in this kind of database. */
   readonly holderAdvice?: string | undefined;
-  /** Due jobs without limits of its lane that are more urgent, or as urgent and older, up to {@link MOST_COUNTED}. */
+  /**
+   * The number of due jobs without limits that are ahead in the lane, because they have a higher priority, or the same
+   * priority and are older. Counting stops at 1,000.
+   */
   readonly ahead?: number;
   readonly cluster: ClusterFacts;
 }
 
 export interface StepFacts {
-  /** Those that its `waitingFor` names. */
+  /** The records of the steps that the job's `waitingFor` names. */
   readonly records: readonly {
     readonly name: string;
     readonly beganAt: Date;
     readonly error?: string | undefined;
     readonly failures: number;
-    /** Of a wait for signals: those count that were sent since then. */
+    /** For a wait for signals, the time from which a signal counts. Signals that were sent earlier are ignored. */
     readonly countsFromAt?: Date;
   }[];
-  /** No `error`: a cancel began it. */
+  /** The undo that is in progress. `error` is absent if a cancel started the undo. */
   readonly undo?: { readonly beganAt: Date; readonly error?: string };
-  /** The first that it waits for. All but `total` stop at {@link MOST_COUNTED}. */
+  /** The first batch that the job waits for. All counts except `total` stop at 1,000. */
   readonly batch?: Pick<BatchProgress, 'id' | 'name' | 'total' | 'live' | 'failed' | 'canceled'> & {
-    /** Its first live job. */
+    /** The id of the batch's first live job. */
     readonly exampleId?: string;
   };
 }
@@ -89,10 +105,11 @@ export interface StepFacts {
 export interface ClusterFacts {
   readonly nodes: readonly NodeFacts[];
   readonly pausedLanes: readonly { readonly lane: string; readonly pausedAt: Date }[];
-  /** For each name in question, the last node that had its handler and is gone. */
+  /** For each job name being examined, the last node that had a handler for it and has since left the cluster. */
   readonly lastHandlers: readonly (Departure & { readonly name: string })[];
 }
 
+/** A node that has left the cluster, and when it was last seen. */
 export interface Departure {
   readonly node: string;
   readonly seenAt: Date;
@@ -103,18 +120,18 @@ export interface NodeFacts {
   readonly state: 'running' | 'draining';
   readonly drainedAt?: Date | undefined;
   readonly heartbeatAt: Date;
-  /** Its last heartbeat is older than the grace. */
+  /** True if the node's last heartbeat is older than the grace period. */
   readonly silent: boolean;
   readonly lanes: readonly string[];
   readonly handlers: readonly string[];
   readonly disabled?: Readonly<Record<string, readonly PriorityRank[]>>;
   readonly buckets: readonly BucketFacts[];
-  /** This and the next two: absent for nodes of earlier releases. */
+  /** `profile`, `vitals` and `vitalsAt` are absent for nodes of earlier releases. */
   readonly profile?: NodeProfile;
   readonly vitals?: NodeVitals | undefined;
-  /** When the node took them. */
+  /** When the node collected its stats (`vitals`). */
   readonly vitalsAt?: Date;
-  /** What the store's own coordinator needs in order to work. */
+  /** Advice on what the store's own coordinator needs in order to work. */
   readonly coordinatorAdvice?: string;
 }
 
@@ -123,61 +140,73 @@ export interface BucketFacts {
   readonly priority?: PriorityRank;
   readonly kind: BucketKind;
   readonly status: BucketStatus;
-  /** Its jobs, counted up to the slots of its node, and only where a job in question is due. */
+  /**
+   * The number of jobs that the bucket has claimed, counted up to the number of slots of its node. Only needed for a
+   * lane in which an examined job is due.
+   */
   readonly claimed?: number;
-  /** Those of them that were running in two crashes or more. */
+  /** The number of claimed jobs that were running in two or more crashes. */
   readonly suspects?: number;
 }
 
+/** The facts that `diagnose` needs about nodes. */
 export interface NodesFacts {
   readonly now: Date;
   readonly cluster: ClusterFacts;
-  /** Nodes that ended within the last hour without finishing a drain, the latest first. */
+  /** The nodes that stopped within the last hour without finishing a drain, most recent first. */
   readonly crashed: readonly (Departure & { readonly draining: boolean })[];
   /** When a node last found that the database had lost commits, if that was within the last hour. */
   readonly lostCommitsAt?: Date;
   readonly lostBuckets: readonly { readonly id: string; readonly lane: string; readonly node: string }[];
 }
 
-/** A lane whose jobs have lacked a slot for so long is reported. Busy and hung look alike at first, but neither means that all is well. */
+/**
+ * `diagnose` reports a lane whose due jobs have had no free slot for this long. Busy and hung handlers look the same at
+ * first, and both are worth reporting.
+ */
 export const NO_SLOT_MS = 10_000;
 
+/** The facts that `diagnose` needs about jobs. */
 export interface JobsFacts {
   readonly now: Date;
   readonly cluster: ClusterFacts;
-  /** The first pending and waiting jobs of each lane and priority, in groups: what nobody can run gathers there. */
+  /**
+   * The first pending and waiting jobs of each lane and priority, in groups. Jobs that no node can run pile up at the
+   * front, so they appear here.
+   */
   readonly waiting: readonly WaitingJobs[];
-  /** Read only when jobs with limits are due, and some job has been due for {@link NO_SLOT_MS}. */
+  /** The backlog of each lane. Only needed if jobs with limits are due, and some job has been due for 10 seconds. */
   readonly backlog?: readonly BacklogView[] | undefined;
-  /** Those for which `count` jobs wait. */
+  /** The paused limits that have waiting jobs. `count` is the number of those jobs. */
   readonly pausedLimits?: readonly {
     readonly limit: string;
     readonly pausedAt: Date;
     readonly count: number;
     readonly approximate: boolean;
   }[];
-  /** Lines in which jobs stand behind a failed one. */
+  /** The keys of limits whose jobs are blocked by a failed job, because of `onFailure: 'hold'`. */
   readonly blockedLines?: readonly (Pick<WaitingForLimit, 'limit' | 'key'> & {
     readonly jobId: string;
     readonly failedAt: Date;
   })[];
-  /** Jobs that wait for each other through ordered queues. */
+  /** The cycles of jobs that wait for each other through ordered queues. */
   readonly cycles?: readonly WaitCycle[];
-  /** Lanes that sort after this one were left out. */
+  /** Set if the result is incomplete. Lanes whose names sort after this lane were left out. */
   readonly cutAfterLane?: string;
-  /** Moved to the dead letter within the last hour, up to {@link MOST_COUNTED}. */
+  /** The number of jobs, by name, that moved to the dead letter within the last hour. Counting stops at 1,000. */
   readonly failed: readonly { readonly name: string; readonly count: number }[];
   readonly brokenSchedules: readonly { readonly id: string; readonly fault: string }[];
-  /** What the store itself has found about the way it keeps jobs. */
+  /** The store's own findings about how it keeps jobs. */
   readonly findings?: readonly Finding[];
 }
 
+/** A group of pending or waiting jobs that have the same name, version, lane and priority. */
 export interface WaitingJobs extends Work {
   readonly count: number;
-  /** The one that is due first, and when. */
+  /** The id of the job that is due first. `dueAt` is its due time. */
   readonly exampleId: string;
   readonly dueAt: Date;
-  /** They have limits, and what the first of them waits for, if it is due. */
+  /** True if the jobs have limits. If the first job is due, `cause` says what it waits for. */
   readonly limited?: boolean;
   readonly cause?: WaitingForLimit['cause'] | undefined;
 }

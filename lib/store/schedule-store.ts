@@ -1,3 +1,7 @@
+/**
+ * Declares the optional part of a store that keeps recurring schedules. `schedules/` uses it to fire due schedules, and
+ * `client/schedules/` to change them. The store alone guarantees that no occurrence becomes two jobs.
+ */
 import { InvalidOptionError } from '../errors/boot-errors.js';
 import type { PriorityRank } from '../jobs/priority.js';
 import type { ScheduleSpec } from '../jobs/recurrence.js';
@@ -6,89 +10,121 @@ import type { NodeRef } from './membership.js';
 
 export type { JobTemplate, ScheduleSpec } from '../jobs/recurrence.js';
 
-/** The lease of the node that fires what is due: {@link ScheduleStore.due} takes it. */
+/** The name of the lease that lets one node fire the due schedules. {@link ScheduleStore.due} takes this lease. */
 export const RECURRING_LEASE = 'ratchet:recurring';
 
-/** So many occurrences of a schedule wait at most (`overlap: 'queue'`); further ones are skipped. */
+/**
+ * The maximum number of occurrences of one schedule that can wait under `overlap: 'queue'`. Further occurrences are
+ * skipped.
+ */
 export const MOST_WAITING = 1_000;
 
 /**
- * The port to recurring schedules. A schedule says when, an occurrence is one of these times, and a job is what runs.
+ * Stores recurring schedules and fires them. A schedule defines due times. Each due time is an occurrence, and firing
+ * an occurrence creates a job.
  *
- * What makes a duplicate impossible is here and nowhere else: {@link ScheduleStore.fire} writes the occurrences of a schedule, their
- * jobs and the next due time in one transaction, only while that schedule is still due at the time that the caller saw, and an
- * occurrence is unique by (schedule, time). Which times those are is the caller's arithmetic; "now" is always the store's clock,
- * plus the offset of `JobStore.travel`.
+ * The store alone prevents duplicate jobs. {@link ScheduleStore.fire} writes the occurrences, their jobs and the next
+ * due time in one transaction, and only if the schedule's due time is still the one that the caller read. In addition,
+ * an occurrence is unique by schedule and time. The caller computes the due times. The current time always comes from
+ * the store's clock, plus the offset set by `JobStore.travel`.
  *
- * The job of an occurrence carries the business key of its schedule, unless that has `overlap: 'allow'`. While a job that is not of the
- * schedule holds the key, occurrences are skipped, those that waited too; one with `ifBusy: 'run'` runs all the same, without the key.
+ * The job of an occurrence gets the schedule's business key, unless the schedule has `overlap: 'allow'`. While an
+ * unrelated job holds that key, new and waiting occurrences are skipped. An occurrence with `ifBusy: 'run'` runs
+ * anyway, without the key.
  *
- * Dates of occurrences have whole milliseconds. A method that fails changes nothing, or rejects with an error for which `StoreError`
- * says that the outcome is unknown; each may then be called again.
+ * The times of occurrences are whole milliseconds. A method that fails must either change nothing, or reject with a
+ * `StoreError` of the kind `unknown`. In both cases, the call may be repeated.
  */
 export abstract class ScheduleStore<Tx = StoreTransaction> {
-  /** The store's clock, in whole milliseconds, rounded down. */
+  /** Returns the current time of the store's clock, rounded down to whole milliseconds. */
   abstract now(): Promise<Date>;
 
-  /** Those that exist, in no order, the removed ones too. What cannot be read of a row is its `fault`. */
+  /**
+   * Returns the schedules with these ids in any order, including schedules that are marked as removed. If part of a
+   * schedule cannot be read, its `fault` says so.
+   */
   abstract byIds(
     ids: readonly string[],
   ): Promise<{ readonly now: Date; readonly schedules: readonly ScheduleRow[] }>;
-  /** By id, ascending. */
+  /** Returns one page of schedules, sorted by ascending id. */
   abstract list(request: ListSchedules): Promise<readonly ScheduleRow[]>;
 
   /**
-   * Writes schedules, each a compare-and-set: `revision` undefined inserts, and finds that somebody was faster when the id exists;
-   * with a revision it overwrites that one. All that can be written are. `held`: another schedule has the business key.
+   * Writes schedules, each with its own compare-and-set, and returns one outcome for each. Without a `revision`, the
+   * schedule is inserted, and an existing id is a `conflict`. With a `revision`, only that revision is overwritten.
+   * `heldBy` names another schedule that has the same business key. A rejected write does not prevent the other writes.
    */
   abstract write(writes: readonly ScheduleWrite[]): Promise<readonly WriteOutcome[]>;
-  /** Pauses, resumes, marks as removed or broken: a compare-and-set like {@link ScheduleStore.write}. */
+  /**
+   * Pauses or resumes a schedule, or marks it as broken. Returns `false` if `revision` is no longer the current
+   * revision.
+   */
   abstract mark(id: string, revision: string, mark: ScheduleMark): Promise<boolean>;
-  /** Deletes schedules with their occurrences, and cancels their jobs that are not running. Says what existed. */
+  /**
+   * Deletes schedules with their occurrences, and cancels their jobs that are not running. Returns the schedules that
+   * existed.
+   */
   abstract delete(ids: readonly string[]): Promise<readonly DeletedSchedule[]>;
 
-  /** The same reads and writes inside a caller's transaction. The default refuses. */
+  /**
+   * Returns methods that read and write schedules inside a transaction of the app. The default implementation rejects
+   * with `InvalidOptionError`.
+   */
   // eslint-disable-next-line @typescript-eslint/no-unused-vars
   within(transaction: Tx): Promise<SchedulesWithin> {
-    const problem = 'cannot join a transaction; implement its within(), or leave the option transaction out';
+    const problem =
+      'cannot join a transaction. Implement within() in your scheduleStore, or do not pass the transaction option.';
     return Promise.reject(new InvalidOptionError([{ option: 'scheduleStore', problem }]));
   }
 
   /**
-   * What is due, for the one node that holds the lease: the oldest `limit` schedules. Takes or prolongs the lease in the same
-   * statement, and only when something is due.
+   * Returns up to `limit` due schedules, oldest first, but only to the node that holds the lease. The same statement
+   * takes or extends the lease, and does so only if a schedule is due.
    */
   abstract due(request: DueRequest): Promise<DueAnswer>;
-  /** See the class. One statement for all; a firing that fails alone is reported as `failed` and does not hold up the others. */
+  /**
+   * Writes the occurrences, the jobs and the next due time of each firing, as described at {@link ScheduleStore}. All
+   * firings share one statement. A firing that fails is reported as `failed`, and must not hold up the others.
+   */
   abstract fire(firings: readonly Firing[]): Promise<readonly FiringOutcome[]>;
-  /** Occurrences that waited (`overlap: 'queue'`) become jobs, the oldest of each schedule that has no live job. */
+  /** For each schedule that has no live job, turns the oldest waiting occurrence (`overlap: 'queue'`) into a job. */
   abstract promote(limit: number, onHeld?: OnHeld): Promise<readonly FiredJob[]>;
-  /** An occurrence now, whatever the plan says. Undefined: there is no such schedule. */
+  /**
+   * Creates an occurrence now, regardless of the schedule's due times. Returns `undefined` if the schedule does not
+   * exist.
+   */
   abstract trigger(request: TriggerRequest): Promise<OccurrenceOutcome | undefined>;
 
-  /** Newest first. */
+  /** Lists the occurrences of a schedule, newest first. */
   abstract occurrences(request: OccurrencesRequest): Promise<readonly OccurrenceRow[]>;
 
   /**
-   * The schedules of annotations that no live node has: marked as orphaned when first seen so, unmarked when a node has them again;
-   * removed (see {@link ScheduleStore.removed}) once orphaned for longer than `windowMs`. Their jobs that are not running are canceled.
+   * Cleans up `@Recurring` schedules that no live node declares. Such a schedule is first marked as orphaned, and is
+   * unmarked if a node declares it again. After it has been orphaned for `windowMs`, the schedule is marked as removed
+   * (see {@link ScheduleRow.removedAt}), and its jobs that are not running are canceled. Returns the ids of the removed
+   * schedules.
    */
   abstract sweep(windowMs: number): Promise<readonly string[]>;
-  /** Deletes occurrences of so long ago, and schedules removed as long ago; in chunks. Returns how many occurrences. */
+  /**
+   * Deletes, in chunks, the occurrences older than `ageMs` and the schedules that were removed more than `ageMs` ago.
+   * Returns the number of deleted occurrences.
+   */
   abstract forget(ageMs: number, signal?: AbortSignal): Promise<number>;
 }
 
-/** What {@link ScheduleStore.within} gives. */
+/** The methods that {@link ScheduleStore.within} offers inside a transaction. */
 export type SchedulesWithin = Pick<ScheduleStore, 'byIds' | 'list' | 'write' | 'mark' | 'delete'>;
 
 export interface ScheduleWrite {
   readonly spec: ScheduleSpec;
+  /** The revision to overwrite, or `undefined` to insert a new schedule. */
   readonly revision: string | undefined;
-  /** Where intervals count from. */
+  /** The time from which the intervals of the schedule are counted. */
   readonly anchor: Date;
   /**
-   * Undefined: it is not due at any time (disabled, paused, of scope `node`, or its rule has come to its end). `keep`: as it stands
-   * when it is written; firing does not change the revision, so whoever has read it may not know it any more.
+   * The next due time. `undefined` means never, because the schedule is disabled, is paused, has the scope `node` or
+   * has no more due times. `keep` leaves the stored value unchanged. A writer needs `keep` because firing changes the
+   * due time without changing the revision, so the value that the writer read may be out of date.
    */
   readonly nextAt: Date | undefined | 'keep';
 }
@@ -96,30 +132,39 @@ export interface ScheduleWrite {
 export type WriteOutcome = 'written' | 'conflict' | { readonly heldBy: string };
 
 export interface ScheduleRow extends ScheduleSpec {
-  /** Rises with every change; firing is none. */
+  /** Increases with every change of the schedule. Firing does not change the revision. */
   readonly revision: string;
   readonly anchor: Date;
   readonly nextAt: Date | undefined;
-  /** The newest occurrence that became a job. */
+  /** The time of the newest occurrence that became a job. */
   readonly lastAt: Date | undefined;
   readonly paused: boolean;
-  /** An annotation that no node has had for longer than the convergence window. */
+  /**
+   * When this `@Recurring` schedule was removed, because no node had declared it for longer than
+   * `recurring.convergence`.
+   */
   readonly removedAt: Date | undefined;
-  /** Why it does not run: its row cannot be read or fired. */
+  /** The reason why the schedule does not run, if it cannot be read or fired. */
   readonly fault: string | undefined;
   readonly createdAt: Date;
   readonly updatedAt: Date;
-  /** Live jobs of it, up to 1 000. Filled by {@link ScheduleStore.list} and {@link ScheduleStore.byIds}. */
+  /**
+   * The number of the schedule's live jobs, counted up to 1,000. {@link ScheduleStore.list} and
+   * {@link ScheduleStore.byIds} set it.
+   */
   readonly liveJobs: number;
-  /** Occurrences that wait for one of them to end. */
+  /** The number of occurrences that are waiting for a live job of the schedule to end. */
   readonly waiting: number;
-  /** Some live node has a handler for its jobs. */
+  /** True if a live node has a handler for the schedule's jobs. */
   readonly served: boolean;
-  /** Every node that serves its lane has switched its priority off: no occurrence of it becomes a job. */
+  /** True if all nodes of the schedule's lane have disabled its priority, so no occurrence becomes a job. */
   readonly switchedOff?: boolean;
 }
 
-/** A row whose content cannot be read is not a {@link ScheduleRow}: it has an id, a revision and a fault only. */
+/**
+ * A schedule whose stored content cannot be read. Unlike a {@link ScheduleRow}, it has only an id, a revision and the
+ * reason.
+ */
 export interface BrokenSchedule {
   readonly id: string;
   readonly revision: string;
@@ -128,22 +173,24 @@ export interface BrokenSchedule {
 
 export type ScheduleMark =
   | { readonly kind: 'paused' }
-  /** With the time that it is due next. */
+  /** Resumes the schedule. `nextAt` is its next due time. */
   | { readonly kind: 'resumed'; readonly nextAt: Date | undefined }
   | { readonly kind: 'broken'; readonly fault: string };
 
 export interface DeletedSchedule {
   readonly id: string;
+  /** The ids of the schedule's jobs that were canceled. */
   readonly canceled: readonly string[];
 }
 
 export interface ListSchedules {
+  /** The last id of the previous page. */
   readonly after?: string | undefined;
   readonly limit: number;
   readonly tag?: string | undefined;
   readonly businessKey?: string | undefined;
   readonly origin?: 'annotation' | 'api' | undefined;
-  /** Removed ones too. */
+  /** If true, schedules that are marked as removed are listed too. */
   readonly removed?: boolean | undefined;
 }
 
@@ -151,21 +198,32 @@ export interface DueRequest {
   readonly node: NodeRef;
   readonly leaseMs: number;
   readonly limit: number;
-  /** Ids to pass over: somebody holds them. A store whose schedules nobody can hold may ignore it. */
+  /**
+   * The ids of schedules to skip, because another session has locked them. A store whose schedules cannot be locked may
+   * ignore this field.
+   */
   readonly except?: readonly string[];
 }
 
 export interface DueAnswer {
   readonly now: Date;
-  /** Another node holds the lease and does the work; it expires then. `due` is empty. */
+  /**
+   * Set if another node holds the lease and fires the schedules. The value is the time until that lease expires, and
+   * `due` is then empty.
+   */
   readonly heldForMs: number | undefined;
   readonly due: readonly DueSchedule[];
   readonly broken: readonly BrokenSchedule[];
-  /** More were due than `limit`, or than the answer had room for, because of the size of their payloads. */
+  /**
+   * True if due schedules were left out, because of `limit` or because their payloads would make the reply too large.
+   */
   readonly more: boolean;
-  /** Some occurrence waits, and no job of its schedule is live. */
+  /** True if a schedule has a waiting occurrence and no live job, so that `promote` has work to do. */
   readonly promotable: boolean;
-  /** Until the next one is due, of those that are not due yet, rounded up; undefined: none. */
+  /**
+   * The milliseconds, rounded up, until the next schedule that is not yet due becomes due. Undefined if there is no
+   * such schedule.
+   */
   readonly nextInMs: number | undefined;
 }
 
@@ -175,36 +233,39 @@ export type DueSchedule = ScheduleSpec & {
   readonly nextAt: Date;
   readonly lastAt: Date | undefined;
   /**
-   * How many occurrences were missed that no run has been told of: a firing adds the counts of {@link Firing.missed}, and one of
-   * which a run became a job, or waits, sets it to 0. (The planner adds it to the `missed` of its first run.)
+   * The number of missed occurrences that have not yet been reported to a job. Each firing adds the counts in
+   * {@link Firing.missed}. A firing resets the number to 0 if one of its runs becomes a job or waits. The engine adds
+   * this number to `missed` of the next firing's first run.
    */
   readonly untold: number;
 };
 
-/** One schedule's turn. */
+/** A request to fire one due schedule: which occurrences run, which were missed, and when the schedule is due next. */
 export interface Firing {
   readonly id: string;
   readonly revision: string;
-  /** It must still be due at this time. */
+  /** The due time that the caller read. The firing applies only if the schedule still has this due time. */
   readonly nextAt: Date;
-  /** Due next then; undefined: never again. */
+  /** The schedule's next due time after this firing, or `undefined` if it is never due again. */
   readonly advanceTo: Date | undefined;
-  /** Those to run, oldest first. */
+  /** The occurrences to run, oldest first. */
   readonly runs: readonly PlannedRun[];
-  /** Those that do not run because nobody was there in time, as ranges, oldest first. */
+  /** The occurrences that do not run because no node fired them in time. They are given as ranges, oldest first. */
   readonly missed: readonly MissedRange[];
 }
 
 export interface PlannedRun {
   readonly at: Date;
-  /** UUIDv7 of the job, if it becomes one. */
+  /** The UUIDv7 that the job gets if this run becomes a job. */
   readonly jobId: string;
-  /** After `at`: the jitter. */
+  /** The jitter: the job is due this many milliseconds after `at`. */
   readonly delayMs: number;
+  /** The number of missed occurrences to report to the job's handler. */
   readonly missed: number;
   /**
-   * When a job of the schedule is live or waits, or a run of the same firing went before it. `follow`: it waits for the runs of the
-   * same firing, and is skipped for anything else.
+   * Decides what happens if the schedule is busy. It is busy if it has a live job or a waiting occurrence, or if an
+   * earlier run of the same firing exists. With `follow`, the run waits for earlier runs of the same firing, but is
+   * skipped if the schedule was already busy before the firing.
    */
   readonly ifBusy: 'run' | 'skip' | 'wait' | 'follow';
 }
@@ -215,7 +276,7 @@ export interface MissedRange {
   readonly count: number;
 }
 
-/** A job that an occurrence has become. */
+/** A job that was created for an occurrence. */
 export interface FiredJob {
   readonly scheduleId: string;
   readonly at: Date;
@@ -223,9 +284,9 @@ export interface FiredJob {
   readonly lane: string;
   readonly priority: PriorityRank;
   readonly name: string;
-  /** What its context is told. */
+  /** The number of missed occurrences that the job's handler sees in its context. */
   readonly missed: number;
-  /** Until it is due; 0 is now. */
+  /** The milliseconds until the job is due. 0 means that it is due now. */
   readonly dueInMs: number;
 }
 
@@ -233,11 +294,14 @@ export interface FiredJob {
 export interface HeldOccurrence {
   readonly scheduleId: string;
   readonly at: Date;
-  /** The id of that job. */
+  /** The id of the job that held the business key. */
   readonly heldBy: string;
 }
 
-/** Told of each, once that is committed. Does not throw. */
+/**
+ * A callback for each occurrence that was skipped because of its business key. The store calls it after the commit. It
+ * does not throw.
+ */
 export type OnHeld = (occurrence: HeldOccurrence) => void;
 
 export type FiringOutcome =
@@ -247,29 +311,39 @@ export type FiringOutcome =
       readonly jobs: readonly FiredJob[];
       readonly skipped: readonly Date[];
       readonly waiting: readonly Date[];
-      /** Skipped because the priority is switched off in the lane: see {@link ScheduleRow.switchedOff}. */
+      /**
+       * The occurrences that were skipped because the priority is disabled in the lane. See
+       * {@link ScheduleRow.switchedOff}.
+       */
       readonly refused?: readonly Date[];
-      /** Skipped because of the business key; they are not among `skipped`. */
+      /**
+       * The occurrences that were skipped because another job held the business key. They are not listed in `skipped`.
+       */
       readonly held?: readonly HeldOccurrence[];
     }
-  /** It is not due any more at that time, or not to be had just now: somebody else fires or changes it. */
+  /**
+   * The schedule no longer has the expected due time, or is locked, because another process is firing or changing it.
+   */
   | { readonly id: string; readonly outcome: 'superseded' }
-  /** `bad_row` (see `faultKindOf`): it cannot be fired as it stands. Otherwise the database went away after it had fired others. */
+  /**
+   * If `error` is a `StoreError` of the kind `bad_row`, the schedule cannot be fired until it is changed. Any other
+   * error means that the database became unavailable after other schedules had been fired.
+   */
   | { readonly id: string; readonly outcome: 'failed'; readonly error: unknown };
 
 export interface TriggerRequest {
   readonly id: string;
   readonly jobId: string;
-  /** Of the job, when a job of the schedule is live. */
+  /** Decides what happens if the schedule has a live job. If `undefined`, the schedule's `overlap` setting decides. */
   readonly ifBusy: 'run' | 'skip' | 'wait' | undefined;
-  /** JSON text, instead of the template's. */
+  /** A payload as JSON text, which replaces the schedule's own payload for this occurrence. */
   readonly payload?: string | undefined;
 }
 
 export type OccurrenceOutcome =
   | { readonly outcome: 'enqueued'; readonly job: FiredJob }
   | { readonly outcome: 'skipped' | 'waiting'; readonly at: Date; readonly heldBy?: string }
-  /** Nothing was done: see {@link ScheduleRow.switchedOff}. `nodes` are their ids. */
+  /** Nothing was written, because all nodes of the lane have disabled the priority. `nodes` lists their ids. */
   | {
       readonly outcome: 'disabled';
       readonly lane: string;
@@ -280,26 +354,36 @@ export type OccurrenceOutcome =
 export interface OccurrencesRequest {
   readonly scheduleId: string;
   readonly limit: number;
-  /** Only those planned before. */
+  /** Lists only occurrences that were scheduled before this time. */
   readonly before?: Date | undefined;
-  /** Only those planned at or after. */
+  /** Lists only occurrences that were scheduled at or after this time. */
   readonly since?: Date | undefined;
 }
 
 export interface OccurrenceRow {
   readonly scheduledFor: Date;
-  /** Of a range of missed ones, the last; otherwise the same. */
+  /** For a range of missed occurrences, the time of the last one. Otherwise equal to `scheduledFor`. */
   readonly through: Date;
+  /**
+   * The number of occurrences that this row represents. It is greater than 1 only for a range of missed occurrences.
+   */
   readonly count: number;
-  /** `skipped`: a job of the schedule was live, or see `heldBy`. `missed`: nobody was there in time, and the misfire policy dropped it. */
+  /**
+   * What happened to the occurrence. `skipped` usually means that a job of the schedule was still live, or that another
+   * job held the business key (see `heldBy`). `missed` means that no node fired the occurrence in time, and the misfire
+   * policy dropped it.
+   */
   readonly outcome: 'enqueued' | 'waiting' | 'skipped' | 'missed';
-  /** Of one that was skipped because another job held the business key of the schedule: the id of that job. */
+  /** The id of the job that held the schedule's business key, if the occurrence was skipped for that reason. */
   readonly heldBy?: string;
-  /** Asked for by `trigger`, not by the plan. */
+  /** True if the occurrence was created by `trigger`, and not by the schedule's due times. */
   readonly triggered: boolean;
-  /** When it was decided. */
+  /** When the outcome was decided. */
   readonly decidedAt: Date;
   readonly jobId: string | undefined;
-  /** Of the job: a live status or an outcome; undefined when it has none, or when retention has taken it. */
+  /**
+   * The current status of the occurrence's job. Undefined if the occurrence has no job, or if retention has deleted the
+   * job.
+   */
   readonly jobStatus: string | undefined;
 }

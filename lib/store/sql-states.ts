@@ -1,9 +1,9 @@
 /**
- * The released `StoreError` has no `reason`, and says the same with a SQLSTATE in `sourceCode`. This file translates those codes, for the
- * SQL stores and for the ports that apps have written. Any other store sets `reason`.
+ * Translates a SQLSTATE code into the `reason` of a `StoreError`, for `store-fault.ts` and `fault-log.ts`. SQL stores, and
+ * custom stores written before `reason` existed, only put a SQLSTATE into `sourceCode`. Any other store sets `reason` itself.
  */
 const MEANINGS = [
-  { code: /^55P03$/, reason: 'locked', hint: ' (pg_locks says who)' },
+  { code: /^55P03$/, reason: 'locked', hint: ' (see pg_locks)' },
   { code: /^55...$/, reason: 'in_use' },
   { code: /^57014$/, reason: 'timed_out' },
   { code: /^25006$/, reason: 'read_only' },

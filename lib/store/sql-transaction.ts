@@ -1,24 +1,37 @@
 /**
- * The caller's transaction. The store only needs to send statements into it; `query` returns rows.
- * `stores/postgres/transactions/callers-transactions.ts` makes one of what the app gives. Clients other than TypeORM get each parameter as text:
- * cast it (`$1::int`), and answer in text.
+ * Declares the transaction type of SQL stores. `stores/postgres/transactions/callers-transactions.ts` builds it from the
+ * handle that the app passes.
+ */
+
+/**
+ * A transaction of the app, into which a SQL store sends its statements. `query` returns the rows. Clients other than TypeORM
+ * send every parameter as text, so cast each parameter (`$1::int`) and return the columns as text.
  */
 export interface StoreTransaction {
   /**
-   * Unique to one transaction or savepoint, if it is known to end without our doing: what is written for it is written
-   * inside it or not at all. See {@link JobStore.enlist}.
+   * A string that is unique to one transaction or savepoint. It is set if the transaction can end without Ratchet's
+   * involvement. A write with this mark must happen inside that transaction or not at all. See {@link JobStore.enlist}.
    */
   readonly mark?: string;
-  /** Ratchet began it for a handler or step. The store's statements keep the database role that it has at {@link JobStore.enlist}. */
+  /**
+   * True if Ratchet began the transaction for a handler or step. The store's statements then keep using the database
+   * role that was active at {@link JobStore.enlist}.
+   */
   readonly isForHandler?: boolean;
   /**
-   * Its client does not tell of savepoints, and its commit does not wait for us: each call brings a new mark. Those that sort
-   * from the first of `spentMarks` to before the second may be forgotten.
+   * Set if the client does not report savepoints, and its commit does not wait for Ratchet's writes. Each call then has
+   * a new `mark`. The store may forget the marks that sort within `spentMarks`, which includes `from` and excludes
+   * `before`.
    */
   readonly unheard?: { readonly spentMarks: readonly [from: string, before: string] };
-  /** Its client keeps changes in memory until the commit, so the database cannot count them. */
+  /**
+   * True if the client keeps changes in memory until the commit, so the database cannot count the transaction's writes.
+   */
   readonly defersWrites?: boolean | undefined;
   query(text: string, parameters: readonly unknown[]): Promise<Record<string, unknown>[]>;
-  /** The store calls this when the connection cannot write, so that its pool can replace it. Must not throw. */
+  /**
+   * The store calls this method if the connection is read-only, so that the pool can replace the connection. Must not
+   * throw.
+   */
   onReadOnly?(): void;
 }

@@ -4,7 +4,7 @@ import { EngineEvents } from '../events/engine-events.js';
 import type { StoreContext } from './store.js';
 import { realTime } from '../support/timing/clock.js';
 
-/** Returns the context of a worker with the default options. */
+/** Returns the `StoreContext` of a worker with the default options, for connecting a store without a Nest app. */
 export function standaloneContext(overrides: Partial<StoreContext> = {}): StoreContext {
   return {
     nodeId: 'standalone',

@@ -1,26 +1,30 @@
 /**
- * Decides how many of the jobs with limits could start now, if there were slots for all of them. The backlog counts those as due.
- * Each store gathers the facts and calls this. No I/O.
+ * Computes how many jobs with limits could start now if there were enough slots. The backlog statistics count these
+ * jobs as due. The PostgreSQL store and the memory store gather the facts and call this file, which does no I/O.
  */
 import type { PriorityRank } from '../jobs/priority.js';
 
-/** Jobs whose time has come, which neither order, a pause nor a hold keeps back, and which all need the same permits. */
+/**
+ * A group of due jobs that all need the same permits, and that are not held back by their order, a paused limit or a
+ * hold.
+ */
 export interface ReadyJobs {
   readonly count: number;
   readonly priority: PriorityRank;
-  /** How long the oldest of them has been due. */
+  /** How long the oldest job of the group has been due. */
   readonly dueMs: number;
   readonly isLanePaused: boolean;
-  /** One id for each concurrency and each rate that they count for. */
+  /** The ids of the permits that each job needs: one for each concurrency limit, and one for each rate limit. */
   readonly permits: readonly string[];
 }
 
 /**
- * Gives out the free permits by priority and age, and all permits of a job or none, as an admission does. Paused lanes come last,
- * because their jobs take no permit from anyone.
+ * Hands out the free permits by priority and age. As in an admission, a job gets all of its permits or none. Paused
+ * lanes come last, because their jobs cannot take a permit away from another job.
  *
- * @param free - how many are left of each permit. A permit that is not listed has no limit.
- * @returns the groups of which jobs could start, each with that number as its `count`, in the order in which they would start.
+ * @param free - The number of free permits for each id. A permit that is not listed is unlimited.
+ * @returns The groups in which at least one job could start, in start order. `count` is the number of jobs that could
+ * start.
  */
 export function startableJobs<Group extends ReadyJobs>(
   groups: readonly Group[],

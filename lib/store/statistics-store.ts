@@ -1,107 +1,138 @@
-/** The port for figures and lists that people watch. The work of each call is bounded, however many jobs there are. */
+/**
+ * Declares the optional parts of a store for statistics. `RatchetStatistics` and the dashboard read `StatisticsStore`,
+ * and workers write their counters to `TallyStore`.
+ */
 import type { JobAction } from '../jobs/job-status.js';
 import type { PriorityRank } from '../jobs/priority.js';
 import type { JobQuery, JobView, PageRequest } from './job-control.js';
 
-/** Tallies are kept in steps of each of these lengths, {@link TALLY_SLOTS} of each. */
+/**
+ * The lengths of the intervals in which counters are stored. A store keeps the latest `TALLY_SLOTS` intervals of each
+ * length.
+ */
 export const TALLY_STEPS_MS = [5_000, 60_000, 600_000] as const;
 export const TALLY_SLOTS = 200;
-/** While jobs run, one node of the cluster counts the backlog this often. */
+/** While jobs are running, one node of the cluster counts the backlog at this interval. */
 export const BACKLOG_SAMPLE_MS = 30_000;
-/** How many groups of the dead letter are listed. */
+/** The maximum number of error groups in the summary of the dead letter. */
 export const MOST_ERROR_GROUPS = 100;
 
+/**
+ * Reads the numbers and lists for `RatchetStatistics`, the metrics and the dashboard. Each call must do a bounded
+ * amount of work, however many jobs exist.
+ */
 export abstract class StatisticsStore {
-  /** By lane, then the most urgent first. Also kept as a sample, where the role may write. */
+  /**
+   * Counts the live jobs, sorted by lane and then by descending priority. Also stores the counts as a sample, if the
+   * database role may write.
+   */
   abstract backlog(): Promise<readonly BacklogView[]>;
-  /** Every step up to the current one, oldest first. */
+  /** Returns one point for each interval up to the current one, oldest first. */
   abstract series(request: SeriesRequest): Promise<readonly SeriesPoint[]>;
+  /** Summarizes the failed jobs, grouped by name and error. */
   abstract deadLetter(): Promise<DeadLetterSummary>;
+  /** Returns one page of matching jobs. The search may stop before the page is full, to keep its work bounded. */
   abstract search(query: JobQuery, page: PageRequest): Promise<SearchedJobs>;
-  /** With an action, only the jobs that it would act on. */
+  /** Counts or estimates the matching jobs. With `action`, counts only the jobs to which that action applies. */
   abstract count(query: JobQuery, action?: JobAction): Promise<JobCount>;
 }
 
-/** What a worker writes, on its own connections. */
+/** Stores the counters that workers report. A worker calls these methods on its own connections. */
 export interface TallyStore {
-  /** Adds to the current step. `sampled`: somebody has counted the backlog within {@link BACKLOG_SAMPLE_MS}. */
+  /**
+   * Adds the counters to the current interval. `sampled` is true if any process has counted the backlog within the last
+   * 30 seconds.
+   */
   add(tallies: readonly LaneTally[]): Promise<{ readonly sampled: boolean }>;
-  /** Counts the backlog and keeps it as a sample. True when jobs are due. */
+  /** Counts the backlog and stores the result as a sample. Returns `true` if any jobs are due. */
   sample(): Promise<boolean>;
-  /** Deletes the steps that no series shows any more. */
+  /** Deletes the intervals that are too old to appear in any series. */
   forget(): Promise<void>;
 }
 
-/** What happened in a lane on one node. */
+/** The counters of one node for one lane. */
 export interface LaneTally {
   readonly lane: string;
   succeeded: number;
   failed: number;
   retried: number;
-  /** Executions that began, and the sum of their waits. */
+  /** The number of executions that started. `waitMs` is the sum of the times that they waited after becoming due. */
   started: number;
   waitMs: number;
   maxWaitMs: number;
-  /** Executions that ended, and the sum of their durations. */
+  /** The number of executions that ended. `durationMs` is the sum of their durations. */
   timed: number;
   durationMs: number;
 }
 
-/** The live jobs of one priority of a lane. */
+/** The numbers of live jobs for one priority of a lane. */
 export interface BacklogView {
   readonly lane: string;
   readonly priority: PriorityRank;
-  /** Their time has come, and they lack only a slot. Of jobs with limits, as many as their limits would let start now. Also in a paused lane. */
+  /**
+   * The number of jobs that are due and only need a free slot, even in a paused lane. Jobs with limits count only as
+   * far as their limits would let them start now.
+   */
   readonly due: number;
-  /** The sum of `heldByLimit` and `atWait`. More slots would not start them: they are not among `due`, and have no part in `oldestDueMs`. */
+  /**
+   * The sum of `heldByLimit` and `atWait`. More slots would not start these jobs, so they are not included in `due` or
+   * `oldestDueMs`.
+   */
   readonly waiting: number;
-  /** Their time has come, but a concurrency, a rate, their order, a hold or a paused limit keeps them back. Ratchet always sets it. */
+  /**
+   * The number of due jobs that are held back by a concurrency limit, a rate limit, their order, a hold or a paused
+   * limit. Ratchet always sets this field.
+   */
   readonly heldByLimit?: number;
-  /** Their handlers have left at a wait for a signal, a time or a batch. Ratchet always sets it. */
+  /** The number of jobs that are waiting for a signal, a time or a batch. Ratchet always sets this field. */
   readonly atWait?: number;
-  /** Pending until a later time, retries and jobs with limits included. */
+  /** The number of jobs that are due at a later time, including retries and jobs with limits. */
   readonly delayed: number;
-  /** Claimed by a node, also ahead. */
+  /** The number of jobs that nodes have claimed, including jobs that still wait in a node's buffer. */
   readonly running: number;
   readonly paused: number;
   /** How long the oldest due job has been due. */
   readonly oldestDueMs?: number | undefined;
-  /** There were too many to count, so a number comes from a sample. */
+  /** True if there were too many jobs to count, so at least one number is estimated from a sample. */
   readonly estimated: boolean;
 }
 
 export interface SeriesRequest {
-  /** One of {@link TALLY_STEPS_MS}. */
+  /** The length of the stored intervals to read: 5 seconds, 1 minute or 10 minutes, in milliseconds. */
   readonly tallyStepMs: number;
-  /** A multiple of it. */
+  /** The length of the interval that each point covers. It is a multiple of `tallyStepMs`. */
   readonly stepMs: number;
+  /** The number of points to return. */
   readonly points: number;
   readonly lane?: string | undefined;
 }
 
-/** What all nodes reported within one step. */
+/** The totals that all nodes reported within one interval. */
 export interface SeriesPoint {
-  /** When the step begins. */
+  /** The start of the interval. */
   readonly at: Date;
   readonly succeeded: number;
-  /** Moved to the dead letter. */
+  /** The number of jobs that moved to the dead letter. */
   readonly failed: number;
   readonly retried: number;
-  /** The mean time from due to start, if anything started. */
+  /** The mean time from a job's due time to its start. Absent if no job started. */
   readonly waitMs?: number | undefined;
   readonly maxWaitMs?: number | undefined;
-  /** The mean time in the handler, if anything ended. */
+  /** The mean duration of the executions. Absent if no execution ended. */
   readonly durationMs?: number | undefined;
-  /** The most due jobs that were counted. Unknown for times when no job ran and nobody asked. */
+  /**
+   * The highest number of due jobs that was counted in the interval. Absent if no job ran and no one requested the
+   * backlog.
+   */
   readonly backlog?: number | undefined;
 }
 
-/** Failed jobs of one name whose errors differ only in ids and numbers. */
+/** A group of failed jobs that have the same name, and whose errors differ only in ids and numbers. */
 export interface DeadLetterGroup {
   readonly name: string;
-  /** Selects these jobs in a filter. */
+  /** The group's id. Pass it as the filter `errorGroup` to select these jobs. */
   readonly errorGroup: string;
-  /** The first line of the example's error. */
+  /** The first line of the error of the job `exampleId`. */
   readonly error: string;
   readonly exampleId: string;
   readonly count: number;
@@ -111,23 +142,26 @@ export interface DeadLetterGroup {
 
 export interface DeadLetterSummary {
   readonly total: number;
-  /** Older jobs were only sampled: counts and times are approximate, and a small group of old jobs may be missing. */
+  /**
+   * True if older jobs were only sampled. Counts and times are then approximate, and a small group of old jobs may be
+   * missing.
+   */
   readonly estimated: boolean;
-  /** The 100 largest, largest first. */
+  /** The 100 largest groups, largest first. */
   readonly groups: readonly DeadLetterGroup[];
 }
 
 export interface JobCount {
   readonly count: number;
-  /** Older jobs were only sampled, so some may match even when `count` is 0. */
+  /** True if older jobs were only sampled. Some jobs may then match even if `count` is 0. */
   readonly estimated: boolean;
 }
 
 export interface SearchedJobs {
-  /** Without payload, result, progress and metadata; of an error the first line. */
+  /** The jobs, without payload, result, progress and metadata. Only the first line of each error is included. */
   readonly jobs: readonly JobView[];
-  /** The id below which the next page begins; `undefined` when all jobs have been looked at. */
+  /** The cursor for the next page, which contains smaller ids. Undefined if all jobs have been searched. */
   readonly before: string | undefined;
-  /** It stopped before the page was full. */
+  /** True if the search stopped before the page was full. */
   readonly partial: boolean;
 }

@@ -1,103 +1,149 @@
-/** The port for what a job remembers and waits for: its records, signals and batches. */
+/**
+ * Declares the optional part of a store for step records, waits, signals and batches. `worker/steps/` writes the
+ * records and waits, and `client/` sends signals and batches. Every write of a worker counts only while the job's claim
+ * is held.
+ */
 import type { BatchCounts, BatchProgress } from '../jobs/batches.js';
 import type { PriorityRank } from '../jobs/priority.js';
 import type { StepInfo, StepKind, StepState } from '../jobs/steps.js';
 import type { ClaimRef } from './exchange.js';
 
-/** The names of Ratchet's own records that a store writes or reads. */
+/** The names of Ratchet's internal records that a store itself writes or reads. */
 export const NOTES = {
-  /** The undo has begun: `{ canceled: true }`, or `{ error }`. Written with whatever begins it. */
+  /**
+   * Records that the undo has started, with the value `{ canceled: true }` or `{ error }`. The write that starts the
+   * undo also stores this record.
+   */
   undo: '@undo',
-  /** It is complete. */
+  /** Records that the undo is complete. */
   undone: '@undone',
-  /** The job came back from the dead letter. Written by the redrive; the next execution takes it away. */
+  /**
+   * Records that the job was redriven from the dead letter. The redrive writes this record, and the next execution
+   * deletes it.
+   */
   redriven: '@redriven',
 } as const;
 
-/** The name for {@link StepStore.noteWithin} that makes the commit of the app's transaction fail. */
+/** Passing this step name to {@link StepStore.noteWithin} makes the commit of the app's transaction fail. */
 export const STOPPED = '@stopped';
 
-/** What the names of the waits begin with in which a step sits out its backoff. */
+/** The name prefix of the internal waits in which a failed step waits for its next attempt. */
 export const RETRY_WAIT = '@retry ';
 
-/** The signal under which the end of a batch is waited for; the key is its id. */
+/** The name of the internal signal for the end of a batch. The signal's key is the batch id. */
 export const BATCH_END = '@batch';
 
-/** One record of a job. Once it is not `open`, only a write with more `tries` changes it. */
+/**
+ * The stored state of one step or wait of a job. Once `state` is no longer `open`, only a write with a higher `tries`
+ * changes the record.
+ */
 export interface StepRecord {
   readonly name: string;
-  /** Rises in the order in which records begin; a step gets a new one when it fails for good. Those that a store writes have 0. */
+  /**
+   * A sequence number that increases in the order in which records begin. A step gets a new number when it fails
+   * permanently. Records that the store itself writes have the number 0.
+   */
   readonly no: number;
   readonly kind: StepKind;
   readonly state: StepState;
-  /** JSON text. */
+  /** The result as JSON text. */
   readonly value?: string | undefined;
   readonly error?: string | undefined;
-  /** Attempts that have ended without a result, and those of them that were failures, not outages. */
+  /**
+   * The number of attempts that ended without a result. `failures` counts those attempts that were real failures, and
+   * not outages of a service.
+   */
   readonly tries: number;
   readonly failures: number;
+  /** True if the step has a compensation. */
   readonly compensates: boolean;
-  /** The position of its result or failure among the answers that the handler got. Records of older releases have none. */
+  /**
+   * The position of this result or failure in the order in which the handler received them. Records from older releases
+   * have no position.
+   */
   readonly answerNo?: number | undefined;
-  /** The step ran inside a transaction of the app. The record counts only if its {@link StepStore.noteWithin} is committed. */
+  /**
+   * True if the step ran inside a transaction of the app. The record then counts only if the step's
+   * {@link StepStore.noteWithin} was committed.
+   */
   readonly needsCommit?: boolean | undefined;
-  /** The step may have changed rows in that transaction. */
+  /** True if the step may have changed rows in the app's transaction. */
   readonly wroteRows?: boolean | undefined;
-  /** Set by a load: when the record ended, in a unit of the store. */
+  /**
+   * When the record ended, in a time unit that the store chooses. The store sets this field when it loads the record.
+   */
   readonly endedAt?: number | undefined;
-  /** Set by a load: the record needs a commit, and that commit has not happened. */
+  /**
+   * True if the record has `needsCommit`, but the commit has not happened. The store sets this field when it loads the
+   * record.
+   */
   readonly isRolledBack?: boolean | undefined;
-  /** The size of a result that is not in `value`, and has to be fetched with {@link StepStore.loadResults}. */
+  /**
+   * The size of a large result that was left out of `value`. The engine fetches such a result with
+   * {@link StepStore.loadResults}.
+   */
   readonly unloadedBytes?: number | undefined;
-  /** Set in a write: how long the step has run. */
+  /** How long the step ran. The engine sets this field when it writes the record. */
   readonly tookMs?: number | undefined;
 }
 
-/** Some of the records of a job, in the order of their names. */
+/** One page of a job's records, sorted by name. */
 export interface RecordPage {
   readonly records: readonly StepRecord[];
-  /** The `after` of the next page. It is undefined on the last page. */
+  /** The value to pass as `after` for the next page. Undefined on the last page. */
   readonly next: string | undefined;
 }
 
-/** One of the things that an open wait waits for: a signal of a key, a time, or the end of a batch. */
+/** One event that can end an open wait: a signal with a key, a time, or the end of a batch. */
 export interface WaitBranch {
   readonly step: string;
   readonly branch: string;
   readonly signal?: string;
   readonly key?: string;
-  /** Signals count from so long before the job's enqueue. */
+  /** Signals also count if they were sent up to this many milliseconds before the job was enqueued. */
   readonly sinceMs?: number;
-  /** From the first write of this branch. */
+  /** The length of the timer, counted from the first time that this branch is written. */
   readonly delayMs?: number;
   readonly until?: Date;
 }
 
-/** What one job writes at once, while its claim stands. It also marks the job with `STEPS_MARK`. May be repeated. */
+/**
+ * One atomic write of a job's records and waits, which applies only while the claim is held. The write may be repeated.
+ * It also adds `STEPS_MARK` to the job's stored version, so that nodes without support for steps do not claim the job.
+ */
 export interface StepWrite extends ClaimRef {
   readonly records: readonly StepRecord[];
   readonly waits?: readonly WaitBranch[];
-  /** Records that go, with their branches. None of them is in `records`. */
+  /** The names of records to delete, together with their wait branches. None of these names appears in `records`. */
   readonly forget?: readonly string[];
-  /** Open waits whose branches go. Their records stay, for people. */
+  /** The names of open waits whose branches must be deleted. Their records are kept for display. */
   readonly unawait?: readonly string[];
-  /** Whether a cancel or a final failure has to be followed by an undo. Left out: as it was. Never ends an undo that has begun. */
+  /**
+   * Sets whether a cancel or a permanent failure must be followed by an undo. If absent, the setting stays unchanged.
+   * This field never stops an undo that has already started.
+   */
   readonly undo?: 'owed' | 'none' | undefined;
-  /** The job has got further: its failures and crashes are forgotten. */
+  /** True if the job has made progress, so the store resets its counts of failures and crashes. */
   readonly advances?: boolean;
-  /** The names of recorded steps that have got a compensation since they were recorded. */
+  /** The names of recorded steps that have been given a compensation since they were recorded. */
   readonly compensable?: readonly string[];
-  /** Marks the job with `HASHED_KEYS_MARK` instead, for ever. */
+  /**
+   * If true, the store permanently marks the job's version with `HASHED_KEYS_MARK` instead of `STEPS_MARK`. Nodes
+   * without support for hashed idempotency keys then do not claim the job.
+   */
   readonly hashesKeys?: boolean;
 }
 
-/** A question about the open waits of a job. */
+/** A request to check the open waits of one job. */
 export interface WaitCheck extends ClaimRef {
-  /** How many signals to read for each source, beyond one for each branch. Undefined reads no signals. */
+  /**
+   * The number of extra signals to read from each source, in addition to one for each branch. If `undefined`, no
+   * signals are read.
+   */
   readonly signalsAhead: number | undefined;
 }
 
-/** When something happened, by the store's clock. `rank` orders what happened at the same time. */
+/** A point in time by the store's clock. `rank` orders events that have the same time. */
 export interface Moment {
   readonly at: number;
   readonly rank: number;
@@ -107,31 +153,31 @@ export interface Moment {
 export interface OpenBranch {
   readonly step: string;
   readonly branch: string;
-  /** Set when its timer has expired or its batch has ended. */
+  /** When the branch's timer expired or its batch ended. Absent if neither has happened. */
   readonly came?: Moment | undefined;
-  /** Set while its timer runs. */
+  /** The milliseconds until the branch's timer expires. Only set while the timer is running. */
   readonly dueInMs?: number | undefined;
-  /** Set for a signal. Branches that wait for the same signals have the same source. */
+  /** Set if the branch waits for a signal. Branches that wait for the same signals have the same source. */
   readonly source?: string | undefined;
 }
 
 export interface SentSignal extends Moment {
-  /** How {@link StepStore.endWaits} finds the signal. */
+  /** A reference by which {@link StepStore.endWaits} finds the signal. */
   readonly ref: string;
-  /** The repeats of a signal have the same identity, and a job takes only one of them. */
+  /** Repeats of the same signal have the same identity, and a job receives only one of them. */
   readonly identity: string;
 }
 
-/** The signals of one source that the job has not taken yet, the earliest first. */
+/** The signals from one source that the job has not received yet, earliest first. */
 export interface SourceSignals {
   readonly signals: readonly SentSignal[];
-  /** The source may have later signals that were not read. */
+  /** True if the source may have later signals that were not read. */
   readonly isCut: boolean;
 }
 
 export interface OpenWaitsState {
   readonly branches: readonly OpenBranch[];
-  /** By source. A source without signals is left out. */
+  /** The available signals, keyed by {@link OpenBranch.source}. A source without signals is left out. */
   readonly sources: ReadonlyMap<string, SourceSignals>;
 }
 
@@ -147,11 +193,11 @@ export interface WaitEndings extends ClaimRef {
   readonly endings: readonly WaitEnding[];
 }
 
-/** A job that is in neither list, nor in the answer otherwise, was served. */
+/** The jobs for which a request was not carried out. The request succeeded for every job that is in neither list. */
 export interface Unserved {
-  /** Ids whose claim stands no more. */
+  /** The ids of the jobs whose claim is no longer held. */
   readonly lost: readonly string[];
-  /** Somebody holds their rows: ask again. */
+  /** The ids of the jobs that another session had locked. The engine sends the request for these jobs again. */
   readonly skipped: readonly string[];
 }
 
@@ -159,18 +205,25 @@ export interface NewSignal {
   readonly name: string;
   readonly key: string;
   readonly id: string;
-  /** JSON text. */
+  /** The payload as JSON text. */
   readonly payload: string;
 }
 
+/** The result of {@link StepStore.wake}. */
 export interface Woken {
-  /** Where jobs became due; `behind`: before others that were due already. */
+  /**
+   * The lanes and priorities in which jobs became due. `behind` is true if the jobs sort before other jobs that were
+   * already due.
+   */
   readonly streams: readonly {
     readonly lane: string;
     readonly priority: PriorityRank;
     readonly behind: boolean;
   }[];
-  /** `now`: there was more than one call takes. `soon`: somebody held a job's row. */
+  /**
+   * When to call `wake` again. `now` means that one call could not wake all jobs, and `soon` means that another session
+   * had locked a job.
+   */
   readonly again: 'now' | 'soon' | undefined;
 }
 
@@ -178,86 +231,126 @@ export interface NewBatch {
   readonly id: string;
   readonly name: string;
   readonly parentId: string | undefined;
-  /** So many of its jobs may fail or be canceled. Undefined: any number. */
+  /** The number of jobs that may fail or be canceled before the batch fails. Undefined allows any number. */
   readonly maxFailures: number | undefined;
-  /** With one more its other jobs are canceled. */
+  /** If true, the remaining jobs are canceled as soon as `maxFailures` is exceeded. */
   readonly failsFast: boolean;
 }
 
 export interface BatchState extends Omit<BatchProgress, keyof BatchCounts | 'live'> {
-  /** Jobs that are enqueued. */
+  /** The number of jobs that have been enqueued in the batch. */
   readonly sent: number;
-  /** Once it has ended. */
+  /** The final counts. Undefined until the batch has ended. */
   readonly counts: BatchCounts | undefined;
 }
 
 export interface CheckedBatches {
-  /** They have ended by this check; whoever waits for them is to be woken. */
+  /** The ids of the batches that this check has ended. The jobs that wait for these batches must be woken. */
   readonly ended: readonly string[];
-  /** Their live jobs are to be canceled. */
+  /** The ids of the batches whose live jobs must be canceled. */
   readonly stopping: readonly string[];
-  /** The last id that was looked at, when there may be more after it. */
+  /** The id of the last batch that was checked, if more batches may follow. */
   readonly next: string | undefined;
 }
 
 /**
- * No job may wait for what has happened. So the order counts: a wait is written, then looked at, then the job leaves; a signal is
- * committed, then woken for. A wake that finds its job still running marks it, and its settlement then makes it due at once.
+ * Stores step records, waits, signals and batches.
+ *
+ * A job must never keep waiting for something that has already happened, so the order of calls matters. The worker
+ * writes a wait, then checks it, and only then suspends the job. A sender commits a signal, and then calls `wake`. If
+ * `wake` finds the job still running, it flags the job, and recording the outcome then makes the job due immediately.
  */
 export abstract class StepStore<Tx = unknown> {
   /**
-   * The records of the jobs whose claims are still held, by id. It must be a later statement than their claim. A job with many or large
-   * records is answered with `'large'`, and is read with {@link StepStore.loadPage}.
+   * Returns the records of the jobs whose claims are still held, keyed by job id. The read must be a separate statement
+   * that runs after the claim. For a job with many or large records, the store returns `'large'`, and the engine calls
+   * {@link StepStore.loadPage} instead.
    */
   abstract load(claims: readonly ClaimRef[]): Promise<ReadonlyMap<string, readonly StepRecord[] | 'large'>>;
-  /** Leaves large results out. It must not delay the outcomes of other jobs. Undefined: the claim is lost. */
+  /**
+   * Returns one page of a job's records without large results, or `undefined` if the claim is lost. Must not delay the
+   * outcomes of other jobs.
+   */
   abstract loadPage(claim: ClaimRef, after: string | undefined): Promise<RecordPage | undefined>;
-  /** The values of those named records that have succeeded. It must not delay the outcomes of other jobs. Undefined: the claim is lost. */
+  /**
+   * Returns the results of the named records that have succeeded, or `undefined` if the claim is lost. Must not delay
+   * the outcomes of other jobs.
+   */
   abstract loadResults(
     claim: ClaimRef,
     names: readonly string[],
   ): Promise<ReadonlyMap<string, string | undefined> | undefined>;
-  /** Rejects for the name of a step that it cannot store. */
+  /** Rejects if the store cannot store this step name. */
   abstract requireStorable(jobName: string, step: string): Promise<void>;
-  /** Each job once. Values stay what they are, as JSON. */
+  /**
+   * Writes records and waits. Each job appears at most once in `writes`. The store must preserve the JSON values
+   * exactly.
+   */
   abstract write(writes: readonly StepWrite[]): Promise<Unserved>;
-  /** As the last statement of a transaction of the application. False: the claim stands no more. */
+  /**
+   * Writes records as the last statement of a transaction of the app. Returns `false` if the claim is no longer held.
+   */
   abstract writeWithin(transaction: Tx, write: StepWrite): Promise<boolean>;
-  /** The transaction of this {@link StepStore.writeWithin} has committed. A store can look for the records after a failover. */
+  /**
+   * Called after the transaction of a {@link StepStore.writeWithin} has committed, so that the store can check after a
+   * failover that the records still exist.
+   */
   noteCommitted?(write: StepWrite): void;
-  /** Tells whether a transaction of the app may write. Rejects when one of its statements has failed. */
+  /**
+   * Checks whether a transaction of the app may write. Rejects if an earlier statement of the transaction has failed.
+   */
   abstract isWritable(transaction: Tx): Promise<boolean>;
   /**
-   * Notes in the app's transaction that the step runs there, and locks nothing that others need. It may be repeated. Returns a counter of the
-   * transaction's writes, which this call itself raises by one, or `undefined` if the store cannot count them.
+   * Records, inside the app's transaction, that the step runs in that transaction. The call may be repeated, and must
+   * not lock anything that other sessions need. Returns a counter of the transaction's writes, which this call itself
+   * raises by one, or `undefined` if the store cannot count writes.
    */
   abstract noteWithin(transaction: Tx, claim: ClaimRef, step: string): Promise<number | undefined>;
-  /** What has arrived for the open waits of the jobs whose claims are still held, by id. It changes nothing. */
+  /**
+   * Returns the signals and timers that have arrived for the open waits, keyed by job id. Jobs whose claims are lost
+   * are left out. This method changes nothing.
+   */
   abstract checkWaits(checks: readonly WaitCheck[]): Promise<ReadonlyMap<string, OpenWaitsState>>;
   /**
-   * Records `{ key, value }` for waits, and returns these values by job and wait. A wait whose signal no longer exists stays open. Each job
-   * is given once. It may be repeated.
+   * Ends waits by recording `{ key, value }` for each, and returns the recorded values keyed by job id and wait name. A
+   * wait whose signal no longer exists stays open. Each job appears at most once in `jobs`, and the call may be
+   * repeated.
    */
   abstract endWaits(
     jobs: readonly WaitEndings[],
   ): Promise<Unserved & { readonly values: ReadonlyMap<string, ReadonlyMap<string, string>> }>;
-  /** For people, in the order in which they began; of a live job or an ended one. Only the last `results` steps need have their result. */
+  /**
+   * Lists the steps of a live or ended job for display, in the order in which they began. With `results`, only that
+   * many of the last steps need to include their result.
+   */
   abstract steps(jobId: string, results?: number): Promise<readonly StepInfo[]>;
 
-  /** An insert and nothing else. {@link StepStore.wake} must follow its commit, or the sweep does. */
+  /**
+   * Inserts a signal without waking any job. The engine calls {@link StepStore.wake} after the commit, or else in a
+   * periodic sweep.
+   */
   abstract signal(signal: NewSignal, transaction?: Tx): Promise<void>;
-  /** Makes the jobs due that wait for signals, or for ends of batches, that were committed and not woken for. Waits for nobody. */
+  /** Makes jobs due whose signal or batch end has been committed, but not processed yet. Must not wait for locks. */
   abstract wake(): Promise<Woken>;
-  /** Whether a job has come to a wait for that signal. */
+  /** Returns `true` if a job is currently waiting for this signal. */
   abstract isAwaited(signal: Pick<NewSignal, 'name' | 'key'>): Promise<boolean>;
-  /** Whether any job waits, or any batch is open. */
+  /** Returns `true` if any job is at a wait, or any batch is open. */
   abstract isInUse(): Promise<boolean>;
 
-  /** Makes it unless it is there, and says how it stands. Its jobs enter by `JobStore.insert`, with `NewJob.batch`. */
+  /**
+   * Creates the batch unless it exists, and returns its state. The batch's jobs are inserted separately, by
+   * `JobRecords.insert` with `NewJob.batch`.
+   */
   abstract openBatch(batch: NewBatch, transaction?: Tx): Promise<BatchState>;
-  /** No more jobs come. `stopped`: and it fails, and those that live are to be canceled. Nothing for one that has ended. */
+  /**
+   * Closes a batch to new jobs. With `stopped`, the batch also fails, and its live jobs must be canceled. Does nothing
+   * if the batch has ended.
+   */
   abstract closeBatch(id: string, how: 'sent' | 'stopped', transaction?: Tx): Promise<void>;
-  /** Ends those that are closed and have no live job, and stops those with too many failures: the given ones, or a page of the open ones. */
+  /**
+   * Ends the batches that are closed and have no live job, and stops the batches with too many failures. Checks either
+   * the batches in `ids`, or one page of all open batches.
+   */
   abstract checkBatches(
     which: { readonly ids: readonly string[] } | { readonly after: string | undefined },
   ): Promise<CheckedBatches>;

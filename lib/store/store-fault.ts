@@ -1,29 +1,40 @@
-/** The error of every store, and the questions that callers ask of it. */
+/**
+ * Declares `StoreError`, which every store rejects with, and the functions that classify such an error. The engine uses
+ * these functions to decide whether to retry. They check an error's shape and never its class, because the error may
+ * come from another realm or another copy of the package.
+ */
 import { RatchetError } from '../errors/ratchet-error.js';
 import { meaningOfSqlState } from './sql-states.js';
 
-/**
- * What a failed statement means for the caller. Each store classifies the errors of its own driver.
- */
+/** Says what a failed request means for the caller. Each store assigns a kind to the errors of its own driver. */
 export type StoreFaultKind =
-  /** Rolled back for certain and worth trying at once: deadlock, serialization failure. */
+  /**
+   * The request was certainly rolled back, and can be retried immediately. Examples are a deadlock and a serialization
+   * failure.
+   */
   | 'rolled_back'
-  /** The reply was lost: the statement may or may not have committed. Reconcile before going on. */
+  /**
+   * The reply was lost, so the request may or may not have been committed. The worker calls `reconcile` before it
+   * continues.
+   */
   | 'unknown'
-  /** Nothing was sent, or nothing done, and it may go later: no connection, starting up, read-only, too many connections, lock timeout. */
+  /**
+   * The request had no effect, and may succeed later. For example, the server is unreachable, starting, read-only or
+   * out of connections, or a lock timed out.
+   */
   | 'unavailable'
-  /** The day's partition does not exist: make it, send again. */
+  /** The partition for the day does not exist. Ratchet creates it and sends the request again. */
   | 'missing_partition'
-  /** A row of the statement is bad: split. */
+  /** One row of the request is invalid. Ratchet splits the request to find that row. */
   | 'bad_row'
-  /** Anything else: a bug, a missing grant, a dropped table. */
+  /** Any other failure, such as a bug, a missing grant or a dropped table. */
   | 'fatal';
 
-/** What a store may know beyond the kind of a fault. */
+/** A more specific cause of a failed request, which a store can give in addition to the kind. */
 export type StoreFaultReason =
-  /** Another session has held a lock for longer than the request was to wait. */
+  /** Another session held a lock for longer than the request was allowed to wait. */
   | 'locked'
-  /** Something that the request needs is in use, or is not ready. */
+  /** A database object that the request needs is in use, or is not ready. */
   | 'in_use'
   | 'timed_out'
   | 'read_only'
@@ -31,24 +42,31 @@ export type StoreFaultReason =
   | 'out_of_resources'
   /** The server has crashed, or its storage has failed. */
   | 'server_failure'
-  /** An earlier error has ended the app's transaction. */
+  /** An earlier error has aborted the app's transaction. */
   | 'aborted';
 
-/** Rejected by every method of a store whose statement failed. The engine decides by {@link StoreError.kind}. */
+/**
+ * The error with which a store rejects when a database request fails. {@link StoreError.kind} tells Ratchet whether to
+ * retry.
+ */
 export class StoreError extends RatchetError {
   readonly code = 'STORE_FAULT';
   override readonly retryable: boolean;
   /**
-   * The server itself said no and the session went on: nothing was changed, whatever the code suggests. `set_up`: for want of a
-   * grant, a table or a schema; `row`: for what may be one of its rows.
+   * Set if the server rejected the statement and kept the session open, so nothing was changed, whatever the error code
+   * suggests. `set_up` means that a grant, a table or a schema is missing. `row` means that one of the statement's rows
+   * may be the cause.
    */
   declare readonly refused?: 'row' | 'set_up';
+  /** A more specific cause than `kind`, if the store knows one. */
   declare readonly reason?: StoreFaultReason;
 
   constructor(
     readonly kind: StoreFaultKind,
     message: string,
-    /** The code of the database or the socket. A SQLSTATE can take the place of `reason`. */
+    /**
+     * The error code of the database or the socket. If it is a SQLSTATE, Ratchet can derive a missing `reason` from it.
+     */
     readonly sourceCode: string | undefined,
     options?: {
       cause?: unknown;
@@ -63,7 +81,10 @@ export class StoreError extends RatchetError {
   }
 }
 
-/** Reads the kind of an error by its shape, not by its class (a second copy of the package, another realm). Others are `fatal`. */
+/**
+ * Returns the kind of a `StoreError`, or `fatal` for any other value. The check uses the error's shape, because
+ * `instanceof` fails for another realm or a second copy of the package.
+ */
 export function faultKindOf(error: unknown): StoreFaultKind {
   if (typeof error !== 'object' || error === null) return 'fatal';
   const { code, kind } = error as { code?: unknown; kind?: unknown };
@@ -75,19 +96,23 @@ export function faultReasonOf(error: unknown): StoreFaultReason | undefined {
   return (code === 'STORE_FAULT' ? reason : undefined) ?? meaningOfSqlState(error)?.reason;
 }
 
-/** Somebody held a lock for longer than the statement was to wait: nothing was changed. */
+/** True if the request timed out while it waited for another session's lock. Nothing was changed. */
 export function isLockTimeout(error: unknown): boolean {
   return faultKindOf(error) === 'unavailable' && faultReasonOf(error) === 'locked';
 }
 
-/** The connection leads to a standby, or to a server that is set to read-only, or the transaction is READ ONLY. */
+/**
+ * True if a write failed because the server is a standby, the server is set to read-only, or the transaction is READ
+ * ONLY.
+ */
 export function isReadOnlyFault(error: unknown): boolean {
   return faultKindOf(error) === 'unavailable' && faultReasonOf(error) === 'read_only';
 }
 
 /**
- * The server is in no state to do the work: it lacks disk, memory or connections, is read-only, or is away. No row is to blame for
- * that, even when other rows pass in the meantime. A lock or a timeout is different, because one row can cause it.
+ * True if the server itself is the cause: it is unreachable or read-only, or lacks disk, memory or connections. No row
+ * is to blame then, even if other rows succeed in the meantime. Locks and timeouts are excluded, because a single row
+ * can cause them.
  */
 export function isServerFault(error: unknown): boolean {
   const kind = faultKindOf(error);
@@ -96,19 +121,22 @@ export function isServerFault(error: unknown): boolean {
   return kind === 'unknown' && (reason === 'out_of_resources' || reason === 'server_failure');
 }
 
-/** Whether one row may be why a statement of many was refused: a trigger raises whatever code its author likes. */
+/**
+ * True if a single row may have caused a multi-row statement to fail. Some fatal errors qualify too, because a trigger
+ * can raise any error code.
+ */
 export function mayBeOneRow(error: unknown): boolean {
   const kind = faultKindOf(error);
   if (kind !== 'fatal') return kind === 'bad_row';
   return (error as Partial<StoreError> | undefined)?.refused === 'row';
 }
 
-/** The database did not take the statement, or its reply was lost. */
+/** True if the database was unavailable for the request, or if the reply was lost. */
 export function isUnanswered(error: unknown): boolean {
   return ['unavailable', 'unknown'].includes(faultKindOf(error));
 }
 
-/** Nothing is wrong with what was sent: the database was out of reach, or busy. */
+/** True if the request itself was valid, and failed only because the database was unreachable or busy. */
 export function isOutage(error: unknown): boolean {
   return isUnanswered(error) || faultKindOf(error) === 'rolled_back';
 }

@@ -1,31 +1,50 @@
-/** Work that only one kind of store needs, such as making room for the coming days. The nodes run it without knowing what it does. */
+/**
+ * Declares the maintenance work that only a specific store needs, such as creating partitions for the coming days.
+ * `worker/maintenance/` runs the tasks without knowing what they do, and the worker runs a `Repair` after a failed
+ * write.
+ */
 import type { RatchetSnapshot } from '../events/ratchet-monitor.js';
 import type { RetentionRequest, RetentionResult } from './upkeep.js';
 
-/** Each worker has its own. */
+/** The periodic maintenance of a store. Each worker gets its own instance. */
 export interface StoreUpkeep {
   readonly tasks: readonly UpkeepTask[];
-  /** Logs what `jobs.retain` of the same store has returned, in place of the engine's line. */
+  /** Logs the result of this store's `jobs.retain`, and replaces the engine's default log line. */
   logRetention?(result: RetentionResult, request: RetentionRequest): void;
-  /** Returns the store's fields of `RatchetMonitor.snapshot()`, without asking the database. */
+  /** Returns the store's fields for `RatchetMonitor.snapshot()`. Must not query the database. */
   report?(): Pick<RatchetSnapshot, 'partitions'>;
 }
 
-/** One node of the cluster runs it at a time, at start and then periodically. It must stay correct if two nodes run it at once. */
+/**
+ * A maintenance task that runs at startup and then periodically, on one node at a time. The task must stay correct even
+ * if two nodes run it at the same time.
+ */
 export interface UpkeepTask {
-  /** Names its lease and its faults. Nodes of all versions must use the same name. */
+  /**
+   * The name of the task's lease, which also appears in the log when the task fails. Nodes of all releases must use the
+   * same name.
+   */
   readonly name: string;
+  /** The interval between two runs. */
   readonly everyMs: number;
-  /** The lease is kept for so long after a successful round, so that other nodes skip theirs. It must be less than `everyMs`. */
+  /**
+   * How long the node keeps the lease after a successful run, so that other nodes skip their runs. Must be less than
+   * `everyMs`.
+   */
   readonly keepMs?: number;
-  /** Ends early when the signal aborts, which means that the lease is lost or the node stops. */
+  /**
+   * Runs the task once. It should stop early when `signal` aborts, which means that the lease is lost or the node is
+   * stopping.
+   */
   readonly work: (signal: AbortSignal) => Promise<void>;
 }
 
-/** Removes the cause of a fault, so that the failed request can be sent again. */
+/** Removes the cause of an error, so that the failed request can be sent again. */
 export interface Repair {
-  /** Names the repair in the log if it fails. */
+  /** The name that appears in the log if the repair fails. */
   readonly name: string;
-  /** With `minimal`, a handler is waiting, so the store does only what the failed write needs. */
+  /**
+   * Runs the repair. With `minimal`, a handler is waiting, so the store should repair only what the failed write needs.
+   */
   run(extent?: 'minimal'): Promise<unknown>;
 }

@@ -1,11 +1,13 @@
 /**
- * The interface between the engine and a database. A `Store` supplies everything that reads or writes one, so no file of the engine
- * knows which database it runs on. `nest/store-providers.ts` connects the store and hands its parts to the engine.
+ * Declares the interface between the engine and a database. A `Store` supplies everything that reads or writes the
+ * database, so the engine does not know which database it runs on. `nest/store-providers.ts` connects the store and
+ * hands its parts to the engine.
  *
- * Three rules hold for every part:
- * - All times are the store's own. The clocks of the nodes never matter.
- * - A method that fails changes nothing, or rejects with a `StoreError` of the kind `unknown`.
- * - The engine sends no request before `open` has resolved. It may create the coordinator earlier, and may call `close` without `open`.
+ * Three rules apply to every part:
+ * - All times come from the store's clock. The clocks of the nodes never matter.
+ * - A method that fails either changes nothing, or rejects with a `StoreError` of the kind `unknown`.
+ * - The engine sends no request before `open` has resolved. It may create the coordinator earlier, and may call `close`
+ *   without `open`.
  */
 import type { ModulesContainer } from '@nestjs/core';
 import type { EngineEvents } from '../events/engine-events.js';
@@ -32,24 +34,27 @@ import type { Transactions } from './transactions.js';
 import type { WaitGraph } from './wait-graph.js';
 
 /**
- * A place where jobs are kept. Give it to `RatchetModule.forRoot({ store })`. Several apps can use one `Store` object, one after
- * another or at the same time, and each gets a connection of its own.
+ * Connects Ratchet to the database that keeps its jobs. Pass it to `RatchetModule.forRoot({ store })`. Several apps can
+ * use one `Store` object, even at the same time, and each app gets its own connection.
  *
  * @experimental
  */
 export interface Store {
-  /** Is called once for each app, while Nest creates its providers. It must not need Ratchet's tables: `open` creates them. */
+  /**
+   * Creates the connection for one app. Ratchet calls this method once, while Nest creates the providers. It must not
+   * need Ratchet's tables, because `open` creates them later.
+   */
   connect(context: StoreContext): StoreConnection | Promise<StoreConnection>;
 }
 
 /**
- * The parts that one app uses of a store. An optional part that is missing switches its feature off, and an app that uses that feature gets an error.
- * `Tx` is the store's own type for a transaction of the app: see {@link Transactions}.
+ * The parts of a store that one app uses. If an optional part is missing, an app that uses the corresponding feature
+ * gets an error. `Tx` is the store's own type for a transaction of the app. See {@link Transactions}.
  *
  * @experimental
  */
 export interface StoreConnection<Tx = unknown> {
-  /** The name in error messages, such as `PostgreSQL`. */
+  /** The name of the store in error messages, such as `PostgreSQL`. */
   readonly name: string;
 
   readonly jobs: JobRecords<Tx>;
@@ -57,51 +62,74 @@ export interface StoreConnection<Tx = unknown> {
   readonly nodes: NodeRegistry;
   readonly locks: LockStore;
 
-  /** For `RatchetBuckets`. */
+  /** Needed for `RatchetBuckets`. */
   readonly buckets?: BucketStore | undefined;
-  /** For `@Recurring` and `RecurringScheduler`. */
+  /** Needed for `@Recurring` and `RecurringScheduler`. */
   readonly schedules?: ScheduleStore<Tx> | undefined;
-  /** For `concurrency`, `rateLimit`, `limits` and `RatchetLimits`. */
+  /** Needed for the job options `concurrency`, `rateLimit` and `limits`, and for `RatchetLimits`. */
   readonly limits?: LimitStore | undefined;
-  /** For steps, signals and batches. */
+  /** Needed for steps, signals and batches. */
   readonly steps?: StepStore<Tx> | undefined;
-  /** Finds jobs that wait for each other. A store with `steps` needs it. */
+  /** Finds jobs that wait for each other. A store with `steps` must have this part too. */
   readonly waitGraph?: WaitGraph | undefined;
-  /** For `RatchetStatistics`, the dashboard's charts and the backlog metrics. */
+  /** Needed for `RatchetStatistics`, the dashboard's charts and the backlog metrics. */
   readonly statistics?: StatisticsStore | undefined;
-  /** Keeps the counts that workers report, if `statistics` needs them. */
+  /** Stores the counters that workers report. Only needed if `statistics` reads them. */
   readonly tallies?: TallyStore | undefined;
-  /** The facts for `explain` and `diagnose`. Without it, `explain` uses what the required parts know. */
+  /** Reads the facts for `explain` and `diagnose`. Without this part, `explain` uses only the required parts. */
   readonly reasons?: ReasonStore | undefined;
-  /** Keeps what people did from the command line and the dashboard. */
+  /** Logs the manual actions that operators take from the command line and the dashboard. */
   readonly actions?: ActionLog | undefined;
-  /** For the command line. */
+  /** Needed for the commands `migrate` and `status`. */
   readonly migrations?: Migrations | undefined;
-  /** For the option `transaction` and for transactional handlers. */
+  /** Needed for the option `transaction` and for transactional handlers. */
   readonly transactions?: Transactions<Tx> | undefined;
   /** Lets `manualRatchet` clean up after a test. */
   readonly testing?: TestSupport | undefined;
 
-  /** Creates or checks the tables, as the option `migrations` says. Many nodes may call it at once. */
+  /**
+   * Creates or checks the tables, depending on the option `migrations`. Many nodes may call this method at the same
+   * time.
+   */
   open(): Promise<void>;
-  /** Ends what `open` and the parts have started. It takes a bounded time while the database is away, and may be called twice. */
+  /**
+   * Stops everything that `open` and the parts have started. Must finish in bounded time even if the database is
+   * unreachable, and may be called twice.
+   */
   close(): Promise<void>;
-  /** Ends what `connect` has started, such as a pool. It is called last, also when `open` or `close` has failed. */
+  /**
+   * Closes everything that `connect` has opened, such as a pool. Ratchet calls this method last, even if `open` or
+   * `close` has failed.
+   */
   disconnect?(): Promise<void>;
 
-  /** Creates the coordinator for an app that names none. Without one, nodes find the work of other nodes by polling. */
+  /**
+   * Creates the default coordinator, for an app that does not configure its own. Without a coordinator, nodes find new
+   * work by polling.
+   */
   coordinator?(): ClusterCoordinator;
-  /** Prepares a worker thread for heartbeats. Without one, the main thread sends them with `nodes.beat`. */
+  /**
+   * Prepares a worker thread for heartbeats. Without a thread, the main thread sends the heartbeats with `nodes.beat`.
+   */
   heartbeatThread?(): Promise<HeartbeatThread | NoHeartbeatThread | undefined>;
-  /** Creates the store's own periodic work for one worker. */
+  /** Creates the store's periodic maintenance tasks for one worker. */
   upkeep?(clock: Clock, logger: LineLogger): StoreUpkeep;
-  /** Is asked when outcomes could not be recorded, or a transaction has failed. Returns `undefined` if the store cannot remove the cause of that error. Never throws. */
+  /**
+   * Returns a repair for the cause of an error, or `undefined` if the store has none. Ratchet calls this method when
+   * outcomes could not be recorded or a transaction has failed. Must not throw.
+   */
   repairFor?(error: unknown): Repair | undefined;
-  /** Counts connections for the log line at boot. Never rejects. */
+  /** Counts the database connections, for the log line at boot. Must not reject. */
   countConnections?(coordinator: ClusterCoordinator): Promise<ConnectionCounts | undefined>;
-  /** Says how the database is reached at this moment, for `explain` and `diagnose`. */
+  /**
+   * Reports whether the store currently connects through a pooler, and how busy its pool is. `explain` and `diagnose`
+   * use the result.
+   */
   load?(): { readonly pooled: boolean; readonly pool?: PoolLoad | undefined };
-  /** Shows each request to the metrics. The reply rejects with a `StoreError`. Without it, only claims and outcomes are measured. */
+  /**
+   * Registers a callback that the store calls for each database request, for the metrics. If the request fails, `reply`
+   * rejects with a `StoreError`. Without this method, only claims and outcomes are measured.
+   */
   watchRequests?(watcher: (use: RequestUse, reply: Promise<unknown>) => void): void;
 }
 
@@ -112,16 +140,22 @@ export interface StoreConnection<Tx = unknown> {
  */
 export interface StoreContext {
   readonly nodeId: string;
-  /** The module options of the same names, with their defaults. Durations are in milliseconds. */
+  /**
+   * The fields from `worker` to `handlerTransactions` are the module options of the same names, with defaults applied.
+   * Durations are in milliseconds.
+   */
   readonly worker: boolean | 'drain';
   readonly schema: string;
   readonly migrations: 'auto' | 'check' | 'off';
   readonly pool: { readonly exchange: number; readonly client: number };
   readonly startup: { readonly onDatabaseDown: 'wait' | 'fail'; readonly timeoutMs: number };
   readonly handlerTransactions: unknown;
-  /** A node whose last heartbeat is older counts as dead, unless it has registered a longer grace. */
+  /**
+   * A node counts as dead when its last heartbeat is older than this, unless that node has registered a longer grace
+   * period.
+   */
   readonly graceMs: number;
-  /** The clock of this process, to compare with the store's. Do not read it before `open`. */
+  /** The clock of this process, for comparison with the store's clock. Do not read it before `open`. */
   readonly clock: Pick<Clock, 'now'>;
   /** The app's modules, in which a store can find the app's own database client. */
   readonly modules: ModulesContainer;
@@ -131,12 +165,16 @@ export interface StoreContext {
 }
 
 export interface ConnectionCounts {
-  /** The connections that this process keeps open for the engine. */
+  /** The number of connections that this process keeps open for the engine. */
   readonly engine: number;
-  /** The connections that it may add under load. */
+  /** The number of additional connections that this process may open under load. */
   readonly underLoad: number;
-  /** The limit of the server. */
+  /** The maximum number of connections that the server allows. */
   readonly max: number;
 }
 
+/**
+ * The purpose of a database request, as shown in the metrics. `record` saves outcomes, `service` covers maintenance and
+ * schedules, and `app` covers enqueues and queries.
+ */
 export type RequestUse = 'claim' | 'record' | 'service' | 'heartbeat' | 'app';

@@ -1,34 +1,46 @@
-/**
- * The optional part of a store that `manualRatchet` uses to clean up after a test. No other code calls it. Each method is optional too.
- * Without them the tester still runs jobs, but `clear()` can only cancel them, and time travel leaves its traces for the next test.
- *
- * "The future" means later than the store's time without the offset of `travel`, so only time travel can have written it.
- */
+/** Declares the optional part of a store that `manualRatchet` uses to clean up after a test. No other code calls it. */
 import type { ClaimedJob } from './exchange.js';
 import type { NodeRef } from './membership.js';
 import type { NewSignal } from './step-store.js';
 
+/**
+ * Lets the tester of `manualRatchet` clean up after a test. Every method is optional. Without them the tester still
+ * runs jobs, but `clear()` can only cancel jobs, and data written during time travel remains for the next test.
+ *
+ * In these methods, "the future" means later than the store's time without the offset of `travel`. Only time travel can
+ * write such times.
+ */
 export interface TestSupport {
-  /** Creates what the store needs to record outcomes at its present time. It is called before the first claim, and after each `travel`. */
+  /**
+   * Creates whatever the store needs to record outcomes at its current time. The tester calls this method before the
+   * first claim, and after each `travel`.
+   */
   prepare?(): Promise<unknown>;
-  /** Deletes what a test has left, or what all tests have left. Schedules and the settings of limits stay. */
+  /**
+   * Deletes the data that one test has left behind, or with `'all'`, the data of all tests. Schedules and the settings
+   * of limits are kept.
+   */
   erase?(traces: Partial<TestTraces> | 'all'): Promise<void>;
-  /** Lets a claim that has just ended keep its permits, as `keepPermitsMs` of a settlement does. A second call changes nothing. */
+  /**
+   * Lets a claim that has just ended keep its permits for `forMs`, like `keepPermitsMs` in a settlement. A second call
+   * changes nothing.
+   */
   keepPermits?(job: ClaimedJob, bucketId: string, forMs: number): Promise<void>;
-  /** Moves those of the signals that lie in the future to the present. */
+  /** Changes the send time of the given signals to the present, if time travel has put it in the future. */
   rewindSignals?(signals: readonly SignalRef[]): Promise<void>;
   /**
-   * Sets the schedules that a tester's node uses, and counts as its heartbeat. A tester's node is one without a `graceMs`. Returns
-   * another live node that has one of these schedules.
+   * Sets the schedules that a tester's node uses, and counts as a heartbeat of that node. A tester's node is a node
+   * that registered without `graceMs`. Returns another live node that has one of these schedules, if there is one.
    */
   holdSchedules?(
     node: NodeRef,
     ids: readonly string[],
   ): Promise<{ readonly nodeId: string; readonly scheduleId: string } | undefined>;
   /**
-   * Undoes time travel for those of the schedules that no live tester holds. It deletes the occurrences and live jobs that were made in
-   * the future, corrects `lastAt`, and moves `nextAt` back to the given time. For all of the schedules, it also deletes the live jobs that
-   * are among `ownJobIds`. It never deletes a job that a live node runs.
+   * Reverts the effects of time travel on the given schedules, except for schedules that a live tester holds. It
+   * deletes the occurrences and live jobs that were created in the future, corrects `lastAt`, and resets `nextAt` to
+   * the given time. For all given schedules, it also deletes the live jobs listed in `ownJobIds`. It never deletes a
+   * job that a live node is running.
    */
   rewindSchedules?(
     schedules: readonly { readonly id: string; readonly nextAt: Date | undefined }[],
@@ -36,12 +48,13 @@ export interface TestSupport {
   ): Promise<void>;
 }
 
+/** Lists the data that a test has created, so that the store can delete it. */
 export interface TestTraces {
-  /** These jobs go with their descendants, keys, executions, logs, steps, batches and kept permits. */
+  /** The jobs to delete, together with their descendants, keys, executions, logs, steps, batches and kept permits. */
   readonly jobIds: readonly string[];
   readonly signals: readonly SignalRef[];
   readonly batchIds: readonly string[];
-  /** The counted starts and the holds of these keys go. */
+  /** The limit keys whose counted starts and holds must be deleted. */
   readonly limitKeys: readonly { readonly limit: string; readonly key: string }[];
 }
 

@@ -1,27 +1,40 @@
-/** What a job may still have to wait for before it is there. */
+/**
+ * Tracks whether the transaction that enqueued a job is still open. A store creates a `TransactionEnd` when it joins a
+ * transaction, and `client/results/` uses it to tell an uncommitted job from a job that will never exist.
+ */
+
+/** An event that must happen before an enqueued job exists in the store, such as the commit of a transaction. */
 export interface JobArrival {
-  /** From then on a job that is not there never came to be. */
+  /** True once the event has happened or failed. A job that is still missing then will never exist. */
   readonly isOver: boolean;
-  /** Why it is not there yet, and what to do, for people. */
+  /**
+   * A human-readable explanation of why the job does not exist yet, and what to do. It follows the word "while" in a
+   * log line.
+   */
   readonly reason: string;
-  /** Whether the job cannot come to be before the transaction of that handle is committed. */
+  /** True if the job cannot exist before the transaction of `handle` commits. */
   holds(jobId: string, handle: unknown): boolean;
 }
 
-/** What a store can see of a caller's transaction without asking the database. */
+/** The information that a store has about a transaction of the app, without querying the database. */
 export interface TransactionView {
+  /** True if `handle` belongs to this transaction. */
   owns(handle: unknown): boolean;
-  /** Without it, the transaction counts as open until {@link TransactionEnd.tell} is called. */
+  /**
+   * True while the transaction is open. Without this method, the transaction counts as open until
+   * {@link TransactionEnd.tell} is called.
+   */
   isOpen?(): boolean;
 }
 
 /**
- * Whether a caller's whole transaction (not a savepoint) is over, however it ended and whoever ended it. What was written
- * in it and is not there from then on never came to be.
+ * Tracks whether a whole transaction of the app, not just a savepoint, has ended by a commit or a rollback. A job that
+ * was written in the transaction and is missing after the end will never exist.
  */
 export class TransactionEnd implements JobArrival {
   readonly reason =
-    'the transaction that enqueued it is open: the job is not there before the commit; await result() after the transaction, not inside it';
+    'the transaction that enqueued it is still open. The job does not exist until that transaction commits. ' +
+    'Await result() after the transaction, not inside it';
   #view: TransactionView | undefined;
   #brought: Set<string> | undefined;
 
@@ -35,13 +48,16 @@ export class TransactionEnd implements JobArrival {
     return true;
   }
 
-  /** It ended. Lets go of the connection: whoever keeps a handle must not keep that. */
+  /**
+   * Marks the transaction as ended. This also drops the reference to the connection, so that a job handle does not keep
+   * the connection in memory.
+   */
   tell(): void {
     this.#view = undefined;
     this.#brought = undefined;
   }
 
-  /** A job was written in it. */
+  /** Records that a job was inserted in this transaction. */
   bring(jobId: string): void {
     if (this.#view) (this.#brought ??= new Set()).add(jobId);
   }

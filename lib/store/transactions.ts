@@ -1,131 +1,196 @@
 /**
- * The part of a store that writes inside the app's own transactions. A *handle* is what the app has, such as an ORM's manager or a
- * driver's session. `Tx` is what the store makes of it. The engine looks into neither, and only passes a `Tx` back to the store's other parts.
+ * Declares the optional part of a store that writes inside the app's own transactions. `client/` uses it to enqueue in
+ * a transaction, and `worker/` to run transactional handlers and steps. The engine never inspects a transaction, and
+ * only passes it back to the store's other parts.
  */
 import type { TransactionIsolation } from '../jobs/transactional.js';
 import type { EntityManager } from '../jobs/transaction-types.js';
 import type { ClaimRef, Settlement } from './exchange.js';
 import type { TransactionEnd } from './transaction-end.js';
 
+/**
+ * Lets Ratchet write inside the app's own transactions. A *handle* is the object that the app has, such as an ORM's
+ * manager or a driver's session. `Tx` is the store's own representation of that transaction, which the engine passes to
+ * the store's other parts.
+ */
 export interface Transactions<Tx = unknown> {
-  /** Whether a value is a handle inside an open transaction. The module option `transaction` may also return a root handle. */
+  /**
+   * True if the value is a handle inside an open transaction. The check is needed because the module option
+   * `transaction` may also return a handle that is outside any transaction.
+   */
   isOpen(handle: unknown): boolean;
   /**
-   * Finds the transaction that a handle is in at the moment of the call. It awaits nothing.
+   * Joins the transaction that the handle is in at the moment of the call. This method is synchronous.
    *
    * @throws TransactionNotActiveError, TransactionReleasedError, ForeignTransactionError
    */
   join(handle: unknown): JoinedCall<Tx>;
   /**
-   * Returns a handle for `join` that stands only for the transaction that `handle` is in now. A batch joins many times. Where a driver
-   * retries a transaction with the same handle, the rest of the batch would otherwise be written into the retry.
+   * Returns a handle for `join` that refers only to the transaction that `handle` is in now. Implement this method if
+   * the driver retries a transaction with the same handle. A batch calls `join` many times, so the rest of the batch
+   * would otherwise be written into the retry.
    */
   pin?(handle: unknown): unknown;
   /** Begins the transactions of transactional handlers and steps. */
   readonly forHandlers?: AppTransactions<Tx> | undefined;
-  /** Makes the error for these handlers when `forHandlers` is missing only because the app has left an option out. */
+  /**
+   * Creates the error for a missing `forHandlers`, if the only cause is an option that the app has left out. `owners`
+   * names the handlers that need a transaction.
+   */
   setUpError?(owners: readonly string[]): Error;
-  /** Recognises a fault of the database in whatever the app's code or a commit has thrown, also inside a client's wrappers. Never throws. */
+  /**
+   * Recognizes a database error in anything that the app's code or a commit has thrown, even if a client has wrapped
+   * the error. Must not throw.
+   */
   faultIn?(thrown: unknown): TransactionFault | undefined;
-  /** Removes its listeners from the app's clients. */
+  /** Removes the listeners that the store has added to the app's database clients. */
   close(): Promise<void>;
 }
 
-/** `conflict`: another transaction has changed the same data. `aborted`: an earlier error has ended this transaction. */
+/**
+ * The reason why a transaction failed. `conflict` means that another transaction changed the same data, and `aborted`
+ * means that an earlier error has aborted this transaction.
+ */
 export type TransactionFault = 'out_of_resources' | 'read_only' | 'conflict' | 'aborted';
 
-/** One call's place in the caller's transaction. */
+/** One Ratchet call, such as an enqueue, that has joined a transaction of the app. */
 export interface JoinedCall<Tx = unknown> {
   readonly transaction: Tx;
   readonly end: TransactionEnd;
   /**
-   * Runs `work` when the earlier calls of that transaction are done. To be called once, and at once; the rest is for `work`.
-   * The store must keep the writes of `work` inside this transaction: it delays the commit and the rollback, or rejects a late write.
+   * Runs `work` after the earlier calls in the same transaction have finished. The engine calls this method exactly
+   * once, directly after `join`, and uses the other methods only inside `work`. The store must keep the writes of
+   * `work` inside this transaction, either by delaying the commit and the rollback, or by rejecting a late write.
    */
   inTurn<T>(work: () => Promise<T>): Promise<T>;
-  /** Before the first write. @throws TransactionNotActiveError, ForeignTransactionError */
+  /**
+   * Checks that the transaction is still open. The engine calls this method before the first write.
+   *
+   * @throws TransactionNotActiveError, ForeignTransactionError
+   */
   requireOpen(): Promise<void>;
-  /** Never called after a rollback of the whole transaction, and not for certain after a commit. `listener` must not throw. */
+  /**
+   * Registers a listener for the commit. The listener is never called after a rollback of the whole transaction, and is
+   * not guaranteed to be called after a commit. It must not throw.
+   */
   afterCommit(listener: () => void): void;
-  /** Where savepoints are not heard of: no listener is called if this new job is rolled back with one. Costs a request. */
+  /**
+   * For clients that do not report savepoints: makes sure that no commit listener is called if this new job is rolled
+   * back to a savepoint. This costs one database request.
+   */
   follow?(jobId: string): Promise<void>;
-  /** A write has failed, so later calls must not rely on what the store remembers of this transaction. */
+  /** Called after a write has failed. Later calls must not rely on what the store has cached about this transaction. */
   doubt?(): void;
 }
 
-/** What a transaction of the application is begun with. */
+/** A request to begin a transaction for a transactional handler or step. */
 export interface AppTransactionRequest {
   readonly claim: ClaimRef;
-  /** Who runs in it: `InvoiceJobs.send`, for errors. */
+  /** The handler that runs in the transaction, such as `InvoiceJobs.send`. It is used in error messages. */
   readonly owner: string;
-  /** The option of the handler or step. A store may give more isolation. Undefined: as the application's connections have it. */
+  /**
+   * The isolation level that the handler or step asks for. A store may use a stricter level. If `undefined`, the
+   * default of the app's connections applies.
+   */
   readonly isolation: TransactionIsolation | undefined;
 }
 
 export type SettlementWithin = Settlement & { readonly outcome: 'succeeded' | 'snoozed' };
 
-/** Transactions that the engine begins and ends on the application's own connections, and in which a handler works. */
+/**
+ * Begins and ends the transactions in which transactional handlers and steps run. These transactions use the app's own
+ * connections.
+ */
 export interface AppTransactions<Tx = unknown> {
   readonly pool: TransactionPool;
-  /** False only when such a transaction is known not to be {@link AppTransaction.isStrict}. */
+  /**
+   * Returns `false` only if a transaction with this isolation level is known not to be strict. See
+   * {@link AppTransaction.isStrict}.
+   */
   mayBeStrict(isolation: TransactionIsolation | undefined): boolean;
   /**
-   * Returns `undefined` when the claim is no longer held. The transaction must not lock the job. It rejects with a `StoreError`, whose
-   * reason is `read_only` when the store has discarded a connection that cannot write.
+   * Begins a transaction, or returns `undefined` if the claim is no longer held. The transaction must not lock the job.
+   * On failure, the method rejects with a `StoreError`. The error's reason is `read_only` if the store has discarded a
+   * connection that cannot write.
    */
   begin(request: AppTransactionRequest): Promise<(Tx & AppTransaction) | undefined>;
   /**
-   * Records the outcome as the last write of the transaction, and holds the job until the commit. Returns false when the claim is no
-   * longer held. It rejects with a `StoreError`, or with `TransactionNotActiveError` when the handler has ended the transaction.
+   * Records the outcome as the last write of the transaction, and locks the job until the commit. Returns `false` if
+   * the claim is no longer held. On failure, the method rejects with a `StoreError`, or with
+   * `TransactionNotActiveError` if the handler has ended the transaction.
    */
   settle(transaction: Tx, settlement: SettlementWithin): Promise<boolean>;
-  /** The transaction of this outcome has committed. A store can look for the outcome after a failover. */
+  /**
+   * Called after the transaction with this outcome has committed, so that the store can check after a failover that the
+   * outcome still exists.
+   */
   noteCommitted?(settlement: Settlement): void;
-  /** Waits for a transaction whose commit is in doubt, and says what became of its outcome. `standing`: it was rolled back. */
+  /**
+   * Waits until a transaction with an unknown commit result has ended, and reports whether its outcome was recorded.
+   * `standing` means that the transaction was rolled back and the claim is still held.
+   */
   fateOf(claim: ClaimRef & { readonly drop?: boolean }): Promise<'standing' | 'recorded' | 'lost'>;
-  /** Whether the server is away, read-only or replaced at this moment. A transaction that failed just now is then not charged. Never rejects. */
+  /**
+   * Checks whether the server is currently unreachable, read-only or replaced. If so, a transaction that has just
+   * failed does not count as an attempt. Never rejects.
+   */
   hasLostServer?(): Promise<boolean>;
 }
 
 export interface TransactionPool {
-  /** The option that gives the pool, for messages. */
+  /** The name of the module option that supplies the pool. It is used in messages. */
   readonly option: string;
-  /** Connections of the application's pool. */
+  /** The maximum number of connections in the app's pool. */
   readonly poolSize: number;
-  /** How many wait for a connection of a pool that the store does not use, and so cannot see. */
+  /**
+   * The number of callers that are waiting for a connection. Only needed for a pool that the store does not otherwise
+   * use, and so does not report in `load`.
+   */
   readonly waiting?: number | undefined;
 }
 
+/** An open transaction in which a transactional handler or step runs. */
 export interface AppTransaction {
-  /** What the handler gets as `ctx.transaction`, called its manager here. */
+  /** The object that the handler receives as `ctx.transaction`. */
   readonly handle: unknown;
-  /** What the handler gets as `ctx.manager`, if the handle is TypeORM's. */
+  /** The object that the handler receives as `ctx.manager`. Only set if the handle is a TypeORM `EntityManager`. */
   readonly manager?: EntityManager;
-  /** It works on a snapshot, so any other write to the job makes its end fail. The engine then holds progress reports back. */
+  /**
+   * True if the transaction works on a snapshot, so any other write to the job would make recording the outcome fail.
+   * The engine then holds back progress reports.
+   */
   readonly isStrict: boolean;
   /**
-   * From now on the manager sends nothing more for the handler; resolves when what it has sent is answered. Subscribers of the
-   * application that hear of the end may still send, within its call.
+   * Stops the handler from sending more statements, and resolves when all statements already sent have been answered.
+   * The app's subscribers may still send statements while they are being notified of the commit or rollback.
    *
-   * @throws TransactionEndedByHandlerError, NestedTransactionOpenError, TransactionCutOffError when it cannot be committed, and what
-   * it was ended with meanwhile.
+   * @throws TransactionEndedByHandlerError, NestedTransactionOpenError or TransactionCutOffError if the transaction
+   * cannot be committed. If `end` was called in the meantime, the method throws the `reason` passed to `end`.
    */
   close(): Promise<void>;
   /**
-   * Commits. `last` is called right before, when nobody else sends anything any more. Rejects when it is rolled back for certain,
-   * with what `last` rejected with, too.
+   * Commits the transaction. `last` is called directly before the commit, when no other statement can be sent any more.
+   * The method rejects if the transaction was certainly rolled back, and passes on a rejection of `last`.
    *
-   * @param isThere - asked afterwards, of clients that call a rollback a success. The default: the claim has ended.
+   * @param isThere - Checks after the commit that the write of `last` exists. It is needed for clients that report a
+   * rollback as a success. By default, the store checks that the claim has ended.
    */
   commit(last: () => Promise<boolean>, isThere?: () => Promise<boolean>): Promise<CommitEnd>;
   /**
-   * Rolls back what is not committed, and gives the connection back, or up. A statement that does not end soon is canceled. What the
-   * manager sends from now on is refused with `reason`. Never rejects; bounded in time; idempotent.
+   * Rolls back anything that is not committed, and returns the connection to the pool or closes it. A statement that
+   * does not finish soon is canceled, and later statements of the handler are rejected with `reason`. This method never
+   * rejects, finishes in bounded time, and may be called more than once.
    */
   end(reason?: Error): Promise<void>;
-  /** The same, also in the middle of a commit, which stays in doubt: nobody waits for its answer any more. */
+  /**
+   * Works like `end`, but also interrupts a commit that is in progress. The result of that commit stays unknown,
+   * because its reply is no longer awaited.
+   */
   abandon(reason: Error): Promise<void>;
 }
 
-/** `refused`: `last` said no, and nothing is committed. `inDoubt`: committed or not, only the database knows. */
+/**
+ * The result of a commit. `refused` means that `last` returned `false`, so nothing was committed. `inDoubt` holds the
+ * error if it is unknown whether the commit succeeded.
+ */
 export type CommitEnd = 'committed' | 'refused' | { readonly inDoubt: unknown };

@@ -1,23 +1,28 @@
-/** Lanes that nobody serves, retention and fallback buckets: parts of the port `JobStore`. */
+/**
+ * Declares the requests and replies for a worker's periodic checks: retention (`JobRecords`), and lanes without nodes
+ * and fallback buckets (`NodeRegistry`). A fallback bucket runs due jobs that no other bucket serves.
+ */
 import type { PriorityRank } from '../jobs/priority.js';
 import type { BucketRef, NodeRef } from './membership.js';
 
-/** A lane whose due jobs nobody runs. */
+/** A lane that has due jobs, but that no running node serves. */
 export interface UnservedLane {
   readonly lane: string;
-  /** How many are due; of large numbers a part is counted, at least 1000. */
+  /** The number of due jobs. A store may stop counting, but not below 1,000. */
   readonly due: number;
-  /** How long the one has been due that has waited longest. */
+  /** How long the oldest job has been due. */
   readonly oldestMs: number;
-  /** Some of their names (at most 10). */
+  /** Up to 10 names of the due jobs. */
   readonly names: readonly string[];
 }
 
+/** Says how long a store keeps the history, executions and dead letters. Durations are in milliseconds. */
 export interface RetentionRequest {
   readonly historyMs: number;
   /**
-   * Beyond so many bytes of history, with its indexes and without the payloads that rest in a table of their own, the oldest
-   * days go, whatever their age; never today's. Default: no bound.
+   * The maximum size of the history in bytes, including indexes but excluding payloads that are stored in a separate
+   * table. Above this size, the oldest days are deleted regardless of their age, but never the current day. By default
+   * there is no maximum.
    */
   readonly historyBytes?: number;
   readonly executionMs: number;
@@ -26,58 +31,67 @@ export interface RetentionRequest {
 
 export interface RetentionReport {
   readonly partitionsDropped: readonly string[];
-  /** Of these, the ones that were not past their age: history was too large. */
+  /** The dropped partitions that had not expired yet, but were dropped because the history exceeded `historyBytes`. */
   readonly droppedForSize: readonly string[];
   readonly deadLettersDeleted: number;
   readonly payloadsDeleted: number;
   readonly idempotencyKeysDeleted: number;
-  /** What the role may not do itself, as SQL for an operator. */
+  /** The SQL statements that the database role is not allowed to run, and that an operator should run instead. */
   readonly refused: readonly string[];
-  /** What stays until the next round; everything else was done. Absent when nothing failed. */
+  /**
+   * The parts of the cleanup that failed, and that the next run tries again. All other parts were completed. Absent if
+   * nothing failed.
+   */
   readonly failed?: readonly { readonly what: string; readonly error: unknown }[];
 }
 
-/** What every store reports of its retention. */
+/** The fields of the retention report that every store must return. */
 export type RetentionResult = Pick<
   RetentionReport,
   'deadLettersDeleted' | 'payloadsDeleted' | 'idempotencyKeysDeleted' | 'failed'
 >;
 
-/** Which jobs a node can run. */
+/** The handlers of a node, which decide which jobs it can run. */
 interface Runnable {
   readonly handlers: readonly { readonly name: string; readonly version: number }[];
 }
 
+/** Asks for lanes and priorities that have due jobs, but that no bucket serves. */
 export interface StarvingRequest extends Runnable {
   readonly node: NodeRef;
-  /** Jobs that have been due for longer, by the database's clock. */
+  /** Only jobs that have been due for longer than this are counted, by the database's clock. */
   readonly afterMs: number;
-  /** Fallback buckets that the node knows to be its own. */
+  /** The ids of the fallback buckets that the node knows it owns. */
   readonly known: readonly string[];
 }
 
-/** Due jobs of one priority that this node could run, in a lane where nobody serves that priority. */
+/** Due jobs of one lane and priority that no bucket serves, and that the requesting node could run. */
 export interface StarvingStream {
   readonly lane: string;
   readonly priority: PriorityRank;
-  /** How many are due for long; of large numbers a part is counted, at least 1000. */
+  /**
+   * The number of jobs that have been due for longer than `afterMs`. A store may stop counting, but not below 1,000.
+   */
   readonly due: number;
-  /** How long the one has been due that has waited longest. */
+  /** How long the oldest job has been due. */
   readonly oldestMs: number;
-  /** Some of their names (at most 10). */
+  /** Up to 10 names of the due jobs. */
   readonly names: readonly string[];
 }
 
 export interface StarvingAnswer {
   readonly streams: readonly StarvingStream[];
-  /** Lanes that live nodes do serve, in one priority at least. */
+  /** The lanes in which live nodes serve at least one priority. */
   readonly served: readonly string[];
 }
 
 export interface FallbackRequest {
   readonly node: NodeRef;
   readonly lane: string;
-  /** As in {@link StarvingRequest}: one that the node does not know is its own from an answer that was lost. */
+  /**
+   * The ids of the fallback buckets that the node knows it owns. If the node owns the lane's fallback bucket and it is
+   * not listed here, an earlier reply was lost, and the store returns that bucket again.
+   */
   readonly known: readonly string[];
 }
 
@@ -86,7 +100,9 @@ export interface FallbackNeedRequest extends Runnable {
 }
 
 /**
- * `starving`: jobs are pending that this node can run and that no other bucket serves. `served`: such jobs are pending, and all have
- * a bucket of their own again. `idle`: none is pending.
+ * Says whether a fallback bucket is still needed:
+ * - `starving`: the node can run pending jobs that no other bucket serves.
+ * - `served`: the node can run pending jobs, but standard buckets serve all of them again.
+ * - `idle`: no job that the node can run is pending.
  */
 export type FallbackNeed = 'starving' | 'served' | 'idle';

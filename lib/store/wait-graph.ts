@@ -1,45 +1,58 @@
 /**
- * Who waits for whom through batches and ordered queues. A job keeps its place in its ordered queue while it waits for its children, so
- * jobs can wait for each other for ever. `ctx.all` asks about ancestors to prevent that, and `explain` and `diagnose` search for cycles.
+ * Finds jobs that wait for each other through batches and ordered queues. A job keeps its position in an ordered queue
+ * while it waits for its children, so jobs can deadlock. `ctx.all` checks the ancestors of a job to prevent this, and
+ * `explain` and `diagnose` search for cycles.
  */
 import type { JobView } from './job-control.js';
 
-/** A job waits for another: for its child or, with `limit`, for the first job of its ordered queue. */
+/**
+ * Says that one job waits for another. `waitsFor` is a child of the job or, if `limit` is set, the first job of its
+ * ordered queue.
+ */
 export interface WaitLink {
   readonly jobId: string;
   readonly waitsFor: string;
   readonly limit?: string | undefined;
-  /** Absent where the limit is the same for all jobs. */
+  /** The key of the ordered queue. Absent if the limit has no keys. */
   readonly key?: string | undefined;
-  /** The queue has `onFailure: 'hold'`, so a pause of its first job does not free it. */
+  /** Set if the queue has `onFailure: 'hold'`, so pausing its first job does not unblock the queue. */
   readonly holdsWhenPaused?: true | undefined;
 }
 
-/** Each link waits for the job of the next, and the last for that of the first. */
+/**
+ * A deadlock among jobs. The job of each link waits for the job of the next link, and the last job waits for the first.
+ */
 export type WaitCycle = readonly WaitLink[];
 
-/** The ordered queue in which a job keeps its place. The key is empty where the limit has none. */
+/** An ordered queue in which a waiting job keeps its position. `key` is empty if the limit has no keys. */
 export interface HeldQueue {
   readonly jobId: string;
   readonly limit: string;
   readonly key: string;
 }
 
+/** Reads which jobs wait for which other jobs, so that Ratchet can prevent and report deadlocks. */
 export interface WaitGraph {
-  /** The queues of the jobs that wait for this one in `ctx.all`, directly or through others. */
+  /**
+   * Returns the ordered queues of all ancestors that wait for this job in `ctx.all`, directly or through other jobs.
+   */
   queuesOfAncestors(jobId: string): Promise<readonly HeldQueue[]>;
   /**
-   * The links from these jobs that nothing but the end of the other job can dissolve. So a job that also waits for a signal or a timer
-   * has no links to its children, and a queue whose limit is no longer 1 has none. Links that lead nowhere may be left out.
+   * Returns the waits of these jobs that can end only when the other job ends. So a job that also waits for a signal or
+   * a timer has no links to its children, and a queue whose concurrency is no longer 1 has no links. A link to a job
+   * that waits for nothing may be left out.
    */
   linksFrom(jobIds: readonly string[]): Promise<readonly WaitLink[]>;
 }
 
-/** A search gives up after so many questions to the store, or so many jobs. */
+/** A search for cycles stops after `MAX_ROUNDS` queries or `MAX_JOBS` jobs. */
 const MAX_ROUNDS = 100;
 const MAX_JOBS = 2_000;
 
-/** The cycle that a job is in or waits behind. The store is asked only for a job that waits for its children or for the jobs before it. */
+/**
+ * Returns the cycle that a job is part of or waits behind. The store is queried only if the job waits for its children,
+ * or for earlier jobs in an ordered queue.
+ */
 export async function findCycleOf(
   graph: Pick<WaitGraph, 'linksFrom'>,
   { id, waitingFor }: Pick<JobView, 'id' | 'waitingFor'>,
@@ -52,7 +65,7 @@ export async function findCycleOf(
   return cycles.find((cycle) => cycle.some(({ jobId }) => jobId === id)) ?? cycles[0];
 }
 
-/** The cycles that these jobs are in or wait behind. No two of the cycles share a job. */
+/** Returns the cycles that these jobs are part of or wait behind. No job appears in more than one cycle. */
 export async function findCycles(
   graph: Pick<WaitGraph, 'linksFrom'>,
   jobIds: readonly string[],

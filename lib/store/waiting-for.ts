@@ -1,42 +1,63 @@
-/** What a waiting job waits for: the rules of an admission as seen from outside, or its open waits. Stores gather the facts, and judge them here. No I/O. */
+/**
+ * Computes the `waitingFor` field of a waiting job, from the state of its limits or from its open waits. The PostgreSQL
+ * store and the memory store gather the facts and call this file, which does no I/O.
+ */
 import type { LimitOrder } from '../jobs/limits.js';
 import { holdKeyOf, type Turn } from '../jobs/turns.js';
 import type { StepWait, WaitingAtStep, WaitingForLimit } from './job-control.js';
 import { BATCH_END, type WaitBranch } from './step-store.js';
 
-/** Jobs that `behind` names at most. */
+/** The maximum number of job ids in `behind` and `keptBy`. */
 export const MOST_BEHIND = 5;
 
-/** How a limit stands for one job. Of a limit that no node has declared there is only the turn: it limits nothing. */
+/**
+ * The state of one limit for one job. If no node has declared the limit, only the fields of `Turn` are set, and the
+ * limit does not hold the job back.
+ */
 export interface TurnFacts extends Turn {
-  /** In force. */
+  /** The concurrency that currently applies. */
   readonly concurrency?: number | undefined;
   readonly paused?: boolean | undefined;
-  /** The end of a hold on its key, or on all keys, that is still to come. */
+  /** The end of an active hold on the job's key or on the whole limit. */
   readonly heldUntil?: Date | undefined;
-  /** When the rate allows the next start; it may take holds in. Undefined: now. */
+  /** When the rate limit allows the next start, possibly including holds. Undefined if a job may start now. */
   readonly nextFreeAt?: Date | undefined;
-  /** How many jobs hold this turn, and the first of them. */
+  /** The number of jobs that hold a permit for this key. `holders` lists the ids of the first few. */
   readonly running?: number | undefined;
   readonly holders?: readonly string[] | undefined;
-  /** The first of the holders that keep the permit after a timeout or cancel, and when the earliest of those loses it. */
+  /**
+   * The ids of the first few jobs that keep a permit after a timeout or cancel. `keptUntil` is when the earliest of
+   * those permits expires.
+   */
   readonly keptBy?: readonly string[] | undefined;
   readonly keptUntil?: Date | undefined;
 }
 
 export interface WaitingFacts {
-  /** In the job's order; at least one. */
+  /** The state of each limit of the job, in the order of the job's limits. The list has at least one entry. */
   readonly turns: readonly TurnFacts[];
   readonly order: LimitOrder;
-  /** The first jobs of its line that stand before it, the head first. Running jobs stand in no line. */
+  /**
+   * The ids of the first jobs that are ahead of this job in its key queue, starting at the front. Running jobs are not
+   * in the queue.
+   */
   readonly ahead: readonly string[];
-  /** When the head, if that is another job, will be due. Undefined: it is. */
+  /**
+   * When the job at the front of the key queue becomes due, if that is another job. Undefined if that job is already
+   * due.
+   */
   readonly headDueAt?: Date | undefined;
-  /** With the order `held`: a failed job of its line that was not unblocked, or the head if that is paused. */
+  /**
+   * With the order `held`, the job that blocks the key queue: a failed job that was not unblocked, or a paused job at
+   * the front.
+   */
   readonly blockedBy?: string | undefined;
 }
 
-/** What has no end comes first, then what has the latest, then what ends with other jobs. Undefined: the job has no turns. */
+/**
+ * Returns the cause that will probably hold the job back longest, or `undefined` if the job has no limits. Causes
+ * without an end come first, then the cause with the latest end time, and then causes that end when other jobs finish.
+ */
 export function waitingForOf(facts: WaitingFacts): WaitingForLimit | undefined {
   const { turns, order, ahead, headDueAt, blockedBy } = facts;
   const [first] = turns;
@@ -57,7 +78,7 @@ export function waitingForOf(facts: WaitingFacts): WaitingForLimit | undefined {
   }
 
   if (isInOrder) {
-    // A job that waits for its retry may hold the permit and stand first in the queue.
+    // Remove duplicates, because a job that waits for its retry can both hold the permit and be first in the queue.
     const behind = [...new Set([...(first.holders ?? []), ...ahead])];
     return { ...because('order', first.limit, first.key, behind, headDueAt), ...keptOf(first) };
   }
@@ -88,13 +109,18 @@ function because(
   };
 }
 
-/** Entries that `waits` has at most. */
+/** The maximum number of entries in `waits`. */
 export const MOST_WAITS = 100;
 
-/** Ratchet's own waits are named after the step that they belong to. */
+/** Matches the prefix of Ratchet's internal waits. The rest of the name is the step to which the wait belongs. */
 const OWN_WAIT = /^@(?:(retry) \d+|end) /;
 
-/** @param branches - of the open waits of a job that has left at one, in the order in which they began; timers with their `until`. */
+/**
+ * Describes the open waits of a suspended job.
+ *
+ * @param branches - The branches of the open waits, in the order in which they began. A timer must have its `until`
+ * set.
+ */
 export function waitingAtStep(
   branches: readonly Pick<WaitBranch, 'step' | 'signal' | 'key' | 'until'>[],
 ): WaitingAtStep {

@@ -1,24 +1,30 @@
-/** The question behind `scheduler.watch()`, a part of the port `JobStore`, and its answer for stores that have none of their own. */
+/**
+ * Declares the result of `JobRecords.watched`, which `scheduler.watch()` polls. It also has a default implementation,
+ * for stores without a query of their own.
+ */
 import type { EndedAnswer, FoundJobs, JobQuery, JobView, PageRequest } from './job-control.js';
 
-/** So many characters of an error are enough for those who watch. */
+/** `scheduler.watch()` needs only this many characters from the start of an error. */
 export const ERROR_HEAD_LENGTH = 500;
 
 /** A watched job that has not ended. */
 export interface LiveJob extends Pick<JobView, 'id' | 'name' | 'status' | 'progress' | 'error' | 'failures'> {
-  /** Any text that changes when the job does. */
+  /** Any string that changes whenever the job changes. */
   readonly mark?: string;
 }
 
-/** The ids of watched jobs, each with the mark of the state that is known already. */
+/** Maps the id of each watched job to the `mark` of the state that the caller has already seen. */
 export type WatchMarks = ReadonlyMap<string, string | undefined>;
 
 export interface WatchedAnswer extends EndedAnswer {
-  /** Those whose mark has not changed may be left out. */
+  /** The watched jobs that are still live. A job whose `mark` has not changed may be left out. */
   readonly live: readonly LiveJob[];
 }
 
-/** Completes what `ended` has said. A job that has ended since is in no list, and is told by the next answer. */
+/**
+ * Adds the status and progress of the watched jobs to the result of `ended`. A job that ends between the two reads is
+ * in no list, and the next poll reports it.
+ */
 export async function withFoundStates(
   store: { find(query: JobQuery, page: PageRequest): Promise<FoundJobs> },
   answer: EndedAnswer,

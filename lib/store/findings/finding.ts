@@ -1,7 +1,13 @@
-/** The findings that `diagnose` returns. The engine judges nodes and jobs, and each store judges its own schema and server. */
+/**
+ * Declares the findings that `diagnose` returns. `client/reasons/` checks nodes and jobs, and each store checks its own
+ * schema and server. The check for clock skew is here because both use it.
+ */
 import { span } from './words.js';
 
-/** Each has a runbook in docs/operations.md. Among findings of one severity, this is their order: causes before their effects. */
+/**
+ * The codes of all findings. Each code has a runbook in docs/operations.md. Findings of equal severity are listed in
+ * this order, which puts causes before their effects.
+ */
 export const FINDING_CODES = [
   'database_unreachable',
   'database_read_only',
@@ -45,18 +51,24 @@ export const FINDING_CODES = [
 
 export type FindingCode = (typeof FINDING_CODES)[number];
 
-/** Something that is wrong, or worth knowing. */
+/** A problem or a notable condition that `diagnose` has found. */
 export interface Finding {
   readonly code: FindingCode;
-  /** `critical`: jobs do not run. `warning`: they run late, or are at risk. `info`: it may be intended. */
+  /**
+   * - `critical`: jobs do not run.
+   * - `warning`: jobs run late or are at risk.
+   * - `info`: the condition may be intended.
+   */
   readonly severity: 'critical' | 'warning' | 'info';
+  /** A human-readable description of what was found. */
   readonly sentence: string;
+  /** Human-readable advice on how to fix the problem. */
   readonly mend: string;
-  /** The values that the sentence is made of. */
+  /** The values that appear in `sentence`, for use in code. */
   readonly data: Readonly<Record<string, unknown>>;
 }
 
-/** The longest that a heartbeat may travel: less could be the network. */
+/** Smaller clock differences are not reported, because the network delay of a heartbeat could explain them. */
 const SKEW_MS = 5_000;
 
 export function* clockSkew(who: string, skewMs: number): Iterable<Finding> {
@@ -64,8 +76,8 @@ export function* clockSkew(who: string, skewMs: number): Iterable<Finding> {
   yield {
     code: 'clock_skew',
     severity: 'warning',
-    sentence: `${who} has a clock that is ${span(Math.abs(skewMs))} ${skewMs > 0 ? 'ahead of' : 'behind'} the database's, which shifts every \`runAt\` that it computes.`,
-    mend: 'Synchronize both hosts with NTP.',
+    sentence: `${who} has a clock that is ${span(Math.abs(skewMs))} ${skewMs > 0 ? 'ahead of' : 'behind'} the database's clock. This shifts every \`runAt\` that is computed from the local time.`,
+    mend: 'Synchronize the clocks of both hosts with NTP.',
     data: { skewMs },
   };
 }

@@ -1,37 +1,48 @@
-/** The advice that reasons and findings share. What users wrote stays one word in a command that somebody pastes. */
+/**
+ * Holds the advice that `explain` and `diagnose` share, and builds the shell commands that they and the command line
+ * suggest. Users paste these commands into a shell, so every name must be quoted as a single argument.
+ */
 import { shellWord } from '../../errors/wording.js';
 
 export const PROGRAM = 'npx nestjs-ratchet';
 
-/** A call of the command line, for a POSIX shell. */
+/** Returns a `nestjs-ratchet` command in backticks, with each argument quoted for a POSIX shell. */
 export function command(...words: readonly string[]): string {
   return `\`${PROGRAM} ${words.map(shellWord).join(' ')}\``;
 }
 
-/** A name that must not be read as a flag. */
+/**
+ * Returns the arguments for a name. A name that starts with a dash gets `--` before it, so that it is not parsed as a
+ * flag.
+ */
 export function asWord(name: string): string[] {
   return name.startsWith('-') ? ['--', name] : [name];
 }
 
-/** A call with a name and flags, which cannot follow the `--` before a name that looks like one. */
+/**
+ * Returns a command with a name and flags. If the name needs `--` before it, the flags come first, because no flag is
+ * parsed after `--`.
+ */
 export function commandOn(verb: string, name: string, ...flags: string[]): string {
   const words = asWord(name);
   return words.length > 1 ? command(verb, ...flags, ...words) : command(verb, ...words, ...flags);
 }
 
-export const START_A_WORKER = 'Start a process of your app with `worker: true`, on this database and schema.';
+export const START_A_WORKER =
+  'Start a process of your app with `worker: true` that uses this database and schema.';
 
 export const STOP_AT_SIGNAL =
   'Restart the process to free the slots, and pass `ctx.signal` to everything that the handler awaits.';
 
-export const AWAIT_RESCUE = 'Any live node takes its jobs back; start one if there is none.';
+export const AWAIT_RESCUE = "Any live node will recover this node's jobs. Start a node if none is running.";
 
-export const ENLARGE_POOL = "Raise the size of your app's pool, or lower `concurrency`.";
+export const ENLARGE_POOL = "Increase the size of your app's connection pool, or lower `concurrency`.";
 export const UNSTALL =
-  'Move CPU work to a worker thread, and keep bootstrap hooks short. Restart the process if it does not recover.';
+  'Move CPU-heavy work to a worker thread, and keep bootstrap hooks short. Restart the process if it does not recover.';
 
 export const undrain = (node: string): string => `Run ${command('resume', 'node', ...asWord(node))}.`;
 
 export const CHECK_TRANSACTIONS =
-  'Check that the server has disk and memory, and that the client in `dataSource` or `handlerTransactions` reaches the primary ' +
-  'and can run a transaction. With Prisma Accelerate, give `fromPrisma` a `timeout`.';
+  'Check that the database server has enough disk space and memory. Check that the client in `dataSource` or ' +
+  '`handlerTransactions` reaches the primary and can run a transaction. ' +
+  'With Prisma Accelerate, pass a `timeout` to `fromPrisma`.';

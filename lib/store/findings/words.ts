@@ -1,14 +1,17 @@
-/** The pieces of sentences. What users wrote stays on one line. */
+/**
+ * Formats durations, names, counts and errors for the texts of `explain`, `diagnose` and the command line. Text that
+ * comes from users is escaped, so that it always stays on one line.
+ */
 import { counted, escapeControls, showValue } from '../../errors/wording.js';
 import { TIME_UNITS } from '../../support/input/values.js';
 import { redactErrorText } from '../../support/logging/redact-error.js';
 
-/** Where counts of jobs stop. */
+/** `explain` and `diagnose` stop counting jobs at this number, so that their queries stay cheap. */
 export const MOST_COUNTED = 1_000;
 const MOST_LISTED = 5;
 const LINE_LENGTH = 200;
 
-/** In the largest unit of which there are two. */
+/** Formats a duration in the largest unit that fits into it at least twice, such as `90 seconds` or `3 minutes`. */
 export function span(ms: number): string {
   const unit = TIME_UNITS.find(([, length]) => ms >= 2 * length);
   return unit ? counted(Math.round(ms / unit[1]), unit[2]) : `${Math.max(0, Math.round(ms))} ms`;
@@ -29,11 +32,14 @@ export function listed(names: readonly string[]): string {
 export const nodesNamed = (ids: readonly string[]): string =>
   `${ids.length === 1 ? 'node' : 'nodes'} ${listed(ids)}`;
 
-/** Of a count that stops at {@link MOST_COUNTED}. */
+/** Formats a number of jobs. A count that has reached `MAX_COUNTED` is shown with "at least". */
 export const jobsCounted = (count: number): string =>
   `${count >= MOST_COUNTED ? 'at least ' : ''}${counted(count, 'job')}`;
 
-/** Without secrets, since sentences get logged. Cut between words only: the app's own `redact` would not know half a secret. */
+/**
+ * Returns the first line of an error text, with secrets redacted because the result may be logged. A long line is cut
+ * only between words, because the app's own `redact` would not recognize half of a secret.
+ */
 export function firstLine(text: string): string {
   const [line = ''] = redactErrorText(text)
     .trim()

@@ -1,4 +1,7 @@
-/** The rules for what people do to jobs. PostgreSQL has them in `control/one-job.ts` and `control/many-jobs.ts`. */
+/**
+ * Decides how a cancel, pause, resume, reschedule or redrive changes a job. The memory store calls these rules.
+ * PostgreSQL has the same rules as SQL in `control/one-job.ts` and `control/many-jobs.ts`, so change both together.
+ */
 import { ACTS_ON } from '../../jobs/job-status.js';
 import type { ControlAction } from '../job-control.js';
 import {
@@ -12,7 +15,10 @@ import {
   undoing,
 } from './job-state.js';
 
-/** Whether an action applies to a job. A running job can be marked for a pause once, and only then resumed. */
+/**
+ * True if the action applies to the job. A running job can be paused only if no pause is requested yet, and resumed
+ * only if one is.
+ */
 export function isControllable(job: JobState, action: ControlAction['kind']): boolean {
   if (!ACTS_ON[action].includes(job.status)) return false;
   if (job.status !== 'running') return true;
@@ -20,10 +26,11 @@ export function isControllable(job: JobState, action: ControlAction['kind']): bo
 }
 
 /**
- * Decides what an action makes of a job, or returns `undefined` if it leaves the job alone. Before a redrive, the store must check that
- * no live job holds the business key.
+ * Returns the change that an action makes to a job, or `undefined` if the action does not apply. Before a redrive, the
+ * store must check that no live job holds the business key.
  *
- * @param firstStepAt - is when the job's first step began. For a job that was claimed ahead, only that shows that it has started.
+ * @param firstStepAt - When the job's first step began. For a job that was claimed ahead, this is the only evidence
+ * that the job has started.
  */
 export function afterAction(
   job: JobState,

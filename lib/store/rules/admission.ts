@@ -1,30 +1,37 @@
 /**
- * Decides which jobs with limits a bucket may claim. A store reads the first jobs of the key queues that have room, calls
- * {@link chooseAdmissions}, and claims the chosen jobs before any other admission does.
- * PostgreSQL has the same rules in the functions `admit`, `rate_room` and `look_at_lines` of migrations 10 and 14.
+ * Decides which jobs with limits a bucket may claim. The memory store reads the first jobs of each key queue that has
+ * free permits, calls `chooseAdmissions`, and claims the chosen jobs before any other admission runs.
+ * A rival is another bucket that shares a limit, but runs different jobs. A suspect is a job that was running in two or
+ * more crashes.
+ * PostgreSQL has the same rules in the SQL functions `admit`, `rate_room` and `look_at_lines` of migrations 10 and 14.
  */
 import { claimOrder, type PriorityRank } from '../../jobs/priority.js';
 import { holdKeyOf, LOOP_EXECUTIONS, type Turn } from '../../jobs/turns.js';
 import type { AdmissionRequest, LimitNumbers } from '../limit-store.js';
 
-/** A start counts for so long beyond its window, until its node has confirmed that the handler was called. */
+/**
+ * A start counts against a rate for this much longer than the window, until the node confirms that it has called the
+ * handler.
+ */
 export const UNCONFIRMED_MS = 5_000;
 const WOKEN_HEAD_START_MS = 0.001;
-/** How soon a rate that waits for such a confirmation is checked again. */
+/** The delay before a rate is checked again, if it is used up and waits for a node to confirm a start. */
 const CONFIRMATION_MS = 20;
 
-/** Something that a job needs to start: a place under a concurrency, a start under a rate, or the end of a pause or hold. */
+/**
+ * One condition for starting a job: free concurrency, an available start under a rate, or the end of a pause or hold.
+ */
 export interface Permit {
   readonly kind: 'pause' | 'hold' | 'rate' | 'concurrency' | 'suspect';
-  /** Jobs that compete for it have the same id. */
+  /** All jobs that compete for this permit use the same id. */
   readonly id: string;
-  /** The number of jobs that can get it now. */
+  /** The number of jobs that can get this permit now. */
   readonly room: number;
-  /** When it has room again, if only time can free it. */
+  /** When the permit becomes available again, if that depends only on time. */
   readonly freeAtMs?: number | undefined;
-  /** A job that takes it must start at once, and cannot be claimed ahead. */
+  /** True if a job that takes this permit must start immediately, and so cannot be claimed ahead. */
   readonly needsSlot?: boolean;
-  /** It has no key, so all jobs under the limit need it. */
+  /** True if the permit has no key, so all jobs under the limit need it. */
   readonly isShared?: boolean;
 }
 
@@ -33,19 +40,24 @@ export interface Start {
   readonly isConfirmed: boolean;
 }
 
-/** The current state of a limit for one key and rate key, with the numbers that apply now. */
+/**
+ * The current state of a limit for one concurrency key and one rate key, with the concurrency and rate that apply now.
+ */
 export interface TurnStanding extends LimitNumbers {
   readonly isPaused: boolean;
-  /** The jobs and handlers that hold a permit of the key. */
+  /** The number of jobs and hung handlers that hold a permit for the key. */
   readonly running: number;
-  /** The starts under the rate key, the earliest first. */
+  /** The starts that were counted under the rate key, earliest first. */
   readonly starts: readonly Start[];
-  /** The ends of the hold on all keys and of the hold on this key, or 0. */
+  /**
+   * When the hold on the whole limit ends, or 0 if there is none. `keyHeldUntilMs` is the same for the hold on this
+   * key.
+   */
   readonly allHeldUntilMs: number;
   readonly keyHeldUntilMs: number;
 }
 
-/** Lists what a job needs of one limit. */
+/** Lists the permits that a job needs from one limit. */
 export function permitsOf(turn: Turn, standing: TurnStanding, nowMs: number): Permit[] {
   const { limit, key, rateKey } = turn;
   const { concurrency, rateLimit, running, starts, allHeldUntilMs, keyHeldUntilMs } = standing;
@@ -61,7 +73,7 @@ export function permitsOf(turn: Turn, standing: TurnStanding, nowMs: number): Pe
   return permits;
 }
 
-/** Says how many starts a rate allows now. With none, it also says when the next one is allowed. */
+/** Returns how many starts a rate allows now. If it allows none, the result also says when to try again. */
 export function rateRoom(
   starts: readonly Start[],
   { max, durationMs }: NonNullable<LimitNumbers['rateLimit']>,
@@ -84,26 +96,30 @@ export interface Place {
   readonly id: string;
 }
 
-/** A due job. Its place is its due time and its id. */
+/** A job that is due. Its sort position is its due time and its id. */
 export interface DueJob extends Place {
   readonly priority: PriorityRank;
-  /** The executions that it has started. */
+  /** The number of executions that the job has started. */
   readonly executions: number;
 }
 
 export interface Candidate extends DueJob {
-  /** The later of the job's own position and the last start of its key queue. So the backlog of one key delays no other key. */
+  /**
+   * The later of the job's own position and the last start from its key queue. Sorting by this value keeps the backlog
+   * of one key from delaying other keys.
+   */
   readonly since: Place;
-  /** See {@link goesFirst}. */
+  /** True if the job was woken from a wait and goes before the backlog. The function `goesFirst` decides this. */
   readonly goesFirst: boolean;
-  /** It was running in two crashes or more. */
+  /** True if the job was running in two or more crashes. */
   readonly isSuspect: boolean;
   readonly permits: readonly Permit[];
 }
 
 /**
- * Whether a woken job goes before the backlog of its priority. Two kinds of jobs could do that for ever: a job that waits in a loop, and
- * the jobs of a key that has more of them than its last admission took. In one of `FAIR_ROUND_EVERY` rounds they wait like all others.
+ * Decides whether a woken job goes before the backlog of its priority. Two kinds of jobs could starve the backlog that
+ * way: a job that waits in a loop, and the jobs of a key with more woken jobs than its last admission took. So in one
+ * of every `FAIR_ROUND_EVERY` admissions, these jobs wait like all other jobs.
  */
 export function goesFirst(
   job: { executions: number; isOrdered: boolean; wasQueueServed: boolean },
@@ -114,7 +130,10 @@ export function goesFirst(
 
 export interface AdmissionFacts<Job extends Candidate> {
   readonly nowMs: number;
-  /** The first due jobs of each key queue that has room at all of its permits. A strictly ordered queue has one job here. */
+  /**
+   * The first due jobs of each key queue whose permits are all available. A strictly ordered queue contributes only one
+   * job.
+   */
   readonly queues: readonly (readonly Job[])[];
   /** The first due jobs without limits that the bucket could claim. */
   readonly unlimited: readonly DueJob[];
@@ -123,13 +142,13 @@ export interface AdmissionFacts<Job extends Candidate> {
 }
 
 export interface Admissions<Job> {
-  /** The jobs to claim, in order. A job that has not `begun` is claimed ahead. */
+  /** The jobs to claim, in order. If `begun` is false, the job is claimed ahead. */
   readonly chosen: readonly { readonly job: Job; readonly begun: boolean }[];
-  /** The next job needs a free slot, and there is none. */
+  /** True if the list ends early, because the next job cannot be claimed ahead and no slot is free. */
   readonly cutOff: boolean;
-  /** Some job had all of its permits, even if its slot went to a job without limits. */
+  /** True if at least one job got all of its permits, even if a job without limits then won its slot. */
   readonly hadPermits: boolean;
-  /** The ids of the permits that are left to better jobs of other buckets, and those jobs. */
+  /** The ids of the permits that are left for higher-ranked jobs of other buckets. `leftTo` lists those jobs. */
   readonly leftPermits: ReadonlySet<string>;
   readonly leftTo: readonly Job[];
 }
@@ -140,7 +159,7 @@ export function chooseAdmissions<Job extends Candidate>(
 ): Admissions<Job> {
   const max = request.want + request.wantAhead;
   const heads = queues.flatMap(([head]) => head ?? []);
-  // A woken job counts as a moment older than the oldest job of its priority.
+  // To put a woken job first, treat it as slightly older than the oldest job of its priority.
   const firstMs = new Map<number, number>();
   const limited = [...heads, ...rivals].map(({ priority, since }) => ({ priority, atMs: since.atMs }));
   for (const { priority, atMs } of [...limited, ...unlimited])
@@ -177,7 +196,8 @@ export function chooseAdmissions<Job extends Candidate>(
   const leftPermits = new Set(own.flatMap((job) => outranked.get(job) ?? []));
   const winners = own.filter((job) => !outranked.has(job));
 
-  // The winners compete with unlimited jobs in claim order. The slots that they win are then assigned in fair order.
+  // The jobs that got permits compete for slots with jobs without limits, in claim order. The slots that they win are
+  // then assigned among them in fair order.
   const places = winners.map((job) => from(job, job)).sort(inClaimOrder);
   const slots = [
     ...places.map((place, index) => ({ place, job: winners[index] })),
@@ -201,7 +221,10 @@ export function chooseAdmissions<Job extends Candidate>(
   };
 }
 
-/** Hands out permits in the order of `jobs`, and returns the ids of the permits for which each job came too late. */
+/**
+ * Hands out permits in the order of `jobs`. Returns the jobs that did not get all of their permits, each with the ids
+ * of the missing permits.
+ */
 function findLosers<Job>(jobs: readonly Job[], needs: (job: Job) => readonly Permit[]): Map<Job, string[]> {
   const asked = new Map<string, number>();
   const losers = new Map<Job, string[]>();
@@ -219,7 +242,10 @@ export function byPlace(a: Place, b: Place): number {
   return a.atMs - b.atMs || Number(a.id > b.id) - Number(a.id < b.id);
 }
 
-/** Returns a job's position in an ordered queue. A job that has run keeps the position of its enqueue, and a delayed job joins when it is due. */
+/**
+ * Returns a job's position in an ordered queue. A job that has already run keeps the position from its enqueue, and a
+ * delayed job joins the queue when it is due.
+ */
 export function orderedPlaceMs(executions: number, createdAt: Date, scheduledAt: Date): number {
   return executions > 0 ? createdAt.getTime() : Math.max(createdAt.getTime(), scheduledAt.getTime());
 }

@@ -1,4 +1,8 @@
-/** The rules of a claim: which job comes first, what the claim changes, and what the worker is told. */
+/**
+ * Decides which job a claim takes first, how the claim changes the job, and what the worker receives. The memory store
+ * calls these rules, and PostgreSQL has the same rules in SQL. A suspect is a job that was running in two or more
+ * crashes.
+ */
 import { PLAIN_ATTRIBUTES, type PlainAttributes, type ShownAttributes } from '../../jobs/job-attributes.js';
 import { claimOrder, type PriorityRank } from '../../jobs/priority.js';
 import type { ClaimedJob, ExchangeRequest, HandlerFilter } from '../exchange.js';
@@ -20,19 +24,28 @@ export function compareIds(one: { readonly id: string }, other: { readonly id: s
   return one.id < other.id ? -1 : Number(one.id > other.id);
 }
 
-/** Returns the comparison that orders due jobs for a claim. A job rises by one priority for each `boostMs` that it has been due. */
+/**
+ * Returns a comparator that sorts due jobs in claim order. A job rises by one priority level for each `boostMs` that it
+ * has been due.
+ */
 export function byClaimOrder(now: Date, boostMs: number): (one: QueuedJob, other: QueuedJob) => number {
   const levelOf = ({ priority, scheduledAt }: QueuedJob): number =>
     claimOrder(priority, now.getTime() - scheduledAt.getTime(), boostMs);
   return (one, other) => levelOf(other) - levelOf(one) || compareDue(one, other);
 }
 
-/** A job that was running in two crashes may be their cause. A claim takes at most one such job, and only if the node asks for it. */
+/**
+ * True if the job was running in two or more crashes, and so may have caused them. A claim takes at most one such job,
+ * and only if the node asks for one.
+ */
 export function isSuspect({ crashes }: JobState): boolean {
   return crashes >= 2;
 }
 
-/** Puts due jobs in the order in which a claim takes them. The oldest suspect job comes first, and the other suspects are left out. */
+/**
+ * Sorts due jobs in the order in which a claim takes them. If the request allows a suspect, the oldest suspect comes
+ * first. All other suspects are left out.
+ */
 export function inClaimOrder<Job extends QueuedJob & { readonly state: JobState }>(
   due: readonly Job[],
   { suspect, priorityBoostMs }: Pick<ExchangeRequest, 'suspect' | 'priorityBoostMs'>,
@@ -43,7 +56,10 @@ export function inClaimOrder<Job extends QueuedJob & { readonly state: JobState 
   return [...suspects.slice(0, 1), ...others];
 }
 
-/** A claim ends before a job that has run before and finds no free slot. If that job were claimed ahead, its crash would not count. */
+/**
+ * Cuts the list before the first job that has run before and would get no free slot. Such a job must not be claimed
+ * ahead, because a crash of a buffered job is not counted.
+ */
 export function claimable<Job extends { readonly state: JobState }>(
   inOrder: readonly Job[],
   freeSlots: number,
@@ -56,13 +72,17 @@ export function canRun(handlers: readonly HandlerFilter[], job: HandlerFilter): 
   return handlers.some(({ name, version }) => name === job.name && version >= job.version);
 }
 
-/** @param begunAt - is `undefined` for a job that is claimed ahead. */
+/**
+ * Returns the state of a job after a bucket has claimed it.
+ *
+ * @param begunAt - When the job starts, or `undefined` if it is claimed ahead.
+ */
 export function afterClaim(job: JobState, bucket: BucketRef, begunAt: Date | undefined): JobState {
   const claimSeq = job.claimSeq + 1;
   return started({ ...job, status: 'running', claimSeq, bucketId: bucket.id, node: bucket.node.id }, begunAt);
 }
 
-/** Describes a running job to its worker. The result shares no object with the store. */
+/** Builds the `ClaimedJob` that a worker receives. The result is a copy, and shares no object with the store. */
 export function claimedJobOf(job: EnqueuedJob, state: JobState, now: Date): ClaimedJob {
   return {
     id: job.id,
@@ -98,14 +118,14 @@ export function shownAttributesOf(job: EnqueuedJob): ShownAttributes {
   return { maxRetries, ...plainAttributesOf(job), businessKey, ...copies, parentId: parentIdOf(job) };
 }
 
-/** Returns copies of the attributes. */
+/** Returns deep copies of a job's plain attributes. */
 export function plainAttributesOf(job: PlainAttributes): PlainAttributes {
   return parsed(
     JSON.stringify(Object.fromEntries(PLAIN_ATTRIBUTES.map((name) => [name, job[name]]))),
   ) as PlainAttributes;
 }
 
-/** If no job has sent a batch, the batch itself is the parent of its jobs. */
+/** Returns the id of the parent job. If a batch was not sent by a job, the batch itself is the parent of its jobs. */
 export function parentIdOf({ parent, batch }: EnqueuedJob): string | undefined {
   return (parent ?? batch)?.id;
 }

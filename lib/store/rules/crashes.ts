@@ -1,14 +1,21 @@
-/** The rule for a running job whose node has stopped. PostgreSQL has it in `cluster/rescue.ts`. */
+/**
+ * Decides what happens to a running job whose node has stopped. The memory store calls this rule during a rescue.
+ * PostgreSQL has the same rule as SQL in `cluster/rescue.ts`, and the error texts here must match that SQL exactly.
+ */
 import { dueAt, ended, executionOf, type JobChange, type JobState, released, undoing } from './job-state.js';
 
 const MAX_REDELIVERY_DELAY_MS = 60_000;
 
-/** Decides what becomes of the job. The store then inserts the failure handler's job for one that has failed. */
+/**
+ * Returns the change to a job after its node crashed. If the job has failed permanently, the store must also insert the
+ * job for its failure handler.
+ */
 export function afterCrash(job: JobState, maxCrashRedeliveries: number, now: Date): JobChange {
   const stopped = `${job.node === undefined ? 'its bucket was deleted' : `node ${job.node} stopped`}; outcome unknown`;
   const fenced = { ...job, claimSeq: job.claimSeq + 1 };
   if (!job.begunAt) {
-    // A job that was claimed ahead counts no crash. It counts an execution, so that it is never claimed ahead again.
+    // A job that was claimed ahead may not have started, so no crash is counted. An execution is counted, so that the
+    // job is never claimed ahead again.
     const executions = job.executions + 1;
     const error = `${stopped}; it was claimed ahead and may have begun`;
     const execution = executionOf({ ...job, executions }, 'released', now, error);
@@ -17,7 +24,8 @@ export function afterCrash(job: JobState, maxCrashRedeliveries: number, now: Dat
   const execution = executionOf(job, 'crashed', now, stopped);
   const crashes = job.crashes + 1;
   if (crashes <= maxCrashRedeliveries) {
-    // The first redelivery keeps its place. Later ones wait for 1 s, doubling each time.
+    // After the first crash, the job keeps its due time. After the second it waits 1 s, and each further crash doubles
+    // the delay.
     const delayMs = Math.min(MAX_REDELIVERY_DELAY_MS, 1_000 * 2 ** (crashes - 2));
     const scheduledAt = crashes === 1 ? job.scheduledAt : dueAt({ delayMs }, now);
     return { state: { ...released(fenced), crashes, scheduledAt, error: stopped, waits: false }, execution };

@@ -1,4 +1,7 @@
-/** The job of an `@OnJobFailure` handler. A store inserts it in the same write that moves the failed job to the dead letter. */
+/**
+ * Builds the job that runs an `@OnJobFailure` handler. The memory store calls this rule. A store must insert that job
+ * in the same write that moves the failed job to the dead letter.
+ */
 import { FAILURE_SUFFIX } from '../../jobs/define-job.js';
 import type { StoredFailure } from '../../jobs/job-failure.js';
 import { isoText, jsonText } from '../../jobs/json-writer.js';
@@ -7,7 +10,11 @@ import type { NewJob } from '../new-job.js';
 import { parsed } from './claims.js';
 import type { EnqueuedJob, JobState } from './job-state.js';
 
-/** @param lane - is the one that a node has registered for the failure handler. */
+/**
+ * Returns the failure handler's job for a job that has failed permanently.
+ *
+ * @param lane - The lane that a node has registered for the failure handler.
+ */
 export function failureJobOf(job: EnqueuedJob, failed: JobState, id: string, lane: string): NewJob {
   const metadata = parsed(job.metadata) ?? null;
   const failure: StoredFailure = {
@@ -47,7 +54,10 @@ export function failureJobOf(job: EnqueuedJob, failed: JobState, id: string, lan
   };
 }
 
-/** The failure handler's job is not an occurrence of the schedule, and must not keep the next one from running. */
+/**
+ * Removes the schedule's keys from the metadata. Otherwise the failure handler's job would count as an occurrence of
+ * the schedule, and could keep the next occurrence from running.
+ */
 function withoutOccurrence(metadata: object): string | undefined {
   const keys: readonly string[] = Object.values(RECURRENCE_KEYS);
   const left = Object.entries(metadata).filter(([key]) => !keys.includes(key));

@@ -1,7 +1,7 @@
 /**
- * The part of a job that changes, and the pieces that the rules of this folder share. A rule is a pure function from a state to the next.
- * A store reads the state, calls a rule, and writes the result if the job is still unchanged. PostgreSQL has the same rules in SQL, and
- * `test/store/rules/` checks that the two agree.
+ * Declares the mutable state of a job, and the helpers that the rules in this folder share. Each rule is a pure
+ * function from one state to the next. The memory store reads the state, calls a rule, and writes the result if the job
+ * is still unchanged. PostgreSQL has the same rules in SQL, and `test/store/rules/` checks that the two agree.
  */
 import type { JobStatus, TerminalJobStatus } from '../../jobs/job-status.js';
 import type { JobTurns } from '../../jobs/turns.js';
@@ -9,51 +9,59 @@ import type { ExecutionView } from '../job-control.js';
 import type { NewJob } from '../new-job.js';
 
 export interface JobState {
-  /** Time alone can make a job `waiting`, so that status is not stored. See {@link statusAt}. */
+  /** `waiting` is not stored, because a job can enter that status just by becoming due. `statusAt` derives it. */
   readonly status: Exclude<JobStatus, 'waiting'>;
   readonly lane: string;
   readonly scheduledAt: Date;
-  /** The fence. It rises with each claim, and whenever a claim is taken from its worker. */
+  /** The fence for a worker's writes. It increases with each claim, and whenever a claim is taken from its worker. */
   readonly claimSeq: number;
   /** The bucket of a running job. */
   readonly bucketId?: string | undefined;
-  /** The node that runs the job, or on which it ended. */
+  /** The node that is running the job, or on which the job ended. */
   readonly node?: string | undefined;
-  /** A job that was claimed ahead is running without this time, until its outcome says when it started. */
+  /**
+   * When the current execution started. A job that was claimed ahead is `running` without this time, until its outcome
+   * reports the start.
+   */
   readonly begunAt?: Date | undefined;
   readonly endedAt?: Date | undefined;
   readonly pauseRequested: boolean;
   readonly executions: number;
   readonly failures: number;
   readonly crashes: number;
-  /** The result and the progress are JSON text. */
+  /** `result` and `progress` are JSON text. */
   readonly result?: string | undefined;
   readonly progress?: string | undefined;
   readonly error?: string | undefined;
-  /** When an outcome first reported the current outage. */
+  /** When an outcome first reported the current outage of a service. */
   readonly outageSince?: Date | undefined;
   readonly limits?: JobTurns | undefined;
-  /** The mark that claims add to the version: 0 until the job records a step, then `STEPS_MARK` or `HASHED_KEYS_MARK`. */
+  /**
+   * The offset that is added to the version in a claim, so that older nodes skip the job. It is 0 until the job records
+   * a step, and then `STEPS_MARK` or `HASHED_KEYS_MARK`.
+   */
   readonly versionMark: number;
-  /** The job has left at a wait, and `scheduledAt` is its first timer. */
+  /** True if the job's handler is suspended at a wait. `scheduledAt` is then the job's earliest timer. */
   readonly waits: boolean;
-  /** Something that the job waits for arrived while the job was running. */
+  /** True if something that the job waits for arrived while the job was still running. */
   readonly woken: boolean;
-  /** `owed`: a failure or cancel must first undo the job's steps. `begun`: the job's executions now do that. */
+  /**
+   * `owed` means that a failure or cancel must first undo the job's steps. `begun` means that the undo is in progress.
+   */
   readonly undo?: 'owed' | 'begun' | undefined;
 }
 
-/** The part of a job that stays as it was enqueued. */
+/** The attributes of a job that never change after the enqueue. */
 export interface EnqueuedJob extends Omit<NewJob, 'lane' | 'limits' | 'delayMs' | 'runAt'> {
   readonly createdAt: Date;
 }
 
-/** What a rule has decided. A store writes all of it together. */
+/** The result of a rule. A store must write all parts of it atomically. */
 export interface JobChange {
   readonly state: JobState;
-  /** The execution that has ended. */
+  /** The execution that this change ends. */
   readonly execution?: Execution | undefined;
-  /** The undo begins, and this JSON text is the value of the step note `NOTES.undo`. */
+  /** Set if this change starts an undo. The store saves this JSON text as the value of the record `NOTES.undo`. */
   readonly undoCause?: string;
 }
 
@@ -80,17 +88,20 @@ export function isLive({ status }: JobState): boolean {
   return status === 'pending' || status === 'running' || status === 'paused';
 }
 
-/** Whether a claim is still held. Every write of a worker must pass this check. */
+/** True if the claim is still held. Every write of a worker must pass this check. */
 export function isHeld(job: JobState, claimSeq: string): boolean {
   return job.status === 'running' && String(job.claimSeq) === claimSeq;
 }
 
-/** Whether the job has left at a wait that has not ended. */
+/** True if the job's handler is suspended at a wait that has not ended yet. */
 export function isAtWait(job: JobState, now: Date): boolean {
   return job.waits && job.status !== 'running' && job.scheduledAt > now;
 }
 
-/** Returns the status that users see. A pending job is `waiting` while it is at a wait, or is due and has limits. */
+/**
+ * Returns the status that users see. A pending job is shown as `waiting` while it is at a wait, or if it is due and has
+ * limits.
+ */
 export function statusAt(job: JobState, now: Date): JobStatus {
   if (job.status !== 'pending') return job.status;
   return isAtWait(job, now) || (job.limits && job.scheduledAt <= now) ? 'waiting' : 'pending';
@@ -100,13 +111,19 @@ export function dueAt({ runAt, delayMs }: { runAt?: Date | undefined; delayMs: n
   return new Date(runAt?.getTime() ?? now.getTime() + delayMs);
 }
 
-/** Takes a job from its worker. It can be claimed again, unless a pause was requested while it ran. */
+/**
+ * Returns the state of a job after it is taken from its worker. The job is pending again, or paused if a pause was
+ * requested while it ran.
+ */
 export function released(job: JobState): JobState {
   const status = job.pauseRequested ? 'paused' : 'pending';
   return { ...job, status, pauseRequested: false, bucketId: undefined, node: undefined, begunAt: undefined };
 }
 
-/** Keeps a job live, so that its next execution undoes its steps. The undo has retries of its own. */
+/**
+ * Returns the state of a job that stays live so that its next execution can undo its steps. The counters are reset,
+ * because the undo gets its own retries.
+ */
 export function undoing(job: JobState): JobState {
   return { ...released(job), undo: 'begun', failures: 0, crashes: 0 };
 }
@@ -119,7 +136,7 @@ export function ended(job: JobState, status: TerminalJobStatus, now: Date): JobS
     bucketId: undefined,
     pauseRequested: false,
     outageSince: undefined,
-    // The dead letter keeps the limits for a redrive.
+    // A failed job keeps its limits, because it needs them again after a redrive.
     limits: status === 'failed' ? job.limits : undefined,
     waits: false,
     woken: false,
@@ -127,7 +144,7 @@ export function ended(job: JobState, status: TerminalJobStatus, now: Date): JobS
   };
 }
 
-/** Describes the execution under the job's current claim. */
+/** Builds the execution record for the job's current claim. */
 export function executionOf(
   { claimSeq, executions: number, node, begunAt: beganAt }: JobState,
   outcome: Execution['outcome'],
@@ -137,7 +154,10 @@ export function executionOf(
   return { claimSeq: String(claimSeq), number, node, outcome, error, beganAt, endedAt };
 }
 
-/** Counts the execution of a job that was claimed ahead, once it is known when it started. */
+/**
+ * Records the start time and counts the execution. Does nothing if the job has already started, or if the start time is
+ * unknown because the job was claimed ahead.
+ */
 export function started(job: JobState, begunAt: Date | undefined): JobState {
   return job.begunAt || !begunAt ? job : { ...job, begunAt, executions: job.executions + 1 };
 }

@@ -1,16 +1,22 @@
-/** The rules for the idempotency keys and business keys of new jobs. */
+/**
+ * Decides how idempotency keys and business keys affect the insert of new jobs. The memory store calls these rules, and
+ * PostgreSQL has the same rules in SQL.
+ */
 import type { Inserted, NewJob } from '../new-job.js';
 import { ended, type JobState } from './job-state.js';
 
-/** What the store knows about the keys before the insert. */
+/** Looks up the keys that are already stored before the insert. */
 export interface KnownKeys {
   /** Returns the live job that holds a business key. */
   holderOf(businessKey: string): { readonly id: string; readonly state: JobState } | undefined;
-  /** Returns the job of an idempotency key that has not expired. */
+  /** Returns the id of the job that has an idempotency key, unless the key has expired. */
   ownerOf(idempotencyKey: string): string | undefined;
 }
 
-/** Answers for each job of one insert, as if the earlier jobs of the call were stored. If one is `held`, the store inserts none. */
+/**
+ * Returns the result for each job of one insert, as if the earlier jobs of the same call were already stored. If any
+ * result is `held`, the store must insert none of the jobs.
+ */
 export function judgeKeys(jobs: readonly NewJob[], known: KnownKeys): Inserted[] {
   const holders = new Map<string, string>();
   const owners = new Map<string, string>();

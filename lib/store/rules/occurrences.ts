@@ -1,27 +1,34 @@
 /**
- * Decides what becomes of the occurrences of a recurring schedule. A store reads how the schedule stands, calls these functions, and
- * writes the result if the schedule has not changed since. PostgreSQL has the same rules in `fire.ts`, `promote.ts` and `trigger.ts`.
+ * Decides what happens to the occurrences of a recurring schedule. The memory store reads the schedule's state, calls
+ * these functions, and writes the result if the schedule is still unchanged. PostgreSQL has the same rules as SQL in
+ * `fire.ts`, `promote.ts` and `trigger.ts`.
  */
 import type { ScheduleSpec } from '../../jobs/recurrence.js';
 import { MOST_WAITING, type PlannedRun } from '../schedule-store.js';
 
 export interface ScheduleStanding {
   readonly hasLiveJob: boolean;
-  /** The number of its occurrences that wait. */
+  /** The number of the schedule's occurrences that are waiting for an earlier job to end. */
   readonly waiting: number;
-  /** A live job that is not of the schedule has the schedule's business key. */
+  /** True if a live job that does not belong to the schedule holds the schedule's business key. */
   readonly isKeyHeld: boolean;
-  /** Every node that serves its lane has switched its priority off. */
+  /** True if all nodes of the schedule's lane have disabled the schedule's priority. */
   readonly isSwitchedOff: boolean;
 }
 
-/** `held` means that the business key is taken, and `refused` that the priority is disabled. Both are stored as `skipped`. */
+/**
+ * The decision for one occurrence. `held` means that the business key is taken, and `refused` means that the priority
+ * is disabled. Both are stored as `skipped`.
+ */
 export type OccurrenceFate = 'enqueued' | 'waiting' | 'skipped' | 'held' | 'refused';
 
-/** What a trigger without `ifBusy` does. */
+/** The default `ifBusy` of a manual trigger, for each `overlap` setting of the schedule. */
 export const IF_BUSY = { allow: 'run', queue: 'wait', skip: 'skip' } as const;
 
-/** Gives each run of one firing its fate. A trigger is a firing with one run. Only the first run can find the schedule free. */
+/**
+ * Decides for each run of one firing whether it becomes a job, waits or is skipped. A manual trigger is a firing with
+ * one run. All runs after the first treat the schedule as busy.
+ */
 export function decideOccurrences<Run extends Pick<PlannedRun, 'ifBusy'>>(
   runs: readonly Run[],
   { hasLiveJob, waiting, isKeyHeld, isSwitchedOff }: ScheduleStanding,
@@ -39,18 +46,27 @@ export function decideOccurrences<Run extends Pick<PlannedRun, 'ifBusy'>>(
   });
 }
 
-/** `enqueued`: the oldest waiting occurrence becomes a job. `held`: all of them are skipped. Undefined: nothing happens now. */
+/**
+ * Decides what happens to a schedule's waiting occurrences. With `enqueued`, the oldest one becomes a job. With `held`,
+ * all are skipped because the business key is taken. With `undefined`, they keep waiting.
+ */
 export function decidePromotion(standing: ScheduleStanding): 'enqueued' | 'held' | undefined {
   if (standing.waiting === 0 || standing.hasLiveJob) return undefined;
   return standing.isKeyHeld ? 'held' : 'enqueued';
 }
 
-/** The business key that the jobs of a schedule carry. Jobs that may overlap could not share one. */
+/**
+ * Returns the business key for the jobs of a schedule. Jobs that may overlap get no key, because two live jobs cannot
+ * share one.
+ */
 export function jobKeyOf({ overlap, businessKey }: ScheduleSpec): string | undefined {
   return overlap === 'allow' ? undefined : businessKey;
 }
 
-/** The time of a triggered occurrence: the first millisecond from now that is not taken, and that the plan cannot need. */
+/**
+ * Returns the time for a manually triggered occurrence. Occurrences are unique by time, so this is the first
+ * millisecond from now that no existing occurrence has, and that no planned occurrence can have.
+ */
 export function triggerTimeMs(
   nowMs: number,
   nextAt: Date | undefined,

@@ -1,4 +1,7 @@
-/** The rules for the outcome of an execution. PostgreSQL has them in `exchange/settle.ts` and `exchange/settle-within.ts`. */
+/**
+ * Decides how the outcome of an execution changes a job. The memory store calls these rules. PostgreSQL has the same
+ * rules as SQL in `exchange/settle.ts` and `exchange/settle-within.ts`, so change both together.
+ */
 import type { Settlement } from '../exchange.js';
 import {
   dueAt,
@@ -16,10 +19,10 @@ import {
 export const NEVER_DUE = new Date('9999-01-01T00:00:00Z');
 
 /**
- * Decides what becomes of a running job whose claim is still held. The store then deletes a job that has succeeded with `drop`, and
- * inserts the failure handler's job for one that has failed.
+ * Returns the change to a running job whose claim is still held. Afterwards, the store must delete a job that succeeded
+ * with `drop`, and insert the failure handler's job for a job that failed.
  *
- * @param firstTimer - is the earliest timer of the job's open waits.
+ * @param firstTimer - The earliest timer of the job's open waits.
  */
 export function afterOutcome(
   before: JobState,
@@ -29,7 +32,7 @@ export function afterOutcome(
 ): JobChange {
   const { outcome, steps, limits, ranMs, result, progress = before.progress } = settlement;
   if (limits) {
-    // No handler was called, so the execution that the claim counted is taken back.
+    // The handler was never called, so subtract the execution that the claim had counted.
     const executions = before.executions - (before.begunAt ? 1 : 0);
     return { state: { ...released(before), claimSeq: before.claimSeq + 1, executions, limits } };
   }
@@ -66,13 +69,13 @@ function afterFailure(job: JobState, { steps, error: given = '' }: Settlement, n
 
 /** Handles a retry, a snooze and a release, after which the job runs again. */
 function afterSetback(job: JobState, { outcome, error, delayMs, outage }: Settlement, now: Date): JobChange {
-  // A release says nothing about the service, so it does not end an outage.
+  // A release says nothing about whether the failing service is back, so it does not end an outage.
   const outageSoFar = outage || outcome === 'released' ? job.outageSince : undefined;
   const state = {
     ...released(job),
     scheduledAt: delayMs === undefined ? job.scheduledAt : dueAt({ delayMs }, now),
     failures: job.failures + (outcome === 'retried' ? 1 : 0),
-    // The handler of a released job may still be running, and must be fenced off.
+    // The handler of a released job may still be running, so raise `claimSeq` to reject its later writes.
     claimSeq: job.claimSeq + (outcome === 'released' ? 1 : 0),
     error: outcome === 'retried' || outage ? error : job.error,
     outageSince: outageSoFar ?? (outage ? now : undefined),
@@ -81,12 +84,15 @@ function afterSetback(job: JobState, { outcome, error, delayMs, outage }: Settle
   return { state, execution: job.begunAt && executionOf(job, outcome, now, error) };
 }
 
-/** Whether the handler may have gone on after this execution was closed, so that a late outcome can be added to it. */
+/**
+ * True if the handler may have kept running after this execution was closed, so that a late outcome can be added to the
+ * execution.
+ */
 export function acceptsLateOutcome({ outcome }: Execution): boolean {
   return ['crashed', 'released', 'canceled', 'retried', 'failed'].includes(outcome);
 }
 
-/** Whether the execution was closed by its own worker's outcome, and not by a rescue or cancel. */
+/** True if the execution was closed by its own worker's outcome, and not by a rescue or a cancel. */
 export function wasSettled({ outcome, beganAt }: Execution): boolean {
   return outcome !== 'crashed' && outcome !== 'canceled' && beganAt !== undefined;
 }

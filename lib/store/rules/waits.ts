@@ -1,14 +1,20 @@
 /**
- * Decides which signals count for a wait, and when a batch stops or ends. PostgreSQL has the same rules in `stores/postgres/steps/`.
- * The worker then chooses among what has arrived (`worker/steps/match-waits.ts`), in the same way for every store.
+ * Decides which signals count for a wait, and when a batch stops or ends. The memory store calls these rules, and
+ * PostgreSQL has the same rules in `stores/postgres/steps/`. For every store, `worker/steps/match-waits.ts` then picks
+ * among the signals and timers that have arrived.
  */
 import type { BatchCounts } from '../../jobs/batches.js';
 import type { BatchState, Moment, NewBatch, SentSignal, SourceSignals, StepRecord } from '../step-store.js';
 
-/** An unclosed batch without a live parent counts as abandoned after this long without a new job. */
+/**
+ * A batch that is not closed and has no live parent counts as abandoned once it has received no new job for this long.
+ */
 const ABANDONED_AFTER_MS = 3_600_000;
 
-/** Whether a write changes a record. A write may be repeated or late, so only a later attempt replaces a record that has ended. */
+/**
+ * True if a write replaces the stored record. A write may be repeated or arrive late, so only a later attempt replaces
+ * a record that has ended.
+ */
 export function replacesRecord(written: StepRecord, known: StepRecord): boolean {
   return written.tries > known.tries || (known.state === 'open' && written.tries === known.tries);
 }
@@ -19,11 +25,12 @@ export interface StoredSignal extends SentSignal {
 }
 
 /**
- * Returns the first `max` signals that a job can still take. A repeat does not count if its original was sent too early.
+ * Returns the first `max` signals that a job can still receive. A repeated signal does not count if its original was
+ * sent too early.
  *
- * @param sent - the signals of one name and key, the earliest first.
- * @param isInTime - whether something was sent late enough for the wait.
- * @param taken - the identities of the signals that have ended waits of the job.
+ * @param sent - The signals of one name and key, earliest first.
+ * @param isInTime - Returns true if a signal sent at that moment is recent enough for the wait.
+ * @param taken - The identities of the signals that have already ended waits of the job.
  */
 export function signalsToTake(
   sent: readonly StoredSignal[],
@@ -40,19 +47,22 @@ export function signalsToTake(
 }
 
 export interface StoredBatch extends NewBatch {
-  /** The number of its jobs that were enqueued. */
+  /** The number of jobs that have been enqueued in the batch. */
   readonly sent: number;
   readonly sentAt: Date;
-  /** It takes no more jobs. */
+  /** True if the batch accepts no more jobs. */
   readonly isClosed?: boolean;
-  /** All of its payloads were sent. Otherwise it can never succeed. */
+  /** True if all jobs of the batch were enqueued. Otherwise the batch can never succeed. */
   readonly isWhole?: boolean;
-  /** It has failed, and its live jobs are to be canceled. */
+  /** True if the batch has failed, and its live jobs must be canceled. */
   readonly isStopped?: boolean;
   readonly end?: { readonly at: Date; readonly counts: BatchCounts } | undefined;
 }
 
-/** The jobs of a batch that have not succeeded. Those that have succeeded may have kept no history. */
+/**
+ * Counts the jobs of a batch that have not succeeded. Succeeded jobs cannot be counted directly, because they may keep
+ * no history.
+ */
 export interface BatchJobs {
   readonly live: number;
   readonly failed: number;
@@ -82,7 +92,10 @@ export function batchAfterCheck(
     : next;
 }
 
-/** One of its jobs was redriven. A batch that had ended no longer fails fast, because the jobs that it canceled would stop it again. */
+/**
+ * Reopens an ended batch after one of its jobs was redriven. The batch no longer fails fast, because the jobs that it
+ * canceled earlier would stop it again.
+ */
 export function batchAfterRedrive(batch: StoredBatch): StoredBatch {
   return batch.end && batch.isWhole
     ? { ...batch, end: undefined, isStopped: false, failsFast: false }
