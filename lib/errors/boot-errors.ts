@@ -1,22 +1,28 @@
-/** Errors of the boot: wrong options, a wrong module graph, a DataSource that is missing. */
+/**
+ * The errors that stop the application from starting: invalid options, a wrong module setup, or an unusable DataSource.
+ * Most are thrown while Nest creates `RatchetModule`. docs/errors.md must list every code.
+ */
 import { RatchetError } from './ratchet-error.js';
-import { wrongValue } from './wording.js';
+import { withFullStop, wrongValue } from './wording.js';
 
-/** One thing that is wrong with an option. */
+/** One invalid option in an {@link InvalidOptionError}. */
 export interface OptionProblem {
-  /** The path of the option: `lanes.mail.concurrency`. */
+  /** The path of the option, such as `lanes.mail.concurrency`. */
   readonly option: string;
-  /** What is wrong and what is allowed. */
+  /**
+   * The problem, as a sentence without its subject, such as `must be an object.` The message puts `option` before it.
+   */
   readonly problem: string;
 }
 
-/** Options of the module that cannot be right. Lists everything that is wrong at once. */
+/** One or more options of a module are invalid. The message and `problems` list all of them. */
 export class InvalidOptionError extends RatchetError {
   override readonly code = 'INVALID_OPTION';
 
   constructor(
     readonly problems: readonly OptionProblem[],
     options?: { cause?: unknown },
+    /** The module or function that received the options. Each line of the message starts with this name. */
     owner = 'RatchetModule',
   ) {
     const lines = problems.map(({ option, problem }) => `${owner}: ${option} ${problem}`);
@@ -24,71 +30,87 @@ export class InvalidOptionError extends RatchetError {
   }
 }
 
-/** `forRoot` or `forRootAsync` was called twice for one application: that would be two engines. */
+/** `RatchetModule.forRoot` or `forRootAsync` was called more than once for the same application. */
 export class ModuleImportedTwiceError extends RatchetError {
   override readonly code = 'MODULE_IMPORTED_TWICE';
 
   constructor(count: number) {
     super(
-      `MODULE_IMPORTED_TWICE: RatchetModule: forRoot was called ${count} times for this application, which would be ${count} engines; ` +
-        `call it once, in the root module (other modules inject JobScheduler without importing anything), or share the one object that it returned`,
+      `MODULE_IMPORTED_TWICE: RatchetModule.forRoot was called ${count} times, so Ratchet would run ${count} times ` +
+        'in this application. Call forRoot only once, in the root module. Other modules can inject JobScheduler ' +
+        'without importing anything. If several modules must import Ratchet, share the object that forRoot returned.',
     );
   }
 }
 
-/** Two copies of the package in one process: their classes are different injection tokens. */
+/**
+ * The process has loaded more than one copy of nestjs-ratchet. Nest treats the classes of each copy as different
+ * injection tokens.
+ */
 export class PackageLoadedTwiceError extends RatchetError {
   override readonly code = 'PACKAGE_LOADED_TWICE';
 
   constructor(copies: readonly string[]) {
     super(
-      `PACKAGE_LOADED_TWICE: nestjs-ratchet: this process has loaded ${copies.length} copies (${copies.join(', ')}), whose classes ` +
-        `do not know each other; keep one (npm ls nestjs-ratchet shows who asks for which)`,
+      `PACKAGE_LOADED_TWICE: This process has loaded ${copies.length} copies of nestjs-ratchet ` +
+        `(${copies.join(', ')}). ` +
+        'The classes of one copy do not work with another copy, so keep only one. ' +
+        'Run `npm ls nestjs-ratchet` to see which package requires which version.',
     );
   }
 }
 
-/** A module of the app provides something that only RatchetModule can provide: Nest would silently ignore it. */
+/**
+ * A module of your app provides a class that only `RatchetModule` may provide. Ratchet would never use that provider.
+ */
 export class PortOutsideModuleError extends RatchetError {
   override readonly code = 'PORT_OUTSIDE_MODULE';
 
+  /** @param option - The option of `forRoot` that accepts the provider, or `undefined` if there is no such option. */
   constructor(port: string, moduleName: string, option: string | undefined) {
     const mend = option
-      ? `pass it as \`RatchetModule.forRoot({ ${option}: … })\` instead (with \`imports\` for what it injects)`
-      : `remove it there: RatchetModule provides and exports it`;
-    super(`PORT_OUTSIDE_MODULE: ${moduleName}: provides ${port}, which the engine would never see; ${mend}`);
+      ? `Pass it as \`RatchetModule.forRoot({ ${option}: … })\` instead, ` +
+        `and list the modules that it needs in \`imports\`.`
+      : 'Remove the provider, because RatchetModule already provides and exports it.';
+    super(
+      `PORT_OUTSIDE_MODULE: ${moduleName} provides ${port}, but Ratchet would never use that provider. ${mend}`,
+    );
   }
 }
 
-/** The app has no such DataSource. */
+/** No module of the app provides the DataSource that the `dataSource` option names. */
 export class DataSourceNotFoundError extends RatchetError {
   override readonly code = 'DATA_SOURCE_NOT_FOUND';
 
   constructor(asked: string, tried: readonly string[], known: readonly string[]) {
-    const have = known.length > 0 ? `the app provides ${known.join(', ')}` : 'the app provides none';
+    const have =
+      known.length > 0 ? `The app provides ${known.join(', ')}.` : 'The app provides no DataSource.';
     super(
-      `DATA_SOURCE_NOT_FOUND: RatchetModule: dataSource: ${asked} is not provided by any module (looked for ${tried.join(', ')}; ${have}); ` +
-        `import TypeOrmModule.forRoot(…), give its name or its injection token, or use \`connection\` instead`,
+      `DATA_SOURCE_NOT_FOUND: RatchetModule: dataSource ${asked} is not provided by any module. ` +
+        `Ratchet looked for ${tried.join(', ')}. ${have} Import TypeOrmModule.forRoot(…), set \`dataSource\` to ` +
+        'the name or injection token of your DataSource, or use the `connection` option instead.',
     );
   }
 }
 
-/** What was given as DataSource is none, or not ready. */
+/** The `dataSource` option is not a TypeORM DataSource, or the DataSource is not initialized. */
 export class DataSourceUnfitError extends RatchetError {
   override readonly code = 'DATA_SOURCE_UNFIT';
 
+  /** @param what - Completes the sentence "dataSource X is …", such as `not initialized`. A fix may follow. */
   constructor(asked: string, what: string) {
-    super(`DATA_SOURCE_UNFIT: RatchetModule: dataSource: ${asked} is ${what}`);
+    super(`DATA_SOURCE_UNFIT: RatchetModule: dataSource ${asked} is ${withFullStop(what)}`);
   }
 }
 
-/** An argument of a `StartupCoordinator` that cannot be right. */
+/** An argument passed to a `StartupCoordinator` is invalid. */
 export class InvalidStartupActionError extends RatchetError {
   override readonly code = 'INVALID_STARTUP_ACTION';
 
   constructor(
     readonly argument: 'action' | 'ttl',
     readonly value: unknown,
+    /** The valid values as a noun phrase, or the broken rule as a sentence without its subject. */
     readonly allowed: string,
   ) {
     super(`INVALID_STARTUP_ACTION: ${argument} ${wrongValue(value, allowed)}`);

@@ -1,17 +1,24 @@
-/** Errors of calls that find or steer jobs, buckets, lanes and nodes, or listen to events. */
+/**
+ * The errors of calls that find or control jobs, buckets, lanes and nodes, and of `RatchetEvents.on`. Most are thrown
+ * by the services in lib/client. docs/errors.md must list every code.
+ */
 import { RatchetError } from './ratchet-error.js';
 import { counted, showValue, wrongValue } from './wording.js';
 
-/** A filter, or another argument of `find`, `count` or an action on jobs, cannot be right. Nothing was asked or changed. */
+/**
+ * The filter or another argument of `find`, `count` or an action such as `cancel` is invalid. No job was read or
+ * changed.
+ */
 export class InvalidJobFilterError extends RatchetError {
   override readonly code = 'INVALID_JOB_FILTER';
 
   constructor(
-    /** The method: `find`, `cancel`. */
+    /** The method that was called, such as `find` or `cancel`. */
     readonly call: string,
-    /** Where: a condition of the filter (`status[1]`, `created.from`), or `options.limit`, `when.delay`. */
+    /** The path of the invalid value, such as `status[1]` or `created.from` in the filter, or `options.limit`. */
     readonly path: string,
     readonly value: unknown,
+    /** The valid values as a noun phrase, or the broken rule as a sentence without its subject. */
     readonly allowed: string,
     options?: { cause?: unknown },
   ) {
@@ -19,14 +26,15 @@ export class InvalidJobFilterError extends RatchetError {
   }
 }
 
-/** What the dashboard or the command line was asked to do is no action. Nothing was changed. */
+/** The dashboard or the command line received an invalid action. Nothing was changed. */
 export class InvalidActionError extends RatchetError {
   override readonly code = 'INVALID_ACTION';
 
   constructor(
-    /** Where: `kind`, `id`, `lane`. */
+    /** The invalid field of the action, such as `kind`, `id` or `lane`. */
     readonly path: string,
     readonly value: unknown,
+    /** The valid values as a noun phrase, or the broken rule as a sentence without its subject. */
     readonly allowed: string,
     options?: { cause?: unknown },
   ) {
@@ -34,57 +42,67 @@ export class InvalidActionError extends RatchetError {
   }
 }
 
-/** The database failed while an action on many jobs was under way: what is done stays done. */
+/**
+ * The database failed during an action on many jobs. The changes made until then are kept. Repeat the call to change
+ * the remaining jobs.
+ */
 export class BulkInterruptedError extends RatchetError {
   override readonly code = 'BULK_INTERRUPTED';
   override readonly retryable = true;
 
   constructor(
-    /** `cancel`, `redrive`, … */
+    /** The action that was interrupted, such as `cancel` or `redrive`. */
     readonly action: string,
-    /** Jobs that had their turn, as far as it is known. */
+    /** The number of matching jobs that are known to have been processed before the failure. */
     readonly matched: number,
-    /** Those of them that were changed, for certain; of the statement that failed nobody knows. */
+    /** The number of jobs that were certainly changed. The statement that failed may have changed more. */
     readonly changed: number,
     options: { cause: unknown },
   ) {
     super(
-      `BULK_INTERRUPTED: ${action}: the database failed after ${counted(changed, 'changed job')}, and what is changed stays so; ` +
-        'call it again with the same filter, it goes on with the rest',
+      `BULK_INTERRUPTED: ${action}: The database failed after ${counted(changed, 'job')} had been changed. ` +
+        'All changes so far are kept. Repeat the call with the same filter to continue with the remaining jobs.',
       options,
     );
   }
 }
 
-/** The session that keeps a row locked, as the server's list of sessions has it. */
+/** The database session that has locked the row of a job, as shown in `pg_stat_activity`. */
 export interface RowHolder {
-  /** For `pg_terminate_backend`. */
+  /** The process id of the session. Pass it to `pg_terminate_backend` to end the session. */
   readonly pid: number;
-  /** Its `application_name`; empty when it has none. */
+  /** The `application_name` of the session, or an empty string if the session has none. */
   readonly application: string;
-  /** `idle in transaction`, `active`, …; absent when you may not see it. */
+  /**
+   * The state of the session, such as `idle in transaction` or `active`. Absent if your database role may not see it.
+   */
   readonly state?: string;
-  /** Milliseconds since its transaction began; absent when you may not see it. */
+  /** How long the transaction has been open, in milliseconds. Absent if your database role may not see it. */
   readonly openForMs?: number;
 }
 
-/** Another transaction keeps the row of a job locked: the call waited some seconds, and changed nothing. */
+/**
+ * Another transaction has locked the row of the job. The call waited a few seconds for the lock, and then gave up
+ * without changing anything.
+ */
 export class JobRowHeldError extends RatchetError {
   override readonly code = 'JOB_ROW_HELD';
   override readonly retryable = true;
 
   constructor(
-    /** `cancel`, `redrive`, `pause`, `resume`, `reschedule`. */
+    /** The action that failed, such as `cancel`, `redrive`, `pause`, `resume` or `reschedule`. */
     readonly action: string,
+    /** The id of the job. */
     readonly id: string,
-    /** Who has it; undefined when that could not be found out, or it has let go since. */
+    /** The session that holds the lock. `undefined` if the session is unknown, or has released the lock by now. */
     readonly holder?: RowHolder,
     options?: { cause?: unknown },
   ) {
     const row = action === 'redrive' ? 'the row or the business key' : 'the row';
     super(
-      `JOB_ROW_HELD: ${action}: ${row} of job ${id} is held by another transaction${holder ? ` (${describeHolder(holder)})` : ''}; ` +
-        'nothing was changed, try again when it ends',
+      `JOB_ROW_HELD: ${action}: Another transaction has locked ${row} of job ${id}` +
+        `${holder ? ` (${describeHolder(holder)})` : ''}. ` +
+        'Nothing was changed. Try again when that transaction has ended.',
       options,
     );
   }
@@ -96,34 +114,36 @@ function describeHolder({ pid, application, state, openForMs }: RowHolder): stri
   return `session ${String(pid)} of "${application}"${what}${since}`;
 }
 
-/** An argument of `RatchetBuckets` cannot be right. Nothing was changed. */
+/** An argument passed to `RatchetBuckets` is invalid. Nothing was changed. */
 export class InvalidBucketArgumentError extends RatchetError {
   override readonly code = 'INVALID_BUCKET_ARGUMENT';
 
   constructor(
-    /** The method: `drainBucket`, `moveLane`. */
+    /** The method that was called, such as `drainBucket` or `moveLane`. */
     readonly call: string,
-    /** Which: `lane`, `from`, `options.priority`. */
+    /** The invalid argument, such as `lane`, `from` or `options.priority`. */
     readonly argument: string,
     readonly value: unknown,
+    /** The valid values as a noun phrase, or the broken rule as a sentence without its subject. */
     readonly allowed: string,
   ) {
     super(`INVALID_BUCKET_ARGUMENT: ${call}: ${argument} ${wrongValue(value, allowed)}`);
   }
 }
 
-/** There is no such bucket (any more). */
+/** No bucket has this id. The bucket never existed, or its node has removed it. */
 export class BucketNotFoundError extends RatchetError {
   override readonly code = 'BUCKET_NOT_FOUND';
 
   constructor(readonly bucket: string) {
     super(
-      `BUCKET_NOT_FOUND: drainBucket: ${showValue(bucket)} is no bucket: it was never there, or its node has removed it; list() names those that are`,
+      `BUCKET_NOT_FOUND: drainBucket: There is no bucket with the id ${showValue(bucket)}. ` +
+        'It never existed, or its node has removed it. Call RatchetBuckets.list() to see the current buckets.',
     );
   }
 }
 
-/** No node of that id is registered (any more). */
+/** No registered node has this id. The node never existed, has left the cluster, or was declared dead. */
 export class NodeNotFoundError extends RatchetError {
   override readonly code = 'NODE_NOT_FOUND';
 
@@ -132,37 +152,43 @@ export class NodeNotFoundError extends RatchetError {
     readonly node: string,
   ) {
     super(
-      `NODE_NOT_FOUND: ${call}: ${showValue(node)} is no node: it was never registered, has left, or was declared dead; RatchetMonitor.nodes() names those that are`,
+      `NODE_NOT_FOUND: ${call}: There is no node with the id ${showValue(node)}. It was never registered, has left ` +
+        'the cluster, or was declared dead. Call RatchetMonitor.nodes() to see the current nodes.',
     );
   }
 }
 
-/** The node was drained by hand: it opens no bucket until `undrainNode`, or until its process starts again. */
+/** The node was drained manually. It cannot open a bucket until you call `undrainNode` or restart its process. */
 export class NodeCordonedError extends RatchetError {
   override readonly code = 'NODE_CORDONED';
 
   constructor(readonly node: string) {
     super(
-      `NODE_CORDONED: node ${showValue(node)} was drained by hand and opens no bucket; RatchetBuckets.undrainNode(${showValue(node)}) lets it serve again`,
+      `NODE_CORDONED: Node ${showValue(node)} was drained manually, so it cannot open a bucket. ` +
+        `Call RatchetBuckets.undrainNode(${showValue(node)}) to let it run jobs again.`,
     );
   }
 }
 
-/** Every live node that serves the lane has switched the priority off: nobody would run the job. Your transaction can go on. */
+/**
+ * Every live node that serves the lane has turned this priority off, so no node would run the job. If you passed a
+ * transaction, you can still use it.
+ */
 export class PriorityDisabledError extends RatchetError {
   override readonly code = 'PRIORITY_DISABLED';
 
   constructor(
-    /** What was refused: the job, by the name of its definition; the call, `moveLane`. */
+    /** The name of the rejected job, or `moveLane` if that call was rejected. */
     readonly what: string,
     readonly lane: string,
     readonly priority: 'lowest' | 'low' | 'normal' | 'high' | 'critical',
-    /** Those that serve the lane, by id. */
+    /** The ids of the nodes that serve the lane. */
     readonly nodes: readonly string[],
   ) {
     super(
-      `PRIORITY_DISABLED: ${showValue(what)}: priority "${priority}" of lane ${showValue(lane)} is switched off by ${whom(nodes)}; ` +
-        'give the job another priority or lane, or give the priority a bucket (option "buckets" of the lane, not 0) on one of them',
+      `PRIORITY_DISABLED: ${showValue(what)}: Priority "${priority}" of lane ${showValue(lane)} is turned off on ` +
+        `${whom(nodes)}, so jobs with this priority would never run. Use another priority or lane, ` +
+        'or give this priority at least 1 bucket in the "buckets" option of the lane on one of those nodes.',
     );
   }
 }
@@ -170,13 +196,13 @@ export class PriorityDisabledError extends RatchetError {
 const MOST_NAMED = 5;
 
 function whom(nodes: readonly string[]): string {
-  if (nodes.length === 0) return 'every node that serves it';
+  if (nodes.length === 0) return 'every node that serves the lane';
   const named = nodes.slice(0, MOST_NAMED).join(', ');
   const more = nodes.length > MOST_NAMED ? `, and ${nodes.length - MOST_NAMED} more` : '';
-  return `${counted(nodes.length, 'node')}, all that serve it (${named}${more})`;
+  return `every node that serves the lane (${counted(nodes.length, 'node')}: ${named}${more})`;
 }
 
-/** `RatchetEvents.on` was asked for an event that there is not. */
+/** `RatchetEvents.on` was called with an unknown event name. */
 export class UnknownEventError extends RatchetError {
   override readonly code = 'UNKNOWN_EVENT';
 
@@ -186,13 +212,13 @@ export class UnknownEventError extends RatchetError {
     known: readonly string[],
   ) {
     super(
-      `UNKNOWN_EVENT: RatchetEvents.on: there is no event ${showValue(event)}; ` +
-        (near ? `did you mean '${near}'?` : `there are ${known.join(', ')}`),
+      `UNKNOWN_EVENT: RatchetEvents.on: There is no event named ${showValue(event)}. ` +
+        (near ? `Did you mean '${near}'?` : `The events are ${known.join(', ')}.`),
     );
   }
 }
 
-/** What `RatchetEvents.on` was given to call cannot be called. */
+/** The listener passed to `RatchetEvents.on` is not a function. */
 export class InvalidListenerError extends RatchetError {
   override readonly code = 'INVALID_LISTENER';
 
@@ -201,32 +227,36 @@ export class InvalidListenerError extends RatchetError {
     listener: unknown,
   ) {
     super(
-      `INVALID_LISTENER: RatchetEvents.on('${event}'): ${showValue(listener)} is no function; give one that takes the event`,
+      `INVALID_LISTENER: RatchetEvents.on('${event}'): The listener ` +
+        `${wrongValue(listener, 'a function that takes the event')}`,
     );
   }
 }
 
-/** There is no such job (any more). */
+/** No job has this id. The job was never committed, or has been deleted. */
 export class JobNotFoundError extends RatchetError {
   override readonly code = 'JOB_NOT_FOUND';
 
   constructor(readonly jobId: string) {
     super(
-      `JOB_NOT_FOUND: ${showValue(jobId)} is no job: it was never committed, retention has removed it, or it succeeded and its definition keeps nothing (history: 'drop')`,
+      `JOB_NOT_FOUND: There is no job with the id ${showValue(jobId)}. The job was never committed, was deleted ` +
+        "after its retention period, or succeeded and was not kept because its definition has history: 'drop'.",
     );
   }
 }
 
-/** Only a job in the dead letter can be redriven. */
+/** `redrive` was called for a job that has not failed. Only jobs in the dead letter can be redriven. */
 export class JobNotFailedError extends RatchetError {
   override readonly code = 'JOB_NOT_FAILED';
 
   constructor(
     readonly jobId: string,
+    /** The current status of the job. */
     readonly status: string,
   ) {
     super(
-      `JOB_NOT_FAILED: redrive: job ${jobId} is ${status}; only a failed job, which rests in the dead letter, can be redriven`,
+      `JOB_NOT_FAILED: Job ${jobId} cannot be redriven, because its status is ${status}. ` +
+        'Only failed jobs, which are in the dead letter, can be redriven.',
     );
   }
 }

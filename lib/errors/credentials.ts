@@ -1,41 +1,47 @@
 /**
- * Removes the credentials from URLs. `describeError` does that to every error before it is stored or logged. Removed text cannot be
- * restored, so this file removes only clear credentials. Guesses belong in `redactSecrets`, which changes only what is shown.
- * Strangers write these texts, so every pattern must take linear time.
+ * Removes credentials from URLs. `describeError` applies this to every error before the error is stored or logged.
+ * Removed text cannot be restored, so this file removes only certain credentials. Guesses belong in `redactSecrets`,
+ * which changes only the displayed text. The input is untrusted, so every pattern must run in linear time.
  */
 
 export const REDACTED = '[redacted]';
 
-/** How the tokens of well-known services begin. */
+/** Matches the prefixes of the API tokens of well-known services, such as Stripe, GitHub, Slack and AWS. */
 export const TOKEN_PREFIX = String.raw`(?:[sr]k_(?:live|test)_|sk-|whsec_|gh[pousr]_|github_pat_|glpat-|xox[a-z]-|A[KS]IA|AIza)`;
 
-/** The text with `[redacted]` in place of the passwords and tokens in its URLs. Everything else stays. */
+/** Replaces the passwords and tokens in all URLs of a string with `[redacted]`. The rest of the string is unchanged. */
 export function withoutUrlCredentials(text: string): string {
   if (!/\/\/|\\\/|%2F/i.test(text)) return text;
   const cleaned = SECRET_PLACES.reduce((rest, form) => rest.replace(form, `$1${REDACTED}`), text);
   return withoutUserInfo(cleaned).replace(URL_TEXT, withoutSecretParameters);
 }
 
-/** The first group of each pattern stays, and the rest of the match is secret. */
+/** Patterns for secrets at known positions in a URL. The first group is kept, and the rest of the match is redacted. */
 const SECRET_PLACES = [
-  // The password of a URL within a query string.
+  // Matches the password of a percent-encoded URL, such as a URL inside a query string.
   /(%3A%2F%2F[\w.~-]*%3A)(?!\d+%2F)[\w.~%!*-]{1,200}(?=%40)/gi,
   /(hooks\.slack\.com\/services\/|discord\.com\/api\/webhooks\/|api\.telegram\.org\/bot)[\w/:-]+/g,
 ];
 
 const URL_TEXT = /:\\?\/\\?\/[^\s"]+/g;
 
-/** How the name of a secret parameter ends. */
+/** A query parameter is treated as secret if its name ends with one of these patterns. */
 const SECRET_NAMES = [
   'passw(?:or)?d|passphrase|pwd|secret|signature|credential|jwt',
   '(?<![a-z])(?:pass|sig)',
   '(?:api|access|account|private|secret|subscription)[_-]?key',
-  // The token of a page is a position in a list, and not a credential.
+  // A pagination token is a position in a list, not a credential.
   '(?<!(?:page|next|continuation|sync)[_-]?)token',
 ];
-/** An unescaped secret may hold any character. It ends at the next parameter, a closing quote, or an escaped line break or quote. */
+/**
+ * Matches the end of a secret value. An unescaped secret may contain any character, so the value only ends at the next
+ * parameter, a closing quote, or an escaped line break or quote.
+ */
 const VALUE_END = String.raw`[&;#?,][\w.%;[\]-]{1,64}=|'[,)\]}]|\\(?:[nr]|$)`;
-/** Punctuation at the end of the value belongs to the sentence around the URL. */
+/**
+ * Matches a secret parameter with its value. Punctuation after the value is kept, because it belongs to the sentence
+ * around the URL.
+ */
 const SECRET_PARAMETER = new RegExp(
   String.raw`([?&;#][\w.[-]{0,64}?(?:${SECRET_NAMES.join('|')})\]?=)(?:(?!${VALUE_END}).){1,20000}(?<![).,;:'>])`,
   'gi',
@@ -45,13 +51,18 @@ function withoutSecretParameters(url: string): string {
   return url.replace(SECRET_PARAMETER, `$1${REDACTED}`);
 }
 
-/** What follows `://`, up to the next URL. It includes the mark at the end of a text that was cut. */
+/**
+ * Matches `://` and the rest of the URL, up to the next URL. The match includes the ` …` that ends a truncated string.
+ */
 const AFTER_SCHEME = /(:\\?\/\\?\/)((?:(?!:\\?\/\\?\/)[^\s"]){1,4096}(?: …)?)/g;
 const MAX_SCHEME_LENGTH = 32;
-/** People often leave the password unescaped in the URLs of databases and brokers. */
+/** Matches the schemes of databases and brokers. People often leave the password unescaped in these URLs. */
 const SERVER_SCHEME =
   /\b(?:postgres(?:ql)?|cockroachdb|mysql2?|mariadb|mssql|sqlserver|oracle|clickhouse|mongodb|rediss?|valkeys?|amqps?|nats|kafka|mqtts?)(?:\+\w+)?$/i;
-/** In these URLs, only a port can follow the host and a colon. In `s3://bucket:folder/file`, a path can. */
+/**
+ * Matches the schemes in which `host:` can only be followed by a port. Other schemes may allow a path there, as in
+ * `s3://bucket:folder/file`.
+ */
 const WEB_SCHEME = /\b(?:https?|wss?|s?ftps?|smtps?|imaps?|ldaps?|socks5?)$/i;
 type SchemeKind = 'server' | 'web' | 'other';
 
@@ -65,11 +76,13 @@ function withoutUserInfo(text: string): string {
   });
 }
 
-/** A known prefix, a JWT, or a long hexadecimal key. */
+/** Matches a user name that is really a token: a string with a known prefix, a JWT, or a long hexadecimal key. */
 const KNOWN_TOKEN = new RegExp(
   String.raw`^(?:(?:${TOKEN_PREFIX}|(?:ya29|SG|hvs)\.)[\w.-]{12}|eyJ[\w-]+\.[\w-]*\.|[\da-f]{32,}$)`,
 );
-/** No person has such a name: 30 or more characters, with digits and letters of both cases. */
+/**
+ * Matches a user name that is too random for a person: 30 or more characters, with digits and letters of both cases.
+ */
 const RANDOM_TOKEN = /^(?=.*\d)(?=.*[a-z])(?=.*[A-Z]).{30}/;
 
 function withoutTokenUser(rest: string, kind: SchemeKind): string {
@@ -90,7 +103,10 @@ function withoutPassword(rest: string, kind: SchemeKind): string {
 const PORT = /^(?:\d{1,5}|undefined|null|NaN)(?=[/?#,;)'\]>|\\ …])/;
 const NEXT_PARAMETER = /[?&;][\w.-]{1,64}=/;
 
-/** How many characters after `://name:` are a password. None are if the name is a host. */
+/**
+ * Returns the length of the password at the start of `text`, which is the part of a URL after `://name:`. Returns 0 if
+ * `name` is a host and not a user.
+ */
 function passwordLength(text: string, kind: SchemeKind): number {
   const firstAt = text.indexOf('@');
   const [port] = PORT.exec(text) ?? [];
@@ -102,9 +118,9 @@ function passwordLength(text: string, kind: SchemeKind): number {
   } else if (kind !== 'server' && beforeAt.includes('/')) {
     return kind === 'web' && !beforeAt.endsWith('/') && !NEXT_PARAMETER.test(beforeAt) ? firstAt : 0;
   }
-  // As in `docker://node:20@sha256:…`.
+  // An `@` before an image digest does not end a password, as in `docker://node:20@sha256:…`.
   if (/^@sha\d+:/.test(text.slice(firstAt))) return 0;
-  // The password may hold an `@` too, so it ends at the last one before the path or the parameters.
+  // The password may contain an `@` too, so the password ends at the last `@` before the path or the parameters.
   const [more = ''] = text
     .slice(firstAt)
     .split(kind === 'server' ? NEXT_PARAMETER : /\/|[?&;][\w.-]{1,64}=/, 1);

@@ -1,29 +1,33 @@
-/** Reads name, message, code and stack of whatever was thrown. */
+/**
+ * Reads the name, message, code and stack of any thrown value. All of Ratchet reads caught errors through this file.
+ * User code can throw anything, so these functions must never throw themselves.
+ */
 import { withoutUrlCredentials } from './credentials.js';
 import { showValue } from './wording.js';
 
-/** What is known of anything that was thrown. */
+/** The name, message, code and stack of a thrown value. */
 export interface ErrorDescription {
-  /** `TypeError`; for what is no error, its type: `string`, `null`. */
+  /** The name of the error, such as `TypeError`. For a primitive value this is its type, such as `string` or `null`. */
   readonly name: string;
   readonly message: string;
   readonly code: string | undefined;
   readonly stack: string | undefined;
 }
 
-/** Longer messages and stacks are somebody's data; nobody reads them, and copies of them are expensive. */
+/** Messages and stacks are cut at this length. Longer ones usually contain dumped data, and are expensive to copy. */
 const LONGEST = 20_000;
 
 /**
- * The one place that reads what was thrown. Never throws, whatever it is given: `null`, objects whose getters throw,
- * revoked proxies, errors of another realm (hence no `instanceof`), messages of many megabytes.
- * Its texts get stored and logged, so their URLs come without credentials.
+ * Describes any thrown value, and never throws. This also holds for `null`, getters that throw, revoked proxies and
+ * messages of many megabytes. Errors may come from another realm, so `instanceof` is not used.
+ *
+ * The returned strings get stored and logged, so credentials are removed from the URLs in them.
  */
 export function describeError(error: unknown): ErrorDescription {
   if ((typeof error !== 'object' && typeof error !== 'function') || error === null) {
     const name = error === null ? 'null' : typeof error;
     const message =
-      typeof error === 'string' ? safeText(error) : `${showValue(error)} was thrown, which is no Error`;
+      typeof error === 'string' ? safeText(error) : `${showValue(error)} was thrown instead of an Error`;
     return { name, message, code: undefined, stack: undefined };
   }
   const stack = readText(error, 'stack');
@@ -38,11 +42,14 @@ export function describeError(error: unknown): ErrorDescription {
   };
 }
 
-/** What is worth keeping of an error: its stack, then in brief the errors behind it (`cause`, `AggregateError`). */
+/**
+ * Formats an error for storage: the stack, followed by one headline for each `cause` and for each inner error of an
+ * `AggregateError`. At most five causes and five inner errors are listed.
+ */
 export function errorText(error: unknown): string {
   const { name, message, code, stack } = describeError(error);
   const headline = `${name}: ${message}`;
-  // A stack is made when the error is: a message that was changed later is not in it.
+  // The stack holds the original message. If the message was changed later, put the current message before the stack.
   const head = stack === undefined ? headline : stack.includes(message) ? stack : `${headline}\n${stack}`;
   const lines = [code === undefined || head.includes(code) ? head : `[${code}] ${head}`];
   const seen = new Set<unknown>([error]);
@@ -60,13 +67,13 @@ export function errorText(error: unknown): string {
   return lines.join('\n');
 }
 
-/** Name, code and the start of the message, for a log line. */
+/** Returns the name, the first 500 characters of the message, and the code of an error, for a log line. */
 export function errorHeadline(error: unknown): string {
   const { name, message, code } = describeError(error);
   return `${name}: ${message.slice(0, 500)}${code === undefined || message.includes(code) ? '' : ` [${code}]`}`;
 }
 
-/** One property of what was thrown. Never throws. */
+/** Reads one property of a thrown value. Returns `undefined` if the value has no properties or the getter throws. */
 export function propertyOf(from: unknown, key: string): unknown {
   if ((typeof from !== 'object' && typeof from !== 'function') || from === null) return undefined;
   try {

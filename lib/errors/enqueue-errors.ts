@@ -1,16 +1,20 @@
-/** Errors of putting a job into the queue: its options, keys, transaction and payload. */
+/**
+ * The errors about the options, keys, transaction and payload of a job that is being enqueued. The worker also throws
+ * the payload errors when it reads a stored payload. docs/errors.md must list every code.
+ */
 import { RatchetError } from './ratchet-error.js';
-import { showValue, wrongValue } from './wording.js';
+import { asSentence, showValue, withFullStop, wrongValue } from './wording.js';
 
-/** An option of `enqueue` or `enqueueMany` that cannot be right. */
+/** An option of `enqueue` or `enqueueMany` is invalid. */
 export class InvalidEnqueueOptionError extends RatchetError {
   override readonly code = 'INVALID_ENQUEUE_OPTION';
 
   constructor(
     readonly jobName: string,
-    /** The path of the option: `backoff.delay`. */
+    /** The path of the option, such as `backoff.delay`. */
     readonly option: string,
     readonly value: unknown,
+    /** The valid values as a noun phrase, or the broken rule as a sentence without its subject. */
     readonly allowed: string,
     options?: { cause?: unknown },
   ) {
@@ -21,23 +25,32 @@ export class InvalidEnqueueOptionError extends RatchetError {
   }
 }
 
-/** A live job holds the business key. The caller's transaction stays usable. */
+/**
+ * A live job already has this business key, or two items of one `enqueueMany` call share the key. If you passed a
+ * transaction, you can still use it.
+ */
 export class BusinessKeyHeldError extends RatchetError {
   override readonly code = 'BUSINESS_KEY_HELD';
 
   constructor(
     readonly businessKey: string,
-    /** The job that holds the key; `undefined` when it ended meanwhile, or is not visible to this transaction. */
+    /**
+     * The id of the job that has the key. `undefined` if that job has just ended, or is not visible to your
+     * transaction.
+     */
     readonly holder: string | undefined,
-    /** The holder is running, or has steps to undo, so that `onConflict: 'replace'` left it alone. */
+    /**
+     * True if `onConflict: 'replace'` could not replace the other job, because that job is running or has steps to
+     * undo.
+     */
     readonly running = false,
-    /** Two items of one `enqueueMany` have the key: nobody holds it. */
+    /** The indexes of two items in one `enqueueMany` call that share the key. In this case there is no `holder`. */
     readonly items?: readonly [number, number],
-    /** The job that was to be redriven, and stays in the dead letter. */
+    /** The id of the job that could not be redriven because of the key. That job stays in the dead letter. */
     readonly redriven?: string,
   ) {
     super(
-      `BUSINESS_KEY_HELD: businessKey: ${showValue(businessKey, 200)} is ` +
+      `BUSINESS_KEY_HELD: businessKey ${showValue(businessKey, 200)} is ` +
         (items ? twice(items) : heldBy(holder) + mendOf(holder, running, redriven)),
     );
   }
@@ -49,24 +62,29 @@ function heldBy(holder: string | undefined): string {
 
 function mendOf(holder: string | undefined, running: boolean, redriven: string | undefined): string {
   if (redriven !== undefined) {
-    const stop = holder === undefined ? 'cancel that job' : `cancel('${holder}')`;
-    return `; job ${redriven} stays in the dead letter: ${stop}, or wait until it has ended, and redrive again`;
+    const stop = holder === undefined ? 'Cancel the job that holds the key' : `Call cancel('${holder}')`;
+    return (
+      `, so job ${redriven} stays in the dead letter. ${stop} or wait until that job has ended, ` +
+      'and then redrive again.'
+    );
   }
   return running
-    ? ', which is running, or has steps to undo, and is not replaced; cancel it or wait, and enqueue again when it has ended'
-    : "; wait until it has ended, or set onConflict to 'return' or 'replace'";
+    ? '. That job cannot be replaced, because it is running or has steps to undo. ' +
+        'Cancel it or let it finish, and enqueue again when it has ended.'
+    : ". Wait until that job has ended, or set onConflict to 'return' or 'replace'.";
 }
 
 function twice([one, other]: readonly [number, number]): string {
   return (
-    `the key of items[${one}] and items[${other}] of the same call; leave one of them out, ` +
-    `or set onConflict of items[${other}] to 'return', which gives it the job of the first`
+    `used by both items[${one}] and items[${other}] of the same call. Remove one of the two items, ` +
+    `or set onConflict of items[${other}] to 'return' to get the job of items[${one}] for both.`
   );
 }
 
 /**
- * Another transaction stood in the way: a serialization failure, a deadlock, or (outside a transaction of yours) a key that an
- * open transaction holds for longer than the lock timeout.
+ * The enqueue conflicted with another transaction, and can be retried. The cause is a serialization failure or a
+ * deadlock. If you passed no transaction, the cause can also be a key that an open transaction holds for longer than
+ * the lock timeout.
  */
 export class EnqueueConflictError extends RatchetError {
   override readonly code = 'ENQUEUE_CONFLICT';
@@ -74,152 +92,196 @@ export class EnqueueConflictError extends RatchetError {
 
   constructor(options: { cause: unknown }) {
     super(
-      'ENQUEUE_CONFLICT: enqueue: another transaction stood in the way (40001, 40P01, or a key that it holds uncommitted); ' +
-        'try again, and inside a transaction roll it back and run all of it again',
+      'ENQUEUE_CONFLICT: The enqueue conflicted with another transaction. The cause is a serialization failure ' +
+        '(40001), a deadlock (40P01), or a key that the other transaction has not committed yet. Try again. ' +
+        'If you enqueue inside a transaction, roll it back and run the whole transaction again.',
       options,
     );
   }
 }
 
-/** What is given as `transaction` is not inside one, its connection was lost, or it ended before the job's turn: nothing was written. */
+/**
+ * The `transaction` option has no active transaction. The transaction was never started, lost its connection, or ended
+ * before the job was written. Nothing was written.
+ */
 export class TransactionNotActiveError extends RatchetError {
   override readonly code = 'TRANSACTION_NOT_ACTIVE';
 
+  /**
+   * @param what - The thing that was passed, as a noun without an article, such as `EntityManager`.
+   * @param problem - Completes the sentence "The `what` …".
+   * @param mend - The fix, as one or more sentences.
+   */
   constructor(
     what: string,
     problem = 'has no active transaction',
-    mend = 'give the manager that dataSource.transaction() hands to its callback, a transaction of Prisma, Drizzle, Kysely, Knex, MikroORM or pg, or leave the option out',
+    mend = 'Pass the manager that dataSource.transaction() gives to its callback, or a transaction of Prisma, ' +
+      'Drizzle, Kysely, Knex, MikroORM or pg. To work without a transaction, leave the option out.',
   ) {
-    super(`TRANSACTION_NOT_ACTIVE: options.transaction: the ${what} ${problem}; ${mend}`);
+    super(
+      `TRANSACTION_NOT_ACTIVE: options.transaction: The ${what} ${withFullStop(problem)} ${asSentence(mend)}`,
+    );
   }
 
-  /** A client's handle outside of a transaction. */
+  /**
+   * Creates the error for a database client that was passed in place of one of its transactions.
+   * @param what - The name of the client, without an article.
+   * @param wanted - The object to pass instead, as a noun phrase that follows "Pass".
+   */
   static root(what: string, wanted: string): TransactionNotActiveError {
     return new TransactionNotActiveError(
       what,
       'has no active transaction, so its writes would commit on their own',
-      `give ${wanted}, or leave the option out`,
+      `Pass ${wanted}, or leave the option out.`,
     );
   }
 
-  /** Its connection was lost, or given back, before a commit. */
+  /** Creates the error for a `QueryRunner` whose connection was lost or released before the commit. */
   static cutOff(): TransactionNotActiveError {
     return new TransactionNotActiveError(
       'QueryRunner',
       undefined,
-      'its connection was lost or released before the commit, so that nothing of the transaction is kept; run all of it again',
+      'Its connection was lost or released before the commit, so nothing in the transaction was saved. ' +
+        'Run the whole transaction again.',
     );
   }
 
-  /** Committed or rolled back, or a savepoint of it was, between the call and its turn on the connection. */
+  /**
+   * Creates the error for a transaction or savepoint that was committed or rolled back after the call was made, but
+   * before Ratchet could send its statement.
+   */
   static ended(): TransactionNotActiveError {
     return new TransactionNotActiveError(
       'transaction or savepoint of this call',
-      'ended before the job was written or the schedule changed (Prisma ends one at its timeout, 5 s by default), or never had its BEGIN',
-      'await the call before you send COMMIT, ROLLBACK or ROLLBACK TO, and make it again where it is still wanted',
+      'ended before the job was written or the schedule was changed, or it was never started with BEGIN. ' +
+        'Prisma also ends a transaction at its timeout, which is 5 s by default.',
+      'Await the call before you send COMMIT, ROLLBACK or ROLLBACK TO. Repeat the call if you still need it.',
     );
   }
 }
 
-/** Too much waits for the database already: the process takes in more than can be saved. Try again later, or use `enqueueMany`. */
+/**
+ * The process enqueues jobs faster than the database can save them, and too many are waiting. Try again later, or use
+ * `enqueueMany`.
+ */
 export class IntakeFullError extends RatchetError {
   override readonly code = 'INTAKE_FULL';
   override readonly retryable = true;
 
   constructor(waiting: number) {
     super(
-      `INTAKE_FULL: ${waiting} jobs wait to be saved; await some enqueue() calls before making more, or use enqueueMany()`,
+      `INTAKE_FULL: Too many jobs (${waiting}) are already waiting to be saved, so this job was not enqueued. ` +
+        'Await some enqueue() calls before you make more, or use enqueueMany().',
     );
   }
 }
 
-/** The transaction given is over, and its QueryRunner released: the connection may be in other hands. */
+/**
+ * The transaction in the `transaction` option has ended, and its `QueryRunner` was released. Other code may already be
+ * using the connection.
+ */
 export class TransactionReleasedError extends RatchetError {
   override readonly code = 'TRANSACTION_RELEASED';
 
   constructor() {
     super(
-      'TRANSACTION_RELEASED: options.transaction: the transaction is over and its QueryRunner released; make and await the call inside, before the commit',
+      'TRANSACTION_RELEASED: options.transaction: The transaction has ended, and its QueryRunner was released. ' +
+        'Make the call inside the transaction, and await it before the commit.',
     );
   }
 }
 
-/** The transaction given belongs to a database that does not hold Ratchet's tables: nothing could be committed together. */
+/**
+ * The `transaction` option belongs to a database that does not have Ratchet's tables, so the job cannot be committed
+ * together with your data.
+ */
 export class ForeignTransactionError extends RatchetError {
   override readonly code = 'FOREIGN_TRANSACTION';
 
-  constructor(readonly database: string) {
+  constructor(
+    /** The database of the transaction, as a noun without an article, such as `mysql database "shop"`. */
+    readonly database: string,
+  ) {
     super(
-      `FOREIGN_TRANSACTION: options.transaction: the transaction is one of the ${database}, which is not where Ratchet keeps its jobs; ` +
-        'give the manager of the DataSource that RatchetModule uses, a transaction of another client on that database, or make the call after the commit',
+      `FOREIGN_TRANSACTION: options.transaction: The transaction belongs to the ${database}, but Ratchet stores ` +
+        'its jobs in another database. Pass the manager of the DataSource that RatchetModule uses, or a transaction ' +
+        "of another client on Ratchet's database. Otherwise, make the call after the commit.",
     );
   }
 }
 
-/** The database was lost while jobs were being saved: nobody can say whether they were. */
+/** The connection to the database was lost while jobs were being saved. The jobs may or may not have been saved. */
 export class EnqueueInDoubtError extends RatchetError {
   override readonly code = 'ENQUEUE_IN_DOUBT';
 
   constructor(
+    /** The ids of the jobs in doubt. Pass each id to `get` to find out whether the job was saved. */
     readonly ids: readonly string[],
     options: { cause: unknown },
   ) {
     super(
-      `ENQUEUE_IN_DOUBT: the database was lost while ${ids.length === 1 ? `job ${String(ids[0])}` : `${ids.length} jobs`} were being saved, and they may or may not be there; ` +
-        'ask get(id) once it is back, or enqueue with an idempotencyKey, which may be repeated safely',
+      'ENQUEUE_IN_DOUBT: The connection to the database was lost during the enqueue, so ' +
+        `${ids.length === 1 ? `job ${String(ids[0])}` : `${ids.length} jobs`} may or may not have been saved. ` +
+        'Check with get(id) when the database is back. An enqueue that has an idempotencyKey can be repeated safely.',
       options,
     );
   }
 }
 
-/** The application stopped before a job of `durability: 'buffered'` was saved: it is not there. */
+/** The application stopped before a job with `durability: 'buffered'` was saved, so the job does not exist. */
 export class EnqueueAbandonedError extends RatchetError {
   override readonly code = 'ENQUEUE_ABANDONED';
 
   constructor(options?: { cause: unknown }) {
     super(
-      "ENQUEUE_ABANDONED: enqueue.durability: the application stopped before this 'buffered' job was saved, so it is not there; " +
-        "enqueue it again, and without 'buffered' where it must not be lost",
+      "ENQUEUE_ABANDONED: The application stopped before this job with durability 'buffered' was saved, so the job " +
+        "does not exist. Enqueue it again. Do not use 'buffered' for jobs that must not be lost.",
       options,
     );
   }
 }
 
-/** The payload holds something that JSON or a database would refuse or change in silence. */
+/** The payload contains a value that JSON or the database would reject, or would change without a warning. */
 export class PayloadNotJsonError extends RatchetError {
   override readonly code = 'PAYLOAD_NOT_JSON';
 
   constructor(
     readonly jobName: string,
-    /** Where: `payload.lines[2].due`. */
+    /** The path of the value, such as `payload.lines[2].due`. */
     readonly path: string,
+    /** Completes a sentence whose subject is the path, such as `is a bigint`. A fix may follow. */
     problem: string,
     options?: { cause?: unknown },
   ) {
-    super(`PAYLOAD_NOT_JSON: ${showValue(jobName)}: ${path} ${problem}`, options);
+    super(`PAYLOAD_NOT_JSON: Job ${showValue(jobName)}: ${path} ${withFullStop(problem)}`, options);
   }
 }
 
-/** One thing that a schema found wrong. */
+/** One problem that the schema found in a payload. */
 export interface PayloadIssue {
-  /** `payload.lines[2].count` */
+  /** The path of the invalid value, such as `payload.lines[2].count`. */
   readonly path: string;
+  /** The message of the schema library. */
   readonly message: string;
 }
 
-/** The payload does not pass the definition's schema. */
+/** The payload does not match the schema of the job's definition. `issues` lists the problems. */
 export class PayloadInvalidError extends RatchetError {
   override readonly code = 'PAYLOAD_INVALID';
 
   constructor(
     readonly jobName: string,
     readonly issues: readonly PayloadIssue[],
+    /** A remark that is appended to the last issue, so it must start with a space or with punctuation. */
     hint = '',
     options?: { cause?: unknown },
   ) {
     const shown = issues.slice(0, 10).map(({ path, message }) => `${path}: ${message.slice(0, 500)}`);
     if (issues.length > shown.length) shown.push(`and ${issues.length - shown.length} more`);
-    super(`PAYLOAD_INVALID: ${showValue(jobName)}: ${shown.join('; ')}${hint}`, options);
+    super(
+      `PAYLOAD_INVALID: Job ${showValue(jobName)} has an invalid payload. ${shown.join('; ')}${hint}`,
+      options,
+    );
   }
 }
 
@@ -233,28 +295,29 @@ export class PayloadTooLargeError extends RatchetError {
     path = 'payload',
   ) {
     super(
-      `PAYLOAD_TOO_LARGE: ${showValue(jobName)}: ${path} is larger than ${maxBytes} bytes; ` +
-        'store the data elsewhere and pass its key, or raise limits.payloadBytes',
+      `PAYLOAD_TOO_LARGE: Job ${showValue(jobName)}: ${path} is larger than the limit of ${maxBytes} bytes. ` +
+        'Store the data elsewhere and pass its id, or raise limits.payloadBytes.',
     );
   }
 }
 
-/** The definition's `upcast` failed on a payload that an older version had stored. */
+/** The `upcast` function of the definition threw while it converted a payload from an older version. */
 export class PayloadUpcastError extends RatchetError {
   override readonly code = 'PAYLOAD_UPCAST_FAILED';
 
   constructor(
     readonly jobName: string,
-    /** The version that stored the payload. */
+    /** The version of the definition that stored the payload. */
     readonly fromVersion: number,
-    /** The version of the definition here. */
+    /** The version of the definition in this process. */
     readonly toVersion: number,
+    /** The message of the error that `upcast` threw. */
     reason: string,
     options: { cause: unknown },
   ) {
     super(
-      `PAYLOAD_UPCAST_FAILED: ${showValue(jobName)}: upcast from version ${fromVersion} to ${toVersion} threw: ${reason}; ` +
-        'mend upcast, and redrive what it has put in the dead letter',
+      `PAYLOAD_UPCAST_FAILED: Job ${showValue(jobName)}: upcast from version ${fromVersion} to ${toVersion} threw ` +
+        `an error: ${withFullStop(reason)} Fix upcast, and then redrive the jobs that it has sent to the dead letter.`,
       options,
     );
   }

@@ -1,4 +1,4 @@
-/** Collects the codes of all errors in one type. A test compares it with docs/errors.md. */
+/** Collects the codes of all errors in one public type. A test compares the type with docs/errors.md. */
 import type * as boot from './boot-errors.js';
 import type * as control from './control-errors.js';
 import type * as enqueue from './enqueue-errors.js';
@@ -33,7 +33,7 @@ export type RatchetErrorCode =
         typeof store &
         typeof subpath
     >
-  // The classes of these codes are in other folders.
+  // The classes with the following codes are declared outside the files imported above.
   | 'EXECUTION_ENDED'
   | 'LAZY_VALUE'
   | 'STEPS_TOO_LARGE'
@@ -48,7 +48,10 @@ type CodesIn<Exports> = {
     : never;
 }[keyof Exports];
 
-/** The prototype of a plain function is `any`, which has no code of its own. */
+/**
+ * Extracts the literal `code` of an error class. Plain functions are skipped: their prototype is `any`, which has no
+ * literal code.
+ */
 type CodeOf<Instance> = Instance extends { readonly code: infer Code }
   ? string extends Code
     ? never

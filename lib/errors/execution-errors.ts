@@ -1,13 +1,23 @@
-/** Errors of a running job: what handlers throw, why they are aborted, and what goes wrong with their transactions. */
+/**
+ * The errors of a running job: errors for handlers to throw, abort reasons, and problems with a handler's transaction.
+ * Most are thrown by lib/worker and by the transaction code of the PostgreSQL store. docs/errors.md must list every
+ * code.
+ */
 import { RatchetError } from './ratchet-error.js';
-import { showValue, wrongValue } from './wording.js';
+import { asSentence, showValue, wrongValue } from './wording.js';
 
-/** Why an execution's signal was aborted. */
+/**
+ * The reason why `ctx.signal` was aborted.
+ * - `timeout`: the execution ran longer than its timeout.
+ * - `canceled`: the job was canceled.
+ * - `shutdown`: the node is shutting down, and has released the job.
+ * - `lost`: the execution no longer owns the job, and another node may be running it.
+ */
 export type AbortKind = 'timeout' | 'canceled' | 'shutdown' | 'lost';
 
 /**
- * Throw it in a handler (or a subclass, or anything with `code: 'UNRECOVERABLE'`) when no retry can help: the job goes to
- * the dead letter at once.
+ * Throw this error in a handler when a retry cannot help. The job goes to the dead letter at once. A subclass, or any
+ * error with `code: 'UNRECOVERABLE'`, has the same effect.
  *
  * @example
  * throw new UnrecoverableError('the account is closed', { cause: error });
@@ -16,7 +26,7 @@ export class UnrecoverableError extends RatchetError {
   override readonly code = 'UNRECOVERABLE';
 }
 
-/** The execution ran longer than its timeout. It is a failure like any other: retries and backoff apply. */
+/** The handler ran longer than its timeout. A timeout counts as a normal failure, so retries and backoff apply. */
 export class JobTimeoutError extends RatchetError {
   override readonly code = 'JOB_TIMEOUT';
 
@@ -25,8 +35,8 @@ export class JobTimeoutError extends RatchetError {
     readonly timeoutMs: number,
   ) {
     super(
-      `JOB_TIMEOUT: ${showValue(jobName)}: the handler ran longer than its timeout of ${timeoutMs} ms; ` +
-        'let it stop at ctx.signal, do less in one job, or raise the timeout',
+      `JOB_TIMEOUT: Job ${showValue(jobName)} ran longer than its timeout of ${timeoutMs} ms. ` +
+        'Make the handler stop when ctx.signal is aborted, do less work in one job, or raise the timeout.',
     );
   }
 }
@@ -34,11 +44,14 @@ export class JobTimeoutError extends RatchetError {
 const ABORT_WORDS: Record<AbortKind, string> = {
   timeout: 'it ran longer than its timeout',
   canceled: 'the job was canceled',
-  shutdown: 'the node shuts down; the job has been given back',
-  lost: 'the job is no longer this execution’s: another node may be running it',
+  shutdown: 'the node is shutting down and has released the job',
+  lost: 'this execution no longer owns the job, and another node may be running it',
 };
 
-/** The reason of `ctx.signal` when it is aborted; what waits on the signal rejects with it. */
+/**
+ * The `reason` of an aborted `ctx.signal`. Calls that were given the signal, such as `fetch`, reject with this error.
+ * Its `name` is `AbortError`.
+ */
 export class RatchetAbort extends RatchetError {
   override readonly code = 'JOB_ABORTED';
 
@@ -48,14 +61,18 @@ export class RatchetAbort extends RatchetError {
     readonly jobId: string,
   ) {
     super(
-      `JOB_ABORTED: ${showValue(jobName)} (${jobId}): ${ABORT_WORDS[reason]}; its outcome no longer counts`,
+      `JOB_ABORTED: Job ${showValue(jobName)} (${jobId}) was aborted, because ${ABORT_WORDS[reason]}. ` +
+        'The outcome of this execution will be ignored.',
     );
-    // As with the platform's own, so that libraries that look for an abort find one.
+    // Libraries recognize an abort by the name `AbortError`, which Node.js uses for its own abort errors.
     this.name = 'AbortError';
   }
 }
 
-/** The execution no longer owns its job: what it asked for was not done. */
+/**
+ * The execution no longer owns its job, so the call had no effect. The job was canceled, released, or taken over by
+ * another node.
+ */
 export class ClaimLostError extends RatchetError {
   override readonly code = 'CLAIM_LOST';
 
@@ -64,58 +81,72 @@ export class ClaimLostError extends RatchetError {
     readonly claimSeq: string,
   ) {
     super(
-      `CLAIM_LOST: job ${jobId} is no longer held by claim ${claimSeq}: it was canceled, given back or taken over; stop at ctx.signal`,
+      `CLAIM_LOST: This execution (claim ${claimSeq}) no longer owns job ${jobId}. The job was canceled, released ` +
+        'or taken over. Make the handler stop when ctx.signal is aborted.',
     );
   }
 }
 
-/** `ctx.snooze` was given no duration. */
+/** The argument of `ctx.snooze` is not a valid duration. */
 export class InvalidSnoozeError extends RatchetError {
   override readonly code = 'INVALID_SNOOZE';
 
+  /** @param allowed - The valid values, as a noun phrase that follows "must be". */
   constructor(jobName: string, value: unknown, allowed: string) {
-    super(`INVALID_SNOOZE: ${showValue(jobName)}: ctx.snooze ${wrongValue(value, allowed)}`);
+    super(`INVALID_SNOOZE: Job ${showValue(jobName)}: The delay of ctx.snooze ${wrongValue(value, allowed)}`);
   }
 }
 
-/** With `enhancers: { guards: true }`: a guard of the app returned false, so the handler was not called. */
+/**
+ * A guard of your app returned `false`, so the handler was not called. Guards only run with
+ * `enhancers: { guards: true }`.
+ */
 export class GuardRefusedError extends RatchetError {
   override readonly code = 'GUARD_REFUSED';
 
   constructor(owner: string, options: { cause: unknown }) {
     super(
-      `GUARD_REFUSED: ${owner}: a guard refused the execution: Forbidden resource; let the guard pass ` +
-        `what has context.getType() === 'ratchet', or throw an UnrecoverableError where no retry can help`,
+      `GUARD_REFUSED: ${owner}: A guard rejected the job (Forbidden resource), so the handler was not called. ` +
+        "To allow jobs, return true from the guard when context.getType() === 'ratchet'. " +
+        'To reject a job without retries, throw an UnrecoverableError.',
       options,
     );
   }
 }
 
-/** A transactional handler in an app whose module has no `dataSource` or `handlerTransactions`: there is no transaction that it could run in. */
+/**
+ * A handler or step is `transactional`, but `RatchetModule` has neither the `dataSource` nor the `handlerTransactions`
+ * option, so Ratchet cannot open a transaction for it.
+ */
 export class TransactionalNeedsDataSourceError extends RatchetError {
   override readonly code = 'TRANSACTIONAL_NEEDS_DATA_SOURCE';
 
   constructor(owners: readonly string[]) {
     super(
-      `TRANSACTIONAL_NEEDS_DATA_SOURCE: ${owners.join(', ')}: a transactional handler or step runs in a transaction of the app's database ` +
-        'client, and RatchetModule was given none; for TypeORM give it the option dataSource (instead of connection or database), for ' +
-        'other clients handlerTransactions: fromPrisma(prisma), fromDrizzle(db) or the like, or leave transactional out',
+      `TRANSACTIONAL_NEEDS_DATA_SOURCE: ${owners.join(', ')}: A transactional handler or step needs the database ` +
+        'client of your app, but RatchetModule was not given one. For TypeORM, set the option dataSource instead of ' +
+        'connection or database. For other clients, set handlerTransactions, for example to fromPrisma(prisma) or ' +
+        'fromDrizzle(db). If you do not need a transaction, remove the option transactional.',
     );
   }
 }
 
-/** A handler asked for TypeORM's manager, and runs in a transaction of another client. */
+/**
+ * A handler used `ctx.manager`, which needs TypeORM, but its transaction comes from another database client. Use
+ * `ctx.transaction` instead.
+ */
 export class NoEntityManagerError extends RatchetError {
   override readonly code = 'NO_ENTITY_MANAGER';
 
   constructor(jobName: string) {
     super(
-      `NO_ENTITY_MANAGER: ${showValue(jobName)}: ctx.manager is TypeORM's, and the transaction comes from the option handlerTransactions; use ctx.transaction`,
+      `NO_ENTITY_MANAGER: Job ${showValue(jobName)}: ctx.manager is only available with TypeORM, but this ` +
+        'transaction comes from the option handlerTransactions. Use ctx.transaction instead.',
     );
   }
 }
 
-/** The app's pool is too small for transactional handlers. */
+/** The connection pool of your app is too small for transactional handlers. */
 export class TransactionalPoolTooSmallError extends RatchetError {
   override readonly code = 'TRANSACTIONAL_POOL_TOO_SMALL';
 
@@ -123,88 +154,109 @@ export class TransactionalPoolTooSmallError extends RatchetError {
     const setting =
       option === 'dataSource' ? 'poolSize (or extra.max) of the DataSource' : "the size of the client's pool";
     super(
-      `TRANSACTIONAL_POOL_TOO_SMALL: ${option}.poolSize: ${size} connections are too few for ${owners.join(', ')}: each transactional ` +
-        `handler holds one, and two are left for what runs beside them; set ${setting} to at least ${least}`,
+      `TRANSACTIONAL_POOL_TOO_SMALL: ${option}.poolSize is ${size}, which is too small for ${owners.join(', ')}. ` +
+        'Each transactional handler holds one connection, and two connections must stay free for other queries. ' +
+        `Set ${setting} to at least ${least}.`,
     );
   }
 }
 
-/** A statement of a transactional handler failed, the handler went on, and the database has given its transaction up. */
+/**
+ * A statement failed inside the transaction of a handler, and the handler continued. The database has aborted the
+ * transaction, so nothing can be committed.
+ */
 export class TransactionBrokenError extends RatchetError {
   override readonly code = 'TRANSACTION_BROKEN';
 
   constructor(owner: string, options?: { cause?: unknown }) {
     const { sourceCode = '25P02' } = (options?.cause ?? {}) as { sourceCode?: string };
     super(
-      `TRANSACTION_BROKEN: ${owner}: a statement failed within the handler's transaction and the handler went on, so that nothing of it ` +
-        `can be committed (${sourceCode}); let the error out, or run what may fail in a nested transaction: manager.transaction(…)`,
+      `TRANSACTION_BROKEN: ${owner}: A statement failed inside the handler's transaction, but the handler continued. ` +
+        `The database has aborted the transaction (${sourceCode}), so nothing can be committed. Rethrow the error, ` +
+        'or run statements that may fail in a nested transaction with manager.transaction(…).',
       options,
     );
   }
 }
 
-/** A transactional handler returned before a nested transaction of its own had ended. */
+/** A transactional handler returned while one of its nested transactions was still open. */
 export class NestedTransactionOpenError extends RatchetError {
   override readonly code = 'NESTED_TRANSACTION_OPEN';
 
   constructor(owner: string) {
     super(
-      `NESTED_TRANSACTION_OPEN: ${owner}: a nested transaction was open when the handler returned; await manager.transaction(…), ` +
-        'and end what startTransaction() began',
+      `NESTED_TRANSACTION_OPEN: ${owner}: A nested transaction was still open when the handler returned. ` +
+        'Await every manager.transaction(…), and commit or roll back after every startTransaction().',
     );
   }
 }
 
-/** The connection of a transactional handler was lost before the commit: nothing of it is kept. */
+/**
+ * A transactional handler lost its database connection before the commit, so nothing in its transaction was saved. This
+ * counts as a normal failure.
+ */
 export class TransactionCutOffError extends RatchetError {
   override readonly code = 'TRANSACTION_CUT_OFF';
 
   constructor(owner: string, options?: { cause?: unknown }) {
     super(
-      `TRANSACTION_CUT_OFF: ${owner}: the connection of its transaction was lost before the commit, so that nothing of it is kept; ` +
-        'it is tried again like any failure',
+      `TRANSACTION_CUT_OFF: ${owner}: The database connection was lost before the commit, so nothing in the ` +
+        'transaction was saved. This counts as a normal failure, so the usual retries apply.',
       options,
     );
   }
 }
 
-/** A transactional handler ended the transaction that it runs in. */
+/**
+ * A transactional handler tried to commit, roll back or release its own transaction. Only Ratchet may end that
+ * transaction.
+ */
 export class TransactionEndedByHandlerError extends RatchetError {
   override readonly code = 'TRANSACTION_ENDED_BY_HANDLER';
 
+  /** @param how - The action that ends the transaction, as a singular noun phrase, such as `release()`. */
   constructor(owner: string, how: string) {
     super(
-      `TRANSACTION_ENDED_BY_HANDLER: ${owner}: ${how} ends the transaction that the job's outcome is committed with; leave its end to ` +
-        'Ratchet: return to commit, throw to roll back; for a part of it use manager.transaction(…)',
+      `TRANSACTION_ENDED_BY_HANDLER: ${owner}: The handler must not end its transaction, but ${how} ends it. ` +
+        "Ratchet commits the job's outcome in that transaction. Return from the handler to commit, or throw to " +
+        'roll back. To roll back only a part of the work, use manager.transaction(…).',
     );
   }
 }
 
-/** Something was sent on the manager of a transactional handler after the handler had ended. */
+/**
+ * `ctx.manager` or `ctx.transaction` was used after the transactional handler had ended. The statement was not sent.
+ */
 export class TransactionOverError extends RatchetError {
   override readonly code = 'TRANSACTION_OVER';
 
   constructor(owner: string, statement: unknown) {
     super(
-      `TRANSACTION_OVER: ${owner}: the handler has ended, and so has its transaction; not sent: ${showValue(statement, 200)}; ` +
-        'await everything that the handler starts on ctx.manager or ctx.transaction',
+      `TRANSACTION_OVER: ${owner}: The handler and its transaction have already ended, so this statement was not ` +
+        `sent: ${showValue(statement, 200)}. Await everything that the handler starts on ctx.manager or ` +
+        'ctx.transaction.',
     );
   }
 }
 
-/** A run of a schedule of scope `node` asked its context for what only a job can have. */
+/**
+ * The method of a schedule with `scope: 'node'` called `ctx.enqueue` or `ctx.snooze`. These need a job, but such a
+ * schedule runs without creating jobs.
+ */
 export class NodeRunError extends RatchetError {
   override readonly code = 'NODE_RUN_HAS_NO_JOB';
 
   constructor(
-    /** Of the context. */
+    /** The method of `ctx` that was called, such as `snooze`. */
     readonly method: string,
     readonly scheduleId: string,
+    /** The fix, as an instruction. The message turns it into a sentence of its own. */
     mend: string,
   ) {
     super(
-      `NODE_RUN_HAS_NO_JOB: ${showValue(scheduleId, 200)}: ctx.${method}: each node runs this schedule for itself (scope 'node'), and no ` +
-        `job is made of it; ${mend}, or give it the scope 'cluster'`,
+      `NODE_RUN_HAS_NO_JOB: Schedule ${showValue(scheduleId, 200)} cannot use ctx.${method}, because its scope is ` +
+        `'node'. Each node runs such a schedule directly, without creating a job. ${asSentence(mend)} ` +
+        "Alternatively, give the schedule the scope 'cluster'.",
     );
   }
 }

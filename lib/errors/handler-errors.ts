@@ -1,15 +1,20 @@
-/** Errors in how jobs are defined and handlers declared. */
+/**
+ * The errors about job definitions and handler decorators. Most are thrown by `defineJob`, by the decorators, or by
+ * lib/nest/handlers when the app starts. docs/errors.md must list every code.
+ */
 import { RatchetError } from './ratchet-error.js';
-import { showValue, wrongValue } from './wording.js';
+import { asSentence, showValue, withFullStop, wrongValue } from './wording.js';
 
-/** `defineJob` (or `@Job('name', policy)`) was given something that no job can have. */
+/** The name or an option passed to `defineJob` or `@Job('name', options)` is invalid. */
 export class InvalidJobDefinitionError extends RatchetError {
   override readonly code = 'INVALID_JOB_DEFINITION';
 
   constructor(
     readonly jobName: string,
+    /** The path of the invalid option, or `name` if the name of the job is invalid. */
     readonly key: string,
     readonly value: unknown,
+    /** The valid values as a noun phrase, or the broken rule as a sentence without its subject. */
     readonly allowed: string,
     options?: { cause?: unknown },
   ) {
@@ -17,101 +22,136 @@ export class InvalidJobDefinitionError extends RatchetError {
   }
 }
 
-/** Two methods handle one job name. */
+/** Two methods are handlers, or failure handlers, for the same job name. */
 export class DuplicateHandlerError extends RatchetError {
   override readonly code = 'DUPLICATE_HANDLER';
 
+  /**
+   * @param first - The method that was found first, such as `MailJobs.send`.
+   * @param second - The other method.
+   * @param options - `hint` is a clause that starts with "and". It continues the sentence that names both methods.
+   * `ofFailure` is true for two `@OnJobFailure` methods.
+   */
   constructor(
     job: string,
     first: string,
     second: string,
     { hint, ofFailure = false }: { readonly hint?: string | undefined; readonly ofFailure?: boolean } = {},
   ) {
-    const [what, one] = ofFailure ? [`the failure of "${job}"`, 'failure handler'] : [`"${job}"`, 'handler'];
+    const [what, one] = ofFailure
+      ? [`The failure of job "${job}"`, 'failure handler']
+      : [`Job "${job}"`, 'handler'];
     super(
-      `DUPLICATE_HANDLER: ${second}: ${what} is already handled by ${first}; a job has one ${one}` +
-        (hint ? `: ${hint}` : ''),
+      `DUPLICATE_HANDLER: ${second}: ${what} is already handled by ` +
+        `${withFullStop(hint ? `${first}, ${hint}` : first)} ` +
+        `A job can have only one ${one}.`,
     );
   }
 }
 
-/** `@Job` or `@OnJobFailure` marked a method that the instance no longer shows: a decorator above it, or an override, stands before it. */
+/**
+ * Ratchet cannot reach a decorated method, such as a `@Job` handler. Another decorator has replaced the method, or a
+ * subclass overrides the method without the decorator.
+ */
 export class HandlerHiddenError extends RatchetError {
   override readonly code = 'HANDLER_HIDDEN';
 
-  /** @param decorator - as it stands in the code: `@Job("invoice.send")`. */
+  /**
+   * @param marked - The method that has the decorator, such as `BaseJobs.send`.
+   * @param found - The method that the instance has under that name.
+   * @param decorator - The decorator as it is written in the code, such as `@Job("invoice.send")`.
+   */
   constructor(marked: string, found: string, decorator: string) {
     const [name = ''] = decorator.split('(', 1);
     super(
       marked === found
-        ? `HANDLER_HIDDEN: ${found}: a decorator above ${decorator} replaced the method; put ${name} above it, or let it copy the metadata`
-        : `HANDLER_HIDDEN: ${found}: overrides ${marked} without its ${decorator}; decorate the override, or give it another name`,
+        ? `HANDLER_HIDDEN: ${found}: A decorator above ${decorator} has replaced the method, which hides it from ` +
+            `Ratchet. Put ${name} above that decorator, or make that decorator copy the metadata of the method.`
+        : `HANDLER_HIDDEN: ${found} overrides ${marked}, but does not have its decorator ${decorator}. ` +
+            'Add the decorator to the overriding method, or rename that method.',
     );
   }
 }
 
-/** A transient provider has an instance for each who injects it, and none for a job. */
+/**
+ * A handler is a method of a transient provider. Nest creates such a provider only for the classes that inject it, so
+ * there is no instance to run jobs on.
+ */
 export class TransientHandlerError extends RatchetError {
   override readonly code = 'TRANSIENT_HANDLER';
 
-  /** @param decorator - as it stands in the code: `@Job("invoice.send")`. */
+  /** @param decorator - The decorator as it is written in the code, such as `@Job("invoice.send")`. */
   constructor(owner: string, decorator: string) {
     super(
-      `TRANSIENT_HANDLER: ${owner}: ${decorator} is on a method of a transient provider, which has no instance of its own; ` +
-        `make it a singleton, or request-scoped for an instance per execution`,
+      `TRANSIENT_HANDLER: ${owner}: ${decorator} cannot be used in a transient provider, because such a provider ` +
+        'has no instance of its own. Make the provider a singleton, or make it request-scoped to get a new instance ' +
+        'for each execution.',
     );
   }
 }
 
-/** `@Job` or `@OnJobFailure` stands where no handler can be. */
+/**
+ * A decorator such as `@Job` or `@Recurring` is used incorrectly, for example on a static method, or together with a
+ * decorator that conflicts with it.
+ */
 export class JobDecoratorMisplacedError extends RatchetError {
   override readonly code = 'JOB_DECORATOR_MISPLACED';
 
+  /** @param problem - Completes a sentence whose subject is the decorator. A fix may follow. */
   constructor(owner: string, decorator: string, problem: string) {
-    super(`JOB_DECORATOR_MISPLACED: ${owner}: ${decorator} ${problem}`);
+    super(`JOB_DECORATOR_MISPLACED: ${owner}: ${decorator} ${withFullStop(problem)}`);
   }
 }
 
-/** With the option `enhancers`: Nest has no instance of this guard or interceptor for the handler, and would leave it out. */
+/**
+ * The `enhancers` option is on, but Nest has not created a guard or interceptor of this handler, and would skip it
+ * without a warning.
+ */
 export class EnhancerUnreachableError extends RatchetError {
   override readonly code = 'ENHANCER_UNREACHABLE';
 
   constructor(owner: string, decorator: string, enhancer: string, className: string) {
     super(
-      `ENHANCER_UNREACHABLE: ${owner}: ${decorator}(${enhancer}) would be skipped: Nest makes enhancers for classes that a module ` +
-        `lists in "providers"; list ${className} itself there (not behind another token, a factory or a value, nor as a controller; ` +
-        `the method not named by a symbol), or give ${decorator} an instance`,
+      `ENHANCER_UNREACHABLE: ${owner}: Nest would skip ${decorator}(${enhancer}), because it creates guards and ` +
+        `interceptors only for classes that a module lists in "providers". List ${className} there directly, not as ` +
+        'a controller or through another token, a factory or a value, and do not name the method with a symbol. ' +
+        `Alternatively, pass an instance to ${decorator}.`,
     );
   }
 }
 
-/** `adoptCron`: a `@Cron` of @nestjs/schedule says something that no recurring schedule does. */
+/** `adoptCron` is on, but a `@Cron` of `@nestjs/schedule` has an option that recurring schedules do not support. */
 export class CronNotAdoptableError extends RatchetError {
   override readonly code = 'CRON_NOT_ADOPTABLE';
 
   constructor(
-    /** `ReportJobs.daily`. */
+    /** The class and method that have the `@Cron`, such as `ReportJobs.daily`. */
     readonly owner: string,
-    /** Of `@Cron`: `initialDelay`. */
+    /** The unsupported option of `@Cron`, such as `initialDelay`. */
     readonly option: string,
     readonly value: unknown,
-    /** What to write instead; it ends the message. */
+    /** The reason and the fix. The message ends with them, as a sentence of their own. */
     mend: string,
   ) {
     super(
-      `CRON_NOT_ADOPTABLE: ${owner}: ${option}: ${showValue(value)} of @Cron cannot be taken over by adoptCron; ${mend}`,
+      `CRON_NOT_ADOPTABLE: ${owner}: adoptCron cannot adopt a @Cron whose ${option} is ${showValue(value)}. ` +
+        asSentence(mend),
     );
   }
 }
 
-/** `adoptCron` beside a ScheduleModule that runs the same methods: each occurrence would run on every node as well. */
+/**
+ * `adoptCron` is on, but `ScheduleModule` still runs the `@Cron` methods too. Each occurrence would run as a job, and
+ * also on every node.
+ */
 export class CronStillLocalError extends RatchetError {
   override readonly code = 'CRON_STILL_LOCAL';
 
   constructor() {
     super(
-      'CRON_STILL_LOCAL: adoptCron: ScheduleModule runs the @Cron methods of this app too, on each node for itself; write ' +
-        'ScheduleModule.forRoot({ cronJobs: false }), which leaves it @Interval, @Timeout and the SchedulerRegistry',
+      'CRON_STILL_LOCAL: adoptCron is on, but ScheduleModule would also run the @Cron methods of this app on every ' +
+        'node. Use ScheduleModule.forRoot({ cronJobs: false }). @Interval, @Timeout and SchedulerRegistry will ' +
+        'keep working.',
     );
   }
 }

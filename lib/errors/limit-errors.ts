@@ -1,18 +1,23 @@
-/** Errors of limits for the whole cluster. */
+/**
+ * The errors of cluster-wide limits, which are thrown where limits are defined, declared or changed, and where jobs are
+ * enqueued. docs/errors.md must list every code.
+ */
 import { RatchetError } from './ratchet-error.js';
-import { nearest, showValue, wrongValue } from './wording.js';
+import { nearest, showValue, withFullStop, wrongValue } from './wording.js';
 
 const MOST_NAMED = 20;
 
-/** `defineLimit`, `RatchetLimits` or `ctx.limit` was given something that no limit can have. Nothing was changed. */
+/** An argument of `defineLimit`, `RatchetLimits` or `ctx.limit` is invalid. Nothing was changed. */
 export class InvalidLimitError extends RatchetError {
   override readonly code = 'INVALID_LIMIT';
 
   constructor(
-    /** `defineLimit("stripe")`, `RatchetLimits.set`. */
+    /** The call that failed, such as `defineLimit("stripe")` or `RatchetLimits.set`. */
     readonly call: string,
+    /** The path of the invalid argument or option. */
     readonly path: string,
     readonly value: unknown,
+    /** The valid values as a noun phrase, or the broken rule as a sentence without its subject. */
     readonly allowed: string,
     options?: { cause?: unknown },
   ) {
@@ -20,37 +25,47 @@ export class InvalidLimitError extends RatchetError {
   }
 }
 
-/** The `key` function of a limit gave no key for a payload. */
+/** The `key` function of a limit threw, or did not return a valid key for the payload. */
 export class InvalidLimitKeyError extends RatchetError {
   override readonly code = 'INVALID_LIMIT_KEY';
 
   constructor(
     readonly jobName: string,
     readonly limit: string,
+    /** Completes the sentence "The key function of the limit X …". */
     problem: string,
     options?: { cause?: unknown },
   ) {
     super(
-      `INVALID_LIMIT_KEY: ${showValue(jobName)}: the key function of the limit ${showValue(limit)} ${problem}; ` +
-        'mend the payload or the function, or enqueue with a limitKey',
+      `INVALID_LIMIT_KEY: Job ${showValue(jobName)}: The key function of the limit ${showValue(limit)} ` +
+        `${withFullStop(problem)} Fix the payload or the function, or enqueue the job with a limitKey.`,
       options,
     );
   }
 
+  /**
+   * Creates the error for a `key` function that returned an invalid key.
+   * @param allowed - The valid keys, as a noun phrase that follows "must return".
+   */
   static returned(jobName: string, limit: string, value: unknown, allowed: string): InvalidLimitKeyError {
-    return new InvalidLimitKeyError(jobName, limit, `returned ${showValue(value)} (allowed: ${allowed})`);
+    return new InvalidLimitKeyError(
+      jobName,
+      limit,
+      `must return ${allowed}, but it returned ${showValue(value)}`,
+    );
   }
 
+  /** Creates the error for a `key` function that threw. */
   static threw(jobName: string, limit: string, message: string, cause: unknown): InvalidLimitKeyError {
-    return new InvalidLimitKeyError(jobName, limit, `threw: ${message.slice(0, 300)}`, { cause });
+    return new InvalidLimitKeyError(jobName, limit, `threw an error: ${message.slice(0, 300)}`, { cause });
   }
 }
 
-/** No limit has that name. */
+/** No worker has declared a limit with this name, or the job that called `ctx.limit` does not have that limit. */
 export class LimitNotFoundError extends RatchetError {
   override readonly code = 'LIMIT_NOT_FOUND';
 
-  /** @param jobName - of the job that asked for one of its own. */
+  /** @param jobName - The name of the job, if the limit was looked up among the limits of one job. */
   constructor(
     readonly limit: string,
     readonly known: readonly string[],
@@ -61,42 +76,44 @@ export class LimitNotFoundError extends RatchetError {
     const [what, mend] =
       jobName === undefined
         ? [
-            'no worker has declared a limit',
-            'a limit is known once a worker with a handler under it has started',
+            'No worker has declared a limit',
+            'A limit is declared when a worker starts with a handler that uses the limit.',
           ]
         : [
-            `the job ${showValue(jobName)} has no limit`,
-            'add it to the limits of its definition, or use RatchetLimits.hold',
+            `Job ${showValue(jobName)} has no limit`,
+            "Add the limit to the limits of the job's definition, or use RatchetLimits.hold.",
           ];
     super(
-      `LIMIT_NOT_FOUND: ${what} ${showValue(limit)}; ` +
+      `LIMIT_NOT_FOUND: ${what} named ${showValue(limit)}. ` +
         (near
-          ? `did you mean ${showValue(near)}?`
-          : `${listed.length > 0 ? `there is: ${listed.join(', ')}; ` : ''}${mend}`),
+          ? `Did you mean ${showValue(near)}?`
+          : `${listed.length > 0 ? `Known limits: ${listed.join(', ')}. ` : ''}${mend}`),
     );
   }
 }
 
-/** Two handlers of one app have limits of one name that say different things. */
+/** Two handlers of one app use limits that have the same name but different settings. */
 export class DuplicateLimitError extends RatchetError {
   override readonly code = 'DUPLICATE_LIMIT';
 
   constructor(limit: string, first: string, second: string) {
     super(
-      `DUPLICATE_LIMIT: ${second}: its limit ${showValue(limit)} differs from the one of that name of ${first}; ` +
-        "share one defineLimit() or rename one (a job's own concurrency and rateLimit have the name of the job)",
+      `DUPLICATE_LIMIT: ${second} and ${first} both use a limit named ${showValue(limit)}, but with different ` +
+        'settings. Share one defineLimit() between them, or rename one of the limits. ' +
+        'The concurrency and rateLimit options of a job create a limit with the name of that job.',
     );
   }
 }
 
-/** The app's store, or its own `jobStore`, has no limits. */
+/** The app uses limits, but its `store` or custom `jobStore` does not support them. */
 export class LimitsUnsupportedError extends RatchetError {
   override readonly code = 'LIMITS_UNSUPPORTED';
 
+  /** @param who - The job, handler or service that uses limits. The message starts with this name. */
   constructor(who: string) {
     super(
-      `LIMITS_UNSUPPORTED: ${who}: limits for the whole cluster need a store with limits, but this app's store or jobStore has none. ` +
-        'Use another store, or leave out concurrency, rateLimit, limits and limitKey.',
+      `LIMITS_UNSUPPORTED: ${who}: Cluster-wide limits need a store with limits, but this app's store or jobStore ` +
+        'has none. Use another store, or leave out concurrency, rateLimit, limits and limitKey.',
     );
   }
 }

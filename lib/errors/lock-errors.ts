@@ -1,28 +1,29 @@
-/** Errors of `RatchetLocks`. */
+/** The errors that `RatchetLocks` throws. docs/errors.md must list every code. */
 import { RatchetError } from './ratchet-error.js';
 import { wrongValue } from './wording.js';
 
-/** An argument of `RatchetLocks` that cannot be right. */
+/** An argument passed to `RatchetLocks` is invalid. */
 export class InvalidLockArgumentError extends RatchetError {
   override readonly code = 'INVALID_LOCK_ARGUMENT';
 
   constructor(
     readonly argument: string,
     readonly value: unknown,
+    /** The valid values as a noun phrase, or the broken rule as a sentence without its subject. */
     readonly allowed: string,
   ) {
     super(`INVALID_LOCK_ARGUMENT: RatchetLocks: ${argument} ${wrongValue(value, allowed)}`);
   }
 }
 
-/** The app's own `lockStore` gives no fencing tokens. */
+/** `RatchetLocks` needs fencing tokens, but the custom `lockStore` of the app does not implement `fencedLeases()`. */
 export class FencingUnsupportedError extends RatchetError {
   override readonly code = 'FENCING_UNSUPPORTED';
 
   constructor(store: string) {
     super(
-      `FENCING_UNSUPPORTED: RatchetLocks: the lockStore ${store} gives no fencing tokens; ` +
-        'implement its fencedLeases(), or use the default lockStore',
+      `FENCING_UNSUPPORTED: RatchetLocks needs fencing tokens, but the lockStore ${store} does not provide them. ` +
+        'Implement fencedLeases() in that store, or use the default lockStore.',
     );
   }
 }

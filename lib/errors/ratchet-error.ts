@@ -1,11 +1,13 @@
+/** The base class of all errors. Users compare the `code` of an error, so a released code must never change. */
+
 /**
- * The base of every error that Ratchet throws. Compare `code`, not `instanceof`: codes are stable across versions,
- * copies of the package and jest realms.
+ * The base class of every error that Ratchet throws. Compare `code` instead of using `instanceof`, because a code
+ * stays the same across versions, across copies of the package, and inside Jest.
  */
 export abstract class RatchetError extends Error {
-  /** Stable, SCREAMING_SNAKE. Each is listed in docs/errors.md. */
+  /** Identifies the kind of error, such as `JOB_TIMEOUT`. Codes never change, and docs/errors.md lists all of them. */
   abstract readonly code: string;
-  /** Whether the same call may succeed when it is made again as it is. */
+  /** True if the same call may succeed when you repeat it unchanged. */
   readonly retryable: boolean = false;
 
   constructor(message: string, options?: { cause?: unknown }) {

@@ -1,32 +1,41 @@
-/** Errors of recurring schedules. */
+/**
+ * The errors of recurring schedules. They are thrown for `@Recurring` when the app starts, and by `RecurringScheduler`.
+ * docs/errors.md must list every code.
+ */
 import { RatchetError } from './ratchet-error.js';
-import { counted, showValue, wrongValue } from './wording.js';
+import { counted, showValue, withFullStop, wrongValue } from './wording.js';
 
-/** A recurring schedule was given a text or an interval that says no times, or none that ever come. */
+/** The cron expression or interval of a recurring schedule is invalid, or would never be due. */
 export class InvalidRecurrenceError extends RatchetError {
   override readonly code = 'RECURRING_BAD_EXPRESSION';
 
   constructor(
-    /** Whose schedule it is: class and method, or its id. */
+    /** Identifies the schedule, by its class and method or by its id. */
     readonly owner: string,
     readonly value: unknown,
-    /** What is wrong, and the mend; it follows the value in the message. */
+    /** The problem and its fix. This completes a sentence whose subject is the value, such as `never occurs`. */
     readonly problem: string,
     options?: { cause?: unknown },
   ) {
-    super(`RECURRING_BAD_EXPRESSION: ${owner}: ${showValue(value)} ${problem}`, options);
+    super(`RECURRING_BAD_EXPRESSION: ${owner}: ${showValue(value)} ${withFullStop(problem)}`, options);
   }
 }
 
-/** A recurring schedule was given a time zone that does not exist, or that names no rules of its own. */
+/**
+ * The time zone of a recurring schedule is not an IANA name such as `Europe/Lisbon`. Offsets and most abbreviations are
+ * rejected too.
+ */
 export class InvalidTimeZoneError extends RatchetError {
   override readonly code = 'RECURRING_BAD_TIME_ZONE';
 
   constructor(
-    /** Whose schedule it is: class and method, or its id. */
+    /** Identifies the schedule, by its class and method or by its id. */
     readonly owner: string,
     readonly value: unknown,
-    /** What is wrong, and the mend; it follows the value in the message. */
+    /**
+     * The problem and its fix. This completes a sentence whose subject is the value, such as
+     * `is not an IANA time zone.`
+     */
     readonly problem: string,
     options?: { cause?: unknown },
   ) {
@@ -34,16 +43,17 @@ export class InvalidTimeZoneError extends RatchetError {
   }
 }
 
-/** An option of `@Recurring`, or an argument of `RecurringScheduler`, cannot be right. Nothing was asked or changed. */
+/** An option of `@Recurring`, or an argument of `RecurringScheduler`, is invalid. No schedule was read or changed. */
 export class InvalidRecurringOptionError extends RatchetError {
   override readonly code = 'INVALID_RECURRING_OPTION';
 
   constructor(
-    /** `ReportJobs.daily` of annotations, else the call: `create("daily-digest")`. */
+    /** The decorated method, such as `ReportJobs.daily`, or the call, such as `create("daily-digest")`. */
     readonly owner: string,
-    /** Its path: `misfire.catchUp`. */
+    /** The path of the option, such as `misfire.catchUp`. */
     readonly option: string,
     readonly value: unknown,
+    /** The valid values as a noun phrase, or the broken rule as a sentence without its subject. */
     readonly allowed: string,
     options?: { cause?: unknown },
   ) {
@@ -51,25 +61,26 @@ export class InvalidRecurringOptionError extends RatchetError {
   }
 }
 
-/** The `payload` of a `@Recurring` is none that the `@Job` beside it takes, or none that can be stored. */
+/** The `payload` of a `@Recurring` does not match the schema of the `@Job` on the same method, or cannot be stored. */
 export class RecurringPayloadError extends RatchetError {
   override readonly code = 'RECURRING_BAD_PAYLOAD';
 
   constructor(
-    /** `ReportJobs.daily`. */
+    /** The decorated method, such as `ReportJobs.daily`. */
     readonly owner: string,
     readonly scheduleId: string,
+    /** The message of the error in `cause`. It follows the first sentence unchanged. */
     problem: string,
     options: { cause: unknown },
   ) {
     super(
-      `RECURRING_BAD_PAYLOAD: ${owner}: the payload of @Recurring ${showValue(scheduleId)}: ${problem}`,
+      `RECURRING_BAD_PAYLOAD: ${owner}: The payload of @Recurring ${showValue(scheduleId)} was rejected. ${problem}`,
       options,
     );
   }
 }
 
-/** Two annotations have one schedule id: they would be one schedule. */
+/** Two `@Recurring` or `@Cron` decorators have the same schedule id. */
 export class DuplicateScheduleError extends RatchetError {
   override readonly code = 'DUPLICATE_SCHEDULE';
 
@@ -77,37 +88,38 @@ export class DuplicateScheduleError extends RatchetError {
     readonly scheduleId: string,
     first: string,
     second: string,
-    /** `@Recurring`, `@Cron`. */
+    /** The decorator that the fix refers to: `@Recurring` or `@Cron`. */
     decorator = '@Recurring',
   ) {
     super(
-      `DUPLICATE_SCHEDULE: ${second}: the schedule ${showValue(scheduleId, 200)} is already that of ${first}; ` +
-        (decorator === '@Cron'
-          ? 'give each @Cron a name of its own'
-          : 'give each @Recurring an id of its own'),
+      `DUPLICATE_SCHEDULE: ${second}: The schedule id ${showValue(scheduleId, 200)} is already used by ${first}. ` +
+        (decorator === '@Cron' ? 'Give each @Cron a unique name.' : 'Give each @Recurring a unique id.'),
     );
   }
 }
 
-/** `create`: a schedule of that id is there. */
+/** `RecurringScheduler.create` was called with the id of an existing schedule. */
 export class RecurringScheduleExistsError extends RatchetError {
   override readonly code = 'RECURRING_SCHEDULE_EXISTS';
 
   constructor(
     readonly scheduleId: string,
-    /** Of the annotation that has it; `undefined` when it was created in code. */
+    /**
+     * The method whose `@Recurring` declares the existing schedule. `undefined` if the schedule was made by `create`.
+     */
     readonly annotated: string | undefined,
   ) {
     super(
-      `RECURRING_SCHEDULE_EXISTS: create: the schedule ${showValue(scheduleId, 200)} is there already` +
+      `RECURRING_SCHEDULE_EXISTS: create: The schedule ${showValue(scheduleId, 200)} already exists. ` +
         (annotated === undefined
-          ? "; set ifExists to 'keep' or 'replace', or update() it"
-          : `, by the @Recurring of ${annotated}, which create() never takes over; use another id`),
+          ? "Set ifExists to 'keep' or 'replace', or call update() instead."
+          : `It is declared by @Recurring on ${annotated}, and create() cannot replace such a schedule. ` +
+            'Use another id.'),
     );
   }
 }
 
-/** There is no such schedule (any more). */
+/** No recurring schedule has this id. The schedule never existed, or has been deleted. */
 export class RecurringScheduleNotFoundError extends RatchetError {
   override readonly code = 'RECURRING_SCHEDULE_NOT_FOUND';
 
@@ -118,52 +130,62 @@ export class RecurringScheduleNotFoundError extends RatchetError {
   ) {
     const mend =
       near === undefined
-        ? 'it was never created, was deleted, or its annotation was removed'
-        : `did you mean ${showValue(near, 200)}?`;
+        ? 'It was never created, it was deleted, or its decorator was removed.'
+        : `Did you mean ${showValue(near, 200)}?`;
     super(
-      `RECURRING_SCHEDULE_NOT_FOUND: ${call}: ${showValue(scheduleId, 200)} is no recurring schedule; ${mend}`,
+      `RECURRING_SCHEDULE_NOT_FOUND: ${call}: There is no recurring schedule with the id ` +
+        `${showValue(scheduleId, 200)}. ${mend}`,
     );
   }
 }
 
-/** What an annotation says can only be changed where it stands. */
+/**
+ * `update` or `delete` was called for a schedule that `@Recurring` declares. Such a schedule can only be changed in the
+ * source code.
+ */
 export class AnnotatedScheduleError extends RatchetError {
   override readonly code = 'RECURRING_SCHEDULE_ANNOTATED';
 
   constructor(
+    /** The method that was called: `update` or `delete`. */
     call: string,
     readonly scheduleId: string,
     owner: string,
   ) {
     const mend = {
-      update: 'change it there and deploy; pause() and resume() work on it too',
+      update: 'Change the decorator and deploy. You can still call pause() and resume() for this schedule.',
       delete:
-        'remove it there and deploy; until then pause() stops it on all nodes, or set enabled: false there',
+        'Remove the decorator, or set enabled: false in it, and deploy. ' +
+        'Until then, call pause() to stop the schedule on all nodes.',
     }[call];
     super(
-      `RECURRING_SCHEDULE_ANNOTATED: ${call}: the schedule ${showValue(scheduleId, 200)} is the @Recurring of ${owner}; ${mend}`,
+      `RECURRING_SCHEDULE_ANNOTATED: ${call}: The schedule ${showValue(scheduleId, 200)} is declared by @Recurring ` +
+        `on ${owner}, so it can only be changed in the code. ${mend}`,
     );
   }
 }
 
-/** Another schedule has the business key. */
+/** Another schedule already has this business key. */
 export class ScheduleKeyHeldError extends RatchetError {
   override readonly code = 'RECURRING_BUSINESS_KEY_HELD';
 
   constructor(
     call: string,
     readonly businessKey: string,
-    /** The id of the schedule that has it. */
+    /** The id of the schedule that has the key. */
     readonly holder: string,
   ) {
     super(
-      `RECURRING_BUSINESS_KEY_HELD: ${call}: businessKey: ${showValue(businessKey, 200)} is held by the schedule ${showValue(holder, 200)}; ` +
-        'delete that one, update() it, or use another key',
+      `RECURRING_BUSINESS_KEY_HELD: ${call}: businessKey ${showValue(businessKey, 200)} is held by the schedule ` +
+        `${showValue(holder, 200)}. Delete or update() that schedule, or use another key.`,
     );
   }
 }
 
-/** `trigger`: each node runs such a schedule for itself, so there is no job that could be made. */
+/**
+ * `trigger` was called for a schedule with `scope: 'node'`. Each node runs such a schedule directly, so there is no job
+ * to create.
+ */
 export class NodeScheduleError extends RatchetError {
   override readonly code = 'RECURRING_SCHEDULE_OF_NODES';
 
@@ -172,13 +194,16 @@ export class NodeScheduleError extends RatchetError {
     readonly scheduleId: string,
   ) {
     super(
-      `RECURRING_SCHEDULE_OF_NODES: ${call}: the schedule ${showValue(scheduleId, 200)} has scope 'node': each node runs it for itself, ` +
-        "and no job is made of it; call the method itself, or give the schedule the scope 'cluster'",
+      `RECURRING_SCHEDULE_OF_NODES: ${call}: The schedule ${showValue(scheduleId, 200)} has the scope 'node', so ` +
+        'each node runs it directly and there is no job to create. ' +
+        "Call the method yourself, or give the schedule the scope 'cluster'.",
     );
   }
 }
 
-/** A change met another one each time that it was tried. */
+/**
+ * The schedule could not be changed, because another caller changed it during every attempt. You can repeat the call.
+ */
 export class ScheduleContendedError extends RatchetError {
   override readonly code = 'RECURRING_SCHEDULE_CONTENDED';
   override readonly retryable = true;
@@ -189,31 +214,39 @@ export class ScheduleContendedError extends RatchetError {
     tries: number,
   ) {
     super(
-      `RECURRING_SCHEDULE_CONTENDED: ${call}: the schedule ${showValue(scheduleId, 200)} was changed by somebody else ` +
-        `at each of ${counted(tries, 'try', 'tries')}; try again`,
+      `RECURRING_SCHEDULE_CONTENDED: ${call}: Another caller kept changing the schedule ` +
+        `${showValue(scheduleId, 200)}, ` +
+        `so this call gave up after ${counted(tries, 'attempt')}. Try again.`,
     );
   }
 }
 
-/** The id of an annotated schedule is that of one that was created in code, which no annotation ever takes over. */
+/**
+ * A `@Recurring` uses the id of a schedule that was made by `RecurringScheduler.create`. A decorator never replaces
+ * such a schedule.
+ */
 export class ScheduleIdTakenError extends RatchetError {
   override readonly code = 'RECURRING_SCHEDULE_ID_TAKEN';
 
   constructor(
     readonly scheduleId: string,
-    /** `ReportJobs.daily`. */
+    /** The decorated method, such as `ReportJobs.daily`. */
     owner: string,
-    /** Of the schedule that has the id. */
+    /** The name of the existing schedule. */
     name: string,
   ) {
     super(
-      `RECURRING_SCHEDULE_ID_TAKEN: ${owner}: the schedule ${showValue(scheduleId, 200)} (${showValue(name, 200)}) was created in code, by ` +
-        'RecurringScheduler.create; give the @Recurring another id, or delete that one',
+      `RECURRING_SCHEDULE_ID_TAKEN: ${owner}: The id ${showValue(scheduleId, 200)} is already used by the schedule ` +
+        `${showValue(name, 200)}, which was made by RecurringScheduler.create. ` +
+        'Give the @Recurring another id, or delete that schedule.',
     );
   }
 }
 
-/** Other nodes changed an annotated schedule each time that this one wrote it: they have other code, and start as often. */
+/**
+ * This node could not register its `@Recurring` schedules, because other nodes changed them during every attempt. This
+ * can happen when nodes with different code start at the same time.
+ */
 export class ScheduleRegistrationError extends RatchetError {
   override readonly code = 'RECURRING_REGISTRATION_CONTENDED';
   override readonly retryable = true;
@@ -223,8 +256,10 @@ export class ScheduleRegistrationError extends RatchetError {
     tries: number,
   ) {
     super(
-      `RECURRING_REGISTRATION_CONTENDED: ${scheduleIds.map((id) => showValue(id, 200)).join(', ')}: changed by others at each of ${tries} ` +
-        'tries to register; start the node again',
+      `RECURRING_REGISTRATION_CONTENDED: Other nodes kept changing the ` +
+        `${scheduleIds.length === 1 ? 'schedule' : 'schedules'} ` +
+        `${scheduleIds.map((id) => showValue(id, 200)).join(', ')}, so this node gave up registering after ` +
+        `${counted(tries, 'attempt')}. Restart this node.`,
     );
   }
 }

@@ -1,37 +1,47 @@
-/** Errors of waiting for the result of a job. */
+/**
+ * The errors of waiting for the result of a job. Most are thrown by lib/client/results. docs/errors.md must list every
+ * code. Redaction finds the job name in the messages of `JobFailedError` and `JobCanceledError` by the form
+ * `CODE: name: job id `, so that form must not change (see support/logging/redact-error.ts and
+ * admin/operator/redaction.ts).
+ */
 import { RatchetError } from './ratchet-error.js';
 import { counted, showValue, wrongValue } from './wording.js';
 
-/** How a job failed for good, as the dead letter has it. */
+/** The details of a job that failed permanently, as stored in the dead letter. */
 export interface JobFailureFacts {
   readonly jobId: string;
   readonly jobName: string;
-  /** The text of its last error, with the stack. */
+  /** The last error of the job as a string, including the stack. */
   readonly error: string;
-  /** Begun executions; failures and crashes among them. */
+  /** The number of executions that were started, including those that failed or crashed. */
   readonly executions: number;
+  /** The number of executions in which the handler threw or timed out. */
   readonly failures: number;
+  /** The number of executions during which the process died. */
   readonly crashes: number;
 }
 
-/** A job failed for good: what `handle.result()` rejects with, and what an `@OnJobFailure` method is given. */
+/** A job failed permanently. `handle.result()` rejects with this error, and an `@OnJobFailure` method receives it. */
 export class JobFailedError extends RatchetError {
   override readonly code = 'JOB_FAILED';
   readonly jobId: string;
   readonly jobName: string;
-  /** The text of its last error, with the stack. */
+  /** The last error of the job as a string, including the stack. */
   readonly error: string;
-  /** Begun executions. */
+  /** The number of executions that were started, including those that failed or crashed. */
   readonly executions: number;
+  /** The number of executions in which the handler threw or timed out. */
   readonly failures: number;
+  /** The number of executions during which the process died. */
   readonly crashes: number;
 
   constructor(facts: JobFailureFacts) {
     const { jobId, jobName, error, executions, failures, crashes } = facts;
     const [line = ''] = error.split('\n', 1);
     super(
-      `JOB_FAILED: ${jobName}: job ${jobId} failed for good after ${counted(executions, 'execution')} (${counted(failures, 'failure')}, ` +
-        `${counted(crashes, 'crash', 'crashes')}): ${showValue(line, 500)}; the dead letter has it, redrive(id) runs it again`,
+      `JOB_FAILED: ${jobName}: job ${jobId} failed permanently after ${counted(executions, 'execution')} ` +
+        `(${counted(failures, 'failure')}, ${counted(crashes, 'crash', 'crashes')}): ${showValue(line, 500)}. ` +
+        'The job is in the dead letter. Call redrive(id) to run it again.',
       { cause: error },
     );
     this.jobId = jobId;
@@ -43,19 +53,23 @@ export class JobFailedError extends RatchetError {
   }
 }
 
-/** The awaited job succeeded, and what its handler returned could not be stored. The job is done: it is not run again. */
+/**
+ * The awaited job succeeded, but its result was too large or unreadable, and was not stored. The job will not run
+ * again.
+ */
 export class ResultNotKeptError extends RatchetError {
   override readonly code = 'RESULT_NOT_KEPT';
 
   constructor(
     readonly jobId: string,
     readonly jobName: string,
-    /** As the log said it when the job ended. */
+    /** The reason why the result was not stored, such as `larger than 256000 bytes`. */
     readonly reason: string,
   ) {
     super(
-      `RESULT_NOT_KEPT: ${showValue(jobName, 200)}: job ${jobId} succeeded, but its result was not kept: ${showValue(reason)}; ` +
-        'the job is done. For the next one raise limits.resultBytes, or store the result elsewhere and return a reference to it',
+      `RESULT_NOT_KEPT: Job ${showValue(jobName, 200)} (${jobId}) succeeded, but its result was not kept: ` +
+        `${showValue(reason)}. The job will not run again. For future jobs, raise limits.resultBytes, ` +
+        'or store the result elsewhere and return a reference to it.',
     );
   }
 }
@@ -68,11 +82,11 @@ export class JobCanceledError extends RatchetError {
     readonly jobId: string,
     readonly jobName: string,
   ) {
-    super(`JOB_CANCELED: ${jobName}: job ${jobId} was canceled, so it has no result`);
+    super(`JOB_CANCELED: ${jobName}: job ${jobId} was canceled, so it has no result.`);
   }
 }
 
-/** `handle.result({ timeout })` waited that long; the job goes on. */
+/** The job did not end within the timeout of `handle.result({ timeout })`. The job itself is not affected. */
 export class ResultTimeoutError extends RatchetError {
   override readonly code = 'RESULT_TIMEOUT';
 
@@ -81,18 +95,20 @@ export class ResultTimeoutError extends RatchetError {
     readonly timeoutMs: number,
   ) {
     super(
-      `RESULT_TIMEOUT: job ${jobId} had not ended after ${timeoutMs} ms; it goes on: await result() again, or ask get(id) what it is doing`,
+      `RESULT_TIMEOUT: Job ${jobId} did not end within ${timeoutMs} ms. The job itself is not affected. ` +
+        'Await result() again, or call get(id) to see its status.',
     );
   }
 }
 
-/** An option of `result()` or `watch()` that cannot be right. */
+/** An option of `result()` or `watch()` is invalid. */
 export class InvalidResultOptionError extends RatchetError {
   override readonly code = 'INVALID_RESULT_OPTION';
 
   constructor(
     readonly option: string,
     readonly value: unknown,
+    /** The valid values as a noun phrase, or the broken rule as a sentence without its subject. */
     readonly allowed: string,
     options?: { cause?: unknown; call?: 'result' | 'watch' },
   ) {
@@ -103,40 +119,42 @@ export class InvalidResultOptionError extends RatchetError {
   }
 }
 
-/** A call about one job was given something that cannot be the id of a job. Nothing was asked or changed. */
+/** A job id is not a UUID. No job was read or changed. */
 export class InvalidJobIdError extends RatchetError {
   override readonly code = 'INVALID_JOB_ID';
 
   constructor(
-    /** The method: `handle`, `cancel`. */
+    /** The method that was called, such as `handle` or `cancel`. */
     readonly call: string,
     readonly value: unknown,
   ) {
     super(
-      `INVALID_JOB_ID: ${call}: ${showValue(value)} is no id of a job; give the id of a job, a UUID: handle.id, or the id of what find() returned`,
+      `INVALID_JOB_ID: ${call}: The job id ` +
+        wrongValue(value, 'a UUID. Pass handle.id, or the id of a job that find() returned.'),
     );
   }
 }
 
-/** The awaited job is one of another definition: its result would not have the type of the handle. */
+/** The awaited job has a different definition than the handle, so its result would not have the expected type. */
 export class ResultOfOtherJobError extends RatchetError {
   override readonly code = 'RESULT_OF_OTHER_JOB';
 
   constructor(
     readonly jobId: string,
-    /** Of the job. */
+    /** The actual name of the job. */
     readonly jobName: string,
-    /** Of the definition that the handle was made with. */
+    /** The name of the definition that the handle was created with. */
     readonly expectedName: string,
   ) {
     super(
-      `RESULT_OF_OTHER_JOB: result: job ${jobId} is a ${showValue(jobName, 200)}, and the handle was made for ${showValue(expectedName, 200)}; ` +
-        'await it with its own definition: handle(definition, id), or without one: handle(id)',
+      `RESULT_OF_OTHER_JOB: Job ${jobId} is a ${showValue(jobName, 200)} job, but the handle was created for ` +
+        `${showValue(expectedName, 200)}. Call handle(definition, id) with the job's own definition, ` +
+        'or call handle(id) without a definition.',
     );
   }
 }
 
-/** A handler awaits the result of the job that it runs: it would wait for itself. */
+/** A handler awaited the result of its own job, and would have waited forever. */
 export class ResultOfItselfError extends RatchetError {
   override readonly code = 'RESULT_OF_ITSELF';
 
@@ -145,35 +163,41 @@ export class ResultOfItselfError extends RatchetError {
     readonly jobName: string,
   ) {
     super(
-      `RESULT_OF_ITSELF: ${jobName}: job ${jobId} awaits its own result, which it has when its handler returns; ` +
-        'await another job, or return the value',
+      `RESULT_OF_ITSELF: Job ${showValue(jobName, 200)} (${jobId}) awaits its own result. It would wait forever, ` +
+        'because the result only exists after the handler returns. Await another job, or return the value.',
     );
   }
 }
 
-/** A transactional handler awaits the result of a job that its own transaction enqueued: that runs after the commit, not before. */
+/**
+ * A transactional handler awaited a job that it had enqueued in its own transaction. That job can only run after the
+ * commit, so the handler would have waited forever.
+ */
 export class ResultOfUncommittedError extends RatchetError {
   override readonly code = 'RESULT_OF_UNCOMMITTED';
 
   constructor(
+    /** The id of the awaited job. */
     readonly jobId: string,
+    /** The name of the job whose handler is waiting. */
     readonly jobName: string,
   ) {
     super(
-      `RESULT_OF_UNCOMMITTED: ${jobName}: awaits job ${jobId}, which its own transaction enqueued and which runs only after the commit; ` +
-        'return first, and await the result elsewhere; or enqueue the job with scheduler.enqueue, outside of the transaction',
+      `RESULT_OF_UNCOMMITTED: Job ${showValue(jobName, 200)} awaits job ${jobId}, which it enqueued in its own ` +
+        'transaction. That job can only run after the commit. Return from the handler and await the result ' +
+        'elsewhere, or enqueue the job outside the transaction with scheduler.enqueue.',
     );
   }
 }
 
-/** The application closed while somebody awaited a result; the job is not touched by it. */
+/** The application closed while `result()` was waiting. The job itself is not affected. */
 export class ResultAbandonedError extends RatchetError {
   override readonly code = 'RESULT_ABANDONED';
 
   constructor(readonly jobId: string) {
     super(
-      `RESULT_ABANDONED: job ${jobId}: the application closed before its result was known; the job goes on: ` +
-        'await handle(id).result() in another process',
+      `RESULT_ABANDONED: The application closed before the result of job ${jobId} was known. ` +
+        'The job itself is not affected. To get the result, await handle(id).result() in another process.',
     );
   }
 }

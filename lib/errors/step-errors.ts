@@ -1,16 +1,25 @@
-/** Errors of steps, waits, signals and batches. */
+/**
+ * The errors of steps, waits, signals and batches. Most are thrown by lib/worker/steps. docs/errors.md must list every
+ * code. support/logging/redact-error.ts matches the start of these messages up to the step name, so change both files
+ * together.
+ */
 import { RatchetError } from './ratchet-error.js';
-import { counted, showValue, wrongValue } from './wording.js';
+import { counted, showValue, withFullStop, wrongValue } from './wording.js';
 
-/** A step, a wait, a signal or a batch was given something that cannot be right. In a handler it fails the job without retries. */
+/**
+ * An argument or result of a step, wait, signal or batch is invalid. In a handler, this error fails the job without
+ * retries.
+ */
 export class InvalidStepError extends RatchetError {
   override readonly code = 'INVALID_STEP';
 
   constructor(
-    /** `ctx.step("charge")`, `signal`. */
+    /** The call that failed, such as `ctx.step("charge")` or `signal`. */
     readonly call: string,
+    /** The path of the invalid value. */
     readonly path: string,
     readonly value: unknown,
+    /** The valid values as a noun phrase, or the broken rule as a sentence without its subject. */
     readonly allowed: string,
     options?: { cause?: unknown },
   ) {
@@ -19,8 +28,9 @@ export class InvalidStepError extends RatchetError {
 }
 
 /**
- * What `ctx.step` rejects with once a step has no retries left. It is the same in every replay, so it carries only what was recorded.
- * Unless the handler catches it, the job fails for good.
+ * `ctx.step` rejects with this error when the step has no retries left. Unless the handler catches it, the job fails
+ * permanently. The error must be the same in every replay, so it has the recorded `failure` instead of the original
+ * error object.
  */
 export class StepFailedError extends RatchetError {
   override readonly code = 'STEP_FAILED';
@@ -28,7 +38,7 @@ export class StepFailedError extends RatchetError {
   constructor(
     readonly step: string,
     readonly attempts: number,
-    /** Of the last error that the step threw. `text` has its stack. */
+    /** The last error that the step threw. `text` includes the stack. */
     readonly failure: {
       readonly name: string;
       readonly message: string;
@@ -37,82 +47,112 @@ export class StepFailedError extends RatchetError {
     },
   ) {
     super(
-      `STEP_FAILED: step ${showValue(step)} failed after ${counted(attempts, 'attempt')}: ${failure.name}: ${failure.message}`,
+      `STEP_FAILED: step ${showValue(step)} failed after ${counted(attempts, 'attempt')}: ${failure.name}: ` +
+        `${failure.message}`,
     );
   }
 }
 
-/** More children of a batch have failed, or were canceled, than it allows. Unless the handler catches it, the job fails for good. */
+/**
+ * More jobs of a batch failed or were canceled than the batch allows. Unless the handler catches this error, the job
+ * fails permanently.
+ */
 export class BatchFailedError extends RatchetError {
   override readonly code = 'BATCH_FAILED';
 
   constructor(
     readonly batchId: string,
     readonly counts: { readonly total: number; readonly failed: number; readonly canceled: number },
-    /** Of `ctx.all`. */
+    /** The step name that was passed to `ctx.all`. Absent if the batch was not created by `ctx.all`. */
     readonly step?: string,
   ) {
     super(
-      `BATCH_FAILED: ${step === undefined ? '' : `step ${showValue(step)}: `}of the ${counted(counts.total, 'job')} of batch ${batchId}, ` +
-        `${counts.failed} failed and ${counts.canceled} were canceled; redrive({ batchId }) runs the failed ones again` +
+      `BATCH_FAILED: ${step === undefined ? '' : `step ${showValue(step)}: `}In batch ${batchId}, ` +
+        `${counts.failed} of ` +
+        `${counted(counts.total, 'job')} failed and ${counts.canceled} ${counts.canceled === 1 ? 'was' : 'were'} ` +
+        'canceled. Call redrive({ batchId }) to run the failed jobs again.' +
         (step === undefined
           ? ''
-          : ', and a redrive of this job then goes on; but if steps of this job were undone, redrive only this job, which sends the batch anew'),
+          : ' Then redrive this job to let it continue. However, if steps of this job were undone, ' +
+            'redrive only this job, which enqueues the batch again.'),
     );
   }
 }
 
-/** No batch has that id. */
+/** No batch has this id. The batch was never committed, or has been deleted. */
 export class BatchNotFoundError extends RatchetError {
   override readonly code = 'BATCH_NOT_FOUND';
 
   constructor(readonly batchId: string) {
     super(
-      `BATCH_NOT_FOUND: there is no batch ${showValue(batchId)}; it was never committed, or retention has removed it`,
+      `BATCH_NOT_FOUND: There is no batch with the id ${showValue(batchId)}. ` +
+        'The batch was never committed, or was deleted after its retention period.',
     );
   }
 }
 
-/** The code of a handler no longer fits the steps that a job has recorded. Nothing new was done, and nothing is undone. */
+/**
+ * The code of a handler no longer matches the steps that the job has recorded. No new step was run, and no step is
+ * undone. Restore the missing step, and redrive the job.
+ */
 export class StepsChangedError extends RatchetError {
   override readonly code = 'STEPS_CHANGED';
 
   constructor(
     owner: string,
     readonly step: string,
+    /** The verb phrase between the handler's name and "the recorded step X", such as `no longer reaches`. */
     how: string,
-    /** For so long the replay has waited for a parallel branch to come there. */
+    /** How long the replay waited for a parallel branch to reach the step, in milliseconds. */
     waitedMs?: number,
   ) {
     super(
-      `STEPS_CHANGED: ${owner} ${how} the recorded step ${showValue(step)}; bring that step back under its name, put new code behind ` +
-        `if (await ctx.changed('…')), then redrive the job${waitedMs ? `. ${slowBranchMend(waitedMs)}` : ''}`,
+      `STEPS_CHANGED: ${owner} ${how} the recorded step ${showValue(step)}. Restore that step under the same name, ` +
+        "put new code inside if (await ctx.changed('…')), and then redrive the job." +
+        (waitedMs ? ` ${slowBranchMend(waitedMs)}.` : ''),
     );
   }
 }
 
+/**
+ * Returns the advice for a step that a slow parallel branch did not reach in time, as a sentence without its full stop.
+ */
 export const slowBranchMend = (waitedMs: number): string =>
-  `If a parallel branch only takes more than ${waitedMs / 1_000} s to get there, move its slow work into a step`;
+  `If the step is in a parallel branch that needs more than ${waitedMs / 1_000} s to reach it, ` +
+  'move the slow work of that branch into a step';
 
-/** A compensation has failed for good. The job is in the dead letter, half undone. */
+/**
+ * A compensation failed permanently. The job is in the dead letter, and only some of its steps may be undone. A redrive
+ * continues the undo.
+ */
 export class UndoFailedError extends RatchetError {
   override readonly code = 'UNDO_FAILED';
 
+  /**
+   * @param problem - The reason why the undo failed, as a clause that follows `undo failed: `.
+   * @param cause - The error or event that started the undo. The message ends with it.
+   */
   constructor(problem: string, cause: string) {
     super(
-      `UNDO_FAILED: undo failed: ${problem}; mend it, and a redrive goes on with the undo. It had begun because of: ${cause}`,
+      `UNDO_FAILED: undo failed: ${withFullStop(problem)} Fix the problem, and redrive the job to continue the undo. ` +
+        `The undo started for this reason: ${cause}`,
     );
   }
 }
 
-/** Steps, signals or batches were asked for where there can be none. */
+/**
+ * Steps, signals or batches were used where they are not available, such as in a transactional handler, or with a store
+ * that does not support them.
+ */
 export class StepsUnsupportedError extends RatchetError {
   override readonly code = 'STEPS_UNSUPPORTED';
 
   constructor(
+    /** The subject of the message, such as `ctx.step`. */
     call: string,
+    /** Completes the sentence that starts with `call`. A fix may follow. */
     why = "needs a store with steps, but this app's store or jobStore has none. Use another store.",
   ) {
-    super(`STEPS_UNSUPPORTED: ${call} ${why}`);
+    super(`STEPS_UNSUPPORTED: ${call} ${withFullStop(why)}`);
   }
 }

@@ -1,13 +1,20 @@
-/** The error for a feature that the app's store does not have. It is known by its code, and its class is not exported. */
+/**
+ * The error for a feature that the app's store does not support, thrown by lib/nest and lib/worker. The package does
+ * not export the class, so users recognize the error by its code.
+ */
 import { RatchetError } from './ratchet-error.js';
 
 export class StoreCapabilityError extends RatchetError {
   readonly code = 'STORE_UNSUPPORTED';
 
-  /** @param feature - what the app has used, and `part` is the member of `StoreConnection` that it needs. */
+  /**
+   * @param feature - The feature that the app used, as a noun phrase, such as `the option transaction`.
+   * @param part - The missing capability, as a noun that follows "a store with", such as `transactions`.
+   */
   constructor(store: string, feature: string, part: string) {
     super(
-      `STORE_UNSUPPORTED: ${feature} needs a store with ${part}, but the ${store} store has none. Use another store, or do not use ${feature}.`,
+      `STORE_UNSUPPORTED: ${feature} needs a store with ${part}, but the ${store} store has none. ` +
+        `Use another store, or do not use ${feature}.`,
     );
   }
 }

@@ -1,129 +1,156 @@
-/** Errors of the database and its schema. */
+/**
+ * The errors about the database and its schema. Most are thrown by the PostgreSQL store when the app starts.
+ * docs/errors.md must list every code.
+ */
 import { RatchetError } from './ratchet-error.js';
+import { withFullStop } from './wording.js';
 
-/** The DataSource is of another database. */
+/** The `dataSource` option is a DataSource for a database other than PostgreSQL. */
 export class DataSourceUnsupportedError extends RatchetError {
   readonly code = 'DATA_SOURCE_UNSUPPORTED';
 
   constructor(type: string) {
     super(
-      `DATA_SOURCE_UNSUPPORTED: dataSource: "${type}" is not supported; give a TypeORM DataSource of type "postgres"`,
+      `DATA_SOURCE_UNSUPPORTED: dataSource must be a TypeORM DataSource of type "postgres", but its type is "${type}".`,
     );
   }
 }
 
-/** PostgreSQL is older than 15. */
+/** The database server is older than PostgreSQL 15. */
 export class DatabaseVersionError extends RatchetError {
   readonly code = 'DATABASE_VERSION';
 
   constructor(version: string) {
-    super(`DATABASE_VERSION: the server is PostgreSQL ${version}; Ratchet needs PostgreSQL 15 or later`);
+    super(
+      `DATABASE_VERSION: Ratchet needs PostgreSQL 15 or later, but the server runs PostgreSQL ${version}. ` +
+        'Upgrade the server.',
+    );
   }
 }
 
-/** The database could not be reached at start, for as long as `startup.timeout` allows. */
+/**
+ * The database was unavailable when the app started, and did not become available within `startup.timeout`. With
+ * `startup.onDatabaseDown: 'fail'`, this error is thrown without waiting.
+ */
 export class DatabaseUnavailableError extends RatchetError {
   readonly code = 'DATABASE_UNAVAILABLE';
   override readonly retryable = true;
 
+  /** @param reason - The message of the last error from the database or its driver. */
   constructor(waitedMs: number, reason: string, options: { cause: unknown }) {
     super(
-      `DATABASE_UNAVAILABLE: the database cannot be used at start (waited ${String(Math.round(waitedMs))} ms): ${reason}; ` +
-        `start it, or raise startup.timeout`,
+      `DATABASE_UNAVAILABLE: Ratchet cannot start, because the database is unavailable (waited ` +
+        `${String(Math.round(waitedMs))} ms): ${withFullStop(reason)} Start the database, or raise startup.timeout.`,
       options,
     );
   }
 }
 
-/** The schema's name cannot be one of PostgreSQL. */
+/** The `schema` option is not a valid name for a PostgreSQL schema. */
 export class SchemaNameError extends RatchetError {
   readonly code = 'SCHEMA_NAME';
 
+  /** @param reason - Completes the sentence "The schema name X …", such as `is empty`. */
   constructor(name: string, reason: string) {
     super(
-      `SCHEMA_NAME: schema: "${name}" ${reason}; any other name of 1 to 63 bytes works, it is always quoted`,
+      `SCHEMA_NAME: The schema name "${name}" ${withFullStop(reason)} ` +
+        'Choose another name of 1 to 63 bytes. Ratchet always quotes the name in SQL.',
     );
   }
 }
 
-/** The schema lacks migrations, and this process may not run them. */
+/** The database schema needs migrations, but the `migrations` option does not allow this process to run them. */
 export class SchemaOlderError extends RatchetError {
   readonly code = 'SCHEMA_OLDER';
 
   constructor(
     schema: string,
+    /** The number of the last migration that the schema has. */
     readonly found: number,
     needed: number,
   ) {
     super(
-      `SCHEMA_OLDER: schema: "${schema}" is at migration ${String(found)}, this version needs ${String(needed)}; ` +
-        `set migrations to "auto", or run the SQL that migrationSql("${schema}", ${String(found)}) prints`,
+      `SCHEMA_OLDER: The schema "${schema}" is at migration ${String(found)}, but this version of Ratchet needs ` +
+        `migration ${String(needed)}. Set the option migrations to "auto", or run the SQL that ` +
+        `migrationSql("${schema}", ${String(found)}) returns.`,
     );
   }
 }
 
-/** The schema has been migrated by a version that this one cannot work beside. */
+/** A newer version of Ratchet has migrated the database schema, and this version cannot work with the result. */
 export class SchemaNewerError extends RatchetError {
   readonly code = 'SCHEMA_NEWER';
 
   constructor(schema: string, found: number, known: number) {
     super(
-      `SCHEMA_NEWER: schema: "${schema}" is at migration ${String(found)}, this version knows ${String(known)} ` +
-        `and cannot work with it; upgrade nestjs-ratchet in this process`,
+      `SCHEMA_NEWER: The schema "${schema}" is at migration ${String(found)}, but this version of Ratchet only knows ` +
+        `migrations up to ${String(known)} and cannot work with that schema. Upgrade nestjs-ratchet in this process.`,
     );
   }
 }
 
-/** The role may not create what a migration creates, or not even look at the schema. */
+/** The database role lacks the privileges to migrate Ratchet's schema, or to use the schema at all. */
 export class SchemaPrivilegeError extends RatchetError {
   readonly code = 'SCHEMA_PRIVILEGE';
 
+  /** @param reason - The message of the error from the database. */
   constructor(schema: string, needed: 'migrate' | 'use', reason: string, options: { cause: unknown }) {
     super(
       needed === 'migrate'
-        ? `SCHEMA_PRIVILEGE: schema: "${schema}" cannot be migrated by this role: ${reason}; ` +
-            `grant CREATE on the database, or let its owner run the SQL that migrationSql("${schema}") prints and set migrations to "check"`
-        : `SCHEMA_PRIVILEGE: schema: "${schema}" is there, but this role may not use it: ${reason}; grant it USAGE on the schema ` +
-            `and its sequences, SELECT, INSERT, UPDATE and DELETE on its tables, and EXECUTE on its functions`,
+        ? `SCHEMA_PRIVILEGE: The database role may not migrate the schema "${schema}": ${withFullStop(reason)} ` +
+            'Grant CREATE on the database to the role. Alternatively, let the owner of the database run the SQL that ' +
+            `migrationSql("${schema}") returns, and set the option migrations to "check".`
+        : `SCHEMA_PRIVILEGE: The schema "${schema}" exists, ` +
+            `but the database role may not use it: ${withFullStop(reason)} ` +
+            'Grant the role USAGE on the schema and its sequences, SELECT, INSERT, UPDATE and DELETE on its tables, ' +
+            'and EXECUTE on its functions.',
       options,
     );
   }
 }
 
-/** The store's clock was to be moved in production. */
+/** `JobStore.travel` was called while `NODE_ENV` is `production`. Only tests may move the clock of the store. */
 export class TravelRefusedError extends RatchetError {
   readonly code = 'TRAVEL_REFUSED';
 
   constructor() {
     super(
-      'TRAVEL_REFUSED: JobStore.travel: moving the clock is for tests; it is refused while NODE_ENV is "production"',
+      'TRAVEL_REFUSED: JobStore.travel cannot move the clock while NODE_ENV is "production". ' +
+        'It is only meant for tests.',
     );
   }
 }
 
-/** The node's row is not its own any more: another process has registered under the id, or the row is gone. */
+/**
+ * This node is no longer registered under its id. Another process has registered with the same `nodeId`, or the
+ * registration was deleted.
+ */
 export class NodeDeposedError extends RatchetError {
   readonly code = 'NODE_DEPOSED';
 
   constructor(
     id: string,
-    /** Where the other process runs; undefined when there is no row: it has left again, or somebody deleted the row. */
+    /**
+     * The process that now has the id. `undefined` if that process has already left, or if the registration was
+     * deleted.
+     */
     readonly by: { readonly host: string; readonly pid: number } | undefined,
   ) {
     const other = by
-      ? `is registered by another process now (host ${by.host}, pid ${String(by.pid)})`
-      : `has no row any more: another process registered under it and has left since, or somebody deleted the row`;
-    super(`NODE_DEPOSED: node: "${id}" ${other}; give each process a nodeId of its own`);
+      ? `is now registered by another process (host ${by.host}, pid ${String(by.pid)})`
+      : 'is no longer registered. Another process used the same id and has left since, ' +
+        'or the row of the node was deleted';
+    super(`NODE_DEPOSED: Node "${id}" ${other}. Give each process a unique nodeId.`);
   }
 }
 
-/** The store was used before `open` or after `close`. */
+/** The store was used while it was closed, usually after `app.close()`. */
 export class StoreClosedError extends RatchetError {
   readonly code = 'STORE_CLOSED';
 
   constructor() {
     super(
-      'STORE_CLOSED: JobStore: it is closed; nothing can be asked of it after the application has shut down',
+      'STORE_CLOSED: The job store is closed. Ratchet cannot be used after the application has shut down.',
     );
   }
 }

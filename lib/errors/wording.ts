@@ -1,23 +1,33 @@
-/** The pieces that errors and log lines are made of: values shown safely, counts, and "did you mean". */
+/**
+ * Helpers that build error messages and log lines: values shown safely, counts, lists and "did you mean" suggestions.
+ * Almost every folder uses them. A value from a user can be huge or contain control characters, so pass it through
+ * `showValue` or `escapeControls` before it goes into a message.
+ */
 import { inspect } from 'node:util';
 
-/** What moves the cursor, begins an escape sequence, or changes the order in which a line is read. */
+/** Matches the characters that move a terminal's cursor, start an escape sequence, or change the reading direction. */
 const STEERING = /[\p{Cc}\p{Cs}\p{Bidi_Control}\u2028\u2029]/gu;
 
-/** For text that others wrote and that stands in a line of ours: what would break the line, or steer a terminal, is shown as its code. */
+/**
+ * Replaces characters that could break a log line or control a terminal with their `\uXXXX` codes. Use this for text
+ * that Ratchet did not write.
+ */
 export function escapeControls(text: string): string {
   return text.replace(STEERING, (character) => `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`);
 }
 
-/** One word for a shell, safe to print. It has no backtick, which would end the command that a mend quotes. */
+/**
+ * Quotes a string as one shell argument that is safe to print. Backticks are escaped too, because messages put
+ * suggested commands between backticks.
+ */
 export function shellWord(word: string): string {
-  // zsh expands a word that begins with an equals sign.
+  // zsh expands an argument that starts with an equals sign, so such an argument must be quoted.
   if (/^(?!=)[\w./:@,=-]+$/.test(word)) return word;
   const inBytes = (one: string): string => `'$'${Buffer.from(one).toString('hex').replace(/../g, '\\x$&')}''`;
   return `'${word.replaceAll("'", "'\\''").replace(STEERING, inBytes).replaceAll('`', inBytes)}'`;
 }
 
-/** How an error message shows a value that was given: short, on one line, and never throwing. */
+/** Formats any value for an error message: on one line, and cut after `maxLength` characters. Never throws. */
 export function showValue(value: unknown, maxLength = 80): string {
   let text: string;
   try {
@@ -38,11 +48,15 @@ export function showValue(value: unknown, maxLength = 80): string {
 }
 
 /**
- * A string that every store can keep, at most `maxBytes` long in UTF-8: NUL is removed, broken surrogates become U+FFFD, and what
- * was cut is said at the end. For texts that must not be lost because of one character; payloads are refused instead.
+ * Returns a string that every store can save, at most `maxBytes` long in UTF-8. NUL characters are removed, unpaired
+ * surrogates become U+FFFD, and a string that was cut ends with a note that says so.
+ *
+ * Use this for strings that must not be lost because of one bad character, such as error messages. A payload with such
+ * a character is rejected instead.
  */
 export function cleanText(text: string, maxBytes = Number.POSITIVE_INFINITY): string {
-  // Cut before cleaning: no character is shorter than a byte, and messages of many megabytes do occur.
+  // Cut before cleaning, because some messages have many megabytes. Every character takes at least one byte, so the
+  // first `maxBytes` characters are enough.
   const short = text.length > maxBytes ? text.slice(0, maxBytes) : text;
   const clean = short.replaceAll('\0', '').replace(/\p{Cs}/gu, '\uFFFD');
   if (
@@ -57,18 +71,18 @@ export function cleanText(text: string, maxBytes = Number.POSITIVE_INFINITY): st
   return headOf(clean, room) + note;
 }
 
-/** The first bytes of a text, without the half of a character that may be left at the cut. */
+/** Returns the first `bytes` bytes of a string. A character that the cut would split is left out. */
 function headOf(text: string, bytes: number): string {
   const head = Buffer.from(text).subarray(0, bytes).toString();
   return head.replace(/\uFFFD+$/, '');
 }
 
-/** A number and what there are so many of, as people write it: `1 job`, `2 jobs`. */
+/** Formats a count with its noun in the singular or plural: `1 job`, `2 jobs`. */
 export function counted(count: number, one: string, many = `${one}s`): string {
   return `${count} ${count === 1 ? one : many}`;
 }
 
-/** Each name once, with how often it occurs, the most frequent first: `send (18), print (2)`. */
+/** Lists each name once with its count, the most frequent name first: `send (18), print (2)`. */
 export function tally(names: readonly string[]): string {
   const counts = new Map<string, number>();
   for (const name of names) counts.set(name, (counts.get(name) ?? 0) + 1);
@@ -78,7 +92,10 @@ export function tally(names: readonly string[]): string {
     .join(', ');
 }
 
-/** Returns the `allowed` text for an unknown key: the nearest known key, or else all known keys. */
+/**
+ * Returns the `allowed` argument of `wrongValue` for an unknown key. The result suggests the most similar known key, or
+ * else lists all known keys.
+ */
 export function unknownKey(key: string, keys: readonly string[]): string {
   const near = nearest(key, keys);
   return `is not a known key. ${near ? `Did you mean ${near}?` : `The known keys are ${listOf(keys, 'and')}.`}`;
@@ -103,11 +120,12 @@ export function describeValue(value: unknown): string {
 /**
  * Returns the part of a message that follows the name of a rejected argument. `allowed` has one of three forms:
  *
- * - A description of the valid values, optionally followed by sentences with a hint. `a number. Zero turns it off.` gives
- *   `must be a number, but it is the string "x". Zero turns it off.`
- * - A sentence without its subject that starts with "cannot", "must", "needs" or "has", for a conflict or a special rule.
- *   `cannot be combined with businessKey.` gives `"buffered" cannot be combined with businessKey.`
- * - Such a sentence that starts with "is". It is about the key, so the value is not shown: the value could be a password.
+ * - A description of the valid values, optionally followed by sentences with a hint. `a number. Zero turns it off.`
+ *   gives `must be a number, but it is the string "x". Zero turns it off.`
+ * - A sentence without its subject that starts with "cannot", "must", "needs" or "has", for a conflict or a special
+ *   rule. `cannot be combined with businessKey.` gives `"buffered" cannot be combined with businessKey.`
+ * - A sentence without its subject that starts with "is". This form is about the key, so the value is not shown,
+ *   because the value could be a password.
  */
 export function wrongValue(value: unknown, allowed: string): string {
   if (allowed.startsWith('is ')) return withFullStop(allowed);
@@ -120,11 +138,22 @@ export function wrongValue(value: unknown, allowed: string): string {
   return withFullStop(`must be ${expected}, but it is ${describeValue(value)}${hint}`);
 }
 
-function withFullStop(sentence: string): string {
+/** Adds a full stop, unless the string already ends with a full stop or a question mark. */
+export function withFullStop(sentence: string): string {
   return /[.?]$/.test(sentence) ? sentence : `${sentence}.`;
 }
 
-/** The candidate that a misspelt word was probably meant to be. */
+/**
+ * Turns a clause into a sentence with a capital letter and a full stop. An identifier at the start, such as
+ * `adoptCron` or `ctx.step`, keeps its spelling.
+ */
+export function asSentence(clause: string): string {
+  return withFullStop(clause.replace(/^[a-z](?=[a-z]*[ ,:])/, (letter) => letter.toUpperCase()));
+}
+
+/**
+ * Returns the candidate that is most similar to a misspelled word, or `undefined` if no candidate is similar enough.
+ */
 export function nearest(word: string, candidates: readonly string[]): string | undefined {
   const limit = Math.max(1, Math.floor(word.length / 3));
   let best: { candidate: string; distance: number } | undefined;
@@ -135,7 +164,10 @@ export function nearest(word: string, candidates: readonly string[]): string | u
   return best?.candidate;
 }
 
-/** Letters that are missing, too many, wrong, or have changed places with their neighbour. */
+/**
+ * Counts the edits that turn `a` into `b`. An edit inserts, deletes or replaces a letter, or swaps two neighbouring
+ * letters.
+ */
 function editDistance(a: string, b: string): number {
   let before: number[] = [];
   let previous = Array.from({ length: b.length + 1 }, (_, column) => column);

@@ -1,6 +1,7 @@
 /**
- * Hides the secrets in an error text before the text is put into a log line or a sentence. Redacting the finished line instead would
- * take the job `password:reset` for a secret, and could cut off the words that follow the error.
+ * Hides the secrets in an error before the error goes into a log line or an explanation. Always redact the error, not
+ * the finished line. Redacting the whole line would mistake a job name such as `password:reset` for a secret, and could
+ * remove the words that follow the error.
  */
 import { withoutUrlCredentials } from '../../errors/credentials.js';
 import { describeError, errorHeadline } from '../../errors/describe-error.js';
@@ -10,14 +11,17 @@ import { redactSecrets } from './redact-secrets.js';
 const QUOTED_NAME = String.raw`"(?:[^"\\\n]|\\.){1,400}"`;
 
 /**
- * How Ratchet's own errors begin, up to the name of their job or step. The class and the code must both be ours, and must stand at the
- * very start of the text. Nothing within the error of another library is ever taken for a name.
+ * Patterns for the start of Ratchet's own errors, up to the name of the job or step. That part is not searched for
+ * secrets. Both the class and the code must match at the very start of the string, so text from another library is
+ * never taken for a name.
+ *
+ * The patterns must match the messages in lib/errors, and also the wording of errors that older versions have stored.
  */
 const OWN_BEGINNINGS = [
   String.raw`StepFailedError: STEP_FAILED: step ${QUOTED_NAME} failed after \d+ attempts?: `,
   `BatchFailedError: BATCH_FAILED: step ${QUOTED_NAME}: `,
   `UndoFailedError: UNDO_FAILED: undo failed: the compensation of step ${QUOTED_NAME} threw `,
-  String.raw`StepsChangedError: STEPS_CHANGED: [^\n]{1,600}? the recorded step ${QUOTED_NAME}; `,
+  String.raw`StepsChangedError: STEPS_CHANGED: [^\n]{1,600}? the recorded step ${QUOTED_NAME}[.;] `,
   String.raw`(?:JobFailedError: JOB_FAILED|JobCanceledError: JOB_CANCELED): [^\n]{1,250}?: job [\da-f-]{36} `,
   ...[
     'JobTimeoutError: JOB_TIMEOUT',
@@ -26,27 +30,33 @@ const OWN_BEGINNINGS = [
     'PayloadNotJsonError: PAYLOAD_NOT_JSON',
     'PayloadTooLargeError: PAYLOAD_TOO_LARGE',
     'ResultNotKeptError: RESULT_NOT_KEPT',
-  ].map((error) => `${error}: ${QUOTED_NAME}:? `),
+  ].map((error) => `${error}: (?:Job )?${QUOTED_NAME}:? `),
 ];
-/** The error of a step follows the beginning of its `StepFailedError`, and may be one of ours again. */
+/**
+ * Matches up to three of these starts in a row, because a `StepFailedError` quotes the step's error, which may also
+ * come from Ratchet.
+ */
 const OWN_BEGINNING = new RegExp(`^(?:${OWN_BEGINNINGS.join('|')}){1,3}`);
 
-/** `redactSecrets` for a text that begins with the error's class, as a stack or a stored error does. */
+/**
+ * Redacts a string that starts with the class of an error, such as a stack or a stored error. Unlike `redactSecrets`,
+ * this keeps the job and step names at the start of Ratchet's own errors.
+ */
 export function redactErrorText(text: string): string {
   const [own = ''] = OWN_BEGINNING.exec(text) ?? [];
   return withoutUrlCredentials(own) + redactSecrets(text.slice(own.length));
 }
 
-/** The message of what was thrown, for a log line. */
+/** Returns the redacted message of a thrown value, for a log line. */
 export function redactedMessage(error: unknown): string {
   const { name, message } = describeError(error);
-  // These errors quote nothing but the name or id that was asked for.
+  // The `…_NOT_FOUND` errors contain only names and ids, which redaction could mistake for secrets.
   if (error instanceof RatchetError && error.code.endsWith('_NOT_FOUND')) return message;
   const text = `${name}: ${message}`;
   return OWN_BEGINNING.test(text) ? redactErrorText(text).slice(`${name}: `.length) : redactSecrets(message);
 }
 
-/** The class, the start of the message and the code of what was thrown, for a log line. */
+/** Returns the redacted class, start of the message and code of a thrown value, for a log line. */
 export function redactedHeadline(error: unknown): string {
   return redactErrorText(errorHeadline(error));
 }
